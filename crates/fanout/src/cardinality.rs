@@ -5,7 +5,7 @@ use std::time::Duration;
 use cluster::Group;
 use futures::{StreamExt, stream};
 use model::TenantId;
-use roles::Cardinality;
+use role_api::Cardinality;
 
 use crate::Cluster;
 

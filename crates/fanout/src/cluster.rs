@@ -11,7 +11,7 @@ use futures::future::BoxFuture;
 use model::{DurationMs, TimestampMs};
 use parking_lot::Mutex;
 use replication::live_members;
-use roles::{LabelRequest, Members, Stores};
+use role_api::{LabelRequest, Members, Stores};
 use storage::{LabelQuery, LabelQueryAnswer, Queryable, SelectError, SelectRequest, Selection, Sources};
 use tokio::sync::watch;
 use tokio::time::Instant;

@@ -7,7 +7,7 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use model::{Exemplar, ExemplarSeries, Labels, Matcher, Metadata, TenantId, TimeRange};
 use replication::live_members;
-use roles::{Answer, Member};
+use role_api::{Answer, Member};
 use tokio::time::Instant;
 
 use crate::Cluster;

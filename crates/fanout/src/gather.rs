@@ -9,7 +9,7 @@ use futures::stream::FuturesUnordered;
 use model::{TimeRange, TimestampMs};
 use replication::manifest::BlockName;
 use replication::reader::{self, Ask, Reader};
-use roles::Index;
+use role_api::Index;
 
 use crate::cluster::Shared;
 use crate::members::{GroupReplies, query_group};

@@ -10,7 +10,7 @@ use model::{DurationMs, TimestampMs};
 use replication::reader::{Ask, Reader, Timing as ReaderTiming};
 use replication::replica::ReadReply;
 use replication::{Entry, Rules};
-use roles::Unanswered;
+use role_api::Unanswered;
 use tokio::time::Instant;
 use tracing::debug;
 

@@ -7,7 +7,7 @@ use model::{TenantId, TimeRange};
 use replication::Entry;
 use replication::manifest::BlockName;
 use replication::replica::ReadReply;
-use roles::{Answer, LabelRequest, Member, Store};
+use role_api::{Answer, LabelRequest, Member, Store};
 use storage::{SelectError, SelectRequest, SeriesBatch};
 
 /// The reply of a replica, and the replies of the peers for which it answers, too.

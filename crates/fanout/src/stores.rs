@@ -12,7 +12,7 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use model::{TenantId, TimeRange};
 use replication::manifest::BlockName;
-use roles::{Answer, Index, ManifestReply, Store, Unanswered};
+use role_api::{Answer, Index, ManifestReply, Store, Unanswered};
 use tokio::time::Instant;
 use tracing::debug;
 use xxhash_rust::xxh3::xxh3_64;

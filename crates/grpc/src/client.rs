@@ -20,7 +20,7 @@ use futures::StreamExt;
 use futures::stream::{BoxStream, unfold};
 use proto::Channel;
 use proto::v1::{PeerReply, PeerRequest, Recipient};
-use roles::Unanswered;
+use role_api::Unanswered;
 use storage::{SelectError, SelectRequest, SeriesBatch};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use cluster::{Address, ClusterMap, Feature, Incarnation, MapVersion, NodeId, NodeState, Replica, Role};
 use parking_lot::Mutex;
 use proto::{Channel, Dialer};
-use roles::{EvaluatingNode, EvaluatingNodes, Member, Members, ScrapingNode, ScrapingNodes, Store, Stores};
+use role_api::{EvaluatingNode, EvaluatingNodes, Member, Members, ScrapingNode, ScrapingNodes, Store, Stores};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 

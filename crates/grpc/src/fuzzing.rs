@@ -11,7 +11,7 @@ use replication::alone::Voucher;
 use replication::manifest::BlockName;
 use replication::replica::{ListReply, ReadReply, SealReply};
 use replication::{Entry, Position};
-use roles::{FetchRequest, IndexEntry, LabelRequest, ManifestReply, RulerStatus, SnapshotReply};
+use role_api::{FetchRequest, IndexEntry, LabelRequest, ManifestReply, RulerStatus, SnapshotReply};
 use storage::{SelectError, SelectRequest, WantedLabels};
 
 use crate::page::{Message, SeriesPages, SeriesReader, finished, items, read};

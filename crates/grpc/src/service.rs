@@ -19,7 +19,7 @@ use cluster::{DecodeError, Replica};
 use futures::stream::unfold;
 use futures::{Stream, StreamExt};
 use proto::v1::{PeerReply, PeerRequest, Recipient};
-use roles::{Answer, Unanswered};
+use role_api::{Answer, Unanswered};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 use tonic::metadata::MetadataMap;

@@ -21,7 +21,7 @@ use parking_lot::{Mutex, RwLock};
 use replication::replica::PushReply;
 use replication::writer::{Effect, RequestId, SubmitError, Writer as Core};
 use replication::{Entry, Payload, Rules, is_newer};
-use roles::{Member, Members, Unanswered};
+use role_api::{Member, Members, Unanswered};
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use replication::replica::{NotNow, PushReply};
-use roles::Unanswered;
+use role_api::Unanswered;
 
 /// Why a replica did not accept a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -13,7 +13,7 @@ use model::{ExemplarSeries, Matcher, Metadata, PartitionId, TenantId, TimeRange,
 use replication::alone::Voucher;
 use replication::replica::{ListReply, PushReply, SealReply};
 use replication::{Entry, Position};
-use roles::{
+use role_api::{
     Answer, Cardinality, FetchReply, FetchRequest, LabelReply, LabelRequest, Member, Members, SelectReply, Unanswered,
 };
 use storage::SelectRequest;

@@ -9,7 +9,7 @@ use batch::{BATCH_BYTES_MAX, Batch};
 use cluster::{ClusterMap, GroupId};
 use model::{DurationMs, SeriesId, TenantId, TimestampMs};
 use parking_lot::Mutex;
-use roles::Members;
+use role_api::Members;
 use storage::{AppendError, AppendOutcome};
 use tokio::runtime::Handle;
 use tokio::sync::watch;

@@ -7,7 +7,7 @@ use futures::{FutureExt, StreamExt};
 use model::TimestampMs;
 use replication::Entry;
 use replication::replica::{NotNow, PushReply};
-use roles::Answer;
+use role_api::Answer;
 use server::{Metrics, clock};
 use tokio::sync::Semaphore;
 use tower::ServiceExt;

@@ -12,7 +12,7 @@ use model::TenantId;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
-use remotewrite::{WriteRequest, v2};
+use remote_write::{WriteRequest, v2};
 use server::{BodyError, Metrics, clock};
 use storage::{AppendError, AppendOutcome, ErrorClass, RejectReason, Rejection};
 use tokio::sync::Semaphore;
@@ -118,7 +118,7 @@ async fn answer_write(distributor: &Arc<Distributor>, request: Request) -> Respo
         let _within = span.enter();
         // The permit is held until the work is done, even if the client has gone.
         let _permit = permit;
-        let decompressed = remotewrite::decompress(&body).map_err(|e| AppendError::Malformed(e.to_string()))?;
+        let decompressed = remote_write::decompress(&body).map_err(|e| AppendError::Malformed(e.to_string()))?;
         drop(body);
         let (tenant, now) = (TenantId::anonymous(), clock::now());
         match message {

@@ -9,7 +9,7 @@ use head::Head;
 use model::{SeriesId, TenantId};
 use parking_lot::Mutex;
 use replication::{Position, Record};
-use roles::{Definitions, FetchReply, FetchRequest, Unanswered};
+use role_api::{Definitions, FetchReply, FetchRequest, Unanswered};
 use storage::chain;
 use wal::{Lookup, Records};
 

@@ -20,7 +20,7 @@ use replication::manifest::{BlockName, Manifest};
 use replication::range::end_of;
 use replication::replica::{Effects, SealReply};
 use replication::{Entry, Rules};
-use roles::{Answer, Members, Unanswered};
+use role_api::{Answer, Members, Unanswered};
 use storage::chain;
 use tokio::sync::Mutex;
 use tracing::{debug, error, info, warn};
@@ -518,7 +518,7 @@ fn remove(entry: &std::fs::DirEntry) -> std::io::Result<()> {
 pub struct NoMembers;
 
 impl Members for NoMembers {
-    fn member(&self, _replica: &ReplicaId) -> Option<Arc<dyn roles::Member>> {
+    fn member(&self, _replica: &ReplicaId) -> Option<Arc<dyn role_api::Member>> {
         None
     }
 }

@@ -16,7 +16,7 @@ use model::{Metadata, PartitionId, SampleValue, SeriesId, TenantId, TimeRange, T
 use replication::Entry;
 use replication::range::range_of;
 use replication::replica::{ReadReply, SnapshotHead};
-use roles::Member;
+use role_api::Member;
 use storage::{Chunk, SelectError, SelectRequest, Series, SeriesBatch, Shard, WantedLabels, WantedSamples};
 
 use crate::Ingester;

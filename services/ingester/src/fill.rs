@@ -6,7 +6,7 @@ use std::time::Duration;
 use cluster::{GenerationNumber, Replica as ReplicaId};
 use replication::fill::Filler;
 use replication::replica::Effects;
-use roles::{Answer, Members};
+use role_api::{Answer, Members};
 use tokio::sync::watch;
 use tracing::{info, warn};
 

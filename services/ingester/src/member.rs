@@ -10,7 +10,7 @@ use model::{ExemplarSeries, Matcher, Metadata, TenantId, TimeRange, TimestampMs}
 use replication::alone::Voucher;
 use replication::replica::{ListReply, PushReply, ReadReply, SealReply};
 use replication::{Entry, Position};
-use roles::{
+use role_api::{
     Answer, Cardinality, FetchReply, FetchRequest, LabelReply, LabelRequest, Member, SelectReply, SnapshotReply,
     Unanswered,
 };

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use replication::State;
 use replication::puller::{Bodies, PullRequest, Puller, Step};
 use replication::range::range_of;
-use roles::{Answer, FetchRequest, Member, Members, Unanswered};
+use role_api::{Answer, FetchRequest, Member, Members, Unanswered};
 use storage::SelectError;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;

@@ -7,8 +7,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use disk::RealDisk;
-use forwarder::{Dependencies, Forwarder, ForwarderMetrics, HttpTransport, Options};
 use ingester::Ingester;
+use remote_write_sender::{Dependencies, Forwarder, ForwarderMetrics, HttpTransport, Options};
 use server::{Metrics, clock};
 
 use crate::configuration;

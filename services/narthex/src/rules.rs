@@ -4,9 +4,6 @@ use std::path::Path;
 use std::sync::Arc;
 
 use ::rules::{GroupDefinition, LoadOptions, Notification, TimeNs, load_group};
-use alerter::{
-    AlertLog, Alerter, ClusterGroups, ClusterRuler, EvaluatorStorage, Outside, QueryOptions, Saved, Settings,
-};
 use anyhow::Context;
 use cluster::{RuleGroups, StoredRules};
 use config::Config;
@@ -20,7 +17,10 @@ use model::{DurationMs, TenantId};
 use notifier::{HttpTransport, Notifier, NotifierMetrics, Options};
 use promql::ParseOptions;
 use querier::{AlertmanagerUrls, ApiOptions, RuleSource, WithWarnings};
-use roles::RulerStatus;
+use role_api::RulerStatus;
+use rule_runner::{
+    AlertLog, Alerter, ClusterGroups, ClusterRuler, EvaluatorStorage, Outside, QueryOptions, Saved, Settings,
+};
 use server::{Metrics, clock};
 use tokio::sync::watch;
 use tracing::{error, info, warn};

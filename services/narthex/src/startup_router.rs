@@ -33,7 +33,7 @@ impl StartupRouter {
     pub(crate) fn router(&self) -> Router {
         let startup = self.clone();
         let others = Router::new().fallback(move |request: Request| startup.clone().answer(request));
-        page::in_front_of(others, &self.page_title)
+        web_ui::in_front_of(others, &self.page_title)
     }
 
     async fn answer(self, request: Request) -> Response {
@@ -70,7 +70,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_page_health_and_the_replay_are_answered_before_the_routes_are_set() {
-        let startup = StartupRouter::new(ReplayProgress::default(), page::TITLE);
+        let startup = StartupRouter::new(ReplayProgress::default(), web_ui::TITLE);
         let router = startup.router();
         assert_eq!(status(&router, "/-/ready").await, 503);
         assert_eq!(status(&router, "/-/healthy").await, 200);

@@ -14,7 +14,7 @@ use querier::{
     BuildInfo, ExemplarSource, Lifecycle, MetadataSource, Notification, ProcessSource, Readiness, RuntimeInfo,
     StatusSource, TargetMetadata, TargetSource, TargetsSnapshot, WalReplay, Wanted, WithWarnings,
 };
-use roles::{Cardinality, Member};
+use role_api::{Cardinality, Member};
 use scraper::Scraper;
 use server::clock;
 use storage::SelectError;

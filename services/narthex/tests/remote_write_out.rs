@@ -22,7 +22,7 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::IntoResponse;
 use decode::{Family, Sample};
 use disk::{Disk, SimDisk};
-use forwarder::{Dependencies, Forwarder, ForwarderMetrics, HttpTransport, Options};
+use remote_write_sender::{Dependencies, Forwarder, ForwarderMetrics, HttpTransport, Options};
 use futures::StreamExt;
 use harness::conformance::{self, sorted};
 use ingester::Ingester;

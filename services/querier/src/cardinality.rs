@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use model::METRIC_NAME;
-use roles::Cardinality;
+use role_api::Cardinality;
 
 use crate::{Ranking, TsdbStatus};
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, stream};
 use model::TimestampMs;
-use roles::{EvaluatingNode, EvaluatingNodes, RulerStatus, Unanswered};
+use role_api::{EvaluatingNode, EvaluatingNodes, RulerStatus, Unanswered};
 use rules::GroupStatus;
 use tokio::time::error::Elapsed;
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, stream};
 use relabel::Rule;
-use roles::{Answer, ScrapingNode, ScrapingNodes};
+use role_api::{Answer, ScrapingNode, ScrapingNodes};
 use target_status::{TargetMetadata, TargetsSnapshot, Wanted};
 
 use crate::{TargetSource, WithWarnings};

@@ -30,7 +30,7 @@ use replication::manifest::BlockName;
 use replication::quorum::Flags;
 use replication::replica::{ListReply, PushReply, ReadReply, SealReply};
 use replication::{Entry, Position};
-use roles::{
+use role_api::{
     Answer, Cardinality, FetchReply, FetchRequest, Index, IndexEntry, LabelReply, LabelRequest, ManifestReply, Member,
     SelectReply, Store, StoreLabels, StoreSeries, Unanswered,
 };

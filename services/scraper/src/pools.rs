@@ -7,7 +7,7 @@ use futures::FutureExt;
 use model::Labels;
 use parking_lot::Mutex;
 use relabel::Rule;
-use roles::{Answer, ScrapingNode, Unanswered};
+use role_api::{Answer, ScrapingNode, Unanswered};
 use target_status::{TargetMetadata, TargetsSnapshot, Wanted};
 
 use crate::Scraper;

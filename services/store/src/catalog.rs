@@ -12,7 +12,7 @@ use futures::StreamExt;
 use model::{TenantId, TimeRange, TimestampMs};
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
-use roles::IndexEntry;
+use role_api::IndexEntry;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tracing::warn;

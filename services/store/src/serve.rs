@@ -12,7 +12,7 @@ use futures::stream::BoxStream;
 use model::{TenantId, TimeRange, TimestampMs};
 use parking_lot::Mutex;
 use replication::manifest::BlockName;
-use roles::{Answer, Index, LabelRequest, ManifestReply, Store, StoreLabels, StoreSeries, Unanswered};
+use role_api::{Answer, Index, LabelRequest, ManifestReply, Store, StoreLabels, StoreSeries, Unanswered};
 use storage::{SelectError, SelectRequest, SeriesBatch};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tracing::{info, warn};

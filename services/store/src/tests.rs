@@ -9,7 +9,7 @@ use chunkenc::XorEncoder;
 use cluster::GroupId;
 use futures::StreamExt;
 use model::{Labels, Matcher, SeriesId, TenantId, TimeRange, TimestampMs};
-use roles::{LabelRequest, Store, StoreSeries};
+use role_api::{LabelRequest, Store, StoreSeries};
 use storage::{
     Chunk, ChunkEncoding, LabelQuery, Merge, SelectError, SelectRequest, Series, SeriesBatch, Shard, WantedLabels,
     WantedSamples,

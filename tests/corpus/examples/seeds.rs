@@ -766,7 +766,7 @@ fn snappy(bytes: &[u8]) -> anyhow::Result<Vec<u8>> {
 
 /// A log and a chunk file as Prometheus writes them.
 fn taken_over() -> anyhow::Result<()> {
-    use takeover::fuzzing::{
+    use prometheus_import::fuzzing::{
         chunk_file_with, compressed_segments, deletion_record, float_record, histogram_record, segment_of,
         series_record,
     };

@@ -24,7 +24,7 @@ use replication::quorum::Flags;
 use replication::range::{RANGE, span_of};
 use replication::replica::{ListReply, PushReply, ReadReply, SealReply};
 use replication::{Entry, Position};
-use roles::{
+use role_api::{
     Answer, Cardinality, FetchReply, FetchRequest, Index, IndexEntry, LabelReply, LabelRequest, ManifestReply, Member,
     Members, SelectReply, Store, StoreLabels, StoreSeries, Stores, Unanswered,
 };

@@ -12,7 +12,7 @@ use proto::v1::{Frame, PushRequest};
 use replication::alone::Voucher;
 use replication::replica::{ListReply, PushReply, ReadReply, SealReply};
 use replication::{Entry, Position};
-use roles::{
+use role_api::{
     Answer, Cardinality, FetchReply, FetchRequest, LabelReply, LabelRequest, Member, SelectReply, SnapshotReply,
     Unanswered,
 };

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use proto::v1::rules_client::RulesClient;
-use roles::{Answer, EvaluatingNode, RulerStatus};
+use role_api::{Answer, EvaluatingNode, RulerStatus};
 
 use super::Link;
 use crate::MESSAGE_BYTES_MAX;

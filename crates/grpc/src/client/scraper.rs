@@ -6,7 +6,7 @@ use bytes::Bytes;
 use proto::Channel;
 use proto::v1::scraper_client::ScraperClient;
 use relabel::Rule;
-use roles::{Answer, ScrapingNode, Unanswered};
+use role_api::{Answer, ScrapingNode, Unanswered};
 use target_status::{Question, ReadError, TargetMetadata, TargetsSnapshot, Wanted, read};
 
 use super::Link;

@@ -7,7 +7,7 @@ use model::{TenantId, TimeRange};
 use proto::Channel;
 use proto::v1::store_client::StoreClient;
 use replication::manifest::BlockName;
-use roles::{Answer, Index, LabelRequest, ManifestReply, Store, StoreLabels, StoreSeries};
+use role_api::{Answer, Index, LabelRequest, ManifestReply, Store, StoreLabels, StoreSeries};
 use storage::SelectRequest;
 
 use super::Link;

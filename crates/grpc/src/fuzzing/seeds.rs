@@ -15,7 +15,7 @@ use replication::alone::Voucher;
 use replication::quorum::Flags;
 use replication::replica::{ListReply, NotNow, PushReply, ReadReply, SealReply, SnapshotHead};
 use replication::{BatchKey, Entry, Listed};
-use roles::{FetchRequest, IndexEntry, LabelRequest, ManifestReply, SnapshotReply};
+use role_api::{FetchRequest, IndexEntry, LabelRequest, ManifestReply, SnapshotReply};
 use storage::{
     Chunk, ChunkEncoding, LabelQuery, SelectError, SelectRequest, Series, Shard, WantedLabels, WantedSamples,
 };

@@ -8,7 +8,7 @@ use replication::alone::Voucher;
 use replication::quorum::Flags;
 use replication::replica::{ListReply, NotNow, PushReply, ReadReply, SealReply, SnapshotHead};
 use replication::{BatchKey, Entry, Listed};
-use roles::{IndexEntry, ManifestReply, SnapshotReply};
+use role_api::{IndexEntry, ManifestReply, SnapshotReply};
 use storage::SelectError;
 
 use super::{Record, Source, impossible};

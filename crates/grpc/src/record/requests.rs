@@ -3,7 +3,7 @@
 use cluster::DecodeError;
 use cluster::codec::Encoder;
 use model::{MatchOp, Matcher, TenantId, TimeRange};
-use roles::{FetchRequest, LabelRequest};
+use role_api::{FetchRequest, LabelRequest};
 use storage::{LabelQuery, SelectRequest, Shard, WantedLabels, WantedSamples};
 
 use super::{Record, Source, impossible};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use cluster::DecodeError;
 use cluster::codec::Encoder;
 use model::{DurationMs, Labels, TimestampMs};
-use roles::{AlertmanagerUrls, RulerStatus};
+use role_api::{AlertmanagerUrls, RulerStatus};
 use rules::{Alert, AlertState, AlertingStatus, GroupStatus, Health, RuleStatus, TimeNs, Timing};
 
 use super::{Record, Source, impossible};

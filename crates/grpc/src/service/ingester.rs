@@ -10,7 +10,7 @@ use proto::v1::ingester_server::{Ingester, IngesterServer};
 use proto::v1::{PeerReply, PeerRequest, PushRequest};
 use replication::replica::PushReply;
 use replication::{Entry, Position};
-use roles::{FetchRequest, LabelRequest, Member, SelectReply};
+use role_api::{FetchRequest, LabelRequest, Member, SelectReply};
 use storage::SelectRequest;
 use tokio::sync::{Semaphore, watch};
 use tonic::{Request, Response, Status};

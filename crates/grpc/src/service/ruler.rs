@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use proto::v1::PeerRequest;
 use proto::v1::rules_server::{Rules, RulesServer};
-use roles::EvaluatingNode;
+use role_api::EvaluatingNode;
 use tonic::{Request, Response, Status};
 
 use super::{Gate, Own, ReplyStream, pieces};

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures::FutureExt;
 use proto::v1::PeerRequest;
 use proto::v1::scraper_server::{Scraper, ScraperServer};
-use roles::{ScrapingNode, Unanswered};
+use role_api::{ScrapingNode, Unanswered};
 use target_status::{Question, answer};
 use tonic::{Request, Response, Status};
 
@@ -65,7 +65,7 @@ async fn write_json<T: Send + 'static>(value: T, json: fn(&T) -> String) -> Resu
 #[cfg(test)]
 mod tests {
     use relabel::Rule;
-    use roles::Answer;
+    use role_api::Answer;
     use target_status::{TargetMetadata, TargetsSnapshot, Wanted};
 
     use super::*;

@@ -6,7 +6,7 @@ use model::{TenantId, TimeRange};
 use proto::v1::store_server::{Store as StoreRpc, StoreServer};
 use proto::v1::{PeerReply, PeerRequest};
 use replication::manifest::BlockName;
-use roles::{LabelRequest, Store, StoreSeries};
+use role_api::{LabelRequest, Store, StoreSeries};
 use storage::SelectRequest;
 use tonic::{Request, Response, Status};
 

@@ -7,7 +7,7 @@ use cluster::{GenerationNumber, Role};
 use futures::StreamExt;
 use model::{ExemplarSeries, SeriesId, TimestampMs};
 use replication::replica::{ListReply, NotNow, PushReply, ReadReply, SealReply};
-use roles::{FetchRequest, Member, ScrapingNode, ScrapingNodes as _, Store, Stores as _, Unanswered};
+use role_api::{FetchRequest, Member, ScrapingNode, ScrapingNodes as _, Store, Stores as _, Unanswered};
 use storage::SelectError;
 use target_status::{ActiveTarget, TargetsSnapshot, Wanted};
 
@@ -71,7 +71,7 @@ async fn requests_of_members_arrive_unchanged() {
             FetchRequest { group, positions: (first..first + 9).collect(), define: vec![SeriesId(1), SeriesId(2)] };
         let (here, there) = (near.fetch(fetch.clone()).await.unwrap(), far.fetch(fetch).await.unwrap());
         let bytes = |batches: &[batch::Batch]| batches.iter().map(|b| b.bytes().clone()).collect::<Vec<_>>();
-        let all = |fetched: Option<roles::FetchReply>| fetched.map(|f| (bytes(&f.batches), bytes(&f.definitions)));
+        let all = |fetched: Option<role_api::FetchReply>| fetched.map(|f| (bytes(&f.batches), bytes(&f.definitions)));
         assert_eq!(all(there), all(here));
     }
     assert_eq!(*fake.requests.lock(), *near.requests.lock());

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use cluster::{NodeState, Role};
 use proto::{ClientTls, Dialer};
-use roles::{Member, Members as _, ScrapingNodes as _, Stores as _};
+use role_api::{Member, Members as _, ScrapingNodes as _, Stores as _};
 use rustls::pki_types::PrivateKeyDer;
 use tokio::sync::watch;
 

@@ -10,7 +10,7 @@ use model::{SeriesId, TimestampMs};
 use replication::alone::Voucher;
 use replication::replica::{ListReply, PushReply, SealReply};
 use replication::{BatchKey, Listed};
-use roles::{FetchRequest, IndexEntry, ManifestReply};
+use role_api::{FetchRequest, IndexEntry, ManifestReply};
 use storage::{SeriesBatch, WantedLabels};
 
 use super::support::{

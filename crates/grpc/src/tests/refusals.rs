@@ -8,7 +8,7 @@ use proto::v1::ingester_client::IngesterClient;
 use proto::v1::{Frame, PeerRequest, PushRequest, Recipient};
 use proto::{Channel, Dialer};
 use replication::replica::PushReply;
-use roles::{Members as _, Unanswered};
+use role_api::{Members as _, Unanswered};
 use tokio::sync::watch;
 use tonic::Code;
 

@@ -25,7 +25,7 @@ use replication::manifest::BlockName;
 use replication::quorum::Flags;
 use replication::replica::{ListReply, PushReply, ReadReply, SealReply, SnapshotHead};
 use replication::{BatchKey, Entry, Listed, Position};
-use roles::{
+use role_api::{
     Answer, Cardinality, FetchReply, FetchRequest, Index, IndexEntry, LabelReply, LabelRequest, ManifestReply, Member,
     Members, ScrapingNode, SelectReply, SnapshotReply, Store, StoreLabels, StoreSeries, Unanswered,
 };

@@ -1,5 +1,5 @@
 //! Reads recorded cases about rules, and shows rules, samples and notifications in their JSON. The tests of
-//! `services/alerter` use this file, too.
+//! `crates/rule-runner` use this file, too.
 
 use harness::conformance::sorted;
 use model::{CounterResetHint, DurationMs, FloatHistogram, Labels, SampleValue, TimestampMs, is_stale};

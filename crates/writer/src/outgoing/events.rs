@@ -6,7 +6,7 @@ use model::{SeriesId, TimestampMs};
 use parking_lot::Mutex;
 use replication::replica::PushReply;
 use replication::writer::Outcome;
-use roles::Unanswered;
+use role_api::Unanswered;
 use tokio::sync::Notify;
 
 use crate::refusals::Refusal;

@@ -10,7 +10,7 @@ use harness::Random;
 use model::{DurationMs, TenantId, TimestampMs};
 use replication::Entry;
 use replication::replica::{NotNow, PushReply};
-use roles::Answer;
+use role_api::Answer;
 use storage::{AppendError, AppendOutcome, RejectReason};
 use tokio::sync::watch;
 use tokio::task::{JoinError, JoinHandle};

@@ -10,7 +10,7 @@ use futures::FutureExt;
 use model::{Labels, SeriesId, TenantId, TimestampMs};
 use replication::replica::{NotNow, PushReply};
 use replication::{Entry, Payload, is_newer};
-use roles::{Answer, Member, Members, Unanswered};
+use role_api::{Answer, Member, Members, Unanswered};
 use storage::{AppendError, AppendOutcome};
 use tokio::sync::watch;
 

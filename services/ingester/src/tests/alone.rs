@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use harness::Random;
 use replication::replica::ReadReply;
-use roles::Member;
+use role_api::Member;
 
 use super::test_group::*;
 

@@ -23,7 +23,7 @@ use object_store::{
 };
 use parking_lot::Mutex;
 use replication::range::{RANGE, due_at, range_of};
-use roles::Unanswered;
+use role_api::Unanswered;
 use storage::{LabelQuery, Queryable as _, SelectRequest, SeriesBatch, Shard, WantedLabels, WantedSamples};
 
 use super::test_group::*;

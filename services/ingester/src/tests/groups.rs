@@ -7,7 +7,7 @@ use harness::Random;
 use model::TenantId;
 use replication::range::{RANGE, range_of};
 use replication::replica::{ListReply, NotNow, PushReply, ReadReply, SealReply};
-use roles::{FetchRequest, LabelRequest, Member};
+use role_api::{FetchRequest, LabelRequest, Member};
 
 use super::test_group::*;
 use crate::{Config, Damage, Ingester, OpenError, PullLimits, Sync};

@@ -18,7 +18,7 @@ use harness::Random;
 use model::{DurationMs, TenantId, TimestampMs};
 use object_store::memory::InMemory;
 use parking_lot::Mutex;
-use roles::{Member, Members};
+use role_api::{Member, Members};
 use storage::{Queryable as _, SelectError, SeriesBatch};
 use tokio::sync::watch;
 use writer::{Limits, Writer};

@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 
 use block::{Block, LocalBlock};
-use remotewrite::WriteRequest;
+use remote_write::WriteRequest;
 use storage::{Chunk, ChunkEncoding};
 use ulid::Ulid;
 

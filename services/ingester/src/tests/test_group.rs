@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 use replication::alone::Voucher;
 use replication::replica::{ListReply, PushReply, ReadReply, SealReply};
 use replication::{Entry, Position};
-use roles::{
+use role_api::{
     Answer, Cardinality, FetchReply, FetchRequest, LabelReply, LabelRequest, Member, Members, SelectReply,
     SnapshotReply, Unanswered,
 };

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 use config::ByteSize;
-use forwarder::Options;
+use remote_write_sender::Options;
 
 use super::{byte_size, duration, duration_text};
 

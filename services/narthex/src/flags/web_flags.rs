@@ -28,7 +28,7 @@ pub(crate) struct WebFlags {
     #[arg(long = "web.route-prefix", value_name = "PATH")]
     pub(crate) route_prefix: Option<String>,
     /// Title of the web page.
-    #[arg(long = "web.page-title", value_name = "TEXT", default_value = page::TITLE)]
+    #[arg(long = "web.page-title", value_name = "TEXT", default_value = web_ui::TITLE)]
     pub(crate) page_title: String,
 }
 

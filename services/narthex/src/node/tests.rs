@@ -21,7 +21,7 @@ const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// A control plane of three rulers.
 struct Cluster {
-    rulers: Vec<::ruler::Ruler>,
+    rulers: Vec<control_plane::Ruler>,
     addresses: Vec<String>,
     dirs: TempDir,
 }
@@ -31,7 +31,7 @@ impl Cluster {
         let (dirs, addresses) = (TempDir::new().unwrap(), Vec::from_iter((0..3).map(|_| free_address().unwrap())));
         let mut rulers = Vec::new();
         for (i, address) in (0..).zip(&addresses) {
-            let config = ::ruler::Config {
+            let config = control_plane::Config {
                 cluster: "c".into(),
                 node: NodeId::new(&format!("ruler-{i}")).unwrap(),
                 zone: Zone::new("z0").unwrap(),
@@ -50,7 +50,7 @@ impl Cluster {
                 server_tls: None,
                 client_tls: None,
             };
-            rulers.push(::ruler::Ruler::start(config, Routes::builder(), &Metrics::default()).await.unwrap());
+            rulers.push(control_plane::Ruler::start(config, Routes::builder(), &Metrics::default()).await.unwrap());
         }
         Cluster { rulers, addresses, dirs }
     }

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use cluster::{ClusterMap, NodeState, Replica};
 use config::Config;
-use forwarder::{Forwarder, Start};
 use ingester::Ingester;
+use remote_write_sender::{Forwarder, Start};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::{info, warn};

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use forwarder::{Batches, SampleLog};
 use ingester::Ingester;
 use model::{Labels, Metadata, SeriesId, TenantId, TimestampMs};
+use remote_write_sender::{Batches, SampleLog};
 use storage::chain;
 use tokio::sync::watch;
 

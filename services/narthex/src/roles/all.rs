@@ -1,9 +1,9 @@
 //! `narthex all`: all roles in one process.
 
 mod cluster_status;
-mod control_plane;
 mod local_administration;
 mod local_compactor;
+mod local_control_plane;
 mod local_members;
 
 use std::sync::Arc;

@@ -13,7 +13,6 @@ use anyhow::{Context, bail};
 use bucket::{Blocks, Bucket};
 use clap::Args;
 use cluster::{ClusterId, ClusterMap, Command, Hole, Member, Replica, Role};
-use forwarder::Forwarder;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use grpc::{Connections, IngesterService, RefusedBatches};
@@ -21,8 +20,9 @@ use ingester::{Closer, CopyStatus, Ingester, OpenError, PullLimits, RecordLoss, 
 use membership::{HeldMap, MapSource as _, Reporter, RoleStatus};
 use model::{DurationMs, TimeRange, TimestampMs};
 use proto::v1::{IngesterStatus, MemberStatus};
+use remote_write_sender::Forwarder;
 use replication::is_live;
-use roles::Unanswered;
+use role_api::Unanswered;
 use server::{Metrics, clock};
 use tokio::sync::watch;
 use tonic::service::Routes;
@@ -428,7 +428,7 @@ impl MemberContext {
         }
         ingester.follow_owners(map);
         let backlog_bytes_max = BACKLOG_BYTES_MAX.min(self.flags.wal_retention_bytes / 2);
-        let options = forwarder::Options { flush_deadline: FLUSH_DEADLINE, backlog_bytes_max };
+        let options = remote_write_sender::Options { flush_deadline: FLUSH_DEADLINE, backlog_bytes_max };
         let forwarder = remote_write::open(&ingester, storage, options, &self.metrics).await?;
         process_metrics::register_ingester(&self.metrics, &ingester);
         self.connections.set_own_member(self.replica.clone(), ingester.clone());

@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use alerter::{ClusterRuler, Propose, ProposeError};
 use anyhow::bail;
 use clap::Args;
 use cluster::{LeaseTimes, Replica};
+use control_plane::{Config, Ruler};
 use deletions::{Deletions, WithoutDeleted};
 use fanout::Timing;
 use futures::FutureExt;
@@ -16,8 +16,8 @@ use grpc::{Connections, Own, RulesService};
 use membership::CallError;
 use model::DurationMs;
 use proto::Dialer;
-use roles::{Answer, EvaluatingNode, RulerStatus};
-use ruler::{Config, Ruler};
+use role_api::{Answer, EvaluatingNode, RulerStatus};
+use rule_runner::{ClusterRuler, Propose, ProposeError};
 use server::{Metrics, clock};
 use tonic::service::Routes;
 use tracing::info;
@@ -186,7 +186,7 @@ async fn serve(flags: &RulerFlags) -> anyhow::Result<()> {
             (routes, Some((rules, running)))
         }
     };
-    process.serve_http(http, page::in_front_of(ruler.router().merge(status), &flags.node.web.page_title));
+    process.serve_http(http, web_ui::in_front_of(ruler.router().merge(status), &flags.node.web.page_title));
     process.wait(startup::stop_signal()).await?;
     let wind_down = async {
         if let Some((rules, running)) = rules {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use clap::Args;
 use model::TenantId;
-use takeover::Progress;
+use prometheus_import::Progress;
 
 use crate::{import, startup};
 

@@ -2,7 +2,7 @@
 
 use cluster::NodeId;
 use model::DurationMs;
-use roles::{Answer, EvaluatingNode, Unanswered};
+use role_api::{Answer, EvaluatingNode, Unanswered};
 use rules::Timing;
 
 use super::*;

@@ -1,7 +1,7 @@
 //! Scrapers that answer, fail or hang.
 
 use cluster::NodeId;
-use roles::Unanswered;
+use role_api::Unanswered;
 use target_status::{ActiveTarget, DroppedTarget};
 
 use super::*;

@@ -11,7 +11,7 @@ use querier::{
     RuntimeInfo, StatusSource, TargetMetadata, TargetSource, TargetsSnapshot, WalReplay, Wanted, WithWarnings,
 };
 use relabel::Rule;
-use roles::Cardinality;
+use role_api::Cardinality;
 use rules::GroupStatus;
 
 #[derive(Default)]

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use cluster::{ClusterMap, NodeState};
 use model::TimestampMs;
 use parking_lot::Mutex;
-use roles::ScrapingNode;
+use role_api::ScrapingNode;
 use target_status::{TargetsSnapshot, Wanted};
 use tokio::sync::watch;
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use cluster::Replica;
 use ingester::Ingester;
-use roles::{Member, Members};
+use role_api::{Member, Members};
 
 pub(crate) struct LocalMembers(Arc<Ingester>);
 

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use replication::alone::Voucher;
 use replication::replica::{ListReply, NotNow, PushReply, SealReply};
 use replication::{Entry, Position, is_live};
-use roles::{
+use role_api::{
     Answer, Cardinality, FetchReply, FetchRequest, LabelReply, LabelRequest, Member, SelectReply, SnapshotReply,
     Unanswered,
 };

@@ -1,0 +1,292 @@
+//! Three rulers in one process over real sockets, with nodes that join them.
+
+#![expect(clippy::unwrap_used, reason = "all of it is a test")]
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use cluster::{
+    Address, ClusterMap, GroupId, Incarnation, Joining, LeaseTimes, NodeId, NodeState, Program, Role, Roles, Zone,
+};
+use control_plane::{Config, Ruler};
+use harness::free_address;
+use membership::{Caller, Follower, Identity, MapService, MapSource as _, Presence, Standing};
+use model::{DurationMs, TimestampMs};
+use proto::Dialer;
+use server::{Limits, Metrics, Server};
+use tempfile::TempDir;
+use tokio::sync::watch;
+use tonic::service::Routes;
+
+const PATIENCE: Duration = Duration::from_secs(90);
+
+struct Rulers {
+    dirs: TempDir,
+    addresses: Vec<String>,
+    running: Vec<Option<Ruler>>,
+    metrics: Vec<Metrics>,
+}
+
+impl Rulers {
+    async fn start(count: usize) -> Rulers {
+        let addresses: Vec<String> = (0..count).map(|_| free_address().unwrap()).collect();
+        let metrics = vec![Metrics::default(); count];
+        let mut rulers = Rulers { dirs: TempDir::new().unwrap(), addresses, running: Vec::new(), metrics };
+        for i in 0..count {
+            rulers.running.push(None);
+            rulers.open(i).await;
+        }
+        rulers
+    }
+
+    async fn open(&mut self, i: usize) {
+        let config = Config {
+            cluster: "c".into(),
+            node: NodeId::new(&format!("ruler-{i}")).unwrap(),
+            zone: Zone::new(&format!("z{i}")).unwrap(),
+            incarnation: Incarnation(100 + u64::try_from(i).unwrap()),
+            storage: self.dirs.path().join(format!("{i}")),
+            grpc_listen: self.addresses[i].clone(),
+            address: Address::new(&self.addresses[i]).unwrap(),
+            control_plane: self.addresses.clone(),
+            replication_factor: 3,
+            bootstrap_ingesters: 3,
+            partition_count: 64,
+            lease_times: LeaseTimes::default(),
+            downgrade_window: Duration::ZERO,
+            move_lead: DurationMs::secs(2),
+            evaluates_rules: false,
+            server_tls: None,
+            client_tls: None,
+        };
+        std::fs::create_dir_all(&config.storage).unwrap();
+        self.metrics[i] = Metrics::default();
+        self.running[i] = Some(Ruler::start(config, Routes::builder(), &self.metrics[i]).await.unwrap());
+    }
+
+    async fn stop(&mut self, i: usize) {
+        self.running[i].take().unwrap().stop().await;
+    }
+
+    /// Stops all rulers. A process that ends while RocksDB's threads run is aborted.
+    async fn stop_all(mut self) {
+        for i in 0..self.running.len() {
+            if self.running[i].is_some() {
+                self.stop(i).await;
+            }
+        }
+    }
+
+    fn ruler(&self, i: usize) -> &Ruler {
+        self.running[i].as_ref().unwrap()
+    }
+
+    async fn leader(&self) -> usize {
+        let deadline = Instant::now() + PATIENCE;
+        loop {
+            for (i, ruler) in self.running.iter().enumerate().filter_map(|(i, r)| Some((i, r.as_ref()?))) {
+                if ruler.node().confirm_leadership(Duration::from_secs(2)).await.is_ok() {
+                    return i;
+                }
+            }
+            assert!(Instant::now() < deadline, "no ruler leads");
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    }
+
+    /// Waits until a ruler reports that it reaches a leader, or that it does not.
+    async fn wait_for_leader_metric(&self, i: usize, expected: u8) {
+        let line = format!("\nnarthex_ruler_raft_has_leader {expected}\n");
+        let deadline = Instant::now() + PATIENCE;
+        while !self.metrics[i].encode().contains(&line) {
+            assert!(Instant::now() < deadline, "ruler {i} does not report {line}");
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    }
+
+    async fn map(&self, i: usize, what: &str, holds: impl FnMut(&Arc<ClusterMap>) -> bool) -> Arc<ClusterMap> {
+        let mut map = self.ruler(i).node().map();
+        let held = tokio::time::timeout(PATIENCE, map.wait_for(holds)).await;
+        held.unwrap_or_else(|_| panic!("{what}")).unwrap().clone()
+    }
+}
+
+/// A node of another role, which is only a member of the cluster.
+struct Member {
+    presence: Presence,
+    follower: Follower,
+}
+
+fn clock() -> TimestampMs {
+    TimestampMs(0)
+}
+
+async fn member(rulers: &Rulers, cluster: &str, name: &str, zone: &str, address: &str, incarnation: u64) -> Member {
+    let node = NodeId::new(name).unwrap();
+    let joining = Joining {
+        node: node.clone(),
+        roles: Roles::one(Role::Ingester),
+        zone: Zone::new(zone).unwrap(),
+        address: Address::new(address).unwrap(),
+        incarnation: Incarnation(incarnation),
+        program: Program::this(),
+    };
+    let follower = Follower::start(cluster, node, &rulers.addresses, Dialer::default(), None, clock).await;
+    let caller = Caller::new(Dialer::default(), &rulers.addresses, follower.held().map());
+    let presence = Presence::start(Identity { cluster: cluster.into(), joining }, caller);
+    Member { presence, follower }
+}
+
+impl Member {
+    async fn wait_for_standing(&self, expected: &Standing) {
+        let mut standing = self.presence.standing();
+        let reached = tokio::time::timeout(PATIENCE, standing.wait_for(|standing| standing == expected)).await;
+        assert!(reached.is_ok(), "{:?}, not {expected:?}", self.presence.standing().borrow().clone());
+    }
+}
+
+fn state(map: &ClusterMap, name: &str) -> Option<NodeState> {
+    map.node(&NodeId::new(name).unwrap()).map(|node| node.state)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn three_rulers_create_a_cluster_that_survives_its_leader() {
+    let mut rulers = Rulers::start(3).await;
+    let leader = rulers.leader().await;
+    rulers.map(leader, "the cluster is created", |map| map.cluster().is_some()).await;
+    let mut members = Vec::new();
+    for (name, zone) in [("a", "z0"), ("b", "z1"), ("c", "z2")] {
+        members.push(member(&rulers, "c", name, zone, &format!("{name}:1"), 1).await);
+    }
+    for m in &members {
+        m.wait_for_standing(&Standing::Joined).await;
+    }
+    let map =
+        rulers.map(leader, "partitions are placed", |m| !m.groups().is_empty() && m.unplaced().count() == 0).await;
+    assert_eq!((map.groups().len(), map.partition_count()), (1, 64));
+    assert!(map.owners().all(|group| group == GroupId(0)));
+    // The rulers are members, too, and followers have the map.
+    for i in 0..3 {
+        rulers.map(i, "all rulers join", |map| (0..3).all(|i| state(map, &format!("ruler-{i}")).is_some())).await;
+    }
+    let version = rulers.ruler(leader).node().map().borrow().version();
+    let mut followed = members[0].follower.held().map();
+    tokio::time::timeout(PATIENCE, followed.wait_for(|map| map.version() >= version)).await.unwrap().unwrap();
+
+    // The nodes learn why they are refused.
+    let stranger = member(&rulers, "another", "x", "z0", "x:1", 1).await;
+    stranger.wait_for_standing(&Standing::Refused("this is cluster \"c\", not \"another\"".into())).await;
+    let reused = member(&rulers, "c", "a", "z0", "elsewhere:1", 2).await;
+    let in_use = "node id a is in use by the node at a:1 with directory 0000000000000001";
+    reused.wait_for_standing(&Standing::Refused(in_use.into())).await;
+    drop((stranger, reused));
+    let moved = member(&rulers, "c", "b", "z9", "b:1", 1).await;
+    moved
+        .wait_for_standing(&Standing::Refused("node b with directory 0000000000000001 is in zone z1, not z9".into()))
+        .await;
+    drop(moved);
+
+    // The leader stops. The others elect a new one, and the map and the states of the members do not change.
+    rulers.stop(leader).await;
+    let second = rulers.leader().await;
+    assert_ne!(second, leader);
+    let late = member(&rulers, "c", "d", "z1", "d:1", 1).await;
+    late.wait_for_standing(&Standing::Joined).await;
+    let map = rulers.map(second, "the stopped ruler is down", |map| {
+        state(map, &format!("ruler-{leader}")) == Some(NodeState::Down)
+    });
+    let map = map.await;
+    for name in ["a", "b", "c", "d"] {
+        assert_eq!(state(&map, name), Some(NodeState::Up), "{name}");
+    }
+    assert_eq!(map.groups().len(), 1, "d is a spare");
+
+    // The stopped ruler comes back as the same voter.
+    rulers.open(leader).await;
+    rulers.map(second, "it is up again", |map| state(map, &format!("ruler-{leader}")) == Some(NodeState::Up)).await;
+    // A node without heartbeats is down. A node that leaves has left.
+    late.presence.leave(Duration::from_secs(20)).await.unwrap();
+    rulers.map(second, "d has left", |map| state(map, "d") == Some(NodeState::Left)).await;
+    drop(members.pop());
+    rulers.map(second, "c is down", |map| state(map, "c") == Some(NodeState::Down)).await;
+    // A leader that loses its majority renews no leases, and does not count as a leader.
+    rulers.wait_for_leader_metric(second, 1).await;
+    for i in (0..3).filter(|i| *i != second) {
+        rulers.stop(i).await;
+    }
+    members[0].wait_for_standing(&Standing::Unanswered).await;
+    rulers.wait_for_leader_metric(second, 0).await;
+    rulers.stop_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_wiped_ruler_is_admitted_as_a_new_voter() {
+    let mut rulers = Rulers::start(3).await;
+    let leader = rulers.leader().await;
+    rulers.map(leader, "the cluster is created", |map| map.cluster().is_some()).await;
+    let wiped = (leader + 1) % 3;
+    rulers.map(wiped, "it has the map", |map| map.cluster().is_some()).await;
+    let old = rulers.ruler(wiped).node().peer().id;
+    rulers.stop(wiped).await;
+    std::fs::remove_dir_all(rulers.dirs.path().join(format!("{wiped}"))).unwrap();
+    rulers.open(wiped).await;
+    let new = rulers.ruler(wiped).node().peer().id;
+    assert_ne!(old, new);
+    rulers.map(wiped, "it has the map again", |map| map.cluster().is_some()).await;
+    let deadline = Instant::now() + PATIENCE;
+    loop {
+        let voters: Vec<_> = rulers.ruler(wiped).node().metrics().voters.iter().map(|voter| voter.id).collect();
+        if voters.len() == 3 && voters.contains(&new) && !voters.contains(&old) {
+            break;
+        }
+        assert!(Instant::now() < deadline, "{voters:?}");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    rulers.stop_all().await;
+}
+
+/// Lets a member answer with its map, as every node does, until the result is dropped.
+async fn serve_map(member: &Member, address: &str) -> watch::Sender<bool> {
+    let (running, stop) = watch::channel(false);
+    let mut routes = Routes::builder();
+    routes.add_service(MapService::server("c", member.follower.held(), stop.clone()));
+    let server = Server::bind(address, None, Limits::default()).await.unwrap();
+    drop(tokio::spawn(server.serve(routes.routes().into_axum_router(), stop)));
+    running
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_ruler_without_its_disk_restores_the_map_of_the_ingesters() {
+    let mut rulers = Rulers::start(1).await;
+    let (mut members, mut services) = (Vec::new(), Vec::new());
+    for (name, zone) in [("a", "z0"), ("b", "z1"), ("c", "z2")] {
+        let address = free_address().unwrap();
+        members.push(member(&rulers, "c", name, zone, &address, 1).await);
+        services.push(serve_map(members.last().unwrap(), &address).await);
+    }
+    let is_placed = |map: &Arc<ClusterMap>| !map.groups().is_empty() && map.unplaced().count() == 0;
+    let before = rulers.map(0, "partitions are placed", is_placed).await;
+    for member in &members {
+        let mut map = member.follower.held().map();
+        let current = map.wait_for(|map| map.version() >= before.version());
+        tokio::time::timeout(PATIENCE, current).await.unwrap().unwrap();
+    }
+    rulers.stop(0).await;
+    std::fs::remove_dir_all(rulers.dirs.path().join("0")).unwrap();
+    rulers.open(0).await;
+    let restored = rulers.map(0, "the map is restored", |map| !map.groups().is_empty()).await;
+    assert_eq!(restored.cluster(), before.cluster());
+    assert!(restored.version() > before.version());
+    let names = |map: &ClusterMap| {
+        let members = map.groups()[0].newest().members.iter().map(|member| member.replica.clone());
+        members.collect::<Vec<_>>()
+    };
+    assert_eq!(names(&restored), names(&before));
+    for member in &members {
+        member.wait_for_standing(&Standing::Joined).await;
+        let mut map = member.follower.held().map();
+        let current = map.wait_for(|map| map.version() >= restored.version());
+        tokio::time::timeout(PATIENCE, current).await.unwrap().unwrap();
+    }
+    rulers.stop_all().await;
+}

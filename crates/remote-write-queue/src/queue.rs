@@ -1,0 +1,306 @@
+//! The queue of a `remote_write` entry.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use config::{QueueConfig, RemoteWriteMessage};
+use model::{DurationMs, TimestampMs};
+use remote_write::SentItem;
+
+use crate::load::{self, Load, next_shards};
+use crate::response::{Outcome, Response};
+use crate::shard::{QueuedItem, Shard, Waiting};
+use crate::{Counts, Position};
+
+/// Minimum of `batch_send_deadline`, for which the configuration allows zero.
+const DEADLINE_MIN: Duration = Duration::from_millis(1);
+
+/// The time.
+#[derive(Clone, Copy, Debug)]
+pub struct Now {
+    /// Time since some start. Never goes back.
+    pub elapsed: Duration,
+    /// The wall clock, for the age of samples and dates in responses.
+    pub wall: TimestampMs,
+}
+
+/// A request to send. [`Queue::answered`] takes the response.
+#[derive(Clone, Debug)]
+pub struct Request {
+    pub shard: usize,
+    pub items: Arc<Vec<SentItem>>,
+    /// Number of earlier attempts to send it.
+    pub attempt: u32,
+}
+
+/// What has happened since the last report.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Report {
+    /// Sent in requests, each attempt counted.
+    pub sent: Counts,
+    /// Sent again.
+    pub retried: Counts,
+    /// Refused for good, or not written as far as the store says.
+    pub failed: Counts,
+    /// Dropped because of `sample_age_limit`.
+    pub too_old: Counts,
+    /// The newest timestamp of finished requests, in ms.
+    pub newest_sent: Option<i64>,
+}
+
+pub struct Queue {
+    config: QueueConfig,
+    message: RemoteWriteMessage,
+    deadline: Duration,
+    shards: Vec<Shard>,
+    /// Differs from the length of `shards` while the queue waits for open requests before it changes the shards.
+    shards_wanted: usize,
+    /// As calculated from the load, without minimum and maximum.
+    shards_desired: f64,
+    waiting: usize,
+    pending: Counts,
+    /// Number of samples that are not finished, by their position in the log.
+    unfinished: BTreeMap<Position, usize>,
+    /// Where reading the log continues.
+    next: Position,
+    is_flushing: bool,
+    load: Load,
+    /// When the number of shards was last calculated.
+    calculated: Duration,
+    /// When a request was last finished.
+    finished_at: Option<Duration>,
+    report: Report,
+}
+
+impl Queue {
+    /// Creates a queue for the log from `next` on.
+    pub fn new(config: QueueConfig, message: RemoteWriteMessage, next: Position, now: Now) -> Queue {
+        let shards = config.shards_min;
+        Queue {
+            deadline: config.batch_send_deadline.to_std().max(DEADLINE_MIN),
+            message,
+            shards: (0..shards).map(|_| Shard::new(now.elapsed)).collect(),
+            shards_wanted: shards,
+            shards_desired: shards as f64,
+            config,
+            waiting: 0,
+            pending: Counts::default(),
+            unfinished: BTreeMap::new(),
+            next,
+            is_flushing: false,
+            load: Load::default(),
+            calculated: now.elapsed,
+            finished_at: None,
+            report: Report::default(),
+        }
+    }
+
+    /// Whether more may be read from the log. One read can exceed the capacity.
+    pub fn has_room(&self) -> bool {
+        self.waiting < self.config.capacity.saturating_mul(self.shards.len())
+    }
+
+    /// Adds samples of the log's record at `position`.
+    pub fn push(&mut self, now: Now, position: Position, items: Vec<QueuedItem>) {
+        if items.is_empty() {
+            return;
+        }
+        *self.unfinished.entry(position).or_default() += items.len();
+        self.waiting += items.len();
+        self.load.read(items.len());
+        for queued in items {
+            self.pending += Counts::of(&queued.item);
+            self.assign(now.elapsed, (position, queued));
+        }
+    }
+
+    /// Everything before `next` was read from the log.
+    pub fn read_to(&mut self, next: Position) {
+        self.next = next;
+    }
+
+    /// Where reading the log continues.
+    pub fn next(&self) -> Position {
+        self.next
+    }
+
+    /// The first position of the log that is still needed: everything before it was delivered or dropped.
+    pub fn needed_from(&self) -> Position {
+        self.unfinished.keys().next().copied().unwrap_or(self.next)
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.unfinished.is_empty()
+    }
+
+    /// Numbers of samples that wait or are on their way.
+    pub fn pending(&self) -> Counts {
+        self.pending
+    }
+
+    pub fn shard_count(&self) -> usize {
+        self.shards.len()
+    }
+
+    /// The number of shards that the load needs, which may be less than the minimum or more than the maximum.
+    pub fn shards_desired(&self) -> f64 {
+        self.shards_desired
+    }
+
+    /// Sends what waits at once, because the queue ends.
+    pub fn flush(&mut self) {
+        self.is_flushing = true;
+    }
+
+    /// Returns what has happened since the last call.
+    pub fn take_report(&mut self) -> Report {
+        std::mem::take(&mut self.report)
+    }
+
+    /// Returns a request that is due. Call it until it returns `None`.
+    pub fn next_request(&mut self, now: Now) -> Option<Request> {
+        if self.shards_wanted != self.shards.len() && self.shards.iter().all(|shard| shard.request.is_none()) {
+            self.change_shards(now.elapsed);
+        }
+        (0..self.shards.len()).find_map(|shard| self.request_of(shard, now))
+    }
+
+    /// When [`Queue::next_request`] may return something without a response or new samples; `None` if never.
+    pub fn wake_at(&self) -> Option<Duration> {
+        let retries = self.shards.iter().filter_map(|shard| shard.request.as_ref()?.next_attempt);
+        let due = self.shards.iter().filter_map(|shard| shard.due_at(self.deadline));
+        // Until the shards have changed, no request starts.
+        let is_changing = self.shards_wanted != self.shards.len();
+        retries.chain(due.filter(|_| !is_changing)).min()
+    }
+
+    /// Takes the response to the request of a shard; `None` if there was none.
+    pub fn answered(&mut self, now: Now, shard: usize, response: Option<&Response>) -> Outcome {
+        let outcome =
+            response.map_or(Outcome::Retry(None), |response| response.outcome(self.config.retry_on_http_429, now.wall));
+        let Some(open) = self.shards[shard].request.as_mut() else { return outcome };
+        if let Some(written) = response.and_then(Response::written) {
+            *open.written.get_or_insert_default() += written;
+        }
+        if let Outcome::Retry(requested) = outcome {
+            open.next_attempt = Some(now.elapsed + open.backoff.pause(requested));
+            return outcome;
+        }
+        let all = Counts::of_all(&open.items);
+        let written = match (open.written, self.message) {
+            (Some(written), _) => written,
+            // Receivers of 1.0 need not say what they have written.
+            (None, RemoteWriteMessage::V1) if outcome == Outcome::Delivered => all,
+            (None, _) => Counts::default(),
+        };
+        self.report.failed += all - written;
+        self.load.sent(open.items.len(), now.elapsed.saturating_sub(open.sent_at));
+        self.finished_at = Some(now.elapsed);
+        self.close(shard, now.elapsed);
+        outcome
+    }
+
+    /// Calculates the number of shards every 10 seconds. `delay` says how far the newest sample that was sent is behind
+    /// the newest one that was stored.
+    pub fn adapt(&mut self, now: Now, delay: Duration) {
+        if now.elapsed.saturating_sub(self.calculated) < load::TICK {
+            return;
+        }
+        self.calculated = now.elapsed;
+        self.load.tick();
+        let Some(desired) = self.load.shards(delay.as_secs_f64()) else { return };
+        self.shards_desired = desired;
+        // While the store does not answer, the averages say nothing about it.
+        let is_sending = self.finished_at.is_some_and(|at| now.elapsed.saturating_sub(at) <= self.deadline * 2);
+        if is_sending && self.shards_wanted == self.shards.len() {
+            let next = next_shards(self.shards.len(), desired, delay.as_secs_f64());
+            self.shards_wanted = next.clamp(self.config.shards_min, self.config.shards_max);
+        }
+    }
+
+    fn assign(&mut self, now: Duration, item: Waiting) {
+        let shard = item.1.key % self.shards.len() as u64;
+        self.shards[usize::try_from(shard).expect("less than the number of shards")].push(now, self.deadline, item);
+    }
+
+    /// Distributes the waiting samples over another number of shards. Samples of a series stay in order, because they
+    /// come from one shard and no request is open.
+    fn change_shards(&mut self, now: Duration) {
+        let old = std::mem::take(&mut self.shards);
+        self.shards = (0..self.shards_wanted).map(|_| Shard::new(now)).collect();
+        for item in old.into_iter().flat_map(|shard| shard.waiting) {
+            self.assign(now, item);
+        }
+    }
+
+    /// Returns the next attempt of the shard's open request, or starts one if that is due.
+    fn request_of(&mut self, n: usize, now: Now) -> Option<Request> {
+        loop {
+            let is_changing = self.shards_wanted != self.shards.len();
+            let shard = &mut self.shards[n];
+            let open = match &mut shard.request {
+                Some(open) => {
+                    open.next_attempt.filter(|at| *at <= now.elapsed)?;
+                    open.attempt += 1;
+                    open
+                }
+                None => {
+                    let is_due = shard.due_at(self.deadline)? <= now.elapsed;
+                    let is_full = shard.waiting.len() >= self.config.samples_per_send_max;
+                    if is_changing || !(is_due || is_full || self.is_flushing) {
+                        return None;
+                    }
+                    let waiting = shard.waiting.len();
+                    shard.open(now.elapsed, &self.config);
+                    self.waiting -= waiting - shard.waiting.len();
+                    shard.request.as_mut()?
+                }
+            };
+            let limit = self.config.sample_age_limit;
+            let (too_old, positions) =
+                open.retain(|item| limit == DurationMs::ZERO || item.timestamp >= (now.wall - limit).0);
+            if !open.items.is_empty() {
+                open.next_attempt = None;
+                let counts = Counts::of_all(&open.items);
+                self.report.sent += counts;
+                if open.attempt > 0 {
+                    self.report.retried += counts;
+                }
+                let request = Request { shard: n, items: Arc::clone(&open.items), attempt: open.attempt };
+                self.drop_old(too_old, &positions);
+                return Some(request);
+            }
+            self.drop_old(too_old, &positions);
+            self.close(n, now.elapsed);
+        }
+    }
+
+    fn drop_old(&mut self, counts: Counts, positions: &[Position]) {
+        self.report.too_old += counts;
+        self.finish(counts, positions);
+    }
+
+    fn close(&mut self, shard: usize, now: Duration) {
+        if let Some(open) = self.shards[shard].close(now) {
+            let newest = open.items.iter().map(|item| item.timestamp).max();
+            self.report.newest_sent = self.report.newest_sent.max(newest);
+            self.finish(Counts::of_all(&open.items), &open.positions);
+        }
+    }
+
+    fn finish(&mut self, counts: Counts, positions: &[Position]) {
+        self.pending = self.pending - counts;
+        for position in positions {
+            if let Some(left) = self.unfinished.get_mut(position) {
+                *left -= 1;
+                if *left == 0 {
+                    self.unfinished.remove(position);
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,160 @@
+use harness::Random;
+use model::{Labels, SampleValue};
+use remote_write::SentValue;
+
+use super::*;
+
+fn config(text: &str) -> QueueConfig {
+    let text = format!("remote_write: [{{url: 'http://h', queue_config: {{{text}}}}}]");
+    config::parse(&text, "", &config::Defaults::default(), &|_| None).unwrap().remote_write.remove(0).queue
+}
+
+fn at(ms: u64) -> Now {
+    Now { elapsed: Duration::from_millis(ms), wall: TimestampMs(ms.cast_signed()) }
+}
+
+fn queue(text: &str) -> Queue {
+    Queue::new(config(text), RemoteWriteMessage::V1, 1, at(0))
+}
+
+fn item(key: u64, timestamp: i64) -> QueuedItem {
+    let labels = Labels::from_pairs([("key", key.to_string().as_str())]).unwrap();
+    QueuedItem { key, item: SentItem { labels, timestamp, value: SentValue::Sample(SampleValue::Float(0.0)) } }
+}
+
+fn push(queue: &mut Queue, now: Now, position: Position, items: Vec<QueuedItem>) {
+    queue.push(now, position, items);
+    queue.read_to(position + 1);
+}
+
+fn times(request: Option<Request>) -> Vec<i64> {
+    request.iter().flat_map(|request| request.items.iter().map(|item| item.timestamp)).collect()
+}
+
+fn response(status: u16) -> Response {
+    Response { status, ..Response::default() }
+}
+
+#[test]
+fn full_requests_leave_at_once_and_the_rest_at_the_deadline() {
+    let mut queue = queue("max_samples_per_send: 3, batch_send_deadline: 2s");
+    push(&mut queue, at(5000), 1, (0..5).map(|time| item(0, time)).collect());
+    assert_eq!(times(queue.next_request(at(5000))), [0, 1, 2]);
+    assert_eq!(queue.next_request(at(5000)).map(|r| r.attempt), None, "one request at a time");
+    assert_eq!(queue.answered(at(5100), 0, Some(&response(204))), Outcome::Delivered);
+    assert_eq!(queue.needed_from(), 1);
+    assert_eq!(queue.wake_at(), Some(Duration::from_millis(7100)));
+    assert!(queue.next_request(at(7099)).is_none());
+    assert_eq!(times(queue.next_request(at(7100))), [3, 4]);
+    queue.answered(at(7200), 0, Some(&response(400)));
+    assert_eq!((queue.needed_from(), queue.is_empty(), queue.pending()), (2, true, Counts::default()));
+    let report = queue.take_report();
+    assert_eq!((report.sent.samples, report.failed.samples, report.newest_sent), (5, 2, Some(4)));
+    // Intervals follow each other from the last request on.
+    push(&mut queue, at(10_000), 2, vec![item(0, 9)]);
+    assert_eq!(queue.wake_at(), Some(Duration::from_millis(11_200)));
+    queue.flush();
+    assert_eq!(times(queue.next_request(at(10_000))), [9], "a queue that ends does not wait");
+}
+
+#[test]
+fn a_failing_request_is_repeated_without_samples_that_became_too_old() {
+    let mut queue = queue("batch_send_deadline: 1s, min_backoff: 500ms, max_backoff: 800ms, sample_age_limit: 2s");
+    push(&mut queue, at(0), 1, vec![item(0, 0)]);
+    push(&mut queue, at(0), 2, vec![item(0, 900)]);
+    assert_eq!(times(queue.next_request(at(1000))), [0, 900]);
+    queue.answered(at(1000), 0, None);
+    assert_eq!(queue.wake_at(), Some(Duration::from_millis(1500)));
+    let second = queue.next_request(at(1500)).unwrap();
+    assert_eq!(second.attempt, 1);
+    assert_eq!(times(Some(second)), [0, 900]);
+    queue.answered(at(1500), 0, Some(&response(503)));
+    assert_eq!(times(queue.next_request(at(2300))), [900]);
+    assert_eq!(queue.needed_from(), 2);
+    queue.answered(at(2300), 0, Some(&response(503)));
+    assert!(queue.next_request(at(3100)).is_none(), "nothing is left of the request");
+    assert_eq!((queue.needed_from(), queue.is_empty()), (3, true));
+    let report = queue.take_report();
+    assert_eq!((report.sent.samples, report.retried.samples, report.too_old.samples), (5, 3, 2));
+}
+
+#[test]
+fn the_store_says_what_it_has_written() {
+    let written = |text: &str| Response { status: 204, samples_written: text.to_owned(), ..Response::default() };
+    for (message, response, failed) in [
+        (RemoteWriteMessage::V1, written(""), 0),
+        (RemoteWriteMessage::V1, written("0"), 2),
+        (RemoteWriteMessage::V2, written(""), 2),
+        (RemoteWriteMessage::V2, written("many"), 2),
+        (RemoteWriteMessage::V2, written("1"), 1),
+        (RemoteWriteMessage::V2, written("2"), 0),
+        (RemoteWriteMessage::V2, Response { status: 400, ..written("1") }, 1),
+    ] {
+        let mut queue = Queue::new(config(""), message, 1, at(0));
+        push(&mut queue, at(0), 1, vec![item(0, 1), item(0, 2)]);
+        queue.next_request(at(9000)).unwrap();
+        queue.answered(at(9000), 0, Some(&response));
+        assert_eq!(queue.take_report().failed.samples, failed, "{message:?} {response:?}");
+        assert!(queue.is_empty(), "a request with a final response is not repeated");
+    }
+}
+
+#[test]
+fn an_exemplar_stays_with_its_sample() {
+    let mut queue = queue("max_samples_per_send: 2");
+    let exemplar = |key, timestamp| {
+        let mut queued = item(key, timestamp);
+        queued.item.value = SentValue::Exemplar { labels: Labels::empty(), value: 0.0 };
+        queued
+    };
+    push(&mut queue, at(0), 1, vec![item(0, 1), item(0, 2), exemplar(0, 2)]);
+    assert_eq!(times(queue.next_request(at(0))), [1]);
+    queue.answered(at(0), 0, Some(&response(204)));
+    assert_eq!(times(queue.next_request(at(0))), [2, 2]);
+}
+
+/// Random responses and loads. Samples of a series must leave in order, none may get lost, and the remembered position
+/// must never be after a sample that is still needed.
+#[test]
+fn samples_of_a_series_stay_in_order_whatever_the_store_answers() {
+    for seed in 0..30 {
+        let mut random = Random::new(seed);
+        let mut queue = queue("max_samples_per_send: 5, capacity: 40, max_shards: 8, batch_send_deadline: 100ms");
+        let (mut open, mut next) = (Vec::<(u64, Request)>::new(), 1_u64);
+        let mut newest = [0; 20];
+        let (mut delivered, mut shard_counts) = (0, std::collections::BTreeSet::new());
+        for ms in (0..400_000).step_by(50) {
+            let now = at(ms);
+            if queue.has_room() && ms < 300_000 {
+                let items: Vec<QueuedItem> = (0..random.below(20)).map(|key| item(key, next.cast_signed())).collect();
+                push(&mut queue, now, next, items);
+                next += 1;
+            }
+            while let Some(request) = queue.next_request(now) {
+                open.push((ms + random.below(600), request));
+            }
+            shard_counts.insert(queue.shard_count());
+            let (done, waiting) = open.into_iter().partition(|(until, _)| *until <= ms);
+            open = waiting;
+            for (_, request) in done {
+                let status = random.pick(&[204, 204, 204, 204, 503]);
+                if status == 204 {
+                    for item in request.items.iter() {
+                        let key: usize = item.labels.get("key").unwrap().parse().unwrap();
+                        assert!(newest[key] < item.timestamp, "seed {seed}: series {key} at {ms} ms");
+                        assert!(queue.needed_from() <= item.timestamp.cast_unsigned(), "seed {seed}");
+                        newest[key] = item.timestamp;
+                        delivered += 1;
+                    }
+                }
+                queue.answered(now, request.shard, Some(&response(status)));
+            }
+            let delay = if ms < 200_000 { 20 } else { 0 };
+            queue.adapt(now, Duration::from_secs(delay));
+        }
+        let report = queue.take_report();
+        assert!(queue.is_empty() && queue.needed_from() == next, "seed {seed}");
+        assert_eq!(report.sent.samples - report.retried.samples, delivered, "seed {seed}");
+        assert!(shard_counts.len() > 1, "seed {seed}: the number of shards changes with the load");
+    }
+}

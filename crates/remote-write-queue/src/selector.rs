@@ -1,0 +1,259 @@
+//! Selects the samples of logged batches that are sent, and gives them the labels that the store gets.
+
+use std::collections::{HashMap, HashSet};
+use std::hash::{BuildHasher, Hash, Hasher};
+
+use batch::{Batch, Column};
+use config::{RemoteWriteConfig, RemoteWriteMessage};
+use foldhash::fast::FixedState;
+use model::{Labels, LabelsBuilder, SampleValue, SeriesId, TenantId, TimestampMs};
+use relabel::{Rule, Verdict};
+use remote_write::{SentItem, SentValue};
+
+use crate::{Counts, QueuedItem};
+
+/// Series without samples for this time are forgotten, at the latest after twice as long. Their labels are looked up
+/// again when they return. The head forgets series after a longer time.
+const FORGET_AFTER_MS: i64 = 2 * 3_600_000;
+
+/// Settings of a [`Selector`].
+#[derive(Clone, Debug)]
+pub struct Selection {
+    external_labels: Labels,
+    rules: Vec<Rule>,
+    sends_exemplars: bool,
+    sends_histograms: bool,
+    message: RemoteWriteMessage,
+}
+
+impl Selection {
+    /// The error is a message for the user.
+    pub fn new(config: &RemoteWriteConfig, external_labels: &Labels) -> Result<Selection, String> {
+        Ok(Selection {
+            external_labels: external_labels.clone(),
+            rules: relabel::compile(&config.write_relabel_configs)?,
+            sends_exemplars: config.send_exemplars,
+            sends_histograms: config.send_native_histograms,
+            message: config.message,
+        })
+    }
+
+    /// The labels that the store gets; `None` if a rule drops the series. Labels of the series win over external ones.
+    fn relabel(&self, labels: &Labels) -> Option<Labels> {
+        if self.external_labels.is_empty() && self.rules.is_empty() {
+            return Some(labels.clone());
+        }
+        let mut builder = LabelsBuilder::from_labels(labels);
+        for external in &self.external_labels {
+            if builder.get(external.name).is_empty() {
+                builder.set(external.name, external.value);
+            }
+        }
+        if relabel::process(&self.rules, &mut builder) == Verdict::Drop {
+            return None;
+        }
+        // A rule can create a label without a name, which no store accepts.
+        builder.del("");
+        Some(builder.build())
+    }
+}
+
+/// Samples that are not sent, by reason.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Dropped {
+    /// A rule drops their series.
+    pub by_rules: Counts,
+    /// The labels of their series are no longer known.
+    pub unknown_series: Counts,
+    /// Histograms with custom buckets, which remote write 1.0 cannot express.
+    pub custom_buckets: Counts,
+}
+
+/// The result for a batch.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Selected {
+    pub items: Vec<QueuedItem>,
+    /// Everything in the batch, sent or not.
+    pub read: Counts,
+    pub dropped: Dropped,
+}
+
+/// A series whose labels are known.
+struct Series {
+    /// `None` if a rule drops the series.
+    labels: Option<Labels>,
+    /// Samples are sent in this order. Similar series are next to each other, which compresses better.
+    rank: u64,
+    /// A hash of the last exemplar. Pages repeat exemplars until there is a new one.
+    exemplar: Option<u64>,
+}
+
+type SeriesMap = HashMap<SeriesId, Series, FixedState>;
+
+pub struct Selector {
+    selection: Selection,
+    /// Older samples are not sent.
+    since: TimestampMs,
+    /// Series with samples since the last rotation.
+    series: SeriesMap,
+    /// Series with samples only before it.
+    older: SeriesMap,
+    /// The newest timestamp at the last rotation, in ms.
+    rotated_at: i64,
+    next_rank: u64,
+}
+
+impl Selector {
+    /// Samples before `since` are not sent.
+    pub fn new(selection: Selection, since: TimestampMs) -> Selector {
+        Selector {
+            selection,
+            since,
+            series: SeriesMap::default(),
+            older: SeriesMap::default(),
+            rotated_at: i64::MIN,
+            next_rank: 0,
+        }
+    }
+
+    /// Selects what is sent of a batch. `definitions` returns the labels of series that the batch does not define, as
+    /// far as they are known. Only the tenant without a name has samples to send.
+    pub fn select(&mut self, batch: &Batch, definitions: impl Fn(&[SeriesId]) -> Vec<(SeriesId, Labels)>) -> Selected {
+        let mut selected = Selected::default();
+        if batch.tenant().as_str() != TenantId::ANONYMOUS {
+            return selected;
+        }
+        self.rotate(batch);
+        self.define(batch, definitions);
+        let mut ranked = Vec::with_capacity(batch.sample_count());
+        for column in batch.sections().flat_map(|section| section.columns()) {
+            match column {
+                Column::Floats(floats) => floats.for_each_run(|id, samples| {
+                    for (timestamp, value) in samples {
+                        let value = SentValue::Sample(SampleValue::Float(value));
+                        self.take(id, timestamp, value, &mut selected, &mut ranked);
+                    }
+                }),
+                Column::Histograms(histograms) => {
+                    for entry in histograms {
+                        let value = SentValue::Sample(entry.value);
+                        self.take(entry.id, entry.timestamp, value, &mut selected, &mut ranked);
+                    }
+                }
+                Column::Exemplars(exemplars) => {
+                    for entry in exemplars {
+                        let value = SentValue::Exemplar { labels: entry.labels.to_labels(), value: entry.value };
+                        self.take(entry.id, entry.timestamp, value, &mut selected, &mut ranked);
+                    }
+                }
+                Column::Definitions(_) | Column::Metadata(_) => {}
+            }
+        }
+        // Stable, so that samples of a series stay in order and exemplars follow them.
+        ranked.sort_by_key(|(rank, _)| *rank);
+        selected.items = ranked.into_iter().map(|(_, item)| item).collect();
+        selected
+    }
+
+    fn take(
+        &mut self,
+        id: SeriesId,
+        timestamp: i64,
+        value: SentValue,
+        selected: &mut Selected,
+        ranked: &mut Vec<(u64, QueuedItem)>,
+    ) {
+        let is_custom = match &value {
+            SentValue::Sample(SampleValue::Histogram(h)) => h.uses_custom_buckets(),
+            SentValue::Sample(SampleValue::FloatHistogram(h)) => h.is_custom(),
+            SentValue::Sample(SampleValue::Float(_)) | SentValue::Exemplar { .. } => false,
+        };
+        let (count, is_sent) = match &value {
+            SentValue::Sample(SampleValue::Float(_)) => (Counts::SAMPLE, timestamp >= self.since.0),
+            SentValue::Sample(_) => (Counts::HISTOGRAM, self.selection.sends_histograms && timestamp >= self.since.0),
+            // The exemplar of a new sample may be old.
+            SentValue::Exemplar { .. } => (Counts::EXEMPLAR, self.selection.sends_exemplars),
+        };
+        selected.read += count;
+        if !is_sent {
+            return;
+        }
+        let Some(series) = self.series.get_mut(&id) else {
+            selected.dropped.unknown_series += count;
+            return;
+        };
+        let Some(labels) = &series.labels else {
+            selected.dropped.by_rules += count;
+            return;
+        };
+        if is_custom && self.selection.message == RemoteWriteMessage::V1 {
+            selected.dropped.custom_buckets += count;
+            return;
+        }
+        if let SentValue::Exemplar { labels, value } = &value {
+            let hash = exemplar_hash(labels, *value);
+            if series.exemplar.replace(hash) == Some(hash) {
+                return;
+            }
+        }
+        let item = SentItem { labels: labels.clone(), timestamp, value };
+        ranked.push((series.rank, QueuedItem { key: id.0 as u64, item }));
+    }
+
+    /// Forgets series that had no samples for a long time.
+    fn rotate(&mut self, batch: &Batch) {
+        let Some((_, newest)) = batch.time_bounds() else { return };
+        if newest.saturating_sub(self.rotated_at) >= FORGET_AFTER_MS {
+            self.older = std::mem::take(&mut self.series);
+            self.rotated_at = newest;
+        }
+    }
+
+    /// Makes all series of the batch known.
+    fn define(&mut self, batch: &Batch, definitions: impl Fn(&[SeriesId]) -> Vec<(SeriesId, Labels)>) {
+        let (mut found, mut unknown) = (HashMap::new(), HashSet::new());
+        for column in batch.sections().flat_map(|section| section.columns()) {
+            match column {
+                Column::Definitions(defined) => {
+                    for definition in defined.filter(|definition| !self.knows(definition.id)) {
+                        found.insert(definition.id, definition.labels.to_labels());
+                    }
+                }
+                Column::Floats(floats) => unknown.extend(floats.ids().filter(|id| !self.knows(*id))),
+                Column::Histograms(all) => unknown.extend(all.map(|entry| entry.id).filter(|id| !self.knows(*id))),
+                Column::Exemplars(all) => unknown.extend(all.map(|entry| entry.id).filter(|id| !self.knows(*id))),
+                Column::Metadata(_) => {}
+            }
+        }
+        let unknown: Vec<SeriesId> = unknown.into_iter().filter(|id| !found.contains_key(id)).collect();
+        if !unknown.is_empty() {
+            found.extend(definitions(&unknown));
+        }
+        let mut found: Vec<(SeriesId, Labels)> = found.into_iter().collect();
+        found.sort_by(|(_, a), (_, b)| a.cmp(b));
+        for (id, labels) in found {
+            self.next_rank += 1;
+            let series = Series { labels: self.selection.relabel(&labels), rank: self.next_rank, exemplar: None };
+            self.series.insert(id, series);
+        }
+    }
+
+    fn knows(&mut self, id: SeriesId) -> bool {
+        if self.series.contains_key(&id) {
+            return true;
+        }
+        let Some(series) = self.older.remove(&id) else { return false };
+        self.series.insert(id, series);
+        true
+    }
+}
+
+fn exemplar_hash(labels: &Labels, value: f64) -> u64 {
+    let mut hasher = FixedState::default().build_hasher();
+    labels.as_packed().hash(&mut hasher);
+    value.to_bits().hash(&mut hasher);
+    hasher.finish()
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,163 @@
+//! Remembers up to which position of the log each entry has sent everything, in a file.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use disk::Disk;
+use parking_lot::Mutex;
+use remote_write_queue::Position;
+use serde::{Deserialize, Serialize};
+
+/// Identifies an entry of `remote_write` through reloads and restarts.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct EntryId {
+    /// The name in the configuration. May be empty.
+    pub(crate) name: String,
+    /// The URL without password.
+    pub(crate) url: String,
+    /// Number of earlier entries with the same name and URL.
+    #[serde(default)]
+    pub(crate) index: usize,
+}
+
+/// What is remembered of an entry.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Remembered {
+    #[serde(flatten)]
+    pub(crate) id: EntryId,
+    /// Everything before this position was delivered or dropped.
+    pub(crate) next: Position,
+    /// When the entry was added, in ms. Older samples are not sent.
+    pub(crate) since: i64,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Content {
+    entries: Vec<Remembered>,
+}
+
+pub(crate) struct Positions {
+    disk: Arc<dyn Disk>,
+    folder: PathBuf,
+    state: Mutex<State>,
+    /// Held while the file is written.
+    writing: Mutex<()>,
+}
+
+#[derive(Default)]
+struct State {
+    entries: Vec<Remembered>,
+    has_changed: bool,
+}
+
+const FILE: &str = "remote_write.json";
+const NEW_FILE: &str = "remote_write.json.tmp";
+
+impl Positions {
+    /// Reads the file in `folder`, if it exists. Fails if it cannot be read or is damaged.
+    pub(crate) fn open(disk: Arc<dyn Disk>, folder: &Path) -> std::io::Result<Positions> {
+        let entries = match disk.open(&folder.join(FILE)) {
+            Err(e) if e.kind() == std::io::ErrorKind::NotFound => Vec::new(),
+            Err(e) => return Err(e),
+            Ok(file) => {
+                let len = usize::try_from(file.len()?).map_err(std::io::Error::other)?;
+                serde_json::from_slice::<Content>(&file.bytes(0, len)?)?.entries
+            }
+        };
+        Ok(Positions::new(disk, folder, entries))
+    }
+
+    /// Starts without remembered positions.
+    pub(crate) fn empty(disk: Arc<dyn Disk>, folder: &Path) -> Positions {
+        Positions::new(disk, folder, Vec::new())
+    }
+
+    fn new(disk: Arc<dyn Disk>, folder: &Path, entries: Vec<Remembered>) -> Positions {
+        let state = Mutex::new(State { entries, has_changed: false });
+        Positions { disk, folder: folder.to_owned(), state, writing: Mutex::default() }
+    }
+
+    pub(crate) fn all(&self) -> Vec<Remembered> {
+        self.state.lock().entries.clone()
+    }
+
+    /// Replaces what is remembered of an entry.
+    pub(crate) fn set(&self, remembered: Remembered) {
+        let mut state = self.state.lock();
+        match state.entries.iter_mut().find(|entry| entry.id == remembered.id) {
+            Some(entry) if *entry == remembered => return,
+            Some(entry) => *entry = remembered,
+            None => state.entries.push(remembered),
+        }
+        state.has_changed = true;
+    }
+
+    pub(crate) fn remove(&self, id: &EntryId) {
+        let mut state = self.state.lock();
+        let count = state.entries.len();
+        state.entries.retain(|entry| entry.id != *id);
+        state.has_changed |= state.entries.len() != count;
+    }
+
+    /// Whether there is something to save.
+    pub(crate) fn have_changed(&self) -> bool {
+        self.state.lock().has_changed
+    }
+
+    /// Writes the file if something has changed. Blocks the thread.
+    pub(crate) fn save(&self) -> std::io::Result<()> {
+        let _one_at_a_time = self.writing.lock();
+        let content = {
+            let mut state = self.state.lock();
+            if !std::mem::take(&mut state.has_changed) {
+                return Ok(());
+            }
+            Content { entries: state.entries.clone() }
+        };
+        let written = self.write(&serde_json::to_vec(&content)?);
+        if written.is_err() {
+            self.state.lock().has_changed = true;
+        }
+        written
+    }
+
+    /// Replaces the file, so that a crash leaves the old or the new one.
+    fn write(&self, bytes: &[u8]) -> std::io::Result<()> {
+        let new = self.folder.join(NEW_FILE);
+        let file = self.disk.create(&new)?;
+        file.write_at(bytes, 0)?;
+        file.sync()?;
+        self.disk.rename(&new, &self.folder.join(FILE))?;
+        self.disk.sync_dir(&self.folder)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use disk::SimDisk;
+
+    use super::*;
+
+    fn remembered(name: &str, next: Position) -> Remembered {
+        Remembered { id: EntryId { name: name.into(), url: "http://h".into(), index: 0 }, next, since: 5 }
+    }
+
+    #[test]
+    fn positions_survive_a_restart_and_damage_is_an_error() {
+        let (disk, folder) = (SimDisk::new(), Path::new("/data"));
+        disk.create_dir_all(folder).unwrap();
+        let positions = Positions::open(Arc::new(disk.clone()), folder).unwrap();
+        assert_eq!(positions.all(), []);
+        for remembered in [remembered("a", 1), remembered("b", 2), remembered("a", 3)] {
+            positions.set(remembered);
+        }
+        positions.save().unwrap();
+        let again = Positions::open(Arc::new(disk.clone()), folder).unwrap();
+        assert_eq!(again.all(), [remembered("a", 3), remembered("b", 2)]);
+        again.remove(&remembered("a", 0).id);
+        again.save().unwrap();
+        assert_eq!(Positions::open(Arc::new(disk.clone()), folder).unwrap().all(), [remembered("b", 2)]);
+        disk.open(&folder.join(FILE)).unwrap().write_at(b"x", 0).unwrap();
+        assert!(Positions::open(Arc::new(disk), folder).is_err());
+    }
+}

@@ -1,0 +1,414 @@
+//! The task of an entry of `remote_write`.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use config::{MetadataConfig, RemoteWriteConfig, RemoteWriteMessage};
+use futures::StreamExt;
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use model::{Labels, TimestampMs};
+use remote_write::{compress, encode_v1, encode_v2};
+use remote_write_queue::{Now, Outcome, Position, Queue, Request, Selection, Selector};
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tracing::{error, info, warn};
+
+use crate::failure_log::FailureLog;
+use crate::forwarder::{Clock, Options};
+use crate::metadata::send_metadata;
+use crate::metrics::{EntryMetrics, ForwarderMetrics, Reason};
+use crate::positions::{EntryId, Positions, Remembered};
+use crate::reader::{Read, Reader};
+use crate::sample_log::SampleLog;
+use crate::transport::{Post, PostError, Posted};
+
+/// Minimum time between two reads of the log, so that many small batches are read together.
+const READ_INTERVAL: Duration = Duration::from_millis(20);
+/// Pause after a failed read.
+const READ_RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// How often the position, the number of shards and the metrics are updated.
+const UPKEEP_INTERVAL: Duration = Duration::from_secs(1);
+/// How often the size of the waiting log is compared with the limit.
+const LIMIT_INTERVAL: Duration = Duration::from_secs(10);
+
+/// An entry's settings. They change at a reload.
+pub(crate) struct Settings {
+    pub(crate) id: EntryId,
+    /// The name for metrics and the log.
+    pub(crate) remote_name: String,
+    pub(crate) config: RemoteWriteConfig,
+    pub(crate) external_labels: Labels,
+    pub(crate) selection: Selection,
+    pub(crate) post: Arc<dyn Post>,
+}
+
+/// What the task of an entry is to do.
+#[derive(Clone)]
+pub(crate) enum Order {
+    Send(Arc<Settings>),
+    /// The entry is gone from the configuration. What waits is sent, and the position forgotten.
+    Remove,
+    /// The process stops. What waits is sent. The next process continues after that.
+    Stop,
+}
+
+/// What all tasks share.
+#[derive(Clone)]
+pub(crate) struct Shared {
+    pub(crate) log: Arc<dyn SampleLog>,
+    pub(crate) positions: Arc<Positions>,
+    pub(crate) metrics: ForwarderMetrics,
+    pub(crate) clock: Clock,
+    pub(crate) options: Options,
+}
+
+/// An entry while its settings stay the same.
+pub(crate) struct Entry {
+    pub(crate) config: RemoteWriteConfig,
+    pub(crate) log: Arc<dyn SampleLog>,
+    pub(crate) metrics: EntryMetrics,
+    pub(crate) failures: FailureLog,
+    pub(crate) clock: Clock,
+    post: Arc<dyn Post>,
+}
+
+/// Runs an entry until it is removed or the process stops.
+pub(crate) async fn run(shared: Shared, mut remembered: Remembered, mut orders: watch::Receiver<Order>) {
+    loop {
+        let order = orders.borrow_and_update().clone();
+        let settings = match order {
+            Order::Send(settings) => settings,
+            Order::Stop => return,
+            Order::Remove => {
+                shared.positions.remove(&remembered.id);
+                shared.log.hold(&holder(&remembered.id), None);
+                return;
+            }
+        };
+        if settings.id != remembered.id {
+            // The entry was renamed. First the new name holds the log.
+            let old = std::mem::replace(&mut remembered.id, settings.id.clone());
+            shared.log.hold(&holder(&remembered.id), Some(remembered.next));
+            shared.positions.set(remembered.clone());
+            shared.positions.remove(&old);
+            shared.log.hold(&holder(&old), None);
+        }
+        remembered = Sending::new(&shared, &settings, remembered).run(&mut orders).await;
+    }
+}
+
+/// The name under which an entry holds the log.
+pub(crate) fn holder(id: &EntryId) -> String {
+    format!("remote_write {} {} {}", id.index, id.name, id.url)
+}
+
+pub(crate) fn describe(posted: &Result<Posted, PostError>) -> String {
+    match posted {
+        Ok(posted) => posted.text.clone(),
+        Err(e) => e.to_string(),
+    }
+}
+
+impl Entry {
+    /// `None` if metadata is not sent. Remote write 2.0 has no requests for it.
+    pub(crate) fn metadata_config(&self) -> Option<&MetadataConfig> {
+        self.config.metadata.as_ref().filter(|_| self.config.message == RemoteWriteMessage::V1)
+    }
+
+    /// Sends a compressed body once.
+    pub(crate) async fn post(
+        &self,
+        message: RemoteWriteMessage,
+        attempt: u32,
+        body: Bytes,
+    ) -> Result<Posted, PostError> {
+        let (version, content_type) = match message {
+            RemoteWriteMessage::V1 => ("0.1.0", "application/x-protobuf"),
+            RemoteWriteMessage::V2 => ("2.0.0", "application/x-protobuf;proto=io.prometheus.write.v2.Request"),
+        };
+        let mut headers = BTreeMap::from([
+            ("content-encoding", "snappy".to_owned()),
+            ("content-type", content_type.to_owned()),
+            ("x-prometheus-remote-write-version", version.to_owned()),
+        ]);
+        if attempt > 0 {
+            headers.insert("retry-attempt", attempt.to_string());
+        }
+        let started = Instant::now();
+        let limit = self.config.timeout.to_std();
+        let posted = timeout(limit, self.post.post(headers, body)).await;
+        self.metrics.sent_batch_duration.observe(started.elapsed().as_secs_f64());
+        posted.unwrap_or_else(|_| Err(PostError(format!("no response within {limit:?}"))))
+    }
+
+    /// Encodes the samples of a request and sends them once.
+    async fn send(&self, request: &Request) -> Result<Posted, PostError> {
+        let (items, message) = (Arc::clone(&request.items), self.config.message);
+        let encode = move || {
+            compress(&match message {
+                RemoteWriteMessage::V1 => encode_v1(&items),
+                RemoteWriteMessage::V2 => encode_v2(&items),
+            })
+        };
+        let body = tokio::task::spawn_blocking(encode).await.map_err(|e| PostError(e.to_string()))?;
+        let bytes = body.len() as u64;
+        let posted = self.post(message, request.attempt, Bytes::from(body)).await;
+        self.metrics.bytes.inc_by(bytes);
+        posted
+    }
+}
+
+/// A read in progress. The reader comes back with the result.
+type Reading = JoinHandle<(Reader, Option<u64>, Option<Read>)>;
+/// Requests in progress, with their shard.
+type Requests = FuturesUnordered<BoxFuture<'static, (usize, Result<Posted, PostError>)>>;
+
+/// The state of an entry while its settings stay the same.
+struct Sending {
+    shared: Shared,
+    entry: Arc<Entry>,
+    remembered: Remembered,
+    queue: Queue,
+    started: Instant,
+    /// `None` while a read is in progress.
+    reader: Option<Reader>,
+    reading: Option<Reading>,
+    next_read: Instant,
+    next_limit: Instant,
+    /// The log before this position was skipped. Samples from it may still be in memory.
+    skipped_to: Position,
+    /// When the entry gives up sending what waits; `None` until its settings change or the process stops.
+    flush_until: Option<Instant>,
+    /// The last read before the end, for samples that were just stored.
+    has_last_read: bool,
+}
+
+impl Sending {
+    fn new(shared: &Shared, settings: &Settings, remembered: Remembered) -> Sending {
+        let Settings { remote_name, config, .. } = settings;
+        let url = config.url.to_string();
+        let metrics = shared.metrics.of(remote_name, &url);
+        let number = |n: usize| i64::try_from(n).unwrap_or(i64::MAX);
+        metrics.shards_max.set(number(config.queue.shards_max));
+        metrics.shards_min.set(number(config.queue.shards_min));
+        metrics.shard_capacity.set(number(config.queue.capacity));
+        metrics.samples_per_send_max.set(number(config.queue.samples_per_send_max));
+        let entry = Entry {
+            config: config.clone(),
+            log: shared.log.clone(),
+            metrics,
+            failures: FailureLog::new(remote_name, &url),
+            clock: shared.clock.clone(),
+            post: settings.post.clone(),
+        };
+        let started = Instant::now();
+        let now = Now { elapsed: Duration::ZERO, wall: (shared.clock)() };
+        let selector = Selector::new(settings.selection.clone(), TimestampMs(remembered.since));
+        info!(remote_name, url, position = remembered.next, "remote write started");
+        Sending {
+            queue: Queue::new(config.queue.clone(), config.message, remembered.next, now),
+            reader: Some(Reader { log: shared.log.clone(), selector }),
+            shared: shared.clone(),
+            entry: Arc::new(entry),
+            remembered,
+            started,
+            reading: None,
+            next_read: started,
+            next_limit: started,
+            skipped_to: 0,
+            flush_until: None,
+            has_last_read: false,
+        }
+    }
+
+    /// Sends until there is a new order, and then what waits in memory. Returns the position to continue from.
+    async fn run(mut self, orders: &mut watch::Receiver<Order>) -> Remembered {
+        let entry = self.entry.clone();
+        tokio::select! {
+            // Cancel-safe because metadata is sent completely at each interval.
+            () = self.send_samples(orders) => {}
+            () = send_metadata(&entry) => {}
+        }
+        self.remember();
+        self.remembered
+    }
+
+    async fn send_samples(&mut self, orders: &mut watch::Receiver<Order>) {
+        let mut requests = Requests::new();
+        let mut end = self.shared.log.end();
+        let mut upkeep = tokio::time::interval(UPKEEP_INTERVAL);
+        loop {
+            let now = self.now();
+            while let Some(request) = self.queue.next_request(now) {
+                let entry = self.entry.clone();
+                requests.push(Box::pin(async move { (request.shard, entry.send(&request).await) }));
+            }
+            self.entry.metrics.report(self.queue.take_report());
+            let last = *end.borrow_and_update();
+            self.start_read(last);
+            if self.flush_until.is_some() && self.reading.is_none() && self.queue.is_empty() {
+                return;
+            }
+            let (is_reading, is_flushing) = (self.reading.is_some(), self.flush_until.is_some());
+            let will_read = !is_reading && !is_flushing && self.queue.next() <= last && self.queue.has_room();
+            let wake = self.queue.wake_at().map(|elapsed| self.started + elapsed);
+            let wake = wake.into_iter().chain(will_read.then_some(self.next_read)).chain(self.flush_until).min();
+            tokio::select! {
+                // Cancel-safe because nothing is taken out of a future before it is ready.
+                Some((shard, posted)) = requests.next() => self.answered(shard, &posted),
+                read = async { self.reading.as_mut().expect("there is a read").await }, if is_reading => {
+                    self.reading = None;
+                    match read {
+                        Ok((reader, backlog, read)) => self.finish_read(reader, backlog, read),
+                        Err(e) => {
+                            error!(error = %e, "BUG: reading the log for remote write panicked");
+                            // The caller starts again from the remembered position.
+                            sleep(READ_RETRY_INTERVAL).await;
+                            return;
+                        }
+                    }
+                }
+                Ok(()) = end.changed(), if !is_flushing && !is_reading => {}
+                Ok(()) = orders.changed(), if !is_flushing => {
+                    self.flush_until = Some(Instant::now() + self.shared.options.flush_deadline);
+                    self.has_last_read = true;
+                    self.next_read = Instant::now();
+                    self.queue.flush();
+                }
+                _ = upkeep.tick() => self.upkeep(last),
+                () = sleep_until(wake.unwrap_or_else(Instant::now)), if wake.is_some() => {
+                    if self.flush_until.is_some_and(|until| until <= Instant::now()) {
+                        warn!(url = %self.entry.config.url, "remote write was not finished in time; it continues later");
+                        return;
+                    }
+                }
+            }
+        }
+    }
+
+    fn now(&self) -> Now {
+        Now { elapsed: self.started.elapsed(), wall: (self.shared.clock)() }
+    }
+
+    /// Starts to read the log, if it is time and there is something to read, or to compare its size with the limit.
+    fn start_read(&mut self, last: Position) {
+        let (now, first, is_flushing) = (Instant::now(), self.queue.next(), self.flush_until.is_some());
+        let is_behind = first <= last;
+        let checks_limit = is_behind && !is_flushing && self.next_limit <= now;
+        let reads = is_behind && self.queue.has_room() && self.next_read <= now && (!is_flushing || self.has_last_read);
+        if !checks_limit && !reads {
+            return;
+        }
+        let Some(mut reader) = self.reader.take() else { return };
+        let backlog_bytes_max = self.shared.options.backlog_bytes_max;
+        if checks_limit {
+            self.next_limit = now + LIMIT_INTERVAL;
+        } else {
+            self.next_read = now + READ_INTERVAL;
+            self.has_last_read = false;
+        }
+        self.reading = Some(tokio::task::spawn_blocking(move || {
+            if checks_limit {
+                let (backlog, read) = reader.limit(first, backlog_bytes_max);
+                return (reader, Some(backlog), read);
+            }
+            let read = reader.read(first);
+            (reader, None, Some(read))
+        }));
+    }
+
+    fn finish_read(&mut self, reader: Reader, backlog: Option<u64>, read: Option<Read>) {
+        self.reader = Some(reader);
+        let (now, metrics, url) = (self.now(), &self.entry.metrics, &self.entry.config.url);
+        if let Some(bytes) = backlog {
+            metrics.backlog_bytes.set(i64::try_from(bytes).unwrap_or(i64::MAX));
+        }
+        match read {
+            None => {}
+            Some(Read::Samples { batches, next, lost_records }) => {
+                if lost_records > 0 {
+                    warn!(%url, records = lost_records, "the log was truncated before remote write has read it");
+                }
+                for (position, selected) in batches {
+                    self.shared.metrics.read(position, selected.read);
+                    metrics.selected(selected.dropped);
+                    let newest = selected.items.iter().map(|queued| queued.item.timestamp).max();
+                    if let Some(newest) = newest {
+                        let seconds = (newest / 1000) as f64;
+                        metrics.highest_timestamp.set(seconds.max(metrics.highest_timestamp.get()));
+                    }
+                    self.queue.push(now, position, selected.items);
+                }
+                self.queue.read_to(next);
+                if !self.queue.has_room() {
+                    metrics.enqueue_retries.inc();
+                }
+            }
+            Some(Read::Skipped { next, samples }) => {
+                let limit_bytes = self.shared.options.backlog_bytes_max;
+                error!(
+                    %url,
+                    samples = samples.samples,
+                    limit_bytes,
+                    "the remote store was away for too long: the oldest samples are not sent"
+                );
+                metrics.dropped(Reason::Backlog, samples);
+                self.queue.read_to(next);
+                self.skipped_to = next;
+            }
+            Some(Read::Failed(error)) => {
+                warn!(%url, error, "reading the log for remote write failed, it is tried again");
+                self.next_read = Instant::now() + READ_RETRY_INTERVAL;
+            }
+        }
+    }
+
+    fn answered(&mut self, shard: usize, posted: &Result<Posted, PostError>) {
+        let now = self.now();
+        let outcome = self.queue.answered(now, shard, posted.as_ref().ok().map(|posted| &posted.response));
+        let report = self.queue.take_report();
+        self.entry.metrics.report(report);
+        let failures = &self.entry.failures;
+        match outcome {
+            Outcome::Retry(_) => failures.retried(&describe(posted)),
+            Outcome::Rejected => failures.refused(&describe(posted), report.failed.total()),
+            Outcome::Delivered if report.failed.total() > 0 => {
+                failures
+                    .refused("the store accepted the request, but did not confirm all samples", report.failed.total());
+            }
+            Outcome::Delivered => failures.succeeded(),
+        }
+    }
+
+    fn upkeep(&mut self, last: Position) {
+        let (newest, metrics) = (self.shared.log.newest(), &self.entry.metrics);
+        let newest = newest.map_or(0.0, |newest| (newest.0 / 1000) as f64);
+        self.shared.metrics.highest_timestamp_in.set(newest);
+        if self.queue.next() > last {
+            metrics.backlog_bytes.set(0);
+        } else if !self.queue.has_room() {
+            // The newest samples wait in the log.
+            metrics.highest_timestamp.set(newest.max(metrics.highest_timestamp.get()));
+        }
+        let delay = metrics.highest_timestamp.get() - metrics.highest_sent_timestamp.get();
+        let is_known = metrics.highest_sent_timestamp.get() > 0.0;
+        let delay = if is_known { Duration::try_from_secs_f64(delay).unwrap_or_default() } else { Duration::ZERO };
+        let now = self.now();
+        self.queue.adapt(now, delay);
+        metrics.pending(self.queue.pending());
+        metrics.shards.set(i64::try_from(self.queue.shard_count()).unwrap_or(i64::MAX));
+        metrics.shards_desired.set(self.queue.shards_desired());
+        self.remember();
+    }
+
+    /// Notes up to where everything is sent, and releases the log before it.
+    fn remember(&mut self) {
+        self.remembered.next = self.queue.needed_from().max(self.skipped_to);
+        self.shared.log.hold(&holder(&self.remembered.id), Some(self.remembered.next));
+        self.shared.positions.set(self.remembered.clone());
+    }
+}

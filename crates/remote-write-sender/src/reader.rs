@@ -1,0 +1,77 @@
+//! Reads the log for an entry, on a thread that may block.
+
+use std::sync::Arc;
+
+use remote_write_queue::{Counts, Position, Selected, Selector};
+
+use crate::sample_log::SampleLog;
+
+/// Maximum size of the batches that are read at once. A single batch is no longer than that.
+const READ_BYTES_MAX: usize = 1 << 20;
+/// Maximum size of the batches that are read at once to count the samples that are skipped.
+const SKIP_BYTES_MAX: usize = 16 << 20;
+
+pub(crate) struct Reader {
+    pub(crate) log: Arc<dyn SampleLog>,
+    pub(crate) selector: Selector,
+}
+
+/// The result of a read.
+pub(crate) enum Read {
+    Samples {
+        /// The samples of each batch.
+        batches: Vec<(Position, Selected)>,
+        next: Position,
+        /// Number of records that were deleted before they were read.
+        lost_records: u64,
+    },
+    /// The log is larger than the limit, and was skipped up to `next`.
+    Skipped {
+        next: Position,
+        samples: Counts,
+    },
+    Failed(String),
+}
+
+impl Reader {
+    /// Reads the next samples.
+    pub(crate) fn read(&mut self, first: Position) -> Read {
+        let read = match self.log.read(first, READ_BYTES_MAX) {
+            Ok(read) => read,
+            Err(error) => return Read::Failed(error),
+        };
+        let mut batches = Vec::with_capacity(read.batches.len());
+        for (position, batch) in read.batches {
+            batches.push((position, self.selector.select(&batch, |ids| self.log.definitions(ids))));
+        }
+        Read::Samples { batches, next: read.next, lost_records: read.oldest.saturating_sub(first) }
+    }
+
+    /// Skips as much of the log from `first` on as is over the limit, and counts the samples. Returns the size of the
+    /// rest.
+    pub(crate) fn limit(&self, first: Position, bytes_max: u64) -> (u64, Option<Read>) {
+        let (mut next, mut samples) = (first, Counts::default());
+        loop {
+            let bytes = match self.log.bytes_from(next) {
+                Ok(bytes) => bytes,
+                Err(error) => return (0, Some(Read::Failed(error))),
+            };
+            if bytes <= bytes_max {
+                return (bytes, (next > first).then_some(Read::Skipped { next, samples }));
+            }
+            let excess = usize::try_from(bytes - bytes_max).unwrap_or(usize::MAX);
+            let read = match self.log.read(next, excess.min(SKIP_BYTES_MAX)) {
+                Ok(read) => read,
+                Err(error) => return (bytes, Some(Read::Failed(error))),
+            };
+            // The whole log is skipped.
+            if read.next <= next {
+                return (bytes, (next > first).then_some(Read::Skipped { next, samples }));
+            }
+            next = read.next;
+            for (_, batch) in &read.batches {
+                samples += Counts { samples: batch.sample_count() as u64, ..Counts::default() };
+            }
+        }
+    }
+}

@@ -1,0 +1,44 @@
+//! The log of the ingester in the same process.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use batch::Batch;
+use model::{Labels, Metadata, SeriesId, TimestampMs};
+use remote_write_queue::Position;
+use tokio::sync::watch;
+
+/// Logged batches, in order.
+#[derive(Clone, Debug, Default)]
+pub struct Batches {
+    pub batches: Vec<(Position, Arc<Batch>)>,
+    /// Where the next read continues.
+    pub next: Position,
+    /// The oldest position in the log. Everything before it was deleted.
+    pub oldest: Position,
+}
+
+/// What is sent: logged batches, and what is known about their series. Functions with a `Result` read files and block
+/// the thread.
+pub trait SampleLog: Send + Sync + 'static {
+    /// The position up to which the log can be read.
+    fn end(&self) -> watch::Receiver<Position>;
+
+    /// Returns batches from `first` on, as many as fit into `bytes_max`, and at least one if there are any.
+    fn read(&self, first: Position, bytes_max: usize) -> Result<Batches, String>;
+
+    /// Size of the log from `first` on.
+    fn bytes_from(&self, first: Position) -> Result<u64, String>;
+
+    /// Keeps the log from `first` on from being deleted, until `holder` calls this again. `None` releases it.
+    fn hold(&self, holder: &str, first: Option<Position>);
+
+    /// The labels of these series, as far as they are known.
+    fn definitions(&self, ids: &[SeriesId]) -> Vec<(SeriesId, Labels)>;
+
+    /// The metadata of all metric families.
+    fn metadata(&self) -> BTreeMap<String, Metadata>;
+
+    /// The newest timestamp of all samples.
+    fn newest(&self) -> Option<TimestampMs>;
+}

@@ -1,0 +1,98 @@
+//! Sends requests to stores.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use config::RemoteWriteConfig;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use httpclient::{Client, EnvironmentProxy, HeaderMap, HeaderName, HeaderValue, UnsupportedOption};
+use hyper::Method;
+use remote_write_queue::Response;
+
+/// Maximum length of a response that is read. Only errors have a text.
+const RESPONSE_BYTES_MAX: usize = 64 << 10;
+/// Maximum length of an error text in the log. Source: `maxErrMsgLen` of `storage/remote/client.go`.
+const ERROR_CHARS_MAX: usize = 1024;
+
+/// Creates clients for stores.
+pub trait Transport: Send + Sync + 'static {
+    /// Creates a client with the settings of `config`.
+    fn open(&self, config: &RemoteWriteConfig) -> Result<Arc<dyn Post>, UnsupportedOption>;
+}
+
+/// A response, and its status with the first line of its text for the log.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Posted {
+    pub response: Response,
+    pub text: String,
+}
+
+/// There was no response. The request may have arrived.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct PostError(pub String);
+
+pub trait Post: Send + Sync + 'static {
+    /// Sends a compressed body with these headers, in addition to those of the configuration.
+    fn post(&self, headers: BTreeMap<&'static str, String>, body: Bytes) -> BoxFuture<'_, Result<Posted, PostError>>;
+}
+
+/// Sends requests over HTTP.
+#[derive(Clone, Debug, Default)]
+pub struct HttpTransport {
+    /// Proxies from environment variables.
+    pub environment: EnvironmentProxy,
+    /// The `User-Agent` of requests.
+    pub user_agent: String,
+}
+
+struct HttpPost {
+    client: Client,
+    url: String,
+    headers: HeaderMap,
+}
+
+impl Transport for HttpTransport {
+    fn open(&self, config: &RemoteWriteConfig) -> Result<Arc<dyn Post>, UnsupportedOption> {
+        let mut headers = HeaderMap::new();
+        for (name, value) in &config.headers {
+            let refused = || UnsupportedOption::Header(name.clone());
+            let header = HeaderName::from_bytes(name.as_bytes()).map_err(|_| refused())?;
+            headers.insert(header, HeaderValue::from_str(value).map_err(|_| refused())?);
+        }
+        let client = Client::new(&config.http_client, &self.environment, &self.user_agent)?;
+        Ok(Arc::new(HttpPost { client, url: config.url.reveal(), headers }))
+    }
+}
+
+impl Post for HttpPost {
+    fn post(&self, headers: BTreeMap<&'static str, String>, body: Bytes) -> BoxFuture<'_, Result<Posted, PostError>> {
+        async move {
+            let mut all = self.headers.clone();
+            for (name, value) in headers {
+                let value = HeaderValue::from_str(&value).map_err(|e| PostError(e.to_string()))?;
+                all.insert(HeaderName::from_static(name), value);
+            }
+            let sent = self.client.send(Method::POST, &self.url, &all, body).await;
+            let response = sent.map_err(|e| PostError(e.to_string()))?;
+            let header = |name: &'static str| response.header(&HeaderName::from_static(name)).to_owned();
+            let found = Response {
+                status: response.status().as_u16(),
+                retry_after: header("retry-after"),
+                samples_written: header("x-prometheus-remote-write-samples-written"),
+                histograms_written: header("x-prometheus-remote-write-histograms-written"),
+                exemplars_written: header("x-prometheus-remote-write-exemplars-written"),
+            };
+            let status = response.status_text();
+            // Reading to the end keeps the connection open.
+            let body = response.read(RESPONSE_BYTES_MAX, 0).await.unwrap_or_default();
+            let body = String::from_utf8_lossy(&body);
+            let line: String = body.lines().next().unwrap_or("").chars().take(ERROR_CHARS_MAX).collect();
+            let text = format!("server returned HTTP status {status}: {line}");
+            Ok(Posted { response: found, text })
+        }
+        .boxed()
+    }
+}

@@ -1,0 +1,127 @@
+//! A log in memory, and what a writer puts into it.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::{Arc, Mutex};
+
+use batch::{Batch, Column};
+use futures::FutureExt;
+use model::{Labels, Metadata, SampleValue, SeriesId, TenantId, TimestampMs};
+use remote_write_sender::{Batches, SampleLog};
+use tokio::sync::watch;
+use writer::testing::{ACCEPTED, replying};
+use writer::{Limits, SampleSink, SampleSource, Writer};
+
+/// A series with its samples.
+pub(crate) type Series = (Labels, Vec<(i64, SampleValue)>);
+
+struct Samples<'a>(&'a [Series]);
+
+impl SampleSource for Samples<'_> {
+    fn walk(&self, sink: &mut SampleSink<'_>) -> Result<(), String> {
+        for (labels, samples) in self.0 {
+            let Some(id) = sink.series(labels, samples.len() as u64) else { continue };
+            for (timestamp, value) in samples {
+                match value {
+                    SampleValue::Float(value) => sink.sample(id, *timestamp, *value),
+                    histogram => sink.histogram(id, *timestamp, histogram.clone()),
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+#[derive(Default)]
+struct Content {
+    /// The first one has position 1.
+    batches: Vec<Arc<Batch>>,
+    labels: HashMap<SeriesId, Labels>,
+    held: HashMap<String, u64>,
+    newest: Option<i64>,
+}
+
+pub(crate) struct FakeLog {
+    content: Arc<Mutex<Content>>,
+    end: watch::Sender<u64>,
+    writer: Writer,
+    pub(crate) metadata: BTreeMap<String, Metadata>,
+}
+
+impl FakeLog {
+    /// Must be called within a runtime.
+    pub(crate) fn new() -> FakeLog {
+        let (content, end) = (Arc::<Mutex<Content>>::default(), watch::Sender::new(0));
+        let (logged, changed) = (content.clone(), end.clone());
+        let take = move |batch: &Batch| {
+            let mut content = logged.lock().unwrap();
+            for column in batch.sections().flat_map(|section| section.columns()) {
+                if let Column::Definitions(definitions) = column {
+                    content.labels.extend(definitions.map(|d| (d.id, d.labels.to_labels())));
+                }
+            }
+            content.newest = content.newest.max(batch.time_bounds().map(|(_, newest)| newest));
+            content.batches.push(Arc::new(batch.clone()));
+            changed.send_replace(content.batches.len() as u64);
+            ACCEPTED
+        };
+        FakeLog { content, end, writer: replying(take, Limits::default()), metadata: BTreeMap::new() }
+    }
+
+    pub(crate) fn write(&self, now: TimestampMs, series: &[Series]) {
+        let written = self.writer.write(&TenantId::anonymous(), &Samples(series), now).now_or_never().unwrap();
+        assert_eq!(written.unwrap().rejections.len(), 0);
+    }
+
+    /// The first position that an entry still needs.
+    pub(crate) fn held_from(&self) -> Option<u64> {
+        self.content.lock().unwrap().held.values().min().copied()
+    }
+}
+
+impl SampleLog for FakeLog {
+    fn end(&self) -> watch::Receiver<u64> {
+        self.end.subscribe()
+    }
+
+    fn read(&self, first: u64, bytes_max: usize) -> Result<Batches, String> {
+        let content = self.content.lock().unwrap();
+        let mut read = Batches { next: first, oldest: 1, ..Batches::default() };
+        let mut bytes = 0;
+        for batch in content.batches.iter().skip(usize::try_from(first - 1).unwrap()) {
+            bytes += batch.bytes().len();
+            if bytes > bytes_max && !read.batches.is_empty() {
+                break;
+            }
+            read.batches.push((read.next, batch.clone()));
+            read.next += 1;
+        }
+        Ok(read)
+    }
+
+    fn bytes_from(&self, first: u64) -> Result<u64, String> {
+        let content = self.content.lock().unwrap();
+        let batches = content.batches.iter().skip(usize::try_from(first - 1).unwrap());
+        Ok(batches.map(|batch| batch.bytes().len() as u64).sum())
+    }
+
+    fn hold(&self, holder: &str, first: Option<u64>) {
+        let held = &mut self.content.lock().unwrap().held;
+        match first {
+            Some(first) => held.insert(holder.to_owned(), first),
+            None => held.remove(holder),
+        };
+    }
+
+    fn definitions(&self, ids: &[SeriesId]) -> Vec<(SeriesId, Labels)> {
+        let content = self.content.lock().unwrap();
+        ids.iter().filter_map(|id| Some((*id, content.labels.get(id)?.clone()))).collect()
+    }
+
+    fn metadata(&self) -> BTreeMap<String, Metadata> {
+        self.metadata.clone()
+    }
+
+    fn newest(&self) -> Option<TimestampMs> {
+        self.content.lock().unwrap().newest.map(TimestampMs)
+    }
+}

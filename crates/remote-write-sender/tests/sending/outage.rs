@@ -1,0 +1,181 @@
+//! Restarts, reloads and long outages, with simulated time.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use disk::{Disk, SimDisk};
+use model::{Labels, Metadata, SampleValue, TimestampMs};
+use remote_write_sender::{Dependencies, Forwarder, ForwarderMetrics, Options};
+use tokio::time::{Instant, sleep};
+
+use crate::fake_log::FakeLog;
+use crate::store::{FakeTransport, Store};
+
+const START: i64 = 1_700_000_000_000;
+
+struct Process {
+    began: Instant,
+    disk: SimDisk,
+    log: Arc<FakeLog>,
+    store: Arc<Store>,
+    options: Options,
+}
+
+impl Process {
+    fn new(log: FakeLog) -> Process {
+        let disk = SimDisk::new();
+        disk.create_dir_all(Path::new("/data")).unwrap();
+        let options = Options { flush_deadline: Duration::from_secs(1), ..Options::default() };
+        Process { began: Instant::now(), disk, log: Arc::new(log), store: Arc::new(Store::new(Vec::new())), options }
+    }
+
+    fn now(&self) -> TimestampMs {
+        TimestampMs(START + i64::try_from(self.began.elapsed().as_millis()).unwrap())
+    }
+
+    fn start(&self, remote_write: &str) -> Forwarder {
+        let began = self.began;
+        let now = move || TimestampMs(START + i64::try_from(began.elapsed().as_millis()).unwrap());
+        let parts = Dependencies {
+            log: self.log.clone(),
+            transport: Arc::new(FakeTransport(self.store.clone())),
+            clock: Arc::new(now),
+            disk: Arc::new(self.disk.clone()),
+            folder: "/data".into(),
+            metrics: ForwarderMetrics::default(),
+        };
+        let forwarder = Forwarder::open(self.options, parts);
+        apply(&forwarder, remote_write);
+        forwarder
+    }
+
+    /// Writes a sample `name` = `value`.
+    fn write(&self, name: &str, value: u32) {
+        let labels = Labels::from_pairs([("__name__", name)]).unwrap();
+        let now = self.now();
+        self.log.write(now, &[(labels, vec![(now.0, SampleValue::Float(f64::from(value)))])]);
+    }
+
+    fn reachable(&self, is_open: bool) {
+        self.store.is_open.store(is_open, Ordering::Relaxed);
+    }
+}
+
+fn apply(forwarder: &Forwarder, remote_write: &str) {
+    let text = format!("remote_write: [{remote_write}]");
+    let config = config::parse(&text, "", &config::Defaults::default(), &|_| None).unwrap();
+    assert_eq!(forwarder.apply(&config).len(), 0);
+}
+
+const ENTRY: &str = "{url: 'http://store', queue_config: {batch_send_deadline: 100ms}}";
+
+async fn seconds(seconds: u64) {
+    sleep(Duration::from_secs(seconds)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn what_was_not_delivered_is_sent_after_a_restart() {
+    let process = Process::new(FakeLog::new());
+    process.write("a", 0);
+    let forwarder = process.start(ENTRY);
+    process.write("a", 1);
+    seconds(5).await;
+    assert_eq!(process.store.values(), ["1"], "samples from before the entry was added are not sent");
+    process.reachable(false);
+    process.write("a", 2);
+    seconds(5).await;
+    forwarder.stop().await;
+    process.write("a", 3);
+    // This time the process is killed.
+    let forwarder = process.start(ENTRY);
+    process.write("a", 4);
+    seconds(5).await;
+    drop(forwarder);
+    process.reachable(true);
+    let forwarder = process.start(ENTRY);
+    seconds(10).await;
+    assert_eq!(process.store.values(), ["1", "2", "3", "4"]);
+    forwarder.stop().await;
+    let forwarder = process.start(ENTRY);
+    process.write("a", 5);
+    seconds(10).await;
+    assert_eq!(process.store.values(), ["1", "2", "3", "4", "5"], "nothing is sent twice");
+    forwarder.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_entry_that_was_just_added_survives_a_kill() {
+    let process = Process::new(FakeLog::new());
+    process.reachable(false);
+    let forwarder = process.start(ENTRY);
+    process.write("a", 1);
+    drop(forwarder);
+    process.reachable(true);
+    let forwarder = process.start(ENTRY);
+    seconds(5).await;
+    assert_eq!(process.store.values(), ["1"]);
+    forwarder.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reload_loses_nothing_and_a_removed_entry_releases_the_log() {
+    let process = Process::new(FakeLog::new());
+    let forwarder = process.start("{url: 'http://store', name: x, queue_config: {batch_send_deadline: 100ms}}");
+    process.reachable(false);
+    process.write("a", 1);
+    seconds(5).await;
+    assert_eq!(process.log.held_from(), Some(1));
+    apply(&forwarder, "{url: 'http://moved', name: x, headers: {A: b}}");
+    process.write("a", 2);
+    seconds(5).await;
+    apply(&forwarder, "{url: 'http://moved', name: renamed}");
+    process.write("a", 3);
+    seconds(5).await;
+    process.reachable(true);
+    seconds(20).await;
+    assert_eq!(process.store.values(), ["1", "2", "3"]);
+    assert_eq!(process.log.held_from(), Some(4));
+    apply(&forwarder, "");
+    seconds(5).await;
+    assert_eq!(process.log.held_from(), None);
+    forwarder.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_store_that_is_away_for_too_long_loses_the_oldest_samples() {
+    let mut process = Process::new(FakeLog::new());
+    process.options.backlog_bytes_max = 20_000;
+    let forwarder = process.start("{url: 'http://store', queue_config: {capacity: 10, max_samples_per_send: 5}}");
+    process.reachable(false);
+    for value in 0..1000 {
+        process.write("a", value);
+        sleep(Duration::from_millis(100)).await;
+    }
+    assert!(process.log.held_from().unwrap() > 500, "the log before the limit is released");
+    process.reachable(true);
+    seconds(60).await;
+    let arrived: Vec<u32> = process.store.values().iter().map(|value| value.parse().unwrap()).collect();
+    assert!(arrived.is_sorted() && arrived.first() == Some(&0) && arrived.last() == Some(&999), "{arrived:?}");
+    let gaps = arrived.array_windows().filter(|[a, b]| a + 1 != *b).count();
+    assert!(gaps >= 1 && (200..500).contains(&arrived.len()), "{gaps} gaps, {} samples", arrived.len());
+    forwarder.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn metadata_is_sent_at_intervals_until_it_arrives() {
+    let mut log = FakeLog::new();
+    log.metadata = ["a", "b", "c"].map(|name| (name.to_owned(), Metadata::default())).into();
+    let process = Process::new(log);
+    let forwarder =
+        process.start("{url: 'http://store', metadata_config: {send_interval: 10s, max_samples_per_send: 2}}");
+    process.reachable(false);
+    seconds(11).await;
+    process.reachable(true);
+    seconds(14).await;
+    let families: Vec<Vec<String>> =
+        process.store.seen.lock().unwrap().iter().map(|seen| seen.families.clone()).collect();
+    assert_eq!(families, [vec!["a", "b"], vec!["c"], vec!["a", "b"], vec!["c"]]);
+    forwarder.stop().await;
+}

@@ -1,0 +1,93 @@
+//! A store that answers as a test says, and remembers the requests.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::Bytes;
+use config::RemoteWriteConfig;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use httpclient::UnsupportedOption;
+use remote_write_queue::Response;
+use remote_write_sender::{Post, PostError, Posted, Transport};
+use tokio::time::Instant;
+
+use crate::decode::{Sample, decode};
+
+/// How the store answers a request.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Answer {
+    /// `None` closes the connection.
+    pub(crate) response: Option<Response>,
+    pub(crate) delay: Duration,
+    /// Whether it confirms what it has written, which remote write 2.0 demands.
+    pub(crate) confirms: bool,
+}
+
+/// A request that has arrived.
+#[derive(Clone, Debug)]
+pub(crate) struct Seen {
+    pub(crate) at: Instant,
+    pub(crate) headers: BTreeMap<&'static str, String>,
+    pub(crate) samples: Vec<Sample>,
+    pub(crate) families: Vec<String>,
+}
+
+pub(crate) struct Store {
+    /// The last one answers all further requests.
+    answers: Vec<Answer>,
+    pub(crate) is_open: AtomicBool,
+    pub(crate) seen: Mutex<Vec<Seen>>,
+}
+
+pub(crate) struct FakeTransport(pub(crate) Arc<Store>);
+
+impl Transport for FakeTransport {
+    fn open(&self, _: &RemoteWriteConfig) -> Result<Arc<dyn Post>, UnsupportedOption> {
+        Ok(Arc::clone(&self.0) as Arc<dyn Post>)
+    }
+}
+
+impl Store {
+    pub(crate) fn new(answers: Vec<Answer>) -> Store {
+        Store { answers, is_open: AtomicBool::new(true), seen: Mutex::default() }
+    }
+
+    /// The values of all samples that have arrived.
+    pub(crate) fn values(&self) -> Vec<String> {
+        let seen = self.seen.lock().unwrap();
+        seen.iter().flat_map(|seen| seen.samples.iter().map(|sample| sample.value.clone())).collect()
+    }
+}
+
+impl Post for Store {
+    fn post(&self, headers: BTreeMap<&'static str, String>, body: Bytes) -> BoxFuture<'_, Result<Posted, PostError>> {
+        async move {
+            if !self.is_open.load(Ordering::Relaxed) {
+                return Err(PostError("connection refused".to_owned()));
+            }
+            let is_second = headers["x-prometheus-remote-write-version"] == "2.0.0";
+            let (samples, families) = decode(&body, is_second);
+            let families = families.into_iter().map(|[name, ..]| name).collect();
+            let answer = {
+                let mut seen = self.seen.lock().unwrap();
+                let answer = self.answers.get(seen.len()).or(self.answers.last()).cloned();
+                seen.push(Seen { at: Instant::now(), headers, samples: samples.clone(), families });
+                answer
+            };
+            let accepted = Response { status: 204, ..Response::default() };
+            let answer = answer.unwrap_or(Answer { response: Some(accepted), confirms: true, ..Answer::default() });
+            tokio::time::sleep(answer.delay).await;
+            let mut response = answer.response.ok_or_else(|| PostError("connection reset".to_owned()))?;
+            if is_second && answer.confirms && response.status < 300 {
+                let histograms = samples.iter().filter(|sample| sample.value.contains("{{")).count();
+                response.samples_written = (samples.len() - histograms).to_string();
+                response.histograms_written = histograms.to_string();
+            }
+            Ok(Posted { text: format!("status {}", response.status), response })
+        }
+        .boxed()
+    }
+}

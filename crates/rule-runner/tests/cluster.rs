@@ -1,0 +1,364 @@
+//! Three rulers evaluate rules while they are killed and cut off, and while the control plane has no leader. Series and
+//! notifications must equal those of an undisturbed run. Time is simulated, and series are in memory.
+#![expect(clippy::unwrap_used, reason = "what fails is to fail the test")]
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use cluster::{
+    Address, ClusterId, ClusterMap, Command, Feature, Incarnation, NodeId, NodeState, Outcome, Replica, Role, Roles,
+    RuleGroups, State, Zone,
+};
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use harness::Random;
+use model::{DurationMs, Labels, SampleValue, TimestampMs};
+use promql::ast::Expr;
+use promql_engine::Value;
+use rule_runner::{
+    Alerter, ClusterGroups, ClusterRuler, Outside, Propose, ProposeError, Saved, Settings, Storage, StorageError,
+};
+use rules::simulation::{Done, Settings as SimulationSettings, Simulation};
+use rules::{GroupDefinition, LoadOptions, Notification, Refused, TimeNs, Write, load};
+use server::Metrics;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+
+const START: TimestampMs = TimestampMs(1_700_000_000_000);
+const RULERS: [&str; 3] = ["a", "b", "c"];
+const LEASE: Duration = Duration::from_secs(10);
+/// Length of a run, and the time at its end without faults.
+const RUN: Duration = Duration::from_secs(30 * 60);
+const CALM: Duration = Duration::from_secs(150);
+
+const SERIES: &str = r#"load 15s
+  m{i="0"} 0x20 9x30 0x40 9x100
+  m{i="1"} 9x15 0x20 9x20 0x60 9x15 0x10
+  m{i="2"} 1x33 stale _x20 9x30 stale _x10 1x100
+"#;
+
+fn groups() -> Vec<GroupDefinition> {
+    let group = |n: usize| {
+        let delay = 20 * n;
+        format!(
+            "- name: g{n}\n  interval: 15s\n  rules:\n  \
+             - {{record: 'r{n}:double', expr: 'm * 2'}}\n  \
+             - {{record: 'r{n}:sum', expr: 'sum(r{n}:double)'}}\n  \
+             - {{alert: High{n}, expr: 'm > 5', for: {delay}s, annotations: {{v: '{{{{ $value }}}}'}}}}\n  \
+             - {{alert: Kept{n}, expr: 'r{n}:sum > 20', keep_firing_for: 2m}}\n"
+        )
+    };
+    let text = format!("groups:\n{}", (0..6).map(group).collect::<String>());
+    load("r.yml", &text, &LoadOptions::default()).unwrap().groups
+}
+
+/// What all rulers share: time, series, Alertmanager and the control plane.
+struct SimulatedCluster {
+    began: Instant,
+    random: Mutex<Random>,
+    simulation: Mutex<Simulation>,
+    written: Mutex<BTreeSet<String>>,
+    sent: Mutex<BTreeSet<String>>,
+    state: Mutex<State>,
+    map: watch::Sender<Arc<ClusterMap>>,
+    rule_groups: watch::Sender<Arc<RuleGroups>>,
+    has_leader: Mutex<bool>,
+}
+
+impl SimulatedCluster {
+    fn new(seed: u64) -> Arc<SimulatedCluster> {
+        let simulation = Simulation::new(SimulationSettings::default(), SERIES, START).unwrap();
+        let simulated = SimulatedCluster {
+            began: Instant::now(),
+            random: Mutex::new(Random::new(seed)),
+            simulation: Mutex::new(simulation),
+            written: Mutex::default(),
+            sent: Mutex::default(),
+            state: Mutex::default(),
+            map: watch::Sender::default(),
+            rule_groups: watch::Sender::default(),
+            has_leader: Mutex::new(true),
+        };
+        let (cluster, partition_count) = (ClusterId(1), 4);
+        simulated.apply(&Command::CreateCluster {
+            cluster,
+            partition_count,
+            replication_factor: 1,
+            bootstrap_ingesters: 1,
+        });
+        let seen = simulated.map.borrow().version();
+        simulated.apply(&Command::EnableFeature { feature: Feature::Rules, seen });
+        Arc::new(simulated)
+    }
+
+    fn now(&self) -> TimeNs {
+        TimeNs(START.0 * 1_000_000 + i64::try_from(self.began.elapsed().as_nanos()).unwrap())
+    }
+
+    fn apply(&self, command: &Command) -> Outcome {
+        let mut state = self.state.lock().unwrap();
+        let index = state.applied() + 1;
+        let outcome = state.apply(index, command);
+        self.map.send_replace(Arc::new(state.map().clone()));
+        if self.rule_groups.borrow().version() != state.rule_groups().version() {
+            self.rule_groups.send_replace(Arc::new(state.rule_groups().clone()));
+        }
+        outcome
+    }
+
+    fn random(&self, low: i64, high: i64) -> i64 {
+        self.random.lock().unwrap().between(low, high)
+    }
+
+    fn set_state(&self, name: &str, state: NodeState) {
+        let Replica { node, incarnation } = replica(name);
+        self.apply(&Command::SetNodeState { node, incarnation, state });
+    }
+}
+
+fn replica(name: &str) -> Replica {
+    Replica { node: NodeId::new(name).unwrap(), incarnation: Incarnation(1) }
+}
+
+/// The connections of a ruler process. While they are cut, every call hangs. They stay cut if it is killed.
+#[derive(Clone)]
+struct Connection {
+    simulated: Arc<SimulatedCluster>,
+    is_cut: watch::Receiver<bool>,
+}
+
+impl Connection {
+    /// Waits as long as a call takes.
+    async fn pass(&self) {
+        sleep(Duration::from_millis(u64::try_from(self.simulated.random(0, 30)).unwrap())).await;
+        if self.is_cut.clone().wait_for(|is_cut| !is_cut).await.is_err() {
+            std::future::pending::<()>().await;
+        }
+    }
+}
+
+impl Connection {
+    /// Waits as long as a call to the storage takes. It fails if the connections stay cut.
+    async fn answer(&self) -> Result<(), StorageError> {
+        let limit = Duration::from_secs(self.simulated.random(1, 10).unsigned_abs());
+        let passed = tokio::time::timeout(limit, self.pass()).await;
+        passed.map_err(|_| StorageError::Unavailable("no answer".to_owned()))
+    }
+}
+
+impl Storage for Connection {
+    fn query<'a>(
+        &'a self,
+        expr: &'a Expr,
+        _: &Arc<str>,
+        at: TimestampMs,
+        lookback: Option<DurationMs>,
+    ) -> BoxFuture<'a, Result<Value, StorageError>> {
+        async move {
+            self.answer().await?;
+            let mut simulation = self.simulated.simulation.lock().unwrap();
+            simulation.advance(self.simulated.now().to_ms());
+            let result = simulation.query_back(expr, at, lookback.unwrap_or(DurationMs::mins(5)));
+            result.map(|result| result.value).map_err(|e| StorageError::Failed(e.to_string()))
+        }
+        .boxed()
+    }
+
+    fn write<'a>(&'a self, writes: &'a [Write]) -> BoxFuture<'a, Result<Vec<Vec<Refused>>, StorageError>> {
+        async move {
+            self.answer().await?;
+            for write in writes {
+                for sample in &write.samples {
+                    // Samples that exist already are refused or have no effect.
+                    if self.simulated.simulation.lock().unwrap().append(&sample.labels, write.at, sample.value.clone())
+                        == Ok(true)
+                    {
+                        self.written(&sample.labels, write.at, &sample.value);
+                    }
+                }
+                self.end(&write.ended, write.at).await?;
+            }
+            self.answer().await?;
+            Ok(vec![Vec::new(); writes.len()])
+        }
+        .boxed()
+    }
+
+    fn end<'a>(&'a self, series: &'a [Labels], at: TimestampMs) -> BoxFuture<'a, Result<(), StorageError>> {
+        let mut done = Done::default();
+        self.simulated.simulation.lock().unwrap().end(series, at, &mut done);
+        done.written.iter().for_each(|stored| self.written(&stored.labels, stored.at, &stored.value));
+        async { Ok(()) }.boxed()
+    }
+}
+
+impl Connection {
+    fn written(&self, labels: &Labels, at: TimestampMs, value: &SampleValue) {
+        self.simulated.written.lock().unwrap().insert(format!("{:>5} {labels} {value:?}", (at.0 - START.0) / 1000));
+    }
+
+    /// A firing alert is noted once, and its end once, however often they are sent.
+    fn send(&self, alerts: &[Notification]) {
+        if *self.is_cut.borrow() || self.is_cut.has_changed().is_err() {
+            return;
+        }
+        let now = self.simulated.now();
+        let second = |t: TimeNs| t.to_secs() - START.0 / 1000;
+        for alert in alerts {
+            let end = (alert.ends_at <= now).then(|| second(alert.ends_at));
+            let note = format!("{:>5} {} ends {end:?}", second(alert.starts_at), alert.labels);
+            self.simulated.sent.lock().unwrap().insert(note);
+        }
+    }
+
+    fn propose(&self) -> Propose {
+        let connection = self.clone();
+        Arc::new(move |command| {
+            let connection = connection.clone();
+            async move {
+                connection.pass().await;
+                if !*connection.simulated.has_leader.lock().unwrap() {
+                    return Err(ProposeError::NoLeader(String::new()));
+                }
+                let outcome = connection.simulated.apply(&command);
+                connection.pass().await;
+                match outcome {
+                    Outcome::Committed { refused } => Ok(refused),
+                    Outcome::Changed(_) | Outcome::Unchanged => Ok(Vec::new()),
+                    Outcome::Refused(refusal) => Err(ProposeError::Refused(refusal.to_string())),
+                }
+            }
+            .boxed()
+        })
+    }
+
+    /// A copy that is not updated while the connections are cut.
+    fn follow<T: Clone + Send + Sync + 'static>(&self, mut source: watch::Receiver<T>) -> watch::Receiver<T> {
+        let (sender, receiver) = watch::channel(source.borrow_and_update().clone());
+        let connection = self.clone();
+        drop(tokio::spawn(async move {
+            while source.changed().await.is_ok() {
+                connection.pass().await;
+                let value = source.borrow_and_update().clone();
+                sender.send_replace(value);
+            }
+        }));
+        receiver
+    }
+}
+
+/// A ruler process. Dropping it kills it.
+struct Ruler {
+    cut: watch::Sender<bool>,
+}
+
+impl Drop for Ruler {
+    fn drop(&mut self) {
+        self.cut.send_replace(true);
+    }
+}
+
+fn start(simulated: &Arc<SimulatedCluster>, name: &str) -> Ruler {
+    let (cut, is_cut) = watch::channel(false);
+    let connection = Connection { simulated: simulated.clone(), is_cut };
+    let join = Command::Join {
+        node: replica(name).node,
+        roles: Roles::one(Role::Ruler),
+        zone: Zone::new("z").unwrap(),
+        address: Address::new("r:1").unwrap(),
+        incarnation: Incarnation(1),
+    };
+    simulated.apply(&join);
+    let ruler = ClusterRuler {
+        replica: replica(name),
+        process: simulated.random(0, i64::MAX).unsigned_abs(),
+        map: connection.follow(simulated.map.subscribe()),
+        rule_groups: connection.follow(simulated.rule_groups.subscribe()),
+        is_current: Box::new(|| true),
+        propose: connection.propose(),
+    };
+    let (sending, clock) = (connection.clone(), simulated.clone());
+    let outside = Outside {
+        storage: Arc::new(connection),
+        send: Box::new(move |alerts: Vec<Notification>| sending.send(&alerts)),
+        log: None,
+        now: Box::new(move || clock.now()),
+        window: Box::new(|| DurationMs::hours(3)),
+    };
+    let settings = Settings { resend_delay: DurationMs::secs(30), ..Settings::default() };
+    let alerter = Alerter::new(settings, outside, Saved::default(), &Metrics::default());
+    let groups_of_ruler = ClusterGroups::new(ruler);
+    groups_of_ruler.define(groups());
+    drop(tokio::spawn(async move {
+        let (_running, stopped) = watch::channel(false);
+        groups_of_ruler.run(&alerter, stopped).await;
+    }));
+    Ruler { cut }
+}
+
+/// Does what the leader does when a ruler is silent for `time`.
+async fn silence(simulated: &SimulatedCluster, name: &str, time: Duration) {
+    sleep(time.min(LEASE)).await;
+    if time > LEASE {
+        simulated.set_state(name, NodeState::Down);
+        sleep(time - LEASE).await;
+    }
+}
+
+/// Runs the rules and returns the samples and notifications. `faults` may break one thing at a time.
+async fn run(seed: u64, faults: bool) -> (BTreeSet<String>, BTreeSet<String>) {
+    let simulated = SimulatedCluster::new(seed);
+    let mut rulers: Vec<Ruler> = RULERS.iter().map(|name| start(&simulated, name)).collect();
+    sleep(Duration::from_secs(60)).await;
+    while faults && simulated.began.elapsed() < RUN - CALM {
+        let seconds = |low, high| Duration::from_secs(simulated.random(low, high).unsigned_abs());
+        let millis = |high| Duration::from_millis(simulated.random(0, high).unsigned_abs());
+        sleep(millis(40_000)).await;
+        let place = usize::try_from(simulated.random(0, 3)).unwrap();
+        let name = RULERS[place];
+        match simulated.random(0, 5) {
+            0 | 1 => {
+                rulers.remove(place);
+                silence(&simulated, name, seconds(0, 40)).await;
+                rulers.insert(place, start(&simulated, name));
+            }
+            2 | 3 => {
+                rulers[place].cut.send_replace(true);
+                silence(&simulated, name, seconds(0, 40)).await;
+                rulers[place].cut.send_replace(false);
+                sleep(millis(3000)).await;
+                simulated.set_state(name, NodeState::Up);
+            }
+            _ => {
+                *simulated.has_leader.lock().unwrap() = false;
+                sleep(seconds(1, 40)).await;
+                *simulated.has_leader.lock().unwrap() = true;
+            }
+        }
+    }
+    sleep(RUN.saturating_sub(simulated.began.elapsed())).await;
+    let (written, sent) = (simulated.written.lock().unwrap().clone(), simulated.sent.lock().unwrap().clone());
+    (written, sent)
+}
+
+fn compare(what: &str, seed: u64, expected: &BTreeSet<String>, found: &BTreeSet<String>) {
+    let missing: Vec<_> = expected.difference(found).take(10).collect();
+    let surplus: Vec<_> = found.difference(expected).take(10).collect();
+    assert!(
+        missing.is_empty() && surplus.is_empty(),
+        "seed {seed}: {what}: missing {missing:#?}, surplus {surplus:#?}"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn rules_go_on_as_if_nothing_had_happened() {
+    let (samples, alerts) = run(1, false).await;
+    assert!(samples.len() > 4000 && alerts.len() > 50, "{} samples, {} alerts", samples.len(), alerts.len());
+    let first = harness::seed("rulers that fail");
+    for seed in first..first + 8 {
+        let (found_samples, found_alerts) = run(seed, true).await;
+        compare("samples", seed, &samples, &found_samples);
+        compare("alerts", seed, &alerts, &found_alerts);
+    }
+}
