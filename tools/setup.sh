@@ -21,7 +21,6 @@ need gcc
 need libc6-dev
 need make
 need librocksdb-dev # RocksDB from source takes ten minutes
-need libjemalloc-dev # from source it takes two minutes
 need libclang-dev   # bindgen, for RocksDB's header
 need mold           # links in a fifth of the time
 
@@ -51,17 +50,6 @@ else
   libraries=$lib # the shared ones
 fi
 
-# Debian's jemalloc replaces libc's malloc. Under libfaketime, with which tests set the clock, the program then hangs: jemalloc calls
-# libfaketime while it starts, and libfaketime allocates. So its functions get the prefix that Rust's crate expects, and libc keeps its malloc.
-jemalloc="$target/static-libraries/libjemalloc.a"
-if [ -e "$lib/libjemalloc.a" ] && [ ! "$jemalloc" -nt "$lib/libjemalloc.a" ]; then
-  mkdir -p "$target/static-libraries"
-  nm -g --defined-only "$lib/libjemalloc.a" 2>/dev/null |
-    awk 'NF == 3 && $3 !~ /^(je_|_Z|DW)/ { print $3, "_rjem_" $3 }' | sort -u >"$jemalloc.names"
-  objcopy --redefine-syms="$jemalloc.names" "$lib/libjemalloc.a" "$jemalloc.tmp"
-  ar d "$jemalloc.tmp" jemalloc_cpp.o # new and delete of C++
-  mv "$jemalloc.tmp" "$jemalloc"
-fi
 config="$(
   cat <<TOML
 # Written by tools/setup.sh; not in git.
@@ -73,10 +61,8 @@ TOML
   if [ -e "$lib/librocksdb.so" ]; then
     cat <<TOML
 ROCKSDB_LIB_DIR = "$libraries"
-ROCKSDB_INCLUDE_DIR = "/usr/include"
 TOML
   fi
-  if [ -e "$jemalloc" ]; then echo "JEMALLOC_OVERRIDE = \"$jemalloc\""; fi
   if command -v mold >/dev/null; then
     cat <<TOML
 [target.'cfg(target_os = "linux")']

@@ -553,7 +553,7 @@ impl Drop for Moto {
 #[tokio::test(flavor = "multi_thread")]
 async fn s3_satisfies_the_contract() {
     // Another test of this process may have installed it already.
-    rustls::crypto::ring::default_provider().install_default().ok();
+    rustls::crypto::aws_lc_rs::default_provider().install_default().ok();
     let Some(moto) = Moto::start() else { return };
     create_bucket(&moto.endpoint);
     for prefix in ["", "a/b"] {

@@ -6,7 +6,7 @@ use config::Defaults;
 use hyper::HeaderMap;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use rustls::ServerConfig;
-use rustls::crypto::ring;
+use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
@@ -43,7 +43,7 @@ async fn site(tls: Option<TlsAcceptor>) -> u16 {
 
 /// TLS with this certificate and key, which are not verified.
 fn tls(certificate: CertificateDer<'static>, key: &KeyPair) -> TlsAcceptor {
-    let provider = ring::default_provider();
+    let provider = aws_lc_rs::default_provider();
     let key = PrivateKeyDer::from(PrivatePkcs8KeyDer::from(key.serialize_der()));
     let key = CertifiedKey::new(vec![certificate], provider.key_provider.load_private_key(key).unwrap());
     let builder =

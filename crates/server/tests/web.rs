@@ -79,7 +79,7 @@ impl Running {
     async fn get_tls(&self, roots: &str, identity: Option<&Identity>, headers: &str) -> Result<String, String> {
         let mut store = RootCertStore::empty();
         store.add(CertificateDer::from_pem_slice(roots.as_bytes()).unwrap()).unwrap();
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
         let builder = builder.with_root_certificates(store);
         let config = match identity {

@@ -40,7 +40,7 @@ fn build(tls: &ServerTls) -> anyhow::Result<(Arc<ServerConfig>, ClientTls)> {
         Some(authorities) => read(authorities, Clone::clone)?,
         None => certificate.clone(),
     };
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     match tls.client_auth {
         // `NoClientCert` is the default.
         ClientAuth::NoClientCert | ClientAuth::RequireAndVerifyClientCert => {}
@@ -132,7 +132,7 @@ mod tests {
         let client = || {
             let mut roots = RootCertStore::empty();
             roots.add(node.cert.der().clone()).unwrap();
-            let provider = Arc::new(rustls::crypto::ring::default_provider());
+            let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
             let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
             builder.with_root_certificates(roots)
         };

@@ -289,7 +289,7 @@ async fn check_http(case: &Value) -> Result<(), String> {
 #[tokio::test(flavor = "multi_thread")]
 async fn scraped_samples_are_sent_as_by_prometheus() {
     let Some(cases) = conformance::cases("remote-write-out/cases.jsonl") else { return };
-    rustls::crypto::ring::default_provider().install_default().ok();
+    rustls::crypto::aws_lc_rs::default_provider().install_default().ok();
     let is_skipped = |id: &str| SKIPPED.iter().any(|(skipped, _)| *skipped == id);
     let checks = cases.iter().filter(|case| !is_skipped(case["id"].as_str().unwrap())).filter_map(|case| {
         let id = case["id"].as_str().unwrap();

@@ -10,7 +10,7 @@ const STALLED_AFTER: Duration = Duration::from_millis(250);
 
 fn bucket(mock: &MockS3, more: &str) -> Bucket {
     // Another test of this process may have installed it already.
-    rustls::crypto::ring::default_provider().install_default().ok();
+    rustls::crypto::aws_lc_rs::default_provider().install_default().ok();
     let parsed = config::parse_object_store(&mock.config(more)).unwrap();
     let config::object_store::Bucket::S3(s3) = parsed.bucket else { panic!("S3") };
     Bucket::of_stores(s3::stores_with(&s3, &parsed.prefix, &|_| None, STALLED_AFTER).unwrap())
@@ -83,7 +83,7 @@ async fn a_read_without_a_response_does_not_fail_the_query() {
     let mock = MockS3::start().unwrap();
     let parsed = config::parse_object_store(&mock.config("max_retries: 1")).unwrap();
     let config::object_store::Bucket::S3(s3) = parsed.bucket else { panic!("S3") };
-    rustls::crypto::ring::default_provider().install_default().ok();
+    rustls::crypto::aws_lc_rs::default_provider().install_default().ok();
     let stalled_after = Duration::from_millis(20);
     let bucket = Bucket::of_stores(s3::stores_with(&s3, "", &|_| None, stalled_after).unwrap());
     let ulid = put(&bucket, 0, "a").await;

@@ -2,7 +2,7 @@
 
 use config::Secret;
 use model::TimestampMs;
-use ring::{digest, hmac};
+use aws_lc_rs::{digest, hmac};
 
 /// A key and what belongs to it.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -2,7 +2,7 @@
 
 use config::KubernetesSelector;
 use model::TimestampMs;
-use ring::digest::{SHA256, digest};
+use aws_lc_rs::digest::{SHA256, digest};
 use serde_json::{Value, json};
 
 use super::Monitors;

@@ -7,7 +7,7 @@ use config::Secret;
 use config::http_client::{Source, TlsVersion};
 use config::web::{ClientAuth, Curve, ServerTls};
 use rustls::client::danger::HandshakeSignatureValid;
-use rustls::crypto::ring::kx_group;
+use rustls::crypto::aws_lc_rs::kx_group;
 use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};

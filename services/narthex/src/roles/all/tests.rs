@@ -31,7 +31,7 @@ async fn open(storage: &Path) -> (Arc<Node>, Arc<ingester::Ingester>, Arc<Active
 
 #[tokio::test(flavor = "multi_thread")]
 async fn upkeep_stops_at_once_while_the_bucket_does_not_answer() {
-    rustls::crypto::ring::default_provider().install_default().ok();
+    rustls::crypto::aws_lc_rs::default_provider().install_default().ok();
     let folder = tempfile::tempdir().unwrap();
     let (control_plane, ingester, active_config) = open(folder.path()).await;
     let silent_bucket = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
