@@ -18,7 +18,7 @@ use tokio::sync::{Semaphore, watch};
 use tracing::warn;
 use ulid::Ulid;
 
-use crate::known::{Known, MetaRead, Retry, Unreadable, foreign_labels, not_open_warning, unreadable_warning};
+use crate::known::{BlockList, MetaRead, Retry, Unreadable, foreign_labels, not_open_warning, unreadable_warning};
 use crate::remote::{is_absent, may_pass};
 use crate::stream::merged;
 use crate::{Bucket, Error, OnFailure, Readers, stream_block};
@@ -47,7 +47,7 @@ pub struct Blocks(Arc<Inner>);
 struct Inner {
     bucket: Bucket,
     /// Never held across I/O.
-    known: RwLock<Known>,
+    known: RwLock<BlockList>,
     /// Never held across I/O.
     open: Mutex<Open>,
     /// Opening a block takes its lock first, then a permit.

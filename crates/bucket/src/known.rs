@@ -86,7 +86,7 @@ pub(crate) enum Retry {
 }
 
 #[derive(Default)]
-pub(crate) struct Known {
+pub(crate) struct BlockList {
     blocks: BTreeMap<Ulid, Arc<BlockMeta>>,
     /// `blocks` by the end of their range, because most queries are about the newest ones.
     by_end: BTreeSet<(i64, Ulid)>,
@@ -106,7 +106,7 @@ pub(crate) struct Known {
     is_listed: bool,
 }
 
-impl Known {
+impl BlockList {
     /// Updates the state from a listing. Returns the names whose `meta.json` must be read, the newest first.
     pub(crate) fn list(&mut self, listed: &BTreeSet<Ulid>) -> Vec<Ulid> {
         self.is_listed = true;

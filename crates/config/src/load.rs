@@ -38,7 +38,7 @@ pub struct Defaults {
 
 /// Access to the system.
 #[derive(Clone, Copy)]
-pub struct Outside<'a> {
+pub struct FileAccess<'a> {
     /// Reads a file.
     pub read: &'a dyn Fn(&Path) -> io::Result<String>,
     /// Returns the files that match a pattern. [`crate::glob::expand`] implements this.
@@ -118,7 +118,7 @@ pub struct UnsupportedBlock {
 }
 
 /// Loads `file` and the files that it imports. Errors contain Prometheus' text and the position.
-pub fn load(file: &str, defaults: &Defaults, outside: &Outside<'_>) -> Result<Config, LoadError> {
+pub fn load(file: &str, defaults: &Defaults, outside: &FileAccess<'_>) -> Result<Config, LoadError> {
     let text = (outside.read)(Path::new(file)).map_err(|source| LoadError::Read { file: file.to_owned(), source })?;
     let main = |source| LoadError::Main { file: file.to_owned(), source };
     let loading = Loading::of_text(&text, &go::dir_of(file), defaults, outside).map_err(main)?;
@@ -133,7 +133,7 @@ pub fn parse(
     defaults: &Defaults,
     variable: &dyn Fn(&str) -> Option<String>,
 ) -> Result<Config, Refused> {
-    let outside = Outside {
+    let outside = FileAccess {
         read: &|_| Err(io::ErrorKind::Unsupported.into()),
         glob: &|_| Vec::new(),
         variable,
@@ -154,7 +154,7 @@ struct Loading {
 }
 
 impl Loading {
-    fn of_text(text: &str, dir: &str, defaults: &Defaults, outside: &Outside<'_>) -> Result<Loading, Refused> {
+    fn of_text(text: &str, dir: &str, defaults: &Defaults, outside: &FileAccess<'_>) -> Result<Loading, Refused> {
         let mut raw = RawConfig::defaults();
         read_into(text, &mut raw)?;
         // A null document resets all values, including intervals. It is treated like an empty file.
@@ -170,7 +170,7 @@ impl Loading {
     }
 
     /// Loads the jobs of the files in `scrape_config_files`.
-    fn imported(&self, outside: &Outside<'_>) -> Result<Vec<RawScrapeConfig>, LoadError> {
+    fn imported(&self, outside: &FileAccess<'_>) -> Result<Vec<RawScrapeConfig>, LoadError> {
         let jobs = self.raw.scrape_configs.iter().flatten();
         let mut first_in: HashMap<String, String> =
             jobs.map(|job| (job.job_name.clone(), "main config file".to_owned())).collect();

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
-use config::{Config, Defaults, LoadError, Outside, TargetFormat, TargetGroup, load, parse_target_groups};
+use config::{Config, Defaults, FileAccess, LoadError, TargetFormat, TargetGroup, load, parse_target_groups};
 use harness::conformance;
 use model::DurationMs;
 
@@ -16,7 +16,7 @@ fn load_from(folder: &Path, name: &str, defaults: &Defaults) -> Result<Config, L
         entries.filter_map(|e| e.file_name().into_string().ok()).collect()
     };
     let exists = |path: &str| folder.join(path).exists();
-    let outside = Outside {
+    let outside = FileAccess {
         read: &|path| fs::read_to_string(folder.join(path)),
         glob: &|pattern| config::glob::expand(pattern, &names, &exists).expect("checked before"),
         variable: &|_| None,

@@ -1,16 +1,17 @@
-//! The ruler is a voter of the control plane. The leader among the rulers accepts joins and heartbeats, creates groups,
+//! The control plane, of which each ruler is a voter. The leader among the rulers accepts joins and heartbeats, creates groups,
 //! places partitions and admits voters.
 //!
 //! The replicated state machine decides everything that it can. A ruler's own state is only the times of heartbeats and
-//! the programs of nodes. The rules that a ruler evaluates are the work of the crate `alerter`.
+//! the programs of nodes. The rules that a ruler evaluates are the work of the crate `rule-runner`.
 
 mod admission;
 mod control;
 mod leader;
 mod metrics;
 mod moves;
-mod pages;
+mod node;
 mod replication;
-mod ruler;
+pub mod single;
+mod status_routes;
 
-pub use ruler::{Config, Ruler, StartError};
+pub use node::{Config, ControlPlaneNode, StartError};

@@ -11,12 +11,12 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use raft::Node;
 use server::Metrics;
 
-struct Ruler {
+struct ControlPlaneNode {
     node: Arc<Node>,
     lease: Duration,
 }
 
-impl fmt::Debug for Ruler {
+impl fmt::Debug for ControlPlaneNode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Ruler")
     }
@@ -30,11 +30,11 @@ pub(crate) fn has_leader(node: &Node, lease: Duration) -> bool {
 
 pub(crate) fn register(metrics: &Metrics, node: &Arc<Node>, lease: Duration) {
     metrics.register_process();
-    let ruler = Ruler { node: node.clone(), lease };
+    let ruler = ControlPlaneNode { node: node.clone(), lease };
     metrics.register(|r| r.register_collector(Box::new(ruler)));
 }
 
-impl Collector for Ruler {
+impl Collector for ControlPlaneNode {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
         let (raft, map) = (self.node.metrics(), self.node.map().borrow().clone());
         let in_state = |state: NodeState| map.nodes().filter(|(_, node)| node.state == state).count() as u64;

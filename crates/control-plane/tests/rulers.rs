@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 use cluster::{
     Address, ClusterMap, GroupId, Incarnation, Joining, LeaseTimes, NodeId, NodeState, Program, Role, Roles, Zone,
 };
-use control_plane::{Config, Ruler};
+use control_plane::{Config, ControlPlaneNode};
 use harness::free_address;
-use membership::{Caller, Follower, Identity, MapService, MapSource as _, Presence, Standing};
+use membership::{Caller, Follower, Identity, JoinState, MapService, MapSource as _, Presence};
 use model::{DurationMs, TimestampMs};
 use proto::Dialer;
 use server::{Limits, Metrics, Server};
@@ -23,7 +23,7 @@ const PATIENCE: Duration = Duration::from_secs(90);
 struct Rulers {
     dirs: TempDir,
     addresses: Vec<String>,
-    running: Vec<Option<Ruler>>,
+    running: Vec<Option<ControlPlaneNode>>,
     metrics: Vec<Metrics>,
 }
 
@@ -61,7 +61,7 @@ impl Rulers {
         };
         std::fs::create_dir_all(&config.storage).unwrap();
         self.metrics[i] = Metrics::default();
-        self.running[i] = Some(Ruler::start(config, Routes::builder(), &self.metrics[i]).await.unwrap());
+        self.running[i] = Some(ControlPlaneNode::start(config, Routes::builder(), &self.metrics[i]).await.unwrap());
     }
 
     async fn stop(&mut self, i: usize) {
@@ -77,7 +77,7 @@ impl Rulers {
         }
     }
 
-    fn ruler(&self, i: usize) -> &Ruler {
+    fn ruler(&self, i: usize) -> &ControlPlaneNode {
         self.running[i].as_ref().unwrap()
     }
 
@@ -138,10 +138,10 @@ async fn member(rulers: &Rulers, cluster: &str, name: &str, zone: &str, address:
 }
 
 impl Member {
-    async fn wait_for_standing(&self, expected: &Standing) {
-        let mut standing = self.presence.standing();
-        let reached = tokio::time::timeout(PATIENCE, standing.wait_for(|standing| standing == expected)).await;
-        assert!(reached.is_ok(), "{:?}, not {expected:?}", self.presence.standing().borrow().clone());
+    async fn wait_for_standing(&self, expected: &JoinState) {
+        let mut join_state = self.presence.join_state();
+        let reached = tokio::time::timeout(PATIENCE, join_state.wait_for(|join_state| join_state == expected)).await;
+        assert!(reached.is_ok(), "{:?}, not {expected:?}", self.presence.join_state().borrow().clone());
     }
 }
 
@@ -159,7 +159,7 @@ async fn three_rulers_create_a_cluster_that_survives_its_leader() {
         members.push(member(&rulers, "c", name, zone, &format!("{name}:1"), 1).await);
     }
     for m in &members {
-        m.wait_for_standing(&Standing::Joined).await;
+        m.wait_for_standing(&JoinState::Joined).await;
     }
     let map =
         rulers.map(leader, "partitions are placed", |m| !m.groups().is_empty() && m.unplaced().count() == 0).await;
@@ -175,14 +175,14 @@ async fn three_rulers_create_a_cluster_that_survives_its_leader() {
 
     // The nodes learn why they are refused.
     let stranger = member(&rulers, "another", "x", "z0", "x:1", 1).await;
-    stranger.wait_for_standing(&Standing::Refused("this is cluster \"c\", not \"another\"".into())).await;
+    stranger.wait_for_standing(&JoinState::Refused("this is cluster \"c\", not \"another\"".into())).await;
     let reused = member(&rulers, "c", "a", "z0", "elsewhere:1", 2).await;
     let in_use = "node id a is in use by the node at a:1 with directory 0000000000000001";
-    reused.wait_for_standing(&Standing::Refused(in_use.into())).await;
+    reused.wait_for_standing(&JoinState::Refused(in_use.into())).await;
     drop((stranger, reused));
     let moved = member(&rulers, "c", "b", "z9", "b:1", 1).await;
     moved
-        .wait_for_standing(&Standing::Refused("node b with directory 0000000000000001 is in zone z1, not z9".into()))
+        .wait_for_standing(&JoinState::Refused("node b with directory 0000000000000001 is in zone z1, not z9".into()))
         .await;
     drop(moved);
 
@@ -191,7 +191,7 @@ async fn three_rulers_create_a_cluster_that_survives_its_leader() {
     let second = rulers.leader().await;
     assert_ne!(second, leader);
     let late = member(&rulers, "c", "d", "z1", "d:1", 1).await;
-    late.wait_for_standing(&Standing::Joined).await;
+    late.wait_for_standing(&JoinState::Joined).await;
     let map = rulers.map(second, "the stopped ruler is down", |map| {
         state(map, &format!("ruler-{leader}")) == Some(NodeState::Down)
     });
@@ -214,7 +214,7 @@ async fn three_rulers_create_a_cluster_that_survives_its_leader() {
     for i in (0..3).filter(|i| *i != second) {
         rulers.stop(i).await;
     }
-    members[0].wait_for_standing(&Standing::Unanswered).await;
+    members[0].wait_for_standing(&JoinState::Unanswered).await;
     rulers.wait_for_leader_metric(second, 0).await;
     rulers.stop_all().await;
 }
@@ -283,7 +283,7 @@ async fn a_ruler_without_its_disk_restores_the_map_of_the_ingesters() {
     };
     assert_eq!(names(&restored), names(&before));
     for member in &members {
-        member.wait_for_standing(&Standing::Joined).await;
+        member.wait_for_standing(&JoinState::Joined).await;
         let mut map = member.follower.held().map();
         let current = map.wait_for(|map| map.version() >= restored.version());
         tokio::time::timeout(PATIENCE, current).await.unwrap().unwrap();

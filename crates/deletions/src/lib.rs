@@ -4,6 +4,7 @@
 //! samples out when it writes blocks.
 
 mod filter;
+mod request;
 
 use std::sync::Arc;
 
@@ -14,6 +15,7 @@ use tokio::sync::watch;
 use tracing::error;
 
 pub use filter::WithoutDeleted;
+pub use request::{SelectorTooLong, new_deletion};
 
 /// Samples of some series that were deleted.
 #[derive(Clone, Debug)]

@@ -30,7 +30,7 @@ const DEBOUNCE: Duration = Duration::from_millis(20);
 
 /// What mechanisms need from the process.
 #[derive(Clone, Default)]
-pub struct Outside {
+pub struct Dependencies {
     /// Proxies from environment variables.
     pub environment: EnvironmentProxy,
     /// The `User-Agent` of HTTP clients.
@@ -49,7 +49,7 @@ pub struct Outside {
     pub shared: Shared,
 }
 
-impl Outside {
+impl Dependencies {
     /// What clients of an API server need.
     pub(crate) fn identity(&self) -> Identity {
         Identity {
@@ -60,7 +60,7 @@ impl Outside {
     }
 }
 
-/// What discoveries with clones of the same [`Outside`] share.
+/// What discoveries with clones of the same [`Dependencies`] share.
 #[derive(Clone, Default)]
 pub struct Shared {
     pub(crate) watches: Watches,
@@ -68,7 +68,7 @@ pub struct Shared {
 
 /// The current state of a job's discovery.
 #[derive(Clone, Debug, Default)]
-pub struct Known {
+pub struct TargetGroups {
     pub groups: Arc<Vec<Arc<Group>>>,
     /// Whether every mechanism has looked for targets at least once. Until then, a missing target may still exist.
     pub is_complete: bool,
@@ -77,14 +77,14 @@ pub struct Known {
 /// The discovery of one job. Dropping it ends its tasks.
 pub struct Discovery {
     mechanisms: Vec<ServiceDiscovery>,
-    found: Arc<Mutex<Found>>,
-    known: watch::Receiver<Known>,
+    found: Arc<Mutex<GroupsByMechanism>>,
+    known: watch::Receiver<TargetGroups>,
     _tasks: JoinSet<()>,
 }
 
 /// The results of each mechanism.
 #[derive(Clone, Debug, Default)]
-struct Found {
+struct GroupsByMechanism {
     sources: Sources,
     /// Mechanisms that have not looked for targets yet.
     waiting: BTreeSet<usize>,
@@ -96,10 +96,10 @@ impl Discovery {
     /// lost if their source is down.
     pub fn start(
         mechanisms: &[ServiceDiscovery],
-        outside: &Outside,
+        dependencies: &Dependencies,
         before: Option<&Discovery>,
     ) -> Result<Discovery, UnsupportedOption> {
-        let Found { mut sources, mut waiting } = Found::default();
+        let GroupsByMechanism { mut sources, mut waiting } = GroupsByMechanism::default();
         let mut tasks = JoinSet::new();
         let (updates, inbox) = mpsc::channel(UPDATES_MAX);
         for (number, mechanism) in mechanisms.iter().enumerate() {
@@ -107,8 +107,8 @@ impl Discovery {
             if !was_known && !matches!(mechanism, ServiceDiscovery::Static(_)) {
                 waiting.insert(number);
             }
-            let client = |http_client| Client::new(http_client, &outside.environment, &outside.user_agent);
-            let failures = |mechanism| outside.metrics.refresh_failures(mechanism, &outside.config);
+            let client = |http_client| Client::new(http_client, &dependencies.environment, &dependencies.user_agent);
+            let failures = |mechanism| dependencies.metrics.refresh_failures(mechanism, &dependencies.config);
             let polling = |name: &'static str, interval| {
                 let failures = failures(name.trim_end_matches("_sd_configs"));
                 Polling { name, mechanism: number, interval, updates: updates.clone(), failures }
@@ -126,38 +126,39 @@ impl Discovery {
                     tasks.spawn(http::run((**http).clone(), client, number, updates.clone(), failures("http")));
                 }
                 ServiceDiscovery::Kubernetes(kubernetes) => {
-                    let identity = outside.identity();
-                    let (watches, metrics) = (outside.shared.watches.clone(), outside.metrics.clone());
+                    let identity = dependencies.identity();
+                    let (watches, metrics) = (dependencies.shared.watches.clone(), dependencies.metrics.clone());
                     let kubernetes = Kubernetes::new((**kubernetes).clone(), identity, watches, metrics)?;
                     tasks.spawn(kubernetes.run(sources.origins(number), number, updates.clone()));
                 }
                 ServiceDiscovery::Dns(dns) => {
                     let polling = polling("dns_sd_configs", dns.refresh_interval);
-                    let (dns, servers, metrics) = (dns.clone(), outside.dns.clone(), outside.metrics.clone());
+                    let (dns, servers, metrics) = (dns.clone(), dependencies.dns.clone(), dependencies.metrics.clone());
                     tasks.spawn(polling.run(async move || dns::look_up(&dns, &servers, &metrics).await));
                 }
                 ServiceDiscovery::Consul(consul) => {
                     let client = Arc::new(client(&consul.http_client)?);
-                    let consul = Consul { discovery: (**consul).clone(), client, metrics: outside.metrics.clone() };
+                    let consul =
+                        Consul { discovery: (**consul).clone(), client, metrics: dependencies.metrics.clone() };
                     tasks.spawn(consul.run(sources.origins(number), number, updates.clone()));
                 }
                 ServiceDiscovery::Docker(docker) => {
                     let polling = polling("docker_sd_configs", docker.refresh_interval);
-                    let docker = Docker::new((**docker).clone(), &outside.environment, &outside.user_agent)?;
+                    let docker = Docker::new((**docker).clone(), &dependencies.environment, &dependencies.user_agent)?;
                     tasks.spawn(polling.run(async move || docker.ask().await));
                 }
                 ServiceDiscovery::Ec2(ec2) => {
                     let polling = polling("ec2_sd_configs", ec2.refresh_interval);
                     let client = client(&ec2.http_client)?;
-                    let (discovery, aws) = ((**ec2).clone(), outside.aws.clone());
+                    let (discovery, aws) = ((**ec2).clone(), dependencies.aws.clone());
                     let mut ec2 = Ec2 { discovery, client, aws, zones: None, lent: None };
                     tasks.spawn(polling.run(async move || ec2.ask().await));
                 }
             }
         }
-        let first = Known { groups: Arc::new(sources.groups()), is_complete: waiting.is_empty() };
+        let first = TargetGroups { groups: Arc::new(sources.groups()), is_complete: waiting.is_empty() };
         let (publish, known) = watch::channel(first);
-        let found = Arc::new(Mutex::new(Found { sources, waiting }));
+        let found = Arc::new(Mutex::new(GroupsByMechanism { sources, waiting }));
         tasks.spawn(Collector { found: found.clone(), publish }.run(inbox));
         Ok(Discovery { mechanisms: mechanisms.to_vec(), found, known, _tasks: tasks })
     }
@@ -178,14 +179,14 @@ impl Discovery {
     }
 
     /// The current state, and a notification of each change.
-    pub fn known(&self) -> watch::Receiver<Known> {
+    pub fn known(&self) -> watch::Receiver<TargetGroups> {
         self.known.clone()
     }
 }
 
 struct Collector {
-    found: Arc<Mutex<Found>>,
-    publish: watch::Sender<Known>,
+    found: Arc<Mutex<GroupsByMechanism>>,
+    publish: watch::Sender<TargetGroups>,
 }
 
 impl Collector {
@@ -200,7 +201,7 @@ impl Collector {
             if changed {
                 let known = {
                     let found = self.found.lock();
-                    Known { groups: Arc::new(found.sources.groups()), is_complete: found.waiting.is_empty() }
+                    TargetGroups { groups: Arc::new(found.sources.groups()), is_complete: found.waiting.is_empty() }
                 };
                 self.publish.send_replace(known);
             }

@@ -13,7 +13,7 @@ use tracing::{error, warn};
 
 use crate::label_names::host_and_port;
 use crate::metrics::DiscoveryMetrics;
-use crate::poll::Found;
+use crate::poll::OriginTargets;
 use message::Record;
 pub(crate) use message::parse as parse_message;
 use resolver::Resolver;
@@ -41,7 +41,7 @@ pub(crate) async fn look_up(
     discovery: &DnsDiscovery,
     servers: &DnsServers,
     metrics: &DiscoveryMetrics,
-) -> std::io::Result<Vec<Found>> {
+) -> std::io::Result<Vec<OriginTargets>> {
     // Read each time: it changes when the machine moves to another network.
     let resolver = Resolver::parse(&tokio::fs::read_to_string(&servers.file).await?, servers.port);
     let resolver = &resolver;
@@ -50,7 +50,7 @@ pub(crate) async fn look_up(
         match resolver.look_up(&name, discovery.record).await {
             Ok(records) => {
                 let targets = records.iter().filter_map(|record| target(&name, record, discovery.port)).collect();
-                Some(Found { origin: name, targets })
+                Some(OriginTargets { origin: name, targets })
             }
             Err(error) => {
                 metrics.dns_failures.inc();
@@ -59,7 +59,7 @@ pub(crate) async fn look_up(
             }
         }
     });
-    let found: Vec<Option<Found>> = stream::iter(lookups).buffered(LOOKUPS_MAX).collect().await;
+    let found: Vec<Option<OriginTargets>> = stream::iter(lookups).buffered(LOOKUPS_MAX).collect().await;
     Ok(found.into_iter().flatten().collect())
 }
 

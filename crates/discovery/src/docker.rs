@@ -12,7 +12,7 @@ use model::Labels;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-use crate::poll::Found;
+use crate::poll::OriginTargets;
 use crate::query::query;
 use api::{Container, Network, Node, Service, Task};
 use targets::ContainerRules;
@@ -65,11 +65,11 @@ impl Docker {
     }
 
     /// All targets.
-    pub(crate) async fn ask(&self) -> Result<Vec<Found>, DockerError> {
+    pub(crate) async fn ask(&self) -> Result<Vec<OriginTargets>, DockerError> {
         let limit = self.discovery.refresh_interval.to_std().max(Duration::from_secs(1));
         let targets = tokio::time::timeout(limit, self.targets()).await.unwrap_or(Err(DockerError::Timeout))?;
         let is_swarm = !matches!(self.discovery.role, DockerRole::Containers { .. });
-        Ok(vec![Found { origin: if is_swarm { "DockerSwarm" } else { "Docker" }.to_owned(), targets }])
+        Ok(vec![OriginTargets { origin: if is_swarm { "DockerSwarm" } else { "Docker" }.to_owned(), targets }])
     }
 
     async fn targets(&self) -> Result<Vec<Labels>, DockerError> {

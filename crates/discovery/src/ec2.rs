@@ -18,7 +18,7 @@ use serde::de::DeserializeOwned;
 use tracing::warn;
 
 use crate::label_names::{host_and_port, sanitized};
-use crate::poll::Found;
+use crate::poll::OriginTargets;
 use crate::query::query;
 use answer::{AssumedRole, Instance, Instances, Interface, Problem, Zones};
 pub use signature::AwsKeys;
@@ -80,7 +80,7 @@ pub(crate) struct Ec2 {
 
 impl Ec2 {
     /// All targets.
-    pub(crate) async fn ask(&mut self) -> Result<Vec<Found>, Ec2Error> {
+    pub(crate) async fn ask(&mut self) -> Result<Vec<OriginTargets>, Ec2Error> {
         let aws = self.aws.clone().ok_or(Ec2Error::NoAws)?;
         let configured = Some(self.discovery.region.clone()).filter(|region| !region.is_empty());
         let region = configured.or_else(|| aws.region()).ok_or(Ec2Error::NoRegion)?;
@@ -111,7 +111,7 @@ impl Ec2 {
             }
             page = instances.next_token;
             if page.is_empty() {
-                return Ok(vec![Found { origin: region, targets }]);
+                return Ok(vec![OriginTargets { origin: region, targets }]);
             }
         }
         Err(Ec2Error::TooLong)

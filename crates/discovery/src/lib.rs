@@ -23,10 +23,10 @@ mod query;
 #[cfg(test)]
 mod tests;
 
-pub use discovery::{Discovery, Known, Outside, Shared};
+pub use discovery::{Dependencies, Discovery, Shared, TargetGroups};
 pub use dns::DnsServers;
 pub use ec2::{Aws, AwsKeys};
 pub use group::{Group, Sources, target};
 pub use kubernetes::{ServiceAccount, ZoneError, zone_of_node};
 pub use metrics::DiscoveryMetrics;
-pub use monitors::{EventError, MonitoringObject, Monitors, Refusal, Wanted};
+pub use monitors::{Contribution, EventError, MonitoringObject, Monitors, Refusal};

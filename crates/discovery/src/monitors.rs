@@ -20,7 +20,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::Outside;
+use crate::Dependencies;
 use crate::kubernetes::{Api, Body, Kind, Metadata, Selection, Watch, Watches, decode};
 use crate::metrics::DiscoveryMetrics;
 pub use events::{EventError, Refusal};
@@ -50,12 +50,12 @@ pub struct MonitoringObject {
     /// `ServiceMonitor shop/web`
     pub name: String,
     /// What it asks for.
-    pub wants: Wanted,
+    pub wants: Contribution,
 }
 
 /// What a monitoring object asks for.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Wanted {
+pub enum Contribution {
     /// Jobs, as in a file of `scrape_config_files`. They may contain passwords.
     Jobs(Secret),
     /// Groups of rules, as in a rule file.
@@ -74,11 +74,11 @@ pub struct Monitors {
 
 impl Monitors {
     /// Must be called within a Tokio runtime. Refuses client settings that are not supported.
-    pub fn start(access: KubernetesAccess, outside: &Outside) -> Result<Monitors, UnsupportedOption> {
-        let watches = outside.shared.watches.clone();
-        let api = watches.api(&access, &outside.identity())?;
+    pub fn start(access: KubernetesAccess, dependencies: &Dependencies) -> Result<Monitors, UnsupportedOption> {
+        let watches = dependencies.shared.watches.clone();
+        let api = watches.api(&access, &dependencies.identity())?;
         let (publish, objects) = watch::channel(None);
-        let metrics = outside.metrics.clone();
+        let metrics = dependencies.metrics.clone();
         let watch = |(kind, name)| {
             let selection = Selection { kind, namespace: None, selector: KubernetesSelector::default() };
             (kind, name, watches.watch(&api, selection, &metrics))
@@ -153,7 +153,7 @@ impl Follower {
             for (name, entry) in watch.objects().iter() {
                 let Body::Spec(spec) = &entry.object.body else { continue };
                 let wants = wanted(*kind, &entry.object.metadata, spec, self.kubeconfig.as_deref(), &mut assets);
-                let wants = wants.unwrap_or_else(|problem| Wanted::Nothing(problem.to_string()));
+                let wants = wants.unwrap_or_else(|problem| Contribution::Nothing(problem.to_string()));
                 all.push(MonitoringObject { name: format!("{kind_name} {name}"), wants });
             }
         }
@@ -185,13 +185,13 @@ fn wanted(
     spec: &Value,
     kubeconfig: Option<&str>,
     assets: &mut Assets,
-) -> Result<Wanted, Problem> {
+) -> Result<Contribution, Problem> {
     // What is valid JSON is valid YAML.
     if kind == Kind::PrometheusRules {
-        return Ok(Wanted::Rules(json!({"groups": rule_groups(spec)}).to_string()));
+        return Ok(Contribution::Rules(json!({"groups": rule_groups(spec)}).to_string()));
     }
     let jobs = jobs::jobs(kind, metadata, spec, kubeconfig, assets)?;
-    Ok(Wanted::Jobs(Secret::new(json!({"scrape_configs": jobs}).to_string())))
+    Ok(Contribution::Jobs(Secret::new(json!({"scrape_configs": jobs}).to_string())))
 }
 
 /// The groups of rules without what only Thanos reads.

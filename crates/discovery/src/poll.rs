@@ -13,7 +13,7 @@ use crate::group::{Group, Update};
 
 /// What an origin has now.
 #[derive(Debug, PartialEq)]
-pub(crate) struct Found {
+pub(crate) struct OriginTargets {
     /// One of a fixed set: a name, a region.
     pub(crate) origin: String,
     pub(crate) targets: Vec<Labels>,
@@ -32,7 +32,7 @@ pub(crate) struct Polling {
 
 impl Polling {
     /// Runs until the job's task is gone. What an origin had last stays while there is no answer for it.
-    pub(crate) async fn run<E: Display>(self, mut ask: impl AsyncFnMut() -> Result<Vec<Found>, E>) {
+    pub(crate) async fn run<E: Display>(self, mut ask: impl AsyncFnMut() -> Result<Vec<OriginTargets>, E>) {
         let Polling { name, mechanism, interval, updates, failures } = self;
         let mut refresh = tokio::time::interval(interval.to_std().max(Duration::from_millis(1)));
         refresh.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -43,7 +43,7 @@ impl Polling {
                 failures.inc();
                 Vec::new()
             });
-            for Found { origin, targets } in found {
+            for OriginTargets { origin, targets } in found {
                 let group = Group { source: origin.clone(), targets, ..Group::default() };
                 let groups = if group.targets.is_empty() { Vec::new() } else { vec![group] };
                 if updates.send(Update::Groups { mechanism, origin, groups }).await.is_err() {

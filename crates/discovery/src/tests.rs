@@ -12,24 +12,28 @@ use model::{Labels, TimestampMs};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
-use crate::{Aws, AwsKeys, Discovery, DnsServers, Known, Outside};
+use crate::{Aws, AwsKeys, Dependencies, Discovery, DnsServers, TargetGroups};
 use servers::{Http, play_dns};
 
 /// Starts an entry of `<mechanism>_sd_configs`. `{address}` in it is the server.
-pub(crate) fn start(mechanism: &str, sd_config: &Value, address: &str, outside: &Outside) -> Discovery {
+pub(crate) fn start(mechanism: &str, sd_config: &Value, address: &str, dependencies: &Dependencies) -> Discovery {
     let sd_config = sd_config.to_string().replace("{address}", address);
     let yaml = format!("scrape_configs: [{{job_name: j, {mechanism}_sd_configs: [{sd_config}]}}]");
     let parsed = config::parse(&yaml, "/", &Defaults::default(), &|_| None).unwrap();
-    Discovery::start(&parsed.scrape_configs[0].service_discoveries, outside, None).unwrap()
+    Discovery::start(&parsed.scrape_configs[0].service_discoveries, dependencies, None).unwrap()
 }
 
-pub(crate) fn targets(known: &Known) -> Vec<Labels> {
+pub(crate) fn targets(known: &TargetGroups) -> Vec<Labels> {
     let mut targets: Vec<Labels> = known.groups.iter().flat_map(|group| group.targets.clone()).collect();
     targets.sort();
     targets
 }
 
-pub(crate) async fn wait_for(known: &mut watch::Receiver<Known>, what: &str, is_right: impl Fn(&Known) -> bool) {
+pub(crate) async fn wait_for(
+    known: &mut watch::Receiver<TargetGroups>,
+    what: &str,
+    is_right: impl Fn(&TargetGroups) -> bool,
+) {
     let is_over = tokio::time::timeout(Duration::from_secs(30), known.wait_for(|known| is_right(known))).await.is_err();
     assert!(!is_over, "{what}: found {:#?}", targets(&known.borrow()));
 }
@@ -83,7 +87,7 @@ pub(crate) fn cases(mechanism: &str) -> Vec<(String, Value)> {
 async fn consul_has_the_targets_of_prometheus() {
     for (name, case) in cases("consul") {
         let server = Http::start(case["exchanges"].as_array().unwrap().clone()).await;
-        let discovery = start("consul", &case["sd_config"], &server.address, &Outside::default());
+        let discovery = start("consul", &case["sd_config"], &server.address, &Dependencies::default());
         check_case(&discovery, &case, &name).await;
         for (header, value) in case["request_headers"].as_object().into_iter().flatten() {
             let line = format!("{header}: {}", value.as_str().unwrap()).to_lowercase();
@@ -98,7 +102,7 @@ async fn docker_has_the_targets_of_prometheus() {
         let server = Http::start(case["exchanges"].as_array().unwrap().clone()).await;
         let address = format!("tcp://{}", server.address);
         let mechanism = case["mechanism"].as_str().unwrap();
-        let discovery = start(mechanism, &case["sd_config"], &address, &Outside::default());
+        let discovery = start(mechanism, &case["sd_config"], &address, &Dependencies::default());
         check_case(&discovery, &case, &name).await;
     }
 }
@@ -119,7 +123,7 @@ async fn docker_is_reached_by_its_socket() {
     ];
     let _server = Http::at_socket(&socket, exchanges);
     let host = json!({"host": format!("unix://{}", socket.display())});
-    let discovery = start("docker", &host, "", &Outside::default());
+    let discovery = start("docker", &host, "", &Dependencies::default());
     wait_for(&mut discovery.known(), "by socket", |known| {
         known.is_complete && targets(known)[0].get("__address__") == Some("172.17.0.2:80")
     })
@@ -133,8 +137,8 @@ async fn dns_has_the_targets_of_prometheus() {
         let file = folder.path().join("resolv.conf");
         std::fs::write(&file, case["resolv_conf"].as_str().unwrap()).unwrap();
         let server = play_dns(case["questions"].as_array().unwrap()).await;
-        let outside = Outside { dns: DnsServers { file, port: server.port }, ..Outside::default() };
-        let discovery = start("dns", &case["sd_config"], "", &outside);
+        let dependencies = Dependencies { dns: DnsServers { file, port: server.port }, ..Dependencies::default() };
+        let discovery = start("dns", &case["sd_config"], "", &dependencies);
         check_case(&discovery, &case, &name).await;
     }
 }
@@ -182,11 +186,11 @@ async fn instances_of_ec2_become_targets() {
         answer("DescribeInstances", "Filter.1.Name=tag%3Aa&Filter.1.Value.1=b", INSTANCES[0]),
     ])
     .await;
-    let outside = Outside { aws: Some(Arc::new(TestAws)), ..Outside::default() };
+    let dependencies = Dependencies { aws: Some(Arc::new(TestAws)), ..Dependencies::default() };
     let sd_config = json!({
         "endpoint": "http://{address}", "profile": "p", "port": 9100, "filters": [{"name": "tag:a", "values": ["b"]}],
     });
-    let discovery = start("ec2", &sd_config, &server.address, &outside);
+    let discovery = start("ec2", &sd_config, &server.address, &dependencies);
     let mut known = discovery.known();
     wait_for(&mut known, "ec2", |known| known.is_complete).await;
     let first = json!({
@@ -211,9 +215,9 @@ async fn instances_of_ec2_become_targets() {
 
 #[tokio::test]
 async fn a_failed_refresh_is_counted() {
-    let outside = Outside { config: "j".to_owned(), ..Outside::default() };
+    let dependencies = Dependencies { config: "j".to_owned(), ..Dependencies::default() };
     // Nothing listens there.
-    let discovery = start("http", &json!({ "url": "http://{address}/" }), "127.0.0.1:1", &outside);
+    let discovery = start("http", &json!({ "url": "http://{address}/" }), "127.0.0.1:1", &dependencies);
     wait_for(&mut discovery.known(), "an attempt", |known| known.is_complete).await;
-    assert_eq!(outside.metrics.refresh_failures("http", "j").get(), 1);
+    assert_eq!(dependencies.metrics.refresh_failures("http", "j").get(), 1);
 }

@@ -89,7 +89,7 @@ enum Kind<T> {
 }
 
 #[derive(Clone, Debug)]
-struct Remembered<T> {
+struct CachedLine<T> {
     /// Offset of the text in the arena.
     offset: u32,
     length: u32,
@@ -129,7 +129,7 @@ struct Remembered<T> {
 /// ```
 #[derive(Clone, Debug)]
 pub struct ScrapeCache<T> {
-    slots: Vec<Remembered<T>>,
+    slots: Vec<CachedLine<T>>,
     free: Vec<u32>,
     /// The texts of all slots, one after the other.
     arena: Vec<u8>,
@@ -256,7 +256,7 @@ impl<T: Hash + Eq> ScrapeCache<T> {
     /// Memory in bytes, without that owned by the values.
     pub fn size_bytes(&self) -> usize {
         self.arena.capacity()
-            + self.slots.capacity() * size_of::<Remembered<T>>()
+            + self.slots.capacity() * size_of::<CachedLine<T>>()
             + (self.free.capacity() + self.index.capacity()) * size_of::<u32>()
     }
 
@@ -312,7 +312,7 @@ impl<T: Hash + Eq> ScrapeCache<T> {
         self.scrape = self.scrape.wrapping_add(1).max(FIRST_SCRAPE);
     }
 
-    fn text(&self, slot: &Remembered<T>) -> &[u8] {
+    fn text(&self, slot: &CachedLine<T>) -> &[u8] {
         &self.arena[index(slot.offset)..][..index(slot.length)]
     }
 
@@ -397,7 +397,7 @@ impl<T: Hash + Eq> ScrapeCache<T> {
         // If a line was inserted, the predicted line will follow.
         let next = self.predicted;
         self.arena.extend_from_slice(text);
-        let slot = Remembered { offset, length, next, seen: NEVER, tracked: [NEVER; 2], kind };
+        let slot = CachedLine { offset, length, next, seen: NEVER, tracked: [NEVER; 2], kind };
         let at = match self.free.pop() {
             Some(free) => {
                 self.slots[index(free)] = slot;
@@ -437,8 +437,8 @@ impl<T: Hash + Eq> ScrapeCache<T> {
                 Kind::Metadata(_) | Kind::Free => None,
             })
         };
-        let is_now = |slot: &Remembered<T>| slot.tracked[0] == self.scrape;
-        let was_live = |slot: &Remembered<T>| {
+        let is_now = |slot: &CachedLine<T>| slot.tracked[0] == self.scrape;
+        let was_live = |slot: &CachedLine<T>| {
             let before = if slot.tracked[0] == self.scrape { slot.tracked[1] } else { slot.tracked[0] };
             before == self.live_scrape
         };

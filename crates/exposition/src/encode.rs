@@ -6,7 +6,7 @@
 use model::{MetricType, TimestampMs, is_legacy_label_name, is_legacy_metric_name};
 
 use crate::escape::{Escaping, escape_name};
-use crate::negotiate::Page;
+use crate::negotiate::ResponseFormat;
 use crate::number::{format_float, format_openmetrics_float};
 
 /// The metadata lines of a family.
@@ -42,14 +42,14 @@ pub struct ExemplarLine<'a> {
 /// Writes a page, family by family.
 #[derive(Clone, Debug)]
 pub struct Encoder {
-    page: Page,
+    page: ResponseFormat,
     escaping: Escaping,
     pub(crate) out: Vec<u8>,
 }
 
 impl Encoder {
     /// Creates an empty page.
-    pub fn new(page: Page, escaping: Escaping) -> Encoder {
+    pub fn new(page: ResponseFormat, escaping: Escaping) -> Encoder {
         Encoder { page, escaping, out: Vec::new() }
     }
 
@@ -138,8 +138,8 @@ impl Encoder {
 
     fn is_openmetrics(&self) -> bool {
         match self.page {
-            Page::Text => false,
-            Page::OpenMetrics0_0_1 | Page::OpenMetrics1_0_0 => true,
+            ResponseFormat::Text => false,
+            ResponseFormat::OpenMetrics0_0_1 | ResponseFormat::OpenMetrics1_0_0 => true,
         }
     }
 
@@ -243,10 +243,10 @@ impl Encoder {
     }
 }
 
-fn put_float(out: &mut Vec<u8>, page: Page, value: f64) {
+fn put_float(out: &mut Vec<u8>, page: ResponseFormat, value: f64) {
     match page {
-        Page::Text => format_float(out, value),
-        Page::OpenMetrics0_0_1 | Page::OpenMetrics1_0_0 => format_openmetrics_float(out, value),
+        ResponseFormat::Text => format_float(out, value),
+        ResponseFormat::OpenMetrics0_0_1 | ResponseFormat::OpenMetrics1_0_0 => format_openmetrics_float(out, value),
     }
 }
 

@@ -46,6 +46,6 @@ pub use format::{
 pub use labels::{LabelsError, LabelsScratch};
 pub use lines::{HistogramChoice, LINES_BYTES_MAX, LineHistogram, Lines, LinesError};
 pub use media_type::MediaTypeError;
-pub use negotiate::{Offer, Page, negotiate};
+pub use negotiate::{Offer, ResponseFormat, negotiate};
 pub use number::{format_float, format_openmetrics_float, parse_go_float, parse_value};
 pub use parser::Parser;

@@ -10,7 +10,7 @@ use crate::encode::Encoder;
 use crate::error::ParseError;
 use crate::escape::Escaping;
 use crate::format::Format;
-use crate::negotiate::Page;
+use crate::negotiate::ResponseFormat;
 use crate::number::format_float;
 use crate::protobuf::ProtobufError;
 
@@ -87,8 +87,8 @@ impl LinesWriter {
     /// Creates a writer of lines in `format`.
     pub(crate) fn new(format: Format, bytes_max: usize) -> LinesWriter {
         let page = match format {
-            Format::Text | Format::Protobuf => Page::Text,
-            Format::OpenMetrics => Page::OpenMetrics1_0_0,
+            Format::Text | Format::Protobuf => ResponseFormat::Text,
+            Format::OpenMetrics => ResponseFormat::OpenMetrics1_0_0,
         };
         LinesWriter {
             encoder: Encoder::new(page, Escaping::AllowUtf8),

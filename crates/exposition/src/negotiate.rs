@@ -6,20 +6,20 @@ use crate::escape::Escaping;
 
 /// The format of a page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Page {
+pub enum ResponseFormat {
     /// Prometheus text 0.0.4.
     Text,
     OpenMetrics0_0_1,
     OpenMetrics1_0_0,
 }
 
-impl Page {
+impl ResponseFormat {
     /// The `Content-Type` of the page.
     pub fn content_type(self, escaping: Escaping) -> String {
         let media_type = match self {
-            Page::Text => "text/plain; version=0.0.4",
-            Page::OpenMetrics0_0_1 => "application/openmetrics-text; version=0.0.1",
-            Page::OpenMetrics1_0_0 => "application/openmetrics-text; version=1.0.0",
+            ResponseFormat::Text => "text/plain; version=0.0.4",
+            ResponseFormat::OpenMetrics0_0_1 => "application/openmetrics-text; version=0.0.1",
+            ResponseFormat::OpenMetrics1_0_0 => "application/openmetrics-text; version=1.0.0",
         };
         format!("{media_type}; charset=utf-8; escaping={}", escaping.as_str())
     }
@@ -35,7 +35,7 @@ pub enum Offer {
 }
 
 /// Chooses the format and the escaping of names. `default_escaping` is used if the header does not specify one.
-pub fn negotiate(accept: &str, offer: Offer, default_escaping: Escaping) -> (Page, Escaping) {
+pub fn negotiate(accept: &str, offer: Offer, default_escaping: Escaping) -> (ResponseFormat, Escaping) {
     let mut escaping = default_escaping;
     for clause in clauses(accept) {
         // As Prometheus: the escaping is used even if the format of its clause is not supported.
@@ -44,14 +44,14 @@ pub fn negotiate(accept: &str, offer: Offer, default_escaping: Escaping) -> (Pag
         }
         let version = clause.parameter("version").unwrap_or("");
         match (clause.kind, clause.subtype, version) {
-            ("text", "plain", "0.0.4" | "") => return (Page::Text, escaping),
+            ("text", "plain", "0.0.4" | "") => return (ResponseFormat::Text, escaping),
             ("application", "openmetrics-text", _) if offer == Offer::Text => {}
-            ("application", "openmetrics-text", "1.0.0") => return (Page::OpenMetrics1_0_0, escaping),
-            ("application", "openmetrics-text", "0.0.1" | "") => return (Page::OpenMetrics0_0_1, escaping),
+            ("application", "openmetrics-text", "1.0.0") => return (ResponseFormat::OpenMetrics1_0_0, escaping),
+            ("application", "openmetrics-text", "0.0.1" | "") => return (ResponseFormat::OpenMetrics0_0_1, escaping),
             _ => {}
         }
     }
-    (Page::Text, escaping)
+    (ResponseFormat::Text, escaping)
 }
 
 struct Clause<'a> {
@@ -106,7 +106,7 @@ fn clauses(accept: &str) -> Vec<Clause<'_>> {
 mod tests {
     use super::*;
 
-    fn check(accept: &str, offer: Offer, page: Page, escaping: Escaping) {
+    fn check(accept: &str, offer: Offer, page: ResponseFormat, escaping: Escaping) {
         assert_eq!(negotiate(accept, offer, Escaping::Underscores), (page, escaping), "{accept}");
     }
 
@@ -115,36 +115,36 @@ mod tests {
         use Escaping::{AllowUtf8, Underscores};
         use Offer::{Text, TextAndOpenMetrics};
         let prometheus = crate::accept_header(&crate::DEFAULT_SCRAPE_PROTOCOLS, AllowUtf8);
-        check(&prometheus, TextAndOpenMetrics, Page::OpenMetrics1_0_0, AllowUtf8);
-        check(&prometheus, Text, Page::Text, AllowUtf8);
-        check("", TextAndOpenMetrics, Page::Text, Underscores);
-        check("*/*", TextAndOpenMetrics, Page::Text, Underscores);
-        check("application/openmetrics-text", TextAndOpenMetrics, Page::OpenMetrics0_0_1, Underscores);
-        check("application/openmetrics-text;version=2.0.0", TextAndOpenMetrics, Page::Text, Underscores);
+        check(&prometheus, TextAndOpenMetrics, ResponseFormat::OpenMetrics1_0_0, AllowUtf8);
+        check(&prometheus, Text, ResponseFormat::Text, AllowUtf8);
+        check("", TextAndOpenMetrics, ResponseFormat::Text, Underscores);
+        check("*/*", TextAndOpenMetrics, ResponseFormat::Text, Underscores);
+        check("application/openmetrics-text", TextAndOpenMetrics, ResponseFormat::OpenMetrics0_0_1, Underscores);
+        check("application/openmetrics-text;version=2.0.0", TextAndOpenMetrics, ResponseFormat::Text, Underscores);
         check(
             "text/plain;q=0.5, application/openmetrics-text;version=1.0.0;q=0.4",
             TextAndOpenMetrics,
-            Page::Text,
+            ResponseFormat::Text,
             Underscores,
         );
         check(
             "text/plain;q=0.5, application/openmetrics-text;version=1.0.0;escaping=dots;q=0.6",
             TextAndOpenMetrics,
-            Page::OpenMetrics1_0_0,
+            ResponseFormat::OpenMetrics1_0_0,
             Escaping::Dots,
         );
-        check("text/plain;version=0.0.4;escaping=nonsense", TextAndOpenMetrics, Page::Text, Underscores);
-        check("nonsense;;=,;q=x,text/plain/x", TextAndOpenMetrics, Page::Text, Underscores);
+        check("text/plain;version=0.0.4;escaping=nonsense", TextAndOpenMetrics, ResponseFormat::Text, Underscores);
+        check("nonsense;;=,;q=x,text/plain/x", TextAndOpenMetrics, ResponseFormat::Text, Underscores);
     }
 
     #[test]
     fn content_types_are_those_of_expfmt() {
         assert_eq!(
-            Page::OpenMetrics1_0_0.content_type(Escaping::AllowUtf8),
+            ResponseFormat::OpenMetrics1_0_0.content_type(Escaping::AllowUtf8),
             "application/openmetrics-text; version=1.0.0; charset=utf-8; escaping=allow-utf-8"
         );
         assert_eq!(
-            Page::Text.content_type(Escaping::Underscores),
+            ResponseFormat::Text.content_type(Escaping::Underscores),
             "text/plain; version=0.0.4; charset=utf-8; escaping=underscores"
         );
     }

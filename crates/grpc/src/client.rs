@@ -25,7 +25,7 @@ use storage::{SelectError, SelectRequest, SeriesBatch};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::page::{self, Message, SeriesReader};
+use crate::message_stream::{self, Message, SeriesReader};
 use crate::record::{Record, decode, encode};
 use crate::{Limits, MESSAGE_BYTES_MAX};
 
@@ -142,8 +142,8 @@ impl Link {
             let called = tokio::time::timeout_at(deadline, call).await.map_err(|_| ReadError::Late)?;
             let mut messages = Messages { stream: called?.into_inner(), deadline };
             let head = messages.next().await?;
-            match page::read(&head)? {
-                Message::Head(from) => Ok((page::finished(from)?, messages)),
+            match message_stream::read(&head)? {
+                Message::Head(from) => Ok((message_stream::finished(from)?, messages)),
                 Message::Page(_) | Message::Series(_) | Message::End(_) => Err(ReadError::Unexpected),
                 Message::Failed(error) => Err(ReadError::Failed(error)),
             }
@@ -189,8 +189,8 @@ impl Reading {
                 if bytes > bytes_max {
                     return Err(ReadError::TooLarge { bytes_max });
                 }
-                match page::read(&message)? {
-                    Message::Page(from) => page::items(from, &mut items)?,
+                match message_stream::read(&message)? {
+                    Message::Page(from) => message_stream::items(from, &mut items)?,
                     Message::End(count) if count == items.len() as u64 => return Ok(items),
                     Message::End(_) => return Err(ReadError::Cut),
                     Message::Failed(error) => return Err(ReadError::Failed(error)),
@@ -222,7 +222,7 @@ impl Reading {
     async fn batch(&mut self, reader: &mut SeriesReader) -> Result<Option<SeriesBatch>, ReadError> {
         loop {
             let message = self.messages.next().await?;
-            match page::read(&message)? {
+            match message_stream::read(&message)? {
                 Message::Series(from) => {
                     let batch = reader.page(from)?;
                     if !batch.is_empty() {

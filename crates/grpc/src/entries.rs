@@ -78,15 +78,15 @@ impl SentEntry {
 }
 
 /// The entries that a receiver knows.
-pub(crate) struct Known {
+pub(crate) struct ReceivedEntries {
     /// Newest last. The lock guards a short list and is never held across an await.
     recent: Mutex<VecDeque<(EntryName, Entry)>>,
     map: Option<watch::Receiver<Arc<ClusterMap>>>,
 }
 
-impl Known {
-    pub(crate) fn new(map: Option<watch::Receiver<Arc<ClusterMap>>>) -> Known {
-        Known { recent: Mutex::default(), map }
+impl ReceivedEntries {
+    pub(crate) fn new(map: Option<watch::Receiver<Arc<ClusterMap>>>) -> ReceivedEntries {
+        ReceivedEntries { recent: Mutex::default(), map }
     }
 
     /// Returns the entry with this name, if it was received before or is in the map.

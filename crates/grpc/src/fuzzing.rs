@@ -14,7 +14,7 @@ use replication::{Entry, Position};
 use role_api::{FetchRequest, IndexEntry, LabelRequest, ManifestReply, RulerStatus, SnapshotReply};
 use storage::{SelectError, SelectRequest, WantedLabels};
 
-use crate::page::{Message, SeriesPages, SeriesReader, finished, items, read};
+use crate::message_stream::{Message, SeriesMessages, SeriesReader, finished, items, read};
 use crate::record::{PushResponse, ReadReplies, Record, decode, encode};
 
 pub use seeds::{answers, pages, questions};
@@ -62,7 +62,7 @@ pub fn fuzz_answers(bytes: &[u8]) {
 /// Decodes the bytes as a message of a streamed response.
 #[doc(hidden)]
 pub fn fuzz_pages(bytes: &[u8]) {
-    fn page<R: Record>(bytes: &Bytes) {
+    fn read_stream<R: Record>(bytes: &Bytes) {
         match read(bytes) {
             Ok(Message::Head(from)) => drop(finished::<R>(from)),
             Ok(Message::Page(from)) => drop(items::<R>(from, &mut Vec::new())),
@@ -70,20 +70,20 @@ pub fn fuzz_pages(bytes: &[u8]) {
         }
     }
     let bytes = &Bytes::copy_from_slice(bytes);
-    page::<Bytes>(bytes);
-    page::<String>(bytes);
-    page::<batch::Batch>(bytes);
-    page::<ExemplarSeries>(bytes);
-    page::<(String, Metadata)>(bytes);
-    page::<(String, Vec<(String, u64)>)>(bytes);
-    page::<IndexEntry>(bytes);
-    page::<ReadReply>(bytes);
-    page::<ReadReplies>(bytes);
+    read_stream::<Bytes>(bytes);
+    read_stream::<String>(bytes);
+    read_stream::<batch::Batch>(bytes);
+    read_stream::<ExemplarSeries>(bytes);
+    read_stream::<(String, Metadata)>(bytes);
+    read_stream::<(String, Vec<(String, u64)>)>(bytes);
+    read_stream::<IndexEntry>(bytes);
+    read_stream::<ReadReply>(bytes);
+    read_stream::<ReadReplies>(bytes);
     if let Ok(Message::Series(from)) = read(bytes)
         && let Ok(batch) = SeriesReader::default().page(from)
     {
         // Decoded series can be sent again.
-        let pages: Vec<Bytes> = SeriesPages::new(batch.clone(), 0, Arc::new(WantedLabels::All)).collect();
+        let pages: Vec<Bytes> = SeriesMessages::new(batch.clone(), 0, Arc::new(WantedLabels::All)).collect();
         let mut reader = SeriesReader::default();
         let again = pages.iter().flat_map(|page| match read(page) {
             Ok(Message::Series(from)) => reader.page(from).expect("encoded pages can be decoded"),

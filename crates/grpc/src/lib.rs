@@ -13,11 +13,13 @@ mod connections;
 mod entries;
 #[doc(hidden)]
 pub mod fuzzing;
-mod page;
+mod message_stream;
+mod metrics;
 mod record;
 mod service;
 #[cfg(test)]
 mod tests;
+pub mod tls;
 
 pub use connections::Connections;
 pub use service::{IngesterService, Own, RefusedBatches, RulesService, ScraperService, StoreService};

@@ -84,7 +84,7 @@ impl Tls {
         let builder = ClientConfig::builder_with_provider(provider.clone()).with_protocol_versions(&versions)?;
         let builder = match &config.ca {
             _ if config.insecure_skip_verify => {
-                builder.dangerous().with_custom_certificate_verifier(Arc::new(Anybody(provider.clone())))
+                builder.dangerous().with_custom_certificate_verifier(Arc::new(AnyServerCertificate(provider.clone())))
             }
             Some(ca) => {
                 let listed = certificates("CA cert", &text("CA cert", ca, |t| t.clone())?)?;
@@ -224,9 +224,9 @@ fn lacks_only_an_authority(refused: &rustls::Error) -> bool {
 
 /// Implements `insecure_skip_verify`: accepts every server.
 #[derive(Debug)]
-struct Anybody(Arc<CryptoProvider>);
+struct AnyServerCertificate(Arc<CryptoProvider>);
 
-impl ServerCertVerifier for Anybody {
+impl ServerCertVerifier for AnyServerCertificate {
     fn verify_server_cert(
         &self,
         _end_entity: &CertificateDer<'_>,

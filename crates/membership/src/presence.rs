@@ -47,7 +47,7 @@ impl Identity {
 
 /// The state of a node, as the control plane reports it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum JoinState {
     /// The node has not joined yet, or has been asked to join again.
     Joining,
     Joined,
@@ -122,7 +122,7 @@ struct News {
 /// Keeps a node in the cluster. Dropping it stops the heartbeats.
 pub struct Presence {
     reporter: Reporter,
-    standing: watch::Receiver<Standing>,
+    join_state: watch::Receiver<JoinState>,
     upgrade: watch::Receiver<Option<Upgrade>>,
     replication: watch::Receiver<Option<Replication>>,
     compactors: watch::Receiver<Vec<CompactorReport>>,
@@ -137,18 +137,18 @@ impl Presence {
 
     /// Like [`Presence::start`], for a role that reports its status.
     pub fn start_with_status(identity: Identity, caller: Caller, status: StatusSource) -> Presence {
-        let (publish, standing) = watch::channel(Standing::Joining);
+        let (publish, join_state) = watch::channel(JoinState::Joining);
         let (publish_upgrade, upgrade) = watch::channel(None);
         let (publish_replication, replication) = watch::channel(None);
         let (publish_compactors, compactors) = watch::channel(Vec::new());
         let news = News { upgrade: publish_upgrade, replication: publish_replication, compactors: publish_compactors };
         let task = tokio::spawn(run(identity.clone(), caller.clone(), status, publish, news));
-        Presence { reporter: Reporter::new(identity, caller), standing, upgrade, replication, compactors, task }
+        Presence { reporter: Reporter::new(identity, caller), join_state, upgrade, replication, compactors, task }
     }
 
     /// The node's state, with a notification of each change.
-    pub fn standing(&self) -> watch::Receiver<Standing> {
-        self.standing.clone()
+    pub fn join_state(&self) -> watch::Receiver<JoinState> {
+        self.join_state.clone()
     }
 
     /// The leader's last report of features that wait for older nodes. `None` if there is none. Older programs send
@@ -195,16 +195,16 @@ impl Drop for Presence {
     }
 }
 
-async fn run(identity: Identity, caller: Caller, status: StatusSource, publish: watch::Sender<Standing>, news: News) {
+async fn run(identity: Identity, caller: Caller, status: StatusSource, publish: watch::Sender<JoinState>, news: News) {
     loop {
         join(&identity, &caller, &status, &publish).await;
         heartbeat(&identity, &caller, &status, &publish, &news).await;
-        publish.send_replace(Standing::Joining);
+        publish.send_replace(JoinState::Joining);
     }
 }
 
 /// Returns when the node has joined.
-async fn join(identity: &Identity, caller: &Caller, status: &StatusSource, publish: &watch::Sender<Standing>) {
+async fn join(identity: &Identity, caller: &Caller, status: &StatusSource, publish: &watch::Sender<JoinState>) {
     loop {
         let (ingester, held_map) = (status().ingester, caller.held_map());
         let request = JoinRequest { ingester, held_map, ..wire::join_request(&identity.cluster, &identity.joining) };
@@ -216,11 +216,11 @@ async fn join(identity: &Identity, caller: &Caller, status: &StatusSource, publi
         match tokio::time::timeout(CALL_TIMEOUT, reply).await {
             Ok(Ok(reply)) => {
                 tracing::info!(node = %identity.joining.node, map_version = reply.map_version, "joined the cluster");
-                publish.send_replace(Standing::Joined);
+                publish.send_replace(JoinState::Joined);
                 return;
             }
             Ok(Err(CallError::Refused(status))) => {
-                let refused = Standing::Refused(status.message().to_owned());
+                let refused = JoinState::Refused(status.message().to_owned());
                 if *publish.borrow() != refused {
                     tracing::error!(node = %identity.joining.node, reason = status.message(), "the cluster refuses this node");
                 }
@@ -240,12 +240,12 @@ async fn heartbeat(
     identity: &Identity,
     caller: &Caller,
     status: &StatusSource,
-    publish: &watch::Sender<Standing>,
+    publish: &watch::Sender<JoinState>,
     news: &News,
 ) {
     let (cluster, node) = (identity.cluster.clone(), wire::node_message(&identity.sender()));
     loop {
-        let pause = if *publish.borrow() == Standing::Joined { HEARTBEAT_INTERVAL } else { RETRY_INTERVAL };
+        let pause = if *publish.borrow() == JoinState::Joined { HEARTBEAT_INTERVAL } else { RETRY_INTERVAL };
         tokio::time::sleep(pause).await;
         let map_version = caller.map_version();
         let (cluster, node) = (cluster.clone(), Some(node.clone()));
@@ -257,7 +257,7 @@ async fn heartbeat(
             async move { client.heartbeat(request).await }
         });
         // Cancel-safe because another heartbeat follows.
-        let standing = match tokio::time::timeout(CALL_TIMEOUT, reply).await {
+        let join_state = match tokio::time::timeout(CALL_TIMEOUT, reply).await {
             Ok(Ok(reply)) if reply.join => {
                 tracing::info!(node = %identity.joining.node, "the control plane asks this node to join again");
                 return;
@@ -266,20 +266,20 @@ async fn heartbeat(
                 news.upgrade.send_replace(reply.upgrade);
                 news.replication.send_replace(reply.replication);
                 news.compactors.send_replace(reply.compactors);
-                Standing::Joined
+                JoinState::Joined
             }
-            Ok(Err(CallError::Refused(status))) => Standing::Refused(status.message().to_owned()),
-            Ok(Err(CallError::Unavailable(_))) | Err(_) => Standing::Unanswered,
+            Ok(Err(CallError::Refused(status))) => JoinState::Refused(status.message().to_owned()),
+            Ok(Err(CallError::Unavailable(_))) | Err(_) => JoinState::Unanswered,
         };
-        let before = publish.send_replace(standing.clone());
-        if before != standing {
-            match &standing {
-                Standing::Refused(reason) => {
+        let before = publish.send_replace(join_state.clone());
+        if before != join_state {
+            match &join_state {
+                JoinState::Refused(reason) => {
                     tracing::error!(node = %identity.joining.node, reason, "the cluster refuses this node's heartbeat");
                 }
-                Standing::Unanswered => tracing::warn!("no ruler answers; continuing with the last cluster map"),
-                Standing::Joined => tracing::info!("the control plane answers again"),
-                Standing::Joining => {}
+                JoinState::Unanswered => tracing::warn!("no ruler answers; continuing with the last cluster map"),
+                JoinState::Joined => tracing::info!("the control plane answers again"),
+                JoinState::Joining => {}
             }
         }
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use config::{AlertingConfig, AlertmanagerConfig};
-use discovery::{Discovery, Known};
+use discovery::{Discovery, TargetGroups};
 use futures::stream::{FuturesUnordered, StreamExt};
 use httpclient::UnsupportedOption;
 use model::{Labels, LabelsBuilder};
@@ -65,7 +65,7 @@ pub struct Alertmanagers {
 pub struct Notifier {
     options: Options,
     transport: Arc<dyn Transport>,
-    discovery: discovery::Outside,
+    discovery: discovery::Dependencies,
     metrics: NotifierMetrics,
     state: Mutex<State>,
 }
@@ -102,13 +102,13 @@ struct NewEntry {
 struct Set {
     config: AlertmanagerConfig,
     alert_rules: Vec<Rule>,
-    found: Arc<Mutex<Found>>,
+    found: Arc<Mutex<AlertmanagerSet>>,
     discovery: Discovery,
     following: JoinHandle<()>,
 }
 
 #[derive(Default)]
-struct Found {
+struct AlertmanagerSet {
     by_url: BTreeMap<String, Alertmanager>,
     dropped: Vec<String>,
 }
@@ -118,7 +118,7 @@ impl Notifier {
     pub fn new(
         options: Options,
         transport: Arc<dyn Transport>,
-        discovery: discovery::Outside,
+        discovery: discovery::Dependencies,
         metrics: NotifierMetrics,
     ) -> Notifier {
         metrics.queue_capacity.set(i64::try_from(options.queue_capacity).unwrap_or(i64::MAX));
@@ -157,8 +157,9 @@ impl Notifier {
         let post = self.transport.open(config).map_err(refused)?;
         let before = old.get(entry - 1).map(|set| &set.discovery);
         // As Prometheus names it in metrics.
-        let outside = discovery::Outside { config: format!("config-{}", entry - 1), ..self.discovery.clone() };
-        let discovery = Discovery::start(&config.service_discoveries, &outside, before).map_err(refused)?;
+        let dependencies =
+            discovery::Dependencies { config: format!("config-{}", entry - 1), ..self.discovery.clone() };
+        let discovery = Discovery::start(&config.service_discoveries, &dependencies, before).map_err(refused)?;
         let following = Following {
             config: config.clone(),
             rules: relabel::compile(&config.relabel_configs).map_err(RefusedAlerting::Relabel)?,
@@ -269,11 +270,11 @@ struct Following {
     post: Arc<dyn Post>,
     options: Options,
     metrics: NotifierMetrics,
-    found: Arc<Mutex<Found>>,
+    found: Arc<Mutex<AlertmanagerSet>>,
 }
 
 impl Following {
-    async fn run(self, mut known: watch::Receiver<Known>) {
+    async fn run(self, mut known: watch::Receiver<TargetGroups>) {
         while known.changed().await.is_ok() {
             let now = known.borrow_and_update().clone();
             self.update(&now);
@@ -281,7 +282,7 @@ impl Following {
     }
 
     /// Starts tasks for new Alertmanagers. Removed ones send their queued alerts and end.
-    fn update(&self, known: &Known) {
+    fn update(&self, known: &TargetGroups) {
         let now = target::find(&known.groups, &self.config, &self.rules);
         let mut found = self.found.lock();
         found.by_url.retain(|url, _| now.active.contains(url));

@@ -17,7 +17,7 @@ const API_PATH: &str = "/api/v2/alerts";
 
 /// URLs of Alertmanagers, without duplicates, in the order of discovery.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Found {
+pub(crate) struct DiscoveredUrls {
     /// Alertmanagers that receive alerts.
     pub(crate) active: Vec<String>,
     /// Alertmanagers that relabelling dropped.
@@ -25,8 +25,8 @@ pub(crate) struct Found {
 }
 
 /// Returns the Alertmanagers of all `groups`. A group with an invalid address is ignored completely.
-pub(crate) fn find(groups: &[Arc<Group>], config: &AlertmanagerConfig, rules: &[Rule]) -> Found {
-    let mut found = Found::default();
+pub(crate) fn find(groups: &[Arc<Group>], config: &AlertmanagerConfig, rules: &[Rule]) -> DiscoveredUrls {
+    let mut found = DiscoveredUrls::default();
     for group in groups {
         match of_group(group, config, rules) {
             Ok(of_group) => {
@@ -51,8 +51,8 @@ fn add_new(all: &mut Vec<String>, urls: Vec<String>) {
     }
 }
 
-fn of_group(group: &Group, config: &AlertmanagerConfig, rules: &[Rule]) -> Result<Found, String> {
-    let mut found = Found::default();
+fn of_group(group: &Group, config: &AlertmanagerConfig, rules: &[Rule]) -> Result<DiscoveredUrls, String> {
+    let mut found = DiscoveredUrls::default();
     for target in &group.targets {
         let mut labels = LabelsBuilder::default();
         labels.set(SCHEME, &config.scheme).set(PATH, &api_path(&config.path_prefix));

@@ -131,7 +131,7 @@ async fn run(case: &Value) -> Result<(), String> {
     };
     let metrics = NotifierMetrics::default();
     let transport = Arc::new(FakeTransport(Arc::clone(&fake)));
-    let notifier = Notifier::new(options, transport, discovery::Outside::default(), metrics.clone());
+    let notifier = Notifier::new(options, transport, discovery::Dependencies::default(), metrics.clone());
     apply(&notifier, case["config"].as_str().unwrap());
     let mut found = notifier.alertmanagers();
     for send in case["send"].as_array().unwrap() {

@@ -19,7 +19,7 @@ const PARTIAL_HINTS: [&str; 3] = [LATE_HINT, "from-stale-series", "from-selected
 
 /// The blocks of a data directory.
 #[derive(Default)]
-pub(crate) struct Found {
+pub(crate) struct SourceBlocks {
     /// Blocks with the most sources first: those that were compacted from others before these others.
     pub(crate) blocks: Vec<(PathBuf, BlockMeta)>,
     pub(crate) unreadable: Vec<(Ulid, ReadError)>,
@@ -36,10 +36,10 @@ pub(crate) fn names(folder: &Path) -> Result<BTreeSet<Ulid>, Error> {
     Ok(names)
 }
 
-impl Found {
+impl SourceBlocks {
     /// Opens these blocks of `folder`. Leaves out those that were replaced.
-    pub(crate) fn open(folder: &Path, names: &BTreeSet<Ulid>) -> Found {
-        let mut found = Found::default();
+    pub(crate) fn open(folder: &Path, names: &BTreeSet<Ulid>) -> SourceBlocks {
+        let mut found = SourceBlocks::default();
         for name in names {
             let path = folder.join(name.to_string());
             match Block::open(Arc::new(LocalBlock::new(&path))) {

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use model::{Exemplar, Labels, Metadata, TimestampMs};
 use ulid::Ulid;
 
-use crate::blocks::{self, Found, sources};
+use crate::blocks::{self, SourceBlocks, sources};
 use crate::log::FOLDERS;
 use crate::segment::{self, Checksums};
 use crate::unwritten::{Lost, Unwritten};
@@ -105,7 +105,7 @@ impl Import {
     /// Blocks the thread. After an error, the import can be started again.
     pub fn run(&self, store: &mut Store<'_>, progress: &mut dyn FnMut(Progress)) -> Result<Imported, Error> {
         let contents = Contents::find(&self.from)?;
-        let found = Found::open(&self.from, &contents.blocks);
+        let found = SourceBlocks::open(&self.from, &contents.blocks);
         let mut imported = Imported { names: contents.names(), removable: contents.folders(), ..Imported::default() };
         for (name, error) in &found.unreadable {
             let name = name.to_string();

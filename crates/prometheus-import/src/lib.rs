@@ -9,6 +9,7 @@ mod chunk_files;
 #[doc(hidden)]
 pub mod fuzzing;
 mod import;
+mod into_bucket;
 mod log;
 mod record;
 mod segment;
@@ -16,6 +17,7 @@ mod unwritten;
 
 pub use blocks::sources;
 pub use import::{Contents, Import, Imported, Links, Progress, Store};
+pub use into_bucket::{ImportError, at_start, into_bucket, upload};
 
 use std::path::{Path, PathBuf};
 

@@ -2,19 +2,21 @@
 //!
 //! Each entry has a task ([`queue_task`]) that reads the ingester's log ([`SampleLog`]) from a remembered position on.
 //! The log is the queue on disk: a sample that was not delivered stays there, through reloads and restarts, until the
-//! entry has more of it than its limit. `remotequeue` decides what is sent, when, and how often; this crate does I/O.
+//! entry has more of it than its limit. `remote-write-queue` decides what is sent, when, and how often; this crate does I/O.
 
 mod failure_log;
-mod forwarder;
+mod group_sender;
 mod metadata;
 mod metrics;
 mod positions;
 mod queue_task;
 mod reader;
 mod sample_log;
+mod sender;
 mod transport;
 
-pub use forwarder::{Clock, Dependencies, Forwarder, Options, RefusedEntry, Start};
-pub use metrics::ForwarderMetrics;
+pub use group_sender::{GroupMember, send_for_group};
+pub use metrics::SenderMetrics;
 pub use sample_log::{Batches, SampleLog};
+pub use sender::{Clock, Dependencies, Options, RefusedEntry, Sender, Start};
 pub use transport::{HttpTransport, Post, PostError, Posted, Transport};

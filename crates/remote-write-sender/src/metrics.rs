@@ -85,10 +85,10 @@ macro_rules! entry_metrics {
             $(pub(crate) $field: $type,)*
             pub(crate) sent_batch_duration: Histogram,
             labels: EntryLabels,
-            all: ForwarderMetrics,
+            all: SenderMetrics,
         }
 
-        impl ForwarderMetrics {
+        impl SenderMetrics {
             /// The metrics of an entry. Labels must be unique.
             pub(crate) fn of(&self, remote_name: &str, url: &str) -> EntryMetrics {
                 let labels = EntryLabels { remote_name: remote_name.to_owned(), url: url.to_owned() };
@@ -135,7 +135,7 @@ entry_metrics! {
 
 /// The metrics of all entries. Clones share them.
 #[derive(Clone, Debug)]
-pub struct ForwarderMetrics {
+pub struct SenderMetrics {
     entries: Families,
     sent_batch_duration: Family<EntryLabels, Histogram>,
     samples_dropped: Family<DroppedLabels, Counter>,
@@ -149,9 +149,9 @@ pub struct ForwarderMetrics {
     counted: Arc<AtomicU64>,
 }
 
-impl Default for ForwarderMetrics {
-    fn default() -> ForwarderMetrics {
-        ForwarderMetrics {
+impl Default for SenderMetrics {
+    fn default() -> SenderMetrics {
+        SenderMetrics {
             entries: Families::default(),
             sent_batch_duration: Family::new_with_constructor(|| Histogram::new(DURATION_BOUNDS)),
             samples_dropped: Family::default(),
@@ -166,7 +166,7 @@ impl Default for ForwarderMetrics {
     }
 }
 
-impl ForwarderMetrics {
+impl SenderMetrics {
     pub fn register(&self, r: &mut Registry) {
         self.entries.register(r);
         let help = "Duration of send calls to the remote storage";
@@ -232,7 +232,7 @@ impl EntryMetrics {
     }
 
     pub(crate) fn dropped(&self, reason: Reason, counts: Counts) {
-        let ForwarderMetrics { samples_dropped, exemplars_dropped, histograms_dropped, .. } = &self.all;
+        let SenderMetrics { samples_dropped, exemplars_dropped, histograms_dropped, .. } = &self.all;
         let counters = [
             (samples_dropped, counts.samples),
             (exemplars_dropped, counts.exemplars),
@@ -251,7 +251,7 @@ impl EntryMetrics {
 
 impl Drop for EntryMetrics {
     fn drop(&mut self) {
-        let ForwarderMetrics { entries, sent_batch_duration, .. } = &self.all;
+        let SenderMetrics { entries, sent_batch_duration, .. } = &self.all;
         entries.remove(&self.labels);
         sent_batch_duration.remove(&self.labels);
         for labels in Reason::ALL.map(|reason| self.dropped_labels(reason)) {

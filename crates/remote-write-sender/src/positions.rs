@@ -22,7 +22,7 @@ pub(crate) struct EntryId {
 
 /// What is remembered of an entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Remembered {
+pub(crate) struct SavedPosition {
     #[serde(flatten)]
     pub(crate) id: EntryId,
     /// Everything before this position was delivered or dropped.
@@ -33,7 +33,7 @@ pub(crate) struct Remembered {
 
 #[derive(Default, Serialize, Deserialize)]
 struct Content {
-    entries: Vec<Remembered>,
+    entries: Vec<SavedPosition>,
 }
 
 pub(crate) struct Positions {
@@ -46,7 +46,7 @@ pub(crate) struct Positions {
 
 #[derive(Default)]
 struct State {
-    entries: Vec<Remembered>,
+    entries: Vec<SavedPosition>,
     has_changed: bool,
 }
 
@@ -72,17 +72,17 @@ impl Positions {
         Positions::new(disk, folder, Vec::new())
     }
 
-    fn new(disk: Arc<dyn Disk>, folder: &Path, entries: Vec<Remembered>) -> Positions {
+    fn new(disk: Arc<dyn Disk>, folder: &Path, entries: Vec<SavedPosition>) -> Positions {
         let state = Mutex::new(State { entries, has_changed: false });
         Positions { disk, folder: folder.to_owned(), state, writing: Mutex::default() }
     }
 
-    pub(crate) fn all(&self) -> Vec<Remembered> {
+    pub(crate) fn all(&self) -> Vec<SavedPosition> {
         self.state.lock().entries.clone()
     }
 
     /// Replaces what is remembered of an entry.
-    pub(crate) fn set(&self, remembered: Remembered) {
+    pub(crate) fn set(&self, remembered: SavedPosition) {
         let mut state = self.state.lock();
         match state.entries.iter_mut().find(|entry| entry.id == remembered.id) {
             Some(entry) if *entry == remembered => return,
@@ -138,8 +138,8 @@ mod tests {
 
     use super::*;
 
-    fn remembered(name: &str, next: Position) -> Remembered {
-        Remembered { id: EntryId { name: name.into(), url: "http://h".into(), index: 0 }, next, since: 5 }
+    fn remembered(name: &str, next: Position) -> SavedPosition {
+        SavedPosition { id: EntryId { name: name.into(), url: "http://h".into(), index: 0 }, next, since: 5 }
     }
 
     #[test]

@@ -18,12 +18,12 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::{error, info, warn};
 
 use crate::failure_log::FailureLog;
-use crate::forwarder::{Clock, Options};
 use crate::metadata::send_metadata;
-use crate::metrics::{EntryMetrics, ForwarderMetrics, Reason};
-use crate::positions::{EntryId, Positions, Remembered};
+use crate::metrics::{EntryMetrics, Reason, SenderMetrics};
+use crate::positions::{EntryId, Positions, SavedPosition};
 use crate::reader::{Read, Reader};
 use crate::sample_log::SampleLog;
+use crate::sender::{Clock, Options};
 use crate::transport::{Post, PostError, Posted};
 
 /// Minimum time between two reads of the log, so that many small batches are read together.
@@ -61,7 +61,7 @@ pub(crate) enum Order {
 pub(crate) struct Shared {
     pub(crate) log: Arc<dyn SampleLog>,
     pub(crate) positions: Arc<Positions>,
-    pub(crate) metrics: ForwarderMetrics,
+    pub(crate) metrics: SenderMetrics,
     pub(crate) clock: Clock,
     pub(crate) options: Options,
 }
@@ -77,7 +77,7 @@ pub(crate) struct Entry {
 }
 
 /// Runs an entry until it is removed or the process stops.
-pub(crate) async fn run(shared: Shared, mut remembered: Remembered, mut orders: watch::Receiver<Order>) {
+pub(crate) async fn run(shared: Shared, mut remembered: SavedPosition, mut orders: watch::Receiver<Order>) {
     loop {
         let order = orders.borrow_and_update().clone();
         let settings = match order {
@@ -171,7 +171,7 @@ type Requests = FuturesUnordered<BoxFuture<'static, (usize, Result<Posted, PostE
 struct Sending {
     shared: Shared,
     entry: Arc<Entry>,
-    remembered: Remembered,
+    remembered: SavedPosition,
     queue: Queue,
     started: Instant,
     /// `None` while a read is in progress.
@@ -188,7 +188,7 @@ struct Sending {
 }
 
 impl Sending {
-    fn new(shared: &Shared, settings: &Settings, remembered: Remembered) -> Sending {
+    fn new(shared: &Shared, settings: &Settings, remembered: SavedPosition) -> Sending {
         let Settings { remote_name, config, .. } = settings;
         let url = config.url.to_string();
         let metrics = shared.metrics.of(remote_name, &url);
@@ -226,7 +226,7 @@ impl Sending {
     }
 
     /// Sends until there is a new order, and then what waits in memory. Returns the position to continue from.
-    async fn run(mut self, orders: &mut watch::Receiver<Order>) -> Remembered {
+    async fn run(mut self, orders: &mut watch::Receiver<Order>) -> SavedPosition {
         let entry = self.entry.clone();
         tokio::select! {
             // Cancel-safe because metadata is sent completely at each interval.

@@ -2,8 +2,7 @@
 
 use model::{Labels, METRIC_NAME, Metadata, MetricType, PackedLabels, SeriesId};
 use protowire::{Content, Fields, Malformed};
-use storage::RejectReason;
-use writer::{SampleSink, SampleSource};
+use storage::{Appender, RejectReason, SampleSource};
 
 use crate::histogram;
 
@@ -113,7 +112,7 @@ impl<'a> Series<'a> {
         }
     }
 
-    fn give(&mut self, sink: &mut SampleSink<'_>) -> Result<(), Malformed> {
+    fn give(&mut self, appender: &mut impl Appender) -> Result<(), Malformed> {
         let count = (self.samples.len() + self.histograms.len()) as u64;
         if count == 0 && self.exemplars.is_empty() {
             return Ok(());
@@ -126,26 +125,28 @@ impl<'a> Series<'a> {
                 put_text(out, value);
             }
         };
-        let Some(id) = sink.packed_series(pack, check_labels, count) else { return Ok(()) };
+        let Some(id) = appender.packed_series(pack, check_labels, count) else { return Ok(()) };
         for (t, v) in &self.samples {
-            sink.sample(id, *t, *v);
+            appender.sample(id, *t, *v);
         }
         for bytes in &self.histograms {
             let (t, value) = histogram::read(bytes)?;
-            sink.histogram(id, t, value);
+            appender.histogram(id, t, value);
         }
-        self.exemplars.iter().try_for_each(|e| give_exemplar(e, id, sink))
+        self.exemplars.iter().try_for_each(|e| give_exemplar(e, id, appender))
     }
 }
 
 impl SampleSource for WriteRequest<'_> {
-    fn walk(&self, sink: &mut SampleSink<'_>) -> Result<(), String> {
+    fn walk(&self, appender: &mut impl Appender) -> Result<(), String> {
         let mut families = Vec::new();
-        let walked = self
-            .for_each(|series| series.give(sink), |name, metadata| families.push((name.to_owned(), metadata.clone())));
+        let walked = self.for_each(
+            |series| series.give(appender),
+            |name, metadata| families.push((name.to_owned(), metadata.clone())),
+        );
         walked.map_err(|e| e.to_string())?;
         for (name, metadata) in families {
-            sink.metadata(&name, &metadata);
+            appender.metadata(&name, &metadata);
         }
         Ok(())
     }
@@ -205,7 +206,7 @@ fn read_exemplar(bytes: &[u8]) -> Result<RawExemplar<'_>, Malformed> {
 /// Maximum number of characters in the labels of an exemplar, from OpenMetrics.
 pub(crate) const EXEMPLAR_LABEL_CHARS_MAX: usize = 128;
 
-fn give_exemplar(bytes: &[u8], id: SeriesId, sink: &mut SampleSink<'_>) -> Result<(), Malformed> {
+fn give_exemplar(bytes: &[u8], id: SeriesId, appender: &mut impl Appender) -> Result<(), Malformed> {
     let (labels, t, v) = read_exemplar(bytes)?;
     let texts: Result<Vec<_>, _> = labels
         .iter()
@@ -214,10 +215,9 @@ fn give_exemplar(bytes: &[u8], id: SeriesId, sink: &mut SampleSink<'_>) -> Resul
     let chars =
         |texts: &Vec<(&str, &str)>| texts.iter().map(|(n, v)| n.chars().count() + v.chars().count()).sum::<usize>();
     match texts.ok().filter(|t| chars(t) <= EXEMPLAR_LABEL_CHARS_MAX).and_then(Labels::from_pairs) {
-        Some(labels) => sink.exemplar(id, t, v, &labels),
-        None => {
-            sink.reject(RejectReason::InvalidExemplar, 0, || "labels of an exemplar are too long or invalid".to_owned())
-        }
+        Some(labels) => appender.exemplar(id, t, v, &labels),
+        None => appender
+            .reject(RejectReason::InvalidExemplar, 0, || "labels of an exemplar are too long or invalid".to_owned()),
     }
     Ok(())
 }

@@ -5,10 +5,10 @@ use std::sync::{Arc, LazyLock, Mutex};
 use batch::{Batch, Column};
 use futures::FutureExt;
 use model::{SampleValue, TenantId, TimestampMs};
-use storage::{AppendError, AppendOutcome};
+use storage::{AppendError, AppendOutcome, SampleSource};
 use tokio::runtime::Runtime;
+use writer::Limits;
 use writer::testing::{ACCEPTED, replying};
-use writer::{Limits, SampleSource};
 
 use crate::decode::put_text;
 

@@ -14,8 +14,7 @@ use std::sync::{Mutex, PoisonError};
 
 use model::{METRIC_NAME, Metadata, MetricType, TimestampMs};
 use protowire::{Content, Fields, Malformed};
-use storage::RejectReason;
-use writer::{SampleSink, SampleSource};
+use storage::{Appender, RejectReason, SampleSource};
 
 use crate::decode::{Counts, put_text};
 use crate::histogram;
@@ -103,18 +102,18 @@ impl<'a> Request<'a> {
         &self,
         series: &mut Series<'a>,
         families: &mut Families<'a>,
-        sink: &mut SampleSink<'_>,
+        appender: &mut impl Appender,
     ) -> Result<(), Malformed> {
         let count = series.sample_count();
         let metadata = match series.resolve(&self.symbols).and_then(|()| series.metadata(&self.symbols)) {
             Ok(metadata) => metadata,
             Err(why) => {
-                sink.reject(RejectReason::InvalidLabels, count, || why);
+                appender.reject(RejectReason::InvalidLabels, count, || why);
                 return Ok(());
             }
         };
         if let Err(why) = series.check() {
-            sink.reject(RejectReason::InvalidLabels, count, || why);
+            appender.reject(RejectReason::InvalidLabels, count, || why);
             return Ok(());
         }
         self.note_family(series, metadata, families);
@@ -126,16 +125,16 @@ impl<'a> Request<'a> {
             }
         };
         // The labels were just checked, so it is known that their symbols are text.
-        let Some(id) = sink.packed_series(pack, |_| Ok(()), count) else { return Ok(()) };
+        let Some(id) = appender.packed_series(pack, |_| Ok(()), count) else { return Ok(()) };
         for (t, v) in &series.samples {
-            sink.sample(id, *t, *v);
+            appender.sample(id, *t, *v);
         }
         for bytes in &series.histograms {
             let (t, value) = histogram::read(bytes)?;
-            sink.histogram(id, t, value);
+            appender.histogram(id, t, value);
         }
         for bytes in &series.exemplars {
-            series.give_exemplar(bytes, &self.symbols, id, sink)?;
+            series.give_exemplar(bytes, &self.symbols, id, appender)?;
         }
         Ok(())
     }
@@ -167,9 +166,9 @@ pub fn family_of(name: &str, metric_type: MetricType) -> &str {
 }
 
 impl SampleSource for Request<'_> {
-    fn walk(&self, sink: &mut SampleSink<'_>) -> Result<(), String> {
+    fn walk(&self, appender: &mut impl Appender) -> Result<(), String> {
         let mut families = Families::new();
-        self.for_each(|series| self.give(series, &mut families, sink)).map_err(|e| e.to_string())?;
+        self.for_each(|series| self.give(series, &mut families, appender)).map_err(|e| e.to_string())?;
         let mut new_metadata = Vec::new();
         for (name, metadata) in families {
             let metadata = self.metadata(metadata);
@@ -180,7 +179,7 @@ impl SampleSource for Request<'_> {
                 }
                 new_metadata.push(hash);
             }
-            sink.metadata(name, &metadata);
+            appender.metadata(name, &metadata);
         }
         *self.new_metadata.lock().unwrap_or_else(PoisonError::into_inner) = new_metadata;
         Ok(())

@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use cluster::NodeId;
 use relabel::Rule;
-use target_status::{TargetMetadata, TargetsSnapshot, Wanted};
+use target_status::{TargetFilter, TargetMetadata, TargetsSnapshot};
 
 use crate::Answer;
 
 /// A scraper. Each method returns only what this scraper knows.
 pub trait ScrapingNode: Send + Sync + 'static {
     /// Returns the targets that `wanted` selects.
-    fn targets(&self, wanted: Wanted) -> Answer<TargetsSnapshot>;
+    fn targets(&self, wanted: TargetFilter) -> Answer<TargetsSnapshot>;
 
     /// Returns the names of all scrape pools.
     fn scrape_pools(&self) -> Answer<Vec<String>>;

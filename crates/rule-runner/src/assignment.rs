@@ -12,9 +12,9 @@ use tokio::time::{sleep, timeout};
 use tracing::{debug, warn};
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
-use crate::alerter::{Alerter, Assigned, GroupKey};
 use crate::commits::{Commits, Propose};
 use crate::group_loop::Term;
+use crate::runner::{Assigned, GroupKey, Runner};
 
 /// Pause between attempts to report the groups.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -67,7 +67,7 @@ impl ClusterGroups {
     }
 
     /// Evaluates what the control plane assigns, until `stopped` is true.
-    pub async fn run(&self, alerter: &Alerter, mut stopped: watch::Receiver<bool>) {
+    pub async fn run(&self, runner: &Runner, mut stopped: watch::Receiver<bool>) {
         let mut definitions = self.definitions.subscribe();
         let (mut map, mut rule_groups) = (self.ruler.map.clone(), self.ruler.rule_groups.clone());
         let mut is_assigned = false;
@@ -77,7 +77,7 @@ impl ClusterGroups {
             let mut has_reported = true;
             if let Some(defined) = defined.filter(|_| is_enabled) {
                 if !is_assigned {
-                    alerter.assign(self.assigned(&defined, &groups), |key| defined.keys.contains(key));
+                    runner.assign(self.assigned(&defined, &groups), |key| defined.keys.contains(key));
                     is_assigned = true;
                 }
                 let report = RulerReport { is_leaving: !(self.ruler.is_current)(), ..self.report(&defined) };
@@ -97,7 +97,7 @@ impl ClusterGroups {
         }
     }
 
-    /// Gives the groups to other rulers, after the alerter has stopped.
+    /// Gives the groups to other rulers, after the runner has stopped.
     pub async fn hand_over(&self) {
         self.commits.flush().await;
         let defined = self.definitions.borrow().clone();

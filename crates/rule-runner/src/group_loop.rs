@@ -21,10 +21,10 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
-use crate::alerter::Shared;
 use crate::commits::{Commits, Committed, Evaluation};
 use crate::metrics::GroupMetrics;
 use crate::retries::Retries;
+use crate::runner::Shared;
 
 /// If the pending writes have more samples than this, they are written before the next rule is evaluated.
 const WRITE_SAMPLES_MAX: usize = 20_000;
@@ -409,9 +409,11 @@ impl GroupLoop {
         let decision = if has_queries {
             self.decide_with_queries(rule, at, result).await
         } else {
-            let outside =
-                rules::Outside { external_url: &self.shared.external_url, query: &|_| Err("no queries".to_owned()) };
-            self.group.decide(rule, at, result, outside)
+            let dependencies = rules::TemplateContext {
+                external_url: &self.shared.external_url,
+                query: &|_| Err("no queries".to_owned()),
+            };
+            self.group.decide(rule, at, result, dependencies)
         };
         self.store(decision.changes.clone()).await;
         let written = self.group.apply(decision, self.shared.query_offset());
@@ -438,8 +440,8 @@ impl GroupLoop {
                 let answered = shared.storage.query(&expr, &text.into(), at.to_ms(), None);
                 runtime.block_on(answered).map_err(|e| e.to_string()).and_then(template_samples)
             };
-            let outside = rules::Outside { external_url: &shared.external_url, query: &query };
-            let decision = group.decide(rule, at, result, outside);
+            let dependencies = rules::TemplateContext { external_url: &shared.external_url, query: &query };
+            let decision = group.decide(rule, at, result, dependencies);
             (group, decision)
         });
         let (group, decision) = decided.await.expect("deciding does not panic");

@@ -1,23 +1,27 @@
 //! Evaluates rule groups, writes their samples and sends their alerts.
 //!
 //! The crate `rules` determines the consequences of query results. This crate adds the I/O: a task per group
-//! (`group_loop.rs`), reloads (`alerter.rs`), queries and writes (`storage.rs`), and the stored state of alerts
+//! (`group_loop.rs`), reloads (`runner.rs`), queries and writes (`storage.rs`), and the stored state of alerts
 //! (`alert_log.rs`), so that they continue after a restart. In a cluster, the control plane decides which ruler
 //! evaluates a group (`assignment.rs`), and has the state (`commits.rs`), so that another ruler can continue.
+//! [`Manager`] connects all of this with the sources of rules (`sources.rs`) and the Alertmanagers.
 
 mod alert_log;
-mod alerter;
 mod assignment;
 mod commits;
 #[doc(hidden)]
 pub mod fuzzing;
 mod group_loop;
+mod manager;
 mod metrics;
 mod retries;
+mod runner;
+mod sources;
 mod storage;
 
 pub use alert_log::{AlertLog, AlertLogError, Saved};
-pub use alerter::{Alerter, Outside, Settings};
 pub use assignment::{ClusterGroups, ClusterRuler};
 pub use commits::{Propose, ProposeError};
+pub use manager::{AlertState, Components, Manager, Options};
+pub use runner::{Dependencies, Runner, Settings};
 pub use storage::{EvaluatorStorage, QueryOptions, Storage, StorageError};

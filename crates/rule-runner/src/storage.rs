@@ -13,8 +13,8 @@ use promql::{ParseOptions, parse_expr, quoted};
 use promql_engine::{QueryParams, Value};
 use rules::{Refused, RuleSample, Write};
 use server::clock;
-use storage::{AppendError, AppendOutcome, ErrorClass};
-use writer::{SampleSink, SampleSource, Writer};
+use storage::{AppendError, AppendOutcome, Appender, ErrorClass, SampleSource};
+use writer::Writer;
 
 /// Why rules could not read or write.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -208,20 +208,20 @@ impl EvaluatorStorage {
 struct Writes<'a>(&'a [Write]);
 
 impl SampleSource for Writes<'_> {
-    fn walk(&self, sink: &mut SampleSink<'_>) -> Result<(), String> {
+    fn walk(&self, appender: &mut impl Appender) -> Result<(), String> {
         for write in self.0 {
             for RuleSample { labels, value } in &write.samples {
-                let Some(id) = sink.series(labels, 1) else { continue };
+                let Some(id) = appender.series(labels, 1) else { continue };
                 match value {
-                    SampleValue::Float(v) => sink.sample(id, write.at.0, *v),
+                    SampleValue::Float(v) => appender.sample(id, write.at.0, *v),
                     SampleValue::Histogram(_) | SampleValue::FloatHistogram(_) => {
-                        sink.histogram(id, write.at.0, value.clone());
+                        appender.histogram(id, write.at.0, value.clone());
                     }
                 }
             }
             for labels in &write.ended {
-                if let Some(id) = sink.series(labels, 1) {
-                    sink.sample(id, write.at.0, stale_nan());
+                if let Some(id) = appender.series(labels, 1) {
+                    appender.sample(id, write.at.0, stale_nan());
                 }
             }
         }

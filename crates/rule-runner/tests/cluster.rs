@@ -17,7 +17,7 @@ use model::{DurationMs, Labels, SampleValue, TimestampMs};
 use promql::ast::Expr;
 use promql_engine::Value;
 use rule_runner::{
-    Alerter, ClusterGroups, ClusterRuler, Outside, Propose, ProposeError, Saved, Settings, Storage, StorageError,
+    ClusterGroups, ClusterRuler, Dependencies, Propose, ProposeError, Runner, Saved, Settings, Storage, StorageError,
 };
 use rules::simulation::{Done, Settings as SimulationSettings, Simulation};
 use rules::{GroupDefinition, LoadOptions, Notification, Refused, TimeNs, Write, load};
@@ -279,7 +279,7 @@ fn start(simulated: &Arc<SimulatedCluster>, name: &str) -> Ruler {
         propose: connection.propose(),
     };
     let (sending, clock) = (connection.clone(), simulated.clone());
-    let outside = Outside {
+    let dependencies = Dependencies {
         storage: Arc::new(connection),
         send: Box::new(move |alerts: Vec<Notification>| sending.send(&alerts)),
         log: None,
@@ -287,12 +287,12 @@ fn start(simulated: &Arc<SimulatedCluster>, name: &str) -> Ruler {
         window: Box::new(|| DurationMs::hours(3)),
     };
     let settings = Settings { resend_delay: DurationMs::secs(30), ..Settings::default() };
-    let alerter = Alerter::new(settings, outside, Saved::default(), &Metrics::default());
+    let runner = Runner::new(settings, dependencies, Saved::default(), &Metrics::default());
     let groups_of_ruler = ClusterGroups::new(ruler);
     groups_of_ruler.define(groups());
     drop(tokio::spawn(async move {
         let (_running, stopped) = watch::channel(false);
-        groups_of_ruler.run(&alerter, stopped).await;
+        groups_of_ruler.run(&runner, stopped).await;
     }));
     Ruler { cut }
 }

@@ -20,7 +20,7 @@ use model::{DurationMs, Labels, SampleValue, TimestampMs};
 use notifier::{Notifier, NotifierMetrics, Options, Post, Transport};
 use promql::ast::Expr;
 use promql_engine::Value as Answer;
-use rule_runner::{Alerter, Outside, Saved, Settings, Storage, StorageError};
+use rule_runner::{Dependencies, Runner, Saved, Settings, Storage, StorageError};
 use rules::simulation::{Done, Settings as SimulationSettings, Simulation, Stored};
 use rules::{GroupDefinition, GroupStatus, LoadOptions, Notification, Refused, TimeNs, Write, load};
 use serde_json::{Value, json};
@@ -40,7 +40,7 @@ struct Fixture {
     evaluations: Mutex<HashMap<i64, usize>>,
     /// The state of the groups before their alerts were restored, for cases that compare it.
     before_restoring: Mutex<Vec<Arc<GroupStatus>>>,
-    alerter: Mutex<Weak<Alerter>>,
+    runner: Mutex<Weak<Runner>>,
 }
 
 impl Fixture {
@@ -74,7 +74,7 @@ impl Storage for InMemory {
         lookback: Option<DurationMs>,
     ) -> BoxFuture<'a, Result<Answer, StorageError>> {
         if text.starts_with("ALERTS_FOR_STATE") {
-            let groups = self.0.alerter.lock().unwrap().upgrade().unwrap().groups();
+            let groups = self.0.runner.lock().unwrap().upgrade().unwrap().groups();
             *self.0.before_restoring.lock().unwrap() = groups;
         }
         *self.0.evaluations.lock().unwrap().entry(at.0 % 60_000).or_default() += 1;
@@ -153,7 +153,7 @@ fn definitions(config: &Value, files: &Value) -> Vec<GroupDefinition> {
 
 /// A server between two restarts.
 struct Running {
-    alerter: Arc<Alerter>,
+    runner: Arc<Runner>,
     metrics: Metrics,
 }
 
@@ -172,7 +172,7 @@ fn start(
         ..Settings::default()
     };
     let (sending, clock) = (Arc::clone(fixture), Arc::clone(fixture));
-    let outside = Outside {
+    let dependencies = Dependencies {
         storage: Arc::new(InMemory(Arc::clone(fixture))),
         send: Box::new(move |alerts: Vec<Notification>| {
             sending.sent.lock().unwrap().extend(alerts.iter().cloned());
@@ -185,9 +185,9 @@ fn start(
         window: Box::new(|| DurationMs::hours(3)),
     };
     let metrics = Metrics::default();
-    let alerter = Arc::new(Alerter::new(settings, outside, Saved::default(), &metrics));
-    *fixture.alerter.lock().unwrap() = Arc::downgrade(&alerter);
-    Running { alerter, metrics }
+    let runner = Arc::new(Runner::new(settings, dependencies, Saved::default(), &metrics));
+    *fixture.runner.lock().unwrap() = Arc::downgrade(&runner);
+    Running { runner, metrics }
 }
 
 /// An event in a case.
@@ -210,12 +210,16 @@ async fn run(case: &Value, concurrent_rules_max: usize) -> Result<(), String> {
         slow: Mutex::default(),
         evaluations: Mutex::default(),
         before_restoring: Mutex::default(),
-        alerter: Mutex::default(),
+        runner: Mutex::default(),
     });
     let notifier = case["alerting"].as_str().map(|text| {
         let transport = Arc::new(FakeTransport(Arc::clone(&fixture)));
-        let notifier =
-            Notifier::new(Options::default(), transport, discovery::Outside::default(), NotifierMetrics::default());
+        let notifier = Notifier::new(
+            Options::default(),
+            transport,
+            discovery::Dependencies::default(),
+            NotifierMetrics::default(),
+        );
         let config = config::parse(text, "", &config::Defaults::default(), &|_| None).unwrap();
         notifier.apply(&config.alerting, config.global.external_labels).unwrap();
         Arc::new(notifier)
@@ -245,21 +249,21 @@ async fn run(case: &Value, concurrent_rules_max: usize) -> Result<(), String> {
         match event {
             Event::Look(eval) => {
                 let mut groups = std::mem::take(&mut *fixture.before_restoring.lock().unwrap());
-                groups.extend(running.as_ref().unwrap().alerter.groups());
+                groups.extend(running.as_ref().unwrap().runner.groups());
                 look(&groups, eval)?;
             }
             Event::Step(step) => {
                 let what = step["do"].as_str().unwrap();
                 if matches!(what, "stop" | "end") {
                     if let Some(running) = running.take() {
-                        running.alerter.stop().await;
+                        running.runner.stop().await;
                         counters = running.metrics.encode();
                     }
                     continue;
                 }
                 let server =
                     running.get_or_insert_with(|| start(&fixture, config, notifier.clone(), concurrent_rules_max));
-                server.alerter.apply(definitions(config, &step["files"]), DurationMs::ZERO).await;
+                server.runner.apply(definitions(config, &step["files"]), DurationMs::ZERO).await;
             }
         }
     }

@@ -23,7 +23,7 @@ pub(crate) type Alerts = BTreeMap<Labels, Alert>;
 
 /// What templates need from the server.
 #[derive(Clone, Copy)]
-pub struct Outside<'a> {
+pub struct TemplateContext<'a> {
     /// The URL of the server for users.
     pub external_url: &'a ExternalUrl,
     /// Evaluates queries in templates, at the time of the evaluation without `query_offset`.
@@ -58,7 +58,7 @@ impl Evaluation<'_> {
         alerts: &Alerts,
         is_settling: bool,
         elements: &[VectorSample],
-        outside: Outside<'_>,
+        outside: TemplateContext<'_>,
     ) -> Result<Alerts, String> {
         let delays = self.alerting.delays();
         let mut seen: HashSet<Labels> = HashSet::with_capacity(elements.len());
@@ -83,14 +83,14 @@ impl Evaluation<'_> {
     }
 
     /// Creates the alert for an element, as if the element were new.
-    fn expand(&self, element: &VectorSample, outside: Outside<'_>) -> Alert {
+    fn expand(&self, element: &VectorSample, outside: TemplateContext<'_>) -> Alert {
         let data = AlertData {
             labels: element.labels.clone().into(),
             external_labels: self.group.external_labels.clone().into(),
             value: value_of(element),
         };
         let outside =
-            template::Outside { now: self.at.to_ms(), external_url: outside.external_url, query: outside.query };
+            template::Environment { now: self.at.to_ms(), external_url: outside.external_url, query: outside.query };
         // An invalid template only affects its own label or annotation. The alert must still be sent.
         let expand = |template: &NamedTemplate| match template.template.expand(&data, &outside) {
             Ok(text) => text,

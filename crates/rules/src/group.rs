@@ -9,7 +9,7 @@ use model::{DurationMs, Labels, SampleValue, TimestampMs};
 use promql_engine::{Value, VectorSample};
 
 use crate::alert::Notification;
-use crate::alerting::{Alerts, Evaluation, Outside};
+use crate::alerting::{Alerts, Evaluation, TemplateContext};
 use crate::collisions::Collisions;
 use crate::definition::{GroupDefinition, RuleDefinition};
 use crate::recording;
@@ -149,7 +149,13 @@ impl Group {
 
     /// Determines the consequences of the query result of a rule. `rule` is its index. An incomplete result must be
     /// passed as an error: the alerts of the rule then do not change, and none of its series ends.
-    pub fn decide(&self, rule: usize, at: TimeNs, result: Result<Value, String>, outside: Outside<'_>) -> Decision {
+    pub fn decide(
+        &self,
+        rule: usize,
+        at: TimeNs,
+        result: Result<Value, String>,
+        outside: TemplateContext<'_>,
+    ) -> Decision {
         let definition = &self.definition.rules[rule];
         let mut decision = Decision { rule, at, changes: Vec::new(), alerts: None, samples: Ok(Vec::new()) };
         let elements = match result.and_then(elements_of) {
@@ -173,7 +179,7 @@ impl Group {
         &self,
         evaluation: &Evaluation<'_>,
         elements: &[VectorSample],
-        outside: Outside<'_>,
+        outside: TemplateContext<'_>,
         decision: &mut Decision,
     ) {
         let state = &self.rules[decision.rule];

@@ -32,7 +32,7 @@ mod state;
 mod time;
 
 pub use alert::{Alert, AlertState, Notification};
-pub use alerting::{Outside, template_samples};
+pub use alerting::{TemplateContext, template_samples};
 pub use definition::{AlertingDefinition, GroupDefinition, RuleDefinition, RuleKind};
 pub use dependencies::{SharedSelector, batches, reads, shared_selectors};
 pub use group::{AlertingStatus, Decision, Group, GroupStatus, Health, Refused, RuleSample, RuleStatus, Timing, Write};

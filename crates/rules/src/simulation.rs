@@ -11,7 +11,7 @@ use promql_engine::{QueryError, QueryParams, QueryResult};
 use template::{ExternalUrl, Sample};
 
 use crate::alert::Notification;
-use crate::alerting::{Outside, template_samples};
+use crate::alerting::{TemplateContext, template_samples};
 use crate::collisions::duplicate_error;
 use crate::group::{Group, Refused};
 use crate::sending::Sending;
@@ -140,7 +140,7 @@ impl Simulation {
         let result = result.map(|result| result.value).map_err(|e| e.to_string());
         let query = |text: &str| self.answer_template(text, at.to_ms());
         let external_url = ExternalUrl::new(&self.settings.external_url);
-        let decision = group.decide(rule, at, result, Outside { external_url: &external_url, query: &query });
+        let decision = group.decide(rule, at, result, TemplateContext { external_url: &external_url, query: &query });
         done.changes.extend(decision.changes.iter().cloned());
         let Some(write) = group.apply(decision, self.settings.query_offset) else { return };
         let mut refused = Vec::new();

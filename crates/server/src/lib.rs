@@ -6,14 +6,18 @@ mod body;
 pub mod clock;
 #[doc(hidden)]
 pub mod fuzzing;
+mod host;
 mod listen;
 mod metrics;
 mod pool;
 mod raw_target;
+mod route_prefix;
 mod web;
 
 pub use body::{BodyError, read_body};
+pub use host::{host_name, reachable_address};
 pub use listen::{Limits, ListenError, Server, stopped};
 pub use metrics::{Metrics, ProcessStats, Summary, SummaryFamily};
 pub use pool::ComputePool;
+pub use route_prefix::RoutePrefix;
 pub use web::{Web, WebError};

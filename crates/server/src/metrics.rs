@@ -1,7 +1,8 @@
 //! The program's own metrics.
 
-mod page;
+mod machine;
 mod process;
+mod response;
 mod summary;
 
 use std::sync::Arc;

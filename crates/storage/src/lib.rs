@@ -1,11 +1,13 @@
 //! The interface between components that accept samples, store them and query them.
 //!
 //! Everything that stores series implements [`Queryable`], and PromQL and the HTTP API only use that trait.
-//! Components that accept samples return an [`AppendOutcome`] or an [`AppendError`]. This crate stores no data and
+//! A [`SampleSource`] passes its samples to an [`Appender`]. Components that accept samples
+//! return an [`AppendOutcome`] or an [`AppendError`]. This crate stores no data and
 //! starts no task.
 #![warn(missing_docs)]
 
 mod append;
+mod appender;
 mod cause;
 mod merge;
 mod select;
@@ -13,6 +15,7 @@ mod sources;
 mod union;
 
 pub use append::{AppendError, AppendOutcome, ErrorClass, RejectReason, Rejection};
+pub use appender::{Appender, SampleSource};
 pub use cause::chain;
 pub use merge::{Merge, SourceError};
 pub use select::{

@@ -12,7 +12,7 @@ mod question;
 pub mod read;
 mod values;
 
-pub use question::{Question, UnknownQuestion, Wanted};
+pub use question::{Question, TargetFilter, UnknownQuestion};
 pub use read::ReadError;
 pub use values::{ActiveTarget, DroppedTarget, TargetHealth, TargetMetadata, TargetsSnapshot};
 

@@ -2,7 +2,7 @@
 
 /// The targets that a request for targets returns.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Wanted {
+pub struct TargetFilter {
     /// Only targets of this scrape pool. Empty for all pools.
     pub scrape_pool: String,
     /// Whether to return scraped targets.
@@ -15,7 +15,7 @@ pub struct Wanted {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Question {
     /// `targets`
-    Targets(Wanted),
+    Targets(TargetFilter),
     /// `scrape_pools`
     ScrapePools,
     /// `targets/metadata`, for one family or for all.
@@ -41,17 +41,17 @@ pub enum UnknownQuestion {
     Query,
 }
 
-impl Wanted {
+impl TargetFilter {
     /// Selects all targets.
-    pub fn all() -> Wanted {
-        Wanted { scrape_pool: String::new(), active: true, dropped: true }
+    pub fn all() -> TargetFilter {
+        TargetFilter { scrape_pool: String::new(), active: true, dropped: true }
     }
 
     /// Creates a selection from the parameter `state`, with Prometheus' meaning.
-    pub fn of(scrape_pool: String, state: &str) -> Wanted {
+    pub fn of(scrape_pool: String, state: &str) -> TargetFilter {
         let state = state.to_lowercase();
         let shows = |what: &str| state.is_empty() || state == "any" || state == what;
-        Wanted { scrape_pool, active: shows("active"), dropped: shows("dropped") }
+        TargetFilter { scrape_pool, active: shows("active"), dropped: shows("dropped") }
     }
 
     /// Whether targets of this pool are selected.
@@ -113,7 +113,7 @@ impl Question {
         }
         let get = |name: &str| pairs.iter().find(|(n, _)| n == name).map_or(String::new(), |(_, v)| v.clone());
         Ok(match path {
-            "targets" => Question::Targets(Wanted::of(get("scrapePool"), &get("state"))),
+            "targets" => Question::Targets(TargetFilter::of(get("scrapePool"), &get("state"))),
             "scrape_pools" => Question::ScrapePools,
             "targets/metadata" => Question::Metadata(Some(get("metric")).filter(|family| !family.is_empty())),
             _ if get("scrapePool").is_empty() => return Err(UnknownQuestion::Missing("scrapePool")),

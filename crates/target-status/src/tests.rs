@@ -115,9 +115,9 @@ fn what_scrapers_hold_is_united_in_the_order_of_one() {
 fn questions_are_asked_and_understood() {
     let pool = "a b&c=%ä".to_owned();
     for (question, path, query) in [
-        (Question::Targets(Wanted::all()), "targets", "state=any"),
+        (Question::Targets(TargetFilter::all()), "targets", "state=any"),
         (
-            Question::Targets(Wanted { scrape_pool: pool.clone(), active: true, dropped: false }),
+            Question::Targets(TargetFilter { scrape_pool: pool.clone(), active: true, dropped: false }),
             "targets",
             "state=active&scrapePool=a%20b%26c%3D%25%C3%A4",
         ),

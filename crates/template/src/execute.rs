@@ -10,26 +10,26 @@ use std::sync::Mutex;
 use regexp::Regexp;
 
 use crate::call;
+use crate::environment::Environment;
 use crate::limits::{
     BYTES_PER_UNIT, FRAMES_MAX, REGEXP_WORK, REGEXPS_KEPT, TEMPLATE_DEPTH_MAX, TEXT_BYTES_MAX, WORK_MAX,
 };
 use crate::nodes::{Branch, Call, Command, Node, Operand, Pipe, Term, Tree};
-use crate::outside::Outside;
 use crate::printf::{TooLong, errorf, print_value};
 use crate::template::MissingKey;
 use crate::value::{Slice, Text, Value};
 
 /// What functions need, and the remaining limit for work.
 pub(crate) struct Context<'a> {
-    pub(crate) outside: Outside<'a>,
+    pub(crate) environment: Environment<'a>,
     regexps: &'a Mutex<Vec<Regexp>>,
     /// Remaining units of work.
     work: usize,
 }
 
 impl<'a> Context<'a> {
-    pub(crate) fn new(outside: Outside<'a>, regexps: &'a Mutex<Vec<Regexp>>) -> Context<'a> {
-        Context { outside, regexps, work: WORK_MAX }
+    pub(crate) fn new(environment: Environment<'a>, regexps: &'a Mutex<Vec<Regexp>>) -> Context<'a> {
+        Context { environment, regexps, work: WORK_MAX }
     }
 
     /// Subtracts from the remaining work, or fails if it is not sufficient.

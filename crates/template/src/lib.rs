@@ -3,20 +3,20 @@
 //!
 //! ```
 //! use model::{Labels, SampleValue, TimestampMs};
-//! use template::{AlertData, ExternalUrl, Outside, Template};
+//! use template::{AlertData, ExternalUrl, Environment, Template};
 //!
 //! let text = "{{ $labels.instance }} is at {{ $value | humanizePercentage }}";
 //! let template = Template::of_alert("HighLoad", text).unwrap();
 //!
 //! let external_url = ExternalUrl::new("http://prom.example/prometheus");
 //! let no_queries = |_: &str| Err("no queries here".to_owned());
-//! let outside = Outside { now: TimestampMs(0), external_url: &external_url, query: &no_queries };
+//! let environment = Environment { now: TimestampMs(0), external_url: &external_url, query: &no_queries };
 //! let data = AlertData {
 //!     labels: Labels::from_pairs([("instance", "web-1")]).unwrap().into(),
 //!     external_labels: Labels::empty().into(),
 //!     value: SampleValue::Float(0.97),
 //! };
-//! assert_eq!(template.expand(&data, &outside).unwrap(), "web-1 is at 97%");
+//! assert_eq!(template.expand(&data, &environment).unwrap(), "web-1 is at 97%");
 //!
 //! let error = Template::of_alert("HighLoad", "{{ $lables.instance }}").unwrap_err();
 //! assert_eq!(error.to_string(), "template: __alert_HighLoad:1: undefined variable \"$lables\"");
@@ -28,6 +28,7 @@
 //! No I/O and no clock: time, URL and answers to queries are arguments.
 
 mod call;
+mod environment;
 mod error;
 mod execute;
 mod float;
@@ -39,7 +40,6 @@ mod limits;
 mod literal;
 mod methods;
 mod nodes;
-mod outside;
 mod parser;
 mod printf;
 mod template;
@@ -49,6 +49,6 @@ mod time;
 mod title;
 mod value;
 
+pub use environment::{AlertData, Environment, ExternalUrl, LabelMap, Query, Sample};
 pub use error::{ExpandError, ParseError};
-pub use outside::{AlertData, ExternalUrl, LabelMap, Outside, Query, Sample};
 pub use template::Template;

@@ -6,11 +6,11 @@ use std::sync::Mutex;
 
 use regexp::Regexp;
 
+use crate::environment::{AlertData, Environment};
 use crate::error::{ExpandError, ParseError};
 use crate::execute::{self, Context};
 use crate::functions::lossy;
 use crate::nodes::Tree;
-use crate::outside::{AlertData, Outside};
 use crate::parser;
 use crate::value::{Alert, Text, Value};
 
@@ -72,26 +72,26 @@ impl Template {
     }
 
     /// Expands the template for an alert.
-    pub fn expand(&self, data: &AlertData, outside: &Outside<'_>) -> Result<String, ExpandError> {
+    pub fn expand(&self, data: &AlertData, environment: &Environment<'_>) -> Result<String, ExpandError> {
         if let Content::Plain(text) = &self.content {
             return Ok(text.as_ref().to_owned());
         }
         let alert = Alert {
             labels: data.labels.clone(),
             external_labels: data.external_labels.clone(),
-            external_url: outside.external_url.as_str().as_bytes().into(),
+            external_url: environment.external_url.as_str().as_bytes().into(),
             value: Value::of_sample(&data.value),
         };
-        self.execute(Value::Alert(Rc::new(alert)), outside)
+        self.execute(Value::Alert(Rc::new(alert)), environment)
     }
 
     /// Expands the template with any value as `.`.
-    pub(crate) fn execute(&self, dot: Value, outside: &Outside<'_>) -> Result<String, ExpandError> {
+    pub(crate) fn execute(&self, dot: Value, environment: &Environment<'_>) -> Result<String, ExpandError> {
         let (trees, text) = match &self.content {
             Content::Plain(text) => return Ok(text.as_ref().to_owned()),
             Content::Trees(trees, text) => (trees, text),
         };
-        let mut context = Context::new(*outside, &self.regexps);
+        let mut context = Context::new(*environment, &self.regexps);
         let source = execute::Source { name: &self.name, text, trees, missing_key: self.missing_key };
         match execute::execute(&source, dot, &mut context) {
             Ok(out) => Ok(String::from_utf8(out).unwrap_or_else(|e| lossy(e.as_bytes()).into_owned())),

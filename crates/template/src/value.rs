@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use model::{FloatHistogram, SampleValue, Span};
 
-use crate::outside::{LabelMap, Sample};
+use crate::environment::{LabelMap, Sample};
 use crate::time::Time;
 
 /// A Go string, which can contain any bytes.

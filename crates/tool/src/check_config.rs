@@ -5,7 +5,7 @@ use std::path::Path;
 
 use config::http_client::{Authentication, HttpClientConfig, Source, TlsConfig};
 use config::{
-    AlertmanagerConfig, Config, Defaults, LoadError, Outside, ScrapeConfig, ServiceDiscovery, TargetFormat,
+    AlertmanagerConfig, Config, Defaults, FileAccess, LoadError, ScrapeConfig, ServiceDiscovery, TargetFormat,
     TargetGroup, parse_target_groups,
 };
 use model::quote::Quoted;
@@ -126,7 +126,7 @@ fn check(
 
 fn load(file: &str, syntax_only: bool, variable: &dyn Fn(&str) -> Option<String>) -> Result<Config, String> {
     let directory = std::env::current_dir().unwrap_or_default();
-    let outside = Outside {
+    let outside = FileAccess {
         read: &|path| config::text_of(std::fs::read(path)?),
         glob: &|pattern| if syntax_only { Vec::new() } else { files::matching(pattern).unwrap_or_default() },
         variable,

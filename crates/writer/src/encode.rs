@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, HashSet};
 use batch::{BATCH_BYTES_MAX, BatchBuilder, BatchHeader, HISTOGRAM_BYTES_MAX, histogram_bytes_max};
 use cluster::GroupId;
 use model::{FloatHistogram, Histogram, Labels, Metadata, PartitionId, SampleValue, SeriesId, TenantId, TimestampMs};
-use storage::{RejectReason, Rejection};
+use storage::{Appender, RejectReason, Rejection};
 
 use crate::known::{SeenSeries, UnknownSeries};
 use crate::routing::Routing;
@@ -26,12 +26,6 @@ pub struct Admission {
     pub oldest: TimestampMs,
     /// Newer samples are rejected.
     pub newest: TimestampMs,
-}
-
-/// Samples that can be iterated several times: again if a replica asks for definitions.
-pub trait SampleSource {
-    /// Passes all samples to `sink`. If it returns an error, which describes what is malformed, nothing is sent.
-    fn walk(&self, sink: &mut SampleSink<'_>) -> Result<(), String>;
 }
 
 /// The unfinished batch of a group.
@@ -83,7 +77,7 @@ pub(crate) enum Pass {
 ///
 /// The first pass over a source assumes that the replicas know all series. Only if some are unknown, a second pass adds
 /// their definitions. So in the steady state no series is looked up by itself.
-pub struct SampleSink<'a> {
+pub(crate) struct SampleSink<'a> {
     tenant: &'a TenantId,
     routing: &'a Routing,
     admission: Admission,
@@ -128,6 +122,158 @@ pub(crate) struct Encoded {
     pub(crate) undefined: usize,
 }
 
+impl Appender for SampleSink<'_> {
+    fn begin_unit(&mut self, bytes_max: usize) {
+        self.defined_now = None;
+        for slot in 0..self.open.len() {
+            if self.open[slot].builder.byte_len_max() + bytes_max > BATCH_BYTES_AIM {
+                self.close(slot);
+            }
+        }
+    }
+
+    fn last_written_at(&mut self, epoch: Option<u64>) {
+        self.remembered_are_known = epoch == Some(self.epoch);
+    }
+
+    fn series(&mut self, labels: &Labels, sample_count: u64) -> Option<SeriesId> {
+        let id = self.hash(|scratch| scratch.extend_from_slice(labels.as_packed()));
+        if self.is_assumed_known(id) {
+            return Some(id);
+        }
+        self.admit_unknown(id, sample_count)
+    }
+
+    fn packed_series(
+        &mut self,
+        write_packed: impl FnOnce(&mut Vec<u8>),
+        check: impl FnOnce(&[u8]) -> Result<(), String>,
+        sample_count: u64,
+    ) -> Option<SeriesId> {
+        let id = self.hash(write_packed);
+        if self.is_assumed_known(id) {
+            return Some(id);
+        }
+        if !self.is_wanted(id) {
+            return None;
+        }
+        if let Err(why) = check(&self.scratch[self.tenant_bytes..]) {
+            self.reject(RejectReason::InvalidLabels, sample_count, || why);
+            return None;
+        }
+        self.admit_unknown(id, sample_count)
+    }
+
+    #[inline]
+    fn known_series(
+        &mut self,
+        id: SeriesId,
+        labels: impl FnOnce() -> Option<Labels>,
+        sample_count: u64,
+    ) -> Option<SeriesId> {
+        if self.is_assumed_known(id) {
+            return Some(id);
+        }
+        if !self.is_wanted(id) {
+            return None;
+        }
+        let labels = labels().filter(|l| self.hash(|scratch| scratch.extend_from_slice(l.as_packed())) == id);
+        let admitted = labels.and_then(|_| self.admit_unknown(id, sample_count));
+        if admitted.is_none() {
+            self.rejected.insert(id);
+        }
+        admitted
+    }
+
+    #[inline]
+    fn remembered_series(
+        &mut self,
+        id: SeriesId,
+        labels: impl FnOnce() -> Option<Labels>,
+        sample_count: u64,
+    ) -> Option<SeriesId> {
+        if self.remembered_are_known && matches!(self.pass, Pass::AssumeKnown) {
+            return Some(id);
+        }
+        self.known_series(id, labels, sample_count)
+    }
+
+    #[inline]
+    fn sample(&mut self, id: SeriesId, timestamp: i64, value: f64) {
+        if timestamp < self.admission.oldest.0 || timestamp > self.admission.newest.0 {
+            self.reject_time(timestamp);
+            return;
+        }
+        let (slot, partition) = self.make_room(id, timestamp);
+        let open = &mut self.open[slot];
+        open.builder.push(partition, id, timestamp, value);
+        open.sample_count += 1;
+    }
+
+    fn histogram(&mut self, id: SeriesId, timestamp: i64, mut value: SampleValue) {
+        if timestamp < self.admission.oldest.0 || timestamp > self.admission.newest.0 {
+            self.reject_time(timestamp);
+            return;
+        }
+        let stale = value.is_stale();
+        let valid = match &mut value {
+            SampleValue::Float(v) => return self.sample(id, timestamp, *v),
+            SampleValue::Histogram(h) if stale => {
+                **h = Histogram::stale();
+                Ok(())
+            }
+            SampleValue::FloatHistogram(h) if stale => {
+                **h = FloatHistogram { sum: model::stale_nan(), ..FloatHistogram::default() };
+                Ok(())
+            }
+            SampleValue::Histogram(h) => h.normalize(),
+            SampleValue::FloatHistogram(h) => h.normalize(),
+        };
+        if let Err(why) = valid {
+            self.reject(RejectReason::InvalidHistogram, 1, || why.to_string());
+            return;
+        }
+        let bytes = histogram_bytes_max(&value);
+        if bytes > HISTOGRAM_BYTES_MAX {
+            let why = || format!("a histogram of {bytes} bytes is longer than {HISTOGRAM_BYTES_MAX}");
+            self.reject(RejectReason::InvalidHistogram, 1, why);
+            return;
+        }
+        let (slot, partition) = self.make_room(id, timestamp);
+        let open = &mut self.open[slot];
+        open.builder.value(partition, id, timestamp, &value);
+        open.sample_count += 1;
+        open.histogram_count += 1;
+    }
+
+    fn exemplar(&mut self, id: SeriesId, timestamp: i64, value: f64, labels: &Labels) {
+        let is_accepted = timestamp <= self.admission.newest.0 && labels.as_packed().len() <= LABELS_BYTES_MAX;
+        if !is_accepted || !self.wants_samples() || self.rejected.contains(&id) {
+            return;
+        }
+        let (slot, partition) = self.make_room(id, timestamp);
+        self.open[slot].builder.exemplar(partition, id, timestamp, value, labels);
+        self.exemplar_count += 1;
+    }
+
+    fn metadata(&mut self, name: &str, metadata: &Metadata) {
+        let bytes = name.len() + metadata.help.len() + metadata.unit.len();
+        if bytes > LABELS_BYTES_MAX || !self.wants_samples() {
+            return;
+        }
+        // All writers must choose the same partition: that of the series with this name and no other label.
+        let labels = Labels::from_pairs([(model::METRIC_NAME, name)]).unwrap_or_default();
+        let id = SeriesId::compute(self.tenant, &labels, &mut Vec::new());
+        let (slot, partition) = self.make_room(id, i64::MAX);
+        self.open[slot].builder.metadata(partition, name, metadata);
+    }
+
+    fn reject(&mut self, reason: RejectReason, sample_count: u64, example: impl FnOnce() -> String) {
+        let entry = self.rejections.entry(reason);
+        entry.or_insert_with(|| Rejection { reason, sample_count: 0, example: example() }).sample_count += sample_count;
+    }
+}
+
 impl<'a> SampleSink<'a> {
     pub(crate) fn new(
         tenant: &'a TenantId,
@@ -159,94 +305,6 @@ impl<'a> SampleSink<'a> {
             defined_in: None,
             rejected: HashSet::new(),
         }
-    }
-
-    /// Keeps the samples up to the next `begin_unit` in one batch per group if they fit, so that they become visible
-    /// together. `bytes_max` is roughly the most that they add to a batch.
-    pub fn begin_unit(&mut self, bytes_max: usize) {
-        self.defined_now = None;
-        for slot in 0..self.open.len() {
-            if self.open[slot].builder.byte_len_max() + bytes_max > BATCH_BYTES_AIM {
-                self.close(slot);
-            }
-        }
-    }
-
-    /// Sets the [`Writer::epoch`](crate::Writer::epoch) that was read before the last successful write of all the
-    /// remembered series that follow. As long as the epoch is the same, they need no lookup.
-    pub fn last_written_at(&mut self, epoch: Option<u64>) {
-        self.remembered_are_known = epoch == Some(self.epoch);
-    }
-
-    /// Adds a series by its labels. `None` means: pass no samples of this series. If the reason is that its labels are
-    /// too long, `sample_count` samples are counted as rejected.
-    pub fn series(&mut self, labels: &Labels, sample_count: u64) -> Option<SeriesId> {
-        let id = self.hash(|scratch| scratch.extend_from_slice(labels.as_packed()));
-        if self.is_assumed_known(id) {
-            return Some(id);
-        }
-        self.admit_unknown(id, sample_count)
-    }
-
-    /// Adds a series by packed labels, which must be sorted, unique and without empty values. `check` validates them.
-    /// It is called only for series that are new to this writer, because checking UTF-8 costs more than everything
-    /// else.
-    pub fn packed_series(
-        &mut self,
-        write_packed: impl FnOnce(&mut Vec<u8>),
-        check: impl FnOnce(&[u8]) -> Result<(), String>,
-        sample_count: u64,
-    ) -> Option<SeriesId> {
-        let id = self.hash(write_packed);
-        if self.is_assumed_known(id) {
-            return Some(id);
-        }
-        if !self.is_wanted(id) {
-            return None;
-        }
-        if let Err(why) = check(&self.scratch[self.tenant_bytes..]) {
-            self.reject(RejectReason::InvalidLabels, sample_count, || why);
-            return None;
-        }
-        self.admit_unknown(id, sample_count)
-    }
-
-    /// Adds a series by its id, without hashing. `labels` is called only for series that are new to this writer. If it
-    /// returns `None` or the labels of another series, this returns `None`.
-    #[inline]
-    pub fn known_series(
-        &mut self,
-        id: SeriesId,
-        labels: impl FnOnce() -> Option<Labels>,
-        sample_count: u64,
-    ) -> Option<SeriesId> {
-        if self.is_assumed_known(id) {
-            return Some(id);
-        }
-        if !self.is_wanted(id) {
-            return None;
-        }
-        let labels = labels().filter(|l| self.hash(|scratch| scratch.extend_from_slice(l.as_packed())) == id);
-        let admitted = labels.and_then(|_| self.admit_unknown(id, sample_count));
-        if admitted.is_none() {
-            self.rejected.insert(id);
-        }
-        admitted
-    }
-
-    /// Like [`SampleSink::known_series`], for a series that the source wrote before; see
-    /// [`SampleSink::last_written_at`].
-    #[inline]
-    pub fn remembered_series(
-        &mut self,
-        id: SeriesId,
-        labels: impl FnOnce() -> Option<Labels>,
-        sample_count: u64,
-    ) -> Option<SeriesId> {
-        if self.remembered_are_known && matches!(self.pass, Pass::AssumeKnown) {
-            return Some(id);
-        }
-        self.known_series(id, labels, sample_count)
     }
 
     #[inline]
@@ -314,88 +372,6 @@ impl<'a> SampleSink<'a> {
 
     fn wants_samples(&self) -> bool {
         !matches!(self.pass, Pass::DefinitionsOnly(..))
-    }
-
-    /// Adds a sample of a series that was admitted just before.
-    #[inline]
-    pub fn sample(&mut self, id: SeriesId, timestamp: i64, value: f64) {
-        if timestamp < self.admission.oldest.0 || timestamp > self.admission.newest.0 {
-            self.reject_time(timestamp);
-            return;
-        }
-        let (slot, partition) = self.make_room(id, timestamp);
-        let open = &mut self.open[slot];
-        open.builder.push(partition, id, timestamp, value);
-        open.sample_count += 1;
-    }
-
-    /// Adds a native histogram of a series that was admitted just before. It is validated as in Prometheus. A
-    /// resolution that is too fine is reduced, and a staleness marker keeps nothing but its sum.
-    pub fn histogram(&mut self, id: SeriesId, timestamp: i64, mut value: SampleValue) {
-        if timestamp < self.admission.oldest.0 || timestamp > self.admission.newest.0 {
-            self.reject_time(timestamp);
-            return;
-        }
-        let stale = value.is_stale();
-        let valid = match &mut value {
-            SampleValue::Float(v) => return self.sample(id, timestamp, *v),
-            SampleValue::Histogram(h) if stale => {
-                **h = Histogram::stale();
-                Ok(())
-            }
-            SampleValue::FloatHistogram(h) if stale => {
-                **h = FloatHistogram { sum: model::stale_nan(), ..FloatHistogram::default() };
-                Ok(())
-            }
-            SampleValue::Histogram(h) => h.normalize(),
-            SampleValue::FloatHistogram(h) => h.normalize(),
-        };
-        if let Err(why) = valid {
-            self.reject(RejectReason::InvalidHistogram, 1, || why.to_string());
-            return;
-        }
-        let bytes = histogram_bytes_max(&value);
-        if bytes > HISTOGRAM_BYTES_MAX {
-            let why = || format!("a histogram of {bytes} bytes is longer than {HISTOGRAM_BYTES_MAX}");
-            self.reject(RejectReason::InvalidHistogram, 1, why);
-            return;
-        }
-        let (slot, partition) = self.make_room(id, timestamp);
-        let open = &mut self.open[slot];
-        open.builder.value(partition, id, timestamp, &value);
-        open.sample_count += 1;
-        open.histogram_count += 1;
-    }
-
-    /// Adds an exemplar of a series given before. Exemplars of rejected series are dropped: a replica would ask for a
-    /// definition that does not exist, and reject the whole batch.
-    pub fn exemplar(&mut self, id: SeriesId, timestamp: i64, value: f64, labels: &Labels) {
-        let is_accepted = timestamp <= self.admission.newest.0 && labels.as_packed().len() <= LABELS_BYTES_MAX;
-        if !is_accepted || !self.wants_samples() || self.rejected.contains(&id) {
-            return;
-        }
-        let (slot, partition) = self.make_room(id, timestamp);
-        self.open[slot].builder.exemplar(partition, id, timestamp, value, labels);
-        self.exemplar_count += 1;
-    }
-
-    /// Adds metadata of a metric family.
-    pub fn metadata(&mut self, name: &str, metadata: &Metadata) {
-        let bytes = name.len() + metadata.help.len() + metadata.unit.len();
-        if bytes > LABELS_BYTES_MAX || !self.wants_samples() {
-            return;
-        }
-        // All writers must choose the same partition: that of the series with this name and no other label.
-        let labels = Labels::from_pairs([(model::METRIC_NAME, name)]).unwrap_or_default();
-        let id = SeriesId::compute(self.tenant, &labels, &mut Vec::new());
-        let (slot, partition) = self.make_room(id, i64::MAX);
-        self.open[slot].builder.metadata(partition, name, metadata);
-    }
-
-    /// Counts samples that are rejected permanently.
-    pub fn reject(&mut self, reason: RejectReason, sample_count: u64, example: impl FnOnce() -> String) {
-        let entry = self.rejections.entry(reason);
-        entry.or_insert_with(|| Rejection { reason, sample_count: 0, example: example() }).sample_count += sample_count;
     }
 
     #[cold]

@@ -13,6 +13,7 @@
 mod delivery;
 mod encode;
 mod known;
+mod metrics;
 mod outgoing;
 mod refusals;
 mod routing;
@@ -22,7 +23,7 @@ pub mod testing;
 mod write;
 
 pub use batch::histogram_bytes_max;
-pub use encode::{Admission, SampleSink, SampleSource};
+pub use encode::Admission;
 pub use outgoing::Stats;
 pub use refusals::Refusal;
 pub use write::{CoalesceLimits, Limits, SettledClock, Writer};

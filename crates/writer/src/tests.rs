@@ -12,10 +12,10 @@ use std::sync::{Arc, Mutex};
 use batch::{Batch, Column};
 use model::{DurationMs, Labels, SeriesId, TenantId, TimestampMs};
 use replication::replica::{NotNow, PushReply};
-use storage::{AppendError, RejectReason};
+use storage::{AppendError, Appender, RejectReason, SampleSource};
 
 use crate::testing::{ACCEPTED, replying};
-use crate::{Limits, SampleSink, SampleSource, Writer};
+use crate::{Limits, Writer};
 
 /// A fake replica that stores samples in memory.
 #[derive(Default)]
@@ -60,10 +60,10 @@ impl FakeReplica {
 struct Series(Vec<(Labels, Vec<(i64, f64)>)>);
 
 impl SampleSource for Series {
-    fn walk(&self, sink: &mut SampleSink<'_>) -> Result<(), String> {
+    fn walk(&self, appender: &mut impl Appender) -> Result<(), String> {
         for (labels, samples) in &self.0 {
-            if let Some(id) = sink.series(labels, samples.len() as u64) {
-                samples.iter().for_each(|(t, v)| sink.sample(id, *t, *v));
+            if let Some(id) = appender.series(labels, samples.len() as u64) {
+                samples.iter().for_each(|(t, v)| appender.sample(id, *t, *v));
             }
         }
         Ok(())
@@ -103,16 +103,16 @@ async fn labels_are_sent_once_and_again_on_request() {
 }
 
 /// A source with one series by its id. It returns the labels on request, and counts the requests.
-struct Remembered(SeriesId, Option<Labels>, std::sync::atomic::AtomicUsize);
+struct SeriesById(SeriesId, Option<Labels>, std::sync::atomic::AtomicUsize);
 
-impl SampleSource for Remembered {
-    fn walk(&self, sink: &mut SampleSink<'_>) -> Result<(), String> {
+impl SampleSource for SeriesById {
+    fn walk(&self, appender: &mut impl Appender) -> Result<(), String> {
         let labels = || {
             self.2.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
             self.1.clone()
         };
-        if let Some(id) = sink.known_series(self.0, labels, 1) {
-            sink.sample(id, NOW.0, 1.0);
+        if let Some(id) = appender.known_series(self.0, labels, 1) {
+            appender.sample(id, NOW.0, 1.0);
         }
         Ok(())
     }
@@ -122,9 +122,9 @@ impl SampleSource for Remembered {
 async fn labels_of_a_known_series_are_requested_only_when_needed() {
     let (replica, writer) = writer();
     let id = SeriesId::compute(&TenantId::anonymous(), &labels(1), &mut Vec::new());
-    let source = Remembered(id, Some(labels(1)), Default::default());
+    let source = SeriesById(id, Some(labels(1)), Default::default());
     let write =
-        async |source: &Remembered| writer.write(&TenantId::anonymous(), source, NOW).await.unwrap().stored_samples;
+        async |source: &SeriesById| writer.write(&TenantId::anonymous(), source, NOW).await.unwrap().stored_samples;
     assert_eq!((write(&source).await, write(&source).await), (1, 1));
     assert_eq!(source.2.load(std::sync::atomic::Ordering::Relaxed), 1);
     replica.lock().unwrap().labels.clear();
@@ -133,18 +133,18 @@ async fn labels_of_a_known_series_are_requested_only_when_needed() {
     assert_eq!(replica.lock().unwrap().samples.len(), 3);
     // If the source has no labels, or those of another series, nothing is written.
     let other = SeriesId(id.0 ^ 1);
-    assert_eq!(write(&Remembered(other, None, Default::default())).await, 0);
-    assert_eq!(write(&Remembered(other, Some(labels(2)), Default::default())).await, 0);
+    assert_eq!(write(&SeriesById(other, None, Default::default())).await, 0);
+    assert_eq!(write(&SeriesById(other, Some(labels(2)), Default::default())).await, 0);
 }
 
-/// Like [`Remembered`], with the epoch of the last write.
-struct WrittenAt(Remembered, Option<u64>);
+/// Like [`SeriesById`], with the epoch of the last write.
+struct WrittenAt(SeriesById, Option<u64>);
 
 impl SampleSource for WrittenAt {
-    fn walk(&self, sink: &mut SampleSink<'_>) -> Result<(), String> {
-        sink.last_written_at(self.1);
-        if let Some(id) = sink.remembered_series(self.0.0, || self.0.1.clone(), 1) {
-            sink.sample(id, NOW.0, 1.0);
+    fn walk(&self, appender: &mut impl Appender) -> Result<(), String> {
+        appender.last_written_at(self.1);
+        if let Some(id) = appender.remembered_series(self.0.0, || self.0.1.clone(), 1) {
+            appender.sample(id, NOW.0, 1.0);
         }
         Ok(())
     }
@@ -156,7 +156,7 @@ async fn a_series_wrongly_assumed_known_is_defined_on_request() {
     let id = SeriesId::compute(&TenantId::anonymous(), &labels(1), &mut Vec::new());
     // The source claims that the series was written, but the replica does not know it.
     let epoch = writer.epoch();
-    let source = WrittenAt(Remembered(id, Some(labels(1)), Default::default()), Some(epoch));
+    let source = WrittenAt(SeriesById(id, Some(labels(1)), Default::default()), Some(epoch));
     let written = writer.write(&TenantId::anonymous(), &source, NOW).await.unwrap();
     assert_eq!((written.stored_samples, replica.lock().unwrap().definitions), (1, 1));
     assert_ne!(writer.epoch(), epoch, "forgetting a series changes the epoch");
@@ -200,7 +200,7 @@ async fn a_clock_that_jumps_ahead_makes_nothing_too_old() {
 async fn series_without_labels_are_skipped() {
     let (replica, writer) = writer();
     let id = SeriesId::compute(&TenantId::anonymous(), &labels(1), &mut Vec::new());
-    let source = WrittenAt(Remembered(id, None, Default::default()), Some(writer.epoch()));
+    let source = WrittenAt(SeriesById(id, None, Default::default()), Some(writer.epoch()));
     let written = writer.write(&TenantId::anonymous(), &source, NOW).await.unwrap();
     assert_eq!((written.stored_samples, replica.lock().unwrap().definitions), (0, 0));
     assert_eq!(writer.stats().open_requests, 0);
@@ -210,13 +210,13 @@ async fn series_without_labels_are_skipped() {
 struct WithExemplars(Vec<(SeriesId, Option<Labels>)>);
 
 impl SampleSource for WithExemplars {
-    fn walk(&self, sink: &mut SampleSink<'_>) -> Result<(), String> {
+    fn walk(&self, appender: &mut impl Appender) -> Result<(), String> {
         for (id, labels) in &self.0 {
-            if let Some(id) = sink.known_series(*id, || labels.clone(), 1) {
-                sink.sample(id, NOW.0, 1.0);
+            if let Some(id) = appender.known_series(*id, || labels.clone(), 1) {
+                appender.sample(id, NOW.0, 1.0);
             }
         }
-        self.0.iter().for_each(|(id, _)| sink.exemplar(*id, NOW.0, 1.0, &Labels::default()));
+        self.0.iter().for_each(|(id, _)| appender.exemplar(*id, NOW.0, 1.0, &Labels::default()));
         Ok(())
     }
 }

@@ -17,9 +17,10 @@ use tokio::task::AbortHandle;
 use tokio::time::MissedTickBehavior;
 
 use crate::delivery::{Delivery, NotDelivered, parse};
-use crate::encode::{Admission, Buffers, Encoded, EncodedBatch, Pass, SampleSink, SampleSource};
+use crate::encode::{Admission, Buffers, Encoded, EncodedBatch, Pass, SampleSink};
 use crate::outgoing::{Coalesce, Outgoing, Stats};
 use crate::routing::Routing;
+use storage::SampleSource;
 
 /// How often a request is encoded: again after a replica asked for series that the source no longer has, after
 /// partitions have moved, and once after a combined batch failed.
@@ -145,7 +146,7 @@ impl Writer {
         self.window_ms.store(window.0, Ordering::Relaxed);
     }
 
-    /// Changes whenever known series are forgotten; see [`SampleSink::last_written_at`].
+    /// Changes whenever known series are forgotten; see [`storage::Appender::last_written_at`].
     pub fn epoch(&self) -> u64 {
         self.outgoing.routing().map_or(0, |routing| routing.known.epoch())
     }

@@ -13,12 +13,17 @@ mod config;
 mod deleting;
 mod merging;
 mod metrics;
+mod policy;
 mod progress;
+mod sharing;
+mod status;
 
 pub use compactor::{Compactor, Error};
 pub use config::{Clock, Config, Expiring, ForgetDeletions, Policy};
 pub use metrics::Metrics;
+pub use policy::{BlockLocation, RetentionTooShort};
 pub use progress::{CurrentMerge, DamagedBlock, Progress, ProgressReport};
+pub use sharing::{task_owner, wait_for_cluster};
 
 #[cfg(test)]
 mod tests;

@@ -18,6 +18,9 @@ mod group;
 mod ingester;
 mod log_reader;
 mod member;
+mod member_slot;
+mod metrics;
+mod node;
 mod owners;
 mod pipeline;
 mod progress;
@@ -26,6 +29,10 @@ mod queryable;
 mod recent;
 mod records;
 mod recover;
+mod sample_log;
+mod single;
+mod start;
+mod upkeep;
 
 pub use close::{CloseError, Closer, NoMembers, RecordLoss};
 pub use config::{Clock, Config, Sync, Window};
@@ -34,12 +41,17 @@ pub use cut::CutError;
 pub use fill::ReportFilled;
 pub use ingester::{Ingester, LogFailed, OpenError, Status};
 pub use log_reader::LoggedBatches;
+pub use node::{Node, NodeConfig, NodeError};
 pub use progress::ReplayProgress;
 pub use pull::{PeerStatus, PullLimits};
 pub use recent::{Closed, Recent};
 pub use records::RecordError;
 pub use recover::{Damage, Recovery};
 pub use replication::range::RANGE;
+pub use sample_log::{LocalLog, open_sender};
+pub use single::SingleMember;
+pub use start::{SNAPSHOT_INTERVAL, StartOptions, snapshot_after_loss, start};
+pub use upkeep::{BucketStatus, Upkeep, UpkeepMetrics};
 
 #[cfg(test)]
 mod tests;

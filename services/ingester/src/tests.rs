@@ -18,8 +18,10 @@ use futures::{FutureExt, StreamExt};
 use model::{DurationMs, Labels, Matcher, TenantId, TimeRange, TimestampMs};
 use parking_lot::Mutex;
 use proptest::prelude::*;
-use storage::{AppendError, Queryable, RejectReason, SelectRequest, Shard, WantedLabels, WantedSamples};
-use writer::{Limits, SampleSink, SampleSource, Writer};
+use storage::{
+    AppendError, Appender, Queryable, RejectReason, SampleSource, SelectRequest, Shard, WantedLabels, WantedSamples,
+};
+use writer::{Limits, Writer};
 
 use replication::replica::SealReply;
 
@@ -34,10 +36,10 @@ fn labels(n: u32) -> Labels {
 }
 
 impl SampleSource for Samples {
-    fn walk(&self, sink: &mut SampleSink<'_>) -> Result<(), String> {
+    fn walk(&self, appender: &mut impl Appender) -> Result<(), String> {
         for (n, t, v) in &self.0 {
-            if let Some(id) = sink.series(&labels(*n), 1) {
-                sink.sample(id, *t, *v);
+            if let Some(id) = appender.series(&labels(*n), 1) {
+                appender.sample(id, *t, *v);
             }
         }
         Ok(())

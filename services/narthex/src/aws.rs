@@ -10,13 +10,17 @@ use model::TimestampMs;
 use parking_lot::Mutex;
 use server::clock;
 
-use crate::configuration::variable;
-
 /// The environment of the process.
-#[derive(Default)]
 pub(crate) struct AwsEnvironment {
+    variable: fn(&str) -> Option<String>,
     /// By profile and region. They remember keys that were lent to them.
     found: Mutex<HashMap<(String, String), bucket::AwsKeys>>,
+}
+
+impl AwsEnvironment {
+    pub(crate) fn new(variable: fn(&str) -> Option<String>) -> AwsEnvironment {
+        AwsEnvironment { variable, found: Mutex::default() }
+    }
 }
 
 impl Aws for AwsEnvironment {
@@ -25,7 +29,9 @@ impl Aws for AwsEnvironment {
     }
 
     fn region(&self) -> Option<String> {
-        variable("AWS_REGION").or_else(|| variable("AWS_DEFAULT_REGION")).filter(|region| !region.is_empty())
+        (self.variable)("AWS_REGION")
+            .or_else(|| (self.variable)("AWS_DEFAULT_REGION"))
+            .filter(|region| !region.is_empty())
     }
 
     fn keys(&self, profile: &str, region: &str) -> BoxFuture<'static, Result<AwsKeys, String>> {
@@ -37,7 +43,7 @@ impl Aws for AwsEnvironment {
                     "AWS_PROFILE" if !profile.is_empty() => Some(profile.to_owned()),
                     // A profile was asked for, not these.
                     "AWS_ACCESS_KEY_ID" | "AWS_ACCESS_KEY" if !profile.is_empty() => None,
-                    name => variable(name),
+                    name => (self.variable)(name),
                 };
                 bucket::AwsKeys::find(region, &with_profile).map_err(|e| e.to_string())
             },

@@ -1,149 +1,39 @@
-//! The command line. Flags that Prometheus has keep its names and defaults.
+//! Flags that several roles have. Each is declared once; a role changes its help or default with `mut_arg`.
 
-mod accepted;
-mod all_flags;
+mod config_flags;
 mod kubernetes_flags;
 mod log_flags;
 mod node_flags;
 mod query_flags;
-mod reload_flags;
 mod remote_write_flags;
 mod rule_flags;
+mod storage_flags;
 mod web_flags;
 
 use std::collections::BTreeMap;
-use std::ffi::OsString;
-use std::net::SocketAddr;
-use std::path::Path;
 use std::time::Duration;
 
-use anyhow::Context;
-use clap::{Parser, Subcommand, ValueEnum};
 use config::ByteSize;
 use model::DurationMs;
 
-use crate::admin::Admin;
-use crate::roles::compactor::CompactorFlags;
-use crate::roles::distributor::DistributorFlags;
-use crate::roles::ingester::IngesterFlags;
-use crate::roles::querier::QuerierFlags;
-use crate::roles::ruler::RulerFlags;
-use crate::roles::scraper::ScraperFlags;
-use crate::roles::store::StoreFlags;
-use crate::tool::Tool;
-pub(crate) use accepted::Accepted;
-pub(crate) use all_flags::{AllFlags, RULES_API_FLAG};
+pub(crate) use config_flags::ConfigFlags;
 pub(crate) use kubernetes_flags::KubernetesFlags;
 pub(crate) use log_flags::{LogFlags, LogFormat, LogLevel};
 pub(crate) use node_flags::{NodeFlags, node_id};
-pub(crate) use query_flags::{ApiFlags, CONCURRENT_RULES, QueryFlags};
-pub(crate) use reload_flags::ReloadFlags;
+pub(crate) use query_flags::{ApiFlags, QueryFlags};
 pub(crate) use remote_write_flags::RemoteWriteFlags;
-pub(crate) use rule_flags::RuleFlags;
+pub(crate) use rule_flags::{RULES_API_FLAG, RuleFlags};
+#[cfg(test)]
+pub(crate) use storage_flags::WalSync;
+pub(crate) use storage_flags::{BucketFlags, RetentionFlags, StorageFlags, WalFlags, required_bucket};
 pub(crate) use web_flags::WebFlags;
 
-/// Narthex, a clustered Prometheus.
-#[derive(Parser, Debug)]
-#[command(name = "narthex", version, about)]
-#[command(after_help = "Flags without a command are those of `narthex all`, so that it starts like `prometheus`.")]
-pub(crate) struct CommandLine {
-    #[command(subcommand)]
-    pub(crate) command: Command,
-}
-
-impl CommandLine {
-    /// Reads the arguments of the process, and returns those that have no effect, too. Ends the process after `--help`,
-    /// and if a flag is wrong.
-    pub(crate) fn read() -> (CommandLine, Vec<Accepted>) {
-        let arguments: Vec<OsString> = std::env::args_os().collect();
-        let is_tool = arguments.get(1).is_some_and(|command| command == "tool");
-        accepted::parse(arguments).unwrap_or_else(|e| {
-            if is_tool && e.use_stderr() {
-                // As promtool. Nothing can be done if the text cannot be written.
-                drop(e.print());
-                std::process::exit(1);
-            }
-            e.exit()
-        })
-    }
-}
-
-#[derive(Subcommand, Debug)]
-pub(crate) enum Command {
-    /// Every role in one process, with data in one directory.
-    All(Box<AllFlags>),
-    /// A voter of the control plane of a cluster.
-    Ruler(Box<RulerFlags>),
-    /// Holds recent samples of its partitions.
-    Ingester(Box<IngesterFlags>),
-    /// Takes remote write.
-    Distributor(Box<DistributorFlags>),
-    /// Answers queries.
-    Querier(Box<QuerierFlags>),
-    /// Serves blocks out of the bucket.
-    Store(Box<StoreFlags>),
-    /// Merges blocks of the bucket, and deletes old ones.
-    Compactor(Box<CompactorFlags>),
-    /// Scrapes its share of the targets.
-    Scraper(Box<ScraperFlags>),
-    /// Shows and changes who votes in the control plane of a cluster.
-    Admin(Box<Admin>),
-    /// Checks files and tests rules, as promtool does.
-    Tool(Box<Tool>),
-}
-
-impl Command {
-    pub(crate) fn log(&self) -> LogFlags {
-        match self {
-            Command::All(flags) => flags.log,
-            Command::Ruler(flags) => flags.node.log,
-            Command::Ingester(flags) => flags.node.log,
-            Command::Distributor(flags) => flags.node.log,
-            Command::Querier(flags) => flags.node.log,
-            Command::Store(flags) => flags.node.log,
-            Command::Compactor(flags) => flags.node.log,
-            Command::Scraper(flags) => flags.node.log,
-            // They print their results to standard output and errors to standard error.
-            Command::Admin(_) | Command::Tool(_) => LogFlags { level: LogLevel::Warn, format: LogFormat::Logfmt },
-        }
-    }
-}
-
-/// The text for a value on the command line.
-pub(crate) fn value_text(choice: impl ValueEnum) -> String {
-    choice.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
-}
+/// The flags of a role by name, with their values as text.
+pub(crate) type FlagValues = BTreeMap<String, String>;
 
 /// The text for a duration on the command line.
 pub(crate) fn duration_text(duration: Duration) -> String {
     DurationMs(i64::try_from(duration.as_millis()).unwrap_or(i64::MAX)).to_string()
-}
-
-pub(crate) fn to_map(flags: impl IntoIterator<Item = (&'static str, String)>) -> BTreeMap<String, String> {
-    flags.into_iter().map(|(flag, value)| (flag.to_owned(), value)).collect()
-}
-
-/// The address under which other hosts reach a listener: with the host's name if it listens on all interfaces.
-fn reachable_address(listen: &str) -> anyhow::Result<String> {
-    let port = match listen.parse::<SocketAddr>() {
-        Ok(address) if address.ip().is_unspecified() => address.port().to_string(),
-        Ok(_) => return Ok(listen.to_owned()),
-        Err(_) => match listen.strip_prefix(':') {
-            Some(port) => port.to_owned(),
-            None => return Ok(listen.to_owned()),
-        },
-    };
-    let name = std::fs::read_to_string(Path::new("/proc/sys/kernel/hostname")).context("read the host's name")?;
-    Ok(format!("{}:{port}", name.trim()))
-}
-
-/// See `--wal.sync`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum WalSync {
-    /// Before each acknowledgement.
-    Commit,
-    /// Every 100 ms.
-    Interval,
 }
 
 pub(crate) fn model_duration(text: &str) -> Result<DurationMs, String> {
@@ -156,133 +46,4 @@ pub(crate) fn byte_size(text: &str) -> Result<ByteSize, String> {
 
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     model_duration(text).map(DurationMs::to_std)
-}
-
-#[cfg(test)]
-mod tests {
-    use std::path::PathBuf;
-
-    use super::*;
-
-    #[test]
-    fn the_flags_are_well_formed_and_have_prometheus_defaults() {
-        let line = CommandLine::try_parse_from(["narthex", "all"]).unwrap();
-        let Command::All(all) = line.command else { panic!("not `all`") };
-        assert_eq!(all.query.lookback_delta, DurationMs::mins(5));
-        assert_eq!(all.storage_path, PathBuf::from("data/"));
-        assert_eq!(all.wal_sync, WalSync::Commit);
-        let other = ["narthex", "all", "--storage.tsdb.path=x", "--web.listen-address=:1", "--enable-feature=a,b"];
-        let Command::All(all) = CommandLine::try_parse_from(other).unwrap().command else { panic!("not `all`") };
-        assert_eq!((all.storage_path, all.query.enable_feature.len()), (PathBuf::from("x"), 2));
-        assert!(CommandLine::try_parse_from(["narthex", "all", "--query.timeout=soon"]).is_err());
-    }
-
-    /// The texts between backticks.
-    fn quoted(text: &str) -> Vec<&str> {
-        text.split('`').skip(1).step_by(2).collect()
-    }
-
-    /// A row of a table in docs/flags.md: the name of the flag and its default.
-    type Row<'a> = (&'a str, &'a str);
-
-    fn documented<'a>(page: &'a str, heading: &str) -> Vec<Row<'a>> {
-        let (_, section) = page.split_once(heading).unwrap_or_else(|| panic!("docs/flags.md has no {heading}"));
-        let rows = section.lines().take_while(|line| !line.starts_with("## ")).filter(|line| line.starts_with("| `--"));
-        rows.map(|row| {
-            let cells: Vec<&str> = row.split('|').map(str::trim).collect();
-            let [_, flag, default, ..] = cells[..] else { panic!("{row}") };
-            (flag.trim_matches('`'), default)
-        })
-        .collect()
-    }
-
-    /// The arguments of a command and its subcommands.
-    fn arguments(command: &clap::Command) -> Vec<&clap::Arg> {
-        command.get_arguments().chain(command.get_subcommands().flat_map(arguments)).collect()
-    }
-
-    fn check_documented(role: &str, command: &clap::Command, rows: &[Row<'_>]) {
-        let flags = arguments(command).into_iter().filter_map(|flag| Some((flag.get_long()?, flag)));
-        let mut surplus: Vec<&str> = rows.iter().map(|(name, _)| *name).collect();
-        for (name, flag) in flags.filter(|(name, _)| *name != "help") {
-            let name = format!("--{name}");
-            surplus.retain(|documented| *documented != name);
-            let row = rows.iter().find(|(documented, _)| *documented == name);
-            let (_, default) = row.unwrap_or_else(|| panic!("docs/flags.md lacks {name} of {role}"));
-            assert_eq!(*default == "required", flag.is_required_set(), "{name} of {role}");
-            if let [default] = quoted(default)[..] {
-                assert_eq!(flag.get_default_values(), [default], "{name} of {role}");
-            }
-        }
-        assert_eq!(surplus, Vec::<&str>::new(), "docs/flags.md has flags that {role} does not have");
-    }
-
-    #[test]
-    fn the_documentation_lists_exactly_the_flags_of_each_role_with_their_defaults() {
-        let page = include_str!("../../../docs/flags.md");
-        let command = <CommandLine as clap::CommandFactory>::command();
-        for role in command.get_subcommands().filter(|role| role.get_name() != "help") {
-            let name = role.get_name();
-            let mut rows = documented(page, &format!("\n## `{name}`\n"));
-            if !["all", "admin", "tool"].contains(&name) {
-                rows.extend(documented(page, "\n## Every node\n"));
-            }
-            check_documented(name, role, &rows);
-        }
-    }
-
-    #[test]
-    fn the_manifests_for_kubernetes_have_valid_flags_and_a_valid_configuration() {
-        let folder = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/k8s"));
-        let read = |file: &str| std::fs::read_to_string(folder.join(file)).unwrap();
-        // Flags that are patched into every node, and the rulers, which other roles get in the same way.
-        let patches = read("cluster/kustomization.yaml");
-        let value = |line: &str| Some(line.split_once("value: ")?.1.trim_matches(['"', '}']).replace("$(POD)", "pod"));
-        let (rulers, common): (Vec<String>, Vec<String>) =
-            patches.lines().filter_map(value).partition(|flag| flag.starts_with("--cluster.control-plane"));
-        assert_eq!((rulers.len(), common.len()), (1, 5));
-        let roles = ["ruler", "ingester", "querier", "distributor", "scraper", "store", "compactor"];
-        for file in roles.map(|role| format!("cluster/{role}.yaml")).iter().chain([&"single/narthex.yaml".to_owned()]) {
-            let text = read(file);
-            let (_, arguments) = text.split_once("        args:\n").unwrap();
-            let arguments = arguments.lines().map_while(|line| line.strip_prefix("        - "));
-            let mut line: Vec<String> = arguments.map(|flag| flag.split(" #").next().unwrap().to_owned()).collect();
-            line.insert(0, "narthex".to_owned());
-            let role = line[1].clone();
-            line.extend(common.iter().filter(|_| role != "all").cloned());
-            line.extend(rulers.iter().filter(|_| role != "all" && role != "ruler").cloned());
-            CommandLine::try_parse_from(&line).unwrap_or_else(|error| panic!("{file}: {error}"));
-        }
-        let jobs = config::parse(&read("base/prometheus.yml"), "/", &config::Defaults::default(), &|_| None).unwrap();
-        assert_eq!(jobs.scrape_configs.len(), 5);
-    }
-
-    #[test]
-    fn the_api_shows_every_flag_of_every_role() {
-        let command = <CommandLine as clap::CommandFactory>::command();
-        for role in ["all", "ruler", "ingester", "distributor", "querier", "store", "compactor", "scraper"] {
-            let mut line = vec!["narthex", role];
-            if role != "all" {
-                line.extend(["--cluster.control-plane=a:1", "--cluster.node-id=n", "--cluster.zone=z"]);
-            }
-            if matches!(role, "ingester" | "store" | "compactor") {
-                line.push("--objstore.config-file=bucket.yml");
-            }
-            let values = match CommandLine::try_parse_from(line).unwrap().command {
-                Command::All(flags) => flags.as_map(),
-                Command::Ruler(flags) => flags.as_map(),
-                Command::Ingester(flags) => flags.as_map(),
-                Command::Distributor(flags) => flags.as_map(),
-                Command::Querier(flags) => flags.as_map(),
-                Command::Store(flags) => flags.as_map(),
-                Command::Compactor(flags) => flags.as_map(),
-                Command::Scraper(flags) => flags.as_map(),
-                Command::Admin(_) | Command::Tool(_) => unreachable!("they are no roles"),
-            };
-            for flag in command.find_subcommand(role).unwrap().get_arguments().filter(|flag| flag.get_id() != "help") {
-                let mut names = flag.get_long().into_iter().chain(flag.get_all_aliases().into_iter().flatten());
-                assert!(names.any(|name| values.contains_key(name)), "{role}: {flag}");
-            }
-        }
-    }
 }

@@ -22,7 +22,10 @@ pub(crate) fn init(flags: LogFlags) {
         LogLevel::Error => Level::ERROR,
     };
     // Libraries log warnings and errors only. openraft also warns about each election of a single voter.
-    let filter = format!("warn,openraft=error,{}", OWN_CRATES.map(|name| format!("{name}={level}")).join(","));
+    let filter = format!(
+        "warn,openraft=error,{}",
+        Vec::from_iter(OWN_CRATES.iter().map(|name| format!("{name}={level}"))).join(",")
+    );
     let registry = tracing_subscriber::registry().with(tracing_subscriber::EnvFilter::new(filter));
     match flags.format {
         LogFormat::Logfmt => registry.with(Logfmt).init(),
@@ -33,23 +36,27 @@ pub(crate) fn init(flags: LogFlags) {
 }
 
 /// Crates to which `--log.level` applies.
-const OWN_CRATES: [&str; 21] = [
-    "alerter",
+const OWN_CRATES: &[&str] = &[
+    "active_config",
     "bucket",
     "compactor",
+    "control_plane",
+    "data_dir",
     "deletions",
     "discovery",
     "distributor",
     "evaluator",
     "fanout",
-    "forwarder",
     "grpc",
     "ingester",
     "membership",
     "narthex",
     "notifier",
+    "prometheus_import",
     "querier",
     "raft",
+    "remote_write_sender",
+    "rule_runner",
     "ruler",
     "scraper",
     "server",
@@ -192,7 +199,7 @@ mod tests {
         let packages =
             ["../../crates", "../../services"].into_iter().flat_map(|folder| std::fs::read_dir(folder).unwrap());
         for package in packages.map(|package| package.unwrap()) {
-            let name = package.file_name().into_string().unwrap();
+            let name = package.file_name().into_string().unwrap().replace('-', "_");
             let logs = files(&package.path().join("src")).iter().any(|file| {
                 let text = std::fs::read_to_string(file).unwrap();
                 ["debug!(", "info!(", "warn!(", "error!("].iter().any(|call| text.contains(call))

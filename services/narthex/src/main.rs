@@ -2,37 +2,20 @@
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-mod active_config;
 mod admin;
 mod aws;
-mod configuration;
-mod data_dir;
-mod deletion;
+mod command_line;
+mod environment;
 mod flags;
-mod grpc_tls;
-mod import;
-mod lifecycle;
 mod log;
-mod machine_metrics;
-mod monitored;
 mod node;
-mod process;
-mod process_metrics;
-mod remote_write;
 mod roles;
-mod route_prefix;
-mod rule_config;
-mod rules;
-mod settled_time;
 mod startup;
 mod startup_router;
-mod state;
-mod storage_parts;
+mod status;
 mod tool;
-mod upkeep;
-mod writer_metrics;
 
-use flags::{Command, CommandLine};
+use command_line::{Command, CommandLine};
 
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
@@ -46,7 +29,10 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 static ALLOCATOR_OPTIONS: &[u8; 59] = b"background_thread:true,dirty_decay_ms:5000,narenas_ratio:1\0";
 
 fn main() -> std::process::ExitCode {
-    let (CommandLine { command }, without_effect) = CommandLine::read();
+    if !std::env::args_os().nth(1).is_some_and(|command| command == "admin" || command == "tool") {
+        ignore_hang_ups();
+    }
+    let (CommandLine { command, values }, without_effect) = CommandLine::read();
     log::init(command.log());
     for flag in without_effect {
         tracing::info!("--{} has no effect: {}", flag.name, flag.reason);
@@ -54,14 +40,14 @@ fn main() -> std::process::ExitCode {
     raise_open_files_max();
     let is_server = !matches!(command, Command::Admin(_) | Command::Tool(_));
     let ran = match command {
-        Command::All(flags) => roles::all::run(&flags),
-        Command::Ruler(flags) => roles::ruler::run(&flags),
-        Command::Ingester(flags) => roles::ingester::run(*flags),
-        Command::Distributor(flags) => roles::distributor::run(*flags),
-        Command::Querier(flags) => roles::querier::run(*flags),
-        Command::Store(flags) => roles::store::run(*flags),
-        Command::Compactor(flags) => roles::compactor::run(*flags),
-        Command::Scraper(flags) => roles::scraper::run(*flags),
+        Command::All(flags) => roles::all::run(&flags, values),
+        Command::Ruler(flags) => roles::ruler::run(&flags, values),
+        Command::Ingester(flags) => roles::ingester::run(&flags, values),
+        Command::Distributor(flags) => roles::distributor::run(&flags, values),
+        Command::Querier(flags) => roles::querier::run(&flags, values),
+        Command::Store(flags) => roles::store::run(&flags, values),
+        Command::Compactor(flags) => roles::compactor::run(&flags, values),
+        Command::Scraper(flags) => roles::scraper::run(&flags, values),
         Command::Admin(admin) => admin::run(*admin),
         Command::Tool(tool) => match tool::run(&tool) {
             Ok(code) => return code,
@@ -80,15 +66,20 @@ fn main() -> std::process::ExitCode {
     }
 }
 
+/// SIGHUP asks for a reload, and by default it ends a process. A role that reads a configuration installs a handler
+/// before it reads the file; until then, and in other roles, there is nothing to reload.
+#[expect(unsafe_code, reason = "the standard library cannot ignore a signal")]
+fn ignore_hang_ups() {
+    // SAFETY: no handler is installed, and no other thread runs yet.
+    unsafe { libc::signal(libc::SIGHUP, libc::SIG_IGN) };
+}
+
 /// Ends the process with status 1. Threads of RocksDB may still run if the start or the stop failed. A normal exit
 /// tears down the C++ library under them, so that the process would crash.
 #[expect(unsafe_code, reason = "the standard library has no such exit")]
 fn fail_at_once() -> ! {
-    unsafe extern "C" {
-        fn _exit(status: std::ffi::c_int) -> !;
-    }
     // SAFETY: it accepts every status and does not return. Nothing waits in buffers: the log is written line by line.
-    unsafe { _exit(1) }
+    unsafe { libc::_exit(1) }
 }
 
 /// Shells allow 1024 open files by default, which is too few for blocks, chunk files and connections. Go programs do

@@ -4,7 +4,7 @@
 //! stops in order. Before it joins, the role starts on it and returns a [`RunningRole`].
 
 mod metrics;
-mod pages;
+mod status_routes;
 #[cfg(test)]
 mod tests;
 
@@ -14,14 +14,15 @@ use std::time::Duration;
 use anyhow::bail;
 use axum::Router;
 use cluster::{ClusterMap, Incarnation, Joining, Program, Replica, Role, Roles};
+use data_dir::DataDir;
 use futures::future::BoxFuture;
 use grpc::{Connections, Own};
 use ingester::ReplayProgress;
 use membership::{
-    Caller, Follower, HeldMap, Identity, MapFile, MapService, MapSource, Noticed, Presence, Reporter, RoleStatus,
-    Standing, StatusSource, log_changes,
+    Caller, Follower, HeldMap, Identity, JoinState, MapFile, MapService, MapSource, Noticed, Presence, Reporter,
+    RoleStatus, StatusSource, log_changes,
 };
-use proto::{ClientTls, Dialer};
+use proto::Dialer;
 use server::{Metrics, Server, clock};
 use tokio::sync::watch;
 use tonic::service::{Routes, RoutesBuilder};
@@ -30,8 +31,7 @@ use tracing::{error, info, warn};
 use crate::flags::NodeFlags;
 use crate::startup::{CloseListeners, RunningProcess, block_on, listen_http, stop_signal};
 use crate::startup_router::StartupRouter;
-use crate::{data_dir, grpc_tls};
-use pages::Pages;
+use status_routes::StatusRoutes;
 
 /// A refusal that lasts longer than a lease is permanent. A node that was killed and restarts with another address is
 /// refused until its old lease has expired; a node with a wrong cluster, zone or name is always refused.
@@ -121,10 +121,10 @@ impl RunningRole {
 /// Runs a node until a signal stops it or the cluster refuses it permanently.
 pub(crate) fn run(
     kind: Kind,
-    flags: NodeFlags,
+    flags: &NodeFlags,
     start_role: impl AsyncFnOnce(&Node) -> anyhow::Result<RunningRole>,
 ) -> anyhow::Result<()> {
-    block_on(run_until(kind, flags, start_role, stop_signal()))
+    block_on(run_until(kind, flags.clone(), start_role, stop_signal()))
 }
 
 async fn run_until(
@@ -135,8 +135,8 @@ async fn run_until(
 ) -> anyhow::Result<()> {
     // Mistakes of the user are reported before anything starts.
     let (grpc_listen, address) = flags.grpc_addresses()?;
-    let (server_tls, client_tls) = grpc_tls(&flags)?;
-    let data = if kind.has_disk { Some(data_dir::open(&flags.storage_path)?) } else { None };
+    let (server_tls, client_tls) = flags.grpc_tls()?;
+    let data = if kind.has_disk { Some(DataDir::open(&flags.storage.path)?) } else { None };
     let incarnation = data.as_ref().map_or_else(|| Incarnation(rand::random()), |data| data.incarnation);
     let http = listen_http(&flags.web).await?;
     let grpc = listen_grpc(&grpc_listen, server_tls).await?;
@@ -146,7 +146,7 @@ async fn run_until(
     process.serve_http(http, startup_router.router());
 
     let dialer = Dialer::new(client_tls);
-    let file = kind.has_disk.then(|| MapFile::of(&flags.storage_path));
+    let file = kind.has_disk.then(|| MapFile::of(&flags.storage.path));
     let had_map = file.as_ref().is_some_and(MapFile::exists);
     let (name, own) = (&flags.cluster_name, flags.node_id.clone());
     let follower = Follower::start(name, own, &flags.control_plane, dialer.clone(), file, clock::now).await;
@@ -194,14 +194,14 @@ async fn run_until(
     services.add_service(MapService::server(&node.own.cluster, held.clone(), process.listeners_closed.clone()));
     process.serve(grpc, services.routes().into_axum_router());
     let presence = Presence::start_with_status(identity, caller, status);
-    let storage = kind.has_disk.then_some(flags.storage_path.as_path());
-    metrics::register(&node.metrics, held.clone(), presence.standing(), storage);
-    let pages = Pages {
+    let storage = kind.has_disk.then_some(flags.storage.path.as_path());
+    metrics::register(&node.metrics, held.clone(), presence.join_state(), storage);
+    let status_routes = StatusRoutes {
         role: kind.role,
         own: node.own.replica.clone(),
         held,
         noticed,
-        standing: presence.standing(),
+        join_state: presence.join_state(),
         upgrade: presence.upgrade(),
         replication: presence.replication(),
         compactors: presence.compactors(),
@@ -210,12 +210,12 @@ async fn run_until(
         notes,
         stopped: process.stopped.clone(),
     };
-    startup_router.set_routes(pages.router().fallback_service(router));
+    startup_router.set_routes(status_routes.router().fallback_service(router));
 
     let refusal = tokio::select! {
         // Cancel-safe because both only wait.
         stopping = process.wait(stop_signal) => stopping.map(|()| None)?,
-        reason = permanent_refusal(presence.standing()) => Some(reason),
+        reason = permanent_refusal(presence.join_state()) => Some(reason),
     };
     let leaves = refusal.is_none() && (!kind.stays_member || leaves());
     let wind_down = async {
@@ -247,27 +247,19 @@ fn log_failure(what: &str, result: anyhow::Result<()>) {
 }
 
 /// Resolves with the reason when the cluster has refused the node for [`REFUSAL_TIMEOUT`].
-async fn permanent_refusal(mut standing: watch::Receiver<Standing>) -> String {
+async fn permanent_refusal(mut join_state: watch::Receiver<JoinState>) -> String {
     loop {
-        let refused = standing.wait_for(|standing| matches!(standing, Standing::Refused(_))).await;
+        let refused = join_state.wait_for(|join_state| matches!(join_state, JoinState::Refused(_))).await;
         let reason = match refused.as_deref() {
-            Ok(Standing::Refused(reason)) => reason.clone(),
+            Ok(JoinState::Refused(reason)) => reason.clone(),
             // The node has stopped sending heartbeats.
             Ok(_) | Err(_) => return std::future::pending().await,
         };
         drop(refused);
-        let other = standing.wait_for(|standing| !matches!(standing, Standing::Refused(_)));
+        let other = join_state.wait_for(|join_state| !matches!(join_state, JoinState::Refused(_)));
         if tokio::time::timeout(REFUSAL_TIMEOUT, other).await.is_err() {
             return reason;
         }
-    }
-}
-
-/// TLS for the gRPC listener and for calls to other nodes.
-pub(crate) fn grpc_tls(flags: &NodeFlags) -> anyhow::Result<(Option<Arc<rustls::ServerConfig>>, Option<ClientTls>)> {
-    match &flags.grpc_config_file {
-        Some(file) => grpc_tls::load(file).map(|(server, client)| (Some(server), Some(client))),
-        None => Ok((None, None)),
     }
 }
 

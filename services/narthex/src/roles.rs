@@ -8,3 +8,4 @@ pub(crate) mod querier;
 pub(crate) mod ruler;
 pub(crate) mod scraper;
 pub(crate) mod store;
+mod wiring;

@@ -13,16 +13,14 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use axum::Router;
-pub(crate) use server::stopped;
-use server::{Server, Web};
+use data_dir::DataDir;
+use server::{RoutePrefix, Server, Web, stopped};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tracing::info;
 
-use crate::data_dir::DataDir;
 use crate::flags::WebFlags;
-use crate::route_prefix::RoutePrefix;
 
 /// For tasks that still run when a role has stopped.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -47,7 +45,8 @@ pub(crate) struct HttpListeners {
 
 /// Binds the addresses.
 pub(crate) async fn listen_http(flags: &WebFlags) -> anyhow::Result<HttpListeners> {
-    let prefix = RoutePrefix::new(flags)?;
+    let prefix = RoutePrefix::new(flags.route_prefix.as_deref(), flags.external_url.as_deref());
+    let prefix = prefix.context("use --web.external-url")?;
     let limits = server::Limits {
         connections_max: flags.max_connections,
         read_timeout: flags.read_timeout,

@@ -22,7 +22,7 @@ use tool::check_web_config;
 use tool::test_rules::{self, TestOptions};
 use tool::{Console, Outcome};
 
-use crate::configuration;
+use crate::environment;
 use crate::flags::model_duration;
 
 #[derive(Args, Debug, Clone)]
@@ -245,10 +245,11 @@ impl CheckConfig {
         let targets = TargetChecks {
             scrape: &scraper::check_group,
             supported: &|config| {
-                configuration::check_supported(config)?;
-                configuration::check_remote_write(config)
+                let proxies = environment::proxies();
+                let checked = active_config::check_clients(config, &proxies);
+                checked.and_then(|()| active_config::check_remote_write(config, &proxies)).map_err(|e| e.to_string())
             },
-            variable: &configuration::variable,
+            variable: &environment::variable,
         };
         check_config::run(&self.files, &checks, targets, console)
     }

@@ -1,12 +1,10 @@
 //! Compares with the requests that Prometheus 3.14 sent, recorded in `remote-write-out/cases.jsonl` of the folder that
 //! `NARTHEX_CONFORMANCE` names: the cases that scrape, and those about headers and redirects. Scraper, writer, ingester
-//! and forwarder are wired as in `narthex all`. Only the disk is simulated.
+//! and sender are wired as in `narthex all`. Only the disk is simulated.
 #![expect(clippy::unwrap_used, reason = "a test, though not all of it stands in test functions")]
 
-#[path = "../../forwarder/tests/sending/decode.rs"]
+#[path = "../../../crates/remote-write-sender/tests/sending/decode.rs"]
 mod decode;
-#[path = "../src/remote_write/local_log.rs"]
-mod local_log;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -22,19 +20,18 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::IntoResponse;
 use decode::{Family, Sample};
 use disk::{Disk, SimDisk};
-use remote_write_sender::{Dependencies, Forwarder, ForwarderMetrics, HttpTransport, Options};
 use futures::StreamExt;
 use harness::conformance::{self, sorted};
-use ingester::Ingester;
-use local_log::LocalLog;
+use ingester::{Ingester, LocalLog};
 use model::{Labels, TenantId, TimestampMs};
 use promql::parse_metric;
+use remote_write_sender::{Dependencies, HttpTransport, Options, Sender, SenderMetrics};
 use scraper::{ProcessSettings, Scraper};
 use serde_json::{Value, json};
 use server::{Metrics, clock};
+use storage::{Appender, SampleSource};
 use tokio::net::TcpListener;
 use tokio::time::sleep;
-use writer::{SampleSink, SampleSource};
 
 /// Cases that differ for other reasons than sending.
 const SKIPPED: [(&str, &str); 11] = [
@@ -137,10 +134,10 @@ fn note(seen: &Mutex<Vec<Seen>>, method: &str, path: &str, headers: &HeaderMap, 
 struct Ones(Vec<Labels>, TimestampMs);
 
 impl SampleSource for Ones {
-    fn walk(&self, sink: &mut SampleSink<'_>) -> Result<(), String> {
+    fn walk(&self, appender: &mut impl Appender) -> Result<(), String> {
         for labels in &self.0 {
-            let id = sink.series(labels, 1).unwrap();
-            sink.sample(id, self.1.0, 1.0);
+            let id = appender.series(labels, 1).unwrap();
+            appender.sample(id, self.1.0, 1.0);
         }
         Ok(())
     }
@@ -170,7 +167,7 @@ async fn requests(case: &Value) -> Vec<Seen> {
     let options = ingester::Config { disk: Arc::new(disk.clone()), ..ingester::Config::new("/data".into()) };
     let ingester = Ingester::open(options).unwrap();
     let writer = Arc::new(writer::testing::alone(ingester.clone(), writer::Limits::default()));
-    let forwarder = Forwarder::open(
+    let sender = Sender::open(
         Options::default(),
         Dependencies {
             log: Arc::new(LocalLog(ingester.clone())),
@@ -178,13 +175,13 @@ async fn requests(case: &Value) -> Vec<Seen> {
             clock: Arc::new(clock::now),
             disk: Arc::new(disk),
             folder: "/data".into(),
-            metrics: ForwarderMetrics::default(),
+            metrics: SenderMetrics::default(),
         },
     );
-    assert_eq!(forwarder.apply(&config).len(), 0);
+    assert_eq!(sender.apply(&config).len(), 0);
     let settings = ProcessSettings {
         tenant: TenantId::anonymous(),
-        discovery: discovery::Outside { user_agent: "Narthex/1".to_owned(), ..discovery::Outside::default() },
+        discovery: discovery::Dependencies { user_agent: "Narthex/1".to_owned(), ..discovery::Dependencies::default() },
     };
     let limits = scraper::Limits { threads: 1, ..scraper::Limits::default() };
     let scraper = Scraper::new(writer.clone(), settings, limits, &Metrics::default()).unwrap();
@@ -199,7 +196,7 @@ async fn requests(case: &Value) -> Vec<Seen> {
     }
     // One interval until the first scrape, and the deadline of the last request.
     sleep(Duration::from_secs(pages.len() as u64 + 4)).await;
-    forwarder.stop().await;
+    sender.stop().await;
     scraper.stop().await;
 
     seen.lock().unwrap().clone()

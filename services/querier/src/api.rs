@@ -10,13 +10,13 @@ mod explain;
 mod features;
 mod federate;
 mod form;
-mod pages;
 mod params;
 mod query;
 mod result;
 mod rules;
 mod series;
 mod status;
+mod status_routes;
 mod targets;
 
 use std::sync::Arc;
@@ -170,7 +170,7 @@ impl Api {
 
     /// All routes, with a fallback for unknown paths. Routes of other services are merged in.
     pub fn router(self: &Arc<Api>) -> Router {
-        pages::routes(self)
+        status_routes::routes(self)
             .merge(federate::routes(self))
             .merge(self.series_routes())
             .merge(self.status_routes())

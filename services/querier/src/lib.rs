@@ -5,18 +5,16 @@ mod cardinality;
 #[doc(hidden)]
 pub mod fuzzing;
 mod metrics;
-mod rule_config;
 mod rulers;
 mod scrapers;
 mod sources;
 
 pub use api::{Api, ApiOptions, ApiSources, process_routes};
-pub use rule_config::{RuleConfigError, RuleConfigStore, rule_config_routes};
 pub use rulers::ClusterRules;
 pub use scrapers::ClusterScrapers;
 pub use sources::{
     ActiveTarget, Administration, AlertmanagerUrls, BuildInfo, DroppedTarget, ExemplarSource, Lifecycle,
     MetadataSource, Notification, ProcessSource, Ranking, Readiness, RuleSource, RuntimeInfo, SnapshotHead,
-    StatusSource, TargetHealth, TargetMetadata, TargetSource, TargetsSnapshot, TsdbStatus, WalReplay, Wanted,
+    StatusSource, TargetFilter, TargetHealth, TargetMetadata, TargetSource, TargetsSnapshot, TsdbStatus, WalReplay,
     WithWarnings,
 };

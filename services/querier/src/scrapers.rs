@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, stream};
 use relabel::Rule;
 use role_api::{Answer, ScrapingNode, ScrapingNodes};
-use target_status::{TargetMetadata, TargetsSnapshot, Wanted};
+use target_status::{TargetFilter, TargetMetadata, TargetsSnapshot};
 
 use crate::{TargetSource, WithWarnings};
 
@@ -90,7 +90,7 @@ async fn query_scraper<A, T>(
 }
 
 impl TargetSource for ClusterScrapers {
-    fn targets(&self, wanted: Wanted) -> BoxFuture<'_, WithWarnings<TargetsSnapshot>> {
+    fn targets(&self, wanted: TargetFilter) -> BoxFuture<'_, WithWarnings<TargetsSnapshot>> {
         async move {
             let replies = self.query_all(|scraper, wanted| scraper.targets(wanted), wanted).await;
             WithWarnings { value: TargetsSnapshot::united(replies.value), warnings: replies.warnings }

@@ -11,7 +11,7 @@ pub use role_api::AlertmanagerUrls;
 use role_api::Cardinality;
 use rules::GroupStatus;
 use storage::SelectError;
-pub use target_status::{ActiveTarget, DroppedTarget, TargetHealth, TargetMetadata, TargetsSnapshot, Wanted};
+pub use target_status::{ActiveTarget, DroppedTarget, TargetFilter, TargetHealth, TargetMetadata, TargetsSnapshot};
 
 /// An answer, with a warning for each missing part.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -30,7 +30,7 @@ impl<T> From<T> for WithWarnings<T> {
 /// ([`crate::ClusterScrapers`]).
 pub trait TargetSource: Send + Sync + 'static {
     /// Targets. The result may include others than the wanted ones.
-    fn targets(&self, wanted: Wanted) -> BoxFuture<'_, WithWarnings<TargetsSnapshot>>;
+    fn targets(&self, wanted: TargetFilter) -> BoxFuture<'_, WithWarnings<TargetsSnapshot>>;
     /// Names of all `scrape_configs`, in any order.
     fn scrape_pools(&self) -> BoxFuture<'_, WithWarnings<Vec<String>>>;
     /// The `relabel_configs` of a pool; `None` if no scraper that answered knows the pool.
@@ -97,7 +97,7 @@ pub struct BuildInfo {
     pub build_date: String,
     /// Version of the compiler (`goVersion`).
     pub compiler_version: String,
-    /// Whether the server has [`crate::rule_config_routes`].
+    /// Whether the server has the rules API.
     pub has_rule_config: bool,
 }
 

@@ -10,11 +10,10 @@ use std::time::Duration;
 
 use model::DurationMs;
 use parking_lot::Mutex;
-use storage::AppendError;
+use storage::{AppendError, Appender, SampleSource};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tracing::warn;
-use writer::{SampleSink, SampleSource};
 
 use crate::scrape_loop::Shared;
 use crate::source::Scrape;
@@ -165,10 +164,10 @@ pub(crate) async fn write(shared: &Shared, scrapes: &[Scrape], deadline: Instant
 struct CoalescedScrapes<'a>(&'a [Scrape]);
 
 impl SampleSource for CoalescedScrapes<'_> {
-    fn walk(&self, sink: &mut SampleSink<'_>) -> Result<(), String> {
+    fn walk(&self, appender: &mut impl Appender) -> Result<(), String> {
         for scrape in self.0 {
-            sink.begin_unit(scrape.bytes_with_definitions_max());
-            scrape.walk(sink);
+            appender.begin_unit(scrape.bytes_with_definitions_max());
+            scrape.walk(appender);
         }
         Ok(())
     }

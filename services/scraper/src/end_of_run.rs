@@ -10,8 +10,8 @@ use std::sync::{Arc, OnceLock};
 use model::{SeriesId, TimestampMs, stale_nan};
 use tokio::time::Instant;
 
+use crate::body::Row;
 use crate::coalesce;
-use crate::page::Row;
 use crate::scrape_loop::ScrapeLoop;
 use crate::source::Scrape;
 
@@ -61,7 +61,7 @@ fn markers(ended: &ScrapeLoop, at: TimestampMs) -> Scrape {
     Scrape {
         tenant: ended.shared.tenant.clone(),
         rules: ended.rules.clone(),
-        page: Vec::new(),
+        body: Vec::new(),
         format: None,
         rows,
         report: (ended.report.clone(), at.0, Vec::new()),

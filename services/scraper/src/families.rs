@@ -8,7 +8,7 @@ use exposition::{Entry, Format, Parser, ScrapeCache};
 use foldhash::fast::RandomState;
 use model::Metadata;
 
-use crate::page::KnownLine;
+use crate::body::KnownLine;
 
 /// The metadata of one target.
 #[derive(Default)]
@@ -27,7 +27,7 @@ impl Families {
         self.is_written
     }
 
-    /// Number of families with metadata on the last page.
+    /// Number of families with metadata on the last body.
     pub(crate) fn count(&self) -> usize {
         self.count
     }
@@ -38,7 +38,7 @@ impl Families {
         self.is_written = false;
     }
 
-    /// All families of the last pages, by name.
+    /// All families of the last bodies, by name.
     pub(crate) fn list(&self, cache: &ScrapeCache<KnownLine>) -> BTreeMap<String, Metadata> {
         self.format.map(|format| read(cache, format)).unwrap_or_default()
     }

@@ -1,4 +1,4 @@
-//! Fuzz targets: pages and targets.
+//! Fuzz targets: bodies and targets.
 
 use std::sync::{Arc, LazyLock};
 
@@ -7,11 +7,11 @@ use model::{Labels, SeriesId, TenantId, TimestampMs};
 use writer::Admission;
 
 use crate::EnvironmentProxy;
+use crate::body::{self, Context, Counts, HistogramRow, Memory};
 use crate::histograms::HistogramRules;
-use crate::page::{self, Context, Counts, HistogramRow, Memory};
 use crate::sample_rules::SampleRules;
 use crate::settings::JobSettings;
-use crate::target::{self, Found};
+use crate::target::{self, Relabeling};
 
 const CONFIG: &str = "
 scrape_configs:
@@ -25,8 +25,8 @@ scrape_configs:
   - {source_labels: [b], target_label: a}
 ";
 
-/// Scrapes pages, separated by `0xff` bytes, one after the other. The first byte selects the format and how histograms
-/// are read. The memory of earlier pages must not change the samples: a scraper that sees the page for the first time
+/// Scrapes bodies, separated by `0xff` bytes, one after the other. The first byte selects the format and how histograms
+/// are read. The memory of earlier bodies must not change the samples: a scraper that sees the body for the first time
 /// must read the same. There is one exception, as in Prometheus: lines are remembered by their text, so `le` may keep
 /// its old form after a type has changed.
 pub fn fuzz_pages(bytes: &[u8]) {
@@ -39,9 +39,9 @@ pub fn fuzz_pages(bytes: &[u8]) {
     let choice = HistogramChoice { to_custom_buckets: first & 4 > 0, classic_too: first & 8 > 0, native: true };
     let has_types = bytes.windows(4).any(|w| w == b"TYPE");
     let mut memory = Memory::new(&rules);
-    for page in bytes.get(1..).unwrap_or_default().split(|b| *b == 0xff).take(8) {
-        let mut with_memory = read(&mut memory, &rules, page, (format, choice));
-        let mut first = read(&mut Memory::new(&rules), &rules, page, (format, choice));
+    for body in bytes.get(1..).unwrap_or_default().split(|b| *b == 0xff).take(8) {
+        let mut with_memory = read(&mut memory, &rules, body, (format, choice));
+        let mut first = read(&mut Memory::new(&rules), &rules, body, (format, choice));
         if has_types {
             with_memory.0.iter_mut().chain(&mut first.0).for_each(|sample| sample.0 = SeriesId(0));
         }
@@ -49,17 +49,17 @@ pub fn fuzz_pages(bytes: &[u8]) {
     }
 }
 
-/// Scrapes a protobuf page twice. The memory of the first scrape must not change the result.
+/// Scrapes a protobuf body twice. The memory of the first scrape must not change the result.
 pub fn fuzz_messages(bytes: &[u8]) {
     static JOB: LazyLock<Arc<JobSettings>> = LazyLock::new(|| job(CONFIG));
     let target_labels = Labels::from_pairs([("instance", "i"), ("job", "j")]).expect("two names");
     let rules = SampleRules { job: JOB.clone(), target_labels };
-    let Some((first, page)) = bytes.split_first() else { return };
+    let Some((first, body)) = bytes.split_first() else { return };
     let choice =
         HistogramChoice { to_custom_buckets: first & 1 > 0, classic_too: first & 2 > 0, native: first & 4 > 0 };
     let mut memory = Memory::new(&rules);
-    let first = read(&mut memory, &rules, page, (Format::Protobuf, choice));
-    let second = read(&mut memory, &rules, page, (Format::Protobuf, choice));
+    let first = read(&mut memory, &rules, body, (Format::Protobuf, choice));
+    let second = read(&mut memory, &rules, body, (Format::Protobuf, choice));
     assert_eq!(first, second);
 }
 
@@ -89,7 +89,7 @@ pub fn fuzz_targets(bytes: &[u8]) {
         let targets = group.targets.iter().take(16).map(|address| discovery::target(address)).collect();
         let group = discovery::Group { source: "x:0".to_owned(), targets, labels: group.labels };
         for found in &group.targets {
-            if let Ok(Found::Target(target)) = target::find(found, &group, &JOB.config, &JOB.relabel) {
+            if let Ok(Relabeling::Target(target)) = target::find(found, &group, &JOB.config, &JOB.relabel) {
                 assert!(target.url.contains("//") && target.labels.get("instance").is_some(), "{target:?}");
                 assert!(target.timeout <= target.interval, "{target:?}");
             }
@@ -97,15 +97,15 @@ pub fn fuzz_targets(bytes: &[u8]) {
     }
 }
 
-/// The samples of a page, its counts, and its error.
-type PageResult = (Vec<(SeriesId, i64, String)>, [u64; 3], Option<String>);
+/// The samples of a body, its counts, and its error.
+type BodyResult = (Vec<(SeriesId, i64, String)>, [u64; 3], Option<String>);
 
 fn read(
     memory: &mut Memory,
     rules: &SampleRules,
-    page: &[u8],
+    body: &[u8],
     (format, choice): (Format, HistogramChoice),
-) -> PageResult {
+) -> BodyResult {
     let context = Context {
         rules,
         tenant: &TenantId::anonymous(),
@@ -114,7 +114,7 @@ fn read(
         histograms: HistogramRules::new(&rules.job.config, choice),
     };
     let mut counts = Counts::default();
-    let (_, rows, outcome) = page::read(memory, context, page.to_vec(), format, &mut counts);
+    let (_, rows, outcome) = body::read(memory, context, body.to_vec(), format, &mut counts);
     let floats = rows.samples.iter().map(|row| (row.id, row.at, row.value.to_bits().to_string()));
     let histograms = rows.histograms.iter().map(|HistogramRow { row, value }| (row.id, row.at, format!("{value:?}")));
     let samples = floats.chain(histograms).collect();

@@ -7,7 +7,7 @@ use model::{HistogramError, SCHEMA_MAX, SCHEMA_MIN, SampleValue};
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct HistogramRules {
-    /// Which histograms are read from a page.
+    /// Which histograms are read from a body.
     pub(crate) choice: HistogramChoice,
     /// Histograms with a finer resolution are reduced to this schema.
     schema_max: i32,

@@ -1,7 +1,7 @@
 //! The scraper discovers targets, scrapes them, and writes their samples, as Prometheus does.
 //!
 //! Pure parts: `target` (converts labels to a target), `schedule` (times of scrapes), `sample_rules` (labels of series)
-//! and `page` (converts bytes to samples, with a memory of the page before). `scrape_loop` is a task for one target,
+//! and `body` (converts bytes to samples, with a memory of the body before). `scrape_loop` is a task for one target,
 //! `pool` manages a job, and [`Scraper`] all jobs. Samples go to a [`writer::Writer`]. The HTTP API reads the state
 //! with [`Scraper::snapshot`].
 //!
@@ -13,6 +13,7 @@
 //!
 //! Not implemented: start timestamps and the scrape failure log.
 
+mod body;
 mod coalesce;
 mod end_of_run;
 mod families;
@@ -21,9 +22,9 @@ pub mod fuzzing;
 mod histograms;
 mod loops;
 mod metrics;
-mod page;
 mod pool;
 mod pools;
+mod reload;
 mod remote_targets;
 mod report;
 mod sample_rules;

@@ -10,11 +10,11 @@ use crate::scrape_loop::{ScrapeLoop, Stop};
 /// Loops by number. Never held across an await, and no other lock is held with it.
 #[derive(Default)]
 pub(crate) struct Loops {
-    known: Mutex<Known>,
+    known: Mutex<Registry>,
 }
 
 #[derive(Default)]
-struct Known {
+struct Registry {
     next: u64,
     loops: BTreeMap<u64, Weak<ScrapeLoop>>,
     /// Number of loops at which ended ones are removed.

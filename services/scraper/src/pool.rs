@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Instant;
 
-use discovery::{Group, Known};
+use discovery::{Group, TargetGroups};
 use model::{Labels, TimestampMs};
 use parking_lot::Mutex;
 use target_status::{ActiveTarget, DroppedTarget};
@@ -12,9 +12,9 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tracing::error;
 
+use crate::body::Memory;
 use crate::end_of_run;
 use crate::metrics::{DiscoveryLabels, GaugePart, JobLabel};
-use crate::page::Memory;
 use crate::remote_targets::series_hash;
 use crate::report::ReportSeries;
 use crate::sample_rules::SampleRules;
@@ -23,7 +23,7 @@ use crate::scrape_loop::{ScrapeLoop, Shared, Stop};
 use crate::settings::JobSettings;
 use crate::share::Share;
 use crate::snapshot::PoolSnapshot;
-use crate::target::{self, Dropped, Found, Target};
+use crate::target::{self, Dropped, Relabeling, Target};
 
 pub(crate) struct Pool {
     shared: Arc<Shared>,
@@ -91,7 +91,7 @@ impl Pool {
 
     /// The groups from which to create targets. Until a new discovery mechanism has its first result, the targets of
     /// its predecessor stay.
-    pub(crate) fn groups_for(&self, known: &Known) -> Arc<Vec<Arc<Group>>> {
+    pub(crate) fn groups_for(&self, known: &TargetGroups) -> Arc<Vec<Arc<Group>>> {
         if known.is_complete {
             return known.groups.clone();
         }
@@ -118,7 +118,7 @@ impl Pool {
     }
 
     /// Syncs the pool with the newest results of discovery, unless the configuration has changed in the meantime.
-    pub(crate) fn follow(&mut self, epoch: Epoch, known: &Known) {
+    pub(crate) fn follow(&mut self, epoch: Epoch, known: &TargetGroups) {
         if self.epoch == epoch {
             let groups = self.groups_for(known);
             self.sync(groups);
@@ -238,9 +238,9 @@ impl Pool {
         for group in self.groups.iter() {
             for (i, found) in group.targets.iter().enumerate() {
                 match target::find(found, group, job, &self.settings.relabel) {
-                    Ok(Found::Target(target)) => targets.push(*target),
-                    Ok(Found::Dropped(dropped)) if !share.is_mine(series_hash(&dropped.discovered)) => {}
-                    Ok(Found::Dropped(dropped)) => {
+                    Ok(Relabeling::Target(target)) => targets.push(*target),
+                    Ok(Relabeling::Dropped(dropped)) if !share.is_mine(series_hash(&dropped.discovered)) => {}
+                    Ok(Relabeling::Dropped(dropped)) => {
                         self.dropped_count += 1;
                         if keep_max == 0 || self.dropped.len() < keep_max {
                             self.dropped.push(dropped);

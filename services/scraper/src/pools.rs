@@ -8,7 +8,7 @@ use model::Labels;
 use parking_lot::Mutex;
 use relabel::Rule;
 use role_api::{Answer, ScrapingNode, Unanswered};
-use target_status::{TargetMetadata, TargetsSnapshot, Wanted};
+use target_status::{TargetFilter, TargetMetadata, TargetsSnapshot};
 
 use crate::Scraper;
 use crate::pool::Pool;
@@ -57,7 +57,7 @@ impl Pools {
         out
     }
 
-    pub(crate) fn targets(&self, wanted: &Wanted) -> TargetsSnapshot {
+    pub(crate) fn targets(&self, wanted: &TargetFilter) -> TargetsSnapshot {
         let mut all = TargetsSnapshot::default();
         for pool in self.snapshot() {
             all.dropped_counts.insert(pool.name.clone(), pool.dropped_count as u64);
@@ -85,7 +85,7 @@ impl Scraper {
 }
 
 impl ScrapingNode for Scraper {
-    fn targets(&self, wanted: Wanted) -> Answer<TargetsSnapshot> {
+    fn targets(&self, wanted: TargetFilter) -> Answer<TargetsSnapshot> {
         self.read(move |pools| pools.targets(&wanted))
     }
 

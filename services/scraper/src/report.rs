@@ -39,7 +39,7 @@ impl ReportSeries {
 pub(crate) struct Report {
     pub(crate) is_up: bool,
     pub(crate) duration_seconds: f64,
-    pub(crate) counts: crate::page::Counts,
+    pub(crate) counts: crate::body::Counts,
     pub(crate) timeout_seconds: f64,
     pub(crate) sample_limit: u64,
     /// Uncompressed size; -1 if it exceeded the limit, 0 if the scrape failed for another reason.

@@ -14,11 +14,11 @@ use tokio::time::Instant;
 use tracing::{debug, warn};
 use writer::Writer;
 
+use crate::body::{self, Context, Counts, Memory, ReadError, Rows};
 use crate::coalesce::{self, PendingWrites};
 use crate::histograms::HistogramRules;
 use crate::loops::Loops;
 use crate::metrics::{GaugePart, ScraperMetrics};
-use crate::page::{self, Context, Counts, Memory, PageError, Rows};
 use crate::remote_targets::RemoteTargets;
 use crate::report::{Report, ReportSeries};
 use crate::sample_rules::SampleRules;
@@ -31,7 +31,7 @@ use crate::threads::Threads;
 /// Larger pages are read on a separate thread. This size is about 2,000 lines. Reading them takes a tenth of a
 /// millisecond if all lines are known, and nine milliseconds if none is (60 and 4,600 ns per line, measured with
 /// `opt-level = 1` on a busy machine).
-const INLINE_PAGE_BYTES_MAX: usize = 128 << 10;
+const INLINE_BODY_BYTES_MAX: usize = 128 << 10;
 
 /// Minimum time for a write, however long the scrape took.
 const WRITE_TIME_MIN: Duration = Duration::from_millis(500);
@@ -152,13 +152,13 @@ enum ScrapeError {
     #[error("server returned HTTP status {0}")]
     Status(String),
     #[error(transparent)]
-    Page(#[from] PageError),
+    Read(#[from] ReadError),
     #[error("reading the page panicked")]
     Panicked,
 }
 
 /// The response of a target.
-struct Page {
+struct ScrapeResponse {
     bytes: Vec<u8>,
     content_type: String,
 }
@@ -212,7 +212,7 @@ impl ScrapeLoop {
             None => self.fetch(*expected_bytes).await,
         };
         let body_bytes = match &fetched {
-            Ok(page) => i64::try_from(page.bytes.len()).unwrap_or(i64::MAX),
+            Ok(response) => i64::try_from(response.bytes.len()).unwrap_or(i64::MAX),
             Err(ScrapeError::Body(BodyError::TooLong { .. })) => -1,
             Err(_) => 0,
         };
@@ -220,10 +220,10 @@ impl ScrapeLoop {
             *expected_bytes = usize::try_from(body_bytes).unwrap_or(0);
         }
         let mut counts = Counts::default();
-        let (page, rows, format, error) = match fetched {
+        let (body, rows, format, error) = match fetched {
             Err(e) => (Vec::new(), self.memory.lock().end_all(at), None, Some(e)),
-            Ok(page) if page.bytes.is_empty() => (Vec::new(), self.memory.lock().end_all(at), None, None),
-            Ok(page) => self.read(page, at, &mut counts).await,
+            Ok(response) if response.bytes.is_empty() => (Vec::new(), self.memory.lock().end_all(at), None, None),
+            Ok(response) => self.read(response, at, &mut counts).await,
         };
         let duration_seconds = started.elapsed().as_secs_f64();
         self.count(&error, counts);
@@ -239,7 +239,7 @@ impl ScrapeLoop {
         let scrape = Scrape {
             tenant: self.shared.tenant.clone(),
             rules: self.rules.clone(),
-            page,
+            body,
             format,
             rows,
             report: (self.report.clone(), at.0, report.values()),
@@ -254,7 +254,7 @@ impl ScrapeLoop {
         }
     }
 
-    async fn fetch(&self, expected_bytes: usize) -> Result<Page, ScrapeError> {
+    async fn fetch(&self, expected_bytes: usize) -> Result<ScrapeResponse, ScrapeError> {
         let job = &self.rules.job;
         let mut headers = job.headers.clone();
         let timeout = self.target.timeout;
@@ -268,7 +268,7 @@ impl ScrapeLoop {
             }
             let content_type = response.content_type().to_owned();
             let bytes = response.read(job.body_bytes_limit, expected_bytes).await?;
-            Ok(Page { bytes, content_type })
+            Ok(ScrapeResponse { bytes, content_type })
         };
         let timed_out = || Err(ScrapeError::Timeout(self.target.url.clone()));
         tokio::time::timeout(timeout.to_std(), get).await.unwrap_or_else(|_| timed_out())
@@ -276,14 +276,14 @@ impl ScrapeLoop {
 
     async fn read(
         self: &Arc<Self>,
-        page: Page,
+        response: ScrapeResponse,
         at: TimestampMs,
         counts: &mut Counts,
     ) -> (Vec<u8>, Rows, Option<exposition::Format>, Option<ScrapeError>) {
-        let choice = match exposition::format_for(&page.content_type, self.rules.job.fallback) {
+        let choice = match exposition::format_for(&response.content_type, self.rules.job.fallback) {
             Ok(choice) => choice,
             Err(e) => {
-                return (Vec::new(), self.memory.lock().end_all(at), None, Some(PageError::from(e).into()));
+                return (Vec::new(), self.memory.lock().end_all(at), None, Some(ReadError::from(e).into()));
             }
         };
         if let Some(problem) = &choice.problem {
@@ -291,7 +291,7 @@ impl ScrapeLoop {
         }
         let format = choice.format;
         let admission = self.shared.writer.admission(server::clock::now());
-        let is_large = page.bytes.len() > INLINE_PAGE_BYTES_MAX;
+        let is_large = response.bytes.len() > INLINE_BODY_BYTES_MAX;
         let work = {
             let this = self.clone();
             move || {
@@ -299,7 +299,7 @@ impl ScrapeLoop {
                 let histograms = HistogramRules::new(&this.rules.job.config, this.target.histograms);
                 let context = Context { rules: &this.rules, tenant: &this.shared.tenant, admission, at, histograms };
                 let mut memory = this.memory.lock();
-                let (bytes, rows, outcome) = page::read(&mut memory, context, page.bytes, format, &mut counts);
+                let (bytes, rows, outcome) = body::read(&mut memory, context, response.bytes, format, &mut counts);
                 this.metadata_entries.set(memory.families.count());
                 (bytes, rows, outcome, counts)
             }
@@ -324,9 +324,9 @@ impl ScrapeLoop {
         metrics.out_of_bounds.inc_by(counts.out_of_bounds);
         match error {
             Some(ScrapeError::Body(BodyError::TooLong { .. })) => drop(metrics.over_body_size.inc()),
-            Some(ScrapeError::Page(PageError::SampleLimit)) => drop(metrics.over_sample_limit.inc()),
-            Some(ScrapeError::Page(PageError::BucketLimit)) => drop(metrics.over_bucket_limit.inc()),
-            Some(ScrapeError::Page(PageError::Series(e))) if e.is_limit() => drop(metrics.over_label_limits.inc()),
+            Some(ScrapeError::Read(ReadError::SampleLimit)) => drop(metrics.over_sample_limit.inc()),
+            Some(ScrapeError::Read(ReadError::BucketLimit)) => drop(metrics.over_bucket_limit.inc()),
+            Some(ScrapeError::Read(ReadError::Series(e))) if e.is_limit() => drop(metrics.over_label_limits.inc()),
             _ => {}
         }
         if counts.duplicates > 0 {

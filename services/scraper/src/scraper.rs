@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use config::{Config, ScrapeConfig};
-use discovery::{Discovery, Known};
+use discovery::{Discovery, TargetGroups};
 use model::{Labels, TenantId};
 use parking_lot::Mutex;
 use server::Metrics;
-use target_status::{TargetMetadata, TargetsSnapshot, Wanted};
+use target_status::{TargetFilter, TargetMetadata, TargetsSnapshot};
 use tokio::sync::{OwnedMutexGuard, watch};
 use tokio::task::JoinHandle;
 use tracing::{info, warn};
@@ -64,7 +64,7 @@ pub struct ProcessSettings {
     /// The tenant of all samples.
     pub tenant: TenantId,
     /// Settings of HTTP clients, and what discoveries share.
-    pub discovery: discovery::Outside,
+    pub discovery: discovery::Dependencies,
 }
 
 /// Discovers and scrapes targets, and writes their samples.
@@ -93,6 +93,14 @@ struct Change {
     settings: Arc<JobSettings>,
     /// `None` if the running discovery is still valid.
     discovery: Option<Discovery>,
+}
+
+/// Checked changes of jobs. Other changes wait until these are committed or dropped.
+pub(crate) struct PreparedJobs {
+    jobs: Jobs,
+    gone: Vec<String>,
+    changes: Vec<(String, Change)>,
+    refused: Vec<JobError>,
 }
 
 impl Scraper {
@@ -174,6 +182,12 @@ impl Scraper {
 
     /// The same with more jobs, each of which is applied or not. Returns the errors of the latter.
     pub async fn apply_config_and(&self, config: &Config, more: &[ScrapeConfig]) -> Result<Vec<JobError>, JobError> {
+        let prepared = self.prepare_jobs(config, more).await?;
+        Ok(self.commit_jobs(prepared).await)
+    }
+
+    /// Checks the jobs without changing anything.
+    pub(crate) async fn prepare_jobs(&self, config: &Config, more: &[ScrapeConfig]) -> Result<PreparedJobs, JobError> {
         let jobs = self.jobs.clone().lock_owned().await;
         let mut changes = Vec::new();
         for job in &config.scrape_configs {
@@ -191,6 +205,12 @@ impl Scraper {
         let names: HashSet<&String> = config.scrape_configs.iter().chain(more).map(|job| &job.job_name).collect();
         let is_gone = |name: &String| !names.contains(name);
         let gone: Vec<String> = jobs.keys().filter(|name| is_gone(name)).cloned().collect();
+        Ok(PreparedJobs { jobs, gone, changes, refused })
+    }
+
+    /// Returns the errors of the additional jobs.
+    pub(crate) async fn commit_jobs(&self, prepared: PreparedJobs) -> Vec<JobError> {
+        let PreparedJobs { jobs, gone, changes, refused } = prepared;
         // Runs in its own task, so that a caller that is cancelled, such as a reload request, does not interrupt it
         // halfway.
         let applied = tokio::spawn(apply(self.shared.clone(), self.pools.clone(), jobs, gone, changes));
@@ -199,7 +219,7 @@ impl Scraper {
         {
             std::panic::resume_unwind(e.into_panic());
         }
-        Ok(refused)
+        refused
     }
 
     /// Stops all loops, and gives running scrapes some time to finish. No series is ended, because a restarted process
@@ -265,7 +285,7 @@ impl Scraper {
     }
 
     /// The targets of this scraper, for the HTTP API.
-    pub fn targets(&self, wanted: &Wanted) -> TargetsSnapshot {
+    pub fn targets(&self, wanted: &TargetFilter) -> TargetsSnapshot {
         self.pools.targets(wanted)
     }
 
@@ -301,8 +321,8 @@ impl Scraper {
         let settings = JobSettings::new(job, &process.environment, &process.user_agent, self.limits.body_bytes_max)?;
         let same = before.is_some_and(|b| b.config.service_discoveries == job.service_discoveries);
         let start = || {
-            let outside = discovery::Outside { config: job.job_name.clone(), ..process.clone() };
-            Discovery::start(&job.service_discoveries, &outside, running.map(|running| &*running.discovery))
+            let dependencies = discovery::Dependencies { config: job.job_name.clone(), ..process.clone() };
+            Discovery::start(&job.service_discoveries, &dependencies, running.map(|running| &*running.discovery))
                 .map_err(|source| JobError::Discovery { job: job.job_name.clone(), source })
         };
         Ok(Some(Change { settings, discovery: if same { None } else { Some(start()?) } }))
@@ -402,7 +422,7 @@ async fn replace(shared: &Arc<Shared>, before: Option<Job>, change: Change) -> J
 }
 
 /// Syncs a pool whenever discovery finds other groups.
-async fn follow(pool: Arc<Mutex<Pool>>, mut known: watch::Receiver<Known>, epoch: Epoch) {
+async fn follow(pool: Arc<Mutex<Pool>>, mut known: watch::Receiver<TargetGroups>, epoch: Epoch) {
     while known.changed().await.is_ok() {
         let now = known.borrow_and_update().clone();
         let pool = pool.clone();

@@ -6,9 +6,10 @@ use std::sync::OnceLock;
 
 use exposition::{Entry, Format, LabelsScratch, Parser};
 use model::{Labels, MetricType, SeriesId, TenantId, stale_nan};
-use writer::{SampleSink, histogram_bytes_max};
+use storage::Appender;
+use writer::histogram_bytes_max;
 
-use crate::page::{HistogramRow, Marker, REMEMBERED, Row, Rows};
+use crate::body::{HistogramRow, Marker, REMEMBERED, Row, Rows};
 use crate::report::ReportSeries;
 use crate::sample_rules::SampleRules;
 
@@ -19,13 +20,13 @@ const SAMPLE_BYTES: usize = 32;
 pub(crate) struct Scrape {
     pub(crate) tenant: TenantId,
     pub(crate) rules: SampleRules,
-    /// The page, which is kept until its samples are written. Labels can be parsed from it again.
-    pub(crate) page: Vec<u8>,
+    /// The body, which is kept until its samples are written. Labels can be parsed from it again.
+    pub(crate) body: Vec<u8>,
     pub(crate) format: Option<Format>,
     pub(crate) rows: Rows,
     /// The report series, their time, and their values in the same order.
     pub(crate) report: (std::sync::Arc<ReportSeries>, i64, Vec<f64>),
-    /// Labels of remembered lines. They are parsed from the page again if the writer has forgotten them or a replica is
+    /// Labels of remembered lines. They are parsed from the body again if the writer has forgotten them or a replica is
     /// new.
     pub(crate) known_labels: OnceLock<HashMap<SeriesId, Labels>>,
     /// The writer's epoch at the last write of this target, if that write succeeded.
@@ -39,12 +40,12 @@ impl Scrape {
         self.sample_bytes() + fresh
     }
 
-    /// Approximate maximum size in a batch if all series need a definition. The page contains the text of all labels
+    /// Approximate maximum size in a batch if all series need a definition. The body contains the text of all labels
     /// except those of the target.
     pub(crate) fn bytes_with_definitions_max(&self) -> usize {
         let of_target = self.rules.target_labels.as_packed().len();
         let series = self.float_count() + self.rows.histograms.len();
-        self.page.len() + of_target * series + self.sample_bytes()
+        self.body.len() + of_target * series + self.sample_bytes()
     }
 
     fn float_count(&self) -> usize {
@@ -56,41 +57,41 @@ impl Scrape {
         SAMPLE_BYTES * self.float_count() + histograms
     }
 
-    /// Passes everything to `sink`.
-    pub(crate) fn walk(&self, sink: &mut SampleSink<'_>) {
-        sink.last_written_at(self.written_at);
+    /// Passes everything to `appender`.
+    pub(crate) fn walk(&self, appender: &mut impl Appender) {
+        appender.last_written_at(self.written_at);
         for row in &self.rows.samples {
             let labels = || self.labels_of(row);
             let id = if row.fresh == REMEMBERED {
-                sink.remembered_series(row.id, labels, 1)
+                appender.remembered_series(row.id, labels, 1)
             } else {
-                sink.known_series(row.id, labels, 1)
+                appender.known_series(row.id, labels, 1)
             };
             if let Some(id) = id {
-                sink.sample(id, row.at, row.value);
+                appender.sample(id, row.at, row.value);
             }
         }
         for HistogramRow { row, value } in &self.rows.histograms {
-            if let Some(id) = sink.known_series(row.id, || self.labels_of(row), 1) {
-                sink.histogram(id, row.at, value.clone());
+            if let Some(id) = appender.known_series(row.id, || self.labels_of(row), 1) {
+                appender.histogram(id, row.at, value.clone());
             }
         }
         for (id, at, exemplar) in &self.rows.exemplars {
-            sink.exemplar(*id, *at, exemplar.value, &exemplar.labels);
+            appender.exemplar(*id, *at, exemplar.value, &exemplar.labels);
         }
         for marker in &self.rows.markers {
-            if let Some(id) = sink.known_series(marker.id, || self.labels_of_marker(marker), 1) {
-                sink.sample(id, marker.at, stale_nan());
+            if let Some(id) = appender.known_series(marker.id, || self.labels_of_marker(marker), 1) {
+                appender.sample(id, marker.at, stale_nan());
             }
         }
         let (series, at, values) = &self.report;
         for ((id, labels), value) in series.all().iter().zip(values) {
-            if let Some(id) = sink.remembered_series(*id, || Some(labels.clone()), 1) {
-                sink.sample(id, *at, *value);
+            if let Some(id) = appender.remembered_series(*id, || Some(labels.clone()), 1) {
+                appender.sample(id, *at, *value);
             }
         }
         for (family, metadata) in &self.rows.metadata {
-            sink.metadata(family, metadata);
+            appender.metadata(family, metadata);
         }
     }
 
@@ -101,12 +102,12 @@ impl Scrape {
         self.known_labels.get_or_init(|| self.find_labels().unwrap_or_default()).get(&row.id).cloned()
     }
 
-    /// Parses the whole page again to find the labels of its series.
+    /// Parses the whole body again to find the labels of its series.
     fn find_labels(&self) -> Option<HashMap<SeriesId, Labels>> {
         let histograms = self.rows.histograms.iter().map(|histogram| &histogram.row);
         let wanted: HashSet<SeriesId> = self.rows.samples.iter().chain(histograms).map(|row| row.id).collect();
         let mut found = HashMap::with_capacity(wanted.len());
-        let mut parser = Parser::new(self.format?, &self.page);
+        let mut parser = Parser::new(self.format?, &self.body);
         let (mut scratch, mut id_scratch) = (LabelsScratch::new(), Vec::new());
         while let Ok(Some(entry)) = parser.next() {
             let Entry::Series(series) = entry else { continue };

@@ -78,7 +78,7 @@ impl TargetError {
 
 /// The result for one address of a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Found {
+pub(crate) enum Relabeling {
     Target(Box<Target>),
     Dropped(Dropped),
 }
@@ -129,11 +129,16 @@ fn set_if_absent(builder: &mut LabelsBuilder, name: &str, value: &str) {
 }
 
 /// Applies the relabelling rules to one target of a group.
-pub(crate) fn find(target: &Labels, group: &Group, job: &ScrapeConfig, rules: &[Rule]) -> Result<Found, TargetError> {
+pub(crate) fn find(
+    target: &Labels,
+    group: &Group,
+    job: &ScrapeConfig,
+    rules: &[Rule],
+) -> Result<Relabeling, TargetError> {
     let mut builder = discovered(target, group, job);
     let before = builder.build();
     if let Some(rule) = relabel::dropping_rule(rules, &mut builder) {
-        return Ok(Found::Dropped(Dropped { discovered: before, rule }));
+        return Ok(Relabeling::Dropped(Dropped { discovered: before, rule }));
     }
     let address = builder.get(ADDRESS).to_owned();
     if address.is_empty() {
@@ -155,7 +160,7 @@ pub(crate) fn find(target: &Labels, group: &Group, job: &ScrapeConfig, rules: &[
     let labels = Labels::from_pairs(public).expect("a part of a label set is one");
     let url = url_of(&full, &job.params);
     let hash = hash(&full, &url);
-    Ok(Found::Target(Box::new(Target { discovered: before, labels, url, interval, timeout, histograms, hash })))
+    Ok(Relabeling::Target(Box::new(Target { discovered: before, labels, url, interval, timeout, histograms, hash })))
 }
 
 /// Checks that each address of a group gives a valid target, as promtool does. The error text is Prometheus'.

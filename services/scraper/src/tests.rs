@@ -1,12 +1,12 @@
 //! Scrapes small servers on the loopback interface, and writes to a fake replica.
 
+mod bodies;
 mod coalesced;
 mod connections;
 pub(crate) mod control_plane;
 mod discovered;
 mod hanging;
 mod histograms;
-mod pages;
 mod reloads;
 mod sharing;
 mod stored;

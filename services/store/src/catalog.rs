@@ -43,14 +43,14 @@ pub(crate) struct Catalog {
     metrics: Metrics,
     matches: Arc<MatchCache>,
     /// Every request takes the lock. It is never held across I/O.
-    known: Mutex<Known>,
+    known: Mutex<Listing>,
     /// Opening a block takes its lock first, then a permit.
     opening: Vec<tokio::sync::Mutex<()>>,
     opening_permits: Semaphore,
 }
 
 #[derive(Default)]
-struct Known {
+struct Listing {
     /// Blocks that are not marked for deletion.
     listed: BTreeMap<Ulid, Arc<BlockMeta>>,
     /// Downsampled copies that Thanos made. They do not replace the original blocks, and no query reads them.
@@ -82,7 +82,7 @@ struct Unreadable {
     retry: bool,
 }
 
-impl Known {
+impl Listing {
     /// Selects the blocks to read.
     fn find_superseded(&mut self) {
         let is_readable = |meta: &&BlockMeta| !self.unreadable.contains_key(&meta.ulid);
@@ -167,7 +167,7 @@ impl Catalog {
         Ok(())
     }
 
-    fn update_metrics(&self, known: &Known) {
+    fn update_metrics(&self, known: &Listing) {
         let count = |n: usize| i64::try_from(n).unwrap_or(i64::MAX);
         self.metrics.blocks.set(count(known.listed.len()));
         self.metrics.blocks_open.set(count(known.open.len()));

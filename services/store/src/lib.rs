@@ -6,10 +6,12 @@
 
 mod catalog;
 mod metrics;
+mod readiness;
 mod reads;
 mod serve;
 
 pub use metrics::Metrics;
+pub use readiness::not_ready_reason;
 pub use serve::{BlockStore, Config, Limits, StartError};
 
 #[cfg(test)]

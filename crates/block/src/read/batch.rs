@@ -5,7 +5,7 @@ use model::LabelsWriter;
 use storage::{Chunk, SelectRequest, Series, SeriesBatch, WantedLabels, WantedSamples};
 
 use super::chunks::WantedChunk;
-use super::select::Found;
+use super::select::MatchingSeries;
 use super::series::SeriesEntry;
 use super::{Block, ChunkMeta};
 use crate::ReadError;
@@ -15,7 +15,7 @@ use crate::ReadError;
 pub(super) struct BatchBuilder<'a> {
     block: &'a Block,
     request: &'a SelectRequest,
-    found: &'a [Found],
+    found: &'a [MatchingSeries],
     /// Symbols of the requested label names; `None` for all labels.
     names: Option<Vec<u64>>,
     /// `None` if the series has no samples in the range.
@@ -42,7 +42,7 @@ impl<'a> BatchBuilder<'a> {
         block: &'a Block,
         request: &'a SelectRequest,
         returned: usize,
-        found: &'a [Found],
+        found: &'a [MatchingSeries],
     ) -> BatchBuilder<'a> {
         let names = match &request.labels {
             WantedLabels::Named { names, whole } if returned >= *whole => {

@@ -9,7 +9,7 @@ use quick_cache::unsync::Cache;
 use storage::{SelectRequest, Shard};
 use ulid::Ulid;
 
-use super::select::Found;
+use super::select::MatchingSeries;
 
 /// Default size of the cache in bytes: room for 2.8 million series.
 const BYTES_MAX: usize = 64 << 20;
@@ -19,7 +19,7 @@ const KEY_BYTES: usize = 256;
 const ENTRY_BYTES: usize = 16 << 10;
 
 /// Maps matchers to series. The least useful entries are evicted.
-pub struct MatchCache(Mutex<Cache<Key, Arc<[Found]>, Bytes>>);
+pub struct MatchCache(Mutex<Cache<Key, Arc<[MatchingSeries]>, Bytes>>);
 
 #[derive(Clone, PartialEq, Eq, Hash)]
 struct Key {
@@ -34,8 +34,8 @@ struct Key {
 #[derive(Clone)]
 struct Bytes;
 
-impl Weighter<Key, Arc<[Found]>> for Bytes {
-    fn weight(&self, key: &Key, found: &Arc<[Found]>) -> u64 {
+impl Weighter<Key, Arc<[MatchingSeries]>> for Bytes {
+    fn weight(&self, key: &Key, found: &Arc<[MatchingSeries]>) -> u64 {
         let texts: usize = key.matchers.iter().map(|(name, _, value)| name.len() + value.len()).sum();
         (KEY_BYTES + texts + size_of_val(&**found)) as u64
     }
@@ -60,17 +60,17 @@ impl MatchCache {
         MatchCache(Mutex::new(Cache::with_weighter(bytes_max / ENTRY_BYTES, bytes_max as u64, Bytes)))
     }
 
-    fn cache(&self) -> MutexGuard<'_, Cache<Key, Arc<[Found]>, Bytes>> {
+    fn cache(&self) -> MutexGuard<'_, Cache<Key, Arc<[MatchingSeries]>, Bytes>> {
         // Only the cache's own code runs under this lock.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn get(&self, block: Ulid, request: &SelectRequest) -> Option<Arc<[Found]>> {
+    pub(super) fn get(&self, block: Ulid, request: &SelectRequest) -> Option<Arc<[MatchingSeries]>> {
         let key = Key::new(block, request);
         self.cache().get(&key).cloned()
     }
 
-    pub(super) fn insert(&self, block: Ulid, request: &SelectRequest, found: &Arc<[Found]>) {
+    pub(super) fn insert(&self, block: Ulid, request: &SelectRequest, found: &Arc<[MatchingSeries]>) {
         let key = Key::new(block, request);
         self.cache().insert(key, found.clone());
     }

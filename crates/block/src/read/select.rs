@@ -20,17 +20,17 @@ const SERIES_BYTES: usize = 1 << 10;
 /// A series that satisfies the matchers. It takes 24 bytes, so that millions can be sorted. `id` has the upper and the
 /// lower half of the series id.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Found {
+pub(super) struct MatchingSeries {
     id: [u64; 2],
     pub(super) series: SeriesRef,
 }
 
-const _: () = assert!(size_of::<Found>() == 24, "memory per matching series");
+const _: () = assert!(size_of::<MatchingSeries>() == 24, "memory per matching series");
 
-impl Found {
+impl MatchingSeries {
     #[expect(clippy::cast_possible_truncation, reason = "the lower half is meant")]
-    fn new(id: SeriesId, series: SeriesRef) -> Found {
-        Found { id: [(id.0 >> 64) as u64, id.0 as u64], series }
+    fn new(id: SeriesId, series: SeriesRef) -> MatchingSeries {
+        MatchingSeries { id: [(id.0 >> 64) as u64, id.0 as u64], series }
     }
 
     pub(super) fn id(&self) -> SeriesId {
@@ -42,7 +42,7 @@ impl Found {
 pub struct Matched {
     request: SelectRequest,
     /// Sorted by id.
-    found: Arc<[Found]>,
+    found: Arc<[MatchingSeries]>,
     /// Index entries of the series, if there are few. They need not be read again then.
     entries: Option<Vec<Box<[u8]>>>,
     /// Number of elements of `found` that were processed.
@@ -107,9 +107,9 @@ impl Block {
 
     /// Checks each candidate. Also returns their index entries if there are few.
     #[expect(clippy::type_complexity, reason = "two fields of `Matched`")]
-    fn find(&self, request: &SelectRequest) -> Result<(Arc<[Found]>, Option<Vec<Box<[u8]>>>), ReadError> {
+    fn find(&self, request: &SelectRequest) -> Result<(Arc<[MatchingSeries]>, Option<Vec<Box<[u8]>>>), ReadError> {
         let candidates = self.candidates(&request.matchers)?;
-        let mut found: Vec<(Found, usize)> = Vec::new();
+        let mut found: Vec<(MatchingSeries, usize)> = Vec::new();
         let mut entries: Vec<Box<[u8]>> = Vec::new();
         let (mut labels, mut text) = (LabelsWriter::default(), Vec::new());
         SeriesId::put_tenant(&request.tenant, &mut text);
@@ -126,14 +126,14 @@ impl Block {
                 if entries.len() < ENTRIES_MAX {
                     entries.push(entry.body().into());
                 }
-                found.push((Found::new(id, entry.series()), found.len()));
+                found.push((MatchingSeries::new(id, entry.series()), found.len()));
             }
             Ok(())
         })?;
         found.sort_unstable();
         let are_few = entries.len() == found.len();
         let entries = are_few.then(|| found.iter().map(|(_, at)| std::mem::take(&mut entries[*at])).collect());
-        let found: Arc<[Found]> = found.into_iter().map(|(found, _)| found).collect();
+        let found: Arc<[MatchingSeries]> = found.into_iter().map(|(found, _)| found).collect();
         if let Some(matches) = &self.matches {
             matches.insert(self.meta.ulid, request, &found);
         }

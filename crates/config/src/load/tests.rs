@@ -6,7 +6,7 @@ use std::path::Path;
 use exposition::{Escaping, PROTO_FIRST_SCRAPE_PROTOCOLS};
 use model::DurationMs;
 
-use super::{Config, Defaults, Outside, load, parse};
+use super::{Config, Defaults, FileAccess, load, parse};
 use crate::discovery::ServiceDiscovery;
 use crate::error::{LoadError, Refused};
 use crate::http_client::{Authentication, Source};
@@ -24,7 +24,7 @@ fn refused(text: &str) -> Refused {
 /// Loads `main.yml` from `files`.
 fn load_files(files: &[(&str, &str)]) -> Result<Config, LoadError> {
     let find = |name: &str| files.iter().find(|(n, _)| *n == name);
-    let outside = Outside {
+    let outside = FileAccess {
         read: &|path: &Path| match find(path.to_str().unwrap()) {
             Some((_, text)) => Ok((*text).to_owned()),
             None => Err(io::ErrorKind::NotFound.into()),

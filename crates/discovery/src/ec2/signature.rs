@@ -1,8 +1,8 @@
 //! Signs requests to Amazon's services. Source: "Signature Version 4" of the AWS documentation.
 
+use aws_lc_rs::{digest, hmac};
 use config::Secret;
 use model::TimestampMs;
-use aws_lc_rs::{digest, hmac};
 
 /// A key and what belongs to it.
 #[derive(Clone, Debug, PartialEq, Eq)]

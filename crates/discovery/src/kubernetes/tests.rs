@@ -11,21 +11,21 @@ use model::Labels;
 use serde_json::{Value, json};
 
 use crate::tests::{cases, check_case, expected, read_json, recorded, targets, wait_for};
-use crate::{Discovery, Known, Outside, ServiceAccount};
+use crate::{Dependencies, Discovery, ServiceAccount, TargetGroups};
 use mock::{MockApi, Served};
 
 /// What a configuration finds at a server, whatever it says about the server itself.
-fn start(sd_config: &Value, server: &str, outside: &Outside) -> Discovery {
+fn start(sd_config: &Value, server: &str, dependencies: &Dependencies) -> Discovery {
     let yaml = format!("scrape_configs: [{{job_name: j, kubernetes_sd_configs: [{sd_config}]}}]");
     let mut parsed = config::parse(&yaml, "/", &Defaults::default(), &|_| None).unwrap();
     let mut mechanisms = parsed.scrape_configs.remove(0).service_discoveries;
     let ServiceDiscovery::Kubernetes(kubernetes) = &mut mechanisms[0] else { panic!("{mechanisms:?}") };
     let http_client = Box::new(HttpClientConfig::parse("{}", "").unwrap());
     kubernetes.access = KubernetesAccess::Server { url: server.to_owned(), http_client };
-    Discovery::start(&mechanisms, outside, None).unwrap()
+    Discovery::start(&mechanisms, dependencies, None).unwrap()
 }
 
-fn addresses(known: &Known) -> Vec<String> {
+fn addresses(known: &TargetGroups) -> Vec<String> {
     targets(known).iter().map(|target| target.get("__address__").unwrap().to_owned()).collect()
 }
 
@@ -50,14 +50,14 @@ fn two_pods() -> Served {
 #[tokio::test]
 async fn targets_outlive_the_api_server_and_follow_it_when_it_is_back() {
     let mut api = MockApi::start(two_pods()).await;
-    let outside = Outside::default();
-    let discovery = start(&json!({"role": "pod"}), &api.url(), &outside);
+    let dependencies = Dependencies::default();
+    let discovery = start(&json!({"role": "pod"}), &api.url(), &dependencies);
     let mut known = discovery.known();
     wait_for(&mut known, "at first", |known| known.is_complete).await;
     assert_eq!(addresses(&known.borrow_and_update()), ["10.0.0.1:80", "10.0.0.2:80"]);
 
     api.stop().await;
-    while outside.metrics.kubernetes_failures.get() < 3 {
+    while dependencies.metrics.kubernetes_failures.get() < 3 {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     assert!(!known.has_changed().unwrap());
@@ -72,7 +72,7 @@ async fn targets_outlive_the_api_server_and_follow_it_when_it_is_back() {
 #[tokio::test]
 async fn a_forgotten_version_is_listed_again() {
     let mut api = MockApi::start(two_pods()).await;
-    let discovery = start(&json!({"role": "pod"}), &api.url(), &Outside::default());
+    let discovery = start(&json!({"role": "pod"}), &api.url(), &Dependencies::default());
     let mut known = discovery.known();
     wait_for(&mut known, "at first", |known| addresses(known).len() == 2).await;
     api.stop().await;
@@ -86,15 +86,15 @@ async fn a_forgotten_version_is_listed_again() {
 #[tokio::test]
 async fn targets_outlive_revoked_rights() {
     let mut api = MockApi::start(two_pods()).await;
-    let outside = Outside::default();
-    let discovery = start(&json!({"role": "pod"}), &api.url(), &outside);
+    let dependencies = Dependencies::default();
+    let discovery = start(&json!({"role": "pod"}), &api.url(), &dependencies);
     let mut known = discovery.known();
     wait_for(&mut known, "at first", |known| addresses(known).len() == 2).await;
     api.stop().await;
     api.change(|served| served.forbidden.push("pods".to_owned()));
     api.resume().await;
-    let failures = outside.metrics.kubernetes_failures.get();
-    while outside.metrics.kubernetes_failures.get() < failures + 3 {
+    let failures = dependencies.metrics.kubernetes_failures.get();
+    while dependencies.metrics.kubernetes_failures.get() < failures + 3 {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     assert_eq!(addresses(&known.borrow_and_update()).len(), 2);
@@ -106,14 +106,15 @@ async fn targets_outlive_revoked_rights() {
 #[tokio::test]
 async fn jobs_share_lists_and_watches() {
     let api = MockApi::start(two_pods()).await;
-    let outside = Outside::default();
-    let discoveries: Vec<Discovery> = (0..5).map(|_| start(&json!({"role": "pod"}), &api.url(), &outside)).collect();
+    let dependencies = Dependencies::default();
+    let discoveries: Vec<Discovery> =
+        (0..5).map(|_| start(&json!({"role": "pod"}), &api.url(), &dependencies)).collect();
     for discovery in &discoveries {
         wait_for(&mut discovery.known(), "each", |known| addresses(known).len() == 2).await;
     }
     assert_eq!(api.lists("/api/v1/pods"), 1);
     // A later job, as after a reload, finds everything at once.
-    let later = start(&json!({"role": "pod"}), &api.url(), &outside);
+    let later = start(&json!({"role": "pod"}), &api.url(), &dependencies);
     wait_for(&mut later.known(), "a later one", |known| addresses(known).len() == 2).await;
     assert_eq!(api.lists("/api/v1/pods"), 1);
 }
@@ -121,10 +122,10 @@ async fn jobs_share_lists_and_watches() {
 #[tokio::test]
 async fn what_an_earlier_discovery_found_stays_until_the_server_says_otherwise() {
     let mut api = MockApi::start(two_pods()).await;
-    let first = start(&json!({"role": "pod"}), &api.url(), &Outside::default());
+    let first = start(&json!({"role": "pod"}), &api.url(), &Dependencies::default());
     wait_for(&mut first.known(), "at first", |known| addresses(known).len() == 2).await;
     api.stop().await;
-    let second = Discovery::start(first.mechanisms(), &Outside::default(), Some(&first)).unwrap();
+    let second = Discovery::start(first.mechanisms(), &Dependencies::default(), Some(&first)).unwrap();
     drop(first);
     let mut known = second.known();
     assert_eq!(addresses(&known.borrow()).len(), 2);
@@ -158,8 +159,8 @@ async fn the_targets_are_those_of_prometheus() {
         };
         let forbidden = refused.map(resource).collect();
         api.change(|served| served.forbidden = forbidden);
-        let outside = Outside { service_account: service_account.clone(), ..Outside::default() };
-        let discovery = start(&case["sd_config"], &api.url(), &outside);
+        let dependencies = Dependencies { service_account: service_account.clone(), ..Dependencies::default() };
+        let discovery = start(&case["sd_config"], &api.url(), &dependencies);
         check_case(&discovery, &case, &name).await;
     }
 }
@@ -169,12 +170,12 @@ async fn changes_show_as_in_prometheus() {
     let Some(folder) = recorded("kubernetes") else { return };
     let changes = read_json(&folder.join("changes/changes.json"));
     let api = MockApi::start(objects_in(&folder.join("changes/objects"))).await;
-    let outside = Outside::default();
+    let dependencies = Dependencies::default();
     let configs = changes["sd_configs"].as_object().unwrap();
     let mut all: Vec<_> = configs
         .iter()
         .map(|(name, config)| {
-            let discovery = start(config, &api.url(), &outside);
+            let discovery = start(config, &api.url(), &dependencies);
             (name, (discovery.known(), discovery), expected(&changes["before"][name]))
         })
         .collect();

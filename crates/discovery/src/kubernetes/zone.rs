@@ -10,7 +10,7 @@ use tracing::warn;
 use super::api::{Api, ApiError, Kind, Selection, Verb};
 use super::objects::Metadata;
 use super::watch::RETRY_DELAY_MIN;
-use crate::Outside;
+use crate::Dependencies;
 
 /// The label that cloud providers and administrators set.
 const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
@@ -49,12 +49,12 @@ struct Node {
 }
 
 /// The zone of a node of the Kubernetes cluster in which the process runs. To be called within a Tokio runtime.
-pub async fn zone_of_node(node: &str, outside: &Outside) -> Result<String, ZoneError> {
-    zone_of(KubernetesAccess::ServiceAccount, node, outside).await.map_err(ZoneError)
+pub async fn zone_of_node(node: &str, dependencies: &Dependencies) -> Result<String, ZoneError> {
+    zone_of(KubernetesAccess::ServiceAccount, node, dependencies).await.map_err(ZoneError)
 }
 
-async fn zone_of(access: KubernetesAccess, node: &str, outside: &Outside) -> Result<String, Problem> {
-    let api = Api::new(access, outside.identity()).map_err(ApiError::from)?;
+async fn zone_of(access: KubernetesAccess, node: &str, dependencies: &Dependencies) -> Result<String, Problem> {
+    let api = Api::new(access, dependencies.identity()).map_err(ApiError::from)?;
     let (until, mut is_logged) = (Instant::now() + RETRY_FOR, false);
     loop {
         match ask(&api, node).await {
@@ -100,7 +100,7 @@ mod tests {
         let zone = async |node: &str| {
             let http_client = Box::new(HttpClientConfig::parse("{}", "").unwrap());
             let access = KubernetesAccess::Server { url: api.url(), http_client };
-            zone_of(access, node, &Outside::default()).await.map_err(|error| error.to_string())
+            zone_of(access, node, &Dependencies::default()).await.map_err(|error| error.to_string())
         };
         assert_eq!(zone("b").await, Ok("z2".to_owned()));
         assert!(zone("c").await.unwrap_err().contains("\"c\" has no label topology.kubernetes.io/zone"));

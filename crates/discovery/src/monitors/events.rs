@@ -1,8 +1,8 @@
 //! Events on monitoring objects, which `kubectl describe` shows.
 
+use aws_lc_rs::digest::{SHA256, digest};
 use config::KubernetesSelector;
 use model::TimestampMs;
-use aws_lc_rs::digest::{SHA256, digest};
 use serde_json::{Value, json};
 
 use super::Monitors;

@@ -12,8 +12,8 @@ use serde_json::{Value, json};
 use tokio::sync::watch;
 
 use super::settings::{Asset, Assets};
-use super::{KINDS, MonitoringObject, Monitors, Refusal, Wanted, wanted};
-use crate::Outside;
+use super::{Contribution, KINDS, MonitoringObject, Monitors, Refusal, wanted};
+use crate::Dependencies;
 use crate::kubernetes::tests::mock::{MockApi, Served};
 use crate::kubernetes::{Body, Kind, Objects, decode};
 use crate::tests::recorded;
@@ -78,7 +78,7 @@ fn jobs_are_those_of_the_operator() {
             assert!(made.unwrap_err().to_string().contains("scrapeClass"));
             continue;
         }
-        let Ok(Wanted::Jobs(yaml)) = made else { panic!("{path:?}: {made:?}") };
+        let Ok(Contribution::Jobs(yaml)) = made else { panic!("{path:?}: {made:?}") };
         let name = path.file_name().unwrap();
         let operator = std::fs::read_to_string(folder.join("scrape_configs").join(name)).unwrap();
         let (made, operator) = (parsed(yaml.reveal()), expected(&operator, &secret.unwrap_or_default()));
@@ -91,9 +91,13 @@ fn jobs_are_those_of_the_operator() {
     assert!(compared > 20, "{compared}");
 }
 
-type Known = Option<Arc<Vec<MonitoringObject>>>;
+type CurrentObjects = Option<Arc<Vec<MonitoringObject>>>;
 
-async fn wait_for(known: &mut watch::Receiver<Known>, what: &str, is_right: impl Fn(&[MonitoringObject]) -> bool) {
+async fn wait_for(
+    known: &mut watch::Receiver<CurrentObjects>,
+    what: &str,
+    is_right: impl Fn(&[MonitoringObject]) -> bool,
+) {
     let right = known.wait_for(|known| known.as_ref().is_some_and(|known| is_right(known)));
     let is_over = tokio::time::timeout(Duration::from_secs(30), right).await.is_err();
     assert!(!is_over, "{what}: {:?}", known.borrow());
@@ -117,11 +121,10 @@ async fn objects_and_their_secrets_are_followed() {
     let api = MockApi::start(Served { objects, forbidden, ..Served::default() }).await;
     let http_client = Box::new(HttpClientConfig::parse("{}", "").unwrap());
     let access = KubernetesAccess::Server { url: api.url(), http_client };
-    let monitors = Monitors::start(access, &Outside::default()).unwrap();
+    let monitors = Monitors::start(access, &Dependencies::default()).unwrap();
     let mut known = monitors.objects();
     let lacks = |reason: &'static str| {
-        let is_reason =
-            move |object: &MonitoringObject| matches!(&object.wants, Wanted::Nothing(why) if why.contains(reason));
+        let is_reason = move |object: &MonitoringObject| matches!(&object.wants, Contribution::Nothing(why) if why.contains(reason));
         move |known: &[MonitoringObject]| known.len() == 2 && is_reason(&known[1])
     };
     wait_for(&mut known, "without the right", lacks("right to list and watch \"secrets\"")).await;
@@ -130,7 +133,7 @@ async fn objects_and_their_secrets_are_followed() {
     let now = known.borrow_and_update().clone().unwrap();
     let names: BTreeSet<&str> = now.iter().map(|object| object.name.as_str()).collect();
     assert_eq!(names, BTreeSet::from(["PrometheusRule shop/web", "ServiceMonitor shop/web"]));
-    let Wanted::Rules(groups) = &now[0].wants else { panic!("{now:?}") };
+    let Contribution::Rules(groups) = &now[0].wants else { panic!("{now:?}") };
     let expected = json!({"groups": [{"name": "a", "rules": [{"record": "b", "expr": 1}]}]});
     assert_eq!(serde_json::from_str::<Value>(groups).unwrap(), expected);
 
@@ -141,7 +144,7 @@ async fn objects_and_their_secrets_are_followed() {
     for token in ["first", "second"] {
         api.send([json!({"type": "ADDED", "object": secret(token)})]);
         wait_for(&mut known, token, |known| {
-            matches!(&known[1].wants, Wanted::Jobs(jobs) if jobs.reveal().contains(&format!("\"bearer_token\":\"{token}\"")))
+            matches!(&known[1].wants, Contribution::Jobs(jobs) if jobs.reveal().contains(&format!("\"bearer_token\":\"{token}\"")))
         })
         .await;
     }
@@ -155,7 +158,7 @@ async fn a_refused_object_gets_one_event_with_the_reason() {
     let api = MockApi::start(Served { objects, ..Served::default() }).await;
     let http_client = Box::new(HttpClientConfig::parse("{}", "").unwrap());
     let access = KubernetesAccess::Server { url: api.url(), http_client };
-    let monitors = Monitors::start(access, &Outside::default()).unwrap();
+    let monitors = Monitors::start(access, &Dependencies::default()).unwrap();
     wait_for(&mut monitors.objects(), "the object", |known| known.len() == 1).await;
     let refused = |reason: &str| {
         let refusal = |name: &str| Refusal { object: format!("ServiceMonitor shop/{name}"), reason: reason.to_owned() };

@@ -4,13 +4,13 @@ use std::hash::Hash;
 
 use hashbrown::HashTable;
 
-use super::{Kind, NONE, Remembered, ScrapeCache, index, number};
+use super::{CachedLine, Kind, NONE, ScrapeCache, index, number};
 
 impl<T: Hash + Eq> ScrapeCache<T> {
     /// Compacts slots and texts, in the order of the page as far as it is known.
     #[cold]
     pub(super) fn compact(&mut self) {
-        let mut old: Vec<Option<Remembered<T>>> = std::mem::take(&mut self.slots).into_iter().map(Some).collect();
+        let mut old: Vec<Option<CachedLine<T>>> = std::mem::take(&mut self.slots).into_iter().map(Some).collect();
         let mut order = Vec::with_capacity(old.len() - self.free.len());
         let mut take = |at: u32| {
             let slot = old.get_mut(index(at))?.take()?;
@@ -32,7 +32,7 @@ impl<T: Hash + Eq> ScrapeCache<T> {
     }
 
     /// Replaces all slots by `order`. The first `in_chain` follow each other.
-    fn rebuild(&mut self, mut order: Vec<Remembered<T>>, in_chain: usize) {
+    fn rebuild(&mut self, mut order: Vec<CachedLine<T>>, in_chain: usize) {
         let mut arena = Vec::with_capacity(self.arena.len() - self.freed_bytes);
         self.index.clear();
         self.first = if in_chain > 0 { 0 } else { NONE };

@@ -4,7 +4,7 @@ use super::*;
 use crate::{Entry, Format, LabelsScratch, Parser};
 use proptest::prelude::*;
 
-fn page(page: Page, escaping: Escaping) -> String {
+fn page(page: ResponseFormat, escaping: Escaping) -> String {
     let mut e = Encoder::new(page, escaping);
     let at = Some(TimestampMs(1_520_879_607_789));
     let family = |name, metric_type, help, unit| Family { name, metric_type, help, unit };
@@ -77,15 +77,15 @@ h_seconds_count{a="b"} 1000000
 
 #[test]
 fn pages_equal_those_of_expfmt() {
-    assert_eq!(page(Page::Text, Escaping::AllowUtf8), TEXT);
-    assert_eq!(page(Page::OpenMetrics1_0_0, Escaping::AllowUtf8), OPENMETRICS);
+    assert_eq!(page(ResponseFormat::Text, Escaping::AllowUtf8), TEXT);
+    assert_eq!(page(ResponseFormat::OpenMetrics1_0_0, Escaping::AllowUtf8), OPENMETRICS);
     let underscores = |text: &str| {
         text.replace("# TYPE \"my.name\"", "# TYPE my_name")
             .replace("{\"my.name\"}", "my_name")
             .replace("{\"my.name\",\"l.b\"=", "my_name{l_b=")
     };
-    assert_eq!(page(Page::Text, Escaping::Underscores), underscores(TEXT));
-    assert_eq!(page(Page::OpenMetrics0_0_1, Escaping::Underscores), underscores(OPENMETRICS));
+    assert_eq!(page(ResponseFormat::Text, Escaping::Underscores), underscores(TEXT));
+    assert_eq!(page(ResponseFormat::OpenMetrics0_0_1, Escaping::Underscores), underscores(OPENMETRICS));
 }
 
 #[test]
@@ -119,8 +119,8 @@ fn missing_types_become_the_nearest_one() {
         (MetricType::GaugeHistogram, "histogram", "gaugehistogram"),
         (MetricType::Summary, "summary", "summary"),
     ] {
-        assert_eq!(written(Page::Text, metric_type), format!("# TYPE x {text}\n"));
-        assert_eq!(written(Page::OpenMetrics1_0_0, metric_type), format!("# TYPE x {openmetrics}\n# EOF\n"));
+        assert_eq!(written(ResponseFormat::Text, metric_type), format!("# TYPE x {text}\n"));
+        assert_eq!(written(ResponseFormat::OpenMetrics1_0_0, metric_type), format!("# TYPE x {openmetrics}\n# EOF\n"));
     }
 }
 
@@ -155,7 +155,7 @@ fn any_written() -> impl Strategy<Value = Written> {
 proptest! {
     #[test]
     fn written_pages_parse_to_the_same_content(samples in proptest::collection::vec(any_written(), 0..6), help in "[^\\p{C}]{0,9}[\\\\\"\nn]{0,3}") {
-        for (page, format) in [(Page::Text, Format::Text), (Page::OpenMetrics1_0_0, Format::OpenMetrics)] {
+        for (page, format) in [(ResponseFormat::Text, Format::Text), (ResponseFormat::OpenMetrics1_0_0, Format::OpenMetrics)] {
             let mut e = Encoder::new(page, Escaping::AllowUtf8);
             for s in &samples {
                 e.family(&Family { name: &s.name, metric_type: MetricType::Gauge, help: Some(&help), unit: None });

@@ -7,7 +7,7 @@ use proto::Channel;
 use proto::v1::scraper_client::ScraperClient;
 use relabel::Rule;
 use role_api::{Answer, ScrapingNode, Unanswered};
-use target_status::{Question, ReadError, TargetMetadata, TargetsSnapshot, Wanted, read};
+use target_status::{Question, ReadError, TargetFilter, TargetMetadata, TargetsSnapshot, read};
 
 use super::Link;
 use crate::MESSAGE_BYTES_MAX;
@@ -38,7 +38,7 @@ impl RemoteScraper {
 }
 
 impl ScrapingNode for RemoteScraper {
-    fn targets(&self, wanted: Wanted) -> Answer<TargetsSnapshot> {
+    fn targets(&self, wanted: TargetFilter) -> Answer<TargetsSnapshot> {
         self.ask(Question::Targets(wanted), read::targets)
     }
 

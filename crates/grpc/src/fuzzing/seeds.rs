@@ -20,7 +20,7 @@ use storage::{
     Chunk, ChunkEncoding, LabelQuery, SelectError, SelectRequest, Series, Shard, WantedLabels, WantedSamples,
 };
 
-use crate::page::{messages, series_messages};
+use crate::message_stream::{messages, series_messages};
 use crate::record::{PushResponse, encode};
 
 /// A message with its name.

@@ -17,8 +17,8 @@ use tonic::{Request, Response, Status};
 
 use super::{Gate, OVERHEAD_BYTES, Own, ReplyStream, deadline, reply, within};
 use crate::MESSAGE_BYTES_MAX;
-use crate::entries::{EntryName, Known};
-use crate::page::{messages, series_messages};
+use crate::entries::{EntryName, ReceivedEntries};
+use crate::message_stream::{messages, series_messages};
 use crate::record::{PushResponse, ReadReplies, encode, split_large};
 
 /// Maximum length of all batches that the member is processing. Further pushes are rejected as overload.
@@ -31,7 +31,7 @@ const VALUES_PER_ITEM: usize = 100;
 pub struct IngesterService {
     gate: Gate,
     member: Arc<dyn Member>,
-    known: Known,
+    known: ReceivedEntries,
     push_bytes: Semaphore,
     refused: RefusedBatches,
 }
@@ -61,7 +61,7 @@ impl IngesterService {
         IngesterServer::new(IngesterService {
             gate: Gate::new(own),
             member,
-            known: Known::new(map),
+            known: ReceivedEntries::new(map),
             push_bytes,
             refused,
         })

@@ -9,7 +9,7 @@ use tonic::{Request, Response, Status};
 
 use super::{Gate, Own, ReplyStream, pieces};
 use crate::MESSAGE_BYTES_MAX;
-use crate::page::messages;
+use crate::message_stream::messages;
 use crate::record::encode;
 
 /// Serves an [`EvaluatingNode`].

@@ -12,7 +12,7 @@ use tonic::{Request, Response, Status};
 
 use super::{Gate, Own, ReplyStream, pieces};
 use crate::MESSAGE_BYTES_MAX;
-use crate::page::messages;
+use crate::message_stream::messages;
 
 /// Serves a [`ScrapingNode`].
 pub struct ScraperService {
@@ -66,7 +66,7 @@ async fn write_json<T: Send + 'static>(value: T, json: fn(&T) -> String) -> Resu
 mod tests {
     use relabel::Rule;
     use role_api::Answer;
-    use target_status::{TargetMetadata, TargetsSnapshot, Wanted};
+    use target_status::{TargetFilter, TargetMetadata, TargetsSnapshot};
 
     use super::*;
 
@@ -78,7 +78,7 @@ mod tests {
     }
 
     impl ScrapingNode for NoTargets {
-        fn targets(&self, _: Wanted) -> Answer<TargetsSnapshot> {
+        fn targets(&self, _: TargetFilter) -> Answer<TargetsSnapshot> {
             ready(TargetsSnapshot { dropped_counts: [("p".to_owned(), 0)].into(), ..TargetsSnapshot::default() })
         }
 

@@ -12,7 +12,7 @@ use tonic::{Request, Response, Status};
 
 use super::{Gate, Own, ReplyStream};
 use crate::MESSAGE_BYTES_MAX;
-use crate::page::{messages, series_messages};
+use crate::message_stream::{messages, series_messages};
 
 /// Serves a [`Store`].
 pub struct StoreService {

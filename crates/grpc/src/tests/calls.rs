@@ -9,7 +9,7 @@ use model::{ExemplarSeries, SeriesId, TimestampMs};
 use replication::replica::{ListReply, NotNow, PushReply, ReadReply, SealReply};
 use role_api::{FetchRequest, Member, ScrapingNode, ScrapingNodes as _, Store, Stores as _, Unanswered};
 use storage::SelectError;
-use target_status::{ActiveTarget, TargetsSnapshot, Wanted};
+use target_status::{ActiveTarget, TargetFilter, TargetsSnapshot};
 
 use super::support::{
     Fake, TestCluster, TestNode, batch, cardinality, comparable, connections, exemplars, group_of_a, held,
@@ -175,7 +175,7 @@ async fn remote_stores_and_scrapers_answer_like_local_ones() {
     map_sender.send_replace(cluster.map());
     let scrapers = found.scrapers();
     let [(_, scraper)] = &scrapers[..] else { panic!("one scraper") };
-    let wanted = Wanted { scrape_pool: "a b".into(), active: true, dropped: false };
+    let wanted = TargetFilter { scrape_pool: "a b".into(), active: true, dropped: false };
     assert_eq!(scraper.targets(wanted.clone()).await.unwrap(), fake.targets);
     assert_eq!(*fake.requests.lock().last().unwrap(), format!("targets {wanted:?}"));
     assert_eq!(scraper.scrape_pools().await.unwrap(), ["a", "b"]);

@@ -17,7 +17,7 @@ use super::support::{
     batch, comparable, exemplars, group_of_a, held, label_request, metadata, replica, select_request, series,
 };
 use crate::fuzzing::{fuzz_answers, fuzz_pages, fuzz_questions};
-use crate::page::{Message, SeriesPages, SeriesReader, messages, read, series_messages};
+use crate::message_stream::{Message, SeriesMessages, SeriesReader, messages, read, series_messages};
 use crate::record::{PushResponse, encode};
 
 /// Collects a stream that is always ready.
@@ -97,8 +97,8 @@ fn lists_longer_than_the_message_fail_without_allocation() {
     assert!(crate::record::decode::<PushResponse>(&bytes).is_err());
 }
 
-fn pages_of(series: SeriesBatch) -> SeriesPages {
-    SeriesPages::new(series, 0, Arc::new(WantedLabels::All))
+fn pages_of(series: SeriesBatch) -> SeriesMessages {
+    SeriesMessages::new(series, 0, Arc::new(WantedLabels::All))
 }
 
 /// Joins the series of several pages.
@@ -118,7 +118,7 @@ fn later_series_have_only_the_requested_labels() {
     let names = all[..1].to_vec();
     for before in 0..4 {
         let wanted = Arc::new(WantedLabels::Named { names: names.clone(), whole: 2 });
-        let pages: Vec<Bytes> = SeriesPages::new(given.clone(), before, wanted).collect();
+        let pages: Vec<Bytes> = SeriesMessages::new(given.clone(), before, wanted).collect();
         for (at, (read, given)) in read_pages(&pages).iter().zip(&given).enumerate() {
             let expected = if before + at < 2 { given.labels.clone() } else { given.labels.only(&names) };
             assert_eq!((read.id, &read.labels, &read.chunks), (given.id, &expected, &given.chunks));

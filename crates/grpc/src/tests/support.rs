@@ -33,7 +33,7 @@ use server::{Limits as ServerLimits, Server};
 use storage::{
     Chunk, ChunkEncoding, SelectError, SelectRequest, Series, SeriesBatch, Shard, WantedLabels, WantedSamples,
 };
-use target_status::{TargetMetadata, TargetsSnapshot, Wanted};
+use target_status::{TargetFilter, TargetMetadata, TargetsSnapshot};
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
 use tonic::service::Routes;
@@ -391,7 +391,7 @@ impl Store for Fake {
 }
 
 impl ScrapingNode for Fake {
-    fn targets(&self, wanted: Wanted) -> Answer<TargetsSnapshot> {
+    fn targets(&self, wanted: TargetFilter) -> Answer<TargetsSnapshot> {
         self.answer(format!("targets {wanted:?}"), self.targets.clone())
     }
 

@@ -13,7 +13,7 @@ use harness::conformance;
 use model::{DurationMs, FloatHistogram, Histogram, SampleValue, TimestampMs, date};
 use promql::{SequenceValue, parse_series_desc};
 use remote_write_queue::Response;
-use remote_write_sender::{Dependencies, Forwarder, ForwarderMetrics, Options};
+use remote_write_sender::{Dependencies, Options, Sender, SenderMetrics};
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
@@ -142,7 +142,7 @@ struct Process {
     log: Arc<FakeLog>,
     store: Arc<Store>,
     options: Options,
-    metrics: ForwarderMetrics,
+    metrics: SenderMetrics,
 }
 
 impl Process {
@@ -150,8 +150,8 @@ impl Process {
         START + DurationMs(i64::try_from(self.began.elapsed().as_millis()).unwrap())
     }
 
-    fn start(&mut self, config: &Config) -> Forwarder {
-        self.metrics = ForwarderMetrics::default();
+    fn start(&mut self, config: &Config) -> Sender {
+        self.metrics = SenderMetrics::default();
         let began = self.began;
         let parts = Dependencies {
             log: self.log.clone(),
@@ -161,9 +161,9 @@ impl Process {
             folder: "/data".into(),
             metrics: self.metrics.clone(),
         };
-        let forwarder = Forwarder::open(self.options, parts);
-        assert_eq!(forwarder.apply(config).len(), 0);
-        forwarder
+        let sender = Sender::open(self.options, parts);
+        assert_eq!(sender.apply(config).len(), 0);
+        sender
     }
 
     /// The counters of samples, by their name without the common prefix, with the label `reason`.
@@ -241,10 +241,10 @@ async fn run(case: &Value) -> Result<(), String> {
         log: Arc::new(FakeLog::new()),
         store: Arc::new(Store::new(answers)),
         options: Options { flush_deadline, ..Options::default() },
-        metrics: ForwarderMetrics::default(),
+        metrics: SenderMetrics::default(),
     };
     let mut config = parse(case["config"].as_str().unwrap());
-    let mut forwarder = Some(process.start(&config));
+    let mut sender = Some(process.start(&config));
     sleep(Duration::from_millis(500)).await;
     let (mut writes, mut first_write) = (Vec::new(), None);
     for step in case["steps"].as_array().unwrap() {
@@ -260,17 +260,17 @@ async fn run(case: &Value) -> Result<(), String> {
             None => {}
             Some("stop") => {
                 let started = Instant::now();
-                forwarder.take().unwrap().stop().await;
+                sender.take().unwrap().stop().await;
                 let took = started.elapsed().as_secs_f64();
                 if let Some(most) = case["stop_takes_s"][1].as_f64().filter(|most| took > *most) {
                     return Err(format!("the stop took {took} s, not {most}"));
                 }
             }
-            Some("kill") => drop(forwarder.take()),
-            Some("start") => forwarder = Some(process.start(&config)),
+            Some("kill") => drop(sender.take()),
+            Some("start") => sender = Some(process.start(&config)),
             Some("reload") => {
                 config = parse(step["config"].as_str().unwrap());
-                forwarder.as_ref().unwrap().apply(&config);
+                sender.as_ref().unwrap().apply(&config);
             }
             Some("close_receiver") => process.store.is_open.store(false, Ordering::Relaxed),
             Some("open_receiver") => process.store.is_open.store(true, Ordering::Relaxed),

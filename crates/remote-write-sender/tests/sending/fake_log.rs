@@ -7,9 +7,10 @@ use batch::{Batch, Column};
 use futures::FutureExt;
 use model::{Labels, Metadata, SampleValue, SeriesId, TenantId, TimestampMs};
 use remote_write_sender::{Batches, SampleLog};
+use storage::{Appender, SampleSource};
 use tokio::sync::watch;
 use writer::testing::{ACCEPTED, replying};
-use writer::{Limits, SampleSink, SampleSource, Writer};
+use writer::{Limits, Writer};
 
 /// A series with its samples.
 pub(crate) type Series = (Labels, Vec<(i64, SampleValue)>);
@@ -17,13 +18,13 @@ pub(crate) type Series = (Labels, Vec<(i64, SampleValue)>);
 struct Samples<'a>(&'a [Series]);
 
 impl SampleSource for Samples<'_> {
-    fn walk(&self, sink: &mut SampleSink<'_>) -> Result<(), String> {
+    fn walk(&self, appender: &mut impl Appender) -> Result<(), String> {
         for (labels, samples) in self.0 {
-            let Some(id) = sink.series(labels, samples.len() as u64) else { continue };
+            let Some(id) = appender.series(labels, samples.len() as u64) else { continue };
             for (timestamp, value) in samples {
                 match value {
-                    SampleValue::Float(value) => sink.sample(id, *timestamp, *value),
-                    histogram => sink.histogram(id, *timestamp, histogram.clone()),
+                    SampleValue::Float(value) => appender.sample(id, *timestamp, *value),
+                    histogram => appender.histogram(id, *timestamp, histogram.clone()),
                 }
             }
         }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use disk::{Disk, SimDisk};
 use model::{Labels, Metadata, SampleValue, TimestampMs};
-use remote_write_sender::{Dependencies, Forwarder, ForwarderMetrics, Options};
+use remote_write_sender::{Dependencies, Options, Sender, SenderMetrics};
 use tokio::time::{Instant, sleep};
 
 use crate::fake_log::FakeLog;
@@ -35,7 +35,7 @@ impl Process {
         TimestampMs(START + i64::try_from(self.began.elapsed().as_millis()).unwrap())
     }
 
-    fn start(&self, remote_write: &str) -> Forwarder {
+    fn start(&self, remote_write: &str) -> Sender {
         let began = self.began;
         let now = move || TimestampMs(START + i64::try_from(began.elapsed().as_millis()).unwrap());
         let parts = Dependencies {
@@ -44,11 +44,11 @@ impl Process {
             clock: Arc::new(now),
             disk: Arc::new(self.disk.clone()),
             folder: "/data".into(),
-            metrics: ForwarderMetrics::default(),
+            metrics: SenderMetrics::default(),
         };
-        let forwarder = Forwarder::open(self.options, parts);
-        apply(&forwarder, remote_write);
-        forwarder
+        let sender = Sender::open(self.options, parts);
+        apply(&sender, remote_write);
+        sender
     }
 
     /// Writes a sample `name` = `value`.
@@ -63,10 +63,10 @@ impl Process {
     }
 }
 
-fn apply(forwarder: &Forwarder, remote_write: &str) {
+fn apply(sender: &Sender, remote_write: &str) {
     let text = format!("remote_write: [{remote_write}]");
     let config = config::parse(&text, "", &config::Defaults::default(), &|_| None).unwrap();
-    assert_eq!(forwarder.apply(&config).len(), 0);
+    assert_eq!(sender.apply(&config).len(), 0);
 }
 
 const ENTRY: &str = "{url: 'http://store', queue_config: {batch_send_deadline: 100ms}}";
@@ -79,75 +79,75 @@ async fn seconds(seconds: u64) {
 async fn what_was_not_delivered_is_sent_after_a_restart() {
     let process = Process::new(FakeLog::new());
     process.write("a", 0);
-    let forwarder = process.start(ENTRY);
+    let sender = process.start(ENTRY);
     process.write("a", 1);
     seconds(5).await;
     assert_eq!(process.store.values(), ["1"], "samples from before the entry was added are not sent");
     process.reachable(false);
     process.write("a", 2);
     seconds(5).await;
-    forwarder.stop().await;
+    sender.stop().await;
     process.write("a", 3);
     // This time the process is killed.
-    let forwarder = process.start(ENTRY);
+    let sender = process.start(ENTRY);
     process.write("a", 4);
     seconds(5).await;
-    drop(forwarder);
+    drop(sender);
     process.reachable(true);
-    let forwarder = process.start(ENTRY);
+    let sender = process.start(ENTRY);
     seconds(10).await;
     assert_eq!(process.store.values(), ["1", "2", "3", "4"]);
-    forwarder.stop().await;
-    let forwarder = process.start(ENTRY);
+    sender.stop().await;
+    let sender = process.start(ENTRY);
     process.write("a", 5);
     seconds(10).await;
     assert_eq!(process.store.values(), ["1", "2", "3", "4", "5"], "nothing is sent twice");
-    forwarder.stop().await;
+    sender.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_entry_that_was_just_added_survives_a_kill() {
     let process = Process::new(FakeLog::new());
     process.reachable(false);
-    let forwarder = process.start(ENTRY);
+    let sender = process.start(ENTRY);
     process.write("a", 1);
-    drop(forwarder);
+    drop(sender);
     process.reachable(true);
-    let forwarder = process.start(ENTRY);
+    let sender = process.start(ENTRY);
     seconds(5).await;
     assert_eq!(process.store.values(), ["1"]);
-    forwarder.stop().await;
+    sender.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_reload_loses_nothing_and_a_removed_entry_releases_the_log() {
     let process = Process::new(FakeLog::new());
-    let forwarder = process.start("{url: 'http://store', name: x, queue_config: {batch_send_deadline: 100ms}}");
+    let sender = process.start("{url: 'http://store', name: x, queue_config: {batch_send_deadline: 100ms}}");
     process.reachable(false);
     process.write("a", 1);
     seconds(5).await;
     assert_eq!(process.log.held_from(), Some(1));
-    apply(&forwarder, "{url: 'http://moved', name: x, headers: {A: b}}");
+    apply(&sender, "{url: 'http://moved', name: x, headers: {A: b}}");
     process.write("a", 2);
     seconds(5).await;
-    apply(&forwarder, "{url: 'http://moved', name: renamed}");
+    apply(&sender, "{url: 'http://moved', name: renamed}");
     process.write("a", 3);
     seconds(5).await;
     process.reachable(true);
     seconds(20).await;
     assert_eq!(process.store.values(), ["1", "2", "3"]);
     assert_eq!(process.log.held_from(), Some(4));
-    apply(&forwarder, "");
+    apply(&sender, "");
     seconds(5).await;
     assert_eq!(process.log.held_from(), None);
-    forwarder.stop().await;
+    sender.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_store_that_is_away_for_too_long_loses_the_oldest_samples() {
     let mut process = Process::new(FakeLog::new());
     process.options.backlog_bytes_max = 20_000;
-    let forwarder = process.start("{url: 'http://store', queue_config: {capacity: 10, max_samples_per_send: 5}}");
+    let sender = process.start("{url: 'http://store', queue_config: {capacity: 10, max_samples_per_send: 5}}");
     process.reachable(false);
     for value in 0..1000 {
         process.write("a", value);
@@ -160,7 +160,7 @@ async fn a_store_that_is_away_for_too_long_loses_the_oldest_samples() {
     assert!(arrived.is_sorted() && arrived.first() == Some(&0) && arrived.last() == Some(&999), "{arrived:?}");
     let gaps = arrived.array_windows().filter(|[a, b]| a + 1 != *b).count();
     assert!(gaps >= 1 && (200..500).contains(&arrived.len()), "{gaps} gaps, {} samples", arrived.len());
-    forwarder.stop().await;
+    sender.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -168,8 +168,7 @@ async fn metadata_is_sent_at_intervals_until_it_arrives() {
     let mut log = FakeLog::new();
     log.metadata = ["a", "b", "c"].map(|name| (name.to_owned(), Metadata::default())).into();
     let process = Process::new(log);
-    let forwarder =
-        process.start("{url: 'http://store', metadata_config: {send_interval: 10s, max_samples_per_send: 2}}");
+    let sender = process.start("{url: 'http://store', metadata_config: {send_interval: 10s, max_samples_per_send: 2}}");
     process.reachable(false);
     seconds(11).await;
     process.reachable(true);
@@ -177,5 +176,5 @@ async fn metadata_is_sent_at_intervals_until_it_arrives() {
     let families: Vec<Vec<String>> =
         process.store.seen.lock().unwrap().iter().map(|seen| seen.families.clone()).collect();
     assert_eq!(families, [vec!["a", "b"], vec!["c"], vec!["a", "b"], vec!["c"]]);
-    forwarder.stop().await;
+    sender.stop().await;
 }

@@ -18,11 +18,11 @@ const REMEMBERED_FOR: DurationMs = DurationMs::mins(10);
 pub struct KnownFamilies {
     hasher: RandomState,
     // The lock guards the hashes. It is never held together with another lock, and only for a few lookups.
-    known: Mutex<Known>,
+    known: Mutex<SeenFamilies>,
 }
 
 #[derive(Debug, Default)]
-struct Known {
+struct SeenFamilies {
     since: Option<TimestampMs>,
     hashes: HashSet<u64>,
 }

@@ -2,8 +2,7 @@
 
 use model::{Labels, METRIC_NAME, MetricType, SeriesId, write_label};
 use protowire::{Content, Fields, Malformed};
-use storage::RejectReason;
-use writer::SampleSink;
+use storage::{Appender, RejectReason};
 
 use crate::decode::{EXEMPLAR_LABEL_CHARS_MAX, read_sample};
 
@@ -116,13 +115,13 @@ impl<'a> Series<'a> {
         bytes: &[u8],
         symbols: &Symbols<'a>,
         id: SeriesId,
-        sink: &mut SampleSink<'_>,
+        appender: &mut impl Appender,
     ) -> Result<(), Malformed> {
         let Exemplar { label_refs, at, value } = read_exemplar(bytes)?;
         let mut labels = Vec::new();
         if let Err(why) = resolve(&label_refs, symbols, &mut labels) {
             let why = || format!("parsing exemplar for series {}: {why}", self.in_words());
-            sink.reject(RejectReason::InvalidLabels, 0, why);
+            appender.reject(RejectReason::InvalidLabels, 0, why);
             return Ok(());
         }
         let texts: Option<Vec<(&str, &str)>> = labels
@@ -136,9 +135,9 @@ impl<'a> Series<'a> {
             |texts: &Vec<(&str, &str)>| texts.iter().map(|(n, v)| n.chars().count() + v.chars().count()).sum::<usize>();
         let fits = |texts: &Vec<(&str, &str)>| chars(texts) <= EXEMPLAR_LABEL_CHARS_MAX;
         match texts.filter(fits).and_then(Labels::from_pairs) {
-            Some(labels) => sink.exemplar(id, at, value, &labels),
+            Some(labels) => appender.exemplar(id, at, value, &labels),
             // Prometheus also logs this and stores the rest.
-            None => sink.reject(RejectReason::InvalidExemplar, 0, || {
+            None => appender.reject(RejectReason::InvalidExemplar, 0, || {
                 "labels of an exemplar are too long or invalid".to_owned()
             }),
         }

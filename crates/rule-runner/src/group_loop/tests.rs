@@ -12,7 +12,7 @@ use promql_engine::Value;
 use rules::{LoadOptions, Refused, TimeNs, Write, load};
 use server::Metrics;
 
-use crate::{Alerter, Outside, Saved, Settings, Storage, StorageError};
+use crate::{Dependencies, Runner, Saved, Settings, Storage, StorageError};
 
 /// Answers after a second, and records how many queries were running when each began.
 #[derive(Clone, Default)]
@@ -56,7 +56,7 @@ async fn evaluate(concurrent_rules_max: usize) -> Vec<(String, usize)> {
     let groups = load("r.yml", rules, &LoadOptions::default()).unwrap().groups;
     let storage = SlowStorage::default();
     let began = tokio::time::Instant::now();
-    let outside = Outside {
+    let dependencies = Dependencies {
         storage: Arc::new(storage.clone()),
         send: Box::new(drop),
         log: None,
@@ -64,12 +64,12 @@ async fn evaluate(concurrent_rules_max: usize) -> Vec<(String, usize)> {
         window: Box::new(|| DurationMs::ZERO),
     };
     let settings = Settings { concurrent_rules_max, ..Settings::default() };
-    let alerter = Alerter::new(settings, outside, Saved::default(), &Metrics::default());
-    alerter.apply(groups, DurationMs::ZERO).await;
+    let runner = Runner::new(settings, dependencies, Saved::default(), &Metrics::default());
+    runner.apply(groups, DurationMs::ZERO).await;
     while storage.seen.lock().len() < 4 {
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
-    alerter.stop().await;
+    runner.stop().await;
     storage.seen.lock().clone()
 }
 

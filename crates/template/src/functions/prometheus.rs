@@ -7,10 +7,10 @@ use model::DurationMs;
 
 use super::convert::{self, NoTime};
 use super::{Returned, bytes, escape, text};
+use crate::environment::Sample;
 use crate::execute::Context;
 use crate::float::{self, to_i64};
 use crate::limits::{MAP_DEPTH_MAX, QUERY_WORK};
-use crate::outside::Sample;
 use crate::printf::can_stand_in_backquotes;
 use crate::title;
 use crate::value::{Map, Slice, Type, Value};
@@ -37,7 +37,7 @@ fn samples(args: &[Value], index: usize) -> Slice {
 
 pub(super) fn query(context: &mut Context<'_>, args: &[Value]) -> Returned {
     context.spend(QUERY_WORK)?;
-    let found = (context.outside.query)(&text(args, 0))?;
+    let found = (context.environment.query)(&text(args, 0))?;
     context.spend(found.len())?;
     let samples = found.into_iter().map(|sample| Value::pointer(Value::Sample(Rc::new(sample)))).collect();
     Ok(Value::Slice(Slice::new(Type::Samples, samples)))
@@ -241,15 +241,15 @@ pub(super) fn to_duration(_: &mut Context<'_>, args: &[Value]) -> Returned {
 
 #[expect(clippy::cast_precision_loss, reason = "Go loses the same")]
 pub(super) fn now(context: &mut Context<'_>, _: &[Value]) -> Returned {
-    Ok(Value::Float(context.outside.now.0 as f64 / 1000.0))
+    Ok(Value::Float(context.environment.now.0 as f64 / 1000.0))
 }
 
 pub(super) fn path_prefix(context: &mut Context<'_>, _: &[Value]) -> Returned {
-    Ok(Value::text(context.outside.external_url.path()))
+    Ok(Value::text(context.environment.external_url.path()))
 }
 
 pub(super) fn external_url(context: &mut Context<'_>, _: &[Value]) -> Returned {
-    Ok(Value::text(context.outside.external_url.as_str()))
+    Ok(Value::text(context.environment.external_url.as_str()))
 }
 
 #[expect(clippy::cast_precision_loss, reason = "Go loses the same")]

@@ -10,7 +10,7 @@ use serde_json::Value as Json;
 
 use crate::template::MissingKey;
 use crate::value::{Alert, Map, Slice, Type, Value};
-use crate::{ExternalUrl, LabelMap, Outside, Sample, Template};
+use crate::{Environment, ExternalUrl, LabelMap, Sample, Template};
 
 fn string(json: &Json, key: &str) -> String {
     json[key].as_str().unwrap_or_default().to_owned()
@@ -117,8 +117,8 @@ fn run(case: &Json) -> Result<String, String> {
     let external_url = ExternalUrl::new(&string(case, "external_url"));
     let answer = |expression: &str| query(&case["queries"], expression);
     let now = TimestampMs(case["time_ms"].as_i64().expect("a time"));
-    let outside = Outside { now, external_url: &external_url, query: &answer };
-    template.execute(value(&case["data"]), &outside).map_err(|e| e.to_string())
+    let environment = Environment { now, external_url: &external_url, query: &answer };
+    template.execute(value(&case["data"]), &environment).map_err(|e| e.to_string())
 }
 
 #[test]

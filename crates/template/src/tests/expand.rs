@@ -2,7 +2,7 @@
 
 use model::{Labels, SampleValue, TimestampMs};
 
-use crate::{AlertData, ExternalUrl, Outside, Sample, Template};
+use crate::{AlertData, Environment, ExternalUrl, Sample, Template};
 
 fn labels(pairs: &[(&str, &str)]) -> Labels {
     Labels::from_pairs(pairs.iter().copied()).unwrap()
@@ -23,13 +23,13 @@ fn expand(alert: &str, text: &str) -> String {
         "empty" => Ok(Vec::new()),
         other => Err(format!("cannot query {other}")),
     };
-    let outside = Outside { now: TimestampMs(1_700_000_000_123), external_url: &external_url, query: &query };
+    let environment = Environment { now: TimestampMs(1_700_000_000_123), external_url: &external_url, query: &query };
     let data = AlertData {
         labels: labels(&[("instance", "web-1:9090"), ("job", "api")]).into(),
         external_labels: labels(&[("cluster", "eu")]).into(),
         value: SampleValue::Float(0.25),
     };
-    template.expand(&data, &outside).unwrap_or_else(|e| e.to_string())
+    template.expand(&data, &environment).unwrap_or_else(|e| e.to_string())
 }
 
 fn check(text: &str, expected: &str) {
@@ -105,8 +105,8 @@ fn histograms_have_their_fields() {
     };
     let external_url = ExternalUrl::default();
     let query = |_: &str| Ok(Vec::new());
-    let outside = Outside { now: TimestampMs(0), external_url: &external_url, query: &query };
-    assert_eq!(template.expand(&data, &outside).unwrap(), "3 0 {count:3, sum:1.5}");
+    let environment = Environment { now: TimestampMs(0), external_url: &external_url, query: &query };
+    assert_eq!(template.expand(&data, &environment).unwrap(), "3 0 {count:3, sum:1.5}");
 }
 
 #[test]

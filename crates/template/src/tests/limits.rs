@@ -2,19 +2,19 @@
 
 use model::{Labels, SampleValue, TimestampMs};
 
-use crate::{AlertData, ExternalUrl, Outside, Template};
+use crate::{AlertData, Environment, ExternalUrl, Template};
 
 fn expand(text: &str) -> Result<String, String> {
     let template = Template::of_alert("A", text).map_err(|e| e.to_string())?;
     let external_url = ExternalUrl::default();
     let query = |_: &str| Ok(Vec::new());
-    let outside = Outside { now: TimestampMs(0), external_url: &external_url, query: &query };
+    let environment = Environment { now: TimestampMs(0), external_url: &external_url, query: &query };
     let data = AlertData {
         labels: Labels::empty().into(),
         external_labels: Labels::empty().into(),
         value: SampleValue::Float(1.0),
     };
-    template.expand(&data, &outside).map_err(|e| e.to_string())
+    template.expand(&data, &environment).map_err(|e| e.to_string())
 }
 
 fn refused(text: &str, why: &str) {

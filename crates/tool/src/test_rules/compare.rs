@@ -57,7 +57,7 @@ fn alerts_text(alerts: &[Fired]) -> String {
 
 /// An expected or actual sample.
 #[derive(Clone, Debug)]
-struct Found {
+struct ComparedSample {
     labels: BTreeMap<String, String>,
     value: f64,
     /// The histogram in the notation of test scripts. Empty for a float.
@@ -73,10 +73,10 @@ pub(super) fn expression(test: &ExpressionTest, run: &Run<'_>, simulation: &Simu
         .expected
         .iter()
         .map(|sample| expected_sample(sample).map_err(|e| format!("labels {}: {e}", Quoted(sample.labels.as_bytes()))));
-    let mut expected = expected.collect::<Result<Vec<Found>, String>>().map_err(failed)?;
+    let mut expected = expected.collect::<Result<Vec<ComparedSample>, String>>().map_err(failed)?;
     expected.sort_by(|a, b| a.labels.cmp(&b.labels));
     found.sort_by(|a, b| a.labels.cmp(&b.labels));
-    let same = |(a, b): (&Found, &Found)| {
+    let same = |(a, b): (&ComparedSample, &ComparedSample)| {
         let near = |a: f64, b: f64| run.tests.file.fuzzy_compare && (a.next_down() == b || a.next_up() == b);
         a.labels == b.labels && a.histogram == b.histogram && (a.value == b.value || near(a.value, b.value))
     };
@@ -86,7 +86,7 @@ pub(super) fn expression(test: &ExpressionTest, run: &Run<'_>, simulation: &Simu
     Err(format!("{head}\n        exp: {}\n        got: {}", samples_text(&expected), samples_text(&found)))
 }
 
-fn query(test: &ExpressionTest, run: &Run<'_>, simulation: &Simulation) -> Result<Vec<Found>, String> {
+fn query(test: &ExpressionTest, run: &Run<'_>, simulation: &Simulation) -> Result<Vec<ComparedSample>, String> {
     let expr = parse_expr(&test.expr, &run.options.promql).map_err(|e| e.to_string())?;
     let at = TimestampMs(run.begin().0 + test.eval_time.0);
     let result = simulation.query(&expr, at).map_err(|e| e.to_string())?;
@@ -97,16 +97,16 @@ fn query(test: &ExpressionTest, run: &Run<'_>, simulation: &Simulation) -> Resul
             SampleValue::Histogram(h) => (0.0, test_expression(&h.to_float())),
         };
         let labels = sample.labels.iter().map(|label| (label.name.to_owned(), label.value.to_owned())).collect();
-        Found { labels, value, histogram }
+        ComparedSample { labels, value, histogram }
     });
     Ok(found.collect())
 }
 
-fn expected_sample(sample: &ExpectedSample) -> Result<Found, String> {
+fn expected_sample(sample: &ExpectedSample) -> Result<ComparedSample, String> {
     let metric = parse_metric(&sample.labels).map_err(|e| e.to_string())?;
     let labels = metric.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
     if sample.histogram.is_empty() {
-        return Ok(Found { labels, value: sample.value, histogram: String::new() });
+        return Ok(ComparedSample { labels, value: sample.value, histogram: String::new() });
     }
     let series = parse_series_desc(format!("{{}} {}", sample.histogram), &|a, _, _| Ok(a.clone()));
     let values = series.map_err(|e| e.to_string())?.values;
@@ -116,11 +116,11 @@ fn expected_sample(sample: &ExpectedSample) -> Result<Found, String> {
         [SequenceValue::Omitted] => return Err("expected histogram, got _".to_owned()),
         values => return Err(format!("expected 1 value, got {}", values.len())),
     };
-    Ok(Found { labels, value: sample.value, histogram })
+    Ok(ComparedSample { labels, value: sample.value, histogram })
 }
 
-fn samples_text(samples: &[Found]) -> String {
-    let text = |sample: &Found| {
+fn samples_text(samples: &[ComparedSample]) -> String {
+    let text = |sample: &ComparedSample| {
         let labels = labels_text(&sample.labels);
         if sample.histogram.is_empty() {
             format!("{labels} {}", format_e(sample.value).replace('e', "E"))

@@ -11,11 +11,11 @@ use model::{Labels, SeriesId, TenantId, TimestampMs};
 use replication::replica::{NotNow, PushReply};
 use replication::{Entry, Payload, is_newer};
 use role_api::{Answer, Member, Members, Unanswered};
-use storage::{AppendError, AppendOutcome};
+use storage::{AppendError, AppendOutcome, Appender, SampleSource};
 use tokio::sync::watch;
 
 use crate::testing::{ControlPlaneModel, PushOnly};
-use crate::{Limits, SampleSink, SampleSource, Writer};
+use crate::{Limits, Writer};
 
 pub(super) const NOW: TimestampMs = TimestampMs(1_700_000_000_000);
 
@@ -221,10 +221,10 @@ pub(super) fn id(n: u32) -> SeriesId {
 }
 
 impl SampleSource for Samples {
-    fn walk(&self, sink: &mut SampleSink<'_>) -> Result<(), String> {
+    fn walk(&self, appender: &mut impl Appender) -> Result<(), String> {
         for (n, at) in &self.0 {
-            if let Some(id) = sink.series(&labels(*n), 1) {
-                sink.sample(id, *at, f64::from(*n));
+            if let Some(id) = appender.series(&labels(*n), 1) {
+                appender.sample(id, *at, f64::from(*n));
             }
         }
         Ok(())

@@ -2,8 +2,10 @@
 
 use std::path::PathBuf;
 
+use active_config::ActiveConfig;
 use clap::Args;
 use config::KubernetesAccess;
+use discovery::Monitors;
 
 #[derive(Args, Debug, Clone)]
 pub(crate) struct KubernetesFlags {
@@ -17,20 +19,23 @@ pub(crate) struct KubernetesFlags {
 }
 
 impl KubernetesFlags {
+    /// Adds monitoring objects to the configuration, if the flags say so.
+    pub(crate) async fn follow(
+        &self,
+        config: &ActiveConfig,
+        discovery: &discovery::Dependencies,
+    ) -> anyhow::Result<()> {
+        if self.monitors {
+            config.add_monitors(Monitors::start(self.access(), discovery)?).await;
+        }
+        Ok(())
+    }
+
     /// How the API server is reached.
-    pub(crate) fn access(&self) -> KubernetesAccess {
+    fn access(&self) -> KubernetesAccess {
         match &self.kubeconfig {
             Some(file) => KubernetesAccess::Kubeconfig(file.to_string_lossy().into_owned()),
             None => KubernetesAccess::ServiceAccount,
         }
-    }
-
-    /// Names and values for `/api/v1/status/flags`.
-    pub(crate) fn as_pairs(&self) -> Vec<(&'static str, String)> {
-        let kubeconfig = self.kubeconfig.as_ref().map(|file| file.to_string_lossy().into_owned());
-        vec![
-            ("kubernetes.monitors", self.monitors.to_string()),
-            ("kubernetes.kubeconfig", kubeconfig.unwrap_or_default()),
-        ]
     }
 }

@@ -2,8 +2,6 @@
 
 use clap::{Args, ValueEnum};
 
-use super::value_text;
-
 #[derive(Args, Debug, Clone, Copy)]
 pub(crate) struct LogFlags {
     /// Least severe messages to print.
@@ -34,11 +32,4 @@ pub(crate) enum LogFormat {
     Logfmt,
     /// One JSON object a line.
     Json,
-}
-
-impl LogFlags {
-    /// Names and values for `/api/v1/status/flags`.
-    pub(crate) fn as_pairs(&self) -> Vec<(&'static str, String)> {
-        vec![("log.level", value_text(self.level)), ("log.format", value_text(self.format))]
-    }
 }

@@ -2,14 +2,17 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use anyhow::{Context, bail};
 use clap::Args;
 use cluster::{Address, NodeId, Zone};
 use discovery::zone_of_node;
+use proto::ClientTls;
+use rustls::ServerConfig;
 
-use super::{LogFlags, WebFlags, reachable_address};
-use crate::configuration;
+use super::{LogFlags, StorageFlags, WebFlags};
+use crate::environment;
 
 /// The port of the default `--grpc.listen-address`.
 const GRPC_PORT: u16 = 9095;
@@ -47,42 +50,26 @@ pub(crate) struct NodeFlags {
     /// the zone.
     #[arg(long = "cluster.zone-of-node", value_name = "NAME", conflicts_with = "zone")]
     pub(crate) zone_of_node: Option<String>,
-    /// Where data lies.
-    #[arg(long = "storage.path", alias = "storage.tsdb.path", value_name = "DIR", default_value = "data/")]
-    pub(crate) storage_path: PathBuf,
+    #[command(flatten)]
+    pub(crate) storage: StorageFlags,
     #[command(flatten)]
     pub(crate) log: LogFlags,
 }
 
 impl NodeFlags {
-    /// Names and values for `/api/v1/status/flags`.
-    pub(crate) fn as_pairs(&self) -> Vec<(&'static str, String)> {
-        let path = |path: &Option<PathBuf>| path.as_ref().map(|p| p.to_string_lossy().into_owned()).unwrap_or_default();
-        let mut flags = vec![
-            ("grpc.listen-address", self.grpc_listen_address.clone().unwrap_or_default()),
-            ("grpc.advertise-address", self.grpc_advertise_address.clone().unwrap_or_default()),
-            ("grpc.insecure", self.grpc_insecure.to_string()),
-            ("grpc.config.file", path(&self.grpc_config_file)),
-            ("cluster.control-plane", self.control_plane.join(",")),
-            ("cluster.name", self.cluster_name.clone()),
-            ("cluster.node-id", self.node_id.to_string()),
-            ("cluster.zone", self.zone.as_ref().map(Zone::to_string).unwrap_or_default()),
-            ("cluster.zone-of-node", self.zone_of_node.clone().unwrap_or_default()),
-            ("storage.path", self.storage_path.to_string_lossy().into_owned()),
-        ];
-        flags.extend(self.web.as_pairs());
-        flags.extend(self.log.as_pairs());
-        flags
-    }
-
     /// Asks Kubernetes for the zone if no flag names it.
     pub(crate) async fn zone(&self) -> anyhow::Result<Zone> {
         if let Some(zone) = &self.zone {
             return Ok(zone.clone());
         }
         let node = self.zone_of_node.as_deref().context("give --cluster.zone")?;
-        let name = zone_of_node(node, &configuration::discovery_outside()).await?;
+        let name = zone_of_node(node, &environment::discovery()).await?;
         Zone::new(&name).with_context(|| format!("zone {name:?} of the Kubernetes node {node:?}: give --cluster.zone"))
+    }
+
+    /// TLS for the gRPC listener and for calls to other nodes.
+    pub(crate) fn grpc_tls(&self) -> anyhow::Result<(Option<Arc<ServerConfig>>, Option<ClientTls>)> {
+        Ok(self.grpc_config_file.as_deref().map(grpc::tls::load).transpose()?.unzip())
     }
 
     /// The address to listen on for gRPC, and the address that other nodes connect to.
@@ -99,7 +86,7 @@ impl NodeFlags {
         }
         let advertised = match &self.grpc_advertise_address {
             Some(address) => address.clone(),
-            None => reachable_address(&listen).context("give --grpc.advertise-address")?,
+            None => server::reachable_address(&listen),
         };
         let address = Address::new(&advertised).with_context(|| format!("{advertised} is no address"))?;
         Ok((listen, address))
@@ -125,7 +112,7 @@ fn zone(text: &str) -> Result<Zone, String> {
 mod tests {
     use clap::Parser as _;
 
-    use crate::flags::{Command, CommandLine};
+    use crate::command_line::{Command, CommandLine};
 
     /// Compares the result of `grpc_addresses`: the listen and advertised address, or a part of the error.
     fn check(flags: &[&str], expected: Result<(&str, &str), &str>) {

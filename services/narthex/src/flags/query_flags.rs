@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use active_config::ActiveConfig;
 use anyhow::Context;
 use clap::Args;
 use evaluator::{ActiveQueries, Evaluator};
@@ -15,8 +16,7 @@ use server::ComputePool;
 use storage::Queryable;
 use tracing::{info, warn};
 
-use super::{duration, duration_text, model_duration};
-use crate::active_config::ActiveConfig;
+use super::{duration, model_duration};
 
 /// Computations that wait for a thread.
 const COMPUTE_QUEUE_MAX: usize = 256;
@@ -36,15 +36,6 @@ pub(crate) struct ApiFlags {
 }
 
 impl ApiFlags {
-    /// Names and values for `/api/v1/status/flags`.
-    pub(crate) fn as_pairs(&self) -> Vec<(&'static str, String)> {
-        vec![
-            ("web.enable-admin-api", self.enable_admin_api.to_string()),
-            ("web.enable-remote-write-receiver", "true".to_owned()),
-            ("web.cors.origin", self.cors_origin.clone()),
-        ]
-    }
-
     pub(crate) fn cors_origin(&self) -> anyhow::Result<Regexp> {
         Regexp::matcher(&self.cors_origin).context("parse --web.cors.origin")
     }
@@ -52,9 +43,6 @@ impl ApiFlags {
 
 #[derive(Args, Debug, Clone)]
 pub(crate) struct QueryFlags {
-    /// Allow POST /-/reload and /-/quit.
-    #[arg(long = "web.enable-lifecycle")]
-    pub(crate) enable_lifecycle: bool,
     /// How old the newest sample of a series may be.
     #[arg(long = "query.lookback-delta", value_name = "DURATION", default_value = "5m", value_parser = model_duration)]
     pub(crate) lookback_delta: DurationMs,
@@ -73,18 +61,6 @@ pub(crate) struct QueryFlags {
 }
 
 impl QueryFlags {
-    /// Names and values for `/api/v1/status/flags`.
-    pub(crate) fn as_pairs(&self) -> Vec<(&'static str, String)> {
-        vec![
-            ("web.enable-lifecycle", self.enable_lifecycle.to_string()),
-            ("query.lookback-delta", self.lookback_delta.to_string()),
-            ("query.timeout", duration_text(self.query_timeout)),
-            ("query.max-concurrency", self.query_max_concurrency.to_string()),
-            ("query.max-samples", self.query_max_samples.to_string()),
-            ("enable-feature", self.enable_feature.join(",")),
-        ]
-    }
-
     /// Whether `--enable-feature` has this name.
     pub(crate) fn enables(&self, feature: &str) -> bool {
         self.enable_feature.iter().any(|enabled| enabled == feature)
@@ -114,22 +90,21 @@ impl QueryFlags {
     }
 
     /// The options of queries. Logs which features of `--enable-feature` have no effect.
-    pub(crate) fn api_options(&self, active_config: &Arc<ActiveConfig>) -> anyhow::Result<ApiOptions> {
+    pub(crate) fn api_options(&self, active_config: &Arc<ActiveConfig>) -> ApiOptions {
         for (feature, reason) in self.enable_feature.iter().filter_map(|f| Some((f, no_effect_reason(f)?))) {
             warn!(feature, "{reason}");
         }
         let (parse, engine) = features::options(|feature| self.enables(feature));
         let active_config = active_config.clone();
-        Ok(ApiOptions {
+        ApiOptions {
             query_timeout: self.query_timeout,
             lookback: self.lookback_delta,
             subquery_step: Arc::new(move || active_config.config().global.evaluation_interval),
             query_limits: engine::Limits { samples_max: self.query_max_samples, ..Default::default() },
             engine,
             parse,
-            lifecycle_enabled: self.enable_lifecycle,
             ..ApiOptions::default()
-        })
+        }
     }
 }
 

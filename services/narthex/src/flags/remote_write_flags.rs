@@ -6,7 +6,7 @@ use clap::Args;
 use config::ByteSize;
 use remote_write_sender::Options;
 
-use super::{byte_size, duration, duration_text};
+use super::{byte_size, duration};
 
 /// A smaller backlog would drop samples of a store that is only slow for a moment.
 const BACKLOG_BYTES_MIN: u64 = 64 << 20;
@@ -28,13 +28,5 @@ impl RemoteWriteFlags {
 
     pub(crate) fn backlog_bytes(&self) -> u64 {
         u64::try_from(self.backlog_size.0).unwrap_or(0).max(BACKLOG_BYTES_MIN)
-    }
-
-    /// Names and values for `/api/v1/status/flags`.
-    pub(crate) fn as_pairs(&self) -> Vec<(&'static str, String)> {
-        vec![
-            ("storage.remote.flush-deadline", duration_text(self.flush_deadline)),
-            ("storage.remote.backlog-size", self.backlog_size.to_string()),
-        ]
     }
 }

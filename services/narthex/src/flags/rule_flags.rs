@@ -2,11 +2,20 @@
 
 use clap::{ArgAction, Args};
 use model::DurationMs;
+use querier::ApiOptions;
+use rule_runner::{QueryOptions, Settings};
 
-use super::model_duration;
+use super::query_flags::CONCURRENT_RULES;
+use super::{QueryFlags, WebFlags, model_duration};
+
+/// The name of the flag that allows changing rules over the API.
+pub(crate) const RULES_API_FLAG: &str = "web.enable-rules-api";
 
 #[derive(Args, Debug, Clone)]
 pub(crate) struct RuleFlags {
+    /// Let users create and delete rules with Mimir's ruler API.
+    #[arg(long = RULES_API_FLAG)]
+    pub(crate) enable_rules_api: bool,
     /// How long a stop may take for alerts to go on afterwards.
     #[arg(long = "rules.alert.for-outage-tolerance", value_name = "DURATION", default_value = "1h", value_parser = model_duration)]
     pub(crate) for_outage_tolerance: DurationMs,
@@ -39,16 +48,28 @@ pub(crate) struct RuleFlags {
 }
 
 impl RuleFlags {
-    /// Names and values for `/api/v1/status/flags`.
-    pub(crate) fn as_pairs(&self) -> Vec<(&'static str, String)> {
-        vec![
-            ("rules.alert.for-outage-tolerance", self.for_outage_tolerance.to_string()),
-            ("rules.alert.for-grace-period", self.for_grace_period.to_string()),
-            ("rules.alert.resend-delay", self.resend_delay.to_string()),
-            ("rules.max-concurrent-evals", self.max_concurrent_evals.to_string()),
-            ("alertmanager.notification-queue-capacity", self.queue_capacity.to_string()),
-            ("alertmanager.notification-batch-size", self.batch_size.to_string()),
-            ("alertmanager.drain-notification-queue-on-shutdown", self.drains_on_stop.to_string()),
-        ]
+    /// Rules use the same timeout, lookback and limits as queries of the API.
+    pub(crate) fn options(&self, web: &WebFlags, query: &QueryFlags, api: &ApiOptions) -> rule_runner::Options {
+        let settings = Settings {
+            external_url: web.external_url(),
+            resend_delay: self.resend_delay,
+            for_outage_tolerance: self.for_outage_tolerance,
+            for_grace_period: self.for_grace_period,
+            parse: api.parse,
+            concurrent_rules_max: if query.enables(CONCURRENT_RULES) { self.max_concurrent_evals } else { 0 },
+        };
+        let notifier = notifier::Options {
+            queue_capacity: self.queue_capacity.max(1),
+            batch_size: self.batch_size.max(1),
+            drains_on_stop: self.drains_on_stop,
+        };
+        let queries = QueryOptions {
+            timeout: api.query_timeout,
+            lookback: api.lookback,
+            subquery_step: api.subquery_step.clone(),
+            limits: api.query_limits,
+            engine: api.engine,
+        };
+        rule_runner::Options { settings, notifier, queries }
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::{duration, duration_text, reachable_address};
+use super::duration;
 
 #[derive(Args, Debug, Clone)]
 pub(crate) struct WebFlags {
@@ -33,27 +33,13 @@ pub(crate) struct WebFlags {
 }
 
 impl WebFlags {
-    /// Names and values for `/api/v1/status/flags`.
-    pub(crate) fn as_pairs(&self) -> Vec<(&'static str, String)> {
-        let config_file = self.web_config_file.as_ref().map(|file| file.to_string_lossy().into_owned());
-        vec![
-            ("web.listen-address", self.listen_addresses.join(",")),
-            ("web.config.file", config_file.unwrap_or_default()),
-            ("web.read-timeout", duration_text(self.read_timeout)),
-            ("web.max-connections", self.max_connections.to_string()),
-            ("web.external-url", self.external_url.clone().unwrap_or_default()),
-            ("web.route-prefix", self.route_prefix.clone().unwrap_or_default()),
-            ("web.page-title", self.page_title.clone()),
-        ]
-    }
-
     /// The URL for links to this server. By default it has the host's name, as in Prometheus.
     pub(crate) fn external_url(&self) -> String {
         match self.external_url.as_deref().filter(|url| !url.is_empty()) {
             Some(url) => url.trim_end_matches('/').to_owned(),
             None => {
                 let listen = self.listen_addresses.first().map_or("", String::as_str);
-                format!("http://{}", reachable_address(listen).unwrap_or_else(|_| listen.to_owned()))
+                format!("http://{}", server::reachable_address(listen))
             }
         }
     }
@@ -63,7 +49,7 @@ impl WebFlags {
 mod tests {
     use clap::Parser as _;
 
-    use crate::flags::{Command, CommandLine};
+    use crate::command_line::{Command, CommandLine};
 
     fn check(flags: &[&str], expected: &str) {
         let line = CommandLine::try_parse_from(["narthex", "all"].iter().chain(flags)).unwrap();
@@ -73,7 +59,7 @@ mod tests {
 
     #[test]
     fn links_lead_to_the_external_url_or_to_the_host() {
-        let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap();
+        let host = server::host_name();
         check(&[], &format!("http://{}:9090", host.trim()));
         check(&["--web.listen-address=:7", "--web.listen-address=:8"], &format!("http://{}:7", host.trim()));
         check(&["--web.listen-address=127.0.0.1:7", "--web.external-url="], "http://127.0.0.1:7");

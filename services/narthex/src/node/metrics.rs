@@ -5,18 +5,18 @@ use std::path::Path;
 use std::sync::Arc;
 
 use cluster::shortcomings;
-use membership::{HeldMap, MapSource, Standing};
+use membership::{HeldMap, JoinState, MapSource};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::gauge::ConstGauge;
 use server::Metrics;
 use tokio::sync::watch;
 
-use crate::{machine_metrics, process};
+use crate::status::register_process;
 
 struct NodeMetrics {
     held: Arc<HeldMap>,
-    standing: watch::Receiver<Standing>,
+    join_state: watch::Receiver<JoinState>,
 }
 
 impl fmt::Debug for NodeMetrics {
@@ -30,19 +30,18 @@ impl fmt::Debug for NodeMetrics {
 pub(super) fn register(
     metrics: &Metrics,
     held: Arc<HeldMap>,
-    standing: watch::Receiver<Standing>,
+    join_state: watch::Receiver<JoinState>,
     storage: Option<&Path>,
 ) {
     metrics.register_process();
-    process::register_build_info(metrics);
-    machine_metrics::register(metrics, storage);
-    metrics.register(|r| r.register_collector(Box::new(NodeMetrics { held, standing })));
+    register_process(metrics, storage);
+    metrics.register(|r| r.register_collector(Box::new(NodeMetrics { held, join_state })));
 }
 
 impl Collector for NodeMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
         let map = self.held.map().borrow().clone();
-        let joined = *self.standing.borrow() == Standing::Joined;
+        let joined = *self.join_state.borrow() == JoinState::Joined;
         let endangered = shortcomings(&map).iter().filter(|s| s.endangers()).count() as u64;
         let mut gauge = |name: &str, help: &str, value: u64| {
             let metric = ConstGauge::new(i64::try_from(value).unwrap_or(i64::MAX));

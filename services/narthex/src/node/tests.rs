@@ -15,13 +15,13 @@ use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 
 use super::*;
-use crate::flags::{Command, CommandLine};
+use crate::command_line::{Command, CommandLine};
 
 const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// A control plane of three rulers.
 struct Cluster {
-    rulers: Vec<control_plane::Ruler>,
+    rulers: Vec<control_plane::ControlPlaneNode>,
     addresses: Vec<String>,
     dirs: TempDir,
 }
@@ -50,7 +50,9 @@ impl Cluster {
                 server_tls: None,
                 client_tls: None,
             };
-            rulers.push(control_plane::Ruler::start(config, Routes::builder(), &Metrics::default()).await.unwrap());
+            rulers.push(
+                control_plane::ControlPlaneNode::start(config, Routes::builder(), &Metrics::default()).await.unwrap(),
+            );
         }
         Cluster { rulers, addresses, dirs }
     }

@@ -1,242 +1,198 @@
 //! `narthex all`: all roles in one process.
 
 mod cluster_status;
+mod flags;
 mod local_administration;
-mod local_compactor;
-mod local_control_plane;
-mod local_members;
+mod local_sources;
+mod local_storage;
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use active_config::{ActiveConfig, Cause, Reloaders, Supported};
 use anyhow::Context;
-use cluster::{Feature, Features};
-use deletions::{Deletions, WithoutDeleted};
+use axum::Router;
+use compactor::BlockLocation;
+use config::Config;
+use data_dir::DataDir;
 use distributor::Distributor;
 use evaluator::Evaluator;
-use ingester::{Closer, Recent, ReplayProgress};
-use model::DurationMs;
+use ingester::ReplayProgress;
 use querier::{Administration, Api, ApiOptions, ApiSources};
+use rule_runner::{AlertState, Components, Manager};
 use scraper::Scraper;
 use server::{Metrics, clock};
-use storage::{Queryable, Union};
-use tokio::sync::Notify;
+use tokio::sync::watch;
 use tracing::info;
-use writer::Writer;
 
-use super::scraper::{scraper_environment, scraper_limits};
-use crate::active_config::{ActiveConfig, Components, Source};
-use crate::flags::{AllFlags, CONCURRENT_RULES};
-use crate::rule_config::{RaftRuleConfig, propose_to};
-use crate::rules::{self, AlertState, Rules};
-use crate::settled_time::SettledTime;
+use super::wiring::{scraper_environment, scraper_limits, writer_reloader};
+use crate::environment;
+use crate::flags::{ConfigFlags, FlagValues};
 use crate::startup::{CloseListeners, RunningProcess, block_on, listen_http, stop_signal};
 use crate::startup_router::StartupRouter;
-use crate::state::{LocalSources, RecentSamples, State, StateLifecycle};
-use crate::storage_parts::{self, IngesterOptions, SNAPSHOT_INTERVAL};
-use crate::upkeep::{BucketStatus, Upkeep, UpkeepMetrics};
-use crate::{configuration, data_dir, import, process_metrics, remote_write, writer_metrics};
+use crate::status::{QueryApiStatus, RecentSamples, register_process};
+pub(crate) use flags::AllFlags;
 use local_administration::LocalAdministration;
-use local_compactor::LocalCompactor;
-use local_members::LocalMembers;
+use local_sources::LocalSources;
+use local_storage::{LocalStorage, StorageInputs};
 
 /// How long `/-/ready` waits for the list of blocks in a remote bucket. Samples are accepted before.
 const BLOCKS_TIMEOUT: Duration = Duration::from_secs(2);
-/// Maximum size of the log without what waits for `remote_write`.
-const LOG_BYTES_MAX: u64 = 4 << 30;
 
-pub(crate) fn run(flags: &AllFlags) -> anyhow::Result<()> {
-    block_on(serve(flags))
+pub(crate) fn run(flags: &AllFlags, values: FlagValues) -> anyhow::Result<()> {
+    block_on(serve(flags, values))
 }
 
-async fn serve(flags: &AllFlags) -> anyhow::Result<()> {
-    let metrics = Metrics::default();
-    // Mistakes of the user are reported before anything starts.
-    flags.check()?;
-    let (retention, retention_size) = (flags.retention_time, flags.retention_size);
-    let source = Source { file: flags.config_file.clone(), retention, retention_size };
-    let active_config = ActiveConfig::load(source, &metrics)?;
-    configuration::check_supported(&active_config.config()).map_err(anyhow::Error::msg)?;
-    let data = data_dir::open(&flags.storage_path)?;
-    let time = SettledTime::open(&flags.storage_path)?;
-    let bucket = storage_parts::open_bucket(flags.objstore_config_file.as_deref(), &flags.storage_path)?;
-    let http = listen_http(&flags.web).await?;
-    let progress = ReplayProgress::default();
-    let startup_router = StartupRouter::new(progress.clone(), &flags.web.page_title);
-    let incarnation = data.incarnation;
+async fn serve(flags: &AllFlags, values: FlagValues) -> anyhow::Result<()> {
+    // Report mistakes of the user before anything starts.
+    let metrics = &Metrics::default();
+    let active_config = load_config(flags, metrics)?;
+    let data = DataDir::open(&flags.storage.path)?;
+    let (incarnation, bucket) = (data.incarnation, flags.bucket.open(&flags.storage)?);
+
+    // Listen, so that the progress of the start can be seen.
+    let replay = ReplayProgress::default();
+    let startup_router = StartupRouter::new(replay.clone(), &flags.web.page_title);
     let mut process = RunningProcess::new(Some(data), CloseListeners::First);
-    process.serve_http(http, startup_router.router());
-    let stopped = process.stopped.clone();
+    process.serve_http(listen_http(&flags.web).await?, startup_router.router());
+    metrics.register_process();
+    register_process(metrics, Some(&flags.storage.path));
 
-    let features = if flags.enable_rules_api { Features::default().with(Feature::Rules) } else { Features::default() };
-    let control_plane = control_plane::open(&flags.storage_path, incarnation, features).await?;
-    let options = IngesterOptions {
-        storage: &flags.storage_path,
-        replica: control_plane::replica(incarnation)?,
-        entry: control_plane::group(&control_plane)?,
-        partition_count: control_plane::PARTITION_COUNT,
-        wal_sync: flags.wal_sync,
-        log_bytes_max: Some(LOG_BYTES_MAX.saturating_add(flags.remote_write.backlog_bytes())),
-        progress: progress.clone(),
-        time: time.clone(),
-    };
-    let ingester = storage_parts::open_ingester(options, &active_config).await?;
-    let forwarder = remote_write::open(&ingester, &flags.storage_path, flags.remote_write.options(), &metrics).await?;
-    control_plane::record_losses(&control_plane, &ingester, clock::now()).await?;
-    let members = Arc::new(LocalMembers::new(&ingester));
-    let limits = writer_limits(active_config.window());
-    let writer = Writer::new(rand::random(), control_plane.map(), members.clone(), limits);
-    let writer = Arc::new(writer.with_settled_clock(time.clock()));
-    let blocks = storage_parts::open_blocks(bucket).await?;
-    let cluster = control_plane.map().borrow().cluster().context("the cluster map has no cluster id")?;
-    let uploads = import::run(&flags.storage_path, &blocks, &writer, cluster, progress).await?;
-    let settings = scraper_environment();
-    active_config.read_monitors(&flags.kubernetes, &settings.discovery).await?;
-    let scraper = Scraper::new(writer.clone(), settings.clone(), scraper_limits(), &metrics);
-    let scraper = Arc::new(scraper.context("start the scraper")?);
-    let distributor = Distributor::new(writer.clone(), distributor::Limits::default(), &metrics);
-    process_metrics::register(&metrics, &ingester, &flags.storage_path);
-    writer_metrics::register(&metrics, &writer);
-    let compactor_metrics = compactor::Metrics::default();
-    metrics.register(|registry| compactor_metrics.register(registry));
-    let upkeep_metrics = UpkeepMetrics::new(&metrics, &blocks, &active_config);
-    let bucket_status = BucketStatus::default();
-    let recent = RecentSamples::Local { ingester: ingester.clone(), bucket: bucket_status.clone(), time: time.clone() };
-    let state = Arc::new(State::new(flags.as_map(), active_config.clone(), recent, process.stop.clone()));
-    let local_sources = Arc::new(LocalSources { scraper: scraper.clone(), ingester: ingester.clone() });
-    let scratch = flags.storage_path.join("cut");
-    let record_loss = control_plane::record_loss(&control_plane, &ingester)?;
-    let closer = Closer::new(ingester.clone(), members, blocks.clone(), scratch, cluster, record_loss);
-    let recent = Recent { ingester: ingester.clone(), blocks: blocks.clone(), closed: closer.closed() };
-    let mut stores: Vec<Arc<dyn Queryable>> = vec![Arc::new(recent), blocks.clone()];
-    stores.extend(uploads.iter().map(|uploads| uploads.clone() as Arc<dyn Queryable>));
-    let store = Arc::new(WithoutDeleted::new(Arc::new(Union::new(stores)), Deletions::new(control_plane.map())));
-    let evaluator = flags.query.evaluator(store.clone(), &flags.storage_path)?;
-    let options = ApiOptions { cors_origin: flags.api.cors_origin()?, ..flags.query.api_options(&active_config)? };
-    let rules = Rules::open(rules::RuleDependencies {
-        flags: &flags.rules,
-        external_url: flags.web.external_url(),
-        state: AlertState::Folder(&flags.storage_path.join("alerts")),
-        active_config: &active_config,
-        // Rules share the threads of other queries, but have their own queue, so that dashboards do not delay alerts.
-        evaluator: Evaluator::new(store, evaluator.pool().clone(), *evaluator.limits()).with_metrics_of(&evaluator),
-        writer: writer.clone(),
-        stored: control_plane.stored_rules(),
-        discovery: settings.discovery,
-        queries: &options,
-        is_concurrent: flags.query.enables(CONCURRENT_RULES),
-        metrics: &metrics,
-    })?;
-    let compact = Arc::new(Notify::new());
-    let progress = compactor::Progress::default();
-    let compactor = LocalCompactor {
-        flags,
-        blocks: blocks.clone(),
-        active_config: active_config.clone(),
-        cluster,
-        incarnation,
-        time: time.clone(),
-        control_plane: control_plane.clone(),
-        wake: compact.clone(),
-        metrics: compactor_metrics,
-        progress: progress.clone(),
-    };
-    let compactor = compactor.open();
-    let sources = sources(&state, &local_sources, &rules, metrics);
-    let administration = LocalAdministration {
-        control_plane: control_plane.clone(),
-        ingester: ingester.clone(),
-        blocks: blocks.clone(),
-        snapshots: flags.storage_path.join("snapshots"),
-        compact: compact.clone(),
-    };
-    let administration = flags.api.enable_admin_api.then(|| Arc::new(administration) as Arc<dyn Administration>);
-    let api = Api::new(evaluator, sources, ApiOptions { administration, ..options });
+    // Open the storage, and connect the roles to it.
+    let (reloaded, config) = watch::channel(active_config.config());
+    let inputs = StorageInputs { flags, incarnation, bucket, config, replay, metrics, now: clock::now() };
+    let mut storage = LocalStorage::open(inputs).await?;
+    let roles = Roles::open(flags, &storage, &active_config, metrics).await?;
+    let status = Arc::new(QueryApiStatus::new(values, active_config.clone(), recent(&storage), process.stop.clone()));
+    let routes = roles.routes(flags, &storage, &active_config, &status, metrics)?;
 
-    let shown_bucket = flags.objstore_config_file.is_some().then(|| bucket_status.clone());
-    let cluster_status = cluster_status::routes(shown_bucket, flags.merges_blocks().then_some(progress));
-    let mut routes = Arc::new(api).router().merge(distributor.router()).merge(cluster_status);
-    if flags.enable_rules_api {
-        let (rules, active_config) = (rules.clone(), active_config.clone());
-        let options = Box::new(move || rules.load_options(&active_config.config()));
-        let (stored, propose) = (control_plane.stored_rules(), propose_to(control_plane.clone()));
-        let store = RaftRuleConfig { stored, propose, options };
-        routes = routes.merge(querier::rule_config_routes(Arc::new(store)));
-    }
+    // Work.
+    storage.start(flags, &process.stopped);
+    active_config.start(roles.reloaders(&storage, reloaded), process.stopped.clone()).await?;
+    let evaluating = tokio::spawn(roles.rules.clone().run(process.stopped.clone()));
     startup_router.set_routes(routes);
-    let upkeep = Upkeep {
-        closer,
-        active_config: active_config.clone(),
-        blocks: blocks.clone(),
-        compact: Some(compact),
-        bucket_status,
-        metrics: upkeep_metrics,
-    };
-    let mut background = vec![
-        tokio::spawn(ingester.clone().snapshot_loop(SNAPSHOT_INTERVAL, stopped.clone())),
-        tokio::spawn(upkeep.run(stopped.clone())),
-        tokio::spawn(compactor.run(stopped.clone())),
-        tokio::spawn(time.keep(stopped.clone())),
-        tokio::spawn(active_config.clone().reload_on_sighup(stopped.clone())),
-        tokio::spawn(active_config.clone().reload_on_change(flags.reload_interval(), stopped.clone())),
-        tokio::spawn(active_config.clone().follow_monitors(stopped.clone())),
-        tokio::spawn(rules.clone().run(stopped.clone())),
-        tokio::spawn(rules.clone().follow_stored(stopped.clone())),
-    ];
-    if let Some(uploads) = uploads {
-        let (storage, stop) = (flags.storage_path.clone(), stopped.clone());
-        background.push(tokio::spawn(import::upload(storage, uploads, blocks.clone(), stop)));
-    }
-    active_config
-        .start(Components {
-            scraper: Some(scraper.clone()),
-            writer: Some(writer),
-            rules: Some(rules.clone()),
-            forwarder: Some(forwarder.clone()),
-            expires_blocks: true,
-            has_blocks_on_disk: flags.objstore_config_file.is_none(),
-        })
-        .await?;
     // Clients send queries when `/-/ready` succeeds. Most buckets are listed by then, so that the results are complete.
-    drop(tokio::time::timeout(BLOCKS_TIMEOUT, blocks.until_refreshed()).await);
-    state.set_ready();
+    drop(tokio::time::timeout(BLOCKS_TIMEOUT, storage.blocks.until_refreshed()).await);
+    status.set_ready();
     info!("ready");
 
+    // Stop.
     process.wait(stop_signal()).await?;
+    let sender = storage.sender.clone();
     let wind_down = async {
-        rules.stop().await;
-        scraper.stop().await;
+        // The task only fails if it panics, which is logged.
+        drop(evaluating.await);
+        roles.rules.stop().await;
+        roles.scraper.stop().await;
         // Last, so that the samples of the others are sent, too.
-        forwarder.stop().await;
+        sender.stop().await;
     };
-    let stop_role = async {
-        for task in background {
-            task.await?;
+    process.stop(wind_down, storage.stop()).await
+}
+
+fn load_config(flags: &AllFlags, metrics: &Metrics) -> anyhow::Result<Arc<ActiveConfig>> {
+    flags.check()?;
+    let retention_by_disk = flags.block_location() == BlockLocation::Disk;
+    let supported = Supported { rules: true, retention: true, retention_by_disk };
+    let active_config = ConfigFlags::load_source(flags.config_source(), supported, metrics)?;
+    active_config::check_clients(&active_config.config(), &environment::proxies())?;
+    Ok(active_config)
+}
+
+fn recent(storage: &LocalStorage) -> RecentSamples {
+    let (ingester, bucket, time) = (storage.ingester.clone(), storage.bucket_status.clone(), storage.time.clone());
+    RecentSamples::Local { ingester, bucket, time }
+}
+
+/// The parts that write to the storage and read from it.
+struct Roles {
+    scraper: Arc<Scraper>,
+    rules: Arc<Manager>,
+    evaluator: Evaluator,
+    queries: ApiOptions,
+}
+
+impl Roles {
+    async fn open(
+        flags: &AllFlags,
+        storage: &LocalStorage,
+        active_config: &Arc<ActiveConfig>,
+        metrics: &Metrics,
+    ) -> anyhow::Result<Roles> {
+        let settings = scraper_environment();
+        flags.kubernetes.follow(active_config, &settings.discovery).await?;
+        let scraper = Scraper::new(storage.writer.clone(), settings.clone(), scraper_limits(), metrics);
+        let scraper = Arc::new(scraper.context("start the scraper")?);
+        let evaluator = flags.query.evaluator(storage.queryable.clone(), &flags.storage.path)?;
+        let queries = flags.query.api_options(active_config);
+        // Rules share the threads of other queries, but have their own queue, so that dashboards do not delay alerts.
+        let of_rules = Evaluator::new(storage.queryable.clone(), evaluator.pool().clone(), *evaluator.limits());
+        let components = Components {
+            state: AlertState::Folder(&flags.storage.path.join("alerts")),
+            active_config,
+            evaluator: of_rules.with_metrics_of(&evaluator),
+            writer: storage.writer.clone(),
+            stored: storage.control_plane.stored_rules(),
+            discovery: settings.discovery,
+            metrics,
+        };
+        let rules = Manager::open(flags.rules.options(&flags.web, &flags.query, &queries), components);
+        Ok(Roles { scraper, rules: rules.context("open the state of alerts")?, evaluator, queries })
+    }
+
+    /// `remote_write` comes before the jobs, so that all samples of the first scrape are sent.
+    fn reloaders(&self, storage: &LocalStorage, reloaded: watch::Sender<Arc<Config>>) -> Reloaders {
+        let sender = storage.sender.clone();
+        writer_reloader(&storage.writer)
+            .with_channel("storage", reloaded)
+            .with_entries("remote_write", move |config| sender.apply(config).into_iter().map(Cause::from).collect())
+            .with("scrape_configs", self.scraper.clone())
+            .with("rules", self.rules.clone())
+    }
+
+    fn routes(
+        &self,
+        flags: &AllFlags,
+        storage: &LocalStorage,
+        active_config: &Arc<ActiveConfig>,
+        status: &Arc<QueryApiStatus>,
+        metrics: &Metrics,
+    ) -> anyhow::Result<Router> {
+        let (scraper, rules) = (self.scraper.clone(), self.rules.clone());
+        let local = Arc::new(LocalSources { scraper, ingester: storage.ingester.clone(), rules });
+        let sources = ApiSources {
+            status: status.clone(),
+            lifecycle: status.clone(),
+            targets: Some(local.clone()),
+            metadata: Some(local.clone()),
+            exemplars: Some(local.clone()),
+            rules: Some(local),
+            metrics: metrics.clone(),
+        };
+        let administration = LocalAdministration {
+            control_plane: storage.control_plane.clone(),
+            ingester: storage.ingester.clone(),
+            blocks: storage.blocks.clone(),
+            snapshots: flags.storage.path.join("snapshots"),
+            compact: storage.compact.clone(),
+        };
+        let options = ApiOptions {
+            administration: flags.api.enable_admin_api.then(|| Arc::new(administration) as Arc<dyn Administration>),
+            cors_origin: flags.api.cors_origin()?,
+            lifecycle_enabled: flags.config.enable_lifecycle,
+            ..self.queries.clone()
+        };
+        let api = Arc::new(Api::new(self.evaluator.clone(), sources, options));
+        let distributor = Distributor::new(storage.writer.clone(), distributor::Limits::default(), metrics);
+        let location = flags.block_location();
+        let bucket = (location != BlockLocation::Disk).then(|| storage.bucket_status.clone());
+        let cluster_status = cluster_status::routes(bucket, location.merges().then(|| storage.compaction.clone()));
+        let routes = api.router().merge(distributor.router()).merge(cluster_status);
+        if !flags.rules.enable_rules_api {
+            return Ok(routes);
         }
-        tokio::task::spawn_blocking(move || ingester.stop()).await?;
-        control_plane.shutdown().await;
-        anyhow::Ok(())
-    };
-    process.stop(wind_down, stop_role).await
-}
-
-/// The only replica may use the whole limit for batches in flight: there are no other replicas that could need a part
-/// of it.
-fn writer_limits(window: DurationMs) -> writer::Limits {
-    let mut in_flight = replication::writer::Limits::default();
-    in_flight.replica_bytes_max = in_flight.in_flight_bytes_max;
-    writer::Limits { window, in_flight, ..writer::Limits::default() }
-}
-
-fn sources(state: &Arc<State>, local_sources: &Arc<LocalSources>, rules: &Arc<Rules>, metrics: Metrics) -> ApiSources {
-    ApiSources {
-        status: state.clone(),
-        lifecycle: Arc::new(StateLifecycle(state.clone())),
-        targets: Some(local_sources.clone()),
-        metadata: Some(local_sources.clone()),
-        exemplars: Some(local_sources.clone()),
-        rules: Some(rules.clone()),
-        metrics,
+        let voter = storage.control_plane.clone();
+        Ok(routes.merge(ruler::single_rules_api(voter, self.rules.clone(), active_config.clone())))
     }
 }
 

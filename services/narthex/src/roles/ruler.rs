@@ -1,49 +1,43 @@
 //! `narthex ruler`: a voter of the control plane. With a configuration, it also evaluates its share of the rules.
 
-use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::bail;
+use active_config::{ActiveConfig, Supported};
+use anyhow::{Context, bail};
+use axum::Router;
 use clap::Args;
-use cluster::{LeaseTimes, Replica};
-use control_plane::{Config, Ruler};
+use cluster::{Incarnation, LeaseTimes};
+use control_plane::Config;
+use data_dir::DataDir;
 use deletions::{Deletions, WithoutDeleted};
-use fanout::Timing;
-use futures::FutureExt;
-use grpc::{Connections, Own, RulesService};
-use membership::CallError;
+use grpc::Connections;
 use model::DurationMs;
 use proto::Dialer;
-use role_api::{Answer, EvaluatingNode, RulerStatus};
-use rule_runner::{ClusterRuler, Propose, ProposeError};
-use server::{Metrics, clock};
-use tonic::service::Routes;
+use rule_runner::{Components, Manager};
+use ruler::Ruler;
+use server::Metrics;
 use tracing::info;
 
-use super::distributor::writer_to;
-use crate::active_config::{ActiveConfig, Components, Source};
+use super::wiring::{cluster_reader, writer_reloader, writer_to};
+use crate::environment;
 use crate::flags::{
-    CONCURRENT_RULES, KubernetesFlags, NodeFlags, QueryFlags, RULES_API_FLAG, ReloadFlags, RuleFlags, duration,
-    duration_text, to_map,
+    ConfigFlags, FlagValues, KubernetesFlags, NodeFlags, QueryFlags, RuleFlags, duration, duration_text,
 };
-use crate::process::{self, ProcessStatus};
-use crate::rule_config::{RaftRuleConfig, propose_by};
-use crate::rules::{AlertState, RuleDependencies, Rules};
 use crate::startup::{self, CloseListeners, RunningProcess};
-use crate::{configuration, data_dir, lifecycle, machine_metrics, node};
+use crate::status::{config_routes, process_routes, register_process};
 
 /// Stored in the cluster map when the cluster is created; later changes have no effect.
 const PARTITION_COUNT: u32 = 64;
 
-/// A ruler without contact to the leader for longer gives up its rule groups. An election takes less.
-const MAP_AGE_MAX: Duration = Duration::from_secs(20);
-
 /// The minimum of `--cluster.move-after`. Nodes get a new cluster map within milliseconds while they reach a ruler.
 const MOVE_AFTER_MIN: Duration = Duration::from_secs(5);
 
+const CONFIG_HELP: &str = "Configuration in the format of prometheus.yml, the same for all rulers: rule_files and \
+    alerting are read. Without it, the ruler evaluates no rules";
+
 #[derive(Args, Debug, Clone)]
+#[command(mut_arg("config_file", |flag| flag.help(CONFIG_HELP).default_value(None)))]
 pub(crate) struct RulerFlags {
     #[command(flatten)]
     pub(crate) node: NodeFlags,
@@ -57,15 +51,8 @@ pub(crate) struct RulerFlags {
     /// not read. Until then nodes can go back.
     #[arg(long = "cluster.downgrade-window", value_name = "DURATION", default_value = "1h", value_parser = duration)]
     pub(crate) downgrade_window: Duration,
-    /// Configuration in the format of prometheus.yml, the same for all rulers: `rule_files` and `alerting` are read.
-    /// Without it, the ruler evaluates no rules.
-    #[arg(long = "config.file", value_name = "FILE")]
-    pub(crate) config_file: Option<PathBuf>,
     #[command(flatten)]
-    pub(crate) reload: ReloadFlags,
-    /// Let users create and delete rules with Mimir's ruler API.
-    #[arg(long = "web.enable-rules-api")]
-    pub(crate) enable_rules_api: bool,
+    pub(crate) config: ConfigFlags,
     #[command(flatten)]
     pub(crate) query: QueryFlags,
     #[command(flatten)]
@@ -82,38 +69,42 @@ pub(crate) struct RulerFlags {
     pub(crate) move_after: Duration,
 }
 
-impl RulerFlags {
-    /// Names and values for `/api/v1/status/flags`.
-    pub(crate) fn as_map(&self) -> BTreeMap<String, String> {
-        let file = self.config_file.as_deref().unwrap_or(Path::new(""));
-        let mut flags = self.node.as_pairs();
-        flags.push(("cluster.replication-factor", self.replication_factor.to_string()));
-        flags.push(("cluster.bootstrap-ingesters", self.bootstrap_ingesters.to_string()));
-        flags.push(("cluster.downgrade-window", duration_text(self.downgrade_window)));
-        flags.push(("config.file", file.to_string_lossy().into_owned()));
-        flags.push((RULES_API_FLAG, self.enable_rules_api.to_string()));
-        flags.extend(self.reload.as_pairs());
-        flags.extend(self.query.as_pairs());
-        flags.extend(self.rules.as_pairs());
-        flags.extend(self.kubernetes.as_pairs());
-        flags.push(("cluster.replace-after", duration_text(self.replace_after)));
-        flags.push(("cluster.move-after", duration_text(self.move_after)));
-        to_map(flags)
-    }
+pub(crate) fn run(flags: &RulerFlags, values: FlagValues) -> anyhow::Result<()> {
+    startup::block_on(serve(flags, values))
 }
 
-pub(crate) fn run(flags: &RulerFlags) -> anyhow::Result<()> {
-    startup::block_on(serve(flags))
+async fn serve(flags: &RulerFlags, values: FlagValues) -> anyhow::Result<()> {
+    let metrics = Metrics::default();
+    let supported = Supported { rules: true, ..Supported::default() };
+    let load = |_| ConfigFlags::load_source(flags.config.source(), supported, &metrics);
+    let active_config = flags.config.config_file.as_ref().map(load).transpose()?;
+    let data = DataDir::open(&flags.node.storage.path)?;
+    let config = control_plane_config(flags, data.incarnation).await?;
+    register_process(&metrics, Some(&flags.node.storage.path));
+    let http = startup::listen_http(&flags.node.web).await?;
+    let dialer = Dialer::new(config.client_tls.clone());
+    let mut ruler = Ruler::start(config, &metrics).await?;
+    let mut process = RunningProcess::new(Some(data), CloseListeners::AfterWindDown);
+    let routes = match active_config {
+        None => {
+            info!("this ruler evaluates no rules, because it has no --config.file");
+            process_routes(values, None)
+        }
+        Some(config) => {
+            let rules = start_rules(flags, &mut ruler, dialer, &config, &process, &metrics).await?;
+            let api = if flags.rules.enable_rules_api { ruler.rules_api(rules, config.clone()) } else { Router::new() };
+            config_routes(values, config, process.stop.clone(), flags.config.enable_lifecycle).merge(api)
+        }
+    };
+    process.serve_http(http, web_ui::in_front_of(ruler.router().merge(routes), &flags.node.web.page_title));
+    process.wait(startup::stop_signal()).await?;
+    process.stop(ruler.stop(), async { Ok(()) }).await
 }
 
-async fn serve(flags: &RulerFlags) -> anyhow::Result<()> {
+async fn control_plane_config(flags: &RulerFlags, incarnation: Incarnation) -> anyhow::Result<Config> {
     if flags.bootstrap_ingesters < u32::from(flags.replication_factor) {
         bail!("--cluster.bootstrap-ingesters must be at least --cluster.replication-factor");
     }
-    let metrics = Metrics::default();
-    process::register_build_info(&metrics);
-    let source = flags.config_file.as_deref().map(Source::for_node);
-    let active_config = source.map(|source| ActiveConfig::load(source, &metrics)).transpose()?;
     let lease_times = LeaseTimes { lost_after: flags.replace_after, ..LeaseTimes::default() };
     if lease_times.lost_after < lease_times.lease {
         bail!(
@@ -125,17 +116,13 @@ async fn serve(flags: &RulerFlags) -> anyhow::Result<()> {
         bail!("--cluster.move-after must be at least {}: nodes need time to learn it", duration_text(MOVE_AFTER_MIN));
     }
     let (grpc_listen, address) = flags.node.grpc_addresses()?;
-    let (server_tls, client_tls) = node::grpc_tls(&flags.node)?;
-    let data = data_dir::open(&flags.node.storage_path)?;
-    machine_metrics::register(&metrics, Some(&flags.node.storage_path));
-    let http = startup::listen_http(&flags.node.web).await?;
-    let dialer = Dialer::new(client_tls.clone());
-    let config = Config {
+    let (server_tls, client_tls) = flags.node.grpc_tls()?;
+    Ok(Config {
         cluster: flags.node.cluster_name.clone(),
         node: flags.node.node_id.clone(),
         zone: flags.node.zone().await?,
-        incarnation: data.incarnation,
-        storage: flags.node.storage_path.clone(),
+        incarnation,
+        storage: flags.node.storage.path.clone(),
         grpc_listen,
         address,
         control_plane: flags.node.control_plane.clone(),
@@ -145,133 +132,39 @@ async fn serve(flags: &RulerFlags) -> anyhow::Result<()> {
         lease_times,
         downgrade_window: flags.downgrade_window,
         move_lead: DurationMs(i64::try_from(flags.move_after.as_millis()).unwrap_or(i64::MAX)),
-        evaluates_rules: active_config.is_some(),
+        evaluates_rules: flags.config.config_file.is_some(),
         server_tls,
         client_tls,
-    };
-    let started_rules = Arc::new(StartedRules::default());
-    let replica = Replica { node: flags.node.node_id.clone(), incarnation: data.incarnation };
-    let mut services = Routes::builder();
-    services.add_service(RulesService::server(
-        Own { cluster: flags.node.cluster_name.clone(), replica },
-        started_rules.clone(),
-    ));
-    let ruler = Ruler::start(config, services, &metrics).await?;
-    let mut process = RunningProcess::new(Some(data), CloseListeners::AfterWindDown);
-    let (status, rules) = match active_config {
-        None => {
-            info!("this ruler evaluates no rules, because it has no --config.file");
-            (process::routes(ProcessStatus::new(flags.as_map(), None)), None)
-        }
-        Some(active_config) => {
-            let rules = start_rules(flags, &ruler, dialer, &active_config, &metrics).await?;
-            drop(started_rules.0.set(rules.clone()));
-            let running = tokio::spawn(rules.clone().run(process.stopped.clone()));
-            drop(tokio::spawn(rules.clone().follow_stored(process.stopped.clone())));
-            let stopped = process.stopped.clone();
-            drop(tokio::spawn(active_config.clone().reload_on_sighup(stopped.clone())));
-            drop(tokio::spawn(active_config.clone().reload_on_change(flags.reload.interval(), stopped)));
-            drop(tokio::spawn(active_config.clone().follow_monitors(process.stopped.clone())));
-            let (stop, enable_lifecycle) = (process.stop.clone(), flags.query.enable_lifecycle);
-            let mut routes = lifecycle::routes(flags.as_map(), active_config.clone(), stop, enable_lifecycle);
-            if flags.enable_rules_api {
-                let rules = rules.clone();
-                let store = RaftRuleConfig {
-                    stored: ruler.node().stored_rules(),
-                    propose: propose_by(ruler.reporter()),
-                    options: Box::new(move || rules.load_options(&active_config.config())),
-                };
-                routes = routes.merge(querier::rule_config_routes(Arc::new(store)));
-            }
-            (routes, Some((rules, running)))
-        }
-    };
-    process.serve_http(http, web_ui::in_front_of(ruler.router().merge(status), &flags.node.web.page_title));
-    process.wait(startup::stop_signal()).await?;
-    let wind_down = async {
-        if let Some((rules, running)) = rules {
-            // The task only fails if it panics, which is logged.
-            drop(running.await);
-            rules.stop().await;
-        }
-        ruler.stop().await;
-    };
-    process.stop(wind_down, async { Ok(()) }).await
-}
-
-/// The rules of this process, for queriers. They start after the gRPC listener.
-#[derive(Default)]
-struct StartedRules(OnceLock<Arc<Rules>>);
-
-impl EvaluatingNode for StartedRules {
-    fn status(&self) -> Answer<RulerStatus> {
-        let status = self.0.get().map(|rules| rules.status()).unwrap_or_default();
-        futures::future::ready(Ok(status)).boxed()
-    }
+    })
 }
 
 /// Starts to evaluate the rules that the cluster assigns. They read and write as queriers and distributors do.
 async fn start_rules(
     flags: &RulerFlags,
-    ruler: &Ruler,
+    ruler: &mut Ruler,
     dialer: Dialer,
     active_config: &Arc<ActiveConfig>,
+    process: &RunningProcess,
     metrics: &Metrics,
-) -> anyhow::Result<Arc<Rules>> {
-    let map = ruler.node().map();
-    let connections = Connections::new(&flags.node.cluster_name, dialer, map.clone(), grpc::Limits::default());
-    let fanout_metrics = fanout::Metrics::default();
-    metrics.register(|registry| fanout_metrics.register(registry));
-    let timing = Timing { recent: active_config.window(), ..Timing::default() };
-    let (members, stores) = (connections.clone(), connections.clone());
-    let cluster = fanout::Cluster::new(map.clone(), members, stores, timing, Arc::new(clock::now), fanout_metrics);
-    let store = WithoutDeleted::new(Arc::new(cluster), Deletions::new(map.clone()));
-    let writer = writer_to(map.clone(), connections, metrics, active_config);
-    let reporter = ruler.reporter();
-    let cluster_ruler = ClusterRuler {
-        replica: reporter.replica(),
-        process: rand::random(),
-        map,
-        rule_groups: ruler.node().rule_groups(),
-        is_current: {
-            let node = ruler.node();
-            Box::new(move || node.map_age().is_some_and(|age| age < MAP_AGE_MAX))
-        },
-        propose: propose(reporter),
-    };
-    let discovery = configuration::discovery_outside();
-    active_config.read_monitors(&flags.kubernetes, &discovery).await?;
-    let rules = Rules::open(RuleDependencies {
-        flags: &flags.rules,
-        external_url: flags.node.web.external_url(),
-        state: AlertState::Cluster(cluster_ruler),
+) -> anyhow::Result<Arc<Manager>> {
+    let connections = Connections::new(&flags.node.cluster_name, dialer, ruler.map(), grpc::Limits::default());
+    let cluster = cluster_reader(ruler.map(), connections.clone(), metrics, active_config);
+    let store = WithoutDeleted::new(Arc::new(cluster), Deletions::new(ruler.map()));
+    let writer = writer_to(ruler.map(), connections, metrics, active_config);
+    let discovery = environment::discovery();
+    flags.kubernetes.follow(active_config, &discovery).await?;
+    let options = flags.rules.options(&flags.node.web, &flags.query, &flags.query.api_options(active_config));
+    let components = Components {
+        state: ruler.alert_state(),
         active_config,
-        evaluator: flags.query.evaluator(Arc::new(store), &flags.node.storage_path)?,
+        evaluator: flags.query.evaluator(Arc::new(store), &flags.node.storage.path)?,
         writer: writer.clone(),
-        stored: ruler.node().stored_rules(),
+        stored: ruler.stored_rules(),
         discovery,
-        queries: &flags.query.api_options(active_config)?,
-        is_concurrent: flags.query.enables(CONCURRENT_RULES),
         metrics,
-    })?;
-    active_config
-        .start(Components { writer: Some(writer), rules: Some(rules.clone()), ..Components::default() })
-        .await?;
+    };
+    let rules = Manager::open(options, components).context("open the state of alerts")?;
+    active_config.start(writer_reloader(&writer).with("rules", rules.clone()), process.stopped.clone()).await?;
+    ruler.evaluate(rules.clone(), process.stopped.clone());
     Ok(rules)
-}
-
-/// Sends commands about rules to the leader of the control plane.
-fn propose(reporter: membership::Reporter) -> Propose {
-    Arc::new(move |command| {
-        let reporter = reporter.clone();
-        async move {
-            reporter.report_rules(&command).await.map_err(|error| match error {
-                CallError::Refused(status) => ProposeError::Refused(status.message().to_owned()),
-                CallError::Unavailable(last) => {
-                    ProposeError::NoLeader(last.map(|status| status.message().to_owned()).unwrap_or_default())
-                }
-            })
-        }
-        .boxed()
-    })
 }

@@ -9,7 +9,7 @@ use clap::Args;
 use model::TenantId;
 use prometheus_import::Progress;
 
-use crate::{import, startup};
+use crate::{environment, startup};
 
 const PRINT_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -30,8 +30,8 @@ impl ImportFlags {
     pub(super) fn run(&self) -> anyhow::Result<()> {
         let tenant = TenantId::new(&self.tenant).with_context(|| format!("{:?} cannot name a tenant", self.tenant))?;
         startup::block_on(async {
-            let imported =
-                import::into_bucket(&self.from, &self.objstore_config_file, &tenant, print_progress()).await?;
+            let bucket = bucket::Bucket::from_file(&self.objstore_config_file, &environment::variable)?;
+            let imported = prometheus_import::into_bucket(&self.from, bucket, &tenant, print_progress()).await?;
             let mut out = io::stderr();
             for problem in &imported.problems {
                 writeln!(out, "WARNING: {problem}")?;

@@ -15,7 +15,7 @@ use tokio::runtime::Runtime;
 use tool::query::{self, Call, Format, Question, Reply};
 use tool::{Console, Outcome};
 
-use crate::configuration;
+use crate::environment;
 use crate::flags::duration;
 
 /// The timeout of promtool.
@@ -157,7 +157,7 @@ impl Query {
             }
         };
         let config = config.map_err(|e| failed(e.to_string()))?;
-        let client = Client::new(&config, &configuration::proxies(), &configuration::user_agent());
+        let client = Client::new(&config, &environment::proxies(), &environment::user_agent());
         let client = client.map_err(|e| failed(e.to_string()))?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|e| e.to_string())?;
         Ok(Connection { client, headers: headers.to_vec(), runtime })

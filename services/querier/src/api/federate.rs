@@ -13,7 +13,7 @@ use axum::http::{Method, StatusCode, header};
 use axum::response::Response;
 use axum::routing::any;
 use chunkenc::HistogramSamples;
-use exposition::{Encoder, Escaping, Family, Offer, Page, Value, escape_name, negotiate};
+use exposition::{Encoder, Escaping, Family, Offer, ResponseFormat, Value, escape_name, negotiate};
 use futures::StreamExt;
 use model::{
     CounterResetHint, FloatHistogram, Labels, METRIC_NAME, MatchOp, Matcher, MetricType, TenantId, TimeRange,
@@ -205,7 +205,7 @@ fn escaped(name: &str, escaping: Escaping) -> Cow<'_, str> {
     if is_legacy_metric_name(name) { Cow::Borrowed(name) } else { escape_name(name, escaping) }
 }
 
-fn write_page(mut all: Vec<Newest>, external: &Labels, escaping: Escaping, page: Page) -> Vec<u8> {
+fn write_page(mut all: Vec<Newest>, external: &Labels, escaping: Escaping, page: ResponseFormat) -> Vec<u8> {
     // `escaped` has already escaped the names.
     let mut page = Encoder::new(page, Escaping::AllowUtf8);
     all.sort_by(|a, b| (&a.name, &a.labels).cmp(&(&b.name, &b.labels)));

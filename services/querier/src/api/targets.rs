@@ -13,7 +13,7 @@ use super::answer::{Answer, ApiResult};
 use super::error::ApiError;
 use super::form::Form;
 use super::params;
-use crate::{ActiveTarget, DroppedTarget, TargetMetadata, TargetSource, Wanted, WithWarnings};
+use crate::{ActiveTarget, DroppedTarget, TargetFilter, TargetMetadata, TargetSource, WithWarnings};
 
 fn source(api: &Api) -> Result<&Arc<dyn TargetSource>, ApiError> {
     api.sources.targets.as_ref().ok_or_else(|| ApiError::missing("targets in this role"))
@@ -36,7 +36,7 @@ pub(crate) async fn scrape_pools(api: &Api, _form: &Form) -> ApiResult {
 /// The endpoint `targets`. With `discoveredLabels=false`, an addition to Prometheus, the targets come without their
 /// discovered labels, which are most of the response. The counts of dropped targets are then always included.
 pub(crate) async fn targets(api: &Api, form: &Form) -> ApiResult {
-    let wanted = Wanted::of(text(form.url_get("scrapePool")), &text(form.url_get("state")));
+    let wanted = TargetFilter::of(text(form.url_get("scrapePool")), &text(form.url_get("state")));
     let WithWarnings { value: mut snapshot, warnings } = source(api)?.targets(wanted.clone()).await;
     snapshot.active.retain(|t| wanted.active && wanted.takes_pool(&t.scrape_pool));
     snapshot.dropped.retain(|t| wanted.dropped && wanted.takes_pool(&t.scrape_pool));

@@ -23,7 +23,7 @@ impl Fake {
 }
 
 impl ScrapingNode for Fake {
-    fn targets(&self, _: Wanted) -> Answer<TargetsSnapshot> {
+    fn targets(&self, _: TargetFilter) -> Answer<TargetsSnapshot> {
         self.answer(TargetsSnapshot::clone)
     }
 
@@ -78,7 +78,7 @@ async fn targets_of_all_scrapers_are_shown_with_the_scraper() {
         ("s2", with_targets("p", &["a", "c"])),
         ("s3", with_targets("o", &["e"])),
     ]);
-    let replies = all.targets(Wanted::all()).await;
+    let replies = all.targets(TargetFilter::all()).await;
     assert_eq!(shown(&replies.value), ["e s3", "a s2", "b s1", "c s2", "d s1"]);
     let counts: Vec<_> = replies.value.dropped_counts.iter().map(|(pool, n)| format!("{pool} {n}")).collect();
     assert_eq!(
@@ -101,7 +101,7 @@ async fn scrapers_that_do_not_answer_are_reported() {
         ("s3", Fake::Hangs),
         ("s4", Fake::Fails("starting")),
     ]);
-    let replies = all.targets(Wanted::all()).await;
+    let replies = all.targets(TargetFilter::all()).await;
     assert_eq!(shown(&replies.value), ["a s2"]);
     assert_eq!(
         replies.warnings,
@@ -115,6 +115,6 @@ async fn scrapers_that_do_not_answer_are_reported() {
     // One is enough for what all know.
     assert!(all.relabel_rules("p".to_owned()).await.warnings.is_empty());
     assert_eq!(all.relabel_rules("nope".to_owned()).await.warnings.len(), 3);
-    let none = cluster(Vec::new()).targets(Wanted::all()).await;
+    let none = cluster(Vec::new()).targets(TargetFilter::all()).await;
     assert_eq!(none.warnings, ["no scraper is up, so no targets are known"]);
 }

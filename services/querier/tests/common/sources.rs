@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use model::{Labels, Metadata, TenantId};
 use querier::{
     AlertmanagerUrls, BuildInfo, Lifecycle, MetadataSource, Notification, ProcessSource, Readiness, RuleSource,
-    RuntimeInfo, StatusSource, TargetMetadata, TargetSource, TargetsSnapshot, WalReplay, Wanted, WithWarnings,
+    RuntimeInfo, StatusSource, TargetFilter, TargetMetadata, TargetSource, TargetsSnapshot, WalReplay, WithWarnings,
 };
 use relabel::Rule;
 use role_api::Cardinality;
@@ -40,7 +40,7 @@ impl FakeProcess {
 }
 
 impl TargetSource for FakeProcess {
-    fn targets(&self, _: Wanted) -> BoxFuture<'_, WithWarnings<TargetsSnapshot>> {
+    fn targets(&self, _: TargetFilter) -> BoxFuture<'_, WithWarnings<TargetsSnapshot>> {
         self.with_warnings(self.targets.clone())
     }
 

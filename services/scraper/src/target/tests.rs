@@ -6,7 +6,7 @@ fn job(lines: &str) -> ScrapeConfig {
     parse(&yaml, "/", &Defaults::default(), &|_| None).unwrap_or_else(|e| panic!("{e}")).scrape_configs.remove(0)
 }
 
-fn found(address: &str, labels: &[(&str, &str)], lines: &str) -> Result<Found, TargetError> {
+fn found(address: &str, labels: &[(&str, &str)], lines: &str) -> Result<Relabeling, TargetError> {
     let labels = labels.iter().map(|(n, v)| ((*n).to_owned(), (*v).to_owned())).collect();
     let group = Group { source: "0".to_owned(), targets: Vec::new(), labels };
     let config = job(lines);
@@ -17,7 +17,7 @@ fn found(address: &str, labels: &[(&str, &str)], lines: &str) -> Result<Found, T
 
 fn target(address: &str, labels: &[(&str, &str)], lines: &str) -> Target {
     match found(address, labels, lines) {
-        Ok(Found::Target(target)) => *target,
+        Ok(Relabeling::Target(target)) => *target,
         other => panic!("{other:?}"),
     }
 }
@@ -67,7 +67,7 @@ fn relabelling_rewrites_and_drops() {
     let rules = "    relabel_configs:\n    - {source_labels: [__meta_a], target_label: __address__}\n    - {source_labels: [x], regex: drop, action: drop}\n";
     let t = target("a:1", &[("__meta_a", "b:2")], rules);
     assert_eq!((t.url.as_str(), t.labels.get("instance")), ("http://b:2/metrics", Some("b:2")));
-    let Ok(Found::Dropped(dropped)) = found("a:1", &[("x", "drop")], rules) else { panic!("it is dropped") };
+    let Ok(Relabeling::Dropped(dropped)) = found("a:1", &[("x", "drop")], rules) else { panic!("it is dropped") };
     assert_eq!((dropped.discovered.get("x"), dropped.rule), (Some("drop"), 1));
 }
 

@@ -12,7 +12,7 @@ use cluster::{ClusterMap, NodeState};
 use model::TimestampMs;
 use parking_lot::Mutex;
 use role_api::ScrapingNode;
-use target_status::{TargetsSnapshot, Wanted};
+use target_status::{TargetFilter, TargetsSnapshot};
 use tokio::sync::watch;
 
 use super::control_plane::{TestControlPlane, node};
@@ -415,7 +415,7 @@ async fn the_states_of_all_scrapers_contain_all_targets() {
     let mut parts = Vec::new();
     for node in &cluster.nodes {
         let scraper: &dyn ScrapingNode = &node.fixture.scraper;
-        parts.push((node.name.clone(), scraper.targets(Wanted::all()).await.unwrap()));
+        parts.push((node.name.clone(), scraper.targets(TargetFilter::all()).await.unwrap()));
     }
     let all = TargetsSnapshot::united(parts);
     let named: BTreeSet<&str> = all.active.iter().map(|t| t.labels.get("n").unwrap()).collect();

@@ -318,7 +318,8 @@ impl ScraperFixture {
         let replica = FakeReplica::default();
         let shared = replica.clone();
         let writer = Arc::new(replying(move |batch| shared.0.lock().take(batch), writer::Limits::default()));
-        let discovery = discovery::Outside { user_agent: "Narthex/test".to_owned(), ..discovery::Outside::default() };
+        let discovery =
+            discovery::Dependencies { user_agent: "Narthex/test".to_owned(), ..discovery::Dependencies::default() };
         let process = ProcessSettings { tenant: TenantId::anonymous(), discovery };
         let metrics = Metrics::default();
         ScraperFixture { replica, scraper: make(writer, process, &metrics), metrics }

@@ -5,12 +5,10 @@ use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use compactor::Progress;
+use ingester::BucketStatus;
 use membership::add_compactors;
 use proto::v1::CompactorReport;
 use serde_json::{Value, json};
-
-use crate::roles::compactor::compactor_status;
-use crate::upkeep::BucketStatus;
 
 /// `bucket` is `None` if blocks stay in the data directory, and `progress` if another compactor merges them.
 pub(crate) fn routes(bucket: Option<BucketStatus>, progress: Option<Progress>) -> Router {
@@ -24,7 +22,7 @@ fn answer(bucket: Option<&BucketStatus>, progress: Option<&Progress>) -> Respons
         "self": { "name": "", "roles": [], "queries": true },
         "bucket": bucket.map(bucket_as_json),
     });
-    let compactor = |progress| CompactorReport { node: String::new(), status: Some(compactor_status(progress)) };
+    let compactor = |progress: &Progress| CompactorReport { node: String::new(), status: Some(progress.status()) };
     add_compactors(&mut data, &progress.map(compactor).into_iter().collect::<Vec<_>>());
     let answer = json!({ "status": "success", "data": data });
     ([(header::CONTENT_TYPE, "application/json")], answer.to_string()).into_response()
@@ -43,7 +41,7 @@ mod tests {
     fn the_page_shows_why_the_bucket_cannot_be_used() {
         let status = BucketStatus::default();
         assert_eq!(bucket_as_json(&status), json!({ "reachable": true, "lastError": "" }));
-        status.record::<()>(Err(anyhow::anyhow!("connection refused")));
+        status.record::<()>(Err(std::io::Error::other("connection refused")));
         assert_eq!(bucket_as_json(&status), json!({ "reachable": false, "lastError": "connection refused" }));
     }
 }

@@ -4,7 +4,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use bucket::Blocks;
-use cluster::{Command, Feature, Outcome, Refusal};
+use cluster::{Command, Feature};
+use control_plane::single;
+use deletions::new_deletion;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use ingester::Ingester;
@@ -13,11 +15,6 @@ use querier::{Administration, SnapshotHead};
 use raft::Node;
 use server::clock;
 use tokio::sync::Notify;
-
-use crate::deletion::new_deletion;
-
-/// Attempts to enable the feature while the map changes.
-const ATTEMPTS_MAX: usize = 10;
 
 /// Deletes series of this process, and copies its blocks.
 pub(super) struct LocalAdministration {
@@ -28,24 +25,6 @@ pub(super) struct LocalAdministration {
     pub(super) snapshots: PathBuf,
     /// Starts a round of the compactor.
     pub(super) compact: Arc<Notify>,
-}
-
-/// Records a change of the deletions. The first one enables the feature, which earlier versions cannot read.
-pub(super) async fn propose(node: &Node, command: Command) -> Result<(), String> {
-    for _ in 0..ATTEMPTS_MAX {
-        let map = node.map().borrow().clone();
-        let is_enabled = map.features().contains(Feature::Compaction);
-        let enable = Command::EnableFeature { feature: Feature::Compaction, seen: map.version() };
-        let command = if is_enabled { command.clone() } else { enable };
-        match node.propose(command).await.map_err(|e| storage::chain(&e))? {
-            Outcome::Changed(_) | Outcome::Unchanged if is_enabled => return Ok(()),
-            Outcome::Changed(_) | Outcome::Unchanged | Outcome::Refused(Refusal::MapChanged { .. }) => {}
-            Outcome::Refused(reason) => return Err(reason.to_string()),
-            // Only for commits of rulers.
-            Outcome::Committed { .. } => return Ok(()),
-        }
-    }
-    Err("the cluster map changes all the time".to_owned())
 }
 
 /// As Prometheus names them: `20171210T211224Z-2be650b6d019eb54`.
@@ -62,8 +41,11 @@ impl Administration for LocalAdministration {
         range: TimeRange,
     ) -> BoxFuture<'_, Result<(), String>> {
         async move {
-            let Some(deletion) = new_deletion(tenant, &matchers, range, clock::now())? else { return Ok(()) };
-            propose(&self.control_plane, Command::DeleteSeries(deletion)).await?;
+            let deletion = new_deletion(tenant, &matchers, range, clock::now()).map_err(|e| e.to_string())?;
+            let Some(deletion) = deletion else { return Ok(()) };
+            let proposed =
+                single::propose_with(&self.control_plane, Feature::Compaction, Command::DeleteSeries(deletion));
+            proposed.await.map_err(|e| storage::chain(&e))?;
             self.compact.notify_one();
             Ok(())
         }

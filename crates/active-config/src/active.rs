@@ -1,0 +1,198 @@
+//! The current configuration, and applying a new one.
+
+use std::sync::{Arc, OnceLock};
+
+use arc_swap::ArcSwap;
+use config::{Config, LoadError};
+use discovery::Monitors;
+use model::{DurationMs, TimestampMs};
+use parking_lot::Mutex;
+use server::{Metrics, clock};
+use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::sync::watch;
+use tracing::{debug, error, info, warn};
+
+use crate::metrics::{Block, ReloadMetrics};
+use crate::objects::Refusals;
+use crate::support::unsupported;
+use crate::{Cause, Reloaders, Source, Supported};
+
+/// Why a configuration is not in force.
+#[derive(Debug, thiserror::Error)]
+pub enum ReloadError {
+    #[error(transparent)]
+    Load(#[from] LoadError),
+    /// The message of the cause names the block or file.
+    #[error("{cause}")]
+    Refused { reloader: &'static str, cause: Cause },
+    #[error("listen for SIGHUP")]
+    Signal(#[source] std::io::Error),
+}
+
+/// A message for users about the configuration.
+#[derive(Clone, Debug)]
+pub struct Notice {
+    pub text: String,
+    pub since: TimestampMs,
+}
+
+/// The result of the last reload.
+#[derive(Clone, Debug)]
+pub struct LastReload {
+    pub success: bool,
+    /// When a configuration was last loaded successfully.
+    pub at: TimestampMs,
+    pub notices: Vec<Notice>,
+}
+
+/// The configuration of a process, with its last reload.
+pub struct ActiveConfig {
+    pub(crate) source: Source,
+    supported: Supported,
+    config: ArcSwap<Config>,
+    /// Held during a reload, so that there is one at a time.
+    pub(crate) reloaders: tokio::sync::Mutex<Reloaders>,
+    /// `max_exemplars` at the start. An ingester does not apply changes of it.
+    exemplars_max: Option<i64>,
+    last_reload: Mutex<LastReload>,
+    /// Remembers a SIGHUP that arrives before [`ActiveConfig::start`].
+    hang_ups: Mutex<Option<Signal>>,
+    pub(crate) monitors: OnceLock<Monitors>,
+    pub(crate) refusals: Refusals,
+    metrics: ReloadMetrics,
+}
+
+impl ActiveConfig {
+    /// Loads the file. [`ActiveConfig::start`] applies it.
+    pub fn load(source: Source, supported: Supported, metrics: &Metrics) -> Result<Arc<ActiveConfig>, ReloadError> {
+        // Before the file is read, so that no later change is missed.
+        let hang_ups = signal(SignalKind::hangup()).map_err(ReloadError::Signal)?;
+        let config = source.load()?;
+        Ok(Arc::new(ActiveConfig {
+            source,
+            supported,
+            exemplars_max: config.storage.max_exemplars,
+            config: ArcSwap::from_pointee(config),
+            reloaders: tokio::sync::Mutex::default(),
+            last_reload: Mutex::new(LastReload { success: true, at: clock::now(), notices: Vec::new() }),
+            hang_ups: Mutex::new(Some(hang_ups)),
+            monitors: OnceLock::new(),
+            refusals: Refusals::default(),
+            metrics: ReloadMetrics::new(metrics),
+        }))
+    }
+
+    pub fn config(&self) -> Arc<Config> {
+        self.config.load_full()
+    }
+
+    /// How old accepted samples can be.
+    pub fn window(&self) -> DurationMs {
+        self.config.load().storage.window()
+    }
+
+    pub fn last_reload(&self) -> LastReload {
+        let mut last = self.last_reload.lock().clone();
+        last.notices.extend(self.refusals.notices());
+        last
+    }
+
+    /// Applies the configuration to these reloaders: now, and after each change until `stopped` is true.
+    pub async fn start(
+        self: &Arc<ActiveConfig>,
+        reloaders: Reloaders,
+        mut stopped: watch::Receiver<bool>,
+    ) -> Result<(), ReloadError> {
+        let mut own = self.reloaders.lock().await;
+        *own = reloaders;
+        self.apply(&own, self.config()).await?;
+        let (active, hang_ups) = (self.clone(), self.hang_ups.lock().take().expect("a configuration starts once"));
+        drop(tokio::spawn(async move {
+            let follow = async {
+                tokio::join!(active.reload_on_sighup(hang_ups), active.reload_on_change(), active.follow_monitors())
+            };
+            let stop = async {
+                server::stopped(&mut stopped).await;
+                active.reloaders.lock().await
+            };
+            tokio::select! {
+                _ = follow => {}
+                // Cancel-safe because no reload is under way while the lock is held.
+                _ = stop => {}
+            }
+        }));
+        Ok(())
+    }
+
+    /// Reads the file again and applies it. If it is invalid, the previous configuration stays active.
+    pub async fn reload(&self) -> Result<(), ReloadError> {
+        let reloaders = self.reloaders.lock().await;
+        let result = async { self.apply(&reloaders, Arc::new(self.source.load()?)).await }.await;
+        match &result {
+            Ok(()) => info!(file = %self.source.file.display(), "configuration reloaded"),
+            Err(e) => {
+                error!(error = %e, "reload configuration failed, the old one stays in force");
+                self.metrics.successful.set(0);
+                let mut last = self.last_reload.lock();
+                last.success = false;
+                let text = "Configuration reload has failed.".to_owned();
+                last.notices.retain(|notice| notice.text != text);
+                last.notices.push(Notice { text, since: clock::now() });
+            }
+        }
+        result
+    }
+
+    /// Applies a configuration completely, or on an error not at all.
+    async fn apply(&self, reloaders: &Reloaders, config: Arc<Config>) -> Result<(), ReloadError> {
+        let (objects, mut commits) = (self.objects(), Vec::new());
+        for (name, reloader) in &reloaders.0 {
+            let commit = reloader.prepare(&config, &objects).await;
+            commits.push((*name, commit.map_err(|cause| ReloadError::Refused { reloader: name, cause })?));
+        }
+        let (mut refused_objects, mut refused_entries) = (Vec::new(), Vec::new());
+        for (name, commit) in commits {
+            let report = commit.await;
+            debug!(reloader = name, "configuration applied");
+            refused_objects.extend(report.objects);
+            refused_entries.extend(report.entries.into_iter().map(|cause| (name, cause)));
+        }
+        self.refusals.replace(refused_objects);
+        let now = clock::now();
+        let texts = self.report_without_effect(&config, refused_entries);
+        let notices = texts.into_iter().map(|text| Notice { text, since: now }).collect();
+        *self.last_reload.lock() = LastReload { success: true, at: now, notices };
+        self.metrics.successful.set(1);
+        self.metrics.succeeded_at.set(now.0.div_euclid(1000));
+        self.config.store(config.clone());
+        Ok(())
+    }
+
+    /// Logs and counts each block that has no effect. Returns the messages for users.
+    fn report_without_effect(&self, config: &Config, refused_entries: Vec<(&'static str, Cause)>) -> Vec<String> {
+        let mut texts = Vec::new();
+        self.metrics.unsupported.clear();
+        for (block, error) in refused_entries {
+            self.metrics.unsupported.get_or_create(&Block { block: block.to_owned() }).set(1);
+            warn!(%error, "this entry of the configuration does nothing");
+            texts.push(format!("{error}. This entry does nothing."));
+        }
+        // In a cluster, ingesters send.
+        for block in unsupported(config, self.supported).into_iter().filter(|block| block.block != "remote_write") {
+            self.metrics.unsupported.get_or_create(&Block { block: block.block.clone() }).set(1);
+            warn!(block = block.block, jobs = ?block.jobs, "this part of the configuration is not supported yet and does nothing");
+            let of_jobs =
+                if block.jobs.is_empty() { String::new() } else { format!(" (jobs: {})", block.jobs.join(", ")) };
+            texts.push(format!("Configuration block {}{of_jobs} is not supported yet and does nothing.", block.block));
+        }
+        if config.storage.max_exemplars != self.exemplars_max {
+            let block = "storage.exemplars.max_exemplars";
+            warn!(block, "this change of the configuration is in force after a restart");
+            texts.push(format!("The change of configuration block {block} is in force after a restart."));
+        }
+        texts
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,83 @@
+use std::path::Path;
+use std::time::Duration;
+
+use discovery::MonitoringObject;
+use futures::FutureExt;
+use futures::future::{BoxFuture, ready};
+
+use super::*;
+use crate::{Commit, Reloader, Report};
+
+/// Refuses configurations with rule files.
+struct WithoutRules;
+
+impl Reloader for WithoutRules {
+    fn prepare<'a>(
+        &'a self,
+        config: &'a Arc<Config>,
+        _: &'a [MonitoringObject],
+    ) -> BoxFuture<'a, Result<Commit<'a>, Cause>> {
+        let commit = ready(Report::default()).boxed();
+        ready(if config.rule_files.is_empty() { Ok(commit) } else { Err("no rules".into()) }).boxed()
+    }
+}
+
+/// A reloader that counts the configurations that it has applied.
+fn counting() -> (Reloaders, watch::Receiver<u32>) {
+    let (count, counted) = watch::channel(0);
+    (Reloaders::default().with_fn("count", move |_| count.send_modify(|count| *count += 1)), counted)
+}
+
+async fn start(source: Source, text: &str, reloaders: Reloaders) -> (Arc<ActiveConfig>, watch::Sender<bool>) {
+    std::fs::write(&source.file, text).unwrap();
+    let active = ActiveConfig::load(source, Supported::default(), &Metrics::default()).unwrap();
+    let (stop, stopped) = watch::channel(false);
+    active.start(reloaders, stopped).await.unwrap();
+    (active, stop)
+}
+
+fn source(folder: &Path) -> Source {
+    Source::new(&folder.join("prometheus.yml"))
+}
+
+#[tokio::test]
+async fn no_reloader_applies_a_configuration_that_a_later_one_refuses() {
+    let folder = tempfile::tempdir().unwrap();
+    let (reloaders, applied) = counting();
+    let reloaders = reloaders.with("rules", Arc::new(WithoutRules));
+    let (active, _stop) = start(source(folder.path()), "global: {}", reloaders).await;
+    std::fs::write(&active.source.file, "rule_files: [a]").unwrap();
+    let error = active.reload().await.unwrap_err();
+    assert!(matches!(error, ReloadError::Refused { reloader: "rules", .. }), "{error:?}");
+    assert_eq!((*applied.borrow(), active.config().rule_files.len(), active.metrics.successful.get()), (1, 0, 0));
+}
+
+#[tokio::test]
+async fn a_change_that_needs_a_restart_is_reported_until_it_is_reverted() {
+    let folder = tempfile::tempdir().unwrap();
+    let (active, _stop) = start(source(folder.path()), "global: {}", Reloaders::default()).await;
+    for (text, expected) in [("storage: {exemplars: {max_exemplars: 5}}", 1), ("global: {}", 0)] {
+        std::fs::write(&active.source.file, text).unwrap();
+        active.reload().await.unwrap();
+        let notices = active.last_reload().notices;
+        let reports = notices.iter().filter(|n| n.text.contains("max_exemplars is in force after a restart"));
+        assert_eq!(reports.count(), expected, "{text}: {notices:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_changed_file_is_reloaded() {
+    let folder = tempfile::tempdir().unwrap();
+    let source = Source { auto_reload: Some(Duration::from_secs(30)), ..source(folder.path()) };
+    let (file, rules) = (source.file.clone(), folder.path().join("a.rules"));
+    let (reloaders, mut applied) = counting();
+    let _running = start(source, "rule_files: ['*.rules']", reloaders).await;
+    applied.mark_unchanged();
+    for (changed, text) in [(&file, "rule_files: ['*.rules'] # a"), (&rules, "groups: []"), (&rules, "groups: [] ")] {
+        // The task notes the state of the files before its first sleep.
+        tokio::time::sleep(Duration::from_secs(100)).await;
+        assert!(!applied.has_changed().unwrap(), "nothing changed before {text}");
+        std::fs::write(changed, text).unwrap();
+        applied.changed().await.unwrap();
+    }
+}

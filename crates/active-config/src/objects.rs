@@ -1,0 +1,100 @@
+//! Follows the monitoring objects of Kubernetes, and reports those that have no effect.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use discovery::{MonitoringObject, Monitors, Refusal};
+use parking_lot::Mutex;
+use server::clock;
+use tokio::sync::watch;
+use tracing::warn;
+
+use crate::{ActiveConfig, Notice};
+
+/// How long the start waits for monitoring objects.
+const MONITORS_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How often events on refused monitoring objects are created again. Kubernetes deletes them after an hour.
+const EVENT_INTERVAL: Duration = Duration::from_secs(600);
+
+/// Why monitoring objects are left out.
+#[derive(Default)]
+pub(crate) struct Refusals {
+    /// For users of the API.
+    notices: Mutex<Vec<Notice>>,
+    /// For events on these objects.
+    current: watch::Sender<Vec<Refusal>>,
+}
+
+impl Refusals {
+    pub(crate) fn notices(&self) -> Vec<Notice> {
+        self.notices.lock().clone()
+    }
+
+    /// Logs each reason once.
+    pub(crate) fn replace(&self, refused: Vec<Refusal>) {
+        let mut notices = self.notices.lock();
+        let text = |Refusal { object, reason }: &Refusal| format!("{object} {reason}");
+        let notice = |text: String| match notices.iter().find(|notice| notice.text == text) {
+            Some(notice) => notice.clone(),
+            None => {
+                warn!(reason = text, "a monitoring object has no effect");
+                Notice { text, since: clock::now() }
+            }
+        };
+        *notices = refused.iter().map(text).map(notice).collect();
+        self.current.send_replace(refused);
+    }
+
+    /// Creates events on refused monitoring objects, again and again.
+    async fn create_events(&self, monitors: &Monitors) {
+        let (mut changes, mut is_logged) = (self.current.subscribe(), false);
+        loop {
+            let refused = changes.borrow_and_update().clone();
+            match monitors.create_events(&refused, clock::now()).await {
+                Ok(()) => is_logged = false,
+                Err(error) => {
+                    if !std::mem::replace(&mut is_logged, true) {
+                        warn!(%error, "create events on monitoring objects failed");
+                    }
+                }
+            }
+            // Cancel-safe because `changed` is.
+            drop(tokio::time::timeout(EVENT_INTERVAL, changes.changed()).await);
+        }
+    }
+}
+
+impl ActiveConfig {
+    /// Adds the jobs and rules of monitoring objects. To be called once, before [`ActiveConfig::start`]. Waits for the
+    /// API server for a moment, so that alerts go on after a restart.
+    pub async fn add_monitors(&self, monitors: Monitors) {
+        let mut objects = monitors.objects();
+        if tokio::time::timeout(MONITORS_TIMEOUT, objects.wait_for(Option::is_some)).await.is_err() {
+            warn!("the API server of Kubernetes takes long; the jobs and rules of its monitoring objects come later");
+        }
+        drop(self.monitors.set(monitors));
+    }
+
+    pub(crate) fn objects(&self) -> Arc<Vec<MonitoringObject>> {
+        self.monitors.get().and_then(|monitors| monitors.objects().borrow().clone()).unwrap_or_default()
+    }
+
+    /// Applies changes of monitoring objects, and creates events on those that are refused.
+    pub(crate) async fn follow_monitors(&self) {
+        let Some(monitors) = self.monitors.get() else { return };
+        tokio::join!(self.apply_changes(monitors), self.refusals.create_events(monitors));
+    }
+
+    async fn apply_changes(&self, monitors: &Monitors) {
+        let mut changes = monitors.objects();
+        while changes.changed().await.is_ok() {
+            let reloaders = self.reloaders.lock().await;
+            let (config, objects, mut refused) = (self.config(), self.objects(), Vec::new());
+            for (_, reloader) in &reloaders.0 {
+                refused.extend(reloader.apply_objects(&config, &objects).await);
+            }
+            self.refusals.replace(refused);
+        }
+    }
+}

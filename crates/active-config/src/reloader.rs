@@ -1,0 +1,94 @@
+//! The contract between a configuration and the components that it configures.
+
+use std::sync::Arc;
+
+use config::Config;
+use discovery::{MonitoringObject, Refusal};
+use futures::FutureExt;
+use futures::future::{BoxFuture, ready};
+use tokio::sync::watch;
+
+/// Why a reloader refuses a configuration, or a part of it.
+pub type Cause = Box<dyn std::error::Error + Send + Sync>;
+
+/// Applies a checked configuration when it is awaited. Dropping it changes nothing.
+pub type Commit<'a> = BoxFuture<'a, Report>;
+
+/// What a reloader has left out.
+#[derive(Debug, Default)]
+pub struct Report {
+    /// Monitoring objects without effect.
+    pub objects: Vec<Refusal>,
+    /// Entries of the reloader's block that do nothing.
+    pub entries: Vec<Cause>,
+}
+
+/// A component that gets its settings from the configuration.
+pub trait Reloader: Send + Sync {
+    /// Checks a configuration without changing anything. An invalid monitoring object is no error, but is reported.
+    fn prepare<'a>(
+        &'a self,
+        config: &'a Arc<Config>,
+        objects: &'a [MonitoringObject],
+    ) -> BoxFuture<'a, Result<Commit<'a>, Cause>>;
+
+    /// Applies changed monitoring objects beside the current configuration. Returns why some are left out.
+    fn apply_objects<'a>(
+        &'a self,
+        _config: &'a Config,
+        _objects: &'a [MonitoringObject],
+    ) -> BoxFuture<'a, Vec<Refusal>> {
+        ready(Vec::new()).boxed()
+    }
+}
+
+/// The reloaders of a process with their names, in the order in which they apply a configuration.
+#[derive(Default)]
+pub struct Reloaders(pub(crate) Vec<(&'static str, Arc<dyn Reloader>)>);
+
+impl Reloaders {
+    /// Appends a reloader.
+    #[must_use]
+    pub fn with(mut self, name: &'static str, reloader: Arc<impl Reloader + 'static>) -> Reloaders {
+        self.0.push((name, reloader));
+        self
+    }
+
+    /// Appends a reloader that accepts every configuration.
+    #[must_use]
+    pub fn with_fn(self, name: &'static str, apply: impl Fn(&Arc<Config>) + Send + Sync + 'static) -> Reloaders {
+        self.with_entries(name, move |config| {
+            apply(config);
+            Vec::new()
+        })
+    }
+
+    /// The same for a block whose entries are applied one by one. `apply` returns why some do nothing.
+    #[must_use]
+    pub fn with_entries(
+        self,
+        block: &'static str,
+        apply: impl Fn(&Arc<Config>) -> Vec<Cause> + Send + Sync + 'static,
+    ) -> Reloaders {
+        self.with(block, Arc::new(Function(apply)))
+    }
+
+    /// Appends a reloader for components that read the configuration when they need it.
+    #[must_use]
+    pub fn with_channel(self, name: &'static str, channel: watch::Sender<Arc<Config>>) -> Reloaders {
+        self.with_fn(name, move |config| drop(channel.send_replace(config.clone())))
+    }
+}
+
+struct Function<F>(F);
+
+impl<F: Fn(&Arc<Config>) -> Vec<Cause> + Send + Sync> Reloader for Function<F> {
+    fn prepare<'a>(
+        &'a self,
+        config: &'a Arc<Config>,
+        _: &'a [MonitoringObject],
+    ) -> BoxFuture<'a, Result<Commit<'a>, Cause>> {
+        let commit = async move { Report { entries: (self.0)(config), ..Report::default() } };
+        ready(Ok(commit.boxed())).boxed()
+    }
+}

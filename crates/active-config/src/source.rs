@@ -1,0 +1,84 @@
+//! Reads `prometheus.yml` and the files that it names.
+
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use config::{ByteSize, Config, Defaults, FileAccess, LoadError};
+use model::DurationMs;
+
+/// The configuration file, and the values of flags that the file can override.
+#[derive(Clone, Debug)]
+pub struct Source {
+    pub file: PathBuf,
+    /// `--storage.tsdb.retention.time`. Zero keeps blocks forever.
+    pub retention: DurationMs,
+    /// `--storage.tsdb.retention.size`. Zero sets no limit.
+    pub retention_size: ByteSize,
+    /// How often to look for changed files, if at all.
+    pub auto_reload: Option<Duration>,
+    /// Reads an environment variable.
+    pub variable: fn(&str) -> Option<String>,
+}
+
+impl Source {
+    /// A file without defaults for the retention, without automatic reloads and without environment variables.
+    pub fn new(file: &Path) -> Source {
+        let (retention, retention_size) = (DurationMs::ZERO, ByteSize(0));
+        Source { file: file.to_owned(), retention, retention_size, auto_reload: None, variable: |_| None }
+    }
+
+    /// The error has file, line and column.
+    pub(crate) fn load(&self) -> Result<Config, LoadError> {
+        let directory = std::env::current_dir().unwrap_or_default();
+        let access = FileAccess {
+            read: &|path| config::text_of(std::fs::read(path)?),
+            glob: &files,
+            variable: &self.variable,
+            working_directory: &directory.to_string_lossy(),
+        };
+        let (retention_time, retention_size) = (self.retention, self.retention_size);
+        let defaults = Defaults { retention_time, retention_size, max_exemplars: Some(100_000) };
+        config::load(&self.file.to_string_lossy(), &defaults, &access)
+    }
+
+    /// Changes when the file changes, or a file that `config` names.
+    pub(crate) fn checksum(&self, config: &Config) -> u64 {
+        let mut hasher = DefaultHasher::new();
+        let named = config.rule_files.iter().chain(&config.scrape_config_files).flat_map(|pattern| files(pattern));
+        for path in std::iter::once(self.file.to_string_lossy().into_owned()).chain(named) {
+            (std::fs::read(&path).ok(), path).hash(&mut hasher);
+        }
+        hasher.finish()
+    }
+}
+
+/// The files that a pattern matches.
+pub fn files(pattern: &str) -> Vec<String> {
+    config::glob::expand(pattern, &names, &|path| Path::new(path).exists()).unwrap_or_default()
+}
+
+/// Names in a folder; empty if it cannot be read.
+fn names(folder: &str) -> Vec<String> {
+    let entries = std::fs::read_dir(if folder.is_empty() { "." } else { folder });
+    let mut names: Vec<String> =
+        entries.into_iter().flatten().flatten().map(|e| e.file_name().to_string_lossy().into_owned()).collect();
+    names.sort();
+    names
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_target_that_is_a_url_is_refused_with_advice() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("a.yml");
+        let job = "scrape_configs: [{job_name: a, static_configs: [{targets: ['http://a:1/metrics']}]}]";
+        std::fs::write(&file, job).unwrap();
+        let text = storage::chain(&Source::new(&file).load().unwrap_err());
+        assert!(text.contains("leave out the scheme and the path"), "{text}");
+        assert_eq!(text.matches("is not a valid hostname").count(), 1, "{text}");
+    }
+}

@@ -1,0 +1,139 @@
+//! Finds blocks of a valid configuration that have no effect, or that cannot be used.
+
+use config::{Config, HttpClientConfig, UnsupportedBlock};
+use httpclient::{Client, EnvironmentProxy};
+
+use crate::Cause;
+
+/// Ways to authenticate to a store that Narthex does not support.
+const UNSUPPORTED_CREDENTIALS: [&str; 3] = ["sigv4", "azuread", "google_iam"];
+
+/// A block that Prometheus accepts and Narthex cannot use.
+#[derive(Debug, thiserror::Error)]
+pub enum UnusableBlock {
+    #[error(
+        "remote_write: {0} is not supported. Let the entry send to a proxy that adds these credentials, or remove it"
+    )]
+    Credentials(&'static str),
+    #[error("{block}: {cause}")]
+    Client { block: String, cause: Cause },
+}
+
+/// Returns an error for entries of `remote_write` that cannot be sent to. The server starts with them.
+pub fn check_remote_write(config: &Config, proxies: &EnvironmentProxy) -> Result<(), UnusableBlock> {
+    let is_there = |way: &&str| config.unsupported.iter().any(|u| u.block == format!("remote_write.{way}"));
+    if let Some(way) = UNSUPPORTED_CREDENTIALS.into_iter().find(is_there) {
+        return Err(UnusableBlock::Credentials(way));
+    }
+    for entry in &config.remote_write {
+        check_client(format!("remote_write to {}", entry.url), &entry.http_client, proxies)?;
+    }
+    Ok(())
+}
+
+/// Checks the HTTP clients of jobs and Alertmanagers. The server does not start with an unusable one.
+pub fn check_clients(config: &Config, proxies: &EnvironmentProxy) -> Result<(), UnusableBlock> {
+    for job in &config.scrape_configs {
+        check_client(format!("scrape config {:?}", job.job_name), &job.http_client, proxies)?;
+    }
+    for (entry, alertmanager) in (1..).zip(&config.alerting.alertmanagers) {
+        check_client(format!("alerting: alertmanagers, entry {entry}"), &alertmanager.http_client, proxies)?;
+    }
+    Ok(())
+}
+
+fn check_client(block: String, client: &HttpClientConfig, proxies: &EnvironmentProxy) -> Result<(), UnusableBlock> {
+    Client::new(client, proxies, "Narthex").map(drop).map_err(|e| UnusableBlock::Client { block, cause: e.into() })
+}
+
+/// Parts of the configuration that have an effect in some processes only.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Supported {
+    /// Rules and alerts.
+    pub rules: bool,
+    /// The retention of blocks.
+    pub retention: bool,
+    /// Their retention by a share of the disk.
+    pub retention_by_disk: bool,
+}
+
+/// Blocks of the configuration that are valid but have no effect in this process.
+pub(crate) fn unsupported(config: &Config, supported: Supported) -> Vec<UnsupportedBlock> {
+    let mut blocks = config.unsupported.clone();
+    // In a cluster, rulers act on `alerting` and `rule_files` of the shared file, and report what they do not support.
+    blocks.retain(|b| if supported.rules { b.block != "alerting" } else { !b.block.starts_with("alerting") });
+    let mut add = |set: bool, block: &str| {
+        if set {
+            blocks.push(UnsupportedBlock { block: block.to_owned(), jobs: Vec::new() });
+        }
+    };
+    let has_size = config.storage.retention_size.is_some_and(|s| s != config::ByteSize::default());
+    add(!supported.retention && has_size, "storage.tsdb.retention.size");
+    let has_percentage = config.storage.retention_percentage.is_some();
+    add(!supported.retention_by_disk && has_percentage, "storage.tsdb.retention.percentage");
+    add(config.global.query_log_file.is_some(), "global.query_log_file");
+    let failure_log = &config.global.scrape_failure_log_file;
+    add(failure_log.is_some(), "global.scrape_failure_log_file");
+    // The other jobs inherit the global file.
+    let own = config.scrape_configs.iter().filter(|job| job.scrape_failure_log_file != *failure_log);
+    let jobs: Vec<String> = own.map(|job| job.job_name.clone()).collect();
+    if !jobs.is_empty() {
+        blocks.push(UnsupportedBlock { block: "scrape_failure_log_file".to_owned(), jobs });
+    }
+    blocks.sort_by(|a, b| a.block.cmp(&b.block));
+    blocks
+}
+
+#[cfg(test)]
+mod tests {
+    use config::Defaults;
+
+    use super::*;
+
+    #[test]
+    fn a_job_with_its_own_failure_log_is_reported() {
+        let jobs = "scrape_configs: [{job_name: a, scrape_failure_log_file: f}, {job_name: b}]";
+        for (global, expected) in [
+            ("", "scrape_failure_log_file [\"a\"]"),
+            ("f", "global.scrape_failure_log_file []"),
+            ("g", "global.scrape_failure_log_file [], scrape_failure_log_file [\"a\"]"),
+        ] {
+            let text = format!("global: {{scrape_failure_log_file: '{global}'}}\n{jobs}");
+            let config = config::parse(&text, "", &Defaults::default(), &|_| None).unwrap();
+            let all = Supported { rules: true, retention: true, retention_by_disk: true };
+            let found: Vec<String> =
+                unsupported(&config, all).iter().map(|b| format!("{} {:?}", b.block, b.jobs)).collect();
+            assert_eq!(found.join(", "), expected, "{global}");
+        }
+    }
+
+    #[test]
+    fn a_store_that_cannot_be_sent_to_is_named() {
+        for (entry, expected) in [
+            ("sigv4: {region: r}", "remote_write: sigv4 is not supported"),
+            ("google_iam: {credentials_file: f}", "remote_write: google_iam is not supported"),
+            ("proxy_url: 'socks5://p'", "remote_write to http://a: only proxies with an http"),
+            ("oauth2: {client_id: i, client_secret: s, token_url: 'http://t'}", ""),
+            ("round_robin_dns: true", ""),
+        ] {
+            let text = format!("remote_write: [{{url: 'http://a', {entry}}}]");
+            let config = config::parse(&text, "", &Defaults::default(), &|_| None).unwrap();
+            let refused = check_remote_write(&config, &EnvironmentProxy::default())
+                .err()
+                .map(|e| e.to_string())
+                .unwrap_or_default();
+            assert!(check_clients(&config, &EnvironmentProxy::default()).is_ok(), "{entry}");
+            assert!(refused.starts_with(expected) && refused.is_empty() == expected.is_empty(), "{entry}: {refused}");
+        }
+    }
+
+    #[test]
+    fn what_rulers_act_on_is_not_reported_by_other_nodes() {
+        let text = "rule_files: [a]\nalerting: {alertmanagers: [{static_configs: [{targets: ['a:1']}]}]}";
+        let config = config::parse(text, "", &Defaults::default(), &|_| None).unwrap();
+        for rules in [true, false] {
+            let found = unsupported(&config, Supported { rules, retention: true, retention_by_disk: true });
+            assert!(found.is_empty(), "{found:?}");
+        }
+    }
+}

@@ -1,0 +1,99 @@
+//! Calls the leader of the control plane.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use membership::{CallError, Caller};
+use proto::v1::control_plane_client::ControlPlaneClient;
+use proto::v1::{StatusReply, StatusRequest};
+use proto::{Channel, Dialer, SMALL_BYTES_MAX};
+use tokio::sync::watch;
+
+use crate::Error;
+
+const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The rulers of a cluster.
+pub struct ControlPlane {
+    pub(crate) cluster: String,
+    pub(crate) dialer: Dialer,
+    pub(crate) caller: Caller,
+    pub(crate) timeout: Duration,
+    pub(crate) addresses: Vec<String>,
+}
+
+impl ControlPlane {
+    /// One living ruler among `addresses` is enough. `timeout` is how long the control plane may take for a request.
+    pub fn new(cluster: &str, addresses: &[String], dialer: Dialer, timeout: Duration) -> ControlPlane {
+        // Without a cluster map, the caller uses these addresses and the leader that they name.
+        let (_, map) = watch::channel(Arc::default());
+        let caller = Caller::new(dialer.clone(), addresses, map);
+        ControlPlane { cluster: cluster.to_owned(), dialer, caller, timeout, addresses: addresses.to_vec() }
+    }
+
+    /// The status of the Raft group as one ruler reports it.
+    pub(crate) async fn ruler_status(&self, address: &str) -> Result<StatusReply, tonic::Status> {
+        let channel = self.dialer.dial(address, STATUS_TIMEOUT);
+        let channel = channel.map_err(|e| tonic::Status::invalid_argument(e.to_string()))?;
+        let mut client = ControlPlaneClient::new(channel).max_decoding_message_size(SMALL_BYTES_MAX);
+        let reply = client.status(StatusRequest { cluster: self.cluster.clone() }).await?;
+        Ok(reply.into_inner())
+    }
+
+    /// The status that the leader reports. Waits until there is a leader.
+    pub(crate) async fn status(&self) -> Result<StatusReply, Error> {
+        let started = Instant::now();
+        loop {
+            let mut last = None;
+            let mut pending: Vec<String> = self.addresses.iter().rev().cloned().collect();
+            let mut called = BTreeSet::new();
+            while let Some(address) = pending.pop() {
+                if !called.insert(address.clone()) {
+                    continue;
+                }
+                match self.ruler_status(&address).await {
+                    Ok(status) => match (&status.voter, &status.leader) {
+                        (Some(voter), Some(leader)) if voter.id == leader.id => return Ok(status),
+                        (_, Some(leader)) => pending.push(leader.address.clone()),
+                        (_, None) => last = Some(tonic::Status::unavailable("no ruler leads the control plane")),
+                    },
+                    Err(status) if status.code() == tonic::Code::PermissionDenied => {
+                        return Err(Error::Denied(status.message().to_owned()));
+                    }
+                    Err(status) => last = Some(status),
+                }
+            }
+            self.wait_to_retry(started, last).await?;
+        }
+    }
+
+    /// Calls the leader until it replies. The inner error is its refusal.
+    pub(crate) async fn request<T, F>(
+        &self,
+        mut call: impl FnMut(ControlPlaneClient<Channel>) -> F,
+    ) -> Result<Result<T, CallError>, Error>
+    where
+        F: Future<Output = Result<tonic::Response<T>, tonic::Status>>,
+    {
+        let started = Instant::now();
+        loop {
+            match self.caller.call(&mut call).await {
+                Ok(reply) => return Ok(Ok(reply)),
+                Err(refused @ CallError::Refused(_)) => return Ok(Err(refused)),
+                Err(CallError::Unavailable(last)) => self.wait_to_retry(started, last).await?,
+            }
+        }
+    }
+
+    /// Waits before the next attempt. Fails with the error of the last one if the time is over.
+    pub(crate) async fn wait_to_retry(&self, started: Instant, last: Option<tonic::Status>) -> Result<(), Error> {
+        if started.elapsed() >= self.timeout {
+            let last = last.map_or_else(|| "no ruler answered".to_owned(), |status| status.message().to_owned());
+            return Err(Error::Timeout { timeout: self.timeout, last });
+        }
+        tokio::time::sleep(RETRY_INTERVAL).await;
+        Ok(())
+    }
+}

@@ -1,0 +1,151 @@
+//! `narthex admin drain --group N`: moves the partitions of a group to the others.
+
+use cluster::{ClusterMap, GroupDrain, GroupId, moves};
+use model::{TimestampMs, date};
+use proto::v1::{DrainRequest, Replication};
+use server::clock;
+
+use crate::ingesters::PROGRESS_INTERVAL;
+use crate::{ControlPlane, Error, print};
+
+impl ControlPlane {
+    /// Empties a group, and shows the progress until its machines can be switched off.
+    pub async fn drain_group(&self, group: GroupId) -> Result<(), Error> {
+        self.request_group_drain(group, false).await?;
+        let mut last = String::new();
+        loop {
+            let snapshot = self.snapshot().await?;
+            let progress = match snapshot.map.drains().find(|(drained, _)| *drained == group) {
+                Some((_, GroupDrain::Draining)) => progress(&snapshot.map, group, &snapshot.replication, clock::now()),
+                Some((_, GroupDrain::Drained { .. })) => break print(&switched_off(&snapshot.map, group)),
+                None => return Err(Error::Cancelled(group)),
+            };
+            if progress != last {
+                print(&progress)?;
+                last = progress;
+            }
+            tokio::time::sleep(PROGRESS_INTERVAL).await;
+        }
+    }
+
+    /// Lets a group keep its partitions.
+    pub async fn cancel_group_drain(&self, group: GroupId) -> Result<(), Error> {
+        self.request_group_drain(group, true).await?;
+        print(&format!("group {group} takes partitions again"))
+    }
+
+    async fn request_group_drain(&self, group: GroupId, cancel: bool) -> Result<(), Error> {
+        let cluster = self.cluster.clone();
+        let request = DrainRequest { cluster, group: Some(group.0), cancel, ..DrainRequest::default() };
+        let drained = self.request(|mut client| {
+            let request = request.clone();
+            async move { client.drain(request).await }
+        });
+        drained.await??;
+        Ok(())
+    }
+}
+
+fn progress(map: &ClusterMap, group: GroupId, replication: &Replication, now: TimestampMs) -> String {
+    let left = map.owners().filter(|owner| *owner == group).count();
+    if left > 0 {
+        return format!("group {group}: {left} partitions have no other group yet");
+    }
+    if let Some(last) =
+        moves(map).filter(|moved| moved.from == group).map(|moved| moved.last).max().filter(|at| *at > now)
+    {
+        return format!("group {group}: all partitions have another group from {} on", date::format(last));
+    }
+    let members = replication.members.iter().filter_map(|member| member.status.as_ref());
+    let closed = members.filter(|status| status.group == group.0).map(|status| status.closed_before_ms).min();
+    match closed.filter(|closed| *closed > 0) {
+        Some(closed) => format!(
+            "group {group}: owns nothing any more; waits until its samples are in blocks, which are complete until {}",
+            date::format(TimestampMs(closed))
+        ),
+        None => format!("group {group}: owns nothing any more; waits until its samples are in blocks"),
+    }
+}
+
+fn switched_off(map: &ClusterMap, group: GroupId) -> String {
+    let members = map.group(group).map(|group| &group.newest().members[..]).unwrap_or_default();
+    let nodes: Vec<&str> = members.iter().map(|member| member.replica.node.as_str()).collect();
+    format!("group {group} is empty: {} can be switched off", nodes.join(", "))
+}
+
+/// Lines for `narthex admin status`.
+pub(crate) fn lines(map: &ClusterMap, replication: &Replication, now: TimestampMs) -> Vec<String> {
+    let under_way = moves(map).filter(|moved| moved.last > now);
+    let mut lines: Vec<String> = under_way
+        .map(|moved| {
+            let (from, to, until) = (moved.from, moved.to, date::format(moved.last));
+            format!("{} partitions move from group {from} to group {to} until {until}", moved.partitions)
+        })
+        .collect();
+    let draining = map.drains().filter(|(_, drain)| *drain == GroupDrain::Draining);
+    lines.extend(draining.map(|(group, _)| progress(map, group, replication, now)));
+    lines
+}
+
+#[cfg(test)]
+mod tests {
+    use cluster::{
+        Address, ClusterId, Command, Feature, Incarnation, NodeId, Outcome, Replica, Role, Roles, State, Zone,
+    };
+    use model::PartitionId;
+    use proto::v1::{MemberReport, MemberStatus};
+
+    use super::*;
+
+    /// Two groups of one ingester each. The second one owns the two last of four partitions.
+    fn two_groups() -> State {
+        let mut state = State::default();
+        let mut apply = |command: Command| decide(&mut state, &command);
+        let (cluster, partition_count) = (ClusterId(1), 4);
+        apply(Command::CreateCluster { cluster, partition_count, replication_factor: 1, bootstrap_ingesters: 2 });
+        for (number, name) in (0..).zip(["a", "b"]) {
+            let (node, incarnation, zone) = (NodeId::new(name).unwrap(), Incarnation(1), Zone::new("z").unwrap());
+            let (roles, address) = (Roles::one(Role::Ingester), Address::new("h:1").unwrap());
+            apply(Command::Join { node: node.clone(), roles, zone, address, incarnation });
+            let members = vec![Replica { node, incarnation }];
+            apply(Command::CreateGroup { group: GroupId(number), members });
+        }
+        let owners = (0..4).map(|p| (PartitionId(p), GroupId(p / 2))).collect();
+        apply(Command::PlacePartitions { owners });
+        let seen = state.map().version();
+        decide(&mut state, &Command::EnableFeature { feature: Feature::PartitionMoves, seen });
+        state
+    }
+
+    fn decide(state: &mut State, command: &Command) {
+        let outcome = state.apply(state.applied() + 1, command);
+        assert!(matches!(outcome, Outcome::Changed(_)), "{command}: {outcome:?}");
+    }
+
+    #[test]
+    fn each_step_of_draining_a_group_has_a_line() {
+        let (mut state, group, since) = (two_groups(), GroupId(1), TimestampMs(7_200_000));
+        let mut replication = Replication::default();
+        let before = since - model::DurationMs(1);
+        let check = |state: &State, replication: &Replication, now, expected: &[&str]| {
+            assert_eq!(lines(state.map(), replication, now), expected);
+        };
+        check(&state, &replication, before, &[]);
+        decide(&mut state, &Command::DrainGroup { group, drains: true });
+        check(&state, &replication, before, &["group 1: 2 partitions have no other group yet"]);
+        let owners = vec![(PartitionId(2), GroupId(0)), (PartitionId(3), GroupId(0))];
+        decide(&mut state, &Command::MovePartitions { since, owners });
+        let moving = "2 partitions move from group 1 to group 0 until 1970-01-01T02:00:00Z";
+        let moved = "group 1: all partitions have another group from 1970-01-01T02:00:00Z on";
+        check(&state, &replication, before, &[moving, moved]);
+        check(&state, &replication, since, &["group 1: owns nothing any more; waits until its samples are in blocks"]);
+        let status = MemberStatus { group: 1, closed_before_ms: 3_600_000, ..MemberStatus::default() };
+        replication.members = vec![MemberReport { node: "b".into(), incarnation: 1, status: Some(status) }];
+        let waits = "group 1: owns nothing any more; waits until its samples are in blocks, which are complete until \
+                     1970-01-01T01:00:00Z";
+        check(&state, &replication, since, &[waits]);
+        decide(&mut state, &Command::ForgetOwners { group, before: since });
+        check(&state, &replication, since, &[]);
+        assert_eq!(switched_off(state.map(), group), "group 1 is empty: b can be switched off");
+    }
+}

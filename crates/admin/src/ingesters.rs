@@ -1,0 +1,249 @@
+//! `narthex admin status` and `narthex admin drain`: the groups of ingesters.
+
+use std::time::Duration;
+
+use cluster::{ClusterMap, Group, Node, NodeId, Replica, Role};
+use membership::{Follower, MapSource as _, add_replication, map_as_json};
+use proto::v1::{DrainRequest, MemberStatus, Replication};
+use serde_json::json;
+use server::clock;
+
+use crate::{ControlPlane, Error, Safety, groups, print};
+
+/// How often the progress of a replacement is read.
+pub(crate) const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The cluster as the leader of the control plane knows it.
+pub(crate) struct Snapshot {
+    pub(crate) map: std::sync::Arc<ClusterMap>,
+    age: Option<Duration>,
+    pub(crate) replication: Replication,
+}
+
+impl ControlPlane {
+    /// Prints the groups of ingesters as a table.
+    pub async fn print_status(&self) -> Result<(), Error> {
+        print(as_table(&self.snapshot().await?).trim_end_matches('\n'))
+    }
+
+    /// Prints the cluster in the form of `/api/v1/status/cluster`.
+    pub async fn print_status_as_json(&self) -> Result<(), Error> {
+        print(&as_json(&self.snapshot().await?))
+    }
+
+    pub(crate) async fn snapshot(&self) -> Result<Snapshot, Error> {
+        let status = self.status().await?;
+        let own = NodeId::new("admin").expect("a short name");
+        let follower =
+            Follower::start(&self.cluster, own, &self.addresses, self.dialer.clone(), None, clock::now).await;
+        let held = follower.held();
+        let mut map = held.map();
+        let is_new =
+            |map: &std::sync::Arc<ClusterMap>| map.cluster().is_some() && map.version().0 >= status.map_version;
+        let map = tokio::time::timeout(self.timeout, map.wait_for(is_new)).await.map_err(|_| Error::NoMap)?;
+        let map = map.map_err(|_| Error::NoMap)?.clone();
+        Ok(Snapshot { map, age: held.age(), replication: status.replication.unwrap_or_default() })
+    }
+}
+
+fn as_json(snapshot: &Snapshot) -> String {
+    let Snapshot { map, age, replication } = snapshot;
+    let mut data = map_as_json(map, *age, None);
+    add_replication(&mut data, map, Some(replication));
+    let members = replication.members.iter().map(|member| {
+        let status = member.status.clone().unwrap_or_default();
+        json!({
+            "node": member.node,
+            "group": status.group,
+            "repaired": status.repaired,
+            "behind": status.behind,
+            "copiesFrom": status.copies_from,
+            "copiedPercent": status.copied_percent,
+            "problem": status.problem,
+        })
+    });
+    data["members"] = members.collect();
+    format!("{data:#}")
+}
+
+fn as_table(snapshot: &Snapshot) -> String {
+    let Snapshot { map, replication, .. } = snapshot;
+    let mut rows = vec![["GROUP", "INGESTER", "ZONE", "STATE", "SAMPLES"].map(str::to_owned)];
+    let row = |group: String, id: &NodeId, node: &Node, samples: String| {
+        [group, id.to_string(), node.zone.to_string(), node.state.as_str().to_owned(), samples]
+    };
+    for group in map.groups() {
+        for replica in replication::live_members(group) {
+            let Some(node) = map.node(&replica.node) else { continue };
+            let samples = samples(map, group, &replica, node, replication);
+            rows.push(row(group.id().to_string(), &replica.node, node, samples));
+        }
+    }
+    let is_spare = |id: &NodeId, node: &Node| {
+        node.roles.contains(Role::Ingester) && map.group_of(id).is_none() && !map.is_left_over(&node.replica(id))
+    };
+    for (id, node) in map.nodes().filter(|(id, node)| is_spare(id, node)) {
+        rows.push(row("-".to_owned(), id, node, "none: a spare".to_owned()));
+    }
+    let widths: Vec<usize> = (0..4).map(|column| rows.iter().map(|row| row[column].len()).max().unwrap_or(0)).collect();
+    let mut text = String::new();
+    for [group, ingester, zone, state, samples] in rows {
+        let [a, b, c, d] = widths[..] else { unreachable!("four columns have a width") };
+        text.push_str(&format!("{group:a$}  {ingester:b$}  {zone:c$}  {state:d$}  {samples}\n"));
+    }
+    for line in groups::lines(map, replication, clock::now()) {
+        text.push_str(&format!("{line}\n"));
+    }
+    for reason in &replication.waiting {
+        text.push_str(&format!("waiting: {reason}\n"));
+    }
+    for hole in map.holes().iter() {
+        text.push_str(&format!("group {}: samples {} may be missing\n", hole.group, hole.range));
+    }
+    text
+}
+
+/// What a member holds, in words.
+pub(crate) fn samples(
+    map: &ClusterMap,
+    group: &Group,
+    replica: &Replica,
+    node: &Node,
+    replication: &Replication,
+) -> String {
+    if map.is_drained(group.id()) {
+        return "none: can be switched off".to_owned();
+    }
+    let Some(place) = group.newest().position(replica) else {
+        return "leaves when the new member is filled".to_owned();
+    };
+    if node.incarnation != replica.incarnation {
+        return "lost: it came back with an empty directory".to_owned();
+    }
+    let reported = replication
+        .members
+        .iter()
+        .find(|member| member.node == replica.node.as_str() && member.incarnation == replica.incarnation.0);
+    match reported.and_then(|member| member.status.as_ref()) {
+        Some(status) => progress(status),
+        None if group.newest().members[place].filled => "not reported".to_owned(),
+        None => "none yet".to_owned(),
+    }
+}
+
+fn progress(status: &MemberStatus) -> String {
+    if status.repaired {
+        "complete".to_owned()
+    } else if !status.copies_from.is_empty() {
+        format!("copies from {}: {} %", status.copies_from, status.copied_percent)
+    } else if !status.problem.is_empty() {
+        status.problem.clone()
+    } else {
+        format!("{} batches behind", status.behind)
+    }
+}
+
+impl ControlPlane {
+    /// Replaces an ingester with a spare of its zone, and prints the progress.
+    pub async fn drain_node(&self, node: &NodeId, safety: Safety) -> Result<(), Error> {
+        self.request_drain(node, safety).await?;
+        let mut last = String::new();
+        loop {
+            let snapshot = self.snapshot().await?;
+            let Some(group) = snapshot.map.group_of(node) else { break };
+            let newest = group.newest();
+            let unfilled = newest.members.iter().find(|member| !member.filled).map(|member| &member.replica);
+            let progress = match unfilled.and_then(|joining| Some((joining, snapshot.map.node(&joining.node)?))) {
+                Some((joining, node)) => {
+                    format!("{}: {}", joining.node, samples(&snapshot.map, group, joining, node, &snapshot.replication))
+                }
+                None => return Err(Error::MemberAgain { group: group.id(), node: node.clone() }),
+            };
+            if progress != last {
+                print(&progress)?;
+                last = progress;
+            }
+            tokio::time::sleep(PROGRESS_INTERVAL).await;
+        }
+        print(&format!("{node} holds nothing that is needed, and ends: the machine can be switched off"))
+    }
+
+    /// Asks for the replacement, unless it has begun already.
+    async fn request_drain(&self, leaving: &NodeId, safety: Safety) -> Result<(), Error> {
+        let (cluster, node) = (self.cluster.clone(), leaving.to_string());
+        let request = DrainRequest { cluster, node, force: safety == Safety::Force, ..DrainRequest::default() };
+        let drained = self.request(|mut client| {
+            let request = request.clone();
+            async move { client.drain(request).await }
+        });
+        match drained.await? {
+            Ok(reply) => print(&format!("group {}: {} takes the place of {leaving}", reply.group, reply.joining)),
+            // An earlier request can succeed although its response was lost.
+            Err(refused) => {
+                let map = self.snapshot().await?.map;
+                let is_leaving = |group: &Group| group.newest().members.iter().all(|m| m.replica.node != *leaving);
+                if map.group_of(leaving).is_some_and(is_leaving) { Ok(()) } else { Err(refused.into()) }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use cluster::{Address, ClusterId, Command, GenerationNumber, Incarnation, NodeState, Outcome, Roles, State, Zone};
+    use proto::v1::MemberReport;
+
+    use cluster::GroupId;
+
+    use super::*;
+
+    fn replica(name: &str) -> Replica {
+        Replica { node: NodeId::new(name).unwrap(), incarnation: Incarnation(1) }
+    }
+
+    #[test]
+    fn the_table_shows_members_spares_and_what_waits() {
+        let mut state = State::default();
+        let mut apply = |command: Command| {
+            let outcome = state.apply(state.applied() + 1, &command);
+            assert!(matches!(outcome, Outcome::Changed(_)), "{command}: {outcome:?}");
+        };
+        apply(Command::CreateCluster {
+            cluster: ClusterId(1),
+            partition_count: 4,
+            replication_factor: 2,
+            bootstrap_ingesters: 2,
+        });
+        for (name, zone) in [("ingester-1", "z1"), ("ingester-2", "z2"), ("ingester-3", "z1"), ("ingester-4", "z2")] {
+            let (Replica { node, incarnation }, zone) = (replica(name), Zone::new(zone).unwrap());
+            let (roles, address) = (Roles::one(Role::Ingester), Address::new("h:1").unwrap());
+            apply(Command::Join { node, roles, zone, address, incarnation });
+        }
+        let group = GroupId(0);
+        apply(Command::CreateGroup { group, members: vec![replica("ingester-1"), replica("ingester-2")] });
+        let (leaving, joining) = (replica("ingester-1"), replica("ingester-3"));
+        apply(Command::ReplaceMember { group, seen: GenerationNumber::FIRST, leaving, joining });
+        let Replica { node, incarnation } = replica("ingester-1");
+        apply(Command::SetNodeState { node, incarnation, state: NodeState::Lost });
+        let report = |node: &str, status| MemberReport { node: node.into(), incarnation: 1, status: Some(status) };
+        let copying = MemberStatus { copies_from: "ingester-2".into(), copied_percent: 35, ..Default::default() };
+        let members = vec![
+            report("ingester-2", MemberStatus { repaired: true, ..Default::default() }),
+            report("ingester-3", copying),
+        ];
+        let replication = Replication { members, waiting: vec!["a reason".into()] };
+        let snapshot = Snapshot { map: std::sync::Arc::new(state.map().clone()), age: None, replication };
+        let expected = "\
+GROUP  INGESTER    ZONE  STATE  SAMPLES
+0      ingester-3  z1    up     copies from ingester-2: 35 %
+0      ingester-2  z2    up     complete
+0      ingester-1  z1    lost   leaves when the new member is filled
+-      ingester-4  z2    up     none: a spare
+waiting: a reason
+";
+        assert_eq!(as_table(&snapshot), expected);
+        let data: serde_json::Value = serde_json::from_str(&as_json(&snapshot)).unwrap();
+        assert_eq!(data["replacements"][0]["copiedPercent"], 35);
+        assert_eq!(data["members"][0]["repaired"], true);
+    }
+}

@@ -1,0 +1,61 @@
+//! The commands of `narthex admin`: they show and change the groups of ingesters and the voters of the control plane,
+//! with gRPC calls to the rulers, and print to standard output.
+//!
+//! It refuses to remove a voter if most of the others do not answer. All other checks are made by the leader.
+
+mod control_plane;
+mod groups;
+mod ingesters;
+mod recovery;
+mod voters;
+
+use std::io::Write as _;
+use std::time::Duration;
+
+use cluster::{GroupId, NodeId};
+use membership::CallError;
+
+pub use control_plane::ControlPlane;
+
+/// Whether a command may put samples or the control plane at risk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Safety {
+    Check,
+    Force,
+}
+
+/// Why a command failed.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error(transparent)]
+    Call(#[from] CallError),
+    #[error("{0}")]
+    Denied(String),
+    #[error("the control plane did not do it within {timeout:?}: {last}")]
+    Timeout { timeout: Duration, last: String },
+    #[error("no ruler sent the cluster map")]
+    NoMap,
+    #[error("ask the ruler at {0}")]
+    Unanswered(String, #[source] Box<tonic::Status>),
+    #[error("{0} is no ruler")]
+    NoRuler(String),
+    #[error("there is no voter {name}; there are: {voters}")]
+    NoVoter { name: String, voters: String },
+    #[error("{name} is not one voter but {count}: give the id")]
+    SeveralVoters { name: String, count: usize },
+    #[error(
+        "of the {remaining} voters that stay these do not answer: {silent}; without a majority the control plane would \
+         stand still. Start them first, or give --force"
+    )]
+    NoMajority { remaining: usize, silent: String },
+    #[error("group {group}: {node} is a member again")]
+    MemberAgain { group: GroupId, node: NodeId },
+    #[error("group {0} is not emptied any more: the drain was cancelled")]
+    Cancelled(GroupId),
+    #[error("print to standard output")]
+    Print(#[source] std::io::Error),
+}
+
+fn print(line: &str) -> Result<(), Error> {
+    writeln!(std::io::stdout().lock(), "{line}").map_err(Error::Print)
+}

@@ -1,0 +1,59 @@
+//! `narthex admin recover-group`: a group of ingesters continues from its last member.
+
+use cluster::{Group, GroupId, NodeId};
+use model::{TimeRange, TimestampMs};
+use proto::v1::RecoverGroupRequest;
+
+use crate::ingesters::{PROGRESS_INTERVAL, samples};
+use crate::{ControlPlane, Error, Safety, print};
+
+impl ControlPlane {
+    /// Lets the group of `survivor` continue from this member, and prints the progress.
+    pub async fn recover_group(&self, survivor: &NodeId, safety: Safety) -> Result<(), Error> {
+        let id = self.request_recovery(survivor, safety).await?;
+        let mut last = String::new();
+        loop {
+            let snapshot = self.snapshot().await?;
+            let group = snapshot.map.group(id).filter(|group| group.survivor().is_some());
+            let joining = group.and_then(|group| group.newest().members.iter().find(|member| !member.filled));
+            let Some((group, joining)) = group.zip(joining.map(|member| &member.replica)) else { break };
+            let Some(node) = snapshot.map.node(&joining.node) else { break };
+            let progress =
+                format!("{}: {}", joining.node, samples(&snapshot.map, group, joining, node, &snapshot.replication));
+            if progress != last {
+                print(&progress)?;
+                last = progress;
+            }
+            tokio::time::sleep(PROGRESS_INTERVAL).await;
+        }
+        print(&format!(
+            "group {id} takes writes again. A member that is still missing is replaced by a spare of its zone"
+        ))
+    }
+
+    /// Asks for the recovery, unless it has begun already. Returns the group.
+    async fn request_recovery(&self, survivor: &NodeId, safety: Safety) -> Result<GroupId, Error> {
+        let (cluster, force) = (self.cluster.clone(), safety == Safety::Force);
+        let request = RecoverGroupRequest { cluster, survivor: survivor.to_string(), force };
+        let recovered = self.request(|mut client| {
+            let request = request.clone();
+            async move { client.recover_group(request).await }
+        });
+        match recovered.await? {
+            Ok(reply) => {
+                let (group, joining) = (reply.group, &reply.joining);
+                print(&format!("group {group} continues from {survivor}; {joining} copies its samples"))?;
+                let hole = TimeRange::new(TimestampMs(reply.hole_mint), TimestampMs(reply.hole_maxt));
+                print(&format!("samples {hole} may be missing; answers for this time say so in `warnings`"))?;
+                Ok(GroupId(group))
+            }
+            // An earlier request can succeed although its response was lost.
+            Err(refused) => {
+                let map = self.snapshot().await?.map;
+                let group = map.group_of(survivor);
+                let has_begun = |group: &&Group| group.survivor().is_some_and(|left| left.node == *survivor);
+                group.filter(has_begun).map(Group::id).ok_or_else(|| refused.into())
+            }
+        }
+    }
+}

@@ -1,0 +1,132 @@
+//! Shows and changes who votes in the control plane.
+
+use std::time::Instant;
+
+use membership::CallError;
+use proto::v1::{AdmitVoterRequest, RemoveVoterRequest, StatusReply, Voter};
+use raft::VoterId;
+
+use crate::{ControlPlane, Error, Safety};
+
+impl ControlPlane {
+    /// Prints who votes.
+    pub async fn print_voters(&self) -> Result<(), Error> {
+        print(&self.status().await?)
+    }
+
+    /// Makes a voter of the ruler that answers at `address`.
+    pub async fn add_voter(&self, address: &str) -> Result<(), Error> {
+        let status = self.ruler_status(address).await;
+        let status = status.map_err(|e| Error::Unanswered(address.to_owned(), e.into()))?;
+        let voter = status.voter.ok_or_else(|| Error::NoRuler(address.to_owned()))?;
+        let (id, program) = (voter.id, status.program);
+        let cluster = self.cluster.clone();
+        let request = AdmitVoterRequest { cluster, voter: Some(voter), by_operator: true, program };
+        let admitted = self.request(|mut client| {
+            let request = request.clone();
+            async move { client.admit_voter(request).await }
+        });
+        admitted.await??;
+        self.print_when(|voters| voters.iter().any(|voter| voter.id == id)).await
+    }
+
+    /// Takes the vote from the ruler with this name or id.
+    pub async fn remove_voter(&self, voter: &str, safety: Safety) -> Result<(), Error> {
+        let status = self.status().await?;
+        let id = find(&status.voters, voter)?;
+        let remaining: Vec<&Voter> = status.voters.iter().filter(|voter| voter.id != id).collect();
+        if safety == Safety::Check {
+            self.check_majority_answers(&remaining).await?;
+        }
+        let request = RemoveVoterRequest { cluster: self.cluster.clone(), id };
+        let started = Instant::now();
+        let is_gone = |voters: &[Voter]| voters.iter().all(|voter| voter.id != id);
+        loop {
+            let response = self.caller.call(|mut client| {
+                let request = request.clone();
+                async move { client.remove_voter(request).await }
+            });
+            match response.await {
+                Ok(_) => break,
+                Err(refused @ CallError::Refused(_)) => return Err(refused.into()),
+                // The removal can succeed although the response was lost, for instance if the removed voter was the
+                // leader.
+                Err(CallError::Unavailable(last)) => {
+                    if is_gone(&self.status().await?.voters) {
+                        break;
+                    }
+                    self.wait_to_retry(started, last).await?;
+                }
+            }
+        }
+        self.print_when(is_gone).await
+    }
+
+    /// Waits until the leader reports voters that satisfy `is_done`, and prints them.
+    async fn print_when(&self, is_done: impl Fn(&[Voter]) -> bool) -> Result<(), Error> {
+        let started = Instant::now();
+        loop {
+            let status = self.status().await?;
+            if is_done(&status.voters) {
+                return print(&status);
+            }
+            self.wait_to_retry(started, None).await?;
+        }
+    }
+
+    /// Fails unless most of the remaining voters answer, because they could not elect a leader.
+    async fn check_majority_answers(&self, remaining: &[&Voter]) -> Result<(), Error> {
+        let mut silent = Vec::new();
+        for voter in remaining {
+            if let Err(status) = self.ruler_status(&voter.address).await {
+                silent.push(format!("{} at {} ({})", voter.name, voter.address, status.message()));
+            }
+        }
+        if (remaining.len() - silent.len()) * 2 <= remaining.len() {
+            return Err(Error::NoMajority { remaining: remaining.len(), silent: silent.join(", ") });
+        }
+        Ok(())
+    }
+}
+
+/// The id of the voter with this name or id.
+fn find(voters: &[Voter], name_or_id: &str) -> Result<u64, Error> {
+    let matches = |voter: &&Voter| voter.name == name_or_id || VoterId(voter.id).to_string() == name_or_id;
+    let ids: Vec<u64> = voters.iter().filter(matches).map(|voter| voter.id).collect();
+    match ids[..] {
+        [id] => Ok(id),
+        [] => Err(Error::NoVoter { name: name_or_id.to_owned(), voters: names(voters) }),
+        _ => Err(Error::SeveralVoters { name: name_or_id.to_owned(), count: ids.len() }),
+    }
+}
+
+fn names(voters: &[Voter]) -> String {
+    voters.iter().map(|voter| voter.name.as_str()).collect::<Vec<_>>().join(", ")
+}
+
+/// Prints a line for each voter: id, name, address, and `leader` if it is the leader.
+fn print(status: &StatusReply) -> Result<(), Error> {
+    let mut voters: Vec<&Voter> = status.voters.iter().collect();
+    voters.sort_by(|a, b| (&a.name, a.id).cmp(&(&b.name, b.id)));
+    for voter in voters {
+        let leader = if status.leader.as_ref().is_some_and(|leader| leader.id == voter.id) { " leader" } else { "" };
+        crate::print(&format!("{} {} {}{leader}", VoterId(voter.id), voter.name, voter.address))?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_voter_is_found_by_its_name_or_its_id() {
+        let voter = |id, name: &str| Voter { id, name: name.to_owned(), address: "a:1".to_owned() };
+        let voters = [voter(1, "r-1"), voter(2, "r-2"), voter(3, "r-2")];
+        assert_eq!(find(&voters, "r-1").unwrap(), 1);
+        assert_eq!(find(&voters, "0000000000000003").unwrap(), 3);
+        assert_eq!(find(&voters, "r-2").unwrap_err().to_string(), "r-2 is not one voter but 2: give the id");
+        let error = find(&voters, "3").unwrap_err().to_string();
+        assert_eq!(error, "there is no voter 3; there are: r-1, r-2, r-2");
+    }
+}

@@ -1,0 +1,277 @@
+//! Connects the parts of a ruler: Raft node, gRPC listener, the leader's work, and membership in the cluster.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use cluster::{Address, ClusterMap, Command, Incarnation, Joining, LeaseTimes, NodeId, Program, Role, Roles, Zone};
+use membership::{
+    Caller, Identity, JoinState, MapService, MapSource, Noticed, Own, Presence, Reporter, log_changes, read_map,
+};
+use model::DurationMs;
+use proto::{ClientTls, Dialer};
+use raft::{GrpcTransport, Node, OpenError, Options, RaftService};
+use server::{Limits, ListenError, Metrics, Server};
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+use tonic::service::RoutesBuilder;
+
+use crate::admission::{VoterAdmission, VoterStatus};
+use crate::control::Control;
+use crate::leader::{ClusterSettings, Leader};
+use crate::status_routes::StatusRoutes;
+
+/// How often the leader checks whether it has to restore the cluster map.
+const RESTORE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The configuration of a ruler.
+#[derive(Clone)]
+pub struct Config {
+    /// `--cluster.name`.
+    pub cluster: String,
+    /// `--cluster.node-id`.
+    pub node: NodeId,
+    /// `--cluster.zone`.
+    pub zone: Zone,
+    /// The id of the data directory.
+    pub incarnation: Incarnation,
+    /// `--storage.path`.
+    pub storage: PathBuf,
+    /// `--grpc.listen-address`.
+    pub grpc_listen: String,
+    /// The address at which other nodes reach the gRPC listener.
+    pub address: Address,
+    /// `--cluster.control-plane`: the addresses of the first voters.
+    pub control_plane: Vec<String>,
+    /// Used only when the cluster is created.
+    pub replication_factor: u8,
+    /// Used only when the cluster is created.
+    pub bootstrap_ingesters: u32,
+    /// Used only when the cluster is created. A power of two.
+    pub partition_count: u32,
+    /// How long a node must be silent to reach each state.
+    pub lease_times: LeaseTimes,
+    /// How long all nodes must have been able to read a new format before it is used. Until then they can go back to an
+    /// older version.
+    pub downgrade_window: Duration,
+    /// How long nodes have to learn that partitions get another owner.
+    pub move_lead: DurationMs,
+    /// Whether the process evaluates the rules that the cluster assigns to it.
+    pub evaluates_rules: bool,
+    /// For the gRPC listener. `None` means without encryption.
+    pub server_tls: Option<Arc<rustls::ServerConfig>>,
+    /// For calls to other nodes.
+    pub client_tls: Option<ClientTls>,
+}
+
+/// Why a ruler does not start.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    /// The Raft directory cannot be used.
+    #[error("cannot open the log of the control plane")]
+    Open(#[from] OpenError),
+    /// The gRPC listener cannot be opened.
+    #[error("cannot open the gRPC listener")]
+    Listen(#[from] ListenError),
+    /// A task panicked.
+    #[error("cannot start the gRPC listener")]
+    Task(#[from] tokio::task::JoinError),
+}
+
+pub struct ControlPlaneNode {
+    node: Arc<Node>,
+    presence: Presence,
+    reporter: Reporter,
+    router: Router,
+    stop: watch::Sender<bool>,
+    listener: JoinHandle<()>,
+    leading: JoinHandle<()>,
+    admission: JoinHandle<()>,
+    logging: JoinHandle<()>,
+}
+
+/// The map as a voter has applied it.
+struct NodeMap(Arc<Node>);
+
+impl MapSource for NodeMap {
+    fn map(&self) -> watch::Receiver<Arc<ClusterMap>> {
+        self.0.map()
+    }
+
+    fn age(&self) -> Option<Duration> {
+        self.0.map_age()
+    }
+}
+
+impl ControlPlaneNode {
+    /// Opens the log, opens the listener, and starts to join the Raft group. Does not wait until the ruler is a voter.
+    /// `/-/ready` shows whether it is. `services` are served at the same address.
+    pub async fn start(
+        config: Config,
+        services: RoutesBuilder,
+        metrics: &Metrics,
+    ) -> Result<ControlPlaneNode, StartError> {
+        let dialer = Dialer::new(config.client_tls.clone());
+        let transport = GrpcTransport::new(&config.cluster, dialer.clone());
+        let (dir, name, address) = (config.storage.join("raft"), config.node.clone(), config.address.clone());
+        let node = Arc::new(Node::open(Options { dir, name, address }, Arc::new(transport)).await?);
+        let settings = ClusterSettings {
+            partition_count: config.partition_count,
+            replication_factor: config.replication_factor,
+            bootstrap_ingesters: config.bootstrap_ingesters,
+        };
+        let leader = Arc::new(Leader::new(
+            node.clone(),
+            config.lease_times,
+            config.downgrade_window,
+            settings,
+            config.move_lead,
+        ));
+        let (stop, stopped) = watch::channel(false);
+        let listener = listen(&config, services, &node, &leader, stopped.clone()).await?;
+
+        // All of these tasks run on the Raft node's threads, so that a heavy query cannot delay elections or
+        // heartbeats.
+        let threads = node.threads();
+        let caller = Caller::new(dialer.clone(), &config.control_plane, node.map());
+        let (publish, voter_status) = watch::channel(VoterStatus::Waiting("starting".into()));
+        let restoring = restore_map(leader.clone(), dialer.clone(), config.cluster.clone());
+        let (cluster, listed) = (config.cluster.clone(), config.control_plane.clone());
+        let admission = VoterAdmission { cluster, node: node.clone(), dialer, caller: caller.clone(), listed };
+        let admission = threads.spawn(admission.run(publish));
+        let noticed = Noticed::default();
+        let logging = threads.spawn(log_changes(node.map(), noticed.clone()));
+        let leading = threads.spawn(async move {
+            tokio::select! {
+                // Cancel-safe because a map that is not restored yet is read again.
+                () = leader.run(stopped) => {}
+                () = restoring => {}
+            }
+        });
+        let reporter = Reporter::new(identity(&config), caller.clone());
+        let presence = {
+            let _runtime = threads.enter();
+            Presence::start(identity(&config), caller)
+        };
+        crate::metrics::register(metrics, &node, config.lease_times.lease);
+        let pages = StatusRoutes {
+            node: node.clone(),
+            own: Own { node: config.node.clone(), roles: Roles::one(Role::Ruler) },
+            noticed,
+            voter_status,
+            join_state: presence.join_state(),
+            upgrade: presence.upgrade(),
+            replication: presence.replication(),
+            compactors: presence.compactors(),
+            lease: config.lease_times.lease,
+            evaluates_rules: config.evaluates_rules,
+            metrics: metrics.clone(),
+        };
+        Ok(ControlPlaneNode {
+            node,
+            presence,
+            reporter,
+            router: pages.router(),
+            stop,
+            listener,
+            leading,
+            admission,
+            logging,
+        })
+    }
+
+    /// The HTTP routes.
+    pub fn router(&self) -> Router {
+        self.router.clone()
+    }
+
+    /// The Raft node.
+    pub fn node(&self) -> Arc<Node> {
+        self.node.clone()
+    }
+
+    /// Sends reports of this ruler to the leader.
+    pub fn reporter(&self) -> Reporter {
+        self.reporter.clone()
+    }
+
+    /// The state of this node in the cluster.
+    pub fn join_state(&self) -> watch::Receiver<JoinState> {
+        self.presence.join_state()
+    }
+
+    /// Transfers leadership, ends streams, and closes the log. The ruler stays a member, because it will come back.
+    pub async fn stop(self) {
+        self.admission.abort();
+        self.logging.abort();
+        self.node.transfer_leadership().await;
+        drop(self.presence);
+        self.stop.send_replace(true);
+        for task in [self.listener, self.leading] {
+            if let Err(error) = task.await {
+                tracing::error!(%error, "a task of the ruler panicked");
+            }
+        }
+        self.node.shutdown().await;
+    }
+}
+
+/// Restores the cluster map from an ingester, if all rulers have lost their disks.
+async fn restore_map(leader: Arc<Leader>, dialer: Dialer, cluster: String) {
+    loop {
+        tokio::time::sleep(RESTORE_INTERVAL).await;
+        let Some((address, reporters)) = leader.earlier_map() else { continue };
+        let restored = async {
+            let map = read_map(&dialer, &cluster, address.as_str()).await.map_err(|e| e.to_string())?;
+            // Nodes can have the map of a cluster whose data was deleted.
+            if !map.groups().iter().any(|group| reporters.iter().any(|one| group.newest().position(one).is_some())) {
+                return Err(
+                    "none of its ingesters is there; delete the data directories of all of its nodes".to_owned()
+                );
+            }
+            leader.propose(Command::RestoreMap(Box::new(map))).await.map_err(|e| e.to_string())
+        };
+        match restored.await {
+            Ok(_) => {
+                tracing::warn!(%address, "the cluster map is restored; rule groups of the API have to be created again")
+            }
+            Err(error) => tracing::warn!(%address, error, "cannot restore the cluster map; trying again"),
+        }
+        leader.forget_earlier_map();
+    }
+}
+
+fn identity(config: &Config) -> Identity {
+    let joining = Joining {
+        node: config.node.clone(),
+        roles: Roles::one(Role::Ruler),
+        zone: config.zone.clone(),
+        address: config.address.clone(),
+        incarnation: config.incarnation,
+        program: Program::this(),
+    };
+    Identity { cluster: config.cluster.clone(), joining }
+}
+
+/// Opens the gRPC listener, on the Raft node's threads.
+async fn listen(
+    config: &Config,
+    mut routes: RoutesBuilder,
+    node: &Arc<Node>,
+    leader: &Arc<Leader>,
+    stop: watch::Receiver<bool>,
+) -> Result<JoinHandle<()>, StartError> {
+    let cluster = config.cluster.as_str();
+    routes.add_service(RaftService::server(cluster, node.clone()));
+    routes.add_service(Control::server(cluster, node.clone(), leader.clone(), &config.control_plane));
+    routes.add_service(MapService::server(cluster, Arc::new(NodeMap(node.clone())), stop.clone()));
+    let router = routes.routes().into_axum_router();
+    let (address, tls) = (config.grpc_listen.clone(), config.server_tls.clone());
+    let limits = Limits { connections_max: 4096, ..Limits::default() };
+    let server = node.threads().spawn(async move { Server::bind(&address, tls, limits).await }).await??;
+    if let Ok(address) = server.address() {
+        tracing::info!(%address, "listening for gRPC");
+    }
+    Ok(node.threads().spawn(server.serve(router, stop)))
+}

@@ -1,0 +1,36 @@
+//! The data directory of a node: its lock, its incarnation, its settled clock, and the marks that say whether its log
+//! can be trusted. It knows the names of an ingester's folders, and none of their formats.
+
+mod lock;
+mod quarantine;
+mod settled_time;
+pub mod unsynced;
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+pub use lock::{DataDir, write_durably};
+pub use quarantine::{quarantine, retire};
+pub use settled_time::SettledTime;
+
+/// Why a data directory cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// Prometheus locks the same file.
+    #[error("data directory {} is in use by another Narthex or Prometheus; stop it first", .0.display())]
+    InUse(PathBuf),
+    #[error("{} is damaged", .0.display())]
+    BadIncarnation(PathBuf, #[source] std::num::ParseIntError),
+    #[error("{} is missing beside a log: the directory is damaged", .0.display())]
+    NoIncarnation(PathBuf),
+    #[error("{action} {}", path.display())]
+    Io { action: &'static str, path: PathBuf, source: io::Error },
+}
+
+impl Error {
+    /// For `map_err`: `action` on `path` failed.
+    pub fn io(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Error + use<> {
+        let path = path.to_owned();
+        move |source| Error::Io { action, path, source }
+    }
+}

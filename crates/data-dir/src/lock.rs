@@ -1,0 +1,86 @@
+//! The lock of the data directory, and its incarnation, a random number that is created with it.
+
+use std::fs::{self, File, TryLockError};
+use std::io::Write;
+use std::path::Path;
+
+use cluster::Incarnation;
+
+use crate::Error;
+
+/// An opened and locked data directory.
+pub struct DataDir {
+    /// Keeps the lock until it is dropped.
+    _lock: File,
+    pub incarnation: Incarnation,
+}
+
+impl DataDir {
+    /// Creates the directory if it does not exist, and locks it.
+    pub fn open(path: &Path) -> Result<DataDir, Error> {
+        fs::create_dir_all(path).map_err(Error::io("create data directory", path))?;
+        let lock = File::create(path.join("lock")).map_err(Error::io("open", &path.join("lock")))?;
+        match lock.try_lock() {
+            Ok(()) => {}
+            Err(TryLockError::WouldBlock) => return Err(Error::InUse(path.into())),
+            Err(TryLockError::Error(e)) => return Err(e).map_err(Error::io("lock", path)),
+        }
+        Ok(DataDir { _lock: lock, incarnation: incarnation(path)? })
+    }
+}
+
+fn incarnation(path: &Path) -> Result<Incarnation, Error> {
+    let file = path.join("incarnation");
+    match fs::read_to_string(&file) {
+        Ok(text) => {
+            let number = u64::from_str_radix(text.trim(), 16);
+            Ok(Incarnation(number.map_err(|e| Error::BadIncarnation(file, e))?))
+        }
+        Err(e) if e.kind() == std::io::ErrorKind::NotFound => {
+            if has_entries(&path.join("log"))? {
+                return Err(Error::NoIncarnation(file));
+            }
+            let new = Incarnation(rand::random());
+            write_durably(path, &file, &format!("{:016x}\n", new.0)).map_err(Error::io("write", &file))?;
+            Ok(new)
+        }
+        Err(e) => Err(e).map_err(Error::io("read", &file)),
+    }
+}
+
+/// Replaces a small file atomically.
+pub fn write_durably(folder: &Path, file: &Path, text: &str) -> std::io::Result<()> {
+    let unfinished = file.with_extension("tmp");
+    let mut f = File::create(&unfinished)?;
+    f.write_all(text.as_bytes())?;
+    f.sync_all()?;
+    fs::rename(&unfinished, file)?;
+    File::open(folder)?.sync_all()
+}
+
+fn has_entries(folder: &Path) -> Result<bool, Error> {
+    match fs::read_dir(folder) {
+        Ok(mut entries) => Ok(entries.next().is_some()),
+        Err(e) if e.kind() == std::io::ErrorKind::NotFound => Ok(false),
+        Err(e) => Err(e).map_err(Error::io("read", folder)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_directory_has_one_owner_and_one_incarnation() {
+        let dir = tempfile::tempdir().unwrap();
+        let first = DataDir::open(dir.path()).unwrap();
+        assert!(DataDir::open(dir.path()).err().unwrap().to_string().contains("in use"));
+        let number = first.incarnation;
+        drop(first);
+        assert_eq!(DataDir::open(dir.path()).unwrap().incarnation, number);
+        fs::create_dir(dir.path().join("log")).unwrap();
+        fs::write(dir.path().join("log/x"), "").unwrap();
+        fs::remove_file(dir.path().join("incarnation")).unwrap();
+        assert!(DataDir::open(dir.path()).err().unwrap().to_string().contains("damaged"));
+    }
+}

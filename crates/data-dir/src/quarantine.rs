@@ -1,0 +1,67 @@
+//! Moves the files of an ingester into a subfolder, so that its next start has a new incarnation.
+
+use std::path::{Path, PathBuf};
+
+use server::clock;
+use tracing::{error, info};
+
+use crate::Error;
+
+/// The start of the names of folders with the files of members that were replaced.
+const REPLACED: &str = "replaced-";
+
+/// Moves the files of a damaged member to the folder `damaged-…`, so that the next start has a new incarnation.
+pub fn quarantine(storage: &Path) -> Result<(), Error> {
+    let folder = move_files(storage, "damaged")?;
+    error!(folder = %folder.display(), "the data directory is damaged and was put aside");
+    Ok(())
+}
+
+/// Moves the files of a member that was replaced to the folder `replaced-…`, so that the next start is a spare. An
+/// older folder of this kind is deleted.
+pub fn retire(storage: &Path) -> Result<(), Error> {
+    for entry in std::fs::read_dir(storage).map_err(Error::io("list", storage))? {
+        let entry = entry.map_err(Error::io("list", storage))?;
+        if entry.file_name().to_string_lossy().starts_with(REPLACED) {
+            let path = entry.path();
+            std::fs::remove_dir_all(&path).map_err(Error::io("delete", &path))?;
+        }
+    }
+    let folder = move_files(storage, "replaced")?;
+    info!(folder = %folder.display(), "another ingester has replaced this one; the old files are not needed any more");
+    Ok(())
+}
+
+fn move_files(storage: &Path, why: &str) -> Result<PathBuf, Error> {
+    let folder = storage.join(format!("{why}-{}", clock::now().0));
+    std::fs::create_dir(&folder).map_err(Error::io("create", &folder))?;
+    // The incarnation goes first. If a crash left it beside an empty log, the node would come back as a member that has
+    // forgotten what it acknowledged.
+    for name in ["incarnation", "log", "chunks", "snapshots", "cut", "unsynced"] {
+        match std::fs::rename(storage.join(name), folder.join(name)) {
+            Err(e) if e.kind() != std::io::ErrorKind::NotFound => {
+                return Err(Error::io("move", &storage.join(name))(e));
+            }
+            _ => {}
+        }
+        std::fs::File::open(storage).and_then(|folder| folder.sync_all()).map_err(Error::io("sync", storage))?;
+    }
+    Ok(folder)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::DataDir;
+
+    #[test]
+    fn a_directory_in_quarantine_keeps_its_log_and_gets_a_new_incarnation() {
+        let dir = tempfile::tempdir().unwrap();
+        let before = DataDir::open(dir.path()).unwrap().incarnation;
+        std::fs::create_dir(dir.path().join("log")).unwrap();
+        std::fs::write(dir.path().join("log/1"), "records").unwrap();
+        let folder = move_files(dir.path(), "damaged").unwrap();
+        assert_eq!(std::fs::read_to_string(folder.join("log/1")).unwrap(), "records");
+        assert_ne!(DataDir::open(dir.path()).unwrap().incarnation, before);
+    }
+}

@@ -1,0 +1,162 @@
+//! The settled clock ([`SettledClock`]) of a data directory. A file keeps its time across restarts.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use model::{DurationMs, TimestampMs};
+use server::clock::{PendingJump, SettledClock};
+use server::stopped;
+use tokio::sync::watch;
+use tracing::{info, warn};
+
+use crate::Error;
+
+/// Name of the file with the settled time in ms.
+const FILE: &str = "clock";
+
+/// How often the clock is observed and the file written.
+const INTERVAL: Duration = Duration::from_secs(30);
+
+/// The clock by which ranges of a data directory are closed. Clones share it.
+#[derive(Clone)]
+pub struct SettledTime {
+    clock: Arc<SettledClock>,
+    file: PathBuf,
+}
+
+impl SettledTime {
+    /// Starts the clock at the time of the last run.
+    pub fn open(storage: &Path) -> Result<SettledTime, Error> {
+        let file = storage.join(FILE);
+        let last_known = match std::fs::read_to_string(&file) {
+            // The file is written without a sync, so it can be empty after a power loss.
+            Ok(text) => text.trim().parse().ok().map(TimestampMs),
+            Err(e) if e.kind() == std::io::ErrorKind::NotFound => None,
+            Err(e) => return Err(e).map_err(Error::io("read", &file)),
+        };
+        let last_known = match last_known {
+            Some(time) => Some(time),
+            None => log_modified_at(&storage.join("log"))?,
+        };
+        Ok(SettledTime { clock: Arc::new(SettledClock::new(last_known)), file })
+    }
+
+    /// The clock as a function.
+    pub fn clock(&self) -> Arc<dyn Fn() -> TimestampMs + Send + Sync> {
+        let clock = self.clock.clone();
+        Arc::new(move || clock.now())
+    }
+
+    /// The settled time.
+    pub fn now(&self) -> TimestampMs {
+        self.clock.now()
+    }
+
+    /// A message for operators while the clock does not follow the wall clock.
+    pub fn message(&self) -> Option<String> {
+        self.clock.pending_jump().map(|PendingJump { ahead, left }| {
+            format!(
+                "the clock jumped {} ahead since this node last read it; no range is closed and no block deleted by the new time before the \
+                 clock has stayed there for another {}",
+                to_minutes(ahead),
+                to_minutes(left)
+            )
+        })
+    }
+
+    /// Observes the clock and writes its time to the file until the process stops.
+    pub async fn keep(self, mut stop: watch::Receiver<bool>) {
+        let (mut was_pending, mut was_written) = (false, true);
+        loop {
+            let message = self.message();
+            match &message {
+                Some(message) if !was_pending => info!("{message}"),
+                None if was_pending => info!("the new time of the clock is accepted"),
+                _ => {}
+            }
+            was_pending = message.is_some();
+            let written = self.write();
+            if let Err(error) = written.as_ref()
+                && was_written
+            {
+                let file = self.file.display();
+                warn!(%error, %file, "write the current time failed: a wrong clock at the next start could close ranges too early");
+            }
+            was_written = written.is_ok();
+            if *stop.borrow() {
+                return;
+            }
+            tokio::select! {
+                // Cancel-safe because both only wait.
+                () = tokio::time::sleep(INTERVAL) => {}
+                () = stopped(&mut stop) => {}
+            }
+        }
+    }
+
+    fn write(&self) -> std::io::Result<()> {
+        let unfinished = self.file.with_extension("tmp");
+        std::fs::write(&unfinished, format!("{}\n", self.now()))?;
+        std::fs::rename(unfinished, &self.file)
+    }
+}
+
+/// The latest modification time of the log's files: data directories of earlier versions have no file with the time.
+fn log_modified_at(log: &Path) -> Result<Option<TimestampMs>, Error> {
+    let entries = match std::fs::read_dir(log) {
+        Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(None),
+        entries => entries.map_err(Error::io("read", log))?,
+    };
+    let written = entries.filter_map(|entry| entry.ok()?.metadata().ok()?.modified().ok());
+    let since_epoch = written.max().map(|at: SystemTime| at.duration_since(UNIX_EPOCH).unwrap_or_default());
+    Ok(since_epoch.and_then(|since| Some(TimestampMs(i64::try_from(since.as_millis()).ok()?))))
+}
+
+/// Rounds down to minutes, but not to zero.
+fn to_minutes(d: DurationMs) -> DurationMs {
+    DurationMs::mins((d.0 / 60_000).max(1))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use server::clock;
+
+    const DAY: DurationMs = DurationMs::hours(24);
+
+    #[tokio::test]
+    async fn the_clock_continues_from_the_time_before_a_restart() {
+        let dir = tempfile::tempdir().unwrap();
+        let new = SettledTime::open(dir.path()).unwrap();
+        assert!(clock::now() - new.now() < DurationMs::mins(1));
+        new.clone().keep(watch::channel(true).1).await;
+        let file = dir.path().join(FILE);
+        assert!(clock::now().0 - std::fs::read_to_string(&file).unwrap().trim().parse::<i64>().unwrap() < 60_000);
+
+        std::fs::write(&file, format!("{}\n", clock::now() - DAY)).unwrap();
+        let later = SettledTime::open(dir.path()).unwrap();
+        assert!(clock::now() - later.now() > DurationMs::hours(23));
+        let message = later.message().unwrap();
+        assert!(message.starts_with("the clock jumped 1d ahead") && message.contains("another 30m"), "{message}");
+        // Another start with the same wrong clock does not confirm it.
+        later.keep(watch::channel(true).1).await;
+        let again = SettledTime::open(dir.path()).unwrap();
+        assert!(clock::now() - again.now() > DurationMs::hours(23));
+    }
+
+    #[test]
+    fn without_the_file_the_clock_continues_from_the_last_write_to_the_log() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::create_dir(dir.path().join("log")).unwrap();
+        let segment = std::fs::File::create(dir.path().join("log/1")).unwrap();
+        segment.set_modified(UNIX_EPOCH + (clock::now() - DAY - TimestampMs(0)).to_std()).unwrap();
+        for damaged in [None, Some("")] {
+            if let Some(text) = damaged {
+                std::fs::write(dir.path().join(FILE), text).unwrap();
+            }
+            let time = SettledTime::open(dir.path()).unwrap();
+            assert!(clock::now() - time.now() > DurationMs::hours(23), "{damaged:?}");
+        }
+    }
+}

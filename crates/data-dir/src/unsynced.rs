@@ -1,0 +1,61 @@
+//! Detects that a power loss may have cut off the end of a member's log. With `--wal.sync=interval`, the newest
+//! acknowledged samples are only in the kernel's memory. They survive if the process is killed, but not if the machine
+//! loses power.
+//!
+//! While such a member runs, the file `unsynced` in its data directory has the kernel's boot id. Stopping removes the
+//! file. If a start finds it with a different boot id, the machine has rebooted while the member was running.
+
+use std::path::Path;
+
+use crate::{Error, write_durably};
+
+const FILE: &str = "unsynced";
+
+/// The id that the kernel draws at each boot.
+pub fn boot_id() -> Result<String, Error> {
+    let path = Path::new("/proc/sys/kernel/random/boot_id");
+    Ok(std::fs::read_to_string(path).map_err(Error::io("read", path))?.trim().to_owned())
+}
+
+/// Whether the machine has rebooted while a member with an unsynced log was running.
+pub fn may_be_lost(storage: &Path, boot_id: &str) -> Result<bool, Error> {
+    let path = storage.join(FILE);
+    match std::fs::read_to_string(&path) {
+        Ok(marked) => Ok(marked.trim() != boot_id),
+        Err(e) if e.kind() == std::io::ErrorKind::NotFound => Ok(false),
+        Err(e) => Err(e).map_err(Error::io("read", &path)),
+    }
+}
+
+/// To be called before the log is opened.
+pub fn mark(storage: &Path, boot_id: &str) -> Result<(), Error> {
+    let path = storage.join(FILE);
+    write_durably(storage, &path, &format!("{boot_id}\n")).map_err(Error::io("write", &path))
+}
+
+/// To be called when the log is synced or the directory is in quarantine.
+pub fn unmark(storage: &Path) -> Result<(), Error> {
+    let path = storage.join(FILE);
+    match std::fs::remove_file(&path) {
+        Err(e) if e.kind() != std::io::ErrorKind::NotFound => Err(e).map_err(Error::io("remove", &path)),
+        _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reboot_while_the_log_was_unsynced_is_detected() {
+        let dir = tempfile::tempdir().unwrap();
+        assert!(!may_be_lost(dir.path(), "a").unwrap(), "the directory is new");
+        mark(dir.path(), "a").unwrap();
+        assert!(!may_be_lost(dir.path(), "a").unwrap(), "a killed process loses nothing");
+        assert!(may_be_lost(dir.path(), "b").unwrap());
+        unmark(dir.path()).unwrap();
+        assert!(!may_be_lost(dir.path(), "b").unwrap());
+        unmark(dir.path()).unwrap();
+        assert_eq!(boot_id().unwrap(), boot_id().unwrap());
+    }
+}

@@ -1,0 +1,44 @@
+//! Turns a request to delete series into an entry of the cluster map.
+
+use cluster::Deletion;
+use model::{Matcher, TenantId, TimeRange, TimestampMs};
+
+/// The selector of a deletion does not fit into the cluster map.
+#[derive(Debug, thiserror::Error)]
+#[error("the selector has {bytes} bytes, at most {} are possible", Deletion::SELECTOR_BYTES_MAX)]
+pub struct SelectorTooLong {
+    bytes: usize,
+}
+
+/// Samples that come later are not deleted, so the range ends now. `None` if nothing is left of it.
+pub fn new_deletion(
+    tenant: TenantId,
+    matchers: &[Matcher],
+    range: TimeRange,
+    now: TimestampMs,
+) -> Result<Option<Deletion>, SelectorTooLong> {
+    let selector = crate::selector(matchers);
+    if selector.len() > Deletion::SELECTOR_BYTES_MAX {
+        return Err(SelectorTooLong { bytes: selector.len() });
+    }
+    let range = TimeRange::new(range.mint, range.maxt.min(TimestampMs(now.0 + 1)));
+    let deletion = Deletion { id: rand::random(), tenant, selector, range };
+    Ok((range.mint < range.maxt).then_some(deletion))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_deletion_ends_now() {
+        let range = |mint, maxt| TimeRange::new(TimestampMs(mint), TimestampMs(maxt));
+        let matchers = [Matcher::equal("a", "b")];
+        let made = |range, matchers: &[Matcher]| new_deletion(TenantId::anonymous(), matchers, range, TimestampMs(100));
+        let deletion = made(range(5, i64::MAX), &matchers).unwrap().unwrap();
+        assert_eq!((deletion.selector.as_str(), deletion.range), ("{a=\"b\"}", range(5, 101)));
+        assert_eq!(made(range(101, 200), &matchers).unwrap(), None);
+        let long = [Matcher::equal("a", &"b".repeat(5000))];
+        assert!(made(range(5, 6), &long).unwrap_err().to_string().contains("5006 bytes"));
+    }
+}

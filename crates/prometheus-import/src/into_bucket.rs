@@ -1,0 +1,328 @@
+//! Imports the data of a Prometheus: `narthex all` when it starts on its directory, and `narthex tool import` into the
+//! bucket of a cluster. Prometheus' own files are not changed.
+//!
+//! A file in the directory of `narthex all` names what is imported. It is written at the end: after an import that was
+//! broken off, the next one finds in the bucket what it need not repeat.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{DirEntry, File, TryLockError};
+use std::io::ErrorKind;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use block::{BlockMeta, Origin};
+use bucket::{Blocks, Bucket};
+use cluster::ClusterId;
+use data_dir::{Error as DirError, write_durably};
+use model::{Exemplar, Labels, Metadata, TenantId};
+use remote_write::v2::family_of;
+use serde_json::json;
+use server::stopped;
+use storage::{Appender, SampleSource, chain};
+use tokio::runtime::Handle;
+use tokio::sync::watch;
+use tracing::{info, warn};
+use writer::Writer;
+
+use crate::{Contents, Import, Imported, Links, Progress, sources};
+
+/// Names what is imported, a line each.
+const FILE: &str = "imported";
+/// Holds imported blocks until they are in the object store.
+const UPLOADS: &str = "uploads";
+/// How often the progress is logged.
+const LOG_INTERVAL: Duration = Duration::from_secs(5);
+/// Exemplars that are written at once.
+const EXEMPLARS_PER_WRITE: usize = 5000;
+/// Pause after a failed upload.
+const RETRY_INTERVAL: Duration = Duration::from_secs(30);
+
+/// Why the data of a Prometheus is not in the bucket.
+#[derive(Debug, thiserror::Error)]
+pub enum ImportError {
+    #[error(transparent)]
+    Directory(#[from] DirError),
+    #[error("{} has neither blocks nor a write-ahead log of a Prometheus", .0.display())]
+    NoData(PathBuf),
+    #[error(transparent)]
+    Bucket(#[from] bucket::Error),
+    #[error("import the data of a Prometheus")]
+    Import(#[from] crate::Error),
+    #[error(transparent)]
+    Task(#[from] tokio::task::JoinError),
+}
+
+/// Imports what was not imported before. If blocks have to be uploaded to an object store, returns them: until
+/// [`upload`] has moved them, queries must read them as well. `on_log_read` gets the bytes of the
+/// write-ahead log that are read, and their total.
+pub async fn at_start(
+    storage: &Path,
+    blocks: &Arc<Blocks>,
+    writer: &Writer,
+    cluster: ClusterId,
+    on_log_read: impl Fn(u64, u64) + Send + 'static,
+) -> Result<Option<Arc<Blocks>>, ImportError> {
+    let contents = Contents::find(storage)?;
+    let names = contents.names();
+    let file = storage.join(FILE);
+    let finished: BTreeSet<String> = match std::fs::read_to_string(&file) {
+        Ok(text) => text.lines().map(str::to_owned).collect(),
+        Err(e) if e.kind() == ErrorKind::NotFound => BTreeSet::new(),
+        Err(e) => return Err(DirError::io("read", &file)(e).into()),
+    };
+    if is_written(&storage.join("wal")) {
+        return Err(DirError::InUse(storage.into()).into());
+    }
+    let is_finished = names.is_subset(&finished);
+    let uploads = storage.join(UPLOADS);
+    let waiting = if uploads.exists() || !is_finished && blocks.bucket().is_remote() {
+        Some(Blocks::load(Bucket::local(&uploads)?).await?)
+    } else {
+        None
+    };
+    if is_finished {
+        if !names.is_empty() {
+            log_removable(storage, &contents.folders());
+        }
+        return Ok(waiting);
+    }
+    info!(folder = %storage.display(), "importing the data of a Prometheus");
+    let started = Instant::now();
+    let target = waiting.as_ref().unwrap_or(blocks);
+    let import = Import {
+        from: storage.to_owned(),
+        scratch: storage.join("cut").join("import"),
+        finished,
+        held: held(target),
+        origin: origin(&TenantId::anonymous(), Some(&cluster.to_string())),
+        links: Links::Hard,
+    };
+    let mut imported = import_into(target, import, log_progress(on_log_read)).await?;
+    imported.problems.iter().for_each(|problem| warn!("import: {problem}"));
+    write_annotations(imported.exemplars.make_contiguous(), &imported.metadata, writer).await;
+    target.refresh().await?;
+    let names: String = imported.names.iter().map(|name| format!("{name}\n")).collect();
+    write_durably(storage, &file, &names).map_err(DirError::io("write", &file))?;
+    let elapsed_ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
+    info!(blocks = imported.blocks, samples_from_log = imported.samples, elapsed_ms, "import finished");
+    log_removable(storage, &imported.removable);
+    Ok(waiting)
+}
+
+/// What blocks cannot have. It goes into the head.
+struct Annotations<'a> {
+    exemplars: &'a [(Labels, Exemplar)],
+    metadata: &'a BTreeMap<String, Metadata>,
+}
+
+impl SampleSource for Annotations<'_> {
+    fn walk(&self, appender: &mut impl Appender) -> Result<(), String> {
+        for (labels, exemplar) in self.exemplars {
+            if let (Some(id), Some(at)) = (appender.series(labels, 0), exemplar.timestamp) {
+                appender.exemplar(id, at.0, exemplar.value, &exemplar.labels);
+            }
+        }
+        for (name, metadata) in self.metadata {
+            appender.metadata(family_of(name, metadata.metric_type), metadata);
+        }
+        Ok(())
+    }
+}
+
+/// Writes exemplars and metadata. An error only costs them: it is logged, and the import goes on.
+async fn write_annotations(exemplars: &[(Labels, Exemplar)], metadata: &BTreeMap<String, Metadata>, writer: &Writer) {
+    let (none, now) = (BTreeMap::new(), server::clock::now());
+    let exemplars = exemplars.chunks(EXEMPLARS_PER_WRITE).map(|exemplars| Annotations { exemplars, metadata: &none });
+    let metadata = (!metadata.is_empty()).then_some(Annotations { exemplars: &[], metadata });
+    for annotations in exemplars.chain(metadata) {
+        if let Err(error) = writer.write(&TenantId::anonymous(), &annotations, now).await {
+            return warn!(%error, "exemplars and metadata of the Prometheus are not imported");
+        }
+    }
+}
+
+/// Moves imported blocks to the object store. Runs until all are there, or until stopped.
+pub async fn upload(storage: PathBuf, waiting: Arc<Blocks>, blocks: Arc<Blocks>, mut stop: watch::Receiver<bool>) {
+    let uploading = async {
+        for meta in waiting.metas() {
+            while let Err(error) = upload_one(&storage.join(UPLOADS), &meta, &waiting, &blocks).await {
+                warn!(block_ulid = %meta.ulid, error = chain(&error), "upload imported block failed");
+                tokio::time::sleep(RETRY_INTERVAL).await;
+            }
+            info!(block_ulid = %meta.ulid, "imported block uploaded");
+        }
+        std::fs::remove_dir(storage.join(UPLOADS))
+    };
+    tokio::select! {
+        // Cancel-safe because an unfinished upload is repeated at the next start.
+        removed = uploading => if let Err(error) = removed {
+            warn!(%error, "remove the folder of imported blocks failed");
+        },
+        () = stopped(&mut stop) => {}
+    }
+}
+
+async fn upload_one(folder: &Path, meta: &BlockMeta, waiting: &Blocks, blocks: &Blocks) -> Result<(), bucket::Error> {
+    blocks.upload(&folder.join(meta.ulid.to_string()), meta.clone()).await?;
+    // Queries find the block in the bucket from now on.
+    blocks.refresh().await?;
+    waiting.delete(meta.ulid).await
+}
+
+/// Imports the data directory `from` into a bucket. Reports what it does to `report`.
+pub async fn into_bucket(
+    from: &Path,
+    bucket: Bucket,
+    tenant: &TenantId,
+    report: impl FnMut(Progress) + Send + 'static,
+) -> Result<Imported, ImportError> {
+    let _lock = lock_existing(from)?;
+    if is_written(&from.join("wal")) {
+        return Err(DirError::InUse(from.into()).into());
+    }
+    if Contents::find(from)?.names().is_empty() {
+        return Err(ImportError::NoData(from.into()));
+    }
+    let blocks = Arc::new(Blocks::new(bucket));
+    blocks.refresh().await?;
+    let metas = blocks.metas();
+    let clusters: BTreeSet<&str> = metas.iter().filter_map(|meta| bucket::written_by(meta)).collect();
+    let cluster = clusters.first().copied().filter(|_| clusters.len() == 1);
+    let scratch = std::env::temp_dir().join(format!("narthex-import-{}", std::process::id()));
+    let import = Import {
+        from: from.to_owned(),
+        scratch: scratch.clone(),
+        finished: BTreeSet::new(),
+        held: held(&blocks),
+        origin: origin(tenant, cluster),
+        links: Links::Symbolic,
+    };
+    let imported = import_into(&blocks, import, report).await;
+    if imported.is_err() {
+        // Nothing else needs it, and it may be large.
+        std::fs::remove_dir_all(scratch).ok();
+    }
+    imported
+}
+
+/// Whether another process has a file in `folder` open for writing. Debian's Prometheus locks no file. Processes of
+/// other users and of other containers are not visible.
+fn is_written(folder: &Path) -> bool {
+    let Ok(folder) = folder.canonicalize() else { return false };
+    let is_written_by = |process: &DirEntry| {
+        let id = process.file_name().to_str().and_then(|name| name.parse().ok());
+        let files = std::fs::read_dir(process.path().join("fd")).into_iter().flatten().flatten();
+        let is_open = |file: DirEntry| {
+            let can_write = file.metadata().is_ok_and(|link| link.permissions().mode() & 0o200 != 0);
+            can_write && std::fs::read_link(file.path()).is_ok_and(|path| path.starts_with(&folder))
+        };
+        id.is_some_and(|id: u32| id != std::process::id()) && files.into_iter().any(is_open)
+    };
+    std::fs::read_dir("/proc").into_iter().flatten().flatten().any(|process| is_written_by(&process))
+}
+
+/// Locks the directory of a Prometheus if it has a lock file. Creates none.
+fn lock_existing(folder: &Path) -> Result<Option<File>, ImportError> {
+    let path = folder.join("lock");
+    let file = match File::open(&path) {
+        Err(e) if e.kind() == ErrorKind::NotFound => return Ok(None),
+        file => file.map_err(DirError::io("open", &path))?,
+    };
+    match file.try_lock() {
+        Ok(()) => Ok(Some(file)),
+        Err(TryLockError::WouldBlock) => Err(DirError::InUse(folder.into()).into()),
+        Err(TryLockError::Error(e)) => Err(DirError::io("lock", &path)(e).into()),
+    }
+}
+
+async fn import_into(
+    blocks: &Blocks,
+    import: Import,
+    mut report: impl FnMut(Progress) + Send + 'static,
+) -> Result<Imported, ImportError> {
+    let (bucket, links) = (blocks.bucket().clone(), import.links);
+    let importing = tokio::task::spawn_blocking(move || {
+        let runtime = Handle::current();
+        import.run(
+            &mut |folder, meta| {
+                runtime.block_on(async {
+                    match links {
+                        Links::Hard => bucket.adopt(folder, meta.ulid).await,
+                        Links::Symbolic => bucket.upload(folder, meta.ulid).await.map(drop),
+                    }
+                })?;
+                Ok(())
+            },
+            &mut report,
+        )
+    });
+    Ok(importing.await??)
+}
+
+/// The blocks that a bucket has, and those they were compacted from.
+fn held(blocks: &Blocks) -> BTreeSet<ulid::Ulid> {
+    blocks.metas().iter().flat_map(|meta| sources(meta)).collect()
+}
+
+fn log_removable(storage: &Path, folders: &[String]) {
+    let (folder, names) = (storage.display(), folders.join(" "));
+    info!(%folder, names, "these folders of a Prometheus are imported and can be removed");
+}
+
+/// What `meta.json` says about the origin of imported blocks: `cluster` may merge and delete them like its own.
+fn origin(tenant: &TenantId, cluster: Option<&str>) -> Origin {
+    Origin {
+        labels: [("tenant_id".to_owned(), tenant.to_string())].into(),
+        source: "narthex".to_owned(),
+        extensions: Some(json!({ "narthex": { "cluster": cluster, "imported": true } })),
+        ..Origin::default()
+    }
+}
+
+/// Passes on the progress, and logs it from time to time.
+fn log_progress(on_log_read: impl Fn(u64, u64)) -> impl FnMut(Progress) {
+    const MIB: u64 = 1 << 20;
+    let mut logged = Instant::now();
+    move |progress| {
+        if let Progress::Log { done, total } = progress {
+            on_log_read(done, total);
+        }
+        if logged.elapsed() < LOG_INTERVAL {
+            return;
+        }
+        logged = Instant::now();
+        match progress {
+            Progress::Blocks { done, total } => info!(done, total, "importing blocks"),
+            Progress::Log { done, total } => {
+                info!(done_mib = done / MIB, total_mib = total / MIB, "importing the write-ahead log");
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_process_that_writes_to_a_folder_is_noticed() {
+        let folder = tempfile::tempdir().unwrap();
+        let (file, other) = (folder.path().join("00000000"), folder.path().join("other"));
+        std::fs::create_dir(&other).unwrap();
+        let own = File::create(&file).unwrap();
+        assert!(!is_written(folder.path()), "this process does not count");
+        let mut writer = std::process::Command::new("sleep").arg("60").stdout(own).spawn().unwrap();
+        let found = (is_written(folder.path()), is_written(&other));
+        writer.kill().unwrap();
+        writer.wait().unwrap();
+        assert_eq!(found, (true, false));
+        let mut reader =
+            std::process::Command::new("sleep").arg("60").stdin(File::open(&file).unwrap()).spawn().unwrap();
+        let found = is_written(folder.path());
+        reader.kill().unwrap();
+        reader.wait().unwrap();
+        assert!(!found, "reading is allowed");
+    }
+}

@@ -1,0 +1,322 @@
+//! Applies the `remote_write` block: starts, changes and stops the tasks of its entries.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use config::{Config, RemoteWriteConfig};
+use disk::Disk;
+use httpclient::UnsupportedOption;
+use model::{Labels, TimestampMs};
+use parking_lot::Mutex;
+use remote_write_queue::{Position, Selection};
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+use tracing::{error, warn};
+
+use crate::metrics::SenderMetrics;
+use crate::positions::{EntryId, Positions, SavedPosition};
+use crate::queue_task::{self, Order, Settings, Shared, holder};
+use crate::sample_log::SampleLog;
+use crate::transport::Transport;
+
+pub type Clock = Arc<dyn Fn() -> TimestampMs + Send + Sync>;
+
+/// How often changed positions are written to the disk.
+const SAVE_INTERVAL: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Copy, Debug)]
+pub struct Options {
+    /// How long an entry that changes or ends may send what waits. The rest is sent later.
+    pub flush_deadline: Duration,
+    /// Maximum size of the log that waits for one entry. The oldest samples above it are not sent.
+    pub backlog_bytes_max: u64,
+}
+
+impl Default for Options {
+    fn default() -> Options {
+        Options { flush_deadline: Duration::from_secs(60), backlog_bytes_max: 4 << 30 }
+    }
+}
+
+/// Where a new entry begins.
+#[derive(Clone, Copy, Debug)]
+pub struct Start {
+    /// The first position of the log.
+    pub next: Position,
+    /// Older samples are not sent.
+    pub since: TimestampMs,
+}
+
+/// What a sender needs.
+pub struct Dependencies {
+    pub log: Arc<dyn SampleLog>,
+    pub transport: Arc<dyn Transport>,
+    pub clock: Clock,
+    pub disk: Arc<dyn Disk>,
+    /// The folder for the file with positions.
+    pub folder: PathBuf,
+    pub metrics: SenderMetrics,
+}
+
+/// An entry that is not acted on.
+#[derive(Debug, thiserror::Error)]
+pub enum RefusedEntry {
+    #[error("remote_write to {url}: {source}")]
+    Client { url: String, source: UnsupportedOption },
+    #[error("remote_write to {url}: {why}")]
+    Relabel { url: String, why: String },
+    #[error("remote_write to {url}: another entry is equal")]
+    Duplicate { url: String },
+}
+
+/// Sends stored samples as `remote_write` says.
+pub struct Sender {
+    shared: Shared,
+    transport: Arc<dyn Transport>,
+    /// The lock is held while a configuration is applied, and never across an await.
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    tasks: Vec<Task>,
+    /// Writes positions to the disk. `None` until a configuration is applied.
+    saving: Option<JoinHandle<()>>,
+}
+
+/// A running entry.
+struct Task {
+    settings: Arc<Settings>,
+    orders: watch::Sender<Order>,
+    done: JoinHandle<()>,
+}
+
+impl Sender {
+    /// Reads the remembered positions, and keeps the log from there on. [`Sender::apply`] starts sending. Blocks the
+    /// thread.
+    pub fn open(options: Options, parts: Dependencies) -> Sender {
+        let Dependencies { log, transport, clock, disk, folder, metrics } = parts;
+        let positions = match Positions::open(disk.clone(), &folder) {
+            Ok(positions) => positions,
+            Err(e) => {
+                let shown = folder.display();
+                error!(error = %e, folder = %shown, "remote_write.json cannot be read: older samples are not sent");
+                Positions::empty(disk, &folder)
+            }
+        };
+        for remembered in positions.all() {
+            log.hold(&holder(&remembered.id), Some(remembered.next));
+        }
+        let shared = Shared { log, positions: Arc::new(positions), metrics, clock, options };
+        Sender { shared, transport, state: Mutex::default() }
+    }
+
+    /// Applies a configuration. Must be called within a Tokio runtime. Unchanged entries go on. Changed ones first send
+    /// what waits with their old settings, and continue from there with the new ones. Returns the entries that are not
+    /// acted on. Writes a small file, which blocks the thread for a moment.
+    pub fn apply(&self, config: &Config) -> Vec<RefusedEntry> {
+        self.apply_from(config, None)
+    }
+
+    /// Like [`Sender::apply`]. Entries that are added begin at `first`, and not at the end of the log.
+    pub fn apply_from(&self, config: &Config, first: Option<Start>) -> Vec<RefusedEntry> {
+        let (mut wanted, mut refused) = (Vec::<Arc<Settings>>::new(), Vec::new());
+        for entry in &config.remote_write {
+            match self.settings(entry, &config.global.external_labels, &wanted) {
+                Ok(settings) => wanted.push(Arc::new(settings)),
+                Err(e) => refused.push(e),
+            }
+        }
+        self.set_entries(wanted, first);
+        refused
+    }
+
+    /// Ends all entries. They send what waits in memory, and forget their positions.
+    pub fn remove_all(&self) {
+        self.set_entries(Vec::new(), None);
+    }
+
+    fn set_entries(&self, wanted: Vec<Arc<Settings>>, first: Option<Start>) {
+        let mut state = self.state.lock();
+        if state.saving.is_none() {
+            state.saving = Some(tokio::spawn(save_positions(self.shared.positions.clone())));
+            self.continue_remembered(&mut state, &wanted);
+        }
+        let ids = |settings: &Arc<Settings>| settings.id.clone();
+        let known: Vec<EntryId> = state.tasks.iter().map(|task| ids(&task.settings)).collect();
+        let continued = continued(&known, &wanted.iter().map(ids).collect::<Vec<_>>());
+        let mut old: Vec<Option<Task>> = std::mem::take(&mut state.tasks).into_iter().map(Some).collect();
+        for (settings, continued) in wanted.into_iter().zip(continued) {
+            let task = continued.and_then(|at| old[at].take());
+            state.tasks.push(match task {
+                Some(task) => task.change(settings),
+                None => {
+                    let first = first.map(|Start { next, since }| {
+                        let id = settings.id.clone();
+                        SavedPosition { id, next, since: since.0 }
+                    });
+                    self.start(settings, first)
+                }
+            });
+        }
+        for removed in old.into_iter().flatten() {
+            removed.orders.send_replace(Order::Remove);
+        }
+        // Otherwise an entry that was just added would begin again after a kill, without the samples before.
+        save(&self.shared.positions);
+    }
+
+    /// Sends what waits in memory, for at most [`Options::flush_deadline`], and saves the positions.
+    pub async fn stop(&self) {
+        let State { tasks, saving } = std::mem::take(&mut *self.state.lock());
+        for task in &tasks {
+            task.orders.send_replace(Order::Stop);
+        }
+        for task in tasks {
+            if let Err(e) = task.done.await {
+                error!(error = %e, "BUG: a task of remote write panicked");
+            }
+        }
+        if let Some(saving) = saving {
+            saving.abort();
+            save_in_background(&self.shared.positions).await;
+        }
+    }
+
+    /// Starts the entries that the previous process has sent to, at their positions.
+    fn continue_remembered(&self, state: &mut State, wanted: &[Arc<Settings>]) {
+        let remembered = self.shared.positions.all();
+        let known: Vec<EntryId> = remembered.iter().map(|remembered| remembered.id.clone()).collect();
+        let wanted_ids: Vec<EntryId> = wanted.iter().map(|settings| settings.id.clone()).collect();
+        let mut remembered: Vec<Option<SavedPosition>> = remembered.into_iter().map(Some).collect();
+        for (settings, continued) in wanted.iter().zip(continued(&known, &wanted_ids)) {
+            if let Some(remembered) = continued.and_then(|at| remembered[at].take()) {
+                state.tasks.push(self.start(settings.clone(), Some(remembered)));
+            }
+        }
+        for removed in remembered.into_iter().flatten() {
+            self.shared.positions.remove(&removed.id);
+            self.shared.log.hold(&holder(&removed.id), None);
+        }
+    }
+
+    fn start(&self, settings: Arc<Settings>, remembered: Option<SavedPosition>) -> Task {
+        let Shared { log, positions, clock, .. } = &self.shared;
+        let after_end = *log.end().borrow() + 1;
+        let remembered = match remembered {
+            // After a power failure, the log may have lost its end.
+            Some(remembered) => SavedPosition { next: remembered.next.min(after_end), ..remembered },
+            None => SavedPosition { id: settings.id.clone(), next: after_end, since: clock().0 },
+        };
+        positions.set(remembered.clone());
+        log.hold(&holder(&remembered.id), Some(remembered.next));
+        let (orders, received) = watch::channel(Order::Send(settings.clone()));
+        let done = tokio::spawn(queue_task::run(self.shared.clone(), remembered, received));
+        Task { settings, orders, done }
+    }
+
+    fn settings(
+        &self,
+        config: &RemoteWriteConfig,
+        external_labels: &Labels,
+        earlier: &[Arc<Settings>],
+    ) -> Result<Settings, RefusedEntry> {
+        let url = config.url.to_string();
+        if earlier.iter().any(|settings| settings.config == *config) {
+            return Err(RefusedEntry::Duplicate { url });
+        }
+        let is_same = |id: &EntryId| id.name == config.name && id.url == url;
+        let index = earlier.iter().filter(|settings| is_same(&settings.id)).count();
+        let remote_name = if config.name.is_empty() {
+            format!("{:06x}", crc32c::crc32c(format!("{url} {index}").as_bytes()) >> 8)
+        } else {
+            config.name.clone()
+        };
+        let selection = Selection::new(config, external_labels);
+        Ok(Settings {
+            selection: selection.map_err(|why| RefusedEntry::Relabel { url: url.clone(), why })?,
+            post: self.transport.open(config).map_err(|source| RefusedEntry::Client { url: url.clone(), source })?,
+            id: EntryId { name: config.name.clone(), url, index },
+            remote_name,
+            config: config.clone(),
+            external_labels: external_labels.clone(),
+        })
+    }
+}
+
+impl Drop for Sender {
+    /// Ends the tasks without sending what waits. After [`Sender::stop`] there are none.
+    fn drop(&mut self) {
+        let State { tasks, saving } = std::mem::take(self.state.get_mut());
+        tasks.into_iter().map(|task| task.done).chain(saving).for_each(|task| task.abort());
+    }
+}
+
+impl Task {
+    fn change(mut self, settings: Arc<Settings>) -> Task {
+        let Settings { config, external_labels, .. } = &*self.settings;
+        if *config != settings.config || *external_labels != settings.external_labels {
+            self.settings = settings.clone();
+            self.orders.send_replace(Order::Send(settings));
+        }
+        self
+    }
+}
+
+/// For each of the `wanted` entries, the index of the known one that it continues: the same, else one with the same
+/// name, else one with the same URL.
+fn continued(known: &[EntryId], wanted: &[EntryId]) -> Vec<Option<usize>> {
+    let rules: [fn(&EntryId, &EntryId) -> bool; 3] =
+        [|a, b| a == b, |a, b| !a.name.is_empty() && a.name == b.name, |a, b| a.url == b.url];
+    let mut found = vec![None; wanted.len()];
+    for is_same in rules {
+        for (at, id) in wanted.iter().enumerate() {
+            if found[at].is_none() {
+                found[at] = (0..known.len()).find(|n| !found.contains(&Some(*n)) && is_same(&known[*n], id));
+            }
+        }
+    }
+    found
+}
+
+async fn save_positions(positions: Arc<Positions>) {
+    loop {
+        tokio::time::sleep(SAVE_INTERVAL).await;
+        if positions.have_changed() {
+            save_in_background(&positions).await;
+        }
+    }
+}
+
+async fn save_in_background(positions: &Arc<Positions>) {
+    let positions = positions.clone();
+    if let Err(e) = tokio::task::spawn_blocking(move || save(&positions)).await {
+        error!(error = %e, "BUG: writing remote_write.json panicked");
+    }
+}
+
+fn save(positions: &Positions) {
+    if let Err(e) = positions.save() {
+        warn!(error = %e, "write remote_write.json failed: a restart sends samples again");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_entry_continues_the_one_with_the_same_name_or_url() {
+        let id = |name: &str, url: &str| EntryId { name: name.into(), url: url.into(), index: 0 };
+        let known = [id("", "a"), id("x", "b"), id("", "c")];
+        for (wanted, expected) in [
+            (vec![id("", "c"), id("", "a")], vec![Some(2), Some(0)]),
+            (vec![id("x", "new"), id("named", "a")], vec![Some(1), Some(0)]),
+            (vec![id("", "new"), id("y", "b")], vec![None, Some(1)]),
+            (vec![id("y", "a"), id("", "a")], vec![None, Some(0)]),
+        ] {
+            assert_eq!(continued(&known, &wanted), expected, "{wanted:?}");
+        }
+    }
+}

@@ -1,0 +1,358 @@
+//! All groups, and the effect of a reload. Source: `Manager.Update` of `rules/manager.go`.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster::RuleGroup;
+use model::{DurationMs, Labels};
+use parking_lot::{Mutex, RwLock};
+use promql::ParseOptions;
+use rules::{AlertChange, AlertStates, Group, GroupDefinition, GroupStatus, Notification, TimeNs};
+use server::Metrics;
+use template::ExternalUrl;
+use tokio::sync::{Semaphore, watch};
+use tokio::task::JoinHandle;
+use tracing::{info, warn};
+
+use crate::alert_log::{AlertLog, Saved};
+use crate::group_loop::{GroupLoop, MISSED_ALERTS_MAX, Stopped, Term, external_url};
+use crate::metrics::AlerterMetrics;
+use crate::storage::Storage;
+
+/// How often the log records that groups are being evaluated. After a restart, the time without evaluations is
+/// overestimated by up to this interval.
+const ALIVE_INTERVAL: Duration = Duration::from_secs(15);
+/// Maximum time for current evaluations when the process stops.
+const STOP_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// Settings from flags.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    /// The URL of the server for users.
+    pub external_url: String,
+    /// Minimum time between two notifications of the same firing alert.
+    pub resend_delay: DurationMs,
+    /// If the server was down for longer, alerts start again.
+    pub for_outage_tolerance: DurationMs,
+    /// Up to this time, the time during which the server was down counts for `for`. A restored alert fires after this
+    /// time at the earliest.
+    pub for_grace_period: DurationMs,
+    /// The enabled features of PromQL in templates.
+    pub parse: ParseOptions,
+    /// Maximum number of rules that are evaluated at the same time, in addition to one rule of each group. With 0, the
+    /// rules of a group are evaluated one after the other.
+    pub concurrent_rules_max: usize,
+}
+
+impl Default for Settings {
+    fn default() -> Settings {
+        Settings {
+            external_url: String::new(),
+            resend_delay: DurationMs::mins(1),
+            for_outage_tolerance: DurationMs::hours(1),
+            for_grace_period: DurationMs::mins(10),
+            parse: ParseOptions::STABLE,
+            concurrent_rules_max: 0,
+        }
+    }
+}
+
+/// What rules need from the process.
+pub struct Dependencies {
+    /// Evaluates queries and stores results.
+    pub storage: Arc<dyn Storage>,
+    /// Sends alerts, without waiting.
+    pub send: Box<dyn Fn(Vec<Notification>) + Send + Sync>,
+    /// Stores the state of alerts. Without it, alerts are restored from their series.
+    pub log: Option<AlertLog>,
+    /// The current time.
+    pub now: Box<dyn Fn() -> TimeNs + Send + Sync>,
+    /// How old samples can be that the storage accepts. Evaluations that were missed for longer are not made up.
+    pub window: Box<dyn Fn() -> DurationMs + Send + Sync>,
+}
+
+/// The common state of all groups.
+pub(crate) struct Shared {
+    pub(crate) settings: Settings,
+    pub(crate) external_url: ExternalUrl,
+    pub(crate) storage: Arc<dyn Storage>,
+    pub(crate) send: Box<dyn Fn(Vec<Notification>) + Send + Sync>,
+    pub(crate) metrics: AlerterMetrics,
+    /// Permits for rules that are evaluated beside others of their group.
+    pub(crate) concurrent_rules: Arc<Semaphore>,
+    log: Option<AlertLog>,
+    clock: Box<dyn Fn() -> TimeNs + Send + Sync>,
+    /// `rule_query_offset` of the configuration.
+    query_offset: Mutex<DurationMs>,
+    /// How old samples can be that the storage accepts.
+    window: Box<dyn Fn() -> DurationMs + Send + Sync>,
+}
+
+impl Shared {
+    pub(crate) fn now(&self) -> TimeNs {
+        (self.clock)()
+    }
+
+    /// How long ago missed evaluations can be to be made up.
+    pub(crate) fn catch_up_max(&self) -> DurationMs {
+        (self.window)()
+    }
+
+    pub(crate) fn query_offset(&self) -> DurationMs {
+        *self.query_offset.lock()
+    }
+
+    /// Stores changes of alerts. If that fails, alerts are sent anyway.
+    pub(crate) async fn commit(&self, changes: Vec<AlertChange>) {
+        if let Some(log) = &self.log
+            && let Err(error) = log.commit(changes).await
+        {
+            warn!(error, "alerts go on, and may begin anew after a restart");
+        }
+    }
+}
+
+/// File and name of a group, which determine the order in the API.
+pub(crate) type GroupKey = (String, String);
+
+/// A group that a ruler evaluates from now on.
+pub(crate) struct Assigned {
+    pub(crate) definition: GroupDefinition,
+    pub(crate) term: Term,
+    /// The state of the group when the term began.
+    pub(crate) states: AlertStates,
+}
+
+struct Running {
+    definition: Arc<GroupDefinition>,
+    /// The number of the term in a cluster, otherwise 0.
+    term: u64,
+    status: Arc<Mutex<Arc<GroupStatus>>>,
+    stop: watch::Sender<bool>,
+    task: JoinHandle<Stopped>,
+}
+
+pub struct Runner {
+    shared: Arc<Shared>,
+    /// The lock is held only briefly, and never across an await.
+    groups: RwLock<BTreeMap<GroupKey, Running>>,
+    /// The stored state of a previous process, until the first call of [`Runner::apply`].
+    saved: Mutex<Option<Saved>>,
+    /// Becomes true when the process stops.
+    stopped: watch::Sender<bool>,
+}
+
+impl Runner {
+    /// Creates an runner without groups. [`AlertLog::open`] returns `saved`.
+    pub fn new(settings: Settings, dependencies: Dependencies, saved: Saved, metrics: &Metrics) -> Runner {
+        let shared = Shared {
+            external_url: external_url(&settings.external_url),
+            concurrent_rules: Arc::new(Semaphore::new(settings.concurrent_rules_max)),
+            settings,
+            storage: dependencies.storage,
+            send: dependencies.send,
+            metrics: AlerterMetrics::new(metrics),
+            log: dependencies.log,
+            clock: dependencies.now,
+            query_offset: Mutex::default(),
+            window: dependencies.window,
+        };
+        Runner {
+            shared: Arc::new(shared),
+            groups: RwLock::default(),
+            saved: Mutex::new(Some(saved)),
+            stopped: watch::Sender::new(false),
+        }
+    }
+
+    /// Sets `rule_query_offset` of the configuration.
+    pub fn set_query_offset(&self, query_offset: DurationMs) {
+        *self.shared.query_offset.lock() = query_offset;
+    }
+
+    /// Replaces all groups. Must be called within a Tokio runtime. Unchanged groups are not interrupted, and changed
+    /// ones keep the state of their rules. `query_offset` is `rule_query_offset` of the configuration.
+    pub async fn apply(&self, definitions: Vec<GroupDefinition>, query_offset: DurationMs) {
+        self.set_query_offset(query_offset);
+        let saved = self.saved.lock().take();
+        let keys =
+            definitions.iter().flat_map(|group| (0..group.rules.len()).map(|rule| group.rule_key(rule))).collect();
+        let mut old = std::mem::take(&mut *self.groups.write());
+        let mut groups = BTreeMap::new();
+        for definition in definitions {
+            let key = (definition.file.clone(), definition.name.clone());
+            let running = match old.remove(&key) {
+                Some(running) if running.definition.is_same(&definition) => running,
+                before => {
+                    let definition = Arc::new(definition);
+                    let first = match &saved {
+                        Some(saved) => self.first(&definition, saved),
+                        None => Group::new(Arc::clone(&definition)),
+                    };
+                    self.start(first, before, None)
+                }
+            };
+            groups.insert(key, running);
+        }
+        *self.groups.write() = groups;
+        for ((file, name), running) in old {
+            info!(file, group = name, "a rule group is gone");
+            self.shared.metrics.remove(&file, &name);
+            self.end(running);
+        }
+        if let Some(log) = &self.shared.log {
+            log.retain(keys).await;
+        }
+    }
+
+    /// Replaces all groups by those that a cluster has assigned to this ruler. `is_defined` returns whether the rule
+    /// files have a group. If they do, another ruler continues its series.
+    pub(crate) fn assign(&self, assigned: Vec<Assigned>, is_defined: impl Fn(&GroupKey) -> bool) {
+        let mut old = std::mem::take(&mut *self.groups.write());
+        let mut groups = BTreeMap::new();
+        for Assigned { definition, term, states } in assigned {
+            let key = (definition.file.clone(), definition.name.clone());
+            let mut before = old.remove(&key);
+            // The state from an earlier term is outdated.
+            if let Some(outdated) = before.take_if(|before| before.term != term.number) {
+                outdated.stop.send_replace(true);
+            }
+            let running = match before {
+                Some(running) if running.definition.is_same(&definition) => running,
+                before => self.start(self.taken_over(Arc::new(definition), &term, &states), before, Some(term)),
+            };
+            groups.insert(key, running);
+        }
+        *self.groups.write() = groups;
+        for (key, running) in old {
+            self.shared.metrics.remove(&key.0, &key.1);
+            if is_defined(&key) {
+                running.stop.send_replace(true);
+            } else {
+                info!(file = key.0, group = key.1, "a rule group is gone");
+                self.end(running);
+            }
+        }
+    }
+
+    /// Creates a group with the state that its previous owner committed. Missed evaluations are made up, so only a gap
+    /// that is too long for that counts.
+    fn taken_over(&self, definition: Arc<GroupDefinition>, term: &Term, states: &AlertStates) -> Group {
+        if term.evaluated_at == RuleGroup::NEVER {
+            return Group::new(definition);
+        }
+        let Settings { for_outage_tolerance, for_grace_period, .. } = self.shared.settings;
+        let (now, last) = (self.shared.now(), TimeNs(term.evaluated_at));
+        if now.is_past(last, for_outage_tolerance) {
+            return Group::started(definition);
+        }
+        let gap = DurationMs((now.to_ms() - last.to_ms()).0 - MISSED_ALERTS_MAX.0).max(DurationMs::ZERO);
+        Group::resumed(definition, states, gap, for_grace_period)
+    }
+
+    /// Starts the task of a group. `before` is the same group before a reload.
+    fn start(&self, first: Group, before: Option<Running>, mut term: Option<Term>) -> Running {
+        let (stop, stopping) = watch::channel(false);
+        let definition = Arc::clone(first.definition());
+        let number = term.as_ref().map_or(0, |term| term.number);
+        // Until its first evaluation, a changed group shows the previous state.
+        let shown = before.as_ref().map_or_else(|| Arc::new(first.status()), |before| before.status.lock().clone());
+        let status = Arc::new(Mutex::new(shown));
+        let own_status = Arc::clone(&status);
+        let (shared, of_group) = (Arc::clone(&self.shared), Arc::clone(&definition));
+        let task = tokio::spawn(async move {
+            let mut group = first;
+            if let Some(before) = before {
+                // The previous task first completes its current evaluation.
+                before.stop.send_replace(true);
+                if let Ok(old) = before.task.await {
+                    if let Some(term) = &mut term {
+                        (term.evaluated_at, term.takes_over) = (old.evaluated_at, false);
+                        term.deletions = old.group.states().deletions(&of_group);
+                    }
+                    group = old.group.reloaded(of_group);
+                }
+            }
+            GroupLoop::new(group, shared, own_status, term, stopping).run().await
+        });
+        Running { definition, term: number, status, stop, task }
+    }
+
+    /// Creates a group at the start of the process.
+    fn first(&self, definition: &Arc<GroupDefinition>, saved: &Saved) -> Group {
+        let now = self.shared.now();
+        let Settings { for_outage_tolerance, for_grace_period, .. } = self.shared.settings;
+        match saved.alive_at {
+            Some(alive_at) if !now.is_past(alive_at, for_outage_tolerance) => {
+                let gap = now.to_ms() - alive_at.to_ms();
+                Group::resumed(Arc::clone(definition), &saved.states, gap, for_grace_period)
+            }
+            _ => Group::started(Arc::clone(definition)),
+        }
+    }
+
+    /// Stops a removed group. Its series end two intervals later, because another group may continue them until then.
+    fn end(&self, running: Running) {
+        let (shared, mut stopped) = (Arc::clone(&self.shared), self.stopped.subscribe());
+        tokio::spawn(async move {
+            let removed_at = shared.now();
+            running.stop.send_replace(true);
+            let Ok(Stopped { group, .. }) = running.task.await else { return };
+            let at = group.query_time(removed_at, shared.query_offset());
+            let wait = running.definition.interval.to_std() * 2;
+            let series: Vec<Labels> = group.into_series();
+            tokio::select! {
+                biased;
+                // Cancel-safe because both branches only wait.
+                _ = stopped.wait_for(|stopped| *stopped) => return,
+                () = tokio::time::sleep(wait) => {}
+            }
+            if !series.is_empty()
+                && let Err(error) = shared.storage.end(&series, at).await
+            {
+                warn!(%error, series = series.len(), "ending the series of a removed rule group failed");
+            }
+        });
+    }
+
+    /// The state of all groups, by file and name.
+    pub fn groups(&self) -> Vec<Arc<GroupStatus>> {
+        self.groups.read().values().map(|running| Arc::clone(&running.status.lock())).collect()
+    }
+
+    /// Regularly records that groups are being evaluated, until `stopped` is true.
+    pub async fn keep_alive(&self, mut stopped: watch::Receiver<bool>) {
+        let Some(log) = &self.shared.log else { return };
+        loop {
+            log.alive(self.shared.now()).await;
+            tokio::select! {
+                // Cancel-safe because both branches only wait.
+                _ = stopped.wait_for(|stopped| *stopped) => return,
+                () = tokio::time::sleep(ALIVE_INTERVAL) => {}
+            }
+        }
+    }
+
+    /// Stops all groups without ending their series. Current evaluations are aborted after [`STOP_TIME_MAX`].
+    pub async fn stop(&self) {
+        self.stopped.send_replace(true);
+        let groups = std::mem::take(&mut *self.groups.write());
+        for running in groups.values() {
+            running.stop.send_replace(true);
+        }
+        let deadline = tokio::time::Instant::now() + STOP_TIME_MAX;
+        for ((file, name), mut running) in groups {
+            if tokio::time::timeout_at(deadline, &mut running.task).await.is_err() {
+                warn!(file, group = name, "an evaluation takes too long and is broken off");
+                running.task.abort();
+            }
+        }
+        if let Some(log) = &self.shared.log {
+            log.alive(self.shared.now()).await;
+            let shared = Arc::clone(&self.shared);
+            let closed = tokio::task::spawn_blocking(move || shared.log.iter().for_each(AlertLog::close));
+            drop(closed.await);
+        }
+    }
+}

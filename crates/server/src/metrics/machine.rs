@@ -1,0 +1,69 @@
+//! What the process sees of its machine: the clock, and the space for its data directory. Read at each request to
+//! `/metrics`.
+
+use std::fmt;
+use std::path::{Path, PathBuf};
+
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
+use prometheus_client::metrics::gauge::ConstGauge;
+
+use crate::{Metrics, clock};
+
+#[derive(Debug)]
+struct MachineMetrics {
+    /// `None` for roles that store nothing.
+    storage: Option<PathBuf>,
+}
+
+impl Metrics {
+    /// Registers the metrics of the machine. `storage` is the data directory, if the role has one.
+    pub fn register_machine(&self, storage: Option<&Path>) {
+        let collector = MachineMetrics { storage: storage.map(Path::to_owned) };
+        self.register(|r| r.register_collector(Box::new(collector)));
+    }
+}
+
+impl Collector for MachineMetrics {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
+        let now = ConstGauge::new(clock::now().0 as f64 / 1000.0);
+        let (name, help) = ("narthex_clock_timestamp_seconds", "Time of the clock of this machine");
+        now.encode(encoder.encode_descriptor(name, help, None, now.metric_type())?)?;
+        // Without a value nothing is exported, because a disk without free space would be an alarm.
+        let Some(Ok(disk)) = self.storage.as_ref().map(rustix::fs::statvfs) else { return Ok(()) };
+        let mut gauge = |name: &str, help: &str, blocks: u64| {
+            let bytes = blocks.saturating_mul(disk.f_frsize);
+            let metric = ConstGauge::new(i64::try_from(bytes).unwrap_or(i64::MAX));
+            metric.encode(encoder.encode_descriptor(name, help, None, metric.metric_type())?)
+        };
+        let help = "Free space of the file system with the data directory";
+        gauge("narthex_storage_free_bytes", help, disk.f_bavail)?;
+        gauge("narthex_storage_size_bytes", "Size of the file system with the data directory", disk.f_blocks)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn value(page: &str, name: &str) -> Option<f64> {
+        page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok())
+    }
+
+    #[test]
+    fn the_clock_and_the_space_for_the_data_directory_are_exported() {
+        let folder = tempfile::tempdir().unwrap();
+        let (metrics, without_disk) = (Metrics::default(), Metrics::default());
+        metrics.register_machine(Some(folder.path()));
+        without_disk.register_machine(None);
+        let page = metrics.encode();
+        let (free, size) = (value(&page, "narthex_storage_free_bytes"), value(&page, "narthex_storage_size_bytes"));
+        assert!(free.unwrap() <= size.unwrap() && size.unwrap() > 1e6, "{page}");
+        let behind = clock::now().0 as f64 / 1000.0 - value(&page, "narthex_clock_timestamp_seconds").unwrap();
+        assert!((0.0..60.0).contains(&behind), "{behind}");
+        assert!(!without_disk.encode().contains("narthex_storage"));
+        // A folder that is gone has no free space to report.
+        drop(folder);
+        assert!(!metrics.encode().contains("narthex_storage"));
+    }
+}

@@ -1,0 +1,94 @@
+//! What is merged and deleted in a cluster, and in a single process.
+
+use std::path::Path;
+
+use config::{ByteSize, StorageConfig};
+use model::DurationMs;
+
+use crate::{Expiring, Policy};
+
+/// Ingesters name the blocks of a closed range for a day, so younger blocks of a cluster must not expire.
+const CLUSTER_RETENTION_MIN: DurationMs = DurationMs::hours(48);
+/// Queries of this process may still read a block that was merged. They end earlier.
+const LOCAL_DELETE_DELAY: DurationMs = DurationMs::mins(10);
+/// Other processes list an object store, and their lists count for five minutes.
+const DELETE_DELAY: DurationMs = DurationMs::hours(2);
+
+/// The retention of a cluster is shorter than ingesters name their blocks.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "--storage.tsdb.retention.time={0} is less than 2d: ingesters still name younger blocks. Give 0s to keep all blocks"
+)]
+pub struct RetentionTooShort(DurationMs);
+
+/// Where a single process has its blocks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BlockLocation {
+    /// In its data directory.
+    Disk,
+    /// In an object store, which others may use, too.
+    ObjectStore {
+        /// Whether this process merges the blocks. Another compactor may do that.
+        merges: bool,
+    },
+}
+
+impl BlockLocation {
+    /// Whether this process merges the blocks.
+    pub fn merges(self) -> bool {
+        self != BlockLocation::ObjectStore { merges: false }
+    }
+}
+
+impl Policy {
+    /// For a compactor of a cluster. A `time` or `size` of zero is no limit.
+    pub fn of_cluster(time: DurationMs, size: ByteSize, delete_delay: DurationMs) -> Result<Policy, RetentionTooShort> {
+        if time != DurationMs::ZERO && time < CLUSTER_RETENTION_MIN {
+            return Err(RetentionTooShort(time));
+        }
+        Ok(Policy {
+            merges: true,
+            retention: Some(time).filter(|time| *time > DurationMs::ZERO),
+            retention_bytes: size.as_limit(),
+            other_bytes: 0,
+            kept_at_least: CLUSTER_RETENTION_MIN,
+            rewrites_after: CLUSTER_RETENTION_MIN,
+            expiring: Expiring::OwnCluster,
+            merged_delay: delete_delay,
+            expired_delay: delete_delay,
+        })
+    }
+
+    /// For a single process with the data directory `storage`, whose sizes this reads.
+    pub fn of_single_process(config: &StorageConfig, location: BlockLocation, storage: &Path) -> Policy {
+        let is_shared = location != BlockLocation::Disk;
+        let retention_bytes = config.retention_bytes(if is_shared { None } else { disk_bytes(storage) });
+        // An object store is another disk.
+        let counts_disk = !is_shared && retention_bytes.is_some();
+        Policy {
+            merges: location.merges(),
+            retention: config.retention(),
+            retention_bytes,
+            other_bytes: if counts_disk { head_bytes(storage) } else { 0 },
+            kept_at_least: DurationMs::ZERO,
+            rewrites_after: DurationMs::ZERO,
+            // The folder `bucket` of the data directory is this process' own; an object store may be shared.
+            expiring: if is_shared { Expiring::OwnCluster } else { Expiring::All },
+            merged_delay: if is_shared { DELETE_DELAY } else { LOCAL_DELETE_DELAY },
+            expired_delay: DurationMs::ZERO,
+        }
+    }
+}
+
+/// Size of the disk that has a folder. `None` if it cannot be determined.
+fn disk_bytes(folder: &Path) -> Option<u64> {
+    let disk = rustix::fs::statvfs(folder).ok()?;
+    Some(disk.f_blocks.saturating_mul(disk.f_frsize)).filter(|bytes| *bytes > 0)
+}
+
+/// Bytes of the log and of the head's files, which count for the size of the retention as in Prometheus.
+fn head_bytes(storage: &Path) -> u64 {
+    let files =
+        ["log", "chunks", "snapshots"].into_iter().filter_map(|name| std::fs::read_dir(storage.join(name)).ok());
+    files.flatten().filter_map(|file| Some(file.ok()?.metadata().ok()?.len())).sum()
+}

@@ -1,0 +1,27 @@
+//! What a compactor reports with its heartbeats.
+
+use proto::v1;
+
+use crate::{Progress, ProgressReport};
+
+impl Progress {
+    /// What a compactor is doing, for the web page.
+    pub fn status(&self) -> v1::CompactorStatus {
+        let ProgressReport { merge, pending_merges, damaged, last_round } = self.report();
+        let number = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
+        let merge = merge.map(|merge| v1::MergeStatus {
+            mint: merge.window.mint.0,
+            maxt: merge.window.maxt.0,
+            blocks: number(merge.blocks),
+            series: merge.series,
+        });
+        let damaged =
+            damaged.into_iter().map(|block| v1::DamagedBlock { ulid: block.ulid.to_string(), problem: block.problem });
+        v1::CompactorStatus {
+            pending_merges: number(pending_merges),
+            merge,
+            damaged: damaged.collect(),
+            last_round_ms: last_round.map_or(0, |at| at.0),
+        }
+    }
+}

@@ -1,0 +1,133 @@
+//! Answers calls to this node's ingester. The slot is empty until the cluster map names the node as a member of a
+//! group.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+
+use batch::Batch;
+use cluster::{ClusterMap, Replica};
+use futures::FutureExt;
+use model::{ExemplarSeries, Matcher, Metadata, TenantId, TimeRange, TimestampMs};
+use parking_lot::Mutex;
+use replication::alone::Voucher;
+use replication::replica::{ListReply, NotNow, PushReply, SealReply};
+use replication::{Entry, Position, is_live};
+use role_api::{
+    Answer, Cardinality, FetchReply, FetchRequest, LabelReply, LabelRequest, Member, SelectReply, SnapshotReply,
+    Unanswered,
+};
+use storage::SelectRequest;
+
+use crate::Ingester;
+
+/// The ingester of this node, once it is a member of a group.
+#[derive(Clone, Default)]
+pub(crate) struct MemberSlot {
+    ingester: Arc<OnceLock<Arc<Ingester>>>,
+    /// Acknowledged samples of this time were lost, and the cluster map does not have the loss yet. Queries for this
+    /// time are refused, because their answers would seem complete.
+    unrecorded_loss: Arc<Mutex<Option<TimeRange>>>,
+}
+
+/// The group of which this replica is a member, in any generation that counts.
+pub(crate) fn entry_of(map: &ClusterMap, replica: &Replica) -> Option<Entry> {
+    map.groups().iter().find(|group| is_live(group, replica)).map(|group| Arc::new(group.clone()))
+}
+
+fn not_a_member<T: Send + 'static>() -> Answer<T> {
+    futures::future::ready(Err(Unanswered("this ingester is a member of no group".to_owned()))).boxed()
+}
+
+impl MemberSlot {
+    /// Passes calls to `ingester` from now on. `lost` is the time of acknowledged samples that it lost, if any.
+    pub(crate) fn fill(&self, ingester: Arc<Ingester>, lost: Option<TimeRange>) {
+        *self.unrecorded_loss.lock() = lost;
+        drop(self.ingester.set(ingester));
+    }
+
+    /// To be called when the cluster map has the loss.
+    pub(crate) fn on_loss_recorded(&self) {
+        *self.unrecorded_loss.lock() = None;
+    }
+
+    pub(crate) fn ingester(&self) -> Option<&Arc<Ingester>> {
+        self.ingester.get()
+    }
+
+    /// Why the ingester cannot answer queries for `range`; `None` if it can.
+    pub(crate) fn unrecorded_loss(&self, range: TimeRange) -> Option<String> {
+        let lost = self.unrecorded_loss.lock().filter(|lost| lost.overlaps(&range))?;
+        Some(format!("samples {lost} were lost, and the control plane does not know it yet"))
+    }
+
+    /// The ingester, if it can answer queries for `range`.
+    fn reader<T: Send + 'static>(&self, range: TimeRange) -> Result<&Arc<Ingester>, Answer<T>> {
+        let ingester = self.ingester().ok_or_else(not_a_member)?;
+        match self.unrecorded_loss(range) {
+            Some(reason) => Err(futures::future::ready(Err(Unanswered(reason))).boxed()),
+            None => Ok(ingester),
+        }
+    }
+}
+
+impl Member for MemberSlot {
+    fn push(&self, entry: Entry, batch: Batch) -> Answer<PushReply> {
+        match self.ingester() {
+            Some(ingester) => ingester.push(entry, batch),
+            None => futures::future::ready(Ok(PushReply::NotNow(NotNow::NoMember))).boxed(),
+        }
+    }
+
+    fn list(&self, puller: Replica, entry: Entry, after: Position) -> Answer<ListReply> {
+        self.ingester().map_or_else(not_a_member, |ingester| ingester.list(puller, entry, after))
+    }
+
+    fn fetch(&self, fetch: FetchRequest) -> Answer<Option<FetchReply>> {
+        self.ingester().map_or_else(not_a_member, |ingester| ingester.fetch(fetch))
+    }
+
+    fn snapshot(&self, entry: Entry) -> Answer<SnapshotReply> {
+        self.ingester().map_or_else(not_a_member, |ingester| ingester.snapshot(entry))
+    }
+
+    fn seal(&self, entry: Entry, start: TimestampMs) -> Answer<SealReply> {
+        self.ingester().map_or_else(not_a_member, |ingester| ingester.seal(entry, start))
+    }
+
+    fn select(&self, entry: Entry, request: SelectRequest) -> Answer<SelectReply> {
+        match self.reader(request.range) {
+            Ok(ingester) => Member::select(&**ingester, entry, request),
+            Err(answer) => answer,
+        }
+    }
+
+    fn select_alone(&self, entry: Entry, request: SelectRequest) -> Answer<SelectReply> {
+        match self.reader(request.range) {
+            Ok(ingester) => ingester.select_alone(entry, request),
+            Err(answer) => answer,
+        }
+    }
+
+    fn vouch(&self, entry: Entry, range: TimeRange, after: Position) -> Answer<Voucher> {
+        self.ingester().map_or_else(not_a_member, |ingester| ingester.vouch(entry, range, after))
+    }
+
+    fn labels(&self, entry: Entry, question: LabelRequest) -> Answer<LabelReply> {
+        match self.reader(question.query.range) {
+            Ok(ingester) => ingester.labels(entry, question),
+            Err(answer) => answer,
+        }
+    }
+
+    fn exemplars(&self, tenant: TenantId, range: TimeRange, sets: Vec<Vec<Matcher>>) -> Answer<Vec<ExemplarSeries>> {
+        self.ingester().map_or_else(not_a_member, |ingester| ingester.exemplars(tenant, range, sets))
+    }
+
+    fn metadata(&self, tenant: TenantId) -> Answer<BTreeMap<String, Metadata>> {
+        self.ingester().map_or_else(not_a_member, |ingester| ingester.metadata(tenant))
+    }
+
+    fn cardinality(&self, tenant: TenantId) -> Answer<Cardinality> {
+        self.ingester().map_or_else(not_a_member, |ingester| ingester.cardinality(tenant))
+    }
+}

@@ -1,0 +1,98 @@
+//! Metrics of an ingester. Their values are read at each request to `/metrics`.
+
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
+use prometheus_client::metrics::MetricType;
+use prometheus_client::metrics::counter::ConstCounter;
+use prometheus_client::metrics::gauge::ConstGauge;
+use server::{Metrics, clock};
+
+use crate::Ingester;
+
+struct IngesterMetrics {
+    ingester: Arc<Ingester>,
+    /// The highest value so far. Late chunks that disappear are not counted as removed, and a counter must not
+    /// decrease.
+    chunks_created: AtomicU64,
+}
+
+impl fmt::Debug for IngesterMetrics {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("IngesterMetrics")
+    }
+}
+
+pub(crate) fn register(metrics: &Metrics, ingester: &Arc<Ingester>) {
+    let collector = IngesterMetrics { ingester: ingester.clone(), chunks_created: AtomicU64::new(0) };
+    metrics.register(|r| r.register_collector(Box::new(collector)));
+}
+
+impl Collector for IngesterMetrics {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
+        let (head, status) = (self.ingester.head().stats(), self.ingester.status());
+        let mut gauge = |name: &str, help: &str, value: u64| {
+            let metric = ConstGauge::new(i64::try_from(value).unwrap_or(i64::MAX));
+            metric.encode(encoder.encode_descriptor(name, help, None, metric.metric_type())?)
+        };
+        gauge("prometheus_tsdb_head_series", "Series in the head", head.series_count)?;
+        gauge("prometheus_tsdb_head_chunks", "Chunks in the head", head.chunk_count)?;
+        gauge("narthex_ingester_log_position", "Number of the last record applied", status.applied)?;
+        let in_flight = status.in_flight_bytes as u64;
+        gauge("narthex_ingester_in_flight_bytes", "Bytes of batches that are not acknowledged yet", in_flight)?;
+        let failing = u64::from(status.log_failure.is_some());
+        gauge("narthex_ingester_log_failing", "1 while the log takes no samples", failing)?;
+        gauge("narthex_ingester_log_bytes", "Bytes of the log's files", status.log_bytes)?;
+        gauge("prometheus_tsdb_wal_storage_size_bytes", "Bytes of the log's files", status.log_bytes)?;
+        let accepted_age = u64::try_from(self.ingester.accepted_age().0 / 1000).unwrap_or(0);
+        gauge("narthex_ingester_accepted_age_seconds", "Age up to which samples are accepted", accepted_age)?;
+        if let Some((mint, maxt)) = self.ingester.head().time_bounds() {
+            let mut time = |name: &str, help: &str, value: i64| {
+                let metric = ConstGauge::new(value);
+                metric.encode(encoder.encode_descriptor(name, help, None, metric.metric_type())?)
+            };
+            time("prometheus_tsdb_head_min_time", "First time in the head, in milliseconds", mint.0)?;
+            time("prometheus_tsdb_head_max_time", "Last time in the head, in milliseconds", maxt.0)?;
+            time("prometheus_tsdb_head_min_time_seconds", "First time in the head", mint.0.div_euclid(1000))?;
+            time("prometheus_tsdb_head_max_time_seconds", "Last time in the head", maxt.0.div_euclid(1000))?;
+        }
+        let help = "Positions of a peer's log that are not durably held here, by its last list";
+        let name = "narthex_ingester_peer_behind_positions";
+        let mut behind = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+        let help = "When a pull from a peer last came to its end";
+        for (peer, positions) in status.peers.iter().filter_map(|(peer, s)| Some((peer, s.behind?))) {
+            let metric = ConstGauge::new(i64::try_from(positions).unwrap_or(i64::MAX));
+            metric.encode(behind.encode_family(&[("replica", peer.to_string())])?)?;
+        }
+        let name = "narthex_ingester_peer_pulled_timestamp_seconds";
+        let mut pulled = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+        // The ingester's clock stays behind for a while after a long stop.
+        let (now, own_now) = (clock::now(), self.ingester.now());
+        for (peer, at) in status.peers.iter().filter_map(|(peer, s)| Some((peer, s.pulled?))) {
+            let metric = ConstGauge::new((now - (own_now - at)).0.div_euclid(1000));
+            metric.encode(pulled.encode_family(&[("replica", peer.to_string())])?)?;
+        }
+        let conflicts = ConstCounter::new(status.conflicts);
+        let help = "Batches refused because they define an id under which other labels are held";
+        let name = "narthex_ingester_conflicting_batches";
+        conflicts.encode(encoder.encode_descriptor(name, help, None, conflicts.metric_type())?)?;
+        let mut counter = |name: &str, help: &str, count: u64| {
+            let metric = ConstCounter::new(count);
+            metric.encode(encoder.encode_descriptor(name, help, None, metric.metric_type())?)
+        };
+        let help = "Samples applied to the head since the start";
+        counter("prometheus_tsdb_head_samples_appended", help, head.appended_samples)?;
+        let created = head.series_count + head.removed_series;
+        counter("prometheus_tsdb_head_series_created", "Series created in the head", created)?;
+        counter("prometheus_tsdb_head_series_removed", "Series removed from the head", head.removed_series)?;
+        let created = head.chunk_count + head.removed_chunks;
+        let created = self.chunks_created.fetch_max(created, Ordering::Relaxed).max(created);
+        counter("prometheus_tsdb_head_chunks_created", "Chunks created in the head", created)?;
+        counter("prometheus_tsdb_head_chunks_removed", "Chunks removed from the head", head.removed_chunks)?;
+        let corruptions = self.ingester.recovery().lost.len() as u64;
+        counter("prometheus_tsdb_wal_corruptions", "Damaged places of the log at the start", corruptions)
+    }
+}

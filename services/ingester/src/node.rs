@@ -1,0 +1,197 @@
+//! An ingester as a node of a cluster: a spare until the cluster map names it, then a member until it is replaced.
+
+mod join;
+mod readiness;
+mod tasks;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use bucket::Bucket;
+use cluster::{ClusterMap, Command, Replica};
+use data_dir::{SettledTime, unsynced};
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use proto::v1::MemberStatus;
+use remote_write_sender::Transport;
+use role_api::{Answer, Member, Members};
+use server::Metrics;
+use storage::chain;
+use tokio::sync::watch;
+use tokio::task::{JoinError, JoinHandle};
+use tracing::{error, info};
+
+use crate::member_slot::{MemberSlot, entry_of};
+use crate::{BucketStatus, Ingester, OpenError, ReplayProgress, Sync as WalSync};
+
+/// How often a loss is reported until the control plane accepts it.
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// What happens after a damaged directory was moved to quarantine.
+const RESTART_HINT: &str = "the node comes back as a new incarnation when it is started again";
+
+/// The settings of the node, and what it needs from its process.
+pub struct NodeConfig {
+    pub storage: PathBuf,
+    pub replica: Replica,
+    pub wal_sync: WalSync,
+    /// Bytes of log that are kept for members that do not answer.
+    pub log_bytes_max: u64,
+    pub config: watch::Receiver<Arc<config::Config>>,
+    /// Called again while the bucket is unreachable.
+    pub open_bucket: Box<dyn Fn() -> Result<Bucket, bucket::OpenError> + Send + Sync>,
+    pub map: watch::Receiver<Arc<ClusterMap>>,
+    /// The time since the control plane is known to have held `map`.
+    pub map_age: Box<dyn Fn() -> Option<Duration> + Send + Sync>,
+    /// Whether the data directory had a cluster map when the node started.
+    pub had_map: bool,
+    /// Sends a command to the control plane.
+    pub report: Arc<dyn Fn(Command) -> Answer<()> + Send + Sync>,
+    pub members: Arc<dyn Members>,
+    /// Called when the node has become a member, before it answers as one.
+    pub on_joined: Box<dyn Fn(Arc<Ingester>) + Send + Sync>,
+    /// For `remote_write`.
+    pub transport: Arc<dyn Transport>,
+    pub metrics: Metrics,
+    /// Updated while the log is replayed.
+    pub replay: ReplayProgress,
+    /// True once the process stops. The node sets it if it cannot go on.
+    pub stop: watch::Sender<bool>,
+}
+
+/// Why an ingester cannot be a member.
+#[derive(Debug, thiserror::Error)]
+pub enum NodeError {
+    #[error(transparent)]
+    Bucket(#[from] bucket::OpenError),
+    #[error(transparent)]
+    Directory(#[from] data_dir::Error),
+    #[error("open ingester")]
+    Open(#[from] OpenError),
+    #[error("open ingester: {}; {RESTART_HINT}", chain(.0))]
+    GivenUp(OpenError),
+    #[error("the machine went down before the log was synced; {RESTART_HINT}")]
+    PowerLost,
+    #[error("the map does not name this ingester")]
+    NoMember,
+    #[error(transparent)]
+    Task(#[from] JoinError),
+}
+
+/// A running ingester of a cluster.
+pub struct Node {
+    context: Arc<Context>,
+    /// Taken by [`Node::stop`].
+    task: parking_lot::Mutex<Option<JoinHandle<()>>>,
+}
+
+/// What the tasks of a node share.
+struct Context {
+    config: NodeConfig,
+    /// `None` if it was unreachable at the start.
+    bucket: Option<Bucket>,
+    bucket_status: BucketStatus,
+    time: SettledTime,
+    slot: MemberSlot,
+    /// Whether another ingester has replaced this one. Then its files are moved away when it has stopped.
+    is_replaced: AtomicBool,
+}
+
+impl Node {
+    /// A member that restarts has replayed its log when this returns. A spare waits for a group in the background.
+    pub async fn start(config: NodeConfig) -> Result<Node, NodeError> {
+        let bucket_status = BucketStatus::default();
+        let bucket = match (config.open_bucket)() {
+            // An ingester accepts samples without a bucket.
+            Err(e @ bucket::OpenError::Unreachable(_)) => bucket_status.record(Err(e)),
+            opened => Some(opened?),
+        };
+        let time = SettledTime::open(&config.storage)?;
+        drop(tokio::spawn(time.clone().keep(config.stop.subscribe())));
+        let is_member = entry_of(&config.map.borrow(), &config.replica).is_some();
+        let (slot, is_replaced) = (MemberSlot::default(), AtomicBool::new(false));
+        let context = Arc::new(Context { config, bucket, bucket_status, time, slot, is_replaced });
+        let member: BoxFuture<'static, Result<(), NodeError>> = if is_member {
+            context.clone().join_group().await?.run().boxed()
+        } else {
+            info!("this ingester is a member of no group yet");
+            context.clone().wait_and_run().boxed()
+        };
+        let stop = context.config.stop.clone();
+        let task = tokio::spawn(async move {
+            if let Err(e) = member.await {
+                error!(error = chain(&e), "the ingester cannot be a member");
+                stop.send_replace(true);
+            }
+        });
+        Ok(Node { context, task: Some(task).into() })
+    }
+
+    /// Answers the calls of other nodes.
+    pub fn member(&self) -> Arc<dyn Member> {
+        Arc::new(self.context.slot.clone())
+    }
+
+    /// One line for each reason why the node cannot do its job.
+    pub fn not_ready_reasons(&self) -> Vec<String> {
+        let config = &self.context.config;
+        match self.context.slot.ingester() {
+            Some(ingester) => readiness::not_ready_reasons(ingester, config.log_bytes_max),
+            None => readiness::lost_directory(&config.map.borrow(), &config.replica).into_iter().collect(),
+        }
+    }
+
+    /// Other lines for `/-/ready`.
+    pub fn notes(&self) -> Vec<String> {
+        let Context { slot, bucket_status, time, .. } = &*self.context;
+        readiness::notes(slot).into_iter().chain(bucket_status.message()).chain(time.message()).collect()
+    }
+
+    /// For heartbeats; `None` for a spare.
+    pub fn status(&self) -> Option<MemberStatus> {
+        let slot = &self.context.slot;
+        slot.ingester().map(|ingester| readiness::member_status(ingester, &readiness::notes(slot)))
+    }
+
+    /// Whether another ingester has replaced this one, so that it leaves the cluster.
+    pub fn is_replaced(&self) -> bool {
+        self.context.is_replaced.load(Ordering::Acquire)
+    }
+
+    /// Waits for the tasks, stops the ingester, and moves its files away if they are damaged or not needed any more.
+    pub async fn stop(&self) -> Result<(), NodeError> {
+        let (task, storage) = (self.task.lock().take(), &self.context.config.storage);
+        if let Some(task) = task {
+            task.await?;
+        }
+        if let Some(ingester) = self.context.slot.ingester().cloned() {
+            let stopped = ingester.clone();
+            tokio::task::spawn_blocking(move || stopped.stop()).await?;
+            if ingester.lost_end().borrow().is_some() {
+                return Ok(data_dir::quarantine(storage)?);
+            }
+            if ingester.status().log_failure.is_none() {
+                unsynced::unmark(storage)?;
+            }
+        }
+        if self.is_replaced() {
+            data_dir::retire(storage)?;
+        }
+        Ok(())
+    }
+}
+
+impl Context {
+    fn stopped(&self) -> watch::Receiver<bool> {
+        self.config.stop.subscribe()
+    }
+
+    /// Ends the node. Started again, it is a spare.
+    fn on_replaced(&self) {
+        info!("another ingester has replaced this one, which ends; started again, it is a spare");
+        self.is_replaced.store(true, Ordering::Release);
+        self.config.stop.send_replace(true);
+    }
+}

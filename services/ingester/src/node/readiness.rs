@@ -1,0 +1,103 @@
+//! What an ingester of a cluster says about itself: in `/-/ready`, and with its heartbeats.
+
+use cluster::{ClusterMap, Member, Replica};
+use model::{DurationMs, TimeRange, TimestampMs};
+use proto::v1::MemberStatus;
+
+use crate::member_slot::MemberSlot;
+use crate::{CopyStatus, Ingester};
+
+/// If the last pull from a peer is older, `/-/ready` reports it.
+const PULL_AGE_MAX: DurationMs = DurationMs::secs(10);
+
+/// The line of `/-/ready` for a member that holds everything.
+const REPAIRED: &str = "repaired";
+
+const ALL_TIME: TimeRange = TimeRange { mint: TimestampMs::MIN, maxt: TimestampMs::MAX };
+
+/// A line for `/-/ready` if this node is a member of a group, but with an earlier data directory.
+pub(super) fn lost_directory(map: &ClusterMap, replica: &Replica) -> Option<String> {
+    let is_earlier = |member: &Member| member.replica.node == replica.node && member.replica != *replica;
+    let group = map.groups_in_use().find(|group| group.newest().members.iter().any(is_earlier))?;
+    Some(format!(
+        "group {} counts on the directory that this ingester had before; this one holds nothing of it",
+        group.id()
+    ))
+}
+
+/// After a restart, a member is not ready until it has pulled from each peer that answers.
+pub(super) fn not_ready_reasons(ingester: &Ingester, log_bytes_max: u64) -> Vec<String> {
+    let (mut reasons, status) = (Vec::new(), ingester.status());
+    if let Some(error) = status.log_failure {
+        reasons.push(format!("the log takes no samples: {error}"));
+    }
+    if status.log_bytes > log_bytes_max {
+        let log_bytes = status.log_bytes;
+        reasons.push(format!(
+            "the log takes no samples: it holds {log_bytes} bytes for members that are away, more than \
+             --wal.retention-bytes={log_bytes_max}"
+        ));
+    }
+    for (peer, status) in status.peers {
+        if status.pulled.is_none() && status.failure.is_none() {
+            reasons.push(format!("nothing was pulled from {} yet", peer.node));
+        }
+    }
+    reasons
+}
+
+/// The line `repaired` if all members are filled and this one has the whole log of each peer; otherwise what is
+/// missing.
+pub(super) fn notes(slot: &MemberSlot) -> Vec<String> {
+    let Some(ingester) = slot.ingester() else { return vec!["this ingester is a member of no group".to_owned()] };
+    let now = ingester.now();
+    let mut notes = Vec::from_iter(slot.unrecorded_loss(ALL_TIME));
+    let (entry, status) = (ingester.entry(), ingester.status());
+    if !entry.newest().all_filled() {
+        notes.push(format!("group {}: a member is not filled yet", entry.id()));
+    }
+    if let Some(copying) = &status.copying {
+        let (node, percent) = (&copying.from.node, percent(copying));
+        notes.push(format!("group {}: copying the samples of {node}: {percent} %", entry.id()));
+    }
+    notes.extend(status.fill_error.map(|error| format!("group {}: {error}", entry.id())));
+    for (peer, status) in status.peers {
+        let node = &peer.node;
+        if let Some(failure) = &status.failure {
+            notes.push(format!("group {}: pulling from {node}: {failure}", entry.id()));
+        } else if status.pulled.is_none_or(|at| now - at > PULL_AGE_MAX) {
+            notes.push(format!("group {}: nothing was pulled from {node} lately", entry.id()));
+        } else if let Some(behind) = status.behind.filter(|behind| *behind > 0) {
+            notes.push(format!("group {}: {behind} positions of {node} are not held here yet", entry.id()));
+        }
+    }
+    if notes.is_empty() {
+        notes.push(REPAIRED.to_owned());
+    }
+    notes
+}
+
+fn percent(copying: &CopyStatus) -> u32 {
+    100 * copying.done / copying.all.max(1)
+}
+
+/// What a member reports with its heartbeats. `notes` are its lines for `/-/ready`.
+pub(super) fn member_status(ingester: &Ingester, notes: &[String]) -> MemberStatus {
+    let status = ingester.status();
+    let repaired = notes == [REPAIRED];
+    let open = ingester.open_time(ingester.now());
+    let problem = status.log_failure.or(status.fill_error).or_else(|| notes.first().filter(|_| !repaired).cloned());
+    let closed = ingester.closed_ranges();
+    MemberStatus {
+        group: ingester.entry().id().0,
+        repaired,
+        behind: status.peers.values().filter_map(|peer| peer.behind).max().unwrap_or(0),
+        copies_from: status.copying.as_ref().map(|copying| copying.from.node.to_string()).unwrap_or_default(),
+        copied_percent: status.copying.as_ref().map_or(0, percent),
+        problem: problem.unwrap_or_default(),
+        closed_before_ms: closed.map_or(0, |closed| closed.before.0),
+        empty: closed.is_some_and(|closed| closed.is_empty),
+        open_mint: open.mint.0,
+        open_maxt: open.maxt.0,
+    }
+}

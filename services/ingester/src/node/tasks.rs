@@ -1,0 +1,167 @@
+//! The background tasks of a member.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bucket::Blocks;
+use cluster::{ClusterId, Command, Hole};
+use model::TimeRange;
+use remote_write_sender::{GroupMember, Sender, send_for_group};
+use replication::is_live;
+use server::stopped;
+use tracing::{error, warn};
+
+use super::{Context, NodeError, REPORT_INTERVAL, RESTART_HINT};
+use crate::sample_log::LocalLog;
+use crate::{
+    Closer, Ingester, PullLimits, RecordLoss, ReportFilled, SNAPSHOT_INTERVAL, Upkeep, UpkeepMetrics,
+    snapshot_after_loss,
+};
+
+/// How often an unreachable bucket is tried again.
+const BUCKET_RETRY_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The background tasks of a member.
+pub(super) struct MemberTasks {
+    pub(super) ingester: Arc<Ingester>,
+    pub(super) sender: Arc<Sender>,
+    pub(super) cluster: ClusterId,
+    /// The time of acknowledged samples that were lost.
+    pub(super) lost: Option<TimeRange>,
+    pub(super) context: Arc<Context>,
+}
+
+impl MemberTasks {
+    pub(super) async fn run(self) -> Result<(), NodeError> {
+        let (ingester, context) = (self.ingester.clone(), self.context.clone());
+        let (members, stopped) = (context.config.members.clone(), context.stopped());
+        let mut tasks = vec![
+            tokio::spawn(ingester.clone().snapshot_loop(SNAPSHOT_INTERVAL, stopped.clone())),
+            tokio::spawn(ingester.clone().pull_loop(members.clone(), PullLimits::default(), stopped.clone())),
+            tokio::spawn(ingester.clone().fill_loop(members, self.report_filled(), stopped.clone())),
+            tokio::spawn(follow_map(ingester.clone(), context.clone())),
+            tokio::spawn(watch_for_damage(ingester, context)),
+            tokio::spawn(send_for_group(self.sender.clone(), self.group_member(), stopped)),
+        ];
+        if let Some(lost) = self.lost {
+            tasks.push(tokio::spawn(self.report_loss(lost)));
+        }
+        tasks.push(tokio::spawn(self.close_ranges()));
+        for task in tasks {
+            task.await?;
+        }
+        Ok(())
+    }
+
+    fn group_member(&self) -> GroupMember {
+        let config = &self.context.config;
+        GroupMember {
+            replica: config.replica.clone(),
+            log: Arc::new(LocalLog(self.ingester.clone())),
+            clock: self.context.time.clock(),
+            config: config.config.clone(),
+            map: config.map.clone(),
+        }
+    }
+
+    /// Reports that this new member holds everything that was acknowledged before a generation.
+    fn report_filled(&self) -> ReportFilled {
+        let (report, group) = (self.context.config.report.clone(), self.ingester.entry().id());
+        let replica = self.context.config.replica.clone();
+        Arc::new(move |seen| report(Command::ReportFilled { group, seen, replica: replica.clone() }))
+    }
+
+    /// Records a loss in the cluster map.
+    fn record_loss(&self) -> RecordLoss {
+        let (report, group) = (self.context.config.report.clone(), self.ingester.entry().id());
+        Arc::new(move |range| report(Command::RecordHole(Hole { group, range })))
+    }
+
+    /// Closes ranges into the bucket, once it is reachable.
+    async fn close_ranges(self) {
+        let record_loss = self.record_loss();
+        let MemberTasks { ingester, cluster, context, .. } = self;
+        let Context { config: node, bucket, bucket_status, .. } = &*context;
+        let (mut bucket, mut stop) = (bucket.clone(), context.stopped());
+        let bucket = loop {
+            if let Some(bucket) = bucket {
+                break bucket;
+            }
+            tokio::select! {
+                // Cancel-safe because both only wait.
+                () = tokio::time::sleep(BUCKET_RETRY_INTERVAL) => {}
+                () = stopped(&mut stop) => return,
+            }
+            bucket = bucket_status.record((node.open_bucket)());
+        };
+        let (blocks, scratch) = (Arc::new(Blocks::new(bucket)), node.storage.join("cut"));
+        let closer = Closer::new(ingester, node.members.clone(), blocks.clone(), scratch, cluster, record_loss);
+        let metrics = UpkeepMetrics::new(&node.metrics, &blocks, &node.config);
+        let (config, bucket_status) = (node.config.clone(), bucket_status.clone());
+        Upkeep { closer, config, blocks, compact: None, bucket_status, metrics }.run(stop).await;
+    }
+
+    /// Reports a loss until the cluster map has it. Then the ingester answers queries for that time again.
+    fn report_loss(&self, lost: TimeRange) -> impl Future<Output = ()> + use<> {
+        let (record, slot, ingester) = (self.record_loss(), self.context.slot.clone(), self.ingester.clone());
+        let group = ingester.entry().id();
+        let (mut map, mut stop) = (self.context.config.map.clone(), self.context.stopped());
+        let recorded = async move {
+            let mut is_logged = false;
+            while let Err(error) = record(lost).await {
+                if !std::mem::replace(&mut is_logged, true) {
+                    warn!(%error, "the control plane does not know yet that samples were lost");
+                }
+                tokio::time::sleep(REPORT_INTERVAL).await;
+            }
+            let covers = |hole: &TimeRange| hole.mint <= lost.mint && lost.maxt <= hole.maxt;
+            if map.wait_for(|map| map.holes().of(group).iter().any(covers)).await.is_ok() {
+                slot.on_loss_recorded();
+                snapshot_after_loss(&ingester).await;
+            }
+        };
+        async move {
+            tokio::select! {
+                // Cancel-safe because a loss can be reported again.
+                () = recorded => {}
+                () = stopped(&mut stop) => {}
+            }
+        }
+    }
+}
+
+/// Stops the node if a peer shows that this log has lost its end. The directory goes to quarantine when the node has
+/// stopped.
+async fn watch_for_damage(ingester: Arc<Ingester>, context: Arc<Context>) {
+    let (mut lost_end, mut is_stopped) = (ingester.lost_end(), context.stopped());
+    tokio::select! {
+        // Cancel-safe because both only wait.
+        damage = lost_end.wait_for(Option::is_some) => if let Ok(Some(damage)) = damage.as_deref() {
+            error!(%damage, "the directory is damaged; {RESTART_HINT}");
+            context.config.stop.send_replace(true);
+        },
+        () = stopped(&mut is_stopped) => {}
+    }
+}
+
+/// Passes newer entries of the ingester's group to it. Ends the node when the group does not need it any more.
+async fn follow_map(ingester: Arc<Ingester>, context: Arc<Context>) {
+    let (mut map, mut stop) = (context.config.map.clone(), context.stopped());
+    let group = ingester.entry().id();
+    loop {
+        let held = map.borrow_and_update().clone();
+        ingester.follow_owners(held.clone());
+        if let Some(entry) = held.group(group) {
+            ingester.adopt(&Arc::new(entry.clone()));
+            if !is_live(&ingester.entry(), ingester.replica()) {
+                context.on_replaced();
+                return;
+            }
+        }
+        tokio::select! {
+            // Cancel-safe because both only wait.
+            changed = map.changed() => if changed.is_err() { return },
+            () = stopped(&mut stop) => return,
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! Gives the sender of `remote_write` the log and the head of the ingester in the same process.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+
+use disk::RealDisk;
+use model::{Labels, Metadata, SeriesId, TenantId, TimestampMs};
+use remote_write_sender::{Batches, Dependencies, Options, SampleLog, Sender, SenderMetrics, Transport};
+use server::{Metrics, clock};
+use storage::chain;
+use tokio::sync::watch;
+use tokio::task::JoinError;
+
+use crate::Ingester;
+
+/// Opens the sender with its positions in the data directory. To be called before the log can be truncated.
+pub async fn open_sender(
+    ingester: &Arc<Ingester>,
+    storage: &Path,
+    options: Options,
+    transport: Arc<dyn Transport>,
+    metrics: &Metrics,
+) -> Result<Arc<Sender>, JoinError> {
+    let sender_metrics = SenderMetrics::default();
+    metrics.register(|r| sender_metrics.register(r));
+    let dependencies = Dependencies {
+        log: Arc::new(LocalLog(ingester.clone())),
+        transport,
+        clock: Arc::new(clock::now),
+        disk: Arc::new(RealDisk),
+        folder: storage.to_path_buf(),
+        metrics: sender_metrics,
+    };
+    tokio::task::spawn_blocking(move || Arc::new(Sender::open(options, dependencies))).await
+}
+
+/// The log of an ingester, as the sender reads it.
+pub struct LocalLog(pub Arc<Ingester>);
+
+impl SampleLog for LocalLog {
+    fn end(&self) -> watch::Receiver<u64> {
+        self.0.applied_position()
+    }
+
+    fn read(&self, first: u64, bytes_max: usize) -> Result<Batches, String> {
+        let read = self.0.read_log(first, bytes_max).map_err(|e| chain(&e))?;
+        Ok(Batches { batches: read.batches, next: read.next, oldest: read.oldest })
+    }
+
+    fn bytes_from(&self, first: u64) -> Result<u64, String> {
+        self.0.log_bytes_from(first).map_err(|e| chain(&e))
+    }
+
+    fn hold(&self, holder: &str, first: Option<u64>) {
+        self.0.hold_log(holder, first);
+    }
+
+    fn definitions(&self, ids: &[SeriesId]) -> Vec<(SeriesId, Labels)> {
+        self.0.head().definitions(ids).into_iter().map(|(_, _, id, labels)| (id, labels)).collect()
+    }
+
+    fn metadata(&self) -> BTreeMap<String, Metadata> {
+        self.0.head().metadata(&TenantId::anonymous())
+    }
+
+    fn newest(&self) -> Option<TimestampMs> {
+        self.0.head().time_bounds().map(|(_, newest)| newest)
+    }
+}

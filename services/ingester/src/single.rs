@@ -1,0 +1,44 @@
+//! The ingester of a single process: the only member of the only group.
+
+use std::sync::Arc;
+
+use cluster::{ClusterMap, Command, Hole, Replica};
+use futures::FutureExt;
+use model::TimestampMs;
+use role_api::{Answer, Member, Members, Unanswered};
+use tokio::sync::watch;
+
+use crate::{Ingester, RecordLoss, snapshot_after_loss};
+
+/// Gives a writer and a closer the ingester of the same process.
+pub struct SingleMember(pub Arc<Ingester>);
+
+impl Members for SingleMember {
+    fn member(&self, replica: &Replica) -> Option<Arc<dyn Member>> {
+        (replica == self.0.replica()).then(|| self.0.clone() as Arc<dyn Member>)
+    }
+}
+
+impl SingleMember {
+    /// Records what a damaged log has lost, and returns how to record later losses. `propose` applies a command to
+    /// `map`. The ingester gets all recorded losses, so that query results warn about them.
+    pub async fn record_losses(
+        &self,
+        map: watch::Receiver<Arc<ClusterMap>>,
+        propose: impl Fn(Command) -> Answer<()> + Send + Sync + 'static,
+        now: TimestampMs,
+    ) -> Result<RecordLoss, Unanswered> {
+        let (ingester, group) = (self.0.clone(), self.0.entry().id());
+        let copy_holes = move || ingester.set_holes(map.borrow().holes().of(group).to_vec());
+        copy_holes();
+        let record: RecordLoss = Arc::new(move |range| {
+            let (recorded, copy_holes) = (propose(Command::RecordHole(Hole { group, range })), copy_holes.clone());
+            async move { recorded.await.map(|()| copy_holes()) }.boxed()
+        });
+        if !self.0.recovery().lost.is_empty() {
+            record(self.0.unclosed_range(now)).await?;
+            snapshot_after_loss(&self.0).await;
+        }
+        Ok(record)
+    }
+}

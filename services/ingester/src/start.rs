@@ -1,0 +1,96 @@
+//! Opens the ingester of a process, and logs what its recovery has found.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster::Replica;
+use data_dir::SettledTime;
+use replication::Entry;
+use server::Metrics;
+use storage::chain;
+use tokio::sync::watch;
+use tracing::{error, info, warn};
+
+use crate::{Config, Ingester, OpenError, ReplayProgress, Sync, metrics};
+
+/// The longest time between two head snapshots.
+pub const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(15 * 60);
+
+/// What a process decides about its ingester.
+pub struct StartOptions<'a> {
+    pub storage: &'a Path,
+    pub replica: Replica,
+    pub entry: Entry,
+    pub partition_count: u32,
+    pub wal_sync: Sync,
+    /// Largest size of the log; `None` is the ingester's default.
+    pub log_bytes_max: Option<u64>,
+    /// Updated while the log is replayed.
+    pub progress: ReplayProgress,
+    /// The clock for closing ranges.
+    pub time: SettledTime,
+    pub config: watch::Receiver<Arc<config::Config>>,
+    pub metrics: &'a Metrics,
+}
+
+/// Opens an ingester, and logs damage of its files.
+pub async fn start(options: StartOptions<'_>) -> Result<Arc<Ingester>, OpenError> {
+    let exemplars_max = options.config.borrow().storage.max_exemplars.map_or(0, |n| usize::try_from(n).unwrap_or(0));
+    let window = options.config;
+    let mut defaults = Config::new(options.storage.to_path_buf());
+    if let Some(log_bytes_max) = options.log_bytes_max {
+        // The log keeps whole segments, and all records since the last but one snapshot. Both must be far smaller than
+        // the limit, or a full log would stay full.
+        let part = |of: u64| log_bytes_max / of;
+        defaults.log_bytes_max = log_bytes_max;
+        defaults.log.segment_bytes = defaults.log.segment_bytes.min(part(16));
+        defaults.snapshot_after_bytes =
+            defaults.snapshot_after_bytes.min(usize::try_from(part(8)).unwrap_or(usize::MAX));
+    }
+    let time = options.time;
+    let config = Config {
+        exemplars_max,
+        replica: options.replica,
+        entry: options.entry,
+        clock: Arc::new(move || time.now()),
+        window: Arc::new(move || window.borrow().storage.window()),
+        sync: options.wal_sync,
+        partition_count: options.partition_count,
+        progress: options.progress,
+        ..defaults
+    };
+    let started = tokio::time::Instant::now();
+    let ingester = tokio::task::spawn_blocking(move || Ingester::open(config)).await;
+    let ingester = ingester.unwrap_or_else(|e| std::panic::resume_unwind(e.into_panic()))?;
+    metrics::register(options.metrics, &ingester);
+    let r = ingester.recovery();
+    let elapsed_ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
+    info!(records = r.records, snapshot = r.snapshot, last = r.last, elapsed_ms, "log replayed");
+    if r.torn_bytes > 0 {
+        warn!(
+            bytes = r.torn_bytes,
+            "log ended in bytes that form no record; they were dropped, nobody was told of them"
+        );
+    }
+    for (first, last) in &r.lost {
+        error!(first, last, records = last - first + 1, "log is damaged: these records are lost");
+    }
+    for damaged in &r.damaged_snapshots {
+        error!(snapshot = damaged, "head snapshot is damaged; an older one is used");
+    }
+    if r.refused_records > 0 || r.applied != Default::default() {
+        error!(records = r.refused_records, applied = ?r.applied, "log held what cannot be applied");
+    }
+    Ok(ingester)
+}
+
+/// Writes a snapshot, so that the next start reads the log from behind the lost records. Otherwise it would find the
+/// same gap and record a loss up to its own time. To be called when the loss is recorded.
+pub async fn snapshot_after_loss(ingester: &Arc<Ingester>) {
+    let ingester = ingester.clone();
+    let written = tokio::task::spawn_blocking(move || ingester.write_snapshot()).await;
+    if let Ok(Err(e)) = written {
+        warn!(error = chain(&e), "write head snapshot failed: a restart before the next one records the loss again");
+    }
+}

@@ -1,0 +1,105 @@
+//! Periodic work on the bucket: closing ranges into blocks and listing blocks. Also whether the bucket can be
+//! used.
+
+mod metrics;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bucket::Blocks;
+use config::Config;
+use parking_lot::Mutex;
+use server::stopped;
+use storage::chain;
+use tokio::sync::{Notify, watch};
+use tracing::{error, info, warn};
+
+use crate::{CloseError, Closer};
+pub use metrics::UpkeepMetrics;
+
+/// How often ranges are closed, blocks are listed, and the memory of mapped blocks is released.
+const INTERVAL: Duration = Duration::from_secs(30);
+
+/// The error of the last access to the bucket; `None` if it succeeded. Clones share it.
+#[derive(Clone, Default)]
+pub struct BucketStatus(Arc<Mutex<Option<String>>>);
+
+impl BucketStatus {
+    /// A message for operators while the bucket cannot be used.
+    pub fn message(&self) -> Option<String> {
+        self.error().map(|error| format!("the bucket cannot be used, so no range is closed: {error}"))
+    }
+
+    pub fn error(&self) -> Option<String> {
+        self.0.lock().clone()
+    }
+
+    /// Records the result of an access, and returns its value. Logs changes between success and failure.
+    pub fn record<T>(&self, result: Result<T, impl std::error::Error>) -> Option<T> {
+        let (value, error) = match result {
+            Ok(value) => (Some(value), None),
+            Err(e) => (None, Some(chain(&e))),
+        };
+        let mut last_error = self.0.lock();
+        match (&*last_error, &error) {
+            (None, Some(error)) => warn!(error, "the bucket cannot be used: samples are taken, no range is closed"),
+            (Some(_), None) => info!("the bucket can be used again"),
+            (None, None) | (Some(_), Some(_)) => {}
+        }
+        *last_error = error;
+        value
+    }
+}
+
+/// Closes ranges and lists blocks in rounds.
+pub struct Upkeep {
+    pub closer: Closer,
+    /// A change starts a round at once: a smaller window closes ranges.
+    pub config: watch::Receiver<Arc<Config>>,
+    pub blocks: Arc<Blocks>,
+    /// Starts a round of the compactor of this process, if it has one.
+    pub compact: Option<Arc<Notify>>,
+    pub bucket_status: BucketStatus,
+    pub metrics: UpkeepMetrics,
+}
+
+impl Upkeep {
+    /// Runs until `stop` is true, and then ends at once. A step can take minutes if the bucket is unreachable, and a
+    /// process that stops too slowly is killed.
+    pub async fn run(self, mut stop: watch::Receiver<bool>) {
+        tokio::select! {
+            // Cancel-safe because closing can end at any step, as in a crash, and the closer is not used
+            // again.
+            () = self.run_forever() => {}
+            () = stopped(&mut stop) => {}
+        }
+    }
+
+    /// Errors are logged, and the step is retried after [`INTERVAL`].
+    async fn run_forever(self) {
+        let Upkeep { closer, config: mut reloaded, blocks, compact, bucket_status, metrics } = self;
+        loop {
+            let is_reachable = bucket_status.record(blocks.refresh().await).is_some();
+            metrics.listings.inc();
+            metrics.failed_listings.inc_by(u64::from(!is_reachable));
+            let closed = closer.run().await;
+            match &closed {
+                Ok(ranges) => drop(metrics.closed_ranges.inc_by(*ranges as u64)),
+                Err(_) => drop(metrics.failed_closings.inc()),
+            }
+            match closed {
+                Ok(0) => {}
+                Ok(_) => compact.iter().for_each(|compact| compact.notify_one()),
+                // `bucket_status` has logged it.
+                Err(CloseError::Bucket(_)) if !is_reachable => {}
+                Err(e) => error!(error = chain(&e), "close range failed"),
+            }
+            closer.drop_resident();
+            tokio::select! {
+                // Cancel-safe because only time and signals are awaited.
+                () = tokio::time::sleep(INTERVAL) => {}
+                _ = reloaded.changed() => compact.iter().for_each(|compact| compact.notify_one()),
+            }
+        }
+    }
+}

@@ -1,0 +1,193 @@
+//! The command line. Flags that Prometheus has keep its names and defaults.
+
+mod accepted;
+mod values;
+
+use std::ffi::OsString;
+
+use clap::{Parser, Subcommand};
+
+use crate::admin::Admin;
+use crate::flags::{FlagValues, LogFlags, LogFormat, LogLevel};
+use crate::roles::all::AllFlags;
+use crate::roles::compactor::CompactorFlags;
+use crate::roles::distributor::DistributorFlags;
+use crate::roles::ingester::IngesterFlags;
+use crate::roles::querier::QuerierFlags;
+use crate::roles::ruler::RulerFlags;
+use crate::roles::scraper::ScraperFlags;
+use crate::roles::store::StoreFlags;
+use crate::tool::Tool;
+pub(crate) use accepted::Accepted;
+
+/// Narthex, a clustered Prometheus.
+#[derive(Parser, Debug)]
+#[command(name = "narthex", version, about)]
+#[command(after_help = "Flags without a command are those of `narthex all`, so that it starts like `prometheus`.")]
+pub(crate) struct CommandLine {
+    #[command(subcommand)]
+    pub(crate) command: Command,
+    #[arg(skip)]
+    pub(crate) values: FlagValues,
+}
+
+impl CommandLine {
+    /// Reads the arguments of the process, and returns those that have no effect, too. Ends the process after `--help`,
+    /// and if a flag is wrong.
+    pub(crate) fn read() -> (CommandLine, Vec<Accepted>) {
+        let arguments: Vec<OsString> = std::env::args_os().collect();
+        let is_tool = arguments.get(1).is_some_and(|command| command == "tool");
+        accepted::parse(arguments).unwrap_or_else(|e| {
+            if is_tool && e.use_stderr() {
+                // As promtool. Nothing can be done if the text cannot be written.
+                drop(e.print());
+                std::process::exit(1);
+            }
+            e.exit()
+        })
+    }
+}
+
+#[derive(Subcommand, Debug)]
+pub(crate) enum Command {
+    /// Every role in one process, with data in one directory.
+    All(Box<AllFlags>),
+    /// A voter of the control plane of a cluster.
+    Ruler(Box<RulerFlags>),
+    /// Holds recent samples of its partitions.
+    Ingester(Box<IngesterFlags>),
+    /// Takes remote write.
+    Distributor(Box<DistributorFlags>),
+    /// Answers queries.
+    Querier(Box<QuerierFlags>),
+    /// Serves blocks out of the bucket.
+    Store(Box<StoreFlags>),
+    /// Merges blocks of the bucket, and deletes old ones.
+    Compactor(Box<CompactorFlags>),
+    /// Scrapes its share of the targets.
+    Scraper(Box<ScraperFlags>),
+    /// Shows and changes who votes in the control plane of a cluster.
+    Admin(Box<Admin>),
+    /// Checks files and tests rules, as promtool does.
+    Tool(Box<Tool>),
+}
+
+impl Command {
+    pub(crate) fn log(&self) -> LogFlags {
+        match self {
+            Command::All(flags) => flags.log,
+            Command::Ruler(flags) => flags.node.log,
+            Command::Ingester(flags) => flags.node.log,
+            Command::Distributor(flags) => flags.node.log,
+            Command::Querier(flags) => flags.node.log,
+            Command::Store(flags) => flags.node.log,
+            Command::Compactor(flags) => flags.node.log,
+            Command::Scraper(flags) => flags.node.log,
+            // They print their results to standard output and errors to standard error.
+            Command::Admin(_) | Command::Tool(_) => LogFlags { level: LogLevel::Warn, format: LogFormat::Logfmt },
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::{Path, PathBuf};
+
+    use model::DurationMs;
+
+    use super::*;
+    use crate::flags::WalSync;
+
+    #[test]
+    fn the_flags_are_well_formed_and_have_prometheus_defaults() {
+        let line = CommandLine::try_parse_from(["narthex", "all"]).unwrap();
+        let Command::All(all) = line.command else { panic!("not `all`") };
+        assert_eq!(all.query.lookback_delta, DurationMs::mins(5));
+        assert_eq!(all.storage.path, PathBuf::from("data/"));
+        assert_eq!(all.wal.sync, WalSync::Commit);
+        let other = ["narthex", "all", "--storage.tsdb.path=x", "--web.listen-address=:1", "--enable-feature=a,b"];
+        let Command::All(all) = CommandLine::try_parse_from(other).unwrap().command else { panic!("not `all`") };
+        assert_eq!((all.storage.path, all.query.enable_feature.len()), (PathBuf::from("x"), 2));
+        assert!(CommandLine::try_parse_from(["narthex", "all", "--query.timeout=soon"]).is_err());
+    }
+
+    /// The texts between backticks.
+    fn quoted(text: &str) -> Vec<&str> {
+        text.split('`').skip(1).step_by(2).collect()
+    }
+
+    /// A row of a table in docs/flags.md: the name of the flag and its default.
+    type Row<'a> = (&'a str, &'a str);
+
+    fn documented<'a>(page: &'a str, heading: &str) -> Vec<Row<'a>> {
+        let (_, section) = page.split_once(heading).unwrap_or_else(|| panic!("docs/flags.md has no {heading}"));
+        let rows = section.lines().take_while(|line| !line.starts_with("## ")).filter(|line| line.starts_with("| `--"));
+        rows.map(|row| {
+            let cells: Vec<&str> = row.split('|').map(str::trim).collect();
+            let [_, flag, default, ..] = cells[..] else { panic!("{row}") };
+            (flag.trim_matches('`'), default)
+        })
+        .collect()
+    }
+
+    /// The arguments of a command and its subcommands.
+    fn arguments(command: &clap::Command) -> Vec<&clap::Arg> {
+        command.get_arguments().chain(command.get_subcommands().flat_map(arguments)).collect()
+    }
+
+    fn check_documented(role: &str, command: &clap::Command, rows: &[Row<'_>]) {
+        let flags = arguments(command).into_iter().filter_map(|flag| Some((flag.get_long()?, flag)));
+        let mut surplus: Vec<&str> = rows.iter().map(|(name, _)| *name).collect();
+        for (name, flag) in flags.filter(|(name, _)| *name != "help") {
+            let name = format!("--{name}");
+            surplus.retain(|documented| *documented != name);
+            let row = rows.iter().find(|(documented, _)| *documented == name);
+            let (_, default) = row.unwrap_or_else(|| panic!("docs/flags.md lacks {name} of {role}"));
+            assert_eq!(*default == "required", flag.is_required_set(), "{name} of {role}");
+            if let [default] = quoted(default)[..] {
+                assert_eq!(flag.get_default_values(), [default], "{name} of {role}");
+            }
+        }
+        assert_eq!(surplus, Vec::<&str>::new(), "docs/flags.md has flags that {role} does not have");
+    }
+
+    #[test]
+    fn the_documentation_lists_exactly_the_flags_of_each_role_with_their_defaults() {
+        let page = include_str!("../../../docs/flags.md");
+        let command = <CommandLine as clap::CommandFactory>::command();
+        for role in command.get_subcommands().filter(|role| role.get_name() != "help") {
+            let name = role.get_name();
+            let mut rows = documented(page, &format!("\n## `{name}`\n"));
+            if !["all", "admin", "tool"].contains(&name) {
+                rows.extend(documented(page, "\n## Every node\n"));
+            }
+            check_documented(name, role, &rows);
+        }
+    }
+
+    #[test]
+    fn the_manifests_for_kubernetes_have_valid_flags_and_a_valid_configuration() {
+        let folder = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/k8s"));
+        let read = |file: &str| std::fs::read_to_string(folder.join(file)).unwrap();
+        // Flags that are patched into every node, and the rulers, which other roles get in the same way.
+        let patches = read("cluster/kustomization.yaml");
+        let value = |line: &str| Some(line.split_once("value: ")?.1.trim_matches(['"', '}']).replace("$(POD)", "pod"));
+        let (rulers, common): (Vec<String>, Vec<String>) =
+            patches.lines().filter_map(value).partition(|flag| flag.starts_with("--cluster.control-plane"));
+        assert_eq!((rulers.len(), common.len()), (1, 5));
+        let roles = ["ruler", "ingester", "querier", "distributor", "scraper", "store", "compactor"];
+        for file in roles.map(|role| format!("cluster/{role}.yaml")).iter().chain([&"single/narthex.yaml".to_owned()]) {
+            let text = read(file);
+            let (_, arguments) = text.split_once("        args:\n").unwrap();
+            let arguments = arguments.lines().map_while(|line| line.strip_prefix("        - "));
+            let mut line: Vec<String> = arguments.map(|flag| flag.split(" #").next().unwrap().to_owned()).collect();
+            line.insert(0, "narthex".to_owned());
+            let role = line[1].clone();
+            line.extend(common.iter().filter(|_| role != "all").cloned());
+            line.extend(rulers.iter().filter(|_| role != "all" && role != "ruler").cloned());
+            CommandLine::try_parse_from(&line).unwrap_or_else(|error| panic!("{file}: {error}"));
+        }
+        let jobs = config::parse(&read("base/prometheus.yml"), "/", &config::Defaults::default(), &|_| None).unwrap();
+        assert_eq!(jobs.scrape_configs.len(), 5);
+    }
+}

@@ -1,0 +1,45 @@
+//! What the program reads from environment variables.
+
+use std::sync::Arc;
+
+use discovery::ServiceAccount;
+use httpclient::EnvironmentProxy;
+
+use crate::aws::AwsEnvironment;
+
+/// The value of an environment variable.
+#[expect(clippy::disallowed_methods, reason = "the binary alone reads the environment")]
+pub(crate) fn variable(name: &str) -> Option<String> {
+    std::env::var(name).ok()
+}
+
+/// The proxies that environment variables name.
+pub(crate) fn proxies() -> EnvironmentProxy {
+    let value = |upper: &str, lower: &str| variable(upper).or_else(|| variable(lower)).unwrap_or_default();
+    EnvironmentProxy {
+        http: value("HTTP_PROXY", "http_proxy"),
+        https: value("HTTPS_PROXY", "https_proxy"),
+        no_proxy: value("NO_PROXY", "no_proxy"),
+    }
+}
+
+/// The header `User-Agent` of all HTTP requests.
+pub(crate) fn user_agent() -> String {
+    format!("Narthex/{}", env!("CARGO_PKG_VERSION"))
+}
+
+/// What discovery needs from the process.
+pub(crate) fn discovery() -> discovery::Dependencies {
+    let service = |part: &str| variable(&format!("KUBERNETES_SERVICE_{part}")).unwrap_or_default();
+    discovery::Dependencies {
+        environment: proxies(),
+        user_agent: user_agent(),
+        service_account: ServiceAccount {
+            host: service("HOST"),
+            port: service("PORT"),
+            folder: ServiceAccount::FOLDER.into(),
+        },
+        aws: Some(Arc::new(AwsEnvironment::new(variable))),
+        ..discovery::Dependencies::default()
+    }
+}

@@ -1,0 +1,61 @@
+//! Flags of roles that read `prometheus.yml`.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use active_config::{ActiveConfig, ReloadError, Source, Supported};
+use clap::Args;
+use config::LoadError;
+use server::Metrics;
+
+use super::duration;
+use crate::environment;
+
+const FILE_DEFAULT: &str = "prometheus.yml";
+
+#[derive(Args, Debug, Clone)]
+pub(crate) struct ConfigFlags {
+    /// Configuration in the format of prometheus.yml.
+    #[arg(long = "config.file", value_name = "FILE", default_value = FILE_DEFAULT)]
+    pub(crate) config_file: Option<PathBuf>,
+    /// Reload the configuration when it changes, or a file that it names.
+    #[arg(long = "config.auto-reload")]
+    pub(crate) auto_reload: bool,
+    /// How often `--config.auto-reload` looks for changes.
+    #[arg(long = "config.auto-reload-interval", value_name = "DURATION", default_value = "30s", value_parser = duration)]
+    pub(crate) auto_reload_interval: Duration,
+    /// Allow POST /-/reload and /-/quit.
+    #[arg(long = "web.enable-lifecycle")]
+    pub(crate) enable_lifecycle: bool,
+}
+
+impl ConfigFlags {
+    pub(crate) fn file(&self) -> &Path {
+        self.config_file.as_deref().unwrap_or(Path::new(FILE_DEFAULT))
+    }
+
+    /// For a node of a cluster. Only flags of the compactor say how long its blocks are kept.
+    pub(crate) fn source(&self) -> Source {
+        let auto_reload = self.auto_reload.then_some(self.auto_reload_interval);
+        Source { auto_reload, variable: environment::variable, ..Source::new(self.file()) }
+    }
+
+    /// Loads the configuration of a node that evaluates no rules.
+    pub(crate) fn load(&self, metrics: &Metrics) -> anyhow::Result<Arc<ActiveConfig>> {
+        ConfigFlags::load_source(self.source(), Supported::default(), metrics)
+    }
+
+    pub(crate) fn load_source(
+        source: Source,
+        supported: Supported,
+        metrics: &Metrics,
+    ) -> anyhow::Result<Arc<ActiveConfig>> {
+        ActiveConfig::load(source, supported, metrics).map_err(|e| match e {
+            ReloadError::Load(LoadError::Read { .. }) => {
+                anyhow::Error::new(e).context("--config.file names the configuration")
+            }
+            _ => e.into(),
+        })
+    }
+}

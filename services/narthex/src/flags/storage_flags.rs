@@ -1,0 +1,80 @@
+//! Flags for the data directory, the log, the bucket and the retention.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use bucket::{Bucket, OpenError};
+use clap::{Arg, Args, ValueEnum};
+use config::ByteSize;
+use model::DurationMs;
+
+use super::{byte_size, model_duration};
+use crate::environment;
+
+/// How often the log is synced with `--wal.sync=interval`.
+const SYNC_INTERVAL: Duration = Duration::from_millis(100);
+
+#[derive(Args, Debug, Clone)]
+pub(crate) struct StorageFlags {
+    /// Where data lies.
+    #[arg(long = "storage.path", alias = "storage.tsdb.path", value_name = "DIR", default_value = "data/")]
+    pub(crate) path: PathBuf,
+}
+
+#[derive(Args, Debug, Clone)]
+pub(crate) struct BucketFlags {
+    /// Object store of the blocks, in Thanos' form; a local directory without it.
+    #[arg(long = "objstore.config-file", value_name = "FILE")]
+    pub(crate) objstore_config_file: Option<PathBuf>,
+}
+
+/// `--objstore.config-file` in a cluster.
+pub(crate) fn required_bucket(flag: Arg) -> Arg {
+    flag.required(true).help("Object store of the blocks, in Thanos' form")
+}
+
+impl BucketFlags {
+    /// The object store, or the folder `bucket` of the data directory without one.
+    pub(crate) fn open(&self, storage: &StorageFlags) -> Result<Bucket, OpenError> {
+        match &self.objstore_config_file {
+            Some(file) => Bucket::from_file(file, &environment::variable),
+            None => Ok(Bucket::local(&storage.path.join("bucket"))?),
+        }
+    }
+}
+
+#[derive(Args, Debug, Clone)]
+pub(crate) struct RetentionFlags {
+    /// How long blocks are kept. Also in the configuration, which wins.
+    #[arg(long = "storage.tsdb.retention.time", alias = "storage.tsdb.retention", value_name = "DURATION", default_value = "15d", value_parser = model_duration)]
+    pub(crate) time: DurationMs,
+    /// Most bytes of blocks, log and head; 0 is no limit. Also in the configuration, which wins.
+    #[arg(long = "storage.tsdb.retention.size", value_name = "SIZE", default_value = "0B", value_parser = byte_size)]
+    pub(crate) size: ByteSize,
+}
+
+#[derive(Args, Debug, Clone)]
+pub(crate) struct WalFlags {
+    /// When what was written is made to survive power loss: before each acknowledgement, or every 100 ms (a killed
+    /// process loses nothing either way).
+    #[arg(long = "wal.sync", value_name = "WHEN", default_value = "commit")]
+    pub(crate) sync: WalSync,
+}
+
+/// See `--wal.sync`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum WalSync {
+    /// Before each acknowledgement.
+    Commit,
+    /// Every 100 ms.
+    Interval,
+}
+
+impl WalFlags {
+    pub(crate) fn sync(&self) -> ingester::Sync {
+        match self.sync {
+            WalSync::Commit => ingester::Sync::EveryCommit,
+            WalSync::Interval => ingester::Sync::Interval(SYNC_INTERVAL),
+        }
+    }
+}

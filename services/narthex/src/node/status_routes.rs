@@ -1,0 +1,116 @@
+//! The status routes of every node: health, readiness, metrics, the cluster map.
+
+use std::fmt::Write as _;
+use std::sync::Arc;
+
+use axum::Router;
+use axum::extract::State;
+use axum::http::{HeaderMap, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use cluster::{Promise, Replica, Role, Roles, shortcomings};
+use membership::{
+    HeldMap, JoinState, MapSource, Noticed, Own, add_compactors, add_replication, add_status, map_as_json,
+};
+use proto::v1::{CompactorReport, Replication, Upgrade};
+use serde_json::json;
+use server::{Metrics, clock};
+use tokio::sync::watch;
+
+use super::StatusLines;
+
+pub(super) struct StatusRoutes {
+    pub(super) role: Role,
+    pub(super) own: Replica,
+    pub(super) held: Arc<HeldMap>,
+    pub(super) noticed: Noticed,
+    pub(super) join_state: watch::Receiver<JoinState>,
+    pub(super) upgrade: watch::Receiver<Option<Upgrade>>,
+    pub(super) replication: watch::Receiver<Option<Replication>>,
+    pub(super) compactors: watch::Receiver<Vec<CompactorReport>>,
+    pub(super) metrics: Metrics,
+    pub(super) not_ready_reasons: StatusLines,
+    pub(super) notes: StatusLines,
+    pub(super) stopped: watch::Receiver<bool>,
+}
+
+impl StatusRoutes {
+    pub(super) fn router(self) -> Router {
+        Router::new()
+            .route("/-/healthy", get(healthy))
+            .route("/-/ready", get(ready))
+            .route("/metrics", get(metrics))
+            .route("/cluster", get(cluster))
+            .route("/api/v1/status/cluster", get(cluster))
+            .with_state(Arc::new(self))
+    }
+
+    /// Whether the nodes that call this one find it. Distributors and queriers are called by users only; other roles
+    /// must be in the cluster map with their current incarnation.
+    fn is_found(&self) -> bool {
+        let map = self.held.map().borrow().clone();
+        let is_recorded = map.node(&self.own.node).is_some_and(|node| node.incarnation == self.own.incarnation);
+        matches!(self.role, Role::Distributor | Role::Querier) || is_recorded
+    }
+
+    /// Why this node cannot do its job; empty if it can.
+    fn not_ready_reasons(&self) -> Vec<String> {
+        if *self.stopped.borrow() {
+            return vec!["stopping".to_owned()];
+        }
+        let mut reasons = Vec::new();
+        match &*self.join_state.borrow() {
+            // While no ruler answers, a node continues with the map that it has.
+            JoinState::Joined | JoinState::Unanswered => {}
+            JoinState::Joining if self.is_found() => {}
+            JoinState::Joining => {
+                reasons.push(
+                    "waiting for the control plane to accept this node: is a majority of the rulers up?".to_owned(),
+                );
+            }
+            JoinState::Refused(reason) => reasons.push(format!("the cluster refuses this node: {reason}")),
+        }
+        if self.held.map().borrow().cluster().is_none() {
+            reasons.push("no address of --cluster.control-plane has sent the cluster map yet".to_owned());
+        }
+        reasons.extend((self.not_ready_reasons)());
+        reasons
+    }
+}
+
+async fn healthy(State(node): State<Arc<StatusRoutes>>) -> String {
+    format!("Narthex {} is healthy.\n", node.role.as_str())
+}
+
+async fn ready(State(node): State<Arc<StatusRoutes>>) -> Response {
+    let reasons = node.not_ready_reasons();
+    let (status, word) = match reasons.is_empty() {
+        true => (StatusCode::OK, "ready"),
+        false => (StatusCode::SERVICE_UNAVAILABLE, "not ready"),
+    };
+    let map = node.held.map().borrow().clone();
+    // Without a map, nothing is known about the cluster.
+    let shortcomings = if map.cluster().is_some() { shortcomings(&map) } else { Vec::new() };
+    let mut text = format!("Narthex {} is {word}.\n", node.role.as_str());
+    let promise = Promise::of(&map).map(|promise| promise.to_string());
+    let about_cluster = promise.into_iter().chain((node.notes)()).chain(shortcomings.iter().map(ToString::to_string));
+    for line in reasons.into_iter().chain(about_cluster) {
+        writeln!(text, "{line}").expect("a String takes every write");
+    }
+    (status, text).into_response()
+}
+
+async fn metrics(State(node): State<Arc<StatusRoutes>>, request: HeaderMap) -> Response {
+    node.metrics.answer(&request)
+}
+
+async fn cluster(State(node): State<Arc<StatusRoutes>>) -> Response {
+    let own = Own { node: node.own.node.clone(), roles: Roles::one(node.role) };
+    let map = node.held.map().borrow().clone();
+    let mut data = map_as_json(&map, node.held.age(), node.upgrade.borrow().as_ref());
+    add_status(&mut data, &map, &node.noticed, clock::now(), &own);
+    add_replication(&mut data, &map, node.replication.borrow().as_ref());
+    add_compactors(&mut data, &node.compactors.borrow());
+    let page = json!({ "status": "success", "data": data });
+    ([(header::CONTENT_TYPE, "application/json")], page.to_string()).into_response()
+}

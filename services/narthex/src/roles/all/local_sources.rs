@@ -1,0 +1,85 @@
+//! Gives the API of `narthex all` the targets, metadata, exemplars and rules of the same process.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use ingester::Ingester;
+use model::{ExemplarSeries, Matcher, Metadata, TenantId, TimeRange};
+use querier::{
+    AlertmanagerUrls, ExemplarSource, MetadataSource, RuleSource, TargetFilter, TargetMetadata, TargetSource,
+    TargetsSnapshot, WithWarnings,
+};
+use rule_runner::Manager;
+use rules::GroupStatus;
+use scraper::Scraper;
+use storage::SelectError;
+
+pub(crate) struct LocalSources {
+    pub(crate) scraper: Arc<Scraper>,
+    pub(crate) ingester: Arc<Ingester>,
+    pub(crate) rules: Arc<Manager>,
+}
+
+impl MetadataSource for LocalSources {
+    fn metadata(&self, tenant: &TenantId, family: Option<&str>) -> BoxFuture<'_, BTreeMap<String, Vec<Metadata>>> {
+        let mut families: BTreeMap<String, Vec<Metadata>> = BTreeMap::new();
+        let wanted = |name: &str| family.is_none_or(|f| f == name);
+        for (name, metadata) in self.ingester.head().metadata(tenant) {
+            if wanted(&name) {
+                families.entry(name).or_default().push(metadata);
+            }
+        }
+        for m in self.scraper.metadata(|_| true) {
+            if wanted(&m.family) {
+                let known = families.entry(m.family).or_default();
+                if !known.contains(&m.metadata) {
+                    known.push(m.metadata);
+                }
+            }
+        }
+        futures::future::ready(families).boxed()
+    }
+}
+
+impl ExemplarSource for LocalSources {
+    fn exemplars(
+        &self,
+        tenant: &TenantId,
+        range: TimeRange,
+        matcher_sets: Vec<Vec<Matcher>>,
+    ) -> BoxFuture<'static, Result<Vec<ExemplarSeries>, SelectError>> {
+        futures::future::ready(Ok(self.ingester.head().exemplars(tenant, range, &matcher_sets))).boxed()
+    }
+}
+
+impl TargetSource for LocalSources {
+    fn targets(&self, wanted: TargetFilter) -> BoxFuture<'_, WithWarnings<TargetsSnapshot>> {
+        futures::future::ready(self.scraper.targets(&wanted).into()).boxed()
+    }
+
+    fn scrape_pools(&self) -> BoxFuture<'_, WithWarnings<Vec<String>>> {
+        futures::future::ready(self.scraper.scrape_pools().into()).boxed()
+    }
+
+    fn relabel_rules(&self, scrape_pool: String) -> BoxFuture<'_, WithWarnings<Option<Vec<relabel::Rule>>>> {
+        futures::future::ready(self.scraper.relabel_rules(&scrape_pool).into()).boxed()
+    }
+
+    fn metadata(&self, family: Option<String>) -> BoxFuture<'_, WithWarnings<Vec<TargetMetadata>>> {
+        let mut all = self.scraper.metadata(|_| true);
+        all.retain(|m| family.as_ref().is_none_or(|f| *f == m.family));
+        futures::future::ready(all.into()).boxed()
+    }
+}
+
+impl RuleSource for LocalSources {
+    fn groups(&self) -> BoxFuture<'_, WithWarnings<Vec<Arc<GroupStatus>>>> {
+        futures::future::ready(self.rules.status().groups.into()).boxed()
+    }
+
+    fn alertmanagers(&self) -> BoxFuture<'_, WithWarnings<AlertmanagerUrls>> {
+        futures::future::ready(self.rules.status().alertmanagers.into()).boxed()
+    }
+}

@@ -1,0 +1,209 @@
+//! Everything of `narthex all` that holds samples: the control plane, the ingester, the blocks, and their upkeep.
+
+use std::sync::Arc;
+
+use anyhow::Context;
+use bucket::{Blocks, Bucket};
+use cluster::{ClusterId, Command, Feature, Features, Incarnation};
+use compactor::{Compactor, Policy, Progress};
+use config::Config;
+use control_plane::single;
+use data_dir::SettledTime;
+use deletions::{Deletions, WithoutDeleted};
+use futures::FutureExt;
+use ingester::{
+    BucketStatus, Closer, Ingester, Recent, ReplayProgress, SNAPSHOT_INTERVAL, SingleMember, StartOptions, Upkeep,
+    UpkeepMetrics,
+};
+use model::{DurationMs, TimestampMs};
+use remote_write_sender::Sender;
+use role_api::Unanswered;
+use server::Metrics;
+use storage::{Queryable, Union};
+use tokio::sync::{Notify, watch};
+use tokio::task::JoinHandle;
+use writer::Writer;
+
+use super::AllFlags;
+use crate::roles::wiring::remote_write_transport;
+
+/// Maximum size of the log without what waits for `remote_write`.
+const LOG_BYTES_MAX: u64 = 4 << 30;
+
+/// What the storage needs from the process.
+pub(super) struct StorageInputs<'a> {
+    pub(super) flags: &'a AllFlags,
+    pub(super) incarnation: Incarnation,
+    pub(super) bucket: Bucket,
+    pub(super) config: watch::Receiver<Arc<Config>>,
+    /// Updated while logs are replayed.
+    pub(super) replay: ReplayProgress,
+    pub(super) metrics: &'a Metrics,
+    /// The end of a loss that the start finds.
+    pub(super) now: TimestampMs,
+}
+
+pub(super) struct LocalStorage {
+    pub(super) control_plane: Arc<raft::Node>,
+    pub(super) ingester: Arc<Ingester>,
+    pub(super) writer: Arc<Writer>,
+    pub(super) sender: Arc<Sender>,
+    pub(super) blocks: Arc<Blocks>,
+    /// All samples that are not deleted.
+    pub(super) queryable: Arc<dyn Queryable>,
+    pub(super) time: SettledTime,
+    pub(super) bucket_status: BucketStatus,
+    /// Starts a round of the compactor.
+    pub(super) compact: Arc<Notify>,
+    pub(super) compaction: Progress,
+    /// Imported blocks that wait for the object store.
+    uploads: Option<Arc<Blocks>>,
+    /// Taken by [`LocalStorage::start`].
+    loops: Option<(Upkeep, Compactor)>,
+    tasks: Vec<JoinHandle<()>>,
+}
+
+impl LocalStorage {
+    /// Replays the log, and imports the data of a Prometheus if the directory has some.
+    pub(super) async fn open(inputs: StorageInputs<'_>) -> anyhow::Result<LocalStorage> {
+        let StorageInputs { flags, metrics, .. } = inputs;
+        let (storage, time) = (&flags.storage.path, SettledTime::open(&flags.storage.path)?);
+        let features = Features::default();
+        let features = if flags.rules.enable_rules_api { features.with(Feature::Rules) } else { features };
+        let control_plane = single::open(storage, inputs.incarnation, features).await?;
+        let cluster = control_plane.map().borrow().cluster().context("the cluster map has no cluster id")?;
+        let ingester = start_ingester(&inputs, &control_plane, &time).await?;
+        let (options, transport) = (flags.remote_write.options(), remote_write_transport());
+        let sender = ingester::open_sender(&ingester, storage, options, transport, metrics).await?;
+        let (member, voter) = (Arc::new(SingleMember(ingester.clone())), control_plane.clone());
+        let propose = move |command| {
+            let voter = voter.clone();
+            async move { single::propose(&voter, command).await.map_err(|e| Unanswered(storage::chain(&e))) }.boxed()
+        };
+        let record_loss = member.record_losses(control_plane.map(), propose, inputs.now).await;
+        let record_loss = record_loss.context("record a loss of samples")?;
+
+        let limits = writer_limits(inputs.config.borrow().storage.window());
+        let writer = Writer::new(rand::random(), control_plane.map(), member.clone(), limits);
+        let writer = Arc::new(writer.with_settled_clock(time.clock()));
+        metrics.register(|registry| writer.register(registry));
+        let (blocks, replay) = (Blocks::load(inputs.bucket.clone()).await?, inputs.replay.clone());
+        let on_log_read = move |done, total| replay.set(done, total);
+        let uploads = prometheus_import::at_start(storage, &blocks, &writer, cluster, on_log_read).await?;
+
+        let closer = Closer::new(ingester.clone(), member, blocks.clone(), storage.join("cut"), cluster, record_loss);
+        let recent = Recent { ingester: ingester.clone(), blocks: blocks.clone(), closed: closer.closed() };
+        let mut stores: Vec<Arc<dyn Queryable>> = vec![Arc::new(recent), blocks.clone()];
+        stores.extend(uploads.iter().map(|uploads| uploads.clone() as Arc<dyn Queryable>));
+        let queryable = WithoutDeleted::new(Arc::new(Union::new(stores)), Deletions::new(control_plane.map()));
+        let mut local = LocalStorage {
+            control_plane,
+            ingester,
+            writer,
+            sender,
+            blocks,
+            queryable: Arc::new(queryable),
+            time,
+            bucket_status: BucketStatus::default(),
+            compact: Arc::default(),
+            compaction: Progress::default(),
+            uploads,
+            loops: None,
+            tasks: Vec::new(),
+        };
+        local.loops = Some((local.upkeep(&inputs, closer), local.compactor(&inputs, cluster)));
+        Ok(local)
+    }
+
+    fn upkeep(&self, inputs: &StorageInputs<'_>, closer: Closer) -> Upkeep {
+        Upkeep {
+            closer,
+            config: inputs.config.clone(),
+            blocks: self.blocks.clone(),
+            compact: Some(self.compact.clone()),
+            bucket_status: self.bucket_status.clone(),
+            metrics: UpkeepMetrics::new(inputs.metrics, &self.blocks, &inputs.config),
+        }
+    }
+
+    fn compactor(&self, inputs: &StorageInputs<'_>, cluster: ClusterId) -> Compactor {
+        let (storage, location) = (inputs.flags.storage.path.clone(), inputs.flags.block_location());
+        let (config, voter, metrics) =
+            (inputs.config.clone(), self.control_plane.clone(), compactor::Metrics::default());
+        inputs.metrics.register(|registry| metrics.register(registry));
+        Compactor::new(compactor::Config {
+            blocks: self.blocks.clone(),
+            scratch: storage.join("merging"),
+            noted_deletions: Some(storage.join("cut/expired")),
+            cluster: cluster.to_string(),
+            holder: inputs.incarnation.to_string(),
+            clock: self.time.clock(),
+            policy: Arc::new(move || {
+                let config = config.borrow().clone();
+                Policy::of_single_process(&config.storage, location, &storage)
+            }),
+            deletions: Deletions::new(self.control_plane.map()),
+            forget_deletions: Arc::new(move |ids| {
+                let (voter, forget) = (voter.clone(), Command::ForgetDeletions { ids });
+                async move { single::propose(&voter, forget).await.map_err(|e| storage::chain(&e)) }.boxed()
+            }),
+            is_own_task: Arc::new(|_| true),
+            wake: self.compact.clone(),
+            metrics,
+            progress: self.compaction.clone(),
+        })
+    }
+
+    /// Writes snapshots, closes ranges, merges, expires and uploads blocks until `stopped` is true.
+    pub(super) fn start(&mut self, flags: &AllFlags, stopped: &watch::Receiver<bool>) {
+        let (upkeep, compactor) = self.loops.take().expect("the storage starts once");
+        self.tasks = vec![
+            tokio::spawn(self.ingester.clone().snapshot_loop(SNAPSHOT_INTERVAL, stopped.clone())),
+            tokio::spawn(upkeep.run(stopped.clone())),
+            tokio::spawn(compactor.run(stopped.clone())),
+            tokio::spawn(self.time.clone().keep(stopped.clone())),
+        ];
+        if let Some(uploads) = self.uploads.clone() {
+            let (storage, blocks) = (flags.storage.path.clone(), self.blocks.clone());
+            self.tasks.push(tokio::spawn(prometheus_import::upload(storage, uploads, blocks, stopped.clone())));
+        }
+    }
+
+    pub(super) async fn stop(self) -> anyhow::Result<()> {
+        for task in self.tasks {
+            task.await?;
+        }
+        tokio::task::spawn_blocking(move || self.ingester.stop()).await?;
+        self.control_plane.shutdown().await;
+        Ok(())
+    }
+}
+
+async fn start_ingester(
+    inputs: &StorageInputs<'_>,
+    control_plane: &raft::Node,
+    time: &SettledTime,
+) -> anyhow::Result<Arc<Ingester>> {
+    let group = control_plane.map().borrow().groups().first().cloned().context("the cluster map has no group")?;
+    let options = StartOptions {
+        storage: &inputs.flags.storage.path,
+        replica: single::replica(inputs.incarnation),
+        entry: Arc::new(group),
+        partition_count: single::PARTITION_COUNT,
+        wal_sync: inputs.flags.wal.sync(),
+        log_bytes_max: Some(LOG_BYTES_MAX.saturating_add(inputs.flags.remote_write.backlog_bytes())),
+        progress: inputs.replay.clone(),
+        time: time.clone(),
+        config: inputs.config.clone(),
+        metrics: inputs.metrics,
+    };
+    ingester::start(options).await.context("open ingester")
+}
+
+/// The only replica may use the whole limit for batches in flight: there are no other replicas that could need a part
+/// of it.
+fn writer_limits(window: DurationMs) -> writer::Limits {
+    let mut in_flight = replication::writer::Limits::default();
+    in_flight.replica_bytes_max = in_flight.in_flight_bytes_max;
+    writer::Limits { window, in_flight, ..writer::Limits::default() }
+}

@@ -1,0 +1,85 @@
+//! Parts that several roles build in the same way.
+
+use std::sync::Arc;
+
+use active_config::{ActiveConfig, Reloaders};
+use cluster::ClusterMap;
+use fanout::{Cluster, Timing};
+use grpc::Connections;
+use model::TenantId;
+use remote_write_sender::HttpTransport;
+use scraper::ProcessSettings;
+use server::clock::SettledClock;
+use server::{Metrics, clock};
+use tokio::sync::watch;
+use writer::Writer;
+
+use crate::environment;
+use crate::node::{Node, StatusLines};
+
+/// Reads series from the ingesters and stores of a map.
+pub(crate) fn cluster_reader(
+    map: watch::Receiver<Arc<ClusterMap>>,
+    connections: Arc<Connections>,
+    metrics: &Metrics,
+    active_config: &ActiveConfig,
+) -> Cluster {
+    let fanout_metrics = fanout::Metrics::default();
+    metrics.register(|registry| fanout_metrics.register(registry));
+    let timing = Timing { recent: active_config.window(), ..Timing::default() };
+    Cluster::new(map, connections.clone(), connections, timing, Arc::new(clock::now), fanout_metrics)
+}
+
+/// The first reloader of every role that writes samples.
+pub(crate) fn writer_reloader(writer: &Arc<Writer>) -> Reloaders {
+    let writer = writer.clone();
+    Reloaders::default().with_fn("writer", move |config| writer.set_window(config.storage.window()))
+}
+
+pub(crate) fn remote_write_transport() -> Arc<HttpTransport> {
+    Arc::new(HttpTransport { environment: environment::proxies(), user_agent: environment::user_agent() })
+}
+
+/// A writer that sends samples to the ingesters of the cluster.
+pub(crate) fn cluster_writer(node: &Node, active_config: &ActiveConfig) -> Arc<Writer> {
+    writer_to(node.map.clone(), node.connections.clone(), &node.metrics, active_config)
+}
+
+/// A writer that sends samples to the ingesters of a map.
+pub(crate) fn writer_to(
+    map: watch::Receiver<Arc<ClusterMap>>,
+    connections: Arc<Connections>,
+    metrics: &Metrics,
+    active_config: &ActiveConfig,
+) -> Arc<Writer> {
+    let limits = writer::Limits { window: active_config.window(), ..writer::Limits::default() };
+    let writer = Writer::new(rand::random(), map, connections, limits);
+    let clock = SettledClock::new(None);
+    let writer = Arc::new(writer.with_settled_clock(Arc::new(move || clock.now())));
+    metrics.register(|registry| writer.register(registry));
+    writer
+}
+
+/// Why a role that writes samples is not ready: partitions without a group.
+pub(crate) fn unplaced_partitions(map: watch::Receiver<Arc<ClusterMap>>) -> StatusLines {
+    Arc::new(move || {
+        let map = map.borrow();
+        let unplaced = map.unplaced().count();
+        let waits = map.cluster().is_some() && (unplaced > 0 || map.groups().is_empty());
+        if waits {
+            vec![format!("{unplaced} partitions are not placed yet: writes to them are refused")]
+        } else {
+            Vec::new()
+        }
+    })
+}
+
+/// Half of the cores scrape. One thread reads about 800,000 samples per second; the other cores store and query them.
+pub(crate) fn scraper_limits() -> scraper::Limits {
+    let threads = std::thread::available_parallelism().map_or(1, |cores| cores.get().div_ceil(2));
+    scraper::Limits { threads, ..scraper::Limits::default() }
+}
+
+pub(crate) fn scraper_environment() -> ProcessSettings {
+    ProcessSettings { tenant: TenantId::anonymous(), discovery: environment::discovery() }
+}

@@ -1,0 +1,9 @@
+//! What the HTTP API shows about the process, and the routes that reload and stop it.
+
+mod lifecycle;
+mod process;
+mod query_api;
+
+pub(crate) use lifecycle::config_routes;
+pub(crate) use process::{process_routes, register_process};
+pub(crate) use query_api::{QueryApiStatus, RecentSamples};

@@ -1,0 +1,153 @@
+//! What the query API shows about its process: flags, configuration, readiness and the head.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use active_config::ActiveConfig;
+use data_dir::SettledTime;
+use fanout::Cluster;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use ingester::{BucketStatus, Ingester};
+use model::{Labels, TenantId};
+use querier::{
+    BuildInfo, Lifecycle, Notification, ProcessSource, Readiness, RuntimeInfo, StatusSource, WalReplay, WithWarnings,
+};
+use role_api::{Cardinality, Member};
+use server::clock;
+use tokio::sync::watch;
+
+use super::process::ProcessStatus;
+
+/// Where recent samples are.
+pub(crate) enum RecentSamples {
+    /// In the ingester of this process.
+    Local { ingester: Arc<Ingester>, bucket: BucketStatus, time: SettledTime },
+    /// In the ingesters of a cluster.
+    Cluster(Cluster),
+}
+
+pub(crate) struct QueryApiStatus {
+    process: ProcessStatus,
+    active_config: Arc<ActiveConfig>,
+    recent: RecentSamples,
+    ready: AtomicBool,
+    /// Send `true` to stop the process.
+    stop: watch::Sender<bool>,
+}
+
+impl QueryApiStatus {
+    pub(crate) fn new(
+        flags: BTreeMap<String, String>,
+        active_config: Arc<ActiveConfig>,
+        recent: RecentSamples,
+        stop: watch::Sender<bool>,
+    ) -> QueryApiStatus {
+        let process = ProcessStatus::new(flags, Some(active_config.clone()));
+        QueryApiStatus { process, active_config, recent, ready: AtomicBool::new(false), stop }
+    }
+
+    fn ingester(&self) -> Option<&Arc<Ingester>> {
+        match &self.recent {
+            RecentSamples::Local { ingester, .. } => Some(ingester),
+            RecentSamples::Cluster(_) => None,
+        }
+    }
+
+    pub(crate) fn set_ready(&self) {
+        self.ready.store(true, Ordering::Relaxed);
+    }
+}
+
+impl ProcessSource for QueryApiStatus {
+    fn config_yaml(&self) -> Option<String> {
+        self.process.config_yaml()
+    }
+
+    fn flags(&self) -> BTreeMap<String, String> {
+        self.process.flags()
+    }
+
+    fn runtime_info(&self) -> RuntimeInfo {
+        let recovery = self.ingester().map(|ingester| ingester.recovery().clone()).unwrap_or_default();
+        let corruption_count = recovery.lost.len() as u64 + u64::from(recovery.torn_bytes > 0);
+        RuntimeInfo { corruption_count, ..self.process.runtime_info() }
+    }
+
+    fn build_info(&self) -> BuildInfo {
+        self.process.build_info()
+    }
+
+    fn notifications(&self) -> Vec<Notification> {
+        let mut notifications = self.process.notifications();
+        if let RecentSamples::Local { ingester, bucket, time } = &self.recent {
+            let log_failure = ingester.status().log_failure.map(|e| format!("the log takes no samples: {e}"));
+            let problems = log_failure.into_iter().chain(bucket.message()).chain(time.message());
+            notifications.extend(problems.map(|text| Notification { text, date: clock::now(), active: true }));
+        }
+        notifications
+    }
+}
+
+impl StatusSource for QueryApiStatus {
+    fn external_labels(&self) -> Labels {
+        self.active_config.config().global.external_labels.clone()
+    }
+
+    fn cardinality(&self, tenant: &TenantId) -> BoxFuture<'static, WithWarnings<Vec<Cardinality>>> {
+        let tenant = tenant.clone();
+        match &self.recent {
+            RecentSamples::Local { ingester, .. } => {
+                let answer = Member::cardinality(&**ingester, tenant);
+                async move {
+                    match answer.await {
+                        Ok(found) => vec![found].into(),
+                        Err(e) => WithWarnings { value: Vec::new(), warnings: vec![e.to_string()] },
+                    }
+                }
+                .boxed()
+            }
+            RecentSamples::Cluster(cluster) => {
+                let cluster = cluster.clone();
+                async move {
+                    let (value, warnings) = cluster.cardinality(tenant).await;
+                    WithWarnings { value, warnings }
+                }
+                .boxed()
+            }
+        }
+    }
+
+    fn wal_replay(&self) -> WalReplay {
+        let Some(ingester) = self.ingester() else { return WalReplay::default() };
+        let r = ingester.recovery();
+        WalReplay { min: r.snapshot, max: r.last, current: r.last }
+    }
+
+    fn features(&self) -> BTreeMap<String, BTreeMap<String, bool>> {
+        BTreeMap::new()
+    }
+}
+
+impl Lifecycle for QueryApiStatus {
+    fn readiness(&self) -> Readiness {
+        if *self.stop.borrow() {
+            Readiness::Stopping
+        } else if self.ready.load(Ordering::Relaxed) {
+            Readiness::Ready
+        } else {
+            Readiness::NotReady
+        }
+    }
+
+    fn reload(&self) -> BoxFuture<'static, Result<(), String>> {
+        let active_config = self.active_config.clone();
+        let task = tokio::spawn(async move { active_config.reload().await.map_err(|e| e.to_string()) });
+        async move { task.await.unwrap_or_else(|e| Err(e.to_string())) }.boxed()
+    }
+
+    fn quit(&self) -> bool {
+        !self.stop.send_replace(true)
+    }
+}

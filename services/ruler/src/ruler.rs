@@ -1,0 +1,133 @@
+//! Starts and stops the parts of a ruler.
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use active_config::ActiveConfig;
+use axum::Router;
+use cluster::{ClusterMap, Replica, StoredRules};
+use control_plane::{Config, ControlPlaneNode, StartError};
+use futures::FutureExt;
+use grpc::{Own, RulesService};
+use membership::{CallError, Reporter};
+use role_api::{Answer, EvaluatingNode, RulerStatus};
+use rule_runner::{AlertState, ClusterRuler, Manager, Propose, ProposeError};
+use server::Metrics;
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+use tonic::service::Routes;
+
+use crate::rule_store::{self, RuleStore};
+use crate::rules_api;
+
+/// A ruler without contact to the leader for longer gives up its rule groups. An election takes less.
+const MAP_AGE_MAX: Duration = Duration::from_secs(20);
+
+/// A running ruler.
+pub struct Ruler {
+    control_plane: ControlPlaneNode,
+    rules: Arc<StartedRules>,
+    evaluating: Option<JoinHandle<()>>,
+}
+
+impl Ruler {
+    /// Starts the voter. It evaluates no rules before [`Ruler::evaluate`].
+    pub async fn start(config: Config, metrics: &Metrics) -> Result<Ruler, StartError> {
+        let rules = Arc::new(StartedRules::default());
+        let replica = Replica { node: config.node.clone(), incarnation: config.incarnation };
+        let mut services = Routes::builder();
+        services.add_service(RulesService::server(Own { cluster: config.cluster.clone(), replica }, rules.clone()));
+        let control_plane = ControlPlaneNode::start(config, services, metrics).await?;
+        Ok(Ruler { control_plane, rules, evaluating: None })
+    }
+
+    pub fn map(&self) -> watch::Receiver<Arc<ClusterMap>> {
+        self.control_plane.node().map()
+    }
+
+    /// The groups that users have created over the API.
+    pub fn stored_rules(&self) -> watch::Receiver<Arc<StoredRules>> {
+        self.control_plane.node().stored_rules()
+    }
+
+    /// Lets a [`Manager`] keep the state of alerts in the control plane, which also assigns its groups.
+    pub fn alert_state(&self) -> AlertState<'static> {
+        let (node, reporter) = (self.control_plane.node(), self.control_plane.reporter());
+        AlertState::Cluster(ClusterRuler {
+            replica: reporter.replica(),
+            process: rand::random(),
+            map: node.map(),
+            rule_groups: node.rule_groups(),
+            is_current: Box::new(move || node.map_age().is_some_and(|age| age < MAP_AGE_MAX)),
+            propose: propose(reporter),
+        })
+    }
+
+    /// Evaluates the groups that the cluster assigns until `stopped` is true, and shows them to queriers.
+    pub fn evaluate(&mut self, rules: Arc<Manager>, stopped: watch::Receiver<bool>) {
+        assert!(self.rules.0.set(rules.clone()).is_ok(), "a ruler has one manager of rules");
+        self.evaluating = Some(tokio::spawn(rules.run(stopped)));
+    }
+
+    /// The status routes of the control plane.
+    pub fn router(&self) -> Router {
+        self.control_plane.router()
+    }
+
+    /// The routes of the rules API.
+    pub fn rules_api(&self, rules: Arc<Manager>, config: Arc<ActiveConfig>) -> Router {
+        rules_api(self.stored_rules(), rule_store::propose_by(self.control_plane.reporter()), rules, config)
+    }
+
+    /// Hands the rule groups over, then stops the voter. `stopped` of [`Ruler::evaluate`] must be true.
+    pub async fn stop(self) {
+        if let Some((rules, evaluating)) = self.rules.0.get().zip(self.evaluating) {
+            // The task only fails if it panics, which is logged.
+            drop(evaluating.await);
+            rules.stop().await;
+        }
+        self.control_plane.stop().await;
+    }
+}
+
+/// The routes of the rules API in a single process, whose control plane has one voter.
+pub fn single_rules_api(voter: Arc<raft::Node>, rules: Arc<Manager>, config: Arc<ActiveConfig>) -> Router {
+    rules_api(voter.stored_rules(), rule_store::propose_to(voter), rules, config)
+}
+
+fn rules_api(
+    stored: watch::Receiver<Arc<StoredRules>>,
+    propose: rule_store::Propose,
+    rules: Arc<Manager>,
+    config: Arc<ActiveConfig>,
+) -> Router {
+    let options = Box::new(move || rules.load_options(&config.config()));
+    rules_api::routes(Arc::new(RuleStore { stored, propose, options }))
+}
+
+/// The rules of this process, for queriers. They start after the gRPC listener.
+#[derive(Default)]
+struct StartedRules(OnceLock<Arc<Manager>>);
+
+impl EvaluatingNode for StartedRules {
+    fn status(&self) -> Answer<RulerStatus> {
+        let status = self.0.get().map(|rules| rules.status()).unwrap_or_default();
+        futures::future::ready(Ok(status)).boxed()
+    }
+}
+
+/// Sends commands about rules to the leader of the control plane.
+fn propose(reporter: Reporter) -> Propose {
+    Arc::new(move |command| {
+        let reporter = reporter.clone();
+        async move {
+            reporter.report_rules(&command).await.map_err(|error| match error {
+                CallError::Refused(status) => ProposeError::Refused(status.message().to_owned()),
+                CallError::Unavailable(last) => {
+                    ProposeError::NoLeader(last.map(|status| status.message().to_owned()).unwrap_or_default())
+                }
+            })
+        }
+        .boxed()
+    })
+}

@@ -1,0 +1,127 @@
+//! Creates, lists and deletes rule groups, as Mimir's ruler API does. `mimirtool rules` uses the paths below
+//! `/prometheus`, and Grafana the others.
+//!
+//! Source: `pkg/ruler/api.go` of Mimir. Clients look for some of the texts.
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::body::Body;
+use axum::extract::{Path, Request, State};
+use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::response::Response;
+use axum::routing::{MethodRouter, get};
+use cluster::StoredRules;
+use server::BodyError;
+
+use crate::rule_store::{RuleStore, StoreError};
+
+const PREFIXES: [&str; 2] = ["/prometheus/config/v1/rules", "/config/v1/rules"];
+
+type Store = Arc<RuleStore>;
+
+/// The routes of the API.
+pub(crate) fn routes(store: Store) -> Router {
+    let (all, namespace, group): (MethodRouter<Store>, MethodRouter<Store>, MethodRouter<Store>) =
+        (get(list), get(list_namespace).post(set).delete(delete_namespace), get(show).delete(delete_group));
+    let mut router = Router::new();
+    for prefix in PREFIXES {
+        router = router
+            .route(prefix, all.clone())
+            .route(&format!("{prefix}/{{namespace}}"), namespace.clone())
+            .route(&format!("{prefix}/{{namespace}}/{{group}}"), group.clone());
+    }
+    router.with_state(store)
+}
+
+async fn list(State(store): State<Store>) -> Response {
+    yaml(store.list(None))
+}
+
+async fn list_namespace(State(store): State<Store>, Path(namespace): Path<String>) -> Response {
+    yaml(store.list(Some(&namespace)))
+}
+
+async fn show(State(store): State<Store>, Path((namespace, group)): Path<(String, String)>) -> Response {
+    store.group(&namespace, &group).map_or_else(no_such_group, yaml)
+}
+
+async fn set(State(store): State<Store>, Path(namespace): Path<String>, request: Request) -> Response {
+    let (parts, body) = request.into_parts();
+    if let Some(refusal) = refuse_web_pages(&parts.headers) {
+        return refusal;
+    }
+    let bytes_max = StoredRules::GROUP_BYTES_MAX;
+    let group = match server::read_body(&parts.extensions, body, bytes_max).await {
+        Ok(body) => String::from_utf8(body.into()),
+        Err(BodyError::TooLong) => {
+            let problem = format!("the rule group is longer than {bytes_max} bytes: split it into several");
+            return text(StatusCode::PAYLOAD_TOO_LARGE, &problem);
+        }
+        Err(e) => return text(StatusCode::BAD_REQUEST, &format!("the request {e}")),
+    };
+    match group {
+        Ok(group) => changed(store.set(namespace, group).await),
+        Err(_) => text(StatusCode::BAD_REQUEST, "the rule group is not UTF-8"),
+    }
+}
+
+async fn delete_namespace(State(store): State<Store>, Path(namespace): Path<String>, headers: HeaderMap) -> Response {
+    if let Some(refusal) = refuse_web_pages(&headers) {
+        return refusal;
+    }
+    match store.delete(namespace, None).await {
+        Ok(false) => text(StatusCode::NOT_FOUND, "group namespace does not exist"),
+        result => changed(result.map(drop)),
+    }
+}
+
+async fn delete_group(
+    State(store): State<Store>,
+    Path((namespace, group)): Path<(String, String)>,
+    headers: HeaderMap,
+) -> Response {
+    if let Some(refusal) = refuse_web_pages(&headers) {
+        return refusal;
+    }
+    match store.delete(namespace, Some(group)).await {
+        Ok(false) => no_such_group(),
+        result => changed(result.map(drop)),
+    }
+}
+
+/// Any page that a user opens in a browser can send requests to this server. Only browsers set `Origin`.
+fn refuse_web_pages(headers: &HeaderMap) -> Option<Response> {
+    let problem = "web pages may not change rules";
+    headers.contains_key(header::ORIGIN).then(|| text(StatusCode::FORBIDDEN, problem))
+}
+
+fn changed(result: Result<(), StoreError>) -> Response {
+    match result {
+        Ok(()) => {
+            let body = r#"{"status":"success","data":null,"errorType":"","error":""}"#;
+            respond(StatusCode::ACCEPTED, "application/json", body.to_owned())
+        }
+        Err(StoreError::Refused(problem)) => text(StatusCode::BAD_REQUEST, &problem),
+        Err(StoreError::Unavailable(problem)) => text(StatusCode::SERVICE_UNAVAILABLE, &problem),
+    }
+}
+
+fn no_such_group() -> Response {
+    text(StatusCode::NOT_FOUND, "group does not exist")
+}
+
+fn yaml(body: String) -> Response {
+    respond(StatusCode::OK, "application/yaml", body)
+}
+
+fn text(status: StatusCode, body: &str) -> Response {
+    respond(status, "text/plain; charset=utf-8", format!("{body}\n"))
+}
+
+fn respond(status: StatusCode, content_type: &'static str, body: String) -> Response {
+    let mut response = Response::new(Body::from(body));
+    *response.status_mut() = status;
+    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
+    response
+}

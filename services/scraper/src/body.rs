@@ -1,0 +1,474 @@
+//! Converts a body to the samples of one scrape, with a memory of the bodies before. Source: `scrapeLoopAppender.append`
+//! of Prometheus `scrape/scrape.go`.
+
+use std::collections::HashMap;
+use std::hash::{Hash, Hasher};
+use std::iter::Peekable;
+
+use exposition::{
+    ClassicLines, Entry, Format, LabelsError, LabelsScratch, Line, LineHistogram, Lines, LinesError, Outcome,
+    ParseError, Parser, ScrapeCache, Series, Slot,
+};
+use exposition::{Sample, Staleness};
+use model::{Exemplar, HistogramError, Labels, Metadata, MetricType, SampleValue, SeriesId, TenantId, TimestampMs};
+use writer::Admission;
+
+use crate::families::Families;
+use crate::histograms::{FitError, HistogramRules};
+use crate::sample_rules::{SampleRules, SeriesError};
+
+/// What is remembered of a line.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum KnownLine {
+    Series { id: SeriesId, line_type: LineType },
+    Dropped,
+}
+
+/// How the text of a series was parsed. The labels depend on it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct LineType {
+    pub(crate) format: Format,
+    pub(crate) metric_type: MetricType,
+}
+
+// Only the series counts: if its line is written differently, the series has not vanished.
+impl PartialEq for KnownLine {
+    fn eq(&self, other: &KnownLine) -> bool {
+        self.id() == other.id()
+    }
+}
+
+impl Eq for KnownLine {}
+
+impl Hash for KnownLine {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.id().hash(state);
+    }
+}
+
+impl KnownLine {
+    pub(crate) fn id(&self) -> Option<SeriesId> {
+        match self {
+            KnownLine::Series { id, .. } => Some(*id),
+            KnownLine::Dropped => None,
+        }
+    }
+}
+
+/// Maximum number of characters in the labels of an exemplar. Source: OpenMetrics, and `ExemplarMaxLabelSetLength`.
+const EXEMPLAR_CHARS_MAX: usize = 128;
+
+/// Value of `Row::fresh` for a series that is known already.
+pub(crate) const REMEMBERED: u32 = u32::MAX;
+
+/// A sample to write.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Row {
+    pub(crate) id: SeriesId,
+    pub(crate) at: i64,
+    pub(crate) value: f64,
+    /// Index into `Rows::fresh` for a new series, otherwise `REMEMBERED`.
+    pub(crate) fresh: u32,
+}
+
+/// A native histogram to write.
+#[derive(Clone, Debug)]
+pub(crate) struct HistogramRow {
+    /// The value of the row is not used.
+    pub(crate) row: Row,
+    pub(crate) value: SampleValue,
+}
+
+/// The end of a series.
+#[derive(Clone, Debug)]
+pub(crate) struct Marker {
+    pub(crate) id: SeriesId,
+    pub(crate) at: i64,
+    /// The text of the line. Its labels are only parsed if the writer needs them.
+    pub(crate) text: Box<[u8]>,
+    pub(crate) line_type: LineType,
+}
+
+/// Everything that a body contains.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Rows {
+    pub(crate) samples: Vec<Row>,
+    pub(crate) histograms: Vec<HistogramRow>,
+    pub(crate) fresh: Vec<Labels>,
+    pub(crate) exemplars: Vec<(SeriesId, i64, Exemplar)>,
+    pub(crate) markers: Vec<Marker>,
+    pub(crate) metadata: Vec<(String, Metadata)>,
+}
+
+/// Counts for the report series and for metrics.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Counts {
+    pub(crate) scraped: u64,
+    pub(crate) post_relabel: u64,
+    pub(crate) series_added: u64,
+    pub(crate) duplicates: u64,
+    pub(crate) out_of_bounds: u64,
+}
+
+/// Why a body is rejected.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ReadError {
+    #[error(transparent)]
+    Parse(#[from] ParseError),
+    #[error(transparent)]
+    Lines(#[from] LinesError),
+    #[error(transparent)]
+    Histogram(#[from] HistogramError),
+    #[error(transparent)]
+    ContentType(#[from] exposition::ContentTypeError),
+    #[error(transparent)]
+    Labels(#[from] LabelsError),
+    #[error(transparent)]
+    Series(#[from] SeriesError),
+    #[error(transparent)]
+    CacheFull(#[from] exposition::CacheFull),
+    #[error("sample limit exceeded")]
+    SampleLimit,
+    #[error("histogram bucket limit exceeded")]
+    BucketLimit,
+}
+
+/// What is remembered of the bodies of one target.
+pub(crate) struct Memory {
+    pub(crate) cache: ScrapeCache<KnownLine>,
+    pub(crate) families: Families,
+    /// Exemplars without a timestamp on the last body. Pages repeat an exemplar until there is a new one.
+    undated: HashMap<SeriesId, Exemplar>,
+    labels: LabelsScratch,
+    exemplar_labels: LabelsScratch,
+    id_scratch: Vec<u8>,
+    rows_expected: usize,
+}
+
+impl Memory {
+    pub(crate) fn new(rules: &SampleRules) -> Memory {
+        let config = &rules.job.config;
+        let all = config.track_timestamps_staleness || !config.honor_timestamps;
+        Memory {
+            cache: ScrapeCache::new(if all { Staleness::All } else { Staleness::WithoutTimestamp }),
+            families: Families::default(),
+            undated: HashMap::new(),
+            labels: LabelsScratch::new(),
+            exemplar_labels: LabelsScratch::new(),
+            id_scratch: Vec::new(),
+            rows_expected: 0,
+        }
+    }
+
+    /// Ends all series without a body, because the scrape failed or the target is gone.
+    pub(crate) fn end_all(&mut self, at: TimestampMs) -> Rows {
+        let mut rows = Rows::default();
+        self.finish(Outcome::Failed, at, &mut rows);
+        rows
+    }
+
+    /// Calls `each` with the ids of all series of the last body.
+    pub(crate) fn live_ids(&self, mut each: impl FnMut(SeriesId)) {
+        self.cache.for_each_live(|kept| kept.id().into_iter().for_each(&mut each));
+    }
+
+    fn finish(&mut self, outcome: Outcome, at: TimestampMs, rows: &mut Rows) {
+        let markers = &mut rows.markers;
+        self.cache.finish_with_text(outcome, |kept, text| {
+            if let KnownLine::Series { id, line_type } = kept {
+                markers.push(Marker { id: *id, at: at.0, text: text.into(), line_type: *line_type });
+            }
+        });
+    }
+}
+
+/// Everything that `read` needs extrass the body.
+#[derive(Clone, Copy)]
+pub(crate) struct Context<'a> {
+    pub(crate) rules: &'a SampleRules,
+    pub(crate) tenant: &'a TenantId,
+    pub(crate) admission: Admission,
+    /// Time of samples without a timestamp.
+    pub(crate) at: TimestampMs,
+    pub(crate) histograms: HistogramRules,
+}
+
+/// Histograms and exemplars that belong to the lines of a body, if the body was converted to lines.
+struct LineExtras {
+    histograms: Peekable<std::vec::IntoIter<LineHistogram>>,
+    exemplars: Peekable<std::vec::IntoIter<(u64, Exemplar)>>,
+    /// An error after the last line.
+    error: Option<LinesError>,
+    /// Index of the next sample line.
+    line: u64,
+}
+
+impl LineExtras {
+    fn new(histograms: Vec<LineHistogram>, exemplars: Vec<(u64, Exemplar)>, error: Option<LinesError>) -> LineExtras {
+        let (histograms, exemplars) = (histograms.into_iter().peekable(), exemplars.into_iter().peekable());
+        LineExtras { histograms, exemplars, error, line: 0 }
+    }
+
+    /// The histogram of the sample line that was just read.
+    #[inline]
+    fn next_line(&mut self) -> Option<LineHistogram> {
+        let line = self.line;
+        self.line += 1;
+        self.histograms.next_if(|histogram| histogram.line == line)
+    }
+
+    /// The next exemplar of the sample line that was just read.
+    fn next_exemplar(&mut self) -> Option<Exemplar> {
+        self.exemplars.next_if(|(line, _)| line + 1 == self.line).map(|(_, exemplar)| exemplar)
+    }
+}
+
+/// Converts the body to text lines, which can be remembered.
+fn as_lines(body: Vec<u8>, format: Format, context: &Context<'_>) -> (Vec<u8>, LineExtras) {
+    let choice = context.histograms.choice;
+    if !choice.changes(format) {
+        return (body, LineExtras::new(Vec::new(), Vec::new(), None));
+    }
+    let Lines { text, histograms, exemplars, error } = match format {
+        Format::Protobuf => exposition::protobuf::lines(&body, choice),
+        Format::Text | Format::OpenMetrics => {
+            let classic = if choice.classic_too { ClassicLines::Keep } else { ClassicLines::Drop };
+            exposition::with_custom_buckets(format, &body, classic)
+        }
+    };
+    (text, LineExtras::new(histograms, exemplars, error))
+}
+
+/// Reads a body, which must not be empty. After an error the rows only contain staleness markers, and the counts
+/// include everything up to the error. Also returns the body as it was read, that is, as lines.
+pub(crate) fn read(
+    memory: &mut Memory,
+    context: Context<'_>,
+    body: Vec<u8>,
+    format: Format,
+    counts: &mut Counts,
+) -> (Vec<u8>, Rows, Result<(), ReadError>) {
+    let (body, extras) = as_lines(body, format, &context);
+    let mut reader = Reader {
+        context,
+        rows: Rows { samples: Vec::with_capacity(memory.rows_expected), ..Rows::default() },
+        counts,
+        memory,
+        extras,
+        undated: HashMap::new(),
+        limited: 0,
+        is_over_buckets: false,
+        families_changed: false,
+    };
+    let outcome = reader.read(&body, format);
+    let Reader { families_changed, rows, undated, .. } = reader;
+    let mut rows = match outcome {
+        Ok(()) => {
+            memory.undated = undated;
+            rows
+        }
+        Err(_) => Rows::default(),
+    };
+    memory.rows_expected = rows.samples.len();
+    memory.finish(if outcome.is_ok() { Outcome::Good } else { Outcome::Failed }, context.at, &mut rows);
+    if outcome.is_ok() && (families_changed || !memory.families.is_written()) {
+        rows.metadata = memory.families.changes(&memory.cache, format);
+    }
+    (body, rows, outcome)
+}
+
+struct Reader<'a> {
+    context: Context<'a>,
+    memory: &'a mut Memory,
+    rows: Rows,
+    counts: &'a mut Counts,
+    extras: LineExtras,
+    /// The new value of [`Memory::undated`].
+    undated: HashMap<SeriesId, Exemplar>,
+    /// Number of samples, for `sample_limit`.
+    limited: u64,
+    is_over_buckets: bool,
+    families_changed: bool,
+}
+
+impl Reader<'_> {
+    fn read(&mut self, body: &[u8], format: Format) -> Result<(), ReadError> {
+        let mut parser = Parser::new(format, body);
+        loop {
+            let pushed = match self.memory.cache.next(&mut parser)? {
+                None => break,
+                Some(Line::Known { slot, sample, repeated }) => self.known(slot, sample, repeated)?,
+                Some(Line::Metadata(Entry::Comment(_))) => None,
+                Some(Line::Metadata(_)) => {
+                    self.families_changed = true;
+                    None
+                }
+                Some(Line::New(series)) => {
+                    let metric_type = series.metric_type();
+                    self.new_line(&series, LineType { format, metric_type })?
+                }
+            };
+            if let Some((id, timestamp)) = pushed {
+                if let Some(text) = parser.exemplar() {
+                    // As in Prometheus, an invalid exemplar is ignored, and its sample is stored.
+                    let exemplar = text.to_exemplar(&mut self.memory.exemplar_labels).ok();
+                    self.take_exemplars(id, timestamp, exemplar);
+                }
+                if self.extras.exemplars.peek().is_some() {
+                    let extras: Vec<Exemplar> = std::iter::from_fn(|| self.extras.next_exemplar()).collect();
+                    self.take_exemplars(id, timestamp, extras);
+                }
+            } else {
+                while self.extras.next_exemplar().is_some() {}
+            }
+        }
+        match self.extras.error.take() {
+            Some(error) => Err(error.into()),
+            None if self.is_over_limit() => Err(ReadError::SampleLimit),
+            None if self.is_over_buckets => Err(ReadError::BucketLimit),
+            None => Ok(()),
+        }
+    }
+
+    fn is_over_limit(&self) -> bool {
+        let limit = self.context.rules.job.config.limits.samples;
+        limit > 0 && self.limited > limit
+    }
+
+    #[inline]
+    fn timestamp(&self, on_page: Option<TimestampMs>) -> Option<i64> {
+        on_page.filter(|_| self.context.rules.job.config.honor_timestamps).map(|t| t.0)
+    }
+
+    /// Returns the series and its timestamp on the body, if the sample was added.
+    #[inline]
+    fn known(
+        &mut self,
+        slot: Slot,
+        sample: Sample,
+        repeated: bool,
+    ) -> Result<Option<(SeriesId, Option<i64>)>, ReadError> {
+        self.counts.scraped += 1;
+        let histogram = self.extras.next_line();
+        let KnownLine::Series { id, .. } = *self.memory.cache.get(slot) else { return Ok(None) };
+        self.counts.post_relabel += 1;
+        let timestamp = self.timestamp(histogram.as_ref().map_or(sample.timestamp, |h| h.timestamp));
+        if repeated && timestamp.is_none() {
+            self.counts.duplicates += 1;
+            return Ok(None);
+        }
+        let is_taken = match histogram {
+            None => Ok(self.push(id, timestamp, sample.value, REMEMBERED)),
+            Some(histogram) => self.push_histogram(id, timestamp, histogram.value, REMEMBERED),
+        };
+        if !repeated && !matches!(is_taken, Ok(true)) {
+            self.memory.cache.reject(slot);
+        }
+        Ok(is_taken?.then_some((id, timestamp)))
+    }
+
+    /// Adds a sample, unless it exceeds the limit or is out of bounds. Returns whether it was added.
+    #[inline]
+    fn push(&mut self, id: SeriesId, timestamp: Option<i64>, value: f64, fresh: u32) -> bool {
+        let Some(at) = self.admit(timestamp) else { return false };
+        self.rows.samples.push(Row { id, at, value, fresh });
+        true
+    }
+
+    /// Like `push`, for a histogram. Fails if the histogram is invalid.
+    #[cold]
+    fn push_histogram(
+        &mut self,
+        id: SeriesId,
+        timestamp: Option<i64>,
+        mut value: SampleValue,
+        fresh: u32,
+    ) -> Result<bool, ReadError> {
+        match self.context.histograms.fit(&mut value) {
+            Ok(()) => {}
+            // Read the body to its end, to count its samples.
+            Err(FitError::Buckets) => {
+                self.is_over_buckets = true;
+                return Ok(false);
+            }
+            Err(FitError::Invalid(e)) => return Err(e.into()),
+        }
+        let Some(at) = self.admit(timestamp) else { return Ok(false) };
+        self.rows.histograms.push(HistogramRow { row: Row { id, at, value: 0.0, fresh }, value });
+        Ok(true)
+    }
+
+    /// Checks limit and bounds. Returns the time of the sample if it can be added.
+    #[inline]
+    fn admit(&mut self, timestamp: Option<i64>) -> Option<i64> {
+        self.limited += 1;
+        if self.is_over_limit() {
+            return None;
+        }
+        match timestamp {
+            None => Some(self.context.at.0),
+            Some(at) if at > self.context.admission.newest.0 || at < self.context.admission.oldest.0 => {
+                self.counts.out_of_bounds += 1;
+                None
+            }
+            Some(at) => Some(at),
+        }
+    }
+
+    fn new_line(
+        &mut self,
+        series: &Series<'_>,
+        line_type: LineType,
+    ) -> Result<Option<(SeriesId, Option<i64>)>, ReadError> {
+        self.counts.scraped += 1;
+        let histogram = self.extras.next_line();
+        series.labels(&mut self.memory.labels)?;
+        let Some(labels) = self.context.rules.apply(&self.memory.labels)? else {
+            self.memory.cache.remember(series, KnownLine::Dropped)?;
+            return Ok(None);
+        };
+        let id = SeriesId::compute(self.context.tenant, &labels, &mut self.memory.id_scratch);
+        self.counts.post_relabel += 1;
+        let timestamp = self.timestamp(histogram.as_ref().map_or(series.sample.timestamp, |h| h.timestamp));
+        let fresh = u32::try_from(self.rows.fresh.len()).unwrap_or(REMEMBERED);
+        let is_taken = match histogram {
+            None => self.push(id, timestamp, series.sample.value, fresh),
+            Some(histogram) => self.push_histogram(id, timestamp, histogram.value, fresh)?,
+        };
+        if is_taken {
+            self.rows.fresh.push(labels);
+            self.memory.cache.remember(series, KnownLine::Series { id, line_type })?;
+            self.counts.series_added += 1;
+            return Ok(Some((id, timestamp)));
+        }
+        Ok(None)
+    }
+
+    /// Adds the exemplars of one sample, sorted by time.
+    #[cold]
+    fn take_exemplars(&mut self, id: SeriesId, timestamp: Option<i64>, exemplars: impl IntoIterator<Item = Exemplar>) {
+        let first = self.rows.exemplars.len();
+        for exemplar in exemplars {
+            if exemplar.timestamp.is_none() {
+                let is_repeated = self.memory.undated.get(&id) == Some(&exemplar);
+                self.undated.insert(id, exemplar.clone());
+                if is_repeated {
+                    continue;
+                }
+            }
+            let at = exemplar.timestamp.map_or(timestamp.unwrap_or(self.context.at.0), |t| t.0);
+            let chars = |l: model::Label<'_>| l.name.chars().count() + l.value.chars().count();
+            if exemplar.labels.iter().map(chars).sum::<usize>() <= EXEMPLAR_CHARS_MAX {
+                self.rows.exemplars.push((id, at, exemplar));
+            }
+        }
+        // Of several exemplars with the same time, storage keeps the last. So the largest comes last.
+        let order = |(_, at, e): &(_, i64, Exemplar), (_, other_at, other): &(_, i64, Exemplar)| {
+            at.cmp(other_at).then_with(|| e.value.total_cmp(&other.value))
+        };
+        self.rows.exemplars[first..].sort_by(order);
+    }
+}
+
+#[cfg(test)]
+mod tests;
