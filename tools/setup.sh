@@ -45,6 +45,11 @@ for name in rocksdb snappy bz2 z lz4 zstd; do archives+=("$lib/lib$name.a"); don
 if ls "${archives[@]}" >/dev/null 2>&1; then
   mkdir -p "$libraries"
   echo "GROUP ( ${archives[*]} )" >"$libraries/librocksdb.so"
+  # The binding's options refer to the destructor of a write buffer manager, which RocksDB before 8.8 does not have.
+  # Narthex creates none, so nothing calls it: it only needs an address.
+  if ! grep -q rocksdb_write_buffer_manager_destroy /usr/include/rocksdb/c.h; then
+    echo "rocksdb_write_buffer_manager_destroy = rocksdb_free;" >>"$libraries/librocksdb.so"
+  fi
   echo "INPUT ( $(gcc -print-file-name=libstdc++.a) )" >"$libraries/libstdc++.so"
 else
   libraries=$lib # the shared ones
