@@ -1,26 +1,42 @@
-//! What does not work in a process or a cluster, as a list of problems.
+//! What does not work in a process or a cluster, as a list of problems. `/-/ready`, `/api/v1/status/problems`, the web
+//! page, `narthex admin status`, the metric `narthex_problems` and the alerts named `Narthex…` all show this list,
+//! and judge nothing themselves.
+//!
+//! Each process has one [`Registry`], which `server::Metrics::health` hands out. A component reports in one of two
+//! ways:
+//!
+//! ```
+//! # use std::sync::Arc;
+//! # use std::sync::atomic::{AtomicBool, Ordering};
+//! # use health::{Problem, Registry};
+//! # use model::{DurationMs, TimestampMs};
+//! # let (health, now, failed) = (Registry::default(), TimestampMs(0), Arc::new(AtomicBool::new(true)));
+//! // A state: the registry asks the source every few seconds, and for each request.
+//! health.add_source(move || {
+//!     let problem = || Problem::critical("NarthexLogFailing", "", "The log takes no samples.", "Free space.");
+//!     failed.load(Ordering::Relaxed).then(problem)
+//! });
+//! // An event: the problem lasts for a while after its last report, or until `resolve`.
+//! let refused = Problem::warning("NarthexLimitRefusing", "job node", "Job node has too many series.", "Drop some.");
+//! health.report(refused, now, DurationMs::mins(5));
+//! assert_eq!(health.all(now).len(), 2);
+//! ```
+//!
+//! - A source must be quick, and must not wait for I/O. It lives as long as the process, so it holds a `Weak` of a
+//!   component that has to be dropped.
+//! - Report only the problems of this process, without its name. Heartbeats take them to the other nodes.
+//! - Rulers send critical problems to the Alertmanagers after 30 seconds, and warnings after 5 minutes. Each name needs
+//!   a section in `docs/runbooks.md`. If `deploy/mixin/alerts.yml` has an alert for the same thing, use its name.
+//! - The registry cuts long texts, and folds many problems of one name into one.
+//!
+//! This crate reads no clock and starts no task.
 
-/// How much a problem hurts. The worst sorts first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Severity {
-    /// Samples or alerts are being lost or refused.
-    Critical,
-    /// Something that the user has configured does not work, or the next failure loses data.
-    Warning,
-    /// A setting has no effect.
-    Info,
-}
+mod list;
+mod problem;
+mod ready;
+mod registry;
 
-/// Something that does not work now.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Problem {
-    /// The name of the alert and of its runbook, such as `NarthexGroupWithoutQuorum`.
-    pub name: String,
-    pub severity: Severity,
-    /// What tells it from other problems of this name: a node, a group, a job. It does not change while the problem lasts.
-    pub subject: String,
-    /// What does not work, in a sentence.
-    pub description: String,
-    /// What to do, in a sentence.
-    pub advice: String,
-}
+pub use list::{Listed, Onsets, sort_and_fold};
+pub use problem::{Problem, Severity};
+pub use ready::{not_ready_text, ready_text};
+pub use registry::Registry;

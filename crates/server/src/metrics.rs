@@ -18,7 +18,10 @@ const END: &str = "# EOF\n";
 
 /// The registry of the process: roles add metrics at their start, and `/metrics` reads them. Clones share it.
 #[derive(Clone, Default)]
-pub struct Metrics(Arc<Mutex<Registered>>);
+pub struct Metrics {
+    registered: Arc<Mutex<Registered>>,
+    health: health::Registry,
+}
 
 #[derive(Default)]
 struct Registered {
@@ -27,18 +30,23 @@ struct Registered {
 }
 
 impl Metrics {
+    /// The problems of the process. Every component that has metrics can report some.
+    pub fn health(&self) -> &health::Registry {
+        &self.health
+    }
+
     pub fn register(&self, f: impl FnOnce(&mut Registry)) {
-        f(&mut self.0.lock().registry);
+        f(&mut self.registered.lock().registry);
     }
 
     pub fn register_summary(&self, family: &SummaryFamily) {
-        self.0.lock().summaries.push(family.clone());
+        self.registered.lock().summaries.push(family.clone());
     }
 
     /// All metrics, in OpenMetrics 1.0.
     pub fn encode(&self) -> String {
         let mut page = String::new();
-        let registered = self.0.lock();
+        let registered = self.registered.lock();
         prometheus_client::encoding::text::encode(&mut page, &registered.registry).expect("a String takes every write");
         page.truncate(page.strip_suffix(END).map_or(page.len(), str::len));
         registered.summaries.iter().for_each(|family| family.encode(&mut page));

@@ -1,0 +1,112 @@
+//! One thing that does not work.
+
+/// Limits of texts. They keep heartbeats and alerts small: an error can quote a whole response.
+const SUBJECT_BYTES_MAX: usize = 256;
+const SENTENCE_BYTES_MAX: usize = 1024;
+
+/// How much a problem hurts. The worst sorts first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Severity {
+    /// Samples or alerts are being lost or refused.
+    Critical,
+    /// Something that the user has configured does not work, or the next failure loses data.
+    Warning,
+    /// A setting has no effect.
+    Info,
+}
+
+impl Severity {
+    pub const ALL: [Severity; 3] = [Severity::Critical, Severity::Warning, Severity::Info];
+
+    /// The value of the label `severity`.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Severity::Critical => "critical",
+            Severity::Warning => "warning",
+            Severity::Info => "info",
+        }
+    }
+
+    pub fn from_name(name: &str) -> Option<Severity> {
+        Severity::ALL.into_iter().find(|severity| severity.as_str() == name)
+    }
+}
+
+/// Something that does not work now.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Problem {
+    /// The name of the alert and of its runbook, such as `NarthexGroupWithoutQuorum`.
+    pub name: String,
+    pub severity: Severity,
+    /// What tells it from other problems of this name: a node, a group, a job. It does not change while the problem
+    /// lasts. Empty if a process has at most one of this name.
+    pub subject: String,
+    /// What does not work, in a sentence.
+    pub description: String,
+    /// What to do, in a sentence.
+    pub advice: String,
+}
+
+impl Problem {
+    pub fn critical(
+        name: &str,
+        subject: impl Into<String>,
+        description: impl Into<String>,
+        advice: impl Into<String>,
+    ) -> Problem {
+        let (subject, description, advice) = (subject.into(), description.into(), advice.into());
+        Problem { name: name.to_owned(), severity: Severity::Critical, subject, description, advice }
+    }
+
+    pub fn warning(
+        name: &str,
+        subject: impl Into<String>,
+        description: impl Into<String>,
+        advice: impl Into<String>,
+    ) -> Problem {
+        Problem { severity: Severity::Warning, ..Problem::critical(name, subject, description, advice) }
+    }
+
+    pub fn info(
+        name: &str,
+        subject: impl Into<String>,
+        description: impl Into<String>,
+        advice: impl Into<String>,
+    ) -> Problem {
+        Problem { severity: Severity::Info, ..Problem::critical(name, subject, description, advice) }
+    }
+
+    /// The problem with texts of one line each, within their limits.
+    pub fn clipped(self) -> Problem {
+        Problem {
+            name: clip(&self.name, SUBJECT_BYTES_MAX),
+            severity: self.severity,
+            subject: clip(&self.subject, SUBJECT_BYTES_MAX),
+            description: clip(&self.description, SENTENCE_BYTES_MAX),
+            advice: clip(&self.advice, SENTENCE_BYTES_MAX),
+        }
+    }
+}
+
+fn clip(text: &str, bytes_max: usize) -> String {
+    const MORE: char = '…';
+    let mut line = text.trim().replace(char::is_control, " ");
+    if line.len() > bytes_max {
+        let end = (0..=bytes_max - MORE.len_utf8()).rev().find(|at| line.is_char_boundary(*at));
+        line.truncate(end.unwrap_or(0));
+        line.push(MORE);
+    }
+    line
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn texts_become_one_line_within_the_limit() {
+        assert_eq!(clip("a\nb\n", 10), "a b");
+        assert_eq!(clip("ääääää", 8), "ää…");
+        assert_eq!(clip("ää…", 8), "ää…");
+    }
+}
