@@ -2,7 +2,7 @@
 SHELL := /bin/bash
 TARGET := $(if $(XDG_CACHE_HOME),$(XDG_CACHE_HOME),$(HOME)/.cache)/narthex-target
 
-.PHONY: help build install deb run setup check test just-test test-e2e doc differential chaos fmt fuzz sim bench bench-check bench-check-process bench-check-promql bench-instructions bench-check-cluster test-compose test-k8s
+.PHONY: help build install deb run setup check test just-test check-skipped test-e2e doc differential chaos fmt fuzz sim bench bench-check bench-check-process bench-check-promql bench-instructions bench-check-cluster test-compose test-k8s
 
 # Lists the targets that have a description behind `##`.
 help:
@@ -49,16 +49,24 @@ RELEASED := $(or $(NARTHEX_RELEASED),$(realpath ../shared/released))
 
 # The end-to-end tests run the binary, which cargo builds for the tests of its own package before any test begins, beside the programs
 # that tools/peers.sh unpacks; it says which of them cannot be had.
+SKIPPED := $(TARGET)/skipped-tests
+TEST_DATA := $(if $(CONFORMANCE),NARTHEX_CONFORMANCE=$(CONFORMANCE)) $(if $(RELEASED),NARTHEX_RELEASED=$(RELEASED))
+# Runs `cargo test` with these arguments, and ends with the tests that were skipped, also after a failure.
+cargo-test = : >$(SKIPPED); $(TEST_DATA) NARTHEX_SKIPPED=$(SKIPPED) cargo test --quiet $(1); status=$$?; \
+	tools/skipped.sh $(SKIPPED); exit $$status
+
 just-test: setup
 	@tools/peers.sh | grep '^#'
-	@echo "Prometheus' own test data: $(or $(CONFORMANCE),not here; the tests that need it pass without a look)"
-	@echo "Released versions to upgrade from: $(or $(RELEASED),not here; the tests that need them pass without a look)"
-	$(if $(CONFORMANCE),NARTHEX_CONFORMANCE=$(CONFORMANCE)) $(if $(RELEASED),NARTHEX_RELEASED=$(RELEASED)) cargo test --workspace --quiet
+	@$(call cargo-test,--workspace)
+
+# Fails if the last run skipped a test that has to run in CI.
+check-skipped:
+	@$(TEST_DATA) tools/skipped.sh --judge $(SKIPPED)
 
 test-e2e: setup ## end-to-end tests only: the program beside Prometheus and others
 	@tools/peers.sh | grep '^#'
 	cargo build --quiet -p narthex
-	cargo test --quiet -p e2e
+	@$(call cargo-test,-p e2e)
 
 doc: setup ## documentation of the code, as HTML
 	cargo doc --workspace --no-deps --quiet

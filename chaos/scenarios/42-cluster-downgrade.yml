@@ -14,7 +14,7 @@ steps:
     between:
     - requests: {least: 20, most: 60}
 - requests: {least: 100}
-- says: {page: "{querier-1}/api/v1/status/cluster", text: "\"missing\":[],\"missingCount\":0,\"name\":\"node-versions\""}
+- features: {of: querier-1, are: supported}
 - exchange:
     to: released
     without:

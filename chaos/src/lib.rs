@@ -9,6 +9,7 @@ pub mod block_pass;
 pub mod classes;
 pub mod fake_prometheus;
 pub mod fault;
+pub mod features;
 pub mod load;
 pub mod owner;
 pub mod plan;

@@ -14,6 +14,7 @@ use harness::{Client, Random, now_ms};
 
 use crate::block_pass;
 use crate::classes::Summary;
+use crate::features::{Condition, ReleasedFeatures};
 use crate::load::STOP_FILE;
 use crate::owner::Owners;
 use crate::plan::{METRIC, Plan};
@@ -42,6 +43,7 @@ pub fn run(scenario: &Scenario, folder: &Path, ledger: &Path, print: &mut dyn Fn
         folder: folder.canonicalize().context("the folder of a run")?,
         ledger: ledger.to_path_buf(),
         programs: released_programs(scenario)?,
+        released_features: ReleasedFeatures::default(),
         configs: scenario.processes.iter().map(|(name, file)| (name.clone(), file.config.clone())).collect(),
         running: BTreeMap::new(),
         addresses: BTreeMap::new(),
@@ -86,6 +88,7 @@ struct Runner<'a> {
     ledger: PathBuf,
     /// By process.
     programs: BTreeMap<String, FoundProgram>,
+    released_features: ReleasedFeatures,
     configs: BTreeMap<String, String>,
     running: BTreeMap<String, Process>,
     /// By process and port.
@@ -203,6 +206,15 @@ impl Runner<'_> {
                 let text = get(&page)?;
                 ensure!(!text.contains(&says.text), "{page}: {text}");
                 Ok(())
+            }
+            Step::Features(features) => {
+                let url = format!("{}/api/v1/status/cluster", self.address(&features.of, MAIN_PORT)?);
+                let rest = self.rest();
+                let mut check = || self.released_features.check(features.are, &get(&url)?);
+                match features.are {
+                    Condition::Recorded | Condition::OnlyReleased => check(),
+                    Condition::Supported | Condition::Enabled => wait::until_ok("the features", rest, check),
+                }
             }
             Step::Admin(admin) => self.admin(admin),
         }

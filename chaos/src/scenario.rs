@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, ensure};
 use serde::Deserialize;
 
+use crate::features::Features;
 use crate::topology::Topology;
 
 /// A scenario file. Its texts can have placeholders:
@@ -149,6 +150,8 @@ pub enum Step {
     Says(Says),
     /// A page must not contain a text.
     SaysNot(Says),
+    /// Checks the features that a node lists. It waits for `supported` and `enabled`.
+    Features(Features),
     /// Runs `narthex admin` until it prints a text.
     Admin(Admin),
 }
@@ -352,6 +355,7 @@ impl Scenario {
                 Step::Post(_)
                 | Step::Says(_)
                 | Step::SaysNot(_)
+                | Step::Features(_)
                 | Step::Admin(_)
                 | Step::EndLoad(_)
                 | Step::Stall(_)

@@ -521,11 +521,7 @@ struct Moto {
 
 impl Moto {
     fn start() -> Option<Moto> {
-        #[expect(clippy::disallowed_methods, reason = "says where the server is")]
-        let Ok(program) = std::env::var("NARTHEX_PEER_MOTO_SERVER") else {
-            eprintln!("skipped: NARTHEX_PEER_MOTO_SERVER is not set");
-            return None;
-        };
+        let program = harness::peer::find("MOTO_SERVER").unwrap()?;
         let mut command = Command::new(program);
         command.args(["-H", "127.0.0.1", "-p", "0"]).env("PYTHONUNBUFFERED", "1");
         let mut child = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();

@@ -40,12 +40,7 @@ pub(crate) async fn wait_for(
 
 /// The recorded answers of a real server, if they are there.
 pub(crate) fn recorded(mechanism: &str) -> Option<PathBuf> {
-    #[expect(clippy::disallowed_methods, reason = "tests find the conformance data by this variable")]
-    let folder = std::env::var("NARTHEX_CONFORMANCE").ok();
-    if folder.is_none() {
-        eprintln!("skipped: NARTHEX_CONFORMANCE is not set");
-    }
-    Some(Path::new(&folder?).join("discovery").join(mechanism))
+    Some(harness::conformance::path("discovery")?.join(mechanism))
 }
 
 pub(crate) fn read_json(path: &Path) -> Value {

@@ -131,7 +131,7 @@ fn random_patterns_have_the_results_of_go() {
     let lines = (0..PATTERNS).map(|_| patterns::pair(&mut random));
     let input: String = lines.map(|(pattern, text)| format!("{}\t{}\n", escape(&pattern), escape(&text))).collect();
     let Some(table) = ask_go(&input) else {
-        println!("go is not installed: only the kept patterns were compared");
+        harness::skip("Go");
         return;
     };
     let counts = check(&table);

@@ -9,8 +9,9 @@ pub mod compare;
 pub mod fake_server;
 pub mod histogram;
 pub mod narthex;
-pub mod peer;
 pub mod process;
 pub mod released;
 pub mod wait;
 pub mod write;
+
+pub use harness::peer;

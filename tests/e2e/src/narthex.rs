@@ -69,13 +69,13 @@ impl Setup {
         programs.enumerate().map(|(n, path)| Setup::new(path, &folder.join(n.to_string()), false)).collect()
     }
 
-    /// As [`Setup::prometheus`], but `None` for a Prometheus 2, after a message that the test is skipped.
+    /// As [`Setup::prometheus`], but `None` for a Prometheus 2, for which the test is reported as skipped.
     pub fn prometheus_3(folder: &Path) -> Result<Option<Setup>> {
         let Some(setup) = Setup::prometheus(folder)? else { return Ok(None) };
         if setup.is_prometheus_3()? {
             return Ok(Some(setup));
         }
-        eprintln!("skipped: this is for a Prometheus 3, which NARTHEX_PROMETHEUS can name");
+        harness::skip("a Prometheus 3 (NARTHEX_PROMETHEUS)");
         Ok(None)
     }
 

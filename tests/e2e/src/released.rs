@@ -2,7 +2,7 @@
 //!
 //! The folder that `NARTHEX_RELEASED` names has a folder for each version with the program (`narthex.xz`), a data directory and
 //! configuration file (`data.tar.xz`), recorded answers of the program about this data (`answers.json`), and the help of its
-//! sub-commands (`flags.txt`).
+//! sub-commands (`flags.txt`). If the data has rule groups from the rules API, `rules.yml` is that API's list of them.
 
 use std::fs::File;
 use std::os::unix::fs::PermissionsExt as _;
@@ -27,10 +27,10 @@ pub struct Answered {
     pub answer: Value,
 }
 
-/// All released versions, sorted by name. Without `NARTHEX_RELEASED`, it prints that the test is skipped.
+/// All released versions, oldest first. Without `NARTHEX_RELEASED`, it reports the test as skipped.
 pub fn all() -> Result<Vec<Released>> {
     let Some(root) = harness::variable("NARTHEX_RELEASED") else {
-        eprintln!("skipped: NARTHEX_RELEASED names no folder of released versions");
+        harness::skip("released versions (NARTHEX_RELEASED)");
         return Ok(Vec::new());
     };
     let entries = std::fs::read_dir(&root).with_context(|| format!("list NARTHEX_RELEASED={root}"))?;
@@ -43,7 +43,9 @@ pub fn all() -> Result<Vec<Released>> {
         }
     }
     ensure!(!versions.is_empty(), "NARTHEX_RELEASED={root} has no released version: no folder there has narthex.xz");
-    versions.sort_by(|a, b| a.version.cmp(&b.version));
+    // The name of a commit says nothing about its age. Flags are never removed, so a newer version has at least as many.
+    let flags = |released: &Released| released.help().unwrap_or_default().matches("\n      --").count();
+    versions.sort_by_cached_key(|released| (flags(released), released.version.clone()));
     Ok(versions)
 }
 
@@ -77,6 +79,11 @@ impl Released {
     /// The help texts of its sub-commands, each after a line `== NAME`.
     pub fn help(&self) -> Result<String> {
         self.read("flags.txt")
+    }
+
+    /// The rule groups in its data, as the rules API lists them. `None` if the version has no such API.
+    pub fn stored_rules(&self) -> Result<Option<String>> {
+        self.folder.join("rules.yml").is_file().then(|| self.read("rules.yml")).transpose()
     }
 
     fn read(&self, file: &str) -> Result<String> {

@@ -59,7 +59,7 @@ fn agree_on(grid: Grid) -> Result<()> {
     let mut narthex = Setup::narthex(&folder.path().join("narthex"))?.with_config(window);
     let newer = prometheus.is_prometheus_3()?;
     if !newer && grid.needs_3 {
-        eprintln!("skipped: Prometheus 2 has other edges; NARTHEX_PROMETHEUS can name a Prometheus 3");
+        harness::skip("a Prometheus 3 (NARTHEX_PROMETHEUS)");
         return Ok(());
     }
     if newer {

@@ -177,7 +177,7 @@ fn compression_bombs_and_malformed_writes_are_refused_and_take_little_memory() -
 struct Tmpfs(PathBuf);
 
 impl Tmpfs {
-    /// `None` if this user may not mount, after a message that the test is skipped.
+    /// `None` if this user may not mount. The test is then reported as skipped.
     fn mount(at: &Path, mebibytes: u64) -> Result<Option<Tmpfs>> {
         std::fs::create_dir_all(at)?;
         let options = format!("size={mebibytes}m,mode=0700");
@@ -185,11 +185,11 @@ impl Tmpfs {
         match output {
             Ok(output) if output.status.success() => Ok(Some(Tmpfs(at.to_path_buf()))),
             Ok(output) => {
-                eprintln!("skipped: mount is not permitted: {}", String::from_utf8_lossy(&output.stderr).trim());
+                harness::skip(&format!("the right to mount ({})", String::from_utf8_lossy(&output.stderr).trim()));
                 Ok(None)
             }
             Err(e) => {
-                eprintln!("skipped: cannot run mount: {e}");
+                harness::skip(&format!("the program mount ({e})"));
                 Ok(None)
             }
         }

@@ -2,8 +2,7 @@
 //! own folder and on free ports, and waits for conditions.
 //!
 //! - `NARTHEX_BIN`: the binary under test. Default: the one in the build folder of this test.
-//! - `NARTHEX_PEER_*`: a program to test with. Default: the one that `tools/peers.sh` has unpacked. With `CI=true`, a test fails
-//!   without its program.
+//! - `NARTHEX_PEER_*`: a program to test with. Default: the one that `tools/peers.sh` has unpacked.
 //! - `NARTHEX_PROMETHEUS`: the Prometheus to compare with. Default: Debian's 2.42. Only with a Prometheus 3, tests also compare
 //!   edges of windows, newer functions and error texts.
 //! - `NARTHEX_THANOS`: the program `thanos`, which looks for faults in merged blocks. Without it, that test is skipped.

@@ -380,7 +380,7 @@ fn blocks_older_than_the_retention_are_deleted() -> Result<()> {
 fn thanos_finds_no_fault_in_blocks_of_all_lengths() -> Result<()> {
     const DAY_MS: i64 = 24 * HOUR_MS;
     let Some(thanos) = harness::variable("NARTHEX_THANOS") else {
-        eprintln!("skipped: NARTHEX_THANOS names no program");
+        harness::skip("Thanos (NARTHEX_THANOS)");
         return Ok(());
     };
     let folder = tempfile::tempdir()?;

@@ -121,10 +121,11 @@ fn check(prometheus: Setup) -> Result<()> {
     ensure!(!status.success() && log.contains("in use by another"), "Prometheus still runs: {status}\n{log}");
     server.kill()?;
 
-    // Where a released version has been started on the directory, it has left its own files there.
-    for released in released::all()? {
+    // The oldest released version imports nothing. If it was started on the directory, it has left its own files there.
+    if let Some(released) = released::all()?.first() {
         let program = released.unpack_program(data.parent().context("a folder")?)?;
         narthex.clone().run_by(&program).start()?.stop()?;
+        ensure!(blocks(&data.join("bucket"))? == 0, "{} has imported the directory already", released.version);
     }
     let mut server = narthex.start()?;
     ensure_same(&answers(&mut server, from_ms, until_ms)?, &expected).context("after the import")?;

@@ -1,6 +1,7 @@
 //! Upgrades from released versions: data, flags and mixed clusters.
 
-use std::path::Path;
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
@@ -49,23 +50,71 @@ fn check_answers(server: &mut Server, answers: &[Answered]) -> Result<()> {
     Ok(())
 }
 
-fn block_count(bucket: &Path) -> Result<usize> {
+const DELETION_MARK: &str = "deletion-mark.json";
+
+/// A block in the bucket of a data directory.
+struct Block {
+    folder: PathBuf,
+    meta: Value,
+}
+
+impl Block {
+    fn is_marked(&self) -> bool {
+        self.folder.join(DELETION_MARK).is_file()
+    }
+
+    fn series(&self) -> u64 {
+        self.meta["stats"]["numSeries"].as_u64().unwrap_or_default()
+    }
+}
+
+fn blocks(bucket: &Path) -> Result<Vec<Block>> {
     let entries = std::fs::read_dir(bucket).with_context(|| format!("list {}", bucket.display()))?;
-    Ok(entries.flatten().filter(|entry| entry.path().join("meta.json").is_file()).count())
+    let block = |folder: PathBuf| {
+        let meta = serde_json::from_slice(&std::fs::read(folder.join("meta.json")).ok()?).ok()?;
+        Some(Block { folder, meta })
+    };
+    Ok(entries.flatten().filter_map(|entry| block(entry.path())).collect())
+}
+
+/// The end of the newest block.
+fn blocks_end(bucket: &Path) -> Result<Option<i64>> {
+    Ok(blocks(bucket)?.iter().filter_map(|block| block.meta["maxTime"].as_i64()).max())
+}
+
+/// Checks that the rules API lists the stored groups as the released version did, and that their rules are loaded.
+fn check_stored_rules(server: &mut Server, released: &Released) -> Result<()> {
+    let Some(expected) = released.stored_rules()? else { return Ok(()) };
+    let listed = server.client.get("/config/v1/rules")?.success("list the stored rules")?;
+    let listed = String::from_utf8_lossy(&listed.body);
+    ensure!(listed == expected, "stored rules\n  now:      {listed}\n  released: {expected}");
+    let loaded = server.client.get("/api/v1/rules")?.success("list the loaded rules")?;
+    let loaded = String::from_utf8_lossy(&loaded.body);
+    for alert in expected.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")) {
+        ensure!(loaded.contains(&format!("\"name\":\"{alert}\"")), "{alert} is not loaded: {loaded}");
+    }
+    Ok(())
+}
+
+/// Unpacks the data of a released version, for today's program.
+fn setup_on_data(released: &Released, folder: &Path) -> Result<Setup> {
+    released.unpack_data(folder)?;
+    let config = std::fs::read_to_string(folder.join("prometheus.yml")).context("read the configuration")?;
+    Ok(Setup::narthex(folder)?.with_config(&config).with_flag("--web.enable-rules-api"))
 }
 
 fn check_data(released: &Released) -> Result<()> {
     let folder = tempfile::tempdir()?;
-    released.unpack_data(folder.path())?;
-    let config = std::fs::read_to_string(folder.path().join("prometheus.yml")).context("read the configuration")?;
     let answers = released.answers()?;
     ensure!(!answers.is_empty(), "no answers to compare with");
     // The data gets older every day, but blocks expire by their distance from the newest block, so none is deleted.
-    let setup = Setup::narthex(folder.path())?.with_config(&config);
+    let setup = setup_on_data(released, folder.path())?;
     let bucket = setup.data().join("bucket");
-    let released_blocks = block_count(&bucket)?;
+    let released_end = blocks_end(&bucket)?;
+    let marked: Vec<Block> = blocks(&bucket)?.into_iter().filter(Block::is_marked).collect();
     let mut server = setup.start()?;
     check_answers(&mut server, &answers).context("right after the start")?;
+    check_stored_rules(&mut server, released)?;
     server.stop()?;
 
     // With the smallest window, all ranges of the data are due. Samples from the released log are closed into a block now, if
@@ -76,13 +125,19 @@ fn check_data(released: &Released) -> Result<()> {
     let mut server = setup.start()?;
     wait::until("the last range is closed", CLOSE_TIMEOUT, || {
         server.process.ensure_running()?;
-        Ok((block_count(&bucket)? > released_blocks).then_some(()))
+        Ok((blocks_end(&bucket)? > released_end).then_some(()))
     })?;
     check_answers(&mut server, &answers).context("from blocks")?;
     server.stop()?;
     let mut server = setup.start()?;
     check_answers(&mut server, &answers).context("after another start")?;
-    server.stop()
+    check_stored_rules(&mut server, released)?;
+    server.stop()?;
+    for block in marked {
+        let is_gone = !block.folder.join("meta.json").exists();
+        ensure!(block.is_marked() || is_gone, "{} has lost its deletion mark", block.folder.display());
+    }
+    Ok(())
 }
 
 #[test]
@@ -90,21 +145,71 @@ fn the_data_of_a_released_version_gives_the_same_answers() -> Result<()> {
     released::all()?.iter().try_for_each(|released| check_data(released).with_context(|| released.version.clone()))
 }
 
+/// A released version has deleted series: it has rewritten a block without them, and marked the original. The test undoes the
+/// rewrite, so that only the stored deletion keeps the series out of the answers.
 #[test]
-fn a_released_node_is_refused_if_it_cannot_read_messages_of_the_others() -> Result<()> {
+fn series_that_a_released_version_deleted_stay_deleted() -> Result<()> {
+    let versions = released::all()?;
+    let mut deletions = 0;
+    for released in &versions {
+        let folder = tempfile::tempdir()?;
+        let setup = setup_on_data(released, folder.path())?;
+        let blocks = blocks(&setup.data().join("bucket"))?;
+        let is_rewritten = |block: &&Block| block.meta["thanos"]["extensions"]["narthex"]["deletions"].is_array();
+        let Some(rewritten) = blocks.iter().find(is_rewritten) else { continue };
+        let parent = &rewritten.meta["compaction"]["parents"][0]["ulid"];
+        let original = blocks.iter().find(|block| block.meta["ulid"] == *parent).context("the original block")?;
+        ensure!(original.is_marked() && original.series() > rewritten.series(), "the deletion has removed no series");
+        std::fs::remove_dir_all(&rewritten.folder)?;
+        std::fs::remove_file(original.folder.join(DELETION_MARK))?;
+        let mut server = setup.start()?;
+        check_answers(&mut server, &released.answers()?).with_context(|| released.version.clone())?;
+        server.stop()?;
+        deletions += 1;
+    }
+    ensure!(versions.is_empty() || deletions > 0, "the data of no released version has a deletion");
+    Ok(())
+}
+
+/// The names of the features that a node lists, enabled or not.
+fn features(status: &Value) -> BTreeSet<String> {
+    let features = status["features"].as_array().into_iter().flatten();
+    features.filter_map(|feature| feature["name"].as_str()).map(str::to_owned).collect()
+}
+
+/// The features that a program knows, as a cluster of that program lists them.
+fn features_of(program: &Path) -> Result<BTreeSet<String>> {
+    let folder = tempfile::tempdir()?;
+    let mut cluster = Cluster::of_factor(folder.path(), 1)?;
+    for name in cluster.names() {
+        cluster.run_by(&name, program.to_path_buf());
+    }
+    cluster.start_all()?;
+    Ok(features(&cluster.data_of("querier-1", "/api/v1/status/cluster")?))
+}
+
+#[test]
+fn a_released_node_joins_only_if_it_can_read_messages_of_the_others() -> Result<()> {
     for released in released::all()? {
         let folder = tempfile::tempdir()?;
         let program = released.unpack_program(folder.path())?;
+        let known = features_of(&program)?;
         let mut cluster = Cluster::of_factor(folder.path(), 1)?;
         cluster.start_all()?;
-        wait::until_ok("a new cluster uses every feature", PATIENCE, || {
+        let enabled = wait::until_ok("a new cluster uses every feature", PATIENCE, || {
             let map = cluster.data_of("querier-1", "/api/v1/status/cluster")?;
-            let features = map["features"].as_array().context("features")?;
-            ensure!(!features.is_empty() && features.iter().all(|feature| feature["enabled"] == true), "{map}");
+            let listed = map["features"].as_array().context("features")?;
+            ensure!(!listed.is_empty() && listed.iter().all(|feature| feature["enabled"] == true), "{map}");
             let nodes = map["nodes"].as_array().context("nodes")?;
             ensure!(nodes.iter().all(|node| node["version"].is_string()), "{map}");
-            Ok(())
+            Ok(features(&map))
         })?;
+        if enabled.is_subset(&known) {
+            let late = cluster.add("distributor", "z1")?;
+            cluster.run_by(&late, program);
+            cluster.start(&late).with_context(|| released.version.clone())?;
+            continue;
+        }
         for role in ["distributor", "ruler"] {
             let late = cluster.add(role, "z1")?;
             cluster.run_by(&late, program.clone());
@@ -136,6 +241,7 @@ fn example(kind: &str) -> Result<&'static str> {
         "URL" => "http://127.0.0.1:1/",
         "N" | "BYTES" => "3",
         "DURATION" => "1m",
+        "PATH" => "/a",
         _ => return Err(anyhow::anyhow!("no example of a {kind}")),
     })
 }
@@ -151,7 +257,10 @@ fn read_help(help: &str) -> Result<Vec<Role>> {
         role.commands = commands.filter_map(|line| line.split(' ').next()).map(str::to_owned).collect();
         for (at, line) in lines.iter().enumerate().filter(|(_, line)| line.starts_with("--")) {
             let Some((flag, kind)) = line.split_once(" <") else {
-                role.flags.push((*line).to_owned());
+                match line.strip_suffix("[=<BOOL>]") {
+                    Some(flag) => role.flags.extend(["", "=true", "=false"].map(|value| format!("{flag}{value}"))),
+                    None => role.flags.push((*line).to_owned()),
+                }
                 continue;
             };
             let about = || lines[at + 1..].iter().take_while(|line| !line.starts_with("--"));

@@ -4,11 +4,11 @@ use std::path::PathBuf;
 
 use serde_json::{Value, json};
 
-/// A file or folder of the recorded answers. If the folder is not there, it prints that the test is skipped.
+/// A file or folder of the recorded answers. If the folder is not there, it reports the test as skipped.
 pub fn path(name: &str) -> Option<PathBuf> {
     let folder = crate::variable("NARTHEX_CONFORMANCE");
     if folder.is_none() {
-        eprintln!("skipped: NARTHEX_CONFORMANCE is not set");
+        crate::skip("recorded answers of Prometheus (NARTHEX_CONFORMANCE)");
     }
     folder.map(|folder| PathBuf::from(folder).join(name))
 }

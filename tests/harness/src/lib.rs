@@ -1,16 +1,19 @@
-//! What the tests of many crates share: free ports, a seeded random generator, damaged bytes, an HTTP client, and the
-//! recorded answers of Prometheus.
+//! What the tests of many crates share: free ports, a seeded random generator, damaged bytes, an HTTP client, the
+//! recorded answers of Prometheus, other programs to test with, and the report of skipped tests.
 
 pub mod conformance;
 mod damage;
 mod environment;
 mod http;
+pub mod peer;
 mod ports;
 pub mod protobuf;
 mod random;
+mod skip;
 
 pub use damage::damaged;
 pub use environment::{now_ms, variable};
 pub use http::{Client, Response, percent};
 pub use ports::{free_address, free_port};
 pub use random::{Random, seed};
+pub use skip::skip;

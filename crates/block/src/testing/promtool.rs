@@ -1,6 +1,6 @@
 //! Tests that promtool reads our blocks, and that we read blocks of promtool.
 //!
-//! The environment variable `NARTHEX_PROMTOOL` has the path of promtool. Without it the tests are skipped.
+//! They use the promtool that `NARTHEX_PROMTOOL` names, or the one from `tools/peers.sh`.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -21,13 +21,8 @@ type Samples = BTreeMap<Labels, Vec<(i64, u64)>>;
 const START_MS: i64 = 1_699_999_200_000;
 const HOURS_2_MS: i64 = 7_200_000;
 
-#[expect(clippy::disallowed_methods, reason = "names the tool to compare with")]
 fn promtool() -> Option<PathBuf> {
-    let path = std::env::var("NARTHEX_PROMTOOL").ok().map(PathBuf::from);
-    if path.is_none() {
-        println!("skipped: NARTHEX_PROMTOOL does not name a promtool");
-    }
-    path
+    harness::variable("NARTHEX_PROMTOOL").map(PathBuf::from).or_else(|| harness::peer::find("PROMTOOL").unwrap())
 }
 
 fn run(promtool: &Path, arguments: &[&str], dir: &Path) -> String {

@@ -1,0 +1,40 @@
+#!/usr/bin/env bash
+# Sums up the tests that could not run. Each has left a line "PACKAGE TEST<tab>WHAT IT NEEDS" (tests/harness/src/skip.rs).
+#
+#   tools/skipped.sh FILE           their number, and their names by reason
+#   tools/skipped.sh --judge FILE   exits 1 if a test was skipped that has to run in CI
+set -euo pipefail
+
+# The tests that CI may skip: Debian 12 has neither Prometheus 3 nor Thanos.
+excused='
+e2e agree::prometheus_3_gives_the_same_answers_at_the_edges_of_windows
+e2e differential::starts::start_timestamps_give_the_same_results_as_in_prometheus
+e2e errors::errors_and_warnings_are_those_of_prometheus
+e2e history::thanos_finds_no_fault_in_blocks_of_all_lengths
+'
+
+summarize() {
+  local count
+  count=$(cut -f 1 "$1" | sort -u | wc -l)
+  echo "Skipped tests, in whole or in part: $((count))"
+  sort -u -t $'\t' -k 2 -k 1,1 "$1" | awk -F '\t' '$2 != reason { reason = $2; print "  These need " reason ":" } { print "    " $1 }'
+}
+
+# Data from outside the repository excuses a test only if its variable is unset.
+judge() {
+  local test reason status=0
+  while IFS=$'\t' read -r test reason; do
+    case $reason in
+      *NARTHEX_CONFORMANCE*) [ -n "${NARTHEX_CONFORMANCE:-}" ] || continue ;;
+      *NARTHEX_RELEASED*) [ -n "${NARTHEX_RELEASED:-}" ] || continue ;;
+      *NARTHEX_PROMETHEUS* | *NARTHEX_THANOS*) ! grep -qxF "$test" <<<"$excused" || continue ;;
+    esac
+    echo "$test must run in CI, but needs $reason" >&2
+    status=1
+  done < <(sort -u "$1")
+  return $status
+}
+
+if [ "${1:-}" = --judge ]; then action=judge && shift; else action=summarize; fi
+[ -r "${1:-}" ] || { echo "usage: tools/skipped.sh [--judge] FILE, with the file of a run of make test" >&2; exit 2; }
+"$action" "$1"
