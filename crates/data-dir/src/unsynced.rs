@@ -5,16 +5,34 @@
 //! While such a member runs, the file `unsynced` in its data directory has the kernel's boot id. Stopping removes the
 //! file. If a start finds it with a different boot id, the machine has rebooted while the member was running.
 
+use std::io;
 use std::path::Path;
+use std::process::Command;
 
 use crate::{Error, write_durably};
 
 const FILE: &str = "unsynced";
 
+const SYSCTL: &str = "/usr/sbin/sysctl";
+
 /// The id that the kernel draws at each boot.
 pub fn boot_id() -> Result<String, Error> {
-    let path = Path::new("/proc/sys/kernel/random/boot_id");
-    Ok(std::fs::read_to_string(path).map_err(Error::io("read", path))?.trim().to_owned())
+    let id = if cfg!(all(target_os = "linux", not(feature = "portable"))) {
+        let path = Path::new("/proc/sys/kernel/random/boot_id");
+        std::fs::read_to_string(path).map_err(Error::io("read", path))?
+    } else {
+        boot_id_from_sysctl().map_err(Error::io("read the boot id with", Path::new(SYSCTL)))?
+    };
+    Ok(id.trim().to_owned())
+}
+
+fn boot_id_from_sysctl() -> io::Result<String> {
+    let name = if cfg!(target_os = "linux") { "kernel.random.boot_id" } else { "kern.bootsessionuuid" };
+    let output = Command::new(SYSCTL).args(["-n", name]).output()?;
+    if !output.status.success() || output.stdout.trim_ascii().is_empty() {
+        return Err(io::Error::other(format!("no {name}: {}", String::from_utf8_lossy(&output.stderr).trim())));
+    }
+    String::from_utf8(output.stdout).map_err(io::Error::other)
 }
 
 /// Whether the machine has rebooted while a member with an unsynced log was running.
@@ -22,7 +40,7 @@ pub fn may_be_lost(storage: &Path, boot_id: &str) -> Result<bool, Error> {
     let path = storage.join(FILE);
     match std::fs::read_to_string(&path) {
         Ok(marked) => Ok(marked.trim() != boot_id),
-        Err(e) if e.kind() == std::io::ErrorKind::NotFound => Ok(false),
+        Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(false),
         Err(e) => Err(e).map_err(Error::io("read", &path)),
     }
 }
@@ -37,7 +55,7 @@ pub fn mark(storage: &Path, boot_id: &str) -> Result<(), Error> {
 pub fn unmark(storage: &Path) -> Result<(), Error> {
     let path = storage.join(FILE);
     match std::fs::remove_file(&path) {
-        Err(e) if e.kind() != std::io::ErrorKind::NotFound => Err(e).map_err(Error::io("remove", &path)),
+        Err(e) if e.kind() != io::ErrorKind::NotFound => Err(e).map_err(Error::io("remove", &path)),
         _ => Ok(()),
     }
 }

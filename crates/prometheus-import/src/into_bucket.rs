@@ -208,8 +208,11 @@ pub async fn into_bucket(
 }
 
 /// Whether another process has a file in `folder` open for writing. Debian's Prometheus locks no file. Processes of
-/// other users and of other containers are not visible.
+/// other users and of other containers are not visible. Without `/proc`, only the lock file protects the directory.
 fn is_written(folder: &Path) -> bool {
+    if !cfg!(all(target_os = "linux", not(feature = "portable"))) {
+        return false;
+    }
     let Ok(folder) = folder.canonicalize() else { return false };
     let is_written_by = |process: &DirEntry| {
         let id = process.file_name().to_str().and_then(|name| name.parse().ok());
@@ -306,6 +309,7 @@ fn log_progress(on_log_read: impl Fn(u64, u64)) -> impl FnMut(Progress) {
 mod tests {
     use super::*;
 
+    #[cfg(all(target_os = "linux", not(feature = "portable")))]
     #[test]
     fn a_process_that_writes_to_a_folder_is_noticed() {
         let folder = tempfile::tempdir().unwrap();

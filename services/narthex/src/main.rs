@@ -1,5 +1,8 @@
 //! The binary: reads the command line and runs a role or a tool.
 
+use std::ffi::{CStr, c_char};
+use std::sync::atomic::AtomicPtr;
+
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 mod admin;
@@ -23,10 +26,17 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 /// Background threads of jemalloc release memory that has been free for some seconds. Without them, idle threads keep
 /// their free memory: a quarter of an ingester's memory after many writes. There are as many arenas as cores instead of
 /// four times as many, because free memory of one arena cannot serve a query on another.
+/// jemalloc has no background threads on macOS.
+const ALLOCATOR_OPTIONS: &CStr = if cfg!(all(target_os = "linux", not(feature = "portable"))) {
+    c"background_thread:true,dirty_decay_ms:5000,narenas_ratio:1"
+} else {
+    c"dirty_decay_ms:5000,narenas_ratio:1"
+};
+
 #[expect(unsafe_code, reason = "jemalloc reads its options from this symbol")]
 // SAFETY: jemalloc looks for a pointer to a text that ends with a zero under this name, and nobody else does.
 #[unsafe(export_name = "_rjem_malloc_conf")]
-static ALLOCATOR_OPTIONS: &[u8; 59] = b"background_thread:true,dirty_decay_ms:5000,narenas_ratio:1\0";
+static MALLOC_CONF: AtomicPtr<c_char> = AtomicPtr::new(ALLOCATOR_OPTIONS.as_ptr().cast_mut());
 
 fn main() -> std::process::ExitCode {
     if !std::env::args_os().nth(1).is_some_and(|command| command == "admin" || command == "tool") {
@@ -86,7 +96,10 @@ fn fail_at_once() -> ! {
 /// the same.
 fn raise_open_files_max() {
     let limit = getrlimit(Resource::Nofile);
-    if let Err(e) = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }) {
+    let raise = |current| setrlimit(Resource::Nofile, Rlimit { current, ..limit });
+    // macOS reports no maximum, and may refuse more than OPEN_MAX.
+    let open_max = limit.current.map(|current| current.max(10_240));
+    if let Err(e) = raise(limit.maximum).or_else(|_| raise(open_max)) {
         tracing::warn!(error = %e, "raise the number of open files failed");
     }
 }

@@ -65,9 +65,15 @@ impl SettledClock {
     }
 }
 
+/// A clock that never jumps, and continues during suspend. On macOS, the monotonic clock does both.
+#[cfg(all(target_os = "linux", not(feature = "portable")))]
+const SINCE_BOOT: ClockId = ClockId::Boottime;
+#[cfg(not(all(target_os = "linux", not(feature = "portable"))))]
+const SINCE_BOOT: ClockId = ClockId::Monotonic;
+
 /// The time since the machine booted, including suspend.
 fn monotonic() -> TimestampMs {
-    let since_boot = clock_gettime(ClockId::Boottime);
+    let since_boot = clock_gettime(SINCE_BOOT);
     TimestampMs(since_boot.tv_sec.saturating_mul(1000).saturating_add(since_boot.tv_nsec / 1_000_000))
 }
 

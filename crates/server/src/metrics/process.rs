@@ -1,11 +1,14 @@
 //! Metrics of this process, from the kernel.
 
 use std::fmt;
+use std::sync::LazyLock;
 
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
+use rustix::process::{Resource, getrlimit};
+use rustix::time::{ClockId, clock_gettime};
 
 use super::Metrics;
 
@@ -24,9 +27,28 @@ pub struct ProcessStats {
     pub started_seconds: f64,
 }
 
+/// The start of the process for systems without `/proc`: the time at which it registered its metrics.
+static STARTED_SECONDS: LazyLock<f64> = LazyLock::new(|| crate::clock::now().0 as f64 / 1000.0);
+
 impl ProcessStats {
-    /// Reads `/proc/self`. Values that cannot be read are 0.
+    /// Values that cannot be read are 0.
     pub fn read() -> ProcessStats {
+        if cfg!(all(target_os = "linux", not(feature = "portable"))) { Self::from_proc() } else { Self::from_posix() }
+    }
+
+    /// POSIX has no call for the current size of a process, so all memory is 0.
+    fn from_posix() -> ProcessStats {
+        let cpu = clock_gettime(ClockId::ProcessCPUTime);
+        ProcessStats {
+            cpu_seconds: cpu.tv_sec as f64 + cpu.tv_nsec as f64 / 1e9,
+            open_fds: std::fs::read_dir("/dev/fd").map_or(0, |fds| fds.count() as u64),
+            open_fds_max: getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX),
+            started_seconds: *STARTED_SECONDS,
+            ..ProcessStats::default()
+        }
+    }
+
+    fn from_proc() -> ProcessStats {
         let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
         let kib = |name: &str| {
             let line = status.lines().find_map(|l| l.strip_prefix(name)?.strip_prefix(':'));
@@ -65,6 +87,7 @@ struct ProcessMetrics;
 impl Metrics {
     /// Adds the metrics of the process. To be called once.
     pub fn register_process(&self) {
+        LazyLock::force(&STARTED_SECONDS);
         self.register(|r| r.register_collector(Box::new(ProcessMetrics)));
     }
 }
@@ -76,8 +99,11 @@ impl Collector for ProcessMetrics {
             let metric = ConstGauge::new(i64::try_from(value).unwrap_or(i64::MAX));
             metric.encode(encoder.encode_descriptor(name, help, None, metric.metric_type())?)
         };
-        gauge("process_resident_memory_bytes", "Resident memory", stats.resident_bytes)?;
-        gauge("process_virtual_memory_bytes", "Virtual memory", stats.virtual_bytes)?;
+        // Unknown values are left out, because 0 would look like a measurement.
+        if stats.resident_bytes > 0 {
+            gauge("process_resident_memory_bytes", "Resident memory", stats.resident_bytes)?;
+            gauge("process_virtual_memory_bytes", "Virtual memory", stats.virtual_bytes)?;
+        }
         gauge("process_open_fds", "Open file descriptors", stats.open_fds)?;
         gauge("process_max_fds", "Limit of open file descriptors", stats.open_fds_max)?;
         let started = ConstGauge::new(stats.started_seconds);
@@ -100,11 +126,23 @@ mod tests {
 
     #[test]
     fn the_kernel_knows_this_process() {
+        for stats in [ProcessStats::read(), ProcessStats::from_posix()] {
+            assert!(stats.open_fds > 2 && stats.open_fds <= stats.open_fds_max, "{stats:?}");
+            let now = crate::clock::now().0 as f64 / 1000.0;
+            assert!((0.0..86_400.0).contains(&(now + 2.0 - stats.started_seconds)), "{stats:?} at {now}");
+        }
+        assert!(ProcessStats::from_posix().cpu_seconds > 0.0);
+    }
+
+    #[test]
+    fn memory_is_exported_only_where_it_is_known() {
+        let is_known = cfg!(all(target_os = "linux", not(feature = "portable")));
         let stats = ProcessStats::read();
         assert!(stats.resident_bytes >= stats.resident_anon_bytes);
-        assert!(stats.resident_anon_bytes > 0);
-        assert!(stats.open_fds > 2 && stats.open_fds <= stats.open_fds_max);
-        let now = crate::clock::now().0 as f64 / 1000.0;
-        assert!((0.0..86_400.0).contains(&(now + 2.0 - stats.started_seconds)), "{stats:?} at {now}");
+        assert_eq!(stats.resident_anon_bytes > 0, is_known);
+        let metrics = Metrics::default();
+        metrics.register_process();
+        assert_eq!(metrics.encode().contains("process_resident_memory_bytes"), is_known);
+        assert!(metrics.encode().contains("process_open_fds"));
     }
 }
