@@ -4,14 +4,17 @@
 //! when it contains the voter's id. So a `db/` without its files is damage, never a new directory: a voter must not
 //! forget its votes. The column family `meta` has the format, the voter's id, the vote, the committed and purged log
 //! ids, and the newest snapshot. The column family `log` has the entries by index, in big-endian order.
+//!
+//! The version of RocksDB depends on the machine that builds the program. Each C function that this file reaches must be in
+//! `tools/rocksdb-functions.txt`, against which `tools/rocksdb.sh` checks a distribution's library.
 
 use std::fs::{self, File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
 
 use rocksdb::{
-    ColumnFamily, ColumnFamilyDescriptor, DB, DBCompressionType, DBRecoveryMode, Direction, ErrorKind, IteratorMode,
-    LogLevel, Options, WriteBatch, WriteOptions,
+    BlockBasedOptions, ColumnFamily, ColumnFamilyDescriptor, DB, DBCompressionType, DBRecoveryMode, Direction,
+    ErrorKind, IteratorMode, LogLevel, Options, WriteBatch, WriteOptions,
 };
 
 use cluster::DecodeError;
@@ -32,6 +35,10 @@ pub(crate) const KEY_SNAPSHOT: &str = "snapshot";
 
 /// The layout of the directory. All others are refused.
 const FORMAT: u8 = 1;
+
+/// The format of table files. RocksDB 7.8, the oldest that a Narthex links, reads no later one, and newer versions write 6 or 7
+/// by default. What else they add to the manifest and to tables is marked as safe to ignore.
+const TABLE_FORMAT: i32 = 5;
 
 /// Greater than all keys of `log`, which have 8 bytes.
 const AFTER_LAST: [u8; 9] = [0xff; 9];
@@ -215,10 +222,13 @@ fn open_rocks(path: &Path, existing: Existing) -> Result<DB, rocksdb::Error> {
     options.set_log_level(LogLevel::Warn);
     options.set_keep_log_file_num(2);
     options.set_max_log_file_size(1 << 20);
+    let mut tables = BlockBasedOptions::default();
+    tables.set_format_version(TABLE_FORMAT);
     let families = ["default", META, LOG].map(|name| {
         let mut family = Options::default();
         family.set_write_buffer_size(WRITE_BUFFER_BYTES);
         family.set_compression_type(DBCompressionType::None);
+        family.set_block_based_table_factory(&tables);
         ColumnFamilyDescriptor::new(name, family)
     });
     DB::open_cf_descriptors(&options, path, families)

@@ -31,6 +31,23 @@ fn the_id_is_as_old_as_the_directory() {
 }
 
 #[test]
+fn tables_have_a_format_and_checksum_that_rocksdb_7_8_reads() {
+    let dir = TempDir::new().unwrap();
+    open(&dir, 1).unwrap().write(|batch| batch.put_entry(1, b"entry")).unwrap();
+    // A start writes the content of the write-ahead log to tables.
+    drop(open(&dir, 1).unwrap());
+    let tables = files(&dir, ".sst");
+    assert_eq!(tables.len(), 2, "one for `meta`, one for `log`");
+    for table in tables {
+        // The footer has 53 bytes: the kind of checksum, 40 bytes of offsets, the format, and a magic number.
+        let bytes = fs::read(&table).unwrap();
+        let footer: &[u8; 53] = bytes.last_chunk().unwrap();
+        assert_eq!(footer[41..45], [5, 0, 0, 0], "format of {}", table.display());
+        assert!((1..=4).contains(&footer[0]), "checksum {} of {}", footer[0], table.display());
+    }
+}
+
+#[test]
 fn a_directory_in_use_is_refused_and_given_back() {
     let dir = TempDir::new().unwrap();
     let db = open(&dir, 1).unwrap();
