@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Packs a built program as a Debian package: the program, a systemd unit, /etc/narthex/prometheus.yml and /etc/default/narthex.
+# Packs a built program as a Debian package: the program, a systemd unit, /etc/narthex, /etc/default/narthex, and what
+# tools/share.sh writes.
 #
 #   tools/deb.sh PATH-TO-NARTHEX FOLDER       prints the path of the package
 set -euo pipefail
@@ -19,10 +20,12 @@ install -D -m 644 deploy/debian/narthex.service "$work/lib/systemd/system/narthe
 install -D -m 644 deploy/debian/default "$work/etc/default/narthex"
 install -D -m 644 deploy/config/prometheus.yml "$work/etc/narthex/prometheus.yml"
 install -D -m 644 deploy/config/rules.yml "$work/etc/narthex/rules.yml"
-install -D -m 644 LICENSE "$work/usr/share/doc/narthex/copyright"
+install -D -m 644 deploy/mixin/alerts.yml "$work/etc/narthex/alerts.yml"
+sed -i 's/^rule_files: \[/&"alerts.yml", /' "$work/etc/narthex/prometheus.yml"
+tools/share.sh "$program" "$work/usr/share"
 mkdir "$work/DEBIAN"
 for script in postinst prerm postrm; do install -m 755 deploy/debian/$script "$work/DEBIAN/$script"; done
-printf '/etc/default/narthex\n/etc/narthex/prometheus.yml\n/etc/narthex/rules.yml\n' >"$work/DEBIAN/conffiles"
+printf '%s\n' /etc/default/narthex /etc/narthex/{prometheus,rules,alerts}.yml >"$work/DEBIAN/conffiles"
 # The newest version of libc whose functions the program needs.
 libc=$(objdump -T "$program" 2>/dev/null | grep -oE 'GLIBC_[0-9.]+' | cut -d_ -f2 | sort -Vu | tail -n 1)
 cat >"$work/DEBIAN/control" <<END

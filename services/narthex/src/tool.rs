@@ -1,6 +1,7 @@
 //! `narthex tool`: the command line of promtool's commands. The crate `tool` implements them.
 
 mod import;
+mod manual;
 mod query;
 mod tsdb;
 
@@ -39,6 +40,8 @@ enum Task {
     /// Checks files.
     #[command(subcommand)]
     Check(Check),
+    #[command(flatten)]
+    Manual(manual::Manual),
     /// Copies the data of a Prometheus into the bucket of a cluster.
     Import(import::ImportFlags),
     /// Asks a server.
@@ -189,6 +192,7 @@ impl Tool {
                 check_metrics::run(stdin, checks, console)
             }
             Task::Import(_) => unreachable!("`run` handles it, because its errors are not promtool's"),
+            Task::Manual(manual) => manual.run(console.out).map(|()| Outcome::Good),
             Task::Query(query) => query.run(console),
             Task::Test(test) => test.run(promql, console),
             Task::Tsdb(tsdb) => tsdb.run(console),

@@ -70,6 +70,15 @@ fn the_debian_package_has_what_its_unit_names_and_works() -> Result<()> {
     ensure!(flags.contains("--config.file=/etc/narthex/prometheus.yml"), "{flags}");
     let program = root.join("usr/bin/narthex");
     run(Command::new(&program).args(["tool", "check", "config"]).arg(root.join("etc/narthex/prometheus.yml")))?;
+    let config = read("etc/narthex/prometheus.yml")?;
+    ensure!(config.contains("\"alerts.yml\"") && read("etc/narthex/alerts.yml")?.contains("runbook"), "{config}");
+    let licenses = read("usr/share/doc/narthex/third-party-licenses")?;
+    for linked in ["tokio v", "librocksdb-sys v", "tikv-jemalloc-sys v", "Jason Evans", "The LevelDB Authors"] {
+        ensure!(licenses.contains(linked), "the licences lack {linked}");
+    }
+    ensure!(read("usr/share/bash-completion/completions/narthex")?.contains("--web.listen-address"));
+    let manual = run(Command::new("gzip").arg("-dc").arg(root.join("usr/share/man/man1/narthex-all.1.gz")))?;
+    ensure!(manual.contains("storage.path"), "{manual}");
     let control = folder.path().join("control");
     run(Command::new("dpkg-deb").arg("-e").arg(package.trim()).arg(&control))?;
     for script in ["postinst", "prerm", "postrm"] {

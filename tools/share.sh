@@ -1,0 +1,19 @@
+#!/usr/bin/env bash
+# Writes what the Debian package and the archives have beside the program: licences, changelog, man pages and shell
+# completions, in the layout of /usr/share.
+#
+#   tools/share.sh PATH-TO-NARTHEX FOLDER
+set -euo pipefail
+program=$1
+share=$2
+checkout=$(dirname "$0")/..
+mkdir -p "$share"/{doc/narthex,bash-completion/completions,zsh/vendor-completions,fish/vendor_completions.d}
+cp "$checkout/LICENSE" "$share/doc/narthex/copyright"
+cp "$checkout/CHANGELOG.md" "$share/doc/narthex/"
+"$checkout/tools/licenses.sh" >"$share/doc/narthex/third-party-licenses"
+"$program" tool completions bash >"$share/bash-completion/completions/narthex"
+"$program" tool completions zsh >"$share/zsh/vendor-completions/_narthex"
+"$program" tool completions fish >"$share/fish/vendor_completions.d/narthex.fish"
+"$program" tool man-pages "$share/man/man1"
+gzip -9n "$share"/man/man1/*.1
+chmod -R u=rwX,go=rX "$share"
