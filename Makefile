@@ -2,27 +2,34 @@
 SHELL := /bin/bash
 TARGET := $(if $(XDG_CACHE_HOME),$(XDG_CACHE_HOME),$(HOME)/.cache)/narthex-target
 
-.PHONY: help build install deb run setup check test just-test check-skipped test-e2e doc differential chaos fmt fuzz sim bench bench-check bench-check-process bench-check-promql bench-instructions bench-check-cluster test-compose test-k8s
+.PHONY: help build build-profiling install deb archive run setup setup-tests check check-dependencies test just-test check-skipped test-e2e doc differential chaos fmt fuzz sim bench bench-check bench-check-process bench-check-promql bench-instructions bench-check-cluster test-compose test-k8s test-portable test-debian13
 
 # Lists the targets that have a description behind `##`.
 help:
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-16s %s\n", $$1, $$2 }' $(firstword $(MAKEFILE_LIST))
 
 build: setup ## build the program
-	@echo "Building Narthex; the first build takes ten to twenty minutes on two cores."
+	@echo "Building Narthex. The first build takes many minutes."
 	cargo build --release --quiet -p narthex
+
+build-profiling: setup ## build it with the lines of the source, for perf and debuggers
+	cargo build --profile profiling --quiet -p narthex
+	@echo "built $(TARGET)/profiling/narthex"
 
 # Only the copy needs the rights of root, so that the build stays the user's. PREFIX and DESTDIR are as usual.
 PREFIX ?= /usr/local
 install: build ## put it on the path: /usr/local/bin/narthex, or PREFIX=… make install
 	@bin="$(DESTDIR)$(PREFIX)/bin"; mkdir -p "$$bin" 2>/dev/null; [ -w "$$bin" ] || sudo=sudo; \
-		$$sudo install -D -m 755 $(TARGET)/release/narthex "$$bin/narthex" && echo "installed $$bin/narthex"
+		$$sudo mkdir -p "$$bin" && $$sudo install -m 755 $(TARGET)/release/narthex "$$bin/narthex" && echo "installed $$bin/narthex"
 
 deb: build ## build a Debian package, for apt install ./narthex_….deb
 	@tools/deb.sh $(TARGET)/release/narthex .
 
+archive: build ## build a tar archive with the program, man pages and completions
+	@tools/archive.sh $(TARGET)/release/narthex .
+
 run: setup ## build it quickly and start everything in one process, with data in ./data
-	@echo "Building Narthex to try it out. The first time takes ten to twenty minutes on two cores; make build optimises it fully."
+	@echo "Building Narthex to try it out. The first time takes many minutes; make build optimises it fully."
 	cargo build --profile quick --quiet -p narthex
 	@echo
 	@echo "Narthex is at http://localhost:9090 (Ctrl-C stops it; data is in ./data). Try, in another terminal:"
@@ -32,13 +39,20 @@ run: setup ## build it quickly and start everything in one process, with data in
 	@echo
 	$(TARGET)/quick/narthex all --config.file=deploy/config/prometheus.yml --storage.path=data --web.enable-lifecycle
 
-# Installs what the build needs, as Debian packages.
+# Installs what the build needs, or names what is missing.
 setup:
 	@tools/setup.sh
 
-check: setup check-ui ## format and lints, warnings as errors
+setup-tests:
+	@tools/setup.sh --tests
+
+check: setup-tests check-ui ## format and lints, warnings as errors
 	cargo fmt --all --check
 	cargo clippy --workspace --all-targets --quiet -- -D warnings
+
+check-dependencies: ## licences, sources and duplicate versions of crates, by deny.toml
+	@command -v cargo-deny >/dev/null || { echo "cargo-deny is missing; get it with: cargo install --locked cargo-deny"; exit 1; }
+	cargo deny --locked check licenses bans sources
 
 test: check just-test ## format, lints, all tests
 
@@ -47,15 +61,15 @@ CONFORMANCE := $(or $(NARTHEX_CONFORMANCE),$(realpath ../shared/conformance))
 # Released versions with their data, from which tests upgrade.
 RELEASED := $(or $(NARTHEX_RELEASED),$(realpath ../shared/released))
 
-# The end-to-end tests run the binary, which cargo builds for the tests of its own package before any test begins, beside the programs
-# that tools/peers.sh unpacks; it says which of them cannot be had.
 SKIPPED := $(TARGET)/skipped-tests
 TEST_DATA := $(if $(CONFORMANCE),NARTHEX_CONFORMANCE=$(CONFORMANCE)) $(if $(RELEASED),NARTHEX_RELEASED=$(RELEASED))
 # Runs `cargo test` with these arguments, and ends with the tests that were skipped, also after a failure.
 cargo-test = : >$(SKIPPED); $(TEST_DATA) NARTHEX_SKIPPED=$(SKIPPED) cargo test --quiet $(1); status=$$?; \
 	tools/skipped.sh $(SKIPPED); exit $$status
 
-just-test: setup
+# The end-to-end tests run the binary, which cargo builds for the tests of its own package before any test begins, beside the programs
+# that tools/peers.sh unpacks; it says which of them cannot be had.
+just-test: setup-tests
 	@tools/peers.sh | grep '^#'
 	@$(call cargo-test,--workspace)
 
@@ -63,10 +77,18 @@ just-test: setup
 check-skipped:
 	@$(TEST_DATA) tools/skipped.sh --judge $(SKIPPED)
 
-test-e2e: setup ## end-to-end tests only: the program beside Prometheus and others
+test-e2e: setup-tests ## end-to-end tests only: the program beside Prometheus and others
 	@tools/peers.sh | grep '^#'
 	cargo build --quiet -p narthex
 	@$(call cargo-test,-p e2e)
+
+# The feature `portable` turns off the code that only Linux has.
+test-portable: setup-tests ## test on Linux the code that macOS gets
+	@$(call cargo-test,--features narthex/portable -p narthex -p server -p data-dir -p prometheus-import)
+
+test-debian13: ## make run and make test in a fresh Debian 13, as root
+	@root=$$(mktemp -d -p /var/tmp) && trap 'rm -rf --one-file-system "$$root"' EXIT && \
+		tools/in-debian.sh trixie "$$root/debian" user tools/test-readme.sh
 
 doc: setup ## documentation of the code, as HTML
 	cargo doc --workspace --no-deps --quiet

@@ -167,7 +167,7 @@ if [ "$only_env" = no ]; then
     if ! complete "$name"; then
       # One fetches, a second run waits and then finds it complete. Taken per peer, so that two runs share the work.
       exec 9>"$cache/$name.lock"
-      flock 9 || exit 1
+      ! command -v flock >/dev/null || flock 9 || exit 1
       if ! complete "$name"; then
         rm -f "$cache/$name.stamp" "$cache/$name.log.reason"
         fetch "$name"

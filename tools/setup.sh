@@ -1,79 +1,107 @@
 #!/usr/bin/env bash
-# Installs what the build needs (Debian packages, no prompts) and writes .cargo/config.toml, so that a bare `cargo`, `cargo fuzz`
-# and `make` build the same thing in the same folder. Quick when nothing is to be done.
+# Installs what the build needs and writes .cargo/config.toml, so that a bare `cargo`, `cargo fuzz` and `make` build the same thing
+# in the same folder. Without apt it installs nothing, and names what is missing. Quick when nothing is to be done.
+#
+#   tools/setup.sh            for building
+#   tools/setup.sh --tests    for lints and tests as well
 set -euo pipefail
 cd "$(dirname "$0")/.."
+target="${XDG_CACHE_HOME:-$HOME/.cache}/narthex-target"
+libraries="$target/static-libraries"
+case ${1:-} in
+  '') tests=false ;;
+  --tests) tests=true ;;
+  *) echo "usage: tools/setup.sh [--tests]" >&2 && exit 2 ;;
+esac
 
-needed=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
-found=$(cargo --version 2>/dev/null | cut -d ' ' -f 2 || true)
-if ! printf '%s\n' "$needed" "${found:-0}" | sort -VC; then
-  cat >&2 <<TEXT
+has() { command -v "$1" >/dev/null; }
+
+check_rust() {
+  local needed found
+  needed=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
+  found=$(cargo --version 2>/dev/null | cut -d ' ' -f 2 || true)
+  if ! printf '%s\n' "$needed" "${found:-0}" | sort -VC; then
+    cat >&2 <<TEXT
 Narthex needs Rust $needed or newer; this machine has ${found:-none}. To get it:
   curl --proto '=https' --tlsv1.2 -sSf https://sh.rustup.rs | sh      # then open a new terminal
 If you have rustup already: rustup update
 TEXT
-  exit 1
-fi
-
-packages=()
-need() { dpkg-query -W -f='${Status}' "$1" 2>/dev/null | grep -q 'install ok installed' || packages+=("$1"); }
-need gcc
-need libc6-dev
-need make
-need librocksdb-dev # RocksDB from source takes ten minutes
-need libclang-dev   # bindgen, for RocksDB's header
-need mold           # links in a fifth of the time
-
-if [ ${#packages[@]} -gt 0 ]; then
-  sudo=""
-  if [ "$(id -u)" -ne 0 ]; then sudo="sudo"; fi
-  echo "installing Debian packages: ${packages[*]}"
-  if ! apt-cache show "${packages[0]}" >/dev/null 2>&1; then $sudo apt-get update -qq; fi
-  DEBIAN_FRONTEND=noninteractive $sudo apt-get install -y -qq --no-install-recommends "${packages[@]}" >/dev/null ||
-    { $sudo apt-get update -qq && DEBIAN_FRONTEND=noninteractive $sudo apt-get install -y -qq --no-install-recommends "${packages[@]}" >/dev/null; }
-fi
-
-lib="/usr/lib/$(gcc -print-multiarch)"
-target="${XDG_CACHE_HOME:-$HOME/.cache}/narthex-target"
-mkdir -p .cargo "$target"
-
-# RocksDB, its compression libraries and the C++ library are linked statically, so that the binary needs nothing but libc.
-# rustc asks the linker for -lrocksdb and -lstdc++; these linker scripts, found first, name the archives.
-libraries="$target/static-libraries"
-archives=()
-for name in rocksdb snappy bz2 z lz4 zstd; do archives+=("$lib/lib$name.a"); done
-if ls "${archives[@]}" >/dev/null 2>&1; then
-  mkdir -p "$libraries"
-  echo "GROUP ( ${archives[*]} )" >"$libraries/librocksdb.so"
-  # The binding's options refer to the destructor of a write buffer manager, which RocksDB before 8.8 does not have.
-  # Narthex creates none, so nothing calls it: it only needs an address.
-  if ! grep -q rocksdb_write_buffer_manager_destroy /usr/include/rocksdb/c.h; then
-    echo "rocksdb_write_buffer_manager_destroy = rocksdb_free;" >>"$libraries/librocksdb.so"
+    exit 1
   fi
-  echo "INPUT ( $(gcc -print-file-name=libstdc++.a) )" >"$libraries/libstdc++.so"
-else
-  libraries=$lib # the shared ones
-fi
+  if $tests && has rustup && ! { cargo fmt --version && cargo clippy --version; } >/dev/null 2>&1; then
+    echo "Installing with rustup: rustfmt clippy"
+    rustup component add rustfmt clippy
+  fi
+}
 
-config="$(
-  cat <<TOML
-# Written by tools/setup.sh; not in git.
+install_with_apt() {
+  local packages="" package sudo=""
+  # bindgen reads RocksDB's header with libclang. mold links in a fifth of the time.
+  local wanted="gcc g++ libc6-dev make ca-certificates libclang-dev librocksdb-dev mold"
+  if $tests; then
+    wanted="$wanted binutils curl procps xz-utils"
+    # Python runs an S3 server and a sample application (tools/peers.sh). Regular expressions are compared with Go's.
+    python3 -c 'import ensurepip' 2>/dev/null || wanted="$wanted python3-venv"
+    has go || wanted="$wanted golang-go"
+  fi
+  for package in $wanted; do
+    dpkg-query -W -f='${Status}' "$package" 2>/dev/null | grep -q ' ok installed' || packages="$packages $package"
+  done
+  [ -n "$packages" ] || return 0
+  if [ "$(id -u)" -ne 0 ]; then
+    has sudo || { echo "Packages are missing, and so is sudo. As root, run: apt-get install$packages" >&2; exit 1; }
+    sudo=sudo
+  fi
+  echo "Installing with ${sudo:+sudo }apt-get:$packages"
+  # One broken source fails the update, but the packages may come from another.
+  $sudo apt-get update -qq || true
+  # shellcheck disable=SC2086  # a list of words
+  $sudo env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends $packages >/dev/null
+}
+
+has_libclang() {
+  local file
+  [ -z "${LIBCLANG_PATH:-}" ] || return 0
+  if [ "$(uname -s)" = Darwin ]; then xcode-select -p >/dev/null 2>&1; return; fi
+  for file in /usr{,/local}/lib{,64}/{,llvm*/lib*/,llvm/*/lib*/}libclang{,-[0-9]*}.so*; do
+    [ ! -e "$file" ] || return 0
+  done
+  return 1
+}
+
+name_what_is_missing() {
+  local missing="" program
+  for program in cc c++ make; do has $program || missing="$missing $program"; done
+  has_libclang || missing="$missing libclang"
+  if $tests; then for program in curl tar xz; do has $program || missing="$missing $program"; done; fi
+  [ -n "$missing" ] || return 0
+  cat >&2 <<TEXT
+The build needs:$missing. To get them:
+  Fedora   sudo dnf install gcc gcc-c++ make clang-devel libstdc++-static curl tar xz
+  macOS    xcode-select --install; for the tests also: brew install xz
+If libclang is installed in an unusual place, name its folder in LIBCLANG_PATH.
+TEXT
+  exit 1
+}
+
+write_cargo_config() {
+  local config="# Written by tools/setup.sh; not in git.
 [build]
-target-dir = "$target"
+target-dir = \"$target\"
 
 [env]
-TOML
-  if [ -e "$lib/librocksdb.so" ]; then
-    cat <<TOML
-ROCKSDB_LIB_DIR = "$libraries"
-TOML
+ROCKSDB_LIB_DIR = \"$libraries\""
+  if has mold; then
+    config="$config
+[target.'cfg(target_os = \"linux\")']
+rustflags = [\"-C\", \"link-arg=-fuse-ld=mold\"]"
   fi
-  if command -v mold >/dev/null; then
-    cat <<TOML
-[target.'cfg(target_os = "linux")']
-rustflags = ["-C", "link-arg=-fuse-ld=mold"]
-TOML
-  fi
-)"
-# Untouched when equal: cargo builds anew when it changes.
-if [ "$(cat .cargo/config.toml 2>/dev/null)" != "$config" ]; then echo "$config" >.cargo/config.toml; fi
+  # Untouched when equal: cargo builds anew when it changes.
+  if [ "$(cat .cargo/config.toml 2>/dev/null)" != "$config" ]; then echo "$config" >.cargo/config.toml; fi
+}
+
+check_rust
+if has apt-get && has dpkg-query; then install_with_apt; else name_what_is_missing; fi
+mkdir -p .cargo "$target"
+write_cargo_config
+tools/rocksdb.sh "$libraries"
