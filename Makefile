@@ -154,7 +154,7 @@ bench-check-process: setup
 	$(TARGET)/release/bench --scale medium --runs 3 --check --phases $(PHASES)
 
 # Thirty-odd query shapes, each in three forms, over two hours of 200,000 series: in the head, and in blocks. One run, in which each
-# query is timed five times; 60 to 100 minutes. docs/performance.md says which aims are not met, and why.
+# query is timed five times; 60 to 100 minutes. benches/README.md says which bounds are checked.
 bench-check-promql: setup
 	tools/peers.sh prometheus victoria-metrics >/dev/null
 	cargo build --release --quiet -p narthex -p benches

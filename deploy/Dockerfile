@@ -1,12 +1,12 @@
 # The images of Narthex and of the sample applications of deploy/compose.
 #
-#   docker build -f deploy/Dockerfile -t narthex .                        # builds the binary, too: about ten minutes on two cores
+#   docker build -f deploy/Dockerfile -t narthex .                        # builds the binary, too
 #   docker build -f deploy/Dockerfile -t narthex-sample --target sample .
 #
 # The first one takes the place of prom/prometheus in a compose file; deploy/image/entrypoint.sh says how.
 #
-# BINARY is a stage or an image that holds /narthex, BASE a Debian 12. What BASE has already is not installed again, so that
-# tools/compose-images.sh can build both where no image can be pulled.
+# BINARY is a stage or an image that holds /narthex and, for an image that is passed on, /narthex.licenses. BASE is a Debian 12.
+# What BASE has already is not installed again, so that tools/compose-images.sh can build both where no image can be pulled.
 ARG BASE=debian:bookworm-slim
 ARG RUST=rust:1.95-bookworm
 ARG BINARY=build
@@ -17,7 +17,7 @@ WORKDIR /source
 COPY . .
 # Where a binary is given there is nothing to do: the classic builder builds stages that nobody needs, too.
 RUN [ "$BINARY" != build ] || { tools/setup.sh && cargo build --release --locked -p narthex && \
-    cp "$HOME/.cache/narthex-target/release/narthex" /narthex; }
+    cp "$HOME/.cache/narthex-target/release/narthex" /narthex && tools/licenses.sh >/narthex.licenses; }
 
 # A web application with Prometheus' instrumentation, a node_exporter and an S3 server.
 FROM ${BASE} AS sample
@@ -35,7 +35,7 @@ FROM ${BASE}
 # curl and wget are for health checks.
 RUN command -v curl && command -v wget || { apt-get update && \
     apt-get install -y --no-install-recommends ca-certificates curl wget && rm -rf /var/lib/apt/lists/*; }
-COPY --from=binary /narthex /usr/local/bin/narthex
+COPY --from=binary /narthex* /usr/local/bin/
 COPY deploy/image/entrypoint.sh /bin/prometheus
 COPY deploy/image/promtool /bin/promtool
 COPY deploy/image/prometheus.yml /etc/prometheus/prometheus.yml

@@ -1,5 +1,7 @@
 #!/usr/bin/env bash
 # Runs the commands of the README as a new user would, and prints their times. `make test-debian13` runs it in a fresh Debian.
+#
+#   tools/test-readme.sh [--run-only]
 set -euo pipefail
 cd "$(dirname "$0")/.."
 get() { (exec 3<>/dev/tcp/127.0.0.1/9090 && printf 'GET %s HTTP/1.0\r\n\r\n' "$1" >&3 && cat <&3) 2>/dev/null; }
@@ -18,6 +20,7 @@ echo "== make run: Narthex has scraped itself after $SECONDS s"
 kill -- -$run
 wait $run || true
 
+[ "${1:-}" != --run-only ] || exit 0
 SECONDS=0
 make test
 echo "== make test took $SECONDS s"

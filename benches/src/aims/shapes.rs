@@ -28,7 +28,7 @@ const SPEEDS: [Speed; 4] = [
 ];
 
 /// Aims that are not reached yet. These lower bounds are checked instead, so that a regression is noticed. They leave room for
-/// a noisy machine. `docs/performance.md` explains what limits the speed.
+/// a noisy machine.
 const LOWER_BOUNDS: [(Phase, Speed); 4] = [
     (Phase::Promql, speed(Class::ManyOverRange, Kind::Prometheus, 13.0, 3.0)),
     (Phase::Promql, speed(Class::Instant, Kind::Prometheus, 4.0, 0.0)),

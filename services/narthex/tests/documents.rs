@@ -46,22 +46,57 @@ fn quoted(text: &str) -> impl Iterator<Item = &str> {
     text.split('`').skip(1).step_by(2)
 }
 
-/// Checks references such as `close.rs` and `cut.rs: Cut::write`: the file exists and contains the names.
+fn words(text: &str) -> impl Iterator<Item = &str> {
+    text.split(|c: char| !c.is_alphanumeric() && c != '_').filter(|word| !word.is_empty())
+}
+
+/// The words of a source file outside of comments, in which an old name may survive.
+fn words_of_code(text: &str) -> BTreeSet<&str> {
+    text.lines().filter(|line| !line.trim_start().starts_with("//")).flat_map(words).collect()
+}
+
+/// Checks references such as `close.rs` and `cut.rs: Cut::write`: the file exists and its code has the names.
 #[test]
 fn source_files_and_functions_that_documents_name_exist() {
     let (all, mut checked, mut missing) = (sources(), 0, Vec::new());
     for (document, text) in documents() {
         for quoted in quoted(&text) {
-            let named =
-                quoted.split_once(".rs").filter(|(file, _)| !file.contains(|c: char| c.is_whitespace() || c == '*'));
+            let named = quoted.split_once(".rs").filter(|(file, _)| !file.contains([' ', '\n', '*']));
             let Some((file, rest)) = named else { continue };
-            let names: Vec<&str> =
-                rest.split(|c: char| !c.is_alphanumeric() && c != '_').filter(|n| !n.is_empty()).collect();
             let has_all = |(path, text): (&PathBuf, &String)| {
-                path.ends_with(format!("{file}.rs")) && names.iter().all(|name| text.contains(name))
+                path.ends_with(format!("{file}.rs"))
+                    && words(rest).collect::<BTreeSet<_>>().is_subset(&words_of_code(text))
             };
             if !all.iter().any(has_all) {
                 missing.push(format!("{}: {quoted}", document.display()));
+            }
+            checked += 1;
+        }
+    }
+    assert!(checked > 200 && missing.is_empty(), "{missing:#?} of {checked}");
+}
+
+/// Checks names without a file, such as `Appender` and `Cut::write`, on the pages about the code.
+#[test]
+fn functions_and_types_that_documents_name_exist() {
+    const PAGES: [&str; 6] = ["CONTRIBUTING", "architecture", "decisions", "glossary", "guarantees", "replication"];
+    let mut all = sources();
+    read_files(Path::new(ROOT), "proto", &mut all);
+    let known: BTreeSet<&str> = all.values().flat_map(|text| words_of_code(text)).collect();
+    let is_about_code = |path: &Path| {
+        PAGES.iter().any(|page| path.ends_with(format!("{page}.md"))) || path.iter().any(|part| part == "internals")
+    };
+    // A word in lower case without an underscore may be a program, a folder or a crate.
+    let is_name = |text: &&str| {
+        let is_path = text.chars().all(|c| c.is_ascii_alphanumeric() || c == '_' || c == ':');
+        is_path && (text.contains(['_', ':']) || text.starts_with(char::is_uppercase))
+    };
+    let (mut checked, mut missing) = (0, Vec::new());
+    for (document, text) in documents().into_iter().filter(|(path, _)| is_about_code(path)) {
+        for name in quoted(&text).filter(is_name) {
+            // Counters are registered without their suffix.
+            if !words(name).all(|word| known.contains(word) || known.contains(word.trim_end_matches("_total"))) {
+                missing.push(format!("{}: {name}", document.display()));
             }
             checked += 1;
         }
