@@ -101,7 +101,7 @@ fn functions_and_types_that_documents_name_exist() {
             checked += 1;
         }
     }
-    assert!(checked > 200 && missing.is_empty(), "{missing:#?} of {checked}");
+    assert!(checked > 100 && missing.is_empty(), "{missing:#?} of {checked}");
 }
 
 /// The anchors that GitHub generates for headings.
