@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use cluster::{ClusterMap, Group, NodeId, Replica as ReplicaId, Ring};
+use cluster::{ClusterMap, Group, MapVersion, NodeId, Replica as ReplicaId, Ring};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use model::{DurationMs, TimestampMs};
@@ -32,6 +32,8 @@ pub struct Timing {
     pub give_up_after: Duration,
     /// A stream that sends nothing for this long has broken.
     pub silence_max: Duration,
+    /// How long a query waits for the cluster map if ingesters have a newer one.
+    pub map_wait: Duration,
     /// An older listing of the bucket may lack blocks.
     pub index_age_max: Duration,
     /// Imported blocks are only looked for in time ranges older than this. Not less than the out-of-order window of the
@@ -45,6 +47,7 @@ impl Default for Timing {
             hedge_after: Duration::from_millis(300),
             give_up_after: Duration::from_secs(30),
             silence_max: Duration::from_secs(30),
+            map_wait: Duration::from_secs(5),
             index_age_max: Duration::from_secs(300),
             recent: DurationMs::hours(3),
         }
@@ -75,6 +78,8 @@ pub(crate) struct Shared {
     pub(crate) timing: Timing,
     pub(crate) clock: Clock,
     pub(crate) metrics: Metrics,
+    /// The last version of the map that a query has waited for in vain.
+    missed_map: Mutex<MapVersion>,
     /// Counts queries, to spread them evenly over the replicas of a group.
     turn: AtomicUsize,
     /// When each unresponsive replica last failed to answer.
@@ -95,8 +100,9 @@ impl Cluster {
     ) -> Cluster {
         let turn = AtomicUsize::new(0);
         let ring = Mutex::new(Arc::new(Ring::new([], STORE_POINTS)));
-        let unresponsive = Mutex::default();
-        Cluster { shared: Arc::new(Shared { map, members, stores, timing, clock, metrics, turn, unresponsive, ring }) }
+        let (missed_map, unresponsive) = Default::default();
+        let shared = Shared { map, members, stores, timing, clock, metrics, missed_map, turn, unresponsive, ring };
+        Cluster { shared: Arc::new(shared) }
     }
 
     pub(crate) fn shared(&self) -> &Arc<Shared> {
@@ -142,6 +148,21 @@ impl Shared {
     /// The newest map.
     pub(crate) fn map(&self) -> Arc<ClusterMap> {
         self.map.borrow().clone()
+    }
+
+    /// The newest map, if possible at least this version. Once a version has not arrived in time, no query waits for it
+    /// again: without a control plane that can take long.
+    pub(crate) async fn wait_for_map(&self, version: MapVersion) -> Arc<ClusterMap> {
+        if *self.missed_map.lock() < version {
+            let mut map = self.map.clone();
+            // Cancel-safe because it only waits.
+            let arrives = tokio::time::timeout(self.timing.map_wait, map.wait_for(|map| map.version() >= version));
+            if arrives.await.is_err() {
+                let mut missed = self.missed_map.lock();
+                *missed = version.max(*missed);
+            }
+        }
+        self.map()
     }
 
     /// The members of a group in the order in which to query them: rotated for each query, then members that are still

@@ -9,7 +9,7 @@ use futures::stream::FuturesUnordered;
 use model::{TimeRange, TimestampMs};
 use replication::manifest::BlockName;
 use replication::reader::{self, Ask, Reader};
-use role_api::Index;
+use role_api::{Index, MapSummary};
 
 use crate::cluster::Shared;
 use crate::members::{GroupReplies, query_group};
@@ -55,7 +55,36 @@ pub(crate) fn without_block(contents: &BlockContents, block: BlockName) -> impl 
 
 /// Queries all groups, and then the stores.
 pub(crate) async fn gather<Q: Request>(shared: &Shared, request: &Q) -> Gathered<Q::Part> {
-    let map = shared.map();
+    let mut map = shared.map();
+    let mut round = query_groups(shared, request, &map).await;
+    // The age of the map proves nothing: it grows without a control plane, and a process that stood still reads old
+    // confirmations. The ingesters that have just answered know whether there is a newer one.
+    let newer = shared.members.newest_map().filter(|newest| newest.version > map.version());
+    if let Some(newer) = &newer {
+        let before = std::mem::replace(&mut map, shared.wait_for_map(newer.version).await);
+        if !before.groups_with_samples().map(Group::id).eq(map.groups_with_samples().map(Group::id)) {
+            drop(round);
+            round = query_groups(shared, request, &map).await;
+        }
+    }
+    let Round { groups, clients, index, open_since } = round;
+    let mut gathering = Gathering { shared, request, map: &map, clients, missing: Vec::new(), index };
+    gathering.check_map(newer.as_deref());
+    gathering.check_drained();
+    gathering.check_index(open_since);
+    gathering.finish(groups, ImportedBlocks::Include, &BTreeSet::new()).await
+}
+
+/// The first replies of all groups of a map.
+struct Round<P> {
+    groups: Vec<GroupReplies<P>>,
+    clients: StoreClients,
+    index: BlockList,
+    /// Older samples may be in blocks that only the listing names.
+    open_since: TimestampMs,
+}
+
+async fn query_groups<Q: Request>(shared: &Shared, request: &Q, map: &ClusterMap) -> Round<Q::Part> {
     let clients = StoreClients::live(shared);
     let range = request.range();
     // Only the listing has the blocks of drained groups.
@@ -79,11 +108,7 @@ pub(crate) async fn gather<Q: Request>(shared: &Shared, request: &Q) -> Gathered
         if range.mint < open_since { read_index(shared, &clients, request).await } else { BlockList::NotNeeded }
     };
     let (groups, index) = futures::future::join(groups, index).await;
-    let mut gathering = Gathering { shared, request, map: &map, clients, missing: Vec::new(), index };
-    gathering.check_map();
-    gathering.check_drained();
-    gathering.check_index(open_since);
-    gathering.finish(groups, ImportedBlocks::Include, &BTreeSet::new()).await
+    Round { groups, clients, index, open_since }
 }
 
 /// Queries one group again, the replicas in `avoid` last, and the blocks that it names unless they are in `streaming`.
@@ -134,13 +159,22 @@ impl<Q: Request> Gathering<'_, Q> {
         self.missing.push(MissingData { group: None, range, reason });
     }
 
-    /// Acknowledged samples may be missing if the map does not name all owners.
-    fn check_map(&mut self) {
+    /// Acknowledged samples may be missing if the map does not name all owners. `of_members` is the newest map that
+    /// ingesters have.
+    fn check_map(&mut self, of_members: Option<&MapSummary>) {
         let range = self.request.range();
         if self.map.cluster().is_none() {
             self.add_missing(range, Reason::Map);
         } else if self.map.unplaced().next().is_some() {
             self.add_missing(range, Reason::Placement);
+        } else if let Some(newer) = of_members.filter(|newest| newest.version > self.map.version()) {
+            let asked: BTreeSet<GroupId> = self.map.groups_with_samples().map(Group::id).collect();
+            let left_out = newer.groups.iter().filter(|group| !asked.contains(group));
+            self.missing.extend(left_out.map(|group| MissingData {
+                group: Some(*group),
+                range,
+                reason: Reason::OutdatedMap,
+            }));
         }
     }
 

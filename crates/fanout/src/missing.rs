@@ -34,6 +34,8 @@ pub enum Reason {
     Hole,
     /// The cluster map is unknown.
     Map,
+    /// Ingesters have a newer cluster map, in which the group owns partitions.
+    OutdatedMap,
     /// Some partitions have no owner.
     Placement,
 }
@@ -47,6 +49,7 @@ impl fmt::Display for Reason {
             Reason::Index => f.write_str("no store has a recent list of the blocks"),
             Reason::Hole => f.write_str("acknowledged samples were lost"),
             Reason::Map => f.write_str("the cluster map is not known yet"),
+            Reason::OutdatedMap => f.write_str("the cluster map of this node is outdated"),
             Reason::Placement => f.write_str("some partitions have no owner in the cluster map"),
         }
     }

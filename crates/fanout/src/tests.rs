@@ -2,6 +2,7 @@
 //! reported as missing.
 
 mod fake_cluster;
+mod outdated_map;
 mod spread;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -25,6 +25,7 @@ use storage::{SelectError, SelectRequest, SeriesBatch};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
 
+use crate::map_header::NewestMap;
 use crate::message_stream::{self, Message, SeriesReader};
 use crate::record::{Record, decode, encode};
 use crate::{Limits, MESSAGE_BYTES_MAX};
@@ -35,6 +36,8 @@ pub(crate) struct Link {
     pub(crate) limits: Limits,
     to: Recipient,
     name: String,
+    /// Shared by all links of the process.
+    newest_map: Arc<NewestMap>,
 }
 
 /// Why a response could not be read.
@@ -88,11 +91,18 @@ impl From<DecodeError> for ReadError {
 }
 
 impl Link {
-    pub(crate) fn new(cluster: &Bytes, to: &Replica, address: &Address, channel: Channel, limits: Limits) -> Link {
+    pub(crate) fn new(
+        cluster: &Bytes,
+        to: &Replica,
+        address: &Address,
+        channel: Channel,
+        limits: Limits,
+        newest_map: Arc<NewestMap>,
+    ) -> Link {
         let node = Bytes::copy_from_slice(to.node.as_str().as_bytes());
         let name = format!("{} at {address}", to.node);
         let to = Recipient { cluster: cluster.clone(), node, incarnation: to.incarnation.0 };
-        Link { channel, limits, to, name }
+        Link { channel, limits, to, name, newest_map }
     }
 
     /// Builds a request with its timeout, from a value that is sent in a frame.
@@ -140,7 +150,9 @@ impl Link {
         let deadline = Instant::now() + timeout;
         let opened = async {
             let called = tokio::time::timeout_at(deadline, call).await.map_err(|_| ReadError::Late)?;
-            let mut messages = Messages { stream: called?.into_inner(), deadline };
+            let response = called?;
+            self.newest_map.record(response.metadata());
+            let mut messages = Messages { stream: response.into_inner(), deadline };
             let head = messages.next().await?;
             match message_stream::read(&head)? {
                 Message::Head(from) => Ok((message_stream::finished(from)?, messages)),

@@ -7,12 +7,15 @@ use bytes::Bytes;
 use cluster::{Address, ClusterMap, Feature, Incarnation, MapVersion, NodeId, NodeState, Replica, Role};
 use parking_lot::Mutex;
 use proto::{Channel, Dialer};
-use role_api::{EvaluatingNode, EvaluatingNodes, Member, Members, ScrapingNode, ScrapingNodes, Store, Stores};
+use role_api::{
+    EvaluatingNode, EvaluatingNodes, MapSummary, Member, Members, ScrapingNode, ScrapingNodes, Store, Stores,
+};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 use crate::Limits;
 use crate::client::{Link, RemoteMember, RemoteRuler, RemoteScraper, RemoteStore};
+use crate::map_header::NewestMap;
 
 /// Maximum number of incarnations of a node that can be called at the same time. After a node lost its data directory,
 /// earlier generations still refer to the old incarnation.
@@ -29,6 +32,7 @@ pub struct Connections {
     runtime: Handle,
     /// The lock guards short maps. It is never held across an await, and no other lock is taken while it is held.
     pool: Mutex<Pool>,
+    newest_map: Arc<NewestMap>,
 }
 
 #[derive(Default)]
@@ -56,7 +60,8 @@ impl Connections {
         limits: Limits,
     ) -> Arc<Connections> {
         let cluster = Bytes::copy_from_slice(cluster.as_bytes());
-        Arc::new(Connections { cluster, dialer, limits, map, runtime: Handle::current(), pool: Mutex::default() })
+        let (runtime, pool, newest_map) = (Handle::current(), Mutex::default(), Arc::default());
+        Arc::new(Connections { cluster, dialer, limits, map, runtime, pool, newest_map })
     }
 
     /// Sets the member in this process. Calls for `replica` go to it directly.
@@ -66,7 +71,7 @@ impl Connections {
 
     fn link(&self, replica: &Replica, connected: &Connected) -> Arc<Link> {
         let (address, channel) = (&connected.address, connected.channel.clone());
-        Arc::new(Link::new(&self.cluster, replica, address, channel, self.limits))
+        Arc::new(Link::new(&self.cluster, replica, address, channel, self.limits, self.newest_map.clone()))
     }
 
     /// Live nodes with the role.
@@ -137,6 +142,10 @@ impl Members for Connections {
         }
         connected.members.insert(replica.incarnation, member.clone());
         Some(member)
+    }
+
+    fn newest_map(&self) -> Option<Arc<MapSummary>> {
+        self.newest_map.get()
     }
 }
 

@@ -13,6 +13,7 @@ mod connections;
 mod entries;
 #[doc(hidden)]
 pub mod fuzzing;
+mod map_header;
 mod message_stream;
 mod metrics;
 mod record;

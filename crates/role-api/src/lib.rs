@@ -14,8 +14,8 @@ mod store;
 
 pub use evaluating::{AlertmanagerUrls, EvaluatingNode, EvaluatingNodes, RulerStatus};
 pub use member::{
-    Cardinality, Definitions, FetchReply, FetchRequest, LabelReply, LabelRequest, Member, Members, SelectReply,
-    SnapshotReply,
+    Cardinality, Definitions, FetchReply, FetchRequest, LabelReply, LabelRequest, MapSummary, Member, Members,
+    SelectReply, SnapshotReply,
 };
 pub use scraping::{ScrapingNode, ScrapingNodes};
 pub use store::{Index, IndexEntry, ManifestReply, Store, StoreLabels, StoreSeries, Stores};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use batch::Batch;
-use cluster::{GroupId, Replica as ReplicaId};
+use cluster::{ClusterMap, Group, GroupId, MapVersion, Replica as ReplicaId};
 use futures::stream::BoxStream;
 use model::{ExemplarSeries, Matcher, Metadata, SeriesId, TenantId, TimeRange, TimestampMs};
 use replication::alone::Voucher;
@@ -140,4 +140,25 @@ pub trait Member: Send + Sync + 'static {
 pub trait Members: Send + Sync + 'static {
     /// The member, if its address is known. Another incarnation may answer at that address; the call then fails.
     fn member(&self, replica: &ReplicaId) -> Option<Arc<dyn Member>>;
+
+    /// The newest cluster map that a member had when it answered a read. `None` if none has said so.
+    fn newest_map(&self) -> Option<Arc<MapSummary>> {
+        None
+    }
+}
+
+/// What a reader has to know about the cluster map of a member, to notice that its own is outdated.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MapSummary {
+    /// The version of the map.
+    pub version: MapVersion,
+    /// The groups that queries ask.
+    pub groups: Vec<GroupId>,
+}
+
+impl MapSummary {
+    /// The summary of this map.
+    pub fn of(map: &ClusterMap) -> MapSummary {
+        MapSummary { version: map.version(), groups: map.groups_with_samples().map(Group::id).collect() }
+    }
 }

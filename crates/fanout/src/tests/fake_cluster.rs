@@ -25,8 +25,8 @@ use replication::range::{RANGE, span_of};
 use replication::replica::{ListReply, PushReply, ReadReply, SealReply};
 use replication::{Entry, Position};
 use role_api::{
-    Answer, Cardinality, FetchReply, FetchRequest, Index, IndexEntry, LabelReply, LabelRequest, ManifestReply, Member,
-    Members, SelectReply, Store, StoreLabels, StoreSeries, Stores, Unanswered,
+    Answer, Cardinality, FetchReply, FetchRequest, Index, IndexEntry, LabelReply, LabelRequest, ManifestReply,
+    MapSummary, Member, Members, SelectReply, Store, StoreLabels, StoreSeries, Stores, Unanswered,
 };
 use storage::{Chunk, ChunkEncoding, SelectError, SelectRequest, Series, SeriesBatch};
 
@@ -579,6 +579,10 @@ impl Members for Fake {
             fake_cluster.groups.iter().find_map(|(id, group)| Some((*id, group.members.get(replica)?)))?;
         let known = member.fault != Fault::Unknown;
         known.then(|| Arc::new(FakeMember { fake: self.clone(), group, id: replica.clone() }) as Arc<dyn Member>)
+    }
+
+    fn newest_map(&self) -> Option<Arc<MapSummary>> {
+        Some(Arc::new(MapSummary::of(self.fake_cluster.lock().control.map())))
     }
 }
 

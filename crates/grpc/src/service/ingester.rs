@@ -16,10 +16,10 @@ use tokio::sync::{Semaphore, watch};
 use tonic::{Request, Response, Status};
 
 use super::{Gate, OVERHEAD_BYTES, Own, ReplyStream, deadline, reply, within};
-use crate::MESSAGE_BYTES_MAX;
 use crate::entries::{EntryName, ReceivedEntries};
 use crate::message_stream::{messages, series_messages};
 use crate::record::{PushResponse, ReadReplies, encode, split_large};
+use crate::{MESSAGE_BYTES_MAX, map_header};
 
 /// Maximum length of all batches that the member is processing. Further pushes are rejected as overload.
 const PUSH_BYTES_MAX: usize = 128 << 20;
@@ -32,6 +32,7 @@ pub struct IngesterService {
     gate: Gate,
     member: Arc<dyn Member>,
     known: ReceivedEntries,
+    map: Option<watch::Receiver<Arc<ClusterMap>>>,
     push_bytes: Semaphore,
     refused: RefusedBatches,
 }
@@ -50,7 +51,7 @@ impl RefusedBatches {
 
 impl IngesterService {
     /// Creates the service of this node. With `map`, writers need not send generation entries that the node knows
-    /// already. Invalid batches are counted in `refused`.
+    /// already, and readers notice if their map is outdated. Invalid batches are counted in `refused`.
     pub fn server(
         own: Own,
         member: Arc<dyn Member>,
@@ -61,12 +62,21 @@ impl IngesterService {
         IngesterServer::new(IngesterService {
             gate: Gate::new(own),
             member,
-            known: ReceivedEntries::new(map),
+            known: ReceivedEntries::new(map.clone()),
+            map,
             push_bytes,
             refused,
         })
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX)
+    }
+
+    /// Names this node's cluster map in the answer to a read.
+    fn with_map(&self, mut response: Response<ReplyStream>) -> Response<ReplyStream> {
+        if let Some(map) = self.map.as_ref().map(|map| map.borrow().clone()) {
+            map_header::write(&map, response.metadata_mut());
+        }
+        response
     }
 
     async fn receive(&self, request: Request<PushRequest>) -> Result<PushResponse, Status> {
@@ -138,7 +148,7 @@ impl Ingester for IngesterService {
         let (call, (entry, request)) = self.gate.admit::<(Entry, SelectRequest)>(request)?;
         let labels = request.labels.clone();
         let SelectReply { reply, series, .. } = call.wait(self.member.select(entry, request)).await?;
-        Ok(call.stream(series_messages(&reply, series, labels)))
+        Ok(self.with_map(call.stream(series_messages(&reply, series, labels))))
     }
 
     async fn select_alone(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {
@@ -146,7 +156,7 @@ impl Ingester for IngesterService {
         let labels = request.labels.clone();
         let SelectReply { reply, vouched, series } = call.wait(self.member.select_alone(entry, request)).await?;
         let replies: ReadReplies = (reply, vouched);
-        Ok(call.stream(series_messages(&replies, series, labels)))
+        Ok(self.with_map(call.stream(series_messages(&replies, series, labels))))
     }
 
     async fn vouch(&self, request: Request<PeerRequest>) -> Result<Response<PeerReply>, Status> {
@@ -157,7 +167,7 @@ impl Ingester for IngesterService {
     async fn labels(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {
         let (call, (entry, request)) = self.gate.admit::<(Entry, LabelRequest)>(request)?;
         let labelled = call.wait(self.member.labels(entry, request)).await?;
-        Ok(call.stream(messages(&labelled.reply, labelled.values)))
+        Ok(self.with_map(call.stream(messages(&labelled.reply, labelled.values))))
     }
 
     async fn exemplars(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use cluster::{NodeState, Role};
 use proto::{ClientTls, Dialer};
-use role_api::{Member, Members as _, ScrapingNodes as _, Stores as _};
+use role_api::{MapSummary, Member, Members as _, ScrapingNodes as _, Stores as _};
 use rustls::pki_types::PrivateKeyDer;
 use tokio::sync::watch;
 
@@ -52,6 +52,17 @@ async fn nodes_are_called_at_their_current_address() {
     say.send_replace(cluster.map());
     member().push(entry, batch(2, 3)).await.unwrap();
     assert_eq!((first.pushed.lock().len(), second.pushed.lock().len()), (1, 1));
+}
+
+#[tokio::test]
+async fn a_reader_learns_the_map_of_the_members_that_answer() {
+    let (theirs, entry) = group_of_a("127.0.0.1:1");
+    let (_say, map) = watch::channel(theirs.clone());
+    let node = TestNode::start(&replica("a", 1), &Arc::new(Fake::default()), None, None, Some(map));
+    let (found, _say) = connections(group_of_a(&node.address).0, Limits::default());
+    assert_eq!(found.newest_map(), None);
+    found.member(&replica("a", 1)).unwrap().select_alone(entry, select_request()).await.unwrap();
+    assert_eq!(found.newest_map().as_deref(), Some(&MapSummary::of(&theirs)));
 }
 
 #[tokio::test]
