@@ -8,7 +8,7 @@ cluster: {spares: 1, ruler_args: ["--cluster.replace-after=10s"]}
 steps:
 - start_cluster: {}
 - load: {to: ["{distributor-1}"], timeout_ms: 12000}
-- says: {page: "{querier-1}/api/v1/status/cluster", text: "\"enabled\":true,\"name\":\"member-replacement\""}
+- says: {page: "{querier-1}/api/v1/status/cluster", text: "\"enabled\":true,\"name\":\"learners\""}
 - requests: {least: 100, most: 300}
 # It comes back with an empty disk and takes its own place.
 - kill: ingester-2

@@ -35,13 +35,7 @@ impl ControlPlane {
     }
 
     async fn request_group_drain(&self, group: GroupId, cancel: bool) -> Result<(), Error> {
-        let cluster = self.cluster.clone();
-        let request = DrainRequest { cluster, group: Some(group.0), cancel, ..DrainRequest::default() };
-        let drained = self.request(|mut client| {
-            let request = request.clone();
-            async move { client.drain(request).await }
-        });
-        drained.await??;
+        self.request_drain(DrainRequest { group: Some(group.0), cancel, ..DrainRequest::default() }).await??;
         Ok(())
     }
 }

@@ -1,17 +1,20 @@
-//! `narthex admin status` and `narthex admin drain`: the groups of ingesters.
+//! `narthex admin status`: the groups of ingesters.
 
 use std::time::Duration;
 
-use cluster::{ClusterMap, Group, Node, NodeId, Replica, Role};
+use cluster::{ClusterMap, Feature, Group, Node, NodeId, Replica, Role};
 use membership::{Follower, MapSource as _, add_replication, map_as_json};
-use proto::v1::{DrainRequest, MemberStatus, Replication};
+use proto::v1::{MemberStatus, Replication};
 use serde_json::json;
 use server::clock;
 
-use crate::{ControlPlane, Error, Safety, groups, print};
+use crate::{ControlPlane, Error, groups, print};
 
 /// How often the progress of a replacement is read.
 pub(crate) const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
+
+const NOT_ENABLED: &str = "no ingester is replaced until the feature member-replacement is enabled: when all nodes \
+    have run a version that has it for --cluster.downgrade-window\n";
 
 /// The cluster as the leader of the control plane knows it.
 pub(crate) struct Snapshot {
@@ -73,7 +76,8 @@ fn as_table(snapshot: &Snapshot) -> String {
         [group, id.to_string(), node.zone.to_string(), node.state.as_str().to_owned(), samples]
     };
     for group in map.groups() {
-        for replica in replication::live_members(group) {
+        let learner = group.learner().map(|learner| learner.replica.clone());
+        for replica in replication::live_members(group).into_iter().chain(learner) {
             let Some(node) = map.node(&replica.node) else { continue };
             let samples = samples(map, group, &replica, node, replication);
             rows.push(row(group.id().to_string(), &replica.node, node, samples));
@@ -83,7 +87,8 @@ fn as_table(snapshot: &Snapshot) -> String {
         node.roles.contains(Role::Ingester) && map.group_of(id).is_none() && !map.is_left_over(&node.replica(id))
     };
     for (id, node) in map.nodes().filter(|(id, node)| is_spare(id, node)) {
-        rows.push(row("-".to_owned(), id, node, "none: a spare".to_owned()));
+        let samples = if map.is_node_drained(id) { "none: drained, can be switched off" } else { "none: a spare" };
+        rows.push(row("-".to_owned(), id, node, samples.to_owned()));
     }
     let widths: Vec<usize> = (0..4).map(|column| rows.iter().map(|row| row[column].len()).max().unwrap_or(0)).collect();
     let mut text = String::new();
@@ -93,6 +98,9 @@ fn as_table(snapshot: &Snapshot) -> String {
     }
     for line in groups::lines(map, replication, clock::now()) {
         text.push_str(&format!("{line}\n"));
+    }
+    if !map.features().contains(Feature::MemberReplacement) {
+        text.push_str(NOT_ENABLED);
     }
     for reason in &replication.waiting {
         text.push_str(&format!("waiting: {reason}\n"));
@@ -114,9 +122,11 @@ pub(crate) fn samples(
     if map.is_drained(group.id()) {
         return "none: can be switched off".to_owned();
     }
-    let Some(place) = group.newest().position(replica) else {
+    let member = group.newest().members.iter().find(|member| member.replica == *replica);
+    let has_learner = group.learner().is_some_and(|learner| learner.leaving == *replica);
+    if has_learner || member.is_none() && !group.is_learner(replica) {
         return "leaves when the new member is filled".to_owned();
-    };
+    }
     if node.incarnation != replica.incarnation {
         return "lost: it came back with an empty directory".to_owned();
     }
@@ -126,7 +136,7 @@ pub(crate) fn samples(
         .find(|member| member.node == replica.node.as_str() && member.incarnation == replica.incarnation.0);
     match reported.and_then(|member| member.status.as_ref()) {
         Some(status) => progress(status),
-        None if group.newest().members[place].filled => "not reported".to_owned(),
+        None if member.is_some_and(|member| member.filled) => "not reported".to_owned(),
         None => "none yet".to_owned(),
     }
 }
@@ -140,51 +150,6 @@ fn progress(status: &MemberStatus) -> String {
         status.problem.clone()
     } else {
         format!("{} batches behind", status.behind)
-    }
-}
-
-impl ControlPlane {
-    /// Replaces an ingester with a spare of its zone, and prints the progress.
-    pub async fn drain_node(&self, node: &NodeId, safety: Safety) -> Result<(), Error> {
-        self.request_drain(node, safety).await?;
-        let mut last = String::new();
-        loop {
-            let snapshot = self.snapshot().await?;
-            let Some(group) = snapshot.map.group_of(node) else { break };
-            let newest = group.newest();
-            let unfilled = newest.members.iter().find(|member| !member.filled).map(|member| &member.replica);
-            let progress = match unfilled.and_then(|joining| Some((joining, snapshot.map.node(&joining.node)?))) {
-                Some((joining, node)) => {
-                    format!("{}: {}", joining.node, samples(&snapshot.map, group, joining, node, &snapshot.replication))
-                }
-                None => return Err(Error::MemberAgain { group: group.id(), node: node.clone() }),
-            };
-            if progress != last {
-                print(&progress)?;
-                last = progress;
-            }
-            tokio::time::sleep(PROGRESS_INTERVAL).await;
-        }
-        print(&format!("{node} holds nothing that is needed, and ends: the machine can be switched off"))
-    }
-
-    /// Asks for the replacement, unless it has begun already.
-    async fn request_drain(&self, leaving: &NodeId, safety: Safety) -> Result<(), Error> {
-        let (cluster, node) = (self.cluster.clone(), leaving.to_string());
-        let request = DrainRequest { cluster, node, force: safety == Safety::Force, ..DrainRequest::default() };
-        let drained = self.request(|mut client| {
-            let request = request.clone();
-            async move { client.drain(request).await }
-        });
-        match drained.await? {
-            Ok(reply) => print(&format!("group {}: {} takes the place of {leaving}", reply.group, reply.joining)),
-            // An earlier request can succeed although its response was lost.
-            Err(refused) => {
-                let map = self.snapshot().await?.map;
-                let is_leaving = |group: &Group| group.newest().members.iter().all(|m| m.replica.node != *leaving);
-                if map.group_of(leaving).is_some_and(is_leaving) { Ok(()) } else { Err(refused.into()) }
-            }
-        }
     }
 }
 
@@ -239,6 +204,8 @@ GROUP  INGESTER    ZONE  STATE  SAMPLES
 0      ingester-2  z2    up     complete
 0      ingester-1  z1    lost   leaves when the new member is filled
 -      ingester-4  z2    up     none: a spare
+no ingester is replaced until the feature member-replacement is enabled: when all nodes have run a version that has it \
+for --cluster.downgrade-window
 waiting: a reason
 ";
         assert_eq!(as_table(&snapshot), expected);

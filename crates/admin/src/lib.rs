@@ -4,6 +4,7 @@
 //! It refuses to remove a voter if most of the others do not answer. All other checks are made by the leader.
 
 mod control_plane;
+mod drain;
 mod groups;
 mod ingesters;
 mod recovery;
@@ -48,8 +49,12 @@ pub enum Error {
          stand still. Start them first, or give --force"
     )]
     NoMajority { remaining: usize, silent: String },
-    #[error("group {group}: {node} is a member again")]
-    MemberAgain { group: GroupId, node: NodeId },
+    #[error("{node} stays a member of group {group}: the drain was cancelled")]
+    StaysMember { group: GroupId, node: NodeId },
+    #[error("{0} is not drained, so there is nothing to cancel")]
+    NotDrained(NodeId),
+    #[error("the drain of an ingester cannot be cancelled until the feature `learners` is enabled")]
+    CannotCancel,
     #[error("group {0} is not emptied any more: the drain was cancelled")]
     Cancelled(GroupId),
     #[error("print to standard output")]

@@ -6,14 +6,14 @@ use model::{PartitionId, TimeRange, TimestampMs};
 
 use crate::codec::{DecodeError, Decoder, Encoder};
 use crate::map_codec::{
-    get_address, get_deletion, get_incarnation, get_node_id, get_node_state, get_program_version, get_replica,
-    get_roles, get_zone, more_than_one_group, put_deletion, put_replica,
+    get_address, get_deletion, get_incarnation, get_learner, get_node_id, get_node_state, get_program_version,
+    get_replica, get_roles, get_zone, more_than_one_group, put_deletion, put_learner, put_replica,
 };
 use crate::rule_groups::{get_commit, get_report, put_commit, put_report};
 use crate::stored_rules::{get_definition, get_name};
 use crate::{
-    Address, ClusterId, ClusterMap, Deletion, Feature, GenerationNumber, Group, GroupId, Hole, Incarnation, MapVersion,
-    NodeId, NodeState, ProgramVersion, Replica, Roles, RuleGroupCommit, RuleGroups, RulerReport, Zone,
+    Address, ClusterId, ClusterMap, Deletion, Feature, GenerationNumber, Group, GroupId, Hole, Incarnation, Learner,
+    MapVersion, NodeId, NodeState, ProgramVersion, Replica, Roles, RuleGroupCommit, RuleGroups, RulerReport, Zone,
 };
 
 /// A decision to replicate. It contains all random ids and times, so that applying it is deterministic.
@@ -140,6 +140,16 @@ pub enum Command {
     /// Past ownerships of a group that ended at this time or before are removed from the map: their samples are in
     /// blocks. A drained group that has no others left takes no part in queries any more.
     ForgetOwners { group: GroupId, before: TimestampMs },
+    /// Gives a group a learner in place of the one that it has, or none. Belongs to [`Feature::Learners`], as the next
+    /// one.
+    SetLearner {
+        group: GroupId,
+        /// The newest generation that the proposer knew.
+        seen: GenerationNumber,
+        learner: Option<Learner>,
+    },
+    /// An operator takes a node out of all groups. Or takes that back: then its learner is removed, if it has one.
+    DrainNode { node: NodeId, drains: bool },
 }
 
 /// Upper limit of an encoded command. Names, lists and addresses are limited.
@@ -178,6 +188,7 @@ impl Command {
             Command::MovePartitions { .. } | Command::DrainGroup { .. } | Command::ForgetOwners { .. } => {
                 Some(Feature::PartitionMoves)
             }
+            Command::SetLearner { .. } | Command::DrainNode { .. } => Some(Feature::Learners),
         }
     }
 
@@ -316,6 +327,17 @@ impl Command {
                 e.u32(group.0);
                 e.i64(before.0);
             }
+            Command::SetLearner { group, seen, learner } => {
+                e.u8(45);
+                e.u32(group.0);
+                e.u64(seen.0);
+                put_learner(&mut e, learner.as_ref());
+            }
+            Command::DrainNode { node, drains } => {
+                e.u8(46);
+                e.text(node.as_str());
+                e.bool(*drains);
+            }
         }
         e.finish()
     }
@@ -399,6 +421,12 @@ impl Command {
                 hole: TimeRange::new(TimestampMs(d.i64()?), TimestampMs(d.i64()?)),
             },
             21 => Command::RestoreMap(Box::new(ClusterMap::decode(d.rest())?)),
+            45 => Command::SetLearner {
+                group: GroupId(d.u32()?),
+                seen: GenerationNumber(d.u64()?),
+                learner: get_learner(&mut d)?,
+            },
+            46 => Command::DrainNode { node: get_node_id(&mut d)?, drains: d.bool("drains")? },
             found => return Err(DecodeError::Unknown { field: "command", found: u64::from(found) }),
         };
         d.finish()?;
@@ -495,6 +523,14 @@ impl fmt::Display for Command {
             Command::ForgetOwners { group, before } => {
                 write!(f, "what group {group} owned until {before} is in blocks")
             }
+            Command::SetLearner { group, seen, learner: Some(Learner { replica, leaving }) } => {
+                write!(f, "group {group} after generation {seen}: {replica} is the learner for {leaving}")
+            }
+            Command::SetLearner { group, seen, learner: None } => {
+                write!(f, "group {group} after generation {seen}: no learner")
+            }
+            Command::DrainNode { node, drains: true } => write!(f, "{node} is drained"),
+            Command::DrainNode { node, drains: false } => write!(f, "{node} is not drained any more"),
         }
     }
 }

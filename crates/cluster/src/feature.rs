@@ -25,15 +25,18 @@ pub enum Feature {
     MemberReplacement = 3,
     /// Partitions move between groups, and groups can be emptied.
     PartitionMoves = 4,
+    /// A spare copies the samples of a group as a learner before it replaces a member. Drained nodes stay out of groups.
+    Learners = 6,
 }
 
 impl Feature {
-    pub const ALL: [Feature; 5] = [
+    pub const ALL: [Feature; 6] = [
         Feature::NodeVersions,
         Feature::Rules,
         Feature::Compaction,
         Feature::MemberReplacement,
         Feature::PartitionMoves,
+        Feature::Learners,
     ];
 
     /// The name in API responses and messages.
@@ -44,12 +47,13 @@ impl Feature {
             Feature::Compaction => "compaction",
             Feature::MemberReplacement => "member-replacement",
             Feature::PartitionMoves => "partition-moves",
+            Feature::Learners => "learners",
         }
     }
 
     /// The feature with this number. `None` if this program is older than the feature.
     pub fn from_number(number: u8) -> Option<Feature> {
-        Feature::ALL.get(usize::from(number)).copied()
+        Feature::ALL.into_iter().find(|feature| *feature as u8 == number)
     }
 }
 
@@ -68,7 +72,14 @@ pub struct Features(u64);
 
 impl Features {
     /// All features that this program can read.
-    pub const ALL: Features = Features(u64::MAX >> (64 - Feature::ALL.len()));
+    pub const ALL: Features = {
+        let (mut all, mut i) = (Features(0), 0);
+        while i < Feature::ALL.len() {
+            all = all.with(Feature::ALL[i]);
+            i += 1;
+        }
+        all
+    };
 
     pub const fn from_bits(bits: u64) -> Features {
         Features(bits)
@@ -150,13 +161,13 @@ mod tests {
 
     #[test]
     fn a_feature_is_known_by_its_number() {
-        for (number, feature) in (0..).zip(Feature::ALL) {
-            assert_eq!((feature as u8, Feature::from_number(number)), (number, Some(feature)));
+        assert!(Feature::ALL.is_sorted(), "the parts of the map are written in this order");
+        for feature in Feature::ALL {
+            assert_eq!(Feature::from_number(feature as u8), Some(feature));
             assert!(Features::ALL.contains(feature));
         }
-        let next = u8::try_from(Feature::ALL.len()).unwrap();
-        assert_eq!(Feature::from_number(next), None);
-        assert_eq!(Features::ALL.bits(), (1 << next) - 1);
+        assert_eq!(Feature::from_number(63), None);
+        assert_eq!(Features::ALL.bits().count_ones() as usize, Feature::ALL.len());
     }
 
     #[test]

@@ -5,6 +5,9 @@
 //! the unfilled one (assertion 3 of the replication protocol). So at most one member is unfilled, and always at the
 //! same place in the list.
 //!
+//! A group whose members are all filled may have a learner: a spare that copies the samples before it replaces a member.
+//! It is in no generation, so it counts in no quorum. Setting or removing it only raises the number of the generation.
+//!
 //! If a majority of the members is lost for good, an operator lets the group continue from one survivor. Then the
 //! oldest generation that counts has this member only.
 
@@ -43,6 +46,14 @@ pub struct Member {
     pub filled: bool,
 }
 
+/// A replica that copies the samples of a group, to take the place of a member afterwards.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Learner {
+    pub replica: Replica,
+    /// The member that it will replace.
+    pub leaving: Replica,
+}
+
 /// The numbered member list of a group.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Generation {
@@ -79,6 +90,9 @@ pub enum ChangeError {
         /// The member that must be filled or replaced first.
         unfilled: Replica,
     },
+    /// A group has a learner only while all members are filled.
+    #[error("{0} is not filled yet")]
+    Filling(Replica),
     /// The replica, or another one on the same node, is in a generation that still counts.
     #[error("{0} is in a generation that still counts")]
     AlreadyMember(Replica),
@@ -96,6 +110,8 @@ pub struct Group {
     id: GroupId,
     /// Oldest first, never empty. The first is the last one that was all filled.
     generations: Vec<Generation>,
+    /// Part of [`crate::Feature::Learners`].
+    learner: Option<Learner>,
 }
 
 impl Group {
@@ -107,12 +123,17 @@ impl Group {
     /// The members of a new group are filled, because it holds nothing yet.
     pub(crate) fn new(id: GroupId, members: impl IntoIterator<Item = Replica>) -> Group {
         let members = members.into_iter().map(|replica| Member { replica, filled: true }).collect();
-        Group { id, generations: vec![Generation { number: GenerationNumber::FIRST, members }] }
+        Group { id, generations: vec![Generation { number: GenerationNumber::FIRST, members }], learner: None }
     }
 
     /// Builds a decoded group without checks. The caller runs [`Group::check`].
     pub(crate) fn from_parts(id: GroupId, generations: Vec<Generation>) -> Group {
-        Group { id, generations }
+        Group { id, generations, learner: None }
+    }
+
+    /// Adds the learner to a decoded group.
+    pub(crate) fn restore_learner(&mut self, learner: Learner) {
+        self.learner = Some(learner);
     }
 
     pub fn id(&self) -> GroupId {
@@ -128,9 +149,48 @@ impl Group {
         self.generations.last().expect("a group always has a generation")
     }
 
-    /// Whether a replica of this node is in a generation that counts.
+    pub fn learner(&self) -> Option<&Learner> {
+        self.learner.as_ref()
+    }
+
+    pub fn is_learner(&self, replica: &Replica) -> bool {
+        self.learner.as_ref().is_some_and(|learner| learner.replica == *replica)
+    }
+
+    /// The replica that copies the samples: the learner, or the member that is not filled.
+    pub fn joining(&self) -> Option<&Replica> {
+        let unfilled = || self.newest().members.iter().find(|m| !m.filled).map(|m| &m.replica);
+        self.learner.as_ref().map(|learner| &learner.replica).or_else(unfilled)
+    }
+
+    /// Whether a replica of this node is in a generation that counts, or is the learner.
     pub fn involves(&self, node: &NodeId) -> bool {
-        self.generations.iter().flat_map(|g| &g.members).any(|m| m.replica.node == *node)
+        let members = self.generations.iter().flat_map(|g| &g.members).map(|m| &m.replica);
+        members.chain(self.learner.iter().map(|learner| &learner.replica)).any(|replica| replica.node == *node)
+    }
+
+    /// Checks that the group may get this learner, in place of the one that it has.
+    pub(crate) fn check_learner(&self, seen: GenerationNumber, learner: &Learner) -> Result<(), ChangeError> {
+        self.successor(seen, &learner.leaving, &learner.replica)?;
+        if let Some(unfilled) = self.newest().members.iter().find(|m| !m.filled) {
+            return Err(ChangeError::Filling(unfilled.replica.clone()));
+        }
+        if learner.replica.node == learner.leaving.node {
+            return Err(ChangeError::AlreadyMember(learner.replica.clone()));
+        }
+        Ok(())
+    }
+
+    /// Sets a learner that [`Group::check_learner`] has accepted, or removes it. Returns whether the group has changed.
+    /// The generation gets the next number, so that replicas adopt the entry and older proposals are refused.
+    pub(crate) fn set_learner(&mut self, learner: Option<Learner>) -> bool {
+        if self.learner == learner {
+            return false;
+        }
+        self.learner = learner;
+        self.renumber(1);
+        debug_assert_eq!(self.check(), Ok(()));
+        true
     }
 
     /// The generation after the newest, in which `joining` replaces `leaving`. `seen` is the newest generation that the
@@ -162,8 +222,9 @@ impl Group {
         Ok(Generation { number: GenerationNumber(newest.number.0 + 1), members })
     }
 
-    /// Starts a generation that [`Group::successor`] has returned.
+    /// Starts a generation that [`Group::successor`] has returned. The learner is a member of it, or a spare again.
     pub(crate) fn begin(&mut self, generation: Generation) {
+        self.learner = None;
         self.generations.push(generation);
         debug_assert_eq!(self.check(), Ok(()));
     }
@@ -196,7 +257,7 @@ impl Group {
         }
         let alone = Generation { number: GenerationNumber(newest.number.0 + 1), members: vec![known.clone()] };
         let next = Generation { number: GenerationNumber(newest.number.0 + 2), members };
-        Ok(Group { id: self.id, generations: vec![alone, next] })
+        Ok(Group { id: self.id, generations: vec![alone, next], learner: None })
     }
 
     /// Raises the numbers of all generations.
@@ -239,7 +300,7 @@ impl Group {
         debug_assert_eq!(self.check(), Ok(()));
     }
 
-    fn newest_as_seen(&self, seen: GenerationNumber) -> Result<&Generation, ChangeError> {
+    pub(crate) fn newest_as_seen(&self, seen: GenerationNumber) -> Result<&Generation, ChangeError> {
         let newest = self.newest();
         if newest.number == seen { Ok(newest) } else { Err(ChangeError::Stale { seen, newest: newest.number }) }
     }
@@ -252,6 +313,11 @@ impl Group {
         rule(first.number >= GenerationNumber::FIRST, "generations are numbered from 1")?;
         rule((1..=Group::MEMBERS_MAX).contains(&first.members.len()), "a group has one to three members")?;
         rule(first.all_filled(), "the oldest generation that counts is all filled")?;
+        if let Some(learner) = &self.learner {
+            rule(self.generations.len() == 1, "only a group that is all filled has a learner")?;
+            rule(first.position(&learner.leaving).is_some(), "a learner replaces a member")?;
+            rule(first.members.iter().all(|m| m.replica.node != learner.replica.node), "a learner is no member")?;
+        }
         for generation in &self.generations {
             let nodes: std::collections::BTreeSet<_> = generation.members.iter().map(|m| &m.replica.node).collect();
             rule(nodes.len() == generation.members.len(), "a node is a member of a generation once")?;

@@ -31,10 +31,12 @@ pub(crate) fn ingesters_up(map: &ClusterMap) -> impl Iterator<Item = (&NodeId, &
     map.nodes().filter(|(_, node)| node.state == NodeState::Up && node.roles.contains(Role::Ingester))
 }
 
-/// Ingesters that are up and in no group, by zone.
+/// Ingesters that are up, in no group and not drained, by zone.
 pub(crate) fn spares(map: &ClusterMap) -> BTreeMap<&Zone, Vec<Replica>> {
     let mut by_zone = BTreeMap::<&Zone, Vec<Replica>>::new();
-    let is_spare = |(id, node): &(&NodeId, &Node)| map.group_of(id).is_none() && !map.is_left_over(&node.replica(id));
+    let is_spare = |(id, node): &(&NodeId, &Node)| {
+        map.group_of(id).is_none() && !map.is_left_over(&node.replica(id)) && !map.is_node_drained(id)
+    };
     for (id, node) in ingesters_up(map).filter(is_spare) {
         by_zone.entry(&node.zone).or_default().push(node.replica(id));
     }

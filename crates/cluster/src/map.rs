@@ -111,6 +111,8 @@ pub struct ClusterMap {
     pub(crate) deletions: BTreeMap<u64, Deletion>,
     /// Of [`Feature::PartitionMoves`].
     pub(crate) drains: BTreeMap<GroupId, GroupDrain>,
+    /// Of [`Feature::Learners`]. By name, because a node that was replaced comes back with a new data directory.
+    pub(crate) drained_nodes: BTreeSet<NodeId>,
 }
 
 /// The group that holds the samples of a series at a timestamp. `None` until the partition has an owner. No other
@@ -194,6 +196,11 @@ impl ClusterMap {
         matches!(self.drains.get(&group), Some(GroupDrain::Drained { .. }))
     }
 
+    /// Whether an operator has drained the node. Then it is replaced if it is a member, and joins no group.
+    pub fn is_node_drained(&self, node: &NodeId) -> bool {
+        self.drained_nodes.contains(node)
+    }
+
     pub fn group(&self, id: GroupId) -> Option<&Group> {
         self.groups.get(usize::try_from(id.0).ok()?)
     }
@@ -234,7 +241,8 @@ impl ClusterMap {
         self.deletions.values()
     }
 
-    /// The group that has a replica of this node in a generation that still counts. `None` if that group is drained.
+    /// The group that has a replica of this node in a generation that still counts, or as its learner. `None` if that
+    /// group is drained.
     pub fn group_of(&self, node: &NodeId) -> Option<&Group> {
         self.groups_in_use().find(|g| g.involves(node))
     }
@@ -266,8 +274,9 @@ impl ClusterMap {
                 continue;
             }
             self.check_members(settings, group)?;
-            for member in group.generations().iter().flat_map(|g| &g.members) {
-                let at = *members.entry(&member.replica.node).or_insert(group.id());
+            let replicas = group.generations().iter().flat_map(|g| &g.members).map(|member| &member.replica);
+            for replica in replicas.chain(group.learner().map(|learner| &learner.replica)) {
+                let at = *members.entry(&replica.node).or_insert(group.id());
                 rule(at == group.id(), "a node is in one group")?;
             }
         }
@@ -287,7 +296,23 @@ impl ClusterMap {
         let is_owner = |group: GroupId| self.placement.iter().flatten().any(|owner| owner.group == group);
         let drained = self.groups.iter().map(Group::id).filter(|group| self.is_drained(*group));
         rule(!drained.into_iter().any(is_owner), "a drained group owns nothing")?;
+        self.check_learners()?;
         self.holes.check()
+    }
+
+    fn check_learners(&self) -> Result<(), &'static str> {
+        let mut learners = self.groups.iter().filter_map(Group::learner).peekable();
+        if !self.features.contains(Feature::Learners) && (learners.peek().is_some() || !self.drained_nodes.is_empty()) {
+            return Err("learners and drained nodes need their feature");
+        }
+        let is_ingester = |node: &Node| node.roles.contains(Role::Ingester) && node.state != NodeState::Left;
+        if !learners.all(|learner| self.nodes.get(&learner.replica.node).is_some_and(is_ingester)) {
+            return Err("a learner is an ingester that has not left");
+        }
+        if !self.drained_nodes.iter().all(|id| self.nodes.contains_key(id)) {
+            return Err("a drained node is a recorded node");
+        }
+        Ok(())
     }
 
     fn check_members(&self, settings: &FixedSettings, group: &Group) -> Result<(), &'static str> {

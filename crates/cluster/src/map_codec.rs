@@ -10,8 +10,8 @@ use crate::codec::{DecodeError, Decoder, Encoder};
 use crate::map::FixedSettings;
 use crate::{
     Address, ClusterId, ClusterMap, Deletion, Feature, Features, Generation, GenerationNumber, Group, GroupDrain,
-    GroupId, Holes, Incarnation, MapVersion, Member, Node, NodeId, NodeState, Ownership, ProgramVersion, Replica,
-    Roles, Zone,
+    GroupId, Holes, Incarnation, Learner, MapVersion, Member, Node, NodeId, NodeState, Ownership, ProgramVersion,
+    Replica, Roles, Zone,
 };
 
 /// Layout of a map without features. Released programs read it.
@@ -82,6 +82,11 @@ impl ClusterMap {
                     }
                 }
             }
+            Feature::Learners => {
+                self.groups.iter().for_each(|group| put_learner(e, group.learner()));
+                e.count(self.drained_nodes.len());
+                self.drained_nodes.iter().for_each(|id| e.text(id.as_str()));
+            }
         }
     }
 
@@ -101,6 +106,20 @@ impl ClusterMap {
             }
             Feature::MemberReplacement => {}
             Feature::PartitionMoves => self.drains = get_drains(d)?,
+            Feature::Learners => {
+                for group in &mut self.groups {
+                    if let Some(learner) = get_learner(d)? {
+                        group.restore_learner(learner);
+                    }
+                }
+                for _ in 0..d.count(3)? {
+                    let id = get_node_id(d)?;
+                    if self.drained_nodes.last().is_some_and(|last| *last >= id) {
+                        return Err(DecodeError::Rule { rule: "drained nodes are in ascending order" });
+                    }
+                    self.drained_nodes.insert(id);
+                }
+            }
         }
         Ok(())
     }
@@ -147,6 +166,8 @@ pub(crate) fn get_deletion(d: &mut Decoder<'_>) -> Result<Deletion, DecodeError>
 
 /// Layout of a group on its own.
 const GROUP_VERSION: u8 = 1;
+/// The same, followed by the learner. Used only if there is one.
+const GROUP_VERSION_WITH_LEARNER: u8 = 2;
 
 impl Group {
     /// Longest encoding: the maximum of generations, with three members and the longest names.
@@ -155,17 +176,24 @@ impl Group {
 
     /// Encodes the group for messages between members and writers. Equal groups have equal bytes.
     pub fn encode(&self) -> Vec<u8> {
-        let mut e = Encoder::new(GROUP_VERSION);
+        let mut e = Encoder::new(if self.learner().is_some() { GROUP_VERSION_WITH_LEARNER } else { GROUP_VERSION });
         e.u32(self.id().0);
         put_group(&mut e, self);
+        if self.learner().is_some() {
+            put_learner(&mut e, self.learner());
+        }
         e.finish()
     }
 
     /// Decodes what [`Group::encode`] wrote, and checks all invariants of a group.
     pub fn decode(bytes: &[u8]) -> Result<Group, DecodeError> {
-        let mut d = Decoder::new(bytes, "group", GROUP_VERSION)?;
+        let (layout, mut d) = Decoder::of_versions(bytes, "group", GROUP_VERSION_WITH_LEARNER)?;
         let id = d.u32()?;
-        let group = get_group(&mut d, usize::try_from(id).expect("usize has at least 32 bits here"))?;
+        let mut group = get_group(&mut d, usize::try_from(id).expect("usize has at least 32 bits here"))?;
+        if layout == GROUP_VERSION_WITH_LEARNER {
+            let missing = DecodeError::Rule { rule: "a group without a learner has the first layout" };
+            group.restore_learner(get_learner(&mut d)?.ok_or(missing)?);
+        }
         d.finish()?;
         group.check().map_err(|rule| DecodeError::Rule { rule })?;
         Ok(group)
@@ -261,6 +289,21 @@ fn get_group(d: &mut Decoder<'_>, number: usize) -> Result<Group, DecodeError> {
         Ok(Generation { number, members: members.collect::<Result<_, DecodeError>>()? })
     });
     Ok(Group::from_parts(GroupId(id), generations.collect::<Result<_, DecodeError>>()?))
+}
+
+pub(crate) fn put_learner(e: &mut Encoder, learner: Option<&Learner>) {
+    e.bool(learner.is_some());
+    if let Some(Learner { replica, leaving }) = learner {
+        put_replica(e, replica);
+        put_replica(e, leaving);
+    }
+}
+
+pub(crate) fn get_learner(d: &mut Decoder<'_>) -> Result<Option<Learner>, DecodeError> {
+    if !d.bool("learner")? {
+        return Ok(None);
+    }
+    Ok(Some(Learner { replica: get_replica(d)?, leaving: get_replica(d)? }))
 }
 
 fn get_owners(d: &mut Decoder<'_>) -> Result<Vec<Ownership>, DecodeError> {

@@ -5,6 +5,7 @@
 //! in [`crate::Leases`].
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::time::Duration;
 
 use crate::{ClusterMap, Command, Feature, Features, Incarnation, NodeId, NodeState, Program, Replica};
@@ -91,6 +92,22 @@ impl PendingFeature {
     pub fn command(&self, map: &ClusterMap) -> Option<Command> {
         let is_due = self.missing.is_empty() && self.downgrade_left.is_zero() && map.cluster().is_some();
         is_due.then(|| Command::EnableFeature { feature: self.feature, seen: map.version() })
+    }
+}
+
+/// Limit of names in a message.
+const NAMES_MAX: usize = 8;
+
+impl fmt::Display for PendingFeature {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "the feature {} ", self.feature)?;
+        if self.missing.is_empty() {
+            let minutes = self.downgrade_left.as_secs().div_ceil(60);
+            return write!(f, "is enabled within {minutes} min, when --cluster.downgrade-window has passed");
+        }
+        let names: Vec<&str> = self.missing.iter().take(NAMES_MAX).map(NodeId::as_str).collect();
+        let more = if self.missing.len() > NAMES_MAX { " and more" } else { "" };
+        write!(f, "waits for nodes that are silent or run an older version: {}{more}", names.join(", "))
     }
 }
 

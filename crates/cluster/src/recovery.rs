@@ -107,10 +107,12 @@ fn next_member(map: &ClusterMap, group: &Group, survivor: &Replica) -> Result<(R
     let spares = spares(map);
     let joining = |leaving: &Replica| {
         let node = map.node(&leaving.node)?;
-        // An unfilled member that is up goes on, now with the survivor as its only source. A node with a new disk takes
-        // its own place.
+        // A learner or an unfilled member that is up goes on, now with the survivor as its only source. A node with a new
+        // disk takes its own place.
         let itself = (node.state == NodeState::Up).then(|| node.replica(&leaving.node));
-        itself.or_else(|| spares.get(&node.zone)?.first().cloned())
+        let learner = group.learner().filter(|learner| learner.leaving == *leaving && is_up(map, &learner.replica));
+        let learner = learner.map(|learner| learner.replica.clone());
+        learner.or(itself).or_else(|| spares.get(&node.zone)?.first().cloned())
     };
     let found = others.iter().find_map(|member| Some((member.replica.clone(), joining(&member.replica)?)));
     let zones = || others.iter().filter_map(|member| zone(&member.replica)).collect();

@@ -1,18 +1,24 @@
 //! Decides which member to replace, from the map and from how often nodes have joined groups lately.
 //!
 //! A member is replaced if its node is lost or has come back with another data directory, or if an operator drains it.
+//! The spare begins as a learner, so that the member acknowledges writes for as long as it can ([`crate::next_handover`]).
 //! No member is replaced automatically while a whole zone or more than a third of the ingesters is missing. Such a
 //! failure of a network or a data centre ends by itself, and copying all data would make it worse.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::growth::{ingesters_up, spares};
-use crate::{ClusterMap, Command, Group, GroupId, Node, NodeId, NodeState, Replica, Role, Zone};
+use crate::growth::spares;
+use crate::{
+    ClusterMap, Command, Feature, Group, GroupId, Learner, Node, NodeId, NodeState, PendingFeature, Replica, Role, Zone,
+};
 
 /// Why a member that has to be replaced is not.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Blocked {
+    /// The feature that replacements need is not enabled.
+    #[error("no ingester is replaced: {0}")]
+    NotEnabled(PendingFeature),
     /// All ingesters of a zone are missing.
     #[error("all ingesters of zone {0} are missing")]
     ZoneMissing(Zone),
@@ -57,6 +63,9 @@ pub enum Blocked {
         leaving: Replica,
         reason: crate::ChangeError,
     },
+    /// A group changes one member at a time.
+    #[error("group {group}: {leaving} waits until {} has replaced {}", .learner.replica, .learner.leaving)]
+    OtherLearner { group: GroupId, leaving: Replica, learner: Box<Learner> },
     /// The node to drain is in no group.
     #[error("{0} is a member of no group, so it can be switched off")]
     NoMember(NodeId),
@@ -70,7 +79,7 @@ pub enum Blocked {
 pub enum Drain {
     /// The group takes writes all the time.
     Safe,
-    /// The group may take no writes until the new member is filled.
+    /// Another member may be missing. The group may then take no writes while the new member is filled.
     Forced,
 }
 
@@ -85,7 +94,13 @@ pub struct Replacements {
 /// replaced, that of another group still can.
 pub fn next_replacement(map: &ClusterMap, may_join: &dyn Fn(&NodeId) -> bool) -> Replacements {
     let mut found = Replacements::default();
-    for (group, leaving) in map.groups_in_use().filter_map(|group| Some((group, member_to_replace(map, group)?))) {
+    for group in map.groups_in_use() {
+        // The members keep their logs for a learner, so one that is gone is removed even if there is no other spare.
+        if group.learner().is_some_and(|learner| has_to_leave(map, &learner.replica)) {
+            found.next = Some(Command::SetLearner { group: group.id(), seen: group.newest().number, learner: None });
+            break;
+        }
+        let Some(leaving) = member_to_replace(map, group) else { continue };
         let replace = || replace(map, group, leaving, may_join, Drain::Safe);
         match check_missing(map).and_then(|()| replace()) {
             Ok(command) => {
@@ -99,8 +114,18 @@ pub fn next_replacement(map: &ClusterMap, may_join: &dyn Fn(&NodeId) -> bool) ->
     found
 }
 
-/// The replacement of a member that an operator names.
+/// The replacement of a member that an operator names. If it has begun already, the command changes nothing.
 pub fn drain(map: &ClusterMap, node: &NodeId, how: Drain) -> Result<Command, Blocked> {
+    if let Some((group, learner)) = map.group_of(node).and_then(|group| Some((group, group.learner()?))) {
+        let (id, newest) = (group.id(), group.newest());
+        let other = newest.members.iter().find(|m| m.replica.node == *node && m.replica != learner.leaving);
+        if let Some(member) = other {
+            let (leaving, learner) = (member.replica.clone(), Box::new(learner.clone()));
+            return Err(Blocked::OtherLearner { group: id, leaving, learner });
+        }
+        let learner = (learner.replica.node != *node).then(|| learner.clone());
+        return Ok(Command::SetLearner { group: id, seen: newest.number, learner });
+    }
     let member = |group: &'_ Group| {
         let member = group.newest().members.iter().find(|member| member.replica.node == *node);
         member.map(|member| member.replica.clone())
@@ -118,15 +143,23 @@ pub fn members_to_replace(map: &ClusterMap) -> usize {
     map.groups_in_use().flat_map(|group| &group.newest().members).filter(|m| is_gone(map, &m.replica)).count()
 }
 
-/// The member to replace: its node is lost, or has another data directory.
+/// The member to replace next. An unfilled member has to go first, and a lost one goes before a drained one, even if
+/// that has a learner already.
 fn member_to_replace<'a>(map: &ClusterMap, group: &'a Group) -> Option<&'a Replica> {
-    let members = || group.newest().members.iter();
-    // An unfilled member has to be replaced first.
-    let unfilled = members().filter(|member| !member.filled).map(|member| &member.replica).find(|r| is_gone(map, r));
-    unfilled.or_else(|| members().map(|member| &member.replica).find(|replica| is_gone(map, replica)))
+    let learner = group.learner();
+    let members = || group.newest().members.iter().filter(|m| learner.is_none_or(|l| l.leaving != m.replica));
+    let unfilled = members().find(|m| !m.filled && has_to_leave(map, &m.replica));
+    let lost = || members().find(|m| is_gone(map, &m.replica));
+    let drained = || members().find(|m| learner.is_none() && map.is_node_drained(&m.replica.node));
+    unfilled.or_else(lost).or_else(drained).map(|member| &member.replica)
 }
 
-fn is_gone(map: &ClusterMap, replica: &Replica) -> bool {
+fn has_to_leave(map: &ClusterMap, replica: &Replica) -> bool {
+    is_gone(map, replica) || map.is_node_drained(&replica.node)
+}
+
+/// Whether the node is lost, or has another data directory.
+pub(crate) fn is_gone(map: &ClusterMap, replica: &Replica) -> bool {
     let node = map.node(&replica.node);
     node.is_none_or(|node| node.state == NodeState::Lost || node.incarnation != replica.incarnation)
 }
@@ -138,15 +171,18 @@ pub(crate) fn is_up(map: &ClusterMap, replica: &Replica) -> bool {
 }
 
 pub(crate) fn check_missing(map: &ClusterMap) -> Result<(), Blocked> {
-    // A lost node that has been replaced, or was a spare, is no loss any more.
+    let is_member = |id: &NodeId| {
+        map.group_of(id).is_some_and(|group| group.newest().members.iter().any(|m| m.replica.node == *id))
+    };
+    // A lost node whose place another one has, or that was a spare, is no loss any more. Nor is a drained one.
     let counts = |id: &NodeId, node: &Node| match node.state {
         NodeState::Left => false,
-        NodeState::Lost => map.group_of(id).is_some(),
-        NodeState::Up | NodeState::Down => true,
+        NodeState::Lost => is_member(id),
+        NodeState::Up | NodeState::Down => !map.is_node_drained(id) || is_member(id),
     };
     let ingester = |(id, node): &(&NodeId, &Node)| node.roles.contains(Role::Ingester) && counts(id, node);
     let ingesters: Vec<&Node> = map.nodes().filter(ingester).map(|(_, node)| node).collect();
-    let (all, up) = (ingesters.len(), ingesters_up(map).count());
+    let (all, up) = (ingesters.len(), ingesters.iter().filter(|node| node.state == NodeState::Up).count());
     let is_missing = |zone: &Zone| ingesters.iter().all(|node| node.zone != *zone || node.state != NodeState::Up);
     if let Some(node) = ingesters.iter().find(|node| is_missing(&node.zone)) {
         return Err(Blocked::ZoneMissing(node.zone.clone()));
@@ -167,13 +203,21 @@ fn replace(
     let node = map.node(&leaving.node).expect("a member is a recorded node");
     // A node with a new data directory takes its own place. Its data is lost, but no other node has to be found.
     let itself = node.replica(&leaving.node);
-    let follows = node.state == NodeState::Up && itself != *leaving && may_join(&itself.node);
+    let is_wiped = itself != *leaving;
+    let follows =
+        is_wiped && node.state == NodeState::Up && may_join(&itself.node) && !map.is_node_drained(&itself.node);
     let spare = || spares(map).get(&node.zone)?.iter().find(|spare| may_join(&spare.node)).cloned();
     let joining = if follows { Some(itself) } else { spare() };
     let no_spare = || Blocked::NoSpare { group: id, zone: node.zone.clone(), leaving: leaving.clone() };
     let joining = joining.ok_or_else(no_spare)?;
     let seen = group.newest().number;
+    // A learner is of use if the member that leaves may still acknowledge writes.
+    let may_acknowledge = !is_wiped && group.newest().all_filled();
     match group.successor(seen, leaving, &joining) {
+        Ok(_) if may_acknowledge && map.features().contains(Feature::Learners) => {
+            let learner = Some(Learner { replica: joining, leaving: leaving.clone() });
+            Ok(Command::SetLearner { group: id, seen, learner })
+        }
         Ok(_) => Ok(Command::ReplaceMember { group: id, seen, leaving: leaving.clone(), joining }),
         Err(reason) => Err(Blocked::Group { group: id, leaving: leaving.clone(), reason }),
     }

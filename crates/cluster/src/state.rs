@@ -3,6 +3,7 @@
 //! An illegal command is refused with a reason and changes nothing. The proposer finds the reason in the outcome.
 //! Limits are constants here and not configurable, because every replica must refuse the same commands.
 
+mod learners;
 mod moves;
 
 use model::{PartitionId, TimeRange, TimestampMs};
@@ -69,6 +70,10 @@ pub enum Event {
     Drains(GroupId, bool),
     /// Past owners were removed from the map.
     OwnersForgotten(GroupId),
+    /// A group has another learner, or none.
+    LearnerSet(GroupId),
+    /// A node is drained from now on, or not any more.
+    NodeDrained(NodeId, bool),
 }
 
 /// Why a command is illegal.
@@ -127,6 +132,12 @@ pub enum Refusal {
     OnlyGroup(GroupId),
     #[error("group {0} is emptied")]
     Drained(GroupId),
+    /// The learner has become a member in place of the node.
+    #[error(
+        "another ingester has taken the place of {node} in group {group} already: wait until {node} has ended, then \
+         cancel again to make it a spare"
+    )]
+    HandedOver { node: NodeId, group: GroupId },
     /// The deletion is invalid.
     #[error("{0}")]
     Deletion(&'static str),
@@ -296,6 +307,9 @@ impl State {
             Command::MovePartitions { since, owners } => self.move_partitions(*since, owners),
             Command::DrainGroup { group, drains } => self.drain_group(*group, *drains),
             Command::ForgetOwners { group, before } => self.forget_owners(*group, *before),
+            Command::SetLearner { group, seen, learner } => self.set_learner(*group, *seen, learner.as_ref()),
+            Command::DrainNode { node, drains: true } => self.drain_node(node),
+            Command::DrainNode { node, drains: false } => self.cancel_node_drain(node),
         }
     }
 
@@ -369,6 +383,7 @@ impl State {
             let longest = longest.clone();
             self.map.nodes.remove(&longest);
             self.map.versions.remove(&longest);
+            self.map.drained_nodes.remove(&longest);
         }
         self.map.nodes.insert(id.clone(), record);
         Ok(Some(Event::Joined(id.clone())))

@@ -18,7 +18,7 @@ use raft::{ChangeVotersError, Node, Peer, ProposeError, VoterId};
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status};
 
-use crate::leader::{DecisionError, Leader};
+use crate::leader::{DecisionError, Leader, joining_replica};
 
 /// Limit of concurrent requests. More are refused, and their senders try again.
 const REQUESTS_MAX: usize = 512;
@@ -233,10 +233,16 @@ impl ControlPlane for Control {
                 .map_err(|why| status(&why));
         }
         let node = NodeId::new(&request.node).ok_or_else(|| Status::invalid_argument("this is no name of a node"))?;
+        if request.cancel {
+            self.leader.cancel_drain(&node).await.map_err(|why| status(&why))?;
+            return Ok(Response::new(DrainReply::default()));
+        }
         let how = if request.force { Drain::Forced } else { Drain::Safe };
-        match self.leader.drain(&node, how).await.map_err(|why| status(&why))? {
-            Command::ReplaceMember { group, joining, .. } => {
-                Ok(Response::new(DrainReply { group: group.0, joining: joining.node.as_str().to_owned() }))
+        let command = self.leader.drain(&node, how).await.map_err(|why| status(&why))?;
+        let joining = joining_replica(&command).map(|joining| joining.node.to_string()).unwrap_or_default();
+        match command {
+            Command::ReplaceMember { group, .. } | Command::SetLearner { group, .. } => {
+                Ok(Response::new(DrainReply { group: group.0, joining }))
             }
             other => Err(Status::internal(format!("{other} drains nothing"))),
         }

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use cluster::{
     Address, Blocked, ClusterId, ClusterMap, Command, Drain, Feature, Features, HeartbeatOutcome, JoinRefusal, Joining,
-    LeaseTimes, Leases, NodeId, NodeState, NotRecovered, Outcome, PendingFeature, Program, Programs, Recovery, Refusal,
-    Replica, RuleGroupId, next_growth_among,
+    Learner, LeaseTimes, Leases, NodeId, NodeState, NotRecovered, Outcome, PendingFeature, Program, Programs, Recovery,
+    Refusal, Replica, RuleGroupId, next_growth_among,
 };
 use membership::wire::Sender;
 use model::{DurationMs, TimeRange, TimestampMs};
@@ -240,7 +240,7 @@ impl Leader {
             self.propose(command).await?;
         }
         self.move_partitions().await?;
-        self.replace_lost_member().await?;
+        self.continue_replacements().await?;
         self.enable_feature().await
     }
 
@@ -306,12 +306,10 @@ impl Leader {
         }
     }
 
-    /// Replaces the next member that is lost, if that is possible now.
-    async fn replace_lost_member(&self) -> Result<(), DecisionError> {
-        let (map, now) = (self.map(), self.now());
-        let next = self.with_settled_reports(|reports| reports.next_replacement(&map, now));
-        // Until the feature is enabled, the map says which nodes it waits for.
-        match next.flatten().filter(|_| map.features().contains(Feature::MemberReplacement)) {
+    /// Takes the next step to replace a member that is lost or drained, if that is possible now.
+    async fn continue_replacements(&self) -> Result<(), DecisionError> {
+        let (map, pending, now) = (self.map(), self.pending(), self.now());
+        match self.with_settled_reports(|reports| reports.next_replacement(&map, &pending, now)).flatten() {
             Some(command) => self.replace_member(command).await.map(drop),
             None => Ok(()),
         }
@@ -325,14 +323,29 @@ impl Leader {
         state.map(|state| decide(&mut state.replication))
     }
 
-    /// Replaces the member that an operator names. Returns the command.
+    /// Replaces the member that an operator names, and keeps its node out of all groups. Returns the first command.
     pub(crate) async fn drain(&self, node: &NodeId, how: Drain) -> Result<Command, DecisionError> {
         self.confirm().await?;
         let map = self.map();
         if !map.features().contains(Feature::MemberReplacement) {
             return Err(Refusal::NotEnabled(Feature::MemberReplacement).into());
         }
-        self.replace_member(cluster::drain(&map, node, how)?).await
+        let command = self.replace_member(cluster::drain(&map, node, how)?).await?;
+        // In this order, because the leader begins to replace a drained member by itself. If it fails in between, the
+        // operator's request is repeated.
+        if map.features().contains(Feature::Learners) {
+            self.propose(Command::DrainNode { node: node.clone(), drains: true }).await?;
+        }
+        Ok(command)
+    }
+
+    /// Lets a drained member stay, or a drained node that has left its group be a spare.
+    pub(crate) async fn cancel_drain(&self, node: &NodeId) -> Result<(), DecisionError> {
+        self.confirm().await?;
+        if !self.map().features().contains(Feature::Learners) {
+            return Err(Refusal::NotEnabled(Feature::Learners).into());
+        }
+        self.propose(Command::DrainNode { node: node.clone(), drains: false }).await.map(drop)
     }
 
     /// Lets a group continue from the member that an operator names. Returns the command.
@@ -360,10 +373,12 @@ impl Leader {
     }
 
     async fn replace_member(&self, command: Command) -> Result<Command, DecisionError> {
+        let before = self.map();
         self.propose(command.clone()).await?;
-        if let (Command::ReplaceMember { joining, .. } | Command::RecoverGroup { joining, .. }, Some(state)) =
-            (&command, self.state.lock().as_mut())
-        {
+        // A learner that becomes a member copies nothing again.
+        let copies =
+            joining_replica(&command).filter(|joining| !before.groups().iter().any(|group| group.is_learner(joining)));
+        if let (Some(joining), Some(state)) = (copies, self.state.lock().as_mut()) {
             state.replication.on_replaced(joining, self.now());
         }
         Ok(command)
@@ -540,6 +555,15 @@ impl Leader {
             }
             _ => Err(DecisionError::Retry("this ruler has just become the leader".into())),
         }
+    }
+}
+
+/// The replica that a command brings into a group.
+pub(crate) fn joining_replica(command: &Command) -> Option<&Replica> {
+    match command {
+        Command::ReplaceMember { joining, .. } | Command::RecoverGroup { joining, .. } => Some(joining),
+        Command::SetLearner { learner: Some(Learner { replica, .. }), .. } => Some(replica),
+        _ => None,
     }
 }
 

@@ -59,7 +59,7 @@ impl Collector for ControlPlaneNode {
         gauge("narthex_cluster_partitions_moving", "Moves of partitions whose old samples are not in blocks", moving)?;
         let lost = members_to_replace(&map) as u64;
         gauge("narthex_cluster_members_lost", "Members of groups that have to be replaced", lost)?;
-        let is_filling = |group: &&cluster::Group| !group.newest().all_filled();
+        let is_filling = |group: &&cluster::Group| group.joining().is_some();
         let filling = map.groups_in_use().filter(is_filling).count() as u64;
         gauge("narthex_cluster_members_filling", "New members of groups that copy samples", filling)?;
         gauge("narthex_cluster_replication_factor", "Members of a group", u64::from(map.replication_factor()))?;

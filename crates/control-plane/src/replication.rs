@@ -4,7 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use cluster::{Blocked, ClusterMap, Command, Incarnation, NodeId, RecentJoins, Replica, next_replacement};
+use cluster::{
+    Blocked, ClusterMap, Command, Feature, Group, Incarnation, NodeId, PendingFeature, RecentJoins, Replacements,
+    Replica, members_to_replace, next_handover, next_replacement,
+};
 use model::{TimeRange, TimestampMs};
 use proto::v1;
 
@@ -38,15 +41,37 @@ impl ReplicationReports {
         reported.is_some_and(|((incarnation, status), node)| *incarnation == node.incarnation && !status.stays_spare)
     }
 
-    /// The next replacement of a lost member. Records why others wait, and logs new reasons.
-    pub(crate) fn next_replacement(&mut self, map: &ClusterMap, now: Duration) -> Option<Command> {
+    /// The next step of a replacement. Records why others wait, and logs new reasons. `pending` are the features that
+    /// are not enabled.
+    pub(crate) fn next_replacement(
+        &mut self,
+        map: &ClusterMap,
+        pending: &[PendingFeature],
+        now: Duration,
+    ) -> Option<Command> {
         self.ingesters.retain(|id, _| map.node(id).is_some());
-        let found = next_replacement(map, &|id| self.joins.may_join(id, now));
-        for reason in found.blocked.iter().filter(|reason| !self.blocked.contains(reason)) {
-            tracing::warn!(%reason, "a lost ingester is not replaced yet");
+        let found = self.replacements(map, pending, now);
+        let is_new = |reason: &&Blocked| !self.blocked.iter().any(|known| known.to_string() == reason.to_string());
+        for reason in found.blocked.iter().filter(is_new) {
+            tracing::warn!(%reason, "an ingester is not replaced yet");
         }
         self.blocked = found.blocked;
         found.next
+    }
+
+    fn replacements(&self, map: &ClusterMap, pending: &[PendingFeature], now: Duration) -> Replacements {
+        if !map.features().contains(Feature::MemberReplacement) {
+            let needed = |pending: &&PendingFeature| pending.feature == Feature::MemberReplacement;
+            let waits = pending.iter().filter(needed).filter(|_| members_to_replace(map) > 0);
+            return Replacements { next: None, blocked: waits.cloned().map(Blocked::NotEnabled).collect() };
+        }
+        let has_caught_up = |learner: &Replica, member: &Replica| {
+            self.status_of(learner)
+                .is_some_and(|status| status.caught_up_with.iter().any(|n| n == member.node.as_str()))
+        };
+        let handover = next_handover(map, &has_caught_up);
+        let Replacements { next, blocked } = next_replacement(map, &|id| self.joins.may_join(id, now));
+        Replacements { next: handover.next.or(next), blocked: [handover.blocked, blocked].concat() }
     }
 
     /// Records why partitions do not move. Logs a new reason.
@@ -99,8 +124,8 @@ impl ReplicationReports {
         wanted: impl Fn(&v1::MemberStatus) -> bool,
         members_max: usize,
     ) -> Vec<v1::MemberReport> {
-        let in_groups: BTreeSet<&Replica> =
-            map.groups_in_use().flat_map(|group| &group.newest().members).map(|member| &member.replica).collect();
+        let members = map.groups_in_use().flat_map(|group| &group.newest().members).map(|member| &member.replica);
+        let in_groups: BTreeSet<&Replica> = members.chain(map.groups_in_use().filter_map(Group::joining)).collect();
         let reports = in_groups.into_iter().filter_map(|replica| {
             let (_, status) = self.ingesters.get(&replica.node).filter(|(of, _)| *of == replica.incarnation)?;
             let status = status.member.clone().filter(&wanted)?;
@@ -108,5 +133,45 @@ impl ReplicationReports {
             Some(v1::MemberReport { node, incarnation, status: Some(status) })
         });
         reports.take(members_max).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use cluster::{Address, ClusterId, GroupId, Role, Roles, State, Zone};
+
+    use super::*;
+
+    #[test]
+    fn a_lost_member_that_waits_for_the_feature_has_a_reason() {
+        let (mut state, node) = (State::default(), NodeId::new("a").unwrap());
+        let join = |incarnation| Command::Join {
+            node: node.clone(),
+            roles: Roles::one(Role::Ingester),
+            zone: Zone::new("z").unwrap(),
+            address: Address::new("a:1").unwrap(),
+            incarnation: Incarnation(incarnation),
+        };
+        let (cluster, members) = (ClusterId(1), vec![Replica { node: node.clone(), incarnation: Incarnation(1) }]);
+        let create =
+            Command::CreateCluster { cluster, partition_count: 4, replication_factor: 1, bootstrap_ingesters: 1 };
+        for (index, command) in (1..).zip([create, join(1), Command::CreateGroup { group: GroupId(0), members }]) {
+            state.apply(index, &command);
+        }
+        let waiting = |state: &State, missing: &[&str]| {
+            let missing = missing.iter().map(|name| NodeId::new(name).unwrap()).collect();
+            let downgrade_left = Duration::from_secs(90);
+            let pending = [PendingFeature { feature: Feature::MemberReplacement, missing, downgrade_left }];
+            let mut reports = ReplicationReports::default();
+            assert_eq!(reports.next_replacement(state.map(), &pending, Duration::ZERO), None);
+            reports.all(state.map()).waiting.concat()
+        };
+        assert_eq!(waiting(&state, &["x"]), "");
+        state.apply(4, &join(2));
+        let feature = "no ingester is replaced: the feature member-replacement";
+        let nodes = "waits for nodes that are silent or run an older version: x, y";
+        assert_eq!(waiting(&state, &["x", "y"]), format!("{feature} {nodes}"));
+        let window = "is enabled within 2 min, when --cluster.downgrade-window has passed";
+        assert_eq!(waiting(&state, &[]), format!("{feature} {window}"));
     }
 }

@@ -51,19 +51,19 @@ pub fn add_replication(page: &mut Value, map: &ClusterMap, report: Option<&proto
 
 /// The member of a group that is being filled, with its progress as far as the leader knows it.
 fn replacement(group: &Group, report: Option<&proto::v1::Replication>) -> Option<Value> {
-    let newest = group.newest();
-    let place = newest.members.iter().position(|member| !member.filled)?;
-    let joining = &newest.members[place].replica;
+    let joining = group.joining()?;
     // The oldest generation that counts is all filled. The others differ at the same place. If the group continues from
     // one survivor, that generation has only this member, and the lost ones are not known any more.
-    let leaving = group.generations()[0].members.get(place).filter(|_| group.survivor().is_none());
+    let place = group.newest().position(joining).filter(|_| group.survivor().is_none());
+    let left = place.map(|place| &group.generations()[0].members[place].replica);
+    let leaving = group.learner().map(|learner| &learner.leaving).or(left);
     let known = report.into_iter().flat_map(|report| &report.members);
     let mut known = known.filter(|one| one.node == joining.node.as_str() && one.incarnation == joining.incarnation.0);
     let status = known.find_map(|one| one.status.clone()).unwrap_or_default();
     Some(json!({
         "group": group.id().0,
         "joining": joining.node.as_str(),
-        "leaving": leaving.map(|member| member.replica.node.as_str()),
+        "leaving": leaving.map(|member| member.node.as_str()),
         "copiesFrom": status.copies_from,
         "copiedPercent": status.copied_percent,
         "problem": status.problem,
@@ -100,6 +100,7 @@ pub fn map_as_json(map: &ClusterMap, age: Option<Duration>, upgrade: Option<&pro
             "address": node.address.as_str(),
             "incarnation": node.incarnation.to_string(),
             "state": node.state.as_str(),
+            "drained": map.is_node_drained(id),
             "changed": node.changed.0,
             "version": map.version_of(id).map(ProgramVersion::as_str),
         })

@@ -139,6 +139,15 @@ impl Closer {
         }
     }
 
+    /// The members that have sealed the range, and the positions up to which this replica has to pull from them. Empty
+    /// unless the closer waits for pulls.
+    pub fn awaited(&self) -> &[(ReplicaId, Position)] {
+        match &self.phase {
+            Phase::Pulling { positions, .. } => positions,
+            _ => &[],
+        }
+    }
+
     /// A request has failed for certain. The range starts again at once, not after the timeout. `Creating` continues,
     /// because its failure is never certain.
     pub fn failed(&mut self) {

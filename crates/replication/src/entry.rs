@@ -44,6 +44,11 @@ pub fn is_live(group: &Group, replica: &ReplicaId) -> bool {
     group.generations().iter().any(|g| g.position(replica).is_some())
 }
 
+/// Whether the replica is a live member or the learner. Only then it holds samples of the group.
+pub fn takes_part(group: &Group, replica: &ReplicaId) -> bool {
+    is_live(group, replica) || group.is_learner(replica)
+}
+
 /// The generation at which the current membership of `replica` began, as far as the entry reaches back. `None` if it is
 /// not a member of the newest generation.
 pub(crate) fn joined_at(group: &Group, replica: &ReplicaId) -> Option<GenerationNumber> {

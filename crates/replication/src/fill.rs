@@ -1,5 +1,8 @@
 //! Fills a new member (*Replace*). The member asks those of the earlier generations to adopt the new generation and to
 //! send a snapshot. Once it has merged a quorum of snapshots, it may acknowledge writes.
+//!
+//! Only the first snapshot has to be copied. Its covers say where to pull from in the logs of all members, and a pull
+//! brings the samples of further snapshots. A learner copies that first snapshot before it is a member.
 
 use std::collections::BTreeMap;
 
@@ -33,8 +36,31 @@ impl Filler {
         !state.filled && state.entry.newest().position(replica.id()).is_some()
     }
 
-    /// The members to ask for a snapshot: those that have not sent one at this generation.
+    /// Whether the replica is a learner that has not merged a snapshot yet.
+    pub fn is_empty_learner<P: Payload>(replica: &Replica<P>) -> bool {
+        let state = replica.appended_state();
+        state.entry.is_learner(replica.id()) && state.covers.is_empty()
+    }
+
+    /// Whether the replica can pull the samples of a member's snapshot, instead of copying them.
+    pub fn follows<P: Payload>(replica: &Replica<P>, peer: &ReplicaId) -> bool {
+        replica.durable().covers.contains_key(peer)
+    }
+
+    /// [`Rule::CopiedUnlessCovered`]: whether the replica has the samples of this snapshot already.
+    pub fn has_samples<P: Payload>(&self, replica: &Replica<P>, head: &SnapshotHead) -> bool {
+        let is_covered = replica.cover_of(&head.of) >= head.position;
+        Filler::follows(replica, &head.of) && self.rules.allows(Rule::CopiedUnlessCovered, is_covered)
+    }
+
+    /// The members to ask for a snapshot: those that have not sent one at this generation. The member that leaves is the
+    /// last one.
     pub fn peers_to_ask<P: Payload>(&mut self, replica: &Replica<P>) -> Vec<ReplicaId> {
+        if let Some(learner) = replica.durable().entry.learner().filter(|_| Filler::is_empty_learner(replica)) {
+            let mut peers = Puller::peers(replica);
+            peers.sort_by_key(|peer| *peer == learner.leaving);
+            return peers;
+        }
         if !Filler::is_due(replica) {
             return Vec::new();
         }
@@ -44,20 +70,24 @@ impl Filler {
         peers
     }
 
-    /// Whether the replica may pull from a member. While it is being filled, it pulls only from members whose snapshots
-    /// it has merged. A pull from another one would have to copy the same samples.
-    pub fn allows_pull<P: Payload>(&self, replica: &Replica<P>, peer: &ReplicaId) -> bool {
-        !Filler::is_due(replica) || self.replies.contains_key(peer)
+    /// Whether the replica may pull from a member. Until it has merged a snapshot, a pull would have to copy the same
+    /// samples.
+    pub fn allows_pull<P: Payload>(replica: &Replica<P>, peer: &ReplicaId) -> bool {
+        !Filler::is_empty_learner(replica) && (!Filler::is_due(replica) || Filler::follows(replica, peer))
     }
 
-    /// Merges the snapshot of a member if it was sent at exactly this generation. `at` is the time by this replica's
-    /// clock. Returns the position of the merge in the replica's log.
+    /// Merges the snapshot of a member if it was sent at exactly this generation, or is the first one of a learner. `at`
+    /// is the time by this replica's clock. Returns the position of the merge in the replica's log.
     pub fn on_snapshot<P: Payload>(
         &mut self,
         replica: &mut Replica<P>,
         head: SnapshotHead,
         at: TimestampMs,
     ) -> (Option<Position>, Effects<P>) {
+        if Filler::is_empty_learner(replica) {
+            let (position, effects) = replica.merge(head, at);
+            return (Some(position), effects);
+        }
         let newest = replica.durable().entry.newest().number;
         self.restart_at(newest);
         let moved_on = self.rules.allows(Rule::FilledByThoseMovedOn, head.flags.generation == newest);

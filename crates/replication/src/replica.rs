@@ -367,7 +367,7 @@ impl<P: Payload> Replica<P> {
         if self.is_own_group(entry) && is_newer(entry, &self.state.entry) {
             self.append(Record::Adopted(entry.clone()), effects);
             let entry = &self.state.entry;
-            self.covered_by.retain(|by, _| crate::entry::is_live(entry, by));
+            self.covered_by.retain(|by, _| crate::entry::takes_part(entry, by));
         }
     }
 

@@ -22,6 +22,8 @@ pub enum Rule {
     FilledByAMajority,
     /// Only members that have adopted the new generation fill a new member.
     FilledByThoseMovedOn,
+    /// A new member merges a snapshot without its samples only if it covers the log that the snapshot stands for.
+    CopiedUnlessCovered,
     /// A reply is judged by the flag that it carried, not by what is known later.
     FlagOfTheReply,
     /// A quorum reaches back to the first generation that is all filled.
@@ -72,7 +74,7 @@ pub enum Rule {
 }
 
 impl Rule {
-    pub const ALL: [Rule; 30] = [
+    pub const ALL: [Rule; 31] = [
         Rule::ReadsAskAQuorum,
         Rule::VouchedWhenHeld,
         Rule::AcksOfOneGeneration,
@@ -81,6 +83,7 @@ impl Rule {
         Rule::UnfilledDoNotAck,
         Rule::FilledByAMajority,
         Rule::FilledByThoseMovedOn,
+        Rule::CopiedUnlessCovered,
         Rule::FlagOfTheReply,
         Rule::GenerationsBefore,
         Rule::SealedBeforeCut,

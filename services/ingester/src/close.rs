@@ -13,8 +13,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bucket::{Blocks, Created, Manifest as Stored, ManifestBlock};
-use cluster::{ClusterId, GenerationNumber, GroupId, Incarnation, NodeId, Replica as ReplicaId};
-use model::{TenantId, TimeRange, TimestampMs};
+use cluster::{ClusterId, GenerationNumber, GroupId, Incarnation, Member, NodeId, Replica as ReplicaId};
+use model::{DurationMs, TenantId, TimeRange, TimestampMs};
 use replication::closer::{self, Ask};
 use replication::manifest::{BlockName, Manifest};
 use replication::range::end_of;
@@ -33,6 +33,10 @@ use crate::{Closed, Ingester};
 
 /// Timeout for a seal on another member.
 const SEAL_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long a member waits for each running member before it, while those close no range. After a pause or with a smaller
+/// window it is the turn of all members at once, and each would cut and upload every range.
+const OVERDUE_DELAY: DurationMs = DurationMs::mins(2);
 
 type Step = closer::Step<Arc<batch::Batch>>;
 
@@ -104,6 +108,8 @@ struct Closing {
     cut: BTreeMap<BlockName, ManifestBlock>,
     /// Number of ranges closed in this run.
     closed: usize,
+    /// Since when a range is due, and no other member has closed one.
+    unclosed_since: Option<TimestampMs>,
 }
 
 impl Closer {
@@ -118,7 +124,7 @@ impl Closer {
     ) -> Closer {
         let identity = closer::Identity { cluster, window: (ingester.window)() };
         let core = closer::Closer::new(identity, Rules::ALL);
-        let state = Mutex::new(Closing { core, cut: BTreeMap::new(), closed: 0 });
+        let state = Mutex::new(Closing { core, cut: BTreeMap::new(), closed: 0, unclosed_since: None });
         Closer { ingester, members, blocks, scratch, cluster, record_loss, closed: Arc::default(), state }
     }
 
@@ -131,8 +137,8 @@ impl Closer {
         (self.ingester.clock)()
     }
 
-    /// Closes the ranges that are due, oldest first, as far as possible without waiting for other members. Frees ranges
-    /// that were closed long enough ago. Returns the number of closed ranges. Must be called repeatedly, also after an
+    /// Closes the ranges that are due, oldest first, as far as the other members answer. Frees ranges that
+    /// were closed long enough ago. Returns the number of closed ranges. Must be called repeatedly, also after an
     /// error.
     pub async fn run(&self) -> Result<usize, CloseError> {
         let mut closing = self.state.lock().await;
@@ -190,10 +196,30 @@ impl Closer {
                 }
             }
             // Without progress, the core waits for pulls, for members that did not answer, or for its turn.
-            if attempt == before && closing.closed == closed {
+            if attempt == before && closing.closed == closed && !self.pull_sealed(&closing.core).await {
                 return Ok(());
             }
         }
+    }
+
+    /// Pulls what the members that have sealed the range hold. Returns whether the core waited for that, and can go on.
+    async fn pull_sealed(&self, core: &closer::Closer) -> bool {
+        for (peer, position) in core.awaited().iter().filter(|(peer, _)| peer != self.ingester.replica()) {
+            if !self.ingester.pull_until(peer, *position).await {
+                return false;
+            }
+        }
+        !core.awaited().is_empty()
+    }
+
+    /// Whether this member leaves a range that is due to the members before it. See [`OVERDUE_DELAY`].
+    fn leaves_to_others(&self, closing: &mut Closing) -> bool {
+        let (entry, peers, now) = (self.ingester.entry(), self.ingester.peers(), self.now());
+        let before = entry.newest().members.iter().take_while(|member| member.replica != *self.ingester.replica());
+        let runs =
+            |member: &&Member| member.filled && peers.get(&member.replica).is_some_and(|p| p.was_pulled_lately(now));
+        let since = *closing.unclosed_since.get_or_insert(now);
+        (since..before.filter(runs).fold(since, |until, _| until + OVERDUE_DELAY)).contains(&now)
     }
 
     /// Performs a step and passes the result to the core. Returns the next steps and the number of their attempt.
@@ -204,6 +230,10 @@ impl Closer {
                 let existing = self.read_manifest(start).await?;
                 if let Some(manifest) = &existing {
                     self.record_holes(manifest).await?;
+                    closing.unclosed_since = None;
+                } else if self.leaves_to_others(closing) {
+                    closing.core.failed();
+                    return Ok((Vec::new(), attempt));
                 }
                 let now = self.now();
                 self.step(|replica| closing.core.manifest_read(replica, attempt, existing, now)).await
@@ -241,7 +271,10 @@ impl Closer {
                 let stored = to_stored(&manifest, &closing.cut);
                 let created = match self.blocks.bucket().create_manifest(&stored).await? {
                     Created::Ours => manifest,
-                    Created::Theirs(theirs) => from_stored(&theirs)?,
+                    Created::Theirs(theirs) => {
+                        closing.unclosed_since = None;
+                        from_stored(&theirs)?
+                    }
                 };
                 self.record_holes(&created).await?;
                 let now = self.now();

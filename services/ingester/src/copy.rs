@@ -14,6 +14,7 @@ use futures::StreamExt;
 use futures::stream::{BoxStream, Fuse};
 use model::{Metadata, PartitionId, SampleValue, SeriesId, TenantId, TimeRange, TimestampMs, join};
 use replication::Entry;
+use replication::fill::Filler;
 use replication::range::range_of;
 use replication::replica::{ReadReply, SnapshotHead};
 use role_api::Member;
@@ -57,6 +58,24 @@ impl Ingester {
         let copied = self.copy_all(member, peer).await;
         *self.pulls.copying.lock() = None;
         copied
+    }
+
+    /// Like [`Ingester::copy_from`], but pulls the samples if this replica follows the log of the peer already.
+    pub(crate) async fn pull_or_copy_from(
+        &self,
+        member: &dyn Member,
+        peer: &ReplicaId,
+    ) -> Result<Option<SnapshotHead>, PullError> {
+        if Filler::follows(&self.shared.lock().core, peer) {
+            let state = within(STATE_TIMEOUT, member.snapshot(self.state().entry)).await?;
+            let Some(head) = self.checked(peer, state.reply)? else { return Ok(None) };
+            self.pull_until(peer, head.position).await;
+            let group = self.shared.lock();
+            if group.filler.has_samples(&group.core, &head) {
+                return Ok(Some(head));
+            }
+        }
+        self.copy_from(member, peer).await
     }
 
     async fn copy_all(&self, member: &dyn Member, peer: &ReplicaId) -> Result<Option<SnapshotHead>, PullError> {

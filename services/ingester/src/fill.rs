@@ -1,4 +1,4 @@
-//! Fills this replica if it is a new member of its group (*Replace*).
+//! Fills this replica if it is a new member of its group, or its learner (*Replace*).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,6 +16,8 @@ use crate::pull::PullError;
 
 /// How often the replica checks whether it has to be filled.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The same for a learner. Once it is a member, writes need all others until it is filled.
+const LEARNER_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Reports to the control plane that this replica holds everything that was acknowledged before this generation.
 pub type ReportFilled = Arc<dyn Fn(GenerationNumber) -> Answer<()> + Send + Sync>;
@@ -32,7 +34,8 @@ impl Ingester {
         loop {
             let fill = async {
                 self.fill(&*members, &report, &mut last_error).await;
-                tokio::time::sleep(CHECK_INTERVAL).await;
+                let is_waiting = self.entry().is_learner(self.replica()) && !self.needs_snapshot();
+                tokio::time::sleep(if is_waiting { LEARNER_CHECK_INTERVAL } else { CHECK_INTERVAL }).await;
             };
             tokio::select! {
                 // Cancel-safe because a replica that is not filled starts again.
@@ -42,11 +45,10 @@ impl Ingester {
         }
     }
 
-    /// Copies from one peer after the other, until enough of them fill the replica. The second copy is short, because
-    /// the replica has most samples already.
+    /// Copies from one peer after the other, until enough of them fill the replica. Only the first copy is long.
     async fn fill(&self, members: &dyn Members, report: &ReportFilled, last_error: &mut Option<String>) {
         for peer in self.peers_to_copy() {
-            if !self.is_filling() {
+            if !self.needs_snapshot() {
                 break;
             }
             match self.fill_from(members, &peer).await {
@@ -60,7 +62,7 @@ impl Ingester {
                 }
             }
         }
-        self.pulls.set_fill_error(last_error.clone().filter(|_| self.is_filling()));
+        self.pulls.set_fill_error(last_error.clone().filter(|_| self.needs_snapshot()));
         let filled = Filler::report(&self.shared.lock().core);
         let Some(generation) = filled else { return };
         match report(generation).await {
@@ -75,6 +77,11 @@ impl Ingester {
         Filler::is_due(&self.shared.lock().core)
     }
 
+    fn needs_snapshot(&self) -> bool {
+        let group = self.shared.lock();
+        Filler::is_due(&group.core) || Filler::is_empty_learner(&group.core)
+    }
+
     fn peers_to_copy(&self) -> Vec<ReplicaId> {
         let mut group = self.shared.lock();
         let group = &mut *group;
@@ -83,7 +90,7 @@ impl Ingester {
 
     async fn fill_from(&self, members: &dyn Members, peer: &ReplicaId) -> Result<(), PullError> {
         let member = members.member(peer).ok_or(PullError::UnknownAddress)?;
-        let Some(head) = self.copy_from(&*member, peer).await? else { return Ok(()) };
+        let Some(head) = self.pull_or_copy_from(&*member, peer).await? else { return Ok(()) };
         let at = (self.clock)();
         self.change_filler(|filler, core| filler.on_snapshot(core, head, at).1).await?;
         // The merge is synced.

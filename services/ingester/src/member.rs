@@ -69,7 +69,12 @@ impl Member for Ingester {
         if let Err(failed) = self.check_end(after) {
             return futures::future::ready(Err(failed)).boxed();
         }
-        let reply = self.submit(Waiter::List, |core, token| core.list(token, &puller, &entry, after));
+        let mut last = 0;
+        let reply = self.submit(Waiter::List, |core, token| {
+            last = core.durable().data_position;
+            core.list(token, &puller, &entry, after)
+        });
+        self.pulls.on_listed(&puller, after, last, self.now());
         // The request shows how much of the log the peer has.
         self.shared.request_truncation();
         self.response(reply)

@@ -11,7 +11,7 @@ use model::{ExemplarSeries, Matcher, Metadata, TenantId, TimeRange, TimestampMs}
 use parking_lot::Mutex;
 use replication::alone::Voucher;
 use replication::replica::{ListReply, NotNow, PushReply, SealReply};
-use replication::{Entry, Position, is_live};
+use replication::{Entry, Position, takes_part};
 use role_api::{
     Answer, Cardinality, FetchReply, FetchRequest, LabelReply, LabelRequest, Member, SelectReply, SnapshotReply,
     Unanswered,
@@ -29,9 +29,9 @@ pub(crate) struct MemberSlot {
     unrecorded_loss: Arc<Mutex<Option<TimeRange>>>,
 }
 
-/// The group of which this replica is a member, in any generation that counts.
+/// The group of which this replica is the learner, or a member in any generation that counts.
 pub(crate) fn entry_of(map: &ClusterMap, replica: &Replica) -> Option<Entry> {
-    map.groups().iter().find(|group| is_live(group, replica)).map(|group| Arc::new(group.clone()))
+    map.groups().iter().find(|group| takes_part(group, replica)).map(|group| Arc::new(group.clone()))
 }
 
 fn not_a_member<T: Send + 'static>() -> Answer<T> {

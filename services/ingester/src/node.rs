@@ -145,8 +145,9 @@ impl Node {
 
     /// Other lines for `/-/ready`.
     pub fn notes(&self) -> Vec<String> {
-        let Context { slot, bucket_status, time, .. } = &*self.context;
-        readiness::notes(slot).into_iter().chain(bucket_status.message()).chain(time.message()).collect()
+        let Context { config, slot, bucket_status, time, .. } = &*self.context;
+        let drained = readiness::drained(&config.map.borrow(), &config.replica);
+        readiness::notes(slot).into_iter().chain(drained).chain(bucket_status.message()).chain(time.message()).collect()
     }
 
     /// For heartbeats; `None` for a spare.
@@ -188,9 +189,9 @@ impl Context {
         self.config.stop.subscribe()
     }
 
-    /// Ends the node. Started again, it is a spare.
+    /// Ends the node. Started again, it is a spare, unless it was drained.
     fn on_replaced(&self) {
-        info!("another ingester has replaced this one, which ends; started again, it is a spare");
+        info!("its group does not need this ingester any more, which ends; started again, it is empty");
         self.is_replaced.store(true, Ordering::Release);
         self.config.stop.send_replace(true);
     }

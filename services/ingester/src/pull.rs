@@ -8,21 +8,32 @@ use std::time::Duration;
 
 use batch::Batch;
 use cluster::Replica as ReplicaId;
-use model::TimestampMs;
+use model::{DurationMs, TimestampMs};
 use parking_lot::Mutex;
-use replication::State;
+use replication::fill::Filler;
 use replication::puller::{Bodies, PullRequest, Puller, Step};
 use replication::range::range_of;
+use replication::{Position, State};
 use role_api::{Answer, FetchRequest, Member, Members, Unanswered};
 use storage::SelectError;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 use tracing::{debug, warn};
 
 use crate::Ingester;
 use crate::bodies::to_define;
 use crate::copy::CopyStatus;
 use crate::ingester::log_failed;
+
+/// A replica that has not pulled a peer's log for this long is behind.
+const PULL_AGE_MAX: DurationMs = DurationMs::secs(10);
+
+/// How often a pull is started while a task waits for it.
+const AWAITED_INTERVAL: Duration = Duration::from_millis(20);
+
+/// A task stops waiting for pulls if they have brought nothing for this long.
+const AWAITED_STALL_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy, Debug)]
 pub struct PullLimits {
@@ -48,7 +59,7 @@ impl Default for PullLimits {
     }
 }
 
-/// How far this replica is behind a peer.
+/// How far this replica is behind a peer, and the peer behind it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerStatus {
     /// Number of records in the peer's last list that are not durable here; `None` before the first list.
@@ -57,18 +68,49 @@ pub struct PeerStatus {
     pub pulled: Option<TimestampMs>,
     /// Why the last pull failed; `None` if it succeeded.
     pub failure: Option<String>,
+    /// The peer has durably stored what this replica's log held at this time.
+    pub stored_until: Option<TimestampMs>,
+}
+
+impl PeerStatus {
+    /// Whether pulls from the peer work.
+    pub fn was_pulled_lately(&self, now: TimestampMs) -> bool {
+        self.failure.is_none() && self.pulled.is_some_and(|at| now - at <= PULL_AGE_MAX)
+    }
+
+    /// Whether this replica holds the peer's log, but for the last seconds.
+    pub fn is_held(&self, now: TimestampMs) -> bool {
+        self.was_pulled_lately(now) && self.behind.is_none_or(|behind| behind == 0)
+    }
+
+    /// Whether the peer holds this replica's log, but for the last seconds. One that cannot write to its disk does not.
+    pub fn keeps_up(&self, now: TimestampMs) -> bool {
+        self.stored_until.is_some_and(|at| now - at <= PULL_AGE_MAX)
+    }
+}
+
+/// How a peer follows this replica's log.
+#[derive(Clone, Copy, Default)]
+struct Follower {
+    /// A data position that the peer did not cover yet, and when it was the last one.
+    target: Option<(Position, TimestampMs)>,
+    stored_until: Option<TimestampMs>,
 }
 
 /// The state of pulls from all peers.
 #[derive(Default)]
 pub(crate) struct Pulls {
     peers: Mutex<BTreeMap<ReplicaId, (Option<TimestampMs>, Option<String>)>>,
+    /// The peers, as they pull from this replica.
+    followers: Mutex<BTreeMap<ReplicaId, Follower>>,
     /// Set when the first pull starts.
     members: OnceLock<Arc<dyn Members>>,
     /// Peers that did not vouch in time at the last request, and from which no pull has succeeded since.
     slow: Mutex<BTreeSet<ReplicaId>>,
     /// Starts the next pulls early.
     soon: Notify,
+    /// Ends the pause that pulls make after a list.
+    hurry: Notify,
     /// The copy of a peer's samples that is in progress.
     pub(crate) copying: Mutex<Option<CopyStatus>>,
     /// Why this replica could not be filled at the last attempt.
@@ -82,6 +124,29 @@ pub(crate) struct Pulls {
 impl Pulls {
     pub(crate) fn members(&self) -> Option<&Arc<dyn Members>> {
         self.members.get()
+    }
+
+    /// A peer has asked for the log after `covered`, while `last` was the last data position.
+    pub(crate) fn on_listed(&self, peer: &ReplicaId, covered: Position, last: Position, now: TimestampMs) {
+        let mut followers = self.followers.lock();
+        let Some(follower) = followers.get_mut(peer) else { return };
+        if let Some((_, at)) = follower.target.take_if(|(position, _)| *position <= covered) {
+            follower.stored_until = Some(at);
+        }
+        if covered >= last {
+            follower.stored_until = Some(now);
+        } else {
+            follower.target.get_or_insert((last, now));
+        }
+    }
+
+    /// Keeps records of exactly these peers.
+    fn set_peers(&self, peers: &[ReplicaId]) {
+        self.peers.lock().retain(|peer, _| peers.contains(peer));
+        self.slow.lock().retain(|peer| peers.contains(peer));
+        let mut followers = self.followers.lock();
+        *followers =
+            peers.iter().map(|peer| (peer.clone(), followers.get(peer).copied().unwrap_or_default())).collect();
     }
 
     pub(crate) fn set_fill_error(&self, error: Option<String>) {
@@ -162,8 +227,7 @@ impl Ingester {
                 running.retain(|_, task| *task != id);
             }
             let (peers, to_pull) = self.peers_to_pull();
-            self.pulls.peers.lock().retain(|peer, _| peers.contains(peer));
-            self.pulls.slow.lock().retain(|peer| peers.contains(peer));
+            self.pulls.set_peers(&peers);
             for peer in to_pull {
                 if running.contains_key(&peer) {
                     continue;
@@ -185,7 +249,7 @@ impl Ingester {
     fn peers_to_pull(&self) -> (Vec<ReplicaId>, Vec<ReplicaId>) {
         let group = self.shared.lock();
         let peers = Puller::peers(&group.core);
-        let to_pull = peers.iter().filter(|peer| group.filler.allows_pull(&group.core, peer)).cloned().collect();
+        let to_pull = peers.iter().filter(|peer| Filler::allows_pull(&group.core, peer)).cloned().collect();
         (peers, to_pull)
     }
 
@@ -194,14 +258,35 @@ impl Ingester {
         self.pulls.soon.notify_one();
     }
 
+    /// Pulls without pauses until this replica covers the log of `peer` up to `position`. Returns false if the pulls get
+    /// no further.
+    pub(crate) async fn pull_until(&self, peer: &ReplicaId, position: Position) -> bool {
+        let cover = || self.shared.lock().core.cover_of(peer);
+        let (mut reached, mut since) = (cover(), Instant::now());
+        while reached < position {
+            if self.pulls.members().is_none() || since.elapsed() >= AWAITED_STALL_MAX {
+                return false;
+            }
+            self.pull_soon();
+            self.pulls.hurry.notify_waiters();
+            tokio::time::sleep(AWAITED_INTERVAL).await;
+            if std::mem::replace(&mut reached, cover()) < reached {
+                since = Instant::now();
+            }
+        }
+        true
+    }
+
     /// How far this replica is behind its peers.
     pub(crate) fn peers(&self) -> BTreeMap<ReplicaId, PeerStatus> {
         let pulls = self.pulls.peers.lock().clone();
+        let followers = self.pulls.followers.lock().clone();
         let group = self.shared.lock();
         let status = |peer: ReplicaId| {
             let (pulled, failure) = pulls.get(&peer).cloned().unwrap_or_default();
             let behind = group.puller.behind(&group.core, &peer);
-            (peer, PeerStatus { behind, pulled, failure })
+            let stored_until = followers.get(&peer).and_then(|follower| follower.stored_until);
+            (peer, PeerStatus { behind, pulled, failure, stored_until })
         };
         Puller::peers(&group.core).into_iter().map(status).collect()
     }
@@ -259,7 +344,8 @@ impl Ingester {
         let PullRequest::List { from } = request else { return Err(PullError::Incomplete) };
         let listed = within(limits.timeout, member.list(self.replica.clone(), entry, from)).await;
         let reply = listed.inspect_err(|_| self.failed(peer, id))?;
-        tokio::time::sleep(limits.delay).await;
+        // Cancel-safe because it only waits.
+        tokio::time::timeout(limits.delay, self.pulls.hurry.notified()).await.ok();
         let mut step = self.step(|puller, core| puller.listed(core, peer, id, reply));
         while let Some((id, request)) = step {
             step =

@@ -93,11 +93,12 @@ struct DrainNode {
     /// window.
     #[arg(long, value_name = "N", conflicts_with_all = ["node", "force"])]
     group: Option<u32>,
-    /// Let the group keep its partitions after all.
-    #[arg(long, requires = "group")]
+    /// Take the drain back. An ingester stays in its group, or may join groups again if it has left. A group keeps its
+    /// partitions.
+    #[arg(long, conflicts_with = "force")]
     cancel: bool,
-    /// Also while another member of its group is missing: the group may take no writes until the new member has copied
-    /// all samples, and a further loss in that time loses samples.
+    /// Also while another member of its group is missing: the group may take no writes while the new member is
+    /// filled, and a further loss in that time loses samples.
     #[arg(long)]
     force: bool,
 }
@@ -122,6 +123,7 @@ pub(crate) fn run(admin: Admin) -> anyhow::Result<()> {
             Task::Status(Status { flags, json: true }) => flags.connect()?.print_status_as_json().await?,
             Task::Status(Status { flags, json: false }) => flags.connect()?.print_status().await?,
             Task::Drain(DrainNode { flags, node, group, cancel, force }) => match (node, group.map(GroupId)) {
+                (Some(node), _) if cancel => flags.connect()?.cancel_node_drain(&node).await?,
                 (Some(node), _) => flags.connect()?.drain_node(&node, safety(force)).await?,
                 (None, Some(group)) if cancel => flags.connect()?.cancel_group_drain(group).await?,
                 (None, Some(group)) => flags.connect()?.drain_group(group).await?,

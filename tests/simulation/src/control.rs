@@ -1,8 +1,8 @@
 //! The control plane, which is the real state machine, and the faults.
 
 use cluster::{
-    Address, ClusterId, Command, Feature, GroupId, Incarnation, Outcome, Recovery, Replica as ReplicaId, Role, Roles,
-    Zone,
+    Address, ClusterId, Command, Feature, GroupId, Incarnation, Learner, Outcome, Recovery, Replica as ReplicaId, Role,
+    Roles, Zone,
 };
 use model::{DurationMs, PartitionId, TimeRange, TimestampMs};
 use replication::fill::Filler;
@@ -24,10 +24,9 @@ impl Simulation {
             replication_factor: factor,
             bootstrap_ingesters: u32::from(factor),
         });
-        self.decide(&Command::EnableFeature {
-            feature: Feature::MemberReplacement,
-            seen: self.control.map().version(),
-        });
+        for feature in [Feature::MemberReplacement, Feature::Learners] {
+            self.decide(&Command::EnableFeature { feature, seen: self.control.map().version() });
+        }
         let members = self.profile.groups as usize * usize::from(factor);
         for index in 0..members + self.profile.spares {
             let zone =
@@ -75,7 +74,10 @@ impl Simulation {
     pub(crate) fn control_turn(&mut self) -> Checked {
         match self.random.below(6) {
             0 => self.replace_lost(),
-            1 => self.take_reports(),
+            1 => {
+                self.end_learning();
+                self.take_reports()
+            }
             2 => {
                 self.wipe_former_members();
                 Ok(())
@@ -89,6 +91,7 @@ impl Simulation {
 
     pub(crate) fn control_round(&mut self) -> Checked {
         self.replace_lost()?;
+        self.end_learning();
         self.take_reports()?;
         self.wipe_former_members();
         for entry in self.entries.clone().into_values() {
@@ -110,7 +113,8 @@ impl Simulation {
     fn pass_on_the_map(&mut self) {
         let groups: Vec<_> = self.entries.values().cloned().collect();
         let entry = groups[self.random.index(groups.len())].clone();
-        let live = live_members(&entry);
+        let mut live = live_members(&entry);
+        live.extend(entry.learner().map(|learner| learner.replica.clone()));
         let to = match self.random.below(6) {
             0 => Endpoint::Writer(self.random.index(self.writers.len())),
             1 | 2 => Endpoint::Reader(self.random.index(self.readers.len())),
@@ -137,6 +141,10 @@ impl Simulation {
                 self.nodes[index].lost = None;
                 continue;
             }
+            // A learner that is there for the lost member goes on.
+            if entry.learner().is_some_and(|learner| learner.leaving == old) {
+                continue;
+            }
             let spare = self.spare_for(index);
             let joining = spare.filter(|_| self.random.permille(300)).unwrap_or(index);
             let joining = self.nodes[joining].id.clone();
@@ -147,6 +155,27 @@ impl Simulation {
             }
         }
         Ok(())
+    }
+
+    /// Lets learners take the place of their members, or removes them. The protocol must be safe whenever that happens,
+    /// so some take it before they have caught up.
+    fn end_learning(&mut self) {
+        for entry in self.entries.clone().into_values() {
+            let Some(Learner { replica: joining, leaving }) = entry.learner().cloned() else { continue };
+            let (group, seen) = (entry.id(), entry.newest().number);
+            let Some(index) = self.index_of(&joining).filter(|_| !self.random.permille(60)) else {
+                self.decide(&Command::SetLearner { group, seen, learner: None });
+                self.counted.removed_learners += 1;
+                continue;
+            };
+            let has_copied = self.nodes[index].process.as_ref().is_some_and(|p| !p.replica.durable().covers.is_empty());
+            if self.random.permille(if has_copied { 600 } else { 100 })
+                && self.decide(&Command::ReplaceMember { group, seen, leaving, joining })
+            {
+                self.counted.handovers += 1;
+                self.check_later(group);
+            }
+        }
     }
 
     /// A node in the same zone that is in no group and holds nothing.
@@ -178,7 +207,7 @@ impl Simulation {
                 && node.lost.is_none()
                 && self
                     .group_of_node(&node.id)
-                    .is_none_or(|group| !replication::is_live(&self.entries[&group], &node.id));
+                    .is_none_or(|group| !replication::takes_part(&self.entries[&group], &node.id));
             if gone {
                 event!(self, "{} has left and is wiped", self.nodes[index].id);
                 self.wipe(index);
@@ -303,6 +332,12 @@ impl Simulation {
         let id = self.nodes[index].id.clone();
         let Some(group) = self.group_of_node(&id) else { return Ok(()) };
         let entry = self.entries[&group].clone();
+        if entry.is_learner(&id) {
+            event!(self, "the learner {id} loses its disk");
+            self.wipe(index);
+            self.join(index);
+            return Ok(());
+        }
         if entry.newest().members.len() == 1 || !replication::is_live(&entry, &id) {
             return Ok(());
         }
@@ -333,7 +368,7 @@ impl Simulation {
         Ok(())
     }
 
-    /// Replaces a healthy member with a spare.
+    /// Replaces a healthy member with a spare, at once or by way of a learner.
     fn drain(&mut self, index: usize) -> Checked {
         let id = self.nodes[index].id.clone();
         let (Some(group), Some(spare)) = (self.group_of_node(&id), self.spare_for(index)) else { return Ok(()) };
@@ -342,7 +377,12 @@ impl Simulation {
             return Ok(());
         }
         let joining = self.nodes[spare].id.clone();
-        self.decide(&Command::ReplaceMember { group, seen: entry.newest().number, leaving: id, joining });
+        let seen = entry.newest().number;
+        if entry.newest().all_filled() && self.random.permille(600) {
+            self.decide(&Command::SetLearner { group, seen, learner: Some(Learner { replica: joining, leaving: id }) });
+        } else {
+            self.decide(&Command::ReplaceMember { group, seen, leaving: id, joining });
+        }
         Ok(())
     }
 }

@@ -8,6 +8,7 @@
 //! - A log is synced.
 //! - A process crashes and keeps a part of what it had not synced.
 //! - A disk is lost, or a member is replaced.
+//! - A spare becomes a learner, takes the place of its member at any moment, or is removed again.
 //! - All members of a group but one lose their disks, and the group continues from that one.
 //! - The network splits, or the bucket is unavailable.
 //! - Time passes, differently on each clock.
@@ -45,7 +46,7 @@ pub struct Report {
     pub blocks: u64,
     /// How many of these were uploaded more than once.
     pub uploaded_again: u64,
-    /// Members that were replaced.
+    /// Changes of members and learners.
     pub generations: u64,
     pub requests: u64,
     pub crashes: u64,
@@ -54,6 +55,11 @@ pub struct Report {
     pub recovered: u64,
     /// Merged snapshots of peers, those that fill new members included.
     pub merges: u64,
+    /// Learners that became members.
+    pub handovers: u64,
+    pub removed_learners: u64,
+    /// Snapshots for new members whose samples had been pulled already.
+    pub skipped_copies: u64,
     /// Batches that were pulled and logged.
     pub pulled: u64,
     pub freed: u64,
@@ -132,6 +138,9 @@ impl Report {
         self.lost_disks += other.lost_disks;
         self.recovered += other.recovered;
         self.merges += other.merges;
+        self.handovers += other.handovers;
+        self.removed_learners += other.removed_learners;
+        self.skipped_copies += other.skipped_copies;
         self.pulled += other.pulled;
         self.freed += other.freed;
         self.watermarks += other.watermarks;

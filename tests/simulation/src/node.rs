@@ -8,7 +8,7 @@ use replication::closer::{Closer, Identity};
 use replication::fill::Filler;
 use replication::puller::Puller;
 use replication::replica::{Base, Limits, Replica};
-use replication::{Entry, Position, Record, Rule, Rules, is_live};
+use replication::{Entry, Position, Record, Rule, Rules, takes_part};
 
 use crate::data::{Head, SimBatch, Winner};
 use crate::quorum_read::OpenQuorumRead;
@@ -99,13 +99,13 @@ impl Node {
         });
     }
 
-    /// Creates a data directory, once the cluster map says that the node is a member.
+    /// Creates a data directory, once the cluster map says that the node is a member or the learner.
     pub(crate) fn create_directory(
         &mut self,
         entry: &Entry,
         setup: &Setup,
     ) -> Option<replication::replica::Effects<SimBatch>> {
-        if self.process.is_some() || !is_live(entry, &self.id) {
+        if self.process.is_some() || !takes_part(entry, &self.id) {
             return None;
         }
         let (replica, effects) = Replica::new(self.id.clone(), entry, setup.limits, setup.rules);

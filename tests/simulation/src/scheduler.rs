@@ -387,7 +387,7 @@ impl Simulation {
 
     /// Whether the group is repaired (*Repaired*), and no client waits.
     fn is_repaired(&self) -> bool {
-        let filled = self.entries.values().all(|entry| entry.generations().len() == 1 && entry.newest().all_filled());
+        let filled = self.entries.values().all(|entry| entry.joining().is_none());
         let clients =
             self.writers.iter().all(WriterProcess::is_idle) && self.readers.iter().all(ReaderProcess::is_idle);
         filled && clients && self.nodes.iter().all(|node| node.lost.is_none()) && self.covers_are_full()

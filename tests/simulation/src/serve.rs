@@ -243,8 +243,11 @@ impl Simulation {
         head: SnapshotHead,
         content: &Arc<Head>,
     ) -> Checked {
+        let Some(process) = &self.nodes[index].process else { return Ok(()) };
+        let is_pulled = matches!(id, SnapshotFor::Fill) && process.filler.has_samples(&process.replica, &head);
+        self.counted.skipped_copies += u64::from(is_pulled);
         let parts_first = self.enforces(Rule::MergedAfterParts);
-        if parts_first {
+        if parts_first && !is_pulled {
             self.copy_parts(index, content)?;
         }
         let now = self.nodes[index].clock(self.now);
@@ -257,7 +260,7 @@ impl Simulation {
             }
         };
         self.carry_out(index, effects, merged_at.map(|at| (at, content.clone())))?;
-        if parts_first { Ok(()) } else { self.copy_parts(index, content) }
+        if parts_first || is_pulled { Ok(()) } else { self.copy_parts(index, content) }
     }
 
     fn copy_parts(&mut self, index: usize, content: &Head) -> Checked {

@@ -131,9 +131,8 @@ fn without_the_feature_its_commands_are_refused_and_the_old_format_is_written() 
     let mut map = cluster.map().encode();
     let at = map.len() - (8 + 4 + 2 + 1 + 2 + 5);
     assert_eq!(map[at], 1, "the enabled features");
-    let next = Feature::ALL.len();
-    map[at] = 1 | 1 << next;
+    map[at + 7] = 1 << 7;
     let error = ClusterMap::decode(&map).unwrap_err().to_string();
     let expected = "which this program does not read: run a newer version of Narthex";
-    assert_eq!(error, format!("the cluster uses feature {next}, {expected}"));
+    assert_eq!(error, format!("the cluster uses feature 63, {expected}"));
 }

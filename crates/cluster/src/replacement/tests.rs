@@ -88,6 +88,15 @@ fn never_while_more_than_a_third_is_missing() {
 }
 
 #[test]
+fn a_lost_member_and_its_lost_replacement_are_one_loss() {
+    let mut cluster = TestCluster::new(16, 3, 3).grow("a@z1 b@z2 c@z3 d@z1 e@z1");
+    cluster.set("a", NodeState::Lost);
+    cluster.apply(&next_replacement(cluster.map(), &|_| true).next.unwrap());
+    cluster.set("d", NodeState::Lost);
+    check(&cluster, "group 0 after generation 2: e/1 for d/1");
+}
+
+#[test]
 fn a_blocked_group_does_not_block_another() {
     let mut cluster = TestCluster::new(16, 3, 6).grow("a@z1 b@z2 c@z3 d@z1 e@z2 f@z3 g@z3");
     cluster.set("b", NodeState::Lost);

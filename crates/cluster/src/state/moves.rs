@@ -72,6 +72,7 @@ impl State {
             && !is_owner
         {
             *drain = GroupDrain::Drained { until: before };
+            self.group_mut(group).set_learner(None);
             is_changed = true;
         }
         Ok(is_changed.then_some(Event::OwnersForgotten(group)))

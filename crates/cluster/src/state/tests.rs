@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use proptest::strategy::ValueTree as _;
 
 use super::*;
-use crate::{Address, Roles, RuleGroupCommit, RulerReport, Zone, fuzzing, owner};
+use crate::{Address, Learner, Roles, RuleGroupCommit, RulerReport, Zone, fuzzing, owner};
 
 fn node(name: &str) -> NodeId {
     NodeId::new(name).unwrap()
@@ -444,6 +444,10 @@ fn golden_bytes_do_not_change() {
     let recovered =
         [&[1, 20, 2, 0, 0, 0, 3][..], &[0; 7], &own(b'a'), &own(b'b'), &own(b'c'), &[4], &[0; 7], &[5], &[0; 7]];
     assert_eq!(recover.encode(), recovered.concat());
+    let learner = Some(Learner { replica: replica("a", 1), leaving: replica("b", 1) });
+    let learns = [&[1, 45, 2, 0, 0, 0, 3][..], &[0; 7], &[1], &own(b'a'), &own(b'b')].concat();
+    assert_eq!(Command::SetLearner { group, seen, learner }.encode(), learns);
+    assert_eq!(Command::DrainNode { node: node("a"), drains: true }.encode(), [1, 46, 1, 0, b'a', 1]);
     let empty = State::default().encode();
     assert_eq!(empty, [&[1][..], &[0; 8], &[26, 0, 0, 0], &[1], &[0; 25]].concat());
 }
@@ -478,6 +482,7 @@ fn any_command() -> impl Strategy<Value = Command> {
         3 => (0..9_i64, 0..5_u32, 0..3_u32).prop_map(|(since, partition, group)| {
             Command::MovePartitions { since: TimestampMs(since), owners: vec![(PartitionId(partition), GroupId(group))] }
         }),
+        2 => (name, any::<bool>()).prop_map(|(name, drains)| Command::DrainNode { node: node(name), drains }),
         1 => (0..3_u32, any::<bool>()).prop_map(|(group, drains)| Command::DrainGroup { group: GroupId(group), drains }),
         1 => (0..3_u32, 0..9_i64)
             .prop_map(|(group, before)| Command::ForgetOwners { group: GroupId(group), before: TimestampMs(before) }),
@@ -493,6 +498,8 @@ enum Move {
     Replace(usize, usize),
     /// Lets the group continue from a member, with a recorded node in place of another member.
     Recover(usize, usize, usize),
+    /// Makes a recorded node the learner for a member.
+    Learn(usize, usize),
     /// Reports a member of the newest generation as filled.
     Fill(usize),
     /// Lets a recorded node join with its next data directory.
@@ -506,6 +513,7 @@ fn any_move() -> impl Strategy<Value = Move> {
         4 => (0..3_usize, 0..7_usize).prop_map(|(place, node)| Move::Replace(place, node)),
         1 => (0..3_usize, 0..3_usize, 0..7_usize).prop_map(|(from, place, node)| Move::Recover(from, place, node)),
         2 => (0..3_usize).prop_map(Move::Fill),
+        1 => (0..3_usize, 0..7_usize).prop_map(|(place, node)| Move::Learn(place, node)),
         2 => (0..7_usize).prop_map(Move::Renew),
         1 => (0..Feature::ALL.len()).prop_map(|i| Move::Enable(Feature::ALL[i])),
     ]
@@ -537,6 +545,14 @@ impl Move {
                     joining: node.replica(id),
                     hole: TimeRange::new(TimestampMs(0), TimestampMs(1)),
                 })
+            }
+            Move::Learn(..) if !map.features.contains(Feature::Learners) => {
+                Move::Enable(Feature::Learners).resolve(map)
+            }
+            Move::Learn(place, node) => {
+                let (newest, (id, node)) = (map.groups.first()?.newest(), pick(node)?);
+                let learner = Learner { replica: node.replica(id), leaving: newest.members[place].replica.clone() };
+                Some(Command::SetLearner { group: GroupId(0), seen: newest.number, learner: Some(learner) })
             }
             Move::Fill(place) => {
                 let newest = map.groups.first()?.newest();
@@ -605,7 +621,8 @@ fn assert_lawful_successor(before: &ClusterMap, after: &ClusterMap) {
         if recovered && later.number.0 == earlier.number.0 + 2 {
             continue;
         }
-        if later.number == earlier.number {
+        // Only the learner may have changed.
+        if later.number == earlier.number || later.members == earlier.members && later.all_filled() {
             continue;
         }
         assert_eq!(later.number.0, earlier.number.0 + 1);

@@ -6,7 +6,7 @@ use cluster::Replica as ReplicaId;
 use model::TimestampMs;
 
 use super::{Base, Effects, Replica, Request, Token};
-use crate::entry::{is_live, live_members};
+use crate::entry::{is_live, live_members, takes_part};
 use crate::quorum::Flags;
 use crate::state::{Listed, ManifestName, Merged, Record};
 use crate::{BatchKey, Entry, Payload, Position, Rule};
@@ -43,7 +43,7 @@ impl<P: Payload> Replica<P> {
     /// serves pulls at any generation, and in sealed ranges too.
     pub fn list(&mut self, token: Token, puller: &ReplicaId, entry: &Entry, from: Position) -> Effects<P> {
         let Some(mut effects) = self.begin_request(entry) else { return Effects::default() };
-        if is_live(&self.state.entry, puller) && puller != &self.me {
+        if takes_part(&self.state.entry, puller) && puller != &self.me {
             let covered = self.covered_by.entry(puller.clone()).or_insert(0);
             *covered = (*covered).max(from);
         }
@@ -209,9 +209,10 @@ impl<P: Payload> Replica<P> {
         snapshot.min(wanted).min(self.synced).max(self.floor)
     }
 
-    /// The position up to which every other live member has covered this log, as the members reported.
+    /// The position up to which every other live member and the learner have covered this log, as they reported.
     pub fn covered(&self) -> Position {
-        let others = live_members(&self.durable.entry);
+        let mut others = live_members(&self.durable.entry);
+        others.extend(self.durable.entry.learner().map(|learner| learner.replica.clone()));
         let covers = others.iter().filter(|id| **id != self.me).map(|id| self.covered_by.get(id).copied().unwrap_or(0));
         match covers.min() {
             // Peers lack nothing after the last data position.

@@ -1,14 +1,11 @@
 //! What an ingester of a cluster says about itself: in `/-/ready`, and with its heartbeats.
 
 use cluster::{ClusterMap, Member, Replica};
-use model::{DurationMs, TimeRange, TimestampMs};
+use model::{TimeRange, TimestampMs};
 use proto::v1::MemberStatus;
 
 use crate::member_slot::MemberSlot;
 use crate::{CopyStatus, Ingester};
-
-/// If the last pull from a peer is older, `/-/ready` reports it.
-const PULL_AGE_MAX: DurationMs = DurationMs::secs(10);
 
 /// The line of `/-/ready` for a member that holds everything.
 const REPAIRED: &str = "repaired";
@@ -23,6 +20,13 @@ pub(super) fn lost_directory(map: &ClusterMap, replica: &Replica) -> Option<Stri
         "group {} counts on the directory that this ingester had before; this one holds nothing of it",
         group.id()
     ))
+}
+
+/// A line for `/-/ready` if an operator has drained this node.
+pub(super) fn drained(map: &ClusterMap, replica: &Replica) -> Option<String> {
+    let node = &replica.node;
+    let line = || format!("this ingester is drained, and joins no group until `narthex admin drain {node} --cancel`");
+    map.is_node_drained(node).then(line)
 }
 
 /// After a restart, a member is not ready until it has pulled from each peer that answers.
@@ -46,13 +50,20 @@ pub(super) fn not_ready_reasons(ingester: &Ingester, log_bytes_max: u64) -> Vec<
     reasons
 }
 
-/// The line `repaired` if all members are filled and this one has the whole log of each peer; otherwise what is
-/// missing.
+/// The line `repaired` if the group survives the next loss: all members are filled and store samples, this one has the
+/// log of each peer, and each peer has this one's. Otherwise what is missing.
 pub(super) fn notes(slot: &MemberSlot) -> Vec<String> {
     let Some(ingester) = slot.ingester() else { return vec!["this ingester is a member of no group".to_owned()] };
     let now = ingester.now();
     let mut notes = Vec::from_iter(slot.unrecorded_loss(ALL_TIME));
     let (entry, status) = (ingester.entry(), ingester.status());
+    let is_learner = entry.is_learner(ingester.replica());
+    if let Some(learner) = entry.learner().filter(|_| is_learner) {
+        notes.push(format!("group {}: this ingester takes the place of {} soon", entry.id(), learner.leaving.node));
+    }
+    if status.log_failure.is_some() {
+        notes.push(format!("group {}: this ingester stores no samples", entry.id()));
+    }
     if !entry.newest().all_filled() {
         notes.push(format!("group {}: a member is not filled yet", entry.id()));
     }
@@ -65,10 +76,12 @@ pub(super) fn notes(slot: &MemberSlot) -> Vec<String> {
         let node = &peer.node;
         if let Some(failure) = &status.failure {
             notes.push(format!("group {}: pulling from {node}: {failure}", entry.id()));
-        } else if status.pulled.is_none_or(|at| now - at > PULL_AGE_MAX) {
+        } else if !status.was_pulled_lately(now) {
             notes.push(format!("group {}: nothing was pulled from {node} lately", entry.id()));
         } else if let Some(behind) = status.behind.filter(|behind| *behind > 0) {
             notes.push(format!("group {}: {behind} positions of {node} are not held here yet", entry.id()));
+        } else if !is_learner && !status.keeps_up(now) {
+            notes.push(format!("group {}: {node} has not stored the latest samples of this ingester", entry.id()));
         }
     }
     if notes.is_empty() {
@@ -88,6 +101,8 @@ pub(super) fn member_status(ingester: &Ingester, notes: &[String]) -> MemberStat
     let open = ingester.open_time(ingester.now());
     let problem = status.log_failure.or(status.fill_error).or_else(|| notes.first().filter(|_| !repaired).cloned());
     let closed = ingester.closed_ranges();
+    let is_learner = ingester.entry().is_learner(ingester.replica());
+    let caught_up = status.peers.iter().filter(|(_, peer)| is_learner && peer.is_held(ingester.now()));
     MemberStatus {
         group: ingester.entry().id().0,
         repaired,
@@ -99,5 +114,6 @@ pub(super) fn member_status(ingester: &Ingester, notes: &[String]) -> MemberStat
         empty: closed.is_some_and(|closed| closed.is_empty),
         open_mint: open.mint.0,
         open_maxt: open.maxt.0,
+        caught_up_with: caught_up.map(|(peer, _)| peer.node.to_string()).collect(),
     }
 }

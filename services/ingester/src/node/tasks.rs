@@ -7,7 +7,7 @@ use bucket::Blocks;
 use cluster::{ClusterId, Command, Hole};
 use model::TimeRange;
 use remote_write_sender::{GroupMember, Sender, send_for_group};
-use replication::is_live;
+use replication::takes_part;
 use server::stopped;
 use tracing::{error, warn};
 
@@ -153,7 +153,7 @@ async fn follow_map(ingester: Arc<Ingester>, context: Arc<Context>) {
         ingester.follow_owners(held.clone());
         if let Some(entry) = held.group(group) {
             ingester.adopt(&Arc::new(entry.clone()));
-            if !is_live(&ingester.entry(), ingester.replica()) {
+            if !takes_part(&ingester.entry(), ingester.replica()) {
                 context.on_replaced();
                 return;
             }

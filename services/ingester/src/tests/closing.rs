@@ -27,7 +27,7 @@ use role_api::Unanswered;
 use storage::{LabelQuery, Queryable as _, SelectRequest, SeriesBatch, Shard, WantedLabels, WantedSamples};
 
 use super::test_group::*;
-use crate::{CloseError, Closer, Recent, RecordLoss};
+use crate::{CloseError, Closer, PullLimits, Recent, RecordLoss};
 
 const NEVER: u64 = u64::MAX;
 
@@ -245,6 +245,18 @@ impl Closers {
         due_at(*last, DurationMs::hours(1), rank)
     }
 
+    /// Sets the clock to the turn of these members, and lets them wait in vain for the members before them.
+    async fn skip_to_turn_of(&self, members: &[usize]) {
+        let turn = self.due(*members.iter().max().unwrap());
+        self.group.set_clock(turn);
+        for n in members {
+            let node = self.group.node(*n);
+            until("it has pulled", || node.peers().values().all(|peer| peer.was_pulled_lately(turn))).await;
+            self.closers[*n].run().await.unwrap();
+        }
+        self.group.set_clock(turn + DurationMs::mins(4));
+    }
+
     /// Runs these closers in turn until each has dropped all that was written.
     async fn close_all(&self, closers: &[usize]) {
         for round in 0..2_000 {
@@ -321,6 +333,23 @@ async fn each_range_is_closed_once_and_dropped_by_all_members() {
     assert!(state.dropped.is_empty() && closers.written.keys().all(|start| state.is_dropped(*start)));
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn overdue_ranges_are_closed_by_one_member_in_one_run_although_it_has_to_pull() {
+    let mut closers = Closers::new().await;
+    closers.group.settled().await;
+    closers.skip_to_turn_of(&[1, 2]).await;
+    assert_eq!(closers.objects.list(None).count().await, 0, "the first member runs, so the others wait");
+    // The first member pulls only when its closer asks for it, and lacks the newest batch.
+    let hour = std::time::Duration::from_secs(3600);
+    closers.group.crash(0);
+    closers.group.start(0);
+    closers.group.pull_within(0, PullLimits { interval: hour, delay: hour, ..PullLimits::default() });
+    let now = closers.group.node(1).now();
+    assert!(closers.group.write(&[1, 2], &[(1, now.0, 1.0)]).await);
+    assert_eq!(closers.closer(0).1.run().await.unwrap(), closers.written.len());
+    closers.check("overdue").await;
+}
+
 /// While the member is down, a series starts in a range that the member partly has, and ends in the next one.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_that_was_down_reads_the_manifests_of_series_without_definitions() {
@@ -376,7 +405,7 @@ async fn a_cutter_that_is_killed_at_any_step_leaves_one_manifest_and_no_stray_bl
         if killed {
             // In half of the cases, another member closes the ranges before the restart.
             if stop_at % 4 < 2 {
-                closers.group.set_clock(closers.due(1));
+                closers.skip_to_turn_of(&[1]).await;
                 closers.close_all(&[1]).await;
             }
             closers.restart(0);
@@ -395,7 +424,7 @@ async fn a_cutter_that_is_killed_at_any_step_leaves_one_manifest_and_no_stray_bl
 async fn concurrent_cutters_and_lost_responses_leave_one_manifest() {
     for seed in 0..6 {
         let closers = Closers::new().await;
-        closers.group.set_clock(closers.due(2));
+        closers.skip_to_turn_of(&[1, 2]).await;
         closers.stores.iter().for_each(|store| store.lose_seed.store(seed, Ordering::SeqCst));
         tokio::join!(closers.close_all(&[0]), closers.close_all(&[1]), closers.close_all(&[2]));
         closers.check(&format!("seed {seed}")).await;
@@ -570,7 +599,7 @@ async fn a_member_with_damaged_chunks_leaves_the_range_to_the_others() {
     assert!(matches!(error, Err(CloseError::Cut { .. })), "{error:?}");
     closers.group.set_clock(due_at(first, DurationMs::hours(1), 3));
     assert_eq!(closers.closers[0].run().await.unwrap(), 0, "the others may still close it");
-    closers.group.set_clock(closers.due(1));
+    closers.skip_to_turn_of(&[1]).await;
     closers.close_all(&[1]).await;
     closers.close_all(&[0, 2]).await;
     closers.check("damaged").await;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use harness::Random;
@@ -135,4 +136,40 @@ async fn crashes_and_a_bad_network_do_not_make_a_new_member_lose_samples() {
         group.node(3).change(|_| Effects::default()).await.unwrap();
         check_holds(&group.read(3).await, &acknowledged, "the new member");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_acknowledges_until_its_learner_takes_over_which_then_copies_nothing() {
+    let (mut random, mut acknowledged, mut group) = (Random::new(1), Samples::new(), TestGroup::new());
+    (0..3).for_each(|n| group.pull(n));
+    write_some(&mut group, &mut random, &[0, 1, 2], 0, &mut acknowledged).await;
+    group.settled().await;
+    let control = Arc::new(Mutex::new(ControlPlaneModel::new()));
+    control.lock().set_learner(2, 3);
+    group.entry = control.lock().entry();
+    group.start(3);
+    // Another member restarts, and the learner has nothing yet.
+    group.crash(0);
+    let before = acknowledged.len();
+    write_some(&mut group, &mut random, &[1, 2], 40, &mut acknowledged).await;
+    assert_eq!(acknowledged.len(), before + 40);
+    let batch = group.batch(true, &[(1, NOW, 1.0)]);
+    assert_eq!(group.push(&[3], &batch).await, [PushReply::NotNow(NotNow::NoMember)]);
+    group.start(0);
+    group.pull(0);
+    group.fill(3, &control);
+    group.pull(3);
+    let learner = group.node(3);
+    until("the learner catches up", || learner.peers().values().all(|peer| peer.is_held(learner.now()))).await;
+    let copied = group.network.selects.load(Ordering::SeqCst);
+    // It lacks these when it becomes a member.
+    (0..3).for_each(|peer| group.fault(3, peer, Fault::Cut));
+    write_some(&mut group, &mut random, &[0, 1, 2], 80, &mut acknowledged).await;
+    control.lock().replace(2, 3);
+    group.entry = control.lock().entry();
+    learner.adopt(&group.entry);
+    group.network.faults.lock().clear();
+    until("the new member is filled", || control.lock().entry().newest().all_filled()).await;
+    check_holds(&group.read(3).await, &acknowledged, "the new member");
+    assert_eq!(group.network.selects.load(Ordering::SeqCst), copied);
 }

@@ -351,3 +351,20 @@ async fn a_replica_gets_a_missed_write_about_a_second_later() {
     }
     panic!("{durations:?}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn members_notice_a_peer_whose_disk_is_full() {
+    let mut group = TestGroup::new();
+    (0..3).for_each(|n| group.pull(n));
+    let first = group.node(0);
+    let keeps_up = |peer| first.peers()[&id(peer)].keeps_up(first.now());
+    until("both peers keep up", || keeps_up(1) && keeps_up(2)).await;
+    group.disks[2].set_capacity(Some(0));
+    assert!(group.write(&[0, 1], &[(1, NOW, 1.0)]).await);
+    until("the log fails", || group.node(2).status().log_failure.is_some()).await;
+    group.set_clock(TimestampMs(NOW + 60_000));
+    until("the full one still answers", || keeps_up(1) && first.peers()[&id(2)].is_held(first.now())).await;
+    assert!(!keeps_up(2));
+    group.disks[2].set_capacity(None);
+    until("it keeps up again", || keeps_up(2)).await;
+}

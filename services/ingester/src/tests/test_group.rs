@@ -2,14 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use batch::{Batch, BatchBuilder, BatchHeader};
 use chunkenc::XorDecoder;
 use cluster::{
-    Address, ClusterId, Command, GenerationNumber, GroupId, Incarnation, NodeId, Outcome, Replica as ReplicaId, Role,
-    Roles, Zone,
+    Address, ClusterId, Command, Feature, GenerationNumber, GroupId, Incarnation, Learner, NodeId, Outcome,
+    Replica as ReplicaId, Role, Roles, Zone,
 };
 use disk::SimDisk;
 use futures::future::BoxFuture;
@@ -75,6 +75,12 @@ impl ControlPlaneModel {
         self.decide(&Command::ReplaceMember { group: GroupId(0), seen, leaving, joining });
     }
 
+    pub(super) fn set_learner(&mut self, leaving: usize, joining: usize) {
+        self.decide(&Command::EnableFeature { feature: Feature::Learners, seen: self.0.map().version() });
+        let (seen, learner) = (self.entry().newest().number, Learner { replica: id(joining), leaving: id(leaving) });
+        self.decide(&Command::SetLearner { group: GroupId(0), seen, learner: Some(learner) });
+    }
+
     /// A member reports that it is filled.
     pub(super) fn on_filled(&mut self, member: usize, seen: GenerationNumber) {
         let outcome =
@@ -85,6 +91,16 @@ impl ControlPlaneModel {
     pub(super) fn entry(&self) -> Entry {
         Arc::new(self.0.map().group(GroupId(0)).unwrap().clone())
     }
+}
+
+/// Waits until the condition holds.
+pub(super) async fn until(what: &str, holds: impl Fn() -> bool) {
+    let wait = async {
+        while !holds() {
+            tokio::time::sleep(Duration::from_millis(2)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), wait).await.expect(what);
 }
 
 /// Two of the three ingesters.
@@ -110,6 +126,8 @@ pub(super) struct Network {
     pub(super) nodes: Mutex<BTreeMap<usize, Arc<Ingester>>>,
     /// By caller and callee.
     pub(super) faults: Mutex<BTreeMap<(usize, usize), Fault>>,
+    /// Counts the selects between nodes, of which copies consist.
+    pub(super) selects: AtomicUsize,
 }
 
 pub(super) struct TestGroup {
@@ -382,6 +400,7 @@ impl Member for Link {
         self.call(move |node| node.seal(entry, start))
     }
     fn select(&self, entry: Entry, request: SelectRequest) -> Answer<SelectReply> {
+        self.network.selects.fetch_add(1, Ordering::SeqCst);
         self.call(move |node| node.select(entry, request))
     }
     fn select_alone(&self, entry: Entry, request: SelectRequest) -> Answer<SelectReply> {
