@@ -121,17 +121,58 @@ pub(super) fn sum(
         call.each(out, |_, lo, hi| {
             non_finite_sum(&mut non_finite, lo, hi).unwrap_or_else(|| prefix_difference(sums, lo, hi))
         });
-        return Ok(());
+        return redo_constant_windows(call, out, ticker, total);
     }
-    call.each_slice(out, ticker, |_, values, ticker| {
-        let (mut sum, mut c) = (0.0, 0.0);
-        ticker.each_part(values, |part| {
-            for v in part {
-                (sum, c) = kahan(*v, sum, c);
-            }
-        })?;
-        Ok(if sum.is_infinite() { sum } else { sum + c })
-    })
+    call.each_slice(out, ticker, |_, values, ticker| total(values, ticker))
+}
+
+fn total(values: &[f64], ticker: &mut Ticker) -> Result<f64, QueryError> {
+    let (mut sum, mut c) = (0.0, 0.0);
+    ticker.each_part(values, |part| {
+        for v in part {
+            (sum, c) = kahan(*v, sum, c);
+        }
+    })?;
+    Ok(if sum.is_infinite() { sum } else { sum + c })
+}
+
+/// Replaces the results of windows whose values are all equal by those of `exact`. Prefix sums may differ from
+/// Prometheus in the last digit, and over equal values that decides comparisons such as `x != avg_over_time(x[1m])`.
+fn redo_constant_windows(
+    call: &Call<'_>,
+    out: &mut [f64],
+    ticker: &mut Ticker,
+    exact: fn(&[f64], &mut Ticker) -> Result<f64, QueryError>,
+) -> Result<(), QueryError> {
+    /// Remembered results. Windows over a run differ in length by a few samples, because scrapes are not exactly even.
+    const KNOWN: usize = 8;
+    let values = call.samples.values;
+    // Bits of the value, length of the window, result.
+    let mut known = [(0, 0, 0.0); KNOWN];
+    // The end of the run of equal values in which the window starts. Windows come in order.
+    let mut run_end = 0;
+    for (i, o) in out.iter_mut().enumerate() {
+        let (lo, hi) = call.windows.at(i);
+        if lo == hi {
+            continue;
+        }
+        let value = values[lo];
+        if run_end <= lo {
+            run_end = lo + 1 + values[lo + 1..].iter().take_while(|v| **v == value).count();
+        }
+        // Windows that grow at the start of a series all have another length. For `up` and other small integers, a
+        // whole result is the exact one, so they need not be read.
+        let is_exact = value.fract() == 0.0 && value.abs() <= f64::from(u16::MAX) && o.fract() == 0.0;
+        if hi > run_end || is_exact {
+            continue;
+        }
+        let slot = &mut known[(hi - lo) % KNOWN];
+        if (slot.0, slot.1) != (value.to_bits(), hi - lo) {
+            *slot = (value.to_bits(), hi - lo, exact(&values[lo..hi], ticker)?);
+        }
+        *o = slot.2;
+    }
+    Ok(())
 }
 
 pub(super) fn avg(
@@ -144,7 +185,7 @@ pub(super) fn avg(
         let (sums, mut non_finite) = (&scratch.sums, &scratch.non_finite[..]);
         let mean = |lo, hi| prefix_difference(sums, lo, hi) / float(hi - lo);
         call.each(out, |_, lo, hi| non_finite_sum(&mut non_finite, lo, hi).unwrap_or_else(|| mean(lo, hi)));
-        return Ok(());
+        return redo_constant_windows(call, out, ticker, self::mean);
     }
     call.each_slice(out, ticker, |_, values, ticker| mean(values, ticker))
 }

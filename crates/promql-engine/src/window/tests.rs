@@ -123,12 +123,13 @@ fn check(ts: &[i64], values: &[f64], grid: Grid, spec: WindowSpec) {
             let lo = ts.partition_point(|t| *t <= end - spec.range);
             let hi = ts.partition_point(|t| *t <= end);
             let expected = naive(function, &ts[lo..hi], &values[lo..hi], end, spec.range);
-            // Sums may differ in the last bits. All other results are identical.
+            // Sums of different values may differ in the last bits. All other results are identical.
             let is_summed = matches!(
                 function,
                 WindowFn::Sum | WindowFn::Avg | WindowFn::Deriv | WindowFn::Rate | WindowFn::Increase
             );
-            let tolerance = if is_summed { 1e-12 } else { 0.0 };
+            let is_constant = values[lo..hi].iter().all(|v| *v == values[lo]);
+            let tolerance = if is_summed && !is_constant { 1e-12 } else { 0.0 };
             match expected {
                 None => assert!(is_absent(*v), "{function:?} at step {i}: {v}"),
                 Some(e) => assert!(
@@ -186,6 +187,17 @@ fn prefix_sums_are_exact_for_values_of_different_magnitude() {
         vec![f64::MAX / 4.0; 200],
     ] {
         check(&ts, &values, grid, spec);
+    }
+}
+
+#[test]
+fn windows_of_equal_values_give_exactly_the_result_of_prometheus() {
+    let held = |i: i32| [0.0, 1.0, 1e6 + 0.1, 7.0, 1.0 / 3.0][(i / 40 % 5) as usize] * f64::from(1 + i / 200).sqrt();
+    let values: Vec<f64> = (0..2000).map(held).collect();
+    let ts: Vec<i64> = (0..2000).map(|i| i * 5000 + i % 3).collect();
+    let grid = Grid { start: 0, step: 15_000, count: 660, is_instant: false };
+    for range in [60_000, 65_000, 150_000] {
+        check(&ts, &values, grid, WindowSpec::new(range, WindowEnd::Before(0)));
     }
 }
 
