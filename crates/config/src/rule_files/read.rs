@@ -11,6 +11,9 @@ use crate::yaml::scalar::Scalar;
 use crate::yaml::tree::Kind;
 use crate::yaml::{Decode, Decoder, Document, Fail, NodeId, UnknownKeys};
 
+/// Limit of the texts that aliases repeat in a group of the rules API. It is several times the length of a stored group.
+const GROUP_ALIAS_BYTES_MAX: usize = 256 << 10;
+
 #[derive(Default)]
 struct RawFile {
     groups: List<RawGroup>,
@@ -55,21 +58,25 @@ pub(super) struct List<T>(pub(super) Vec<T>);
 
 /// Decodes the groups of a file. Also returns whether there are more documents after the first.
 pub(super) fn read(text: &str, unknown_keys: UnknownKeys) -> Result<(Vec<RawGroup>, bool), Refused> {
-    let (file, has_more) = decode::<RawFile>(text, unknown_keys)?;
+    let (file, has_more) = decode::<RawFile>(text, unknown_keys, usize::MAX)?;
     Ok((file.groups.0, has_more))
 }
 
 /// Decodes a group without a file around it.
 pub(super) fn read_group(text: &str, unknown_keys: UnknownKeys) -> Result<RawGroup, Refused> {
-    decode(text, unknown_keys).map(|(group, _)| group)
+    decode(text, unknown_keys, GROUP_ALIAS_BYTES_MAX).map(|(group, _)| group)
 }
 
 /// Decodes the first document. Also returns whether there are more.
-fn decode<T: Decode + Default>(text: &str, unknown_keys: UnknownKeys) -> Result<(T, bool), Refused> {
+fn decode<T: Decode + Default>(
+    text: &str,
+    unknown_keys: UnknownKeys,
+    alias_bytes_max: usize,
+) -> Result<(T, bool), Refused> {
     let doc = Document::parse(text).map_err(|e| Refused::Syntax { at: e.at, text: e.text })?;
     let mut value = T::default();
     if let Some(root) = doc.root() {
-        let mut decoder = Decoder::new(&doc).with_unknown_keys(unknown_keys);
+        let mut decoder = Decoder::new(&doc).with_unknown_keys(unknown_keys).with_alias_bytes_max(alias_bytes_max);
         decoder.fill(root, &mut value).map_err(|fail| Refused::Value { at: fail.at, text: fail.text })?;
         let errors = decoder.into_errors();
         if !errors.is_empty() {

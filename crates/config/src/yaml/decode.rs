@@ -124,12 +124,32 @@ pub(crate) struct Decoder<'d> {
     expanding: HashSet<NodeId>,
     steps: u64,
     alias_steps: u64,
+    /// Length of the texts that aliases have repeated so far, and its limit.
+    alias_bytes: usize,
+    alias_bytes_max: usize,
 }
+
+/// Limit of the texts that the aliases of a document repeat. Each repetition is a copy in memory.
+const ALIAS_BYTES_MAX: usize = 64 << 20;
 
 impl<'d> Decoder<'d> {
     pub(crate) fn new(doc: &'d Document) -> Decoder<'d> {
         let unknown_keys = UnknownKeys::Refuse;
-        Decoder { doc, unknown_keys, errors: Vec::new(), expanding: HashSet::new(), steps: 0, alias_steps: 0 }
+        Decoder {
+            doc,
+            unknown_keys,
+            errors: Vec::new(),
+            expanding: HashSet::new(),
+            steps: 0,
+            alias_steps: 0,
+            alias_bytes: 0,
+            alias_bytes_max: ALIAS_BYTES_MAX,
+        }
+    }
+
+    /// Lowers the limit of the texts that aliases repeat.
+    pub(crate) fn with_alias_bytes_max(self, bytes_max: usize) -> Decoder<'d> {
+        Decoder { alias_bytes_max: bytes_max.min(self.alias_bytes_max), ..self }
     }
 
     pub(crate) fn with_unknown_keys(self, unknown_keys: UnknownKeys) -> Decoder<'d> {
@@ -162,6 +182,7 @@ impl<'d> Decoder<'d> {
             Kind::Sequence(items) => out.sequence(self, id, items),
             Kind::Mapping(pairs) => out.mapping(self, id, pairs),
             Kind::Scalar { value, plain } => {
+                self.count_text(id, value)?;
                 let scalar = Scalar::resolve(node.tag.as_deref(), value, *plain).map_err(|e| self.yaml_fail(id, &e))?;
                 if scalar == Scalar::Null {
                     *out = T::default();
@@ -270,6 +291,18 @@ impl<'d> Decoder<'d> {
         let fallen = ((steps - RATIO_FALLS_FROM) / (RATIO_FALLS_TO - RATIO_FALLS_FROM)).clamp(0.0, 1.0);
         if alias_steps / steps > 0.99 - 0.89 * fallen {
             return Err(self.yaml_fail(id, "document contains excessive aliasing"));
+        }
+        Ok(())
+    }
+
+    /// Limits the expansion of aliases in bytes. `yaml.v2` needs no such limit, because Go shares the texts.
+    fn count_text(&mut self, id: NodeId, text: &str) -> Result<(), Fail> {
+        if !self.expanding.is_empty() {
+            self.alias_bytes += text.len();
+        }
+        if self.alias_bytes > self.alias_bytes_max {
+            let max = self.alias_bytes_max;
+            return Err(self.yaml_fail(id, &format!("document contains excessive aliasing: more than {max} bytes")));
         }
         Ok(())
     }
