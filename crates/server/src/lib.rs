@@ -18,6 +18,6 @@ pub use body::{BodyError, read_body};
 pub use host::{host_name, reachable_address};
 pub use listen::{Limits, ListenError, Server, stopped};
 pub use metrics::{Metrics, ProcessStats, Summary, SummaryFamily};
-pub use pool::ComputePool;
+pub use pool::{ComputePool, Priority, STACK_BYTES};
 pub use route_prefix::RoutePrefix;
 pub use web::{Web, WebError};

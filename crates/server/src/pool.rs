@@ -1,4 +1,8 @@
 //! Threads for computation, separate from those that serve sockets.
+//!
+//! Each [`Priority`] has a queue and threads of its own, so a job never waits for a job of another priority, however
+//! long that runs. The kernel divides the cores: it prefers the threads of rules, and those that serve sockets and
+//! writes, to the threads of queries.
 
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -6,30 +10,62 @@ use std::sync::Arc;
 
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::{Semaphore, oneshot};
-use tracing::error;
+use tracing::{debug, error};
 
-/// Expressions with a thousand levels are evaluated recursively.
-const STACK_BYTES: usize = 8 << 20;
+/// The stack of every thread that may hold an expression. Expressions with a thousand levels are parsed, evaluated,
+/// printed, cloned and dropped recursively. Only the pages that a thread uses take memory.
+pub const STACK_BYTES: usize = 16 << 20;
+
+/// Added to the nice value of threads that work for clients. On a busy core they get a third of another thread's time.
+const CLIENTS_NICENESS: i32 = 5;
 
 type Job = Box<dyn FnOnce() + Send>;
+
+/// Which queue and threads a job uses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Priority {
+    /// Queries of rules.
+    Rules,
+    /// Parsing and printing for clients. Usually this takes microseconds, and must not wait for slow queries.
+    Parsing,
+    /// Queries of clients, and writing their results.
+    Queries,
+}
+
+impl Priority {
+    /// In the order of their discriminants.
+    const ALL: [Priority; 3] = [Priority::Rules, Priority::Parsing, Priority::Queries];
+
+    fn thread_name(self) -> &'static str {
+        match self {
+            Priority::Rules => "rules",
+            Priority::Parsing => "parse",
+            Priority::Queries => "compute",
+        }
+    }
+}
 
 /// A pool of compute threads. Jobs wait in a bounded queue; when it is full, `run` waits for room. The threads end when
 /// the last clone is dropped and all jobs are done.
 #[derive(Clone)]
 pub struct ComputePool {
-    jobs: Arc<QueueSender>,
-    /// One permit for each free place in the queue.
-    room: Arc<Semaphore>,
+    /// One for each priority.
+    queues: Arc<[QueueSender]>,
+    priority: Priority,
     threads: usize,
 }
 
 /// Closes the queue when the last clone of the pool is dropped.
-struct QueueSender(Arc<Queue>);
+struct QueueSender {
+    queue: Arc<Queue>,
+    /// One permit for each free place in the queue.
+    room: Arc<Semaphore>,
+}
 
 impl Drop for QueueSender {
     fn drop(&mut self) {
-        self.0.state.lock().is_closed = true;
-        self.0.ready.notify_all();
+        self.queue.state.lock().is_closed = true;
+        self.queue.ready.notify_all();
     }
 }
 
@@ -47,18 +83,27 @@ struct QueueState {
 }
 
 impl ComputePool {
-    /// Starts `threads` threads with a queue of at most `queue_max` jobs.
+    /// Starts `threads` threads and a queue of at most `queue_max` jobs for each priority. Jobs have
+    /// [`Priority::Queries`].
     pub fn start(threads: usize, queue_max: usize) -> std::io::Result<ComputePool> {
-        let queue = Arc::new(Queue::default());
-        let jobs = Arc::new(QueueSender(queue.clone()));
-        for i in 0..threads {
-            let queue = queue.clone();
-            let builder = std::thread::Builder::new().name(format!("compute-{i}")).stack_size(STACK_BYTES);
-            builder.spawn(move || work(&queue))?;
+        let mut queues = Vec::new();
+        for priority in Priority::ALL {
+            let queue = Arc::new(Queue::default());
+            queues.push(QueueSender { queue: queue.clone(), room: Arc::new(Semaphore::new(queue_max)) });
+            for i in 0..threads {
+                let (queue, name) = (queue.clone(), format!("{}-{i}", priority.thread_name()));
+                std::thread::Builder::new().name(name).stack_size(STACK_BYTES).spawn(move || work(&queue, priority))?;
+            }
         }
-        Ok(ComputePool { jobs, room: Arc::new(Semaphore::new(queue_max)), threads })
+        Ok(ComputePool { queues: queues.into(), priority: Priority::Queries, threads })
     }
 
+    /// The same pool, for jobs of another priority.
+    pub fn with_priority(&self, priority: Priority) -> ComputePool {
+        ComputePool { priority, ..self.clone() }
+    }
+
+    /// The number of threads of each priority.
     pub fn threads(&self) -> usize {
         self.threads
     }
@@ -69,21 +114,32 @@ impl ComputePool {
         catch_unwind(AssertUnwindSafe(f)).inspect_err(|_| error!("a computation panicked")).ok()
     }
 
-    /// Runs `f` on the pool. Returns `None` if it panicked, which is logged.
+    /// Runs `f` on the pool. Returns `None` if it panicked, which is logged. If the future is dropped while `f` is in the
+    /// queue, `f` does not run.
     pub async fn run<T: Send + 'static>(&self, f: impl FnOnce() -> T + Send + 'static) -> Option<T> {
-        let permit = self.room.clone().acquire_owned().await.ok()?;
+        let QueueSender { queue, room } = &self.queues[self.priority as usize];
+        let permit = room.clone().acquire_owned().await.ok()?;
         let (sender, result) = oneshot::channel();
         let job: Job = Box::new(move || {
             drop(permit);
-            drop(sender.send(f()));
+            if !sender.is_closed() {
+                drop(sender.send(f()));
+            }
         });
-        self.jobs.0.state.lock().jobs.push_back(job);
-        self.jobs.0.ready.notify_one();
+        queue.state.lock().jobs.push_back(job);
+        queue.ready.notify_one();
         result.await.ok()
     }
 }
 
-fn work(queue: &Queue) {
+fn work(queue: &Queue, priority: Priority) {
+    // Only on Linux does each thread have its own nice value.
+    if priority != Priority::Rules
+        && cfg!(target_os = "linux")
+        && let Err(error) = rustix::process::nice(CLIENTS_NICENESS)
+    {
+        debug!(%error, "lowering the priority of a compute thread failed");
+    }
     loop {
         let job = {
             let mut state = queue.state.lock();
@@ -122,9 +178,23 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn rules_and_parsing_do_not_wait_for_queries() {
+        let pool = ComputePool::start(1, 1).unwrap();
+        let (release, released) = oneshot::channel::<()>();
+        let slow = pool.run(move || released.blocking_recv().is_ok());
+        let others = async {
+            for priority in [Priority::Rules, Priority::Parsing] {
+                assert_eq!(pool.with_priority(priority).run(|| 1).await, Some(1));
+            }
+            release.send(()).unwrap();
+        };
+        assert_eq!(tokio::join!(slow, pool.run(|| 2), others), (Some(true), Some(2), ()));
+    }
+
+    #[tokio::test]
     async fn threads_end_with_the_last_clone() {
         let pool = ComputePool::start(2, 1).unwrap();
-        let queue = Arc::downgrade(&pool.jobs.0);
+        let queue = Arc::downgrade(&pool.queues[Priority::Queries as usize].queue);
         assert_eq!(pool.clone().run(|| 1).await, Some(1));
         assert_eq!(queue.strong_count(), 3);
         drop(pool);

@@ -30,7 +30,11 @@ pub(crate) fn block_on(work: impl Future<Output = anyhow::Result<()>>) -> anyhow
     if rustls::crypto::aws_lc_rs::default_provider().install_default().is_err() {
         bail!("another TLS provider is installed");
     }
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().context("start runtime")?;
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .thread_stack_size(server::STACK_BYTES)
+        .enable_all()
+        .build()
+        .context("start runtime")?;
     let result = runtime.block_on(work);
     // A write that still waits for replicas blocks a thread, but its client is gone.
     runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
