@@ -1,6 +1,6 @@
 //! Runs one query: reads the series of each selector and computes on the pool. No compute thread waits for a socket.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,8 +12,8 @@ use model::{DurationMs, TenantId};
 use prometheus_client::metrics::gauge::Gauge;
 use promql::ast::Expr;
 use promql_engine::{self as engine, Interrupt, LeafWorker, Plan, QueryError, QueryParams, QueryResult, Severity};
-use server::{ComputePool, Metrics};
-use storage::{Queryable, SelectError, SelectRequest, SeriesBatch, Shard};
+use server::{ComputePool, Metrics, Priority};
+use storage::{Missing, Queryable, SelectError, SelectRequest, SeriesBatch, Shard};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
@@ -84,6 +84,8 @@ pub struct Evaluated {
     pub timings: Timings,
     /// Nodes and blocks that could not be read, as texts for `warnings`. Empty if the result is complete.
     pub missing: Vec<String>,
+    /// Those of `missing` that a later query may be able to read.
+    pub missing_for_now: Vec<String>,
     /// The query as it was written ([`QueryParams::text`]).
     pub text: Arc<str>,
 }
@@ -119,6 +121,10 @@ const PARTITIONED_STEP_MAX: DurationMs = DurationMs::mins(1);
 /// Work that takes less time than this runs on the calling thread, because handing it to the pool takes as long.
 /// Threads that serve sockets may be busy for this long.
 const INLINE_EFFORT_MAX_NS: usize = 250_000;
+
+/// A batch of series is divided into jobs of about this estimated effort, so that queries take turns on the threads.
+/// The estimate is rather too high. One series is never divided.
+const JOB_EFFORT_MAX_NS: usize = 100_000_000;
 
 /// Stores stop reading this long after the query's deadline. If they stopped earlier, their series would be reported as
 /// missing.
@@ -163,6 +169,11 @@ impl Evaluator {
     /// Records running queries in a file.
     pub fn with_active_queries(self, active: ActiveQueries) -> Evaluator {
         Evaluator { active: Some(active), ..self }
+    }
+
+    /// The same evaluator on the threads of another priority.
+    pub fn with_priority(self, priority: Priority) -> Evaluator {
+        Evaluator { pool: self.pool.with_priority(priority), ..self }
     }
 
     /// The limits given to [`Evaluator::new`].
@@ -239,7 +250,7 @@ impl Evaluator {
                     evaluation: planned.elapsed(),
                 };
                 self.metrics.evaluated(&timings, result.stats.samples_decoded);
-                Ok(Evaluated { result, timings, missing, text })
+                Ok(Evaluated { result, timings, missing: missing.to_vec(), missing_for_now: missing.temporary(), text })
             }
             Err(_) => {
                 interrupt.time_out();
@@ -265,7 +276,7 @@ impl Evaluator {
         expr: &Expr,
         mut plan: Arc<Plan>,
         deadline: Instant,
-    ) -> Result<(QueryResult, Vec<String>), EvaluateError> {
+    ) -> Result<(QueryResult, Missing), EvaluateError> {
         let mut attempts = 1;
         loop {
             let params = match self.run(tenant, Arc::clone(&plan), deadline).await {
@@ -285,19 +296,20 @@ impl Evaluator {
         tenant: &TenantId,
         plan: Arc<Plan>,
         deadline: Instant,
-    ) -> Result<(QueryResult, Vec<String>), EvaluateError> {
+    ) -> Result<(QueryResult, Missing), EvaluateError> {
         let leaves = futures::stream::iter(0..plan.leaves().len()).map(|leaf| self.feed(tenant, &plan, leaf, deadline));
-        let fed: Vec<(Vec<LeafWorker>, Vec<String>)> = leaves.buffered(CONCURRENT_LEAVES_MAX).try_collect().await?;
-        let (workers, missing): (Vec<_>, Vec<_>) = fed.into_iter().unzip();
+        let fed: Vec<(Vec<LeafWorker>, Missing)> = leaves.buffered(CONCURRENT_LEAVES_MAX).try_collect().await?;
+        let (workers, of_leaves): (Vec<_>, Vec<_>) = fed.into_iter().unzip();
         let workers: Vec<LeafWorker> = workers.into_iter().flatten().collect();
-        let missing: BTreeSet<String> = missing.into_iter().flatten().collect();
+        let missing = Missing::new();
+        of_leaves.iter().for_each(|of_leaf| missing.add_all(of_leaf));
         let series_count = workers.iter().map(LeafWorker::series_count).sum();
         let result = if plan.effort_ns(series_count, 0) <= INLINE_EFFORT_MAX_NS {
             self.pool.run_here(|| plan.finish(workers)).ok_or(EvaluateError::Panicked)??
         } else {
             self.finish(plan, workers).await?
         };
-        Ok((result, missing.into_iter().collect()))
+        Ok((result, missing))
     }
 
     /// Joins the workers' results, on several threads if there are several partitions.
@@ -335,7 +347,7 @@ impl Evaluator {
         plan: &Arc<Plan>,
         leaf: usize,
         deadline: Instant,
-    ) -> Result<(Vec<LeafWorker>, Vec<String>), EvaluateError> {
+    ) -> Result<(Vec<LeafWorker>, Missing), EvaluateError> {
         let wanted = &plan.leaves()[leaf];
         let mut series = self.store.select(SelectRequest {
             tenant: tenant.clone(),
@@ -375,10 +387,11 @@ impl Evaluator {
                 Some(batch) => {
                     let batch: SeriesBatch = batch?;
                     let bytes = batch.iter().flat_map(|series| &series.chunks).map(|chunk| chunk.data.len()).sum();
-                    if plan.buffers_series(leaf) || plan.effort_ns(batch.len(), bytes) <= INLINE_EFFORT_MAX_NS {
+                    let effort_ns = plan.effort_ns(batch.len(), bytes);
+                    if plan.buffers_series(leaf) || effort_ns <= INLINE_EFFORT_MAX_NS {
                         idle.push_back(returned(self.pool.run_here(|| push(worker, batch)))?);
                     } else {
-                        busy.push(self.pool.run(move || push(worker, batch)));
+                        busy.push(self.push_in_jobs(worker, batch, effort_ns.div_ceil(JOB_EFFORT_MAX_NS)));
                     }
                 }
                 None => {
@@ -391,7 +404,28 @@ impl Evaluator {
             idle.push_back(returned(done)?);
         }
         idle.iter_mut().for_each(LeafWorker::end);
-        Ok((idle.into(), series.missing()))
+        let missing = Missing::new();
+        series.copy_missing(&missing);
+        Ok((idle.into(), missing))
+    }
+
+    /// Pushes a batch in at most `jobs` parts. Each part goes to the end of the pool's queue when the one before is
+    /// done. Returns `None` after a panic.
+    async fn push_in_jobs(
+        &self,
+        mut worker: LeafWorker,
+        batch: SeriesBatch,
+        jobs: usize,
+    ) -> Option<Result<LeafWorker, QueryError>> {
+        let (part_len, mut rest) = (batch.len().div_ceil(jobs), batch.into_iter());
+        while rest.len() > 0 {
+            let part: SeriesBatch = rest.by_ref().take(part_len).collect();
+            worker = match self.pool.run(move || push(worker, part)).await? {
+                Ok(worker) => worker,
+                failed => return Some(failed),
+            };
+        }
+        Some(Ok(worker))
     }
 }
 

@@ -36,7 +36,7 @@ enum Read {
     Unread,
     Kept {
         batches: Vec<SeriesBatch>,
-        missing: Vec<String>,
+        missing: Missing,
     },
     /// There are more than [`SERIES_MAX`] series.
     TooLarge,
@@ -128,7 +128,7 @@ async fn select(
     let mut read = read.lock().await;
     match &*read {
         Read::Kept { batches, missing: of_read } => {
-            of_read.iter().for_each(|what| missing.add(what.clone()));
+            missing.add_all(of_read);
             return stream::iter(batches.clone()).map(Ok).boxed();
         }
         Read::TooLarge => return forward(store.select(request), missing),
@@ -149,9 +149,11 @@ async fn select(
             return stream::iter(batches).map(Ok).chain(forward(selection, missing)).boxed();
         }
     }
-    let of_read = selection.missing();
-    of_read.iter().for_each(|what| missing.add(what.clone()));
-    *read = Read::Kept { batches: batches.clone(), missing: of_read };
+    selection.copy_missing(&missing);
+    // A rule that repeats its query for missing data must read again.
+    if missing.temporary().is_empty() {
+        *read = Read::Kept { batches: batches.clone(), missing };
+    }
     stream::iter(batches).map(Ok).boxed()
 }
 
@@ -160,7 +162,7 @@ fn forward(selection: Selection, missing: Missing) -> Batches {
     let next = |(mut selection, missing): (Selection, Missing)| async move {
         let batch = selection.next().await;
         if batch.is_none() {
-            selection.missing().into_iter().for_each(|what| missing.add(what));
+            selection.copy_missing(&missing);
         }
         batch.map(|batch| (batch, (selection, missing)))
     };

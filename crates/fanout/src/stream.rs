@@ -123,7 +123,12 @@ impl Streaming {
     }
 
     fn report(&self, missing: impl IntoIterator<Item = MissingData>) {
-        missing.into_iter().for_each(|missing| self.missing.add(missing.to_string()));
+        for missing in missing {
+            match missing.reason {
+                Reason::Hole => self.missing.add_permanent(missing.to_string()),
+                _ => self.missing.add(missing.to_string()),
+            }
+        }
     }
 
     /// The next batch; an empty one is the end.

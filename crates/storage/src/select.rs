@@ -238,7 +238,13 @@ impl SelectError {
 /// Descriptions of data missing from a response, for `warnings`. Clones share them. The responding component adds to
 /// the list until the response ends, and never removes anything, because series already returned may lack the data.
 #[derive(Clone, Debug, Default)]
-pub struct Missing(Arc<Mutex<BTreeSet<String>>>);
+pub struct Missing(Arc<Mutex<Descriptions>>);
+
+#[derive(Debug, Default)]
+struct Descriptions {
+    temporary: BTreeSet<String>,
+    permanent: BTreeSet<String>,
+}
 
 impl Missing {
     /// Creates an empty list.
@@ -248,15 +254,37 @@ impl Missing {
 
     /// Adds a source that could not be queried and may have samples for the response.
     pub fn add(&self, what: String) {
-        self.names().insert(what);
+        self.names().temporary.insert(what);
+    }
+
+    /// Adds data that no later response will have either, such as a recorded gap. Rules do not wait for it.
+    pub fn add_permanent(&self, what: String) {
+        self.names().permanent.insert(what);
+    }
+
+    /// Adds all that `other` has now.
+    pub fn add_all(&self, other: &Missing) {
+        let (temporary, permanent) = {
+            let other = other.names();
+            (other.temporary.clone(), other.permanent.clone())
+        };
+        let mut names = self.names();
+        names.temporary.extend(temporary);
+        names.permanent.extend(permanent);
+    }
+
+    /// The descriptions of data that a later response may have, sorted.
+    pub fn temporary(&self) -> Vec<String> {
+        self.names().temporary.iter().cloned().collect()
     }
 
     /// All descriptions, sorted.
     pub fn to_vec(&self) -> Vec<String> {
-        self.names().iter().cloned().collect()
+        let names = self.names();
+        names.temporary.union(&names.permanent).cloned().collect()
     }
 
-    fn names(&self) -> MutexGuard<'_, BTreeSet<String>> {
+    fn names(&self) -> MutexGuard<'_, Descriptions> {
         // The set is consistent even if a thread panicked while it held the lock.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -264,7 +292,9 @@ impl Missing {
 
 impl<S: Into<String>> FromIterator<S> for Missing {
     fn from_iter<T: IntoIterator<Item = S>>(what: T) -> Missing {
-        Missing(Arc::new(Mutex::new(what.into_iter().map(Into::into).collect())))
+        let missing = Missing::new();
+        what.into_iter().for_each(|what| missing.add(what.into()));
+        missing
     }
 }
 
@@ -310,8 +340,14 @@ impl Selection {
     /// Sources that could not be queried and may have samples for the response, for `warnings`. If the stream has
     /// ended without an error and the list is empty, the response is complete. Before the end, the list may grow.
     pub fn missing(&self) -> Vec<String> {
-        let all: BTreeSet<String> = self.missing.iter().flat_map(Missing::to_vec).collect();
-        all.into_iter().collect()
+        let all = Missing::new();
+        self.copy_missing(&all);
+        all.to_vec()
+    }
+
+    /// Adds what [`Selection::missing`] lists to `into`, which keeps permanent and temporary gaps apart.
+    pub fn copy_missing(&self, into: &Missing) {
+        self.missing.iter().for_each(|missing| into.add_all(missing));
     }
 }
 

@@ -81,7 +81,8 @@ impl Queryable for Ingester {
 impl Ingester {
     /// Selects only samples from `since` on. The caller reads earlier ones elsewhere.
     pub(crate) fn select_since(&self, mut request: SelectRequest, since: TimestampMs) -> Selection {
-        let missing = Missing::from_iter(self.lost(request.range));
+        let missing = Missing::new();
+        self.lost(request.range).into_iter().for_each(|hole| missing.add_permanent(hole));
         request.range.mint = request.range.mint.max(since);
         let is_empty = request.range.mint >= request.range.maxt;
         let series = if is_empty { futures::stream::empty().boxed() } else { select(self.head().clone(), request) };

@@ -19,13 +19,15 @@ struct CountingStore {
     selections: AtomicUsize,
     /// Whether the next selection fails at its end.
     fails: Mutex<bool>,
-    missing: Vec<String>,
+    missing: Missing,
 }
 
 impl CountingStore {
     fn of(count: usize) -> Arc<CountingStore> {
         let (selections, fails) = (AtomicUsize::new(0), Mutex::new(false));
-        Arc::new(CountingStore { count, selections, fails, missing: vec!["node a".to_owned()] })
+        let missing = Missing::new();
+        missing.add_permanent("node a".to_owned());
+        Arc::new(CountingStore { count, selections, fails, missing })
     }
 
     fn selections(&self) -> usize {
@@ -51,7 +53,7 @@ impl Queryable for CountingStore {
         if std::mem::take(&mut *self.fails.lock().unwrap()) {
             batches.push(Err(SelectError::TooManySeries { limit: 1 }));
         }
-        Selection::new(stream::iter(batches).boxed(), self.missing.iter().cloned().collect())
+        Selection::new(stream::iter(batches).boxed(), self.missing.clone())
     }
 
     fn label_names(&self, _: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
@@ -127,6 +129,21 @@ async fn a_failed_read_is_repeated_and_a_large_one_is_not_kept() {
     let of_many = evaluator(&store, &reads);
     for _ in 0..2 {
         assert_eq!(evaluate(&of_many, "count(x)").await, Ok(((SERIES_MAX + 1) as f64, vec!["node a".to_owned()])));
+    }
+    assert_eq!(store.selections(), 2);
+}
+
+#[tokio::test]
+async fn data_that_may_come_back_is_told_apart_and_read_again() {
+    let (store, reads) = (CountingStore::of(1), Arc::new(SharedReads::new([x()])));
+    let (evaluator, expr) = (evaluator(&store, &reads), parse_expr("x", &ParseOptions::STABLE).unwrap());
+    store.missing.add("node b".to_owned());
+    for _ in 0..2 {
+        let params = QueryParams::instant(TimestampMs(2000));
+        let evaluated =
+            evaluator.evaluate(&TenantId::anonymous(), &expr, params, Duration::from_secs(60)).await.unwrap();
+        assert_eq!(evaluated.missing, ["node a", "node b"]);
+        assert_eq!(evaluated.missing_for_now, ["node b"]);
     }
     assert_eq!(store.selections(), 2);
 }
