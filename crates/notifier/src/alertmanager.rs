@@ -7,7 +7,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
-use tracing::{debug, error};
+use tracing::{debug, error, warn};
 
 use crate::message::{Message, body};
 use crate::metrics::AlertmanagerMetrics;
@@ -17,19 +17,39 @@ use crate::transport::Post;
 /// Maximum time for sending queued alerts after an Alertmanager was removed or the process was stopped.
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(10);
 
+/// How long dropped alerts count as a failure. Rules send alerts again every minute, so a lasting overflow stays listed.
+const OVERFLOW_LISTED_FOR: Duration = Duration::from_secs(5 * 60);
+
+/// An Alertmanager that does not get all alerts.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Failure {
+    pub url: String,
+    /// The error of the last request. `None` if that succeeded, but the queue has dropped alerts.
+    pub error: Option<String>,
+}
+
+/// The queue, and what went wrong with it. The lock is held only briefly, and never across an await.
+struct Outbox {
+    queue: Queue<Message>,
+    last_error: Option<String>,
+    overflowed_at: Option<Instant>,
+}
+
 /// What the task of an Alertmanager needs.
 pub(crate) struct Settings {
     pub(crate) url: String,
     pub(crate) post: Arc<dyn Post>,
     pub(crate) timeout: Duration,
     pub(crate) queue_capacity: usize,
+    pub(crate) burst_max: usize,
     pub(crate) batch_size: usize,
     pub(crate) metrics: Arc<AlertmanagerMetrics>,
 }
 
 /// A handle to the queue of an Alertmanager. After it is dropped, the task sends the queued alerts and ends.
 pub(crate) struct Alertmanager {
-    queue: Arc<Mutex<Queue<Message>>>,
+    url: String,
+    outbox: Arc<Mutex<Outbox>>,
     metrics: Arc<AlertmanagerMetrics>,
     /// A counter that changes with the queue, to wake the task.
     changes: watch::Sender<u64>,
@@ -39,32 +59,46 @@ pub(crate) struct Alertmanager {
 impl Alertmanager {
     /// Starts the task. Must be called within a Tokio runtime.
     pub(crate) fn start(settings: Settings) -> Alertmanager {
-        let queue = Arc::new(Mutex::new(Queue::new(settings.queue_capacity)));
-        let metrics = Arc::clone(&settings.metrics);
+        let queue = Queue::new(settings.queue_capacity, settings.burst_max);
+        let outbox = Arc::new(Mutex::new(Outbox { queue, last_error: None, overflowed_at: None }));
+        let (url, metrics) = (settings.url.clone(), Arc::clone(&settings.metrics));
         let (changes, changed) = watch::channel(0);
         let (is_running, done) = watch::channel(());
-        let sending = Sending { settings, queue: Arc::clone(&queue) };
+        let sending = Sending { settings, outbox: Arc::clone(&outbox) };
         tokio::spawn(async move {
             sending.run(changed).await;
             drop(is_running);
         });
-        Alertmanager { queue, metrics, changes, done }
+        Alertmanager { url, outbox, metrics, changes, done }
     }
 
     /// Adds alerts to the queue, without waiting.
     pub(crate) fn send(&self, messages: Vec<Message>) {
         let (length, dropped) = {
-            let mut queue = self.queue.lock();
-            let dropped = queue.push(messages.into_iter());
-            (queue.len(), dropped)
+            let (mut outbox, now) = (self.outbox.lock(), Instant::now());
+            let dropped = outbox.queue.push(messages.into_iter(), now);
+            if dropped > 0 {
+                outbox.overflowed_at = Some(now);
+            }
+            (outbox.queue.len(), dropped)
         };
+        if dropped > 0 {
+            warn!(url = self.url, dropped, "the queue of an Alertmanager is full, the oldest alerts are dropped");
+        }
         self.metrics.queued(length, dropped);
         self.changes.send_modify(|changes| *changes += 1);
     }
 
+    pub(crate) fn failure(&self) -> Option<Failure> {
+        let outbox = self.outbox.lock();
+        let has_overflowed = outbox.overflowed_at.is_some_and(|at| at.elapsed() < OVERFLOW_LISTED_FOR);
+        let fails = has_overflowed || outbox.last_error.is_some();
+        fails.then(|| Failure { url: self.url.clone(), error: outbox.last_error.clone() })
+    }
+
     /// Drops all queued alerts.
     pub(crate) fn clear(&self) {
-        self.queue.lock().take(usize::MAX);
+        self.outbox.lock().queue.take(usize::MAX);
     }
 
     /// Sends queued alerts for at most [`DRAIN_TIME_MAX`] and ends the task.
@@ -78,7 +112,7 @@ impl Alertmanager {
 
 struct Sending {
     settings: Settings,
-    queue: Arc<Mutex<Queue<Message>>>,
+    outbox: Arc<Mutex<Outbox>>,
 }
 
 impl Sending {
@@ -93,7 +127,7 @@ impl Sending {
         }
         let drained = async { while self.send_next().await {} };
         if tokio::time::timeout(DRAIN_TIME_MAX, drained).await.is_err() {
-            let alerts = self.queue.lock().len();
+            let alerts = self.outbox.lock().queue.len();
             error!(url = self.settings.url, alerts, "the Alertmanager is too slow: alerts that waited for it are lost");
         }
     }
@@ -102,7 +136,7 @@ impl Sending {
     async fn send_next(&self) -> bool {
         let Settings { url, post, timeout, batch_size, metrics, .. } = &self.settings;
         let batch = {
-            let mut queue = self.queue.lock();
+            let queue = &mut self.outbox.lock().queue;
             let batch = queue.take(*batch_size);
             metrics.queued(queue.len(), 0);
             batch
@@ -113,7 +147,9 @@ impl Sending {
         let started = Instant::now();
         let sent = tokio::time::timeout(*timeout, post.post(url.clone(), Bytes::from(body(&batch)))).await;
         let took = started.elapsed();
-        match sent.unwrap_or_else(|_| Err(format!("no answer within {timeout:?}"))) {
+        let sent = sent.unwrap_or_else(|_| Err(format!("no answer within {timeout:?}")));
+        self.outbox.lock().last_error = sent.clone().err();
+        match sent {
             Ok(()) => {
                 debug!(url, alerts = batch.len(), "alerts sent");
                 metrics.sent(batch.len(), took);

@@ -14,6 +14,7 @@ mod queue;
 mod target;
 mod transport;
 
+pub use alertmanager::Failure;
 pub use metrics::NotifierMetrics;
 pub use notifier::{Alertmanagers, Notifier, Options, Prepared, RefusedAlerting};
 pub use transport::{HttpTransport, Post, Transport};

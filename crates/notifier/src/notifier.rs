@@ -14,7 +14,7 @@ use rules::Notification;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use crate::alertmanager::{Alertmanager, Settings};
+use crate::alertmanager::{Alertmanager, Failure, Settings};
 use crate::message::Message;
 use crate::metrics::NotifierMetrics;
 use crate::target;
@@ -25,6 +25,8 @@ use crate::transport::{Post, Transport};
 pub struct Options {
     /// Maximum number of queued alerts per Alertmanager. If it is exceeded, the oldest are dropped.
     pub queue_capacity: usize,
+    /// Further alerts that a queue holds for at most a minute. Protects memory while an Alertmanager hangs.
+    pub burst_max: usize,
     /// Maximum number of alerts in a request.
     pub batch_size: usize,
     /// Whether [`Notifier::stop`] sends queued alerts or drops them.
@@ -33,7 +35,7 @@ pub struct Options {
 
 impl Default for Options {
     fn default() -> Options {
-        Options { queue_capacity: 10_000, batch_size: 256, drains_on_stop: true }
+        Options { queue_capacity: 10_000, burst_max: 1_000_000, batch_size: 256, drains_on_stop: true }
     }
 }
 
@@ -230,6 +232,14 @@ impl Notifier {
         all
     }
 
+    /// The Alertmanagers whose last request failed, or whose queue has dropped alerts lately.
+    pub fn failures(&self) -> Vec<Failure> {
+        let sets = self.state.lock().sets.clone();
+        let of_set =
+            |set: &Arc<Set>| Vec::from_iter(set.found.lock().by_url.values().filter_map(Alertmanager::failure));
+        sets.iter().flat_map(of_set).collect()
+    }
+
     /// Stops all Alertmanagers, after they have sent their queued alerts if [`Options::drains_on_stop`] is set. This
     /// takes as long as the slowest of them, which is limited.
     pub async fn stop(&self) {
@@ -293,6 +303,7 @@ impl Following {
                     post: Arc::clone(&self.post),
                     timeout: self.config.timeout.to_std(),
                     queue_capacity: self.options.queue_capacity,
+                    burst_max: self.options.burst_max,
                     batch_size: self.options.batch_size,
                     metrics: Arc::new(self.metrics.of(url)),
                 })

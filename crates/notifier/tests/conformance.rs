@@ -126,6 +126,8 @@ async fn run(case: &Value) -> Result<(), String> {
     let number = |key: &str, default: usize| case[key].as_u64().map_or(default, |n| usize::try_from(n).unwrap());
     let options = Options {
         queue_capacity: number("queue_capacity", 10_000),
+        // Prometheus holds no bursts.
+        burst_max: 0,
         batch_size: number("batch_size", 256),
         drains_on_stop: case["no_drain"] != json!(true),
     };

@@ -62,6 +62,7 @@ impl RuleFlags {
             queue_capacity: self.queue_capacity.max(1),
             batch_size: self.batch_size.max(1),
             drains_on_stop: self.drains_on_stop,
+            ..notifier::Options::default()
         };
         let queries = QueryOptions {
             timeout: api.query_timeout,
