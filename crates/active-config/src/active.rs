@@ -1,10 +1,12 @@
 //! The current configuration, and applying a new one.
 
+use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
 use config::{Config, LoadError};
 use discovery::Monitors;
+use futures::FutureExt;
 use model::{DurationMs, TimestampMs};
 use parking_lot::Mutex;
 use server::{Metrics, clock};
@@ -25,6 +27,8 @@ pub enum ReloadError {
     /// The message of the cause names the block or file.
     #[error("{cause}")]
     Refused { reloader: &'static str, cause: Cause },
+    #[error("internal error: loading the configuration panicked, see the log")]
+    Panicked,
     #[error("listen for SIGHUP")]
     Signal(#[source] std::io::Error),
 }
@@ -127,7 +131,9 @@ impl ActiveConfig {
     /// Reads the file again and applies it. If it is invalid, the previous configuration stays active.
     pub async fn reload(&self) -> Result<(), ReloadError> {
         let reloaders = self.reloaders.lock().await;
-        let result = async { self.apply(&reloaders, Arc::new(self.source.load()?)).await }.await;
+        let apply = async { self.apply(&reloaders, Arc::new(self.source.load()?)).await };
+        // A panic must not end the task that follows SIGHUP, or leave the last reload marked as successful.
+        let result = AssertUnwindSafe(apply).catch_unwind().await.unwrap_or(Err(ReloadError::Panicked));
         match &result {
             Ok(()) => info!(file = %self.source.file.display(), "configuration reloaded"),
             Err(e) => {

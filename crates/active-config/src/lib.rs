@@ -15,4 +15,4 @@ mod triggers;
 pub use active::{ActiveConfig, LastReload, Notice, ReloadError};
 pub use reloader::{Cause, Commit, Reloader, Reloaders, Report};
 pub use source::{Source, files};
-pub use support::{Supported, UnusableBlock, check_clients, check_remote_write};
+pub use support::{Supported, UnusableBlock, check_clients, check_remote_write, unsupported};

@@ -58,7 +58,7 @@ pub struct Supported {
 }
 
 /// Blocks of the configuration that are valid but have no effect in this process.
-pub(crate) fn unsupported(config: &Config, supported: Supported) -> Vec<UnsupportedBlock> {
+pub fn unsupported(config: &Config, supported: Supported) -> Vec<UnsupportedBlock> {
     let mut blocks = config.unsupported.clone();
     // In a cluster, rulers act on `alerting` and `rule_files` of the shared file, and report what they do not support.
     blocks.retain(|b| if supported.rules { b.block != "alerting" } else { !b.block.starts_with("alerting") });

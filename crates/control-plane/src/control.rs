@@ -18,6 +18,7 @@ use raft::{ChangeVotersError, Node, Peer, ProposeError, VoterId};
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status};
 
+use crate::clocks::NodeClocks;
 use crate::leader::{DecisionError, Leader, joining_replica};
 
 /// Limit of concurrent requests. More are refused, and their senders try again.
@@ -30,6 +31,7 @@ pub(crate) struct Control {
     /// Addresses of `--cluster.control-plane`. Rulers at these addresses may become voters.
     listed: Vec<String>,
     permits: Semaphore,
+    clocks: NodeClocks,
 }
 
 impl Control {
@@ -40,7 +42,7 @@ impl Control {
         listed: &[String],
     ) -> ControlPlaneServer<Control> {
         let (cluster, listed, permits) = (cluster.to_owned(), listed.to_vec(), Semaphore::new(REQUESTS_MAX));
-        ControlPlaneServer::new(Control { cluster, node, leader, listed, permits })
+        ControlPlaneServer::new(Control { cluster, node, leader, listed, permits, clocks: NodeClocks::new() })
             .max_decoding_message_size(SMALL_BYTES_MAX)
             .max_encoding_message_size(SMALL_BYTES_MAX)
     }
@@ -156,7 +158,9 @@ impl ControlPlane for Control {
             self.leader.on_compactor_status(&sender.replica.node, status);
         }
         let upgrade = Some(membership::upgrade(&self.leader.pending()));
+        let map = self.node.map().borrow().clone();
         Ok(Response::new(HeartbeatReply {
+            clocks: Some(self.clocks.on_heartbeat(&sender.replica.node, request.clock_ms, &map)),
             join: outcome == HeartbeatOutcome::MustJoin,
             map_version: self.map_version(),
             upgrade,

@@ -5,6 +5,7 @@
 //! the programs of nodes. The rules that a ruler evaluates are the work of the crate `rule-runner`.
 
 mod admission;
+mod clocks;
 mod control;
 mod leader;
 mod metrics;

@@ -196,6 +196,11 @@ impl ControlPlaneNode {
         self.reporter.clone()
     }
 
+    /// The time of the cluster.
+    pub fn clock(&self) -> membership::ClusterClock {
+        self.presence.clock()
+    }
+
     /// The state of this node in the cluster.
     pub fn join_state(&self) -> watch::Receiver<JoinState> {
         self.presence.join_state()

@@ -79,13 +79,29 @@ impl Gate {
 
     /// Admits a call and decodes its request.
     pub(crate) fn admit<R: Record>(&self, request: Request<PeerRequest>) -> Result<(AdmittedCall, R), Status> {
+        let (call, payload) = self.open(request)?;
+        Ok((call, decode(&payload).map_err(unreadable)?))
+    }
+
+    /// Like [`Gate::admit`], for a request with matchers. Decoding compiles their regular expressions, which can take
+    /// seconds, so it runs on a thread that may block.
+    pub(crate) async fn admit_matchers<R: Record + Send + 'static>(
+        &self,
+        request: Request<PeerRequest>,
+    ) -> Result<(AdmittedCall, R), Status> {
+        let (call, payload) = self.open(request)?;
+        // The call keeps its permit until decoding ends, even if the caller has given up.
+        let decoded = tokio::task::spawn_blocking(move || Ok((call, decode(&payload).map_err(unreadable)?))).await;
+        decoded.map_err(|panicked| Status::internal(panicked.to_string()))?
+    }
+
+    fn open(&self, request: Request<PeerRequest>) -> Result<(AdmittedCall, Bytes), Status> {
         let deadline = deadline(request.metadata());
         let PeerRequest { to, frame } = request.into_inner();
         self.own.check(to.as_ref())?;
         let rejected = |_| Status::resource_exhausted("too many calls at once");
         let permit = self.permits.clone().try_acquire_owned().map_err(rejected)?;
-        let request = decode(&proto::open(frame, MESSAGE_BYTES_MAX)?).map_err(unreadable)?;
-        Ok((AdmittedCall { _permit: permit, deadline }, request))
+        Ok((AdmittedCall { _permit: permit, deadline }, proto::open(frame, MESSAGE_BYTES_MAX)?))
     }
 }
 

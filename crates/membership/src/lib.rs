@@ -1,11 +1,12 @@
 //! Makes a node a member of a cluster. The node joins, sends heartbeats, follows the cluster map through a stream from
 //! any other node, keeps the last map on disk, and serves it to others. All roles use this crate.
 //!
-//! The control plane decides everything. This crate knows neither Raft nor the purpose of a role. It does not read the
-//! wall clock, except for the time of a map on disk.
+//! The control plane decides everything. This crate knows neither Raft nor the purpose of a role. It reads the wall
+//! clock only for the time of a map on disk, and to compare it with the clocks of other nodes.
 
 mod caller;
 mod changes;
+mod clock;
 mod follow;
 #[doc(hidden)]
 pub mod fuzzing;
@@ -19,6 +20,7 @@ pub mod wire;
 
 pub use caller::{CallError, Caller};
 pub use changes::{Noticed, log_changes};
+pub use clock::{CLOCK_OFFSET_MAX, ClusterClock};
 pub use follow::{Follower, ReadMapError, read_map};
 pub use held::{AdoptError, HeldMap, MapSource};
 pub use map_file::{MapFile, MapFileError};

@@ -13,6 +13,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::caller::{CallError, Caller, SlowLeader};
+use crate::clock::ClusterClock;
 use crate::wire::{self, Sender};
 
 /// A lease is longer than three intervals, so one heartbeat may be lost.
@@ -117,6 +118,7 @@ struct News {
     upgrade: watch::Sender<Option<Upgrade>>,
     replication: watch::Sender<Option<Replication>>,
     compactors: watch::Sender<Vec<CompactorReport>>,
+    clock: ClusterClock,
 }
 
 /// Keeps a node in the cluster. Dropping it stops the heartbeats.
@@ -126,6 +128,7 @@ pub struct Presence {
     upgrade: watch::Receiver<Option<Upgrade>>,
     replication: watch::Receiver<Option<Replication>>,
     compactors: watch::Receiver<Vec<CompactorReport>>,
+    clock: ClusterClock,
     task: JoinHandle<()>,
 }
 
@@ -141,9 +144,23 @@ impl Presence {
         let (publish_upgrade, upgrade) = watch::channel(None);
         let (publish_replication, replication) = watch::channel(None);
         let (publish_compactors, compactors) = watch::channel(Vec::new());
-        let news = News { upgrade: publish_upgrade, replication: publish_replication, compactors: publish_compactors };
+        let clock = ClusterClock::new(server::clock::now);
+        let news = News {
+            clock: clock.clone(),
+            upgrade: publish_upgrade,
+            replication: publish_replication,
+            compactors: publish_compactors,
+        };
         let task = tokio::spawn(run(identity.clone(), caller.clone(), status, publish, news));
-        Presence { reporter: Reporter::new(identity, caller), join_state, upgrade, replication, compactors, task }
+        Presence {
+            reporter: Reporter::new(identity, caller),
+            join_state,
+            upgrade,
+            replication,
+            compactors,
+            clock,
+            task,
+        }
     }
 
     /// The node's state, with a notification of each change.
@@ -165,6 +182,11 @@ impl Presence {
     /// The leader's last report of what compactors are doing.
     pub fn compactors(&self) -> watch::Receiver<Vec<CompactorReport>> {
         self.compactors.clone()
+    }
+
+    /// The time of the cluster.
+    pub fn clock(&self) -> ClusterClock {
+        self.clock.clone()
     }
 
     /// Reports what only this node can know. See `ControlPlane.Report`.
@@ -251,7 +273,8 @@ async fn heartbeat(
         let (cluster, node) = (cluster.clone(), Some(node.clone()));
         let RoleStatus { ingester, compactor } = status();
         let held_map = caller.held_map();
-        let request = HeartbeatRequest { cluster, node, map_version, ingester, compactor, held_map };
+        let (clock_ms, sent) = (news.clock.wall().0, tokio::time::Instant::now());
+        let request = HeartbeatRequest { cluster, node, map_version, ingester, compactor, held_map, clock_ms };
         let reply = caller.call_within(ANSWER_TIMEOUT, SlowLeader::Skip, |mut client| {
             let request = request.clone();
             async move { client.heartbeat(request).await }
@@ -263,6 +286,7 @@ async fn heartbeat(
                 return;
             }
             Ok(Ok(reply)) => {
+                news.clock.on_reply(reply.clocks, sent);
                 news.upgrade.send_replace(reply.upgrade);
                 news.replication.send_replace(reply.replication);
                 news.compactors.send_replace(reply.compactors);

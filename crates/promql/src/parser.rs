@@ -89,8 +89,21 @@ pub fn parse_expr(text: impl AsRef<[u8]>, options: &ParseOptions) -> Result<Expr
 /// Parses a `match[]` parameter. As Prometheus: matchers in braces come first, then the name. The caller must check
 /// that at least one matcher does not match the empty string.
 pub fn parse_selector(text: impl AsRef<[u8]>) -> Result<Vec<Matcher>, ParseErrors> {
-    let mut parser = Parser::new(text.as_ref(), ParseOptions::STABLE, Language::Expressions);
+    selector_after(text.as_ref(), &mut 0)
+}
+
+/// Parses all `match[]` parameters of a request. [`REGEXP_BYTES_MAX`] applies to all of them together.
+pub fn parse_selectors(texts: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Result<Vec<Vec<Matcher>>, ParseErrors> {
+    let mut regexp_bytes = 0;
+    texts.into_iter().map(|text| selector_after(text.as_ref(), &mut regexp_bytes)).collect()
+}
+
+/// Parses a selector, and adds the memory of its regular expressions to that of the selectors before it.
+fn selector_after(text: &[u8], regexp_bytes: &mut usize) -> Result<Vec<Matcher>, ParseErrors> {
+    let mut parser = Parser::new(text, ParseOptions::STABLE, Language::Expressions);
+    parser.regexp_bytes = *regexp_bytes;
     let selector = parser.start(Parser::vector_selector);
+    *regexp_bytes = parser.regexp_bytes;
     parser.finish(selector.map(|(selector, _)| selector.matchers))
 }
 

@@ -25,10 +25,38 @@ pub struct RulerStatus {
     pub alertmanagers: AlertmanagerUrls,
 }
 
+/// An HTTP request of the rules API.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RulesApiRequest {
+    /// Such as `POST`.
+    pub method: String,
+    /// As the client has escaped it.
+    pub path: String,
+    /// The header `Origin`, which browsers send.
+    pub origin: Option<String>,
+    /// A rule group, or nothing.
+    pub body: String,
+}
+
+/// An HTTP response of the rules API.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RulesApiResponse {
+    /// The HTTP status.
+    pub status: u32,
+    /// Empty if there is none.
+    pub content_type: String,
+    /// Rule groups, or a message.
+    pub body: String,
+}
+
 /// A ruler that evaluates rules.
 pub trait EvaluatingNode: Send + Sync + 'static {
     /// Returns the state of its rules.
     fn status(&self) -> Answer<RulerStatus>;
+    /// Tells the ruler the URL under which users reach a querier. Returns whether the ruler has the rules API.
+    fn announce(&self, querier_url: String) -> Answer<bool>;
+    /// Answers a request of the rules API. `None` if the ruler does not have that API.
+    fn configure(&self, request: RulesApiRequest) -> Answer<Option<RulesApiResponse>>;
 }
 
 /// Finds the rulers of a cluster.

@@ -12,7 +12,9 @@ mod member;
 mod scraping;
 mod store;
 
-pub use evaluating::{AlertmanagerUrls, EvaluatingNode, EvaluatingNodes, RulerStatus};
+pub use evaluating::{
+    AlertmanagerUrls, EvaluatingNode, EvaluatingNodes, RulerStatus, RulesApiRequest, RulesApiResponse,
+};
 pub use member::{
     Cardinality, Definitions, FetchReply, FetchRequest, LabelReply, LabelRequest, MapSummary, Member, Members,
     SelectReply, SnapshotReply,

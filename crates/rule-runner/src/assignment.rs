@@ -5,7 +5,10 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::{ClusterMap, Command, Feature, Replica, RuleGroup, RuleGroupId, RuleGroups, RulerReport};
+use cluster::{
+    ClusterMap, Command, Feature, NodeState, Replica, Role, RuleGroup, RuleGroupId, RuleGroups, RulerReport,
+};
+use membership::ClusterClock;
 use rules::{AlertChange, AlertStates, GroupDefinition};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -16,10 +19,8 @@ use crate::commits::{Commits, Propose};
 use crate::group_loop::Term;
 use crate::runner::{Assigned, GroupKey, Runner};
 
-/// Pause between attempts to report the groups.
-const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// How often the ruler checks whether it still follows the control plane.
-const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// How often the ruler checks whether it still follows the control plane, and whether its clock is right.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Time to tell the control plane that this ruler stops. Otherwise the groups move when its lease ends.
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -33,6 +34,7 @@ pub struct ClusterRuler {
     /// Whether the ruler receives the decisions of the control plane. If it can only send, it must not get more groups.
     pub is_current: Box<dyn Fn() -> bool + Send + Sync>,
     pub propose: Propose,
+    pub clock: ClusterClock,
 }
 
 /// The groups of this ruler's rule files, some of which it evaluates.
@@ -74,15 +76,16 @@ impl ClusterGroups {
         while !*stopped.borrow() {
             let (defined, groups) = (definitions.borrow_and_update().clone(), rule_groups.borrow_and_update().clone());
             let is_enabled = map.borrow_and_update().features().contains(Feature::Rules);
-            let mut has_reported = true;
-            if let Some(defined) = defined.filter(|_| is_enabled) {
+            runner.set_lacks_scrapers(has_lost_scrapers(&map.borrow()));
+            // A ruler takes no group before it knows whether its clock is right.
+            if let Some(defined) = defined.filter(|_| is_enabled && self.ruler.clock.is_compared()) {
                 if !is_assigned {
                     runner.assign(self.assigned(&defined, &groups), |key| defined.keys.contains(key));
                     is_assigned = true;
                 }
-                let report = RulerReport { is_leaving: !(self.ruler.is_current)(), ..self.report(&defined) };
-                has_reported = groups.report_of(&self.ruler.replica.node) == Some(&report);
-                if !has_reported {
+                let is_leaving = !(self.ruler.is_current)() || self.yields_to_better_clock(&defined, &groups);
+                let report = RulerReport { is_leaving, ..self.report(&defined) };
+                if groups.report_of(&self.ruler.replica.node) != Some(&report) {
                     self.send(report).await;
                 }
             }
@@ -92,9 +95,24 @@ impl ClusterGroups {
                 Ok(()) = definitions.changed() => is_assigned = false,
                 Ok(()) = rule_groups.changed() => is_assigned = false,
                 Ok(()) = map.changed(), if !is_enabled => {}
-                () = sleep(if has_reported { CHECK_INTERVAL } else { RETRY_INTERVAL }) => {}
+                () = sleep(CHECK_INTERVAL) => {}
             }
         }
+    }
+
+    /// Whether the clock of this ruler is off, and each of its groups can go to a ruler with a right one. Otherwise the
+    /// ruler continues, by the time of the cluster.
+    fn yields_to_better_clock(&self, defined: &Definitions, groups: &RuleGroups) -> bool {
+        let ClusterRuler { replica, map, clock, .. } = &self.ruler;
+        if clock.offset().is_none() {
+            return false;
+        }
+        let is_up = |ruler| map.borrow().node(ruler).is_some_and(|node| node.state == NodeState::Up);
+        let others = groups.reports().filter(|(ruler, report)| {
+            **ruler != replica.node && !report.is_leaving && is_up(ruler) && !clock.is_wrong(ruler)
+        });
+        let others: Vec<&RulerReport> = others.map(|(_, report)| report).collect();
+        defined.groups.keys().all(|group| others.iter().any(|report| report.groups.binary_search(group).is_ok()))
     }
 
     /// Gives the groups to other rulers, after the runner has stopped.
@@ -136,6 +154,12 @@ impl ClusterGroups {
         });
         assigned.collect()
     }
+}
+
+/// Whether scrapers have failed, and none is up. Scrapers that were stopped do not count.
+fn has_lost_scrapers(map: &ClusterMap) -> bool {
+    let states = || map.nodes().filter(|(_, node)| node.roles.contains(Role::Scraper)).map(|(_, node)| node.state);
+    states().all(|state| state != NodeState::Up) && states().any(|state| state != NodeState::Left)
 }
 
 fn states_of(group: &RuleGroup) -> AlertStates {

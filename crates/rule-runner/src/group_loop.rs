@@ -12,8 +12,8 @@ use parking_lot::Mutex;
 use promql::{parse_expr, quoted};
 use promql_engine::Value;
 use rules::{
-    AlertChange, ForState, Group, GroupDefinition, GroupStatus, RuleDefinition, Schedule, Sending, SharedSelector,
-    Slot, TimeNs, Timing, Write, template_samples,
+    AlertChange, ForState, Group, GroupDefinition, GroupStatus, RuleDefinition, Schedule, SharedSelector, Slot, TimeNs,
+    Timing, Write, template_samples,
 };
 use template::ExternalUrl;
 use tokio::runtime::Handle;
@@ -21,7 +21,10 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
+use crate::StorageError;
+use crate::blind::{BlindGroup, Cause};
 use crate::commits::{Commits, Committed, Evaluation};
+use crate::keep_firing::KeepFiring;
 use crate::metrics::GroupMetrics;
 use crate::retries::Retries;
 use crate::runner::Shared;
@@ -39,6 +42,9 @@ const CONFIRM_AFTER: DurationMs = DurationMs::secs(5);
 /// A ruler of a cluster that is late by less does not skip evaluations, because a ruler that takes over would not
 /// either.
 const LATE_MAX: DurationMs = DurationMs::secs(10);
+
+/// A group that has waited longer for nodes skips evaluations, so that it does not fall further behind.
+const DELAY_MAX: DurationMs = DurationMs::mins(1);
 
 /// Evaluations of alerts that were missed for longer are not made up.
 pub(crate) const MISSED_ALERTS_MAX: DurationMs = DurationMs::mins(10);
@@ -92,6 +98,9 @@ pub(crate) struct GroupLoop {
     /// How long the group has waited for nodes, for commits and made up evaluations since it was last on time, in
     /// nanoseconds. The evaluations that became due meanwhile are late, but not skipped.
     delay: i64,
+    /// The rules that lack data.
+    blind: BlindGroup,
+    keep_firing: KeepFiring,
 }
 
 /// What is left of a group that has stopped.
@@ -104,7 +113,7 @@ pub(crate) struct Stopped {
 /// The result of a rule's query.
 struct Answered {
     rule: usize,
-    result: Result<Value, String>,
+    result: Result<Value, StorageError>,
     started_at: TimeNs,
     /// Duration of the query.
     seconds: f64,
@@ -127,6 +136,8 @@ impl GroupLoop {
         };
         GroupLoop {
             metrics: shared.metrics.of(&definition),
+            blind: shared.blind.group(Arc::clone(&definition)),
+            keep_firing: KeepFiring::new(Arc::clone(&shared), Arc::clone(&status)),
             reads: rules::reads(&definition),
             batches,
             shared_reads: Arc::new(SharedReads::new(shared_selectors.iter().map(|s| s.matchers.clone()))),
@@ -145,7 +156,13 @@ impl GroupLoop {
 
     /// Runs until it is stopped or another ruler evaluates the group. Completes the current evaluation.
     pub(crate) async fn run(mut self) -> Stopped {
-        self.follow_schedule().await;
+        let keep_firing = self.keep_firing.clone().run(self.stop.clone());
+        tokio::select! {
+            biased;
+            () = self.follow_schedule() => {}
+            // Cancel-safe because it only waits between notifications. It never ends.
+            () = keep_firing => {}
+        }
         let evaluated_at = self.term.map_or(RuleGroup::NEVER, |term| term.evaluated_at);
         Stopped { group: self.group, evaluated_at }
     }
@@ -182,8 +199,12 @@ impl GroupLoop {
 
     /// The time up to which evaluations are not skipped.
     fn on_time(&self) -> TimeNs {
-        let late_max = if self.term.is_some() { LATE_MAX } else { DurationMs::ZERO };
         let now = self.shared.now();
+        // Evaluations that are made up would fail, too.
+        if self.retries.has_given_up() {
+            return now;
+        }
+        let late_max = if self.term.is_some() { LATE_MAX } else { DurationMs::ZERO };
         TimeNs(now.0 - self.delay).min(now - late_max)
     }
 
@@ -198,8 +219,14 @@ impl GroupLoop {
         let (at, before, changes) = (term.evaluated_at, term.evaluated_at, Vec::new());
         let nothing = Evaluation { group: term.group, term: term.number, at, before, changes };
         let committed = term.commits.commit(nothing).await;
-        self.delay += self.shared.now().since(began).max(0);
+        self.add_delay(began);
         committed != Committed::Superseded
+    }
+
+    /// Counts the time since `began` as a delay.
+    fn add_delay(&mut self, began: TimeNs) {
+        let delay_max = self.delay.max(DELAY_MAX.0 * 1_000_000);
+        self.delay = self.delay.saturating_add(self.shared.now().since(began).max(0)).min(delay_max);
     }
 
     /// Makes up the evaluations since the previous owner's last one, in order. Only the alerts of the newest evaluation
@@ -225,7 +252,8 @@ impl GroupLoop {
                 info!(file, group = name, evaluated, "this ruler has taken over a rule group");
                 return Some(at);
             }
-            at = at + interval;
+            // While the storage fails, each evaluation would only wait for its timeouts.
+            at = if self.retries.has_given_up() { newest } else { at + interval };
             evaluated += 1;
         }
     }
@@ -270,12 +298,18 @@ impl GroupLoop {
         if started.elapsed() > CONFIRM_AFTER.to_std() && !self.confirm(slot.at).await {
             return false;
         }
-        self.write().await;
+        self.write(slot.at).await;
         self.end_removed(slot.at).await;
-        if self.retries.has_failed() {
-            self.delay += self.shared.now().since(started_at).max(0);
+        self.blind.recovered(slot.at).into_iter().for_each(|rule| self.group.has_data(rule));
+        if self.retries.has_given_up() {
+            self.delay = 0;
+        } else if self.retries.has_failed() {
+            self.add_delay(started_at);
         }
         let is_owner = self.commit_to_cluster(slot.at, scope).await;
+        if scope.notifies {
+            self.keep_firing.sent(slot.at);
+        }
         let timing = Timing { started: started_at.to_ms(), seconds: started.elapsed().as_secs_f64() };
         self.group.took(timing);
         self.metrics.group_duration.observe(timing.seconds);
@@ -298,7 +332,7 @@ impl GroupLoop {
         let evaluation = Evaluation { group: term.group, term: term.number, at: term.evaluated_at, before, changes };
         let started = self.shared.now();
         let committed = term.commits.commit(evaluation).await;
-        self.delay += self.shared.now().since(started).max(0);
+        self.add_delay(started);
         if committed == Committed::Superseded {
             let GroupDefinition { file, name, .. } = &**self.group.definition();
             info!(file, group = name, "another ruler evaluates this rule group");
@@ -311,13 +345,29 @@ impl GroupLoop {
     }
 
     fn notify(&mut self, rule: usize, at: TimeNs) {
-        let sending = Sending {
-            resend_delay: self.shared.settings.resend_delay,
-            external_url: self.shared.external_url.as_str(),
-        };
-        let notifications = self.group.notify(rule, at, &sending);
-        if !notifications.is_empty() {
-            (self.shared.send)(notifications);
+        let late = self.shared.now().to_ms() - at.to_ms();
+        self.shared.notify(|sending| {
+            let mut notifications = self.group.notify(rule, at, sending);
+            // After a late evaluation, firing alerts must not arrive expired.
+            if late > sending.period(self.group.definition().interval) {
+                notifications.iter_mut().filter(|n| n.ends_at > at).for_each(|n| n.ends_at = n.ends_at + late);
+            }
+            notifications
+        });
+    }
+
+    /// Keeps the alerts of a rule, and of the rules that read its series.
+    fn lacks_data(&mut self, rule: usize, at: TimeNs, cause: Cause) {
+        self.group.lacks_data(rule, at);
+        self.blind.mark(rule, at, cause);
+    }
+
+    /// Why the result of a rule's query cannot be trusted to end alerts.
+    fn missing_data(&self, rule: usize, result: &Result<Value, StorageError>) -> Option<Cause> {
+        match result {
+            Err(error) => error.is_missing_data().then(|| Cause::Failed(error.to_string())),
+            Ok(_) if self.shared.lacks_scrapers() => Some(Cause::NoScraper),
+            Ok(_) => self.shared.blind.read_by(&self.group.definition().rules[rule]).map(Cause::Reads),
         }
     }
 
@@ -338,7 +388,7 @@ impl GroupLoop {
     async fn evaluate_batch(&mut self, batch: &[usize], at: TimeNs) -> f64 {
         let is_read = |write: &Write| batch.iter().any(|rule| self.reads[*rule].contains(&write.rule()));
         if batch.iter().any(|rule| self.has_queries(*rule)) || self.unwritten.iter().any(is_read) {
-            self.write().await;
+            self.write(at).await;
         }
         let mut of_rules = 0.0;
         let (mut waiting, mut running) = (batch.iter().copied().peekable(), FuturesOrdered::new());
@@ -381,7 +431,13 @@ impl GroupLoop {
             let RuleDefinition { name, expr, query, .. } = &definition.rules[rule];
             let result = retries.run(|| shared.storage.query_shared(expr, query, asked_at, &reads)).await;
             if let Err(error) = &result {
-                warn!(file = definition.file, group = definition.name, rule = name, error, "evaluating a rule failed");
+                warn!(
+                    file = definition.file,
+                    group = definition.name,
+                    rule = name,
+                    error = error.to_string(),
+                    "evaluating a rule failed"
+                );
             }
             Answered { rule, result, started_at, seconds: started.elapsed().as_secs_f64() }
         }
@@ -394,9 +450,12 @@ impl GroupLoop {
         self.metrics.evaluations.inc();
         let has_queries = self.has_queries(rule);
         if has_queries {
-            self.write().await;
+            self.write(at).await;
         }
-        self.act_on(rule, at, result, has_queries).await;
+        if let Some(cause) = self.missing_data(rule, &result) {
+            self.lacks_data(rule, at, cause);
+        }
+        self.act_on(rule, at, result.map_err(|error| error.to_string()), has_queries).await;
         let timing = Timing { started: started_at.to_ms(), seconds: seconds + started.elapsed().as_secs_f64() };
         self.group.rule_took(rule, timing);
         self.metrics.rule_duration.observe(timing.seconds);
@@ -415,6 +474,7 @@ impl GroupLoop {
             };
             self.group.decide(rule, at, result, dependencies)
         };
+        let has_changes = !decision.changes.is_empty();
         self.store(decision.changes.clone()).await;
         let written = self.group.apply(decision, self.shared.query_offset());
         if written.is_none() {
@@ -422,10 +482,14 @@ impl GroupLoop {
         }
         if self.term.is_none() {
             self.notify(rule, at);
+            // If a later rule hangs, the alerts of the status are sent again.
+            if has_changes {
+                Arc::make_mut(&mut *self.status.lock()).rules[rule] = self.group.rule_status(rule);
+            }
         }
         self.unwritten.extend(written);
         if self.unwritten.iter().map(|write| write.samples.len()).sum::<usize>() > WRITE_SAMPLES_MAX {
-            self.write().await;
+            self.write(at).await;
         }
     }
 
@@ -450,7 +514,7 @@ impl GroupLoop {
     }
 
     /// Writes all pending samples and staleness markers.
-    async fn write(&mut self) {
+    async fn write(&mut self, at: TimeNs) {
         let writes = std::mem::take(&mut self.unwritten);
         // No query of the group runs meanwhile.
         let is_changed = |selector: &&SharedSelector| writes.iter().any(|w| selector.written_by.contains(&w.rule()));
@@ -472,10 +536,19 @@ impl GroupLoop {
             }
             Err(error) => {
                 let group = self.group.definition();
-                warn!(file = group.file, group = group.name, error, "writing the results of rules failed");
+                warn!(
+                    file = group.file,
+                    group = group.name,
+                    error = error.to_string(),
+                    "writing the results of rules failed"
+                );
                 for write in writes {
                     self.metrics.failures.inc();
-                    self.group.written(write, Err(error.clone()));
+                    // The storage probably takes no scraped samples either.
+                    if error.is_missing_data() {
+                        self.lacks_data(write.rule(), at, Cause::Failed(error.to_string()));
+                    }
+                    self.group.written(write, Err(error.to_string()));
                 }
             }
         }

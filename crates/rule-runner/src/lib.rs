@@ -4,16 +4,20 @@
 //! (`group_loop.rs`), reloads (`runner.rs`), queries and writes (`storage.rs`), and the stored state of alerts
 //! (`alert_log.rs`), so that they continue after a restart. In a cluster, the control plane decides which ruler
 //! evaluates a group (`assignment.rs`), and has the state (`commits.rs`), so that another ruler can continue.
+//! No failure of the storage ends an alert (`blind.rs`, `keep_firing.rs`).
 //! [`Manager`] connects all of this with the sources of rules (`sources.rs`) and the Alertmanagers.
 
 mod alert_log;
 mod assignment;
+mod blind;
 mod commits;
 #[doc(hidden)]
 pub mod fuzzing;
 mod group_loop;
+mod keep_firing;
 mod manager;
 mod metrics;
+mod problems;
 mod retries;
 mod runner;
 mod sources;
@@ -25,3 +29,6 @@ pub use commits::{Propose, ProposeError};
 pub use manager::{AlertState, Components, Manager, Options};
 pub use runner::{Dependencies, Runner, Settings};
 pub use storage::{EvaluatorStorage, QueryOptions, Storage, StorageError};
+
+#[cfg(test)]
+mod outage_tests;

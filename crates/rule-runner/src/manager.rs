@@ -11,17 +11,19 @@ use discovery::{MonitoringObject, Refusal};
 use disk::RealDisk;
 use evaluator::Evaluator;
 use futures::FutureExt;
-use futures::future::{BoxFuture, ready};
+use futures::future::BoxFuture;
+use membership::ClusterClock;
 use model::{DurationMs, TenantId};
 use notifier::{HttpTransport, Notifier, NotifierMetrics};
 use promql::ParseOptions;
 use role_api::{AlertmanagerUrls, RulerStatus};
 use rules::{LoadOptions, Notification, TimeNs};
-use server::{Metrics, clock};
+use server::{ComputePool, Metrics, Priority, clock};
 use tokio::sync::watch;
 use tracing::{error, info};
 use writer::Writer;
 
+use crate::problems;
 use crate::sources::{LoadError, Sources};
 use crate::{
     AlertLog, AlertLogError, ClusterGroups, ClusterRuler, Dependencies, EvaluatorStorage, QueryOptions, Runner, Saved,
@@ -33,6 +35,8 @@ pub struct Manager {
     runner: Runner,
     notifier: Arc<Notifier>,
     parse: ParseOptions,
+    /// Parses rules, so that large files keep no thread from its sockets.
+    pool: ComputePool,
     /// `None` in a single process, which evaluates all groups.
     cluster: Option<ClusterGroups>,
     stored: watch::Receiver<Arc<StoredRules>>,
@@ -42,7 +46,7 @@ pub struct Manager {
 
 /// The rules of the current configuration and of monitoring objects.
 struct ConfiguredRules {
-    sources: Sources,
+    sources: Arc<Sources>,
     query_offset: DurationMs,
 }
 
@@ -79,6 +83,10 @@ impl Manager {
     pub fn open(options: Options, components: Components<'_>) -> Result<Arc<Manager>, AlertLogError> {
         let Options { settings, notifier, queries } = options;
         let Components { state, active_config, evaluator, writer, stored, discovery, metrics } = components;
+        let clock = match &state {
+            AlertState::Folder(_) => ClusterClock::new(clock::now),
+            AlertState::Cluster(ruler) => ruler.clock.clone(),
+        };
         let (log, saved, cluster) = match state {
             AlertState::Folder(folder) => {
                 let (log, saved) = AlertLog::open(Arc::new(RealDisk), folder)?;
@@ -92,12 +100,16 @@ impl Manager {
         metrics.register(|r| notifier_metrics.register(r));
         let notifier = Arc::new(Notifier::new(notifier, Arc::new(transport), discovery, notifier_metrics));
         let sending = Arc::clone(&notifier);
-        let storage = EvaluatorStorage { evaluator, writer, tenant: TenantId::anonymous(), options: queries };
+        report_problems(metrics, &notifier, clock.clone());
+        let pool = evaluator.pool().with_priority(Priority::Parsing);
+        let (evaluator, now) = (evaluator.with_priority(Priority::Rules), Arc::new(move || clock.now()));
+        let storage =
+            EvaluatorStorage { evaluator, writer, tenant: TenantId::anonymous(), options: queries, now: now.clone() };
         let dependencies = Dependencies {
             storage: Arc::new(storage),
             send: Box::new(move |alerts: Vec<Notification>| sending.send(alerts)),
             log,
-            now: Box::new(|| TimeNs::from(clock::now())),
+            now: Box::new(move || TimeNs::from(now())),
             window: {
                 let active_config = Arc::clone(active_config);
                 Box::new(move || active_config.window())
@@ -106,12 +118,14 @@ impl Manager {
         let parse = settings.parse;
         let runner = Runner::new(settings, dependencies, saved, metrics);
         let configured = tokio::sync::Mutex::default();
-        Ok(Arc::new(Manager { runner, notifier, parse, cluster, stored, configured }))
+        Ok(Arc::new(Manager { runner, notifier, parse, pool, cluster, stored, configured }))
     }
 
     /// Checks what a configuration says about rules and alerts, and reads its rule files, without changing anything.
-    fn check(&self, config: &Config) -> Result<(ConfiguredRules, notifier::Prepared), Cause> {
-        let sources = Sources::read_files(&config.rule_files, self.load_options(config))?;
+    async fn check(&self, config: &Config) -> Result<(ConfiguredRules, notifier::Prepared), Cause> {
+        let (patterns, options) = (config.rule_files.clone(), self.load_options(config));
+        let read = self.pool.run(move || Sources::read_files(&patterns, options)).await;
+        let sources = Arc::new(read.ok_or(LoadError::Panicked)??);
         let groups = sources.file_groups();
         if self.cluster.is_some() && groups > RuleGroups::GROUPS_MAX {
             return Err(LoadError::TooManyGroups(groups).into());
@@ -122,8 +136,11 @@ impl Manager {
 
     /// Evaluates the groups of all sources from now on. Returns why some monitoring objects are left out.
     async fn load_groups(&self, configured: &ConfiguredRules) -> Vec<Refusal> {
-        let stored = self.stored.borrow().clone();
-        let (mut groups, refused) = configured.sources.merge(stored.groups());
+        let (sources, stored) = (Arc::clone(&configured.sources), self.stored.borrow().clone());
+        // After a panic, which is logged, the previous groups stay.
+        let Some((mut groups, refused)) = self.pool.run(move || sources.merge(stored.groups())).await else {
+            return Vec::new();
+        };
         let rules: usize = groups.iter().map(|group| group.rules.len()).sum();
         info!(groups = groups.len(), rules, "rules loaded");
         match &self.cluster {
@@ -139,6 +156,16 @@ impl Manager {
             }
         }
         refused
+    }
+
+    /// The threads that parse rules.
+    pub fn pool(&self) -> &ComputePool {
+        &self.pool
+    }
+
+    /// Makes the links of alerts lead to this URL, which has no slash at its end.
+    pub fn set_link_url(&self, url: &str) {
+        self.runner.set_link_url(url);
     }
 
     /// How to read rules with this configuration.
@@ -200,29 +227,36 @@ impl Manager {
     }
 }
 
+fn report_problems(metrics: &Metrics, notifier: &Arc<Notifier>, clock: ClusterClock) {
+    let notifier = Arc::downgrade(notifier);
+    let failures = move || notifier.upgrade().map(|notifier| notifier.failures()).unwrap_or_default();
+    metrics.health().add_source(move || failures().into_iter().map(problems::notifications_fail));
+    metrics.health().add_source(move || clock.offset().map(problems::clock_off));
+}
+
 impl Reloader for Manager {
     fn prepare<'a>(
         &'a self,
         config: &'a Arc<Config>,
         objects: &'a [MonitoringObject],
     ) -> BoxFuture<'a, Result<Commit<'a>, Cause>> {
-        let commit = self.check(config).map(|(mut rules, alerting)| {
+        let commit = move |(mut rules, alerting): (ConfiguredRules, notifier::Prepared)| {
             async move {
-                rules.sources.set_objects(objects);
+                Arc::make_mut(&mut rules.sources).set_objects(objects);
                 let mut configured = self.configured.lock().await;
                 self.notifier.commit(alerting);
                 Report { objects: self.load_groups(configured.insert(rules)).await, ..Report::default() }
             }
             .boxed()
-        });
-        ready(commit).boxed()
+        };
+        self.check(config).map(move |checked| checked.map(commit)).boxed()
     }
 
     fn apply_objects<'a>(&'a self, _: &'a Config, objects: &'a [MonitoringObject]) -> BoxFuture<'a, Vec<Refusal>> {
         async move {
             let mut configured = self.configured.lock().await;
             let Some(configured) = configured.as_mut() else { return Vec::new() };
-            configured.sources.set_objects(objects);
+            Arc::make_mut(&mut configured.sources).set_objects(objects);
             self.load_groups(configured).await
         }
         .boxed()

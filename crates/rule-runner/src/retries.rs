@@ -45,15 +45,15 @@ impl Retries {
     }
 
     /// Calls `attempt` until it succeeds, fails for good, or the time is over.
-    pub(crate) async fn run<T, F>(&self, attempt: impl Fn() -> F) -> Result<T, String>
+    pub(crate) async fn run<T, F>(&self, attempt: impl Fn() -> F) -> Result<T, StorageError>
     where
         F: Future<Output = Result<T, StorageError>>,
     {
         loop {
             let error = match attempt().await {
                 Ok(result) => return Ok(result),
-                Err(StorageError::Failed(error)) => return Err(error),
-                Err(StorageError::Unavailable(error)) => error,
+                Err(error @ StorageError::Unavailable(_)) => error,
+                Err(error @ (StorageError::Aborted(_) | StorageError::Failed(_))) => return Err(error),
             };
             self.has_failed.store(true, Ordering::Relaxed);
             let may_retry = self.deadline.is_some_and(|deadline| Instant::now() + PAUSE < deadline);

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use cluster::RuleGroup;
 use model::{DurationMs, Labels};
 use parking_lot::{Mutex, RwLock};
 use promql::ParseOptions;
-use rules::{AlertChange, AlertStates, Group, GroupDefinition, GroupStatus, Notification, TimeNs};
+use rules::{AlertChange, AlertStates, Group, GroupDefinition, GroupStatus, Notification, Sending, TimeNs};
 use server::Metrics;
 use template::ExternalUrl;
 use tokio::sync::{Semaphore, watch};
@@ -16,8 +17,10 @@ use tokio::task::JoinHandle;
 use tracing::{info, warn};
 
 use crate::alert_log::{AlertLog, Saved};
+use crate::blind::BlindRules;
 use crate::group_loop::{GroupLoop, MISSED_ALERTS_MAX, Stopped, Term, external_url};
 use crate::metrics::AlerterMetrics;
+use crate::problems;
 use crate::storage::Storage;
 
 /// How often the log records that groups are being evaluated. After a restart, the time without evaluations is
@@ -77,7 +80,12 @@ pub(crate) struct Shared {
     pub(crate) settings: Settings,
     pub(crate) external_url: ExternalUrl,
     pub(crate) storage: Arc<dyn Storage>,
-    pub(crate) send: Box<dyn Fn(Vec<Notification>) + Send + Sync>,
+    send: Box<dyn Fn(Vec<Notification>) + Send + Sync>,
+    /// The address in the links of alerts.
+    link_url: Mutex<Arc<str>>,
+    pub(crate) blind: BlindRules,
+    /// Whether the cluster has lost all its scrapers.
+    lacks_scrapers: AtomicBool,
     pub(crate) metrics: AlerterMetrics,
     /// Permits for rules that are evaluated beside others of their group.
     pub(crate) concurrent_rules: Arc<Semaphore>,
@@ -101,6 +109,24 @@ impl Shared {
 
     pub(crate) fn query_offset(&self) -> DurationMs {
         *self.query_offset.lock()
+    }
+
+    pub(crate) fn lacks_scrapers(&self) -> bool {
+        self.lacks_scrapers.load(Ordering::Relaxed)
+    }
+
+    /// See [`Sending::period`].
+    pub(crate) fn period(&self, interval: DurationMs) -> DurationMs {
+        Sending { resend_delay: self.settings.resend_delay, external_url: "" }.period(interval)
+    }
+
+    /// Sends the notifications that `make` returns.
+    pub(crate) fn notify(&self, make: impl FnOnce(&Sending<'_>) -> Vec<Notification>) {
+        let link_url = Arc::clone(&self.link_url.lock());
+        let notifications = make(&Sending { resend_delay: self.settings.resend_delay, external_url: &link_url });
+        if !notifications.is_empty() {
+            (self.send)(notifications);
+        }
     }
 
     /// Stores changes of alerts. If that fails, alerts are sent anyway.
@@ -144,9 +170,15 @@ pub struct Runner {
 }
 
 impl Runner {
-    /// Creates an runner without groups. [`AlertLog::open`] returns `saved`.
+    /// Creates a runner without groups. [`AlertLog::open`] returns `saved`.
     pub fn new(settings: Settings, dependencies: Dependencies, saved: Saved, metrics: &Metrics) -> Runner {
+        let blind = BlindRules::default();
+        let reported = blind.clone();
+        metrics.health().add_source(move || reported.failing().map(problems::rules_lack_data));
         let shared = Shared {
+            link_url: Mutex::new(settings.external_url.trim_end_matches('/').into()),
+            blind,
+            lacks_scrapers: AtomicBool::new(false),
             external_url: external_url(&settings.external_url),
             concurrent_rules: Arc::new(Semaphore::new(settings.concurrent_rules_max)),
             settings,
@@ -169,6 +201,16 @@ impl Runner {
     /// Sets `rule_query_offset` of the configuration.
     pub fn set_query_offset(&self, query_offset: DurationMs) {
         *self.shared.query_offset.lock() = query_offset;
+    }
+
+    /// Makes the links of alerts lead to this URL, which has no slash at its end.
+    pub fn set_link_url(&self, url: &str) {
+        *self.shared.link_url.lock() = url.into();
+    }
+
+    /// While the cluster has lost all its scrapers, series vanish, and alerts must not end with them.
+    pub(crate) fn set_lacks_scrapers(&self, lacks_scrapers: bool) {
+        self.shared.lacks_scrapers.store(lacks_scrapers, Ordering::Relaxed);
     }
 
     /// Replaces all groups. Must be called within a Tokio runtime. Unchanged groups are not interrupted, and changed

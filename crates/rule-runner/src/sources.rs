@@ -15,9 +15,12 @@ pub(crate) enum LoadError {
     Invalid(Vec<String>),
     #[error("rule_files have {0} groups, and a cluster evaluates at most {max}: join some of them", max = RuleGroups::GROUPS_MAX)]
     TooManyGroups(usize),
+    #[error("internal error: loading rules panicked, see the log")]
+    Panicked,
 }
 
 /// The groups of rule files and of monitoring objects.
+#[derive(Clone)]
 pub(crate) struct Sources {
     files: Vec<GroupDefinition>,
     /// The name of each object, which takes the place of the file's, and its text.

@@ -10,9 +10,8 @@ use futures::future::BoxFuture;
 use model::{DurationMs, Labels, METRIC_NAME, SampleValue, TenantId, TimestampMs, stale_nan};
 use promql::ast::Expr;
 use promql::{ParseOptions, parse_expr, quoted};
-use promql_engine::{QueryParams, Value};
+use promql_engine::{QueryError, QueryParams, Value};
 use rules::{Refused, RuleSample, Write};
-use server::clock;
 use storage::{AppendError, AppendOutcome, Appender, ErrorClass, SampleSource};
 use writer::Writer;
 
@@ -22,38 +21,50 @@ pub enum StorageError {
     /// Nodes do not answer, or data may be missing. Another attempt may succeed.
     #[error("{0}")]
     Unavailable(String),
-    /// Another attempt would fail, too.
+    /// The query timed out, or data is damaged. Another attempt is not worth its cost, but the rule is not at fault.
+    #[error("{0}")]
+    Aborted(String),
+    /// The query or the samples are invalid. Another attempt would fail, too.
     #[error("{0}")]
     Failed(String),
+}
+
+impl StorageError {
+    /// Whether the storage is at fault and not the rule.
+    pub(crate) fn is_missing_data(&self) -> bool {
+        !matches!(self, StorageError::Failed(_))
+    }
+
+    fn of(class: ErrorClass, text: String) -> StorageError {
+        match class {
+            ErrorClass::Unavailable | ErrorClass::Overload => StorageError::Unavailable(text),
+            ErrorClass::Corrupt => StorageError::Aborted(text),
+            ErrorClass::Caller => StorageError::Failed(text),
+        }
+    }
 }
 
 impl From<EvaluateError> for StorageError {
     fn from(error: EvaluateError) -> StorageError {
         match &error {
-            EvaluateError::Select(select) if is_temporary(select.class()) => {
-                StorageError::Unavailable(error.to_string())
+            EvaluateError::Select(select) => StorageError::of(select.class(), error.to_string()),
+            EvaluateError::Query(query) if !matches!(query, QueryError::TimedOut | QueryError::Canceled) => {
+                StorageError::Failed(error.to_string())
             }
-            _ => StorageError::Failed(error.to_string()),
+            _ => StorageError::Aborted(error.to_string()),
         }
     }
 }
 
 impl From<AppendError> for StorageError {
     fn from(error: AppendError) -> StorageError {
-        match is_temporary(error.class()) {
-            true => StorageError::Unavailable(error.to_string()),
-            false => StorageError::Failed(error.to_string()),
-        }
+        StorageError::of(error.class(), error.to_string())
     }
-}
-
-fn is_temporary(class: ErrorClass) -> bool {
-    matches!(class, ErrorClass::Unavailable | ErrorClass::Overload)
 }
 
 /// The storage that rules read and write.
 pub trait Storage: Send + Sync + 'static {
-    /// Evaluates an instant query. Fails if data may be missing. `lookback` replaces the usual limit for the age of the
+    /// Evaluates an instant query. Fails if data is missing that may come back. `lookback` replaces the usual limit for the age of the
     /// newest sample of a series.
     fn query<'a>(
         &'a self,
@@ -102,6 +113,8 @@ pub struct EvaluatorStorage {
     /// The owner of the rules and their series.
     pub tenant: TenantId,
     pub options: QueryOptions,
+    /// The current time.
+    pub now: Arc<dyn Fn() -> TimestampMs + Send + Sync>,
 }
 
 impl Storage for EvaluatorStorage {
@@ -172,9 +185,9 @@ impl EvaluatorStorage {
         };
         async move {
             let evaluated = evaluator.evaluate(&self.tenant, expr, params, self.options.timeout).await?;
-            // An incomplete result could end an alert or start one.
-            if !evaluated.missing.is_empty() {
-                let missing = evaluated.missing.join("; ");
+            // An incomplete result could end an alert or start one. But data that is lost for good is not waited for.
+            if !evaluated.missing_for_now.is_empty() {
+                let missing = evaluated.missing_for_now.join("; ");
                 return Err(StorageError::Unavailable(format!("the result may lack data: {missing}")));
             }
             Ok(evaluated.result.value)
@@ -182,14 +195,14 @@ impl EvaluatorStorage {
     }
 
     async fn write_all(&self, writes: &[Write]) -> Result<AppendOutcome, StorageError> {
-        Ok(self.writer.write(&self.tenant, &Writes(writes), clock::now()).await?)
+        Ok(self.writer.write(&self.tenant, &Writes(writes), (self.now)()).await?)
     }
 
     /// Returns those of `series` without samples after `at`. Another rule may have continued a series. Prometheus would
     /// reject the late staleness marker, but here it would be stored and interrupt the series.
     async fn without_newer(&self, series: &[Labels], at: TimestampMs) -> Result<Vec<Labels>, StorageError> {
         let names: HashSet<&str> = series.iter().filter_map(Labels::metric_name).collect();
-        let now = clock::now();
+        let now = (self.now)();
         let mut newer = HashSet::new();
         for name in names {
             let text = format!("{{{METRIC_NAME}={}}}", quoted(name.as_bytes()));

@@ -13,9 +13,11 @@ use cluster::{
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use harness::Random;
+use membership::ClusterClock;
 use model::{DurationMs, Labels, SampleValue, TimestampMs};
 use promql::ast::Expr;
 use promql_engine::Value;
+use proto::v1::Clocks;
 use rule_runner::{
     ClusterGroups, ClusterRuler, Dependencies, Propose, ProposeError, Runner, Saved, Settings, Storage, StorageError,
 };
@@ -260,6 +262,16 @@ impl Drop for Ruler {
 }
 
 fn start(simulated: &Arc<SimulatedCluster>, name: &str) -> Ruler {
+    start_with_clock(simulated, name, DurationMs::ZERO, &[])
+}
+
+/// Starts a ruler whose clock is ahead by `offset`. The leader finds the clocks of `wrong_rulers` to be off.
+fn start_with_clock(simulated: &Arc<SimulatedCluster>, name: &str, offset: DurationMs, wrong_rulers: &[&str]) -> Ruler {
+    let cluster = simulated.clone();
+    let clock = ClusterClock::new(move || cluster.now().to_ms() + offset);
+    let wrong_rulers = wrong_rulers.iter().map(|ruler| (*ruler).to_owned()).collect();
+    clock
+        .on_reply(Some(Clocks { is_pending: false, time_ms: simulated.now().to_ms().0, wrong_rulers }), Instant::now());
     let (cut, is_cut) = watch::channel(false);
     let connection = Connection { simulated: simulated.clone(), is_cut };
     let join = Command::Join {
@@ -277,13 +289,14 @@ fn start(simulated: &Arc<SimulatedCluster>, name: &str) -> Ruler {
         rule_groups: connection.follow(simulated.rule_groups.subscribe()),
         is_current: Box::new(|| true),
         propose: connection.propose(),
+        clock: clock.clone(),
     };
-    let (sending, clock) = (connection.clone(), simulated.clone());
+    let sending = connection.clone();
     let dependencies = Dependencies {
         storage: Arc::new(connection),
         send: Box::new(move |alerts: Vec<Notification>| sending.send(&alerts)),
         log: None,
-        now: Box::new(move || clock.now()),
+        now: Box::new(move || TimeNs::from(clock.now())),
         window: Box::new(|| DurationMs::hours(3)),
     };
     let settings = Settings { resend_delay: DurationMs::secs(30), ..Settings::default() };
@@ -361,4 +374,20 @@ async fn rules_go_on_as_if_nothing_had_happened() {
         compare("samples", seed, &samples, &found_samples);
         compare("alerts", seed, &alerts, &found_alerts);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_ruler_with_a_wrong_clock_gives_up_its_groups_or_uses_the_time_of_the_cluster() {
+    let (samples, alerts) = run(1, false).await;
+    let simulated = SimulatedCluster::new(1);
+    let owners = || BTreeSet::from_iter(simulated.rule_groups.borrow().groups().map(|(_, g)| g.owner.to_string()));
+    let _wrong = [("a", 10), ("b", -10)]
+        .map(|(name, minutes)| start_with_clock(&simulated, name, DurationMs::mins(minutes), &["a", "b"]));
+    sleep(RUN / 2).await;
+    assert_eq!(Vec::from_iter(owners()), ["a", "b"]);
+    let _right = start(&simulated, "c");
+    sleep(RUN / 2).await;
+    assert_eq!(Vec::from_iter(owners()), ["c"]);
+    compare("samples", 1, &samples, &simulated.written.lock().unwrap());
+    compare("alerts", 1, &alerts, &simulated.sent.lock().unwrap());
 }

@@ -92,9 +92,12 @@ impl Evaluation<'_> {
         let outside =
             template::Environment { now: self.at.to_ms(), external_url: outside.external_url, query: outside.query };
         // An invalid template only affects its own label or annotation. The alert must still be sent.
-        let expand = |template: &NamedTemplate| match template.template.expand(&data, &outside) {
-            Ok(text) => text,
-            Err(error) => format!("<error expanding template: {error}>"),
+        let expand = |template: &NamedTemplate| match template.template.as_ref().map(|t| t.expand(&data, &outside)) {
+            Ok(Ok(text)) => text,
+            Ok(Err(error)) => format!("<error expanding template: {error}>"),
+            Err(error) => {
+                format!("<error expanding template: error parsing template __alert_{}: {error}>", self.rule.name)
+            }
         };
         let mut labels = LabelsBuilder::from_labels(&element.labels);
         labels.del(METRIC_NAME);

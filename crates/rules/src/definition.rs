@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use model::{DurationMs, Labels};
 use promql::ast::Expr;
-use template::Template;
+use template::{ParseError, Template};
 
 use crate::schedule::Schedule;
 
@@ -64,7 +64,8 @@ pub struct AlertingDefinition {
 #[derive(Debug)]
 pub(crate) struct NamedTemplate {
     pub(crate) name: String,
-    pub(crate) template: Template,
+    /// As in Prometheus, the labels of a group are not checked when they are loaded. The error becomes the value.
+    pub(crate) template: Result<Template, ParseError>,
 }
 
 impl GroupDefinition {

@@ -71,6 +71,14 @@ pub fn shared_selectors(group: &GroupDefinition) -> Vec<SharedSelector> {
     shared.collect()
 }
 
+impl RuleDefinition {
+    /// For each selector of the rule, the matchers for the name of the metric.
+    pub fn name_matchers(&self) -> Vec<Vec<&Matcher>> {
+        let selectors = self.expr.selectors().into_iter();
+        selectors.map(|selector| selector.matchers.iter().filter(|matcher| is_name(matcher)).collect()).collect()
+    }
+}
+
 fn is_name(matcher: &Matcher) -> bool {
     matcher.name() == METRIC_NAME
 }

@@ -19,6 +19,9 @@ use crate::time::TimeNs;
 
 pub use status::{AlertingStatus, GroupStatus, Health, RuleStatus, Timing};
 
+/// How long alerts are kept after the storage has failed: two scrapes at the default interval, which `rate` needs.
+const SETTLING_TIME_MAX: DurationMs = DurationMs::mins(2);
+
 /// A group of rules with its state.
 #[derive(Debug)]
 pub struct Group {
@@ -35,7 +38,7 @@ pub struct Group {
 pub(crate) struct RuleState {
     pub(crate) alerts: Alerts,
     /// Number of evaluations in which alerts stay active without their elements, because data may be missing after a
-    /// start.
+    /// start or a failure.
     pub(crate) settling: u8,
     /// Whether series of alerts are not written yet, because their values from before the start must be read first.
     pub(crate) is_restoring: bool,
@@ -43,6 +46,8 @@ pub(crate) struct RuleState {
     pub(crate) series: HashSet<Labels>,
     /// Time of the last evaluation whose query succeeded.
     evaluated_at: Option<TimeNs>,
+    /// Since when its evaluations lack data.
+    blind_since: Option<TimeNs>,
     /// Whether another rule of the group may write the same series.
     shares_name: bool,
     status: status::Outcome,
@@ -130,7 +135,7 @@ impl Group {
             state.series = continued.series;
             if rule.alerting().is_some() && old_rule.alerting().is_some() {
                 state.alerts = continued.alerts;
-                state.settling = continued.settling;
+                (state.settling, state.blind_since) = (continued.settling, continued.blind_since);
             }
         }
         new.removed_series.extend(old.into_iter().flatten().flat_map(|state| state.series));
@@ -257,31 +262,37 @@ impl Group {
         }
     }
 
-    /// Returns the alerts that must be sent after the evaluation of a rule at `at`, and marks them as sent. Returns
-    /// none if the evaluation failed.
+    /// Returns the alerts that must be sent after the evaluation of a rule at `at`, and marks them as sent. As in
+    /// Prometheus, returns none if the evaluation failed, unless it failed [for missing data](Group::lacks_data).
     pub fn notify(&mut self, rule: usize, at: TimeNs, sending: &Sending<'_>) -> Vec<Notification> {
-        let RuleState { alerts, evaluated_at, .. } = &mut self.rules[rule];
+        let RuleState { alerts, evaluated_at, blind_since, .. } = &mut self.rules[rule];
         let definition = &self.definition.rules[rule];
-        if definition.alerting().is_none() || *evaluated_at != Some(at) {
+        if definition.alerting().is_none() || *evaluated_at != Some(at) && blind_since.is_none() {
             return Vec::new();
         }
-        // Two evaluations or notifications can fail before the alert expires.
-        let valid_until = at + DurationMs(4 * self.definition.interval.0.max(sending.resend_delay.0));
         let due = alerts.values_mut().filter(|alert| alert.needs_sending(at, sending.resend_delay));
-        let mut generator_url = None;
-        due.map(|alert| {
+        let due = due.map(|alert| {
             alert.last_sent_at = Some(at);
-            Notification {
-                labels: alert.labels.clone(),
-                annotations: Arc::clone(&alert.annotations),
-                starts_at: alert.fired_at.unwrap_or_default(),
-                ends_at: alert.resolved_at.unwrap_or(valid_until),
-                generator_url: Arc::clone(
-                    generator_url.get_or_insert_with(|| sending.generator_url(&definition.query)),
-                ),
-            }
-        })
-        .collect()
+            &*alert
+        });
+        sending.notifications(due, &definition.query, at, self.definition.interval)
+    }
+
+    /// Records that the evaluation of a rule at `at` lacks data through no fault of the rule. Its active alerts do not
+    /// end, and are sent on even if its query fails, so that the Alertmanager does not end them either.
+    ///
+    /// While the storage fails, it may take no samples. So the alerts are also kept afterwards, for as long as data was
+    /// missing, until targets have been scraped again.
+    pub fn lacks_data(&mut self, rule: usize, at: TimeNs) {
+        let state = &mut self.rules[rule];
+        let blind_for = at.to_ms() - state.blind_since.get_or_insert(at).to_ms();
+        let evaluations = blind_for.min(SETTLING_TIME_MAX).0.max(0) / self.definition.interval.0.max(1);
+        state.settling = state.settling.max(u8::try_from(evaluations + 1).unwrap_or(u8::MAX));
+    }
+
+    /// Records that an evaluation of a rule has lacked no data.
+    pub fn has_data(&mut self, rule: usize) {
+        self.rules[rule].blind_since = None;
     }
 
     /// Series of removed rules. Write staleness markers for them after the evaluation, and then call [`Group::ended`].

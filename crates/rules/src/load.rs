@@ -106,8 +106,9 @@ fn rule_of(group: &rule_files::RuleGroup, rule: &rule_files::Rule, options: &Loa
     RuleDefinition { name: rule.name().to_owned(), query: expr.to_string().into(), expr, labels, kind }
 }
 
-/// Parses the templates of a valid rule.
 fn templates(alert: &str, texts: &BTreeMap<String, String>) -> Arc<[NamedTemplate]> {
-    let parse = |text: &str| Template::of_alert(alert, text).expect("the file was checked");
-    texts.iter().map(|(name, text)| NamedTemplate { name: name.clone(), template: parse(text) }).collect()
+    texts
+        .iter()
+        .map(|(name, text)| NamedTemplate { name: name.clone(), template: Template::of_alert(alert, text) })
+        .collect()
 }

@@ -13,7 +13,7 @@ use crate::alerting::Evaluation;
 use crate::definition::GroupDefinition;
 use crate::group::Group;
 use crate::state::{AlertChange, AlertStates};
-use crate::time::TimeNs;
+use crate::time::{TimeNs, nanos};
 
 /// After this many evaluations, missing elements are no longer attributed to the restart. Recording rules need one
 /// evaluation, and rules that depend on them another.
@@ -93,13 +93,13 @@ impl Group {
             #[expect(clippy::cast_possible_truncation, reason = "seconds since the epoch: what is none saturates")]
             let active_since = TimeNs::from(TimestampMs((series.active_since as i64).saturating_mul(1000)));
             let down_at = TimeNs::from(TimestampMs(series.at.0.div_euclid(1000) * 1000));
-            let remaining = alerting.hold.0 * 1_000_000 - down_at.since(active_since);
+            let remaining = nanos(alerting.hold).saturating_sub(down_at.since(active_since));
             alert.active_at = if remaining <= 0 {
                 active_since
-            } else if remaining < grace_period.0 * 1_000_000 {
+            } else if remaining < nanos(grace_period) {
                 now + grace_period - alerting.hold
             } else {
-                TimeNs(active_since.0 + now.since(down_at))
+                TimeNs(active_since.0.saturating_add(now.since(down_at)))
             };
         }
         AlertChange::between(definition.rule_key(rule), &old, alerts)

@@ -43,14 +43,14 @@ impl Schedule {
 
     /// The first evaluation of a group that is started at `now`.
     pub fn first(&self, now: TimeNs) -> Slot {
-        Slot { at: TimeNs(self.last(now).0 + self.interval), missed: 0 }
+        Slot { at: TimeNs(self.last(now).0.saturating_add(self.interval)), missed: 0 }
     }
 
     /// The evaluation after the one at `last`, which ended at `now`. If that took longer than the interval, the most
     /// recent time that has passed is used immediately, and the times before it are skipped.
     pub fn next(&self, last: TimeNs, now: TimeNs) -> Slot {
         let missed = (now.since(last) / self.interval - 1).max(0);
-        Slot { at: TimeNs(last.0 + (missed + 1) * self.interval), missed: missed.unsigned_abs() }
+        Slot { at: TimeNs(last.0.saturating_add((missed + 1) * self.interval)), missed: missed.unsigned_abs() }
     }
 }
 

@@ -1,9 +1,13 @@
-//! Fields of notifications that do not depend on the alert.
+//! Turns alerts into notifications.
 
 use std::fmt::Write;
 use std::sync::Arc;
 
 use model::DurationMs;
+
+use crate::alert::{Alert, AlertState, Notification};
+use crate::group::GroupStatus;
+use crate::time::TimeNs;
 
 /// Settings for notifications.
 #[derive(Clone, Copy, Debug)]
@@ -15,7 +19,43 @@ pub struct Sending<'a> {
 }
 
 impl Sending<'_> {
-    pub(crate) fn generator_url(&self, query: &str) -> Arc<str> {
+    /// The time within which the firing alerts of a group with this interval are sent again, roughly.
+    pub fn period(&self, interval: DurationMs) -> DurationMs {
+        interval.max(self.resend_delay)
+    }
+
+    /// All firing alerts of a group, as if it were evaluated at `now` with the same results.
+    pub fn firing(&self, group: &GroupStatus, now: TimeNs) -> Vec<Notification> {
+        let rules = group.rules.iter().filter_map(|rule| Some((rule, rule.alerting.as_ref()?)));
+        let of_rules = rules.flat_map(|(rule, alerting)| {
+            let firing = alerting.alerts.iter().filter(|alert| alert.state == AlertState::Firing);
+            self.notifications(firing, &rule.query, now, group.interval)
+        });
+        of_rules.collect()
+    }
+
+    /// The notifications for alerts of the rule with this query, after an evaluation at `at`.
+    pub(crate) fn notifications<'a>(
+        &self,
+        alerts: impl Iterator<Item = &'a Alert>,
+        query: &str,
+        at: TimeNs,
+        interval: DurationMs,
+    ) -> Vec<Notification> {
+        // Two evaluations or notifications can fail before the alert expires.
+        let valid_until = at + DurationMs(self.period(interval).0.saturating_mul(4));
+        let mut generator_url = None;
+        let notification = |alert: &Alert| Notification {
+            labels: alert.labels.clone(),
+            annotations: Arc::clone(&alert.annotations),
+            starts_at: alert.fired_at.unwrap_or_default(),
+            ends_at: alert.resolved_at.unwrap_or(valid_until),
+            generator_url: Arc::clone(generator_url.get_or_insert_with(|| self.generator_url(query))),
+        };
+        alerts.map(notification).collect()
+    }
+
+    fn generator_url(&self, query: &str) -> Arc<str> {
         let mut url = format!("{}/graph?g0.expr=", self.external_url);
         escape_query(query, &mut url);
         url.push_str("&g0.tab=1");

@@ -29,6 +29,8 @@ pub struct Settings {
     pub query_offset: DurationMs,
     /// The step of subqueries that do not specify one: the evaluation interval.
     pub subquery_step: DurationMs,
+    /// How long the simulation runs. Later samples of the script are not kept.
+    pub duration: DurationMs,
     /// The enabled features of PromQL in templates.
     pub promql: ParseOptions,
 }
@@ -39,6 +41,7 @@ impl Default for Settings {
             external_url: String::new(),
             resend_delay: DurationMs::mins(1),
             query_offset: DurationMs::ZERO,
+            duration: DurationMs(i64::MAX),
             subquery_step: DurationMs::mins(1),
             promql: ParseOptions::STABLE,
         }
@@ -79,6 +82,7 @@ impl Simulation {
         let loaded = promqltest::load(script)?;
         let mut coming: Vec<Stored> = loaded
             .samples()
+            .filter(|(_, at, _)| at.0 <= settings.duration.0)
             .map(|(labels, at, value)| Stored { labels: labels.clone(), at: TimestampMs(start.0 + at.0), value })
             .collect();
         coming.sort_by_key(|sample| sample.at);

@@ -192,3 +192,22 @@ fn selectors_are_shared_by_rules_and_not_within_one() {
     shared.sort();
     assert_eq!(shared, [("b".to_owned(), vec![]), ("r".to_owned(), vec![0, 4])]);
 }
+
+#[test]
+fn a_label_of_the_group_that_is_no_template_gets_the_error_as_its_value() {
+    let text = "groups: [{name: g, labels: {team: '{{ 1 | lower }}'}, rules: [{alert: A, expr: m == 1}]}]";
+    let mut fixture = Fixture::new(text, "m 1x20");
+    fixture.evaluate(0);
+    let expected = "<error expanding template: error parsing template __alert_A: template: __alert_A:1: function \
+                    \"lower\" not defined>";
+    let labels = Labels::from_pairs([("alertname", "A"), ("team", expected)]).unwrap();
+    assert_eq!(fixture.alerts()[0].labels, labels);
+}
+
+#[test]
+fn the_longest_durations_do_not_overflow() {
+    let text = "groups: [{name: g, interval: 290y, query_offset: 290y, rules: [{alert: A, expr: '1', for: 290y}]}]";
+    let schedule = definition(text).schedule();
+    let now = TimeNs::from(TimestampMs(1_800_000_000_000));
+    assert!(schedule.next(schedule.first(now).at, now).at > now);
+}

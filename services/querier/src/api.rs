@@ -34,7 +34,7 @@ use model::DurationMs;
 use promql::ParseOptions;
 use promql_engine as engine;
 use regexp::Regexp;
-use server::{BodyError, Metrics};
+use server::{BodyError, ComputePool, Metrics, Priority};
 use tokio::time::Instant;
 use tracing::error;
 
@@ -189,8 +189,8 @@ impl Api {
             .route("/api/v1/query_range", both(async_endpoint!(query::range)))
             .route("/api/v1/query_exemplars", both(async_endpoint!(query::exemplars)))
             .route("/api/v1/explain", both(async_endpoint!(explain::explain)))
-            .route("/api/v1/format_query", both(sync_endpoint!(|api, form| query::format(api, form))))
-            .route("/api/v1/parse_query", both(sync_endpoint!(|api, form| query::parse(api, form))))
+            .route("/api/v1/format_query", both(async_endpoint!(query::format)))
+            .route("/api/v1/parse_query", both(async_endpoint!(query::parse)))
             .route("/api/v1/labels", both(async_endpoint!(series::names)))
             .route("/api/v1/series", both(async_endpoint!(series::series)))
             .route("/api/v1/label/{name}/values", self.get(async_endpoint!(series::values)))
@@ -303,11 +303,12 @@ impl Api {
     }
 
     async fn compute<T: Send + 'static>(&self, f: impl FnOnce() -> T + Send + 'static) -> Result<T, ApiError> {
-        self.evaluator
-            .pool()
-            .run(f)
-            .await
-            .ok_or_else(|| ApiError::internal("internal error: the request panicked, see the log"))
+        run_on(self.evaluator.pool(), f).await
+    }
+
+    /// Runs a parser or a printer. A few bytes of a regular expression can take a second to compile.
+    async fn parse<T: Send + 'static>(&self, f: impl FnOnce() -> T + Send + 'static) -> Result<T, ApiError> {
+        run_on(&self.evaluator.pool().with_priority(Priority::Parsing), f).await
     }
 
     fn set_cors(&self, response: &mut Response, origin: Option<&HeaderValue>) {
@@ -358,6 +359,10 @@ impl Api {
         }
         answer::error_text(StatusCode::NOT_FOUND, "404 page not found\n")
     }
+}
+
+async fn run_on<T: Send + 'static>(pool: &ComputePool, f: impl FnOnce() -> T + Send + 'static) -> Result<T, ApiError> {
+    pool.run(f).await.ok_or_else(|| ApiError::internal("internal error: the request panicked, see the log"))
 }
 
 /// A path without `//`, `.` and `..`.

@@ -6,11 +6,13 @@ mod cardinality;
 pub mod fuzzing;
 mod metrics;
 mod rulers;
+mod rules_api;
 mod scrapers;
 mod sources;
 
 pub use api::{Api, ApiOptions, ApiSources, process_routes};
 pub use rulers::ClusterRules;
+pub use rules_api::ClusterRulesApi;
 pub use scrapers::ClusterScrapers;
 pub use sources::{
     ActiveTarget, Administration, AlertmanagerUrls, BuildInfo, DroppedTarget, ExemplarSource, Lifecycle,

@@ -17,7 +17,7 @@ use crate::{AlertmanagerUrls, RuleSource, WithWarnings};
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Rulers that are queried at the same time. Limits memory.
-const CONCURRENT_REQUESTS_MAX: usize = 16;
+pub(crate) const CONCURRENT_REQUESTS_MAX: usize = 16;
 
 type StatusReply = Result<RulerStatus, Unanswered>;
 

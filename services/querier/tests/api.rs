@@ -604,3 +604,23 @@ async fn the_recorded_answers_about_rules_hold() {
     }
     assert!(failed.is_empty(), "{} of {} cases differ\n{}", failed.len(), cases.len(), failed.join("\n"));
 }
+
+#[tokio::test]
+async fn the_deepest_expressions_are_printed_and_all_selectors_share_their_limits() {
+    let (address, _) = start(MemoryStore::default()).await;
+    let post = async |path: &str, body: String| {
+        let headers = [("Content-Type", "application/x-www-form-urlencoded")];
+        client::send(address, "POST", path, &headers, body.as_bytes()).await
+    };
+    let levels = promql::DEPTH_MAX - 2;
+    for query in [format!("{}up{}", "abs(".repeat(levels), ")".repeat(levels)), vec!["up"; levels].join("+or+")] {
+        for path in ["/api/v1/parse_query", "/api/v1/format_query"] {
+            assert_eq!(post(path, format!("query={query}")).await.status, 200, "{path}");
+        }
+    }
+    let large = "match[]={a=~`\\pL{100}`}&".repeat(500);
+    for (body, expected) in [(large, "more than 64 MiB"), ("match[]=a&".repeat(10_001), "at most 10000 selectors")] {
+        let answer = post("/api/v1/labels", body).await;
+        assert!(answer.status == 400 && answer.text().contains(expected), "{}", answer.text());
+    }
+}

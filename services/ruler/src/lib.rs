@@ -2,6 +2,7 @@
 //!
 //! `control-plane` and `rule-runner` do the work. This service connects them.
 
+mod for_queriers;
 mod rule_store;
 mod ruler;
 mod rules_api;

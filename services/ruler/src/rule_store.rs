@@ -4,13 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use cluster::{Command, Outcome, StoredRules};
-use config::rule_files::{RuleChecks, UnknownKeys, parse_rule_group, print_namespaces};
+use config::rule_files::{RuleChecks, RuleFileError, UnknownKeys, parse_rule_group, print_namespaces};
 use config::scheme::NameValidation;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use membership::{CallError, Reporter};
+use promql::{REGEXP_BYTES_MAX, parse_expr};
 use raft::{Node, ProposeError};
 use rules::{LoadOptions, load_group};
+use server::ComputePool;
 use tokio::sync::watch;
 
 /// Why groups were not changed.
@@ -22,6 +24,8 @@ pub(crate) enum StoreError {
     /// The control plane cannot store anything. A later attempt may succeed.
     #[error("{0}")]
     Unavailable(String),
+    #[error("internal error: the request panicked, see the log")]
+    Panicked,
 }
 
 /// Applies a command.
@@ -33,7 +37,12 @@ pub(crate) struct RuleStore {
     pub(crate) propose: Propose,
     /// How the current configuration reads rules.
     pub(crate) options: Box<dyn Fn() -> LoadOptions + Send + Sync>,
+    /// Parses and prints groups.
+    pub(crate) pool: ComputePool,
 }
+
+/// Limit of the labels of a group times its rules. Each rule has a copy of them.
+const SHARED_LABEL_BYTES_MAX: usize = 1 << 20;
 
 /// Reads what was checked when it was stored.
 const CHECKED: RuleChecks<'static> = RuleChecks {
@@ -82,14 +91,18 @@ impl RuleStore {
     }
 
     /// All groups by namespace, or those of one namespace, as YAML.
-    pub(crate) fn list(&self, namespace: Option<&str>) -> String {
-        let mut namespaces: BTreeMap<String, Vec<config::RuleGroup>> = BTreeMap::new();
-        for (of, _, definition) in self.stored().groups().filter(|(of, ..)| namespace.is_none_or(|n| n == *of)) {
-            if let Ok(group) = parse_rule_group(of, definition, &CHECKED) {
-                namespaces.entry(of.to_owned()).or_default().push(group);
+    pub(crate) async fn list(&self, namespace: Option<String>) -> Result<String, StoreError> {
+        let stored = self.stored();
+        let print = move || {
+            let mut namespaces: BTreeMap<String, Vec<config::RuleGroup>> = BTreeMap::new();
+            for (of, _, definition) in stored.groups().filter(|(of, ..)| namespace.as_ref().is_none_or(|n| n == of)) {
+                if let Ok(group) = parse_rule_group(of, definition, &CHECKED) {
+                    namespaces.entry(of.to_owned()).or_default().push(group);
+                }
             }
-        }
-        print_namespaces(&namespaces)
+            print_namespaces(&namespaces)
+        };
+        self.pool.run(print).await.ok_or(StoreError::Panicked)
     }
 
     /// A group as YAML.
@@ -99,24 +112,9 @@ impl RuleStore {
 
     /// Stores a group, which replaces one with the same name.
     pub(crate) async fn set(&self, namespace: String, group: String) -> Result<(), StoreError> {
-        let refused = |problem: String| Err(StoreError::Refused(problem));
-        let (name, definition) = match load_group(&namespace, &group, &(self.options)()) {
-            Ok((group, definition)) => (group.name, definition),
-            Err(errors) => {
-                let mut errors: Vec<String> = errors.iter().map(ToString::to_string).collect();
-                errors.dedup();
-                return refused(errors.join(", "));
-            }
-        };
-        for (what, text, max) in [
-            ("namespace", &namespace, StoredRules::NAME_BYTES_MAX),
-            ("name", &name, StoredRules::NAME_BYTES_MAX),
-            ("definition", &definition, StoredRules::GROUP_BYTES_MAX),
-        ] {
-            if text.len() > max {
-                return refused(format!("the {what} of the rule group is longer than {max} bytes"));
-            }
-        }
+        let (of, options) = (namespace.clone(), (self.options)());
+        let checked = self.pool.run(move || check(&of, &group, &options)).await;
+        let (name, definition) = checked.ok_or(StoreError::Panicked)??;
         (self.propose)(Command::SetRuleGroup { namespace, name, definition }).await
     }
 
@@ -128,5 +126,62 @@ impl RuleStore {
             return Ok(false);
         }
         (self.propose)(Command::DeleteRuleGroups { namespace, name }).await.map(|()| true)
+    }
+}
+
+/// Returns the name of a valid group, and the group as it is stored. The sizes are checked first, because loading a
+/// group takes far more memory than its text.
+fn check(namespace: &str, text: &str, options: &LoadOptions) -> Result<(String, String), StoreError> {
+    let unchecked = RuleChecks { names: options.names, unknown_keys: options.unknown_keys, ..CHECKED };
+    let group = parse_rule_group(namespace, text, &unchecked).map_err(|errors| invalid(&errors))?;
+    let label_bytes: usize = group.labels.iter().map(|(name, value)| name.len() + value.len()).sum();
+    for (what, bytes, max) in [
+        ("namespace", namespace.len(), StoredRules::NAME_BYTES_MAX),
+        ("name", group.name.len(), StoredRules::NAME_BYTES_MAX),
+        ("definition", group.to_yaml().len(), StoredRules::GROUP_BYTES_MAX),
+        ("list of labels, counted once for each rule,", label_bytes * group.rules.len(), SHARED_LABEL_BYTES_MAX),
+    ] {
+        if bytes > max {
+            return Err(StoreError::Refused(format!("the {what} of the rule group is longer than {max} bytes")));
+        }
+    }
+    let mut regexp_bytes = 0;
+    for expr in group.rules.iter().filter_map(|rule| parse_expr(&rule.expr, &options.promql).ok()) {
+        let matchers = expr.selectors().into_iter().flat_map(|selector| &selector.matchers);
+        regexp_bytes += matchers.filter_map(|matcher| Some(matcher.regexp()?.memory())).sum::<usize>();
+        if regexp_bytes > REGEXP_BYTES_MAX {
+            let mebibytes = REGEXP_BYTES_MAX >> 20;
+            let problem = format!("the regular expressions of the rule group take more than {mebibytes} MiB");
+            return Err(StoreError::Refused(problem));
+        }
+    }
+    let (group, definition) = load_group(namespace, text, options).map_err(|errors| invalid(&errors))?;
+    Ok((group.name, definition))
+}
+
+fn invalid(errors: &[RuleFileError]) -> StoreError {
+    let mut errors: Vec<String> = errors.iter().map(ToString::to_string).collect();
+    errors.dedup();
+    StoreError::Refused(errors.join(", "))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_short_group_that_would_take_much_memory_is_refused() {
+        let (long, rule) = ("x".repeat(30_000), "{alert: a, expr: up}");
+        let large_regexp = r#"{alert: a, expr: 'up{a=~"\\pL{100}"}'}"#;
+        for (group, expected) in [
+            (format!("rules: [&r {{alert: a, expr: {long}}}{}]", ",*r".repeat(9000)), "excessive aliasing"),
+            (format!("rules: [&r {{alert: a, expr: {long}}}, *r, *r]"), "definition of the rule group is longer"),
+            (format!("labels: {{a: {long}}}\nrules: [{}]", [rule; 100].join(",")), "once for each rule"),
+            (format!("rules: [{}]", [large_regexp; 500].join(",")), "take more than 64 MiB"),
+        ] {
+            let refused = check("n", &format!("name: g\n{group}"), &LoadOptions::default()).unwrap_err().to_string();
+            assert!(refused.contains(expected), "{refused}");
+        }
+        assert!(check("n", &format!("name: g\nrules: [&r {rule}, *r]"), &LoadOptions::default()).is_ok());
     }
 }

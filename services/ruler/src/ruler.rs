@@ -1,6 +1,7 @@
 //! Starts and stops the parts of a ruler.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use active_config::ActiveConfig;
@@ -10,13 +11,13 @@ use control_plane::{Config, ControlPlaneNode, StartError};
 use futures::FutureExt;
 use grpc::{Own, RulesService};
 use membership::{CallError, Reporter};
-use role_api::{Answer, EvaluatingNode, RulerStatus};
 use rule_runner::{AlertState, ClusterRuler, Manager, Propose, ProposeError};
 use server::Metrics;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tonic::service::Routes;
 
+use crate::for_queriers::{ForQueriers, redirect_graphs};
 use crate::rule_store::{self, RuleStore};
 use crate::rules_api;
 
@@ -26,19 +27,20 @@ const MAP_AGE_MAX: Duration = Duration::from_secs(20);
 /// A running ruler.
 pub struct Ruler {
     control_plane: ControlPlaneNode,
-    rules: Arc<StartedRules>,
+    for_queriers: Arc<ForQueriers>,
     evaluating: Option<JoinHandle<()>>,
 }
 
 impl Ruler {
     /// Starts the voter. It evaluates no rules before [`Ruler::evaluate`].
     pub async fn start(config: Config, metrics: &Metrics) -> Result<Ruler, StartError> {
-        let rules = Arc::new(StartedRules::default());
+        let for_queriers = Arc::new(ForQueriers::default());
         let replica = Replica { node: config.node.clone(), incarnation: config.incarnation };
         let mut services = Routes::builder();
-        services.add_service(RulesService::server(Own { cluster: config.cluster.clone(), replica }, rules.clone()));
+        services
+            .add_service(RulesService::server(Own { cluster: config.cluster.clone(), replica }, for_queriers.clone()));
         let control_plane = ControlPlaneNode::start(config, services, metrics).await?;
-        Ok(Ruler { control_plane, rules, evaluating: None })
+        Ok(Ruler { control_plane, for_queriers, evaluating: None })
     }
 
     pub fn map(&self) -> watch::Receiver<Arc<ClusterMap>> {
@@ -60,12 +62,13 @@ impl Ruler {
             rule_groups: node.rule_groups(),
             is_current: Box::new(move || node.map_age().is_some_and(|age| age < MAP_AGE_MAX)),
             propose: propose(reporter),
+            clock: self.control_plane.clock(),
         })
     }
 
     /// Evaluates the groups that the cluster assigns until `stopped` is true, and shows them to queriers.
     pub fn evaluate(&mut self, rules: Arc<Manager>, stopped: watch::Receiver<bool>) {
-        assert!(self.rules.0.set(rules.clone()).is_ok(), "a ruler has one manager of rules");
+        assert!(self.for_queriers.rules.set(rules.clone()).is_ok(), "a ruler has one manager of rules");
         self.evaluating = Some(tokio::spawn(rules.run(stopped)));
     }
 
@@ -74,14 +77,25 @@ impl Ruler {
         self.control_plane.router()
     }
 
-    /// The routes of the rules API.
+    /// Makes the links of alerts lead to a querier, instead of the external URL of this ruler.
+    pub fn link_alerts_to_querier(&self) {
+        self.for_queriers.links_to_querier.store(true, Ordering::Relaxed);
+    }
+
+    /// Redirects the links of graphs that reach `routes` to a querier.
+    pub fn with_links_to_querier(&self, routes: Router) -> Router {
+        routes.layer(axum::middleware::from_fn_with_state(self.for_queriers.clone(), redirect_graphs))
+    }
+
+    /// The routes of the rules API. From now on the ruler also answers the requests that queriers pass on.
     pub fn rules_api(&self, rules: Arc<Manager>, config: Arc<ActiveConfig>) -> Router {
-        rules_api(self.stored_rules(), rule_store::propose_by(self.control_plane.reporter()), rules, config)
+        let propose = rule_store::propose_by(self.control_plane.reporter());
+        self.for_queriers.rules_api.get_or_init(|| rules_api(self.stored_rules(), propose, rules, config)).clone()
     }
 
     /// Hands the rule groups over, then stops the voter. `stopped` of [`Ruler::evaluate`] must be true.
     pub async fn stop(self) {
-        if let Some((rules, evaluating)) = self.rules.0.get().zip(self.evaluating) {
+        if let Some((rules, evaluating)) = self.for_queriers.rules.get().zip(self.evaluating) {
             // The task only fails if it panics, which is logged.
             drop(evaluating.await);
             rules.stop().await;
@@ -101,19 +115,9 @@ fn rules_api(
     rules: Arc<Manager>,
     config: Arc<ActiveConfig>,
 ) -> Router {
+    let pool = rules.pool().clone();
     let options = Box::new(move || rules.load_options(&config.config()));
-    rules_api::routes(Arc::new(RuleStore { stored, propose, options }))
-}
-
-/// The rules of this process, for queriers. They start after the gRPC listener.
-#[derive(Default)]
-struct StartedRules(OnceLock<Arc<Manager>>);
-
-impl EvaluatingNode for StartedRules {
-    fn status(&self) -> Answer<RulerStatus> {
-        let status = self.0.get().map(|rules| rules.status()).unwrap_or_default();
-        futures::future::ready(Ok(status)).boxed()
-    }
+    rules_api::routes(Arc::new(RuleStore { stored, propose, options, pool }))
 }
 
 /// Sends commands about rules to the leader of the control plane.

@@ -35,11 +35,11 @@ pub(crate) fn routes(store: Store) -> Router {
 }
 
 async fn list(State(store): State<Store>) -> Response {
-    yaml(store.list(None))
+    store.list(None).await.map_or_else(failed, yaml)
 }
 
 async fn list_namespace(State(store): State<Store>, Path(namespace): Path<String>) -> Response {
-    yaml(store.list(Some(&namespace)))
+    store.list(Some(namespace)).await.map_or_else(failed, yaml)
 }
 
 async fn show(State(store): State<Store>, Path((namespace, group)): Path<(String, String)>) -> Response {
@@ -102,9 +102,17 @@ fn changed(result: Result<(), StoreError>) -> Response {
             let body = r#"{"status":"success","data":null,"errorType":"","error":""}"#;
             respond(StatusCode::ACCEPTED, "application/json", body.to_owned())
         }
-        Err(StoreError::Refused(problem)) => text(StatusCode::BAD_REQUEST, &problem),
-        Err(StoreError::Unavailable(problem)) => text(StatusCode::SERVICE_UNAVAILABLE, &problem),
+        Err(error) => failed(error),
     }
+}
+
+fn failed(error: StoreError) -> Response {
+    let status = match error {
+        StoreError::Refused(_) => StatusCode::BAD_REQUEST,
+        StoreError::Unavailable(_) => StatusCode::SERVICE_UNAVAILABLE,
+        StoreError::Panicked => StatusCode::INTERNAL_SERVER_ERROR,
+    };
+    text(status, &error.to_string())
 }
 
 fn no_such_group() -> Response {

@@ -14,6 +14,8 @@ pub type Alerts = BTreeMap<(String, String), String>;
 #[derive(Clone, Default)]
 pub struct Alertmanager {
     alerts: Arc<Mutex<Alerts>>,
+    /// The newest `generatorURL` by the name of the alert.
+    links: Arc<Mutex<BTreeMap<String, String>>>,
 }
 
 impl Alertmanager {
@@ -35,6 +37,11 @@ impl Alertmanager {
     /// What was received so far.
     pub fn alerts(&self) -> Alerts {
         self.alerts.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// The link of the last alert with this name.
+    pub fn link(&self, alertname: &str) -> Option<String> {
+        self.links.lock().unwrap_or_else(PoisonError::into_inner).get(alertname).cloned()
     }
 
     fn serve(&self, mut stream: &TcpStream) -> Result<()> {
@@ -62,6 +69,9 @@ impl Alertmanager {
         for alert in posted.as_array().context("not a list")? {
             let date = |name: &str| alert[name].as_str().map(str::to_owned).with_context(|| format!("no {name}"));
             alerts.insert((alert["labels"].to_string(), date("startsAt")?), date("endsAt")?);
+            if let Some((name, link)) = alert["labels"]["alertname"].as_str().zip(alert["generatorURL"].as_str()) {
+                self.links.lock().unwrap_or_else(PoisonError::into_inner).insert(name.to_owned(), link.to_owned());
+            }
         }
         Ok(())
     }

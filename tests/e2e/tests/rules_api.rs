@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use e2e::alertmanager::Alertmanager;
+use e2e::cluster::Cluster;
 use e2e::narthex::{Server, Setup};
 use e2e::{api, wait};
 use harness::{Response, now_ms};
@@ -145,4 +147,37 @@ fn invalid_groups_and_web_pages_are_refused() -> Result<()> {
     ensure!(reply.status == 403, "{} {}", reply.status, reply.text);
     ensure!(send(&mut server, &MIMIRTOOL, "GET /config/v1/rules", "")?.text == "{}\n");
     server.stop()
+}
+
+#[test]
+fn a_querier_is_the_one_address_for_editing_rules_and_for_the_links_of_alerts() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let (alertmanager, address) = Alertmanager::start()?;
+    let mut cluster = Cluster::of_factor(folder.path(), 1)?;
+    let config = folder.path().join("rulers.yml");
+    std::fs::write(
+        &config,
+        format!("alerting: {{alertmanagers: [{{static_configs: [{{targets: ['{address}']}}]}}]}}"),
+    )?;
+    cluster.flag("ruler-1", format!("--config.file={}", config.display()));
+    cluster.flag("ruler-1", "--web.enable-rules-api".to_owned());
+    cluster.start_all()?;
+    wait::until("the querier announces the API", TIMEOUT, || {
+        let build = cluster.data_of("querier-1", "/api/v1/status/buildinfo")?;
+        Ok((build["features"]["ruler_config_api"] == "true").then_some(()))
+    })?;
+
+    let (mut querier, path) = (harness::Client::new(cluster.http("querier-1"), TIMEOUT), "/config/v1/rules/a%2Fb");
+    let foreign = querier.request("POST", path, &[("Origin", "https://elsewhere.example")], OF_GRAFANA.as_bytes())?;
+    ensure!(foreign.status == 403, "{}", foreign.excerpt());
+    let created = querier.request("POST", path, &GRAFANA, OF_GRAFANA.as_bytes())?;
+    ensure!(created.status == 202, "{}", created.excerpt());
+    let listed = cluster.get("querier-1", "/prometheus/config/v1/rules")?;
+    ensure!(listed.body.starts_with(b"a/b:"), "{}", listed.excerpt());
+
+    let sent = wait::until("the alert", TIMEOUT, || Ok(alertmanager.link("Always")))?;
+    let link = "/graph?g0.expr=vector%281%29+%3E+0&g0.tab=1";
+    ensure!(sent == format!("http://{}{link}", cluster.http("querier-1")), "{sent}");
+    ensure!(cluster.get("ruler-1", link)?.status == 307);
+    Ok(())
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use cluster::DecodeError;
 use cluster::codec::Encoder;
 use model::{DurationMs, Labels, TimestampMs};
-use role_api::{AlertmanagerUrls, RulerStatus};
+use role_api::{AlertmanagerUrls, RulerStatus, RulesApiRequest, RulesApiResponse};
 use rules::{Alert, AlertState, AlertingStatus, GroupStatus, Health, RuleStatus, TimeNs, Timing};
 
 use super::{Record, Source, impossible};
@@ -30,6 +30,8 @@ macro_rules! fields {
 }
 
 fields! {
+    RulesApiRequest { method: String, path: String, origin: Option<String>, body: String }
+    RulesApiResponse { status: u32, content_type: String, body: String }
     RulerStatus { groups: Vec<Arc<GroupStatus>>, alertmanagers: AlertmanagerUrls }
     AlertmanagerUrls { active: Vec<String>, dropped: Vec<String> }
     GroupStatus {

@@ -145,14 +145,14 @@ impl Ingester for IngesterService {
     }
 
     async fn select(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {
-        let (call, (entry, request)) = self.gate.admit::<(Entry, SelectRequest)>(request)?;
+        let (call, (entry, request)) = self.gate.admit_matchers::<(Entry, SelectRequest)>(request).await?;
         let labels = request.labels.clone();
         let SelectReply { reply, series, .. } = call.wait(self.member.select(entry, request)).await?;
         Ok(self.with_map(call.stream(series_messages(&reply, series, labels))))
     }
 
     async fn select_alone(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {
-        let (call, (entry, request)) = self.gate.admit::<(Entry, SelectRequest)>(request)?;
+        let (call, (entry, request)) = self.gate.admit_matchers::<(Entry, SelectRequest)>(request).await?;
         let labels = request.labels.clone();
         let SelectReply { reply, vouched, series } = call.wait(self.member.select_alone(entry, request)).await?;
         let replies: ReadReplies = (reply, vouched);
@@ -165,13 +165,14 @@ impl Ingester for IngesterService {
     }
 
     async fn labels(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {
-        let (call, (entry, request)) = self.gate.admit::<(Entry, LabelRequest)>(request)?;
+        let (call, (entry, request)) = self.gate.admit_matchers::<(Entry, LabelRequest)>(request).await?;
         let labelled = call.wait(self.member.labels(entry, request)).await?;
         Ok(self.with_map(call.stream(messages(&labelled.reply, labelled.values))))
     }
 
     async fn exemplars(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {
-        let (call, (tenant, range, sets)) = self.gate.admit::<(TenantId, TimeRange, Vec<Vec<Matcher>>)>(request)?;
+        let (call, (tenant, range, sets)) =
+            self.gate.admit_matchers::<(TenantId, TimeRange, Vec<Vec<Matcher>>)>(request).await?;
         let exemplars = call.wait(self.member.exemplars(tenant, range, sets)).await?;
         Ok(call.stream(messages(&true, split_large(exemplars))))
     }

@@ -1,10 +1,10 @@
-//! The service `Rules`: returns the state of a ruler's rules.
+//! The service `Rules`: what queriers ask of a ruler.
 
 use std::sync::Arc;
 
-use proto::v1::PeerRequest;
 use proto::v1::rules_server::{Rules, RulesServer};
-use role_api::EvaluatingNode;
+use proto::v1::{PeerReply, PeerRequest};
+use role_api::{EvaluatingNode, RulesApiRequest};
 use tonic::{Request, Response, Status};
 
 use super::{Gate, Own, ReplyStream, pieces};
@@ -30,6 +30,7 @@ impl RulesService {
 #[tonic::async_trait]
 impl Rules for RulesService {
     type StatusStream = ReplyStream;
+    type ConfigureStream = ReplyStream;
 
     async fn status(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {
         let (call, _) = self.gate.admit::<bool>(request)?;
@@ -38,5 +39,16 @@ impl Rules for RulesService {
         let encoded = tokio::task::spawn_blocking(move || encode(&status)).await;
         let encoded = encoded.map_err(|panicked| Status::internal(panicked.to_string()))?;
         Ok(call.stream(messages(&true, pieces(&encoded))))
+    }
+
+    async fn announce(&self, request: Request<PeerRequest>) -> Result<Response<PeerReply>, Status> {
+        let (call, querier_url) = self.gate.admit::<String>(request)?;
+        call.unary(self.ruler.announce(querier_url)).await
+    }
+
+    async fn configure(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {
+        let (call, request) = self.gate.admit::<RulesApiRequest>(request)?;
+        let response = call.wait(self.ruler.configure(request)).await?;
+        Ok(call.stream(messages(&true, pieces(&encode(&response)))))
     }
 }

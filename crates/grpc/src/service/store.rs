@@ -36,14 +36,14 @@ impl StoreRpc for StoreService {
     type IndexStream = ReplyStream;
 
     async fn select(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {
-        let (call, (blocks, request)) = self.gate.admit::<(Vec<BlockName>, SelectRequest)>(request)?;
+        let (call, (blocks, request)) = self.gate.admit_matchers::<(Vec<BlockName>, SelectRequest)>(request).await?;
         let labels = request.labels.clone();
         let StoreSeries { served, series } = call.wait(self.store.select(blocks, request)).await?;
         Ok(call.stream(series_messages(&served, series, labels)))
     }
 
     async fn labels(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {
-        let (call, (blocks, request)) = self.gate.admit::<(Vec<BlockName>, LabelRequest)>(request)?;
+        let (call, (blocks, request)) = self.gate.admit_matchers::<(Vec<BlockName>, LabelRequest)>(request).await?;
         let labels = call.wait(self.store.labels(blocks, request)).await?;
         Ok(call.stream(messages(&labels.served, labels.values)))
     }

@@ -51,8 +51,11 @@ pub enum SequenceValue {
     },
 }
 
-/// Maximum number of values in a description, with repetitions expanded. Prometheus has no limit.
-const VALUES_MAX: u64 = 1_000_000;
+/// Maximum number of values in a description, with repetitions expanded. Prometheus has no limit. Rule tests write
+/// `0x10000000` for "for ever". A value takes 16 bytes.
+const VALUES_MAX: u64 = 20_000_000;
+/// Each histogram of `{{…}}+{{…}}x5` takes about as much memory as this many values.
+const HISTOGRAM_WEIGHT: u64 = 20;
 
 impl Parser<'_> {
     pub(super) fn series_description(&mut self, combine: &CombineHistograms<'_>) -> Parsed<SeriesDesc> {
@@ -200,7 +203,8 @@ impl Parser<'_> {
         let (step, hint_set) = self.histogram()?;
         self.expect(Kind::Times)?;
         let count = self.uint()?;
-        let count = self.check_count(values, count.saturating_add(1))?;
+        let count =
+            self.check_count(values, count.saturating_add(1).saturating_mul(HISTOGRAM_WEIGHT))? / HISTOGRAM_WEIGHT;
         let mut current = base;
         for i in 0..count {
             if i > 0 {

@@ -171,12 +171,13 @@ fn long_inputs_take_linear_time() {
 #[test]
 fn series_have_a_limited_number_of_values() {
     let combine = |a: &model::FloatHistogram, _: &model::FloatHistogram, _| Ok(a.clone());
-    let series = parse_series_desc("a 1x999999", &combine).unwrap();
-    assert_eq!(series.values.len(), 1_000_000);
-    for text in ["a 1x1000000", "a _x600000 _x600000", "a 1+1x18446744073709551615", "a {{}}+{{}}x18446744073709551615"]
+    let series = parse_series_desc("a 1x1000000", &combine).unwrap();
+    assert_eq!(series.values.len(), 1_000_001);
+    for text in
+        ["a 1x20000000", "a _x600000 _x19400001", "a 1+1x18446744073709551615", "a {{}}+{{}}x18446744073709551615"]
     {
         let errors = parse_series_desc(text, &combine).unwrap_err();
-        assert_eq!(errors.errors()[0].message, "too many series values, the limit is 1000000", "{text}");
+        assert_eq!(errors.errors()[0].message, "too many series values, the limit is 20000000", "{text}");
     }
 }
 
@@ -227,4 +228,12 @@ fn mutated_inputs_never_panic() {
         fuzzing::fuzz_selector(&text);
         fuzzing::fuzz_series_desc(&text);
     }
+}
+
+#[test]
+fn the_selectors_of_a_request_share_the_memory_for_regular_expressions() {
+    let large = r#"{a=~"\\pL{100}"}"#;
+    assert_eq!(super::parse_selectors([large, "b"]).unwrap().len(), 2);
+    let refused = super::parse_selectors([large; 500]).unwrap_err().to_string();
+    assert!(refused.contains("take more than 64 MiB"), "{refused}");
 }

@@ -127,6 +127,11 @@ impl Group {
         self.rules.iter().map(|rule| rule.series.len()).sum()
     }
 
+    /// The state of one rule for the API.
+    pub fn rule_status(&self, rule: usize) -> RuleStatus {
+        status_of(&self.definition.rules[rule], &self.rules[rule])
+    }
+
     /// The state for the API.
     pub fn status(&self) -> GroupStatus {
         let rules = self.definition.rules.iter().zip(&self.rules);

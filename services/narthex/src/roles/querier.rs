@@ -9,7 +9,7 @@ use clap::Args;
 use cluster::Role;
 use deletions::{Deletions, WithoutDeleted};
 use distributor::Distributor;
-use querier::{Administration, Api, ApiOptions, ApiSources, ClusterRules, ClusterScrapers};
+use querier::{Administration, Api, ApiOptions, ApiSources, ClusterRules, ClusterRulesApi, ClusterScrapers};
 
 use super::wiring::{cluster_reader, cluster_writer, unplaced_partitions, writer_reloader};
 use crate::flags::{ApiFlags, ConfigFlags, FlagValues, NodeFlags, QueryFlags};
@@ -45,7 +45,10 @@ async fn start_role(node: &Node, flags: &QuerierFlags, values: FlagValues) -> an
     let writer = cluster_writer(node, &active_config);
     let distributor = Distributor::new(writer.clone(), distributor::Limits::default(), &node.metrics);
     let recent = RecentSamples::Cluster(cluster.clone());
-    let state = Arc::new(QueryApiStatus::new(values, active_config.clone(), recent, node.stop.clone()));
+    let rules_api = ClusterRulesApi::new(node.connections.clone());
+    drop(tokio::spawn(rules_api.clone().announce(flags.node.web.external_url(), node.stopped.clone())));
+    let state = QueryApiStatus::new(values, active_config.clone(), recent, node.stop.clone());
+    let state = Arc::new(state.with_rules_api(rules_api.clone()));
     let cluster_sources = Arc::new(ClusterSources(cluster.clone()));
     let sources = ApiSources {
         status: state.clone(),
@@ -67,7 +70,7 @@ async fn start_role(node: &Node, flags: &QuerierFlags, values: FlagValues) -> an
     active_config.start(writer_reloader(&writer), node.stopped.clone()).await?;
     state.set_ready();
     Ok(RunningRole {
-        router: api.router().merge(distributor.router()),
+        router: api.router().merge(distributor.router()).merge(rules_api.router()),
         not_ready_reasons: unplaced_partitions(node.map.clone()),
         ..RunningRole::idle()
     })

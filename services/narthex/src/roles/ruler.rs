@@ -96,7 +96,8 @@ async fn serve(flags: &RulerFlags, values: FlagValues) -> anyhow::Result<()> {
             config_routes(values, config, process.stop.clone(), flags.config.enable_lifecycle).merge(api)
         }
     };
-    process.serve_http(http, web_ui::in_front_of(ruler.router().merge(routes), &flags.node.web.page_title));
+    let routes = web_ui::in_front_of(ruler.router().merge(routes), &flags.node.web.page_title);
+    process.serve_http(http, ruler.with_links_to_querier(routes));
     process.wait(startup::stop_signal()).await?;
     process.stop(ruler.stop(), async { Ok(()) }).await
 }
@@ -165,6 +166,9 @@ async fn start_rules(
     };
     let rules = Manager::open(options, components).context("open the state of alerts")?;
     active_config.start(writer_reloader(&writer).with("rules", rules.clone()), process.stopped.clone()).await?;
+    if flags.node.web.external_url.as_deref().is_none_or(str::is_empty) {
+        ruler.link_alerts_to_querier();
+    }
     ruler.evaluate(rules.clone(), process.stopped.clone());
     Ok(rules)
 }

@@ -33,6 +33,8 @@ pub(crate) struct QueryApiStatus {
     active_config: Arc<ActiveConfig>,
     recent: RecentSamples,
     ready: AtomicBool,
+    /// Only in a querier of a cluster.
+    rules_api: Option<Arc<querier::ClusterRulesApi>>,
     /// Send `true` to stop the process.
     stop: watch::Sender<bool>,
 }
@@ -45,7 +47,12 @@ impl QueryApiStatus {
         stop: watch::Sender<bool>,
     ) -> QueryApiStatus {
         let process = ProcessStatus::new(flags, Some(active_config.clone()));
-        QueryApiStatus { process, active_config, recent, ready: AtomicBool::new(false), stop }
+        QueryApiStatus { process, active_config, recent, ready: AtomicBool::new(false), rules_api: None, stop }
+    }
+
+    /// Announces the rules API while the rulers have it.
+    pub(crate) fn with_rules_api(self, rules_api: Arc<querier::ClusterRulesApi>) -> QueryApiStatus {
+        QueryApiStatus { rules_api: Some(rules_api), ..self }
     }
 
     fn ingester(&self) -> Option<&Arc<Ingester>> {
@@ -76,7 +83,9 @@ impl ProcessSource for QueryApiStatus {
     }
 
     fn build_info(&self) -> BuildInfo {
-        self.process.build_info()
+        let own = self.process.build_info();
+        let has_rule_config = self.rules_api.as_ref().map_or(own.has_rule_config, |api| api.is_enabled());
+        BuildInfo { has_rule_config, ..own }
     }
 
     fn notifications(&self) -> Vec<Notification> {

@@ -29,8 +29,7 @@ pub(crate) async fn delete_series(api: &Api, form: &Form) -> ApiResult {
     let (start, end) = params::start_and_end(form)?;
     let range = params::range(start, end);
     // Unlike queries, a deletion may select all series.
-    let sets: Result<Vec<_>, _> = form.all("match[]").map(promql::parse_selector).collect();
-    for matchers in sets.map_err(|e| ApiError::parameter("match[]", e))? {
+    for matchers in params::selectors(api, form, |problem| ApiError::parameter("match[]", problem)).await? {
         let deleted = administration.delete_series(TenantId::anonymous(), matchers, range).await;
         deleted.map_err(ApiError::unavailable)?;
     }

@@ -26,7 +26,7 @@ const PARTS_MAX: usize = 100;
 pub(crate) async fn explain(api: &Api, form: &Form) -> ApiResult {
     let at = params::optional_time(form, "time")?.map_or_else(server::clock::now, |t| TimestampMs(t.millis()));
     let deadline = Instant::now() + params::timeout(form, api.options.query_timeout)?;
-    let expr = query::parse_query(api, form)?;
+    let expr = query::parse_query(api, form).await?;
     let parts = parts_of(&expr);
     if parts.len() > PARTS_MAX {
         return Err(ApiError::bad_data(format!("the expression has more than {PARTS_MAX} parts")));

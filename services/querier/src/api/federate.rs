@@ -80,9 +80,9 @@ async fn federate(api: &Api, request: &Parts) -> Response {
     let form = Form::parse(request.uri.path(), request.uri.query().unwrap_or(""), None);
     let accept = request.headers.get(header::ACCEPT).and_then(|v| v.to_str().ok()).unwrap_or("");
     let encoding = Encoding::of_request(&request.headers);
-    let page = match selectors(&form) {
+    let page = match selectors(api, &form).await {
         Ok(sets) => tokio::time::timeout(api.options.query_timeout, page(api, sets, accept, encoding)).await,
-        Err(problem) => return error_response(StatusCode::BAD_REQUEST, &problem),
+        Err(error) => return error_response(StatusCode::BAD_REQUEST, &error.text),
     };
     match page {
         Ok(Ok(response)) => response,
@@ -98,12 +98,11 @@ fn error_response(status: StatusCode, problem: &str) -> Response {
 }
 
 /// Unlike elsewhere, a selector may match all series. An empty one matches none.
-fn selectors(form: &Form) -> Result<Vec<Vec<Matcher>>, String> {
+async fn selectors(api: &Api, form: &Form) -> Result<Vec<Vec<Matcher>>, ApiError> {
     if let Some(problem) = form.problem() {
-        return Err(format!("error parsing form values: {problem}"));
+        return Err(ApiError::bad_data(format!("error parsing form values: {problem}")));
     }
-    let sets: Result<Vec<_>, _> = form.all("match[]").map(promql::parse_selector).collect();
-    let mut sets = sets.map_err(|e| e.to_string())?;
+    let mut sets = super::params::selectors(api, form, ApiError::bad_data).await?;
     sets.retain(|set| !set.is_empty());
     for set in &mut sets {
         // Series without a name are not federated. Also, storage requires at least one matcher that rejects the empty

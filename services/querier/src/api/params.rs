@@ -7,10 +7,14 @@ use model::{DurationMs, Matcher, TimeRange, TimestampMs};
 use promql::duration::parse_api_duration;
 use promql::numbers::{self, ApiTime};
 
+use super::Api;
 use super::error::ApiError;
 use super::form::Form;
 
 const NS_PER_MS: i64 = 1_000_000;
+
+/// Limit of `match[]` parameters in a request. Each is a selection on all nodes, and takes more memory than its text.
+const SELECTORS_MAX: usize = 10_000;
 
 /// The default time range, in Prometheus' notation.
 const MIN_TIME: &str = "-292273086-05-16T16:47:06Z";
@@ -104,12 +108,31 @@ pub(crate) fn number(form: &Form, name: &str, refused: &str) -> Result<Option<i6
     number.map(Some).ok_or_else(|| ApiError::bad_data(refused))
 }
 
-/// All `match[]` selectors. Each must have a matcher that rejects the empty value.
-pub(crate) fn matcher_sets(form: &Form) -> Result<Vec<Vec<Matcher>>, String> {
-    let sets: Result<Vec<Vec<Matcher>>, _> = form.all("match[]").map(promql::parse_selector).collect();
-    let sets = sets.map_err(|e| e.to_string())?;
+/// All `match[]` selectors. `refused` makes the error of an invalid one.
+pub(crate) async fn selectors(
+    api: &Api,
+    form: &Form,
+    refused: fn(String) -> ApiError,
+) -> Result<Vec<Vec<Matcher>>, ApiError> {
+    if form.all("match[]").nth(SELECTORS_MAX).is_some() {
+        return Err(refused(format!("a request may have at most {SELECTORS_MAX} selectors")));
+    }
+    let texts: Vec<Vec<u8>> = form.all("match[]").map(<[u8]>::to_vec).collect();
+    if texts.is_empty() {
+        return Ok(Vec::new());
+    }
+    api.parse(move || promql::parse_selectors(texts).map_err(|e| refused(e.to_string()))).await?
+}
+
+/// Like [`selectors`], but each must have a matcher that rejects the empty value.
+pub(crate) async fn matcher_sets(
+    api: &Api,
+    form: &Form,
+    refused: fn(String) -> ApiError,
+) -> Result<Vec<Vec<Matcher>>, ApiError> {
+    let sets = selectors(api, form, refused).await?;
     if sets.iter().any(|set| set.iter().all(Matcher::matches_empty)) {
-        return Err("match[] must contain at least one non-empty matcher".to_owned());
+        return Err(refused("match[] must contain at least one non-empty matcher".to_owned()));
     }
     Ok(sets)
 }
@@ -159,8 +182,8 @@ pub(crate) fn fuzz(bytes: &[u8]) {
     if let Ok((start, end)) = start_and_end(&form) {
         range(start, end);
     }
-    if let Ok(sets) = matcher_sets(&form) {
-        assert!(sets.iter().all(|set| !set.is_empty()));
+    if let Ok(sets) = promql::parse_selectors(form.all("match[]")) {
+        assert_eq!(sets.len(), form.all("match[]").count());
     }
     unescape_label_name(&String::from_utf8_lossy(form.get("time")));
 }

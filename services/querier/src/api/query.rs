@@ -7,7 +7,7 @@ use json::{put_labels, put_list, put_number, put_text, put_timestamp, put_tree, 
 use model::{DurationMs, ExemplarSeries, Matcher, TenantId, TimestampMs};
 use promql::ast::{Expr, ExprKind};
 use promql::numbers::ApiTime;
-use promql::tree_json;
+use promql::{ParseErrors, tree_json};
 use promql_engine::{Limits, QueryError, QueryParams, QueryStats, Severity, StepStats, Value};
 
 use super::Api;
@@ -22,8 +22,18 @@ const ANNOTATIONS_MAX: usize = 10;
 
 pub(crate) const TRUNCATED: &str = "results truncated due to limit";
 
-pub(crate) fn parse_query(api: &Api, form: &Form) -> Result<Expr, ApiError> {
-    promql::parse_expr(form.get("query"), &api.options.parse).map_err(|e| ApiError::parameter("query", e))
+pub(crate) async fn parse_query(api: &Api, form: &Form) -> Result<Expr, ApiError> {
+    with_query(api, form, |expr| expr).await?.map_err(|e| ApiError::parameter("query", e))
+}
+
+/// Parses the parameter `query` and calls `then`, both on the pool.
+async fn with_query<T: Send + 'static>(
+    api: &Api,
+    form: &Form,
+    then: fn(Expr) -> T,
+) -> Result<Result<T, ParseErrors>, ApiError> {
+    let (text, options) = (form.get("query").to_vec(), api.options.parse);
+    api.parse(move || promql::parse_expr(text, &options).map(then)).await
 }
 
 /// The endpoint `query`.
@@ -83,7 +93,7 @@ pub(crate) fn query_params(api: &Api, form: &Form, query: QueryParams) -> Result
 async fn evaluate(api: &Api, form: &Form, query: QueryParams, limit: Option<usize>, timeout: Duration) -> ApiResult {
     let params = query_params(api, form, query)?;
     let times = (params.start.0, params.step.0);
-    let expr = parse_query(api, form)?;
+    let expr = parse_query(api, form).await?;
     let Evaluated { mut result, timings, missing, .. } =
         api.evaluator.evaluate(&TenantId::anonymous(), &expr, params, timeout).await?;
 
@@ -193,16 +203,18 @@ fn put_step_counts(out: &mut Vec<u8>, name: &str, counts: &[u64], (start, step):
 }
 
 /// The endpoint `format_query`.
-pub(crate) fn format(api: &Api, form: &Form) -> ApiResult {
-    let expr = parse_query(api, form)?;
-    Ok(Answer::data(|out| put_text(out, &promql::pretty(&expr))))
+pub(crate) async fn format(api: &Api, form: &Form) -> ApiResult {
+    let print = |expr: Expr| Answer::data(|out| put_text(out, &promql::pretty(&expr)));
+    with_query(api, form, print).await?.map_err(|e| ApiError::parameter("query", e))
 }
 
 /// The endpoint `parse_query`.
-pub(crate) fn parse(api: &Api, form: &Form) -> ApiResult {
-    let expr = parse_query(api, form)?;
-    let tree = tree_json(&expr).map_err(ApiError::internal)?;
-    Ok(Answer::data(|out| put_tree(out, &tree)))
+pub(crate) async fn parse(api: &Api, form: &Form) -> ApiResult {
+    let print = |expr: Expr| {
+        let tree = tree_json(&expr).map_err(ApiError::internal)?;
+        Ok(Answer::data(|out| put_tree(out, &tree)))
+    };
+    with_query(api, form, print).await?.map_err(|e| ApiError::parameter("query", e))?
 }
 
 /// The endpoint `query_exemplars`.
@@ -211,7 +223,7 @@ pub(crate) async fn exemplars(api: &Api, form: &Form) -> ApiResult {
     if end.order() < start.order() {
         return Err(ApiError::bad_data("end timestamp must not be before start timestamp"));
     }
-    let expr = promql::parse_expr(form.get("query"), &api.options.parse).map_err(ApiError::bad_data)?;
+    let expr = with_query(api, form, |expr| expr).await?.map_err(ApiError::bad_data)?;
     let mut matcher_sets = Vec::new();
     selectors(&expr, &mut matcher_sets);
     if matcher_sets.is_empty() {

@@ -36,10 +36,10 @@ struct Filter {
 }
 
 impl Filter {
-    fn of(form: &Form) -> Result<Filter, ApiError> {
+    async fn of(api: &Api, form: &Form) -> Result<Filter, ApiError> {
         let all = |name: &str| form.all(name).map(|value| String::from_utf8_lossy(value).into_owned()).collect();
         let url = |name: &str| String::from_utf8_lossy(form.url_get(name)).into_owned();
-        let matchers = params::matcher_sets(form).map_err(ApiError::bad_data)?;
+        let matchers = params::matcher_sets(api, form, ApiError::bad_data).await?;
         let kind = url("type").to_lowercase();
         if !matches!(kind.as_str(), "" | "alert" | "record") {
             let problem = format!("not supported value {}", promql::quoted(kind.as_bytes()));
@@ -124,7 +124,7 @@ fn token_of(group: &GroupStatus) -> String {
 }
 
 pub(crate) async fn rules(api: &Api, form: &Form) -> ApiResult {
-    let filter = Filter::of(form)?;
+    let filter = Filter::of(api, form).await?;
     let WithWarnings { value: groups, warnings } = source(api)?.groups().await;
     let first = match filter.token.as_str() {
         "" => 0,

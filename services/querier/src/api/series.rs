@@ -24,7 +24,7 @@ pub(crate) async fn series(api: &Api, form: &Form) -> ApiResult {
     }
     let limit = params::limit(form)?;
     let (start, end) = params::start_and_end(form)?;
-    let sets = params::matcher_sets(form).map_err(|problem| ApiError::parameter("match[]", problem))?;
+    let sets = params::matcher_sets(api, form, |problem| ApiError::parameter("match[]", problem)).await?;
     let mut found: Vec<Labels> = Vec::new();
     let mut missing = BTreeSet::new();
     let range = params::range(start, end);
@@ -98,7 +98,7 @@ async fn select(
 /// The endpoint `labels`.
 pub(crate) async fn names(api: &Api, form: &Form) -> ApiResult {
     let limit = params::limit(form)?;
-    let query = label_query(form)?;
+    let query = label_query(api, form).await?;
     let found = api.evaluator.store().label_names(query).await?;
     texts(api, found.values, found.warnings, limit).await
 }
@@ -115,14 +115,14 @@ pub(crate) async fn values(api: &Api, form: &Form) -> ApiResult {
         return Err(refused(b""));
     }
     let limit = params::limit(form)?;
-    let query = label_query(form)?;
+    let query = label_query(api, form).await?;
     let found = api.evaluator.store().label_values(&name, query).await?;
     texts(api, found.values, found.warnings, limit).await
 }
 
-fn label_query(form: &Form) -> Result<LabelQuery, ApiError> {
+async fn label_query(api: &Api, form: &Form) -> Result<LabelQuery, ApiError> {
     let (start, end) = params::start_and_end(form)?;
-    let matcher_sets = params::matcher_sets(form).map_err(ApiError::bad_data)?;
+    let matcher_sets = params::matcher_sets(api, form, ApiError::bad_data).await?;
     Ok(LabelQuery { tenant: TenantId::anonymous(), range: normalized_range(start, end), matcher_sets })
 }
 

@@ -127,7 +127,12 @@ pub(crate) async fn target_metadata(api: &Api, form: &Form) -> ApiResult {
     let limit = params::number(form, "limit", "limit must be a number")?;
     let matchers = match form.get("match_target") {
         b"" => Vec::new(),
-        selector => promql::parse_selector(selector).map_err(|e| ApiError::parameter("match_target", e))?,
+        selector => {
+            let selector = selector.to_vec();
+            api.parse(move || promql::parse_selector(selector))
+                .await?
+                .map_err(|e| ApiError::parameter("match_target", e))?
+        }
     };
     let family = text(form.get("metric"));
     let named = (!family.is_empty()).then_some(family.as_str());

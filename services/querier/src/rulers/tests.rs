@@ -2,7 +2,7 @@
 
 use cluster::NodeId;
 use model::DurationMs;
-use role_api::{Answer, EvaluatingNode, Unanswered};
+use role_api::{Answer, EvaluatingNode, RulesApiRequest, RulesApiResponse, Unanswered};
 use rules::Timing;
 
 use super::*;
@@ -12,6 +12,14 @@ struct Fake(Result<RulerStatus, Unanswered>);
 impl EvaluatingNode for Fake {
     fn status(&self) -> Answer<RulerStatus> {
         futures::future::ready(self.0.clone()).boxed()
+    }
+
+    fn announce(&self, _: String) -> Answer<bool> {
+        futures::future::ready(Ok(false)).boxed()
+    }
+
+    fn configure(&self, _: RulesApiRequest) -> Answer<Option<RulesApiResponse>> {
+        futures::future::ready(Ok(None)).boxed()
     }
 }
 

@@ -1,0 +1,58 @@
+//! Sends the firing alerts of a group again while its evaluation is overdue.
+//!
+//! Rules send alerts after each evaluation. While nodes hang, an evaluation waits for a timeout for each rule. That can
+//! take longer than the Alertmanager keeps an alert.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::Duration;
+
+use model::DurationMs;
+use parking_lot::Mutex;
+use rules::{GroupStatus, TimeNs};
+use tokio::sync::watch;
+
+use crate::runner::Shared;
+
+/// The shortest pause between two checks.
+const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(100);
+
+/// Clones share the time of the last notifications.
+#[derive(Clone)]
+pub(crate) struct KeepFiring {
+    shared: Arc<Shared>,
+    /// Has only changes of alerts that are stored.
+    status: Arc<Mutex<Arc<GroupStatus>>>,
+    /// In nanoseconds. Firing alerts expire three periods after this time at the earliest.
+    sent_at: Arc<AtomicI64>,
+}
+
+impl KeepFiring {
+    pub(crate) fn new(shared: Arc<Shared>, status: Arc<Mutex<Arc<GroupStatus>>>) -> KeepFiring {
+        KeepFiring { sent_at: Arc::new(AtomicI64::new(shared.now().0)), shared, status }
+    }
+
+    /// Records that the alerts of the evaluation at `at` were sent.
+    pub(crate) fn sent(&self, at: TimeNs) {
+        self.sent_at.fetch_max(at.0, Ordering::Relaxed);
+    }
+
+    /// Never returns. Sends nothing once `stop` is true, because another ruler may have the group.
+    pub(crate) async fn run(self, stop: watch::Receiver<bool>) {
+        let period = self.shared.period(self.status.lock().interval);
+        let overdue_after = DurationMs(period.0.saturating_add(period.0 / 2));
+        let mut was_overdue = false;
+        loop {
+            tokio::time::sleep((period.to_std() / 4).max(CHECK_INTERVAL_MIN)).await;
+            let now = self.shared.now();
+            let is_overdue = now.is_past(TimeNs(self.sent_at.load(Ordering::Relaxed)), overdue_after);
+            // One more check gives a process that stood still the time to learn that it has lost the group.
+            if is_overdue && was_overdue && !*stop.borrow() {
+                let status = Arc::clone(&self.status.lock());
+                self.shared.notify(|sending| sending.firing(&status, now));
+                self.sent(now);
+            }
+            was_overdue = is_overdue;
+        }
+    }
+}
