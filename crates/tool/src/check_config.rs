@@ -6,7 +6,7 @@ use std::path::Path;
 use config::http_client::{Authentication, HttpClientConfig, Source, TlsConfig};
 use config::{
     AlertmanagerConfig, Config, Defaults, FileAccess, LoadError, ScrapeConfig, ServiceDiscovery, TargetFormat,
-    TargetGroup, parse_target_groups,
+    TargetGroup, UnsupportedBlock, parse_target_groups,
 };
 use model::quote::Quoted;
 use model::{DurationMs, LabelsBuilder};
@@ -23,6 +23,8 @@ pub struct TargetChecks<'a> {
     pub scrape: &'a dyn Fn(&TargetGroup, &str, &ScrapeConfig) -> Result<(), String>,
     /// Returns an error if the server refuses a configuration that is valid for Prometheus.
     pub supported: &'a dyn Fn(&Config) -> Result<(), String>,
+    /// The blocks of a configuration that are valid, and that the server does not act on.
+    pub without_effect: &'a dyn Fn(&Config) -> Vec<UnsupportedBlock>,
     /// Reads an environment variable.
     pub variable: &'a dyn Fn(&str) -> Option<String>,
 }
@@ -121,10 +123,14 @@ fn check(
         check_discoveries(&alertmanager.service_discoveries, checks.syntax_only, named, &mut check, warnings)?;
     }
     (targets.supported)(&config)?;
+    for UnsupportedBlock { block, jobs } in (targets.without_effect)(&config) {
+        let of_jobs = if jobs.is_empty() { String::new() } else { format!(" (jobs: {})", jobs.join(", ")) };
+        warnings.push(format!("{block}{of_jobs} is not supported by Narthex and has no effect"));
+    }
     Ok(Named { rule_files, jobs: config.scrape_configs })
 }
 
-fn load(file: &str, syntax_only: bool, variable: &dyn Fn(&str) -> Option<String>) -> Result<Config, String> {
+pub(crate) fn load(file: &str, syntax_only: bool, variable: &dyn Fn(&str) -> Option<String>) -> Result<Config, String> {
     let directory = std::env::current_dir().unwrap_or_default();
     let outside = FileAccess {
         read: &|path| config::text_of(std::fs::read(path)?),

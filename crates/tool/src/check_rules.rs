@@ -5,7 +5,7 @@ use std::io::{self, Read};
 
 use config::rule_files::UnknownKeys;
 use model::quote::Quoted;
-use rules::{GroupDefinition, LoadOptions, load};
+use rules::{GroupDefinition, LoadOptions, Loaded, load};
 
 use crate::console::{Console, Outcome};
 use crate::files;
@@ -99,20 +99,19 @@ pub(crate) fn check_files(
     Ok(())
 }
 
-fn load_groups(file: &str, text: &str, lint: &RuleLint) -> Result<Vec<GroupDefinition>, Vec<String>> {
-    let loaded = load(file, text, &lint.load);
-    loaded.map(|loaded| loaded.groups).map_err(|errors| errors.iter().map(|e| e.prometheus_text()).collect())
+fn load_groups(file: &str, text: &str, lint: &RuleLint) -> Result<Loaded, Vec<String>> {
+    load(file, text, &lint.load).map_err(|errors| errors.iter().map(|e| e.prometheus_text()).collect())
 }
 
 /// Prints the result for a file.
 fn report(
-    loaded: Result<Vec<GroupDefinition>, Vec<String>>,
+    loaded: Result<Loaded, Vec<String>>,
     lint: &RuleLint,
     findings: &mut Findings,
     console: &mut Console<'_>,
 ) -> io::Result<()> {
-    let groups = match loaded {
-        Ok(groups) => groups,
+    let Loaded { groups, has_ignored_documents } = match loaded {
+        Ok(loaded) => loaded,
         Err(errors) => {
             writeln!(console.err, "  FAILED:")?;
             errors.iter().try_for_each(|error| writeln!(console.err, "{error}"))?;
@@ -120,6 +119,9 @@ fn report(
             return Ok(());
         }
     };
+    if has_ignored_documents {
+        writeln!(console.err, "  WARNING: only the first YAML document counts; the rules after `---` do nothing")?;
+    }
     let duplicates = if lint.duplicates { duplicates(&groups) } else { Vec::new() };
     if duplicates.is_empty() {
         let count: usize = groups.iter().map(|group| group.rules.len()).sum();

@@ -1,5 +1,6 @@
 //! The output and the exit code of commands.
 
+use std::fmt::Display;
 use std::io::{self, Write};
 
 pub struct Console<'a> {
@@ -7,6 +8,13 @@ pub struct Console<'a> {
     pub out: &'a mut dyn Write,
     /// Standard error, for problems.
     pub err: &'a mut dyn Write,
+}
+
+impl Console<'_> {
+    /// Prints why a command has failed.
+    pub fn fail(&mut self, problem: impl Display) -> io::Result<Outcome> {
+        writeln!(self.err, "{problem}").map(|()| Outcome::Failed)
+    }
 }
 
 /// The result of a command.

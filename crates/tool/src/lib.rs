@@ -4,14 +4,18 @@
 //! [`Console`].
 
 pub mod check_config;
+pub mod check_discovery;
 pub mod check_metrics;
 pub mod check_rules;
+pub mod check_server;
 pub mod check_web_config;
 mod console;
+pub mod edit_promql;
 mod files;
 mod junit;
 mod metrics_text;
 mod progress;
+pub mod push;
 pub mod query;
 pub mod test_rules;
 mod text;

@@ -1,7 +1,8 @@
 //! `query`: sends requests to the HTTP API of a server and prints the responses. The caller provides the HTTP client.
 
+pub mod analyze;
 mod answer;
-mod print;
+pub(crate) mod print;
 
 use std::fmt::Write;
 use std::io;
@@ -68,13 +69,16 @@ pub struct Reply {
     pub body: Vec<u8>,
 }
 
+/// Sends a request. The error is that of the connection.
+pub type Client<'a> = &'a dyn Fn(&Call) -> Result<Reply, String>;
+
 /// Sends a request to the server at `url` and prints the response. `send` is the HTTP client.
 pub fn run(
     url: &str,
     question: &Question,
     format: Format,
     now: TimestampMs,
-    send: &dyn Fn(&Call) -> Result<Reply, String>,
+    send: Client<'_>,
     console: &mut Console<'_>,
 ) -> io::Result<Outcome> {
     let fields = match question.fields(now) {
@@ -104,13 +108,19 @@ pub fn run(
     }
 }
 
+/// Evaluates a query whose result is a matrix. Also returns the warnings of the server.
+pub(crate) fn matrix(
+    url: &str,
+    path: &str,
+    fields: &Fields,
+    send: Client<'_>,
+) -> Result<(Vec<print::Series>, Vec<String>), String> {
+    let data = answer::data(&ask(&Endpoint::new(url, path), &form(fields), true, send)?)?;
+    Ok((print::matrix(&data.json)?, data.warnings))
+}
+
 /// Sends a `POST` request if `posts` is true and the server supports it, otherwise a `GET` request.
-fn ask(
-    endpoint: &Endpoint,
-    form: &str,
-    posts: bool,
-    send: &dyn Fn(&Call) -> Result<Reply, String>,
-) -> Result<Reply, String> {
+fn ask(endpoint: &Endpoint, form: &str, posts: bool, send: Client<'_>) -> Result<Reply, String> {
     const REFUSES_POST: [u16; 3] = [403, 405, 501];
     if posts {
         let reply = send(&Call { url: endpoint.with_query(""), form: Some(form.to_owned()) })?;
@@ -122,7 +132,7 @@ fn ask(
 }
 
 /// The URL of an endpoint. It is in two parts, because the path of the API is inserted before the query.
-struct Endpoint {
+pub(crate) struct Endpoint {
     url: String,
     /// The query in the user's URL.
     query: String,
@@ -130,7 +140,7 @@ struct Endpoint {
 
 impl Endpoint {
     /// Adds the path of the endpoint to the URL of the server, which can lack the scheme.
-    fn new(server: &str, path: &str) -> Endpoint {
+    pub(crate) fn new(server: &str, path: &str) -> Endpoint {
         let with_scheme = if server.contains("://") {
             server.to_owned()
         } else {
@@ -141,13 +151,13 @@ impl Endpoint {
         Endpoint { url: format!("{}{path}", base.trim_end_matches('/')), query: query.to_owned() }
     }
 
-    fn with_query(&self, more: &str) -> String {
+    pub(crate) fn with_query(&self, more: &str) -> String {
         let queries: Vec<&str> = [&self.query, more].into_iter().filter(|query| !query.is_empty()).collect();
         if queries.is_empty() { self.url.clone() } else { format!("{}?{}", self.url, queries.join("&")) }
     }
 }
 
-type Fields = Vec<(&'static str, String)>;
+pub(crate) type Fields = Vec<(&'static str, String)>;
 
 impl Question {
     fn path(&self) -> String {
@@ -197,12 +207,12 @@ impl Question {
     }
 }
 
-fn seconds(ms: i64) -> ApiTime {
+pub(crate) fn seconds(ms: i64) -> ApiTime {
     let nanos = u32::try_from(ms.rem_euclid(1000)).expect("a remainder of 1000") * 1_000_000;
     ApiTime { seconds: ms.div_euclid(1000), nanos }
 }
 
-fn time_or(text: &str, default: ApiTime, what: &str) -> Result<ApiTime, String> {
+pub(crate) fn time_or(text: &str, default: ApiTime, what: &str) -> Result<ApiTime, String> {
     if text.is_empty() {
         return Ok(default);
     }
@@ -213,7 +223,7 @@ fn time_or(text: &str, default: ApiTime, what: &str) -> Result<ApiTime, String> 
 
 /// Formats a time as seconds since the Unix epoch.
 #[expect(clippy::cast_precision_loss, reason = "as promtool")]
-fn shown(time: ApiTime) -> String {
+pub(crate) fn shown(time: ApiTime) -> String {
     format_f(time.seconds as f64 + f64::from(time.nanos) / 1e9)
 }
 

@@ -227,6 +227,7 @@ impl Run<'_> {
         let settings = Settings {
             external_url: self.test.external_url.clone(),
             subquery_step: self.tests.interval,
+            duration: self.end(),
             promql: self.options.promql,
             ..Settings::default()
         };

@@ -2,6 +2,7 @@
 //! does not read logs.
 
 pub mod analyze;
+pub mod backfill;
 pub mod create;
 pub mod dump;
 

@@ -116,6 +116,7 @@ fn check_config(folder: &Folder, file: &str, syntax_only: bool) -> (Outcome, Str
 fn check_config_of(folder: &Folder, file: &str, syntax_only: bool, for_agent: bool) -> (Outcome, String, String) {
     let targets = TargetChecks {
         supported: &|_| Ok(()),
+        without_effect: &|config| config.unsupported.iter().filter(|b| b.block == "remote_read").cloned().collect(),
         scrape: &|group, source, _| match group.targets.iter().find(|target| target.starts_with("bad")) {
             Some(target) => Err(format!("{target} in group {source}")),
             None => Ok(()),
@@ -302,4 +303,26 @@ fn web_configurations_are_checked() {
                   DIR/bad.yml FAILED: crypto/bcrypt: hashedSecret too short to be a bcrypted password\n\
                   DIR/tls.yml FAILED: failed to read cert_file (DIR/a.pem): open DIR/a.pem: no such file or directory\n";
     assert_eq!(found, (Outcome::Failed, String::new(), errors.to_owned()));
+}
+
+#[test]
+fn checks_warn_of_what_has_no_effect() {
+    let rules = format!("{RULES}---\n{RULES}");
+    let folder = Folder::with(&[("a.yml", "rule_files: [r.yml]\nremote_read: [{url: 'http://a'}]"), ("r.yml", &rules)]);
+    let (outcome, out, err) = check_config(&folder, "a.yml", false);
+    assert_eq!(outcome, Outcome::Good);
+    assert!(out.contains("  WARNING: remote_read is not supported by Narthex and has no effect\n"), "{out}");
+    assert_eq!(err, "  WARNING: only the first YAML document counts; the rules after `---` do nothing\n");
+}
+
+#[test]
+fn an_input_series_may_repeat_a_value_for_ever() {
+    let test = "{interval: 1m, input_series: [{series: up, values: '0x1000000'}], promql_expr_test: \
+                [{expr: 'count_over_time(up[1h])', eval_time: 10m, exp_samples: [{labels: '{}', value: 11}]}]}";
+    let folder = Folder::with(&[("t.yml", &format!("tests: [{test}]"))]);
+    let (unknown_keys, promql) = (UnknownKeys::Refuse, ParseOptions::STABLE);
+    let options = TestOptions { run: Vec::new(), diff: false, debug: false, unknown_keys, promql, now: TimestampMs(0) };
+    let (outcome, _, err) =
+        folder.run(|console| test_rules::run(&[folder.path("t.yml")], &options, console).unwrap().outcome);
+    assert_eq!((outcome, err.as_str()), (Outcome::Good, ""));
 }

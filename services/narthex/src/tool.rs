@@ -1,7 +1,11 @@
 //! `narthex tool`: the command line of promtool's commands. The crate `tool` implements them.
 
+mod connection;
+mod edit_promql;
 mod import;
 mod manual;
+mod probes;
+mod push;
 mod query;
 mod tsdb;
 
@@ -10,6 +14,7 @@ use std::io::{self, Read};
 use std::path::Path;
 use std::process::ExitCode;
 
+use active_config::Supported;
 use clap::{Args, Subcommand, ValueEnum};
 use config::rule_files::UnknownKeys;
 use model::DurationMs;
@@ -19,6 +24,7 @@ use server::{WebError, clock};
 use tool::check_config::{self, ConfigChecks, TargetChecks};
 use tool::check_metrics::{self, MetricChecks};
 use tool::check_rules::{self, RuleLint};
+use tool::check_server::Probe;
 use tool::check_web_config;
 use tool::test_rules::{self, TestOptions};
 use tool::{Console, Outcome};
@@ -33,17 +39,25 @@ pub(crate) struct Tool {
     /// Features of PromQL, with commas between them.
     #[arg(long = "enable-feature", value_name = "NAME,…", value_delimiter = ',', global = true)]
     enable_feature: Vec<String>,
+    /// Accepted for compatibility: all commands work without it.
+    #[arg(long = "experimental", global = true)]
+    experimental: bool,
 }
 
 #[derive(Subcommand, Debug, Clone)]
 enum Task {
-    /// Checks files.
+    /// Checks files, servers and service discovery.
     #[command(subcommand)]
     Check(Check),
     #[command(flatten)]
     Manual(manual::Manual),
     /// Copies the data of a Prometheus into the bucket of a cluster.
     Import(import::ImportFlags),
+    /// Formats and edits expressions.
+    #[command(subcommand)]
+    Promql(edit_promql::Promql),
+    /// Sends samples to a server.
+    Push(push::Push),
     /// Asks a server.
     Query(query::Query),
     /// Tests rules.
@@ -63,6 +77,12 @@ enum Check {
     WebConfig(CheckWebConfig),
     /// Whether metrics on standard input keep to the conventions.
     Metrics(CheckMetrics),
+    /// Whether a server runs.
+    Healthy(probes::CheckServer),
+    /// Whether a server can do its job.
+    Ready(probes::CheckServer),
+    /// Which targets a job finds, and what relabelling makes of them.
+    ServiceDiscovery(probes::CheckDiscovery),
 }
 
 #[derive(Args, Debug, Clone)]
@@ -191,11 +211,16 @@ impl Tool {
                 let checks = MetricChecks { lint: check.lint == MetricLint::All, extended: check.extended };
                 check_metrics::run(stdin, checks, console)
             }
+            Task::Check(Check::Healthy(check)) => check.run(Probe::Healthy, console),
+            Task::Check(Check::Ready(check)) => check.run(Probe::Ready, console),
+            Task::Check(Check::ServiceDiscovery(check)) => check.run(console),
             Task::Import(_) => unreachable!("`run` handles it, because its errors are not promtool's"),
             Task::Manual(manual) => manual.run(console.out).map(|()| Outcome::Good),
+            Task::Promql(edit) => edit.run(&promql, console),
+            Task::Push(push) => push.run(stdin, console),
             Task::Query(query) => query.run(console),
             Task::Test(test) => test.run(promql, console),
-            Task::Tsdb(tsdb) => tsdb.run(console),
+            Task::Tsdb(tsdb) => tsdb.run(promql, console),
         }
     }
 
@@ -252,6 +277,12 @@ impl CheckConfig {
                 let proxies = environment::proxies();
                 let checked = active_config::check_clients(config, &proxies);
                 checked.and_then(|()| active_config::check_remote_write(config, &proxies)).map_err(|e| e.to_string())
+            },
+            without_effect: &|config| {
+                active_config::unsupported(config, Supported { rules: true, retention: true, retention_by_disk: true })
+                    .into_iter()
+                    .filter(|block| block.block != "remote_write")
+                    .collect()
             },
             variable: &environment::variable,
         };

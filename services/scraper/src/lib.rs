@@ -44,7 +44,7 @@ pub use scraper::{Limits, ProcessSettings, Scraper};
 pub use settings::JobError;
 pub use share::Sharing;
 pub use snapshot::PoolSnapshot;
-pub use target::check_group;
+pub use target::{check_group, relabel_target};
 
 #[cfg(test)]
 mod tests;

@@ -135,9 +135,13 @@ pub(crate) fn find(
     job: &ScrapeConfig,
     rules: &[Rule],
 ) -> Result<Relabeling, TargetError> {
-    let mut builder = discovered(target, group, job);
+    find_with(&mut discovered(target, group, job), job, rules)
+}
+
+/// Like [`find`]. Leaves the labels after relabelling in `builder`.
+fn find_with(builder: &mut LabelsBuilder, job: &ScrapeConfig, rules: &[Rule]) -> Result<Relabeling, TargetError> {
     let before = builder.build();
-    if let Some(rule) = relabel::dropping_rule(rules, &mut builder) {
+    if let Some(rule) = relabel::dropping_rule(rules, builder) {
         return Ok(Relabeling::Dropped(Dropped { discovered: before, rule }));
     }
     let address = builder.get(ADDRESS).to_owned();
@@ -147,20 +151,37 @@ pub(crate) fn find(
     if address.contains('/') {
         return Err(TargetError::Address(address));
     }
-    let (interval, timeout) = times(&builder)?;
-    let histograms = histogram_choice(&builder, job)?;
+    let (interval, timeout) = times(builder)?;
+    let histograms = histogram_choice(builder, job)?;
     let meta: Vec<String> =
         builder.iter().map(|(name, _)| name).filter(|n| n.starts_with(META_PREFIX)).map(str::to_owned).collect();
     for name in &meta {
         builder.del(name);
     }
-    set_if_absent(&mut builder, "instance", &address);
+    set_if_absent(builder, "instance", &address);
     let full = Labels::from_pairs(builder.iter()).ok_or(TargetError::EmptyName)?;
     let public = full.iter().filter(|l| !l.name.starts_with(RESERVED_PREFIX)).map(|l| (l.name, l.value));
     let labels = Labels::from_pairs(public).expect("a part of a label set is one");
     let url = url_of(&full, &job.params);
     let hash = hash(&full, &url);
     Ok(Relabeling::Target(Box::new(Target { discovered: before, labels, url, interval, timeout, histograms, hash })))
+}
+
+/// The labels of a target before relabelling, and after it with those that start with `__`. The latter are empty if
+/// `rules` drop the target.
+pub fn relabel_target(
+    target: &Labels,
+    group: &Group,
+    job: &ScrapeConfig,
+    rules: &[Rule],
+) -> (Labels, Result<Labels, impl std::error::Error + use<>>) {
+    let mut builder = discovered(target, group, job);
+    let before = builder.build();
+    let after = find_with(&mut builder, job, rules).map(|found| match found {
+        Relabeling::Target(_) => builder.build(),
+        Relabeling::Dropped(_) => Labels::empty(),
+    });
+    (before, after)
 }
 
 /// Checks that each address of a group gives a valid target, as promtool does. The error text is Prometheus'.

@@ -12,11 +12,11 @@ use serde_json::Value;
 use super::{Format, Question};
 use crate::text::{json_labels, json_string};
 
-type Metric = BTreeMap<String, String>;
+pub(crate) type Metric = BTreeMap<String, String>;
 
 /// A number, which the API returns as text.
 #[derive(Clone, Copy)]
-struct Number(f64);
+pub(crate) struct Number(pub(crate) f64);
 
 impl<'de> Deserialize<'de> for Number {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Number, D::Error> {
@@ -27,29 +27,29 @@ impl<'de> Deserialize<'de> for Number {
 
 /// A timestamp in seconds and a value.
 #[derive(Deserialize)]
-struct At<T>(f64, T);
+pub(crate) struct At<T>(pub(crate) f64, pub(crate) T);
 
 #[derive(Deserialize)]
-struct Bucket(i32, Number, Number, Number);
+pub(crate) struct Bucket(pub(crate) i32, pub(crate) Number, pub(crate) Number, pub(crate) Number);
 
 #[derive(Deserialize)]
-struct Histogram {
+pub(crate) struct Histogram {
     count: Number,
     sum: Number,
-    buckets: Option<Vec<Bucket>>,
+    pub(crate) buckets: Option<Vec<Bucket>>,
 }
 
 /// A series. In a vector it has one value or histogram, in a matrix lists of them.
 #[derive(Deserialize)]
-struct Series {
+pub(crate) struct Series {
     #[serde(default)]
-    metric: Metric,
+    pub(crate) metric: Metric,
     value: Option<At<Number>>,
     histogram: Option<At<Histogram>>,
     #[serde(default)]
-    values: Vec<At<Number>>,
+    pub(crate) values: Vec<At<Number>>,
     #[serde(default)]
-    histograms: Vec<At<Histogram>>,
+    pub(crate) histograms: Vec<At<Histogram>>,
 }
 
 #[derive(Deserialize)]
@@ -61,6 +61,15 @@ struct Queried {
 
 fn read<T: serde::de::DeserializeOwned>(json: &Value) -> Result<T, String> {
     T::deserialize(json).map_err(|e| e.to_string())
+}
+
+/// The series in the `data` of a response.
+pub(super) fn matrix(data: &Value) -> Result<Vec<Series>, String> {
+    let Queried { kind, result } = read(data)?;
+    if kind != "matrix" {
+        return Err(format!("the result is a {kind}, not a matrix"));
+    }
+    read(&result)
 }
 
 /// Formats the `data` of a response.
@@ -114,11 +123,11 @@ fn order(a: &Metric, b: &Metric) -> Ordering {
     a.len().cmp(&b.len()).then_with(|| labels().find(|order| order.is_ne()).unwrap_or(Ordering::Equal))
 }
 
-fn pairs(labels: &Metric) -> Vec<String> {
+pub(super) fn pairs(labels: &Metric) -> Vec<String> {
     labels.iter().map(|(name, value)| format!("{name}={}", Quoted(value.as_bytes()))).collect()
 }
 
-fn metric_text(metric: &Metric) -> String {
+pub(super) fn metric_text(metric: &Metric) -> String {
     const NAME: &str = "__name__";
     let mut rest = metric.clone();
     let name = rest.remove(NAME);

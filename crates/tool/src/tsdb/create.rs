@@ -35,7 +35,7 @@ pub struct Creation {
     pub quiet: bool,
 }
 
-type BySeries = BTreeMap<Labels, Vec<(i64, SampleValue)>>;
+pub(super) type BySeries = BTreeMap<Labels, Vec<(i64, SampleValue)>>;
 
 /// Creates blocks. The samples can be in any order, and take 32 bytes of memory each. `name` returns the name of each
 /// block.
@@ -65,7 +65,7 @@ fn create(creation: &Creation, name: &mut dyn FnMut() -> Ulid, console: &mut Con
     Ok(())
 }
 
-fn range_ms(max: DurationMs) -> i64 {
+pub(super) fn range_ms(max: DurationMs) -> i64 {
     const TWO_HOURS: i64 = 2 * 3600 * 1000;
     const FACTOR: i64 = 3;
     const LARGEST: i64 = TWO_HOURS * FACTOR.pow(9);
@@ -119,7 +119,7 @@ fn with_labels(labels: Labels, more: &[(String, String)]) -> Labels {
     builder.build()
 }
 
-fn write(folder: &Path, name: Ulid, mut series: BySeries, progress: &mut Progress) -> Result<(), Stop> {
+pub(super) fn write(folder: &Path, name: Ulid, mut series: BySeries, progress: &mut Progress) -> Result<(), Stop> {
     let mut symbols = SymbolsBuilder::new();
     let (mut first, mut last) = (i64::MAX, i64::MIN);
     for (labels, samples) in &mut series {

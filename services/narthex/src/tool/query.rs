@@ -1,34 +1,25 @@
-//! `narthex tool query`: the command line, and the connection to the server.
+//! `narthex tool query`: the command line.
 
-use std::fs;
 use std::io;
-use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use axum::http::Method;
 use clap::{Args, Subcommand, ValueEnum};
-use config::HttpClientConfig;
-use httpclient::header::CONTENT_TYPE;
-use httpclient::{Client, HeaderMap, HeaderName, HeaderValue};
+use model::DurationMs;
 use server::clock;
-use tokio::runtime::Runtime;
-use tool::query::{self, Call, Format, Question, Reply};
+use tool::query::analyze::{self, Analysis};
+use tool::query::{self, Format, Question};
 use tool::{Console, Outcome};
 
-use crate::environment;
-use crate::flags::duration;
-
-/// The timeout of promtool.
-const TIMEOUT: Duration = Duration::from_secs(120);
+use super::connection::{ConnectionFlags, Header, QUERY_TIMEOUT, header};
+use crate::flags::{duration, model_duration};
 
 #[derive(Args, Debug, Clone)]
 pub(super) struct Query {
     /// How answers are printed.
     #[arg(long = "format", short = 'o', value_name = "FORMAT", default_value = "promql", global = true)]
     format: OutputFormat,
-    /// How to connect: `http_config` in a file of its own.
-    #[arg(long = "http.config.file", value_name = "FILE", global = true)]
-    http_config_file: Option<PathBuf>,
+    #[command(flatten)]
+    connection: ConnectionFlags,
     #[command(subcommand)]
     kind: QueryKind,
 }
@@ -49,6 +40,8 @@ enum QueryKind {
     Series(Series),
     /// The values of a label.
     Labels(Labels),
+    /// How many buckets of histograms are populated.
+    Analyze(Analyze),
 }
 
 #[derive(Args, Debug, Clone)]
@@ -60,7 +53,7 @@ struct Expression {
     expr: String,
     /// More headers. May be repeated.
     #[arg(long = "header", value_name = "NAME=VALUE", value_parser = header)]
-    headers: Vec<(HeaderName, HeaderValue)>,
+    headers: Vec<Header>,
 }
 
 #[derive(Args, Debug, Clone)]
@@ -126,47 +119,27 @@ struct Labels {
     span: Span,
 }
 
-/// Parses `name=value` or `name:value`, as promtool does.
-fn header(text: &str) -> Result<(HeaderName, HeaderValue), String> {
-    let (name, value) = text.split_once(['=', ':']).ok_or_else(|| format!("expected KEY=VALUE got '{text}'"))?;
-    let name = HeaderName::try_from(name).map_err(|e| e.to_string())?;
-    Ok((name, HeaderValue::try_from(value).map_err(|e| e.to_string())?))
+#[derive(Args, Debug, Clone)]
+struct Analyze {
+    /// The server's URL.
+    #[arg(long = "server", value_name = "URL")]
+    server: String,
+    /// What is analysed.
+    #[arg(long = "type", value_name = "TYPE", default_value = "histogram", value_parser = ["histogram"])]
+    metric_type: String,
+    /// How far back samples are read.
+    #[arg(long = "duration", value_name = "DURATION", default_value = "1h", value_parser = model_duration)]
+    duration: DurationMs,
+    /// The end of that time: a date of RFC 3339 or seconds since 1970. Now if absent.
+    #[arg(long = "time", value_name = "TIME", default_value = "", hide_default_value = true)]
+    time: String,
+    #[command(flatten)]
+    selectors: Selectors,
 }
 
 impl Query {
     pub(super) fn run(&self, console: &mut Console<'_>) -> io::Result<Outcome> {
-        let (server, headers, question) = self.kind.question();
-        let connection = match self.connect(headers) {
-            Ok(connection) => connection,
-            Err(problem) => {
-                writeln!(console.err, "{problem}")?;
-                return Ok(Outcome::Failed);
-            }
-        };
-        let format = if self.format == OutputFormat::Json { Format::Json } else { Format::Promql };
-        query::run(server, &question, format, clock::now(), &|call| connection.send(call), console)
-    }
-
-    fn connect(&self, headers: &[(HeaderName, HeaderValue)]) -> Result<Connection, String> {
-        let failed = |problem: String| format!("Failed to load HTTP config file: {problem}");
-        let config = match &self.http_config_file {
-            None => HttpClientConfig::parse("proxy_from_environment: true", ""),
-            Some(file) => {
-                let text = fs::read_to_string(file).map_err(|e| failed(format!("{}: {e}", file.display())))?;
-                HttpClientConfig::parse(&text, &file.parent().unwrap_or(Path::new("")).to_string_lossy())
-            }
-        };
-        let config = config.map_err(|e| failed(e.to_string()))?;
-        let client = Client::new(&config, &environment::proxies(), &environment::user_agent());
-        let client = client.map_err(|e| failed(e.to_string()))?;
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|e| e.to_string())?;
-        Ok(Connection { client, headers: headers.to_vec(), runtime })
-    }
-}
-
-impl QueryKind {
-    fn question(&self) -> (&str, &[(HeaderName, HeaderValue)], Question) {
-        match self {
+        let (server, headers, question): (&str, &[Header], Question) = match &self.kind {
             QueryKind::Instant(Instant { expression: Expression { server, expr, headers }, time }) => {
                 (server, headers, Question::Instant { expr: expr.clone(), time: time.clone() })
             }
@@ -183,38 +156,17 @@ impl QueryKind {
                 let (start, end) = (span.start.clone(), span.end.clone());
                 (server, &[], Question::Labels { name: name.clone(), matches: matches.clone(), start, end })
             }
-        }
-    }
-}
-
-struct Connection {
-    client: Client,
-    headers: Vec<(HeaderName, HeaderValue)>,
-    runtime: Runtime,
-}
-
-impl Connection {
-    fn send(&self, call: &Call) -> Result<Reply, String> {
-        let mut headers = HeaderMap::new();
-        for (name, value) in &self.headers {
-            headers.append(name, value.clone());
-        }
-        let method = if call.form.is_some() { Method::POST } else { Method::GET };
-        if call.form.is_some() {
-            headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/x-www-form-urlencoded"));
-        }
-        let form = call.form.clone().unwrap_or_default();
-        let answered = async {
-            let response =
-                self.client.send(method, &call.url, &headers, form.into()).await.map_err(|e| e.to_string())?;
-            let status = response.status().as_u16();
-            let body = response.read(usize::MAX, 0).await.map_err(|e| e.to_string())?;
-            Ok(Reply { status, body })
+            QueryKind::Analyze(Analyze { server, duration, time, selectors, .. }) => {
+                let (url, matches) = (server.clone(), selectors.matches.clone());
+                let analysis = Analysis { url, matches, duration: *duration, time: time.clone() };
+                return self.connection.with(&[], QUERY_TIMEOUT, console, |connection, console| {
+                    analyze::run(&analysis, clock::now(), &|call| connection.send(call), console)
+                });
+            }
         };
-        self.runtime.block_on(async {
-            tokio::time::timeout(TIMEOUT, answered)
-                .await
-                .unwrap_or_else(|_| Err("context deadline exceeded".to_owned()))
+        let format = if self.format == OutputFormat::Json { Format::Json } else { Format::Promql };
+        self.connection.with(headers, QUERY_TIMEOUT, console, |connection, console| {
+            query::run(server, &question, format, clock::now(), &|call| connection.send(call), console)
         })
     }
 }

@@ -5,14 +5,18 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
 use model::DurationMs;
+use promql::ParseOptions;
+use rules::LoadOptions;
 use server::clock;
 use tool::tsdb::analyze::{self, Analysis};
+use tool::tsdb::backfill::{self, Backfill};
 use tool::tsdb::create::{self, Creation};
 use tool::tsdb::dump::{self, Dump, Form};
 use tool::tsdb::list;
 use tool::{Console, Outcome};
 use ulid::Ulid;
 
+use super::connection::{ConnectionFlags, QUERY_TIMEOUT};
 use crate::flags::model_duration;
 
 #[derive(Subcommand, Debug, Clone)]
@@ -109,6 +113,33 @@ pub(super) struct CreateBlocks {
 enum BlockSource {
     /// From samples with timestamps, as a target says them.
     Openmetrics(Openmetrics),
+    /// From the past of recording rules, which a server evaluates.
+    Rules(Rules),
+}
+
+#[derive(Args, Debug, Clone)]
+#[command(group = clap::ArgGroup::new("from").arg("start").required(true))]
+struct Rules {
+    /// The rule files. Alerting rules are passed over.
+    #[arg(value_name = "FILE", required = true)]
+    files: Vec<String>,
+    /// The server's URL.
+    #[arg(long = "url", value_name = "URL", default_value = "http://localhost:9090")]
+    url: String,
+    /// The first time: a date of RFC 3339 or seconds since 1970.
+    #[arg(long = "start", value_name = "TIME")]
+    start: Option<String>,
+    /// The last time. Three hours ago if absent.
+    #[arg(long = "end", value_name = "TIME", default_value = "", hide_default_value = true)]
+    end: String,
+    /// The data directory.
+    #[arg(long = "output-dir", value_name = "DIR", default_value = "data/")]
+    output: PathBuf,
+    /// The interval of groups that have none.
+    #[arg(long = "eval-interval", value_name = "DURATION", default_value = "60s", value_parser = model_duration)]
+    interval: DurationMs,
+    #[command(flatten)]
+    connection: ConnectionFlags,
 }
 
 #[derive(Args, Debug, Clone)]
@@ -124,13 +155,13 @@ struct Openmetrics {
 }
 
 /// Parses `name=value` or `name:value`, as promtool does.
-fn label(text: &str) -> Result<(String, String), String> {
+pub(super) fn label(text: &str) -> Result<(String, String), String> {
     let (name, value) = text.split_once(['=', ':']).ok_or_else(|| format!("expected KEY=VALUE got '{text}'"))?;
     Ok((name.to_owned(), value.to_owned()))
 }
 
 impl Tsdb {
-    pub(super) fn run(&self, console: &mut Console<'_>) -> io::Result<Outcome> {
+    pub(super) fn run(&self, promql: ParseOptions, console: &mut Console<'_>) -> io::Result<Outcome> {
         match self {
             Tsdb::List(List { path, human_readable }) => list(path, *human_readable, console),
             Tsdb::Analyze(Analyze { path, block, limit, extended, selector }) => {
@@ -142,7 +173,7 @@ impl Tsdb {
                 selection.dump(form, console)
             }
             Tsdb::DumpOpenmetrics(selection) => selection.dump(Form::OpenMetrics, console),
-            Tsdb::CreateBlocksFrom(create) => create.run(console),
+            Tsdb::CreateBlocksFrom(create) => create.run(promql, console),
         }
     }
 }
@@ -161,8 +192,32 @@ impl Selection {
 }
 
 impl CreateBlocks {
-    fn run(&self, console: &mut Console<'_>) -> io::Result<Outcome> {
-        let BlockSource::Openmetrics(source) = &self.source;
+    fn run(&self, promql: ParseOptions, console: &mut Console<'_>) -> io::Result<Outcome> {
+        match &self.source {
+            BlockSource::Openmetrics(source) => self.convert(source, console),
+            BlockSource::Rules(source) => self.backfill(source, promql, console),
+        }
+    }
+
+    fn backfill(&self, source: &Rules, promql: ParseOptions, console: &mut Console<'_>) -> io::Result<Outcome> {
+        let backfill = Backfill {
+            url: source.url.clone(),
+            files: source.files.clone(),
+            load: LoadOptions { promql, interval: source.interval, ..LoadOptions::default() },
+            start: source.start.clone().unwrap_or_default(),
+            end: source.end.clone(),
+            now: clock::now(),
+            output: source.output.clone(),
+            block_duration_max: self.max_block_duration,
+            human_readable: self.human_readable,
+            quiet: self.quiet,
+        };
+        source.connection.with(&[], QUERY_TIMEOUT, console, |connection, console| {
+            backfill::run(&backfill, &|call| connection.send(call), &mut block_name, console)
+        })
+    }
+
+    fn convert(&self, source: &Openmetrics, console: &mut Console<'_>) -> io::Result<Outcome> {
         let creation = Creation {
             input: source.input.clone(),
             output: source.output.clone(),
@@ -171,7 +226,10 @@ impl CreateBlocks {
             human_readable: self.human_readable,
             quiet: self.quiet,
         };
-        let mut name = || Ulid::from_parts(clock::now().0.unsigned_abs(), rand::random());
-        create::run(&creation, &mut name, console)
+        create::run(&creation, &mut block_name, console)
     }
+}
+
+fn block_name() -> Ulid {
+    Ulid::from_parts(clock::now().0.unsigned_abs(), rand::random())
 }

@@ -1,0 +1,30 @@
+//! `check healthy` and `check ready`: for the health checks of containers.
+
+use std::io;
+
+use crate::console::{Console, Outcome};
+use crate::query::{Call, Client, Endpoint};
+
+/// What the server is asked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Probe {
+    Healthy,
+    Ready,
+}
+
+/// Succeeds if the server at `url` answers with 200.
+pub fn run(url: &str, probe: Probe, send: Client<'_>, console: &mut Console<'_>) -> io::Result<Outcome> {
+    let path = match probe {
+        Probe::Healthy => "/-/healthy",
+        Probe::Ready => "/-/ready",
+    };
+    let reply = match send(&Call { url: Endpoint::new(url, path).with_query(""), form: None }) {
+        Ok(reply) => reply,
+        Err(problem) => return console.fail(problem),
+    };
+    let text = String::from_utf8_lossy(&reply.body);
+    if reply.status != 200 {
+        return console.fail(format!("check failed: URL={url}, status={}\n{text}", reply.status).trim_end());
+    }
+    writeln!(console.err, "  SUCCESS:  {text}").map(|()| Outcome::Good)
+}

@@ -1,0 +1,133 @@
+//! The commands that talk to a server, and those that edit expressions.
+#![expect(clippy::unwrap_used, reason = "a test, though not all of it stands in test functions")]
+
+use std::cell::RefCell;
+use std::io;
+
+use model::{DurationMs, Labels, MatchOp, Matcher, SampleValue, TimestampMs};
+use promql::ParseOptions;
+use remote_write::{SentItem, SentValue, decompress, encode_v1};
+use rules::LoadOptions;
+use tool::check_server::{self, Probe};
+use tool::edit_promql::{self, Edit};
+use tool::push::{self, Message, Push};
+use tool::query::analyze::{self, Analysis};
+use tool::query::{Call, Reply};
+use tool::tsdb::backfill::{self, Backfill};
+use tool::tsdb::dump::{self, Dump, Form};
+use tool::{Console, Outcome};
+use ulid::Ulid;
+
+/// Returns the outcome, standard output and standard error.
+fn run(command: impl FnOnce(&mut Console<'_>) -> io::Result<Outcome>) -> (Outcome, String, String) {
+    let (mut out, mut err) = (Vec::new(), Vec::new());
+    let outcome = command(&mut Console { out: &mut out, err: &mut err }).unwrap();
+    (outcome, String::from_utf8(out).unwrap(), String::from_utf8(err).unwrap())
+}
+
+fn matrix(series: &str) -> Reply {
+    let body = format!(r#"{{"status":"success","data":{{"resultType":"matrix","result":[{series}]}}}}"#);
+    Reply { status: 200, body: body.into() }
+}
+
+#[test]
+fn a_probe_succeeds_only_with_status_200() {
+    let server = |call: &Call| match call.url.as_str() {
+        "http://a:1/-/healthy" => Ok(Reply { status: 200, body: b"healthy".into() }),
+        "http://a:1/-/ready" => Ok(Reply { status: 503, body: b"starting".into() }),
+        _ => Err("connection refused".to_owned()),
+    };
+    for (url, probe, outcome, expected) in [
+        ("http://a:1/", Probe::Healthy, Outcome::Good, "  SUCCESS:  healthy\n"),
+        ("a:1", Probe::Ready, Outcome::Failed, "check failed: URL=a:1, status=503\nstarting\n"),
+        ("b:1", Probe::Healthy, Outcome::Failed, "connection refused\n"),
+    ] {
+        assert_eq!(run(|c| check_server::run(url, probe, &server, c)), (outcome, String::new(), expected.to_owned()));
+    }
+}
+
+#[test]
+fn matchers_are_set_and_deleted_in_all_selectors() {
+    let query = r#"sum(rate(a{x="1",x!="2",y="3"}[5m]))/b"#;
+    for (edit, expected) in [
+        (Edit::Nothing, r#"sum(rate(a{x!="2",x="1",y="3"}[5m])) / b"#),
+        (Edit::Delete("x".to_owned()), r#"sum(rate(a{y="3"}[5m])) / b"#),
+        (Edit::Set(Matcher::new("x", MatchOp::Regex, "4").unwrap()), r#"sum(rate(a{x=~"4",y="3"}[5m])) / b{x=~"4"}"#),
+    ] {
+        assert_eq!(run(|c| edit_promql::run(query, &edit, &ParseOptions::STABLE, c)).1.trim_end(), expected);
+    }
+}
+
+#[test]
+fn pushed_samples_get_the_labels_and_the_current_time() {
+    let item = |labels: &[(&str, &str)], timestamp, value| SentItem {
+        labels: Labels::from_pairs(labels.iter().copied()).unwrap(),
+        timestamp,
+        value: SentValue::Sample(SampleValue::Float(value)),
+    };
+    let expected = [
+        item(&[("__name__", "a"), ("exported_job", "own"), ("job", "promtool")], 7, 1.0),
+        item(&[("__name__", "b"), ("job", "promtool")], 5, 2.0),
+    ];
+    for (url, status, outcome) in [("http://a:1", 204, Outcome::Good), ("a:1/api/v1/write", 400, Outcome::Failed)] {
+        let labels = vec![("job".to_owned(), "promtool".to_owned())];
+        let push =
+            Push { url: url.into(), path: "/api/v1/write".into(), message: Message::V1, labels, now: TimestampMs(7) };
+        let server = |post: push::Post| {
+            assert_eq!(post.url, "http://a:1/api/v1/write");
+            assert_eq!(decompress(&post.body).unwrap(), encode_v1(&expected));
+            Ok(Reply { status, body: Vec::new() })
+        };
+        assert_eq!(run(|c| push::run(&push, &[], &mut "a{job=\"own\"} 1\nb 2 5".as_bytes(), &server, c)).0, outcome);
+    }
+}
+
+#[test]
+fn populated_buckets_are_counted() {
+    let series = r#"
+        {"metric":{"__name__":"c_bucket","le":"+Inf"},"values":[[1,"1"],[2,"5"]]},
+        {"metric":{"__name__":"c_bucket","le":"10"},"values":[[1,"1"],[2,"3"]]},
+        {"metric":{"__name__":"c_bucket","le":"2"},"values":[[1,"0"],[2,"0"]]},
+        {"metric":{"__name__":"n"},"histograms":[[1,{"count":"0","sum":"0"}],
+            [2,{"count":"1","sum":"1","buckets":[[0,"1","2","1"]]}]]}"#;
+    let analysis =
+        Analysis { url: "a:1".into(), matches: vec!["m".into()], duration: DurationMs::hours(1), time: "2".into() };
+    let (_, out, _) = run(|c| analyze::run(&analysis, TimestampMs(0), &|_| Ok(matrix(series)), c));
+    assert!(out.contains("- n (native): 0/0.500/1\n- c_bucket{} (classic): 1/1.500/2/3\n"), "{out}");
+    assert!(out.ends_with("- max populated: 2/2.000/2\n- total: 3/3.000/3\n"), "{out}");
+}
+
+#[test]
+fn the_past_of_recording_rules_becomes_blocks_although_one_rule_fails() {
+    let folder = tempfile::tempdir().unwrap();
+    let (file, output) = (folder.path().join("r.yml"), folder.path().join("data"));
+    let rules = "[{record: r, expr: good, labels: {a: b}}, {record: s, expr: bad}, {alert: A, expr: good}]";
+    std::fs::write(&file, format!("groups: [{{name: g, interval: 1h, rules: {rules}}}]")).unwrap();
+    let starts = RefCell::new(Vec::new());
+    let server = |call: &Call| {
+        let form = call.form.as_deref().unwrap();
+        let start = form.strip_prefix("query=good&start=").ok_or("refused")?.split('&').next().unwrap();
+        starts.borrow_mut().push((start.parse::<f64>().unwrap() * 1000.0).round());
+        Ok(matrix(&format!(r#"{{"metric":{{"__name__":"good","a":"x"}},"values":[[{start},"42"]]}}"#)))
+    };
+    let backfill = Backfill {
+        url: "a:1".into(),
+        files: vec![file.to_str().unwrap().into()],
+        load: LoadOptions::default(),
+        start: "7200".into(),
+        end: "21599".into(),
+        now: TimestampMs(0),
+        output: output.clone(),
+        block_duration_max: DurationMs::hours(2),
+        human_readable: false,
+        quiet: true,
+    };
+    let mut names = (1..).map(Ulid);
+    let (outcome, _, err) = run(|c| backfill::run(&backfill, &server, &mut || names.next().unwrap(), c));
+    assert_eq!((outcome, err.lines().count()), (Outcome::Failed, 2), "{err}");
+    let [first, second] = starts.borrow()[..] else { panic!("{starts:?}") };
+    assert!((7_200_000.0..10_800_000.0).contains(&first) && second == first + 7_200_000.0, "{first} {second}");
+    let dump = Dump { path: output, min_time: 0, max_time: i64::MAX, matches: vec!["r".into()], form: Form::Prom };
+    let expected = format!("{{__name__=\"r\", a=\"b\"}} 42 {first}\n{{__name__=\"r\", a=\"b\"}} 42 {second}\n");
+    assert_eq!(run(|c| dump::run(&dump, c)).1, expected);
+}

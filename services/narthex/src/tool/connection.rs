@@ -1,0 +1,100 @@
+//! The connection of a command to a server.
+
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use axum::http::Method;
+use clap::Args;
+use config::HttpClientConfig;
+use httpclient::header::CONTENT_TYPE;
+use httpclient::{Client, HeaderMap, HeaderName, HeaderValue};
+use tokio::runtime::Runtime;
+use tool::push::Post;
+use tool::query::{Call, Reply};
+use tool::{Console, Outcome};
+
+use crate::environment;
+
+/// The timeout of promtool's queries.
+pub(super) const QUERY_TIMEOUT: Duration = Duration::from_secs(120);
+
+pub(super) type Header = (HeaderName, HeaderValue);
+
+#[derive(Args, Debug, Clone)]
+pub(super) struct ConnectionFlags {
+    /// How to connect: `http_config` in a file of its own.
+    #[arg(long = "http.config.file", value_name = "FILE", global = true)]
+    http_config_file: Option<PathBuf>,
+}
+
+pub(super) struct Connection {
+    client: Client,
+    headers: Vec<Header>,
+    timeout: Duration,
+    runtime: Runtime,
+}
+
+/// Parses `name=value` or `name:value`, as promtool does.
+pub(super) fn header(text: &str) -> Result<Header, String> {
+    let (name, value) = text.split_once(['=', ':']).ok_or_else(|| format!("expected KEY=VALUE got '{text}'"))?;
+    let name = HeaderName::try_from(name).map_err(|e| e.to_string())?;
+    Ok((name, HeaderValue::try_from(value).map_err(|e| e.to_string())?))
+}
+
+impl ConnectionFlags {
+    /// Runs `command` with a connection that adds `headers` to each request.
+    pub(super) fn with(
+        &self,
+        headers: &[Header],
+        timeout: Duration,
+        console: &mut Console<'_>,
+        command: impl FnOnce(&Connection, &mut Console<'_>) -> io::Result<Outcome>,
+    ) -> io::Result<Outcome> {
+        let client = match self.client() {
+            Ok(client) => client,
+            Err(problem) => return console.fail(format!("Failed to load HTTP config file: {problem}")),
+        };
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        command(&Connection { client, headers: headers.to_vec(), timeout, runtime }, console)
+    }
+
+    fn client(&self) -> anyhow::Result<Client> {
+        let config = match &self.http_config_file {
+            None => HttpClientConfig::parse("proxy_from_environment: true", ""),
+            Some(file) => {
+                let text = fs::read_to_string(file).map_err(|e| anyhow::anyhow!("{}: {e}", file.display()))?;
+                HttpClientConfig::parse(&text, &file.parent().unwrap_or(Path::new("")).to_string_lossy())
+            }
+        };
+        let config = config.map_err(|e| anyhow::anyhow!("{e}"))?;
+        Ok(Client::new(&config, &environment::proxies(), &environment::user_agent())?)
+    }
+}
+
+impl Connection {
+    pub(super) fn send(&self, call: &Call) -> Result<Reply, String> {
+        let Some(form) = &call.form else { return self.exchange(Method::GET, &call.url, HeaderMap::new(), Vec::new()) };
+        let headers = [(CONTENT_TYPE, HeaderValue::from_static("application/x-www-form-urlencoded"))];
+        self.exchange(Method::POST, &call.url, HeaderMap::from_iter(headers), form.clone().into_bytes())
+    }
+
+    pub(super) fn post(&self, Post { url, headers, body }: Post) -> Result<Reply, String> {
+        let headers = headers.map(|(name, value)| (HeaderName::from_static(name), HeaderValue::from_static(value)));
+        self.exchange(Method::POST, &url, HeaderMap::from_iter(headers), body)
+    }
+
+    fn exchange(&self, method: Method, url: &str, own: HeaderMap, body: Vec<u8>) -> Result<Reply, String> {
+        let mut headers = HeaderMap::from_iter(self.headers.iter().cloned());
+        headers.extend(own);
+        let answered = async {
+            let response = self.client.send(method, url, &headers, body.into()).await.map_err(|e| e.to_string())?;
+            let status = response.status().as_u16();
+            let body = response.read(usize::MAX, 0).await.map_err(|e| e.to_string())?;
+            Ok(Reply { status, body })
+        };
+        let timed = self.runtime.block_on(async { tokio::time::timeout(self.timeout, answered).await });
+        timed.unwrap_or_else(|_| Err("context deadline exceeded".to_owned()))
+    }
+}
