@@ -29,6 +29,8 @@ pub struct ClientTls {
     pub authorities: String,
     /// The node's own certificate and key, for servers that require one.
     pub identity: Option<(String, String)>,
+    /// The name that certificates of other nodes must have, in the place of their host.
+    pub server_name: Option<String>,
 }
 
 /// Opens connections to other nodes.
@@ -50,6 +52,7 @@ impl Dialer {
     pub fn new(tls: Option<ClientTls>) -> Dialer {
         let tls = tls.map(|tls| {
             let config = ClientTlsConfig::new().ca_certificate(Certificate::from_pem(tls.authorities));
+            let config = tls.server_name.into_iter().fold(config, ClientTlsConfig::domain_name);
             match tls.identity {
                 Some((certificate, key)) => config.identity(Identity::from_pem(certificate, key)),
                 None => config,

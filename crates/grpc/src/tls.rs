@@ -4,6 +4,8 @@
 //! signed the peer's certificate or, without `client_ca_file`, if the peer has the same certificate. No
 //! `client_auth_type` can turn this check off. The files are read once, at the start. Settings that have no meaning
 //! between nodes (passwords, headers) are errors.
+//!
+//! A peer's certificate must name the host under which it is called, unless the nodes use [`SHARED_NAME`].
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -13,9 +15,13 @@ use config::http_client::{Source, TlsVersion};
 use config::web::{ClientAuth, ServerTls};
 use proto::ClientTls;
 use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::server::WebPkiClientVerifier;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::{RootCertStore, ServerConfig, SupportedProtocolVersion};
+
+/// A node whose certificate has this name expects it of all others, whatever their addresses. Pods need that: their
+/// addresses are not known when a certificate is made.
+pub const SHARED_NAME: &str = "narthex-node";
 
 /// Why a file cannot be used for TLS between nodes.
 #[derive(Debug, thiserror::Error)]
@@ -91,9 +97,17 @@ fn build(tls: &ServerTls) -> Result<(Arc<ServerConfig>, ClientTls), SettingsErro
     let builder = ServerConfig::builder_with_provider(provider).with_protocol_versions(&versions(tls))?;
     let builder = builder.with_client_cert_verifier(verifier);
     let private = PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(SettingsError::Key)?;
-    let mut server = builder.with_single_cert(certificates(&certificate)?, private)?;
+    let chain = certificates(&certificate)?;
+    let server_name = has_shared_name(&chain[0]).then(|| SHARED_NAME.to_owned());
+    let mut server = builder.with_single_cert(chain, private)?;
     server.alpn_protocols = vec![b"h2".to_vec()];
-    Ok((Arc::new(server), ClientTls { authorities, identity: Some((certificate, key)) }))
+    Ok((Arc::new(server), ClientTls { authorities, identity: Some((certificate, key)), server_name }))
+}
+
+fn has_shared_name(certificate: &CertificateDer<'_>) -> bool {
+    let name = ServerName::try_from(SHARED_NAME).expect("it is a host name");
+    ParsedCertificate::try_from(certificate)
+        .is_ok_and(|parsed| rustls::client::verify_server_name(&parsed, &name).is_ok())
 }
 
 fn versions(tls: &ServerTls) -> Vec<&'static SupportedProtocolVersion> {
@@ -154,6 +168,14 @@ mod tests {
             }
         }
         !server.is_handshaking()
+    }
+
+    #[test]
+    fn only_a_certificate_with_the_shared_name_replaces_the_check_of_hosts() {
+        for (name, expected) in [("node", false), (SHARED_NAME, true)] {
+            let node = rcgen::generate_simple_self_signed(vec!["other".to_owned(), name.to_owned()]).unwrap();
+            assert_eq!(has_shared_name(node.cert.der()), expected, "{name}");
+        }
     }
 
     #[test]

@@ -218,7 +218,8 @@ async fn rulers_use_tls_with_client_certificates() {
                 client_auth_type: RequireAndVerifyClientCert\n";
     std::fs::write(&file, text).unwrap();
     let identity = Some((certificate.pem(), key.serialize_pem()));
-    check_map_outlives_rulers(Some((file, ClientTls { authorities: authority.pem(), identity }))).await;
+    check_map_outlives_rulers(Some((file, ClientTls { authorities: authority.pem(), identity, server_name: None })))
+        .await;
 }
 
 #[test]

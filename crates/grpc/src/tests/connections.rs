@@ -101,8 +101,8 @@ async fn nodes_speak_tls_with_certificates_of_both_sides() {
     let node = TestNode::start(&replica("a", 1), &fake, None, Some(Arc::new(tls)), None);
     let (map, entry) = group_of_a(&node.address);
     let identity = Some((certificate.pem(), key.serialize_pem()));
-    let trusted = ClientTls { authorities: authority.pem(), identity };
-    let unknown = ClientTls { authorities: authority.pem(), identity: None };
+    let trusted = ClientTls { authorities: authority.pem(), identity, server_name: None };
+    let unknown = ClientTls { authorities: authority.pem(), identity: None, server_name: None };
     for (client, is_trusted) in [(Some(trusted), true), (Some(unknown), false), (None, false)] {
         let (_say, map) = watch::channel(map.clone());
         let found = Connections::new("c", Dialer::new(client), map, Limits::default());

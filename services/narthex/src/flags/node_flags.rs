@@ -1,6 +1,6 @@
 //! Flags of every node of a cluster.
 
-use std::net::SocketAddr;
+use std::net::{Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -85,11 +85,19 @@ impl NodeFlags {
             );
         }
         let advertised = match &self.grpc_advertise_address {
-            Some(address) => address.clone(),
+            Some(address) => with_brackets(address),
             None => server::reachable_address(&listen),
         };
         let address = Address::new(&advertised).with_context(|| format!("{advertised} is no address"))?;
         Ok((listen, address))
+    }
+}
+
+/// Manifests join the address of a pod and a port without knowing whether the address is IPv6.
+fn with_brackets(address: &str) -> String {
+    match address.rsplit_once(':') {
+        Some((host, port)) if host.parse::<Ipv6Addr>().is_ok() => format!("[{host}]:{port}"),
+        _ => address.to_owned(),
     }
 }
 
@@ -137,6 +145,7 @@ mod tests {
         check(&["--grpc.listen-address=10.0.0.1:7", "--grpc.insecure"], Ok(("10.0.0.1:7", "10.0.0.1:7")));
         let advertised = ["--grpc.insecure", "--grpc.listen-address=:7", "--grpc.advertise-address=ruler-0:7"];
         check(&advertised, Ok(("0.0.0.0:7", "ruler-0:7")));
+        check(&["--grpc.advertise-address=fd00::1:9095"], Ok(("127.0.0.1:9095", "[fd00::1]:9095")));
         check(&["--grpc.config.file=x", "--grpc.advertise-address=r:9095"], Ok(("0.0.0.0:9095", "r:9095")));
     }
 
