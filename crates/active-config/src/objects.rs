@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use discovery::{MonitoringObject, Monitors, Refusal};
+use discovery::{Contribution, MonitoringObject, Monitors, Refusal};
 use parking_lot::Mutex;
 use server::clock;
 use tokio::sync::watch;
@@ -74,6 +74,15 @@ impl ActiveConfig {
             warn!("the API server of Kubernetes takes long; the jobs and rules of its monitoring objects come later");
         }
         drop(self.monitors.set(monitors));
+    }
+
+    /// The configuration with the jobs of monitoring objects, as `/api/v1/status/config` returns it.
+    pub fn to_yaml(&self) -> String {
+        let objects = self.objects();
+        self.config().to_yaml_with(objects.iter().filter_map(|object| match &object.wants {
+            Contribution::Jobs(text) => Some(text.reveal()),
+            Contribution::Rules(_) | Contribution::Nothing(_) => None,
+        }))
     }
 
     pub(crate) fn objects(&self) -> Arc<Vec<MonitoringObject>> {

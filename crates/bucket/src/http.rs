@@ -32,7 +32,7 @@ const TRIES_MAX: u32 = 3;
 /// Settings of the requests to a bucket. Clones share the region that they learn.
 #[derive(Clone, Debug)]
 pub(crate) struct Requests {
-    /// Host and port of the bucket. Requests to other hosts, for credentials for example, are passed through.
+    /// Host and port of the bucket. Requests to other hosts are passed through.
     pub(crate) authority: String,
     /// If no byte of a response arrives for this long, a copy of the request is sent.
     pub(crate) stalled_after: Duration,

@@ -30,7 +30,6 @@ mod superseded;
 mod survey;
 
 pub use blocks::Blocks;
-pub use credentials::{AwsKey, AwsKeys};
 pub use known::{applied_deletions, belongs, foreign_labels, is_downsampled, merged_by, written_by};
 pub use manifest::{Created, Manifest, ManifestBlock};
 pub use marks::{BegunUpload, DeletionMark};

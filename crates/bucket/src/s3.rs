@@ -127,7 +127,7 @@ fn client(
             let builder = builder.with_access_key_id(key).with_secret_access_key(secret.reveal());
             if s3.session_token.is_empty() { builder } else { builder.with_token(s3.session_token.reveal()) }
         }
-        None => credentials::with_environment(builder, variable)?,
+        None => builder.with_credentials(credentials::provider(region(s3), variable)?),
     };
     Ok(encrypted(builder, s3)?.build()?)
 }

@@ -46,14 +46,6 @@ pub fn fuzz_web(bytes: &[u8]) {
     }
 }
 
-/// Parses the input as a kubeconfig file.
-pub fn fuzz_kubeconfig(bytes: &[u8]) {
-    let Ok(text) = str::from_utf8(bytes) else { return };
-    if let Ok(kubeconfig) = crate::parse_kubeconfig(text, "/home/x/.kube") {
-        assert!(!kubeconfig.server.is_empty(), "a cluster has a server");
-    }
-}
-
 /// Parses the input as an object store configuration.
 pub fn fuzz_object_store(bytes: &[u8]) {
     let Ok(text) = str::from_utf8(bytes) else { return };

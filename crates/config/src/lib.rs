@@ -16,7 +16,6 @@ pub mod fuzzing;
 pub mod glob;
 mod go;
 pub mod http_client;
-pub mod kubeconfig;
 pub mod load;
 pub mod object_store;
 mod raw;
@@ -44,7 +43,6 @@ pub use discovery::{
 pub use encoding::text_of;
 pub use error::{LoadError, Position, Refused, TypeError};
 pub use http_client::HttpClientConfig;
-pub use kubeconfig::{Kubeconfig, parse_kubeconfig};
 pub use load::{Config, Defaults, FileAccess, GlobalConfig, StorageConfig, UnsupportedBlock, load, parse};
 pub use object_store::{ObjectStoreConfig, parse_object_store};
 pub use relabel_config::{RelabelAction, RelabelConfig};

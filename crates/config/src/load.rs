@@ -228,9 +228,23 @@ impl Config {
         self.raw.encode().print()
     }
 
+    /// Like [`Config::to_yaml`], with the jobs of further texts. Those that [`Config::more_jobs`] refuses and those
+    /// whose name is taken are left out.
+    pub fn to_yaml_with<'a>(&self, more_jobs: impl Iterator<Item = &'a str>) -> String {
+        let mut raw = self.raw.clone();
+        let is_free = |job: &RawScrapeConfig| self.scrape_configs.iter().all(|own| own.job_name != job.job_name);
+        let jobs = more_jobs.filter_map(|text| self.read_jobs(text).ok()).flatten();
+        raw.scrape_configs.extend(jobs.filter(|(job, _)| is_free(job)).map(|(job, _)| Some(job)));
+        raw.encode().print()
+    }
+
     /// Reads more jobs, as in a file of `scrape_config_files`, with the defaults of this configuration. Refuses
     /// mechanisms that Narthex does not have.
     pub fn more_jobs(&self, text: &str) -> Result<Vec<ScrapeConfig>, Refused> {
+        Ok(self.read_jobs(text)?.into_iter().map(|(_, job)| job).collect())
+    }
+
+    fn read_jobs(&self, text: &str) -> Result<Vec<(RawScrapeConfig, ScrapeConfig)>, Refused> {
         let mut jobs = RawScrapeConfigs::default();
         read_into(text, &mut jobs)?;
         let jobs = jobs.scrape_configs.iter_mut().map(|job| {
@@ -238,7 +252,7 @@ impl Config {
             if let Some(mechanism) = job.discoveries.used().into_iter().find(|key| !BUILT.contains(key)) {
                 return Err(Refusal::placed(job.at, format!("{mechanism} is not supported yet")));
             }
-            ScrapeConfig::from_raw(job)
+            Ok((job.clone(), ScrapeConfig::from_raw(job)?))
         });
         jobs.collect::<Result<Vec<_>, _>>().map_err(unplaced)
     }

@@ -1,11 +1,14 @@
 //! `consul_sd_configs`: instances of services become targets. Each service is watched by blocking queries. Source:
 //! `discovery/consul/consul.go` of Prometheus.
 
+mod access;
+
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
 use std::time::Duration;
 
 use config::ConsulDiscovery;
-use httpclient::{BodyError, Client, FetchError, HeaderMap, HeaderName, HeaderValue};
+use httpclient::{BodyError, Client, FetchError, HeaderMap, HeaderName, HeaderValue, UnsupportedOption};
 use model::{Labels, LabelsBuilder};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -14,16 +17,18 @@ use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::MissedTickBehavior;
 use tracing::error;
 
+use crate::Dependencies;
 use crate::group::{Group, Update};
 use crate::label_names::{host_and_port, sanitized};
 use crate::metrics::DiscoveryMetrics;
+use crate::problems::{ProblemSlot, Problems};
 use crate::query::{path, query};
+pub use access::ConsulEnvironment;
 
 /// How long Consul waits for a change before it answers.
 const WAIT: Duration = Duration::from_secs(120);
 /// How long an answer may take beyond that.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
-const RETRY_DELAY: Duration = Duration::from_secs(if cfg!(test) { 1 } else { 15 });
 
 /// Longest answer: protects memory.
 const BODY_BYTES_MAX: usize = 256 << 20;
@@ -38,6 +43,8 @@ enum ConsulError {
     Json(#[from] serde_json::Error),
     #[error("HTTP status {0}: {1}")]
     Status(String, String),
+    #[error("{0}")]
+    Token(#[from] access::TokenFileError),
     #[error("no answer")]
     Timeout,
 }
@@ -45,9 +52,15 @@ enum ConsulError {
 /// One entry of `consul_sd_configs`.
 #[derive(Clone)]
 pub(crate) struct Consul {
-    pub(crate) discovery: ConsulDiscovery,
-    pub(crate) client: std::sync::Arc<Client>,
-    pub(crate) metrics: DiscoveryMetrics,
+    discovery: ConsulDiscovery,
+    environment: ConsulEnvironment,
+    client: Arc<Client>,
+    retry_delay: Duration,
+    metrics: DiscoveryMetrics,
+    problems: Problems,
+    subject: String,
+    /// Each service has its own.
+    problem: ProblemSlot,
 }
 
 /// An answer and the state of Consul that it shows.
@@ -57,6 +70,28 @@ struct Answer<T> {
 }
 
 impl Consul {
+    pub(crate) fn new(
+        mut discovery: ConsulDiscovery,
+        dependencies: &Dependencies,
+    ) -> Result<Consul, UnsupportedOption> {
+        let environment = dependencies.consul.clone();
+        let defaults =
+            [(&mut discovery.namespace, &environment.namespace), (&mut discovery.partition, &environment.partition)];
+        for (configured, variable) in defaults {
+            if configured.is_empty() {
+                configured.clone_from(variable);
+            }
+        }
+        let client = Arc::new(match access::socket(&discovery) {
+            Some(path) => Client::of_socket(&discovery.http_client, path, &dependencies.user_agent)?,
+            None => dependencies.client(&discovery.http_client)?,
+        });
+        let (retry_delay, metrics) = (dependencies.delays.consul_retry, dependencies.metrics.clone());
+        let (problems, subject) = (dependencies.shared.problems.clone(), dependencies.subject("consul_sd_configs"));
+        let problem = problems.slot(subject.clone());
+        Ok(Consul { discovery, environment, client, retry_delay, metrics, problems, subject, problem })
+    }
+
     /// Runs until the job's task is gone. `known` are the services that an earlier discovery has found.
     pub(crate) async fn run(self, known: BTreeSet<String>, mechanism: usize, updates: mpsc::Sender<Update>) {
         let datacenter = loop {
@@ -67,7 +102,7 @@ impl Consul {
                     if updates.send(Update::Completed { mechanism }).await.is_err() {
                         return;
                     }
-                    tokio::time::sleep(RETRY_DELAY).await;
+                    tokio::time::sleep(self.retry_delay).await;
                 }
             }
         };
@@ -132,14 +167,12 @@ impl Consul {
         path: &str,
         parameters: &[(&str, &str)],
     ) -> Result<Answer<T>, ConsulError> {
-        let ConsulDiscovery { server, scheme, path_prefix, token, datacenter, namespace, partition, .. } =
-            &self.discovery;
+        let ConsulDiscovery { token, datacenter, namespace, partition, .. } = &self.discovery;
         let own = [("dc", datacenter), ("ns", namespace), ("partition", partition)];
         let own = own.into_iter().filter(|(_, value)| !value.is_empty()).map(|(name, value)| (name, value.as_str()));
         let query = query(own.chain(parameters.iter().copied()));
-        let prefix = path_prefix.trim_matches('/');
-        let slash = if prefix.is_empty() { "" } else { "/" };
-        let url = format!("{scheme}://{server}{slash}{prefix}{path}{query}");
+        let url = format!("{}{path}{query}", access::base_url(&self.discovery));
+        let token = self.environment.token(token).await?;
         let mut headers = HeaderMap::new();
         if let Ok(mut value) = HeaderValue::from_str(token.reveal())
             && !token.is_empty()
@@ -155,14 +188,17 @@ impl Consul {
             if status.as_u16() != 200 {
                 return Err(ConsulError::Status(text, String::from_utf8_lossy(&body).into_owned()));
             }
-            Ok(Answer { value: serde_json::from_slice(&body)?, index })
+            let value = serde_json::from_slice(&body)?;
+            self.problem.clear();
+            Ok(Answer { value, index })
         };
         tokio::time::timeout(WAIT + ANSWER_TIMEOUT, asked).await.unwrap_or(Err(ConsulError::Timeout))
     }
 
     fn failed(&self, what: &str, error: &ConsulError) {
         self.metrics.consul_failures.inc();
-        error!(server = self.discovery.server, %error, "{what} from Consul failed, known targets stay");
+        self.problem.fail(format_args!("{what}: {error}"));
+        error!(server = httpclient::without_password(&self.discovery.server), %error, "{what} from Consul failed, known targets stay");
     }
 }
 
@@ -179,7 +215,7 @@ struct Services {
 impl Services {
     fn watch(&mut self, name: String, first_round: mpsc::Sender<()>) {
         let service = Service {
-            consul: self.consul.clone(),
+            consul: Consul { problem: self.consul.problems.slot(self.consul.subject.clone()), ..self.consul.clone() },
             name: name.clone(),
             datacenter: self.datacenter.clone(),
             mechanism: self.mechanism,
@@ -209,7 +245,9 @@ impl Services {
                     if self.updates.send(Update::Completed { mechanism: self.mechanism }).await.is_err() {
                         return;
                     }
-                    tokio::time::sleep(RETRY_DELAY).await;
+                    tokio::time::sleep(self.consul.retry_delay).await;
+                    // The next request returns at once, so that the problem ends when Consul is back.
+                    index = 0;
                     continue;
                 }
             };
@@ -295,8 +333,8 @@ impl Service {
                 }
                 Err(error) => {
                     self.consul.failed(&format!("read service {:?}", self.name), &error);
-                    first_round = None;
-                    tokio::time::sleep(RETRY_DELAY).await;
+                    (first_round, index) = (None, 0);
+                    tokio::time::sleep(self.consul.retry_delay).await;
                 }
             }
             drop(first_round.take());

@@ -4,22 +4,24 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use config::ServiceDiscovery;
+use config::{HttpClientConfig, ServiceDiscovery};
 use httpclient::{Client, EnvironmentProxy, UnsupportedOption};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
-use crate::consul::Consul;
+use crate::Delays;
+use crate::consul::{Consul, ConsulEnvironment};
 use crate::dns::{self, DnsServers};
 use crate::docker::Docker;
-use crate::ec2::{Aws, Ec2};
+use crate::ec2::Ec2;
 use crate::file::{self, Files};
 use crate::group::{Group, Sources, Update, groups_of};
 use crate::http;
 use crate::kubernetes::{Identity, Kubernetes, ServiceAccount, Watches};
 use crate::metrics::DiscoveryMetrics;
 use crate::poll::Polling;
+use crate::problems::Problems;
 
 /// Capacity of the channel for updates. When it is full, mechanisms wait.
 const UPDATES_MAX: usize = 64;
@@ -39,8 +41,10 @@ pub struct Dependencies {
     pub service_account: ServiceAccount,
     /// Where names are looked up.
     pub dns: DnsServers,
-    /// What requests to Amazon need; without it `ec2_sd_configs` finds nothing.
-    pub aws: Option<Arc<dyn Aws>>,
+    /// Without it, `ec2_sd_configs` finds nothing and asks no metadata service.
+    pub aws: Option<aws_credentials::Environment>,
+    pub consul: ConsulEnvironment,
+    pub delays: Delays,
     /// What all discoveries have counted.
     pub metrics: DiscoveryMetrics,
     /// Names the job or the list of Alertmanagers in metrics.
@@ -50,12 +54,29 @@ pub struct Dependencies {
 }
 
 impl Dependencies {
+    /// Lists the problems of all discoveries that have clones of these dependencies. To be called once.
+    pub fn report_problems(&self, health: &health::Registry) {
+        let problems = self.shared.problems.clone();
+        health.add_source(move || problems.current());
+    }
+
+    /// Names a mechanism such as `dns_sd_configs` in problems.
+    pub(crate) fn subject(&self, mechanism: &str) -> String {
+        format!("{mechanism} of {:?}", self.config)
+    }
+
+    pub(crate) fn client(&self, http_client: &HttpClientConfig) -> Result<Client, UnsupportedOption> {
+        Client::new(http_client, &self.environment, &self.user_agent)
+    }
+
     /// What clients of an API server need.
     pub(crate) fn identity(&self) -> Identity {
         Identity {
             environment: self.environment.clone(),
             user_agent: self.user_agent.clone(),
             service_account: self.service_account.clone(),
+            delays: self.delays,
+            problems: self.shared.problems.clone(),
         }
     }
 }
@@ -64,6 +85,7 @@ impl Dependencies {
 #[derive(Clone, Default)]
 pub struct Shared {
     pub(crate) watches: Watches,
+    pub(crate) problems: Problems,
 }
 
 /// The current state of a job's discovery.
@@ -107,11 +129,11 @@ impl Discovery {
             if !was_known && !matches!(mechanism, ServiceDiscovery::Static(_)) {
                 waiting.insert(number);
             }
-            let client = |http_client| Client::new(http_client, &dependencies.environment, &dependencies.user_agent);
             let failures = |mechanism| dependencies.metrics.refresh_failures(mechanism, &dependencies.config);
+            let slot = |name| dependencies.shared.problems.slot(dependencies.subject(name));
             let polling = |name: &'static str, interval| {
                 let failures = failures(name.trim_end_matches("_sd_configs"));
-                Polling { name, mechanism: number, interval, updates: updates.clone(), failures }
+                Polling { name, mechanism: number, interval, updates: updates.clone(), failures, problem: slot(name) }
             };
             match mechanism {
                 ServiceDiscovery::Static(groups) => {
@@ -122,8 +144,16 @@ impl Discovery {
                     tasks.spawn(file::run(files.clone(), known, number, updates.clone()));
                 }
                 ServiceDiscovery::Http(http) => {
-                    let client = client(&http.http_client)?;
-                    tasks.spawn(http::run((**http).clone(), client, number, updates.clone(), failures("http")));
+                    let client = dependencies.client(&http.http_client)?;
+                    let problem = slot("http_sd_configs");
+                    tasks.spawn(http::run(
+                        (**http).clone(),
+                        client,
+                        number,
+                        updates.clone(),
+                        failures("http"),
+                        problem,
+                    ));
                 }
                 ServiceDiscovery::Kubernetes(kubernetes) => {
                     let identity = dependencies.identity();
@@ -134,12 +164,11 @@ impl Discovery {
                 ServiceDiscovery::Dns(dns) => {
                     let polling = polling("dns_sd_configs", dns.refresh_interval);
                     let (dns, servers, metrics) = (dns.clone(), dependencies.dns.clone(), dependencies.metrics.clone());
-                    tasks.spawn(polling.run(async move || dns::look_up(&dns, &servers, &metrics).await));
+                    let problem = slot("dns_sd_configs");
+                    tasks.spawn(polling.run(async move || dns::look_up(&dns, &servers, &metrics, &problem).await));
                 }
                 ServiceDiscovery::Consul(consul) => {
-                    let client = Arc::new(client(&consul.http_client)?);
-                    let consul =
-                        Consul { discovery: (**consul).clone(), client, metrics: dependencies.metrics.clone() };
+                    let consul = Consul::new((**consul).clone(), dependencies)?;
                     tasks.spawn(consul.run(sources.origins(number), number, updates.clone()));
                 }
                 ServiceDiscovery::Docker(docker) => {
@@ -149,9 +178,7 @@ impl Discovery {
                 }
                 ServiceDiscovery::Ec2(ec2) => {
                     let polling = polling("ec2_sd_configs", ec2.refresh_interval);
-                    let client = client(&ec2.http_client)?;
-                    let (discovery, aws) = ((**ec2).clone(), dependencies.aws.clone());
-                    let mut ec2 = Ec2 { discovery, client, aws, zones: None, lent: None };
+                    let mut ec2 = Ec2::new((**ec2).clone(), dependencies)?;
                     tasks.spawn(polling.run(async move || ec2.ask().await));
                 }
             }

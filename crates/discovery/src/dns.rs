@@ -14,8 +14,9 @@ use tracing::{error, warn};
 use crate::label_names::host_and_port;
 use crate::metrics::DiscoveryMetrics;
 use crate::poll::OriginTargets;
+use crate::problems::ProblemSlot;
 use message::Record;
-pub(crate) use message::parse as parse_message;
+pub(crate) use message::records_in;
 use resolver::Resolver;
 
 /// Names that are looked up at a time.
@@ -41,6 +42,7 @@ pub(crate) async fn look_up(
     discovery: &DnsDiscovery,
     servers: &DnsServers,
     metrics: &DiscoveryMetrics,
+    problem: &ProblemSlot,
 ) -> std::io::Result<Vec<OriginTargets>> {
     // Read each time: it changes when the machine moves to another network.
     let resolver = Resolver::parse(&tokio::fs::read_to_string(&servers.file).await?, servers.port);
@@ -55,11 +57,15 @@ pub(crate) async fn look_up(
             Err(error) => {
                 metrics.dns_failures.inc();
                 error!(%error, "DNS lookup failed, the last good targets stay");
+                problem.fail(error);
                 None
             }
         }
     });
     let found: Vec<Option<OriginTargets>> = stream::iter(lookups).buffered(LOOKUPS_MAX).collect().await;
+    if found.iter().all(Option::is_some) {
+        problem.clear();
+    }
     Ok(found.into_iter().flatten().collect())
 }
 

@@ -1,28 +1,24 @@
 //! `ec2_sd_configs`: instances of Amazon EC2 become targets. Source: `discovery/aws/ec2.go` of Prometheus.
 
 mod answer;
-mod signature;
 
 use std::collections::HashMap;
-use std::sync::Arc;
 use std::time::Duration;
 
+use aws_credentials::{Credential, Credentials, Environment, Identity, Role};
 use bytes::Bytes;
-use config::url::Url;
-use config::{Ec2Discovery, Secret};
-use futures::future::BoxFuture;
+use config::Ec2Discovery;
 use httpclient::header::CONTENT_TYPE;
-use httpclient::{BodyError, Client, FetchError, HeaderMap, HeaderName, HeaderValue, Method};
-use model::{Labels, LabelsBuilder, TimestampMs};
+use httpclient::{BodyError, Client, FetchError, HeaderMap, HeaderValue, Method, UnsupportedOption};
+use model::{Labels, LabelsBuilder};
 use serde::de::DeserializeOwned;
 use tracing::warn;
 
+use crate::Dependencies;
 use crate::label_names::{host_and_port, sanitized};
 use crate::poll::OriginTargets;
 use crate::query::query;
-use answer::{AssumedRole, Instance, Instances, Interface, Problem, Zones};
-pub use signature::AwsKeys;
-use signature::Form;
+use answer::{Instance, Instances, Interface, Problem, Zones};
 
 /// Longest answer: protects memory.
 const BODY_BYTES_MAX: usize = 256 << 20;
@@ -30,29 +26,12 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 /// Pages of a list; a page has up to a thousand instances.
 const PAGES_MAX: usize = 10_000;
 
-/// How long the keys of a role are used. They are valid for an hour.
-const ROLE_MS: i64 = 30 * 60 * 1000;
-
-/// What Amazon's services need of the process.
-pub trait Aws: Send + Sync {
-    /// The time that requests are signed with.
-    fn now(&self) -> TimestampMs;
-    /// The region of the environment.
-    fn region(&self) -> Option<String>;
-    /// Keys for a client whose configuration has none. The profile may be empty.
-    fn keys(&self, profile: &str, region: &str) -> BoxFuture<'static, Result<AwsKeys, String>>;
-}
-
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Ec2Error {
-    #[error("no region is configured: set region, or the variable AWS_REGION")]
-    NoRegion,
     #[error("the process cannot sign requests")]
     NoAws,
-    #[error("find credentials: {0}")]
-    Keys(String),
-    #[error("endpoint: {0}")]
-    Endpoint(String),
+    #[error("{0}")]
+    Credentials(#[from] aws_credentials::Error),
     #[error("{0}")]
     Fetch(#[from] FetchError),
     #[error("{0}")]
@@ -69,29 +48,41 @@ pub(crate) enum Ec2Error {
 
 /// A client of the EC2 API.
 pub(crate) struct Ec2 {
-    pub(crate) discovery: Ec2Discovery,
-    pub(crate) client: Client,
-    pub(crate) aws: Option<Arc<dyn Aws>>,
+    discovery: Ec2Discovery,
+    client: Client,
+    aws: Option<(Environment, Credentials)>,
     /// Ids of availability zones by name. Read once, as in Prometheus.
-    pub(crate) zones: Option<HashMap<String, String>>,
-    /// The keys of the role that is assumed, and until when they are used.
-    pub(crate) lent: Option<(AwsKeys, TimestampMs)>,
+    zones: Option<HashMap<String, String>>,
 }
 
 impl Ec2 {
+    pub(crate) fn new(discovery: Ec2Discovery, dependencies: &Dependencies) -> Result<Ec2, UnsupportedOption> {
+        let client = dependencies.client(&discovery.http_client)?;
+        let with_credentials = |aws: &Environment| {
+            let credentials =
+                Credentials::new(identity(&discovery), aws, &discovery.http_client, &dependencies.environment);
+            credentials.map(|credentials| (aws.clone(), credentials))
+        };
+        let aws = dependencies.aws.as_ref().map(with_credentials).transpose()?;
+        Ok(Ec2 { discovery, client, aws, zones: None })
+    }
+
     /// All targets.
     pub(crate) async fn ask(&mut self) -> Result<Vec<OriginTargets>, Ec2Error> {
-        let aws = self.aws.clone().ok_or(Ec2Error::NoAws)?;
-        let configured = Some(self.discovery.region.clone()).filter(|region| !region.is_empty());
-        let region = configured.or_else(|| aws.region()).ok_or(Ec2Error::NoRegion)?;
-        let keys = self.keys(&*aws, &region).await?;
+        let (environment, credentials) = self.aws.as_ref().ok_or(Ec2Error::NoAws)?;
+        if self.discovery.region.is_empty() {
+            self.discovery.region = credentials.region().await?;
+        }
+        let region = self.discovery.region.clone();
         let endpoint = match self.discovery.endpoint.as_str() {
-            "" => format!("https://ec2.{region}.amazonaws.com"),
-            endpoint => endpoint.to_owned(),
+            "" => environment.endpoint("ec2", &region),
+            endpoint if endpoint.contains("://") => endpoint.to_owned(),
+            host => format!("https://{host}"),
         };
-        let service = Service { client: &self.client, endpoint, name: "ec2", region: &region, keys, now: aws.now() };
+        let url = format!("{}/", endpoint.trim_end_matches('/'));
+        let service = Service { client: &self.client, credentials, url, region: &region };
         if self.zones.is_none() {
-            match service.post::<Zones>("DescribeAvailabilityZones", EC2_VERSION, &[]).await {
+            match service.post::<Zones>("DescribeAvailabilityZones", &[]).await {
                 Ok(zones) => {
                     let zones = zones.availability_zone_info.item.into_iter();
                     self.zones = Some(zones.map(|zone| (zone.zone_name, zone.zone_id)).collect());
@@ -104,7 +95,7 @@ impl Ec2 {
         for _ in 0..PAGES_MAX {
             let mut parameters = filters(&self.discovery.filters);
             parameters.extend((!page.is_empty()).then(|| ("NextToken".to_owned(), page.clone())));
-            let instances: Instances = service.post("DescribeInstances", EC2_VERSION, &parameters).await?;
+            let instances: Instances = service.post("DescribeInstances", &parameters).await?;
             for reservation in &instances.reservation_set.item {
                 let of_reservation = reservation.instances_set.item.iter();
                 targets.extend(of_reservation.filter_map(|i| self.target(i, &reservation.owner_id, &region)));
@@ -115,33 +106,6 @@ impl Ec2 {
             }
         }
         Err(Ec2Error::TooLong)
-    }
-
-    async fn keys(&mut self, aws: &dyn Aws, region: &str) -> Result<AwsKeys, Ec2Error> {
-        if let Some((keys, until)) = &self.lent
-            && aws.now() < *until
-        {
-            return Ok(keys.clone());
-        }
-        let Ec2Discovery { access_key, secret_key, profile, role_arn, external_id, .. } = &self.discovery;
-        let keys = if access_key.is_empty() || secret_key.is_empty() {
-            aws.keys(profile, region).await.map_err(Ec2Error::Keys)?
-        } else {
-            AwsKeys { id: access_key.clone(), secret: secret_key.clone(), token: None }
-        };
-        if role_arn.is_empty() {
-            return Ok(keys);
-        }
-        let endpoint = format!("https://sts.{region}.amazonaws.com");
-        let service = Service { client: &self.client, endpoint, name: "sts", region, keys, now: aws.now() };
-        let mut parameters =
-            vec![("RoleArn".to_owned(), role_arn.clone()), ("RoleSessionName".to_owned(), "narthex".to_owned())];
-        parameters.extend((!external_id.is_empty()).then(|| ("ExternalId".to_owned(), external_id.clone())));
-        let role: AssumedRole = service.post("AssumeRole", "2011-06-15", &parameters).await?;
-        let lent = role.result.credentials;
-        let keys = AwsKeys { id: lent.id, secret: Secret::new(lent.secret), token: Some(Secret::new(lent.token)) };
-        self.lent = Some((keys.clone(), TimestampMs(aws.now().0.saturating_add(ROLE_MS))));
-        Ok(keys)
     }
 
     fn target(&self, instance: &Instance, owner: &str, region: &str) -> Option<Labels> {
@@ -193,6 +157,21 @@ impl Ec2 {
 
 const EC2_VERSION: &str = "2016-11-15";
 
+fn identity(discovery: &Ec2Discovery) -> Identity {
+    let Ec2Discovery { access_key, secret_key, profile, role_arn, external_id, .. } = discovery;
+    let given = |text: &str| (!text.is_empty()).then(|| text.to_owned());
+    let keys = given(access_key).zip(given(secret_key.reveal()));
+    Identity {
+        keys: keys.map(|(access_key_id, secret_access_key)| Credential {
+            access_key_id,
+            secret_access_key,
+            ..Credential::default()
+        }),
+        profile: given(profile),
+        role: given(role_arn).map(|arn| Role { arn, external_id: given(external_id) }),
+    }
+}
+
 /// `Filter.1.Name=…&Filter.1.Value.1=…`
 fn filters(filters: &[(String, Vec<String>)]) -> Vec<(String, String)> {
     let mut parameters = Vec::new();
@@ -227,39 +206,23 @@ fn ipv6_addresses(instance: &Instance) -> (Vec<String>, Vec<String>) {
     (primary, all)
 }
 
-/// A service with keys for it.
+/// The EC2 API of a region.
 struct Service<'a> {
     client: &'a Client,
-    endpoint: String,
-    name: &'a str,
+    credentials: &'a Credentials,
+    url: String,
     region: &'a str,
-    keys: AwsKeys,
-    now: TimestampMs,
 }
 
 impl Service<'_> {
-    async fn post<T: DeserializeOwned>(
-        &self,
-        action: &str,
-        version: &str,
-        parameters: &[(String, String)],
-    ) -> Result<T, Ec2Error> {
-        let endpoint =
-            if self.endpoint.contains("://") { self.endpoint.clone() } else { format!("https://{}", self.endpoint) };
-        let url = Url::parse(&endpoint).map_err(|e| Ec2Error::Endpoint(e.to_string()))?;
+    async fn post<T: DeserializeOwned>(&self, action: &str, parameters: &[(String, String)]) -> Result<T, Ec2Error> {
         let parameters = parameters.iter().map(|(name, value)| (name.as_str(), value.as_str()));
-        let body = query([("Action", action), ("Version", version)].into_iter().chain(parameters)).split_off(1);
-        let form = Form { host: url.host(), region: self.region, service: self.name, body: &body };
-        let mut headers = HeaderMap::new();
-        headers.insert(CONTENT_TYPE, HeaderValue::from_static(signature::CONTENT_TYPE));
-        for (name, value) in signature::headers(&form, &self.keys, self.now) {
-            let mut value = HeaderValue::from_str(&value).map_err(|_| FetchError::Header("the AWS credentials"))?;
-            value.set_sensitive(true);
-            headers.insert(HeaderName::from_static(name), value);
-        }
-        let url = format!("{}/", endpoint.trim_end_matches('/'));
+        let body = query([("Action", action), ("Version", EC2_VERSION)].into_iter().chain(parameters)).split_off(1);
+        let headers =
+            HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("application/x-www-form-urlencoded"))]);
+        let headers = self.credentials.sign_post("ec2", self.region, &self.url, headers, body.as_bytes()).await?;
         let asked = async {
-            let response = self.client.send(Method::POST, &url, &headers, Bytes::from(body.clone())).await?;
+            let response = self.client.send(Method::POST, &self.url, &headers, Bytes::from(body.clone())).await?;
             let (code, status) = (response.status().as_u16(), response.status_text());
             Ok::<_, Ec2Error>((code, status, response.read(BODY_BYTES_MAX, 0).await?))
         };
@@ -270,7 +233,7 @@ impl Service<'_> {
             return Ok(quick_xml::de::from_str(&body)?);
         }
         let problem: Problem = quick_xml::de::from_str(&body).unwrap_or_default();
-        let problem = problem.errors.error.or(problem.error).unwrap_or_default();
+        let problem = problem.errors.error.unwrap_or_default();
         Err(Ec2Error::Refused { action: action.to_owned(), status, code: problem.code, message: problem.message })
     }
 }

@@ -45,8 +45,7 @@ pub fn fuzz_server_answers(bytes: &[u8]) {
 
 /// A DNS message. Names end with a dot.
 pub fn fuzz_dns(bytes: &[u8]) {
-    let Some(answer) = dns::parse_message(bytes) else { return };
-    for record in answer.records {
+    for record in dns::records_in(bytes) {
         let is_name = record.name().is_none_or(|name| name.ends_with('.'));
         assert!(is_name, "{record:?}");
     }

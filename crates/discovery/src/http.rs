@@ -10,6 +10,7 @@ use tokio::sync::mpsc;
 use tracing::error;
 
 use crate::group::{Group, Update, groups_of};
+use crate::problems::ProblemSlot;
 
 /// The label with the URL of the server.
 const URL_LABEL: &str = "__meta_url";
@@ -42,6 +43,7 @@ pub(crate) async fn run(
     mechanism: usize,
     updates: mpsc::Sender<Update>,
     failures: Counter,
+    problem: ProblemSlot,
 ) {
     let interval = config.refresh_interval.to_std().max(Duration::from_millis(1));
     let mut refresh = tokio::time::interval(interval);
@@ -52,6 +54,7 @@ pub(crate) async fn run(
         let answer = tokio::time::timeout(interval, ask(&config.url, &client, &headers)).await;
         match answer.unwrap_or(Err(AskError::Timeout)) {
             Ok(groups) => {
+                problem.clear();
                 let update = Update::Groups { mechanism, origin: config.url.clone(), groups };
                 if updates.send(update).await.is_err() {
                     return;
@@ -61,6 +64,7 @@ pub(crate) async fn run(
                 let url = without_password(&config.url);
                 error!(url, error = %e, "refresh target groups failed; the last good ones stay");
                 failures.inc();
+                problem.fail(e);
             }
         }
         if updates.send(Update::Completed { mechanism }).await.is_err() {

@@ -1,10 +1,11 @@
 //! `kubernetes_sd_configs`: objects of an API server become targets.
 //!
-//! `api` sends requests, `watch` keeps the objects of a selection up to date with `list`, `objects` and `store`,
-//! `targets` makes labels of them. This module knows which objects a role needs, and makes the targets of an object
-//! again when it, or one that it refers to, has changed.
+//! `api` sends requests over a `connection`, `watch` keeps the objects of a selection up to date with `list`, `objects`
+//! and `store`, `targets` makes labels of them. This module knows which objects a role needs, and makes the targets of
+//! an object again when it, or one that it refers to, has changed.
 
 mod api;
+mod connection;
 mod list;
 mod objects;
 mod store;
@@ -40,10 +41,6 @@ use watch::Progress;
 /// How long more changes are awaited after the first: one change of a user's causes several.
 const GATHER: Duration = Duration::from_millis(50);
 
-/// Minimum time between two changes of targets. Each makes the scraper relabel all targets of the job. Source:
-/// `updatert` of `discovery/manager.go`.
-const CHANGE_INTERVAL_MIN: Duration = Duration::from_millis(if cfg!(test) { 50 } else { 5000 });
-
 /// One entry of `kubernetes_sd_configs`.
 pub(crate) struct Kubernetes {
     discovery: KubernetesDiscovery,
@@ -78,7 +75,8 @@ impl Kubernetes {
         let scopes = namespaces.into_iter().map(|namespace| Scope::new(&self, namespace)).collect();
         let role = kind_of(self.discovery.role).1;
         info!(role, "Kubernetes discovery started");
-        Targets { discovery: self.discovery, scopes, known, mechanism, updates }.run().await;
+        let interval_min = self.identity.delays.change_interval_min;
+        Targets { discovery: self.discovery, scopes, known, mechanism, updates }.run(interval_min).await;
     }
 
     /// `None` for all namespaces, and for nodes, which have none.
@@ -164,7 +162,7 @@ struct Targets {
 }
 
 impl Targets {
-    async fn run(mut self) {
+    async fn run(mut self, interval_min: Duration) {
         let watches = self.scopes.iter().flat_map(|scope| scope.watches.values());
         let mut changes: Vec<channel::Receiver<Progress>> = watches.map(|watch| watch.progress()).collect();
         let mut was_complete = false;
@@ -175,7 +173,7 @@ impl Targets {
             // Before the targets are made, so that they are complete when this is reported.
             let is_complete = self.scopes.iter().all(Scope::has_looked);
             match self.update().await {
-                Ok(true) => next_change = Instant::now() + CHANGE_INTERVAL_MIN,
+                Ok(true) => next_change = Instant::now() + interval_min,
                 Ok(false) => {}
                 Err(_) => return,
             }

@@ -5,6 +5,7 @@
 //! targets.
 
 mod consul;
+mod delays;
 mod discovery;
 mod dns;
 mod docker;
@@ -19,14 +20,16 @@ mod label_names;
 mod metrics;
 mod monitors;
 mod poll;
+mod problems;
 mod query;
 #[cfg(test)]
 mod tests;
 
+pub use consul::ConsulEnvironment;
+pub use delays::Delays;
 pub use discovery::{Dependencies, Discovery, Shared, TargetGroups};
 pub use dns::DnsServers;
-pub use ec2::{Aws, AwsKeys};
 pub use group::{Group, Sources, target};
 pub use kubernetes::{ServiceAccount, ZoneError, zone_of_node};
 pub use metrics::DiscoveryMetrics;
-pub use monitors::{Contribution, EventError, MonitoringObject, Monitors, Refusal};
+pub use monitors::{Contribution, EventError, MonitorSelection, MonitoringObject, Monitors, Refusal};

@@ -1,10 +1,11 @@
 //! Objects of the Prometheus Operator: jobs and rules that users of a Kubernetes cluster keep beside what they monitor.
 //!
-//! `jobs` converts them to jobs, with `settings`. `events` reports problems as events on the objects. This module
-//! watches the objects, and the secrets to which they refer.
+//! `jobs` converts them to jobs, with `settings`, and `local_access` finds those that use local files. `events` reports
+//! problems as events on the objects. This module watches the objects, and the secrets to which they refer.
 
 mod events;
 mod jobs;
+mod local_access;
 mod settings;
 #[cfg(test)]
 mod tests;
@@ -19,18 +20,18 @@ use serde_json::{Map, Value, json};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
+use tracing::warn;
 
 use crate::Dependencies;
 use crate::kubernetes::{Api, Body, Kind, Metadata, Selection, Watch, Watches, decode};
 use crate::metrics::DiscoveryMetrics;
+use crate::problems::ProblemSlot;
 pub use events::{EventError, Refusal};
+use local_access::{Process, local_access};
 use settings::{Asset, Assets, Problem};
 
 /// How long more changes are awaited after the first: a chart installs many objects.
 const GATHER: Duration = Duration::from_millis(200);
-
-/// Minimum time between two changes of jobs and rules.
-const CHANGE_INTERVAL_MIN: Duration = Duration::from_millis(if cfg!(test) { 50 } else { 5000 });
 
 /// The kinds of objects, and their names.
 const KINDS: [(Kind, &str); 5] = [
@@ -43,6 +44,18 @@ const KINDS: [(Kind, &str); 5] = [
 
 /// Each kind with its name and all of its objects.
 type Kinds = [(Kind, &'static str, Arc<Watch>); 5];
+
+/// Which objects are taken, and what they may do. The default takes all and allows everything.
+#[derive(Clone, Debug, Default)]
+pub struct MonitorSelection {
+    /// A selector for the labels of objects, as `kubectl --selector` takes it. Empty for all.
+    pub labels: String,
+    /// The same for the labels of their namespaces.
+    pub namespace_labels: String,
+    /// The namespaces whose objects may use files and credentials of the process; `*` stands for all. `None` if the
+    /// user has not decided, which allows all.
+    pub file_namespaces: Option<Vec<String>>,
+}
 
 /// An object that asks for jobs or rules.
 #[derive(Clone, Debug, PartialEq)]
@@ -69,30 +82,46 @@ pub struct Monitors {
     objects: watch::Receiver<Option<Arc<Vec<MonitoringObject>>>>,
     kinds: Kinds,
     api: Arc<Api>,
+    _problem: ProblemSlot,
     _task: JoinSet<()>,
 }
 
 impl Monitors {
     /// Must be called within a Tokio runtime. Refuses client settings that are not supported.
-    pub fn start(access: KubernetesAccess, dependencies: &Dependencies) -> Result<Monitors, UnsupportedOption> {
+    pub fn start(
+        access: KubernetesAccess,
+        selection: MonitorSelection,
+        dependencies: &Dependencies,
+    ) -> Result<Monitors, UnsupportedOption> {
         let watches = dependencies.shared.watches.clone();
         let api = watches.api(&access, &dependencies.identity())?;
         let (publish, objects) = watch::channel(None);
         let metrics = dependencies.metrics.clone();
-        let watch = |(kind, name)| {
-            let selection = Selection { kind, namespace: None, selector: KubernetesSelector::default() };
-            (kind, name, watches.watch(&api, selection, &metrics))
+        let watch = |kind, label: &str| {
+            let selector = KubernetesSelector { label: label.to_owned(), field: String::new() };
+            watches.watch(&api, Selection { kind, namespace: None, selector }, &metrics)
         };
-        let kinds = KINDS.map(watch);
+        let kinds = KINDS.map(|(kind, name)| (kind, name, watch(kind, &selection.labels)));
+        let namespaces = Some(&selection.namespace_labels).filter(|labels| !labels.is_empty());
+        let namespaces = namespaces.map(|labels| watch(Kind::Namespaces, labels));
         let kubeconfig = match access {
             KubernetesAccess::Kubeconfig(file) => Some(file),
             _ => None,
         };
         let (monitors, assets) = (kinds.clone(), BTreeMap::new());
-        let follower = Follower { monitors, assets, kubeconfig, api: api.clone(), watches, metrics, publish };
+        let process = Process { kubeconfig, has_consul_token: dependencies.consul.has_token() };
+        let policy = Policy { process, file_namespaces: selection.file_namespaces.clone() };
+        let follower = Follower { monitors, namespaces, assets, policy, api: api.clone(), watches, metrics, publish };
         let mut task = JoinSet::new();
-        task.spawn(follower.run());
-        Ok(Monitors { objects, kinds, api, _task: task })
+        task.spawn(follower.run(dependencies.delays.change_interval_min));
+        let problem = dependencies.shared.problems.slot(String::new());
+        if selection.file_namespaces.is_none() {
+            let description = "Monitoring objects of every namespace can have local files sent to any address.";
+            let advice = "Name the namespaces that you trust in --kubernetes.monitors.file-namespaces.";
+            warn!(advice, "monitoring objects of every namespace may use local files");
+            problem.set(health::Problem::warning("NarthexMonitorsMayReadFiles", "", description, advice));
+        }
+        Ok(Monitors { objects, kinds, api, _problem: problem, _task: task })
     }
 
     /// All objects, sorted by kind and name, and a notification of each change. `None` until all kinds were asked for.
@@ -101,11 +130,26 @@ impl Monitors {
     }
 }
 
+/// What jobs get from the process, and which of them may use its files.
+#[derive(Default)]
+struct Policy {
+    process: Process,
+    file_namespaces: Option<Vec<String>>,
+}
+
+impl Policy {
+    fn allows_files(&self, namespace: &str) -> bool {
+        self.file_namespaces.as_ref().is_none_or(|names| names.iter().any(|name| name == namespace || name == "*"))
+    }
+}
+
 struct Follower {
     monitors: Kinds,
+    /// The selected namespaces. `None` for all.
+    namespaces: Option<Arc<Watch>>,
     /// The secrets and configuration maps to which objects refer.
     assets: BTreeMap<Asset, Arc<Watch>>,
-    kubeconfig: Option<String>,
+    policy: Policy,
     api: Arc<Api>,
     watches: Watches,
     metrics: DiscoveryMetrics,
@@ -113,11 +157,12 @@ struct Follower {
 }
 
 impl Follower {
-    async fn run(mut self) {
+    async fn run(mut self, interval_min: Duration) {
         let mut next_change = Instant::now();
         loop {
             // Before the objects are read, so that what changes from now on wakes this loop.
-            let watches = self.monitors.iter().map(|(.., watch)| watch).chain(self.assets.values());
+            let watches =
+                self.monitors.iter().map(|(.., watch)| watch).chain(&self.namespaces).chain(self.assets.values());
             let (mut changes, has_looked): (Vec<_>, Vec<bool>) =
                 watches.map(|watch| (watch.progress(), watch.now().has_looked())).unzip();
             let (objects, asked) = self.objects();
@@ -133,7 +178,7 @@ impl Follower {
                     has_changed
                 });
                 if has_changed {
-                    next_change = Instant::now() + CHANGE_INTERVAL_MIN;
+                    next_change = Instant::now() + interval_min;
                 }
             }
             // Cancel-safe because a change that was not taken is seen when the objects are read.
@@ -148,11 +193,16 @@ impl Follower {
         let unread = self.assets.iter().filter(|(_, watch)| !watch.now().is_synced);
         let unread = unread.map(|(asset, _)| asset.clone()).collect();
         let mut assets = Assets { known, unread, asked: BTreeSet::new() };
+        let namespaces = self.namespaces.as_ref().map(|watch| watch.objects());
         let mut all = Vec::new();
         for (kind, kind_name, watch) in &self.monitors {
             for (name, entry) in watch.objects().iter() {
                 let Body::Spec(spec) = &entry.object.body else { continue };
-                let wants = wanted(*kind, &entry.object.metadata, spec, self.kubeconfig.as_deref(), &mut assets);
+                let metadata = &entry.object.metadata;
+                if namespaces.as_ref().is_some_and(|selected| selected.get(&metadata.namespace).is_none()) {
+                    continue;
+                }
+                let wants = wanted(*kind, metadata, spec, &self.policy, &mut assets);
                 let wants = wants.unwrap_or_else(|problem| Contribution::Nothing(problem.to_string()));
                 all.push(MonitoringObject { name: format!("{kind_name} {name}"), wants });
             }
@@ -183,25 +233,49 @@ fn wanted(
     kind: Kind,
     metadata: &Metadata,
     spec: &Value,
-    kubeconfig: Option<&str>,
+    policy: &Policy,
     assets: &mut Assets,
 ) -> Result<Contribution, Problem> {
-    // What is valid JSON is valid YAML.
     if kind == Kind::PrometheusRules {
-        return Ok(Contribution::Rules(json!({"groups": rule_groups(spec)}).to_string()));
+        return Ok(Contribution::Rules(as_yaml(&json!({"groups": rule_groups(spec)}))));
     }
-    let jobs = jobs::jobs(kind, metadata, spec, kubeconfig, assets)?;
-    Ok(Contribution::Jobs(Secret::new(json!({"scrape_configs": jobs}).to_string())))
+    let jobs = jobs::jobs(kind, metadata, spec, policy.process.kubeconfig.as_deref(), assets)?;
+    if !policy.allows_files(&metadata.namespace)
+        && let Some(what) = jobs.iter().find_map(|job| local_access(job, &policy.process))
+    {
+        return Err(Problem::LocalAccess { what, namespace: metadata.namespace.to_string() });
+    }
+    Ok(Contribution::Jobs(Secret::new(as_yaml(&json!({"scrape_configs": jobs})))))
 }
 
-/// The groups of rules without what only Thanos reads.
+/// JSON is YAML, once the characters are escaped that YAML forbids or takes for line breaks.
+fn as_yaml(value: &Value) -> String {
+    let mut yaml = String::new();
+    for c in value.to_string().chars() {
+        match c {
+            '\u{7f}'..='\u{9f}' | '\u{2028}' | '\u{2029}' | '\u{feff}' | '\u{fffe}' | '\u{ffff}' => {
+                yaml += &format!("\\u{:04x}", u32::from(c));
+            }
+            _ => yaml.push(c),
+        }
+    }
+    yaml
+}
+
+/// The groups of rules without what only Thanos reads. Empty fields are left out, as the operator does: charts write
+/// them for values that are not set.
 fn rule_groups(spec: &Value) -> Vec<Map<String, Value>> {
-    let groups = settings::items(&spec["groups"]).iter().filter_map(Value::as_object);
-    let group = |group: &Map<String, Value>| {
-        let fields = group.iter().filter(|(field, value)| *field != "partial_response_strategy" && !value.is_null());
+    let fields = |object: &Value| -> Map<String, Value> {
+        let fields = object.as_object().into_iter().flatten().filter(|(_, value)| !value.is_null() && *value != "");
         fields.map(|(field, value)| (field.clone(), value.clone())).collect()
     };
-    groups.map(group).collect()
+    let group = |group: &Value| {
+        let mut kept = fields(group);
+        kept.remove("partial_response_strategy");
+        kept.insert("rules".to_owned(), settings::items(&group["rules"]).iter().map(fields).collect());
+        kept
+    };
+    settings::items(&spec["groups"]).iter().map(group).collect()
 }
 
 /// Makes jobs of an object, read as every kind, for fuzzing.
@@ -209,7 +283,8 @@ pub(crate) fn read(json: &[u8]) {
     for (kind, _) in KINDS {
         let Ok(decoded) = decode(kind, json) else { continue };
         if let Body::Spec(spec) = &decoded.object.body {
-            drop(wanted(kind, &decoded.object.metadata, spec, None, &mut Assets::default()));
+            let policy = Policy { file_namespaces: Some(Vec::new()), ..Policy::default() };
+            drop(wanted(kind, &decoded.object.metadata, spec, &policy, &mut Assets::default()));
         }
     }
 }

@@ -10,6 +10,7 @@ use tokio::time::MissedTickBehavior;
 use tracing::error;
 
 use crate::group::{Group, Update};
+use crate::problems::ProblemSlot;
 
 /// What an origin has now.
 #[derive(Debug, PartialEq)]
@@ -28,19 +29,21 @@ pub(crate) struct Polling {
     pub(crate) updates: mpsc::Sender<Update>,
     /// Counts them.
     pub(crate) failures: Counter,
+    pub(crate) problem: ProblemSlot,
 }
 
 impl Polling {
     /// Runs until the job's task is gone. What an origin had last stays while there is no answer for it.
     pub(crate) async fn run<E: Display>(self, mut ask: impl AsyncFnMut() -> Result<Vec<OriginTargets>, E>) {
-        let Polling { name, mechanism, interval, updates, failures } = self;
+        let Polling { name, mechanism, interval, updates, failures, problem } = self;
         let mut refresh = tokio::time::interval(interval.to_std().max(Duration::from_millis(1)));
         refresh.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             refresh.tick().await;
-            let found = ask().await.unwrap_or_else(|error| {
+            let found = ask().await.inspect(|_| problem.clear()).unwrap_or_else(|error| {
                 error!(mechanism = name, %error, "refresh targets failed, the last good ones stay");
                 failures.inc();
+                problem.fail(error);
                 Vec::new()
             });
             for OriginTargets { origin, targets } in found {

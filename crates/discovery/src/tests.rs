@@ -3,17 +3,27 @@
 mod servers;
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::Duration;
 
-use config::{Defaults, Secret};
-use futures::future::BoxFuture;
-use model::{Labels, TimestampMs};
+use config::Defaults;
+use model::Labels;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
-use crate::{Aws, AwsKeys, Dependencies, Discovery, DnsServers, TargetGroups};
+use crate::{ConsulEnvironment, Delays, Dependencies, Discovery, DnsServers, TargetGroups};
 use servers::{Http, play_dns};
+
+/// Dependencies with short delays.
+pub(crate) fn quick() -> Dependencies {
+    let delays = Delays {
+        change_interval_min: Duration::from_millis(50),
+        kubernetes_retry_min: Duration::from_millis(20),
+        kubernetes_retry_max: Duration::from_secs(1),
+        zone_timeout: Duration::from_secs(1),
+        consul_retry: Duration::from_secs(1),
+    };
+    Dependencies { delays, ..Dependencies::default() }
+}
 
 /// Starts an entry of `<mechanism>_sd_configs`. `{address}` in it is the server.
 pub(crate) fn start(mechanism: &str, sd_config: &Value, address: &str, dependencies: &Dependencies) -> Discovery {
@@ -92,6 +102,25 @@ async fn consul_has_the_targets_of_prometheus() {
 }
 
 #[tokio::test]
+async fn consul_is_asked_with_the_token_and_namespace_of_the_environment() {
+    let folder = tempfile::tempdir().unwrap();
+    let socket = folder.path().join("consul.sock");
+    let instances = json!([{"Node": {"Address": "10.0.0.1"}, "Service": {"Port": 80}}]);
+    let request = "GET /v1/health/service/web?dc=a&ns=shop&stale=";
+    let server =
+        Http::at_socket(&socket, vec![json!({"request": request, "status": 200, "headers": {}, "body": instances})]);
+    let consul = ConsulEnvironment::read(&|name| match name {
+        "CONSUL_HTTP_TOKEN" => Some("made-up".to_owned()),
+        "CONSUL_NAMESPACE" => Some("shop".to_owned()),
+        _ => None,
+    });
+    let sd_config = json!({"server": "unix://{address}", "datacenter": "a", "services": ["web"]});
+    let discovery = start("consul", &sd_config, socket.to_str().unwrap(), &Dependencies { consul, ..quick() });
+    wait_for(&mut discovery.known(), "the instance", |known| targets(known).len() == 1).await;
+    assert!(server.heads()[0].contains("X-Consul-Token: made-up"));
+}
+
+#[tokio::test]
 async fn docker_has_the_targets_of_prometheus() {
     for (name, case) in cases("docker") {
         let server = Http::start(case["exchanges"].as_array().unwrap().clone()).await;
@@ -138,22 +167,6 @@ async fn dns_has_the_targets_of_prometheus() {
     }
 }
 
-/// Keys that a test sets, and a time that does not pass.
-struct TestAws;
-
-impl Aws for TestAws {
-    fn now(&self) -> TimestampMs {
-        TimestampMs(1_440_938_160_000)
-    }
-    fn region(&self) -> Option<String> {
-        Some("eu-test-1".to_owned())
-    }
-    fn keys(&self, profile: &str, _region: &str) -> BoxFuture<'static, Result<AwsKeys, String>> {
-        let id = format!("found-{profile}");
-        Box::pin(std::future::ready(Ok(AwsKeys { id, secret: Secret::new("s"), token: Some(Secret::new("t")) })))
-    }
-}
-
 const ZONES: &str = "<DescribeAvailabilityZonesResponse><availabilityZoneInfo><item><zoneName>eu-test-1a</zoneName>\
     <zoneId>eut1-az2</zoneId></item></availabilityZoneInfo></DescribeAvailabilityZonesResponse>";
 
@@ -181,7 +194,15 @@ async fn instances_of_ec2_become_targets() {
         answer("DescribeInstances", "Filter.1.Name=tag%3Aa&Filter.1.Value.1=b", INSTANCES[0]),
     ])
     .await;
-    let dependencies = Dependencies { aws: Some(Arc::new(TestAws)), ..Dependencies::default() };
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, "[p]\naws_access_key_id = of-p\naws_secret_access_key = s\naws_session_token = t").unwrap();
+    let aws = aws_credentials::Environment::read(&|name| match name {
+        "AWS_EC2_METADATA_DISABLED" => Some("true".to_owned()),
+        "AWS_REGION" => Some("eu-test-1".to_owned()),
+        "AWS_SHARED_CREDENTIALS_FILE" => file.path().to_str().map(str::to_owned),
+        _ => None,
+    });
+    let dependencies = Dependencies { aws: Some(aws), ..Dependencies::default() };
     let sd_config = json!({
         "endpoint": "http://{address}", "profile": "p", "port": 9100, "filters": [{"name": "tag:a", "values": ["b"]}],
     });
@@ -203,16 +224,22 @@ async fn instances_of_ec2_become_targets() {
     });
     assert_eq!(targets(&known.borrow()), expected(&json!([first, second])));
     for head in server.heads() {
-        let signed = "Credential=found-p/20150830/eu-test-1/ec2/aws4_request";
-        assert!(head.contains(signed) && head.to_lowercase().contains("x-amz-security-token: t"), "{head}");
+        assert!(head.contains("Credential=of-p/") && head.contains("/eu-test-1/ec2/aws4_request"), "{head}");
+        assert!(head.to_lowercase().contains("x-amz-security-token: t"), "{head}");
     }
 }
 
 #[tokio::test]
-async fn a_failed_refresh_is_counted() {
+async fn a_failed_refresh_is_counted_and_a_problem_while_its_job_exists() {
     let dependencies = Dependencies { config: "j".to_owned(), ..Dependencies::default() };
     // Nothing listens there.
     let discovery = start("http", &json!({ "url": "http://{address}/" }), "127.0.0.1:1", &dependencies);
     wait_for(&mut discovery.known(), "an attempt", |known| known.is_complete).await;
     assert_eq!(dependencies.metrics.refresh_failures("http", "j").get(), 1);
+    let problems = dependencies.shared.problems.current();
+    assert!(problems[0].description.starts_with("Discovery of http_sd_configs of \"j\" fails: Get "), "{problems:?}");
+    drop(discovery);
+    while !dependencies.shared.problems.current().is_empty() {
+        tokio::task::yield_now().await;
+    }
 }

@@ -5,12 +5,15 @@ use config::url::Url;
 use crate::Inflate;
 use crate::address::{port, uri_of};
 use crate::body::BodyError;
+use crate::oauth2::token_in_form;
 use crate::proxy::spares;
 
 const LIMIT_BYTES: usize = 64 << 10;
 
-/// Decompresses a body at once and in pieces. The results must be equal and within the limit.
+/// Reads a body as a form with a token. Decompresses it at once and in pieces; the results must be equal and within the
+/// limit.
 pub fn fuzz_body(bytes: &[u8]) {
+    assert!(token_in_form(bytes).is_none_or(|token| !token.access_token.is_empty()));
     let whole = inflate(bytes, bytes.len().max(1));
     for piece in [1, 7] {
         let pieces = inflate(bytes, piece);

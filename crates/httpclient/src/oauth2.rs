@@ -115,9 +115,9 @@ impl Tokens {
         let response = response.map_err(|e| e.to_string())?;
         let (status, text) = (response.status(), response.status_text());
         let body = response.read(RESPONSE_BYTES_MAX, 0).await.map_err(|e| e.to_string())?;
-        let Some(token) = OAuth2Token::parse(&body).filter(|_| status.is_success()) else {
-            let body: String = String::from_utf8_lossy(&body).chars().take(TEXT_CHARS_MAX).collect();
-            return Err(format!("cannot fetch token: {text}\nResponse: {body}"));
+        let Some(token) = OAuth2Token::parse(&body).or_else(|| token_in_form(&body)).filter(|_| status.is_success())
+        else {
+            return Err(format!("cannot fetch token: {text}\nResponse: {}", without_tokens(&body)));
         };
         let is_bearer = token.token_type.is_empty() || token.token_type.eq_ignore_ascii_case("bearer");
         let scheme = if is_bearer { "Bearer" } else { &token.token_type };
@@ -127,6 +127,27 @@ impl Tokens {
             expires: token.expires_in.map(|seconds| Instant::now() + Duration::from_secs(seconds).min(LIFETIME_MAX)),
         })
     }
+}
+
+/// Reads a response that is a form, as some servers send it.
+pub(crate) fn token_in_form(body: &[u8]) -> Option<OAuth2Token> {
+    let pairs = || str::from_utf8(body).unwrap_or_default().trim().split('&').filter_map(|pair| pair.split_once('='));
+    let value = |name: &str| pairs().find(|(of, _)| *of == name).and_then(|(_, value)| form_decoded(value));
+    Some(OAuth2Token {
+        access_token: value("access_token").filter(|token| !token.is_empty())?,
+        token_type: value("token_type").unwrap_or_default(),
+        expires_in: value("expires_in").and_then(|seconds| seconds.parse().ok()).filter(|seconds| *seconds > 0),
+    })
+}
+
+/// The start of a response for an error, unless it may have a token.
+fn without_tokens(body: &[u8]) -> String {
+    let text = String::from_utf8_lossy(body);
+    let names = text.to_lowercase().replace(['_', '-'], "");
+    if ["accesstoken", "refreshtoken", "\"idtoken", "\"token\""].iter().any(|name| names.contains(name)) {
+        return "(not shown: it may contain a token)".to_owned();
+    }
+    text.chars().take(TEXT_CHARS_MAX).collect()
 }
 
 fn sensitive(text: &str) -> Result<HeaderValue, String> {
@@ -143,4 +164,38 @@ fn form_encoded(text: &str) -> String {
         _ => format!("%{byte:02X}"),
     };
     text.bytes().map(encode).collect()
+}
+
+fn form_decoded(text: &str) -> Option<String> {
+    let text = text.replace('+', " ");
+    let mut parts = text.split('%');
+    let mut bytes = parts.next()?.as_bytes().to_vec();
+    for part in parts {
+        bytes.push(u8::from_str_radix(part.get(..2)?, 16).ok()?);
+        bytes.extend_from_slice(&part.as_bytes()[2..]);
+    }
+    String::from_utf8(bytes).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_token_may_come_as_a_form() {
+        let token = token_in_form(b"scope=a+b&access_token=x%2By%3D&token_type=bearer&expires_in=60\n").unwrap();
+        assert_eq!((&*token.access_token, &*token.token_type, token.expires_in), ("x+y=", "bearer", Some(60)));
+        for body in ["", "error=invalid_client", "access_token=", "access_token=%2", "access_token=%\u{e9}"] {
+            assert!(token_in_form(body.as_bytes()).is_none(), "{body}");
+        }
+    }
+
+    #[test]
+    fn an_error_shows_no_token() {
+        for body in [r#"{"accessToken": "hunter2"}"#, "<access_token>hunter2</access_token>", r#"{"token": "hunter2"}"#]
+        {
+            assert!(!without_tokens(body.as_bytes()).contains("hunter2"), "{body}");
+        }
+        assert_eq!(without_tokens(br#"{"error": "invalid_client"}"#), r#"{"error": "invalid_client"}"#);
+    }
 }

@@ -1,11 +1,7 @@
 //! What the program reads from environment variables.
 
-use std::sync::Arc;
-
-use discovery::ServiceAccount;
+use discovery::{ConsulEnvironment, ServiceAccount};
 use httpclient::EnvironmentProxy;
-
-use crate::aws::AwsEnvironment;
 
 /// The value of an environment variable.
 #[expect(clippy::disallowed_methods, reason = "the binary alone reads the environment")]
@@ -39,7 +35,8 @@ pub(crate) fn discovery() -> discovery::Dependencies {
             port: service("PORT"),
             folder: ServiceAccount::FOLDER.into(),
         },
-        aws: Some(Arc::new(AwsEnvironment::new(variable))),
+        aws: Some(aws_credentials::Environment::read(&variable)),
+        consul: ConsulEnvironment::read(&variable),
         ..discovery::Dependencies::default()
     }
 }

@@ -21,9 +21,10 @@ pub(crate) fn init(flags: LogFlags) {
         LogLevel::Warn => Level::WARN,
         LogLevel::Error => Level::ERROR,
     };
-    // Libraries log warnings and errors only. openraft also warns about each election of a single voter.
+    // Libraries log warnings and errors only. openraft also warns about each election of a single voter. kube logs
+    // each failed request, which discovery reports once.
     let filter = format!(
-        "warn,openraft=error,{}",
+        "warn,openraft=error,kube_client=off,{}",
         Vec::from_iter(OWN_CRATES.iter().map(|name| format!("{name}={level}"))).join(",")
     );
     let registry = tracing_subscriber::registry().with(tracing_subscriber::EnvFilter::new(filter));
@@ -38,6 +39,7 @@ pub(crate) fn init(flags: LogFlags) {
 /// Crates to which `--log.level` applies.
 const OWN_CRATES: &[&str] = &[
     "active_config",
+    "aws_credentials",
     "bucket",
     "compactor",
     "control_plane",

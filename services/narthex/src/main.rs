@@ -6,7 +6,6 @@ use std::sync::atomic::AtomicPtr;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 mod admin;
-mod aws;
 mod command_line;
 mod environment;
 mod flags;

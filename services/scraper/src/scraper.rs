@@ -149,6 +149,7 @@ impl Scraper {
         let (shutdown, watched) = watch::channel(false);
         let threads = Threads::start(limits.threads, &watched)?;
         metrics.register(|r| process.discovery.metrics.register(r));
+        process.discovery.report_problems(metrics.health());
         let metrics = ScraperMetrics::new(metrics);
         metrics.sharing_scrapers.set(i64::try_from(share.scrapers()).unwrap_or(i64::MAX));
         let shared = Shared {

@@ -22,7 +22,6 @@ pub const TARGETS: &[(&str, Run)] = &[
     ("cluster_command", cluster::fuzzing::fuzz_command),
     ("cluster_group", cluster::fuzzing::fuzz_group),
     ("cluster_state", cluster::fuzzing::fuzz_snapshot),
-    ("config_kubeconfig", config::fuzzing::fuzz_kubeconfig),
     ("config_object_store", config::fuzzing::fuzz_object_store),
     ("config_prometheus", config::fuzzing::fuzz_prometheus_yml),
     ("config_rules", config::fuzzing::fuzz_rules),

@@ -41,7 +41,7 @@ pub enum DnsRecordType {
 /// `consul_sd_configs`
 #[derive(Clone, Debug, PartialEq)]
 pub struct ConsulDiscovery {
-    /// Host and port.
+    /// Host and port, or a URL.
     pub server: String,
     /// `http` or `https`
     pub scheme: String,

@@ -236,3 +236,16 @@ fn the_print_is_that_of_prometheus() {
     let config = loaded(include_str!("tests/input.yml"));
     assert_eq!(config.to_yaml(), include_str!("tests/printed.yml"));
 }
+
+#[test]
+fn further_jobs_are_printed_with_defaults_and_without_secrets() {
+    let text = "global: {scrape_interval: 7s}\nscrape_configs: [{job_name: own}]";
+    let config = crate::parse(text, "", &crate::Defaults::default(), &|_| None).unwrap();
+    let more = ["{job_name: more, bearer_token: hunter2}", "{job_name: own}", "{job_name: bad, x: 1}"];
+    let more = more.map(|job| format!("scrape_configs: [{job}]"));
+    let yaml = config.to_yaml_with(more.iter().map(String::as_str));
+    let jobs: Vec<&str> = yaml.lines().filter_map(|line| line.strip_prefix("- job_name: ")).collect();
+    assert_eq!(jobs, ["own", "more"]);
+    assert_eq!(yaml.matches("scrape_interval: 7s").count(), 3);
+    assert!(!yaml.contains("hunter2"), "{yaml}");
+}

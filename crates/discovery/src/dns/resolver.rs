@@ -5,17 +5,15 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use config::DnsRecordType;
+use hickory_proto::op::ResponseCode;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
 use tracing::warn;
 
-use super::message::{Answer, Record, UDP_BYTES_MAX, parse, query};
+use super::message::{Answer, Question, Record, UDP_BYTES_MAX};
 
 /// How long a server may take to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
-
-const NO_ERROR: u8 = 0;
-const NO_SUCH_NAME: u8 = 3;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LookupError {
@@ -27,8 +25,8 @@ pub(crate) enum LookupError {
     Timeout,
     #[error("the answer is damaged")]
     Damaged,
-    #[error("the server answers with code {0}")]
-    Code(u8),
+    #[error("the server answers with the error \"{0}\"")]
+    Code(ResponseCode),
     #[error("look up {0:?}: no server gives a good answer")]
     NoGoodAnswer(String),
 }
@@ -81,7 +79,7 @@ impl Resolver {
         let mut is_known_missing = true;
         for full_name in self.names(name) {
             match self.ask_any(&full_name, record).await {
-                Some(Answer { code: NO_ERROR, records, .. }) => return Ok(records),
+                Some(Answer { code: ResponseCode::NoError, records, .. }) => return Ok(records),
                 Some(_) => {}
                 None => is_known_missing = false,
             }
@@ -94,7 +92,9 @@ impl Resolver {
         for server in &self.servers {
             let server = SocketAddr::new(*server, self.port);
             match ask(server, name, record).await {
-                Ok(answer) if matches!(answer.code, NO_ERROR | NO_SUCH_NAME) => return Some(answer),
+                Ok(answer) if matches!(answer.code, ResponseCode::NoError | ResponseCode::NXDomain) => {
+                    return Some(answer);
+                }
                 Ok(answer) => warn!(%server, name, error = %LookupError::Code(answer.code), "DNS lookup failed"),
                 Err(error) => warn!(%server, name, %error, "DNS lookup failed"),
             }
@@ -105,20 +105,21 @@ impl Resolver {
 
 /// Asks a server, by TCP if the answer is too long for UDP.
 async fn ask(server: SocketAddr, name: &str, record: DnsRecordType) -> Result<Answer, LookupError> {
-    let id = rand::random();
-    let new_query =
-        |has_extension| query(id, name, record, has_extension).ok_or_else(|| LookupError::Name(name.to_owned()));
-    let answer = tokio::time::timeout(ANSWER_TIMEOUT, by_udp(server, new_query(true)?, id)).await;
+    let no_name = || LookupError::Name(name.to_owned());
+    let question = Question::new(rand::random(), name, record).ok_or_else(no_name)?;
+    let query = question.encode(Some(UDP_BYTES_MAX)).ok_or_else(no_name)?;
+    let answer = tokio::time::timeout(ANSWER_TIMEOUT, by_udp(server, query, &question)).await;
     let answer = answer.map_err(|_| LookupError::Timeout)??;
     if !answer.is_truncated {
         return Ok(answer);
     }
-    let message = tokio::time::timeout(ANSWER_TIMEOUT, by_tcp(server, new_query(false)?)).await;
-    let answer = parse(&message.map_err(|_| LookupError::Timeout)??);
-    answer.filter(|answer| answer.id == id && !answer.is_truncated).ok_or(LookupError::Damaged)
+    let message =
+        tokio::time::timeout(ANSWER_TIMEOUT, by_tcp(server, question.encode(None).ok_or_else(no_name)?)).await;
+    let answer = question.answer(&message.map_err(|_| LookupError::Timeout)??);
+    answer.filter(|answer| !answer.is_truncated).ok_or(LookupError::Damaged)
 }
 
-async fn by_udp(server: SocketAddr, query: Vec<u8>, id: u16) -> Result<Answer, LookupError> {
+async fn by_udp(server: SocketAddr, query: Vec<u8>, question: &Question) -> Result<Answer, LookupError> {
     let local = if server.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
     let socket = UdpSocket::bind(local).await?;
     socket.connect(server).await?;
@@ -127,7 +128,7 @@ async fn by_udp(server: SocketAddr, query: Vec<u8>, id: u16) -> Result<Answer, L
     loop {
         let length = socket.recv(&mut buffer).await?;
         // Others are late, or not from the server.
-        if let Some(answer) = parse(&buffer[..length]).filter(|answer| answer.id == id) {
+        if let Some(answer) = question.answer(&buffer[..length]) {
             return Ok(answer);
         }
     }

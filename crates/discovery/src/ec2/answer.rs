@@ -59,20 +59,7 @@ xml! {
     Zones { availability_zone_info: Items<Zone>, }
     Zone { zone_name: String, zone_id: String, }
 
-    /// Of STS, whose elements begin with a capital.
-    AssumedRole { #[serde(rename = "AssumeRoleResult")] result: AssumedRoleResult, }
-    AssumedRoleResult { #[serde(rename = "Credentials")] credentials: Credentials, }
-    Credentials {
-        #[serde(rename = "AccessKeyId")] id: String,
-        #[serde(rename = "SecretAccessKey")] secret: String,
-        #[serde(rename = "SessionToken")] token: String,
-    }
-
-    /// `<Response><Errors><Error>` of EC2, `<ErrorResponse><Error>` of STS.
-    Problem {
-        #[serde(rename = "Errors")] errors: Errors,
-        #[serde(rename = "Error")] error: Option<ProblemText>,
-    }
+    Problem { #[serde(rename = "Errors")] errors: Errors, }
     Errors { #[serde(rename = "Error")] error: Option<ProblemText>, }
     ProblemText { #[serde(rename = "Code")] code: String, #[serde(rename = "Message")] message: String, }
 }

@@ -8,16 +8,19 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use config::http_client::{Authentication, Authorization, Source};
-use config::{HttpClientConfig, KubernetesAccess, KubernetesSelector, parse_kubeconfig};
+use config::{HttpClientConfig, KubernetesAccess, KubernetesSelector};
 use httpclient::header::{ACCEPT, CONTENT_TYPE};
-use httpclient::{
-    BodyError, Client, EnvironmentProxy, FetchError, HeaderMap, HeaderValue, Method, Response, UnsupportedOption,
-};
-use parking_lot::Mutex;
-use serde::Deserialize;
+use httpclient::{BodyError, EnvironmentProxy, FetchError, Method, UnsupportedOption};
+use kube::core::Status;
+use kube::core::response::StatusDetails;
 use serde_json::Value;
+use tokio::sync::Mutex;
+use tokio::task::JoinHandle;
 
+use super::connection::{Connection, KubeconfigError, Response};
 use super::list::SplitError;
+use crate::Delays;
+use crate::problems::Problems;
 use crate::query::query;
 
 /// How long the API server may take to begin an answer. Large lists take several seconds.
@@ -135,9 +138,13 @@ impl Verb {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ApiError {
     #[error("kubeconfig {file}: {source}")]
-    ReadKubeconfig { file: String, source: std::io::Error },
-    #[error("kubeconfig {file}:{}: {source}", .source.at())]
-    Kubeconfig { file: String, source: config::Refused },
+    Kubeconfig { file: String, source: Box<KubeconfigError> },
+    #[error("kubeconfig {0}: its credential program does not end")]
+    ProgramTimeout(String),
+    #[error("{}", storage::chain(.0))]
+    Kube(#[from] kube::Error),
+    #[error("make a request: {0}")]
+    Request(#[from] hyper::http::Error),
     #[error("{0}")]
     Unsupported(#[from] UnsupportedOption),
     #[error(
@@ -172,42 +179,20 @@ pub(crate) enum ApiError {
 impl ApiError {
     /// Whether the server did not answer, or not to the end.
     pub(super) fn is_silence(&self) -> bool {
-        matches!(self, ApiError::Fetch(_) | ApiError::Body(_) | ApiError::Timeout)
+        matches!(self, ApiError::Fetch(_) | ApiError::Body(_) | ApiError::Kube(_) | ApiError::Timeout)
     }
-}
 
-/// An error as the API server describes it.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-pub(crate) struct Status {
-    code: u16,
-    message: String,
-    reason: String,
-    details: Option<Details>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct Details {
-    causes: Vec<Cause>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct Cause {
-    reason: String,
-}
-
-impl Status {
-    pub(crate) fn into_error(self, verb: Verb, selection: &Selection) -> ApiError {
-        let too_new = |details: &Details| details.causes.iter().any(|c| c.reason == "ResourceVersionTooLarge");
-        match (self.code, self.reason.as_str()) {
-            (401, _) => ApiError::Unauthorized(self.message),
-            (403, _) => ApiError::Forbidden { right: format!("{} {selection}", verb.as_str()), message: self.message },
+    /// An error as the API server describes it.
+    pub(super) fn of_status(status: Status, verb: Verb, selection: &Selection) -> ApiError {
+        let Status { code, message, reason, details, .. } = status;
+        let too_new = |details: StatusDetails| details.causes.iter().any(|c| c.reason == "ResourceVersionTooLarge");
+        match (code, reason.as_str()) {
+            (401, _) => ApiError::Unauthorized(message),
+            (403, _) => ApiError::Forbidden { right: format!("{} {selection}", verb.as_str()), message },
             (404, _) if selection.kind.resource().0 == MONITORING => ApiError::Undefined,
-            (410, _) | (_, "Expired" | "Gone") => ApiError::Expired(self.message),
-            (504, _) if self.details.as_ref().is_some_and(too_new) => ApiError::TooNew(self.message),
-            (status, _) => ApiError::Status { status, message: self.message },
+            (410, _) | (_, "Expired" | "Gone") => ApiError::Expired(message),
+            (504, _) if details.is_some_and(too_new) => ApiError::TooNew(message),
+            (status, _) => ApiError::Status { status, message },
         }
     }
 }
@@ -265,26 +250,30 @@ impl ServiceAccount {
 }
 
 /// What clients need of the process.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Identity {
     pub(crate) environment: EnvironmentProxy,
     pub(crate) user_agent: String,
     pub(crate) service_account: ServiceAccount,
+    pub(crate) delays: Delays,
+    pub(crate) problems: Problems,
 }
 
 /// An API server with a client for it.
 pub(crate) struct Api {
     access: KubernetesAccess,
     identity: Identity,
-    /// Made when it is needed. The lock is never held over an await.
-    connection: Mutex<Option<Arc<Connection>>>,
+    /// Locked while the connection is made.
+    connection: Mutex<ConnectionState>,
     /// Whether the log says that the server does not answer.
     pub(super) is_away: AtomicBool,
 }
 
-struct Connection {
-    server: String,
-    client: Client,
+enum ConnectionState {
+    Missing,
+    /// A credential program cannot be cancelled. Requests wait for the same one, so that no threads pile up.
+    Pending(JoinHandle<Result<Connection, KubeconfigError>>),
+    Ready(Arc<Connection>),
 }
 
 impl Api {
@@ -294,12 +283,16 @@ impl Api {
             KubernetesAccess::Server { url, http_client } => Some(Connection::new(url, http_client, &identity)?),
             KubernetesAccess::Kubeconfig(_) | KubernetesAccess::ServiceAccount => None,
         };
-        let connection = Mutex::new(connection.map(Arc::new));
+        let connection = Mutex::new(connection.map(Arc::new).map_or(ConnectionState::Missing, ConnectionState::Ready));
         Ok(Api { access, identity, connection, is_away: AtomicBool::new(false) })
     }
 
     pub(crate) fn access(&self) -> &KubernetesAccess {
         &self.access
+    }
+
+    pub(super) fn identity(&self) -> &Identity {
+        &self.identity
     }
 
     /// Asks for objects.
@@ -331,62 +324,65 @@ impl Api {
         body: Bytes,
     ) -> Result<Response, ApiError> {
         let connection = self.connection().await?;
-        let url = format!("{}{}{query}", connection.server, selection.path());
-        let mut headers = HeaderMap::new();
-        headers.insert(ACCEPT, HeaderValue::from_static("application/json"));
-        headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
-        let response = tokio::time::timeout(ANSWER_TIMEOUT, connection.client.send(method, &url, &headers, body));
+        let request = hyper::Request::builder().method(method).uri(format!("{}{query}", selection.path()));
+        let request = request.header(ACCEPT, "application/json").header(CONTENT_TYPE, "application/json").body(body)?;
+        let response = tokio::time::timeout(ANSWER_TIMEOUT, connection.send(request));
         let response = response.await.map_err(|_| ApiError::Timeout)??;
-        if response.status().is_success() {
+        let code = response.status();
+        if code.is_success() {
             return Ok(response);
         }
-        let (code, text) = (response.status().as_u16(), response.status_text());
-        let body = tokio::time::timeout(ANSWER_TIMEOUT, response.read(ERROR_BYTES_MAX, 0));
+        let body = tokio::time::timeout(ANSWER_TIMEOUT, response.read(ERROR_BYTES_MAX));
         let body = body.await.map_err(|_| ApiError::Timeout)??;
         // Proxies answer in other ways.
-        let status = serde_json::from_slice(&body).unwrap_or_default();
-        let status = Status { code, ..status };
-        let error = Status { message: if status.message.is_empty() { text } else { status.message }, ..status }
-            .into_error(verb, selection);
+        let mut status = Status { code: code.as_u16(), ..serde_json::from_slice(&body).unwrap_or_default() };
+        if status.message.is_empty() {
+            status.message = code.canonical_reason().unwrap_or_default().to_owned();
+        }
+        let error = ApiError::of_status(status, verb, selection);
         if let (ApiError::Unauthorized(_), KubernetesAccess::Kubeconfig(_)) = (&error, &self.access) {
-            // The file may have a new token.
-            *self.connection.lock() = None;
+            // The file or its program may have a new token.
+            let mut state = self.connection.lock().await;
+            if matches!(&*state, ConnectionState::Ready(current) if Arc::ptr_eq(current, &connection)) {
+                *state = ConnectionState::Missing;
+            }
         }
         Err(error)
     }
 
     async fn connection(&self) -> Result<Arc<Connection>, ApiError> {
-        if let Some(connection) = &*self.connection.lock() {
+        let mut state = self.connection.lock().await;
+        if let ConnectionState::Ready(connection) = &*state
+            && !connection.is_expired()
+        {
             return Ok(connection.clone());
         }
-        let (server, http_client) = match &self.access {
-            KubernetesAccess::Server { url, http_client } => (url.clone(), (**http_client).clone()),
-            KubernetesAccess::ServiceAccount => self.identity.service_account.server()?,
-            KubernetesAccess::Kubeconfig(file) => read_kubeconfig(file).await?,
-        };
-        let connection = Arc::new(Connection::new(&server, &http_client, &self.identity)?);
-        *self.connection.lock() = Some(connection.clone());
+        let connection = Arc::new(match &self.access {
+            KubernetesAccess::Server { url, http_client } => Connection::new(url, http_client, &self.identity)?,
+            KubernetesAccess::ServiceAccount => {
+                let (url, http_client) = self.identity.service_account.server()?;
+                Connection::new(&url, &http_client, &self.identity)?
+            }
+            KubernetesAccess::Kubeconfig(file) => self.read_kubeconfig(file, &mut state).await?,
+        });
+        *state = ConnectionState::Ready(connection.clone());
         Ok(connection)
     }
-}
 
-async fn read_kubeconfig(file: &str) -> Result<(String, HttpClientConfig), ApiError> {
-    let read = tokio::fs::read(file).await.and_then(config::text_of);
-    let text = read.map_err(|source| ApiError::ReadKubeconfig { file: file.to_owned(), source })?;
-    let folder = file.rsplit_once('/').map_or(".", |(folder, _)| if folder.is_empty() { "/" } else { folder });
-    match parse_kubeconfig(&text, folder) {
-        Ok(kubeconfig) => Ok((kubeconfig.server, kubeconfig.http_client)),
-        Err(source) => Err(ApiError::Kubeconfig { file: file.to_owned(), source }),
-    }
-}
-
-impl Connection {
-    fn new(url: &str, http_client: &HttpClientConfig, identity: &Identity) -> Result<Connection, UnsupportedOption> {
-        let server = url.trim_end_matches('/');
-        // As client-go: a host alone is reached without TLS.
-        let server = if server.contains("://") { server.to_owned() } else { format!("http://{server}") };
-        let client = Client::new(http_client, &identity.environment, &identity.user_agent)?;
-        Ok(Connection { server, client })
+    async fn read_kubeconfig(&self, file: &str, state: &mut ConnectionState) -> Result<Connection, ApiError> {
+        loop {
+            let ConnectionState::Pending(task) = state else {
+                let (file, identity) = (file.to_owned(), self.identity.clone());
+                let task = tokio::task::spawn_blocking(move || Connection::of_kubeconfig(&file, &identity));
+                *state = ConnectionState::Pending(task);
+                continue;
+            };
+            let ended = tokio::time::timeout(ANSWER_TIMEOUT, task).await;
+            let ended = ended.map_err(|_| ApiError::ProgramTimeout(file.to_owned()))?;
+            *state = ConnectionState::Missing;
+            let made = ended.unwrap_or(Err(KubeconfigError::Invalid("the credential")));
+            return made.map_err(|source| ApiError::Kubeconfig { file: file.to_owned(), source: Box::new(source) });
+        }
     }
 }
 
@@ -407,7 +403,7 @@ mod tests {
             (Kind::ReplicaSets, Some("a"), Verb::List, r#"list "replicasets" of API group "apps" in namespace "a""#),
         ] {
             let status = Status { code: 403, message: "no".to_owned(), ..Status::default() };
-            let error = status.into_error(verb, &selection(kind, namespace)).to_string();
+            let error = ApiError::of_status(status, verb, &selection(kind, namespace)).to_string();
             assert!(error.contains(&format!("no right to {expected}.")), "{error}");
         }
     }
@@ -416,7 +412,7 @@ mod tests {
     fn a_missing_definition_is_named() {
         for (kind, expected) in [(Kind::Probes, "Install the definitions"), (Kind::Pods, "HTTP status 404: no")] {
             let status = Status { code: 404, message: "no".to_owned(), ..Status::default() };
-            let error = status.into_error(Verb::List, &selection(kind, None)).to_string();
+            let error = ApiError::of_status(status, Verb::List, &selection(kind, None)).to_string();
             assert!(error.contains(expected), "{error}");
         }
     }

@@ -9,8 +9,9 @@ use std::time::Duration;
 use config::{Defaults, HttpClientConfig, KubernetesAccess, ServiceDiscovery};
 use model::Labels;
 use serde_json::{Value, json};
+use tokio::io::AsyncReadExt;
 
-use crate::tests::{cases, check_case, expected, read_json, recorded, targets, wait_for};
+use crate::tests::{cases, check_case, expected, quick, read_json, recorded, targets, wait_for};
 use crate::{Dependencies, Discovery, ServiceAccount, TargetGroups};
 use mock::{MockApi, Served};
 
@@ -50,7 +51,7 @@ fn two_pods() -> Served {
 #[tokio::test]
 async fn targets_outlive_the_api_server_and_follow_it_when_it_is_back() {
     let mut api = MockApi::start(two_pods()).await;
-    let dependencies = Dependencies::default();
+    let dependencies = quick();
     let discovery = start(&json!({"role": "pod"}), &api.url(), &dependencies);
     let mut known = discovery.known();
     wait_for(&mut known, "at first", |known| known.is_complete).await;
@@ -72,7 +73,7 @@ async fn targets_outlive_the_api_server_and_follow_it_when_it_is_back() {
 #[tokio::test]
 async fn a_forgotten_version_is_listed_again() {
     let mut api = MockApi::start(two_pods()).await;
-    let discovery = start(&json!({"role": "pod"}), &api.url(), &Dependencies::default());
+    let discovery = start(&json!({"role": "pod"}), &api.url(), &quick());
     let mut known = discovery.known();
     wait_for(&mut known, "at first", |known| addresses(known).len() == 2).await;
     api.stop().await;
@@ -86,7 +87,7 @@ async fn a_forgotten_version_is_listed_again() {
 #[tokio::test]
 async fn targets_outlive_revoked_rights() {
     let mut api = MockApi::start(two_pods()).await;
-    let dependencies = Dependencies::default();
+    let dependencies = quick();
     let discovery = start(&json!({"role": "pod"}), &api.url(), &dependencies);
     let mut known = discovery.known();
     wait_for(&mut known, "at first", |known| addresses(known).len() == 2).await;
@@ -99,14 +100,82 @@ async fn targets_outlive_revoked_rights() {
     }
     assert_eq!(addresses(&known.borrow_and_update()).len(), 2);
     api.send([added(pod("c", "10.0.0.3"))]);
+    assert!(dependencies.shared.problems.current()[0].description.contains("no right to list \"pods\""));
     api.change(|served| served.forbidden.clear());
     wait_for(&mut known, "with rights", |known| addresses(known).len() == 3).await;
+    while !dependencies.shared.problems.current().is_empty() {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+}
+
+#[tokio::test]
+async fn objects_are_listed_again_after_an_error_of_the_watch() {
+    for code in [403, 500, 504] {
+        let api = MockApi::start(Served { watch_error: Some(code), ..two_pods() }).await;
+        let discovery = start(&json!({"role": "pod"}), &api.url(), &quick());
+        let mut known = discovery.known();
+        wait_for(&mut known, "at first", |known| addresses(known).len() == 2).await;
+        api.send([added(pod("c", "10.0.0.3"))]);
+        wait_for(&mut known, &format!("after {code}"), |known| addresses(known).len() == 3).await;
+    }
+}
+
+#[tokio::test]
+async fn an_overloaded_server_gets_no_further_list() {
+    let api = MockApi::start(Served { watch_error: Some(429), ..two_pods() }).await;
+    let dependencies = quick();
+    let _discovery = start(&json!({"role": "pod"}), &api.url(), &dependencies);
+    while dependencies.metrics.kubernetes_failures.get() < 3 {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    assert_eq!(api.lists("/api/v1/pods"), 1);
+}
+
+#[tokio::test]
+async fn no_client_offers_http2_whose_streams_are_limited() {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let server = format!("https://{}", listener.local_addr().unwrap());
+    let sd_config = json!({"role": "pod", "api_server": server, "tls_config": {"insecure_skip_verify": true}});
+    let _discovery = crate::tests::start("kubernetes", &sd_config, "", &quick());
+    let (mut stream, _) = listener.accept().await.unwrap();
+    let mut head = [0; 5];
+    stream.read_exact(&mut head).await.unwrap();
+    let mut hello = vec![0; usize::from(u16::from_be_bytes([head[3], head[4]]))];
+    stream.read_exact(&mut hello).await.unwrap();
+    assert!(!hello.windows(12).any(|protocols| protocols == b"\x02h2\x08http/1.1"));
+}
+
+#[tokio::test]
+async fn a_program_of_the_kubeconfig_makes_the_token_and_renews_it() {
+    let mut api = MockApi::start(Served { token: Some("first"), ..two_pods() }).await;
+    let folder = tempfile::tempdir().unwrap();
+    let (file, credential) = (folder.path().join("config"), folder.path().join("credential"));
+    let write_token =
+        |token: &str| std::fs::write(&credential, json!({"status": {"token": token}}).to_string()).unwrap();
+    write_token("first");
+    let exec = json!({"apiVersion": "client.authentication.k8s.io/v1", "command": "cat", "args": [credential]});
+    let kubeconfig = json!({
+        "clusters": [{"name": "k", "cluster": {"server": api.url()}}],
+        "users": [{"name": "k", "user": {"exec": exec}}],
+        "contexts": [{"name": "k", "context": {"cluster": "k", "user": "k"}}],
+        "current-context": "k",
+    });
+    std::fs::write(&file, kubeconfig.to_string()).unwrap();
+    let discovery = crate::tests::start("kubernetes", &json!({"role": "pod", "kubeconfig_file": file}), "", &quick());
+    let mut known = discovery.known();
+    wait_for(&mut known, "at first", |known| addresses(known).len() == 2).await;
+    api.stop().await;
+    write_token("second");
+    api.change(|served| served.token = Some("second"));
+    api.send([added(pod("c", "10.0.0.3"))]);
+    api.resume().await;
+    wait_for(&mut known, "with the new token", |known| addresses(known).len() == 3).await;
 }
 
 #[tokio::test]
 async fn jobs_share_lists_and_watches() {
     let api = MockApi::start(two_pods()).await;
-    let dependencies = Dependencies::default();
+    let dependencies = quick();
     let discoveries: Vec<Discovery> =
         (0..5).map(|_| start(&json!({"role": "pod"}), &api.url(), &dependencies)).collect();
     for discovery in &discoveries {
@@ -122,10 +191,10 @@ async fn jobs_share_lists_and_watches() {
 #[tokio::test]
 async fn what_an_earlier_discovery_found_stays_until_the_server_says_otherwise() {
     let mut api = MockApi::start(two_pods()).await;
-    let first = start(&json!({"role": "pod"}), &api.url(), &Dependencies::default());
+    let first = start(&json!({"role": "pod"}), &api.url(), &quick());
     wait_for(&mut first.known(), "at first", |known| addresses(known).len() == 2).await;
     api.stop().await;
-    let second = Discovery::start(first.mechanisms(), &Dependencies::default(), Some(&first)).unwrap();
+    let second = Discovery::start(first.mechanisms(), &quick(), Some(&first)).unwrap();
     drop(first);
     let mut known = second.known();
     assert_eq!(addresses(&known.borrow()).len(), 2);
@@ -159,7 +228,7 @@ async fn the_targets_are_those_of_prometheus() {
         };
         let forbidden = refused.map(resource).collect();
         api.change(|served| served.forbidden = forbidden);
-        let dependencies = Dependencies { service_account: service_account.clone(), ..Dependencies::default() };
+        let dependencies = Dependencies { service_account: service_account.clone(), ..quick() };
         let discovery = start(&case["sd_config"], &api.url(), &dependencies);
         check_case(&discovery, &case, &name).await;
     }
@@ -170,7 +239,7 @@ async fn changes_show_as_in_prometheus() {
     let Some(folder) = recorded("kubernetes") else { return };
     let changes = read_json(&folder.join("changes/changes.json"));
     let api = MockApi::start(objects_in(&folder.join("changes/objects"))).await;
-    let dependencies = Dependencies::default();
+    let dependencies = quick();
     let configs = changes["sd_configs"].as_object().unwrap();
     let mut all: Vec<_> = configs
         .iter()

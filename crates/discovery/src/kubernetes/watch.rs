@@ -9,7 +9,9 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use config::KubernetesAccess;
+use health::Problem;
 use httpclient::UnsupportedOption;
+use kube::core::Status;
 use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -18,11 +20,13 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tracing::{info, warn};
 
-use super::api::{Api, ApiError, Identity, Selection, Status, Verb};
+use super::api::{Api, ApiError, Identity, Selection, Verb};
 use super::list::{LineSplitter, ListMetadata, ListSplitter, SplitError};
 use super::objects::{Decoded, decode};
 use super::store::{Change, Objects};
+use crate::Delays;
 use crate::metrics::DiscoveryMetrics;
+use crate::problems::ProblemSlot;
 
 /// Objects in a page of a list. The API server ignores it for what it has in its cache.
 const PAGE_OBJECTS: &str = "500";
@@ -36,10 +40,6 @@ const WATCH_PAUSE_MAX: Duration = Duration::from_secs(150);
 
 /// How long a watch lasts at least; up to as much again is added, so that watches do not end together.
 const WATCH_SECONDS_MIN: u64 = 300;
-
-/// Delays after errors.
-pub(super) const RETRY_DELAY_MIN: Duration = Duration::from_millis(if cfg!(test) { 20 } else { 500 });
-const RETRY_DELAY_MAX: Duration = Duration::from_secs(if cfg!(test) { 1 } else { 30 });
 
 /// The objects of a selection, as they are kept up to date. Dropping it ends the watch.
 pub(crate) struct Watch {
@@ -72,7 +72,8 @@ impl Progress {
 impl Watch {
     fn start(api: Arc<Api>, selection: Selection, metrics: DiscoveryMetrics) -> Watch {
         let state = Arc::new(State { objects: Mutex::default(), progress: watch::Sender::default() });
-        let reflector = Reflector { api, selection, metrics, state: state.clone(), logged: None };
+        let problem = api.identity().problems.slot(format!("Kubernetes {selection}"));
+        let reflector = Reflector { api, selection, metrics, state: state.clone(), logged: None, problem };
         let mut task = JoinSet::new();
         task.spawn(reflector.run());
         Watch { state, _task: task }
@@ -153,6 +154,7 @@ struct Reflector {
     state: Arc<State>,
     /// The kind of error that was logged last, until it is over.
     logged: Option<Discriminant<ApiError>>,
+    problem: ProblemSlot,
 }
 
 #[derive(Deserialize)]
@@ -166,12 +168,13 @@ struct Event<'a> {
 impl Reflector {
     async fn run(mut self) {
         let mut step = Step::List(Since::Cached);
-        let mut delay = RETRY_DELAY_MIN;
+        let Delays { kubernetes_retry_min: delay_min, kubernetes_retry_max: delay_max, .. } =
+            self.api.identity().delays;
+        let mut delay = delay_min;
         loop {
             step = match step {
                 Step::List(since) => match self.list(&since).await {
                     Ok(version) => {
-                        self.succeeded();
                         step = Step::Watch(version);
                         continue;
                     }
@@ -186,7 +189,7 @@ impl Reflector {
                     let ended = self.watch(&mut version).await;
                     let has_lasted = started.elapsed() > delay;
                     if has_lasted {
-                        delay = RETRY_DELAY_MIN;
+                        delay = delay_min;
                     }
                     match ended {
                         Ok(()) if has_lasted => {
@@ -197,17 +200,20 @@ impl Reflector {
                         Err(ApiError::Expired(_)) => Step::List(Since::Version(version)),
                         Err(error) => {
                             self.failed(&error);
-                            Step::Watch(version)
+                            // As in client-go. A list would add load to a server that is away or overloaded.
+                            let resumes = error.is_silence() || matches!(error, ApiError::Status { status: 429, .. });
+                            if resumes { Step::Watch(version) } else { Step::List(Since::Version(version)) }
                         }
                     }
                 }
             };
             tokio::time::sleep(delay.mul_f64(0.5 + rand::random::<f64>())).await;
-            delay = (delay * 2).min(RETRY_DELAY_MAX);
+            delay = (delay * 2).min(delay_max);
         }
     }
 
     fn succeeded(&mut self) {
+        self.problem.clear();
         if self.api.is_away.swap(false, Ordering::Relaxed) {
             info!("the API server of Kubernetes answers again");
         }
@@ -219,6 +225,14 @@ impl Reflector {
     /// Logs an error when it begins, not at each attempt. All watches share the line about a server that is away.
     fn failed(&mut self, error: &ApiError) {
         self.metrics.kubernetes_failures.inc();
+        if let ApiError::Undefined = error {
+            // Many clusters have only some of the definitions, and so no such objects.
+            let description = format!("Kubernetes has no definition (CRD) for {}.", self.selection);
+            let advice = "Install it if you want to use such objects.";
+            self.problem.set(Problem::info("NarthexDiscoveryFailing", self.selection.to_string(), description, advice));
+        } else {
+            self.problem.fail(error);
+        }
         if error.is_silence() {
             if !self.api.is_away.swap(true, Ordering::Relaxed) {
                 warn!(%error, "the API server of Kubernetes does not answer, known objects stay");
@@ -306,7 +320,7 @@ impl Reflector {
             "BOOKMARK" => EventKind::Bookmark,
             "ERROR" => {
                 let status: Status = serde_json::from_str(event.object.get()).map_err(SplitError::from)?;
-                return Err(status.into_error(Verb::Watch, &self.selection));
+                return Err(ApiError::of_status(status, Verb::Watch, &self.selection));
             }
             _ => return Ok(None),
         };

@@ -1,7 +1,5 @@
 //! In which zone a node is.
 
-use std::time::Duration;
-
 use config::{KubernetesAccess, KubernetesSelector};
 use serde::Deserialize;
 use tokio::time::Instant;
@@ -9,7 +7,6 @@ use tracing::warn;
 
 use super::api::{Api, ApiError, Kind, Selection, Verb};
 use super::objects::Metadata;
-use super::watch::RETRY_DELAY_MIN;
 use crate::Dependencies;
 
 /// The label that cloud providers and administrators set.
@@ -17,9 +14,6 @@ const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 
 /// Longest description of a node. It lists container images.
 const NODE_BYTES_MAX: usize = 16 << 20;
-
-/// How long the API server is asked again if it does not answer, or refuses.
-const RETRY_FOR: Duration = Duration::from_secs(if cfg!(test) { 1 } else { 60 });
 
 /// Why the zone of a node is not known.
 #[derive(Debug, thiserror::Error)]
@@ -55,14 +49,14 @@ pub async fn zone_of_node(node: &str, dependencies: &Dependencies) -> Result<Str
 
 async fn zone_of(access: KubernetesAccess, node: &str, dependencies: &Dependencies) -> Result<String, Problem> {
     let api = Api::new(access, dependencies.identity()).map_err(ApiError::from)?;
-    let (until, mut is_logged) = (Instant::now() + RETRY_FOR, false);
+    let (until, mut is_logged) = (Instant::now() + dependencies.delays.zone_timeout, false);
     loop {
         match ask(&api, node).await {
             Err(Problem::Api(error)) if Instant::now() < until => {
                 if !std::mem::replace(&mut is_logged, true) {
                     warn!(%error, "read the zone of this node failed, trying again");
                 }
-                tokio::time::sleep(RETRY_DELAY_MIN).await;
+                tokio::time::sleep(dependencies.delays.kubernetes_retry_min).await;
             }
             answered => return answered,
         }
@@ -73,7 +67,7 @@ async fn ask(api: &Api, node: &str) -> Result<String, Problem> {
     let selector = KubernetesSelector { label: String::new(), field: format!("metadata.name={node}") };
     let selection = Selection { kind: Kind::Nodes, namespace: None, selector };
     let response = api.get(Verb::List, &selection, &[("resourceVersion", "0")]).await?;
-    let body = response.read(NODE_BYTES_MAX, 0).await.map_err(ApiError::from)?;
+    let body = response.read(NODE_BYTES_MAX).await?;
     let nodes: Nodes = serde_json::from_slice(&body)?;
     let Some(Node { metadata }) = nodes.items.first() else { return Err(Problem::NoNode(node.to_owned())) };
     metadata.labels.get(ZONE_LABEL).map(str::to_owned).ok_or_else(|| Problem::NoLabel(node.to_owned()))
@@ -100,7 +94,7 @@ mod tests {
         let zone = async |node: &str| {
             let http_client = Box::new(HttpClientConfig::parse("{}", "").unwrap());
             let access = KubernetesAccess::Server { url: api.url(), http_client };
-            zone_of(access, node, &Dependencies::default()).await.map_err(|error| error.to_string())
+            zone_of(access, node, &crate::tests::quick()).await.map_err(|error| error.to_string())
         };
         assert_eq!(zone("b").await, Ok("z2".to_owned()));
         assert!(zone("c").await.unwrap_err().contains("\"c\" has no label topology.kubernetes.io/zone"));

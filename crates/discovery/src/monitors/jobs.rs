@@ -350,6 +350,8 @@ fn relabelling(rules: &Value) -> Vec<Value> {
             let value = match &rule[field] {
                 Value::Null => return None,
                 Value::String(text) if text.is_empty() && !may_be_empty => return None,
+                Value::Array(labels) if labels.is_empty() => return None,
+                Value::Number(modulus) if modulus.as_u64() == Some(0) => return None,
                 Value::String(action) if field == "action" => json!(action.to_lowercase()),
                 value => value.clone(),
             };

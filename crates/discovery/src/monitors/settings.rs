@@ -19,6 +19,11 @@ pub(super) enum Problem {
     Unread { kind: &'static str, resource: &'static str, namespace: String, name: String },
     #[error("scrapeClass {0:?} is defined in a Prometheus object, and Narthex reads none: leave it out")]
     ScrapeClass(String),
+    #[error(
+        "it uses {what}, and namespace {namespace:?} is not in --kubernetes.monitors.file-namespaces. Refer to a Secret, \
+         or have the namespace added"
+    )]
+    LocalAccess { what: String, namespace: String },
     #[error("{0}")]
     Wrong(String),
 }

@@ -12,11 +12,10 @@ use serde_json::{Value, json};
 use tokio::sync::watch;
 
 use super::settings::{Asset, Assets};
-use super::{Contribution, KINDS, MonitoringObject, Monitors, Refusal, wanted};
-use crate::Dependencies;
+use super::{Contribution, KINDS, MonitorSelection, MonitoringObject, Monitors, Policy, Refusal, wanted};
 use crate::kubernetes::tests::mock::{MockApi, Served};
-use crate::kubernetes::{Body, Kind, Objects, decode};
-use crate::tests::recorded;
+use crate::kubernetes::{Body, Kind, Metadata, Objects, decode};
+use crate::tests::{quick, recorded};
 
 fn parsed(yaml: &str) -> Vec<ScrapeConfig> {
     config::parse(yaml, "", &Defaults::default(), &|_| None).unwrap_or_else(|e| panic!("{e}: {yaml}")).scrape_configs
@@ -73,7 +72,7 @@ fn jobs_are_those_of_the_operator() {
         let kind = KINDS.iter().find(|(_, name)| *name == kind_name).unwrap().0;
         let object = decode(kind, object.to_string().as_bytes()).unwrap().object;
         let Body::Spec(spec) = &object.body else { panic!("{path:?}") };
-        let made = wanted(kind, &object.metadata, spec, None, &mut assets);
+        let made = wanted(kind, &object.metadata, spec, &Policy::default(), &mut assets);
         if prometheus["spec"].get("scrapeClasses").is_some() {
             assert!(made.unwrap_err().to_string().contains("scrapeClass"));
             continue;
@@ -89,6 +88,37 @@ fn jobs_are_those_of_the_operator() {
         compared += 1;
     }
     assert!(compared > 20, "{compared}");
+}
+
+fn contribution(kind: Kind, spec: &Value) -> Contribution {
+    let metadata = Metadata { name: "a".into(), namespace: "shop".into(), ..Metadata::default() };
+    wanted(kind, &metadata, spec, &Policy::default(), &mut Assets::default()).unwrap()
+}
+
+#[test]
+fn empty_fields_of_rules_are_left_out() {
+    let rule =
+        json!({"alert": "A", "record": "", "expr": "up", "for": "", "keep_firing_for": null, "labels": {"a": ""}});
+    let spec = json!({"groups": [{"name": "g", "interval": "", "query_offset": "", "rules": [rule]}]});
+    let Contribution::Rules(text) = contribution(Kind::PrometheusRules, &spec) else { panic!("rules") };
+    let expected = json!({"groups": [{"name": "g", "rules": [{"alert": "A", "expr": "up", "labels": {"a": ""}}]}]});
+    assert_eq!(serde_json::from_str::<Value>(&text).unwrap(), expected);
+}
+
+#[test]
+fn empty_lists_and_control_characters_make_a_job() {
+    let text = "a\u{7f}\u{85}\u{2028} \u{ffff}\u{1f600}";
+    let rule = json!({"action": "labeldrop", "regex": "a", "sourceLabels": [], "modulus": 0});
+    let spec = json!({"endpoints": [{"params": {"p": [text]}, "metricRelabelings": [rule]}]});
+    let Contribution::Jobs(yaml) = contribution(Kind::ServiceMonitors, &spec) else { panic!("jobs") };
+    let job = parsed(yaml.reveal()).remove(0);
+    assert_eq!(job.metric_relabel_configs.len(), 1);
+    assert_eq!(job.params["p"], [text]);
+}
+
+fn start(api: &MockApi, selection: MonitorSelection) -> Monitors {
+    let http_client = Box::new(HttpClientConfig::parse("{}", "").unwrap());
+    Monitors::start(KubernetesAccess::Server { url: api.url(), http_client }, selection, &quick()).unwrap()
 }
 
 type CurrentObjects = Option<Arc<Vec<MonitoringObject>>>;
@@ -119,9 +149,7 @@ async fn objects_and_their_secrets_are_followed() {
     let objects = objects.into_iter().map(|(resource, objects)| (resource.to_owned(), objects)).collect();
     let forbidden = vec!["namespaces/shop/secrets".to_owned()];
     let api = MockApi::start(Served { objects, forbidden, ..Served::default() }).await;
-    let http_client = Box::new(HttpClientConfig::parse("{}", "").unwrap());
-    let access = KubernetesAccess::Server { url: api.url(), http_client };
-    let monitors = Monitors::start(access, &Dependencies::default()).unwrap();
+    let monitors = start(&api, MonitorSelection::default());
     let mut known = monitors.objects();
     let lacks = |reason: &'static str| {
         let is_reason = move |object: &MonitoringObject| matches!(&object.wants, Contribution::Nothing(why) if why.contains(reason));
@@ -156,9 +184,7 @@ async fn a_refused_object_gets_one_event_with_the_reason() {
     let monitor = json!({"kind": "ServiceMonitor", "metadata": metadata, "spec": {}});
     let objects = BTreeMap::from([("servicemonitors".to_owned(), vec![monitor])]);
     let api = MockApi::start(Served { objects, ..Served::default() }).await;
-    let http_client = Box::new(HttpClientConfig::parse("{}", "").unwrap());
-    let access = KubernetesAccess::Server { url: api.url(), http_client };
-    let monitors = Monitors::start(access, &Dependencies::default()).unwrap();
+    let monitors = start(&api, MonitorSelection::default());
     wait_for(&mut monitors.objects(), "the object", |known| known.len() == 1).await;
     let refused = |reason: &str| {
         let refusal = |name: &str| Refusal { object: format!("ServiceMonitor shop/{name}"), reason: reason.to_owned() };
@@ -184,4 +210,67 @@ async fn a_refused_object_gets_one_event_with_the_reason() {
     });
     let error = monitors.create_events(&refused("makes no job: c"), TimestampMs(0)).await.unwrap_err().to_string();
     assert!(error.contains("no right to create \"events\" in namespace \"shop\""), "{error}");
+}
+
+fn namespace(name: &str, labels: Value) -> Value {
+    json!({"kind": "Namespace", "metadata": {"name": name, "uid": name, "labels": labels}})
+}
+
+/// Monitors that name a file: `own/a` and `shop/a` of team a, `shop/b` of team b.
+async fn two_namespaces() -> MockApi {
+    let monitor = |(namespace, team): (&str, &str)| {
+        let metadata = json!({"name": team, "namespace": namespace, "uid": format!("{namespace}{team}"), "labels": {"team": team}});
+        json!({"kind": "ServiceMonitor", "metadata": metadata, "spec": {"endpoints": [{"bearerTokenFile": "/token"}]}})
+    };
+    let monitors = [("own", "a"), ("shop", "a"), ("shop", "b")].map(monitor).to_vec();
+    let namespaces = vec![namespace("own", json!({"monitored": "yes"})), namespace("shop", json!({}))];
+    let objects = BTreeMap::from([("servicemonitors".to_owned(), monitors), ("namespaces".to_owned(), namespaces)]);
+    MockApi::start(Served { objects, ..Served::default() }).await
+}
+
+#[tokio::test]
+async fn only_objects_of_the_named_namespaces_may_use_files() {
+    let api = two_namespaces().await;
+    for (names, expected) in [(None, [true; 3]), (Some("*"), [true; 3]), (Some("own"), [true, false, false])] {
+        let file_namespaces = names.map(|name| vec![name.to_owned()]);
+        let monitors = start(&api, MonitorSelection { file_namespaces, ..MonitorSelection::default() });
+        let mut known = monitors.objects();
+        wait_for(&mut known, "all", |known| known.len() == 3).await;
+        for (object, is_allowed) in known.borrow().as_ref().unwrap().iter().zip(expected) {
+            let reason = r#"it uses the local file "/token" (bearer_token_file), and namespace "shop" is not in --"#;
+            match &object.wants {
+                Contribution::Nothing(why) => assert!(!is_allowed && why.starts_with(reason), "{names:?}: {why}"),
+                _ => assert!(is_allowed, "{names:?}: {}", object.name),
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn selectors_follow_the_labels_of_objects_and_namespaces() {
+    let api = two_namespaces().await;
+    let (labels, namespace_labels) = ("team in (a)".to_owned(), "monitored=yes".to_owned());
+    let monitors = start(&api, MonitorSelection { labels, namespace_labels, file_namespaces: None });
+    let mut known = monitors.objects();
+    let names = |known: &[MonitoringObject]| known.iter().map(|object| object.name.clone()).collect::<Vec<_>>();
+    wait_for(&mut known, "one namespace", |known| names(known) == ["ServiceMonitor own/a"]).await;
+    api.send([json!({"type": "MODIFIED", "object": namespace("shop", json!({"monitored": "yes"}))})]);
+    wait_for(&mut known, "both", |known| names(known) == ["ServiceMonitor own/a", "ServiceMonitor shop/a"]).await;
+}
+
+#[tokio::test]
+async fn the_status_warns_until_the_user_decides_about_files() {
+    let api = two_namespaces().await;
+    for (file_namespaces, expected) in
+        [(None, vec!["NarthexMonitorsMayReadFiles"]), (Some(vec!["*".to_owned()]), vec![])]
+    {
+        let (dependencies, http_client) = (quick(), Box::new(HttpClientConfig::parse("{}", "").unwrap()));
+        let selection = MonitorSelection { file_namespaces, ..MonitorSelection::default() };
+        let _monitors =
+            Monitors::start(KubernetesAccess::Server { url: api.url(), http_client }, selection, &dependencies);
+        assert_eq!(
+            Vec::from_iter(dependencies.shared.problems.current().iter().map(|problem| &problem.name)),
+            expected
+        );
+    }
 }

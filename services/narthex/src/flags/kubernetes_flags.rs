@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use active_config::ActiveConfig;
 use clap::Args;
 use config::KubernetesAccess;
-use discovery::Monitors;
+use discovery::{MonitorSelection, Monitors};
 
 #[derive(Args, Debug, Clone)]
 pub(crate) struct KubernetesFlags {
@@ -13,6 +13,21 @@ pub(crate) struct KubernetesFlags {
     /// Kubernetes.
     #[arg(long = "kubernetes.monitors")]
     pub(crate) monitors: bool,
+    /// Take only objects whose labels match this selector, such as team=shop.
+    #[arg(long = "kubernetes.monitors.selector", value_name = "SELECTOR", requires = "monitors")]
+    pub(crate) monitors_selector: Option<String>,
+    /// Take only objects of namespaces whose labels match this selector.
+    #[arg(long = "kubernetes.monitors.namespace-selector", value_name = "SELECTOR", requires = "monitors")]
+    pub(crate) namespace_selector: Option<String>,
+    /// The namespaces whose objects may name local files, separated by commas; * for all. Without it, all may, and the
+    /// status warns.
+    #[arg(
+        long = "kubernetes.monitors.file-namespaces",
+        value_name = "NAMES",
+        value_delimiter = ',',
+        requires = "monitors"
+    )]
+    pub(crate) file_namespaces: Option<Vec<String>>,
     /// How to reach Kubernetes for --kubernetes.monitors outside of a pod.
     #[arg(long = "kubernetes.kubeconfig", value_name = "FILE", requires = "monitors")]
     pub(crate) kubeconfig: Option<PathBuf>,
@@ -26,7 +41,12 @@ impl KubernetesFlags {
         discovery: &discovery::Dependencies,
     ) -> anyhow::Result<()> {
         if self.monitors {
-            config.add_monitors(Monitors::start(self.access(), discovery)?).await;
+            let selection = MonitorSelection {
+                labels: self.monitors_selector.clone().unwrap_or_default(),
+                namespace_labels: self.namespace_selector.clone().unwrap_or_default(),
+                file_namespaces: self.file_namespaces.clone(),
+            };
+            config.add_monitors(Monitors::start(self.access(), selection, discovery)?).await;
         }
         Ok(())
     }

@@ -153,6 +153,7 @@ async fn start_rules(
     let store = WithoutDeleted::new(Arc::new(cluster), Deletions::new(ruler.map()));
     let writer = writer_to(ruler.map(), connections, metrics, active_config);
     let discovery = environment::discovery();
+    discovery.report_problems(metrics.health());
     flags.kubernetes.follow(active_config, &discovery).await?;
     let options = flags.rules.options(&flags.node.web, &flags.query, &flags.query.api_options(active_config));
     let components = Components {

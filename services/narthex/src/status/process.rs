@@ -74,7 +74,7 @@ pub(crate) fn process_routes(flags: BTreeMap<String, String>, active_config: Opt
 
 impl ProcessSource for ProcessStatus {
     fn config_yaml(&self) -> Option<String> {
-        self.active_config.as_ref().map(|active_config| active_config.config().to_yaml())
+        self.active_config.as_ref().map(|active_config| active_config.to_yaml())
     }
 
     fn flags(&self) -> BTreeMap<String, String> {

@@ -40,6 +40,10 @@ pub(crate) struct Served {
     pub(crate) oldest_version: usize,
     /// Resources, such as `pods` or `namespaces/a/pods`, for which the mock refuses access.
     pub(crate) forbidden: Vec<String>,
+    /// The status that ends every watch at once.
+    pub(crate) watch_error: Option<u16>,
+    /// The token that requests must have.
+    pub(crate) token: Option<&'static str>,
     /// Paths with their queries.
     pub(crate) requests: Vec<String>,
     /// What clients have created.
@@ -131,6 +135,10 @@ async fn serve(mut stream: TcpStream, served: Arc<Mutex<Served>>, mut version: w
         let target = head.split(' ').nth(1).unwrap().to_owned();
         served.lock().requests.push(target.clone());
         let request = Request::parse(&target);
+        if served.lock().token.is_some_and(|token| !head.contains(&format!("Bearer {token}\r"))) {
+            answer(&mut stream, "401 Unauthorized", &json!({})).await;
+            continue;
+        }
         if served.lock().forbidden.contains(&request.resource) {
             let status = json!({"kind": "Status", "code": 403, "reason": "Forbidden", "message": "nobody may"});
             answer(&mut stream, "403 Forbidden", &status).await;
@@ -228,9 +236,9 @@ impl Request {
 
     /// Events behind a version, each in a line. For a client that selects objects, one that stops to match is deleted.
     fn events(&self, served: &Served, from: usize) -> (String, bool) {
-        if from < served.oldest_version {
+        if let Some(code) = (from < served.oldest_version).then_some(410).or(served.watch_error) {
             let status =
-                json!({"kind": "Status", "code": 410, "reason": "Expired", "message": "too old resource version"});
+                json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Failure", "code": code});
             return (format!("{}\n", json!({"type": "ERROR", "object": status})), true);
         }
         let uid = |object: &Value| object["metadata"]["uid"].clone();

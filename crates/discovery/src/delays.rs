@@ -1,0 +1,29 @@
+//! How long discovery waits.
+
+use std::time::Duration;
+
+/// Delays that protect servers and scrapers.
+#[derive(Clone, Copy, Debug)]
+pub struct Delays {
+    /// Minimum time between two changes of Kubernetes targets or monitoring objects. Each makes the scraper relabel all
+    /// targets of a job. Source: `updatert` of `discovery/manager.go`.
+    pub change_interval_min: Duration,
+    /// The first and the longest delay after errors of an API server.
+    pub kubernetes_retry_min: Duration,
+    pub kubernetes_retry_max: Duration,
+    /// How long a node asks for its zone while the API server fails.
+    pub zone_timeout: Duration,
+    pub consul_retry: Duration,
+}
+
+impl Default for Delays {
+    fn default() -> Delays {
+        Delays {
+            change_interval_min: Duration::from_secs(5),
+            kubernetes_retry_min: Duration::from_millis(500),
+            kubernetes_retry_max: Duration::from_secs(30),
+            zone_timeout: Duration::from_secs(60),
+            consul_retry: Duration::from_secs(15),
+        }
+    }
+}

@@ -1,0 +1,75 @@
+//! Finds settings by which a job uses files or credentials of the Narthex process. With these, the author of an object
+//! could have them sent to any address.
+
+use serde_json::Value;
+
+/// Settings whose keys the user chooses, and whose values are only text.
+const WITH_OWN_KEYS: [&str; 5] = ["endpoint_params", "labels", "node_meta", "params", "proxy_connect_header"];
+
+/// What the process has that jobs can use without naming it.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Process {
+    /// The file by which the jobs of all objects reach the API server.
+    pub(super) kubeconfig: Option<String>,
+    pub(super) has_consul_token: bool,
+}
+
+/// The first such setting of a job, for a message. The job is checked in its final form, so that no way of writing an
+/// object gets around the check.
+pub(super) fn local_access(job: &Value, process: &Process) -> Option<String> {
+    find("", job, process)
+}
+
+fn find(parent: &str, value: &Value, process: &Process) -> Option<String> {
+    let settings = match value {
+        Value::Array(items) => return items.iter().find_map(|item| find(parent, item, process)),
+        Value::Object(settings) => settings,
+        _ => return None,
+    };
+    let has = |name: &str| settings.contains_key(name);
+    if parent == "consul_sd_configs" && process.has_consul_token && !has("token") {
+        return Some("consulSDConfigs without tokenRef, which sends the Consul token of Narthex".to_owned());
+    }
+    if parent == "ec2_sd_configs" && !(has("access_key") && has("secret_key")) && (has("endpoint") || has("profile")) {
+        return Some("ec2SDConfigs with endpoint or profile, which uses the AWS credentials of Narthex".to_owned());
+    }
+    settings.iter().find_map(|(name, value)| {
+        let is_socket = || value.as_str().is_some_and(|address| address.to_lowercase().starts_with("unix:"));
+        match name.as_str() {
+            _ if parent == "http_headers" => find("", value, process),
+            "kubeconfig_file" if value.as_str() == process.kubeconfig.as_deref() => None,
+            name if WITH_OWN_KEYS.contains(&name) => None,
+            name if name == "files" || name.ends_with("_file") => Some(format!("the local file {value} ({name})")),
+            "host" | "server" if is_socket() => Some(format!("the local socket {value}")),
+            name => find(name, value, process),
+        }
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn files_sockets_and_credentials_of_the_process_are_found() {
+        let process = Process { kubeconfig: Some("/own".to_owned()), has_consul_token: true };
+        for (job, expected) in [
+            (json!({"bearer_token_file": "/a"}), r#"the local file "/a" (bearer_token_file)"#),
+            (json!({"oauth2": {"tls_config": {"key_file": "/a"}}}), r#"the local file "/a" (key_file)"#),
+            (json!({"file_sd_configs": [{"files": ["/a"]}]}), r#"the local file ["/a"] (files)"#),
+            (json!({"http_headers": {"labels": {"files": ["/a"]}}}), r#"the local file ["/a"] (files)"#),
+            (json!({"kubernetes_sd_configs": [{"kubeconfig_file": "/a"}]}), "the local file"),
+            (json!({"docker_sd_configs": [{"host": "unix:///a"}]}), "the local socket"),
+            (json!({"consul_sd_configs": [{"server": "c"}]}), "consulSDConfigs without tokenRef"),
+            (json!({"ec2_sd_configs": [{"endpoint": "e"}]}), "ec2SDConfigs with endpoint"),
+            (json!({"kubernetes_sd_configs": [{"kubeconfig_file": "/own"}]}), "none"),
+            (json!({"consul_sd_configs": [{"server": "c", "token": "t"}], "ec2_sd_configs": [{}]}), "none"),
+            (json!({"params": {"files": ["a"]}, "static_configs": [{"labels": {"log_file": "a"}}]}), "none"),
+        ] {
+            let found = local_access(&job, &process).unwrap_or_else(|| "none".to_owned());
+            assert!(found.starts_with(expected), "{job}: {found}");
+        }
+    }
+}
