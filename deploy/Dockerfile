@@ -32,9 +32,9 @@ COPY deploy/sample/app.py .
 FROM ${BINARY} AS binary
 
 FROM ${BASE}
-# curl and wget are for health checks.
-RUN command -v curl && command -v wget || { apt-get update && \
-    apt-get install -y --no-install-recommends ca-certificates curl wget && rm -rf /var/lib/apt/lists/*; }
+# curl and wget are for health checks, openssl for deploy/certificate.sh.
+RUN command -v curl && command -v wget && command -v openssl || { apt-get update && \
+    apt-get install -y --no-install-recommends ca-certificates curl openssl wget && rm -rf /var/lib/apt/lists/*; }
 COPY --from=binary /narthex* /usr/local/bin/
 COPY deploy/image/entrypoint.sh /bin/prometheus
 COPY deploy/image/promtool /bin/promtool

@@ -84,13 +84,13 @@ until_ok "the first querier is ready" curl -fsS localhost:9090/-/ready
 until_ok "the second querier is ready" curl -fsS localhost:9091/-/ready
 until_ok "node_exporter is scraped" holds 'up{job="node"} == 1'
 until_ok "the sample application is scraped" holds 'up{job="sample"} == 1'
-until_ok "all nodes are scraped" holds 'count(up{job="narthex"} == 1) == 13'
+until_ok "all nodes are scraped" holds 'count(up{job="narthex"} == 1) == 14'
 
 say "load through the front doors"
 "$ledger" write --url localhost:9090 --url localhost:9091 --folder "$work/ledger" --for-s 3600 --retry-for-s 300 --timeout-ms 15000 >"$work/load.log" 2>&1 &
 load=$!
 sleep 5
-for container in ingester-1 ruler-1 distributor-1 store-1 querier-2 scraper-1 ingester-2 ruler-2; do
+for container in ingester-1 ruler-1 distributor-1 store-1 compactor-1 querier-2 scraper-1 ingester-2 ruler-2; do
   say "kill $container"
   docker kill "$(compose ps -q $container)" >/dev/null
   sleep 8
@@ -108,5 +108,5 @@ tail -n 1 "$work/load.log"
 "$ledger" reconcile --url localhost:9090 --folder "$work/ledger" | tee "$work/verdict"
 # Its exit status says that nothing was lost without a warning. Here nothing may be missing at all.
 grep -q '"warned":0[,}]' "$work/verdict" && grep -q '"acked":[1-9]' "$work/verdict" || { say "samples are missing, or there were none"; exit 1; }
-until_ok "all nodes are scraped again" holds 'count(up{job="narthex"} == 1) == 13'
+until_ok "all nodes are scraped again" holds 'count(up{job="narthex"} == 1) == 14'
 say "holds"

@@ -77,6 +77,7 @@ k8s kubectl apply -f tools/k8s-definitions.yaml >/dev/null
 k8s kubectl wait --for=condition=Established customresourcedefinitions --all >/dev/null
 k8s kubectl apply -f tools/k8s-objects.yaml >/dev/null
 tools/chart.sh "$work/chart"
+k8s run tools/test-chart.sh
 say "image, chart and monitoring objects"
 
 k apply -k "$work/k8s/single" >/dev/null
@@ -103,10 +104,12 @@ config: {bucket: narthex, endpoint: "10.90.0.1:9000", insecure: true, region: us
 END
 
 k apply -k "$work/k8s/cluster" >/dev/null
+deploy/certificate.sh "$work/tls" 2>/dev/null
+k create secret generic node-tls --from-file="$work/tls" >/dev/null
 workloads=$(k get statefulsets,deployments -o name)
 for workload in $workloads; do rolled_out "$workload"; done
 say "a cluster runs"
-until_ok "the chart is equal" chart_is_equal --set=image=registry.example.com/narthex:test,monitors=true,cluster=true --set-file=bucket="$work/k8s/cluster/bucket.yml"
+until_ok "the chart is equal" chart_is_equal --set=image=registry.example.com/narthex:test,monitors=true,cluster=true,tls.secret=node-tls --set-file=bucket="$work/k8s/cluster/bucket.yml"
 nodes_and_api_servers_are_up
 all_pods_are_up 15
 until_ok "ingesters know their zones" test "$(k8s run curl -fsS http://narthex.narthex:9090/api/v1/status/cluster | grep -o '"zone":"zone-[1-3]"' | sort -u | wc -l)" = 3

@@ -4,12 +4,16 @@
 #   curl 'localhost:9090/api/v1/query?query=up'
 #
 # README.md beside this file says more. Keys are those that docker-compose 1.29 and `docker compose` both know.
-version: "3.4"
+
+# The certificate of the nodes. NARTHEX_TLS may name a folder with tls.crt, tls.key and ca.crt of your own.
+x-tls: &tls "${NARTHEX_TLS:-tls}:/etc/tls:ro"
 
 x-node: &node
   image: ${NARTHEX_IMAGE:-narthex}
   restart: unless-stopped
   stop_grace_period: 60s
+  depends_on:
+    certificate: {condition: service_completed_successfully}
   healthcheck:
     test: ["CMD", "curl", "-fsS", "http://localhost:9090/-/healthy"]
     interval: 5s
@@ -28,6 +32,14 @@ x-sample: &sample
   restart: unless-stopped
 
 services:
+  # Makes the certificate at the first start, and ends.
+  certificate:
+    image: ${NARTHEX_IMAGE:-narthex}
+    entrypoint: ["sh", "/certificate.sh", "/etc/tls"]
+    volumes:
+    - ${NARTHEX_TLS:-tls}:/etc/tls
+    - ../certificate.sh:/certificate.sh:ro
+
   ruler-1:
     <<: *node
     hostname: ruler-1
@@ -37,11 +49,12 @@ services:
     - --cluster.node-id=ruler-1
     - --cluster.zone=z1
     - --cluster.control-plane=ruler-1:9095,ruler-2:9095,ruler-3:9095
-    - --grpc.insecure
+    - --grpc.config.file=/etc/tls/grpc.yml
     - --storage.path=/data
     - --config.file=/etc/narthex/prometheus.yml
     - --web.external-url=http://localhost:9090
     volumes:
+    - *tls
     - ruler-1:/data
     - ./prometheus.yml:/etc/narthex/prometheus.yml:ro
     - ./rules.yml:/etc/narthex/rules.yml:ro
@@ -55,11 +68,12 @@ services:
     - --cluster.node-id=ruler-2
     - --cluster.zone=z2
     - --cluster.control-plane=ruler-1:9095,ruler-2:9095,ruler-3:9095
-    - --grpc.insecure
+    - --grpc.config.file=/etc/tls/grpc.yml
     - --storage.path=/data
     - --config.file=/etc/narthex/prometheus.yml
     - --web.external-url=http://localhost:9090
     volumes:
+    - *tls
     - ruler-2:/data
     - ./prometheus.yml:/etc/narthex/prometheus.yml:ro
     - ./rules.yml:/etc/narthex/rules.yml:ro
@@ -73,11 +87,12 @@ services:
     - --cluster.node-id=ruler-3
     - --cluster.zone=z3
     - --cluster.control-plane=ruler-1:9095,ruler-2:9095,ruler-3:9095
-    - --grpc.insecure
+    - --grpc.config.file=/etc/tls/grpc.yml
     - --storage.path=/data
     - --config.file=/etc/narthex/prometheus.yml
     - --web.external-url=http://localhost:9090
     volumes:
+    - *tls
     - ruler-3:/data
     - ./prometheus.yml:/etc/narthex/prometheus.yml:ro
     - ./rules.yml:/etc/narthex/rules.yml:ro
@@ -91,11 +106,12 @@ services:
     - --cluster.node-id=ingester-1
     - --cluster.zone=z1
     - --cluster.control-plane=ruler-1:9095,ruler-2:9095,ruler-3:9095,ingester-1:9095,ingester-2:9095,ingester-3:9095
-    - --grpc.insecure
+    - --grpc.config.file=/etc/tls/grpc.yml
     - --storage.path=/data
     - --objstore.config-file=/etc/narthex/bucket.yml
     - --config.file=/etc/narthex/prometheus.yml
     volumes:
+    - *tls
     - ingester-1:/data
     - ./bucket.yml:/etc/narthex/bucket.yml:ro
     - ./prometheus.yml:/etc/narthex/prometheus.yml:ro
@@ -109,11 +125,12 @@ services:
     - --cluster.node-id=ingester-2
     - --cluster.zone=z2
     - --cluster.control-plane=ruler-1:9095,ruler-2:9095,ruler-3:9095,ingester-1:9095,ingester-2:9095,ingester-3:9095
-    - --grpc.insecure
+    - --grpc.config.file=/etc/tls/grpc.yml
     - --storage.path=/data
     - --objstore.config-file=/etc/narthex/bucket.yml
     - --config.file=/etc/narthex/prometheus.yml
     volumes:
+    - *tls
     - ingester-2:/data
     - ./bucket.yml:/etc/narthex/bucket.yml:ro
     - ./prometheus.yml:/etc/narthex/prometheus.yml:ro
@@ -127,11 +144,12 @@ services:
     - --cluster.node-id=ingester-3
     - --cluster.zone=z3
     - --cluster.control-plane=ruler-1:9095,ruler-2:9095,ruler-3:9095,ingester-1:9095,ingester-2:9095,ingester-3:9095
-    - --grpc.insecure
+    - --grpc.config.file=/etc/tls/grpc.yml
     - --storage.path=/data
     - --objstore.config-file=/etc/narthex/bucket.yml
     - --config.file=/etc/narthex/prometheus.yml
     volumes:
+    - *tls
     - ingester-3:/data
     - ./bucket.yml:/etc/narthex/bucket.yml:ro
     - ./prometheus.yml:/etc/narthex/prometheus.yml:ro
@@ -145,10 +163,11 @@ services:
     - --cluster.node-id=distributor-1
     - --cluster.zone=z1
     - --cluster.control-plane=ruler-1:9095,ruler-2:9095,ruler-3:9095,ingester-1:9095,ingester-2:9095,ingester-3:9095
-    - --grpc.insecure
+    - --grpc.config.file=/etc/tls/grpc.yml
     - --storage.path=/data
     - --config.file=/etc/narthex/prometheus.yml
     volumes:
+    - *tls
     - ./prometheus.yml:/etc/narthex/prometheus.yml:ro
 
   distributor-2:
@@ -160,10 +179,11 @@ services:
     - --cluster.node-id=distributor-2
     - --cluster.zone=z2
     - --cluster.control-plane=ruler-1:9095,ruler-2:9095,ruler-3:9095,ingester-1:9095,ingester-2:9095,ingester-3:9095
-    - --grpc.insecure
+    - --grpc.config.file=/etc/tls/grpc.yml
     - --storage.path=/data
     - --config.file=/etc/narthex/prometheus.yml
     volumes:
+    - *tls
     - ./prometheus.yml:/etc/narthex/prometheus.yml:ro
 
   store-1:
@@ -175,11 +195,29 @@ services:
     - --cluster.node-id=store-1
     - --cluster.zone=z1
     - --cluster.control-plane=ruler-1:9095,ruler-2:9095,ruler-3:9095,ingester-1:9095,ingester-2:9095,ingester-3:9095
-    - --grpc.insecure
+    - --grpc.config.file=/etc/tls/grpc.yml
     - --storage.path=/data
     - --objstore.config-file=/etc/narthex/bucket.yml
     volumes:
+    - *tls
     - store-1:/data
+    - ./bucket.yml:/etc/narthex/bucket.yml:ro
+
+  compactor-1:
+    <<: *node
+    hostname: compactor-1
+    command:
+    - compactor
+    - --cluster.name=compose
+    - --cluster.node-id=compactor-1
+    - --cluster.zone=z1
+    - --cluster.control-plane=ruler-1:9095,ruler-2:9095,ruler-3:9095,ingester-1:9095,ingester-2:9095,ingester-3:9095
+    - --grpc.config.file=/etc/tls/grpc.yml
+    - --storage.path=/data
+    - --objstore.config-file=/etc/narthex/bucket.yml
+    volumes:
+    - *tls
+    - compactor-1:/data
     - ./bucket.yml:/etc/narthex/bucket.yml:ro
 
   querier-1:
@@ -191,10 +229,11 @@ services:
     - --cluster.node-id=querier-1
     - --cluster.zone=z1
     - --cluster.control-plane=ruler-1:9095,ruler-2:9095,ruler-3:9095,ingester-1:9095,ingester-2:9095,ingester-3:9095
-    - --grpc.insecure
+    - --grpc.config.file=/etc/tls/grpc.yml
     - --storage.path=/data
     - --config.file=/etc/narthex/prometheus.yml
     volumes:
+    - *tls
     - ./prometheus.yml:/etc/narthex/prometheus.yml:ro
     ports:
     - "9090:9090"
@@ -208,10 +247,11 @@ services:
     - --cluster.node-id=querier-2
     - --cluster.zone=z2
     - --cluster.control-plane=ruler-1:9095,ruler-2:9095,ruler-3:9095,ingester-1:9095,ingester-2:9095,ingester-3:9095
-    - --grpc.insecure
+    - --grpc.config.file=/etc/tls/grpc.yml
     - --storage.path=/data
     - --config.file=/etc/narthex/prometheus.yml
     volumes:
+    - *tls
     - ./prometheus.yml:/etc/narthex/prometheus.yml:ro
     ports:
     - "9091:9090"
@@ -225,10 +265,11 @@ services:
     - --cluster.node-id=scraper-1
     - --cluster.zone=z1
     - --cluster.control-plane=ruler-1:9095,ruler-2:9095,ruler-3:9095,ingester-1:9095,ingester-2:9095,ingester-3:9095
-    - --grpc.insecure
+    - --grpc.config.file=/etc/tls/grpc.yml
     - --storage.path=/data
     - --config.file=/etc/narthex/prometheus.yml
     volumes:
+    - *tls
     - ./prometheus.yml:/etc/narthex/prometheus.yml:ro
 
   scraper-2:
@@ -240,10 +281,11 @@ services:
     - --cluster.node-id=scraper-2
     - --cluster.zone=z2
     - --cluster.control-plane=ruler-1:9095,ruler-2:9095,ruler-3:9095,ingester-1:9095,ingester-2:9095,ingester-3:9095
-    - --grpc.insecure
+    - --grpc.config.file=/etc/tls/grpc.yml
     - --storage.path=/data
     - --config.file=/etc/narthex/prometheus.yml
     volumes:
+    - *tls
     - ./prometheus.yml:/etc/narthex/prometheus.yml:ro
 
   # A test server, which makes the bucket at each start. Objects live as long as the process: put a real one here, and in bucket.yml,
@@ -282,3 +324,5 @@ volumes:
   ingester-2: {}
   ingester-3: {}
   store-1: {}
+  compactor-1: {}
+  tls: {}

@@ -24,6 +24,7 @@ scrape_configs:
           - distributor-1:9090
           - distributor-2:9090
           - store-1:9090
+          - compactor-1:9090
           - querier-1:9090
           - querier-2:9090
           - scraper-1:9090

@@ -33,15 +33,25 @@ scrape_configs:
   - source_labels: [__meta_kubernetes_pod_annotation_prometheus_io_scrape, __meta_kubernetes_pod_container_port_name]
     regex: true;.*|;.*metrics.*
     action: keep
-  - {source_labels: [__meta_kubernetes_pod_annotation_prometheus_io_scheme], regex: (https?), target_label: __scheme__}
+  - {source_labels: [__meta_kubernetes_pod_annotation_prometheus_io_scheme], regex: "(https?)", target_label: __scheme__}
   - {source_labels: [__meta_kubernetes_pod_annotation_prometheus_io_path], regex: (.+), target_label: __metrics_path__}
   - source_labels: [__meta_kubernetes_pod_ip, __meta_kubernetes_pod_annotation_prometheus_io_port]
     regex: ([\d.]+);(\d+)
     replacement: $1:$2
     target_label: __address__
+  - source_labels: [__meta_kubernetes_pod_ip, __meta_kubernetes_pod_annotation_prometheus_io_port]
+    regex: (.*:.*);(\d+)
+    replacement: "[$1]:$2"
+    target_label: __address__
   - {source_labels: [__meta_kubernetes_namespace], target_label: namespace}
   - {source_labels: [__meta_kubernetes_pod_name], target_label: pod}
-  - {source_labels: [__meta_kubernetes_pod_container_name], target_label: container}
+  # Only for a port of the container itself. Other targets of a pod have equal labels, and so are scraped once.
+  - source_labels:
+    - __meta_kubernetes_pod_annotation_prometheus_io_port
+    - __meta_kubernetes_pod_container_port_number
+    - __meta_kubernetes_pod_container_name
+    regex: ;.+;(.+)
+    target_label: container
   - {source_labels: [__meta_kubernetes_pod_node_name], target_label: node}
 
 # Each node: its kubelet, and with metrics of all containers.

@@ -4,6 +4,7 @@ kind: Kustomization
 resources: [../base, ruler.yaml, ingester.yaml, querier.yaml, distributor.yaml, scraper.yaml, store.yaml, compactor.yaml]
 components:
 - ../../mixin # alerts about Narthex itself
+- ../tls # or ../without-tls
 - ../pods
 # - ../monitors # ServiceMonitor, PrometheusRule and other objects of the Prometheus Operator
 secretGenerator:
@@ -12,6 +13,7 @@ secretGenerator:
 patches:
 - {path: with-disk.yaml, target: {kind: StatefulSet}}
 - {path: without-disk.yaml, target: {kind: Deployment}}
+- {path: compactor-volume.yaml}
 - {path: with-bucket.yaml, target: {name: ingester|store|compactor, kind: StatefulSet|Deployment}}
 # Flags of every node. Each names the rulers, and one ingester or another, for a start without rulers.
 - target: {kind: StatefulSet|Deployment}
@@ -19,7 +21,6 @@ patches:
     - {op: add, path: /spec/template/spec/containers/0/args/-, value: --cluster.node-id=$(POD)}
     - {op: add, path: /spec/template/spec/containers/0/args/-, value: --cluster.zone-of-node=$(NODE)}
     - {op: add, path: /spec/template/spec/containers/0/args/-, value: "--grpc.advertise-address=$(HOST):9095"}
-    - {op: add, path: /spec/template/spec/containers/0/args/-, value: --grpc.insecure}
     - {op: add, path: /spec/template/spec/containers/0/args/-, value: --storage.path=/data}
 - target: {kind: StatefulSet|Deployment, name: ingester|querier|distributor|scraper|store|compactor}
   patch: |

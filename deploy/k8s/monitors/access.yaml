@@ -5,6 +5,10 @@ rules:
 - apiGroups: [monitoring.coreos.com]
   resources: [servicemonitors, podmonitors, probes, scrapeconfigs, prometheusrules]
   verbs: [list, watch]
+# For --kubernetes.monitors.namespace-selector.
+- apiGroups: [""]
+  resources: [namespaces]
+  verbs: [list, watch]
 # What the jobs of these objects find.
 - apiGroups: [""]
   resources: [services, endpoints]

@@ -6,3 +6,5 @@ patches:
 - target: {kind: StatefulSet|Deployment, name: narthex|ruler|scraper}
   patch: |
     - {op: add, path: /spec/template/spec/containers/0/args/-, value: --kubernetes.monitors}
+    # Objects of these namespaces may have local files sent anywhere. Add others that you trust, separated by commas.
+    - {op: add, path: /spec/template/spec/containers/0/args/-, value: "--kubernetes.monitors.file-namespaces=$(NAMESPACE)"}

@@ -17,6 +17,7 @@ spec:
       terminationGracePeriodSeconds: 120
       containers:
       - name: narthex
+        env: [{name: NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}]
         securityContext:
           allowPrivilegeEscalation: false
           readOnlyRootFilesystem: true

@@ -170,7 +170,7 @@ mod tests {
         let folder = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/k8s"));
         let read = |file: &str| std::fs::read_to_string(folder.join(file)).unwrap();
         // Flags that are patched into every node, and the rulers, which other roles get in the same way.
-        let patches = read("cluster/kustomization.yaml");
+        let patches = read("cluster/kustomization.yaml") + &read("tls/kustomization.yaml");
         let value = |line: &str| Some(line.split_once("value: ")?.1.trim_matches(['"', '}']).replace("$(POD)", "pod"));
         let (rulers, common): (Vec<String>, Vec<String>) =
             patches.lines().filter_map(value).partition(|flag| flag.starts_with("--cluster.control-plane"));

@@ -14,6 +14,10 @@ const METRICS: &str = include_str!("../../../docs/metrics.md");
 /// The first digits of all ports in the script. The test replaces them, because other tests run at the same time.
 const PORTS: &str = "19";
 
+/// Stops all nodes, and waits for their end.
+const STOP: &str = "kill $(cat data/*.pid) && \
+    for id in $(cat data/*.pid); do while kill -0 $id 2>/dev/null; do sleep 0.1; done; done";
+
 /// The script that follows a name in the page.
 fn script(name: &str) -> Result<&'static str> {
     let (_, behind) = PAGE.split_once(name).with_context(|| format!("docs/cluster.md has no {name}"))?;
@@ -59,21 +63,22 @@ fn check_metrics(http: &str) -> Result<()> {
 }
 
 #[test]
-fn the_cluster_of_the_documentation_starts_scrapes_itself_and_stops() -> Result<()> {
+fn the_cluster_of_the_documentation_starts_scrapes_itself_turns_tls_on_and_stops() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let ports = (10 + std::process::id() % 9).to_string();
     std::fs::write(folder.path().join("cluster.sh"), script("`cluster.sh`")?.replace(PORTS, &ports))?;
     let _processes = KillOnDrop(folder.path());
     run(folder.path(), "sh cluster.sh")?;
     let querier = format!("127.0.0.1:{ports}041");
-    wait::until_ok("the nodes that are scraped are up", PATIENCE, || {
+    wait::until_ok("all nodes are up", PATIENCE, || {
         let found = api::query(&mut Client::new(&querier, PATIENCE), "sum(up)", now_ms())?;
-        ensure!(found.annotations.is_empty() && found.answer.number() == Some(4.0), "{found:?}");
+        ensure!(found.annotations.is_empty() && found.answer.number() == Some(11.0), "{found:?}");
         Ok(())
     })?;
-    for node in ["001", "011", "021", "031", "041", "051"] {
+    for node in ["001", "011", "021", "031", "041", "051", "061"] {
         check_metrics(&format!("127.0.0.1:{ports}{node}"))?;
     }
+    turn_tls_on(folder.path(), &querier)?;
     // Restarting a node leaves the others and the configuration alone.
     let edited = "# edited\nglobal: {}\n";
     std::fs::write(folder.path().join("prometheus.yml"), edited)?;
@@ -90,7 +95,26 @@ fn the_cluster_of_the_documentation_starts_scrapes_itself_and_stops() -> Result<
         Client::new(&querier, PATIENCE).get("/-/ready")?.success("ready").map(drop)
     })?;
     ensure!(std::fs::read_to_string(folder.path().join("prometheus.yml"))? == edited, "the configuration stays");
-    run(folder.path(), "kill $(cat data/*.pid)")?;
-    let ended = "for id in $(cat data/*.pid); do while kill -0 $id 2>/dev/null; do sleep 0.1; done; done";
-    run(folder.path(), ended)
+    run(folder.path(), STOP)
+}
+
+/// Follows the page from a cluster without TLS to one with it. The certificate names none of the addresses.
+fn turn_tls_on(folder: &Path, querier: &str) -> Result<()> {
+    let all_are_up = |when: &str, at| {
+        let query = format!("sum(up and timestamp(up) {when})");
+        let found = api::query(&mut Client::new(querier, PATIENCE), &query, at)?;
+        ensure!(found.annotations.is_empty() && found.answer.number() == Some(11.0), "{found:?}");
+        Ok(())
+    };
+    let before = now_ms();
+    run(folder, STOP)?;
+    run(folder, concat!("'", env!("CARGO_MANIFEST_DIR"), "/../../deploy/certificate.sh' tls 2>/dev/null"))?;
+    let script = std::fs::read_to_string(folder.join("cluster.sh"))?;
+    let with_tls = script.replace("narthex \"$role\"", "narthex \"$role\" --grpc.config.file=tls/grpc.yml");
+    ensure!(with_tls != script, "the script starts its nodes in another way");
+    std::fs::write(folder.join("cluster.sh"), with_tls)?;
+    let after = format!("> {}", now_ms() / 1000 + 1);
+    run(folder, "sh cluster.sh")?;
+    wait::until_ok("samples are written with TLS", PATIENCE, || all_are_up(&after, now_ms()))?;
+    wait::until_ok("those from before are there", PATIENCE, || all_are_up("> 0", before))
 }

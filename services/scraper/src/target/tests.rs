@@ -103,3 +103,39 @@ fn the_hash_depends_on_labels_and_url_but_not_on_meta_labels() {
     // Must never change, because two versions of Narthex in one cluster must agree on the phase.
     assert_eq!(format!("{:016x}", hash(&[])), "028a50a3e58186f3");
 }
+
+#[test]
+fn the_shipped_job_scrapes_a_pod_once_for_each_address() {
+    let yaml = include_str!("../../../../deploy/k8s/base/prometheus.yml");
+    let jobs = parse(yaml, "/", &Defaults::default(), &|_| None).unwrap().scrape_configs;
+    let job = jobs.iter().find(|job| job.job_name == "pods").unwrap();
+    let rules = relabel::compile(&job.relabel_configs).unwrap();
+    let ipv4 = r#"{instance="10.0.0.1:81", job="pods"}"#;
+    let with_ports =
+        [r#"{container="app", instance="10.0.0.1:8080", job="pods"}"#, r#"{instance="10.0.0.1", job="pods"}"#];
+    let cases: [(&str, &str, &[&str]); 3] = [
+        ("10.0.0.1", "81", &[ipv4]),
+        ("fd00::1", "81", &[r#"{instance="[fd00::1]:81", job="pods"}"#]),
+        ("10.0.0.1", "", &with_ports),
+    ];
+    for (ip, annotated_port, expected) in cases {
+        let labels_of = |(container, port): (&str, &str)| {
+            let labels = [
+                ("ip", ip),
+                ("annotation_prometheus_io_scrape", "true"),
+                ("annotation_prometheus_io_port", annotated_port),
+                ("container_name", container),
+                ("container_port_number", port),
+            ];
+            let labels = labels.map(|(name, value)| (format!("__meta_kubernetes_pod_{name}"), value.to_owned())).into();
+            let address = if port.is_empty() { ip.to_owned() } else { format!("{ip}:{port}") };
+            match find(&discovery::target(&address), &Group { labels, ..Group::default() }, job, &rules) {
+                Ok(Relabeling::Target(target)) => target.labels.to_string(),
+                other => panic!("{other:?}"),
+            }
+        };
+        let mut targets = [("app", "8080"), ("sidecar", ""), ("init", "")].map(labels_of).to_vec();
+        targets.dedup();
+        assert_eq!(targets, expected);
+    }
+}

@@ -1,0 +1,46 @@
+# A cluster in three zones in the place of one pod.
+cluster: false
+
+# The size of each volume with samples. Kubernetes refuses an upgrade that changes this or storageClass; docs/kubernetes.md
+# says how to enlarge volumes.
+storage: 50Gi
+# Empty for the default class.
+storageClass: ""
+# The volume on which the compactor of a cluster merges blocks.
+compactorStorage: 80Gi
+
+retention:
+  # How long samples are kept, such as 90d; 0s is for ever. Empty: 15d for one pod, for ever for a cluster.
+  time: ""
+  # The most bytes that are kept, such as 400GB; 0B is no limit. Empty: 80 % of storage for one pod, no limit for a cluster.
+  size: ""
+
+# The URL under which users reach Narthex, for links in alerts. Empty: that of the ingress, if there is one.
+externalUrl: ""
+# With a host, an ingress leads to queries, remote write and the web page. It checks no passwords.
+ingress:
+  host: ""
+  className: ""
+  annotations: {}
+  # A secret with the certificate of the host.
+  tlsSecret: ""
+
+# TLS between the nodes of a cluster.
+tls:
+  enabled: true
+  # A secret of your own with tls.crt, tls.key and ca.crt, for the name narthex-node. Empty: the chart makes one when it is
+  # installed, and keeps it. Tools that only render charts, such as Argo CD, need one of your own.
+  secret: ""
+  # Allows an upgrade to make the certificate. Read "From a cluster without TLS" in docs/kubernetes.md first.
+  createOnUpgrade: false
+
+# Whether to take jobs and rules from objects of the Prometheus Operator.
+monitors: false
+# Selectors for the labels of these objects and of their namespaces, such as team=shop. Empty for all.
+monitorSelector: ""
+monitorNamespaceSelector: ""
+# Namespaces whose objects may name local files, besides that of the release.
+monitorFileNamespaces: []
+
+# More flags by role, such as {querier: [--query.timeout=1m]}. The role of one pod is `all`.
+extraArgs: {}

@@ -1,0 +1,14 @@
+apiVersion: apps/v1
+kind: StatefulSet
+metadata: {name: any}
+spec:
+  template:
+    spec:
+      containers:
+      - name: narthex
+        volumeMounts:
+        - {name: grpc, mountPath: /etc/grpc}
+        - {name: tls, mountPath: /etc/tls}
+      volumes:
+      - {name: grpc, configMap: {name: grpc}}
+      - {name: tls, secret: {secretName: node-tls}}
