@@ -27,8 +27,9 @@ template() {
     /\nkind: ClusterRole(Binding)?\n/ { gsub(/(metadata:|kind: ClusterRole)\n  name: [a-z-]+/, "&{{ include \"narthex.suffix\" . }}") }
     /\nkind: (StatefulSet|Deployment)\n/ {
       match($0, /- args:\n +- [a-z]+/); role = substr($0, RSTART, RLENGTH); sub(/.* /, "", role)
-      gsub(/\n +- --kubernetes.monitors[^\n]*/, "")
-      sub(/- args:(\n +- [^\n]*)+/, "&\n{{- include \"narthex.flags\" (list . \"" role "\") }}")
+      # In the place that the flags of monitors have in the manifests, else at the end.
+      flags = "\n{{- include \"narthex.flags\" (list . \"" role "\") }}"
+      if (!sub(/(\n +- --kubernetes.monitors[^\n]*)+/, flags)) sub(/- args:(\n +- [^\n]*)+/, "&" flags)
       match($0, /\n        resources:(\n          [^\n]*)+/); resources = substr($0, RSTART, RLENGTH)
       replace("\n        resources: {{ toJson .Values.resources." role " }}")
       sub(/\n +resources:/, "  " role ":", resources); gsub(/\n      /, "\n", resources)
