@@ -40,6 +40,8 @@ fn incarnation(path: &Path) -> Result<Incarnation, Error> {
             if has_entries(&path.join("log"))? {
                 return Err(Error::NoIncarnation(file));
             }
+            // The directory may be new. Its parent may be unreadable, but then this user has not created it.
+            drop(File::open(path.join("..")).and_then(|parent| parent.sync_all()));
             let new = Incarnation(rand::random());
             write_durably(path, &file, &format!("{:016x}\n", new.0)).map_err(Error::io("write", &file))?;
             Ok(new)

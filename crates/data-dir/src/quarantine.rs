@@ -37,16 +37,29 @@ fn move_files(storage: &Path, why: &str) -> Result<PathBuf, Error> {
     std::fs::create_dir(&folder).map_err(Error::io("create", &folder))?;
     // The incarnation goes first. If a crash left it beside an empty log, the node would come back as a member that has
     // forgotten what it acknowledged.
-    for name in ["incarnation", "log", "chunks", "snapshots", "cut", "unsynced"] {
-        match std::fs::rename(storage.join(name), folder.join(name)) {
-            Err(e) if e.kind() != std::io::ErrorKind::NotFound => {
-                return Err(Error::io("move", &storage.join(name))(e));
-            }
-            _ => {}
+    for name in ["incarnation", "log", "chunks", "cut", "unsynced"] {
+        move_file(&storage.join(name), &folder.join(name))?;
+    }
+    // Snapshots of the admin API are folders, and belong to the user. Those of the head are files with numbers as names.
+    let (snapshots, moved) = (storage.join("snapshots"), folder.join("snapshots"));
+    for entry in std::fs::read_dir(&snapshots).into_iter().flatten() {
+        let name = entry.map_err(Error::io("list", &snapshots))?.file_name();
+        if name.to_str().is_some_and(|name| name.parse::<u64>().is_ok()) {
+            std::fs::create_dir_all(&moved).map_err(Error::io("create", &moved))?;
+            move_file(&snapshots.join(&name), &moved.join(&name))?;
         }
-        std::fs::File::open(storage).and_then(|folder| folder.sync_all()).map_err(Error::io("sync", storage))?;
     }
     Ok(folder)
+}
+
+/// Succeeds if `from` does not exist.
+fn move_file(from: &Path, to: &Path) -> Result<(), Error> {
+    match std::fs::rename(from, to) {
+        Err(e) if e.kind() != std::io::ErrorKind::NotFound => return Err(Error::io("move", from)(e)),
+        _ => {}
+    }
+    let folder = from.parent().expect("it is in the data directory");
+    std::fs::File::open(folder).and_then(|folder| folder.sync_all()).map_err(Error::io("sync", folder))
 }
 
 #[cfg(test)]
@@ -63,5 +76,18 @@ mod tests {
         let folder = move_files(dir.path(), "damaged").unwrap();
         assert_eq!(std::fs::read_to_string(folder.join("log/1")).unwrap(), "records");
         assert_ne!(DataDir::open(dir.path()).unwrap().incarnation, before);
+    }
+
+    #[test]
+    fn snapshots_of_the_head_are_moved_and_those_of_the_user_stay() {
+        let dir = tempfile::tempdir().unwrap();
+        let (own, users) = (["chunks/snapshots/07", "snapshots/07"], "snapshots/20260101T000000Z-1/meta.json");
+        for path in own.into_iter().chain([users]).map(|name| dir.path().join(name)) {
+            std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+            std::fs::write(path, "").unwrap();
+        }
+        let folder = move_files(dir.path(), "damaged").unwrap();
+        assert!(own.iter().all(|name| folder.join(name).exists() && !dir.path().join(name).exists()));
+        assert!(dir.path().join(users).exists());
     }
 }

@@ -39,6 +39,19 @@ pub trait Disk: Send + Sync + 'static {
     /// Creates a folder with its parents.
     fn create_dir_all(&self, path: &Path) -> io::Result<()>;
 
+    /// Creates a folder, and makes its entry in the parent durable. Without that, power loss can take the folder with
+    /// all its synced files.
+    fn create_dir_durably(&self, path: &Path) -> io::Result<()> {
+        self.create_dir_all(path)?;
+        self.sync_dir(path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new(".")))
+    }
+
+    /// Gives the contents of a finished file a second name, which must not exist. They are durable under that name
+    /// once its folder is synced.
+    fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
+        copy(&*self.open(from)?, &*self.create(to)?)
+    }
+
     /// Lists the files in a folder, sorted and without subfolders. A missing folder counts as empty.
     fn list(&self, folder: &Path) -> io::Result<Vec<PathBuf>>;
 
@@ -81,4 +94,15 @@ pub trait File: Send + Sync {
     fn drop_resident(&self) -> io::Result<()> {
         Ok(())
     }
+}
+
+/// Copies and syncs a file.
+fn copy(from: &dyn File, to: &dyn File) -> io::Result<()> {
+    const PART_BYTES: usize = 1 << 20;
+    let len = from.len()?;
+    for at in (0..len).step_by(PART_BYTES) {
+        let part = usize::try_from(len - at).map_or(PART_BYTES, |left| left.min(PART_BYTES));
+        to.write_at(&from.bytes(at, part)?, at)?;
+    }
+    to.sync()
 }

@@ -79,6 +79,14 @@ impl Disk for RealDisk {
         fs::create_dir_all(path)
     }
 
+    fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
+        match fs::hard_link(from, to) {
+            // Some file systems have no hard links.
+            Err(e) if e.kind() != io::ErrorKind::AlreadyExists => crate::copy(&*self.open(from)?, &*self.create(to)?),
+            linked => linked,
+        }
+    }
+
     fn list(&self, folder: &Path) -> io::Result<Vec<PathBuf>> {
         let entries = match fs::read_dir(folder) {
             Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),

@@ -1,6 +1,6 @@
 //! A simulated disk that loses unsynced data.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -12,7 +12,8 @@ use crate::{Disk, File};
 /// A simulated disk in memory. Clones share its contents.
 ///
 /// [`SimDisk::after_power_loss`] simulates power loss. A file then has the contents of its last `sync`, and exists only
-/// if its folder was synced after the file was created or renamed. Real file systems are less strict.
+/// if its folder was synced after the file was created or renamed. A folder that was created empty needs a
+/// sync of its parent as well. Real file systems are less strict.
 #[derive(Clone, Default)]
 pub struct SimDisk(Arc<Mutex<State>>);
 
@@ -22,6 +23,8 @@ struct State {
     entries: BTreeMap<PathBuf, usize>,
     /// Files that survive power loss.
     durable_entries: BTreeMap<PathBuf, usize>,
+    /// Folders whose parent was not synced since they were created.
+    new_folders: BTreeSet<PathBuf>,
     files: Vec<Contents>,
     /// Maximum size of all files. Writes beyond it fail with `StorageFull`.
     capacity: Option<u64>,
@@ -50,9 +53,12 @@ impl SimDisk {
     pub fn after_power_loss(&self) -> SimDisk {
         let old = self.0.lock();
         let files = old.files.iter().map(|f| Contents { now: f.durable.clone(), durable: f.durable.clone() }).collect();
+        let mut entries = old.durable_entries.clone();
+        entries.retain(|path, _| !old.new_folders.iter().any(|folder| path.starts_with(folder)));
         SimDisk(Arc::new(Mutex::new(State {
-            entries: old.durable_entries.clone(),
-            durable_entries: old.durable_entries.clone(),
+            entries: entries.clone(),
+            durable_entries: entries,
+            new_folders: BTreeSet::new(),
             files,
             capacity: None,
             syncs_left: None,
@@ -128,7 +134,13 @@ impl Disk for SimDisk {
         Ok(())
     }
 
-    fn create_dir_all(&self, _path: &Path) -> io::Result<()> {
+    fn create_dir_all(&self, path: &Path) -> io::Result<()> {
+        let mut s = self.0.lock();
+        // Folders at the top stand for mount points.
+        let is_mounted = path.parent().is_none_or(|parent| parent.parent().is_none());
+        if !is_mounted && !s.entries.keys().any(|file| file.starts_with(path)) {
+            s.new_folders.insert(path.to_owned());
+        }
         Ok(())
     }
 
@@ -140,6 +152,7 @@ impl Disk for SimDisk {
         let mut guard = self.0.lock();
         let s = &mut *guard;
         count_sync(s)?;
+        s.new_folders.retain(|p| p.parent() != Some(folder));
         s.durable_entries.retain(|p, _| p.parent() != Some(folder));
         let here = s.entries.iter().filter(|(p, _)| p.parent() == Some(folder));
         s.durable_entries.extend(here.map(|(p, i)| (p.clone(), *i)));

@@ -139,7 +139,7 @@ fn path(folder: &Path, file: u32) -> PathBuf {
 impl ChunkFiles {
     /// Opens the files that a snapshot refers to, given by number and greatest timestamp. Deletes all others.
     pub(crate) fn open(disk: Arc<dyn Disk>, folder: &Path, referred: &BTreeMap<u32, i64>) -> Result<ChunkFiles, Error> {
-        disk.create_dir_all(folder).map_err(Error::io("create", folder))?;
+        disk.create_dir_durably(folder).map_err(Error::io("create", folder))?;
         let mut files = BTreeMap::new();
         for p in disk.list(folder).map_err(Error::io("list", folder))? {
             let number: Option<u32> = p.file_name().and_then(|n| n.to_str()).and_then(|n| n.parse().ok());
@@ -257,13 +257,16 @@ impl ChunkFiles {
         // Chunks are scattered over the files. A loop that only prefetches loads many of them from memory at once.
         // Most chunks are no longer than this.
         const FETCHED_BYTES: usize = 4 * LINE_BYTES;
+        // The next page may be a hole. On a tmpfs, reading a hole takes space, and raises SIGBUS if there is none.
+        const PAGE_BYTES_MIN: usize = 4096;
         // Each call has its own reference counter, so that threads that evaluate other chunks of the file do not
         // write to it.
         let owned = |file: &Arc<dyn File>| file.mapped().map(|_| Bytes::from_owner(Mapped(file.clone())));
         let mapped: Vec<Option<Bytes>> = files.iter().map(|(_, file)| owned(file)).collect();
         let fetch = |(number, file): &(usize, usize)| {
-            let record = mapped[*file].as_ref()?.get(usize::try_from(chunks[*number].offset()).ok()?..)?;
-            Some(sum_of_lines(&record[..record.len().min(FETCHED_BYTES)]))
+            let at = usize::try_from(chunks[*number].offset()).ok()?;
+            let record = mapped[*file].as_ref()?.get(at..)?;
+            Some(sum_of_lines(&record[..record.len().min(FETCHED_BYTES).min(PAGE_BYTES_MIN - at % PAGE_BYTES_MIN)]))
         };
         std::hint::black_box(unread.iter().filter_map(fetch).sum::<usize>());
         for (number, file) in unread {
@@ -452,6 +455,20 @@ mod tests {
             again.remove_before(TimestampMs(i64::MAX)).unwrap();
             assert!(matches!(read(&again, refs[0]), Err(Error::DamagedChunk { .. })));
         }
+        std::fs::remove_dir_all(&dir).unwrap();
+    }
+
+    /// A page behind the end of a file raises SIGBUS, as a hole does on a full tmpfs.
+    #[test]
+    fn a_read_touches_no_page_behind_the_last_chunk() {
+        const WRITTEN_BYTES: usize = 64 << 10;
+        let dir = std::env::temp_dir().join(format!("narthex-last-page-{}", std::process::id()));
+        let files = ChunkFiles::open(Arc::new(RealDisk), &dir, &BTreeMap::new()).unwrap();
+        files.append(1, 2, ChunkEncoding::Xor, &vec![1; WRITTEN_BYTES - 2 * RECORD_HEADER_BYTES - 3]).unwrap();
+        let last = files.append(3, 4, ChunkEncoding::Xor, b"end").unwrap();
+        files.sync().unwrap();
+        std::fs::File::options().write(true).open(path(&dir, 1)).unwrap().set_len(WRITTEN_BYTES as u64).unwrap();
+        assert_eq!(read(&files, last).unwrap().1, b"end");
         std::fs::remove_dir_all(&dir).unwrap();
     }
 

@@ -30,7 +30,7 @@ fn load(bytes: &[u8]) {
         return;
     }
     let (disk, folder) = (SimDisk::new(), Path::new("/head"));
-    put(&disk, "/head/snapshots/00000000000000000007", bytes);
+    put(&disk, "/head/chunks/snapshots/00000000000000000007", bytes);
     put(&disk, "/head/chunks/00000001", &chunk_file());
     let (head, recovered) = open(&disk, folder);
     if recovered.damaged.is_empty() {

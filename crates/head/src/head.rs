@@ -15,6 +15,7 @@ use parking_lot::{Mutex, RwLock};
 use crate::chunk_files::ChunkFiles;
 use crate::exemplars::ExemplarRing;
 use crate::partition::Partition;
+use crate::snapshot_files::SnapshotFiles;
 use crate::{Error, Recovered, snapshot};
 
 #[derive(Clone, Copy, Debug)]
@@ -37,7 +38,9 @@ impl Default for Limits {
 pub struct Head {
     pub(crate) limits: Limits,
     pub(crate) disk: Arc<dyn Disk>,
-    pub(crate) snapshots: PathBuf,
+    pub(crate) snapshots: SnapshotFiles,
+    /// Size of the snapshot that was last written or loaded.
+    pub(crate) snapshot_bytes: AtomicU64,
     /// Snapshots that could not be read. They do not count as kept snapshots.
     pub(crate) damaged_snapshots: Mutex<Vec<PathBuf>>,
     pub(crate) tenants: RwLock<BTreeMap<TenantId, Arc<Tenant>>>,
@@ -92,7 +95,7 @@ impl Applied {
 }
 
 impl Head {
-    /// Opens the head in `folder`, which contains `chunks/` and `snapshots/`, from its newest valid snapshot.
+    /// Opens the head in `folder`, which contains `chunks/`, from its newest valid snapshot.
     pub fn open(disk: Arc<dyn Disk>, folder: &Path, limits: Limits) -> Result<(Head, Recovered), Error> {
         assert!(limits.partition_count.is_power_of_two());
         snapshot::open(disk, folder, limits)

@@ -16,6 +16,7 @@ mod postings;
 mod select;
 mod series;
 mod snapshot;
+mod snapshot_files;
 mod stats;
 mod values;
 
@@ -24,6 +25,7 @@ use std::path::{Path, PathBuf};
 pub use head::{Applied, Head, Keep, Limits, Refs};
 pub use select::{Order, Selection};
 pub use snapshot::Recovered;
+pub use snapshot_files::{SNAPSHOTS_FOLDER, inherit_directory};
 pub use stats::{HeadStats, ValueCounts};
 pub use values::{EncodedChunk, decode as decode_values, encode as encode_values};
 

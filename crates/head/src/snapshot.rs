@@ -1,7 +1,7 @@
 //! Snapshots, from which a restart begins instead of reading the whole log.
 //!
 //! ```text
-//! file      = "NTXSNAP1" · frame*                     `snapshots/<position, 20 digits>`; two are kept
+//! file      = "NTXSNAP1" · frame*                     `chunks/snapshots/<position, 20 digits>`; two are kept
 //! frame     = len u32 · crc32c u32 · kind u8 · body     (the checksum covers kind and body)
 //!   0 begin     = position u64 · partition_count u32 · extra_len u32 · extra · mint i64 · maxt i64
 //!                 · file_count u32 · (chunk file u32 · maxt i64)*
@@ -36,13 +36,13 @@ use storage::ChunkEncoding;
 use crate::chunk_files::{ChunkFiles, FILES_MAX, SealedChunk};
 use crate::head::{Head, Limits, Tenant};
 use crate::series::{CHUNK_ALIGN_MS, MemSeries, Rare};
+use crate::snapshot_files::SnapshotFiles;
 use crate::values::OpenHistograms;
 use crate::{Error, partition::Partition};
 
 const MAGIC: &[u8; 8] = b"NTXSNAP1";
 /// The part of the magic that all versions share. A digit follows.
 const MAGIC_NAME: &[u8] = MAGIC.split_at(7).0;
-const KEPT: usize = 2;
 const FRAME_HEADER_BYTES: usize = 9;
 
 mod kind {
@@ -106,14 +106,13 @@ impl Head {
         };
         // A snapshot is worthless without the chunks that it refers to, so these are synced first.
         self.files.sync()?;
-        self.disk.create_dir_all(&self.snapshots).map_err(Error::io("create", &self.snapshots))?;
         let mut damaged = self.damaged_snapshots.lock();
         while let Some(path) = damaged.last() {
             self.disk.remove(path).map_err(Error::io("remove", path))?;
             damaged.pop();
         }
         drop(damaged);
-        let path = self.snapshots.join(format!("{position:020}"));
+        let path = self.snapshots.path(position);
         let unfinished = path.with_extension("tmp");
         let file = self.disk.create(&unfinished).map_err(Error::io("create", &unfinished))?;
         let mut w = Writer { file, path: unfinished.clone(), at: 0, frames: 0 };
@@ -126,8 +125,13 @@ impl Head {
         // The unfinished file must not occupy space that the log needs. If it cannot be deleted, the next start
         // deletes it.
         finish().inspect_err(|_| drop(self.disk.remove(&unfinished)))?;
-        self.disk.sync_dir(&self.snapshots).map_err(Error::io("sync", &self.snapshots))?;
-        self.remove_old_snapshots()
+        self.snapshot_bytes.store(w.at, Ordering::Relaxed);
+        self.snapshots.commit(&path)
+    }
+
+    /// Size of the snapshot that was last written or loaded; 0 without one.
+    pub fn snapshot_bytes(&self) -> u64 {
+        self.snapshot_bytes.load(Ordering::Relaxed)
     }
 
     fn write_frames(&self, w: &mut Writer, position: u64, extra: &[u8]) -> Result<(), Error> {
@@ -162,16 +166,6 @@ impl Head {
         // Partitions written last may refer to chunks that were sealed meanwhile.
         put_files(&mut body, &self.files.files());
         w.frame(kind::END, &body)
-    }
-
-    /// Keeps the newest two snapshots. Returns the position of the older one.
-    fn remove_old_snapshots(&self) -> Result<u64, Error> {
-        let all = list(&*self.disk, &self.snapshots)?;
-        let (old, kept) = all.split_at(all.len().saturating_sub(KEPT));
-        for (_, path) in old {
-            self.disk.remove(path).map_err(Error::io("remove", path))?;
-        }
-        Ok(kept.first().map_or(0, |(position, _)| *position))
     }
 
     /// Whether only the log has some of the samples, because syncing sealed chunks failed.
@@ -267,31 +261,20 @@ fn put_exemplars(out: &mut Vec<u8>, id: &TenantId, tenant: &Tenant) {
     }
 }
 
-/// Lists snapshots by position, oldest first.
-fn list(disk: &dyn Disk, folder: &Path) -> Result<Vec<(u64, PathBuf)>, Error> {
-    let position = |p: &PathBuf| p.file_name()?.to_str()?.parse::<u64>().ok();
-    let all = disk.list(folder).map_err(Error::io("list", folder))?;
-    Ok(all.into_iter().filter_map(|p| position(&p).map(|n| (n, p))).collect())
-}
-
 pub(crate) fn open(disk: Arc<dyn Disk>, folder: &Path, limits: Limits) -> Result<(Head, Recovered), Error> {
-    let snapshots = folder.join("snapshots");
+    let snapshots = SnapshotFiles::new(disk.clone(), folder);
     let chunks = folder.join("chunks");
     // This check comes first, because the following steps delete all files that no snapshot of this version refers
     // to.
-    for (_, path) in list(&*disk, &snapshots)? {
+    for (_, path) in snapshots.list()?.into_iter().chain(snapshots.list_earlier()?) {
         let file = disk.open(&path).map_err(Error::io("open", &path))?;
         if file.bytes(0, MAGIC.len()).is_ok_and(|start| is_of_another_version(&start)) {
             return Err(Error::Version { path });
         }
     }
     let (mut damaged, mut damaged_paths) = (Vec::new(), Vec::new());
-    for path in disk.list(&snapshots).map_err(Error::io("list", &snapshots))? {
-        if path.extension().is_some_and(|e| e == "tmp") {
-            disk.remove(&path).map_err(Error::io("remove", &path))?;
-        }
-    }
-    for (position, path) in list(&*disk, &snapshots)?.into_iter().rev() {
+    snapshots.prepare()?;
+    for (position, path) in snapshots.list()?.into_iter().rev() {
         match load(&disk, &path, position, &chunks, &snapshots, limits)? {
             Ok((head, extra)) => {
                 *head.damaged_snapshots.lock() = damaged_paths;
@@ -315,11 +298,12 @@ pub(crate) fn is_of_another_version(file: &[u8]) -> bool {
     version.is_some_and(u8::is_ascii_digit) && !file.starts_with(MAGIC)
 }
 
-fn empty_head(disk: Arc<dyn Disk>, snapshots: PathBuf, limits: Limits, files: ChunkFiles, position: u64) -> Head {
+fn empty_head(disk: Arc<dyn Disk>, snapshots: SnapshotFiles, limits: Limits, files: ChunkFiles, position: u64) -> Head {
     Head {
         limits,
         disk,
         snapshots,
+        snapshot_bytes: AtomicU64::new(0),
         damaged_snapshots: Mutex::default(),
         tenants: RwLock::default(),
         files,
@@ -378,7 +362,7 @@ fn load(
     path: &Path,
     position: u64,
     chunks: &Path,
-    snapshots: &Path,
+    snapshots: &SnapshotFiles,
     limits: Limits,
 ) -> Result<Result<(Head, Vec<u8>), Damage>, Error> {
     let file = disk.open(path).map_err(Error::io("open", path))?;
@@ -408,7 +392,8 @@ fn load(
         Err(what) => return Ok(Err(what)),
     }
     let files = ChunkFiles::open(disk.clone(), chunks, &referred)?;
-    let head = empty_head(disk.clone(), snapshots.to_owned(), limits, files, begin.position);
+    let head = empty_head(disk.clone(), snapshots.clone(), limits, files, begin.position);
+    head.snapshot_bytes.store(reader.file.len().map_err(Error::io("read", path))?, Ordering::Relaxed);
     head.mint.store(begin.mint, Ordering::Relaxed);
     head.maxt.store(begin.maxt, Ordering::Relaxed);
     Ok(load_frames(&head, &mut reader).map(|()| (head, begin.extra)))

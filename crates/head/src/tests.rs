@@ -215,7 +215,7 @@ fn damaged_snapshots_are_skipped() {
     head.write_snapshot(|| b"one".to_vec()).unwrap();
     apply(&head, 2, &batch_of(&[(&l, 2000, 2.0)]));
     assert_eq!(head.write_snapshot(|| b"two".to_vec()).unwrap(), 1, "the log is needed from the older one on");
-    let newest = Path::new("/data/snapshots").join(format!("{:020}", 2));
+    let newest = Path::new("/data/chunks/snapshots").join(format!("{:020}", 2));
     use disk::Disk;
     let file = disk.open(&newest).unwrap();
     let len = file.len().unwrap();

@@ -46,6 +46,16 @@ fn only_synced_records_survive_power_loss() {
 }
 
 #[test]
+fn a_new_folder_of_the_log_survives_power_loss() {
+    let (disk, folder) = (SimDisk::new(), Path::new("/data/log"));
+    let open = |disk: SimDisk| Log::open(Arc::new(disk), folder, Limits { segment_bytes: 256 }, 1, drop).unwrap();
+    let mut log = open(disk.clone());
+    append(&mut log, &["a"]);
+    log.sync().unwrap();
+    assert_eq!(open(disk.after_power_loss()).last(), 1);
+}
+
+#[test]
 fn the_log_continues_after_a_torn_tail() {
     let disk = SimDisk::new();
     let (mut log, _) = open(&disk, 1);

@@ -43,7 +43,7 @@ impl Log {
         from: Position,
         mut replay: impl FnMut(Event),
     ) -> Result<Log, Error> {
-        disk.create_dir_all(folder).map_err(Error::io("create", folder))?;
+        disk.create_dir_durably(folder).map_err(Error::io("create", folder))?;
         let mut reader = Reader::open(disk.clone(), folder, from)?;
         while let Some(event) = reader.next_event()? {
             replay(event);

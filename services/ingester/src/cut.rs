@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use block::{BlockMeta, LocalDirectory, Origin, SymbolsBuilder, WriterLimits};
 use head::{Head, Order};
-use model::{TenantId, TimeRange, TimestampMs};
+use model::{DurationMs, TenantId, TimeRange, TimestampMs};
 use replication::range::end_of;
 use storage::{Chunk, SelectError, SelectRequest, Series, Shard, WantedLabels, WantedSamples};
 use ulid::Ulid;
@@ -58,14 +58,12 @@ impl Ingester {
     pub fn write_open_ranges(&self, folder: &Path) -> Result<(), CutError> {
         let state = self.state();
         let open: Vec<TimestampMs> = self.held_ranges().into_iter().filter(|start| !state.is_dropped(*start)).collect();
-        let [first, .., last] = open.as_slice() else {
-            let [only] = open.as_slice() else { return Ok(()) };
-            return self.write_range(folder, TimeRange::new(*only, end_of(*only)));
+        let (Some(first), Some(last), Some((_, newest))) = (open.first(), open.last(), self.head().time_bounds())
+        else {
+            return Ok(());
         };
-        self.write_range(folder, TimeRange::new(*first, end_of(*last)))
-    }
-
-    fn write_range(&self, folder: &Path, range: TimeRange) -> Result<(), CutError> {
+        // A Prometheus accepts no sample before the end of its newest block.
+        let range = TimeRange::new(*first, end_of(*last).min(newest + DurationMs(1)));
         for tenant in self.head().tenants() {
             let extensions = serde_json::json!({});
             Cut { head: self.head(), tenant: &tenant, range, skip_damaged: false, extensions }
@@ -80,21 +78,26 @@ impl Cut<'_> {
     /// few hundred.
     pub(crate) fn write(&self, folder: &Path, ulid: Ulid) -> Result<Written, CutError> {
         let mut symbols = SymbolsBuilder::default();
-        let mut any = false;
+        let mut known = Vec::new();
         self.for_each_series(WantedSamples::None, |s| {
-            any = true;
+            known.push(s.id);
             symbols.add_labels(&s.labels)?;
             Ok(())
         })?;
-        if !any {
+        if known.is_empty() {
             return Ok(Written { block: None, skipped_chunks: 0 });
         }
+        known.sort_unstable();
         let disk = Arc::new(LocalDirectory);
         let limits = WriterLimits::default();
         let mut writer = block::Writer::create(disk, folder, ulid, self.range, symbols.finish(), limits)?;
         let mut written = 0;
         let mut undecodable = 0;
         let added = self.for_each_series(WantedSamples::All, |s| {
+            // A range that is not sealed may get new series meanwhile. The block lacks their symbols.
+            if known.binary_search(&s.id).is_err() {
+                return Ok(());
+            }
             let mut chunks = s.chunks;
             if self.skip_damaged {
                 let before = chunks.len();

@@ -32,6 +32,12 @@ pub(crate) const TIME_MAX: i64 = 1 << 46;
 /// How often the ingester checks whether a snapshot is due.
 const SNAPSHOT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
+/// A snapshot is due when the log has grown by this many times its size, so that snapshots cost less than the log.
+const LOG_PER_SNAPSHOT: u64 = 2;
+
+/// A snapshot that is written because of the time is at most this many times the log since the last one.
+const TIMED_SNAPSHOT_PER_LOG: u64 = 4;
+
 /// Longer than a batch takes from its acceptance to its acknowledgement.
 const ARRIVAL_TIME: DurationMs = DurationMs::mins(1);
 
@@ -115,6 +121,8 @@ pub struct Ingester {
 struct SnapshotState {
     /// `freed_before` at the last snapshot. After the next one, no kept snapshot refers to older chunks.
     freed_before: Option<TimestampMs>,
+    /// Chunk files that end before this time are deleted.
+    removed_before: Option<TimestampMs>,
 }
 
 /// The reply to a batch, or the way to get it.
@@ -325,7 +333,21 @@ impl Ingester {
 
     /// Whether the log has grown enough since the last snapshot.
     pub fn snapshot_is_due(&self) -> bool {
-        self.shared.logged_bytes.load(Ordering::Relaxed) >= self.snapshot_after_bytes
+        let logged = self.shared.logged_bytes.load(Ordering::Relaxed);
+        // The log has to hold two intervals, and what arrives while a snapshot is written.
+        let proportional =
+            self.shared.head.snapshot_bytes().saturating_mul(LOG_PER_SNAPSHOT).min(self.log_bytes_max / 4);
+        logged >= self.snapshot_after_bytes && logged as u64 >= proportional
+    }
+
+    /// Whether a snapshot that is not due is worth its cost: it is not far larger than the log that it replaces, or it
+    /// lets chunk files of freed ranges be deleted.
+    fn snapshot_is_useful(&self) -> bool {
+        let logged = self.shared.logged_bytes.load(Ordering::Relaxed) as u64;
+        let freed_before = *self.freed_before.lock();
+        let frees_chunks = self.snapshot.try_lock().is_some_and(|state| state.removed_before < Some(freed_before));
+        logged > 0
+            && (frees_chunks || logged.saturating_mul(TIMED_SNAPSHOT_PER_LOG) >= self.shared.head.snapshot_bytes())
     }
 
     /// Writes a snapshot, after which the log can be truncated to what the older of the two kept snapshots needs.
@@ -342,6 +364,7 @@ impl Ingester {
         self.shared.request_truncation();
         if let Some(before) = state.freed_before.replace(freed) {
             self.shared.head.remove_chunk_files_before(before)?;
+            state.removed_before = Some(before);
         }
         Ok(())
     }
@@ -458,7 +481,7 @@ impl Ingester {
         }
     }
 
-    /// Writes a snapshot when the log has grown enough, and after each `interval` if anything was logged. Runs until
+    /// Writes a snapshot when the log has grown enough, and after each `interval` if it is worth its cost. Runs until
     /// stopped.
     pub async fn snapshot_loop(self: Arc<Ingester>, interval: Duration, mut stop: tokio::sync::watch::Receiver<bool>) {
         let mut last = tokio::time::Instant::now();
@@ -469,15 +492,15 @@ impl Ingester {
                 () = tokio::time::sleep(pause) => {}
                 _ = stop.wait_for(|stopped| *stopped) => return,
             }
-            let timed = last.elapsed() >= interval && self.shared.logged_bytes.load(Ordering::Relaxed) > 0;
+            let timed = last.elapsed() >= interval && self.snapshot_is_useful();
             if !timed && !self.snapshot_is_due() {
                 continue;
             }
-            let this = self.clone();
+            let (this, began) = (self.clone(), tokio::time::Instant::now());
             let written = tokio::task::spawn_blocking(move || this.write_snapshot()).await;
             pause = if matches!(written, Ok(Ok(()))) { SNAPSHOT_CHECK_INTERVAL } else { SNAPSHOT_RETRY_INTERVAL };
             match written {
-                Ok(Ok(())) => tracing::info!(elapsed_ms = last.elapsed().as_millis() as u64, "head snapshot written"),
+                Ok(Ok(())) => tracing::info!(elapsed_ms = began.elapsed().as_millis() as u64, "head snapshot written"),
                 Ok(Err(e)) => tracing::warn!(error = %chain(&e), "write head snapshot failed"),
                 Err(e) => tracing::error!(error = %e, "write head snapshot panicked"),
             }

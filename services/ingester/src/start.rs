@@ -14,7 +14,7 @@ use tracing::{error, info, warn};
 
 use crate::{Config, Ingester, OpenError, ReplayProgress, Sync, metrics};
 
-/// The longest time between two head snapshots.
+/// The time after which a head snapshot is written although the log is short.
 pub const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(15 * 60);
 
 /// What a process decides about its ingester.
@@ -47,6 +47,9 @@ pub async fn start(options: StartOptions<'_>) -> Result<Arc<Ingester>, OpenError
         defaults.log.segment_bytes = defaults.log.segment_bytes.min(part(16));
         defaults.snapshot_after_bytes =
             defaults.snapshot_after_bytes.min(usize::try_from(part(8)).unwrap_or(usize::MAX));
+    }
+    if options.storage.join("log").is_dir() && !options.storage.join(head::SNAPSHOTS_FOLDER).is_dir() {
+        head::inherit_directory(&*defaults.disk, options.storage)?;
     }
     let time = options.time;
     let config = Config {

@@ -103,6 +103,32 @@ async fn acknowledged_samples_are_readable_at_once_and_after_power_loss() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn snapshots_cost_less_than_the_log_however_many_series_there_are() {
+    let (ingester, writer) = open(&SimDisk::new());
+    let (mut snapshots, mut snapshot_bytes) = (0, 0);
+    for round in 0..40 {
+        write(&writer, (0..500).map(|n| (n, NOW.0 + round, 1.0)).collect()).await.unwrap();
+        if ingester.snapshot_is_due() {
+            snapshot_bytes += ingester.head().snapshot_bytes();
+            ingester.write_snapshot().unwrap();
+            snapshots += 1;
+        }
+    }
+    assert!(snapshots > 1 && snapshot_bytes <= ingester.status().log_bytes, "{snapshots} of {snapshot_bytes} bytes");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_block_of_open_ranges_ends_with_the_newest_sample() {
+    let (ingester, writer) = open(&SimDisk::new());
+    write(&writer, vec![(1, NOW.0 - 5, 1.0), (1, NOW.0, 1.0)]).await.unwrap();
+    let folder = tempfile::tempdir().unwrap();
+    ingester.write_open_ranges(folder.path()).unwrap();
+    let path = std::fs::read_dir(folder.path()).unwrap().next().unwrap().unwrap().path();
+    let meta = block::Block::read_meta(&block::LocalBlock::new(path)).unwrap();
+    assert_eq!((meta.max_time, meta.stats.num_samples), (NOW.0 + 1, 2));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_restart_replays_only_the_log_after_the_newest_snapshot() {
     let disk = SimDisk::new();
     let (ingester, writer) = open(&disk);
@@ -135,7 +161,7 @@ async fn without_a_readable_snapshot_the_records_before_the_log_are_lost() {
     write(&writer, vec![(1, NOW.0 + 100, 1.0)]).await.unwrap();
     ingester.stop();
     drop((writer, ingester));
-    for path in disk.list(Path::new("/data/snapshots")).unwrap() {
+    for path in disk.list(Path::new("/data/chunks/snapshots")).unwrap() {
         let file = disk.open(&path).unwrap();
         let was = file.bytes(20, 1).unwrap()[0];
         file.write_at(&[was ^ 1], 20).unwrap();
@@ -148,7 +174,7 @@ async fn without_a_readable_snapshot_the_records_before_the_log_are_lost() {
     assert!(range.contains(NOW), "{range:?}");
     // Damaged snapshots do not count as kept ones.
     after.write_snapshot().unwrap();
-    let left = disk.list(Path::new("/data/snapshots")).unwrap();
+    let left = disk.list(Path::new("/data/chunks/snapshots")).unwrap();
     assert_eq!(left.len(), 1, "{left:?}");
 }
 

@@ -523,9 +523,9 @@ fn heads() -> anyhow::Result<()> {
         }
         // The target calls the snapshot by this position.
         head.replayed(7);
-        disk.list(Path::new("/head/snapshots"))?.iter().try_for_each(|older| disk.remove(older))?;
+        disk.list(Path::new("/head/chunks/snapshots"))?.iter().try_for_each(|older| disk.remove(older))?;
         head.write_snapshot(|| b"extra".to_vec())?;
-        put_with_damage("head_snapshot", name, &only_file(&disk, "/head/snapshots")?)?;
+        put_with_damage("head_snapshot", name, &only_file(&disk, "/head/chunks/snapshots")?)?;
     }
     Ok(())
 }

@@ -11,6 +11,7 @@ use e2e::compare::equal;
 use e2e::narthex::{Server, Setup, binary};
 use e2e::released::{self, Answered, Released};
 use e2e::wait;
+use e2e::write::{self, Series};
 use harness::now_ms;
 use serde_json::Value;
 
@@ -186,6 +187,41 @@ fn features_of(program: &Path) -> Result<BTreeSet<String>> {
     }
     cluster.start_all()?;
     Ok(features(&cluster.data_of("querier-1", "/api/v1/status/cluster")?))
+}
+
+#[test]
+fn a_released_version_takes_its_directory_back_and_the_user_may_empty_the_folder_of_snapshots() -> Result<()> {
+    let Some(released) = released::all()?.pop() else { return Ok(()) };
+    let (folder, now) = (tempfile::tempdir()?, now_ms());
+    let current = Setup::narthex(folder.path())?;
+    let earlier = current.clone().run_by(&released.unpack_program(folder.path())?);
+    let push = |server: &mut Server, name: &str, text: &str| {
+        let mut series = Series::new(name, &[("text", text)]);
+        series.samples.push((now, 1.0));
+        write::push(&mut server.client, &[series])
+    };
+    let mut server = earlier.start()?;
+    push(&mut server, "orders", "before")?;
+    server.stop()?;
+
+    // So much that a snapshot replaces the beginning of the log.
+    let first_segment = std::fs::read_dir(current.data().join("log"))?.next().context("a log")??.path();
+    let mut server = current.start()?;
+    for n in 0..700 {
+        push(&mut server, "filler", &format!("{n:04}").repeat(50_000))?;
+    }
+    wait::until("the log is cut", CLOSE_TIMEOUT, || Ok((!first_segment.exists()).then_some(())))?;
+    server.kill()?;
+
+    let mut server = earlier.start()?;
+    ensure!(server.number("count(orders)", now)? == 1.0, "back in the released version");
+    push(&mut server, "orders", "after")?;
+    server.stop()?;
+    let mut server = current.start()?;
+    std::fs::remove_dir_all(current.data().join("snapshots"))?;
+    server.replace()?;
+    ensure!(server.number("count(orders)", now)? == 2.0, "without the folder of snapshots");
+    server.stop()
 }
 
 #[test]

@@ -100,7 +100,7 @@ fn snapshots_of_another_version_fail_and_keep_their_chunks() {
     let (head, _) = open(&disk);
     fill(&head, &labels("up", 1), 130);
     head.write_snapshot(Vec::new).unwrap();
-    let snapshot = disk.open(&disk.list(Path::new("/data/snapshots")).unwrap()[0]).unwrap();
+    let snapshot = disk.open(&disk.list(Path::new("/data/chunks/snapshots")).unwrap()[0]).unwrap();
     let chunks = disk.list(Path::new("/data/chunks")).unwrap();
     assert!(!chunks.is_empty());
     snapshot.write_at(b"NTXSNAP2", 0).unwrap();
