@@ -2,16 +2,20 @@
 
 use std::time::Duration;
 
-use clap::{Arg, ArgMatches};
+use clap::{Arg, ArgMatches, FromArgMatches};
 use config::ByteSize;
 use model::DurationMs;
 
-use crate::flags::{FlagValues, duration_text};
+use crate::flags::{FlagValues, RetentionFlags, duration_text};
 
 pub(super) fn read<'a>(role: &str, flags: impl Iterator<Item = &'a Arg>, given: &ArgMatches) -> FlagValues {
     let entry = |flag: &Arg| match flag.get_long()? {
         // Clients read Prometheus' name.
         "storage.path" if role == "all" => Some(("storage.tsdb.path".to_owned(), text(flag, given))),
+        // Its default depends on the size.
+        name @ "storage.tsdb.retention.time" => {
+            Some((name.to_owned(), RetentionFlags::from_arg_matches(given).ok()?.time().to_string()))
+        }
         name @ "web.enable-remote-write-receiver" => Some((name.to_owned(), "true".to_owned())),
         name => Some((name.to_owned(), text(flag, given))),
     };
@@ -61,5 +65,18 @@ mod tests {
         check(&format!("narthex {flags}"), &expected);
         let ruler = "narthex ruler --cluster.control-plane=a:1,b:2 --cluster.node-id=n --cluster.zone=z";
         check(ruler, &[("cluster.control-plane", Some("a:1,b:2")), ("config.file", Some(""))]);
+    }
+
+    #[test]
+    fn the_default_retention_applies_only_if_no_flag_sets_a_limit() {
+        for (flags, expected) in [
+            ("--log.level=info", "15d"),
+            ("--storage.tsdb.retention.size=0", "15d"),
+            ("--storage.tsdb.retention.size=10GB", "0s"),
+            ("--storage.tsdb.retention.size=10GB --storage.tsdb.retention.time=30d", "30d"),
+            ("--storage.tsdb.retention.time=0s", "0s"),
+        ] {
+            check(&format!("narthex {flags}"), &[("storage.tsdb.retention.time", Some(expected))]);
+        }
     }
 }

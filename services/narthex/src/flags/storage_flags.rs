@@ -13,6 +13,7 @@ use crate::environment;
 
 /// How often the log is synced with `--wal.sync=interval`.
 const SYNC_INTERVAL: Duration = Duration::from_millis(100);
+const RETENTION_DEFAULT: DurationMs = DurationMs::hours(15 * 24);
 
 #[derive(Args, Debug, Clone)]
 pub(crate) struct StorageFlags {
@@ -45,12 +46,19 @@ impl BucketFlags {
 
 #[derive(Args, Debug, Clone)]
 pub(crate) struct RetentionFlags {
-    /// How long blocks are kept. Also in the configuration, which wins.
-    #[arg(long = "storage.tsdb.retention.time", alias = "storage.tsdb.retention", value_name = "DURATION", default_value = "15d", value_parser = model_duration)]
-    pub(crate) time: DurationMs,
+    /// How long blocks are kept: 15d unless a size is given; 0s is for ever. Also in the configuration, which wins.
+    #[arg(long = "storage.tsdb.retention.time", alias = "storage.tsdb.retention", value_name = "DURATION", value_parser = model_duration)]
+    time: Option<DurationMs>,
     /// Most bytes of blocks, log and head; 0 is no limit. Also in the configuration, which wins.
     #[arg(long = "storage.tsdb.retention.size", value_name = "SIZE", default_value = "0B", value_parser = byte_size)]
     pub(crate) size: ByteSize,
+}
+
+impl RetentionFlags {
+    /// As in Prometheus, the default applies only if no flag sets a limit. Zero is for ever.
+    pub(crate) fn time(&self) -> DurationMs {
+        self.time.unwrap_or(if self.size.as_limit().is_some() { DurationMs::ZERO } else { RETENTION_DEFAULT })
+    }
 }
 
 #[derive(Args, Debug, Clone)]

@@ -41,7 +41,7 @@ fn kept_for_ever(flag: Arg) -> Arg {
 
 impl CompactorFlags {
     fn policy(&self) -> anyhow::Result<Policy> {
-        Ok(Policy::of_cluster(self.retention.time, self.retention.size, self.delete_delay)?)
+        Ok(Policy::of_cluster(self.retention.time(), self.retention.size, self.delete_delay)?)
     }
 }
 

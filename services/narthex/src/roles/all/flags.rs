@@ -59,7 +59,7 @@ impl AllFlags {
     pub(crate) fn config_source(&self) -> Source {
         let source = self.config.source();
         let by_feature = self.query.enables("auto-reload-config").then_some(self.config.auto_reload_interval);
-        let (retention, retention_size) = (self.retention.time, self.retention.size);
+        let (retention, retention_size) = (self.retention.time(), self.retention.size);
         Source { retention, retention_size, auto_reload: source.auto_reload.or(by_feature), ..source }
     }
 
