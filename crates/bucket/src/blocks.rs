@@ -9,24 +9,26 @@ use block::{Block, BlockMeta, MatchCache, ReadError};
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt};
-use model::TimeRange;
+use model::{TenantId, TimeRange, TimestampMs};
 use parking_lot::{Mutex, RwLock};
 use storage::{
-    LabelQuery, LabelQueryAnswer, Missing, Queryable, SelectError, SelectRequest, Selection, SeriesBatch, chain,
+    ImportedBlock, ImportedBlocks, LabelQuery, LabelQueryAnswer, Missing, Queryable, SelectError, SelectRequest,
+    Selection, SeriesBatch, chain,
 };
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 use tracing::warn;
 use ulid::Ulid;
 
+use crate::foreign::FOLDERS_MAX;
 use crate::known::{BlockList, MetaRead, Retry, Unreadable, foreign_labels, not_open_warning, unreadable_warning};
 use crate::remote::{is_absent, may_pass};
 use crate::stream::merged;
-use crate::{Bucket, Error, OnFailure, Readers, stream_block};
+use crate::{Bucket, Error, ForeignFolders, OnFailure, Readers, imported_block, stream_block};
 
 /// Blocks that are read at the same time: enough to keep a disk or an object store busy.
 const THREADS_MAX: usize = 64;
-/// `meta.json` files read at the same moment.
-const META_READS_MAX: usize = 100;
+/// Refreshes after which folders of other systems are searched for blocks again.
+const FOLDER_REFRESHES: u32 = 20;
 /// Limit of the bytes of symbols and tables that idle open blocks keep in memory. A block usually has some megabytes.
 const OPEN_BYTES_MAX: u64 = 1 << 30;
 /// Minimum weight of an open block. Each block maps some files, and the kernel allows a process 65,530 mappings.
@@ -50,15 +52,21 @@ struct Inner {
     known: RwLock<BlockList>,
     /// Never held across I/O.
     open: Mutex<Open>,
-    /// Opening a block takes its lock first, then a permit.
+    /// Held until the thread that opens a block has ended.
     opening: Vec<Arc<tokio::sync::Mutex<()>>>,
-    opening_permits: Arc<Semaphore>,
     matches: Arc<MatchCache>,
     readers: Arc<Readers>,
     /// Held by a refresh, so that two at the same time do not both read each `meta.json`.
-    refreshing: tokio::sync::Mutex<()>,
+    refreshing: tokio::sync::Mutex<Searched>,
     /// Whether a refresh has completed.
     is_refreshed: watch::Sender<bool>,
+}
+
+/// The folders of other systems that were last searched for blocks, and the refreshes since.
+#[derive(Default)]
+struct Searched {
+    folders: Vec<String>,
+    refreshes: u32,
 }
 
 /// Open blocks; the least useful are evicted.
@@ -82,7 +90,6 @@ impl Blocks {
             known: RwLock::default(),
             open: Mutex::new(open),
             opening: (0..OPENING_LOCKS).map(|_| Arc::default()).collect(),
-            opening_permits: Arc::new(Semaphore::new(THREADS_MAX)),
             matches: Arc::default(),
             readers: Arc::new(Readers::new(THREADS_MAX)),
             refreshing: tokio::sync::Mutex::default(),
@@ -97,12 +104,13 @@ impl Blocks {
     /// Lists the bucket, reads the `meta.json` of new blocks, and forgets deleted blocks.
     pub async fn refresh(&self) -> Result<(), Error> {
         let Inner { bucket, known, open, refreshing, .. } = &*self.0;
-        let _refreshing = refreshing.lock().await;
-        let listed = bucket.names().await?;
+        let mut searched = refreshing.lock().await;
+        let top = bucket.top_folders().await?;
+        let listed = top.iter().filter_map(|name| name.parse().ok()).collect();
         let unread = known.write().list(&listed);
         let mut reading = futures::stream::iter(unread)
             .map(|ulid| async move { (ulid, bucket.meta(ulid).await) })
-            .buffer_unordered(META_READS_MAX);
+            .buffer_unordered(bucket.meta_reads_max());
         while let Some((ulid, meta)) = reading.next().await {
             let meta_read = match meta {
                 Ok(Some(meta)) => MetaRead::Meta(Arc::new(meta)),
@@ -117,6 +125,15 @@ impl Blocks {
         }
         known.write().find_superseded();
         open.lock().retain(|ulid, _| known.read().contains(*ulid));
+        let folders: Vec<_> =
+            top.into_iter().filter(|name| ForeignFolders::is_candidate(name)).take(FOLDERS_MAX).collect();
+        searched.refreshes += 1;
+        if searched.folders != folders || searched.refreshes >= FOLDER_REFRESHES {
+            let found = bucket.foreign_folders(&folders).await;
+            known.write().folders = found;
+            *searched = Searched { folders, refreshes: 0 };
+        }
+        known.write().find_foreign();
         self.0.is_refreshed.send_replace(true);
         Ok(())
     }
@@ -144,7 +161,15 @@ impl Blocks {
         self.0.known.read().metas().cloned().collect()
     }
 
-    /// The same, and `meta.json` of damaged blocks.
+    /// The blocks that queries of a tenant read, oldest first, as JSON with Prometheus' part of their `meta.json`.
+    pub fn described(&self, tenant: &TenantId) -> Vec<String> {
+        let mut metas = self.0.known.read().wanted(tenant, TimeRange::new(TimestampMs::MIN, TimestampMs::MAX));
+        metas.sort_by_key(|meta| (meta.min_time, meta.ulid));
+        let json = |meta: &Arc<BlockMeta>| serde_json::to_string(&BlockMeta { thanos: None, ..BlockMeta::clone(meta) });
+        metas.iter().map(|meta| json(meta).expect("it is plain data")).collect()
+    }
+
+    /// The same as [`Blocks::metas`], and `meta.json` of damaged blocks.
     pub fn all_metas(&self) -> Vec<Arc<BlockMeta>> {
         let known = self.0.known.read();
         let damaged = known.unreadable().filter_map(|(_, block)| block.meta.as_ref());
@@ -159,6 +184,11 @@ impl Blocks {
     /// Whether the bucket has a block, or one that was merged from it.
     pub async fn has(&self, ulid: Ulid) -> Result<bool, Error> {
         Ok(self.0.bucket.has(ulid).await? || self.0.known.read().is_merged(ulid))
+    }
+
+    /// Whether some block may have any samples, because its `meta.json` could not be read.
+    pub fn has_unknown(&self) -> bool {
+        self.0.known.read().has_unknown()
     }
 
     /// Blocks that cannot be read, with the reason.
@@ -178,36 +208,41 @@ impl Blocks {
         self.0.known.read().missing(range, self.0.bucket.is_remote())
     }
 
+    /// Warnings about blocks of other systems in the range.
+    fn foreign(&self, tenant: &TenantId, range: TimeRange) -> Vec<String> {
+        self.0.known.read().foreign.of(tenant, range).iter().map(ToString::to_string).collect()
+    }
+
     fn opened(&self, ulid: Ulid) -> Option<Arc<Block>> {
         self.0.open.lock().get(&ulid).cloned()
     }
 
-    /// The open block, or the warning of an answer without it.
-    async fn open(&self, meta: &Arc<BlockMeta>, timeout: Duration) -> Result<Arc<Block>, String> {
+    /// The open block, or the warning of an answer without it. `None` if it was deleted since the query began.
+    async fn open(&self, meta: &Arc<BlockMeta>, timeout: Duration) -> Result<Option<Arc<Block>>, String> {
         match tokio::time::timeout(timeout, self.open_once(meta)).await {
             Ok(opened) => opened,
             Err(_) => Err(not_open_warning(meta.ulid)),
         }
     }
 
-    async fn open_once(&self, meta: &Arc<BlockMeta>) -> Result<Arc<Block>, String> {
+    async fn open_once(&self, meta: &Arc<BlockMeta>) -> Result<Option<Arc<Block>>, String> {
         let ulid = meta.ulid;
         // The end of a ULID is random, so it spreads blocks evenly over the locks.
         let lock = self.0.opening[ulid.0 as usize % OPENING_LOCKS].clone().lock_owned().await;
         if let Some(block) = self.opened(ulid) {
-            return Ok(block);
+            return Ok(Some(block));
         }
-        let permit = self.0.opening_permits.clone().acquire_owned().await;
         let (this, meta) = (self.clone(), meta.clone());
         // The thread finishes even if the query gives up waiting; the next query finds the block open.
-        let opening = tokio::task::spawn_blocking(move || {
-            let _held = (lock, permit);
+        let opening = self.0.readers.run(move || {
+            let _held = lock;
             match Block::open_known(this.0.bucket.source(ulid), meta.clone()) {
                 Ok(block) => {
                     let block = Arc::new(block.with_matches(this.0.matches.clone()));
                     this.0.open.lock().insert(ulid, block.clone());
-                    Ok(block)
+                    Ok(Some(block))
                 }
+                Err(e) if is_absent(&e) && this.0.known.read().is_forgotten(ulid) => Ok(None),
                 Err(e) => Err(unreadable_warning(ulid, &this.failed(&meta, e).to_string())),
             }
         });
@@ -251,7 +286,8 @@ impl Blocks {
             let opened = this.open(&meta, open_timeout(request.deadline)).await;
             drop(counted);
             match opened {
-                Ok(block) => stream_block(block, request, readers, failed),
+                Ok(Some(block)) => stream_block(block, request, readers, failed),
+                Ok(None) => futures::stream::empty().boxed(),
                 Err(warning) => {
                     missing.add(warning);
                     futures::stream::empty().boxed()
@@ -267,6 +303,7 @@ impl Blocks {
         let this = self.clone();
         async move {
             let mut warnings: BTreeSet<String> = this.missing(query.range).into_iter().collect();
+            warnings.extend(this.foreign(&query.tenant, query.range));
             let wanted = this.0.known.read().wanted(&query.tenant, query.range);
             let (query, mut values) = (Arc::new(query), BTreeSet::new());
             let mut answers = futures::stream::iter(wanted)
@@ -290,11 +327,12 @@ impl Blocks {
         read: LabelRead,
     ) -> Result<Vec<String>, String> {
         let block = match self.opened(meta.ulid) {
-            Some(block) => block,
             None => self.open(&meta, OPEN_TIMEOUT).await?,
+            opened => opened,
         };
+        let Some(block) = block else { return Ok(Vec::new()) };
         let this = self.clone();
-        let reading = tokio::task::spawn_blocking(move || {
+        let reading = self.0.readers.run(move || {
             read(&block, &query).map_err(|e| unreadable_warning(meta.ulid, &this.failed(&meta, e).to_string()))
         });
         reading.await.unwrap_or_else(|e| Err(e.to_string()))
@@ -325,6 +363,7 @@ impl Queryable for Blocks {
         // If a block turns out to be damaged while it is read, this query fails; the next one lists the block as
         // missing.
         let missing = Missing::from_iter(self.missing(request.range));
+        self.foreign(&request.tenant, request.range).into_iter().for_each(|warning| missing.add_permanent(warning));
         let wanted = self.0.known.read().wanted(&request.tenant, request.range);
         let streams = wanted.into_iter().map(|meta| self.stream(meta, request.clone(), &missing)).collect();
         Selection::new(merged(streams), missing)
@@ -337,5 +376,17 @@ impl Queryable for Blocks {
     fn label_values(&self, name: &str, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
         let name = name.to_owned();
         self.labels(query, Arc::new(move |block, query| block.label_values(&name, &query.matcher_sets)))
+    }
+}
+
+impl ImportedBlocks for Blocks {
+    fn list(&self, tenant: &TenantId, range: TimeRange, _: &Missing) -> BoxFuture<'static, Vec<ImportedBlock>> {
+        let wanted = self.0.known.read().wanted(tenant, range);
+        futures::future::ready(wanted.iter().filter_map(|meta| imported_block(meta)).collect()).boxed()
+    }
+
+    fn select_blocks(&self, blocks: Vec<u128>, request: SelectRequest, missing: &Missing) -> BoxStream<'static, Item> {
+        let metas = blocks.into_iter().filter_map(|block| self.0.known.read().meta(Ulid(block)));
+        merged(metas.map(|meta| self.stream(meta, request.clone(), missing)).collect())
     }
 }

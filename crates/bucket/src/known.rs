@@ -7,12 +7,14 @@ use block::BlockMeta;
 use model::{TenantId, TimeRange};
 use ulid::Ulid;
 
+use crate::foreign::{Foreign, ForeignFolders};
+use crate::imports::SPARED_BY;
 use crate::superseded::{sources, superseded};
 
 /// The label in which Thanos and Narthex store the tenant of a block.
 const TENANT_LABEL: &str = "tenant_id";
 /// The source that our ingesters write into `meta.json`.
-const SOURCE: &str = "narthex";
+pub(crate) const SOURCE: &str = "narthex";
 /// Set in the extensions of merged blocks.
 const MERGED: &str = "merged";
 /// Names the deletions that were applied, in the extensions of merged blocks.
@@ -26,8 +28,17 @@ pub fn foreign_labels(meta: &BlockMeta) -> bool {
 }
 
 pub fn belongs(meta: &BlockMeta, tenant: &TenantId) -> bool {
+    tenant_of(meta) == tenant.as_str()
+}
+
+pub(crate) fn tenant_of(meta: &BlockMeta) -> &str {
     let named = meta.thanos.as_ref().and_then(|t| t.labels.get(TENANT_LABEL));
-    named.map_or(TenantId::ANONYMOUS, String::as_str) == tenant.as_str()
+    named.map_or(TenantId::ANONYMOUS, String::as_str)
+}
+
+/// Our part of `thanos.extensions`, if Narthex has written the `meta.json`.
+pub(crate) fn own_extension(meta: &BlockMeta) -> Option<&serde_json::Value> {
+    meta.thanos.as_ref().filter(|thanos| thanos.source == SOURCE)?.extensions.as_ref()?.get(SOURCE)
 }
 
 /// Whether Thanos' compactor made this block by downsampling another one, which holds the full samples.
@@ -38,8 +49,7 @@ pub fn is_downsampled(meta: &BlockMeta) -> bool {
 /// The cluster that wrote or imported a block, as an ingester or by merging. `None` if another program wrote it. Thanos'
 /// compactor keeps the extensions of a block that it merges.
 pub fn written_by(meta: &BlockMeta) -> Option<&str> {
-    let thanos = meta.thanos.as_ref().filter(|thanos| thanos.source == SOURCE)?;
-    let own = thanos.extensions.as_ref()?.get(SOURCE)?;
+    let own = own_extension(meta)?;
     let is_merged = own.get(MERGED).is_some_and(|merged| merged.as_bool() == Some(true));
     // Prometheus may have compacted a block before it was imported.
     let is_imported = own.get("imported").is_some();
@@ -47,16 +57,22 @@ pub fn written_by(meta: &BlockMeta) -> Option<&str> {
 }
 
 /// `thanos.extensions` of a block that a compactor of this cluster writes without the samples of these deletions.
-pub fn merged_by(cluster: &str, deletions: &[u64]) -> serde_json::Value {
-    let deletions: Vec<String> = deletions.iter().map(|id| format!("{id:016x}")).collect();
-    serde_json::json!({ SOURCE: { "cluster": cluster, MERGED: true, DELETIONS: deletions } })
+/// `spared_by` are those of them that came before the import of some of its blocks.
+pub fn merged_by(cluster: &str, deletions: &[u64], spared_by: &[u64]) -> serde_json::Value {
+    let texts = |ids: &[u64]| ids.iter().map(|id| format!("{id:016x}")).collect::<Vec<_>>();
+    serde_json::json!({
+        SOURCE: { "cluster": cluster, MERGED: true, DELETIONS: texts(deletions), SPARED_BY: texts(spared_by) }
+    })
 }
 
 /// The deletions of which a block has no samples, because it was written after them.
 pub fn applied_deletions(meta: &BlockMeta) -> BTreeSet<u64> {
-    let extensions = meta.thanos.as_ref().and_then(|thanos| thanos.extensions.as_ref());
-    let listed = extensions.and_then(|extensions| extensions.get(SOURCE)?.get(DELETIONS)?.as_array());
-    listed.into_iter().flatten().filter_map(|id| u64::from_str_radix(id.as_str()?, 16).ok()).collect()
+    own_extension(meta).into_iter().flat_map(|own| ids(&own[DELETIONS])).collect()
+}
+
+/// Reads a list of ids of deletions.
+pub(crate) fn ids(list: &serde_json::Value) -> Vec<u64> {
+    list.as_array().into_iter().flatten().filter_map(|id| u64::from_str_radix(id.as_str()?, 16).ok()).collect()
 }
 
 /// The result of reading the `meta.json` of a listed name.
@@ -102,6 +118,8 @@ pub(crate) struct BlockList {
     uploaded: BTreeMap<Ulid, Arc<BlockMeta>>,
     /// Blocks that are not read, because a merged block has their samples; each with that block.
     superseded: BTreeMap<Ulid, Ulid>,
+    pub(crate) folders: ForeignFolders,
+    pub(crate) foreign: Foreign,
     /// Whether a listing has succeeded.
     is_listed: bool,
 }
@@ -174,6 +192,28 @@ impl BlockList {
         let readable = || self.blocks.values().map(|meta| &**meta);
         let unreadable = self.unreadable.values().filter_map(|block| block.meta.as_deref());
         self.superseded = superseded(readable(), readable().chain(unreadable));
+    }
+
+    /// Finds the blocks of other systems. To be called after `meta.json` files were read.
+    pub(crate) fn find_foreign(&mut self) {
+        let unreadable = self.unreadable.values().filter_map(|block| block.meta.as_ref());
+        let all = self.blocks.values().chain(self.copies.values()).chain(unreadable);
+        self.foreign = Foreign::find(all.map(|meta| &**meta), &self.folders);
+    }
+
+    /// Whether some block may have any samples, because its `meta.json` is not known.
+    pub(crate) fn has_unknown(&self) -> bool {
+        !self.unread.is_empty() || self.unreadable.values().any(|block| block.meta.is_none())
+    }
+
+    /// Whether a block was deleted, if it was there before.
+    pub(crate) fn is_forgotten(&self, ulid: Ulid) -> bool {
+        !self.contains(ulid) && !self.unreadable.contains_key(&ulid)
+    }
+
+    /// `meta.json` of a readable block.
+    pub(crate) fn meta(&self, ulid: Ulid) -> Option<Arc<BlockMeta>> {
+        self.blocks.get(&ulid).cloned()
     }
 
     /// The blocks that are not read, each with the one that has their samples.
@@ -253,7 +293,8 @@ impl BlockList {
         for ulid in self.unread.iter().rev() {
             warnings.add(|| not_open_warning(*ulid));
         }
-        let may_be_in = |block: &Unreadable| block.meta.as_ref().is_none_or(|meta| meta.range().overlaps(&range));
+        let is_lacking = |meta: &Arc<BlockMeta>| meta.range().overlaps(&range) && !foreign_labels(meta);
+        let may_be_in = |block: &Unreadable| block.meta.as_ref().is_none_or(is_lacking);
         let is_superseded = |ulid: &Ulid| self.superseded.contains_key(ulid);
         let unreadable = self.unreadable.iter().filter(|(ulid, _)| !is_superseded(ulid));
         for (ulid, block) in unreadable.filter(|(_, block)| may_be_in(block)) {

@@ -3,6 +3,7 @@
 //! ```text
 //! <ULID>/{chunks/NNNNNN, index, tombstones, meta.json}     a block; meta.json is written last and removed first
 //! <ULID>/{deletion-mark.json, no-compact-mark.json}       marks, as Thanos has them
+//! <ULID>/adoption-mark.json                                who owns a block that was imported without an owner
 //! closed/<cluster>/<group>/<start of the range in ms>.json  the manifest of a closed range, created once
 //! closed/<cluster>/expired.json                            how far history was deleted by its age
 //! closed/<cluster>/emptied/<ULID>.json                     all samples of a block were deleted
@@ -15,9 +16,11 @@
 mod blocks;
 mod create;
 mod credentials;
+mod foreign;
 #[doc(hidden)]
 pub mod fuzzing;
 mod http;
+mod imports;
 mod known;
 mod manifest;
 mod marks;
@@ -28,8 +31,11 @@ mod store;
 mod stream;
 mod superseded;
 mod survey;
+mod threads;
 
 pub use blocks::Blocks;
+pub use foreign::{Foreign, ForeignFolders};
+pub use imports::{Owner, import_owner, imported_block, imported_for};
 pub use known::{applied_deletions, belongs, foreign_labels, is_downsampled, merged_by, written_by};
 pub use manifest::{Created, Manifest, ManifestBlock};
 pub use marks::{BegunUpload, DeletionMark};

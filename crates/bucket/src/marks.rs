@@ -11,12 +11,14 @@ use serde::{Deserialize, Serialize};
 use ulid::Ulid;
 
 use crate::store::fail;
-use crate::{Bucket, Error};
+use crate::{Bucket, Error, Owner};
 
 /// Name of the mark within a block.
 pub(crate) const DELETION_MARK: &str = "deletion-mark.json";
 /// Name of the mark on a block that no compactor may merge.
 pub(crate) const NO_COMPACT_MARK: &str = "no-compact-mark.json";
+/// Name of the mark that gives an imported block an owner.
+pub(crate) const ADOPTION_MARK: &str = "adoption-mark.json";
 const MARK_VERSION: u32 = 1;
 
 /// A mark on a block that is going to be deleted. Source: Thanos `pkg/block/metadata/markers.go`.
@@ -115,6 +117,17 @@ impl Bucket {
         self.remove(&Key::from(format!("{ulid}/{DELETION_MARK}"))).await
     }
 
+    /// Gives an owner to a block that was imported without one.
+    pub async fn mark_adopted(&self, ulid: Ulid, owner: &Owner) -> Result<(), Error> {
+        self.write_json(&Key::from(format!("{ulid}/{ADOPTION_MARK}")), &owner.to_json()).await
+    }
+
+    /// Who has adopted a block.
+    pub async fn adopted_by(&self, ulid: Ulid) -> Result<Owner, Error> {
+        let mark = self.read_json(&Key::from(format!("{ulid}/{ADOPTION_MARK}"))).await?;
+        Ok(mark.as_ref().map_or(Owner::Nobody, Owner::from_json))
+    }
+
     /// Notes that an upload begins, so that its parts can be found if it is never finished.
     pub async fn begin_upload(&self, cluster: &str, ulid: Ulid, upload: &BegunUpload) -> Result<(), Error> {
         self.write_json(&upload_key(cluster, ulid), upload).await
@@ -171,6 +184,14 @@ impl Bucket {
     pub async fn is_emptied(&self, cluster: &str, ulid: Ulid) -> Result<bool, Error> {
         let noted: Option<serde_json::Value> = self.read_json(&emptied_key(cluster, ulid)).await?;
         Ok(noted.is_some())
+    }
+
+    /// Whether a block that ends at `maxt` is gone because it has expired, or all of its samples were deleted.
+    pub async fn is_deleted_on_purpose(&self, cluster: &str, ulid: Ulid, maxt: i64) -> Result<bool, Error> {
+        if self.has(ulid).await? {
+            return Ok(false);
+        }
+        Ok(self.expired_before(cluster).await? >= Some(maxt) || self.is_emptied(cluster, ulid).await?)
     }
 
     /// The time before which blocks of a cluster may have been deleted because of their age.

@@ -123,6 +123,11 @@ impl Bucket {
         matches!(self.reads, Reads::Store(..))
     }
 
+    /// How many `meta.json` files to read at once. Each read of a local file takes a thread.
+    pub fn meta_reads_max(&self) -> usize {
+        if self.is_remote() { 100 } else { 8 }
+    }
+
     /// The folder of a local bucket.
     pub(crate) fn folder(&self) -> Option<&Path> {
         match &self.reads {
@@ -206,21 +211,25 @@ impl Bucket {
         Ok(len)
     }
 
-    /// Names of all blocks, including those that are being uploaded or deleted. Lists only the top level, so the cost
-    /// does not depend on the number of files or on other objects in the bucket.
+    /// Names of all blocks, including those that are being uploaded or deleted.
     pub async fn names(&self) -> Result<BTreeSet<Ulid>, Error> {
+        Ok(self.top_folders().await?.iter().filter_map(|name| name.parse().ok()).collect())
+    }
+
+    /// Lists only the top level, so the cost does not depend on the number of files or on other objects in the bucket.
+    pub(crate) async fn top_folders(&self) -> Result<BTreeSet<String>, Error> {
         let Reads::Folder(folder) = &self.reads else {
             let listed = self.store.list_with_delimiter(None).await.map_err(fail_to("list", "blocks"))?;
             // Some small servers ignore the delimiter and list every object.
             let objects = listed.objects.iter().filter_map(|object| object.location.as_ref().split_once('/'));
             let names = listed.common_prefixes.iter().map(Key::as_ref).chain(objects.map(|(name, _)| name));
-            return Ok(names.filter_map(|name| name.parse().ok()).collect());
+            return Ok(names.map(str::to_owned).collect());
         };
         let path = folder.clone();
         let read = tokio::task::spawn_blocking(move || {
             let mut names = BTreeSet::new();
             for entry in std::fs::read_dir(path)? {
-                names.extend(entry?.file_name().to_str().and_then(|name| name.parse::<Ulid>().ok()));
+                names.extend(entry?.file_name().into_string());
             }
             Ok(names)
         });

@@ -11,8 +11,9 @@ use block::{Block, Matched, ReadError};
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use storage::{Merge, SelectError, SelectRequest, SeriesBatch, SourceError};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::task::JoinHandle;
+use tokio::sync::oneshot;
+
+use crate::threads::Threads;
 
 /// Handles a read error of a block and converts it for the query.
 pub type OnFailure = Arc<dyn Fn(ReadError) -> SelectError + Send + Sync>;
@@ -26,8 +27,7 @@ const BATCHES_BYTES: usize = 4 << 30;
 
 /// Limits that all streams of a process share.
 pub struct Readers {
-    /// One permit for each block that may be read at the same time.
-    threads: Arc<Semaphore>,
+    threads: Arc<Threads>,
     /// Each stream holds a clone, which counts it.
     streams: Arc<()>,
 }
@@ -35,7 +35,12 @@ pub struct Readers {
 impl Readers {
     /// Allows `threads_max` reads at the same time; there may be more streams.
     pub fn new(threads_max: usize) -> Readers {
-        Readers { threads: Arc::new(Semaphore::new(threads_max)), streams: Arc::default() }
+        Readers { threads: Threads::new(threads_max), streams: Arc::default() }
+    }
+
+    /// Runs `work` on one of the threads. It is not started if the receiver is dropped before.
+    pub fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> oneshot::Receiver<T> {
+        self.threads.run(work)
     }
 
     /// Counts a stream that is about to start, for as long as the returned value lives.
@@ -59,10 +64,9 @@ struct Reading {
 
 impl Reading {
     /// Starts to read the next batch on a thread that may block.
-    fn begin(&self, from: Result<Matched, SelectRequest>) -> JoinHandle<Step> {
+    fn begin(&self, from: Result<Matched, SelectRequest>) -> oneshot::Receiver<Step> {
         let (block, readers, failed) = (self.block.clone(), self.readers.clone(), self.failed.clone());
-        let threads = readers.threads.clone();
-        let read = move |_permit: OwnedSemaphorePermit| {
+        self.readers.run(move || {
             let mut matched = match from {
                 Ok(matched) => matched,
                 Err(request) => block.find_matching(&request).map_err(|e| failed(e))?,
@@ -70,24 +74,7 @@ impl Reading {
             matched.limit_batch(readers.batch_bytes());
             let batch = block.next_batch(&mut matched).map_err(|e| failed(e))?;
             Ok(batch.map(|batch| (batch, matched)))
-        };
-        if let Ok(permit) = threads.clone().try_acquire_owned() {
-            return tokio::task::spawn_blocking(move || read(permit));
-        }
-        tokio::spawn(async move {
-            let stopping = || SelectError::Unavailable("the reader of blocks".to_owned());
-            let permit = threads.acquire_owned().await.map_err(|_| stopping())?;
-            tokio::task::spawn_blocking(move || read(permit)).await.map_err(|_| stopping())?
         })
-    }
-}
-
-/// Aborts the read if the stream is dropped. A read that already runs on its thread finishes.
-struct AbortOnDrop(JoinHandle<Step>);
-
-impl Drop for AbortOnDrop {
-    fn drop(&mut self) {
-        self.0.abort();
     }
 }
 
@@ -102,12 +89,12 @@ pub fn stream_block(
         return futures::stream::empty().boxed();
     }
     let reading = Reading { block, _stream: readers.streams.clone(), readers, failed };
-    let first = AbortOnDrop(reading.begin(Err(request)));
+    let first = reading.begin(Err(request));
     futures::stream::unfold((reading, Some(first)), |(reading, step)| async {
-        match (&mut step?.0).await {
+        match step?.await {
             Ok(Ok(Some((batch, matched)))) => {
                 // At the end, no thread is started only to find nothing.
-                let next = (!matched.is_at_end()).then(|| AbortOnDrop(reading.begin(Ok(matched))));
+                let next = (!matched.is_at_end()).then(|| reading.begin(Ok(matched)));
                 Some((Ok(batch), (reading, next)))
             }
             Ok(Ok(None)) => None,

@@ -2,11 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use futures::TryStreamExt;
+use futures::{StreamExt, TryStreamExt};
 use ulid::Ulid;
 
-use crate::marks::{DELETION_MARK, NO_COMPACT_MARK};
-use crate::{Bucket, Error, Manifest};
+use crate::marks::{ADOPTION_MARK, DELETION_MARK, NO_COMPACT_MARK};
+use crate::{Bucket, Error, ForeignFolders, Manifest};
+
+/// Objects of a foreign folder that are looked at: ten requests.
+const FOLDER_OBJECTS_MAX: usize = 10_000;
 
 /// The objects under the name of a block.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -17,6 +20,8 @@ pub struct Listed {
     pub has_deletion_mark: bool,
     /// Whether no compactor may merge it.
     pub has_no_compact_mark: bool,
+    /// Whether it was given an owner after its import.
+    pub has_adoption_mark: bool,
     /// Bytes of all files.
     pub bytes: u64,
 }
@@ -32,10 +37,16 @@ pub struct ListedBlock {
 impl Bucket {
     /// Everything under the names of blocks, from one listing of the whole bucket.
     pub async fn inventory(&self) -> Result<BTreeMap<Ulid, Listed>, Error> {
+        Ok(self.list_all().await?.0)
+    }
+
+    async fn list_all(&self) -> Result<(BTreeMap<Ulid, Listed>, ForeignFolders), Error> {
+        let mut folders = ForeignFolders::default();
         let failed = |source| Error::Store { action: "list", key: "blocks".to_owned(), source };
         let mut objects = self.objects().list(None);
         let mut found: BTreeMap<Ulid, Listed> = BTreeMap::new();
         while let Some(object) = objects.try_next().await.map_err(failed)? {
+            folders.add(object.location.as_ref());
             let Some((folder, file)) = object.location.as_ref().split_once('/') else { continue };
             let Ok(ulid) = folder.parse::<Ulid>() else { continue };
             let listed = found.entry(ulid).or_default();
@@ -44,16 +55,36 @@ impl Bucket {
                 "meta.json" => listed.is_complete = true,
                 DELETION_MARK => listed.has_deletion_mark = true,
                 NO_COMPACT_MARK => listed.has_no_compact_mark = true,
+                ADOPTION_MARK => listed.has_adoption_mark = true,
                 _ => {}
             }
         }
-        Ok(found)
+        Ok((found, folders))
     }
 
-    /// All blocks, sorted by name, from one listing.
-    pub async fn survey(&self) -> Result<Vec<ListedBlock>, Error> {
-        let blocks = self.inventory().await?.into_iter().filter(|(_, listed)| listed.is_complete);
-        Ok(blocks.map(|(ulid, listed)| ListedBlock { ulid, marked_for_deletion: listed.has_deletion_mark }).collect())
+    /// All blocks, sorted by name, and the folders with blocks of others, from one listing.
+    pub async fn survey(&self) -> Result<(Vec<ListedBlock>, ForeignFolders), Error> {
+        let (all, folders) = self.list_all().await?;
+        let blocks = all.into_iter().filter(|(_, listed)| listed.is_complete);
+        let blocks = blocks.map(|(ulid, listed)| ListedBlock { ulid, marked_for_deletion: listed.has_deletion_mark });
+        Ok((blocks.collect(), folders))
+    }
+
+    /// Those of these folders that have blocks. What cannot be listed is left out: it need not be readable for us.
+    pub(crate) async fn foreign_folders(&self, names: &[String]) -> ForeignFolders {
+        let mut folders = ForeignFolders::default();
+        for name in names {
+            let (mut objects, mut count) = (self.objects().list(Some(&name.as_str().into())), 0);
+            while let Some(Ok(object)) = objects.next().await {
+                folders.add(object.location.as_ref());
+                count += 1;
+                if count == FOLDER_OBJECTS_MAX {
+                    folders.extend_to_now(name);
+                    break;
+                }
+            }
+        }
+        folders
     }
 
     /// The manifest with this name. `None` if it does not exist or the name is not that of a manifest.

@@ -513,6 +513,27 @@ async fn queries_ignore_downsampled_copies() {
     assert_eq!((store.done.lock().len(), blocks.metas().len()), (1, 2));
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn blocks_in_a_folder_of_mimir_cause_a_warning_that_fails_no_rule() {
+    let folder = tempfile::tempdir().unwrap();
+    let ulid = put(&Bucket::local(&folder.path().join("team-a")).unwrap(), 0, "a").await;
+    let blocks = Blocks::load(Bucket::local(folder.path()).unwrap()).await.unwrap();
+    let missing = storage::Missing::new();
+    let request = SelectRequest {
+        tenant: TenantId::anonymous(),
+        range: TimeRange::new(TimestampMs(0), TimestampMs(HOURS_2)),
+        matchers: vec![Matcher::equal("n", "a")],
+        shard: Shard::ALL,
+        samples: WantedSamples::All,
+        labels: WantedLabels::All,
+        series_max: 1,
+        deadline: None,
+    };
+    blocks.select(request).copy_missing(&missing);
+    assert!(missing.to_vec()[0].starts_with(&format!("blocks such as team-a/{ulid} are not read")), "{missing:?}");
+    assert_eq!(missing.temporary(), [] as [String; 0]);
+}
+
 /// moto's server, on a port that it chooses.
 struct Moto {
     child: Child,

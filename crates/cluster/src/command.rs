@@ -184,7 +184,8 @@ impl Command {
             | Command::DeleteRuleGroups { .. }
             | Command::ReportRuleGroups { .. }
             | Command::CommitRuleGroups { .. } => Some(Feature::Rules),
-            Command::DeleteSeries(_) | Command::ForgetDeletions { .. } => Some(Feature::Compaction),
+            Command::DeleteSeries(deletion) => Some(deletion.feature()),
+            Command::ForgetDeletions { .. } => Some(Feature::Compaction),
             Command::MovePartitions { .. } | Command::DrainGroup { .. } | Command::ForgetOwners { .. } => {
                 Some(Feature::PartitionMoves)
             }
@@ -304,7 +305,7 @@ impl Command {
                 commits.iter().for_each(|commit| put_commit(&mut e, commit));
             }
             Command::DeleteSeries(deletion) => {
-                e.u8(15);
+                e.u8(if deletion.requested.is_some() { 40 } else { 15 });
                 put_deletion(&mut e, deletion);
             }
             Command::ForgetDeletions { ids } => {
@@ -404,7 +405,8 @@ impl Command {
                 namespace: get_name(&mut d)?,
                 name: if d.bool("name")? { Some(get_name(&mut d)?) } else { None },
             },
-            15 => Command::DeleteSeries(get_deletion(&mut d)?),
+            15 => Command::DeleteSeries(get_deletion(&mut d, Feature::Compaction)?),
+            40 => Command::DeleteSeries(get_deletion(&mut d, Feature::DatedDeletions)?),
             16 => {
                 let count = d.count(8)?;
                 Command::ForgetDeletions { ids: (0..count).map(|_| d.u64()).collect::<Result<_, _>>()? }

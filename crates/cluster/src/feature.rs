@@ -25,17 +25,20 @@ pub enum Feature {
     MemberReplacement = 3,
     /// Partitions move between groups, and groups can be emptied.
     PartitionMoves = 4,
+    /// A deletion has the time of its request, and spares blocks that are imported later. There may be more deletions.
+    DatedDeletions = 5,
     /// A spare copies the samples of a group as a learner before it replaces a member. Drained nodes stay out of groups.
     Learners = 6,
 }
 
 impl Feature {
-    pub const ALL: [Feature; 6] = [
+    pub const ALL: [Feature; 7] = [
         Feature::NodeVersions,
         Feature::Rules,
         Feature::Compaction,
         Feature::MemberReplacement,
         Feature::PartitionMoves,
+        Feature::DatedDeletions,
         Feature::Learners,
     ];
 
@@ -47,6 +50,7 @@ impl Feature {
             Feature::Compaction => "compaction",
             Feature::MemberReplacement => "member-replacement",
             Feature::PartitionMoves => "partition-moves",
+            Feature::DatedDeletions => "dated-deletions",
             Feature::Learners => "learners",
         }
     }

@@ -107,7 +107,7 @@ pub struct ClusterMap {
     pub(crate) features: Features,
     /// Part of [`Feature::NodeVersions`].
     pub(crate) versions: BTreeMap<NodeId, ProgramVersion>,
-    /// Of [`Feature::Compaction`], by id.
+    /// Of [`Feature::Compaction`] and [`Feature::DatedDeletions`], by id.
     pub(crate) deletions: BTreeMap<u64, Deletion>,
     /// Of [`Feature::PartitionMoves`].
     pub(crate) drains: BTreeMap<GroupId, GroupDrain>,
@@ -236,7 +236,7 @@ impl ClusterMap {
         self.versions.get(node)
     }
 
-    /// The deletions of which some block may still have samples.
+    /// The deletions of which some node or block may still have samples.
     pub fn deletions(&self) -> impl Iterator<Item = &Deletion> {
         self.deletions.values()
     }
@@ -285,9 +285,9 @@ impl ClusterMap {
         let has_versions = self.features.contains(Feature::NodeVersions);
         rule(has_versions || self.versions.is_empty(), "node versions need their feature")?;
         rule(self.versions.keys().all(|id| self.nodes.contains_key(id)), "a version belongs to a recorded node")?;
-        let has_deletions = self.features.contains(Feature::Compaction);
-        rule(has_deletions || self.deletions.is_empty(), "deletions are there where their feature is")?;
-        rule(self.deletions.len() <= Deletion::COUNT_MAX, "deletions are under their bound")?;
+        let has_feature = |deletion: &Deletion| self.features.contains(deletion.feature());
+        rule(self.deletions().all(has_feature), "deletions are there where their feature is")?;
+        rule(Deletion::exceeded_limit(self.deletions()).is_none(), "deletions are under their bound")?;
         rule(self.deletions.iter().all(|(id, deletion)| *id == deletion.id), "a deletion has its own id")?;
         self.deletions.values().try_for_each(Deletion::check)?;
         let has_moves = self.features.contains(Feature::PartitionMoves);

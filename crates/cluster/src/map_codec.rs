@@ -64,9 +64,10 @@ impl ClusterMap {
                 }
             }
             Feature::Rules => {}
-            Feature::Compaction => {
-                e.count(self.deletions.len());
-                self.deletions.values().for_each(|deletion| put_deletion(e, deletion));
+            Feature::Compaction | Feature::DatedDeletions => {
+                let part = || self.deletions().filter(|deletion| deletion.feature() == feature);
+                e.count(part().count());
+                part().for_each(|deletion| put_deletion(e, deletion));
             }
             Feature::MemberReplacement => {}
             Feature::PartitionMoves => {
@@ -95,10 +96,11 @@ impl ClusterMap {
         match feature {
             Feature::NodeVersions => self.versions = get_versions(d)?,
             Feature::Rules => {}
-            Feature::Compaction => {
+            Feature::Compaction | Feature::DatedDeletions => {
+                let mut last = None;
                 for _ in 0..d.count(28)? {
-                    let deletion = get_deletion(d)?;
-                    if self.deletions.last_key_value().is_some_and(|(last, _)| *last >= deletion.id) {
+                    let deletion = get_deletion(d, feature)?;
+                    if last.replace(deletion.id) >= Some(deletion.id) || self.deletions.contains_key(&deletion.id) {
                         return Err(DecodeError::Rule { rule: "deletions are in ascending order" });
                     }
                     self.deletions.insert(deletion.id, deletion);
@@ -152,14 +154,19 @@ pub(crate) fn put_deletion(e: &mut Encoder, deletion: &Deletion) {
     e.text(&deletion.selector);
     e.i64(deletion.range.mint.0);
     e.i64(deletion.range.maxt.0);
+    if let Some(requested) = deletion.requested {
+        e.i64(requested.0);
+    }
 }
 
-pub(crate) fn get_deletion(d: &mut Decoder<'_>) -> Result<Deletion, DecodeError> {
+/// `feature` says whether it has a date.
+pub(crate) fn get_deletion(d: &mut Decoder<'_>, feature: Feature) -> Result<Deletion, DecodeError> {
     let (id, tenant) = (d.u64()?, d.text("tenant")?);
     let tenant = TenantId::new(tenant).ok_or(DecodeError::Text { field: "tenant" })?;
     let selector = d.text("selector")?.to_owned();
     let range = TimeRange::new(TimestampMs(d.i64()?), TimestampMs(d.i64()?));
-    let deletion = Deletion { id, tenant, selector, range };
+    let requested = if feature == Feature::DatedDeletions { Some(TimestampMs(d.i64()?)) } else { None };
+    let deletion = Deletion { id, tenant, selector, range, requested };
     deletion.check().map_err(|rule| DecodeError::Rule { rule })?;
     Ok(deletion)
 }

@@ -579,8 +579,8 @@ impl State {
         if self.map.deletions.contains_key(&deletion.id) {
             return Ok(None);
         }
-        if self.map.deletions.len() >= Deletion::COUNT_MAX {
-            return Err(Refusal::Limit { what: "deletions that wait for compaction", max: Deletion::COUNT_MAX });
+        if let Some((what, max)) = Deletion::exceeded_limit(self.map.deletions().chain([deletion])) {
+            return Err(Refusal::Limit { what, max });
         }
         self.map.deletions.insert(deletion.id, deletion.clone());
         Ok(Some(Event::SeriesDeleted(deletion.id)))

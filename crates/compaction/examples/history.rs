@@ -99,7 +99,7 @@ fn merge(folder: &Path, scratch: &Path) -> Result<(), Failure> {
         most.set(most.get().max(memory_kib()));
         ControlFlow::Continue(())
     };
-    let (extensions, deleted) = (serde_json::Value::Null, |_: &Labels| Vec::new());
+    let (extensions, deleted) = (serde_json::Value::Null, |_: usize, _: &Labels| Vec::new());
     let merge = Merge {
         blocks: &blocks,
         ulid: Ulid::new(),

@@ -87,8 +87,8 @@ pub struct Merge<'a> {
     pub folder: &'a Path,
     /// `thanos.extensions` of the merged block.
     pub extensions: serde_json::Value,
-    /// The time ranges in which samples of a series were deleted.
-    pub deleted: &'a dyn Fn(&Labels) -> Vec<TimeRange>,
+    /// The time ranges in which samples of a series were deleted from the block at an index of `blocks`.
+    pub deleted: &'a dyn Fn(usize, &Labels) -> Vec<TimeRange>,
     /// Gets the number of series written since the last call, and decides whether to go on.
     pub progress: &'a dyn Fn(u64) -> ControlFlow<()>,
 }
@@ -135,7 +135,10 @@ impl Merge<'_> {
             let mut next = Some(first);
             while let Some(number) = next {
                 let reader = &mut readers[number];
-                parts.extend(std::mem::take(&mut reader.chunks).into_iter().map(|chunk| Part { block: number, chunk }));
+                let all = std::mem::take(&mut reader.chunks).into_iter().map(|chunk| Part { block: number, chunk });
+                parts.extend(
+                    leave_out(all.collect(), &(self.deleted)(number, &labels)).map_err(|e| self.undecodable(e))?,
+                );
                 heads.extend(reader.next()?.map(|labels| Reverse((labels, number))));
                 next = heads.peek().filter(|Reverse((next, _))| *next == labels).map(|Reverse((_, number))| *number);
                 if next.is_some() {
@@ -154,12 +157,12 @@ impl Merge<'_> {
         Ok(())
     }
 
+    fn undecodable(&self, Undecodable { block, mint, source }: Undecodable) -> MergeError {
+        MergeError::Decode { block: self.blocks[block].meta().ulid, mint, source }
+    }
+
     fn write_one(&self, writer: &mut Writer, labels: &Labels, parts: Vec<Part>) -> Result<(), MergeError> {
-        let undecodable = |Undecodable { block, mint, source }| {
-            let block = self.blocks[block].meta().ulid;
-            MergeError::Decode { block, mint, source }
-        };
-        let parts = leave_out(parts, &(self.deleted)(labels)).and_then(join).map_err(undecodable)?;
+        let parts = join(parts).map_err(|e| self.undecodable(e))?;
         if parts.is_empty() {
             return Ok(());
         }
@@ -178,11 +181,14 @@ impl Merge<'_> {
         let parent =
             |meta: &BlockMeta| BlockParent { ulid: meta.ulid, min_time: meta.min_time, max_time: meta.max_time };
         let labels = self.metas().find_map(|meta| meta.thanos.as_ref()).map(|thanos| thanos.labels.clone());
+        // A hint says what a block lacks, so it holds for the merged block if it holds for all.
+        let mut hints = self.metas().next().map(|meta| meta.compaction.hints.clone()).unwrap_or_default();
+        hints.retain(|hint| self.metas().all(|meta| meta.compaction.hints.contains(hint)));
         Origin {
             level: 1 + self.metas().map(|meta| meta.compaction.level).max().unwrap_or_default().max(1),
             sources: sources.into_iter().collect(),
             parents: self.metas().map(parent).collect(),
-            hints: Vec::new(),
+            hints,
             labels: labels.unwrap_or_default(),
             source: "narthex".to_owned(),
             extensions: Some(self.extensions.clone()),

@@ -73,14 +73,14 @@ fn samples(block: &Block) -> Samples {
 fn merge(
     folder: &Path,
     blocks: &[Arc<Block>],
-    deleted: &dyn Fn(&Labels) -> Vec<TimeRange>,
+    deleted: &dyn Fn(usize, &Labels) -> Vec<TimeRange>,
 ) -> Result<Option<BlockMeta>, MergeError> {
     let extensions = serde_json::json!({"narthex": {"cluster": "c"}});
     let progress = &|_| ControlFlow::Continue(());
     Merge { blocks, ulid: Ulid::new(), folder, extensions, deleted, progress }.run()
 }
 
-fn nothing(_: &Labels) -> Vec<TimeRange> {
+fn nothing(_: usize, _: &Labels) -> Vec<TimeRange> {
     Vec::new()
 }
 
@@ -131,11 +131,11 @@ fn deleted_samples_are_not_written() {
     let blocks = [write(folder.path(), 0, &[("a", minutes(0, 1.0)), ("b", minutes(0, 1.0))])];
     let all = TimeRange::new(TimestampMs(0), TimestampMs(HOURS_2));
     let hour = TimeRange::new(TimestampMs(0), TimestampMs(HOURS_2 / 2));
-    let deleted = |labels: &Labels| if labels.get("n") == Some("a") { vec![all] } else { vec![hour] };
+    let deleted = |_: usize, labels: &Labels| if labels.get("n") == Some("a") { vec![all] } else { vec![hour] };
     let meta = merge(folder.path(), &blocks, &deleted).unwrap().unwrap();
     let left = samples(&open(folder.path(), meta.ulid));
     assert_eq!((left.len(), left["b"].len(), left["b"].first_key_value().unwrap().0), (1, 60, &(HOURS_2 / 2)));
-    assert!(merge(folder.path(), &blocks, &|_| vec![all]).unwrap().is_none());
+    assert!(merge(folder.path(), &blocks, &|_, _| vec![all]).unwrap().is_none());
     let folders = std::fs::read_dir(folder.path()).unwrap().count();
     assert_eq!(folders, 2, "nothing is left of a merge without samples");
 }

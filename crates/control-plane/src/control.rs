@@ -187,7 +187,7 @@ impl ControlPlane for Control {
         let _permit = self.start_request(&request.cluster)?;
         let Sender { replica, .. } = wire::sender(request.node)?;
         let bytes = proto::open(request.command, COMMAND_BYTES_MAX)?;
-        let command = wire::decode_report(&replica, &bytes)?;
+        let command = self.leader.without_held_deletions(wire::decode_report(&replica, &bytes)?);
         let refused = self.leader.propose(command).await.map_err(|why| refusal_status(&replica, &why))?;
         let refused_rule_groups = refused.into_iter().map(|group| group.0).collect();
         Ok(Response::new(ReportReply { map_version: self.map_version(), refused_rule_groups }))

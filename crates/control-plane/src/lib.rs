@@ -7,6 +7,7 @@
 mod admission;
 mod clocks;
 mod control;
+mod deletions;
 mod leader;
 mod metrics;
 mod moves;

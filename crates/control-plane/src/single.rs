@@ -84,14 +84,14 @@ pub async fn propose(node: &Node, command: Command) -> Result<(), Error> {
     }
 }
 
-/// Applies a command that needs a feature. Enables the feature first, after which a version without it cannot read the
+/// Applies a command that needs features. Enables them first, after which a version without them cannot read the
 /// directory.
-pub async fn propose_with(node: &Node, feature: Feature, command: Command) -> Result<(), Error> {
+pub async fn propose_with(node: &Node, features: &[Feature], command: Command) -> Result<(), Error> {
     for _ in 0..ATTEMPTS_MAX {
         let map = node.map().borrow().clone();
-        if map.features().contains(feature) {
+        let Some(feature) = features.iter().copied().find(|feature| !map.features().contains(*feature)) else {
             return propose(node, command).await;
-        }
+        };
         match propose(node, Command::EnableFeature { feature, seen: map.version() }).await {
             Ok(()) | Err(Error::Refused(Refusal::MapChanged { .. })) => {}
             Err(e) => return Err(e),

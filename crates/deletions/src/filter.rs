@@ -1,53 +1,94 @@
 //! A store without the samples that were deleted.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use compaction::without_deleted;
 use futures::future::BoxFuture;
+use futures::{FutureExt, StreamExt};
 use model::TimeRange;
 use storage::{
-    LabelQuery, LabelQueryAnswer, Queryable, SelectError, SelectRequest, Selection, SeriesBatch, Sources, WantedLabels,
-    WantedSamples,
+    ImportedBlocks, LabelQuery, LabelQueryAnswer, Missing, Queryable, SelectError, SelectRequest, Selection,
+    SeriesBatch, Sources, WantedLabels, WantedSamples,
 };
 
-use crate::{Deleted, Deletions, ranges};
+use crate::{Deleted, DeletedSeries, Deletions};
 
 /// Filters the responses of a store. Names and values of labels are not filtered: as in Prometheus, they disappear with the samples
 /// themselves.
+///
+/// All deletions are applied to the whole response. Blocks that some of them spare are read once more, and filtered by the
+/// others alone. So a failure can leave spared samples out, with a warning, but cannot bring deleted ones back.
 pub struct WithoutDeleted {
     store: Arc<dyn Queryable>,
+    imports: Vec<Arc<dyn ImportedBlocks>>,
     deletions: Deletions,
 }
 
 impl WithoutDeleted {
-    /// Hides deleted samples of `store`.
-    pub fn new(store: Arc<dyn Queryable>, deletions: Deletions) -> WithoutDeleted {
-        WithoutDeleted { store, deletions }
+    /// Hides deleted samples of `store`, whose blocks are in `imports`.
+    pub fn new(
+        store: Arc<dyn Queryable>,
+        imports: Vec<Arc<dyn ImportedBlocks>>,
+        deletions: Deletions,
+    ) -> WithoutDeleted {
+        WithoutDeleted { store, imports, deletions }
     }
 
     fn filtered(&self, request: SelectRequest, select: impl FnOnce(SelectRequest) -> Selection) -> Selection {
         let all = self.deletions.current();
         let may_match = |deleted: &&Deleted| deleted.may_match(&request.tenant, request.range, &request.matchers);
-        let deleted: Vec<Deleted> = all.iter().filter(may_match).cloned().collect();
+        let deleted: Arc<[Deleted]> = all.iter().filter(may_match).cloned().collect();
         if deleted.is_empty() {
             return select(request);
         }
         let (range, samples) = (request.range, request.samples);
         // Which samples were deleted depends on all labels, and whether a series is left, on its samples.
-        let selection = select(SelectRequest { labels: WantedLabels::All, samples: WantedSamples::All, ..request });
-        selection.map_batches(move |batch| filter(batch, &deleted, range, samples))
+        let request = SelectRequest { labels: WantedLabels::All, samples: WantedSamples::All, ..request };
+        let series: DeletedSeries = deleted.iter().collect();
+        let left = select(request.clone()).map_batches(move |batch| filter(batch, &series, range, samples));
+        let spared =
+            |blocks: &Arc<dyn ImportedBlocks>| spared(blocks.clone(), deleted.clone(), request.clone(), samples);
+        Selection::merged([left].into_iter().chain(self.imports.iter().map(spared)))
     }
+}
+
+/// The series of the blocks that some of `deleted` spare, without the samples of the others.
+fn spared(
+    blocks: Arc<dyn ImportedBlocks>,
+    deleted: Arc<[Deleted]>,
+    request: SelectRequest,
+    samples: WantedSamples,
+) -> Selection {
+    let missing = Missing::new();
+    let (range, reported) = (request.range, missing.clone());
+    let series = async move {
+        // By the deletions that apply to them, as indices.
+        let mut classes: BTreeMap<Vec<usize>, Vec<u128>> = BTreeMap::new();
+        for block in blocks.list(&request.tenant, range, &missing).await {
+            if deleted.iter().any(|deleted| deleted.spares(&block)) {
+                let applied = (0..deleted.len()).filter(|at| !deleted[*at].spares(&block));
+                classes.entry(applied.collect()).or_default().push(block.block);
+            }
+        }
+        Selection::merged(classes.into_iter().map(|(applied, names)| {
+            let series: DeletedSeries = applied.into_iter().map(|at| &deleted[at]).collect();
+            let all = Selection::from(blocks.select_blocks(names, request.clone(), &missing));
+            all.map_batches(move |batch| filter(batch, &series, range, samples))
+        }))
+    };
+    Selection::new(series.flatten_stream().boxed(), reported)
 }
 
 fn filter(
     batch: SeriesBatch,
-    deleted: &[Deleted],
+    deleted: &DeletedSeries,
     range: TimeRange,
     samples: WantedSamples,
 ) -> Result<SeriesBatch, SelectError> {
     let mut left = Vec::with_capacity(batch.len());
     for mut series in batch {
-        let ranges = ranges(deleted, &series.labels);
+        let ranges = deleted.ranges(&series.labels);
         if !ranges.is_empty() {
             let mut chunks = Vec::with_capacity(series.chunks.len());
             for chunk in series.chunks {
@@ -135,13 +176,13 @@ mod tests {
         state.apply(2, &Command::EnableFeature { feature: Feature::Compaction, seen: state.map().version() });
         let range = TimeRange::new(TimestampMs(from), TimestampMs(to));
         let (tenant, selector) = (TenantId::anonymous(), selector.to_owned());
-        state.apply(3, &Command::DeleteSeries(Deletion { id: 7, tenant, selector, range }));
+        state.apply(3, &Command::DeleteSeries(Deletion { id: 7, tenant, selector, range, requested: None }));
         state.map().clone()
     }
 
     async fn read(map: ClusterMap, samples: WantedSamples) -> Vec<(String, Vec<i64>)> {
         let (_sender, map) = watch::channel(Arc::new(map));
-        let store = WithoutDeleted::new(Arc::new(Fixed), Deletions::new(map));
+        let store = WithoutDeleted::new(Arc::new(Fixed), Vec::new(), Deletions::new(map));
         let mut selection = store.select(SelectRequest {
             tenant: TenantId::anonymous(),
             range: TimeRange::new(TimestampMs(0), TimestampMs(8)),

@@ -1,21 +1,23 @@
-//! Deleted samples. The cluster map lists them; answers leave them out until no block has them any more.
+//! Deleted samples. The cluster map lists them; answers leave them out until no node or block has them any more.
 //!
 //! Heads and blocks are not changed by a deletion. [`WithoutDeleted`] filters what they return, and the compactor leaves deleted
-//! samples out when it writes blocks.
+//! samples out when it writes blocks. A deletion spares blocks that were imported after it.
 
 mod filter;
 mod request;
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use cluster::{ClusterMap, MapVersion};
-use model::{Labels, MatchOp, Matcher, TenantId, TimeRange, is_legacy_label_name};
+use model::{Labels, METRIC_NAME, MatchOp, Matcher, TenantId, TimeRange, TimestampMs, is_legacy_label_name};
 use parking_lot::Mutex;
+use storage::ImportedBlock;
 use tokio::sync::watch;
 use tracing::error;
 
 pub use filter::WithoutDeleted;
-pub use request::{SelectorTooLong, new_deletion};
+pub use request::{SelectorTooLong, cover_imports, new_deletion};
 
 /// Samples of some series that were deleted.
 #[derive(Clone, Debug)]
@@ -25,9 +27,11 @@ pub struct Deleted {
     /// Owner of the series.
     pub tenant: TenantId,
     /// Series that satisfy all of them.
-    pub matchers: Vec<Matcher>,
+    pub matchers: Arc<[Matcher]>,
     /// The time of the samples.
     pub range: TimeRange,
+    /// `None` if an earlier version has taken the request. Then no block is spared.
+    pub requested: Option<TimestampMs>,
 }
 
 impl Deleted {
@@ -36,19 +40,47 @@ impl Deleted {
         self.matchers.iter().all(|matcher| matcher.matches_labels(labels))
     }
 
+    /// Whether a block keeps its samples, because they came after the deletion.
+    pub fn spares(&self, block: &ImportedBlock) -> bool {
+        self.requested.is_some_and(|requested| requested < block.imported) || block.spared_by.contains(&self.id)
+    }
+
     /// Whether a response to these matchers may contain deleted samples.
     fn may_match(&self, tenant: &TenantId, range: TimeRange, matchers: &[Matcher]) -> bool {
-        let value = |matcher: &Matcher| (matcher.op() == MatchOp::Equal).then(|| matcher.value().to_owned());
         let excludes =
-            |a: &Matcher, b: &Matcher| a.name() == b.name() && value(b).is_some_and(|value| !a.matches(&value));
+            |a: &Matcher, b: &Matcher| a.name() == b.name() && b.op() == MatchOp::Equal && !a.matches(b.value());
         let is_disjoint = |own: &Matcher| matchers.iter().any(|other| excludes(own, other) || excludes(other, own));
         self.tenant == *tenant && self.range.overlaps(&range) && !self.matchers.iter().any(is_disjoint)
     }
 }
 
-/// The time ranges in which samples of a series were deleted.
-pub fn ranges<'a>(deleted: impl IntoIterator<Item = &'a Deleted>, labels: &Labels) -> Vec<TimeRange> {
-    deleted.into_iter().filter(|deleted| deleted.matches(labels)).map(|deleted| deleted.range).collect()
+/// Deletions by the metric that they name, so that a series is compared with few of a thousand.
+#[derive(Default)]
+pub struct DeletedSeries {
+    by_metric: HashMap<String, Vec<Deleted>>,
+    others: Vec<Deleted>,
+}
+
+impl DeletedSeries {
+    /// The time ranges in which samples of a series were deleted.
+    pub fn ranges(&self, labels: &Labels) -> Vec<TimeRange> {
+        let of_metric = self.by_metric.get(labels.get(METRIC_NAME).unwrap_or_default());
+        let candidates = of_metric.into_iter().flatten().chain(&self.others);
+        candidates.filter(|deleted| deleted.matches(labels)).map(|deleted| deleted.range).collect()
+    }
+}
+
+impl<'a> FromIterator<&'a Deleted> for DeletedSeries {
+    fn from_iter<T: IntoIterator<Item = &'a Deleted>>(deletions: T) -> DeletedSeries {
+        let mut all = DeletedSeries::default();
+        for deleted in deletions {
+            match deleted.matchers.iter().find(|m| m.name() == METRIC_NAME && m.op() == MatchOp::Equal) {
+                Some(metric) => all.by_metric.entry(metric.value().to_owned()).or_default().push(deleted.clone()),
+                None => all.others.push(deleted.clone()),
+            }
+        }
+        all
+    }
 }
 
 /// A selector as the cluster map keeps it.
@@ -75,29 +107,33 @@ impl Deletions {
         Deletions { map, parsed: Arc::default() }
     }
 
-    /// All deletions that some block may not know yet.
+    /// All deletions whose samples some node or block may have.
     pub fn current(&self) -> Arc<Vec<Deleted>> {
         let map = self.map.borrow().clone();
         let mut parsed = self.parsed.lock();
         let (version, known) = &*parsed;
         if *version != map.version() {
             let is_same = map.deletions().map(|deletion| deletion.id).eq(known.iter().map(|deleted| deleted.id));
-            let deletions = if is_same { known.clone() } else { Arc::new(parse(&map)) };
+            let deletions = if is_same { known.clone() } else { Arc::new(parse(&map, known)) };
             *parsed = (map.version(), deletions);
         }
         parsed.1.clone()
     }
 }
 
-fn parse(map: &ClusterMap) -> Vec<Deleted> {
-    let parse = |deletion: &cluster::Deletion| match promql::parse_selector(&deletion.selector) {
-        Ok(matchers) => {
-            let cluster::Deletion { id, tenant, range, .. } = deletion.clone();
-            Some(Deleted { id, tenant, matchers, range })
+/// `known` are not parsed again. They are sorted by id, as those of a map.
+fn parse(map: &ClusterMap, known: &[Deleted]) -> Vec<Deleted> {
+    let parse = |deletion: &cluster::Deletion| {
+        if let Ok(at) = known.binary_search_by_key(&deletion.id, |deleted| deleted.id) {
+            return Some(known[at].clone());
         }
-        Err(e) => {
-            error!(selector = deletion.selector, error = %e, "a deletion cannot be read, its samples are shown");
-            None
+        let cluster::Deletion { id, tenant, selector, range, requested } = deletion.clone();
+        match promql::parse_selector(&selector) {
+            Ok(matchers) => Some(Deleted { id, tenant, matchers: matchers.into(), range, requested }),
+            Err(e) => {
+                error!(selector, error = %e, "a deletion cannot be read, its samples are shown");
+                None
+            }
         }
     };
     map.deletions().filter_map(parse).collect()
@@ -125,8 +161,13 @@ mod tests {
     fn queries_for_other_series_are_not_filtered() {
         let range = |mint, maxt| TimeRange::new(TimestampMs(mint), TimestampMs(maxt));
         let tenant = TenantId::anonymous();
-        let deleted =
-            Deleted { id: 1, tenant: tenant.clone(), matchers: matchers(r#"m{a=~"x.*"}"#), range: range(10, 20) };
+        let deleted = Deleted {
+            id: 1,
+            tenant: tenant.clone(),
+            matchers: matchers(r#"m{a=~"x.*"}"#).into(),
+            range: range(10, 20),
+            requested: None,
+        };
         for (selector, expected) in [
             ("m", true),
             ("n", false),

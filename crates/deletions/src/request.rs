@@ -1,7 +1,13 @@
 //! Turns a request to delete series into an entry of the cluster map.
 
+use std::time::Duration;
+
 use cluster::Deletion;
 use model::{Matcher, TenantId, TimeRange, TimestampMs};
+use storage::{ImportedBlocks, Missing};
+
+/// How long a request waits for the list of imported blocks.
+const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The selector of a deletion does not fit into the cluster map.
 #[derive(Debug, thiserror::Error)]
@@ -22,8 +28,16 @@ pub fn new_deletion(
         return Err(SelectorTooLong { bytes: selector.len() });
     }
     let range = TimeRange::new(range.mint, range.maxt.min(TimestampMs(now.0 + 1)));
-    let deletion = Deletion { id: rand::random(), tenant, selector, range };
+    let deletion = Deletion { id: rand::random(), tenant, selector, range, requested: Some(now) };
     Ok((range.mint < range.maxt).then_some(deletion))
+}
+
+/// Makes a deletion apply to all blocks that are known now, also if they were imported by a clock that was ahead.
+pub async fn cover_imports(deletion: &mut Deletion, blocks: &dyn ImportedBlocks) {
+    let listing = blocks.list(&deletion.tenant, deletion.range, &Missing::new());
+    let listed = tokio::time::timeout(LIST_TIMEOUT, listing).await.unwrap_or_default();
+    let cover = |requested| listed.iter().map(|block| block.imported).fold(requested, TimestampMs::max);
+    deletion.requested = deletion.requested.map(cover);
 }
 
 #[cfg(test)]

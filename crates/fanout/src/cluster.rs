@@ -17,6 +17,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::gather::gather;
+use crate::imports::RecentBlocks;
 use crate::request::Labels;
 use crate::{Metrics, stream};
 
@@ -36,8 +37,8 @@ pub struct Timing {
     pub map_wait: Duration,
     /// An older listing of the bucket may lack blocks.
     pub index_age_max: Duration,
-    /// Imported blocks are only looked for in time ranges older than this. Not less than the out-of-order window of the
-    /// ingesters.
+    /// Younger time ranges need no store, unless an imported block is known to reach into them. Not less than the
+    /// out-of-order window of the ingesters.
     pub recent: DurationMs,
 }
 
@@ -86,6 +87,7 @@ pub(crate) struct Shared {
     unresponsive: Mutex<BTreeMap<ReplicaId, Instant>>,
     /// The ring of the stores that were live at the last query.
     ring: Mutex<Arc<Ring<NodeId>>>,
+    pub(crate) recent_blocks: RecentBlocks,
 }
 
 impl Cluster {
@@ -100,8 +102,20 @@ impl Cluster {
     ) -> Cluster {
         let turn = AtomicUsize::new(0);
         let ring = Mutex::new(Arc::new(Ring::new([], STORE_POINTS)));
-        let (missed_map, unresponsive) = Default::default();
-        let shared = Shared { map, members, stores, timing, clock, metrics, missed_map, turn, unresponsive, ring };
+        let (missed_map, unresponsive, recent_blocks) = Default::default();
+        let shared = Shared {
+            map,
+            members,
+            stores,
+            timing,
+            clock,
+            metrics,
+            missed_map,
+            turn,
+            unresponsive,
+            ring,
+            recent_blocks,
+        };
         Cluster { shared: Arc::new(shared) }
     }
 
@@ -117,7 +131,8 @@ impl Cluster {
         let shared = self.shared.clone();
         async move {
             let gathered = gather(&shared, &Labels(LabelRequest { name, query })).await;
-            let warnings: BTreeSet<String> = gathered.missing.iter().map(ToString::to_string).collect();
+            let mut warnings: BTreeSet<String> = gathered.missing.iter().map(ToString::to_string).collect();
+            warnings.extend(gathered.foreign.iter().map(ToString::to_string));
             let values: BTreeSet<String> = gathered.parts().flatten().collect();
             shared.metrics.answered(!warnings.is_empty());
             Ok(LabelQueryAnswer { values: values.into_iter().collect(), warnings: warnings.into_iter().collect() })

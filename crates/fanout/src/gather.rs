@@ -10,8 +10,10 @@ use model::{TimeRange, TimestampMs};
 use replication::manifest::BlockName;
 use replication::reader::{self, Ask, Reader};
 use role_api::{Index, MapSummary};
+use storage::ForeignBlocks;
 
 use crate::cluster::Shared;
+use crate::imports::{Listed, list_blocks};
 use crate::members::{GroupReplies, query_group};
 use crate::missing::{MissingData, Reason};
 use crate::request::Request;
@@ -24,6 +26,8 @@ pub(crate) struct Gathered<P> {
     /// Data in blocks, with the store that serves them.
     pub(crate) stores: Vec<(NodeId, Vec<BlockName>, P)>,
     pub(crate) missing: Vec<MissingData>,
+    /// Blocks of other systems in the range, which are not read.
+    pub(crate) foreign: Vec<ForeignBlocks>,
     /// Which data each requested block contains.
     pub(crate) contents: BlockContents,
     /// The listing of the bucket that was used.
@@ -67,12 +71,12 @@ pub(crate) async fn gather<Q: Request>(shared: &Shared, request: &Q) -> Gathered
             round = query_groups(shared, request, &map).await;
         }
     }
-    let Round { groups, clients, index, open_since } = round;
+    let Round { groups, clients, index, open_since, foreign } = round;
     let mut gathering = Gathering { shared, request, map: &map, clients, missing: Vec::new(), index };
     gathering.check_map(newer.as_deref());
     gathering.check_drained();
     gathering.check_index(open_since);
-    gathering.finish(groups, ImportedBlocks::Include, &BTreeSet::new()).await
+    Gathered { foreign, ..gathering.finish(groups, ImportedBlocks::Include, &BTreeSet::new()).await }
 }
 
 /// The first replies of all groups of a map.
@@ -82,6 +86,7 @@ struct Round<P> {
     index: BlockList,
     /// Older samples may be in blocks that only the listing names.
     open_since: TimestampMs,
+    foreign: Vec<ForeignBlocks>,
 }
 
 async fn query_groups<Q: Request>(shared: &Shared, request: &Q, map: &ClusterMap) -> Round<Q::Part> {
@@ -104,11 +109,9 @@ async fn query_groups<Q: Request>(shared: &Shared, request: &Q, map: &ClusterMap
         }
         answered
     };
-    let index = async {
-        if range.mint < open_since { read_index(shared, &clients, request).await } else { BlockList::NotNeeded }
-    };
-    let (groups, index) = futures::future::join(groups, index).await;
-    Round { groups, clients, index, open_since }
+    let listed = list_blocks(shared, &clients, request.tenant(), range, open_since);
+    let (groups, Listed { index, open_since, foreign }) = futures::future::join(groups, listed).await;
+    Round { groups, clients, index, open_since, foreign }
 }
 
 /// Queries one group again, the replicas in `avoid` last, and the blocks that it names unless they are in `streaming`.
@@ -237,7 +240,14 @@ impl<Q: Request> Gathering<'_, Q> {
         let of_imported = served.unserved.iter().flat_map(|block| without_block(&contents, *block));
         // The readers report the blocks of other groups.
         self.missing.extend(of_imported.filter(|missing| missing.group.is_none_or(|group| self.map.is_drained(group))));
-        Gathered { members, stores: served.parts, missing: self.missing, contents, index: self.index }
+        Gathered {
+            members,
+            stores: served.parts,
+            missing: self.missing,
+            foreign: Vec::new(),
+            contents,
+            index: self.index,
+        }
     }
 
     /// Reads the manifests that replicas name, concurrently. Those that cannot be read are reported as missing.

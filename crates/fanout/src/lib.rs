@@ -16,6 +16,7 @@ mod cardinality;
 mod cluster;
 mod extras;
 mod gather;
+mod imports;
 mod members;
 mod metrics;
 mod missing;

@@ -46,6 +46,8 @@ struct Streaming {
 
 enum State {
     Start(Arc<Shared>, Select, Missing, Option<Sources>),
+    /// Of these blocks alone.
+    StartBlocks(Arc<Shared>, Select, Missing, Vec<BlockName>),
     Streaming(Box<Streaming>),
 }
 
@@ -53,10 +55,31 @@ enum State {
 pub(crate) fn select(shared: Arc<Shared>, request: SelectRequest, sources: Option<Sources>) -> Selection {
     let missing = Missing::new();
     let start = State::Start(shared, Select(request), missing.clone(), sources);
+    Selection::new(series(start), missing)
+}
+
+/// The series of some blocks that no group has written.
+pub(crate) fn select_blocks(
+    shared: Arc<Shared>,
+    blocks: Vec<BlockName>,
+    request: SelectRequest,
+    missing: Missing,
+) -> SeriesStream {
+    series(State::StartBlocks(shared, Select(request), missing, blocks))
+}
+
+fn series(start: State) -> SeriesStream {
     let series = futures::stream::unfold(Some(start), |state| async {
         let mut streaming = match state? {
             State::Start(shared, request, missing, sources) => {
                 Box::new(Streaming::begin(shared, request, missing, sources).await)
+            }
+            State::StartBlocks(shared, request, missing, blocks) => {
+                let mut streaming = Box::new(Streaming::new(shared, request, missing, None, BlockList::NotNeeded));
+                let range = streaming.request.range();
+                streaming.contents = blocks.iter().map(|block| (*block, vec![(None, range)])).collect();
+                streaming.add_blocks(&blocks.into_iter().collect()).await;
+                streaming
             }
             State::Streaming(streaming) => streaming,
         };
@@ -69,26 +92,37 @@ pub(crate) fn select(shared: Arc<Shared>, request: SelectRequest, sources: Optio
             Err(e) => Some((Err(e), None)),
         }
     });
-    Selection::new(series.boxed(), missing)
+    series.boxed()
 }
 
 impl Streaming {
     async fn begin(shared: Arc<Shared>, request: Select, missing: Missing, sources: Option<Sources>) -> Streaming {
         let gathered = gather(&shared, &request).await;
-        let mut streaming = Streaming {
+        gathered.foreign.iter().for_each(|blocks| missing.add_permanent(blocks.to_string()));
+        let mut streaming = Streaming::new(shared, request, missing, sources, gathered.index.clone());
+        streaming.add_sources(gathered);
+        streaming
+    }
+
+    fn new(
+        shared: Arc<Shared>,
+        request: Select,
+        missing: Missing,
+        sources: Option<Sources>,
+        index: BlockList,
+    ) -> Streaming {
+        Streaming {
             shared,
             request,
             missing,
             sources,
             merge: Merge::new(),
             series_returned: 0,
-            index: gathered.index.clone(),
+            index,
             contents: BlockContents::new(),
             broken: BTreeMap::new(),
             failures: Failures::new(),
-        };
-        streaming.add_sources(gathered);
-        streaming
+        }
     }
 
     fn add_sources(&mut self, gathered: Gathered<<Select as Request>::Part>) {
@@ -207,8 +241,12 @@ impl Streaming {
                 self.report(without_block(&self.contents, *block));
             }
         }
+        self.add_blocks(&retry).await;
+    }
+
+    async fn add_blocks(&mut self, blocks: &BTreeSet<BlockName>) {
         let clients = StoreClients::live(&self.shared);
-        let served = read_blocks(&self.shared, &clients, &self.request, &retry, &self.failures).await;
+        let served = read_blocks(&self.shared, &clients, &self.request, blocks, &self.failures).await;
         for (node, blocks, series) in served.parts {
             self.add_store(node, blocks, series);
         }

@@ -339,8 +339,35 @@ async fn other_replicas_are_queried_only_if_the_first_is_slow_or_fails() {
         let (_, warnings) = read(&cluster, request(RECENT)).await.unwrap();
         assert_eq!(warnings, Vec::<String>::new());
         assert_eq!((calls(&fake, "select g0"), metrics.hedged.get()), expected, "{number:?} {trouble:?}");
-        assert_eq!(calls(&fake, "index"), 0, "recent ranges need no list of blocks");
+        read(&cluster, request(RECENT)).await.unwrap();
+        assert_eq!(calls(&fake, "index"), 1, "recent ranges share one look for imported blocks");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn recent_queries_read_imported_blocks_and_do_not_depend_on_stores_otherwise() {
+    let fake = plain(|_| {});
+    let map = fake.fake_cluster.lock().map();
+    let (cluster, _, _sender) = cluster(&fake, map);
+    let set_stores = |fault| fake.fake_cluster.lock().stores.values_mut().for_each(|store| store.fault = fault);
+    set_stores(Fault::NeverAnswers);
+    let began = tokio::time::Instant::now();
+    let (before, warnings) = read(&cluster, request(RECENT)).await.unwrap();
+    assert!(warnings.is_empty() && began.elapsed() < Duration::from_secs(2), "{warnings:?}");
+
+    set_stores(Fault::None);
+    let held = [(u128::MAX, [NOW - HOUR].into())].into();
+    let block =
+        BlockState { held, origin: None, range: span(NOW - HOUR, NOW - HOUR + 1), sources: vec![], damaged: false };
+    let name = fake.fake_cluster.lock().add_block(block);
+    tokio::time::sleep(Duration::from_secs(10)).await;
+    assert_eq!(read(&cluster, request(RECENT)).await.unwrap().0.len(), before.len() + 1);
+    let alone = storage::ImportedBlocks::select_blocks(&cluster, vec![name], request(RECENT), &storage::Missing::new());
+    assert_eq!(alone.map(|batch| batch.unwrap().len()).collect::<Vec<_>>().await, [1]);
+
+    set_stores(Fault::Fails);
+    assert_eq!(read(&cluster, request(RECENT)).await.unwrap().1.len(), 1, "the block is known to be missing");
+    assert_eq!(read(&cluster, request(span(NOW - HOUR + 1, NOW))).await.unwrap().1.len(), 0);
 }
 
 #[tokio::test(start_paused = true)]

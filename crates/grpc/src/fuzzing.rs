@@ -77,6 +77,7 @@ pub fn fuzz_pages(bytes: &[u8]) {
     read_stream::<(String, Metadata)>(bytes);
     read_stream::<(String, Vec<(String, u64)>)>(bytes);
     read_stream::<IndexEntry>(bytes);
+    read_stream::<(storage::ImportedBlock, storage::ForeignBlocks)>(bytes);
     read_stream::<ReadReply>(bytes);
     read_stream::<ReadReplies>(bytes);
     if let Ok(Message::Series(from)) = read(bytes)

@@ -13,12 +13,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use block::{BlockMeta, Origin};
-use bucket::{Blocks, Bucket};
+use bucket::{Blocks, Bucket, Owner};
 use cluster::ClusterId;
 use data_dir::{Error as DirError, write_durably};
 use model::{Exemplar, Labels, Metadata, TenantId};
 use remote_write::v2::family_of;
-use serde_json::json;
 use server::stopped;
 use storage::{Appender, SampleSource, chain};
 use tokio::runtime::Handle;
@@ -26,6 +25,7 @@ use tokio::sync::watch;
 use tracing::{info, warn};
 use writer::Writer;
 
+use crate::adopt::owner;
 use crate::{Contents, Import, Imported, Links, Progress, sources};
 
 /// Names what is imported, a line each.
@@ -46,6 +46,8 @@ pub enum ImportError {
     Directory(#[from] DirError),
     #[error("{} has neither blocks nor a write-ahead log of a Prometheus", .0.display())]
     NoData(PathBuf),
+    #[error("the bucket has blocks of several clusters; name one with --cluster: {}", .0.join(", "))]
+    SeveralClusters(Vec<String>),
     #[error(transparent)]
     Bucket(#[from] bucket::Error),
     #[error("import the data of a Prometheus")]
@@ -66,12 +68,7 @@ pub async fn at_start(
 ) -> Result<Option<Arc<Blocks>>, ImportError> {
     let contents = Contents::find(storage)?;
     let names = contents.names();
-    let file = storage.join(FILE);
-    let finished: BTreeSet<String> = match std::fs::read_to_string(&file) {
-        Ok(text) => text.lines().map(str::to_owned).collect(),
-        Err(e) if e.kind() == ErrorKind::NotFound => BTreeSet::new(),
-        Err(e) => return Err(DirError::io("read", &file)(e).into()),
-    };
+    let finished = read_finished(storage)?;
     if is_written(&storage.join("wal")) {
         return Err(DirError::InUse(storage.into()).into());
     }
@@ -91,24 +88,47 @@ pub async fn at_start(
     info!(folder = %storage.display(), "importing the data of a Prometheus");
     let started = Instant::now();
     let target = waiting.as_ref().unwrap_or(blocks);
-    let import = Import {
-        from: storage.to_owned(),
-        scratch: storage.join("cut").join("import"),
-        finished,
-        held: held(target),
-        origin: origin(&TenantId::anonymous(), Some(&cluster.to_string())),
-        links: Links::Hard,
-    };
+    let import = of_data_directory(storage, target, cluster, finished);
     let mut imported = import_into(target, import, log_progress(on_log_read)).await?;
     imported.problems.iter().for_each(|problem| warn!("import: {problem}"));
     write_annotations(imported.exemplars.make_contiguous(), &imported.metadata, writer).await;
     target.refresh().await?;
-    let names: String = imported.names.iter().map(|name| format!("{name}\n")).collect();
-    write_durably(storage, &file, &names).map_err(DirError::io("write", &file))?;
+    write_finished(storage, &imported.names)?;
     let elapsed_ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
     info!(blocks = imported.blocks, samples_from_log = imported.samples, elapsed_ms, "import finished");
     log_removable(storage, &imported.removable);
     Ok(waiting)
+}
+
+/// The import of what is in the data directory of this process.
+pub(crate) fn of_data_directory(
+    storage: &Path,
+    into: &Blocks,
+    cluster: ClusterId,
+    finished: BTreeSet<String>,
+) -> Import {
+    Import {
+        from: storage.to_owned(),
+        scratch: storage.join("cut").join("import"),
+        finished,
+        held: held(into),
+        origin: origin(&TenantId::anonymous(), &Owner::Cluster(cluster.to_string())),
+        links: Links::Hard,
+    }
+}
+
+pub(crate) fn read_finished(storage: &Path) -> Result<BTreeSet<String>, DirError> {
+    let file = storage.join(FILE);
+    match std::fs::read_to_string(&file) {
+        Ok(text) => Ok(text.lines().map(str::to_owned).collect()),
+        Err(e) if e.kind() == ErrorKind::NotFound => Ok(BTreeSet::new()),
+        Err(e) => Err(DirError::io("read", &file)(e)),
+    }
+}
+
+pub(crate) fn write_finished(storage: &Path, names: &BTreeSet<String>) -> Result<(), DirError> {
+    let (file, lines) = (storage.join(FILE), names.iter().map(|name| format!("{name}\n")).collect::<String>());
+    write_durably(storage, &file, &lines).map_err(DirError::io("write", &file))
 }
 
 /// What blocks cannot have. It goes into the head.
@@ -171,11 +191,13 @@ async fn upload_one(folder: &Path, meta: &BlockMeta, waiting: &Blocks, blocks: &
     waiting.delete(meta.ulid).await
 }
 
-/// Imports the data directory `from` into a bucket. Reports what it does to `report`.
+/// Imports the data directory `from` into a bucket, for `cluster` or else the one that uses the bucket. Reports
+/// what it does to `report`.
 pub async fn into_bucket(
     from: &Path,
     bucket: Bucket,
     tenant: &TenantId,
+    cluster: Option<ClusterId>,
     report: impl FnMut(Progress) + Send + 'static,
 ) -> Result<Imported, ImportError> {
     let _lock = lock_existing(from)?;
@@ -187,16 +209,14 @@ pub async fn into_bucket(
     }
     let blocks = Arc::new(Blocks::new(bucket));
     blocks.refresh().await?;
-    let metas = blocks.metas();
-    let clusters: BTreeSet<&str> = metas.iter().filter_map(|meta| bucket::written_by(meta)).collect();
-    let cluster = clusters.first().copied().filter(|_| clusters.len() == 1);
+    let owner = owner(&blocks, cluster);
     let scratch = std::env::temp_dir().join(format!("narthex-import-{}", std::process::id()));
     let import = Import {
         from: from.to_owned(),
         scratch: scratch.clone(),
         finished: BTreeSet::new(),
         held: held(&blocks),
-        origin: origin(tenant, cluster),
+        origin: origin(tenant, owner.as_ref().unwrap_or(&Owner::Nobody)),
         links: Links::Symbolic,
     };
     let imported = import_into(&blocks, import, report).await;
@@ -204,7 +224,11 @@ pub async fn into_bucket(
         // Nothing else needs it, and it may be large.
         std::fs::remove_dir_all(scratch).ok();
     }
-    imported
+    let mut imported = imported?;
+    let unowned =
+        |e| format!("the blocks neither expire nor merge until `narthex tool adopt` gives them to a cluster: {e}");
+    imported.problems.extend(owner.err().map(unowned));
+    Ok(imported)
 }
 
 /// Whether another process has a file in `folder` open for writing. Debian's Prometheus locks no file. Processes of
@@ -240,7 +264,7 @@ fn lock_existing(folder: &Path) -> Result<Option<File>, ImportError> {
     }
 }
 
-async fn import_into(
+pub(crate) async fn import_into(
     blocks: &Blocks,
     import: Import,
     mut report: impl FnMut(Progress) + Send + 'static,
@@ -269,17 +293,17 @@ fn held(blocks: &Blocks) -> BTreeSet<ulid::Ulid> {
     blocks.metas().iter().flat_map(|meta| sources(meta)).collect()
 }
 
-fn log_removable(storage: &Path, folders: &[String]) {
+pub(crate) fn log_removable(storage: &Path, folders: &[String]) {
     let (folder, names) = (storage.display(), folders.join(" "));
     info!(%folder, names, "these folders of a Prometheus are imported and can be removed");
 }
 
-/// What `meta.json` says about the origin of imported blocks: `cluster` may merge and delete them like its own.
-fn origin(tenant: &TenantId, cluster: Option<&str>) -> Origin {
+/// What `meta.json` says about the origin of imported blocks: `owner` may merge and delete them like its own.
+fn origin(tenant: &TenantId, owner: &Owner) -> Origin {
     Origin {
         labels: [("tenant_id".to_owned(), tenant.to_string())].into(),
         source: "narthex".to_owned(),
-        extensions: Some(json!({ "narthex": { "cluster": cluster, "imported": true } })),
+        extensions: Some(bucket::imported_for(owner, server::clock::now())),
         ..Origin::default()
     }
 }

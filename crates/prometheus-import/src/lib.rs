@@ -1,9 +1,11 @@
 //! Turns the data directory of a Prometheus 2 or 3 into blocks that Narthex can serve: the blocks there are linked, and
 //! samples that only the write-ahead log has are written into new ones.
 //!
-//! Nothing in the directory is changed. The crate starts no thread, and knows neither a clock nor a network. Callers
-//! lock the directory, and store the blocks.
+//! Nothing in the directory is changed. [`Import`] knows neither a clock nor a network; the functions around it put its
+//! blocks into a bucket.
 
+mod adopt;
+mod below;
 mod blocks;
 mod chunk_files;
 #[doc(hidden)]
@@ -11,13 +13,17 @@ pub mod fuzzing;
 mod import;
 mod into_bucket;
 mod log;
+mod moved_in;
 mod record;
 mod segment;
 mod unwritten;
 
+pub use adopt::adopt;
+pub use below::point_out_data_below;
 pub use blocks::sources;
 pub use import::{Contents, Import, Imported, Links, Progress, Store};
 pub use into_bucket::{ImportError, at_start, into_bucket, upload};
+pub use moved_in::MovedIn;
 
 use std::path::{Path, PathBuf};
 

@@ -304,3 +304,35 @@ fn damaged_logs_and_chunk_files_never_panic() {
         harness::damaged(&seeds, 1).take(5000).for_each(|damaged| run(&damaged));
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_block_that_is_copied_in_is_imported_when_it_is_whole_and_only_once() {
+    let (folders, name) = (Folders::new(), Ulid(1));
+    let blocks = bucket::Blocks::load(bucket::Bucket::local(&folders.data().join("bucket")).unwrap()).await.unwrap();
+    let mut moved_in = crate::MovedIn::new(folders.data(), blocks.clone(), cluster::ClusterId(7));
+    folders.put_block(name, (0, 10), "a", 5, Origin::default());
+    let index = fs::read(folders.data().join(format!("{name}/index"))).unwrap();
+    for (written, expected) in [(10, [0, 0, 0]), (index.len(), [0, 1, 1])] {
+        folders.put(&format!("{name}/index"), &index[..written]);
+        for expected in expected {
+            moved_in.look().await.unwrap();
+            assert_eq!(blocks.metas().len(), expected, "{written}");
+        }
+    }
+    blocks.delete(name).await.unwrap();
+    for _ in 0..2 {
+        moved_in.look().await.unwrap();
+    }
+    assert!(blocks.metas().is_empty(), "a block that has expired does not come back");
+}
+
+#[test]
+fn the_data_of_a_prometheus_below_the_data_directory_is_found() {
+    let folders = Folders::new();
+    assert_eq!(crate::below::data_below(folders.root.path()), None);
+    folders.put_block(Ulid(1), (0, 10), "a", 5, Origin::default());
+    assert_eq!(crate::below::data_below(folders.root.path()), Some(folders.data()));
+    assert_eq!(crate::below::data_below(&folders.data()), None);
+    folders.put("metrics2/wal/00000000", b"x");
+    assert_eq!(crate::below::data_below(&folders.data()), Some(folders.data().join("metrics2")));
+}

@@ -7,7 +7,7 @@ use cluster::{GroupId, NodeId};
 use futures::stream::BoxStream;
 use model::{TenantId, TimeRange, TimestampMs};
 use replication::manifest::BlockName;
-use storage::{SelectError, SelectRequest, SeriesBatch};
+use storage::{ForeignBlocks, ImportedBlock, SelectError, SelectRequest, SeriesBatch};
 
 use crate::{Answer, LabelRequest};
 
@@ -61,6 +61,10 @@ pub struct Index {
     pub entries: Vec<IndexEntry>,
     /// The age of the listing from which this was read.
     pub age: Duration,
+    /// Those of `entries` that some deletions may spare.
+    pub imported: Vec<ImportedBlock>,
+    /// Blocks that are not read, and are not among `entries`.
+    pub foreign: Vec<ForeignBlocks>,
 }
 
 /// Serves blocks of the bucket. A store loads any block on request, whether it owns it or not.

@@ -8,6 +8,7 @@
 
 mod append;
 mod appender;
+mod blocks;
 mod cause;
 mod merge;
 mod select;
@@ -16,6 +17,7 @@ mod union;
 
 pub use append::{AppendError, AppendOutcome, ErrorClass, RejectReason, Rejection};
 pub use appender::{Appender, SampleSource};
+pub use blocks::{ForeignBlocks, ForeignCause, ImportedBlock, ImportedBlocks};
 pub use cause::chain;
 pub use merge::{Merge, SourceError};
 pub use select::{

@@ -36,15 +36,13 @@ impl Union {
     }
 }
 
-impl Queryable for Union {
-    fn select(&self, request: SelectRequest) -> Selection {
-        if let [only] = self.stores.as_slice() {
-            return only.select(request);
-        }
+impl Selection {
+    /// Merges responses series by series.
+    pub fn merged(selections: impl IntoIterator<Item = Selection>) -> Selection {
         let mut merge = Merge::new();
         let mut missing = Vec::new();
-        for store in &self.stores {
-            let (series, named) = store.select(request.clone()).into_parts();
+        for selection in selections {
+            let (series, named) = selection.into_parts();
             merge.add((), series);
             missing.extend(named);
         }
@@ -57,6 +55,15 @@ impl Queryable for Union {
             }
         });
         Selection::of_parts(series.boxed(), missing)
+    }
+}
+
+impl Queryable for Union {
+    fn select(&self, request: SelectRequest) -> Selection {
+        if let [only] = self.stores.as_slice() {
+            return only.select(request);
+        }
+        Selection::merged(self.stores.iter().map(|store| store.select(request.clone())))
     }
 
     fn label_names(&self, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {

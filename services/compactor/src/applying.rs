@@ -9,13 +9,14 @@ use compaction::Job;
 use deletions::Deleted;
 use model::{DurationMs, TimeRange, TimestampMs};
 use storage::chain;
-use tracing::{info, warn};
+use tracing::warn;
 
 use crate::compactor::View;
+use crate::sparing::applies;
 use crate::{Compactor, Error};
 
-/// Samples can be in a head for some hours, and reach a block after that. So a deletion stays in force for some time
-/// after its end.
+/// A deletion stays in force at least this long after its end, for samples that are still on their way. Whether
+/// ingesters hold older ones is checked by [`crate::Config::forget_deletions`].
 const IN_FORCE_AFTER: DurationMs = DurationMs::hours(48);
 
 impl Compactor {
@@ -41,8 +42,8 @@ impl Compactor {
                 return Ok(true);
             }
         }
-        self.forget_deletions(deletions.iter().map(|deleted| deleted.id).filter(|id| !in_force.contains(id)).collect())
-            .await;
+        self.forget_deletions(view, deletions.iter().filter(|deleted| !in_force.contains(&deleted.id)).collect())
+            .await?;
         Ok(false)
     }
 
@@ -60,8 +61,9 @@ impl Compactor {
     async fn affected(&mut self, view: &View, meta: &Arc<BlockMeta>, deletions: &[Deleted]) -> Vec<Deleted> {
         let applied = applied_deletions(meta);
         let is_open = |deleted: &&Deleted| {
-            let is_in_block = deleted.range.overlaps(&meta.range()) && bucket::belongs(meta, &deleted.tenant);
-            is_in_block && !applied.contains(&deleted.id) && !self.unaffected.contains(&(meta.ulid, deleted.id))
+            !applied.contains(&deleted.id)
+                && !self.unaffected.contains(&(meta.ulid, deleted.id))
+                && applies(deleted, meta)
         };
         let open: Vec<Deleted> = deletions.iter().filter(is_open).cloned().collect();
         if open.is_empty() || view.deleted.contains(&meta.ulid) {
@@ -88,14 +90,22 @@ impl Compactor {
         affected.into_iter().map(|(deleted, _)| deleted).collect()
     }
 
-    async fn forget_deletions(&self, ids: Vec<u64>) {
-        if ids.is_empty() {
-            return;
+    /// `deletions` are those that no block of `view` needs.
+    async fn forget_deletions(&self, view: &View, mut deletions: Vec<&Deleted>) -> Result<(), Error> {
+        if deletions.is_empty() {
+            return Ok(());
         }
-        let deletions = ids.len();
-        match (self.config.forget_deletions)(ids).await {
-            Ok(()) => info!(deletions, "deleted samples are gone from all blocks"),
-            Err(error) => warn!(error, "remove deletions from the cluster map failed, and is tried again"),
+        // During a long round, ingesters may have written blocks and freed their samples.
+        self.config.blocks.refresh().await?;
+        for new in self.config.blocks.all_metas().iter().filter(|meta| !view.metas.contains_key(&meta.ulid)) {
+            deletions.retain(|deleted| !applies(deleted, new));
         }
+        if deletions.is_empty() || self.config.blocks.has_unknown() {
+            return Ok(());
+        }
+        if let Err(error) = (self.config.forget_deletions)(deletions.iter().map(|deleted| deleted.id).collect()).await {
+            warn!(error, "remove deletions from the cluster map failed, and is tried again");
+        }
+        Ok(())
     }
 }

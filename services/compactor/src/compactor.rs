@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use block::BlockMeta;
-use bucket::{Bucket, DeletionMark, Listed};
+use bucket::{Bucket, DeletionMark, Listed, Owner};
 use compaction::MergeError;
 use model::TimestampMs;
 use tokio::sync::watch;
@@ -56,6 +56,8 @@ pub struct Compactor {
     pub(crate) config: Config,
     /// Marks in the bucket that were read or written.
     pub(crate) marks: BTreeMap<Ulid, DeletionMark>,
+    /// Owners of imported blocks by their marks.
+    adopted: BTreeMap<Ulid, Owner>,
     /// Blocks that cannot be merged, with the reason.
     pub(crate) skipped: BTreeMap<Ulid, String>,
     /// Merged blocks that were opened and found complete.
@@ -90,6 +92,7 @@ impl Compactor {
         Compactor {
             config,
             marks: BTreeMap::new(),
+            adopted: BTreeMap::new(),
             skipped: BTreeMap::new(),
             checked: BTreeSet::new(),
             unaffected: BTreeSet::new(),
@@ -162,6 +165,13 @@ impl Compactor {
         let metas = self.metas();
         // An operator or another compactor may have removed a mark.
         self.marks.retain(|ulid, _| listed.get(ulid).is_some_and(|listed| listed.has_deletion_mark));
+        self.adopted.retain(|ulid, _| listed.get(ulid).is_some_and(|listed| listed.has_adoption_mark));
+        for (ulid, _) in listed.iter().filter(|(_, listed)| listed.has_adoption_mark) {
+            if !self.adopted.contains_key(ulid) {
+                let owner = self.bucket().adopted_by(*ulid).await?;
+                self.adopted.insert(*ulid, owner);
+            }
+        }
         self.skipped.retain(|ulid, _| listed.contains_key(ulid));
         self.checked.retain(|ulid| listed.contains_key(ulid));
         self.kept.retain(|ulid| listed.contains_key(ulid));
@@ -185,9 +195,14 @@ impl Compactor {
         self.config.blocks.bucket()
     }
 
-    /// Whether this cluster wrote a block.
+    /// Whether this cluster wrote a block, or the block was imported for it.
     pub(crate) fn is_own(&self, meta: &BlockMeta) -> bool {
-        bucket::written_by(meta) == Some(&self.config.cluster)
+        let cluster = &self.config.cluster;
+        match bucket::import_owner(meta) {
+            Some(Owner::Nobody) => self.adopted.get(&meta.ulid).is_some_and(|owner| owner.includes(cluster)),
+            Some(owner) => owner.includes(cluster),
+            None => bucket::written_by(meta) == Some(cluster),
+        }
     }
 
     /// Whether a block may be deleted.

@@ -214,7 +214,11 @@ impl Compactor {
         if !new.is_empty() {
             let named = new[..new.len().min(KEPT_NAMED_MAX)].join(" ");
             let blocks = new.len();
-            info!(blocks, named, "blocks are older than the retention and stay: this cluster did not write them");
+            info!(
+                blocks,
+                named,
+                "blocks are older than the retention and stay: this cluster did not write them. `narthex tool adopt` gives it those that were imported"
+            );
         }
     }
 

@@ -10,16 +10,19 @@
 mod applying;
 mod compactor;
 mod config;
+mod copies;
 mod deleting;
 mod merging;
 mod metrics;
 mod policy;
 mod progress;
 mod sharing;
+mod sparing;
 mod status;
 
 pub use compactor::{Compactor, Error};
 pub use config::{Clock, Config, Expiring, ForgetDeletions, Policy};
+pub use copies::remove_deleted;
 pub use metrics::Metrics;
 pub use policy::{BlockLocation, RetentionTooShort};
 pub use progress::{CurrentMerge, DamagedBlock, Progress, ProgressReport};

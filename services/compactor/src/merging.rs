@@ -1,5 +1,6 @@
 //! Merging blocks and putting the result into the bucket.
 
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
@@ -8,13 +9,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use block::{Block, BlockMeta};
 use bucket::{BegunUpload, may_pass};
 use compaction::{Candidate, Job, Limits, Merge, MergeError, length_max, plan};
-use deletions::Deleted;
 use model::{DurationMs, Labels};
 use tracing::{info, warn};
 use ulid::Ulid;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::compactor::View;
+use crate::sparing::Applied;
 use crate::{Compactor, Error};
 
 /// Ranges are closed three hours after they have ended, and ingesters name their blocks for another day. Later blocks
@@ -94,6 +95,7 @@ impl Compactor {
         let bytes = job.blocks.iter().filter_map(|meta| view.listed.get(&meta.ulid)).map(|listed| listed.bytes).sum();
         self.prepare_scratch(bytes)?;
         let blocks: Vec<Ulid> = job.blocks.iter().map(|meta| meta.ulid).collect();
+        let sources: BTreeSet<Ulid> = job.blocks.iter().flat_map(|meta| bucket::sources(meta)).copied().collect();
         let merged = match self.write_merged(job.blocks).await {
             Ok(merged) => merged,
             Err(Error::Merge(e)) if damaged_block(&e).is_some() || e.is_too_large() => {
@@ -106,8 +108,11 @@ impl Compactor {
             Err(e) => return Err(e),
         };
         let Some(meta) = merged else {
+            // Manifests name the blocks that were merged into these.
+            for ulid in sources.iter().chain(blocks.iter().filter(|ulid| !sources.contains(ulid))) {
+                self.bucket().note_emptied(&self.config.cluster, *ulid).await?;
+            }
             for ulid in blocks {
-                self.bucket().note_emptied(&self.config.cluster, ulid).await?;
                 self.mark(ulid, "all samples were deleted", view.now).await;
             }
             return Ok(());
@@ -139,10 +144,7 @@ impl Compactor {
     /// Merges blocks into one in the scratch folder. Returns `None` if it has no samples.
     async fn write_merged(&self, metas: Vec<Arc<BlockMeta>>) -> Result<Option<BlockMeta>, Error> {
         let (bucket, folder) = (self.bucket().clone(), self.config.scratch.clone());
-        let of_tenant = |deleted: &&Deleted| metas.iter().all(|meta| bucket::belongs(meta, &deleted.tenant));
-        let deletions: Vec<Deleted> = self.config.deletions.current().iter().filter(of_tenant).cloned().collect();
-        let ids: Vec<u64> = deletions.iter().map(|deleted| deleted.id).collect();
-        let extensions = bucket::merged_by(&self.config.cluster, &ids);
+        let applied = Applied::new(&self.config.cluster, &self.config.deletions.current(), &metas);
         let (series, shown) = (self.config.metrics.merged_series.clone(), self.config.progress.clone());
         let is_stopped = Arc::new(AtomicBool::new(false));
         let _stop_on_drop = StopOnDrop(is_stopped.clone());
@@ -157,7 +159,8 @@ impl Compactor {
                 shown.add_series(written);
                 if is_stopped.load(Ordering::Relaxed) { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
             };
-            let (ulid, deleted) = (Ulid::new(), |labels: &Labels| deletions::ranges(&deletions, labels));
+            let (ulid, extensions) = (Ulid::new(), applied.extensions.clone());
+            let deleted = |block: usize, labels: &Labels| applied.ranges(block, labels);
             Merge { blocks: &blocks, ulid, folder: &folder, extensions, deleted: &deleted, progress: &progress }.run()
         };
         Ok(tokio::task::spawn_blocking(merge).await??)

@@ -1,5 +1,7 @@
 //! What is merged and deleted in a cluster, and in a single process.
 
+use std::fs::Metadata;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use config::{ByteSize, StorageConfig};
@@ -86,9 +88,29 @@ fn disk_bytes(folder: &Path) -> Option<u64> {
     Some(disk.f_blocks.saturating_mul(disk.f_frsize)).filter(|bytes| *bytes > 0)
 }
 
-/// Bytes of the log and of the head's files, which count for the size of the retention as in Prometheus.
+/// Space that the log and the head's files take, which counts for the size of the retention as in Prometheus. Chunk
+/// files are sparse, so their length says little.
 fn head_bytes(storage: &Path) -> u64 {
-    let files =
-        ["log", "chunks", "snapshots"].into_iter().filter_map(|name| std::fs::read_dir(storage.join(name)).ok());
-    files.flatten().filter_map(|file| Some(file.ok()?.metadata().ok()?.len())).sum()
+    const BLOCK_BYTES: u64 = 512;
+    let folders = ["log", "chunks", head::SNAPSHOTS_FOLDER].into_iter();
+    let entries = folders.filter_map(|name| std::fs::read_dir(storage.join(name)).ok()).flatten();
+    let files = entries.filter_map(|entry| entry.ok()?.metadata().ok()).filter(Metadata::is_file);
+    files.map(|file| file.len().min(file.blocks().saturating_mul(BLOCK_BYTES))).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sparse_files_count_with_the_space_they_use_and_files_of_the_user_do_not_count() {
+        let storage = tempfile::tempdir().unwrap();
+        for name in ["log/1", "chunks/1", "chunks/snapshots/1", "snapshots/backup.tar"] {
+            let path = storage.path().join(name);
+            std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+            std::fs::write(&path, vec![1; 1 << 20]).unwrap();
+        }
+        std::fs::File::options().write(true).open(storage.path().join("chunks/1")).unwrap().set_len(64 << 20).unwrap();
+        assert_eq!(head_bytes(storage.path()) >> 20, 3);
+    }
 }

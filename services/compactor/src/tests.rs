@@ -1,5 +1,6 @@
 //! Compactors on a bucket that can stop them at any step, and readers that count each sample.
 
+mod imports;
 mod store;
 
 use std::collections::BTreeMap;
@@ -102,6 +103,11 @@ impl Place {
 
     /// A block of two hours with a series of its group, and one that all groups have.
     async fn put_into(&mut self, bucket: &Bucket, Cut { hour, group, cluster }: Cut) -> Ulid {
+        let extensions = serde_json::json!({ "narthex": { "cluster": cluster, "group": group, "range": hour * HOUR } });
+        self.put_with(bucket, hour, group, extensions).await
+    }
+
+    async fn put_with(&mut self, bucket: &Bucket, hour: i64, group: u32, extensions: serde_json::Value) -> Ulid {
         let (start, ulid) = (hour * HOUR, Ulid::new());
         let own = format!("of group {group}");
         let series = ["both", &own].map(|n| (n, Labels::from_pairs([("__name__", "m"), ("n", n)]).unwrap()));
@@ -119,7 +125,6 @@ impl Place {
             writer.add_series(labels, &[Chunk { encoding: ChunkEncoding::Xor, mint, maxt, data }]).unwrap();
             self.written.entry((*n).to_owned()).or_default().extend(samples);
         }
-        let extensions = serde_json::json!({ "narthex": { "cluster": cluster, "group": group, "range": start } });
         let labels = [("tenant_id".to_owned(), "anonymous".to_owned())].into();
         let origin = Origin { labels, source: "narthex".to_owned(), extensions: Some(extensions), ..Origin::default() };
         writer.finish(origin).unwrap();
@@ -184,7 +189,7 @@ impl Place {
 
 /// All samples that a reader finds. Blocks of different groups may have the same sample; a merged block and what is in
 /// it may not both be read.
-async fn read(blocks: &Blocks) -> (Samples, usize) {
+async fn read(blocks: &dyn Queryable) -> (Samples, usize) {
     let request = SelectRequest {
         tenant: TenantId::anonymous(),
         range: TimeRange::new(TimestampMs(0), TimestampMs(i64::MAX)),
@@ -450,7 +455,8 @@ fn map_with(selector: &str, from_hour: i64, to_hour: i64) -> Arc<ClusterMap> {
     );
     state.apply(2, &Command::EnableFeature { feature: Feature::Compaction, seen: state.map().version() });
     let range = TimeRange::new(TimestampMs(from_hour * HOUR), TimestampMs(to_hour * HOUR));
-    let deletion = Deletion { id: 5, tenant: TenantId::anonymous(), selector: selector.to_owned(), range };
+    let deletion =
+        Deletion { id: 5, tenant: TenantId::anonymous(), selector: selector.to_owned(), range, requested: None };
     state.apply(3, &Command::DeleteSeries(deletion));
     Arc::new(state.map().clone())
 }

@@ -46,6 +46,8 @@ pub(crate) struct Tool {
 
 #[derive(Subcommand, Debug, Clone)]
 enum Task {
+    /// Lets a cluster merge and expire the blocks that were imported without an owner.
+    Adopt(import::TargetFlags),
     /// Checks files, servers and service discovery.
     #[command(subcommand)]
     Check(Check),
@@ -187,6 +189,9 @@ pub(crate) fn run(tool: &Tool) -> anyhow::Result<ExitCode> {
     if let Task::Import(import) = &tool.task {
         return import.run().map(|()| ExitCode::SUCCESS);
     }
+    if let Task::Adopt(target) = &tool.task {
+        return target.adopt().map(|()| ExitCode::SUCCESS);
+    }
     let (mut out, mut err) = (io::stdout().lock(), io::stderr().lock());
     let mut console = Console { out: &mut out, err: &mut err };
     match tool.run(&mut io::stdin().lock(), &mut console) {
@@ -214,7 +219,7 @@ impl Tool {
             Task::Check(Check::Healthy(check)) => check.run(Probe::Healthy, console),
             Task::Check(Check::Ready(check)) => check.run(Probe::Ready, console),
             Task::Check(Check::ServiceDiscovery(check)) => check.run(console),
-            Task::Import(_) => unreachable!("`run` handles it, because its errors are not promtool's"),
+            Task::Adopt(_) | Task::Import(_) => unreachable!("`run` handles it, because its errors are not promtool's"),
             Task::Manual(manual) => manual.run(console.out).map(|()| Outcome::Good),
             Task::Promql(edit) => edit.run(&promql, console),
             Task::Push(push) => push.run(stdin, console),

@@ -220,6 +220,7 @@ impl Api {
             .route("/api/v1/status/runtimeinfo", self.get(process_endpoint!(status::runtime_info)))
             .route("/api/v1/status/buildinfo", self.get(process_endpoint!(status::build_info)))
             .route("/api/v1/status/tsdb", self.get(async_endpoint!(status::tsdb)))
+            .route("/api/v1/status/tsdb/blocks", self.get(async_endpoint!(status::blocks)))
             .route("/api/v1/status/walreplay", early(sync_endpoint!(|api, _form| status::wal_replay(api))))
             .route("/api/v1/notifications", early(process_endpoint!(status::notifications)))
             .route("/api/v1/features", self.get(sync_endpoint!(|api, _form| features::features(api))))
@@ -236,7 +237,6 @@ impl Api {
             .route("/api/v1/read", self.route(&[Method::POST], Middleware::All, missing!("remote read")))
             // Where the distributor is merged in, its route handles POST. The middleware is the same.
             .route("/api/v1/write", self.route(&[Method::POST], Middleware::All, missing!("remote write in this role")))
-            .route("/api/v1/status/tsdb/blocks", self.get(missing!("a list of blocks")))
             .route("/api/v1/status/self_metrics", self.get(missing!("metrics of itself as JSON; see /metrics")))
             .route("/api/v1/notifications/live", self.get(missing!("live notifications; see /api/v1/notifications")))
             .route("/api/v1/openapi.yaml", self.get(missing!("an OpenAPI description")))

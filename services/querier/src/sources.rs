@@ -165,6 +165,8 @@ pub trait StatusSource: ProcessSource {
     }
     /// Cardinality of recent data, from one replica of each group of ingesters.
     fn cardinality(&self, tenant: &TenantId) -> BoxFuture<'static, WithWarnings<Vec<Cardinality>>>;
+    /// The blocks that queries read, oldest first, each as a JSON object with the fields of its `meta.json`.
+    fn blocks(&self, tenant: &TenantId) -> BoxFuture<'static, WithWarnings<Vec<String>>>;
     /// Progress of recovery at the start.
     fn wal_replay(&self) -> WalReplay;
     /// Which features are enabled, by area. The API adds its own.

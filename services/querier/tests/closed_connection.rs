@@ -159,7 +159,7 @@ impl Store for Endless {
     /// A block from another program, which every query about its time reads.
     fn index(&self, _: TenantId, range: TimeRange) -> Answer<Index> {
         let entries = vec![IndexEntry { block: 1, origin: None, range, unreadable: None }];
-        Box::pin(async { Ok(Index { entries, age: Duration::ZERO }) })
+        Box::pin(async { Ok(Index { entries, age: Duration::ZERO, ..Index::default() }) })
     }
 }
 

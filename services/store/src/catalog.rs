@@ -3,17 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
 use block::{Block, BlockMeta, HeaderError, IndexHeader, MatchCache, ReadError};
-use bucket::{Bucket, ManifestBlock, belongs, foreign_labels, is_downsampled, may_pass, substitutes, superseded};
+use bucket::{
+    Bucket, Foreign, ManifestBlock, Readers, belongs, foreign_labels, imported_block, is_downsampled, may_pass,
+    substitutes, superseded,
+};
 use cluster::GroupId;
 use futures::StreamExt;
 use model::{TenantId, TimeRange, TimestampMs};
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
-use role_api::IndexEntry;
-use tokio::sync::Semaphore;
+use role_api::{Index, IndexEntry};
 use tokio::time::Instant;
 use tracing::warn;
 use ulid::Ulid;
@@ -21,8 +22,8 @@ use ulid::Ulid;
 use crate::Metrics;
 use crate::reads::CountedBlock;
 
-/// `meta.json` files that are read at the same time.
-const META_READS_MAX: usize = 100;
+/// Names of deleted blocks that are remembered. Ingesters name a block for a day.
+const DELETED_MAX: usize = 1 << 16;
 
 /// Blocks that are opened at the same time.
 const OPENING_MAX: usize = 64;
@@ -44,9 +45,9 @@ pub(crate) struct Catalog {
     matches: Arc<MatchCache>,
     /// Every request takes the lock. It is never held across I/O.
     known: Mutex<Listing>,
-    /// Opening a block takes its lock first, then a permit.
-    opening: Vec<tokio::sync::Mutex<()>>,
-    opening_permits: Semaphore,
+    /// Held until the thread that opens a block has ended, so that only one writes its header.
+    opening: Vec<Arc<tokio::sync::Mutex<()>>>,
+    readers: Arc<Readers>,
 }
 
 #[derive(Default)]
@@ -54,7 +55,10 @@ struct Listing {
     /// Blocks that are not marked for deletion.
     listed: BTreeMap<Ulid, Arc<BlockMeta>>,
     /// Downsampled copies that Thanos made. They do not replace the original blocks, and no query reads them.
-    copies: BTreeSet<Ulid>,
+    copies: BTreeMap<Ulid, Arc<BlockMeta>>,
+    foreign: Foreign,
+    /// Blocks that are gone because they have expired, or their samples were deleted.
+    deleted: BTreeSet<Ulid>,
     /// Blocks that are not read, because a merged block has their samples; each with that block.
     superseded: BTreeMap<Ulid, Ulid>,
     /// For each block that was merged, also if it is deleted: a block that contains it.
@@ -100,18 +104,25 @@ pub(crate) struct Serving {
     pub(crate) names: Vec<Ulid>,
 }
 
+/// The requested blocks that are not missing.
+pub(crate) struct Opened {
+    pub(crate) serving: Vec<Serving>,
+    /// They have no samples any more.
+    pub(crate) deleted: Vec<Ulid>,
+}
+
 impl Catalog {
     pub(crate) fn new(
         bucket: Bucket,
         headers: PathBuf,
         cluster: ClusterName,
         open_max: usize,
+        readers: Arc<Readers>,
         metrics: Metrics,
     ) -> Catalog {
-        let opening = (0..OPENING_LOCKS).map(|_| tokio::sync::Mutex::default()).collect();
+        let opening = (0..OPENING_LOCKS).map(|_| Arc::default()).collect();
         let (matches, known) = (Arc::default(), Mutex::default());
-        let opening_permits = Semaphore::new(OPENING_MAX);
-        Catalog { bucket, headers, cluster, open_max, metrics, matches, known, opening, opening_permits }
+        Catalog { bucket, headers, cluster, open_max, metrics, matches, known, opening, readers }
     }
 
     pub(crate) fn bucket(&self) -> &Bucket {
@@ -121,7 +132,7 @@ impl Catalog {
     /// Lists the bucket, and reads the `meta.json` of new blocks.
     pub(crate) async fn refresh(&self) -> Result<(), bucket::Error> {
         let began = Instant::now();
-        let survey = self.bucket.survey().await.inspect_err(|_| {
+        let (survey, folders) = self.bucket.survey().await.inspect_err(|_| {
             self.metrics.failed_listings.inc();
         })?;
         let there: BTreeSet<Ulid> = survey.iter().map(|block| block.ulid).collect();
@@ -130,25 +141,26 @@ impl Catalog {
             let mut known = self.known.lock();
             let gone = known.open.keys().filter(|ulid| !there.contains(ulid)).copied().collect();
             known.listed.retain(|ulid, _| listed.contains(ulid));
-            known.copies.retain(|ulid| listed.contains(ulid));
+            known.copies.retain(|ulid, _| listed.contains(ulid));
             known.open.retain(|ulid, _| there.contains(ulid));
+            known.deleted.retain(|ulid| !there.contains(ulid));
             known.failures.retain(|ulid, _| there.contains(ulid));
             known.unreadable.retain(|ulid, block| there.contains(ulid) && !block.retry);
             known.find_superseded();
-            let is_listed = |ulid: &Ulid| known.listed.contains_key(ulid) || known.copies.contains(ulid);
+            let is_listed = |ulid: &Ulid| known.listed.contains_key(ulid) || known.copies.contains_key(ulid);
             let seen = |ulid: &Ulid| is_listed(ulid) || known.unreadable.contains_key(ulid);
             (listed.into_iter().filter(|ulid| !seen(ulid)).collect(), gone)
         };
         gone.into_iter().for_each(|ulid| self.remove_header(ulid));
         let mut reading = futures::stream::iter(new)
             .map(|ulid| async move { (ulid, self.bucket.meta(ulid).await) })
-            .buffer_unordered(META_READS_MAX);
+            .buffer_unordered(self.bucket.meta_reads_max());
         while let Some((ulid, read)) = reading.next().await {
             self.metrics.reads.inc();
             match read {
                 // The block was deleted after the listing.
                 Ok(None) => {}
-                Ok(Some(meta)) if is_downsampled(&meta) => drop(self.known.lock().copies.insert(ulid)),
+                Ok(Some(meta)) if is_downsampled(&meta) => drop(self.known.lock().copies.insert(ulid, Arc::new(meta))),
                 Ok(Some(meta)) if foreign_labels(&meta) => {
                     let reason = "it has external labels, which this version does not add on reading".to_owned();
                     self.mark_unreadable(ulid, Unreadable { meta: Some(Arc::new(meta)), reason, retry: false });
@@ -162,6 +174,9 @@ impl Catalog {
         }
         let mut known = self.known.lock();
         known.find_superseded();
+        let unreadable = known.unreadable.values().filter_map(|block| block.meta.as_ref());
+        let all = known.listed.values().chain(known.copies.values()).chain(unreadable);
+        known.foreign = Foreign::find(all.map(|meta| &**meta), &folders);
         known.listed_at = Some(began);
         self.update_metrics(&known);
         Ok(())
@@ -178,8 +193,8 @@ impl Catalog {
         Arc::new(CountedBlock { inner: self.bucket.source(ulid), metrics: self.metrics.clone() })
     }
 
-    /// The blocks of a tenant in a range, and the age of the listing; `None` before the first one.
-    pub(crate) fn index(&self, tenant: &TenantId, range: TimeRange) -> Option<(Vec<IndexEntry>, Duration)> {
+    /// The blocks of a tenant in a range; `None` before the first listing.
+    pub(crate) fn index(&self, tenant: &TenantId, range: TimeRange) -> Option<Index> {
         let known = self.known.lock();
         let age = known.listed_at?.elapsed();
         let cluster = (self.cluster)();
@@ -190,41 +205,85 @@ impl Catalog {
             range: meta.map_or(TimeRange::new(TimestampMs::MIN, TimestampMs::MAX), BlockMeta::range),
             unreadable,
         };
-        let is_read = |meta: &BlockMeta| !known.superseded.contains_key(&meta.ulid);
+        let is_read = |meta: &BlockMeta| {
+            !known.superseded.contains_key(&meta.ulid) && !known.deleted.contains(&meta.ulid) && !foreign_labels(meta)
+        };
         let is_theirs = |meta: &BlockMeta| belongs(meta, tenant) && meta.range().overlaps(&range) && is_read(meta);
         let failed = known.unreadable.iter().filter(|(_, block)| block.meta.as_deref().is_none_or(is_theirs));
         let mut entries: BTreeMap<Ulid, IndexEntry> = failed
             .map(|(ulid, block)| (*ulid, entry(ulid, block.meta.as_deref(), Some(block.reason.clone()))))
             .collect();
+        let mut imported = Vec::new();
         for (ulid, meta) in known.listed.iter().filter(|(_, meta)| is_theirs(meta)) {
+            imported.extend(imported_block(meta).filter(|_| !entries.contains_key(ulid)));
             entries.entry(*ulid).or_insert_with(|| entry(ulid, Some(meta), None));
         }
-        Some((entries.into_values().collect(), age))
+        Some(Index {
+            entries: entries.into_values().collect(),
+            age,
+            imported,
+            foreign: known.foreign.of(tenant, range),
+        })
     }
 
     /// Whether the last listing had each of these blocks, or a compacted block that contains it.
     pub(crate) fn has_all(&self, blocks: &[ManifestBlock]) -> bool {
+        blocks.iter().all(|block| block.ulid.parse().is_ok_and(|ulid| self.has(ulid)))
+    }
+
+    pub(crate) fn has(&self, ulid: Ulid) -> bool {
         let known = self.known.lock();
-        let has = |ulid: Ulid| {
-            known.listed.contains_key(&ulid)
-                || known.substitutes.contains_key(&ulid)
-                || known.unreadable.contains_key(&ulid)
+        known.listed.contains_key(&ulid)
+            || known.substitutes.contains_key(&ulid)
+            || known.unreadable.contains_key(&ulid)
+    }
+
+    /// Whether a block that ends at `maxt` is gone because it has expired, or its samples were deleted. If the bucket
+    /// cannot say, the block counts as missing.
+    pub(crate) async fn is_deleted(&self, ulid: Ulid, maxt: i64) -> bool {
+        if self.known.lock().deleted.contains(&ulid) {
+            return true;
+        }
+        let Some(cluster) = (self.cluster)() else { return false };
+        if !self.bucket.is_deleted_on_purpose(&cluster, ulid, maxt).await.unwrap_or(false) {
+            return false;
+        }
+        let mut known = self.known.lock();
+        if known.deleted.len() >= DELETED_MAX {
+            known.deleted.pop_first();
+        }
+        known.deleted.insert(ulid);
+        true
+    }
+
+    /// Whether a block that cannot be opened was deleted on purpose since the last listing.
+    async fn was_just_deleted(&self, name: Ulid) -> bool {
+        let listed = {
+            let known = self.known.lock();
+            let ulid = known.substitutes.get(&name).unwrap_or(&name);
+            known.listed.get(ulid).or_else(|| known.unreadable.get(ulid)?.meta.as_ref()).cloned()
         };
-        blocks.iter().all(|block| block.ulid.parse().is_ok_and(has))
+        match listed {
+            Some(meta) => self.is_deleted(meta.ulid, meta.max_time).await,
+            None => self.known.lock().deleted.contains(&name),
+        }
     }
 
     /// Opens the requested blocks. If one was compacted, the compacted block replaces it.
-    pub(crate) async fn open_all(&self, tenant: &TenantId, names: Vec<Ulid>) -> Vec<Serving> {
-        let mut opening = futures::stream::iter(names)
-            .map(|name| async move { (name, self.open_or_substitute(tenant, name).await) })
-            .buffer_unordered(OPENING_MAX);
-        let mut opened: BTreeMap<Ulid, Serving> = BTreeMap::new();
-        while let Some((name, block)) = opening.next().await {
+    pub(crate) async fn open_all(&self, tenant: &TenantId, names: Vec<Ulid>) -> Opened {
+        let open = |name| async move {
+            let block = self.open_or_substitute(tenant, name).await;
+            (name, block.is_none() && self.was_just_deleted(name).await, block)
+        };
+        let mut opening = futures::stream::iter(names).map(open).buffer_unordered(OPENING_MAX);
+        let (mut opened, mut deleted) = (BTreeMap::<Ulid, Serving>::new(), Vec::new());
+        while let Some((name, is_deleted, block)) = opening.next().await {
+            deleted.extend(is_deleted.then_some(name));
             let Some(block) = block else { continue };
             let new = || Serving { block: block.clone(), names: Vec::new() };
             opened.entry(block.meta().ulid).or_insert_with(new).names.push(name);
         }
-        opened.into_values().collect()
+        Opened { serving: opened.into_values().collect(), deleted }
     }
 
     async fn open_or_substitute(&self, tenant: &TenantId, name: Ulid) -> Option<Arc<Block>> {
@@ -245,8 +304,7 @@ impl Catalog {
     /// `None` if the block does not exist or cannot be read.
     async fn open(&self, ulid: Ulid) -> Option<Arc<Block>> {
         // The end of a ULID is random, so it spreads blocks evenly over the locks.
-        let lock = &self.opening[ulid.0 as usize % OPENING_LOCKS];
-        let _opening = lock.lock().await;
+        let lock = self.opening[ulid.0 as usize % OPENING_LOCKS].clone().lock_owned().await;
         {
             let mut known = self.known.lock();
             known.uses += 1;
@@ -259,30 +317,30 @@ impl Catalog {
                 return Some(open.block.clone());
             }
         }
-        let _permit = self.opening_permits.acquire().await;
         let (source, path) = (self.source(ulid), self.header_path(ulid));
         let headers = self.metrics.headers.clone();
-        let opened = tokio::task::spawn_blocking(move || open_block(source, &path, &headers)).await;
+        // The thread has the lock, because it goes on if the query gives up.
+        let opened = self.readers.run(move || (open_block(source, &path, &headers), lock)).await;
+        let Ok((opened, _lock)) = opened else {
+            warn!(block_ulid = %ulid, "opening a block panicked");
+            return None;
+        };
         match opened {
-            Ok(Ok(block)) if foreign_labels(block.meta()) => {
+            Ok(block) if foreign_labels(block.meta()) => {
                 let reason = "it has external labels, which this version does not add on reading".to_owned();
                 let meta = Some(Arc::new(block.meta().clone()));
                 self.mark_unreadable(ulid, Unreadable { meta, reason, retry: false });
                 None
             }
-            Ok(Ok(block)) => Some(self.keep_open(ulid, Arc::new(block.with_matches(self.matches.clone())))),
-            Ok(Err(HeaderError::Block(e))) if is_absent(&e) => None,
-            Ok(Err(HeaderError::Block(e))) => {
+            Ok(block) => Some(self.keep_open(ulid, Arc::new(block.with_matches(self.matches.clone())))),
+            Err(HeaderError::Block(e)) if is_absent(&e) => None,
+            Err(HeaderError::Block(e)) => {
                 self.on_read_error(ulid, &e);
                 None
             }
-            Ok(Err(e)) => {
+            Err(e) => {
                 // The local disk is at fault, not the block.
                 warn!(block_ulid = %ulid, error = storage::chain(&e), "index header could not be stored");
-                None
-            }
-            Err(e) => {
-                warn!(block_ulid = %ulid, error = %e, "opening a block panicked");
                 None
             }
         }

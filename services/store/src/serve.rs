@@ -19,7 +19,7 @@ use tracing::{info, warn};
 use ulid::Ulid;
 
 use crate::Metrics;
-use crate::catalog::{Catalog, ClusterName, Serving};
+use crate::catalog::{Catalog, ClusterName, Opened};
 
 /// Blocks that are read at the same time: enough to keep the bucket busy.
 const THREADS_MAX: usize = 64;
@@ -100,9 +100,9 @@ impl BlockStore {
                 std::fs::remove_file(&path).map_err(unusable)?;
             }
         }
-        let catalog = Catalog::new(bucket, folder, cluster, limits.open_max, metrics);
         let requests = Arc::new(Semaphore::new(limits.requests_max));
         let (readers, manifests) = (Arc::new(Readers::new(THREADS_MAX)), Mutex::default());
+        let catalog = Catalog::new(bucket, folder, cluster, limits.open_max, readers.clone(), metrics);
         Ok(BlockStore(Arc::new(Inner { catalog, limits, requests, readers, manifests })))
     }
 
@@ -136,7 +136,7 @@ impl BlockStore {
     /// Age of the listing; `None` before the first one.
     pub fn age(&self) -> Option<Duration> {
         let nothing = TimeRange::new(TimestampMs::MIN, TimestampMs::MIN);
-        self.0.catalog.index(&TenantId::anonymous(), nothing).map(|(_, age)| age)
+        self.0.catalog.index(&TenantId::anonymous(), nothing).map(|index| index.age)
     }
 
     /// Opens blocks. The caller holds the permit while it works on the request, but not while it waits for the reader
@@ -145,7 +145,7 @@ impl BlockStore {
         &self,
         tenant: &TenantId,
         blocks: Vec<BlockName>,
-    ) -> Result<(Vec<Serving>, OwnedSemaphorePermit), Unanswered> {
+    ) -> Result<(Opened, OwnedSemaphorePermit), Unanswered> {
         if blocks.len() > BLOCKS_PER_REQUEST_MAX {
             return Err(Unanswered(format!("more than {BLOCKS_PER_REQUEST_MAX} blocks in one request")));
         }
@@ -191,8 +191,8 @@ impl BlockStore {
 
 type Item = Result<SeriesBatch, SelectError>;
 
-fn names(serving: &[Serving]) -> Vec<BlockName> {
-    serving.iter().flat_map(|serving| serving.names.iter().map(|ulid| ulid.0)).collect()
+fn names(opened: &Opened) -> Vec<BlockName> {
+    opened.serving.iter().flat_map(|serving| &serving.names).chain(&opened.deleted).map(|ulid| ulid.0).collect()
 }
 
 impl Store for BlockStore {
@@ -201,7 +201,8 @@ impl Store for BlockStore {
         async move {
             let (opened, _permit) = this.open(&request.tenant, blocks).await?;
             let served = names(&opened);
-            let streams = opened.into_iter().map(|serving| this.stream(serving.block, request.clone())).collect();
+            let streams =
+                opened.serving.into_iter().map(|serving| this.stream(serving.block, request.clone())).collect();
             Ok(StoreSeries { served, series: merged(streams) })
         }
         .boxed()
@@ -211,9 +212,9 @@ impl Store for BlockStore {
         let this = self.clone();
         async move {
             let (opened, _permit) = this.open(&request.query.tenant, blocks).await?;
-            let mut served = Vec::new();
+            let mut served: Vec<BlockName> = opened.deleted.iter().map(|ulid| ulid.0).collect();
             let mut values = BTreeSet::new();
-            for serving in opened {
+            for serving in opened.serving {
                 let (block, LabelRequest { name, query }) = (serving.block.clone(), request.clone());
                 let read = tokio::task::spawn_blocking(move || match name {
                     Some(name) => block.label_values(&name, &query.matcher_sets),
@@ -240,7 +241,10 @@ impl Store for BlockStore {
             let mut blocks = Vec::new();
             for block in manifest.blocks.iter().filter(|block| block.tenant == tenant.as_str()) {
                 let ulid: Ulid = block.ulid.parse().map_err(|_| Unanswered(format!("block {:?}", block.ulid)))?;
-                blocks.push(ulid.0);
+                // Ingesters name a range for a day after they closed it, whatever has become of its blocks.
+                if this.0.catalog.has(ulid) || !this.0.catalog.is_deleted(ulid, manifest.end).await {
+                    blocks.push(ulid.0);
+                }
             }
             let hole = manifest.holes.iter().any(|of| of == tenant.as_str());
             Ok(ManifestReply { start: TimestampMs(manifest.start), blocks, hole })
@@ -251,6 +255,6 @@ impl Store for BlockStore {
     fn index(&self, tenant: TenantId, range: TimeRange) -> Answer<Index> {
         let found = self.0.catalog.index(&tenant, range);
         let unlisted = || Unanswered("the bucket could not be listed yet".to_owned());
-        futures::future::ready(found.map(|(entries, age)| Index { entries, age }).ok_or_else(unlisted)).boxed()
+        futures::future::ready(found.ok_or_else(unlisted)).boxed()
     }
 }

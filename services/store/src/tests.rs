@@ -279,18 +279,15 @@ async fn the_index_has_the_origin_of_blocks() {
     let index = store.index(TenantId::anonymous(), range).await.unwrap();
     let mut found: Vec<_> = index.entries.iter().map(|e| (Ulid(e.block), e.origin, e.unreadable.is_some())).collect();
     found.sort_unstable();
-    let mut expected = vec![
-        (ours, Some((GroupId(3), TimestampMs(HOURS_2))), false),
-        (merged, None, false),
-        (theirs, None, false),
-        (labelled, Some((GroupId(3), TimestampMs(0))), true),
-    ];
+    let mut expected =
+        vec![(ours, Some((GroupId(3), TimestampMs(HOURS_2))), false), (merged, None, false), (theirs, None, false)];
     expected.sort_unstable();
     assert_eq!(found, expected);
+    assert_eq!(index.foreign.iter().map(|blocks| Ulid(blocks.block)).collect::<Vec<_>>(), [labelled]);
     let other = store.index(TenantId::new("other").unwrap(), range).await.unwrap();
     assert_eq!(other.entries, []);
     let early = TimeRange::new(TimestampMs(0), TimestampMs(10));
-    assert_eq!(store.index(TenantId::anonymous(), early).await.unwrap().entries.len(), 3);
+    assert_eq!(store.index(TenantId::anonymous(), early).await.unwrap().entries.len(), 2);
 
     // A compacted block replaces its sources. A new block is served even if it was never listed.
     let new = place.cut(3, own(HOURS_2 * 3)).await;
@@ -380,6 +377,54 @@ async fn a_manifest_is_read_again_after_its_block_was_deleted() {
         let answer = store.manifest(TenantId::anonymous(), name.clone()).await.unwrap();
         assert_eq!(answer.blocks, [expected.0], "{deleted:?}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn blocks_that_expired_or_were_emptied_are_not_missing_and_lost_ones_are() {
+    let place = TestBucket::new();
+    let (store, _) = place.store(Limits::default());
+    let mut blocks = Vec::new();
+    for start in [0, HOURS_2, 2 * HOURS_2] {
+        let ulid = place.cut(3, own(start)).await;
+        let listed = vec![ManifestBlock { ulid: ulid.to_string(), tenant: "anonymous".to_owned(), bytes: 1 }];
+        let (cluster, sealed, holes, end) = (CLUSTER.to_owned(), vec![], vec![], start + HOURS_2);
+        let manifest = Manifest { cluster, group: 3, generation: 1, start, end, sealed, blocks: listed, holes };
+        place.bucket.create_manifest(&manifest).await.unwrap();
+        blocks.push(ulid);
+    }
+    store.refresh().await.unwrap();
+    place.bucket.set_expired_before(CLUSTER, HOURS_2).await.unwrap();
+    place.bucket.note_emptied(CLUSTER, blocks[1]).await.unwrap();
+    for ulid in &blocks {
+        place.bucket.delete(*ulid).await.unwrap();
+    }
+    assert_eq!(ask(&store, &blocks, all()).await.0, sorted(blocks[..2].to_vec()), "before the next listing");
+    let (store, _) = place.store(Limits::default());
+    for (start, expected) in [(0, vec![]), (HOURS_2, vec![]), (2 * HOURS_2, vec![blocks[2].0])] {
+        let answer = store.manifest(TenantId::anonymous(), Bucket::manifest_name(CLUSTER, 3, start)).await;
+        assert_eq!(answer.unwrap().blocks, expected);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_next_query_waits_for_the_index_header_of_one_that_gave_up() {
+    let place = TestBucket::new();
+    let ulid = place.cut(8000, own(0)).await;
+    let (store, _) = place.store(Limits::default());
+    // The header is larger than a pipe holds, so its writer stalls as it would on a slow bucket.
+    let unfinished = place.folder.path().join(format!("headers/{ulid}.unfinished"));
+    assert!(std::process::Command::new("mkfifo").arg(&unfinished).status().unwrap().success());
+    let one = || store.select(vec![ulid.0], request(vec![Matcher::equal("n", "00001")]));
+    let first = tokio::spawn(one());
+    let pipe = std::fs::File::open(&unfinished).unwrap();
+    std::fs::remove_file(&unfinished).unwrap();
+    first.abort();
+    assert!(first.await.is_err());
+    let mut second = one();
+    let early = tokio::time::timeout(std::time::Duration::from_millis(500), &mut second).await;
+    drop(pipe);
+    assert!(early.is_err(), "two threads write the same file");
+    assert_eq!(second.await.unwrap().served, [ulid.0]);
 }
 
 #[test]

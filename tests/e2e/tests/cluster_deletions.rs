@@ -8,6 +8,7 @@ use e2e::wait;
 use e2e::write::Series;
 use harness::now_ms;
 
+use crate::deleting::backfill;
 use crate::object_store::{HOUR_MS, LONG_WINDOW, NO_WINDOW};
 
 const SERIES: i64 = 10;
@@ -75,5 +76,32 @@ fn deleted_samples_are_gone_from_every_querier_at_once_and_from_the_bucket_after
         cluster.until_number(querier, &count("kept_total"), SERIES as f64)?;
         cluster.until_number(querier, &count("deleted_total"), 0.0)?;
     }
+    Ok(())
+}
+
+#[test]
+fn a_recent_backfill_is_read_although_its_series_was_deleted_before() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let mut cluster = Cluster::of_factor(folder.path(), 1)?;
+    cluster.flag("querier-1", "--web.enable-admin-api".to_owned());
+    let (times, sum) = ([now_ms() - HOUR_MS], "sum(sum_over_time(sales[2h])) or vector(0)");
+    backfill(&cluster.bucket(), &times, 100)?;
+    let store = cluster.add("store", "z1")?;
+    cluster.start_all()?;
+    cluster.until_number("querier-1", sum, 100.0)?;
+    wait::until_ok("every feature is enabled", PATIENCE, || {
+        let map = cluster.data_of("querier-1", "/api/v1/status/cluster")?;
+        ensure!(map["features"].as_array().into_iter().flatten().all(|feature| feature["enabled"] == true), "{map}");
+        Ok(())
+    })?;
+    cluster.post("querier-1", "/api/v1/admin/tsdb/delete_series?match[]=sales")?;
+    cluster.until_number("querier-1", sum, 0.0)?;
+    backfill(&cluster.bucket(), &times, 7)?;
+    // It lists the bucket when it starts.
+    cluster.stop(&store)?;
+    cluster.start(&store)?;
+    cluster.until_number("querier-1", sum, 7.0)?;
+    let listed = cluster.data_of("querier-1", "/api/v1/status/tsdb/blocks")?;
+    ensure!(listed["blocks"].as_array().map(Vec::len) == Some(2), "{listed}");
     Ok(())
 }

@@ -22,6 +22,7 @@ mod cluster_outages;
 mod cluster_scrapers;
 mod cluster_tls;
 mod cluster_voters;
+mod deleting;
 mod differential;
 mod documents;
 mod errors;

@@ -8,7 +8,8 @@ use anyhow::{Context, Result, ensure};
 use e2e::api::{Answer, Range};
 use e2e::compare::{self, Order};
 use e2e::histogram::{Buckets, Hint, Histogram};
-use e2e::narthex::{Server, Setup};
+use e2e::narthex::{START_TIMEOUT, Server, Setup, binary};
+use e2e::process::{self, Process};
 use e2e::write::{self, Series};
 use e2e::{released, wait};
 use harness::now_ms;
@@ -168,4 +169,40 @@ fn check(prometheus: Setup) -> Result<()> {
 fn narthex_takes_over_the_directory_of_a_prometheus() -> Result<()> {
     let folder = tempfile::tempdir()?;
     Setup::every_prometheus(folder.path())?.into_iter().try_for_each(check)
+}
+
+/// Runs the commands of docs/storage.md below a folder that stands for `/`, and starts Narthex as its unit would.
+#[test]
+fn the_documented_takeover_on_debian_keeps_data_flags_and_user() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let root = folder.path().display().to_string();
+    let Some(prometheus) = Setup::prometheus(folder.path())? else { return Ok(()) };
+    let (mut server, mut series, now) = (prometheus.start()?, Series::new("kept", &[]), now_ms());
+    series.samples.push((now, 7.0));
+    write::push(&mut server.client, &[series])?;
+    server.stop()?;
+    for path in ["etc/default", "etc/prometheus", "var/lib/prometheus"] {
+        std::fs::create_dir_all(folder.path().join(path))?;
+    }
+    std::fs::rename(prometheus.data(), folder.path().join("var/lib/prometheus/metrics2"))?;
+    std::fs::write(folder.path().join("etc/prometheus/prometheus.yml"), "")?;
+    let narthex = Setup::narthex(folder.path())?;
+    let flags = format!("ARGS=\"--storage.tsdb.retention.time=1y --web.listen-address={}\"\n", narthex.address());
+    std::fs::write(folder.path().join("etc/default/prometheus"), flags)?;
+
+    let page = include_str!("../../../docs/storage.md");
+    let commands = page.split_once("### On Debian").and_then(|(_, rest)| rest.split("```").nth(1)?.strip_prefix("sh"));
+    let commands = commands.context("the commands")?.replace("/etc/", "ROOT/etc/").replace("/var/", "ROOT/var/");
+    let script = format!("set -e; systemctl() {{ :; }}; {} . ROOT/etc/default/narthex; exec \"$0\" $ARGS", commands);
+    let mut command = process::command(Path::new("/bin/sh"));
+    command.arg("-c").arg(script.replace("ROOT", &root)).arg(binary()?);
+    let mut process = Process::start(command, &folder.path().join("narthex.log"))?;
+    process.until_ready(&narthex.address(), "/-/ready", START_TIMEOUT)?;
+    let mut server = Server { process, client: narthex.client(), setup: narthex };
+    ensure!(server.number("kept", now)? == 7.0);
+    let runtime = e2e::api::get(&mut server.client, "/api/v1/status/runtimeinfo")?;
+    ensure!(runtime["storageRetention"] == "1y", "{runtime}");
+    let unit = std::fs::read_to_string(folder.path().join("etc/systemd/system/narthex.service.d/user.conf"))?;
+    ensure!(unit == "[Service]\nUser=prometheus\n", "{unit}");
+    server.stop()
 }

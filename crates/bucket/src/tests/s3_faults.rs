@@ -112,7 +112,7 @@ async fn odd_keys_do_not_fail_a_listing() {
     }
     blocks.refresh().await.unwrap();
     assert_eq!((read(&blocks).await.unwrap().len(), missing(&blocks)), (1, Vec::new()));
-    assert_eq!(blocks.bucket().survey().await.unwrap().len(), 1);
+    assert_eq!(blocks.bucket().survey().await.unwrap().0.len(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]

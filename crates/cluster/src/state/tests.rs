@@ -96,7 +96,13 @@ fn evaluated(name: &str, sequence: u64, group: u64, term: u64) -> Command {
 fn deletion(id: u64, mint: i64, maxt: i64) -> Command {
     let (tenant, selector) = (TenantId::new("t").unwrap(), "{}".to_owned());
     let range = TimeRange::new(TimestampMs(mint), TimestampMs(maxt));
-    Command::DeleteSeries(Deletion { id, tenant, selector, range })
+    Command::DeleteSeries(Deletion { id, tenant, selector, range, requested: None })
+}
+
+fn dated_deletion(id: u64, selector: &str) -> Command {
+    let (tenant, selector) = (TenantId::new("t").unwrap(), selector.to_owned());
+    let range = TimeRange::new(TimestampMs(1), TimestampMs(2));
+    Command::DeleteSeries(Deletion { id, tenant, selector, range, requested: Some(TimestampMs(3)) })
 }
 
 /// Applies one more command. Returns what happened, or the reason of the refusal.
@@ -387,6 +393,23 @@ fn a_feature_is_enabled_once_and_the_version_of_a_node_goes_with_its_record() {
 }
 
 #[test]
+fn a_thousand_deletions_fit_the_map_beside_those_of_an_earlier_version() {
+    let mut state = State::default();
+    apply(&mut state, &create_waiting(64, 3, 3));
+    for feature in [Feature::Compaction, Feature::DatedDeletions] {
+        assert!(apply(&mut state, &dated_deletion(0, "m")).contains("dated-deletions is not enabled"));
+        let enable = Command::EnableFeature { feature, seen: state.map.version };
+        apply(&mut state, &enable);
+    }
+    apply(&mut state, &deletion(500, 0, 5));
+    let selector = "m".repeat(Deletion::DATED_BYTES_MAX / 1000);
+    (0..=1000).for_each(|id| drop(apply(&mut state, &dated_deletion(id, &selector))));
+    assert_eq!(state.map.deletions().count(), 1001);
+    assert!(apply(&mut state, &dated_deletion(2000, &selector)).contains("bytes of selectors"));
+    assert_eq!(State::decode(&state.encode()).unwrap(), state);
+}
+
+#[test]
 fn deletions_are_listed_until_they_are_forgotten() {
     let mut state = State::default();
     apply(&mut state, &create_waiting(64, 3, 3));
@@ -394,7 +417,7 @@ fn deletions_are_listed_until_they_are_forgotten() {
     let enable = Command::EnableFeature { feature: Feature::Compaction, seen: state.map.version };
     apply(&mut state, &enable);
     assert!(apply(&mut state, &deletion(1, 5, 5)).contains("not empty"));
-    for id in 0..Deletion::COUNT_MAX as u64 {
+    for id in 0..Deletion::UNDATED_MAX as u64 {
         apply(&mut state, &deletion(id, 0, 5));
     }
     assert_eq!(apply(&mut state, &deletion(1, 0, 5)), "unchanged");
@@ -430,6 +453,7 @@ fn golden_bytes_do_not_change() {
     assert_eq!(evaluated("a", 3, 5, 6).encode(), committed);
     let deleted = [&[1, 15, 7][..], &[0; 7], &[1, 0, b't', 2, 0, b'{', b'}', 1], &[0; 7], &[2], &[0; 7]].concat();
     assert_eq!(deletion(7, 1, 2).encode(), deleted);
+    assert_eq!(dated_deletion(7, "{}").encode(), [&[1, 40][..], &deleted[2..], &[3], &[0; 7]].concat());
     let forget = Command::ForgetDeletions { ids: vec![7] };
     assert_eq!(forget.encode(), [&[1, 16, 1, 0, 0, 0, 7][..], &[0; 7]].concat());
     let moves = Command::MovePartitions { since: TimestampMs(7), owners: vec![(PartitionId(2), GroupId(1))] };
@@ -478,6 +502,7 @@ fn any_command() -> impl Strategy<Value = Command> {
         1 => (0..3_usize, 0..3_u64).prop_map(|(i, process)| report(["a", "b", "c"][i], process, &[1, 2 + process])),
         1 => (0..3_usize, 0..9_u64, 0..60_u64).prop_map(|(i, n, term)| evaluated(["a", "b", "c"][i], n, 1, term)),
         1 => (0..3_u64, -5..5_i64, 1..9_i64).prop_map(|(id, mint, length)| deletion(id, mint, mint + length)),
+        1 => (0..3_u64).prop_map(|id| dated_deletion(id, "m")),
         1 => (0..3_u64).prop_map(|id| Command::ForgetDeletions { ids: vec![id] }),
         3 => (0..9_i64, 0..5_u32, 0..3_u32).prop_map(|(since, partition, group)| {
             Command::MovePartitions { since: TimestampMs(since), owners: vec![(PartitionId(partition), GroupId(group))] }

@@ -678,7 +678,7 @@ impl Store for FakeStore {
                 range: block.range,
                 unreadable: state.unreadable.contains(name).then(|| "damaged".to_owned()),
             };
-            Index { entries: listed.map(entry).collect(), age: state.index_age }
+            Index { entries: listed.map(entry).collect(), age: state.index_age, ..Index::default() }
         })
     }
 }

@@ -3,12 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::TryFutureExt;
 use model::{TenantId, TimeRange};
 use proto::Channel;
 use proto::v1::store_client::StoreClient;
 use replication::manifest::BlockName;
 use role_api::{Answer, Index, LabelRequest, ManifestReply, Store, StoreLabels, StoreSeries};
 use storage::SelectRequest;
+use tonic::Code;
 
 use super::Link;
 use crate::MESSAGE_BYTES_MAX;
@@ -57,10 +59,17 @@ impl Store for RemoteStore {
         let link = self.0.clone();
         Box::pin(async move {
             let timeout = link.limits.stream_timeout;
-            let request = link.framed(&(tenant, range), timeout);
-            let mut client = client(&link);
-            let (age, reading) = link.stream::<Duration>(timeout, client.index(request)).await?;
-            Ok(Index { entries: reading.collect().await?, age })
+            let (asked, mut client, mut is_older) = ((tenant, range), client(&link), false);
+            let call = client.full_index(link.framed(&asked, timeout));
+            let call = call.inspect_err(|status| is_older = status.code() == Code::Unimplemented);
+            let full = link.clone().stream(timeout, call).await;
+            if is_older {
+                let request = link.framed(&asked, timeout);
+                let (age, reading) = link.stream::<Duration>(timeout, client.index(request)).await?;
+                return Ok(Index { entries: reading.collect().await?, age, ..Index::default() });
+            }
+            let ((age, imported, foreign), reading) = full?;
+            Ok(Index { entries: reading.collect().await?, age, imported, foreign })
         })
     }
 }

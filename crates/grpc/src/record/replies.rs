@@ -9,7 +9,7 @@ use replication::quorum::Flags;
 use replication::replica::{ListReply, NotNow, PushReply, ReadReply, SealReply, SnapshotHead};
 use replication::{BatchKey, Entry, Listed};
 use role_api::{IndexEntry, ManifestReply, SnapshotReply};
-use storage::SelectError;
+use storage::{ForeignBlocks, ForeignCause, ImportedBlock, SelectError};
 
 use super::{Record, Source, impossible};
 
@@ -94,6 +94,13 @@ variants!(SelectError, "an error of a select", {
     2 => SelectError::Unavailable(what),
 });
 
+variants!(ForeignCause, "a kind of foreign blocks", {
+    0 => ForeignCause::ExternalLabels,
+    1 => ForeignCause::Tenant,
+    2 => ForeignCause::Folder,
+    3 => ForeignCause::Downsampled,
+});
+
 variants!(MetricType, "a metric type", {
     0 => MetricType::Unknown,
     1 => MetricType::Counter,
@@ -131,6 +138,8 @@ parts!(Metadata, 9, metric_type, help, unit);
 parts!(ExemplarSeries, 8, labels, exemplars);
 parts!(ManifestReply, 13, start, blocks, hole);
 parts!(IndexEntry, 34, block, origin, range, unreadable);
+parts!(ImportedBlock, 28, block, imported, spared_by);
+parts!(ForeignBlocks, 35, cause, range, block, path);
 
 impl Record for Exemplar {
     const BYTES_MIN: usize = 13;

@@ -6,8 +6,8 @@ use model::{TenantId, TimeRange};
 use proto::v1::store_server::{Store as StoreRpc, StoreServer};
 use proto::v1::{PeerReply, PeerRequest};
 use replication::manifest::BlockName;
-use role_api::{LabelRequest, Store, StoreSeries};
-use storage::SelectRequest;
+use role_api::{Index, IndexEntry, LabelRequest, Store, StoreSeries};
+use storage::{ForeignBlocks, ForeignCause, SelectRequest};
 use tonic::{Request, Response, Status};
 
 use super::{Gate, Own, ReplyStream};
@@ -34,6 +34,7 @@ impl StoreRpc for StoreService {
     type SelectStream = ReplyStream;
     type LabelsStream = ReplyStream;
     type IndexStream = ReplyStream;
+    type FullIndexStream = ReplyStream;
 
     async fn select(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {
         let (call, (blocks, request)) = self.gate.admit_matchers::<(Vec<BlockName>, SelectRequest)>(request).await?;
@@ -55,7 +56,22 @@ impl StoreRpc for StoreService {
 
     async fn index(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {
         let (call, (tenant, range)) = self.gate.admit::<(TenantId, TimeRange)>(request)?;
-        let index = call.wait(self.store.index(tenant, range)).await?;
-        Ok(call.stream(messages(&index.age, index.entries)))
+        let Index { mut entries, age, foreign, .. } = call.wait(self.store.index(tenant, range)).await?;
+        // Queriers that call this know external labels only, and take such blocks for unreadable.
+        let unreadable = |blocks: ForeignBlocks| IndexEntry {
+            block: blocks.block,
+            origin: None,
+            range: blocks.range,
+            unreadable: Some(blocks.to_string()),
+        };
+        entries
+            .extend(foreign.into_iter().filter(|blocks| blocks.cause == ForeignCause::ExternalLabels).map(unreadable));
+        Ok(call.stream(messages(&age, entries)))
+    }
+
+    async fn full_index(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {
+        let (call, (tenant, range)) = self.gate.admit::<(TenantId, TimeRange)>(request)?;
+        let Index { entries, age, imported, foreign } = call.wait(self.store.index(tenant, range)).await?;
+        Ok(call.stream(messages(&(age, imported, foreign), entries)))
     }
 }

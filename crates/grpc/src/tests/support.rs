@@ -385,7 +385,11 @@ impl Store for Fake {
         let ours =
             IndexEntry { block: 5, origin: Some((cluster::GroupId(2), TimestampMs(9))), range, unreadable: None };
         let foreign = IndexEntry { block: 6, origin: None, range, unreadable: Some("no index".into()) };
-        let index = Index { entries: vec![ours, foreign], age: Duration::from_millis(1234) };
+        let imported = vec![storage::ImportedBlock { block: 7, imported: TimestampMs(8), spared_by: vec![9] }];
+        let cause = storage::ForeignCause::Folder;
+        let (entries, age) = (vec![ours, foreign], Duration::from_millis(1234));
+        let foreign = vec![storage::ForeignBlocks { cause, range, block: 3, path: "a/b".into() }];
+        let index = Index { entries, age, imported, foreign };
         self.answer(format!("index {tenant} {range:?}"), index)
     }
 }

@@ -101,7 +101,7 @@ fn load_config(flags: &AllFlags, metrics: &Metrics) -> anyhow::Result<Arc<Active
 
 fn recent(storage: &LocalStorage) -> RecentSamples {
     let (ingester, bucket, time) = (storage.ingester.clone(), storage.bucket_status.clone(), storage.time.clone());
-    RecentSamples::Local { ingester, bucket, time }
+    RecentSamples::Local { ingester, blocks: storage.blocks.clone(), bucket, time }
 }
 
 /// The parts that write to the storage and read from it.

@@ -7,11 +7,10 @@ use std::sync::Arc;
 
 use clap::Args;
 use cluster::Role;
-use deletions::{Deletions, WithoutDeleted};
 use distributor::Distributor;
 use querier::{Administration, Api, ApiOptions, ApiSources, ClusterRules, ClusterRulesApi, ClusterScrapers};
 
-use super::wiring::{cluster_reader, cluster_writer, unplaced_partitions, writer_reloader};
+use super::wiring::{cluster_reader, cluster_writer, unplaced_partitions, without_deleted, writer_reloader};
 use crate::flags::{ApiFlags, ConfigFlags, FlagValues, NodeFlags, QueryFlags};
 use crate::node::{self, Kind, Node, RunningRole};
 use crate::status::{QueryApiStatus, RecentSamples};
@@ -59,9 +58,9 @@ async fn start_role(node: &Node, flags: &QuerierFlags, values: FlagValues) -> an
         rules: Some(Arc::new(ClusterRules::new(node.connections.clone()))),
         metrics: node.metrics.clone(),
     };
-    let store = WithoutDeleted::new(Arc::new(cluster), Deletions::new(node.map.clone()));
+    let store = without_deleted(cluster.clone(), node.map.clone());
     let evaluator = flags.query.evaluator(Arc::new(store), &flags.node.storage.path)?;
-    let administration = ClusterAdministration { reporter: node.reporter.clone(), map: node.map.clone() };
+    let administration = ClusterAdministration { cluster, reporter: node.reporter.clone(), map: node.map.clone() };
     let administration = flags.api.enable_admin_api.then(|| Arc::new(administration) as Arc<dyn Administration>);
     let (cors_origin, lifecycle_enabled) = (flags.api.cors_origin()?, flags.config.enable_lifecycle);
     let options =

@@ -10,7 +10,6 @@ use clap::Args;
 use cluster::{Incarnation, LeaseTimes};
 use control_plane::Config;
 use data_dir::DataDir;
-use deletions::{Deletions, WithoutDeleted};
 use grpc::Connections;
 use model::DurationMs;
 use proto::Dialer;
@@ -19,7 +18,7 @@ use ruler::Ruler;
 use server::Metrics;
 use tracing::info;
 
-use super::wiring::{cluster_reader, writer_reloader, writer_to};
+use super::wiring::{cluster_reader, without_deleted, writer_reloader, writer_to};
 use crate::environment;
 use crate::flags::{
     ConfigFlags, FlagValues, KubernetesFlags, NodeFlags, QueryFlags, RuleFlags, duration, duration_text,
@@ -150,7 +149,7 @@ async fn start_rules(
 ) -> anyhow::Result<Arc<Manager>> {
     let connections = Connections::new(&flags.node.cluster_name, dialer, ruler.map(), grpc::Limits::default());
     let cluster = cluster_reader(ruler.map(), connections.clone(), metrics, active_config);
-    let store = WithoutDeleted::new(Arc::new(cluster), Deletions::new(ruler.map()));
+    let store = without_deleted(cluster, ruler.map());
     let writer = writer_to(ruler.map(), connections, metrics, active_config);
     let discovery = environment::discovery();
     discovery.report_problems(metrics.health());

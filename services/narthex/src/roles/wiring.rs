@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use active_config::{ActiveConfig, Reloaders};
 use cluster::ClusterMap;
+use deletions::{Deletions, WithoutDeleted};
 use fanout::{Cluster, Timing};
 use grpc::Connections;
 use model::TenantId;
@@ -28,6 +29,12 @@ pub(crate) fn cluster_reader(
     metrics.register(|registry| fanout_metrics.register(registry));
     let timing = Timing { recent: active_config.window(), ..Timing::default() };
     Cluster::new(map, connections.clone(), connections, timing, Arc::new(clock::now), fanout_metrics)
+}
+
+/// A cluster without the samples that its map lists as deleted.
+pub(crate) fn without_deleted(cluster: Cluster, map: watch::Receiver<Arc<ClusterMap>>) -> WithoutDeleted {
+    let cluster = Arc::new(cluster);
+    WithoutDeleted::new(cluster.clone(), vec![cluster], Deletions::new(map))
 }
 
 /// The first reloader of every role that writes samples.

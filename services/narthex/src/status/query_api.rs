@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use active_config::ActiveConfig;
+use bucket::Blocks;
 use data_dir::SettledTime;
 use fanout::Cluster;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use ingester::{BucketStatus, Ingester};
-use model::{Labels, TenantId};
+use model::{Labels, TenantId, TimeRange, TimestampMs};
 use querier::{
     BuildInfo, Lifecycle, Notification, ProcessSource, Readiness, RuntimeInfo, StatusSource, WalReplay, WithWarnings,
 };
@@ -23,7 +24,7 @@ use super::process::ProcessStatus;
 /// Where recent samples are.
 pub(crate) enum RecentSamples {
     /// In the ingester of this process.
-    Local { ingester: Arc<Ingester>, bucket: BucketStatus, time: SettledTime },
+    Local { ingester: Arc<Ingester>, blocks: Arc<Blocks>, bucket: BucketStatus, time: SettledTime },
     /// In the ingesters of a cluster.
     Cluster(Cluster),
 }
@@ -90,7 +91,7 @@ impl ProcessSource for QueryApiStatus {
 
     fn notifications(&self) -> Vec<Notification> {
         let mut notifications = self.process.notifications();
-        if let RecentSamples::Local { ingester, bucket, time } = &self.recent {
+        if let RecentSamples::Local { ingester, bucket, time, .. } = &self.recent {
             let log_failure = ingester.status().log_failure.map(|e| format!("the log takes no samples: {e}"));
             let problems = log_failure.into_iter().chain(bucket.message()).chain(time.message());
             notifications.extend(problems.map(|text| Notification { text, date: clock::now(), active: true }));
@@ -124,6 +125,21 @@ impl StatusSource for QueryApiStatus {
                     WithWarnings { value, warnings }
                 }
                 .boxed()
+            }
+        }
+    }
+
+    fn blocks(&self, tenant: &TenantId) -> BoxFuture<'static, WithWarnings<Vec<String>>> {
+        match &self.recent {
+            RecentSamples::Local { blocks, .. } => {
+                let warnings = blocks.missing(TimeRange::new(TimestampMs::MIN, TimestampMs::MAX));
+                futures::future::ready(WithWarnings { value: blocks.described(tenant), warnings }).boxed()
+            }
+            RecentSamples::Cluster(cluster) => {
+                let (cluster, tenant) = (cluster.clone(), tenant.clone());
+                async move { cluster.blocks(tenant).await }
+                    .map(|(value, warnings)| WithWarnings { value, warnings })
+                    .boxed()
             }
         }
     }

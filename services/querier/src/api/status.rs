@@ -160,6 +160,16 @@ pub(crate) async fn tsdb(api: &Api, form: &Form) -> ApiResult {
     }))
 }
 
+/// The endpoint `status/tsdb/blocks`.
+pub(crate) async fn blocks(api: &Api, _form: &Form) -> ApiResult {
+    let WithWarnings { value: blocks, warnings } = api.sources.status.blocks(&TenantId::anonymous()).await;
+    Ok(Answer::with_warnings(warnings, |out| {
+        out.extend_from_slice(b"{\"blocks\":");
+        put_list(out, b"[]", &blocks, |out, block| out.extend_from_slice(block.as_bytes()));
+        out.push(b'}');
+    }))
+}
+
 fn put_ranking(out: &mut Vec<u8>, name: &str, ranking: &Ranking, limit: usize) {
     out.push(b',');
     put_text(out, name);

@@ -110,6 +110,10 @@ impl StatusSource for FakeProcess {
         self.with_warnings(vec![Cardinality { labels, ..Cardinality::default() }])
     }
 
+    fn blocks(&self, _: &TenantId) -> BoxFuture<'static, WithWarnings<Vec<String>>> {
+        Box::pin(async { Vec::new().into() })
+    }
+
     fn wal_replay(&self) -> WalReplay {
         WalReplay::default()
     }

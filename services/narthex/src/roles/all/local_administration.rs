@@ -1,12 +1,13 @@
 //! The admin API of `narthex all`.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use anyhow::Context;
 use bucket::Blocks;
 use cluster::{Command, Feature};
 use control_plane::single;
-use deletions::new_deletion;
+use deletions::{Deletions, cover_imports, new_deletion};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use ingester::Ingester;
@@ -33,6 +34,26 @@ fn snapshot_name(now: TimestampMs) -> String {
     format!("{seconds}Z-{:016x}", rand::random::<u64>() >> 1)
 }
 
+impl LocalAdministration {
+    async fn write_snapshot(&self, folder: &Path, head: SnapshotHead) -> anyhow::Result<()> {
+        // In the order in which samples move on: a deletion is forgotten after its samples, a range after its blocks.
+        let deletions = Deletions::new(self.control_plane.map()).current();
+        std::fs::create_dir_all(folder)?;
+        if head == SnapshotHead::Include {
+            let (ingester, folder) = (self.ingester.clone(), folder.to_owned());
+            tokio::task::spawn_blocking(move || ingester.write_open_ranges(&folder)).await??;
+        }
+        self.blocks.refresh().await?;
+        let superseded = self.blocks.superseded();
+        for meta in self.blocks.metas().into_iter().filter(|meta| !superseded.contains_key(&meta.ulid)) {
+            self.blocks.bucket().link_out(meta.ulid, folder).await?;
+        }
+        let cluster = self.control_plane.map().borrow().cluster().context("the cluster map has no cluster id")?;
+        let (folder, cluster) = (folder.to_owned(), cluster.to_string());
+        Ok(tokio::task::spawn_blocking(move || compactor::remove_deleted(&folder, &cluster, &deletions)).await??)
+    }
+}
+
 impl Administration for LocalAdministration {
     fn delete_series(
         &self,
@@ -42,9 +63,10 @@ impl Administration for LocalAdministration {
     ) -> BoxFuture<'_, Result<(), String>> {
         async move {
             let deletion = new_deletion(tenant, &matchers, range, clock::now()).map_err(|e| e.to_string())?;
-            let Some(deletion) = deletion else { return Ok(()) };
-            let proposed =
-                single::propose_with(&self.control_plane, Feature::Compaction, Command::DeleteSeries(deletion));
+            let Some(mut deletion) = deletion else { return Ok(()) };
+            cover_imports(&mut deletion, &*self.blocks).await;
+            let features = [Feature::Compaction, Feature::DatedDeletions];
+            let proposed = single::propose_with(&self.control_plane, &features, Command::DeleteSeries(deletion));
             proposed.await.map_err(|e| storage::chain(&e))?;
             self.compact.notify_one();
             Ok(())
@@ -61,17 +83,10 @@ impl Administration for LocalAdministration {
         async move {
             let name = snapshot_name(clock::now());
             let folder = self.snapshots.join(&name);
-            let failed =
-                |e: &dyn std::error::Error| format!("create snapshot {}: {}", folder.display(), storage::chain(e));
-            std::fs::create_dir_all(&folder).map_err(|e| failed(&e))?;
-            let superseded = self.blocks.superseded();
-            for meta in self.blocks.metas().into_iter().filter(|meta| !superseded.contains_key(&meta.ulid)) {
-                self.blocks.bucket().link_out(meta.ulid, &folder).await.map_err(|e| failed(&e))?;
-            }
-            if head == SnapshotHead::Include {
-                let (ingester, folder) = (self.ingester.clone(), folder.clone());
-                let written = tokio::task::spawn_blocking(move || ingester.write_open_ranges(&folder)).await;
-                written.map_err(|e| failed(&e))?.map_err(|e| failed(&e))?;
+            if let Err(e) = self.write_snapshot(&folder, head).await {
+                // A part of a snapshot must not be taken for a backup.
+                drop(std::fs::remove_dir_all(&folder));
+                return Err(format!("create snapshot {}: {e:#}", folder.display()));
             }
             Ok(name)
         }

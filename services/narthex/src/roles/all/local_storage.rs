@@ -16,10 +16,11 @@ use ingester::{
     UpkeepMetrics,
 };
 use model::{DurationMs, TimestampMs};
+use prometheus_import::MovedIn;
 use remote_write_sender::Sender;
 use role_api::Unanswered;
 use server::Metrics;
-use storage::{Queryable, Union};
+use storage::{ImportedBlocks, Queryable, Union};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
 use writer::Writer;
@@ -59,7 +60,7 @@ pub(super) struct LocalStorage {
     /// Imported blocks that wait for the object store.
     uploads: Option<Arc<Blocks>>,
     /// Taken by [`LocalStorage::start`].
-    loops: Option<(Upkeep, Compactor)>,
+    loops: Option<(Upkeep, Compactor, MovedIn)>,
     tasks: Vec<JoinHandle<()>>,
 }
 
@@ -91,11 +92,15 @@ impl LocalStorage {
         let on_log_read = move |done, total| replay.set(done, total);
         let uploads = prometheus_import::at_start(storage, &blocks, &writer, cluster, on_log_read).await?;
 
+        prometheus_import::point_out_data_below(storage, metrics.health());
+
         let closer = Closer::new(ingester.clone(), member, blocks.clone(), storage.join("cut"), cluster, record_loss);
         let recent = Recent { ingester: ingester.clone(), blocks: blocks.clone(), closed: closer.closed() };
         let mut stores: Vec<Arc<dyn Queryable>> = vec![Arc::new(recent), blocks.clone()];
         stores.extend(uploads.iter().map(|uploads| uploads.clone() as Arc<dyn Queryable>));
-        let queryable = WithoutDeleted::new(Arc::new(Union::new(stores)), Deletions::new(control_plane.map()));
+        let imports = [&blocks].into_iter().chain(&uploads).map(|blocks| blocks.clone() as Arc<dyn ImportedBlocks>);
+        let queryable =
+            WithoutDeleted::new(Arc::new(Union::new(stores)), imports.collect(), Deletions::new(control_plane.map()));
         let mut local = LocalStorage {
             control_plane,
             ingester,
@@ -111,7 +116,8 @@ impl LocalStorage {
             loops: None,
             tasks: Vec::new(),
         };
-        local.loops = Some((local.upkeep(&inputs, closer), local.compactor(&inputs, cluster)));
+        let moved_in = MovedIn::new(storage.clone(), local.blocks.clone(), cluster);
+        local.loops = Some((local.upkeep(&inputs, closer), local.compactor(&inputs, cluster), moved_in));
         Ok(local)
     }
 
@@ -131,6 +137,7 @@ impl LocalStorage {
         let (config, voter, metrics) =
             (inputs.config.clone(), self.control_plane.clone(), compactor::Metrics::default());
         inputs.metrics.register(|registry| metrics.register(registry));
+        let (ingester, uploads) = (self.ingester.clone(), self.uploads.clone());
         Compactor::new(compactor::Config {
             blocks: self.blocks.clone(),
             scratch: storage.join("merging"),
@@ -144,6 +151,11 @@ impl LocalStorage {
             }),
             deletions: Deletions::new(self.control_plane.map()),
             forget_deletions: Arc::new(move |ids| {
+                let ids = voter.map().borrow().deletions_not_held(&ids, &|_| ingester.closed_ranges());
+                // The compactor does not see blocks that wait for their upload.
+                if ids.is_empty() || uploads.as_ref().is_some_and(|uploads| !uploads.metas().is_empty()) {
+                    return futures::future::ready(Ok(())).boxed();
+                }
                 let (voter, forget) = (voter.clone(), Command::ForgetDeletions { ids });
                 async move { single::propose(&voter, forget).await.map_err(|e| storage::chain(&e)) }.boxed()
             }),
@@ -156,11 +168,12 @@ impl LocalStorage {
 
     /// Writes snapshots, closes ranges, merges, expires and uploads blocks until `stopped` is true.
     pub(super) fn start(&mut self, flags: &AllFlags, stopped: &watch::Receiver<bool>) {
-        let (upkeep, compactor) = self.loops.take().expect("the storage starts once");
+        let (upkeep, compactor, moved_in) = self.loops.take().expect("the storage starts once");
         self.tasks = vec![
             tokio::spawn(self.ingester.clone().snapshot_loop(SNAPSHOT_INTERVAL, stopped.clone())),
             tokio::spawn(upkeep.run(stopped.clone())),
             tokio::spawn(compactor.run(stopped.clone())),
+            tokio::spawn(moved_in.run(stopped.clone())),
             tokio::spawn(self.time.clone().keep(stopped.clone())),
         ];
         if let Some(uploads) = self.uploads.clone() {

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use cluster::{ClusterMap, Command, Feature};
-use deletions::new_deletion;
+use deletions::{cover_imports, new_deletion};
+use fanout::Cluster;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use membership::Reporter;
@@ -14,6 +15,7 @@ use tokio::sync::watch;
 
 /// The admin API of a querier.
 pub(crate) struct ClusterAdministration {
+    pub(crate) cluster: Cluster,
     pub(crate) reporter: Reporter,
     pub(crate) map: watch::Receiver<Arc<ClusterMap>>,
 }
@@ -27,11 +29,16 @@ impl Administration for ClusterAdministration {
     ) -> BoxFuture<'_, Result<(), String>> {
         async move {
             let deletion = new_deletion(tenant, &matchers, range, clock::now()).map_err(|e| e.to_string())?;
-            let Some(deletion) = deletion else { return Ok(()) };
+            let Some(mut deletion) = deletion else { return Ok(()) };
             if !self.map.borrow().features().contains(Feature::Compaction) {
                 return Err(
                     "some node runs a version that shows deleted series; /-/ready of a ruler says which".to_owned()
                 );
+            }
+            if self.map.borrow().features().contains(Feature::DatedDeletions) {
+                cover_imports(&mut deletion, &self.cluster).await;
+            } else {
+                deletion.requested = None;
             }
             let id = deletion.id;
             self.reporter.report(&Command::DeleteSeries(deletion)).await.map_err(|e| storage::chain(&e))?;

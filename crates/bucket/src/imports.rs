@@ -1,0 +1,125 @@
+//! What `meta.json` and marks say about imported blocks: when they came, and which cluster may merge and delete them.
+
+use block::BlockMeta;
+use model::TimestampMs;
+use serde_json::{Value, json};
+use storage::ImportedBlock;
+
+use crate::foreign::created;
+use crate::known::{SOURCE, ids, own_extension};
+use crate::sources;
+
+const IMPORTED: &str = "imported";
+/// The time of the import, in ms. Earlier versions do not write it.
+const IMPORTED_AT: &str = "imported_at";
+/// Set if the block belongs to whichever cluster uses the bucket.
+const ANY_CLUSTER: &str = "any_cluster";
+/// In merged blocks: the deletions that spared some of the blocks in them.
+pub(crate) const SPARED_BY: &str = "spared_by";
+
+/// Who may merge and delete an imported block.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Owner {
+    /// The cluster with this id.
+    Cluster(String),
+    /// Whichever cluster uses the bucket.
+    AnyCluster,
+    /// No cluster, until the block is adopted.
+    Nobody,
+}
+
+impl Owner {
+    pub fn includes(&self, cluster: &str) -> bool {
+        match self {
+            Owner::Cluster(own) => own == cluster,
+            Owner::AnyCluster => true,
+            Owner::Nobody => false,
+        }
+    }
+
+    pub(crate) fn to_json(&self) -> Value {
+        match self {
+            Owner::Cluster(cluster) => json!({ "cluster": cluster }),
+            Owner::AnyCluster => json!({ "cluster": null, ANY_CLUSTER: true }),
+            Owner::Nobody => json!({ "cluster": null }),
+        }
+    }
+
+    pub(crate) fn from_json(json: &Value) -> Owner {
+        match json["cluster"].as_str() {
+            Some(cluster) => Owner::Cluster(cluster.to_owned()),
+            None if json[ANY_CLUSTER] == true => Owner::AnyCluster,
+            None => Owner::Nobody,
+        }
+    }
+}
+
+/// `thanos.extensions` of a block that is imported `now`.
+pub fn imported_for(owner: &Owner, now: TimestampMs) -> Value {
+    let mut own = owner.to_json();
+    own[IMPORTED] = true.into();
+    own[IMPORTED_AT] = now.0.into();
+    json!({ SOURCE: own })
+}
+
+/// The owner that the import of a block has named. `None` if Narthex has not imported it.
+pub fn import_owner(meta: &BlockMeta) -> Option<Owner> {
+    own_extension(meta).filter(|own| own.get(IMPORTED).is_some()).map(Owner::from_json)
+}
+
+/// What spares a block from deletions. `None` if all apply to it, because ingesters may have held its samples, or it
+/// is not known when it came.
+pub fn imported_block(meta: &BlockMeta) -> Option<ImportedBlock> {
+    let block = |imported, spared_by| Some(ImportedBlock { block: meta.ulid.0, imported, spared_by });
+    if let Some(own) = own_extension(meta) {
+        let spared_by = ids(&own[SPARED_BY]);
+        return match own[IMPORTED_AT].as_i64() {
+            Some(imported) => block(TimestampMs(imported), Vec::new()),
+            None if spared_by.is_empty() => None,
+            None => block(TimestampMs::MIN, spared_by),
+        };
+    }
+    // Thanos' compactor may have merged blocks of ingesters.
+    let may_be_ours = meta.thanos.as_ref().is_some_and(|thanos| {
+        thanos.source == SOURCE
+            || meta.compaction.level > 1
+            || thanos.extensions.as_ref().is_some_and(|e| e.get(SOURCE).is_some())
+    });
+    // It was put into the bucket as it is, at the earliest when it was made.
+    let made = sources(meta).iter().map(|source| created(*source)).min()?;
+    block(made, Vec::new()).filter(|_| !may_be_ours)
+}
+
+#[cfg(test)]
+mod tests {
+    use block::{BlockStats, Compaction, ThanosMeta};
+    use ulid::Ulid;
+
+    use super::*;
+
+    fn meta(level: u32, thanos: Option<(&str, Value)>) -> BlockMeta {
+        let thanos = thanos.map(|(source, extensions)| ThanosMeta {
+            source: source.to_owned(),
+            extensions: Some(extensions),
+            ..ThanosMeta::default()
+        });
+        let (ulid, compaction) = (Ulid::from_parts(70, 0), Compaction { level, ..Compaction::default() });
+        BlockMeta { ulid, min_time: 0, max_time: 1, stats: BlockStats::default(), compaction, version: 1, thanos }
+    }
+
+    #[test]
+    fn only_blocks_that_no_ingester_has_held_have_a_time_of_import() {
+        let imported = imported_for(&Owner::AnyCluster, TimestampMs(90));
+        for (meta, expected) in [
+            (meta(1, None), Some(70)),
+            (meta(3, Some(("narthex", imported.clone()))), Some(90)),
+            (meta(1, Some(("narthex", json!({ "narthex": { "cluster": null, "imported": true } })))), None),
+            (meta(1, Some(("narthex", json!({ "narthex": { "cluster": "c", "group": 1 } })))), None),
+            (meta(2, Some(("narthex", crate::merged_by("c", &[1], &[])))), None),
+            (meta(2, Some(("compactor", imported))), None),
+            (meta(2, Some(("compactor", json!({})))), None),
+        ] {
+            assert_eq!(imported_block(&meta).map(|block| block.imported.0), expected, "{:?}", meta.thanos);
+        }
+    }
+}

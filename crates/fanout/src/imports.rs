@@ -1,0 +1,143 @@
+//! Blocks that no group has written: whether recent queries need them, and reading them apart from the rest.
+//!
+//! Recent queries, and so most rules, must not depend on stores. They read the list of blocks only if an imported block
+//! reaches into their time. One of them finds that out for all, every few seconds.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use futures::stream::BoxStream;
+use model::{TenantId, TimeRange, TimestampMs};
+use parking_lot::Mutex;
+use role_api::{Index, IndexEntry};
+use storage::{ForeignBlocks, ImportedBlock, ImportedBlocks, Missing, SelectError, SelectRequest, SeriesBatch};
+use tokio::time::Instant;
+use ulid::Ulid;
+
+use crate::cluster::Shared;
+use crate::gather::BlockList;
+use crate::missing::{MissingData, Reason};
+use crate::stores::StoreClients;
+use crate::{Cluster, stream};
+
+/// How long the answer of a store about recent blocks counts.
+const VALID_FOR: Duration = Duration::from_secs(10);
+/// How long queries wait for that answer. Without it, the last one counts on.
+const TIMEOUT: Duration = Duration::from_secs(1);
+/// Tenants whose recent blocks are remembered.
+const TENANTS_MAX: usize = 1024;
+
+/// What stores have last said about the recent blocks of each tenant.
+#[derive(Default)]
+pub(crate) struct RecentBlocks(Mutex<BTreeMap<TenantId, Arc<tokio::sync::Mutex<Recent>>>>);
+
+#[derive(Clone, Default)]
+pub(crate) struct Recent {
+    /// The end of the newest block that no group has written.
+    pub(crate) imported_until: Option<TimestampMs>,
+    pub(crate) foreign: Vec<ForeignBlocks>,
+    asked: Option<Instant>,
+}
+
+impl RecentBlocks {
+    async fn get(&self, shared: &Shared, clients: &StoreClients, tenant: &TenantId, since: TimestampMs) -> Recent {
+        let of_tenant = {
+            let mut all = self.0.lock();
+            if all.len() >= TENANTS_MAX {
+                all.pop_first();
+            }
+            all.entry(tenant.clone()).or_default().clone()
+        };
+        let mut recent = of_tenant.lock().await;
+        if recent.asked.is_none_or(|asked| asked.elapsed() >= VALID_FOR) {
+            let listing = clients.index(shared, tenant, TimeRange::new(since, TimestampMs::MAX));
+            if let Ok(Some(Index { entries, foreign, .. })) = tokio::time::timeout(TIMEOUT, listing).await {
+                // An entry whose `meta.json` cannot be read spans all time.
+                let imported =
+                    entries.iter().filter(|entry| entry.origin.is_none() && entry.range.maxt < TimestampMs::MAX);
+                (recent.imported_until, recent.foreign) = (imported.map(|entry| entry.range.maxt).max(), foreign);
+            }
+            recent.asked = Some(Instant::now());
+        }
+        recent.clone()
+    }
+}
+
+/// The list of blocks, if the range of a query needs it.
+pub(crate) struct Listed {
+    pub(crate) index: BlockList,
+    /// Only ingesters have samples from this time on.
+    pub(crate) open_since: TimestampMs,
+    pub(crate) foreign: Vec<ForeignBlocks>,
+}
+
+/// Reads the list of blocks if `range` begins before `open_since`, or before the end of an imported block.
+pub(crate) async fn list_blocks(
+    shared: &Shared,
+    clients: &StoreClients,
+    tenant: &TenantId,
+    range: TimeRange,
+    mut open_since: TimestampMs,
+) -> Listed {
+    if open_since <= range.mint {
+        let since = (shared.clock)() - shared.timing.recent;
+        let Recent { imported_until, mut foreign, .. } = shared.recent_blocks.get(shared, clients, tenant, since).await;
+        open_since = imported_until.map_or(open_since, |until| until.max(open_since));
+        if open_since <= range.mint {
+            foreign.retain(|blocks| blocks.range.overlaps(&range));
+            return Listed { index: BlockList::NotNeeded, open_since, foreign };
+        }
+    }
+    match clients.index(shared, tenant, range).await {
+        Some(index) => Listed { foreign: index.foreign.clone(), index: BlockList::Read(Arc::new(index)), open_since },
+        None => Listed { index: BlockList::Unavailable, open_since, foreign: Vec::new() },
+    }
+}
+
+impl Cluster {
+    /// The blocks that queries read, oldest first, as JSON with their names and time ranges. Also the warnings.
+    pub async fn blocks(&self, tenant: TenantId) -> (Vec<String>, Vec<String>) {
+        let (shared, always) = (self.shared(), TimeRange::new(TimestampMs::MIN, TimestampMs::MAX));
+        let index = StoreClients::live(shared).index(shared, &tenant, always).await;
+        let is_recent = index.as_ref().is_some_and(|index| index.age <= shared.timing.index_age_max);
+        let mut entries = index.unwrap_or_default().entries;
+        entries.retain(|entry| entry.unreadable.is_none());
+        entries.sort_by_key(|entry| (entry.range.mint, entry.block));
+        let json = |IndexEntry { block, range, .. }| {
+            format!(r#"{{"ulid":"{}","minTime":{},"maxTime":{}}}"#, Ulid(block), range.mint.0, range.maxt.0)
+        };
+        (entries.into_iter().map(json).collect(), (!is_recent).then(|| Reason::Index.to_string()).into_iter().collect())
+    }
+}
+
+impl ImportedBlocks for Cluster {
+    fn list(&self, tenant: &TenantId, range: TimeRange, missing: &Missing) -> BoxFuture<'static, Vec<ImportedBlock>> {
+        let (shared, tenant, missing) = (self.shared().clone(), tenant.clone(), missing.clone());
+        async move {
+            let (clients, open_since) = (StoreClients::live(&shared), (shared.clock)() - shared.timing.recent);
+            let Listed { index, open_since, .. } = list_blocks(&shared, &clients, &tenant, range, open_since).await;
+            match index {
+                BlockList::Read(index) => return index.imported.clone(),
+                BlockList::NotNeeded => {}
+                BlockList::Unavailable => {
+                    let range = TimeRange::new(range.mint, range.maxt.min(open_since));
+                    missing.add(MissingData { group: None, range, reason: Reason::Index }.to_string());
+                }
+            }
+            Vec::new()
+        }
+        .boxed()
+    }
+
+    fn select_blocks(
+        &self,
+        blocks: Vec<u128>,
+        request: SelectRequest,
+        missing: &Missing,
+    ) -> BoxStream<'static, Result<SeriesBatch, SelectError>> {
+        stream::select_blocks(self.shared().clone(), blocks, request, missing.clone())
+    }
+}

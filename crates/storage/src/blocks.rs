@@ -1,0 +1,74 @@
+//! What a store of blocks says about blocks that its own ingesters have not written.
+
+use std::fmt;
+
+use futures::future::BoxFuture;
+use futures::stream::BoxStream;
+use model::{TenantId, TimeRange, TimestampMs};
+
+use crate::{Missing, SelectError, SelectRequest, SeriesBatch};
+
+/// A block with samples that were imported or backfilled. Deletions from before that do not apply to it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ImportedBlock {
+    /// Its ULID.
+    pub block: u128,
+    /// When it was imported. The least time for a merged block.
+    pub imported: TimestampMs,
+    /// For a merged block: the deletions that have spared some of the blocks in it, and were applied to the others.
+    pub spared_by: Vec<u64>,
+}
+
+/// Reads imported blocks apart from the rest of a store. What cannot be read is added to `missing`.
+pub trait ImportedBlocks: Send + Sync + 'static {
+    /// Those of a tenant in a range.
+    fn list(&self, tenant: &TenantId, range: TimeRange, missing: &Missing) -> BoxFuture<'static, Vec<ImportedBlock>>;
+
+    /// The series of these blocks, sorted by id.
+    fn select_blocks(
+        &self,
+        blocks: Vec<u128>,
+        request: SelectRequest,
+        missing: &Missing,
+    ) -> BoxStream<'static, Result<SeriesBatch, SelectError>>;
+}
+
+/// Blocks of another system that Narthex does not read. Their text is the warning of an answer about their time.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ForeignBlocks {
+    /// Why they are not read.
+    pub cause: ForeignCause,
+    /// The time in which they may have samples.
+    pub range: TimeRange,
+    /// The ULID of one of them.
+    pub block: u128,
+    /// Where that one is in the bucket.
+    pub path: String,
+}
+
+/// Why blocks of another system are not read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ForeignCause {
+    /// Their labels would have to be added to each series.
+    ExternalLabels,
+    /// They belong to a tenant that no query can name.
+    Tenant,
+    /// They are not at the top of the bucket.
+    Folder,
+    /// The raw blocks that they were made from are gone.
+    Downsampled,
+}
+
+impl fmt::Display for ForeignBlocks {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let why = match self.cause {
+            ForeignCause::ExternalLabels => "they have external labels, which this version does not add on reading",
+            ForeignCause::Tenant => "their label tenant_id names another tenant",
+            ForeignCause::Folder => {
+                "they are in a folder, as Mimir keeps them; `prefix` of the object store selects one"
+            }
+            ForeignCause::Downsampled => "they are downsampled, and the raw blocks are gone",
+        };
+        write!(f, "blocks such as {} are not read, their samples are missing: {why}", self.path)
+    }
+}

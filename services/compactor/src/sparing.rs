@@ -1,0 +1,49 @@
+//! Which deletions apply to which of the blocks that are written into one.
+
+use std::sync::Arc;
+
+use block::BlockMeta;
+use bucket::{belongs, imported_block};
+use deletions::{Deleted, DeletedSeries};
+use model::{Labels, TimeRange};
+
+/// Whether a block may have samples that a deletion removes.
+pub(crate) fn applies(deleted: &Deleted, meta: &BlockMeta) -> bool {
+    concerns(deleted, meta) && !imported_block(meta).is_some_and(|block| deleted.spares(&block))
+}
+
+fn concerns(deleted: &Deleted, meta: &BlockMeta) -> bool {
+    deleted.range.overlaps(&meta.range()) && belongs(meta, &deleted.tenant)
+}
+
+/// The deletions of a merge.
+pub(crate) struct Applied {
+    /// For each block.
+    series: Vec<DeletedSeries>,
+    /// `thanos.extensions` of the merged block.
+    pub(crate) extensions: serde_json::Value,
+}
+
+impl Applied {
+    pub(crate) fn new(cluster: &str, deletions: &[Deleted], metas: &[Arc<BlockMeta>]) -> Applied {
+        let (mut series, mut spared_by) = (Vec::new(), Vec::new());
+        for meta in metas {
+            let (imported, concerned) =
+                (imported_block(meta), deletions.iter().filter(|deleted| concerns(deleted, meta)));
+            let (sparing, applied): (Vec<&Deleted>, Vec<_>) =
+                concerned.partition(|deleted| imported.as_ref().is_some_and(|block| deleted.spares(block)));
+            spared_by.extend(sparing.iter().map(|deleted| deleted.id));
+            series.push(applied.into_iter().collect());
+        }
+        spared_by.sort_unstable();
+        spared_by.dedup();
+        let concerned = deletions.iter().filter(|deleted| metas.iter().any(|meta| concerns(deleted, meta)));
+        let ids: Vec<u64> = concerned.map(|deleted| deleted.id).collect();
+        Applied { series, extensions: bucket::merged_by(cluster, &ids, &spared_by) }
+    }
+
+    /// See [`compaction::Merge::deleted`].
+    pub(crate) fn ranges(&self, block: usize, labels: &Labels) -> Vec<TimeRange> {
+        self.series[block].ranges(labels)
+    }
+}

@@ -1,0 +1,106 @@
+//! Imported blocks: who merges and expires them, and which deletions apply to them.
+
+use bucket::{Owner, imported_for};
+use deletions::WithoutDeleted;
+
+use super::*;
+
+/// A cluster map with deletions of all series, requested at these hours.
+fn map_with_requests(hours: &[i64]) -> Arc<ClusterMap> {
+    let mut state = State::default();
+    let (partition_count, replication_factor, bootstrap_ingesters) = (1, 1, 1);
+    let mut index = 1..;
+    let mut apply = |state: &mut State, command| drop(state.apply(index.next().unwrap(), &command));
+    apply(
+        &mut state,
+        Command::CreateCluster { cluster: ClusterId(7), partition_count, replication_factor, bootstrap_ingesters },
+    );
+    for feature in [Feature::Compaction, Feature::DatedDeletions] {
+        let seen = state.map().version();
+        apply(&mut state, Command::EnableFeature { feature, seen });
+    }
+    for hour in hours {
+        let (range, requested) =
+            (TimeRange::new(TimestampMs(0), TimestampMs(8 * HOUR)), Some(TimestampMs(hour * HOUR)));
+        let (id, tenant, selector) = (hour.unsigned_abs(), TenantId::anonymous(), "m".to_owned());
+        apply(&mut state, Command::DeleteSeries(Deletion { id, tenant, selector, range, requested }));
+    }
+    Arc::new(state.map().clone())
+}
+
+impl Place {
+    async fn import(&mut self, hour: i64, group: u32, owner: Owner, at_hour: i64) -> Ulid {
+        self.put_with(&self.bucket(), hour, group, imported_for(&owner, TimestampMs(at_hour * HOUR))).await
+    }
+
+    /// The series of an answer, each with the hours in which it has samples.
+    async fn answer(&self) -> String {
+        let blocks = Arc::new(self.blocks().await);
+        let filtered = WithoutDeleted::new(blocks.clone(), vec![blocks], Deletions::new(self.map.subscribe()));
+        let hours =
+            |samples: &BTreeMap<i64, f64>| samples.keys().map(|t| t / HOUR).collect::<std::collections::BTreeSet<_>>();
+        read(&filtered).await.0.iter().map(|(n, samples)| format!("{n} {:?}; ", hours(samples))).collect()
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deletion_spares_later_imports_in_answers_and_through_merges() {
+    let mut place = Place::new();
+    place.put(cut(0, 0)).await;
+    place.import(2, 1, Owner::AnyCluster, 50).await;
+    place.import(4, 2, Owner::AnyCluster, 70).await;
+    place.map.send_replace(map_with_requests(&[60]));
+    assert_eq!(place.answer().await, "both {4}; of group 2 {4}; ");
+    place.compact(policy()).await;
+    assert_eq!((place.answer().await.as_str(), place.names().await.len()), ("both {4}; of group 2 {4}; ", 1));
+    place.import(6, 3, Owner::AnyCluster, 90).await;
+    place.compact(policy()).await;
+    assert_eq!(place.answer().await, "both {4, 6}; of group 2 {4}; of group 3 {6}; ");
+    place.map.send_replace(map_with_requests(&[60, 95]));
+    assert_eq!(place.answer().await, "", "a later deletion applies");
+    place.map.send_replace(map_with_requests(&[]));
+    assert_eq!(place.answer().await, "both {4, 6}; of group 2 {4}; of group 3 {6}; ", "the blocks have no more");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn imports_expire_if_they_are_for_this_cluster_or_were_adopted() {
+    let mut place = Place::new();
+    place.import(0, 0, Owner::AnyCluster, 50).await;
+    place.import(0, 0, Owner::Cluster(CLUSTER.to_owned()), 50).await;
+    let of_another = place.import(0, 0, Owner::Cluster("another".to_owned()), 50).await;
+    let of_release = serde_json::json!({ "narthex": { "cluster": null, "imported": true } });
+    let older = place.put_with(&place.bucket(), 0, 0, of_release).await;
+    let newest = place.put(cut(90, 0)).await;
+    let expiring = Policy { merges: false, retention: Some(DurationMs::hours(48)), ..policy() };
+    let (mut compactor, _) = place.compactor(place.bucket(), "a", expiring);
+    place.finish(&mut compactor).await;
+    assert_eq!(place.names().await, [of_another, older, newest]);
+    place.bucket().mark_adopted(older, &Owner::AnyCluster).await.unwrap();
+    place.finish(&mut compactor).await;
+    assert_eq!(place.names().await, [of_another, newest]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deletion_stays_in_force_while_a_block_cannot_be_looked_into() {
+    let mut place = Place::new();
+    let ulid = place.put(cut(0, 0)).await;
+    place.objects.put(&Key::from(format!("{ulid}/meta.json")), PutPayload::from("{")).await.unwrap();
+    place.map.send_replace(map_with_requests(&[60]));
+    place.compact(policy()).await;
+    assert_eq!(*place.forgotten.lock(), [0_u64; 0]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn copies_of_blocks_lose_their_deleted_samples_and_the_originals_do_not_change() {
+    let (mut place, root) = (Place::new(), tempfile::tempdir().unwrap());
+    let [bucket, copy] = ["bucket", "copy"].map(|name| Bucket::local(&root.path().join(name)).unwrap());
+    for cut in [cut(0, 0), cut(0, 1)] {
+        bucket.link_out(place.put_into(&bucket, cut).await, &root.path().join("copy")).await.unwrap();
+    }
+    place.map.send_replace(map_with(r#"{n="of group 1"}"#, 0, 7));
+    crate::remove_deleted(&root.path().join("copy"), CLUSTER, &Deletions::new(place.map.subscribe()).current())
+        .unwrap();
+    assert_eq!(read(&*Blocks::load(bucket).await.unwrap()).await.0, place.written);
+    place.written.remove("of group 1");
+    assert_eq!(read(&*Blocks::load(copy).await.unwrap()).await.0, place.written);
+}
