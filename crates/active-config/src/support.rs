@@ -71,15 +71,6 @@ pub fn unsupported(config: &Config, supported: Supported) -> Vec<UnsupportedBloc
     add(!supported.retention && has_size, "storage.tsdb.retention.size");
     let has_percentage = config.storage.retention_percentage.is_some();
     add(!supported.retention_by_disk && has_percentage, "storage.tsdb.retention.percentage");
-    add(config.global.query_log_file.is_some(), "global.query_log_file");
-    let failure_log = &config.global.scrape_failure_log_file;
-    add(failure_log.is_some(), "global.scrape_failure_log_file");
-    // The other jobs inherit the global file.
-    let own = config.scrape_configs.iter().filter(|job| job.scrape_failure_log_file != *failure_log);
-    let jobs: Vec<String> = own.map(|job| job.job_name.clone()).collect();
-    if !jobs.is_empty() {
-        blocks.push(UnsupportedBlock { block: "scrape_failure_log_file".to_owned(), jobs });
-    }
     blocks.sort_by(|a, b| a.block.cmp(&b.block));
     blocks
 }
@@ -89,23 +80,6 @@ mod tests {
     use config::Defaults;
 
     use super::*;
-
-    #[test]
-    fn a_job_with_its_own_failure_log_is_reported() {
-        let jobs = "scrape_configs: [{job_name: a, scrape_failure_log_file: f}, {job_name: b}]";
-        for (global, expected) in [
-            ("", "scrape_failure_log_file [\"a\"]"),
-            ("f", "global.scrape_failure_log_file []"),
-            ("g", "global.scrape_failure_log_file [], scrape_failure_log_file [\"a\"]"),
-        ] {
-            let text = format!("global: {{scrape_failure_log_file: '{global}'}}\n{jobs}");
-            let config = config::parse(&text, "", &Defaults::default(), &|_| None).unwrap();
-            let all = Supported { rules: true, retention: true, retention_by_disk: true };
-            let found: Vec<String> =
-                unsupported(&config, all).iter().map(|b| format!("{} {:?}", b.block, b.jobs)).collect();
-            assert_eq!(found.join(", "), expected, "{global}");
-        }
-    }
 
     #[test]
     fn a_store_that_cannot_be_sent_to_is_named() {

@@ -29,10 +29,12 @@ pub enum Feature {
     DatedDeletions = 5,
     /// A spare copies the samples of a group as a learner before it replaces a member. Drained nodes stay out of groups.
     Learners = 6,
+    /// Ingesters refuse new series at their limits, with a reply that writers must read.
+    SeriesLimits = 8,
 }
 
 impl Feature {
-    pub const ALL: [Feature; 7] = [
+    pub const ALL: [Feature; 8] = [
         Feature::NodeVersions,
         Feature::Rules,
         Feature::Compaction,
@@ -40,6 +42,7 @@ impl Feature {
         Feature::PartitionMoves,
         Feature::DatedDeletions,
         Feature::Learners,
+        Feature::SeriesLimits,
     ];
 
     /// The name in API responses and messages.
@@ -51,6 +54,7 @@ impl Feature {
             Feature::MemberReplacement => "member-replacement",
             Feature::PartitionMoves => "partition-moves",
             Feature::DatedDeletions => "dated-deletions",
+            Feature::SeriesLimits => "series-limits",
             Feature::Learners => "learners",
         }
     }

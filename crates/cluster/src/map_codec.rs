@@ -69,7 +69,7 @@ impl ClusterMap {
                 e.count(part().count());
                 part().for_each(|deletion| put_deletion(e, deletion));
             }
-            Feature::MemberReplacement => {}
+            Feature::MemberReplacement | Feature::SeriesLimits => {}
             Feature::PartitionMoves => {
                 e.count(self.drains.len());
                 for (group, drain) in &self.drains {
@@ -106,7 +106,7 @@ impl ClusterMap {
                     self.deletions.insert(deletion.id, deletion);
                 }
             }
-            Feature::MemberReplacement => {}
+            Feature::MemberReplacement | Feature::SeriesLimits => {}
             Feature::PartitionMoves => self.drains = get_drains(d)?,
             Feature::Learners => {
                 for group in &mut self.groups {

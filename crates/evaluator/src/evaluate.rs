@@ -12,13 +12,14 @@ use model::{DurationMs, TenantId};
 use prometheus_client::metrics::gauge::Gauge;
 use promql::ast::Expr;
 use promql_engine::{self as engine, Interrupt, LeafWorker, Plan, QueryError, QueryParams, QueryResult, Severity};
+use promql_engine::{MemoryBudget, Precedence, Reservation, Slices};
 use server::{ComputePool, Metrics, Priority};
 use storage::{Missing, Queryable, SelectError, SelectRequest, SeriesBatch, Shard};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use crate::metrics::QueryMetrics;
-use crate::{ActiveQueries, SharedReads};
+use crate::{ActiveQueries, QueryLog, SharedReads};
 
 /// Limits for all queries of an evaluator together.
 #[derive(Clone, Copy, Debug)]
@@ -65,6 +66,8 @@ pub struct Evaluator {
     running: Arc<Semaphore>,
     metrics: QueryMetrics,
     active: Option<ActiveQueries>,
+    memory: (MemoryBudget, Precedence),
+    log: Option<Arc<QueryLog>>,
 }
 
 /// Duration of each phase of a query.
@@ -88,6 +91,8 @@ pub struct Evaluated {
     pub missing_for_now: Vec<String>,
     /// The query as it was written ([`QueryParams::text`]).
     pub text: Arc<str>,
+    /// The query counts in the budget of all queries until this is dropped.
+    pub memory: Reservation,
 }
 
 impl Evaluated {
@@ -163,7 +168,16 @@ impl Evaluator {
     /// Evaluates over `store` on the threads of `pool`.
     pub fn new(store: Arc<dyn Queryable>, pool: ComputePool, limits: Limits) -> Evaluator {
         let running = Arc::new(Semaphore::new(limits.concurrency_max));
-        Evaluator { store, pool, limits, running, metrics: QueryMetrics::default(), active: None }
+        Evaluator {
+            store,
+            pool,
+            limits,
+            running,
+            metrics: QueryMetrics::default(),
+            active: None,
+            memory: Default::default(),
+            log: None,
+        }
     }
 
     /// Records running queries in a file.
@@ -194,11 +208,30 @@ impl Evaluator {
     /// Registers the metrics of queries. To be called once.
     pub fn register(&self, metrics: &Metrics) {
         self.metrics.register(metrics, &self.limits);
+        crate::metrics::register_memory(metrics, self.memory().clone());
     }
 
-    /// Counts queries together with those of `other`, whose metrics are registered.
+    /// Lets all queries share a budget of memory.
+    pub fn with_memory(self, budget: MemoryBudget) -> Evaluator {
+        Evaluator { memory: (budget, self.memory.1), ..self }
+    }
+
+    /// For rules: the memory of other queries refuses none of these.
+    pub fn with_precedence(self) -> Evaluator {
+        Evaluator { memory: (self.memory.0.clone(), Precedence::First), ..self }
+    }
+
+    pub fn with_query_log(self, log: QueryLog) -> Evaluator {
+        Evaluator { log: Some(Arc::new(log)), ..self }
+    }
+
+    pub fn memory(&self) -> &MemoryBudget {
+        &self.memory.0
+    }
+
+    /// Counts and logs queries together with those of `other`, whose metrics are registered.
     pub fn with_metrics_of(self, other: &Evaluator) -> Evaluator {
-        Evaluator { metrics: other.metrics.clone(), ..self }
+        Evaluator { metrics: other.metrics.clone(), log: other.log.clone(), ..self }.with_memory(other.memory().clone())
     }
 
     /// The compute pool.
@@ -219,6 +252,22 @@ impl Evaluator {
         params: QueryParams,
         timeout: Duration,
     ) -> Result<Evaluated, EvaluateError> {
+        let (budget, precedence) = &self.memory;
+        let is_divisible = engine::can_slice(expr, &params);
+        let params = QueryParams { is_divisible, memory: budget.reservation(*precedence), ..params };
+        let outcome = self.evaluate_in_turn(tenant, expr, params.clone(), timeout).await;
+        self.log.iter().for_each(|log| log.record(&params, &outcome));
+        outcome
+    }
+
+    async fn evaluate_in_turn(
+        &self,
+        tenant: &TenantId,
+        expr: &Expr,
+        params: QueryParams,
+        timeout: Duration,
+    ) -> Result<Evaluated, EvaluateError> {
+        let memory = params.memory.clone();
         let interrupt = params.interrupt.clone();
         let _cancel = CancelOnDrop(interrupt.clone());
         let _counted = Counted::new(&self.metrics.queries);
@@ -241,7 +290,7 @@ impl Evaluator {
             // The runtime's timer is less precise than this comparison.
             return Err(EvaluateError::TimedOut { stage: "query execution" });
         }
-        match tokio::time::timeout_at(deadline, self.run_with_retries(tenant, expr, plan, deadline)).await {
+        match tokio::time::timeout_at(deadline, self.run_in_slices(tenant, expr, plan, deadline)).await {
             Ok(result) => {
                 let (result, missing) = result?;
                 let timings = Timings {
@@ -250,7 +299,14 @@ impl Evaluator {
                     evaluation: planned.elapsed(),
                 };
                 self.metrics.evaluated(&timings, result.stats.samples_decoded);
-                Ok(Evaluated { result, timings, missing: missing.to_vec(), missing_for_now: missing.temporary(), text })
+                Ok(Evaluated {
+                    result,
+                    timings,
+                    missing: missing.to_vec(),
+                    missing_for_now: missing.temporary(),
+                    text,
+                    memory,
+                })
             }
             Err(_) => {
                 interrupt.time_out();
@@ -266,6 +322,34 @@ impl Evaluator {
         }
         let expr = expr.clone();
         self.compute(move || engine::plan(&expr, params)).await.map(Arc::new)
+    }
+
+    /// Runs the plan, in slices of time if the engine asks for that. Returns the result and what is missing from it.
+    async fn run_in_slices(
+        &self,
+        tenant: &TenantId,
+        expr: &Expr,
+        plan: Arc<Plan>,
+        deadline: Instant,
+    ) -> Result<(QueryResult, Missing), EvaluateError> {
+        let whole = plan.params().clone();
+        let mut slices = match self.run_with_retries(tenant, expr, plan, deadline).await {
+            Err(EvaluateError::Query(QueryError::Sparse)) => Slices::new(whole),
+            done => return done,
+        };
+        let all_missing = Missing::new();
+        while let Some(slice) = slices.next_slice() {
+            let plan = self.plan(expr, slice.clone()).await?;
+            match self.run_with_retries(tenant, expr, plan, deadline).await {
+                Err(EvaluateError::Query(QueryError::Sparse)) => slices.divide(&slice),
+                done => {
+                    let (result, missing) = done?;
+                    all_missing.add_all(&missing);
+                    slices = self.compute(move || slices.add(result).map(|()| slices)).await?;
+                }
+            }
+        }
+        Ok((self.compute(move || slices.finish()).await?, all_missing))
     }
 
     /// Runs the plan. Repeats it with other parameters if the engine asks for that, and without damaged blocks if the

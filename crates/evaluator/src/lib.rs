@@ -6,8 +6,10 @@
 mod active;
 mod evaluate;
 mod metrics;
+mod query_log;
 mod shared_reads;
 
 pub use active::{ActiveQueries, ActiveQuery};
 pub use evaluate::{EvaluateError, Evaluated, Evaluator, Limits, Timings};
+pub use query_log::QueryLog;
 pub use shared_reads::SharedReads;

@@ -1,10 +1,15 @@
 //! Metrics of queries, with Prometheus' names.
 
+use prometheus_client::collector::Collector;
 use prometheus_client::encoding::EncodeLabelSet;
+use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
+use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
+use promql_engine::MemoryBudget;
 use server::{Metrics, Summary, SummaryFamily};
 
 use crate::{Limits, Timings};
@@ -81,5 +86,31 @@ impl QueryMetrics {
             slice.summary.observe(duration.as_secs_f64());
             slice.histogram.observe(duration.as_secs_f64());
         }
+    }
+}
+
+#[derive(Debug)]
+struct MemoryMetrics(MemoryBudget);
+
+pub(crate) fn register_memory(metrics: &Metrics, budget: MemoryBudget) {
+    metrics.register(|registry| registry.register_collector(Box::new(MemoryMetrics(budget))));
+}
+
+impl Collector for MemoryMetrics {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
+        for (name, help, bytes) in [
+            ("narthex_querier_memory_bytes", "Memory of running queries and of unsent results", self.0.used_bytes()),
+            (
+                "narthex_querier_memory_limit_bytes",
+                "Memory that queries may take; 0 is no limit",
+                self.0.bytes_max().unwrap_or(0),
+            ),
+        ] {
+            let gauge = ConstGauge::new(i64::try_from(bytes).unwrap_or(i64::MAX));
+            gauge.encode(encoder.encode_descriptor(name, help, None, gauge.metric_type())?)?;
+        }
+        let refusals = ConstCounter::new(self.0.refusals());
+        let (name, help) = ("narthex_querier_memory_refusals", "Times that a query was refused more memory");
+        refusals.encode(encoder.encode_descriptor(name, help, None, refusals.metric_type())?)
     }
 }

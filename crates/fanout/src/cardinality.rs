@@ -1,11 +1,11 @@
-//! Cardinality of recent data, from one replica of each group.
+//! Cardinality of recent data and the use of limits, from one replica of each group.
 
 use std::time::Duration;
 
-use cluster::Group;
+use cluster::{Group, GroupId};
 use futures::{StreamExt, stream};
 use model::TenantId;
-use role_api::Cardinality;
+use role_api::{Answer, Cardinality, LimitStatus, Member};
 
 use crate::Cluster;
 
@@ -19,6 +19,16 @@ impl Cluster {
     /// The cardinality of one filled replica per group, so that no series is counted twice, and a warning for each
     /// group that did not answer. A replica may be a second behind its group.
     pub async fn cardinality(&self, tenant: TenantId) -> (Vec<Cardinality>, Vec<String>) {
+        let (found, warnings) = self.of_each_group(|member| member.cardinality(tenant.clone())).await;
+        (found.into_iter().map(|(_, cardinality)| cardinality).collect(), warnings)
+    }
+
+    /// The same for the limits of series.
+    pub async fn limits(&self) -> (Vec<(GroupId, LimitStatus)>, Vec<String>) {
+        self.of_each_group(|member| member.limits()).await
+    }
+
+    async fn of_each_group<T>(&self, call: impl Fn(&dyn Member) -> Answer<T>) -> (Vec<(GroupId, T)>, Vec<String>) {
         let map = self.shared().map();
         let mut warnings = Vec::new();
         if map.groups().is_empty() {
@@ -26,25 +36,25 @@ impl Cluster {
         }
         let mut requests = Vec::with_capacity(map.groups().len());
         for group in map.groups_with_samples() {
-            requests.push(async { (group.id(), self.cardinality_of(group, &tenant).await) });
+            requests.push(async { (group.id(), self.of_group(group, &call).await) });
         }
         let (mut found, mut answers) = (Vec::new(), stream::iter(requests).buffered(CONCURRENT_GROUPS_MAX));
         while let Some((group, answer)) = answers.next().await {
             match answer {
-                Some(answer) => found.push(answer),
+                Some(answer) => found.push((group, answer)),
                 None => warnings.push(format!("group {group}: its series are not counted: no replica answered")),
             }
         }
         (found, warnings)
     }
 
-    async fn cardinality_of(&self, group: &Group, tenant: &TenantId) -> Option<Cardinality> {
+    async fn of_group<T>(&self, group: &Group, call: &impl Fn(&dyn Member) -> Answer<T>) -> Option<T> {
         let shared = self.shared();
         let is_filled = |id: &_| group.newest().members.iter().any(|m| m.replica == *id && m.filled);
         for replica in shared.preferred(group, &[]).into_iter().filter(is_filled) {
             let Some(member) = shared.members.member(&replica) else { continue };
             // Cancel-safe because counting changes nothing.
-            match tokio::time::timeout(REPLICA_TIMEOUT, member.cardinality(tenant.clone())).await {
+            match tokio::time::timeout(REPLICA_TIMEOUT, call(&*member)).await {
                 Ok(Ok(answer)) => return Some(answer),
                 Ok(Err(_)) | Err(_) => shared.mark_unresponsive(&replica),
             }

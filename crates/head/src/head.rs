@@ -16,6 +16,7 @@ use crate::chunk_files::ChunkFiles;
 use crate::exemplars::ExemplarRing;
 use crate::partition::Partition;
 use crate::snapshot_files::SnapshotFiles;
+use crate::usage::Usage;
 use crate::{Error, Recovered, snapshot};
 
 #[derive(Clone, Copy, Debug)]
@@ -51,6 +52,9 @@ pub struct Head {
     pub(crate) mint: AtomicI64,
     pub(crate) maxt: AtomicI64,
     pub(crate) appended: AtomicU64,
+    pub(crate) usage: Mutex<Usage>,
+    /// Metadata that was not stored because of [`Limits::metadata_families_max`].
+    pub(crate) dropped_metadata: AtomicU64,
 }
 
 /// The partitions of one tenant.
@@ -98,7 +102,9 @@ impl Head {
     /// Opens the head in `folder`, which contains `chunks/`, from its newest valid snapshot.
     pub fn open(disk: Arc<dyn Disk>, folder: &Path, limits: Limits) -> Result<(Head, Recovered), Error> {
         assert!(limits.partition_count.is_power_of_two());
-        snapshot::open(disk, folder, limits)
+        let (head, recovered) = snapshot::open(disk, folder, limits)?;
+        head.count_usage();
+        Ok((head, recovered))
     }
 
     pub(crate) fn tenant(&self, id: &TenantId) -> Option<Arc<Tenant>> {
@@ -326,11 +332,14 @@ impl Head {
         for column in section.columns() {
             match column {
                 Column::Definitions(definitions) => {
+                    let before = partition.series().len();
                     for d in definitions {
                         if !partition.define(d.id, || d.labels.to_labels()) {
                             applied.conflicting_definitions += 1;
                         }
                     }
+                    let (mut usage, number) = (self.usage.lock(), section.partition.0 as usize);
+                    partition.series()[before..].iter().for_each(|series| usage.add(number, &series.labels));
                 }
                 Column::Floats(floats) => {
                     let mut failed = None;
@@ -387,6 +396,8 @@ impl Head {
                     for e in entries {
                         if metadata.len() < self.limits.metadata_families_max || metadata.contains_key(&e.name) {
                             metadata.insert(e.name, e.metadata);
+                        } else {
+                            self.dropped_metadata.fetch_add(1, Ordering::Relaxed);
                         }
                     }
                 }
@@ -402,8 +413,8 @@ impl Head {
         let tenants: Vec<_> = self.tenants.read().values().cloned().collect();
         let mut gone = 0;
         for tenant in tenants {
-            for partition in &tenant.partitions {
-                gone += partition.lock().collect_garbage(t.0);
+            for (number, partition) in tenant.partitions.iter().enumerate() {
+                gone += partition.lock().collect_garbage(t.0, |labels| self.usage.lock().remove(number, labels));
             }
         }
         self.mint.fetch_max(t.0.min(self.maxt.load(Ordering::Relaxed)), Ordering::Relaxed);
@@ -413,6 +424,11 @@ impl Head {
     /// Returns memory of mapped chunks to the kernel.
     pub fn drop_resident(&self) -> Result<(), Error> {
         self.files.drop_resident()
+    }
+
+    /// How often metadata was not stored since the start, because a tenant has too many metric families.
+    pub fn dropped_metadata(&self) -> u64 {
+        self.dropped_metadata.load(Ordering::Relaxed)
     }
 
     /// Returns metadata by metric family.

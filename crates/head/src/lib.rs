@@ -13,11 +13,13 @@ pub mod fuzzing;
 mod head;
 mod partition;
 mod postings;
+mod removal;
 mod select;
 mod series;
 mod snapshot;
 mod snapshot_files;
 mod stats;
+mod usage;
 mod values;
 
 use std::path::{Path, PathBuf};
@@ -27,6 +29,7 @@ pub use select::{Order, Selection};
 pub use snapshot::Recovered;
 pub use snapshot_files::{SNAPSHOTS_FOLDER, inherit_directory};
 pub use stats::{HeadStats, ValueCounts};
+pub use usage::{Size, UsageKey};
 pub use values::{EncodedChunk, decode as decode_values, encode as encode_values};
 
 #[derive(Debug, thiserror::Error)]

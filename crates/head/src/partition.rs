@@ -2,7 +2,7 @@
 
 use batch::FloatColumn;
 use hashbrown::HashTable;
-use model::{Labels, Matcher, SampleValue, SeriesId};
+use model::{Labels, Matcher, SampleValue, SeriesId, TimeRange};
 
 use crate::Error;
 use crate::chunk_files::ChunkFiles;
@@ -240,7 +240,7 @@ impl Partition {
 
     /// Drops chunks that end before `t`. An empty series is only marked and removed by the next call, if no sample
     /// has come by then. A batch without its definition may still be on its way to the log.
-    pub(crate) fn collect_garbage(&mut self, t: i64) -> usize {
+    pub(crate) fn collect_garbage(&mut self, t: i64, mut on_removed: impl FnMut(&Labels)) -> usize {
         let mut gone = 0;
         for s in &mut self.series {
             let left = s.drop_before(t);
@@ -248,6 +248,7 @@ impl Partition {
                 s.retiring = false;
             } else if s.retiring {
                 gone += 1;
+                on_removed(&s.labels);
             }
         }
         if gone > 0 {
@@ -259,6 +260,21 @@ impl Partition {
             self.retiring_count += usize::from(s.retiring);
         }
         gone
+    }
+
+    /// Drops all samples of matching series that have none outside of `range`, and marks them as the garbage collector
+    /// does. Returns their number.
+    pub(crate) fn empty_within(&mut self, matchers: &[Matcher], range: TimeRange) -> usize {
+        let mut emptied = 0;
+        for r in self.select(matchers, self.bounds()).unwrap_or_default() {
+            let series = &mut self.series[r as usize];
+            if series.time_bounds().is_some_and(|(mint, maxt)| range.mint.0 <= mint && maxt < range.maxt.0) {
+                series.drop_before(i64::MAX);
+                self.retiring_count += usize::from(!std::mem::replace(&mut series.retiring, true));
+                emptied += 1;
+            }
+        }
+        emptied
     }
 
     /// Removes empty series that are marked, and gives the others new numbers.

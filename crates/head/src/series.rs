@@ -121,6 +121,17 @@ impl MemSeries {
         self.sealed.is_empty() && self.open.sample_count() == 0 && self.rare.is_none()
     }
 
+    /// The times of the oldest and the newest sample; `None` if there is none.
+    pub(crate) fn time_bounds(&self) -> Option<(i64, i64)> {
+        let rare = self.rare.as_deref();
+        let chunks = self.sealed.iter().chain(rare.into_iter().flat_map(|rare| &rare.chunks));
+        let late = rare.into_iter().flat_map(|rare| &rare.samples).map(|(t, _)| (*t, *t));
+        let open = self.open.first_timestamp().zip(self.open.last().map(|(t, _)| t));
+        let open = open.into_iter().chain(self.open_histograms().map(OpenHistograms::bounds));
+        let all = chunks.map(|chunk| (chunk.mint(), chunk.maxt())).chain(late).chain(open);
+        all.reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)))
+    }
+
     /// The newest sample. Its value is unknown if it is in a sealed chunk. A repeat then becomes a late sample and is
     /// merged by readers.
     fn newest(&self) -> Option<(i64, Option<f64>)> {

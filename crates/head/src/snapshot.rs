@@ -311,6 +311,8 @@ fn empty_head(disk: Arc<dyn Disk>, snapshots: SnapshotFiles, limits: Limits, fil
         mint: AtomicI64::new(i64::MAX),
         maxt: AtomicI64::new(i64::MIN),
         appended: AtomicU64::new(0),
+        usage: Mutex::default(),
+        dropped_metadata: AtomicU64::new(0),
     }
 }
 

@@ -373,12 +373,16 @@ impl Aggregator {
     pub(crate) fn add(&mut self, key: &Key, column: View<'_>, tally: &mut Tally<'_>) -> Result<(), QueryError> {
         let Some(kept) = &mut self.kept else {
             let at = self.grouper.find(key);
+            if at == self.groups.len() {
+                tally.budget.hold_row(&key.labels)?;
+            }
             let held = self.add_to_group(at, key, column);
             return tally.hold(held);
         };
         kept.push(Row { key: key.clone(), values: column.values.into(), hists: column.hists.clone() });
         let (held, values) = (self.n + column.hists.weight(), kept.len() * self.n);
         self.kept_held += held;
+        tally.budget.hold_row(&key.labels)?;
         tally.hold(held)?;
         if values > tally.budget.kept_values_max() { self.add_kept(tally) } else { Ok(()) }
     }

@@ -52,6 +52,21 @@ pub enum QueryError {
     /// The query exceeds [`Limits::chunk_bytes_max`](super::Limits).
     #[error("query processing would load too many bytes into memory in query execution")]
     TooManyBytes,
+    /// The query alone exceeds the [`MemoryBudget`](super::MemoryBudget).
+    #[error(
+        "the query needs more than the {limit_mib} MiB that queries may take of --memory.limit: select fewer series, or \
+         use a larger step"
+    )]
+    TooMuchMemory { limit_mib: u64 },
+    /// Other queries hold the rest of the budget.
+    #[error("other queries use the {limit_mib} MiB that queries may take of --memory.limit: try again")]
+    MemoryInUse { limit_mib: u64 },
+    /// `label_join` or `label_replace` makes labels that no series could have.
+    #[error("{function} makes labels of more than {bytes_max} bytes")]
+    LabelsTooLong { function: &'static str, bytes_max: usize },
+    /// The query must be evaluated in [`Slices`](super::Slices).
+    #[error("the series of the query have values at few of its steps")]
+    Sparse,
     /// The query exceeds [`Limits::steps_max`](super::Limits).
     #[error(
         "exceeded maximum resolution of {} points per timeseries. Try decreasing the query resolution (?step=XX)",
@@ -246,7 +261,7 @@ impl QueryError {
     /// Whether the caller, the load or the data caused the error.
     pub fn class(&self) -> ErrorClass {
         match self {
-            QueryError::Canceled | QueryError::TimedOut => ErrorClass::Overload,
+            QueryError::Canceled | QueryError::TimedOut | QueryError::MemoryInUse { .. } => ErrorClass::Overload,
             QueryError::Corrupt { .. } => ErrorClass::Corrupt,
             _ => ErrorClass::Caller,
         }

@@ -36,6 +36,7 @@ mod limits;
 mod load;
 mod map;
 mod math;
+mod memory;
 mod merge_sort;
 #[cfg(test)]
 mod naive;
@@ -50,6 +51,7 @@ mod regression;
 mod result;
 mod row;
 mod sink;
+mod slices;
 mod sort;
 mod source;
 mod starts;
@@ -71,7 +73,9 @@ pub use error::{DurationProblem, QueryError};
 pub use finish::{Gathered, Joined, Partitions};
 pub(crate) use histogram::almost_equal;
 pub use limits::{Interrupt, Limits, QueryStats};
+pub use memory::{MemoryBudget, Precedence, Reservation};
 pub use result::{Points, QueryResult, RangeSeries, Value, VectorSample};
+pub use slices::{Slices, can_slice};
 pub use steps::StepStats;
 pub use worker::LeafWorker;
 
@@ -105,6 +109,10 @@ pub struct QueryParams {
     pub partition_series: Option<usize>,
     /// Counts samples per step, too.
     pub counts_steps: bool,
+    /// Ends the query with [`QueryError::Sparse`] if it needs less memory in [`Slices`]. See [`can_slice`].
+    pub is_divisible: bool,
+    /// The query's part of the memory that all queries share.
+    pub memory: Reservation,
     /// Cancels the query.
     pub interrupt: Interrupt,
     /// The query text, for the log of active queries.
@@ -131,6 +139,8 @@ impl QueryParams {
             types_vary: false,
             partition_series: None,
             counts_steps: false,
+            is_divisible: false,
+            memory: Reservation::default(),
             interrupt: Interrupt::default(),
             text: Arc::from(""),
         }
@@ -201,7 +211,7 @@ pub fn is_quick_to_plan(expr: &Expr, params: &QueryParams) -> bool {
 /// Plans `expr`. Fails if the expression cannot be evaluated whatever the data is.
 pub fn plan(expr: &Expr, params: QueryParams) -> Result<Plan, QueryError> {
     let planned = plan::plan(expr, &params)?;
-    let budget = Budget::new(&params.limits);
+    let budget = Budget::new(&params.limits, params.memory.clone());
     Ok(Plan { state: Arc::new(PlanState { params, planned, budget }) })
 }
 
@@ -262,6 +272,8 @@ impl Plan {
             | QueryError::TimedOut
             | QueryError::TooManySeries
             | QueryError::TooManyBytes
+            | QueryError::MemoryInUse { .. }
+            | QueryError::Sparse
             | QueryError::Corrupt { .. } => None,
             // With partitions, another error may come first than in the whole. A join may also need less memory
             // without partitions.

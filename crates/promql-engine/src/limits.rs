@@ -3,15 +3,22 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 
+use model::Labels;
 use storage::Series;
 
 use super::error::QueryError;
+use super::memory::Reservation;
 
 /// Most values that an aggregation keeps to add them in order, see [`Budget::kept_values_max`].
 pub(crate) const KEPT_VALUES_MAX: usize = 4096;
 
 /// Steps without a value that cost as much as one sample, because columns reserve space for them.
 const EMPTY_STEPS_PER_SAMPLE: usize = 4;
+
+/// The memory of a held sample: 8 bytes in a full column, 16 in a list of points, and up to 32 in an empty column.
+pub(crate) const SAMPLE_BYTES: u64 = 16;
+/// The memory of a row without its labels and values.
+pub(crate) const ROW_BYTES: usize = 192;
 
 /// Cost of a column in the sample budget.
 pub(crate) fn column_cost(samples: usize, steps: usize) -> usize {
@@ -149,13 +156,24 @@ pub(crate) struct Budget {
     peak: AtomicU64,
     series: AtomicU64,
     chunk_bytes: AtomicU64,
+    /// Of all rows that were kept, also if they are gone.
+    row_bytes: AtomicU64,
     limits: Limits,
+    memory: Reservation,
 }
 
 impl Budget {
-    pub(crate) fn new(limits: &Limits) -> Budget {
+    pub(crate) fn new(limits: &Limits, memory: Reservation) -> Budget {
         let zero = || AtomicU64::new(0);
-        Budget { held: zero(), peak: zero(), series: zero(), chunk_bytes: zero(), limits: *limits }
+        Budget {
+            held: zero(),
+            peak: zero(),
+            series: zero(),
+            chunk_bytes: zero(),
+            row_bytes: zero(),
+            limits: *limits,
+            memory,
+        }
     }
 
     /// Counts series returned by storage. Called once per batch, because all workers write these counters.
@@ -182,10 +200,28 @@ impl Budget {
     }
 
     fn check_held(&self, held: u64) -> Result<(), QueryError> {
-        if held > self.peak.load(Ordering::Relaxed) {
+        let is_peak = held > self.peak.load(Ordering::Relaxed);
+        if is_peak {
             self.peak.fetch_max(held, Ordering::Relaxed);
         }
-        if held > self.limits.samples_max { Err(QueryError::TooManySamples) } else { Ok(()) }
+        if held > self.limits.samples_max {
+            return Err(QueryError::TooManySamples);
+        }
+        if is_peak { self.reserve_memory() } else { Ok(()) }
+    }
+
+    /// Counts the memory of a row that is kept with these labels.
+    pub(crate) fn hold_row(&self, labels: &Labels) -> Result<(), QueryError> {
+        self.row_bytes.fetch_add((ROW_BYTES + labels.as_packed().len()) as u64, Ordering::Relaxed);
+        self.reserve_memory()
+    }
+
+    fn reserve_memory(&self) -> Result<(), QueryError> {
+        self.memory.grow_to(self.peak().saturating_mul(SAMPLE_BYTES) + self.row_bytes.load(Ordering::Relaxed))
+    }
+
+    pub(crate) fn held(&self) -> u64 {
+        self.held.load(Ordering::Relaxed)
     }
 
     /// Fails if `samples` more would exceed the limit, without counting them as held.

@@ -14,6 +14,11 @@ use super::row::Key;
 use super::source::{self, Env, Input, Out, SamplesSeen};
 use super::window::{HistSamples, Number, Samples};
 
+/// The labels of a row: four times what a stored series can have. Nested functions multiply their length.
+const LABELS_BYTES_MAX: usize = 1 << 20;
+/// A replacement is not even expanded if it could exceed the limit so many times.
+const EXPANSION_FACTOR_MAX: usize = 16;
+
 /// The current row.
 #[derive(Debug)]
 pub(crate) struct Work {
@@ -115,8 +120,8 @@ pub(crate) fn apply(
             work.hists.clear();
             work.key.drop_name = true;
         }
-        MapOp::LabelReplace(arguments) => label_replace(arguments, &mut work.key, env.delayed),
-        MapOp::LabelJoin(arguments) => label_join(arguments, &mut work.key, env.delayed),
+        MapOp::LabelReplace(arguments) => label_replace(arguments, &mut work.key, env.delayed)?,
+        MapOp::LabelJoin(arguments) => label_join(arguments, &mut work.key, env.delayed)?,
         MapOp::Subquery { call, repeat, .. } => {
             let (mut ts, mut values) = (std::mem::take(&mut env.buffers.ts), std::mem::take(&mut env.buffers.values));
             ts.clear();
@@ -215,24 +220,39 @@ fn source_label<'a>(labels: &'a Labels, name: &str) -> &'a str {
     labels.get(name).filter(|_| !name.is_empty()).unwrap_or("")
 }
 
-fn label_replace(arguments: &LabelReplace, key: &mut Key, delayed: bool) {
+fn label_replace(arguments: &LabelReplace, key: &mut Key, delayed: bool) -> Result<(), QueryError> {
     if !delayed {
         key.apply_name_drop();
     }
     let src = source_label(&key.labels, &arguments.src);
     let mut value = String::new();
+    // Each reference can become the whole source.
+    let references = arguments.replacement.bytes().filter(|byte| *byte == b'$').count();
+    check_length("label_replace", references.saturating_mul(src.len()) / EXPANSION_FACTOR_MAX)?;
     if arguments.regexp.expand(src, &arguments.replacement, &mut value) {
         set_label(key, &arguments.dst, &value);
     }
+    check_length("label_replace", key.labels.as_packed().len())
 }
 
-fn label_join(arguments: &LabelJoin, key: &mut Key, delayed: bool) {
+fn label_join(arguments: &LabelJoin, key: &mut Key, delayed: bool) -> Result<(), QueryError> {
     if !delayed {
         key.apply_name_drop();
     }
     let values: Vec<&str> = arguments.srcs.iter().map(|src| source_label(&key.labels, src)).collect();
+    let separators = values.len().saturating_sub(1).saturating_mul(arguments.separator.len());
+    check_length("label_join", values.iter().map(|value| value.len()).fold(separators, usize::saturating_add))?;
     let value = values.join(&arguments.separator);
     set_label(key, &arguments.dst, &value);
+    check_length("label_join", key.labels.as_packed().len())
+}
+
+fn check_length(function: &'static str, bytes: usize) -> Result<(), QueryError> {
+    if bytes > LABELS_BYTES_MAX {
+        Err(QueryError::LabelsTooLong { function, bytes_max: LABELS_BYTES_MAX })
+    } else {
+        Ok(())
+    }
 }
 
 fn set_label(key: &mut Key, name: &str, value: &str) {

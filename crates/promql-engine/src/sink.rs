@@ -102,6 +102,7 @@ impl Sink {
             State::Collect(rows) => {
                 if column.any() {
                     tally.hold(column.cost())?;
+                    budget.hold_row(&key.labels)?;
                     let mut key = key.clone();
                     if !delayed {
                         key.apply_name_drop();
@@ -139,6 +140,7 @@ impl Sink {
             let n = floats.0.len();
             if n > 0 {
                 Tally { budget, held: &mut self.held }.hold(n)?;
+                budget.hold_row(labels)?;
                 series.push(PointRow { labels: labels.clone(), floats, hists: Vec::new() });
             }
             return Ok(n);
@@ -154,6 +156,7 @@ impl Sink {
         let n = float_window.len() + hists.hists[hist_window.clone()].iter().map(|h| weight(h)).sum::<usize>();
         if n > 0 {
             Tally { budget, held: &mut self.held }.hold(n)?;
+            budget.hold_row(labels)?;
             series.push(PointRow {
                 labels: labels.clone(),
                 floats: (floats.ts[float_window.clone()].to_vec(), floats.values[float_window].to_vec()),

@@ -29,6 +29,11 @@ const FETCHED_SERIES: usize = 32;
 /// points.
 const WORK_COLUMNS: usize = 4;
 
+/// A divisible query is evaluated in slices once it holds this many samples, if its series have a value at fewer than
+/// one of [`SPARSE_STEPS_PER_POINT`] steps. That is 16 MiB of empty columns.
+const SPARSE_HELD_MIN: u64 = 1 << 19;
+const SPARSE_STEPS_PER_POINT: u64 = 8;
+
 /// An error in the samples of a pipeline, with the position at which Prometheus would find it.
 #[derive(Debug)]
 pub(crate) struct Fault {
@@ -131,6 +136,8 @@ pub struct LeafWorker {
     work: Work,
     /// Cost of the worker's columns in the sample budget.
     columns_held: usize,
+    /// Steps of all rows that the sources have returned, and how many of them have a value.
+    steps_and_points: (u64, u64),
     ticker: Ticker,
     diagnostics: Diagnostics,
     buffered: Option<Buffered>,
@@ -168,7 +175,19 @@ impl LeafWorker {
         let work = Work::new(Key::new(Labels::empty()));
         let diagnostics = Diagnostics::new(&plan);
         let (decoded, buffers) = (Decoded::default(), Buffers::default());
-        LeafWorker { plan, leaf, states, decoded, buffers, work, columns_held: 0, ticker, diagnostics, buffered: None }
+        LeafWorker {
+            plan,
+            leaf,
+            states,
+            decoded,
+            buffers,
+            work,
+            columns_held: 0,
+            steps_and_points: (0, 0),
+            ticker,
+            diagnostics,
+            buffered: None,
+        }
     }
 
     /// Creates a worker that buffers its series if the plan requires it.
@@ -222,6 +241,11 @@ impl LeafWorker {
             storage::fetch(part);
             for series in part {
                 self.push_one(&plan, series)?;
+            }
+            let (steps, points) = self.steps_and_points;
+            let is_sparse = plan.params.is_divisible && points.saturating_mul(SPARSE_STEPS_PER_POINT) < steps;
+            if is_sparse && plan.budget.held() > SPARSE_HELD_MIN {
+                return Err(QueryError::Sparse);
             }
         }
         Ok(())
@@ -284,6 +308,8 @@ impl LeafWorker {
             };
             count_source(pipeline, samples_seen, &env.buffers.counted, (stats, steps));
             state.source_count.add(samples_seen.out);
+            self.steps_and_points.0 += u64::from(any) * grid.count as u64;
+            self.steps_and_points.1 += samples_seen.out.points;
             if any && run_steps(pipeline, samples_seen.out, state, &mut self.work, &mut env, budget, (stats, steps))? {
                 state.sink.add(&self.work.key, self.work.view(), env.delayed, budget)?;
             }
@@ -301,6 +327,7 @@ impl LeafWorker {
         }
         let samples = Arc::new(std::mem::take(&mut self.decoded).trimmed());
         budget.hold(samples.weight())?;
+        budget.hold_row(labels)?;
         for state in &mut self.states {
             if let State::Raw(kept) = &mut state.sink.state {
                 kept.push(RawSeries { labels: labels.clone(), samples: Arc::clone(&samples) });

@@ -57,6 +57,6 @@ pub(crate) fn joined_at(group: &Group, replica: &ReplicaId) -> Option<Generation
 }
 
 /// How many members must acknowledge a write: two, or the one member of a group of one.
-pub(crate) fn acks_needed(group: &Group) -> usize {
+pub fn acks_needed(group: &Group) -> usize {
     group.newest().members.len().min(2)
 }

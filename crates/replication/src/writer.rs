@@ -271,7 +271,10 @@ impl<P: Payload> Writer<P> {
                     }
                 }
             },
-            PushReply::Sealed(before) => {
+            // The caller passes `Limited` on only when so many replicas agree that no series is old. It splits the batch
+            // as after a seal.
+            PushReply::Sealed(_) | PushReply::Limited { .. } => {
+                let before = if let PushReply::Sealed(before) = reply { before } else { TimestampMs::MIN };
                 if let Some(request) = flight.request {
                     let batch = flight.batch.clone();
                     self.forget(group, seq, &mut effects);

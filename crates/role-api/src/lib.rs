@@ -8,6 +8,7 @@
 #![warn(missing_docs)]
 
 mod evaluating;
+mod limits;
 mod member;
 mod scraping;
 mod store;
@@ -15,6 +16,7 @@ mod store;
 pub use evaluating::{
     AlertmanagerUrls, EvaluatingNode, EvaluatingNodes, RulerStatus, RulesApiRequest, RulesApiResponse,
 };
+pub use limits::{LimitStatus, RefusedMetric};
 pub use member::{
     Cardinality, Definitions, FetchReply, FetchRequest, LabelReply, LabelRequest, MapSummary, Member, Members,
     SelectReply, SnapshotReply,

@@ -134,6 +134,11 @@ pub trait Member: Send + Sync + 'static {
 
     /// Counts series, chunks and label values of the head.
     fn cardinality(&self, tenant: TenantId) -> Answer<Cardinality>;
+
+    /// How much of its limits for series it uses. By default it has none.
+    fn limits(&self) -> Answer<crate::LimitStatus> {
+        Box::pin(std::future::ready(Ok(crate::LimitStatus::default())))
+    }
 }
 
 /// Finds members.

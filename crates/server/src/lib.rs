@@ -7,7 +7,9 @@ pub mod clock;
 #[doc(hidden)]
 pub mod fuzzing;
 mod host;
+mod line_log;
 mod listen;
+mod memory;
 mod metrics;
 mod pool;
 mod raw_target;
@@ -16,7 +18,9 @@ mod web;
 
 pub use body::{BodyError, read_body};
 pub use host::{host_name, reachable_address};
+pub use line_log::LineLog;
 pub use listen::{Limits, ListenError, Server, stopped};
+pub use memory::memory_limit;
 pub use metrics::{Metrics, ProcessStats, Summary, SummaryFamily};
 pub use pool::{ComputePool, Priority, STACK_BYTES};
 pub use route_prefix::RoutePrefix;

@@ -1,5 +1,7 @@
 //! The result of appending samples.
 
+use model::SeriesId;
+
 /// The cause of an error. It determines HTTP status, gRPC code and whether a retry is useful.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ErrorClass {
@@ -28,6 +30,8 @@ pub enum RejectReason {
     InvalidHistogram,
     /// The exemplar is invalid.
     InvalidExemplar,
+    /// The series is new, and the ingesters have no room for more series of its metric.
+    SeriesLimit,
 }
 
 impl RejectReason {
@@ -40,6 +44,7 @@ impl RejectReason {
             RejectReason::InvalidLabels => "invalid_labels",
             RejectReason::InvalidHistogram => "invalid_histogram",
             RejectReason::InvalidExemplar => "invalid_exemplar",
+            RejectReason::SeriesLimit => "series_limit",
         }
     }
 }
@@ -66,6 +71,8 @@ pub struct AppendOutcome {
     pub stored_exemplars: u64,
     /// Permanently rejected samples, by reason.
     pub rejections: Vec<Rejection>,
+    /// The series that were rejected with [`RejectReason::SeriesLimit`].
+    pub limited_series: Vec<SeriesId>,
 }
 
 /// Why no sample is known to be durable. A retry is safe, and useful unless the request is malformed.

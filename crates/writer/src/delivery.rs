@@ -16,7 +16,7 @@ use replication::writer::{FailureReason, Outcome, RequestId, SubmitError};
 use storage::{AppendError, RejectReason, Rejection};
 
 use crate::encode::EncodedBatch;
-use crate::outgoing::{CallResult, CallerCalls, Coalesce, Event, EventQueue, Outgoing, Submitted};
+use crate::outgoing::{CallResult, CallerCalls, Coalesce, Event, EventQueue, LimitedSeries, Outgoing, Submitted};
 use crate::routing::Routing;
 use crate::split::split;
 
@@ -38,6 +38,8 @@ pub(crate) struct Delivered {
     pub(crate) histogram_count: u64,
     /// Samples that were rejected because their time range is sealed.
     pub(crate) closed: Option<Closed>,
+    /// Series that the replicas have no room for, and the number of their samples.
+    pub(crate) limited: (LimitedSeries, u64),
 }
 
 /// Samples that were rejected because their time range is sealed.
@@ -97,6 +99,7 @@ pub(crate) struct Delivery<'a> {
     calls: FuturesUnordered<BoxFuture<'static, CallResult>>,
     parts: Vec<Part>,
     closed: Option<Closed>,
+    limited: (LimitedSeries, u64),
     /// The latest definitions that were encoded: several replicas may ask for the same.
     encoded: Option<(GroupId, Vec<SeriesId>, Vec<Batch>)>,
     definition_requests: BTreeMap<(GroupId, u64, ReplicaId), u32>,
@@ -137,6 +140,7 @@ impl<'a> Delivery<'a> {
             calls: FuturesUnordered::new(),
             parts,
             closed: None,
+            limited: Default::default(),
             encoded: None,
             definition_requests: BTreeMap::new(),
             defined_ids: Vec::new(),
@@ -161,8 +165,8 @@ impl<'a> Delivery<'a> {
             for event in self.events.take() {
                 match event {
                     Event::Define { to, group, batch, ids } => self.define(to, group, batch, ids, define),
-                    Event::Split { group, batch, sealed_before } => {
-                        self.split(group, &batch, sealed_before).map_err(NotDelivered::Failed)?;
+                    Event::Split { group, batch, sealed_before, limited } => {
+                        self.split(group, &batch, sealed_before, limited).map_err(NotDelivered::Failed)?;
                     }
                     Event::SendAlone => return Err(NotDelivered::SendAlone),
                     Event::Done(outcome) => {
@@ -209,14 +213,27 @@ impl<'a> Delivery<'a> {
         self.poll_calls(caller_calls);
     }
 
-    fn split(&mut self, group: GroupId, batch: &Batch, sealed_before: TimestampMs) -> Result<(), AppendError> {
+    fn split(
+        &mut self,
+        group: GroupId,
+        batch: &Batch,
+        sealed_before: TimestampMs,
+        limited: LimitedSeries,
+    ) -> Result<(), AppendError> {
         let key = (group, batch.key().seq);
         let Some(at) = self.parts.iter().position(|part| part.key == key) else { return Ok(()) };
         let before = self.parts.swap_remove(at);
-        let rest = split(batch, sealed_before, || self.outgoing.next_header(group));
-        let closed = self.closed.get_or_insert(Closed { before: sealed_before, sample_count: 0 });
-        closed.before = closed.before.max(sealed_before);
-        closed.sample_count += rest.sample_count;
+        let rest = split(batch, sealed_before, &limited.ids, || self.outgoing.next_header(group));
+        if limited.ids.is_empty() {
+            let closed = self.closed.get_or_insert(Closed { before: sealed_before, sample_count: 0 });
+            closed.before = closed.before.max(sealed_before);
+            closed.sample_count += rest.sample_count;
+        } else {
+            let (all, sample_count) = &mut self.limited;
+            all.ids.extend(limited.ids);
+            all.why = limited.why;
+            *sample_count += rest.sample_count;
+        }
         let batch = match rest.batch {
             None => None,
             Some((bytes, defined)) => {
@@ -252,10 +269,11 @@ impl<'a> Delivery<'a> {
             }
             None => {
                 let defined = self.parts.iter().flat_map(|part| &part.defined).chain(&self.defined_ids);
-                defined.for_each(|id| self.routing.known.insert(*id));
+                let limited = std::mem::take(&mut self.limited);
+                defined.filter(|id| !limited.0.ids.contains(id)).for_each(|id| self.routing.known.insert(*id));
                 let sample_count = self.parts.iter().map(|part| part.sample_count).sum();
                 let histogram_count = self.parts.iter().map(|part| part.histogram_count).sum();
-                return Ok(Delivered { sample_count, histogram_count, closed: self.closed.take() });
+                return Ok(Delivered { sample_count, histogram_count, closed: self.closed.take(), limited });
             }
             Some(_) if self.is_undefined => return Err(NotDelivered::Undefined),
             Some(FailureReason::Moved) => return Err(NotDelivered::Moved),

@@ -8,6 +8,7 @@
 
 mod coalescing;
 mod events;
+mod limited;
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -20,7 +21,7 @@ use model::{DurationMs, TimestampMs};
 use parking_lot::{Mutex, RwLock};
 use replication::replica::PushReply;
 use replication::writer::{Effect, RequestId, SubmitError, Writer as Core};
-use replication::{Entry, Payload, Rules, is_newer};
+use replication::{Entry, Payload, Rules, acks_needed, is_newer};
 use role_api::{Member, Members, Unanswered};
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
@@ -34,6 +35,8 @@ use crate::write::Limits;
 pub(crate) use coalescing::Coalesce;
 use coalescing::Coalescing;
 pub(crate) use events::{Event, EventQueue};
+use limited::LimitReplies;
+pub(crate) use limited::LimitedSeries;
 
 /// When a batch is due to be sent again, a call that has been open for this long counts as lost: its connection may be
 /// dead.
@@ -87,6 +90,8 @@ struct Inner {
     coalescing: Coalescing,
     next_call: u64,
     calls: HashMap<Key, Vec<Call>>,
+    /// For batches that are not acknowledged yet, and have replies.
+    limit_replies: HashMap<Key, LimitReplies>,
 }
 
 /// Reserved bytes for definitions in flight; dropping this releases them.
@@ -190,7 +195,8 @@ impl Outgoing {
     pub(crate) fn new(id: u64, members: Arc<dyn Members>, limits: Limits, runtime: Handle) -> Outgoing {
         let core = Core::new(id, limits.in_flight, Rules::ALL);
         let (requests, coalescing, calls) = (HashMap::new(), Coalescing::new(limits.coalesce), HashMap::new());
-        let inner = Inner { core, next_request: 1, requests, coalescing, next_call: 1, calls };
+        let inner =
+            Inner { core, next_request: 1, requests, coalescing, next_call: 1, calls, limit_replies: HashMap::new() };
         Outgoing {
             members,
             runtime,
@@ -350,6 +356,9 @@ impl Outgoing {
         inner.note_reply(key, &from, &reply);
         // Without an answer the batch counts as in flight: the next resend finds out.
         let Ok(reply) = reply else { return };
+        if inner.holds_back(key, &from, &reply) {
+            return;
+        }
         let effects = inner.core.on_reply(key.0, key.1, &from, reply, now);
         self.carry_out(&mut inner, effects, None);
     }
@@ -401,7 +410,7 @@ impl Outgoing {
         effects: Vec<Effect<Batch>>,
         mut caller_calls: Option<&mut CallerCalls>,
     ) -> u64 {
-        let mut begun = 0;
+        let (mut begun, mut limited) = (0, None);
         let mut left = VecDeque::from(effects);
         while let Some(effect) = left.pop_front() {
             if let Effect::Split { group, sealed_before, .. } = &effect {
@@ -416,12 +425,17 @@ impl Outgoing {
                 Effect::Send { to, entry, batch } => {
                     begun += u64::from(self.send(inner, to, entry, batch, caller_calls.as_deref_mut()));
                 }
-                Effect::Forget { group, seq } => drop(inner.calls.remove(&(group, seq))),
+                Effect::Forget { group, seq } => {
+                    inner.calls.remove(&(group, seq));
+                    // The split of a batch follows its end.
+                    limited = inner.limit_replies.remove(&(group, seq)).and_then(|replies| replies.decided);
+                }
                 Effect::Define { request, to, group, batch, ids } => {
                     inner.notify(request, Event::Define { to, group, batch, ids });
                 }
                 Effect::Split { request, group, batch, sealed_before } => {
-                    inner.notify(request, Event::Split { group, batch, sealed_before });
+                    let limited = limited.take().unwrap_or_default();
+                    inner.notify(request, Event::Split { group, batch, sealed_before, limited });
                 }
                 Effect::Done(request, outcome) => inner.on_outcome(request, outcome),
             }
@@ -505,6 +519,25 @@ impl Inner {
         let request = self.requests.remove(&request);
         let keys = request.map(|request| request.not_coalesced).unwrap_or_default();
         keys.iter().for_each(|key| self.coalescing.requests_ended(key, 1));
+    }
+
+    /// Whether the protocol does not get this reply: a replica's limit for series counts only if others agree. Until
+    /// then the batch is in flight to that replica, and is sent again.
+    fn holds_back(&mut self, key: Key, from: &ReplicaId, reply: &PushReply) -> bool {
+        let Some(entry) = self.core.entry(key.0).filter(|_| self.core.request_of(key.0, key.1).is_some()) else {
+            return false;
+        };
+        let needed = entry.newest().members.len() + 1 - acks_needed(entry);
+        match reply {
+            PushReply::Limited { ids, why } => {
+                !self.limit_replies.entry(key).or_default().on_limited(from, ids, why, needed)
+            }
+            PushReply::Ok(_) if needed > 1 => {
+                self.limit_replies.entry(key).or_default().on_stored();
+                false
+            }
+            _ => false,
+        }
     }
 
     /// Keeps a reply other than success for the error message of all requests in the batch.

@@ -27,10 +27,12 @@ pub enum Refusal {
     Full,
     /// The batch is invalid; a definition contradicts an existing one, for instance.
     Refused,
+    /// It has no room for new series.
+    Limited,
 }
 
 impl Refusal {
-    pub const ALL: [Refusal; 10] = [
+    pub const ALL: [Refusal; 11] = [
         Refusal::Unanswered,
         Refusal::Stale,
         Refusal::NoMember,
@@ -41,6 +43,7 @@ impl Refusal {
         Refusal::Need,
         Refusal::Full,
         Refusal::Refused,
+        Refusal::Limited,
     ];
 
     /// The label value in metrics.
@@ -56,6 +59,7 @@ impl Refusal {
             Refusal::Need => "need",
             Refusal::Full => "full",
             Refusal::Refused => "refused",
+            Refusal::Limited => "limited",
         }
     }
 
@@ -73,6 +77,7 @@ impl Refusal {
             Ok(PushReply::Need(_)) => Some(Refusal::Need),
             Ok(PushReply::Full { .. }) => Some(Refusal::Full),
             Ok(PushReply::Refused(_)) => Some(Refusal::Refused),
+            Ok(PushReply::Limited { .. }) => Some(Refusal::Limited),
         }
     }
 }

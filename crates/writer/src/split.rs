@@ -1,4 +1,4 @@
-//! Removes samples of sealed time ranges from a batch.
+//! Removes samples of sealed time ranges from a batch, or of series that the replicas have no room for.
 
 use std::collections::HashSet;
 
@@ -16,16 +16,21 @@ pub(crate) struct Rest {
     pub(crate) histogram_count: u64,
 }
 
-/// Removes samples and exemplars before `sealed_before`, and definitions that are no longer needed. Metadata has no
+/// Removes samples and exemplars before `sealed_before` or of `limited` series, and definitions that are no longer needed. Metadata has no
 /// time and stays.
-pub(crate) fn split(batch: &Batch, sealed_before: TimestampMs, next_header: impl FnOnce() -> BatchHeader) -> Rest {
+pub(crate) fn split(
+    batch: &Batch,
+    sealed_before: TimestampMs,
+    limited: &HashSet<SeriesId>,
+    next_header: impl FnOnce() -> BatchHeader,
+) -> Rest {
     let mut splitter = Splitter {
         builder: BatchBuilder::new(),
         sealed_before: sealed_before.0,
         used: HashSet::new(),
         removed: Removed::default(),
     };
-    splitter.take_samples(batch);
+    splitter.take_samples(batch, limited);
     let defined = splitter.take_definitions(batch);
     if splitter.builder.is_empty() {
         return Rest {
@@ -58,7 +63,7 @@ struct Removed {
 }
 
 impl Splitter {
-    fn take_samples(&mut self, batch: &Batch) {
+    fn take_samples(&mut self, batch: &Batch, limited: &HashSet<SeriesId>) {
         let Splitter { builder, sealed_before, used, removed } = self;
         let sealed_before = *sealed_before;
         for section in batch.sections() {
@@ -68,7 +73,7 @@ impl Splitter {
                     Column::Definitions(_) => {}
                     Column::Floats(floats) => floats.for_each_run(|id, samples| {
                         for (at, value) in samples {
-                            if at < sealed_before {
+                            if at < sealed_before || limited.contains(&id) {
                                 removed.samples += 1;
                             } else {
                                 used.insert(id);
@@ -78,7 +83,7 @@ impl Splitter {
                     }),
                     Column::Histograms(histograms) => {
                         for h in histograms {
-                            if h.timestamp < sealed_before {
+                            if h.timestamp < sealed_before || limited.contains(&h.id) {
                                 removed.samples += 1;
                                 removed.histograms += 1;
                             } else {
@@ -88,7 +93,7 @@ impl Splitter {
                         }
                     }
                     Column::Exemplars(exemplars) => {
-                        for e in exemplars.filter(|e| e.timestamp >= sealed_before) {
+                        for e in exemplars.filter(|e| e.timestamp >= sealed_before && !limited.contains(&e.id)) {
                             used.insert(e.id);
                             builder.exemplar(partition, e.id, e.timestamp, e.value, &e.labels.to_labels());
                         }
@@ -176,17 +181,17 @@ mod tests {
 
     #[test]
     fn a_split_keeps_later_samples_and_their_definitions() {
-        let rest = split(&batch(true), TimestampMs(10), || header(2));
+        let rest = split(&batch(true), TimestampMs(10), &HashSet::new(), || header(2));
         let (bytes, defined) = rest.batch.unwrap();
         let rest_batch = Batch::parse(bytes.into()).unwrap();
         assert_eq!((rest_batch.header(), rest.sample_count, rest.histogram_count), (header(2), 4, 2));
         let words = "define 0|define 2|define 4|0 1@10|0 1@20|2 histogram@11|4 exemplar@10|metadata m";
         assert_eq!(in_words(&rest_batch).join("|"), words);
         assert_eq!(defined, [0, 2, 4].map(|n| packed(n).0));
-        let rest = split(&batch(true), TimestampMs(100), || header(2));
+        let rest = split(&batch(true), TimestampMs(100), &HashSet::new(), || header(2));
         let rest_batch = Batch::parse(rest.batch.unwrap().0.into()).unwrap();
         assert_eq!((in_words(&rest_batch).join("|"), rest.sample_count), ("metadata m".to_owned(), 7));
-        let rest = split(&batch(false), TimestampMs(100), || unreachable!());
+        let rest = split(&batch(false), TimestampMs(100), &HashSet::new(), || unreachable!());
         assert!(rest.batch.is_none());
         assert_eq!((rest.sample_count, rest.histogram_count), (7, 3));
     }

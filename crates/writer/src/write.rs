@@ -10,7 +10,7 @@ use cluster::{ClusterMap, GroupId};
 use model::{DurationMs, SeriesId, TenantId, TimestampMs};
 use parking_lot::Mutex;
 use role_api::Members;
-use storage::{AppendError, AppendOutcome};
+use storage::{AppendError, AppendOutcome, RejectReason, Rejection, SampleSource};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
@@ -18,9 +18,8 @@ use tokio::time::MissedTickBehavior;
 
 use crate::delivery::{Delivery, NotDelivered, parse};
 use crate::encode::{Admission, Buffers, Encoded, EncodedBatch, Pass, SampleSink};
-use crate::outgoing::{Coalesce, Outgoing, Stats};
+use crate::outgoing::{Coalesce, LimitedSeries, Outgoing, Stats};
 use crate::routing::Routing;
-use storage::SampleSource;
 
 /// How often a request is encoded: again after a replica asked for series that the source no longer has, after
 /// partitions have moved, and once after a combined batch failed.
@@ -192,6 +191,7 @@ impl Writer {
                 stored_histograms: 0,
                 stored_exemplars: encoded.exemplar_count,
                 rejections: encoded.rejections,
+                limited_series: Vec::new(),
             };
             let define = |group: GroupId, ids: &[SeriesId]| self.define(&routing, tenant, source, group, ids);
             let mut left = VecDeque::from(encoded.batches);
@@ -208,6 +208,7 @@ impl Writer {
                         outcome.stored_histograms += delivered.histogram_count;
                         let now = admission.newest - self.limits.ahead;
                         outcome.rejections.extend(delivered.closed.map(|closed| closed.rejection(now)));
+                        add_limited(&mut outcome, delivered.limited);
                     }
                     Err(NotDelivered::Failed(e)) => return Err(e),
                     Err(NotDelivered::Undefined) => break,
@@ -298,6 +299,18 @@ impl Writer {
         let mut sink = SampleSink::new(tenant, routing, admission, pass, &mut next_header, buffers);
         source.walk(&mut sink).map_err(AppendError::Malformed)?;
         Ok(sink.finish())
+    }
+}
+
+fn add_limited(outcome: &mut AppendOutcome, (limited, sample_count): (LimitedSeries, u64)) {
+    if limited.ids.is_empty() {
+        return;
+    }
+    outcome.limited_series.extend(limited.ids);
+    let reason = RejectReason::SeriesLimit;
+    match outcome.rejections.iter_mut().find(|rejection| rejection.reason == reason) {
+        Some(rejection) => rejection.sample_count += sample_count,
+        None => outcome.rejections.push(Rejection { reason, sample_count, example: limited.why }),
     }
 }
 

@@ -197,7 +197,9 @@ fn prometheus_text(rejection: &Rejection) -> Option<&str> {
         RejectReason::TooFarInFuture => Some("out of bounds: timestamp is too far in the future"),
         // The example begins with "out of bounds".
         RejectReason::Closed => Some(&rejection.example),
-        RejectReason::InvalidHistogram | RejectReason::InvalidLabels => Some(&rejection.example),
+        RejectReason::InvalidHistogram | RejectReason::InvalidLabels | RejectReason::SeriesLimit => {
+            Some(&rejection.example)
+        }
         RejectReason::InvalidExemplar => None,
     }
 }

@@ -9,7 +9,7 @@ use disk::Disk;
 use model::{DurationMs, TimestampMs};
 use replication::Entry;
 
-use crate::ReplayProgress;
+use crate::{ReplayProgress, SeriesLimits};
 
 /// When the log is synced, so that it survives power loss.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,6 +53,7 @@ pub struct Config {
     /// Maximum size of the newest batches that stay in memory for peers.
     pub newest_bytes_max: usize,
     pub log: wal::Limits,
+    pub series_limits: SeriesLimits,
     /// Updated while the log is replayed.
     pub progress: ReplayProgress,
 }
@@ -77,6 +78,7 @@ impl Config {
             log_bytes_max: 8 << 30,
             newest_bytes_max: 32 << 20,
             log: wal::Limits::default(),
+            series_limits: SeriesLimits::default(),
             progress: ReplayProgress::default(),
         }
     }

@@ -15,6 +15,8 @@ use replication::replica::{
 use replication::{Entry, Position, Record, Rules};
 use tokio::sync::{Notify, oneshot};
 
+use crate::series_limits::PendingSeries;
+
 pub(crate) type Core = Replica<Arc<Batch>>;
 
 /// A record on its way to the log and the head.
@@ -46,6 +48,7 @@ impl LogEntry {
 pub(crate) struct InFlight {
     bytes: usize,
     all: Arc<AtomicUsize>,
+    pub(crate) new_series: Option<PendingSeries>,
 }
 
 impl InFlight {
@@ -55,7 +58,7 @@ impl InFlight {
             all.fetch_sub(bytes, Ordering::Relaxed);
             return None;
         }
-        Some(InFlight { bytes, all: all.clone() })
+        Some(InFlight { bytes, all: all.clone(), new_series: None })
     }
 }
 

@@ -25,6 +25,7 @@ use crate::pipeline::{Failures, Pipeline, Shared};
 use crate::pull::{PeerStatus, Pulls};
 use crate::records::{self, RecordError};
 use crate::recover::{self, Damage, Recovery};
+use crate::series_limits::Admission;
 
 /// Maximum distance of a timestamp from 1970, in ms. Chunk references store timestamps in 48 bits.
 pub(crate) const TIME_MAX: i64 = 1 << 46;
@@ -113,7 +114,8 @@ pub struct Ingester {
     freed_before: Mutex<TimestampMs>,
     /// The owners of partitions by the newest cluster map. Locked for reading while a batch is accepted, so that none
     /// is accepted by an older map once [`Ingester::follow_owners`] has returned.
-    owners: RwLock<Option<Owners>>,
+    pub(crate) owners: RwLock<Option<Owners>>,
+    pub(crate) admission: Admission,
     closed: Mutex<Option<ClosedRanges>>,
 }
 
@@ -194,6 +196,7 @@ impl Ingester {
             snapshot: Mutex::default(),
             freed_before: Mutex::new(opened.freed_before),
             owners: RwLock::default(),
+            admission: Admission::new(config.series_limits),
             closed: Mutex::default(),
         }))
     }
@@ -439,7 +442,8 @@ impl Ingester {
         if self.shared.refuses.load(Ordering::Acquire) {
             return PushResponse::Ready(PushReply::NotNow(NotNow::Unavailable));
         }
-        let Some(in_flight) = InFlight::reserve(&self.shared.in_flight_bytes, bytes, self.in_flight_bytes_max) else {
+        let Some(mut in_flight) = InFlight::reserve(&self.shared.in_flight_bytes, bytes, self.in_flight_bytes_max)
+        else {
             return PushResponse::Ready(PushReply::Full { limit_bytes: self.in_flight_bytes_max });
         };
         if self.shared.log_bytes.load(Ordering::Relaxed) > self.log_bytes_max {
@@ -459,6 +463,12 @@ impl Ingester {
         if let Some(id) = self.shared.head.conflicting_definition(&batch) {
             self.conflicts.fetch_add(1, Ordering::Relaxed);
             return PushResponse::Ready(PushReply::Refused(format!("{id:?} is held with other labels")));
+        }
+        if unknown.is_empty() {
+            match self.admit(&batch, owners.as_ref()) {
+                Ok(new_series) => in_flight.new_series = new_series,
+                Err(refusal) => return PushResponse::Ready(refusal),
+            }
         }
         let batch = Arc::new(batch);
         let (reply, pending) = oneshot::channel();

@@ -187,6 +187,10 @@ impl Member for Ingester {
         blocking(move || head.metadata(&tenant)).boxed()
     }
 
+    fn limits(&self) -> Answer<role_api::LimitStatus> {
+        futures::future::ready(Ok(self.limit_status())).boxed()
+    }
+
     fn cardinality(&self, tenant: TenantId) -> Answer<Cardinality> {
         let head = self.head().clone();
         blocking(move || {

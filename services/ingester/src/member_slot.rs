@@ -127,6 +127,10 @@ impl Member for MemberSlot {
         self.ingester().map_or_else(not_a_member, |ingester| ingester.metadata(tenant))
     }
 
+    fn limits(&self) -> Answer<role_api::LimitStatus> {
+        self.ingester().map_or_else(not_a_member, |ingester| ingester.limits())
+    }
+
     fn cardinality(&self, tenant: TenantId) -> Answer<Cardinality> {
         self.ingester().map_or_else(not_a_member, |ingester| ingester.cardinality(tenant))
     }

@@ -29,6 +29,10 @@ impl fmt::Debug for IngesterMetrics {
 pub(crate) fn register(metrics: &Metrics, ingester: &Arc<Ingester>) {
     let collector = IngesterMetrics { ingester: ingester.clone(), chunks_created: AtomicU64::new(0) };
     metrics.register(|r| r.register_collector(Box::new(collector)));
+    let ingester = Arc::downgrade(ingester);
+    metrics
+        .health()
+        .add_source(move || ingester.upgrade().map(|ingester| ingester.limit_problems()).unwrap_or_default());
 }
 
 impl Collector for IngesterMetrics {
@@ -47,6 +51,15 @@ impl Collector for IngesterMetrics {
         gauge("narthex_ingester_log_failing", "1 while the log takes no samples", failing)?;
         gauge("narthex_ingester_log_bytes", "Bytes of the log's files", status.log_bytes)?;
         gauge("prometheus_tsdb_wal_storage_size_bytes", "Bytes of the log's files", status.log_bytes)?;
+        let limits = self.ingester.limit_status();
+        gauge("narthex_ingester_owned_series", "Series in the partitions that the group owns", limits.series)?;
+        gauge(
+            "narthex_ingester_owned_series_limit",
+            "The group's share of --storage.max-series; 0 is none",
+            limits.series_max,
+        )?;
+        gauge("narthex_ingester_series_bytes", "Estimated memory of all series", limits.bytes)?;
+        gauge("narthex_ingester_series_limit_bytes", "Memory that series may take; 0 is no limit", limits.bytes_max)?;
         let accepted_age = u64::try_from(self.ingester.accepted_age().0 / 1000).unwrap_or(0);
         gauge("narthex_ingester_accepted_age_seconds", "Age up to which samples are accepted", accepted_age)?;
         if let Some((mint, maxt)) = self.ingester.head().time_bounds() {
@@ -92,6 +105,10 @@ impl Collector for IngesterMetrics {
         let created = self.chunks_created.fetch_max(created, Ordering::Relaxed).max(created);
         counter("prometheus_tsdb_head_chunks_created", "Chunks created in the head", created)?;
         counter("prometheus_tsdb_head_chunks_removed", "Chunks removed from the head", head.removed_chunks)?;
+        let refused = self.ingester.admission.refused_series.load(Ordering::Relaxed);
+        counter("narthex_ingester_refused_series", "Times that a new series was refused at a limit", refused)?;
+        let help = "Times that metadata was not stored because there are too many metric families";
+        counter("narthex_ingester_dropped_metadata", help, self.ingester.head().dropped_metadata())?;
         let corruptions = self.ingester.recovery().lost.len() as u64;
         counter("prometheus_tsdb_wal_corruptions", "Damaged places of the log at the start", corruptions)
     }

@@ -33,6 +33,18 @@ impl Owners {
         Owners { group, map }
     }
 
+    /// Whether all writers read the reply that refuses new series.
+    pub(crate) fn allow_series_limits(&self) -> bool {
+        self.map.features().contains(Feature::SeriesLimits)
+    }
+
+    /// The partitions whose newest owner is this group.
+    pub(crate) fn partitions(&self) -> Vec<model::PartitionId> {
+        let all = (0..self.map.partition_count()).map(model::PartitionId);
+        all.filter(|partition| self.map.ownership(*partition).last().is_some_and(|last| last.group == self.group))
+            .collect()
+    }
+
     /// Why a batch is not accepted. `None` if all of its samples belong here.
     pub(crate) fn refusal(&self, batch: &Batch, time: impl Fn() -> (TimestampMs, DurationMs)) -> Option<PushReply> {
         let (mint, maxt) = batch.time_bounds().filter(|_| self.map.features().contains(Feature::PartitionMoves))?;

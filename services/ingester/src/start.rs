@@ -12,7 +12,8 @@ use storage::chain;
 use tokio::sync::watch;
 use tracing::{error, info, warn};
 
-use crate::{Config, Ingester, OpenError, ReplayProgress, Sync, metrics};
+use crate::series_limits::warn_while_replaying;
+use crate::{Config, Ingester, OpenError, ReplayProgress, SeriesLimits, Sync, metrics};
 
 /// The time after which a head snapshot is written although the log is short.
 pub const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(15 * 60);
@@ -24,6 +25,7 @@ pub struct StartOptions<'a> {
     pub entry: Entry,
     pub partition_count: u32,
     pub wal_sync: Sync,
+    pub series_limits: SeriesLimits,
     /// Largest size of the log; `None` is the ingester's default.
     pub log_bytes_max: Option<u64>,
     /// Updated while the log is replayed.
@@ -51,6 +53,11 @@ pub async fn start(options: StartOptions<'_>) -> Result<Arc<Ingester>, OpenError
     if options.storage.join("log").is_dir() && !options.storage.join(head::SNAPSHOTS_FOLDER).is_dir() {
         head::inherit_directory(&*defaults.disk, options.storage)?;
     }
+    if let Some(memory) = options.series_limits.memory_bytes {
+        let part = |of: u64| usize::try_from(memory / of).unwrap_or(usize::MAX).max(4 * batch::BATCH_BYTES_MAX);
+        defaults.in_flight_bytes_max = defaults.in_flight_bytes_max.min(part(16));
+        defaults.newest_bytes_max = defaults.newest_bytes_max.min(part(32));
+    }
     let time = options.time;
     let config = Config {
         exemplars_max,
@@ -59,12 +66,17 @@ pub async fn start(options: StartOptions<'_>) -> Result<Arc<Ingester>, OpenError
         clock: Arc::new(move || time.now()),
         window: Arc::new(move || window.borrow().storage.window()),
         sync: options.wal_sync,
+        series_limits: options.series_limits,
         partition_count: options.partition_count,
         progress: options.progress,
         ..defaults
     };
     let started = tokio::time::Instant::now();
-    let ingester = tokio::task::spawn_blocking(move || Ingester::open(config)).await;
+    let ingester = tokio::select! {
+        // Cancel-safe because only the first can end.
+        opened = tokio::task::spawn_blocking(move || Ingester::open(config)) => opened,
+        never = warn_while_replaying(options.series_limits) => never,
+    };
     let ingester = ingester.unwrap_or_else(|e| std::panic::resume_unwind(e.into_panic()))?;
     metrics::register(options.metrics, &ingester);
     let r = ingester.recovery();

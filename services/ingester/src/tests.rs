@@ -6,6 +6,7 @@ mod growth;
 mod histograms;
 mod log_reader;
 mod owners;
+mod series_limits;
 mod test_group;
 
 use std::collections::BTreeMap;

@@ -3,6 +3,7 @@
 mod config_flags;
 mod kubernetes_flags;
 mod log_flags;
+mod memory_flags;
 mod node_flags;
 mod query_flags;
 mod remote_write_flags;
@@ -19,6 +20,7 @@ use model::DurationMs;
 pub(crate) use config_flags::ConfigFlags;
 pub(crate) use kubernetes_flags::KubernetesFlags;
 pub(crate) use log_flags::{LogFlags, LogFormat, LogLevel};
+pub(crate) use memory_flags::{MemoryFlags, QueriesRun, SeriesFlags};
 pub(crate) use node_flags::{NodeFlags, node_id};
 pub(crate) use query_flags::{ApiFlags, QueryFlags};
 pub(crate) use remote_write_flags::RemoteWriteFlags;

@@ -10,7 +10,9 @@ mod explain;
 mod features;
 mod federate;
 mod form;
+mod limits;
 mod params;
+mod queries;
 mod query;
 mod result;
 mod rules;
@@ -110,6 +112,7 @@ pub struct Api {
     sources: ApiSources,
     options: ApiOptions,
     metrics: HttpMetrics,
+    queries: queries::Queries,
 }
 
 type Endpoint = for<'a> fn(&'a Api, &'a Form) -> BoxFuture<'a, ApiResult>;
@@ -165,7 +168,7 @@ impl Api {
     pub fn new(evaluator: Evaluator, sources: ApiSources, options: ApiOptions) -> Api {
         let metrics = HttpMetrics::register(&sources.metrics);
         evaluator.register(&sources.metrics);
-        Api { evaluator, sources, options, metrics }
+        Api { evaluator, sources, options, metrics, queries: queries::Queries::default() }
     }
 
     /// All routes, with a fallback for unknown paths. Routes of other services are merged in.
@@ -191,6 +194,8 @@ impl Api {
             .route("/api/v1/explain", both(async_endpoint!(explain::explain)))
             .route("/api/v1/format_query", both(async_endpoint!(query::format)))
             .route("/api/v1/parse_query", both(async_endpoint!(query::parse)))
+            .route("/api/v1/status/limits", self.get(async_endpoint!(limits::limits)))
+            .route("/api/v1/status/queries", self.get(sync_endpoint!(|api, _form| queries::list(api))))
             .route("/api/v1/labels", both(async_endpoint!(series::names)))
             .route("/api/v1/series", both(async_endpoint!(series::series)))
             .route("/api/v1/label/{name}/values", self.get(async_endpoint!(series::values)))
@@ -202,6 +207,7 @@ impl Api {
             .route("/api/v1/admin/tsdb/delete_series", admin(async_endpoint!(admin::delete_series)))
             .route("/api/v1/admin/tsdb/clean_tombstones", admin(async_endpoint!(admin::clean_tombstones)))
             .route("/api/v1/admin/tsdb/snapshot", admin(async_endpoint!(admin::snapshot)))
+            .route("/api/v1/status/queries/{id}/cancel", admin(sync_endpoint!(|api, form| queries::cancel(api, form))))
     }
 
     fn status_routes(self: &Arc<Api>) -> Router {

@@ -46,8 +46,12 @@ impl HttpMetrics {
 
     /// Records the response to a request for `path`, which must be the path of a route.
     pub(crate) fn answered(&self, path: &str, status: u16, seconds: f64, bytes: Option<u64>) {
-        let is_label = path.starts_with("/api/v1/label/");
-        let handler = if is_label { "/api/v1/label/:name/values" } else { path }.to_owned();
+        let handler = match path {
+            _ if path.starts_with("/api/v1/label/") => "/api/v1/label/:name/values",
+            _ if path.starts_with("/api/v1/status/queries/") => "/api/v1/status/queries/:id/cancel",
+            _ => path,
+        };
+        let handler = handler.to_owned();
         let code = u64::from(status);
         self.durations.get_or_create(&Handler { handler: handler.clone() }).observe(seconds);
         if let Some(bytes) = bytes {

@@ -167,6 +167,10 @@ pub trait StatusSource: ProcessSource {
     fn cardinality(&self, tenant: &TenantId) -> BoxFuture<'static, WithWarnings<Vec<Cardinality>>>;
     /// The blocks that queries read, oldest first, each as a JSON object with the fields of its `meta.json`.
     fn blocks(&self, tenant: &TenantId) -> BoxFuture<'static, WithWarnings<Vec<String>>>;
+    /// The use of the limits for series, by the number of the group of ingesters. By default there are none.
+    fn limits(&self) -> BoxFuture<'static, WithWarnings<Vec<(u32, role_api::LimitStatus)>>> {
+        Box::pin(std::future::ready(Vec::new().into()))
+    }
     /// Progress of recovery at the start.
     fn wal_replay(&self) -> WalReplay;
     /// Which features are enabled, by area. The API adds its own.

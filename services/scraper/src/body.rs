@@ -20,7 +20,12 @@ use crate::sample_rules::{SampleRules, SeriesError};
 /// What is remembered of a line.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum KnownLine {
-    Series { id: SeriesId, line_type: LineType },
+    /// `good_before` is [`Memory::good_bodies`] at the time when the line was new.
+    Series {
+        id: SeriesId,
+        line_type: LineType,
+        good_before: u32,
+    },
     Dropped,
 }
 
@@ -137,12 +142,14 @@ pub(crate) enum ReadError {
 pub(crate) struct Memory {
     pub(crate) cache: ScrapeCache<KnownLine>,
     pub(crate) families: Families,
-    /// Exemplars without a timestamp on the last body. Pages repeat an exemplar until there is a new one.
+    /// Exemplars without a timestamp on the last body. Targets repeat an exemplar until there is a new one.
     undated: HashMap<SeriesId, Exemplar>,
     labels: LabelsScratch,
     exemplar_labels: LabelsScratch,
     id_scratch: Vec<u8>,
     rows_expected: usize,
+    /// Counts the bodies whose samples were written. Each of them makes the cache forget all other lines.
+    good_bodies: u32,
 }
 
 impl Memory {
@@ -157,6 +164,7 @@ impl Memory {
             exemplar_labels: LabelsScratch::new(),
             id_scratch: Vec::new(),
             rows_expected: 0,
+            good_bodies: 0,
         }
     }
 
@@ -173,16 +181,20 @@ impl Memory {
     }
 
     fn finish(&mut self, outcome: Outcome, at: TimestampMs, rows: &mut Rows) {
-        let markers = &mut rows.markers;
+        let (markers, good_bodies) = (&mut rows.markers, self.good_bodies);
         self.cache.finish_with_text(outcome, |kept, text| {
-            if let KnownLine::Series { id, line_type } = kept {
+            // A line that was only in failed bodies has no sample, and a marker would create its series.
+            if let KnownLine::Series { id, line_type, good_before } = kept
+                && *good_before != good_bodies
+            {
                 markers.push(Marker { id: *id, at: at.0, text: text.into(), line_type: *line_type });
             }
         });
+        self.good_bodies = good_bodies.wrapping_add(u32::from(outcome == Outcome::Good));
     }
 }
 
-/// Everything that `read` needs extrass the body.
+/// Everything that `read` needs besides the body.
 #[derive(Clone, Copy)]
 pub(crate) struct Context<'a> {
     pub(crate) rules: &'a SampleRules,
@@ -336,8 +348,8 @@ impl Reader<'_> {
     }
 
     #[inline]
-    fn timestamp(&self, on_page: Option<TimestampMs>) -> Option<i64> {
-        on_page.filter(|_| self.context.rules.job.config.honor_timestamps).map(|t| t.0)
+    fn timestamp(&self, in_body: Option<TimestampMs>) -> Option<i64> {
+        in_body.filter(|_| self.context.rules.job.config.honor_timestamps).map(|t| t.0)
     }
 
     /// Returns the series and its timestamp on the body, if the sample was added.
@@ -437,7 +449,9 @@ impl Reader<'_> {
         };
         if is_taken {
             self.rows.fresh.push(labels);
-            self.memory.cache.remember(series, KnownLine::Series { id, line_type })?;
+            self.memory
+                .cache
+                .remember(series, KnownLine::Series { id, line_type, good_before: self.memory.good_bodies })?;
             self.counts.series_added += 1;
             return Ok(Some((id, timestamp)));
         }

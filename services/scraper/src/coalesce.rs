@@ -4,13 +4,13 @@
 //! be written. So each scrape waits for others: for a twentieth of its interval, at most [`WAIT_MAX`]. Memory is
 //! bounded by the number of loops, because each has one scrape at a time.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::DurationMs;
+use model::{DurationMs, SeriesId};
 use parking_lot::Mutex;
-use storage::{AppendError, Appender, SampleSource};
+use storage::{AppendError, Appender, RejectReason, SampleSource};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tracing::warn;
@@ -41,7 +41,7 @@ pub(crate) struct PendingWrites {
 #[derive(Default)]
 struct PendingWrite {
     scrapes: Vec<Scrape>,
-    waiters: Vec<oneshot::Sender<Option<u64>>>,
+    waiters: Vec<oneshot::Sender<Option<Written>>>,
     bytes: usize,
     deadline: Option<Instant>,
     /// Number of earlier writes of this interval. A timer compares it to find out whether its write was already
@@ -50,7 +50,7 @@ struct PendingWrite {
 }
 
 impl PendingWrite {
-    fn add(&mut self, scrape: Scrape, deadline: Instant) -> oneshot::Receiver<Option<u64>> {
+    fn add(&mut self, scrape: Scrape, deadline: Instant) -> oneshot::Receiver<Option<Written>> {
         let (sender, outcome) = oneshot::channel();
         self.bytes += scrape.bytes();
         self.scrapes.push(scrape);
@@ -67,11 +67,24 @@ impl PendingWrite {
     async fn write(self, shared: &Shared) {
         let Some(deadline) = self.deadline else { return };
         let outcome = write(shared, &self.scrapes, deadline).await;
-        for waiter in self.waiters {
+        for (waiter, scrape) in self.waiters.into_iter().zip(&self.scrapes) {
+            let of_scrape = |written: &Written| {
+                let refused = written.refused.clone().filter(|refused| scrape.has_any(&refused.0));
+                Written { refused, ..*written }
+            };
             // The loop may have ended.
-            waiter.send(outcome).ok();
+            waiter.send(outcome.as_ref().map(of_scrape)).ok();
         }
     }
+}
+
+/// A successful write.
+#[derive(Clone, Debug)]
+pub(crate) struct Written {
+    /// The writer's epoch before it.
+    pub(crate) epoch: u64,
+    /// New series that the ingesters have no room for, and why.
+    pub(crate) refused: Option<Arc<(HashSet<SeriesId>, String)>>,
 }
 
 /// Adds a scrape to the pending ones of its interval and waits until they are written. Returns the result of [`write`].
@@ -81,7 +94,7 @@ pub(crate) async fn write_coalesced(
     scrape: Scrape,
     interval: DurationMs,
     deadline: Instant,
-) -> Option<u64> {
+) -> Option<Written> {
     let (outcome, full, timer) = {
         let mut by_interval = shared.pending_writes.by_interval.lock();
         let pending = by_interval.entry(interval).or_default();
@@ -120,9 +133,8 @@ pub(crate) async fn write_coalesced(
     outcome.await.unwrap_or(None)
 }
 
-/// Writes scrapes, with retries until `deadline`. If all attempts fail, the samples are lost and counted. Returns the
-/// writer's epoch before the successful attempt.
-pub(crate) async fn write(shared: &Shared, scrapes: &[Scrape], deadline: Instant) -> Option<u64> {
+/// Writes scrapes, with retries until `deadline`. If all attempts fail, the samples are lost and counted.
+pub(crate) async fn write(shared: &Shared, scrapes: &[Scrape], deadline: Instant) -> Option<Written> {
     let first = scrapes.first()?;
     let source = CoalescedScrapes(scrapes);
     let mut pause = RETRY_PAUSE;
@@ -135,13 +147,20 @@ pub(crate) async fn write(shared: &Shared, scrapes: &[Scrape], deadline: Instant
             Ok(Ok(outcome)) => {
                 shared.metrics.writes.inc();
                 shared.metrics.samples.inc_by(outcome.stored_samples);
+                let mut refused = None;
                 for rejection in &outcome.rejections {
+                    // The ingesters count and log these.
+                    if rejection.reason == RejectReason::SeriesLimit {
+                        let ids = outcome.limited_series.iter().copied().collect();
+                        refused = Some(Arc::new((ids, rejection.example.clone())));
+                        continue;
+                    }
                     shared.metrics.out_of_bounds.inc_by(rejection.sample_count);
                     warn!(scrapes = scrapes.len(), first = %first.rules.target_labels,
                         reason = rejection.reason.as_str(), count = rejection.sample_count,
                         example = %rejection.example, "samples refused");
                 }
-                return Some(epoch);
+                return Some(Written { epoch, refused });
             }
             Ok(Err(e)) => last_error = Some(e),
             Err(_) => break,

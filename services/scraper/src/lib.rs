@@ -16,6 +16,7 @@
 mod body;
 mod coalesce;
 mod end_of_run;
+mod failure_log;
 mod families;
 #[doc(hidden)]
 pub mod fuzzing;

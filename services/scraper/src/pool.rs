@@ -275,7 +275,7 @@ impl Pool {
             memory,
             status: Mutex::new(status.unwrap_or_default()),
             forced_error: Mutex::new(None),
-            written_at: Mutex::new(None),
+            last_write: Mutex::new(None),
             metadata_entries: GaugePart::new(self.shared.metrics.metadata_entries.get_or_create(&label).clone()),
             number: self.shared.loops.next_number(),
             stop: watch::channel(Stop::No).0,

@@ -48,6 +48,7 @@ pub(crate) struct Shared {
     pub(crate) overlap: Overlap,
     pub(crate) remote_targets: RemoteTargets,
     pub(crate) pending_writes: PendingWrites,
+    pub(crate) failure_log: server::LineLog,
     pub(crate) shutdown: watch::Receiver<bool>,
 }
 
@@ -112,8 +113,8 @@ pub(crate) struct ScrapeLoop {
     pub(crate) status: Mutex<Status>,
     /// If set, every scrape fails with this error. Never held across an await.
     pub(crate) forced_error: Mutex<Option<Arc<str>>>,
-    /// The writer's epoch before the last write, if that write succeeded.
-    pub(crate) written_at: Mutex<Option<u64>>,
+    /// The last write, if it succeeded.
+    pub(crate) last_write: Mutex<Option<coalesce::Written>>,
     /// Metric families whose metadata is known.
     pub(crate) metadata_entries: GaugePart,
     /// Increases with each new loop.
@@ -244,14 +245,16 @@ impl ScrapeLoop {
             rows,
             report: (self.report.clone(), at.0, report.values()),
             known_labels: OnceLock::new(),
-            written_at: *self.written_at.lock(),
+            // Refused series are not known to the writer.
+            written_at: self.last_write.lock().as_ref().filter(|last| last.refused.is_none()).map(|last| last.epoch),
         };
         let deadline = (started + self.schedule.interval().to_std()).max(Instant::now() + WRITE_TIME_MIN);
-        let written_at = coalesce::write_coalesced(&self.shared, scrape, self.schedule.interval(), deadline).await;
-        *self.written_at.lock() = written_at;
-        if written_at.is_none() {
+        let written = coalesce::write_coalesced(&self.shared, scrape, self.schedule.interval(), deadline).await;
+        if written.is_none() {
             self.memory.lock().families.forget_written();
         }
+        *self.last_write.lock() = written;
+        self.status.lock().last_error = self.last_error(&error);
     }
 
     async fn fetch(&self, expected_bytes: usize) -> Result<ScrapeResponse, ScrapeError> {
@@ -337,13 +340,24 @@ impl ScrapeLoop {
         }
     }
 
+    /// A target whose new series are refused is up, and shows why.
+    fn last_error(&self, error: &Option<ScrapeError>) -> String {
+        let refused = || self.last_write.lock().as_ref()?.refused.as_ref().map(|refused| refused.1.clone());
+        error.as_ref().map(ToString::to_string).or_else(refused).unwrap_or_default()
+    }
+
     fn set_status(&self, at: TimestampMs, seconds: f64, error: &Option<ScrapeError>) {
         if let Some(e) = error {
             debug!(target = %self.target.url, error = %e, "scrape failed");
+            let job = &self.rules.job.config;
+            if let Some(file) = &job.scrape_failure_log_file {
+                let line = crate::failure_log::line(at, &e.to_string(), &job.job_name, &self.target.url);
+                self.shared.failure_log.append(file.as_ref(), line);
+            }
         }
         *self.status.lock() = Status {
             health: if error.is_none() { TargetHealth::Up } else { TargetHealth::Down },
-            last_error: error.as_ref().map(ToString::to_string).unwrap_or_default(),
+            last_error: self.last_error(error),
             last_scrape: Some(at),
             last_seconds: seconds,
         };

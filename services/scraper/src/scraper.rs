@@ -162,6 +162,7 @@ impl Scraper {
             overlap: Overlap { propagation: limits.propagation, max: limits.handover_max },
             remote_targets: RemoteTargets::default(),
             pending_writes: PendingWrites::default(),
+            failure_log: server::LineLog::default(),
             shutdown: watched,
         };
         let left = Arc::new(watch::channel(false).0);

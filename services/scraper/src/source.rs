@@ -57,6 +57,12 @@ impl Scrape {
         SAMPLE_BYTES * self.float_count() + histograms
     }
 
+    /// Whether it has a sample of one of these series.
+    pub(crate) fn has_any(&self, ids: &HashSet<SeriesId>) -> bool {
+        let rows = self.rows.samples.iter().chain(self.rows.histograms.iter().map(|histogram| &histogram.row));
+        rows.map(|row| &row.id).chain(self.report.0.all().iter().map(|(id, _)| id)).any(|id| ids.contains(id))
+    }
+
     /// Passes everything to `appender`.
     pub(crate) fn walk(&self, appender: &mut impl Appender) {
         appender.last_written_at(self.written_at);

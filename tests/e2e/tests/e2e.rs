@@ -41,6 +41,7 @@ mod restart;
 mod rules;
 mod rules_api;
 mod scrape;
+mod series_limits;
 mod slow_bucket;
 mod takeover;
 mod upgrade;

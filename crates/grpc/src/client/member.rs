@@ -13,8 +13,8 @@ use replication::alone::Voucher;
 use replication::replica::{ListReply, PushReply, ReadReply, SealReply};
 use replication::{Entry, Position};
 use role_api::{
-    Answer, Cardinality, FetchReply, FetchRequest, LabelReply, LabelRequest, Member, SelectReply, SnapshotReply,
-    Unanswered,
+    Answer, Cardinality, FetchReply, FetchRequest, LabelReply, LabelRequest, LimitStatus, Member, SelectReply,
+    SnapshotReply, Unanswered,
 };
 use storage::SelectRequest;
 
@@ -197,6 +197,18 @@ impl Member for RemoteMember {
             let (_, reading) = link.stream::<bool>(timeout, client.metadata(request)).await?;
             let metadata: Vec<(String, Metadata)> = reading.collect().await?;
             Ok(metadata.into_iter().collect())
+        })
+    }
+
+    fn limits(&self) -> Answer<LimitStatus> {
+        let link = self.link();
+        Box::pin(async move {
+            let timeout = link.limits.stream_timeout;
+            let request = link.framed(&TenantId::anonymous(), timeout);
+            let mut client = client(&link);
+            let (((series, series_max), (bytes, bytes_max)), reading) =
+                link.stream::<((u64, u64), (u64, u64))>(timeout, client.limits(request)).await?;
+            Ok(LimitStatus { series, series_max, bytes, bytes_max, refused: reading.collect().await? })
         })
     }
 

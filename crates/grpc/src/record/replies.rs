@@ -61,6 +61,8 @@ variants!(PushReply, "a reply to a push", {
     4 => PushReply::Need(ids),
     5 => PushReply::Full { limit_bytes },
     6 => PushReply::Refused(why),
+    // Only if the feature `series-limits` is enabled.
+    7 => PushReply::Limited { ids, why },
 });
 
 variants!(NotNow, "a reason", {

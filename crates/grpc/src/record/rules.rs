@@ -32,6 +32,9 @@ macro_rules! fields {
 fields! {
     RulesApiRequest { method: String, path: String, origin: Option<String>, body: String }
     RulesApiResponse { status: u32, content_type: String, body: String }
+    role_api::RefusedMetric {
+        job: String, metric: String, label: String, series: u64, refusals: u64, last_refused: model::TimestampMs, why: String,
+    }
     RulerStatus { groups: Vec<Arc<GroupStatus>>, alertmanagers: AlertmanagerUrls }
     AlertmanagerUrls { active: Vec<String>, dropped: Vec<String> }
     GroupStatus {

@@ -114,6 +114,7 @@ impl Ingester for IngesterService {
     type ExemplarsStream = ReplyStream;
     type MetadataStream = ReplyStream;
     type CardinalityStream = ReplyStream;
+    type LimitsStream = ReplyStream;
 
     async fn push(&self, request: Request<PushRequest>) -> Result<Response<PeerReply>, Status> {
         let response = encode(&self.receive(request).await?);
@@ -181,6 +182,12 @@ impl Ingester for IngesterService {
         let (call, tenant) = self.gate.admit::<TenantId>(request)?;
         let metadata = call.wait(self.member.metadata(tenant)).await?;
         Ok(call.stream(messages(&true, metadata.into_iter().collect())))
+    }
+
+    async fn limits(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {
+        let (call, _tenant) = self.gate.admit::<TenantId>(request)?;
+        let found = call.wait(self.member.limits()).await?;
+        Ok(call.stream(messages(&((found.series, found.series_max), (found.bytes, found.bytes_max)), found.refused)))
     }
 
     async fn cardinality(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {

@@ -32,6 +32,7 @@ async fn pushes_and_replies_arrive_unchanged() {
         PushReply::Sealed(TimestampMs(7_200_000)),
         PushReply::Need((0..50_000).map(SeriesId).collect()),
         PushReply::Full { limit_bytes: 1 << 26 },
+        PushReply::Limited { ids: vec![model::SeriesId(7)], why: "too many".to_owned() },
     ];
     for (seq, reply) in (0..).zip(&replies) {
         fake.push_replies.lock().push_back(reply.clone());

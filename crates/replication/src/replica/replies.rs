@@ -41,6 +41,8 @@ pub enum PushReply {
     /// The replica can never accept the batch, and why. An example is a definition whose labels differ from those
     /// stored under the same id.
     Refused(String),
+    /// The replica has no room for these new series, and why.
+    Limited { ids: Vec<SeriesId>, why: String },
 }
 
 /// The reply to a seal.

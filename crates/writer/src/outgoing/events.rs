@@ -9,14 +9,15 @@ use replication::writer::Outcome;
 use role_api::Unanswered;
 use tokio::sync::Notify;
 
+use super::LimitedSeries;
 use crate::refusals::Refusal;
 
 /// What the task of a request has to act on.
 pub(crate) enum Event {
     /// A replica asks for these definitions.
     Define { to: ReplicaId, group: GroupId, batch: Batch, ids: Vec<SeriesId> },
-    /// The group takes no samples before this time: the batch has to be split.
-    Split { group: GroupId, batch: Batch, sealed_before: TimestampMs },
+    /// The group takes no samples before this time, or not these new series: the batch has to be split.
+    Split { group: GroupId, batch: Batch, sealed_before: TimestampMs, limited: LimitedSeries },
     /// A part of the request has ended.
     Done(Outcome),
     /// A part was in a combined batch that failed: it has to be sent again alone.
@@ -62,6 +63,7 @@ impl EventQueue {
             }
             Ok(PushReply::Full { limit_bytes: limit }) => *limit_bytes = Some(*limit),
             Ok(PushReply::Refused(reason)) => *rejected = Some(format!("{from}: {reason}")),
+            Ok(PushReply::Limited { why, .. }) => *unavailable = Some(format!("{from}: {why}")),
             Ok(PushReply::Ok(_) | PushReply::Stale(_) | PushReply::Sealed(_) | PushReply::Need(_)) => {}
         }
     }

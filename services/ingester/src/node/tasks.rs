@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bucket::Blocks;
 use cluster::{ClusterId, Command, Hole};
+use deletions::Deletions;
 use model::TimeRange;
 use remote_write_sender::{GroupMember, Sender, send_for_group};
 use replication::takes_part;
@@ -39,6 +40,7 @@ impl MemberTasks {
             tokio::spawn(ingester.clone().snapshot_loop(SNAPSHOT_INTERVAL, stopped.clone())),
             tokio::spawn(ingester.clone().pull_loop(members.clone(), PullLimits::default(), stopped.clone())),
             tokio::spawn(ingester.clone().fill_loop(members, self.report_filled(), stopped.clone())),
+            tokio::spawn(ingester.clone().limits_loop(Deletions::new(context.config.map.clone()), stopped.clone())),
             tokio::spawn(follow_map(ingester.clone(), context.clone())),
             tokio::spawn(watch_for_damage(ingester, context)),
             tokio::spawn(send_for_group(self.sender.clone(), self.group_member(), stopped)),

@@ -7,7 +7,7 @@ use std::time::Duration;
 use active_config::ActiveConfig;
 use anyhow::Context;
 use clap::Args;
-use evaluator::{ActiveQueries, Evaluator};
+use evaluator::{ActiveQueries, Evaluator, QueryLog};
 use model::DurationMs;
 use promql_engine::{self as engine, features};
 use querier::ApiOptions;
@@ -16,7 +16,7 @@ use server::ComputePool;
 use storage::Queryable;
 use tracing::{info, warn};
 
-use super::{duration, model_duration};
+use super::{MemoryFlags, QueriesRun, duration, model_duration};
 
 /// Computations that wait for a thread.
 const COMPUTE_QUEUE_MAX: usize = 256;
@@ -58,6 +58,8 @@ pub(crate) struct QueryFlags {
     /// Experimental features, comma separated, by Prometheus' names.
     #[arg(long = "enable-feature", value_name = "NAMES", value_delimiter = ',')]
     pub(crate) enable_feature: Vec<String>,
+    #[command(flatten)]
+    pub(crate) memory: MemoryFlags,
 }
 
 impl QueryFlags {
@@ -68,11 +70,20 @@ impl QueryFlags {
 
     /// Evaluates queries over `store` on its own threads. Running queries are recorded in `folder`, so that a start
     /// after a crash can log them.
-    pub(crate) fn evaluator(&self, store: Arc<dyn Queryable>, folder: &Path) -> anyhow::Result<Evaluator> {
+    pub(crate) fn evaluator(
+        &self,
+        store: Arc<dyn Queryable>,
+        folder: &Path,
+        active_config: &Arc<ActiveConfig>,
+        queries: QueriesRun,
+    ) -> anyhow::Result<Evaluator> {
         let threads = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
         let pool = ComputePool::start(threads, COMPUTE_QUEUE_MAX).context("start compute pool")?;
         let limits = evaluator::Limits { concurrency_max: self.query_max_concurrency, ..evaluator::Limits::default() };
-        let evaluator = Evaluator::new(store, pool, limits);
+        let active_config = active_config.clone();
+        let log = QueryLog::new(move || active_config.config().global.query_log_file.as_ref().map(Into::into));
+        let evaluator =
+            Evaluator::new(store, pool, limits).with_memory(self.memory.for_queries(queries)).with_query_log(log);
         let opened = std::fs::create_dir_all(folder).and_then(|()| ActiveQueries::open(folder, limits.concurrency_max));
         let (active, unfinished) = match opened {
             Ok(opened) => opened,

@@ -15,7 +15,9 @@ use tokio::sync::watch;
 use tonic::service::Routes;
 
 use super::wiring::remote_write_transport;
-use crate::flags::{BucketFlags, ConfigFlags, FlagValues, NodeFlags, WalFlags, required_bucket};
+use crate::flags::{
+    BucketFlags, ConfigFlags, FlagValues, MemoryFlags, NodeFlags, SeriesFlags, WalFlags, required_bucket,
+};
 use crate::node::{self, Kind, Node, RunningRole};
 use crate::status::config_routes;
 
@@ -37,6 +39,10 @@ pub(crate) struct IngesterFlags {
     pub(crate) bucket: BucketFlags,
     #[command(flatten)]
     pub(crate) wal: WalFlags,
+    #[command(flatten)]
+    pub(crate) memory: MemoryFlags,
+    #[command(flatten)]
+    pub(crate) series: SeriesFlags,
     /// Bytes of log that are kept for members that do not answer; past it the group takes no writes.
     #[arg(long = "wal.retention-bytes", value_name = "BYTES", default_value_t = 8 << 30, value_parser = clap::value_parser!(u64).range(LOG_BYTES_MIN..))]
     pub(crate) wal_retention_bytes: u64,
@@ -82,6 +88,7 @@ fn node_config(node: &Node, flags: &IngesterFlags, config: watch::Receiver<Arc<c
         storage: storage.path.clone(),
         replica: node.own.replica.clone(),
         wal_sync: flags.wal.sync(),
+        series_limits: flags.series.limits(&flags.memory),
         log_bytes_max: flags.wal_retention_bytes,
         config,
         open_bucket: Box::new(move || bucket.open(&storage)),

@@ -11,7 +11,7 @@ use distributor::Distributor;
 use querier::{Administration, Api, ApiOptions, ApiSources, ClusterRules, ClusterRulesApi, ClusterScrapers};
 
 use super::wiring::{cluster_reader, cluster_writer, unplaced_partitions, without_deleted, writer_reloader};
-use crate::flags::{ApiFlags, ConfigFlags, FlagValues, NodeFlags, QueryFlags};
+use crate::flags::{ApiFlags, ConfigFlags, FlagValues, NodeFlags, QueriesRun, QueryFlags};
 use crate::node::{self, Kind, Node, RunningRole};
 use crate::status::{QueryApiStatus, RecentSamples};
 use administration::ClusterAdministration;
@@ -59,7 +59,8 @@ async fn start_role(node: &Node, flags: &QuerierFlags, values: FlagValues) -> an
         metrics: node.metrics.clone(),
     };
     let store = without_deleted(cluster.clone(), node.map.clone());
-    let evaluator = flags.query.evaluator(Arc::new(store), &flags.node.storage.path)?;
+    let evaluator =
+        flags.query.evaluator(Arc::new(store), &flags.node.storage.path, &active_config, QueriesRun::Alone)?;
     let administration = ClusterAdministration { cluster, reporter: node.reporter.clone(), map: node.map.clone() };
     let administration = flags.api.enable_admin_api.then(|| Arc::new(administration) as Arc<dyn Administration>);
     let (cors_origin, lifecycle_enabled) = (flags.api.cors_origin()?, flags.config.enable_lifecycle);

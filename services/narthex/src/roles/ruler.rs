@@ -21,7 +21,7 @@ use tracing::info;
 use super::wiring::{cluster_reader, without_deleted, writer_reloader, writer_to};
 use crate::environment;
 use crate::flags::{
-    ConfigFlags, FlagValues, KubernetesFlags, NodeFlags, QueryFlags, RuleFlags, duration, duration_text,
+    ConfigFlags, FlagValues, KubernetesFlags, NodeFlags, QueriesRun, QueryFlags, RuleFlags, duration, duration_text,
 };
 use crate::startup::{self, CloseListeners, RunningProcess};
 use crate::status::{config_routes, process_routes, register_process};
@@ -158,7 +158,12 @@ async fn start_rules(
     let components = Components {
         state: ruler.alert_state(),
         active_config,
-        evaluator: flags.query.evaluator(Arc::new(store), &flags.node.storage.path)?,
+        evaluator: flags.query.evaluator(
+            Arc::new(store),
+            &flags.node.storage.path,
+            active_config,
+            QueriesRun::Alone,
+        )?,
         writer: writer.clone(),
         stored: ruler.stored_rules(),
         discovery,

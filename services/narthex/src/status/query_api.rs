@@ -144,6 +144,25 @@ impl StatusSource for QueryApiStatus {
         }
     }
 
+    fn limits(&self) -> BoxFuture<'static, WithWarnings<Vec<(u32, role_api::LimitStatus)>>> {
+        match &self.recent {
+            RecentSamples::Local { ingester, .. } => {
+                futures::future::ready(vec![(ingester.entry().id().0, ingester.limit_status())].into()).boxed()
+            }
+            RecentSamples::Cluster(cluster) => {
+                let cluster = cluster.clone();
+                async move {
+                    let (found, warnings) = cluster.limits().await;
+                    WithWarnings {
+                        value: found.into_iter().map(|(group, status)| (group.0, status)).collect(),
+                        warnings,
+                    }
+                }
+                .boxed()
+            }
+        }
+    }
+
     fn wal_replay(&self) -> WalReplay {
         let Some(ingester) = self.ingester() else { return WalReplay::default() };
         let r = ingester.recovery();

@@ -16,6 +16,9 @@ pub(crate) enum ErrorType {
     Internal,
     Unavailable,
     NotFound,
+    Forbidden,
+    /// A later attempt may succeed.
+    Overloaded,
 }
 
 impl ErrorType {
@@ -28,6 +31,8 @@ impl ErrorType {
             ErrorType::Internal => "internal",
             ErrorType::Unavailable => "unavailable",
             ErrorType::NotFound => "not_found",
+            ErrorType::Forbidden => "forbidden",
+            ErrorType::Overloaded => "unavailable",
         }
     }
 
@@ -37,7 +42,8 @@ impl ErrorType {
             ErrorType::BadData => 400,
             ErrorType::Execution => 422,
             ErrorType::Canceled => 499,
-            ErrorType::Timeout => 503,
+            ErrorType::Timeout | ErrorType::Overloaded => 503,
+            ErrorType::Forbidden => 403,
             ErrorType::Internal | ErrorType::Unavailable => 500,
             ErrorType::NotFound => 404,
         }
@@ -112,6 +118,7 @@ impl From<QueryError> for ApiError {
             QueryError::NotForRangeQuery { .. } | QueryError::Duration { .. } => ApiError::parameter("query", error),
             QueryError::Canceled => ApiError::new(ErrorType::Canceled, error),
             QueryError::TimedOut => ApiError::new(ErrorType::Timeout, error),
+            QueryError::MemoryInUse { .. } => ApiError::new(ErrorType::Overloaded, error),
             QueryError::Corrupt { .. } => ApiError::internal(with_sources(&error)),
             _ => ApiError::new(ErrorType::Execution, error),
         }

@@ -94,8 +94,9 @@ async fn evaluate(api: &Api, form: &Form, query: QueryParams, limit: Option<usiz
     let params = query_params(api, form, query)?;
     let times = (params.start.0, params.step.0);
     let expr = parse_query(api, form).await?;
-    let Evaluated { mut result, timings, missing, .. } =
-        api.evaluator.evaluate(&TenantId::anonymous(), &expr, params, timeout).await?;
+    let (tenant, text) = (TenantId::anonymous(), params.text.clone());
+    let evaluated = api.queries.run(&text, api.evaluator.evaluate(&tenant, &expr, params, timeout)).await;
+    let Evaluated { mut result, timings, missing, memory, .. } = evaluated.ok_or(QueryError::Canceled)??;
 
     // Missing data comes first, so that the limit for annotations does not cut it off.
     let mut warnings = missing;
@@ -104,7 +105,6 @@ async fn evaluate(api: &Api, form: &Form, query: QueryParams, limit: Option<usiz
     }
     let wanted = String::from_utf8_lossy(form.get("stats"));
     warnings.extend(stats_warning(&wanted));
-    let text = String::from_utf8_lossy(form.get("query"));
     let room = ANNOTATIONS_MAX.saturating_sub(warnings.len());
     warnings.extend(result.annotations.render(Severity::Warning, &text, room));
     let infos = result.annotations.render(Severity::Info, &text, ANNOTATIONS_MAX);
@@ -115,7 +115,7 @@ async fn evaluate(api: &Api, form: &Form, query: QueryParams, limit: Option<usiz
     }
     tail.push(b'}');
     put_envelope_end(&mut tail, &warnings, &infos);
-    Ok(Answer::Result(Box::new(ResultJson::new(result.value, tail))))
+    Ok(Answer::Result(Box::new(ResultJson::new(result.value, tail).holding(memory))))
 }
 
 /// Truncates the value to `limit` series and returns whether it had more. Scalars and strings have no series.

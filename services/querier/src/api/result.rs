@@ -7,7 +7,7 @@ use json::{put_labels, put_list, put_number, put_text, put_timestamp, put_value}
 use model::{FloatHistogram, TimestampMs};
 use promql::histogram_json;
 use promql::numbers;
-use promql_engine::{RangeSeries, Value, VectorSample};
+use promql_engine::{RangeSeries, Reservation, Value, VectorSample};
 
 /// Approximate size of a piece in bytes. A series is never split.
 const PIECE_BYTES: usize = 256 << 10;
@@ -20,6 +20,8 @@ pub(crate) struct ResultJson {
     /// The JSON after the elements.
     tail: Vec<u8>,
     position: Position,
+    /// Released when the client has read everything, or has gone.
+    memory: Option<Reservation>,
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -69,7 +71,13 @@ impl ResultJson {
                 Elements::None
             }
         };
-        ResultJson { head, elements, tail, position: Position::Start }
+        ResultJson { head, elements, tail, position: Position::Start, memory: None }
+    }
+
+    /// Keeps the query in the budget of all queries as long as its result waits.
+    pub(crate) fn holding(mut self, memory: Reservation) -> ResultJson {
+        self.memory = Some(memory);
+        self
     }
 
     /// Whether at most `count` samples are left. The labels of a series count as ten samples, and a histogram counts as

@@ -163,6 +163,19 @@ async fn limits_fail_the_scrape() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_failed_scrape_leaves_no_series_and_a_line_in_the_failure_log() {
+    let folder = tempfile::tempdir().unwrap();
+    let log = folder.path().join("failures.log");
+    let server = TestServer::start(|_| Reply::text("a 1\nb 1\nc 1\n")).await;
+    let lines = format!("    sample_limit: 2\n    scrape_failure_log_file: {}\n", log.display());
+    let fixture = ScraperFixture::start(&job(&lines, &[&server.address])).await;
+    until("three scrapes", || fixture.replica.values(&[("__name__", "up")]).len() >= 3).await;
+    assert!(fixture.replica.0.lock().labels.values().all(|labels| labels.metric_name() != Some("a")));
+    let logged = || std::fs::read_to_string(&log).unwrap_or_default();
+    until("a line", || logged().contains(r#""level":"ERROR","msg":"sample limit exceeded","scrape_pool":"#)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn too_many_targets_fail_all_of_them() {
     let (one, two) =
         (TestServer::start(|_| Reply::text("a 1\n")).await, TestServer::start(|_| Reply::text("a 1\n")).await);

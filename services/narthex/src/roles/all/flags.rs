@@ -7,7 +7,7 @@ use compactor::BlockLocation;
 
 use crate::flags::{
     ApiFlags, BucketFlags, ConfigFlags, KubernetesFlags, LogFlags, QueryFlags, RemoteWriteFlags, RetentionFlags,
-    RuleFlags, StorageFlags, WalFlags, WebFlags,
+    RuleFlags, SeriesFlags, StorageFlags, WalFlags, WebFlags,
 };
 
 #[derive(Args, Debug, Clone)]
@@ -30,6 +30,8 @@ pub(crate) struct AllFlags {
     pub(crate) objstore_compact: bool,
     #[command(flatten)]
     pub(crate) wal: WalFlags,
+    #[command(flatten)]
+    pub(crate) series: SeriesFlags,
     #[command(flatten)]
     pub(crate) remote_write: RemoteWriteFlags,
     #[command(flatten)]

@@ -171,6 +171,7 @@ impl LocalStorage {
         let (upkeep, compactor, moved_in) = self.loops.take().expect("the storage starts once");
         self.tasks = vec![
             tokio::spawn(self.ingester.clone().snapshot_loop(SNAPSHOT_INTERVAL, stopped.clone())),
+            tokio::spawn(self.ingester.clone().limits_loop(Deletions::new(self.control_plane.map()), stopped.clone())),
             tokio::spawn(upkeep.run(stopped.clone())),
             tokio::spawn(compactor.run(stopped.clone())),
             tokio::spawn(moved_in.run(stopped.clone())),
@@ -204,6 +205,7 @@ async fn start_ingester(
         entry: Arc::new(group),
         partition_count: single::PARTITION_COUNT,
         wal_sync: inputs.flags.wal.sync(),
+        series_limits: inputs.flags.series.limits(&inputs.flags.query.memory),
         log_bytes_max: Some(LOG_BYTES_MAX.saturating_add(inputs.flags.remote_write.backlog_bytes())),
         progress: inputs.replay.clone(),
         time: time.clone(),

@@ -1,0 +1,20 @@
+//! Removes series all of whose samples were deleted, so that their memory is free before their range is closed.
+
+use model::{Matcher, TenantId, TimeRange};
+
+use crate::Head;
+
+impl Head {
+    /// Drops the samples of each matching series that has none outside of `range`. Its next sample must come with its
+    /// definition. Returns the number of these series.
+    pub fn empty_series(&self, tenant: &TenantId, matchers: &[Matcher], range: TimeRange) -> usize {
+        let Some(tenant) = self.tenant(tenant) else { return 0 };
+        tenant.partitions.iter().map(|partition| partition.lock().empty_within(matchers, range)).sum()
+    }
+
+    /// Removes emptied series that got no sample since. Every batch that was checked before they were emptied must be
+    /// applied. Returns the number of removed series.
+    pub fn remove_empty_series(&self) -> usize {
+        self.collect_garbage(model::TimestampMs::MIN)
+    }
+}

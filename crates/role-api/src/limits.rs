@@ -1,0 +1,37 @@
+//! How much of its limits for series an ingester uses.
+
+use model::TimestampMs;
+
+/// The series of an ingester and their limits. A limit of 0 is none.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LimitStatus {
+    /// Series in the partitions that its group owns.
+    pub series: u64,
+    /// The group's share of `--storage.max-series`.
+    pub series_max: u64,
+    /// Estimated memory of all its series.
+    pub bytes: u64,
+    /// The memory that its series may take.
+    pub bytes_max: u64,
+    /// The most refused first.
+    pub refused: Vec<RefusedMetric>,
+}
+
+/// A metric of a job whose new series were refused lately.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RefusedMetric {
+    /// The value of the label `job`.
+    pub job: String,
+    /// The name of the metric.
+    pub metric: String,
+    /// The label with the most values.
+    pub label: String,
+    /// Series that the ingester holds of it.
+    pub series: u64,
+    /// How often one of its series was refused.
+    pub refusals: u64,
+    /// When that last happened.
+    pub last_refused: TimestampMs,
+    /// The message that senders get.
+    pub why: String,
+}

@@ -1,0 +1,123 @@
+//! Background work for the limits: watches the real memory of the process, and frees the series of deletions.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use deletions::{Deleted, Deletions};
+use replication::Position;
+use server::ProcessStats;
+use tokio::sync::watch;
+use tracing::{error, info, warn};
+
+use super::SeriesLimits;
+use crate::Ingester;
+
+const INTERVAL: Duration = Duration::from_millis(250);
+/// Above this part of its memory, in per cent, the process takes no writes.
+const EXHAUSTED_PERCENT: u64 = 90;
+/// Longer than a batch takes from the check of its series to the queue of the log.
+const CHECK_TO_LOG_TIME: Duration = Duration::from_secs(2);
+
+impl SeriesLimits {
+    /// The memory that the process takes, if it is nearly all that it may.
+    fn exhausted(&self) -> Option<u64> {
+        let max = self.memory_bytes? / 100 * EXHAUSTED_PERCENT;
+        Some(ProcessStats::anonymous_bytes()).filter(|bytes| *bytes > max)
+    }
+}
+
+/// Logs once that the memory is too small for the log. Never ends.
+pub(crate) async fn warn_while_replaying<T>(limits: SeriesLimits) -> T {
+    loop {
+        if let Some((used, max)) = limits.exhausted().zip(limits.memory_bytes) {
+            error!(
+                used_mib = used >> 20,
+                limit_mib = max >> 20,
+                "the series of the log need more memory than this process has, and it may be killed: start it with more \
+                 memory, then delete the series that are too many"
+            );
+            return std::future::pending().await;
+        }
+        tokio::time::sleep(INTERVAL / 10).await;
+    }
+}
+
+impl Ingester {
+    /// Runs until `stop` is true.
+    pub async fn limits_loop(self: Arc<Ingester>, deletions: Deletions, mut stop: watch::Receiver<bool>) {
+        tokio::select! {
+            // Cancel-safe because emptied series are also removed by the next garbage collection.
+            _ = async { tokio::join!(self.watch_memory(), self.free_deleted_series(deletions)) } => {}
+            () = server::stopped(&mut stop) => {}
+        }
+    }
+
+    /// Whether writes are refused because the process is about to run out of memory.
+    pub fn is_out_of_memory(&self) -> bool {
+        self.admission.is_exhausted.load(Ordering::Relaxed)
+    }
+
+    async fn watch_memory(&self) {
+        let mut has_dropped_metadata = false;
+        loop {
+            let exhausted = self.admission.limits.exhausted();
+            match (self.admission.is_exhausted.swap(exhausted.is_some(), Ordering::Relaxed), exhausted) {
+                (false, Some(used)) => warn!(used_mib = used >> 20, "the memory is nearly used up: writes are refused"),
+                (true, None) => info!("memory is free again: writes are accepted"),
+                (false, None) | (true, Some(_)) => {}
+            }
+            if self.head().dropped_metadata() > 0 && !std::mem::replace(&mut has_dropped_metadata, true) {
+                warn!("too many metric families: metadata of further ones is not stored; their samples are");
+            }
+            tokio::time::sleep(INTERVAL).await;
+        }
+    }
+
+    async fn free_deleted_series(self: &Arc<Ingester>, deletions: Deletions) {
+        let mut done = HashSet::new();
+        loop {
+            tokio::time::sleep(INTERVAL).await;
+            let current = deletions.current();
+            let new: Vec<Deleted> = current.iter().filter(|deleted| !done.contains(&deleted.id)).cloned().collect();
+            if new.is_empty() || self.free(new).await.is_some() {
+                done = current.iter().map(|deleted| deleted.id).collect();
+            }
+        }
+    }
+
+    /// Removes the series that have only deleted samples. `None` if it has to be repeated.
+    pub(crate) async fn free(self: &Arc<Ingester>, deleted: Vec<Deleted>) -> Option<()> {
+        self.until_peers_have_the_log().await?;
+        let head = self.head().clone();
+        let empty = move || deleted.iter().map(|d| head.empty_series(&d.tenant, &d.matchers, d.range)).sum::<usize>();
+        if tokio::task::spawn_blocking(empty).await.ok()? == 0 {
+            return Some(());
+        }
+        tokio::time::sleep(CHECK_TO_LOG_TIME).await;
+        // Their samples are gone already, so a repetition would not find them.
+        while self.until_peers_have_the_log().await.is_none() {
+            tokio::time::sleep(CHECK_TO_LOG_TIME).await;
+        }
+        let this = self.clone();
+        let remove = move || {
+            info!(series = this.head().remove_empty_series(), "deleted series removed from memory");
+            // Otherwise the next start would load them.
+            if let Err(e) = this.write_snapshot() {
+                warn!(error = storage::chain(&e), "write head snapshot failed");
+            }
+        };
+        tokio::task::spawn_blocking(remove).await.ok()
+    }
+
+    /// Waits until everything that is logged now is applied, and at all peers: a peer that pulls a batch may ask for the
+    /// definitions of its series. `None` if the log fails.
+    async fn until_peers_have_the_log(&self) -> Option<()> {
+        let position: Position = self.change(|_| Default::default()).await.ok()?;
+        while self.shared.lock().core.covered() < position {
+            tokio::time::sleep(INTERVAL).await;
+        }
+        Some(())
+    }
+}

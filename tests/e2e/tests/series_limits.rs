@@ -1,0 +1,72 @@
+//! A label with ids in it stops its own metric, and nothing else.
+
+use std::ops::Range;
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+use e2e::narthex::{Server, Setup};
+use e2e::write::Series;
+use e2e::{api, write};
+use harness::now_ms;
+
+fn numbered(job: &str, ids: Range<u32>) -> Vec<Series> {
+    let one = |id| Series::new("requests", &[("job", job), ("request_id", &format!("{id:032x}"))]);
+    ids.map(|id| Series { samples: vec![(now_ms(), 1.0)], ..one(id) }).collect()
+}
+
+fn post(server: &mut Server, series: &[Series]) -> Result<u16> {
+    write::post(&mut server.client, &write::compress(&write::encode(series))?)
+}
+
+fn until(what: &str, mut done: impl FnMut() -> Result<bool>) -> Result<()> {
+    let deadline = Instant::now() + Duration::from_secs(60);
+    while !done()? {
+        ensure!(Instant::now() < deadline, "{what}: not within a minute");
+        std::thread::sleep(Duration::from_millis(200));
+    }
+    Ok(())
+}
+
+#[test]
+fn series_stop_below_the_memory_limit_and_a_deletion_makes_room() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let setup = Setup::narthex(folder.path())?.with_flag("--memory.limit=256MiB").with_flag("--web.enable-admin-api");
+    let mut server = setup.start()?;
+    let mut statuses = Vec::new();
+    for first in (0..400_000).step_by(5000) {
+        statuses.push(post(&mut server, &numbered("api", first..first + 5000))?);
+        ensure!(server.process.rss_anon()? < 256 << 20, "too much memory after {first} series");
+    }
+    statuses.dedup();
+    ensure!(statuses == [204, 400], "{statuses:?}");
+    // Known series and other jobs are not affected, also in a request with refused series.
+    let mixed = [numbered("api", 0..10), numbered("api", 900_000..900_010), numbered("node", 0..100)].concat();
+    ensure!(post(&mut server, &mixed)? == 400);
+    ensure!(server.number(r#"count(requests{job="node"})"#, now_ms())? == 100.0);
+    let refused = &api::get(&mut server.client, "/api/v1/status/limits")?["groups"][0]["refused"][0];
+    ensure!(refused["job"] == "api" && refused["label"] == "request_id", "{refused}");
+
+    server.kill()?;
+    let mut server = setup.start()?;
+    ensure!(server.process.rss_anon()? < 256 << 20 && post(&mut server, &numbered("api", 900_000..905_000))? == 400);
+    let matcher = [("match[]", r#"{job="api"}"#)];
+    server.client.post_form("/api/v1/admin/tsdb/delete_series", &matcher)?.success("delete")?;
+    until("room", || Ok(post(&mut server, &numbered("api", 900_000..905_000))? == 204))?;
+    server.stop()
+}
+
+#[test]
+fn a_target_whose_series_are_refused_is_up_and_shows_why() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let setup = Setup::narthex(folder.path())?.with_flag("--storage.max-series=100");
+    let config = "scrape_configs: [{job_name: self, scrape_interval: 1s, static_configs: [{targets: ['@']}]}]";
+    let config = config.replace('@', &setup.address());
+    let mut server = setup.with_config(&config).start()?;
+    until("the refusal", || {
+        let target = &api::get(&mut server.client, "/api/v1/targets")?["activeTargets"][0];
+        let error = target["lastError"].as_str().unwrap_or_default();
+        Ok(target["health"] == "up" && error.contains("--storage.max-series=100"))
+    })?;
+    until("samples of up", || Ok(server.query("count_over_time(up[1m]) > 2", now_ms())?.number().is_some()))?;
+    server.stop()
+}
