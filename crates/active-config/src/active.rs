@@ -7,6 +7,7 @@ use arc_swap::ArcSwap;
 use config::{Config, LoadError};
 use discovery::Monitors;
 use futures::FutureExt;
+use health::Severity;
 use model::{DurationMs, TimestampMs};
 use parking_lot::Mutex;
 use server::{Metrics, clock};
@@ -16,6 +17,7 @@ use tracing::{debug, error, info, warn};
 
 use crate::metrics::{Block, ReloadMetrics};
 use crate::objects::Refusals;
+use crate::problems::{RELOAD_FAILED, problems};
 use crate::support::unsupported;
 use crate::{Cause, Reloaders, Source, Supported};
 
@@ -38,12 +40,15 @@ pub enum ReloadError {
 pub struct Notice {
     pub text: String,
     pub since: TimestampMs,
+    pub severity: Severity,
 }
 
 /// The result of the last reload.
 #[derive(Clone, Debug)]
 pub struct LastReload {
     pub success: bool,
+    /// Why it failed.
+    pub error: Option<String>,
     /// When a configuration was last loaded successfully.
     pub at: TimestampMs,
     pub notices: Vec<Notice>,
@@ -72,18 +77,23 @@ impl ActiveConfig {
         // Before the file is read, so that no later change is missed.
         let hang_ups = signal(SignalKind::hangup()).map_err(ReloadError::Signal)?;
         let config = source.load()?;
-        Ok(Arc::new(ActiveConfig {
+        let active = Arc::new(ActiveConfig {
             source,
             supported,
             exemplars_max: config.storage.max_exemplars,
             config: ArcSwap::from_pointee(config),
             reloaders: tokio::sync::Mutex::default(),
-            last_reload: Mutex::new(LastReload { success: true, at: clock::now(), notices: Vec::new() }),
+            last_reload: Mutex::new(LastReload { success: true, error: None, at: clock::now(), notices: Vec::new() }),
             hang_ups: Mutex::new(Some(hang_ups)),
             monitors: OnceLock::new(),
             refusals: Refusals::default(),
             metrics: ReloadMetrics::new(metrics),
-        }))
+        });
+        let weak = Arc::downgrade(&active);
+        metrics
+            .health()
+            .add_source(move || weak.upgrade().map(|active| problems(active.last_reload())).unwrap_or_default());
+        Ok(active)
     }
 
     pub fn config(&self) -> Arc<Config> {
@@ -140,10 +150,10 @@ impl ActiveConfig {
                 error!(error = %e, "reload configuration failed, the old one stays in force");
                 self.metrics.successful.set(0);
                 let mut last = self.last_reload.lock();
-                last.success = false;
-                let text = "Configuration reload has failed.".to_owned();
+                (last.success, last.error) = (false, Some(e.to_string()));
+                let text = RELOAD_FAILED.to_owned();
                 last.notices.retain(|notice| notice.text != text);
-                last.notices.push(Notice { text, since: clock::now() });
+                last.notices.push(Notice { text, since: clock::now(), severity: Severity::Warning });
             }
         }
         result
@@ -166,8 +176,8 @@ impl ActiveConfig {
         self.refusals.replace(refused_objects);
         let now = clock::now();
         let texts = self.report_without_effect(&config, refused_entries);
-        let notices = texts.into_iter().map(|text| Notice { text, since: now }).collect();
-        *self.last_reload.lock() = LastReload { success: true, at: now, notices };
+        let notices = texts.into_iter().map(|(severity, text)| Notice { text, since: now, severity }).collect();
+        *self.last_reload.lock() = LastReload { success: true, error: None, at: now, notices };
         self.metrics.successful.set(1);
         self.metrics.succeeded_at.set(now.0.div_euclid(1000));
         self.config.store(config.clone());
@@ -175,26 +185,32 @@ impl ActiveConfig {
     }
 
     /// Logs and counts each block that has no effect. Returns the messages for users.
-    fn report_without_effect(&self, config: &Config, refused_entries: Vec<(&'static str, Cause)>) -> Vec<String> {
+    fn report_without_effect(
+        &self,
+        config: &Config,
+        refused_entries: Vec<(&'static str, Cause)>,
+    ) -> Vec<(Severity, String)> {
         let mut texts = Vec::new();
         self.metrics.unsupported.clear();
         for (block, error) in refused_entries {
             self.metrics.unsupported.get_or_create(&Block { block: block.to_owned() }).set(1);
             warn!(%error, "this entry of the configuration does nothing");
-            texts.push(format!("{error}. This entry does nothing."));
+            texts.push((Severity::Warning, format!("{error}. This entry does nothing.")));
         }
         // In a cluster, ingesters send.
         for block in unsupported(config, self.supported).into_iter().filter(|block| block.block != "remote_write") {
             self.metrics.unsupported.get_or_create(&Block { block: block.block.clone() }).set(1);
-            warn!(block = block.block, jobs = ?block.jobs, "this part of the configuration is not supported yet and does nothing");
-            let of_jobs =
-                if block.jobs.is_empty() { String::new() } else { format!(" (jobs: {})", block.jobs.join(", ")) };
-            texts.push(format!("Configuration block {}{of_jobs} is not supported yet and does nothing.", block.block));
+            let jobs = (!block.jobs.is_empty()).then(|| block.jobs.join(", "));
+            warn!(block = block.block, jobs, "this part of the configuration is not supported yet and does nothing");
+            let of_jobs = jobs.map(|jobs| format!(" (jobs: {jobs})")).unwrap_or_default();
+            let text = format!("Configuration block {}{of_jobs} is not supported yet and does nothing.", block.block);
+            texts.push((Severity::Info, text));
         }
         if config.storage.max_exemplars != self.exemplars_max {
             let block = "storage.exemplars.max_exemplars";
             warn!(block, "this change of the configuration is in force after a restart");
-            texts.push(format!("The change of configuration block {block} is in force after a restart."));
+            let text = format!("The change of configuration block {block} is in force after a restart.");
+            texts.push((Severity::Info, text));
         }
         texts
     }

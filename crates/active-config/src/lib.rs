@@ -7,6 +7,7 @@
 mod active;
 mod metrics;
 mod objects;
+mod problems;
 mod reloader;
 mod source;
 mod support;

@@ -39,7 +39,7 @@ impl Refusals {
             Some(notice) => notice.clone(),
             None => {
                 warn!(reason = text, "a monitoring object has no effect");
-                Notice { text, since: clock::now() }
+                Notice { text, since: clock::now(), severity: health::Severity::Warning }
             }
         };
         *notices = refused.iter().map(text).map(notice).collect();

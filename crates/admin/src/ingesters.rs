@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use cluster::{ClusterMap, Feature, Group, Node, NodeId, Replica, Role};
-use membership::{Follower, MapSource as _, add_replication, map_as_json};
+use membership::{Follower, MapSource as _, add_replication, decode_problems, map_as_json, problems_as_json};
 use proto::v1::{MemberStatus, Replication};
 use serde_json::json;
 use server::clock;
 
-use crate::{ControlPlane, Error, groups, print};
+use crate::{ControlPlane, Error, groups, print, problems};
 
 /// How often the progress of a replacement is read.
 pub(crate) const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
@@ -21,12 +21,18 @@ pub(crate) struct Snapshot {
     pub(crate) map: std::sync::Arc<ClusterMap>,
     age: Option<Duration>,
     pub(crate) replication: Replication,
+    problems: Vec<health::Listed>,
 }
 
 impl ControlPlane {
-    /// Prints the groups of ingesters as a table.
+    /// Prints the problems of the cluster, and the groups of ingesters as a table.
     pub async fn print_status(&self) -> Result<(), Error> {
-        print(as_table(&self.snapshot().await?).trim_end_matches('\n'))
+        let snapshot = self.snapshot().await;
+        if matches!(snapshot, Err(Error::Timeout { .. })) {
+            self.print_problems_of_any_ruler().await?;
+        }
+        let snapshot = snapshot?;
+        print(&(problems::as_text(&snapshot.problems) + as_table(&snapshot).trim_end_matches('\n')))
     }
 
     /// Prints the cluster in the form of `/api/v1/status/cluster`.
@@ -45,12 +51,13 @@ impl ControlPlane {
             |map: &std::sync::Arc<ClusterMap>| map.cluster().is_some() && map.version().0 >= status.map_version;
         let map = tokio::time::timeout(self.timeout, map.wait_for(is_new)).await.map_err(|_| Error::NoMap)?;
         let map = map.map_err(|_| Error::NoMap)?.clone();
-        Ok(Snapshot { map, age: held.age(), replication: status.replication.unwrap_or_default() })
+        let problems = decode_problems(status.problems, clock::now());
+        Ok(Snapshot { map, age: held.age(), problems, replication: status.replication.unwrap_or_default() })
     }
 }
 
 fn as_json(snapshot: &Snapshot) -> String {
-    let Snapshot { map, age, replication } = snapshot;
+    let Snapshot { map, age, replication, problems } = snapshot;
     let mut data = map_as_json(map, *age, None);
     add_replication(&mut data, map, Some(replication));
     let members = replication.members.iter().map(|member| {
@@ -65,6 +72,7 @@ fn as_json(snapshot: &Snapshot) -> String {
             "problem": status.problem,
         })
     });
+    data["problems"] = problems_as_json(problems);
     data["members"] = members.collect();
     format!("{data:#}")
 }
@@ -197,7 +205,8 @@ mod tests {
             report("ingester-3", copying),
         ];
         let replication = Replication { members, waiting: vec!["a reason".into()] };
-        let snapshot = Snapshot { map: std::sync::Arc::new(state.map().clone()), age: None, replication };
+        let snapshot =
+            Snapshot { map: std::sync::Arc::new(state.map().clone()), age: None, replication, problems: Vec::new() };
         let expected = "\
 GROUP  INGESTER    ZONE  STATE  SAMPLES
 0      ingester-3  z1    up     copies from ingester-2: 35 %

@@ -7,6 +7,7 @@ mod control_plane;
 mod drain;
 mod groups;
 mod ingesters;
+mod problems;
 mod recovery;
 mod voters;
 

@@ -6,7 +6,9 @@ use cluster::{
     Address, COMMAND_BYTES_MAX, Command, Drain, GroupId, HeartbeatOutcome, NodeId, NodeState, Program, Recovery,
     Replica, Role,
 };
+use health::Registry;
 use membership::wire::{self, Sender};
+use membership::{ProblemReports, encode_problems};
 use proto::v1::control_plane_server::{ControlPlane, ControlPlaneServer};
 use proto::v1::{
     AdmitVoterReply, AdmitVoterRequest, DrainReply, DrainRequest, HeartbeatReply, HeartbeatRequest, JoinReply,
@@ -15,6 +17,7 @@ use proto::v1::{
 };
 use proto::{LEADER_HEADER, SMALL_BYTES_MAX};
 use raft::{ChangeVotersError, Node, Peer, ProposeError, VoterId};
+use server::clock;
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status};
 
@@ -32,6 +35,8 @@ pub(crate) struct Control {
     listed: Vec<String>,
     permits: Semaphore,
     clocks: NodeClocks,
+    health: Registry,
+    problems: ProblemReports,
 }
 
 impl Control {
@@ -40,11 +45,21 @@ impl Control {
         node: Arc<Node>,
         leader: Arc<Leader>,
         listed: &[String],
+        health: Registry,
     ) -> ControlPlaneServer<Control> {
         let (cluster, listed, permits) = (cluster.to_owned(), listed.to_vec(), Semaphore::new(REQUESTS_MAX));
-        ControlPlaneServer::new(Control { cluster, node, leader, listed, permits, clocks: NodeClocks::new() })
-            .max_decoding_message_size(SMALL_BYTES_MAX)
-            .max_encoding_message_size(SMALL_BYTES_MAX)
+        ControlPlaneServer::new(Control {
+            cluster,
+            node,
+            leader,
+            listed,
+            permits,
+            clocks: NodeClocks::new(),
+            health,
+            problems: ProblemReports::default(),
+        })
+        .max_decoding_message_size(SMALL_BYTES_MAX)
+        .max_encoding_message_size(SMALL_BYTES_MAX)
     }
 
     fn start_request(&self, cluster: &str) -> Result<tokio::sync::SemaphorePermit<'_>, Status> {
@@ -157,6 +172,9 @@ impl ControlPlane for Control {
         if let Some(status) = request.compactor {
             self.leader.on_compactor_status(&sender.replica.node, status);
         }
+        if outcome == HeartbeatOutcome::Counted {
+            self.problems.record(&sender.replica.node, request.health, clock::now());
+        }
         let upgrade = Some(membership::upgrade(&self.leader.pending()));
         let map = self.node.map().borrow().clone();
         Ok(Response::new(HeartbeatReply {
@@ -166,6 +184,7 @@ impl ControlPlane for Control {
             upgrade,
             replication: self.leader.replication_news(),
             compactors: self.leader.compactors(),
+            health: Some(self.problems.reply(clock::now())),
         }))
     }
 
@@ -274,7 +293,7 @@ impl ControlPlane for Control {
 
     async fn status(&self, request: Request<StatusRequest>) -> Result<Response<StatusReply>, Status> {
         let _permit = self.start_request(&request.into_inner().cluster)?;
-        let metrics = self.node.metrics();
+        let (metrics, now) = (self.node.metrics(), clock::now());
         Ok(Response::new(StatusReply {
             voter: Some(self.node.peer().into()),
             initialized: metrics.initialized,
@@ -287,6 +306,7 @@ impl ControlPlane for Control {
             map_version: self.map_version(),
             program: Some(wire::program_message(&Program::this())),
             replication: self.leader.replication(),
+            problems: encode_problems(&self.health.all(now), now),
         }))
     }
 }

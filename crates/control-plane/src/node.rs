@@ -7,12 +7,13 @@ use std::time::Duration;
 use axum::Router;
 use cluster::{Address, ClusterMap, Command, Incarnation, Joining, LeaseTimes, NodeId, Program, Role, Roles, Zone};
 use membership::{
-    Caller, Identity, JoinState, MapService, MapSource, Noticed, Own, Presence, Reporter, log_changes, read_map,
+    Caller, ClusterProblems, Identity, JoinState, MapService, MapSource, Noticed, Own, Presence, Reporter, log_changes,
+    read_map,
 };
 use model::DurationMs;
 use proto::{ClientTls, Dialer};
 use raft::{GrpcTransport, Node, OpenError, Options, RaftService};
-use server::{Limits, ListenError, Metrics, Server};
+use server::{Limits, ListenError, Metrics, Server, clock};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tonic::service::RoutesBuilder;
@@ -129,7 +130,7 @@ impl ControlPlaneNode {
             config.move_lead,
         ));
         let (stop, stopped) = watch::channel(false);
-        let listener = listen(&config, services, &node, &leader, stopped.clone()).await?;
+        let listener = listen(&config, services, &node, &leader, metrics, stopped.clone()).await?;
 
         // All of these tasks run on the Raft node's threads, so that a heavy query cannot delay elections or
         // heartbeats.
@@ -154,6 +155,7 @@ impl ControlPlaneNode {
             let _runtime = threads.enter();
             Presence::start(identity(&config), caller)
         };
+        presence.share(ClusterProblems::new(metrics.health(), &config.node, node.map(), clock::now));
         crate::metrics::register(metrics, &node, config.lease_times.lease);
         let pages = StatusRoutes {
             node: node.clone(),
@@ -265,11 +267,18 @@ async fn listen(
     mut routes: RoutesBuilder,
     node: &Arc<Node>,
     leader: &Arc<Leader>,
+    metrics: &Metrics,
     stop: watch::Receiver<bool>,
 ) -> Result<JoinHandle<()>, StartError> {
     let cluster = config.cluster.as_str();
     routes.add_service(RaftService::server(cluster, node.clone()));
-    routes.add_service(Control::server(cluster, node.clone(), leader.clone(), &config.control_plane));
+    routes.add_service(Control::server(
+        cluster,
+        node.clone(),
+        leader.clone(),
+        &config.control_plane,
+        metrics.health().clone(),
+    ));
     routes.add_service(MapService::server(cluster, Arc::new(NodeMap(node.clone())), stop.clone()));
     let router = routes.routes().into_axum_router();
     let (address, tls) = (config.grpc_listen.clone(), config.server_tls.clone());

@@ -1,7 +1,6 @@
 //! The HTTP pages of a ruler: health, readiness, metrics, the cluster.
 
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,8 +9,8 @@ use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-use cluster::{ClusterMap, Feature, NodeId, NodeState, Promise, RuleGroups, RulerReport, shortcomings};
-use membership::{JoinState, Noticed, Own, add_compactors, add_replication, add_status, map_as_json};
+use cluster::{ClusterMap, Feature, NodeId, NodeState, RuleGroups, RulerReport};
+use membership::{JoinState, Noticed, Own, add_compactors, add_replication, add_status, map_as_json, promise_in_force};
 use proto::v1::{CompactorReport, Replication, Upgrade};
 use raft::Node;
 use serde_json::{Value, json};
@@ -116,18 +115,14 @@ fn rules_as_json(groups: &RuleGroups) -> Value {
 async fn ready(State(node): State<Arc<StatusRoutes>>) -> Response {
     let reasons = node.not_ready_reasons();
     let map = node.node.map().borrow().clone();
-    let mut text = String::new();
-    let (status, summary) = match reasons.is_empty() {
-        true => (StatusCode::OK, "Narthex ruler is ready.\n"),
-        false => (StatusCode::SERVICE_UNAVAILABLE, "Narthex ruler is not ready.\n"),
-    };
-    text.push_str(summary);
-    let short = shortcomings(&map);
-    let (promise, rules) = (Promise::of(&map).map(|promise| promise.to_string()), node.rule_notes(&map));
-    for line in reasons.into_iter().chain(promise).chain(short.iter().map(ToString::to_string)).chain(rules) {
-        writeln!(text, "{line}").expect("a String takes every write");
+    let problems = node.metrics.health().all(clock::now());
+    let mut lines = vec![format!("Narthex ruler is {}.", if reasons.is_empty() { "ready" } else { "not ready" })];
+    lines.extend(reasons.iter().cloned().chain(promise_in_force(&map).map(|promise| promise.to_string())));
+    lines.extend(node.rule_notes(&map));
+    match reasons.is_empty() {
+        true => health::ready_text(&lines, &problems).into_response(),
+        false => (StatusCode::SERVICE_UNAVAILABLE, health::not_ready_text(&lines, &problems)).into_response(),
     }
-    (status, text).into_response()
 }
 
 async fn metrics(State(node): State<Arc<StatusRoutes>>, request: HeaderMap) -> Response {

@@ -65,6 +65,16 @@ impl SettledTime {
         })
     }
 
+    /// Lists a jump of the clock until the new time is accepted.
+    pub fn report_to(&self, health: &health::Registry) {
+        let time = self.clone();
+        health.add_source(move || {
+            let description = format!("Blocks wait: {}.", time.message()?);
+            let advice = "If the time is wrong, correct it. After a long stop of the process, nothing has to be done.";
+            Some(health::Problem::info("NarthexClockJumped", "", description, advice))
+        });
+    }
+
     /// Observes the clock and writes its time to the file until the process stops.
     pub async fn keep(self, mut stop: watch::Receiver<bool>) {
         let (mut was_pending, mut was_written) = (false, true);

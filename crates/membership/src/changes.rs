@@ -16,15 +16,16 @@ impl Noticed {
     /// How long ago this node noticed `shortcoming`. `None` if it was there before the node started.
     pub fn age(&self, shortcoming: &Shortcoming) -> Option<Duration> {
         let noticed = self.0.lock();
-        noticed.iter().find(|(known, _)| known == shortcoming).map(|(_, at)| at.elapsed())
+        noticed.iter().find(|(known, _)| is_same(known, shortcoming)).map(|(_, at)| at.elapsed())
     }
 
     fn update(&self, changes: &[Change]) {
         let mut noticed = self.0.lock();
         for change in changes {
             match change {
+                Change::Appeared(shortcoming) if noticed.iter().any(|(known, _)| is_same(known, shortcoming)) => {}
                 Change::Appeared(shortcoming) => noticed.push((shortcoming.clone(), Instant::now())),
-                Change::Resolved(shortcoming) => noticed.retain(|(known, _)| known != shortcoming),
+                Change::Resolved(shortcoming) => noticed.retain(|(known, _)| !is_same(known, shortcoming)),
                 Change::Promise(_) => {}
             }
         }
@@ -55,8 +56,13 @@ fn log(change: &Change) {
             tracing::info!(reason = %shortcoming, "the cluster is not complete yet");
         }
         Change::Appeared(shortcoming) => tracing::warn!(reason = %shortcoming, "the cluster is short"),
-        Change::Resolved(shortcoming) => tracing::info!(reason = %shortcoming, "the cluster is no longer short"),
+        Change::Resolved(shortcoming) => tracing::info!(was = %shortcoming, "a shortcoming of the cluster has ended"),
     }
+}
+
+/// A shortcoming goes on if only its numbers or the state of its member change.
+fn is_same(a: &Shortcoming, b: &Shortcoming) -> bool {
+    (a.kind(), a.group(), a.member()) == (b.kind(), b.group(), b.member())
 }
 
 /// Whether each new cluster has this shortcoming for a while.
@@ -103,7 +109,8 @@ impl LastLogged {
         }
         let before = std::mem::replace(&mut self.shortcomings, shortcomings(map));
         changes.extend(self.shortcomings.iter().filter(|now| !before.contains(now)).cloned().map(Change::Appeared));
-        changes.extend(before.into_iter().filter(|then| !self.shortcomings.contains(then)).map(Change::Resolved));
+        let goes_on = |then: &Shortcoming| self.shortcomings.iter().any(|now| is_same(now, then));
+        changes.extend(before.into_iter().filter(|then| !goes_on(then)).map(Change::Resolved));
         changes
     }
 }

@@ -1,8 +1,9 @@
 //! Makes a node a member of a cluster. The node joins, sends heartbeats, follows the cluster map through a stream from
-//! any other node, keeps the last map on disk, and serves it to others. All roles use this crate.
+//! any other node, keeps the last map on disk, and serves it to others. Heartbeats also carry the problems of nodes.
+//! All roles use this crate.
 //!
 //! The control plane decides everything. This crate knows neither Raft nor the purpose of a role. It reads the wall
-//! clock only for the time of a map on disk, and to compare it with the clocks of other nodes.
+//! clock only for the time of a map on disk and the age of problems, and to compare it with the clocks of other nodes.
 
 mod caller;
 mod changes;
@@ -13,6 +14,7 @@ pub mod fuzzing;
 mod held;
 mod map_file;
 mod presence;
+mod problems;
 mod serve;
 mod status_json;
 mod upgrade;
@@ -25,6 +27,10 @@ pub use follow::{Follower, ReadMapError, read_map};
 pub use held::{AdoptError, HeldMap, MapSource};
 pub use map_file::{MapFile, MapFileError};
 pub use presence::{Identity, JoinState, Presence, Reporter, RoleStatus, StatusSource};
+pub use problems::{
+    CLOCK_WRONG, ClusterProblems, NO_LEADER, ProblemReports, decode_problems, encode_problems, problems_as_json,
+    promise_in_force, scraper_missing,
+};
 pub use serve::{MAP_BYTES_MAX, MapService};
 pub use status_json::{Own, add_compactors, add_replication, add_status, map_as_json};
 pub use upgrade::upgrade;

@@ -1,6 +1,6 @@
 //! Makes a node a member of the cluster: joins, and sends heartbeats.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,6 +14,7 @@ use tokio::task::JoinHandle;
 
 use crate::caller::{CallError, Caller, SlowLeader};
 use crate::clock::ClusterClock;
+use crate::problems::ClusterProblems;
 use crate::wire::{self, Sender};
 
 /// A lease is longer than three intervals, so one heartbeat may be lost.
@@ -119,6 +120,7 @@ struct News {
     replication: watch::Sender<Option<Replication>>,
     compactors: watch::Sender<Vec<CompactorReport>>,
     clock: ClusterClock,
+    problems: Arc<OnceLock<ClusterProblems>>,
 }
 
 /// Keeps a node in the cluster. Dropping it stops the heartbeats.
@@ -129,6 +131,7 @@ pub struct Presence {
     replication: watch::Receiver<Option<Replication>>,
     compactors: watch::Receiver<Vec<CompactorReport>>,
     clock: ClusterClock,
+    problems: Arc<OnceLock<ClusterProblems>>,
     task: JoinHandle<()>,
 }
 
@@ -145,7 +148,9 @@ impl Presence {
         let (publish_replication, replication) = watch::channel(None);
         let (publish_compactors, compactors) = watch::channel(Vec::new());
         let clock = ClusterClock::new(server::clock::now);
+        let problems = Arc::new(OnceLock::new());
         let news = News {
+            problems: problems.clone(),
             clock: clock.clone(),
             upgrade: publish_upgrade,
             replication: publish_replication,
@@ -159,8 +164,14 @@ impl Presence {
             replication,
             compactors,
             clock,
+            problems,
             task,
         }
+    }
+
+    /// Exchanges problems with the leader at each heartbeat from now on. Later calls have no effect.
+    pub fn share(&self, problems: ClusterProblems) {
+        drop(self.problems.set(problems));
     }
 
     /// The node's state, with a notification of each change.
@@ -273,8 +284,9 @@ async fn heartbeat(
         let (cluster, node) = (cluster.clone(), Some(node.clone()));
         let RoleStatus { ingester, compactor } = status();
         let held_map = caller.held_map();
+        let (health, reported) = news.problems.get().map(ClusterProblems::report).unzip();
         let (clock_ms, sent) = (news.clock.wall().0, tokio::time::Instant::now());
-        let request = HeartbeatRequest { cluster, node, map_version, ingester, compactor, held_map, clock_ms };
+        let request = HeartbeatRequest { cluster, node, map_version, ingester, compactor, held_map, clock_ms, health };
         let reply = caller.call_within(ANSWER_TIMEOUT, SlowLeader::Skip, |mut client| {
             let request = request.clone();
             async move { client.heartbeat(request).await }
@@ -290,6 +302,9 @@ async fn heartbeat(
                 news.upgrade.send_replace(reply.upgrade);
                 news.replication.send_replace(reply.replication);
                 news.compactors.send_replace(reply.compactors);
+                if let Some((problems, sent)) = news.problems.get().zip(reported) {
+                    problems.on_reply(reply.health, sent);
+                }
                 JoinState::Joined
             }
             Ok(Err(CallError::Refused(status))) => JoinState::Refused(status.message().to_owned()),

@@ -217,7 +217,7 @@ impl Node {
             },
             other => start(other.into()),
         })?;
-        tracing::info!(dir = %options.dir.display(), voter = %id, "raft node opened");
+        tracing::debug!(dir = %options.dir.display(), voter = %id, "raft node opened");
         let running = Mutex::new(Some(Running { runtime, flush_thread }));
         let last_leader_contact = Mutex::default();
         Ok(Node { raft, id, options, map, stored_rules, rule_groups, threads, last_leader_contact, running })

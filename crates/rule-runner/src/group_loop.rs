@@ -471,6 +471,7 @@ impl GroupLoop {
             let dependencies = rules::TemplateContext {
                 external_url: &self.shared.external_url,
                 query: &|_| Err("no queries".to_owned()),
+                on_expanded: &|result| self.metrics.templates.count(result),
             };
             self.group.decide(rule, at, result, dependencies)
         };
@@ -498,13 +499,16 @@ impl GroupLoop {
         let definition = Arc::clone(self.group.definition());
         let group = std::mem::replace(&mut self.group, Group::new(Arc::clone(&definition)));
         let (shared, runtime) = (Arc::clone(&self.shared), Handle::current());
+        let templates = self.metrics.templates.clone();
         let decided = tokio::task::spawn_blocking(move || {
             let query = |text: &str| {
                 let expr = parse_expr(text, &shared.settings.parse).map_err(|e| e.to_string())?;
                 let answered = shared.storage.query(&expr, &text.into(), at.to_ms(), None);
                 runtime.block_on(answered).map_err(|e| e.to_string()).and_then(template_samples)
             };
-            let dependencies = rules::TemplateContext { external_url: &shared.external_url, query: &query };
+            let on_expanded = &|result| templates.count(result);
+            let dependencies =
+                rules::TemplateContext { external_url: &shared.external_url, query: &query, on_expanded };
             let decision = group.decide(rule, at, result, dependencies);
             (group, decision)
         });

@@ -17,6 +17,7 @@ mod group_loop;
 mod keep_firing;
 mod manager;
 mod metrics;
+mod problem_alerts;
 mod problems;
 mod retries;
 mod runner;

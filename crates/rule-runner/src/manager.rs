@@ -23,6 +23,7 @@ use tokio::sync::watch;
 use tracing::{error, info};
 use writer::Writer;
 
+use crate::problem_alerts::ProblemAlerts;
 use crate::problems;
 use crate::sources::{LoadError, Sources};
 use crate::{
@@ -34,6 +35,7 @@ use crate::{
 pub struct Manager {
     runner: Runner,
     notifier: Arc<Notifier>,
+    problems: ProblemAlerts,
     parse: ParseOptions,
     /// Parses rules, so that large files keep no thread from its sockets.
     pool: ComputePool,
@@ -63,6 +65,8 @@ pub struct Options {
     pub settings: Settings,
     pub notifier: notifier::Options,
     pub queries: QueryOptions,
+    /// Whether the problems of Narthex are sent as alerts.
+    pub sends_problems: bool,
 }
 
 /// What rules need from the process.
@@ -81,7 +85,7 @@ pub struct Components<'a> {
 impl Manager {
     /// Opens the state of alerts. The first configuration starts the evaluation.
     pub fn open(options: Options, components: Components<'_>) -> Result<Arc<Manager>, AlertLogError> {
-        let Options { settings, notifier, queries } = options;
+        let Options { settings, notifier, queries, sends_problems } = options;
         let Components { state, active_config, evaluator, writer, stored, discovery, metrics } = components;
         let clock = match &state {
             AlertState::Folder(_) => ClusterClock::new(clock::now),
@@ -115,10 +119,15 @@ impl Manager {
                 Box::new(move || active_config.window())
             },
         };
+        let problems = ProblemAlerts {
+            health: metrics.health().clone(),
+            notifier: sends_problems.then(|| notifier.clone()),
+            external_url: settings.external_url.clone(),
+        };
         let parse = settings.parse;
         let runner = Runner::new(settings, dependencies, saved, metrics);
         let configured = tokio::sync::Mutex::default();
-        Ok(Arc::new(Manager { runner, notifier, parse, pool, cluster, stored, configured }))
+        Ok(Arc::new(Manager { runner, notifier, problems, parse, pool, cluster, stored, configured }))
     }
 
     /// Checks what a configuration says about rules and alerts, and reads its rule files, without changing anything.
@@ -214,7 +223,7 @@ impl Manager {
                 Some(cluster) => cluster.run(&self.runner, stopped.clone()).await,
             }
         };
-        tokio::join!(evaluate, self.follow_stored(stopped.clone()));
+        tokio::join!(evaluate, self.follow_stored(stopped.clone()), self.problems.run(stopped.clone()));
     }
 
     /// Ends evaluations, then sends the alerts that wait. [`Manager::run`] must have ended.

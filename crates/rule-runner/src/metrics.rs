@@ -38,6 +38,20 @@ impl Durations {
     }
 }
 
+/// Counts expansions of templates. Clones share the counts.
+#[derive(Clone, Default)]
+pub(crate) struct Expansions {
+    all: Counter,
+    failed: Counter,
+}
+
+impl Expansions {
+    pub(crate) fn count(&self, result: Result<(), ()>) {
+        self.all.inc();
+        self.failed.inc_by(u64::from(result.is_err()));
+    }
+}
+
 /// The metrics of all groups. Clones share them.
 #[derive(Clone)]
 pub(crate) struct AlerterMetrics {
@@ -54,6 +68,7 @@ pub(crate) struct AlerterMetrics {
     last_restore_duration: OfGroups<Seconds>,
     last_samples: OfGroups<Gauge>,
     rules: OfGroups<Gauge>,
+    templates: Expansions,
 }
 
 /// The metrics of one group.
@@ -70,6 +85,7 @@ pub(crate) struct GroupMetrics {
     pub(crate) last_evaluation: Seconds,
     pub(crate) last_restore_duration: Seconds,
     pub(crate) last_samples: Gauge,
+    pub(crate) templates: Expansions,
 }
 
 impl AlerterMetrics {
@@ -94,6 +110,7 @@ impl AlerterMetrics {
             last_restore_duration: Family::default(),
             last_samples: Family::default(),
             rules: Family::default(),
+            templates: Expansions::default(),
         };
         all.register(metrics);
         all
@@ -131,6 +148,10 @@ impl AlerterMetrics {
             let help = "The number of samples returned during the last rule group evaluation";
             r.register("prometheus_rule_group_last_evaluation_samples", help, self.last_samples.clone());
             r.register("prometheus_rule_group_rules", "The number of rules", self.rules.clone());
+            let help = "The total number of template text expansions";
+            r.register("prometheus_template_text_expansions", help, self.templates.all.clone());
+            let help = "The total number of template text expansion failures";
+            r.register("prometheus_template_text_expansion_failures", help, self.templates.failed.clone());
         });
     }
 
@@ -151,6 +172,7 @@ impl AlerterMetrics {
             last_evaluation: self.last_evaluation.get_or_create(&label).clone(),
             last_restore_duration: self.last_restore_duration.get_or_create(&label).clone(),
             last_samples: self.last_samples.get_or_create(&label).clone(),
+            templates: self.templates.clone(),
         }
     }
 

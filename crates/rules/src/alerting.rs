@@ -28,6 +28,8 @@ pub struct TemplateContext<'a> {
     pub external_url: &'a ExternalUrl,
     /// Evaluates queries in templates, at the time of the evaluation without `query_offset`.
     pub query: &'a Query<'a>,
+    /// Called with the result of each expansion, for metrics.
+    pub on_expanded: &'a dyn Fn(Result<(), ()>),
 }
 
 /// Converts the result of a query for the template function `query`.
@@ -89,14 +91,19 @@ impl Evaluation<'_> {
             external_labels: self.group.external_labels.clone().into(),
             value: value_of(element),
         };
+        let on_expanded = outside.on_expanded;
         let outside =
             template::Environment { now: self.at.to_ms(), external_url: outside.external_url, query: outside.query };
         // An invalid template only affects its own label or annotation. The alert must still be sent.
-        let expand = |template: &NamedTemplate| match template.template.as_ref().map(|t| t.expand(&data, &outside)) {
-            Ok(Ok(text)) => text,
-            Ok(Err(error)) => format!("<error expanding template: {error}>"),
-            Err(error) => {
-                format!("<error expanding template: error parsing template __alert_{}: {error}>", self.rule.name)
+        let expand = |template: &NamedTemplate| {
+            let expanded = template.template.as_ref().map(|t| t.expand(&data, &outside));
+            on_expanded(if matches!(expanded, Ok(Ok(_))) { Ok(()) } else { Err(()) });
+            match expanded {
+                Ok(Ok(text)) => text,
+                Ok(Err(error)) => format!("<error expanding template: {error}>"),
+                Err(error) => {
+                    format!("<error expanding template: error parsing template __alert_{}: {error}>", self.rule.name)
+                }
             }
         };
         let mut labels = LabelsBuilder::from_labels(&element.labels);

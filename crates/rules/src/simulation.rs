@@ -144,7 +144,12 @@ impl Simulation {
         let result = result.map(|result| result.value).map_err(|e| e.to_string());
         let query = |text: &str| self.answer_template(text, at.to_ms());
         let external_url = ExternalUrl::new(&self.settings.external_url);
-        let decision = group.decide(rule, at, result, TemplateContext { external_url: &external_url, query: &query });
+        let decision = group.decide(
+            rule,
+            at,
+            result,
+            TemplateContext { external_url: &external_url, query: &query, on_expanded: &drop },
+        );
         done.changes.extend(decision.changes.iter().cloned());
         let Some(write) = group.apply(decision, self.settings.query_offset) else { return };
         let mut refused = Vec::new();

@@ -108,7 +108,7 @@ fn a_failed_evaluation_changes_no_alert_and_ends_no_series() {
     (0..=3).for_each(|minute| drop(fixture.evaluate(minute)));
     let before = fixture.alerts();
     let url = ExternalUrl::default();
-    let outside = TemplateContext { external_url: &url, query: &|_| Err(String::new()) };
+    let outside = TemplateContext { external_url: &url, query: &|_| Err(String::new()), on_expanded: &drop };
     let decision = fixture.group.decide(0, at(4), Err("data is missing".to_owned()), outside);
     assert_eq!(decision.changes, []);
     assert_eq!(fixture.group.apply(decision, DurationMs::ZERO), None);

@@ -16,6 +16,7 @@ mod known;
 mod metrics;
 mod outgoing;
 mod refusals;
+mod rejections;
 mod routing;
 mod split;
 #[doc(hidden)]

@@ -169,7 +169,8 @@ async fn a_series_wrongly_assumed_known_is_defined_on_request() {
 
 #[tokio::test]
 async fn samples_outside_the_window_are_rejected() {
-    let (replica, writer) = writer();
+    let ((replica, writer), health) = (writer(), health::Registry::default());
+    let writer = writer.with_health(&health);
     let (hour, minute) = (3_600_000, 60_000);
     let samples = vec![
         (NOW.0 - 3 * hour, 1.0),
@@ -181,6 +182,8 @@ async fn samples_outside_the_window_are_rejected() {
     assert_eq!(outcome.stored_samples, 2);
     let reasons: Vec<_> = outcome.rejections.iter().map(|r| (r.reason, r.sample_count)).collect();
     assert_eq!(reasons, [(RejectReason::TooOld, 1), (RejectReason::TooFarInFuture, 1)]);
+    let listed: Vec<String> = health.own(NOW).into_iter().map(|listed| listed.problem.subject).collect();
+    assert_eq!(listed, ["too_far_in_future", "too_old"]);
     assert_eq!(replica.lock().unwrap().samples.iter().map(|s| s.2).collect::<Vec<_>>(), [1.0, 3.0]);
 }
 

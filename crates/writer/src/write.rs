@@ -106,6 +106,7 @@ pub struct Writer {
     /// A reload of the configuration can change it.
     window_ms: AtomicI64,
     settled: Option<SettledClock>,
+    health: health::Registry,
     buffers: Mutex<Vec<Buffers>>,
     clock: AbortHandle,
 }
@@ -129,7 +130,15 @@ impl Writer {
         outgoing.follow(&first);
         let clock = runtime.spawn(run_timer(Arc::downgrade(&outgoing), map)).abort_handle();
         let window_ms = AtomicI64::new(limits.window.0);
-        Writer { outgoing, window_ms, settled: None, limits, buffers: Mutex::default(), clock }
+        Writer {
+            outgoing,
+            window_ms,
+            settled: None,
+            health: health::Registry::default(),
+            limits,
+            buffers: Mutex::default(),
+            clock,
+        }
     }
 
     /// Rejects samples as too old by this clock where it is behind `now`. Senders drop rejected samples, so a wall
@@ -137,6 +146,13 @@ impl Writer {
     #[must_use]
     pub fn with_settled_clock(mut self, settled: SettledClock) -> Writer {
         self.settled = Some(settled);
+        self
+    }
+
+    /// Reports samples that are rejected for their time to `health`.
+    #[must_use]
+    pub fn with_health(mut self, health: &health::Registry) -> Writer {
+        self.health = health.clone();
         self
     }
 
@@ -170,7 +186,9 @@ impl Writer {
         source: &(impl SampleSource + Sync + ?Sized),
         now: TimestampMs,
     ) -> Result<AppendOutcome, AppendError> {
-        self.write_admitted(tenant, source, self.admission(now)).await
+        let outcome = self.write_admitted(tenant, source, self.admission(now)).await?;
+        crate::rejections::report(&self.health, &outcome.rejections, now);
+        Ok(outcome)
     }
 
     /// Like [`Writer::write`], with a time range that the caller chooses.

@@ -108,6 +108,7 @@ pub struct Ingester {
     log_bytes_max: u64,
     snapshot_after_bytes: usize,
     conflicts: AtomicU64,
+    pub(crate) failed_snapshots: AtomicU64,
     /// Held while a snapshot is written, so that there is one at a time.
     snapshot: Mutex<SnapshotState>,
     /// All freed ranges end before this time.
@@ -193,6 +194,7 @@ impl Ingester {
             log_bytes_max: config.log_bytes_max,
             snapshot_after_bytes: config.snapshot_after_bytes,
             conflicts: AtomicU64::new(0),
+            failed_snapshots: AtomicU64::new(0),
             snapshot: Mutex::default(),
             freed_before: Mutex::new(opened.freed_before),
             owners: RwLock::default(),
@@ -509,6 +511,7 @@ impl Ingester {
             let (this, began) = (self.clone(), tokio::time::Instant::now());
             let written = tokio::task::spawn_blocking(move || this.write_snapshot()).await;
             pause = if matches!(written, Ok(Ok(()))) { SNAPSHOT_CHECK_INTERVAL } else { SNAPSHOT_RETRY_INTERVAL };
+            self.failed_snapshots.fetch_add(u64::from(!matches!(written, Ok(Ok(())))), Ordering::Relaxed);
             match written {
                 Ok(Ok(())) => tracing::info!(elapsed_ms = began.elapsed().as_millis() as u64, "head snapshot written"),
                 Ok(Err(e)) => tracing::warn!(error = %chain(&e), "write head snapshot failed"),

@@ -23,6 +23,7 @@ mod metrics;
 mod node;
 mod owners;
 mod pipeline;
+mod problems;
 mod progress;
 mod pull;
 mod queryable;

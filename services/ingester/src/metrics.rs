@@ -88,6 +88,9 @@ impl Collector for IngesterMetrics {
             let metric = ConstGauge::new((now - (own_now - at)).0.div_euclid(1000));
             metric.encode(pulled.encode_family(&[("replica", peer.to_string())])?)?;
         }
+        let failed = ConstCounter::new(self.ingester.failed_snapshots.load(Ordering::Relaxed));
+        let (name, help) = ("prometheus_tsdb_checkpoint_creations_failed", "Snapshots of the head that failed");
+        failed.encode(encoder.encode_descriptor(name, help, None, failed.metric_type())?)?;
         let conflicts = ConstCounter::new(status.conflicts);
         let help = "Batches refused because they define an id under which other labels are held";
         let name = "narthex_ingester_conflicting_batches";

@@ -110,6 +110,8 @@ impl Node {
             opened => Some(opened?),
         };
         let time = SettledTime::open(&config.storage)?;
+        bucket_status.report_to(config.metrics.health());
+        time.report_to(config.metrics.health());
         drop(tokio::spawn(time.clone().keep(config.stop.subscribe())));
         let is_member = entry_of(&config.map.borrow(), &config.replica).is_some();
         let (slot, is_replaced) = (MemberSlot::default(), AtomicBool::new(false));
@@ -146,9 +148,9 @@ impl Node {
 
     /// Other lines for `/-/ready`.
     pub fn notes(&self) -> Vec<String> {
-        let Context { config, slot, bucket_status, time, .. } = &*self.context;
+        let Context { config, slot, .. } = &*self.context;
         let drained = readiness::drained(&config.map.borrow(), &config.replica);
-        readiness::notes(slot).into_iter().chain(drained).chain(bucket_status.message()).chain(time.message()).collect()
+        readiness::notes(slot).into_iter().chain(drained).collect()
     }
 
     /// For heartbeats; `None` for a spare.

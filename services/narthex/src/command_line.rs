@@ -1,6 +1,7 @@
 //! The command line. Flags that Prometheus has keep its names and defaults.
 
 mod accepted;
+mod given;
 mod values;
 
 use std::ffi::OsString;
@@ -19,6 +20,7 @@ use crate::roles::scraper::ScraperFlags;
 use crate::roles::store::StoreFlags;
 use crate::tool::Tool;
 pub(crate) use accepted::Accepted;
+pub(crate) use given::GivenFlags;
 
 /// Narthex, a clustered Prometheus.
 #[derive(Parser, Debug)]

@@ -41,8 +41,10 @@ fn main() -> std::process::ExitCode {
     if !std::env::args_os().nth(1).is_some_and(|command| command == "admin" || command == "tool") {
         ignore_hang_ups();
     }
-    let (CommandLine { command, values }, without_effect) = CommandLine::read();
-    log::init(command.log());
+    let (line, without_effect) = CommandLine::read();
+    log::init(line.command.log());
+    line.log_start();
+    let CommandLine { command, values } = line;
     for flag in without_effect {
         tracing::info!("--{} has no effect: {}", flag.name, flag.reason);
     }

@@ -19,8 +19,8 @@ use futures::future::BoxFuture;
 use grpc::{Connections, Own};
 use ingester::ReplayProgress;
 use membership::{
-    Caller, Follower, HeldMap, Identity, JoinState, MapFile, MapService, MapSource, Noticed, Presence, Reporter,
-    RoleStatus, StatusSource, log_changes,
+    Caller, ClusterProblems, Follower, HeldMap, Identity, JoinState, MapFile, MapService, MapSource, Noticed, Presence,
+    Reporter, RoleStatus, StatusSource, log_changes,
 };
 use proto::Dialer;
 use server::{Metrics, Server, clock};
@@ -31,6 +31,7 @@ use tracing::{error, info, warn};
 use crate::flags::NodeFlags;
 use crate::startup::{CloseListeners, RunningProcess, block_on, listen_http, stop_signal};
 use crate::startup_router::StartupRouter;
+use crate::status::problem_routes;
 use status_routes::StatusRoutes;
 
 /// A refusal that lasts longer than a lease is permanent. A node that was killed and restarts with another address is
@@ -194,6 +195,7 @@ async fn run_until(
     services.add_service(MapService::server(&node.own.cluster, held.clone(), process.listeners_closed.clone()));
     process.serve(grpc, services.routes().into_axum_router());
     let presence = Presence::start_with_status(identity, caller, status);
+    presence.share(ClusterProblems::new(node.metrics.health(), &flags.node_id, held.map(), clock::now));
     let storage = kind.has_disk.then_some(flags.storage.path.as_path());
     metrics::register(&node.metrics, held.clone(), presence.join_state(), storage);
     let status_routes = StatusRoutes {
@@ -210,7 +212,8 @@ async fn run_until(
         notes,
         stopped: process.stopped.clone(),
     };
-    startup_router.set_routes(status_routes.router().fallback_service(router));
+    let problems = problem_routes(&node.metrics, &flags.web.given);
+    startup_router.set_routes(status_routes.router().merge(problems).fallback_service(router));
 
     let refusal = tokio::select! {
         // Cancel-safe because both only wait.

@@ -252,6 +252,13 @@ const READ_BY_DASHBOARDS: &str = "prometheus_target_interval_length_seconds prom
     prometheus_tsdb_wal_segment_current prometheus_wal_watcher_current_segment \
     prometheus_remote_storage_shards prometheus_remote_storage_samples_total";
 
+/// Metrics in awesome-prometheus-alerts that the mixin does not read.
+const READ_BY_PUBLISHED_ALERTS: &str = "prometheus_template_text_expansion_failures_total \
+    prometheus_rule_group_last_duration_seconds prometheus_rule_group_interval_seconds \
+    prometheus_tsdb_checkpoint_creations_failed_total prometheus_tsdb_checkpoint_deletions_failed_total \
+    prometheus_tsdb_head_truncations_failed_total prometheus_tsdb_wal_corruptions_total \
+    prometheus_tsdb_wal_truncations_failed_total";
+
 #[test]
 fn metrics_of_the_prometheus_mixin_are_exported_or_listed_as_missing() {
     let page = page("docs/metrics.md");
@@ -262,7 +269,10 @@ fn metrics_of_the_prometheus_mixin_are_exported_or_listed_as_missing() {
         missing.contains(name) || groups.iter().any(|group| name.starts_with(group.trim_end_matches('…')))
     };
     let rules = harness::conformance::path("mixins").map(|folder| fs::read_to_string(folder.join("prometheus.yaml")));
-    let read = prometheus_metrics(&format!("{READ_BY_DASHBOARDS} {}", rules.transpose().unwrap().unwrap_or_default()));
+    let read = prometheus_metrics(&format!(
+        "{READ_BY_DASHBOARDS} {READ_BY_PUBLISHED_ALERTS} {}",
+        rules.transpose().unwrap().unwrap_or_default()
+    ));
     let unknown: Vec<&String> = read.iter().filter(|name| !exported.contains(*name) && !is_missing(name)).collect();
     assert!(unknown.is_empty(), "export these metrics, or list them in docs/metrics.md as not exported: {unknown:?}");
     let stale: Vec<&String> = exported.iter().filter(|name| is_missing(name)).collect();

@@ -11,7 +11,7 @@ mod reads;
 mod serve;
 
 pub use metrics::Metrics;
-pub use readiness::not_ready_reason;
+pub use readiness::{listing_problem, not_ready_reason};
 pub use serve::{BlockStore, Config, Limits, StartError};
 
 #[cfg(test)]

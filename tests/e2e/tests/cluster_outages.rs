@@ -57,7 +57,7 @@ fn without_rulers_and_bucket_scraping_goes_on_and_an_ingester_restarts_from_the_
     cluster.start("ingester-1")?;
     until_scraped_since(&cluster, now_ms())?;
     let page = cluster.until_says("ingester-1", "the bucket cannot be used, so no range is closed")?;
-    ensure!(page.starts_with("Narthex ingester is ready."), "{page}");
+    ensure!(page.contains("\nNarthex ingester is ready."), "{page}");
     cluster.until_logged("ingester-1", &["the bucket cannot be used"])?;
 
     std::fs::remove_file(&bucket)?;

@@ -36,6 +36,7 @@ mod mixin;
 mod native;
 mod object_store;
 mod page;
+mod problems;
 mod remote_write;
 mod restart;
 mod rules;

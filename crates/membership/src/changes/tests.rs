@@ -96,6 +96,8 @@ fn each_change_is_logged_once() {
     cluster.check(&["promise: BothOrNothing", &format!("not yet: {waits}"), &format!("not yet: {unplaced}")]);
     cluster.check(&[]);
     cluster.join("1");
+    let waits = "the first groups wait for 2 ingesters, and 1 are up";
+    cluster.check(&[&format!("not yet: {waits}")]);
     cluster.join("2");
     cluster.check(&[&format!("resolved: {waits}"), &format!("resolved: {unplaced}")]);
     cluster.set("2", NodeState::Down);

@@ -141,10 +141,11 @@ pub(super) fn parse(arguments: Vec<OsString>) -> Result<(CommandLine, Vec<Accept
     let matches = command.try_get_matches_from_mut(arguments)?;
     let mut line = CommandLine::from_arg_matches(&matches).map_err(|e| e.format(&mut command))?;
     let given = matches.subcommand().map(|(_, matches)| matches);
+    without_effect.retain(|flag| given.is_some_and(|given| is_given(given, flag.name)));
     if let Some((role, given)) = role.zip(given) {
         line.values = values::read(&role, flags_of(&role), given);
+        line.note_given(flags_of(&role), given, &without_effect);
     }
-    without_effect.retain(|flag| given.is_some_and(|given| is_given(given, flag.name)));
     Ok((line, without_effect))
 }
 

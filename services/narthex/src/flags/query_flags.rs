@@ -100,9 +100,14 @@ impl QueryFlags {
         Ok(evaluator.with_active_queries(active))
     }
 
+    /// The features of `--enable-feature` that have no effect, each with the reason.
+    pub(crate) fn features_without_effect(&self) -> impl Iterator<Item = (&String, &'static str)> {
+        self.enable_feature.iter().filter_map(|feature| Some((feature, no_effect_reason(feature)?)))
+    }
+
     /// The options of queries. Logs which features of `--enable-feature` have no effect.
     pub(crate) fn api_options(&self, active_config: &Arc<ActiveConfig>) -> ApiOptions {
-        for (feature, reason) in self.enable_feature.iter().filter_map(|f| Some((f, no_effect_reason(f)?))) {
+        for (feature, reason) in self.features_without_effect() {
             warn!(feature, "{reason}");
         }
         let (parse, engine) = features::options(|feature| self.enables(feature));

@@ -45,6 +45,17 @@ pub(crate) struct RuleFlags {
         default_missing_value = "true"
     )]
     pub(crate) drains_on_stop: bool,
+    /// Whether the problems of Narthex itself are sent to the Alertmanagers, as alerts named Narthex….
+    #[arg(
+        long = "alertmanager.send-problems",
+        value_name = "BOOL",
+        default_value_t = true,
+        action = ArgAction::Set,
+        num_args = 0..=1,
+        require_equals = true,
+        default_missing_value = "true"
+    )]
+    pub(crate) sends_problems: bool,
 }
 
 impl RuleFlags {
@@ -71,6 +82,6 @@ impl RuleFlags {
             limits: api.query_limits,
             engine: api.engine,
         };
-        rule_runner::Options { settings, notifier, queries }
+        rule_runner::Options { settings, notifier, queries, sends_problems: self.sends_problems }
     }
 }

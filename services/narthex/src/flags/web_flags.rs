@@ -6,6 +6,7 @@ use std::time::Duration;
 use clap::Args;
 
 use super::duration;
+use crate::command_line::GivenFlags;
 
 #[derive(Args, Debug, Clone)]
 pub(crate) struct WebFlags {
@@ -30,6 +31,9 @@ pub(crate) struct WebFlags {
     /// Title of the web page.
     #[arg(long = "web.page-title", value_name = "TEXT", default_value = web_ui::TITLE)]
     pub(crate) page_title: String,
+    /// For the status pages.
+    #[arg(skip)]
+    pub(crate) given: GivenFlags,
 }
 
 impl WebFlags {

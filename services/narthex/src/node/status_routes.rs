@@ -1,6 +1,5 @@
 //! The status routes of every node: health, readiness, metrics, the cluster map.
 
-use std::fmt::Write as _;
 use std::sync::Arc;
 
 use axum::Router;
@@ -8,9 +7,10 @@ use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-use cluster::{Promise, Replica, Role, Roles, shortcomings};
+use cluster::{Replica, Role, Roles};
 use membership::{
     HeldMap, JoinState, MapSource, Noticed, Own, add_compactors, add_replication, add_status, map_as_json,
+    promise_in_force,
 };
 use proto::v1::{CompactorReport, Replication, Upgrade};
 use serde_json::json;
@@ -84,20 +84,15 @@ async fn healthy(State(node): State<Arc<StatusRoutes>>) -> String {
 
 async fn ready(State(node): State<Arc<StatusRoutes>>) -> Response {
     let reasons = node.not_ready_reasons();
-    let (status, word) = match reasons.is_empty() {
-        true => (StatusCode::OK, "ready"),
-        false => (StatusCode::SERVICE_UNAVAILABLE, "not ready"),
-    };
-    let map = node.held.map().borrow().clone();
-    // Without a map, nothing is known about the cluster.
-    let shortcomings = if map.cluster().is_some() { shortcomings(&map) } else { Vec::new() };
-    let mut text = format!("Narthex {} is {word}.\n", node.role.as_str());
-    let promise = Promise::of(&map).map(|promise| promise.to_string());
-    let about_cluster = promise.into_iter().chain((node.notes)()).chain(shortcomings.iter().map(ToString::to_string));
-    for line in reasons.into_iter().chain(about_cluster) {
-        writeln!(text, "{line}").expect("a String takes every write");
+    let (map, problems) = (node.held.map().borrow().clone(), node.metrics.health().all(clock::now()));
+    let word = if reasons.is_empty() { "ready" } else { "not ready" };
+    let mut lines = vec![format!("Narthex {} is {word}.", node.role.as_str())];
+    lines.extend(reasons.iter().cloned().chain(promise_in_force(&map).map(|promise| promise.to_string())));
+    lines.extend((node.notes)());
+    match reasons.is_empty() {
+        true => health::ready_text(&lines, &problems).into_response(),
+        false => (StatusCode::SERVICE_UNAVAILABLE, health::not_ready_text(&lines, &problems)).into_response(),
     }
-    (status, text).into_response()
 }
 
 async fn metrics(State(node): State<Arc<StatusRoutes>>, request: HeaderMap) -> Response {

@@ -167,7 +167,8 @@ async fn a_node_joins_serves_its_pages_passes_the_map_on_and_leaves() {
     let ran = run_until(DISTRIBUTOR, flags, start_role, async { Ok(stop_signal.await?) });
     let checks = async {
         let ready = wait_for_status(&http, "/-/ready", 200).await;
-        assert!(ready.starts_with("Narthex distributor is ready.\nreplication factor 1"), "{ready}");
+        assert!(ready.starts_with("critical: NarthexClusterIncomplete since "), "{ready}");
+        assert!(ready.contains("\nNarthex distributor is ready.\nreplication factor 1"), "{ready}");
         assert!(ready.contains("the first groups wait for 1 ingesters, and 0 are up"), "{ready}");
         assert_eq!(wait_for_status(&http, "/-/healthy", 200).await, "Narthex distributor is healthy.\n");
         assert_eq!(wait_for_status(&http, "/role", 200).await, "page of the role");

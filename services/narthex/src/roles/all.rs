@@ -30,7 +30,7 @@ use crate::environment;
 use crate::flags::{ConfigFlags, FlagValues, QueriesRun};
 use crate::startup::{CloseListeners, RunningProcess, block_on, listen_http, stop_signal};
 use crate::startup_router::StartupRouter;
-use crate::status::{QueryApiStatus, RecentSamples, register_process};
+use crate::status::{QueryApiStatus, RecentSamples, problem_routes, register_process, retention_text};
 pub(crate) use flags::AllFlags;
 use local_administration::LocalAdministration;
 use local_sources::LocalSources;
@@ -47,6 +47,8 @@ async fn serve(flags: &AllFlags, values: FlagValues) -> anyhow::Result<()> {
     // Report mistakes of the user before anything starts.
     let metrics = &Metrics::default();
     let active_config = load_config(flags, metrics)?;
+    let retention = retention_text(&active_config.config());
+    info!(retention = if retention.is_empty() { "for ever" } else { &retention }, "configuration loaded");
     let data = DataDir::open(&flags.storage.path)?;
     let (incarnation, bucket) = (data.incarnation, flags.bucket.open(&flags.storage)?);
 
@@ -193,6 +195,7 @@ impl Roles {
         let bucket = (location != BlockLocation::Disk).then(|| storage.bucket_status.clone());
         let cluster_status = cluster_status::routes(bucket, location.merges().then(|| storage.compaction.clone()));
         let routes = api.router().merge(distributor.router()).merge(cluster_status);
+        let routes = routes.merge(problem_routes(metrics, &flags.web.given));
         if !flags.rules.enable_rules_api {
             return Ok(routes);
         }

@@ -10,7 +10,9 @@ use cluster::Role;
 use distributor::Distributor;
 use querier::{Administration, Api, ApiOptions, ApiSources, ClusterRules, ClusterRulesApi, ClusterScrapers};
 
-use super::wiring::{cluster_reader, cluster_writer, unplaced_partitions, without_deleted, writer_reloader};
+use super::wiring::{
+    cluster_reader, cluster_writer, expect_scraper, unplaced_partitions, without_deleted, writer_reloader,
+};
 use crate::flags::{ApiFlags, ConfigFlags, FlagValues, NodeFlags, QueriesRun, QueryFlags};
 use crate::node::{self, Kind, Node, RunningRole};
 use crate::status::{QueryApiStatus, RecentSamples};
@@ -41,6 +43,7 @@ pub(crate) fn run(flags: &QuerierFlags, values: FlagValues) -> anyhow::Result<()
 async fn start_role(node: &Node, flags: &QuerierFlags, values: FlagValues) -> anyhow::Result<RunningRole> {
     let active_config = flags.config.load(&node.metrics)?;
     let cluster = cluster_reader(node.map.clone(), node.connections.clone(), &node.metrics, &active_config);
+    expect_scraper(node.map.clone(), &node.metrics, &active_config);
     let writer = cluster_writer(node, &active_config);
     let distributor = Distributor::new(writer.clone(), distributor::Limits::default(), &node.metrics);
     let recent = RecentSamples::Cluster(cluster.clone());

@@ -18,13 +18,13 @@ use ruler::Ruler;
 use server::Metrics;
 use tracing::info;
 
-use super::wiring::{cluster_reader, without_deleted, writer_reloader, writer_to};
+use super::wiring::{cluster_reader, expect_scraper, without_deleted, writer_reloader, writer_to};
 use crate::environment;
 use crate::flags::{
     ConfigFlags, FlagValues, KubernetesFlags, NodeFlags, QueriesRun, QueryFlags, RuleFlags, duration, duration_text,
 };
 use crate::startup::{self, CloseListeners, RunningProcess};
-use crate::status::{config_routes, process_routes, register_process};
+use crate::status::{config_routes, problem_routes, process_routes, register_process};
 
 /// Stored in the cluster map when the cluster is created; later changes have no effect.
 const PARTITION_COUNT: u32 = 64;
@@ -95,6 +95,7 @@ async fn serve(flags: &RulerFlags, values: FlagValues) -> anyhow::Result<()> {
             config_routes(values, config, process.stop.clone(), flags.config.enable_lifecycle).merge(api)
         }
     };
+    let routes = routes.merge(problem_routes(&metrics, &flags.node.web.given));
     let routes = web_ui::in_front_of(ruler.router().merge(routes), &flags.node.web.page_title);
     process.serve_http(http, ruler.with_links_to_querier(routes));
     process.wait(startup::stop_signal()).await?;
@@ -151,6 +152,7 @@ async fn start_rules(
     let cluster = cluster_reader(ruler.map(), connections.clone(), metrics, active_config);
     let store = without_deleted(cluster, ruler.map());
     let writer = writer_to(ruler.map(), connections, metrics, active_config);
+    expect_scraper(ruler.map(), metrics, active_config);
     let discovery = environment::discovery();
     discovery.report_problems(metrics.health());
     flags.kubernetes.follow(active_config, &discovery).await?;

@@ -7,7 +7,7 @@ use clap::Args;
 use cluster::Role;
 use fanout::Timing;
 use grpc::StoreService;
-use store::{BlockStore, Config, Limits, Metrics, not_ready_reason};
+use store::{BlockStore, Config, Limits, Metrics, listing_problem, not_ready_reason};
 use tonic::service::Routes;
 
 use crate::flags::{BucketFlags, FlagValues, NodeFlags, required_bucket};
@@ -49,6 +49,9 @@ async fn start_role(node: &Node, flags: &StoreFlags, values: FlagValues) -> anyh
             () = server::stopped(&mut stopped) => {}
         }
     });
+    let (listed, started) = (store.clone(), tokio::time::Instant::now());
+    let age = move || listed.age().unwrap_or_else(|| started.elapsed());
+    node.metrics.health().add_source(move || listing_problem(age(), Timing::default().index_age_max));
     let mut services = Routes::builder();
     services.add_service(StoreService::server(node.own.clone(), Arc::new(store.clone())));
     Ok(RunningRole {

@@ -62,7 +62,7 @@ pub(crate) fn writer_to(
     let limits = writer::Limits { window: active_config.window(), ..writer::Limits::default() };
     let writer = Writer::new(rand::random(), map, connections, limits);
     let clock = SettledClock::new(None);
-    let writer = Arc::new(writer.with_settled_clock(Arc::new(move || clock.now())));
+    let writer = Arc::new(writer.with_settled_clock(Arc::new(move || clock.now())).with_health(metrics.health()));
     metrics.register(|registry| writer.register(registry));
     writer
 }
@@ -79,6 +79,15 @@ pub(crate) fn unplaced_partitions(map: watch::Receiver<Arc<ClusterMap>>) -> Stat
             Vec::new()
         }
     })
+}
+
+/// Lists jobs of the configuration that no scraper runs.
+pub(crate) fn expect_scraper(map: watch::Receiver<Arc<ClusterMap>>, metrics: &Metrics, config: &Arc<ActiveConfig>) {
+    let config = Arc::downgrade(config);
+    metrics.health().add_source(move || {
+        let has_jobs = !config.upgrade()?.config().scrape_configs.is_empty();
+        membership::scraper_missing(&map.borrow()).filter(|_| has_jobs)
+    });
 }
 
 /// Half of the cores scrape. One thread reads about 800,000 samples per second; the other cores store and query them.

@@ -66,6 +66,14 @@ pub(crate) fn register_process(metrics: &Metrics, storage: Option<&Path>) {
     metrics.register(|r| r.register("prometheus_build_info", help, family));
 }
 
+/// The limits of the retention, as Prometheus shows them. Empty if there is none.
+pub(crate) fn retention_text(config: &config::Config) -> String {
+    let time = config.storage.retention().map(|time| time.to_string());
+    let size = config.storage.retention_size.map(|size| size.to_string());
+    let share = config.storage.retention_percentage.map(|share| format!("{share}%"));
+    time.into_iter().chain(size).chain(share).collect::<Vec<_>>().join(" or ")
+}
+
 /// The routes about the process, for roles without the query API.
 pub(crate) fn process_routes(flags: BTreeMap<String, String>, active_config: Option<Arc<ActiveConfig>>) -> Router {
     let process: Arc<dyn ProcessSource> = Arc::new(ProcessStatus::new(flags, active_config));
@@ -84,11 +92,6 @@ impl ProcessSource for ProcessStatus {
     fn runtime_info(&self) -> RuntimeInfo {
         let loaded = self.active_config.as_ref().map(|active_config| active_config.last_reload());
         let config = self.active_config.as_ref().map(|active_config| active_config.config());
-        let time = config.as_ref().and_then(|config| config.storage.retention()).map(|time| time.to_string());
-        let storage = config.as_ref().map(|config| &config.storage);
-        let size = storage.and_then(|storage| storage.retention_size).map(|size| size.to_string());
-        let share = storage.and_then(|storage| storage.retention_percentage).map(|share| format!("{share}%"));
-        let retention: Vec<String> = time.into_iter().chain(size).chain(share).collect();
         RuntimeInfo {
             start_time: self.started,
             working_directory: std::env::current_dir().unwrap_or_default().to_string_lossy().into_owned(),
@@ -100,7 +103,7 @@ impl ProcessSource for ProcessStatus {
             task_count: tokio::runtime::Handle::try_current().map_or(0, |h| h.metrics().num_alive_tasks() as u64),
             threads: std::thread::available_parallelism().map_or(1, |n| n.get() as u64),
             memory_limit_bytes: i64::MAX,
-            storage_retention: retention.join(" or "),
+            storage_retention: config.as_deref().map(retention_text).unwrap_or_default(),
         }
     }
 
@@ -111,6 +114,6 @@ impl ProcessSource for ProcessStatus {
 
     fn notifications(&self) -> Vec<Notification> {
         let notices = self.active_config.iter().flat_map(|active_config| active_config.last_reload().notices);
-        notices.map(|Notice { text, since }| Notification { text, date: since, active: true }).collect()
+        notices.map(|Notice { text, since, .. }| Notification { text, date: since, active: true }).collect()
     }
 }

@@ -18,7 +18,10 @@ pub(crate) fn routes(api: &Arc<Api>) -> Router {
     Router::new()
         .route("/metrics", page(api, GET, |api, request| api.sources.metrics.answer(request.headers())))
         .route("/version", page(api, GET, |api, _| version(api)))
-        .route("/-/healthy", page(api, GET_HEAD, |_, request| state(request, "Prometheus Server is Healthy.\n")))
+        .route(
+            "/-/healthy",
+            page(api, GET_HEAD, |_, request| state(request, "Prometheus Server is Healthy.\n".to_owned())),
+        )
         .route("/-/ready", page(api, GET_HEAD, ready))
         .route("/-/reload", lifecycle(api, Action::Reload))
         .route("/-/quit", lifecycle(api, Action::Quit))
@@ -45,12 +48,15 @@ fn version(api: &Api) -> Response {
     text(StatusCode::OK, json)
 }
 
-fn state(request: &Request, message: &'static str) -> Response {
+fn state(request: &Request, message: String) -> Response {
     if *request.method() == Method::HEAD { empty(StatusCode::OK) } else { text(StatusCode::OK, message) }
 }
 
 fn ready(api: &Api, request: &Request) -> Response {
-    api.not_ready().unwrap_or_else(|| state(request, "Prometheus Server is Ready.\n"))
+    api.not_ready().unwrap_or_else(|| {
+        let problems = api.sources.metrics.health().all(server::clock::now());
+        state(request, health::ready_text(&["Prometheus Server is Ready.".to_owned()], &problems))
+    })
 }
 
 #[derive(Clone, Copy, PartialEq)]

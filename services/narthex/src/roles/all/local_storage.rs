@@ -86,7 +86,7 @@ impl LocalStorage {
 
         let limits = writer_limits(inputs.config.borrow().storage.window());
         let writer = Writer::new(rand::random(), control_plane.map(), member.clone(), limits);
-        let writer = Arc::new(writer.with_settled_clock(time.clock()));
+        let writer = Arc::new(writer.with_settled_clock(time.clock()).with_health(metrics.health()));
         metrics.register(|registry| writer.register(registry));
         let (blocks, replay) = (Blocks::load(inputs.bucket.clone()).await?, inputs.replay.clone());
         let on_log_read = move |done, total| replay.set(done, total);
@@ -116,6 +116,8 @@ impl LocalStorage {
             loops: None,
             tasks: Vec::new(),
         };
+        local.bucket_status.report_to(metrics.health());
+        local.time.report_to(metrics.health());
         let moved_in = MovedIn::new(storage.clone(), local.blocks.clone(), cluster);
         local.loops = Some((local.upkeep(&inputs, closer), local.compactor(&inputs, cluster), moved_in));
         Ok(local)

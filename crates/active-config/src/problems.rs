@@ -1,0 +1,26 @@
+//! What does not work of the configuration.
+
+use health::{Problem, Severity};
+
+use crate::{LastReload, Notice};
+
+/// The notice of a failed reload, in Prometheus' words.
+pub(crate) const RELOAD_FAILED: &str = "Configuration reload has failed.";
+
+pub(crate) fn problems(LastReload { error, notices, .. }: LastReload) -> Vec<Problem> {
+    let rejected = error.map(|error| {
+        let description = format!("The last reload failed, and the configuration from before is in force: {error}.");
+        let advice = "Correct the file and reload. A restart with this file fails.";
+        Problem::warning("NarthexConfigRejected", "", description, advice)
+    });
+    let ignored = notices.into_iter().filter(|notice| notice.text != RELOAD_FAILED);
+    let ignored = ignored.map(|Notice { text, severity, .. }| {
+        let description = format!("{}.", text.trim_end_matches('.'));
+        let advice = match severity {
+            Severity::Critical | Severity::Warning => "Correct or remove it.",
+            Severity::Info => "Do not rely on it.",
+        };
+        Problem { severity, ..Problem::info("NarthexSettingWithoutEffect", text, description, advice) }
+    });
+    rejected.into_iter().chain(ignored).collect()
+}

@@ -1,0 +1,165 @@
+//! The problems of a cluster. Each node judges the cluster map itself (`judge.rs`), so that it needs no leader for
+//! that. It sends its own problems with each heartbeat, and the leader (`reports.rs`) replies with those of all nodes.
+
+mod judge;
+mod reports;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster::{ClusterMap, NodeId};
+use health::{Listed, Onsets, Problem, Registry, Severity};
+use model::{DurationMs, TimestampMs};
+use parking_lot::Mutex;
+use proto::v1;
+use serde_json::{Value, json};
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+pub use judge::{promise_in_force, scraper_missing};
+pub use reports::{CLOCK_WRONG, ProblemReports};
+
+/// The problem of a node that knows nothing about the problems of others.
+pub const NO_LEADER: &str = "NarthexNoLeader";
+
+/// A report of the leader counts for this long. An election and the next heartbeat take less.
+const REPORT_AGE_MAX: Duration = Duration::from_secs(15);
+/// Limit of the texts in a message. Protects the leader, which replies to each node every three seconds.
+const TEXT_BYTES_MAX: usize = 32 << 10;
+/// Limit of problems in a message, for those without texts.
+const PROBLEMS_MAX: usize = 256;
+
+/// What a node knows about the problems of its cluster.
+pub struct ClusterProblems {
+    registry: Registry,
+    view: Arc<View>,
+    clock: fn() -> TimestampMs,
+}
+
+struct View {
+    own: NodeId,
+    map: watch::Receiver<Arc<ClusterMap>>,
+    /// No other lock is taken while it is held.
+    state: Mutex<State>,
+}
+
+struct State {
+    /// When a leader last answered, or the node started.
+    answered: Instant,
+    of_others: Vec<Listed>,
+    clock_offset: Option<DurationMs>,
+    onsets: Onsets,
+}
+
+impl ClusterProblems {
+    /// Adds the problems of the cluster to `registry`. `clock` is the wall clock.
+    pub fn new(
+        registry: &Registry,
+        own: &NodeId,
+        map: watch::Receiver<Arc<ClusterMap>>,
+        clock: fn() -> TimestampMs,
+    ) -> ClusterProblems {
+        let state =
+            State { answered: Instant::now(), of_others: Vec::new(), clock_offset: None, onsets: Onsets::default() };
+        let view = Arc::new(View { own: own.clone(), map, state: Mutex::new(state) });
+        let listed = view.clone();
+        registry.join(own.as_str(), move |now| listed.problems(now));
+        ClusterProblems { registry: registry.clone(), view, clock }
+    }
+
+    /// What this node sends with a heartbeat, and the time on its clock.
+    pub(crate) fn report(&self) -> (v1::NodeHealth, TimestampMs) {
+        let now = (self.clock)();
+        // Notes when problems of the cluster begin, even if nobody asks for them.
+        drop(self.view.problems(now));
+        let problems = encode_problems(&self.registry.own(now), now);
+        let clock_offset_ms = self.view.state.lock().clock_offset.map(|offset| offset.0);
+        (v1::NodeHealth { problems, clock_offset_ms }, (self.clock)())
+    }
+
+    /// Takes the leader's reply to a heartbeat that was sent at `sent`. Older rulers reply without problems.
+    pub(crate) fn on_reply(&self, reply: Option<v1::ClusterHealth>, sent: TimestampMs) {
+        let now = (self.clock)();
+        let mut state = self.view.state.lock();
+        state.answered = Instant::now();
+        state.clock_offset = reply.as_ref().map(|reply| clock_offset(sent, TimestampMs(reply.clock_ms), now));
+        state.of_others = decode_problems(reply.unwrap_or_default().problems, now);
+        state.of_others.retain(|listed| listed.node.as_deref() != Some(self.view.own.as_str()));
+    }
+}
+
+impl View {
+    fn problems(&self, now: TimestampMs) -> Vec<Listed> {
+        let map = self.map.borrow().clone();
+        let judged = judge::problems_of(&map);
+        let mut state = self.state.lock();
+        let is_alone = state.answered.elapsed() > REPORT_AGE_MAX;
+        if is_alone {
+            state.of_others.clear();
+        }
+        let mut list = state.onsets.update(judged.into_iter().chain(is_alone.then(no_leader)), now);
+        list.extend(state.of_others.iter().cloned());
+        list
+    }
+}
+
+fn no_leader() -> Problem {
+    Problem::critical(
+        NO_LEADER,
+        "",
+        "No leading ruler answers this node. Nobody takes over the work of a node that fails, and failures of other \
+         nodes are missing from this list.",
+        "Start a majority of the rulers, and check that nodes reach their gRPC port.",
+    )
+}
+
+/// How far this clock is ahead of the leader's, at least. The leader has read its clock between `sent` and `received`,
+/// so a slow reply is no wrong clock.
+fn clock_offset(sent: TimestampMs, of_leader: TimestampMs, received: TimestampMs) -> DurationMs {
+    of_leader.max(sent).min(received.max(sent)) - of_leader
+}
+
+/// The worst problems that fit into a message. It has ages, not times, because clocks may differ.
+pub fn encode_problems(list: &[Listed], now: TimestampMs) -> Vec<v1::Problem> {
+    let mut bytes = 0;
+    let messages = list.iter().take(PROBLEMS_MAX).map_while(|listed| {
+        let Problem { name, severity, subject, description, advice } = listed.problem.clone();
+        let (node, age_ms) = (listed.node.clone().unwrap_or_default(), (now - listed.since).0);
+        bytes += name.len() + subject.len() + description.len() + advice.len() + node.len();
+        let severity = severity.as_str().to_owned();
+        (bytes <= TEXT_BYTES_MAX).then_some(v1::Problem { name, severity, subject, description, advice, node, age_ms })
+    });
+    messages.collect()
+}
+
+/// Severities of later programs count as warnings.
+pub fn decode_problems(messages: Vec<v1::Problem>, now: TimestampMs) -> Vec<Listed> {
+    let decode = |v1::Problem { name, severity, subject, description, advice, node, age_ms }| {
+        let severity = Severity::from_name(&severity).unwrap_or(Severity::Warning);
+        Listed {
+            problem: Problem { name, severity, subject, description, advice }.clipped(),
+            node: NodeId::new(&node).map(|_| node),
+            since: (now - DurationMs(age_ms.max(0))).max(TimestampMs(0)),
+        }
+    };
+    messages.into_iter().take(PROBLEMS_MAX).map(decode).collect()
+}
+
+/// The data of `/api/v1/status/problems`.
+pub fn problems_as_json(list: &[Listed]) -> Value {
+    let one = |Listed { problem, node, since }: &Listed| {
+        json!({
+            "name": problem.name,
+            "severity": problem.severity.as_str(),
+            "subject": problem.subject,
+            "node": node,
+            "since": model::date::format(*since),
+            "description": problem.description,
+            "advice": problem.advice,
+        })
+    };
+    list.iter().map(one).collect()
+}
+
+#[cfg(test)]
+mod tests;

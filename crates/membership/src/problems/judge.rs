@@ -1,0 +1,153 @@
+//! The problems that the cluster map shows.
+
+use std::collections::BTreeSet;
+
+use cluster::{ClusterMap, Group, Member, NodeId, NodeState, Promise, Role, Shortcoming, shortcomings};
+use health::{Problem, Severity};
+
+const ROLE_DOWN: &str = "NarthexRoleDown";
+
+/// The promise of the cluster, unless a group cannot keep it now.
+pub fn promise_in_force(map: &ClusterMap) -> Option<Promise> {
+    let factor = usize::from(map.replication_factor());
+    Promise::of(map).filter(|_| map.groups_in_use().all(|group| complete_copies(map, group) >= factor))
+}
+
+/// For a node whose configuration has jobs. The map alone does not show that a scraper is needed, unless one has failed.
+pub fn scraper_missing(map: &ClusterMap) -> Option<Problem> {
+    let is_missing = !map.groups().is_empty() && nodes(map, Role::Scraper).all(|(_, state)| state == NodeState::Left);
+    let description = "The configuration has jobs, but no scraper runs: no target is scraped.";
+    is_missing.then(|| Problem::critical(ROLE_DOWN, "scraper", description, "Start a scraper."))
+}
+
+pub(super) fn problems_of(map: &ClusterMap) -> Vec<Problem> {
+    // Without a map, nothing is known about the cluster.
+    if map.cluster().is_none() {
+        return Vec::new();
+    }
+    let short = shortcomings(map);
+    let mut problems = Vec::from_iter(incomplete(&short));
+    problems.extend(map.groups_in_use().filter_map(|group| of_group(map, group, &short)));
+    problems.extend(Role::ALL.into_iter().flat_map(|role| of_role(map, role)));
+    problems.extend(map.holes().iter().map(|hole| {
+        Problem::info(
+            "NarthexSamplesLost",
+            format!("group {} from {}", hole.group, hole.range.mint),
+            format!("Group {} may have lost samples {}.", hole.group, hole.range),
+            "Nothing can be done: answers about that time have a warning.",
+        )
+    }));
+    problems
+}
+
+fn sentence<'a>(shortcomings: impl Iterator<Item = &'a Shortcoming>) -> String {
+    shortcomings.map(ToString::to_string).collect::<Vec<_>>().join("; ")
+}
+
+fn incomplete(short: &[Shortcoming]) -> Option<Problem> {
+    let reasons = sentence(short.iter().filter(|one| one.group().is_none() && one.endangers()));
+    let advice = "Start more ingesters, in as many zones as the replication factor.";
+    let description = format!("The cluster is not complete: {reasons}.");
+    (!reasons.is_empty()).then(|| Problem::critical("NarthexClusterIncomplete", "", description, advice))
+}
+
+/// The running ingesters that hold all samples of a group. One that is being drained is among them.
+fn complete_copies(map: &ClusterMap, group: &Group) -> usize {
+    let runs = |member: &&Member| {
+        let node = map.node(&member.replica.node);
+        node.is_some_and(|node| node.state == NodeState::Up && node.incarnation == member.replica.incarnation)
+    };
+    let members = group.generations().iter().flat_map(|generation| &generation.members);
+    members.filter(|member| member.filled).filter(runs).map(|member| &member.replica).collect::<BTreeSet<_>>().len()
+}
+
+fn of_group(map: &ClusterMap, group: &Group, short: &[Shortcoming]) -> Option<Problem> {
+    let (id, factor) = (group.id(), usize::from(map.replication_factor()));
+    let reasons = sentence(short.iter().filter(|one| one.group() == Some(id)));
+    let (subject, copies) = (format!("group {id}"), complete_copies(map, group));
+    let state = format!("{copies} of {factor} complete copies are up ({reasons})");
+    if copies <= factor / 2 {
+        let description = format!("Writes to group {id} fail, and answers lack its samples: {state}.");
+        let advice = "Start its ingesters with their data directories. If those are lost, see the runbook.";
+        Some(Problem::critical("NarthexGroupWithoutQuorum", subject, description, advice))
+    } else if copies < factor {
+        let description = format!("Group {id} works, but does not survive another failure: {state}.");
+        let advice = "Start the missing ingester, or a spare in its zone, and wait until it is filled.";
+        Some(Problem::warning("NarthexGroupNotRepaired", subject, description, advice))
+    } else {
+        let description = format!("A group changes, with all its copies up ({reasons}).");
+        let advice = "`narthex admin status` shows the progress.";
+        (!reasons.is_empty()).then(|| Problem::info("NarthexGroupChanging", subject, description, advice))
+    }
+}
+
+fn nodes(map: &ClusterMap, role: Role) -> impl Iterator<Item = (&NodeId, NodeState)> {
+    map.nodes().filter(move |(_, node)| node.roles.contains(role)).map(|(id, node)| (id, node.state))
+}
+
+fn of_role(map: &ClusterMap, role: Role) -> Vec<Problem> {
+    // Members are judged with their groups.
+    let has_failed = |(id, state): &(&NodeId, NodeState)| {
+        matches!(state, NodeState::Down | NodeState::Lost) && map.group_of(id).is_none()
+    };
+    let failed: Vec<&NodeId> = nodes(map, role).filter(has_failed).map(|(id, _)| id).collect();
+    let is_up = nodes(map, role).any(|(_, state)| state == NodeState::Up);
+    match Outage::of(role).filter(|_| !is_up) {
+        Some(outage) => Vec::from_iter(outage.problem(map, role, &failed)),
+        None => failed.into_iter().map(|node| node_down(role, node)).collect(),
+    }
+}
+
+fn node_down(role: Role, node: &NodeId) -> Problem {
+    let (severity, effect) = match role {
+        Role::Ruler => (Severity::Warning, "The control plane needs a majority of the rulers"),
+        Role::Ingester => (Severity::Info, "It is a spare"),
+        Role::Distributor | Role::Querier | Role::Store | Role::Compactor | Role::Scraper => {
+            (Severity::Info, "Another one is up")
+        }
+    };
+    let description = format!("The {} {node} is down. {effect}.", role.as_str());
+    let advice = "Start it again. If it is gone for good, the cluster forgets it after an hour.";
+    Problem { severity, ..Problem::warning("NarthexNodeDown", node.as_str(), description, advice) }
+}
+
+/// What it means if no node of a role is up.
+struct Outage {
+    effect: &'static str,
+    /// If a node has failed.
+    failed: Severity,
+    /// If all were stopped, which may be on purpose.
+    left: Severity,
+    /// Whether a cluster that never had the role lacks something.
+    is_expected: bool,
+}
+
+impl Outage {
+    /// `None` for the roles that have a quorum.
+    fn of(role: Role) -> Option<Outage> {
+        use Severity::{Critical, Info, Warning};
+        let outage = |effect, failed, left, is_expected| Some(Outage { effect, failed, left, is_expected });
+        match role {
+            Role::Ruler | Role::Ingester => None,
+            Role::Scraper => outage("no target is scraped", Critical, Info, false),
+            Role::Distributor => outage("remote write works only at queriers", Critical, Info, false),
+            Role::Querier => outage("no query is answered", Critical, Warning, false),
+            Role::Store => outage("answers and rules lack the samples in the bucket", Critical, Warning, true),
+            Role::Compactor => outage("blocks are neither merged nor deleted", Warning, Info, true),
+        }
+    }
+
+    fn problem(&self, map: &ClusterMap, role: Role, failed: &[&NodeId]) -> Option<Problem> {
+        let (name, effect) = (role.as_str(), self.effect);
+        let (severity, advice) = if let Some(node) = failed.first() {
+            (self.failed, format!("Start {node} again, or another {name}. The end of its log says why it ended."))
+        } else if nodes(map, role).next().is_some() {
+            (self.left, format!("Start a {name}."))
+        } else if self.is_expected && !map.groups().is_empty() {
+            (Severity::Info, format!("Start a {name}."))
+        } else {
+            return None;
+        };
+        Some(Problem { severity, ..Problem::warning(ROLE_DOWN, name, format!("No {name} is up: {effect}."), advice) })
+    }
+}

@@ -1,0 +1,158 @@
+//! What nodes list while their cluster fails.
+
+use cluster::{Address, ClusterId, Command, Incarnation, NodeState, Outcome, Promise, Role, Roles, Zone, next_growth};
+
+use super::*;
+
+const NOW: TimestampMs = TimestampMs(1_000_000_000);
+
+fn id(name: &str) -> NodeId {
+    NodeId::new(name).unwrap()
+}
+
+struct Cluster(cluster::State);
+
+impl Cluster {
+    /// A cluster with these nodes, each named after its role and in its own zone.
+    fn of(names: &str) -> Cluster {
+        let (mut this, cluster) = (Cluster(cluster::State::default()), ClusterId(1));
+        this.apply(&Command::CreateCluster {
+            cluster,
+            partition_count: 4,
+            replication_factor: 3,
+            bootstrap_ingesters: 3,
+        });
+        for name in names.split(' ') {
+            let roles = Roles::one(Role::from_name(name.trim_end_matches(char::is_numeric)).unwrap());
+            let (zone, address) = (Zone::new(name).unwrap(), Address::new(&format!("{name}:1")).unwrap());
+            this.apply(&Command::Join { node: id(name), roles, zone, address, incarnation: Incarnation(1) });
+            while let Some(command) = next_growth(this.0.map()) {
+                this.apply(&command);
+            }
+        }
+        this
+    }
+
+    fn whole() -> Cluster {
+        Cluster::of("ingester1 ingester2 ingester3 ruler1 ruler2 querier1 querier2 scraper1 store1 compactor1")
+    }
+
+    fn apply(&mut self, command: &Command) {
+        let outcome = self.0.apply(self.0.applied() + 1, command);
+        assert!(matches!(outcome, Outcome::Changed(_)), "{command}: {outcome:?}");
+    }
+
+    fn with(mut self, name: &str, state: NodeState) -> Cluster {
+        self.apply(&Command::SetNodeState { node: id(name), incarnation: Incarnation(1), state });
+        self
+    }
+
+    fn problems(&self) -> Vec<String> {
+        judge::problems_of(self.0.map()).iter().map(brief).collect()
+    }
+
+    fn node(&self, name: &str, clock: fn() -> TimestampMs) -> ClusterProblems {
+        let (_, map) = watch::channel(Arc::new(self.0.map().clone()));
+        ClusterProblems::new(&Registry::default(), &id(name), map, clock)
+    }
+}
+
+fn brief(problem: &Problem) -> String {
+    format!("{} {} {}", problem.severity.as_str(), problem.name, problem.subject).trim_end().to_owned()
+}
+
+fn listed(node: &ClusterProblems) -> Vec<String> {
+    let on = |listed: &Listed| listed.node.as_ref().map(|node| format!(" on {node}")).unwrap_or_default();
+    node.registry.all((node.clock)()).iter().map(|listed| brief(&listed.problem) + &on(listed)).collect()
+}
+
+/// Enough rounds of heartbeats to measure clocks, report them, and get the result. The first node leads.
+async fn exchange(leader: &ProblemReports, nodes: &[&ClusterProblems]) {
+    for _ in 0..3 {
+        tokio::time::sleep(Duration::from_secs(3)).await;
+        for node in nodes {
+            let ((report, sent), now) = (node.report(), (nodes[0].clock)());
+            leader.record(&node.view.own, Some(report), now);
+            node.on_reply(Some(leader.reply(now)), sent);
+        }
+    }
+}
+
+#[test]
+fn a_group_loses_its_redundancy_and_then_its_quorum() {
+    let cluster = Cluster::whole();
+    assert_eq!((cluster.problems(), promise_in_force(cluster.0.map())), (vec![], Some(Promise::AnyOneLoss)));
+    let cluster = cluster.with("ingester1", NodeState::Down);
+    assert_eq!(cluster.problems(), ["warning NarthexGroupNotRepaired group 0"]);
+    assert_eq!(promise_in_force(cluster.0.map()), None);
+    assert_eq!(cluster.with("ingester2", NodeState::Lost).problems(), ["critical NarthexGroupWithoutQuorum group 0"]);
+    assert_eq!(Cluster::of("ingester1").problems(), ["critical NarthexClusterIncomplete"]);
+}
+
+#[test]
+fn a_role_without_a_living_node_is_worse_than_a_node_that_is_down() {
+    for (node, state, expected) in [
+        ("scraper1", NodeState::Down, "critical NarthexRoleDown scraper"),
+        ("scraper1", NodeState::Lost, "critical NarthexRoleDown scraper"),
+        ("scraper1", NodeState::Left, "info NarthexRoleDown scraper"),
+        ("store1", NodeState::Left, "warning NarthexRoleDown store"),
+        ("compactor1", NodeState::Down, "warning NarthexRoleDown compactor"),
+        ("querier1", NodeState::Down, "info NarthexNodeDown querier1"),
+        ("ruler1", NodeState::Down, "warning NarthexNodeDown ruler1"),
+    ] {
+        let cluster = Cluster::whole().with(node, state);
+        assert_eq!(cluster.problems(), [expected]);
+        let has_left = (node, state) == ("scraper1", NodeState::Left);
+        assert_eq!(scraper_missing(cluster.0.map()).is_some(), has_left, "{expected}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_node_lists_the_problems_of_all_and_without_a_leader_what_it_sees_itself() {
+    let (cluster, leader) = (Cluster::whole().with("scraper1", NodeState::Down), ProblemReports::default());
+    let (ruler, store) = (cluster.node("ruler1", || NOW), cluster.node("store1", || NOW + DurationMs::secs(10)));
+    store.registry.add_source(|| Some(Problem::warning("Bucket", "", "", "")));
+    drop(store.registry.own(NOW - DurationMs::secs(50)));
+    exchange(&leader, &[&ruler, &store]).await;
+    let (role, bucket) = ("critical NarthexRoleDown scraper", "warning Bucket on store1");
+    assert_eq!([listed(&ruler), listed(&store)], [[role, bucket], [role, bucket]]);
+    assert_eq!(ruler.registry.all(NOW)[1].since, NOW - DurationMs::mins(1), "the age counts, not the other clock");
+
+    tokio::time::sleep(Duration::from_secs(16)).await;
+    assert_eq!(listed(&ruler), ["critical NarthexNoLeader", role]);
+    assert_eq!(listed(&store), ["critical NarthexNoLeader", role, bucket]);
+    exchange(&leader, &[&ruler]).await;
+    assert_eq!(listed(&ruler), [role], "the report of a silent node expires");
+    store.on_reply(None, NOW);
+    assert_eq!(listed(&store), [role, bucket], "an older ruler is a leader, too");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_wrong_clock_is_named_even_if_it_is_that_of_the_leader() {
+    let cluster = Cluster::whole();
+    let wrong = cluster.node("ruler1", || NOW + DurationMs::mins(10));
+    let (a, b) = (cluster.node("ruler2", || NOW), cluster.node("store1", || NOW + DurationMs(300)));
+    for nodes in [[&wrong, &a, &b], [&a, &b, &wrong]] {
+        let leader = ProblemReports::default();
+        exchange(&leader, &nodes).await;
+        assert_eq!(listed(&b), ["critical NarthexClockWrong ruler1"]);
+        let description = &a.registry.all(NOW)[0].problem.description;
+        assert_eq!(description, "The clock of ruler1 is 10m ahead of those of the other nodes.");
+    }
+}
+
+#[test]
+fn a_slow_reply_is_no_wrong_clock() {
+    let offset =
+        |sent, of_leader, received| clock_offset(TimestampMs(sent), TimestampMs(of_leader), TimestampMs(received));
+    assert_eq!([offset(0, 1, 90), offset(100, 1, 190), offset(0, 100, 10)], [0, 99, -90].map(DurationMs));
+}
+
+#[test]
+fn messages_are_bounded_and_may_hold_anything() {
+    let long = |n: usize| Problem::critical(&n.to_string(), "", "d".repeat(5000), "a".repeat(5000));
+    assert_eq!(encode_problems(&Onsets::default().update((0..100).map(long), NOW), NOW).len(), 15);
+    let odd = v1::Problem { severity: "fatal".into(), node: "a\nb".into(), age_ms: i64::MAX, ..Default::default() };
+    let list = decode_problems(vec![odd; 1000], NOW);
+    assert_eq!((list.len(), list[0].to_string().as_str()), (256, "warning:  since 1970-01-01T00:00:00Z:  "));
+}

@@ -1,0 +1,189 @@
+//! Sends the problems of Narthex as alerts. They need no rule, no samples and no leader.
+//!
+//! Each ruler sends all problems that it knows, with the same labels, so an Alertmanager notifies once.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use health::{Listed, Registry, Severity};
+use membership::{CLOCK_WRONG, NO_LEADER};
+use model::{DurationMs, Labels, TimestampMs};
+use notifier::Notifier;
+use rules::{Notification, TimeNs};
+use server::clock;
+use tokio::sync::watch;
+use tracing::{info, warn};
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// How long a critical problem must last. A cluster forms in less, and so does a stopped node start again.
+const CRITICAL_AFTER: DurationMs = DurationMs::secs(30);
+/// How long a warning must last. An ingester restarts in less.
+const WARNING_AFTER: DurationMs = DurationMs::mins(5);
+/// How long a problem must be gone. A new leader learns the problems of all nodes in less.
+const RESOLVED_AFTER: DurationMs = DurationMs::secs(15);
+const RESEND_INTERVAL: DurationMs = DurationMs::mins(1);
+/// How long an Alertmanager keeps an alert that is not sent again.
+const VALIDITY: DurationMs = DurationMs::mins(4);
+/// The same while a clock is wrong. If it is this one, the alert must not arrive as one that has ended.
+const VALIDITY_BY_WRONG_CLOCK: DurationMs = DurationMs::hours(24);
+
+/// Logs serious problems, and sends them to the Alertmanagers.
+pub(crate) struct ProblemAlerts {
+    pub(crate) health: Registry,
+    /// `None` if the user wants no such alerts.
+    pub(crate) notifier: Option<Arc<Notifier>>,
+    pub(crate) external_url: String,
+}
+
+impl ProblemAlerts {
+    pub(crate) async fn run(&self, mut stopped: watch::Receiver<bool>) {
+        let mut firing = Firing { alerts: BTreeMap::new(), link: format!("{}/status", self.external_url).into() };
+        loop {
+            let now = clock::now();
+            let due = firing.update(self.health.all(now), now);
+            if let Some(notifier) = self.notifier.as_ref().filter(|_| !due.is_empty()) {
+                notifier.send(due);
+            }
+            tokio::select! {
+                // Cancel-safe because both only wait.
+                () = tokio::time::sleep(CHECK_INTERVAL) => {}
+                () = server::stopped(&mut stopped) => return,
+            }
+        }
+    }
+}
+
+struct Firing {
+    alerts: BTreeMap<Labels, Alert>,
+    link: Arc<str>,
+}
+
+struct Alert {
+    listed: Listed,
+    starts_at: TimestampMs,
+    seen_at: TimestampMs,
+    sent_at: TimestampMs,
+}
+
+impl Firing {
+    /// Returns what has to be sent now.
+    fn update(&mut self, list: Vec<Listed>, now: TimestampMs) -> Vec<Notification> {
+        let is_listed = |name: &str| list.iter().any(|listed| listed.problem.name == name);
+        let (is_blind, has_wrong_clock) = (is_listed(NO_LEADER), is_listed(CLOCK_WRONG));
+        list.into_iter().for_each(|listed| self.observe(listed, now));
+        let validity = if has_wrong_clock { VALIDITY_BY_WRONG_CLOCK } else { VALIDITY };
+        let mut due = Vec::new();
+        self.alerts.retain(|labels, alert| {
+            // Without a leader, nobody knows whether the problems of other nodes have ended.
+            if is_blind {
+                alert.seen_at = now;
+            }
+            let has_ended = has_passed(RESOLVED_AFTER, alert.seen_at, now);
+            if has_ended {
+                let Listed { problem, node, .. } = &alert.listed;
+                info!(name = problem.name, subject = problem.subject, node, "a problem has ended");
+            }
+            if has_ended || has_passed(RESEND_INTERVAL, alert.sent_at, now) {
+                alert.sent_at = now;
+                due.push(alert.notification(labels, if has_ended { now } else { now + validity }, &self.link));
+            }
+            !has_ended
+        });
+        due
+    }
+
+    fn observe(&mut self, listed: Listed, now: TimestampMs) {
+        let after = match listed.problem.severity {
+            Severity::Critical => CRITICAL_AFTER,
+            Severity::Warning => WARNING_AFTER,
+            Severity::Info => return,
+        };
+        let Some(labels) = labels(&listed) else { return };
+        if let Some(alert) = self.alerts.get_mut(&labels) {
+            (alert.listed, alert.seen_at) = (listed, now);
+        } else if now - listed.since >= after {
+            let Listed { problem, node, since } = &listed;
+            warn!(name = problem.name, node, description = problem.description, "a problem lasts");
+            self.alerts.insert(labels, Alert { starts_at: *since, listed, seen_at: now, sent_at: TimestampMs::MIN });
+        }
+    }
+}
+
+/// Also true if the clock was set back.
+fn has_passed(time: DurationMs, since: TimestampMs, now: TimestampMs) -> bool {
+    now < since || now - since >= time
+}
+
+fn labels(Listed { problem, node, .. }: &Listed) -> Option<Labels> {
+    let pairs = [
+        ("alertname", problem.name.as_str()),
+        ("node", node.as_deref().unwrap_or_default()),
+        ("severity", problem.severity.as_str()),
+        ("subject", problem.subject.as_str()),
+    ];
+    Labels::from_pairs(pairs.into_iter().filter(|(_, value)| !value.is_empty()))
+}
+
+impl Alert {
+    fn notification(&self, labels: &Labels, ends_at: TimestampMs, link: &Arc<str>) -> Notification {
+        let problem = &self.listed.problem;
+        let annotations = [
+            ("summary", problem.description.clone()),
+            ("description", format!("{} {}", problem.description, problem.advice)),
+            ("runbook", format!("docs/runbooks.md#{}", problem.name.to_lowercase())),
+        ];
+        Notification {
+            labels: labels.clone(),
+            annotations: Arc::new(annotations.into_iter().map(|(name, text)| (name.to_owned(), text)).collect()),
+            starts_at: TimeNs::from(self.starts_at.min(ends_at)),
+            ends_at: TimeNs::from(ends_at),
+            generator_url: link.clone(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use health::{Onsets, Problem};
+
+    use super::*;
+
+    /// Each problem is listed for a range of seconds. Returns what is sent within ten minutes: when, and when it ends.
+    fn sent(problems: &[(Problem, std::ops::Range<i64>)]) -> Vec<String> {
+        let (mut firing, mut onsets) = (Firing { alerts: BTreeMap::new(), link: "".into() }, Onsets::default());
+        let mut sent = Vec::new();
+        for second in 0..600 {
+            let now = TimestampMs(second * 1000);
+            let current = problems.iter().filter(|(_, time)| time.contains(&second)).map(|(one, _)| one.clone());
+            for alert in firing.update(onsets.update(current, now), now) {
+                let name = alert.labels.iter().next().unwrap().value;
+                sent.push(format!("{name} {second}-{}", alert.ends_at.to_secs()));
+            }
+        }
+        sent
+    }
+
+    fn critical(name: &str) -> Problem {
+        Problem::critical(name, "", "", "")
+    }
+
+    #[test]
+    fn a_serious_problem_that_lasts_fires_and_is_resolved() {
+        assert_eq!(sent(&[(critical("A"), 0..100)]), ["A 30-270", "A 90-330", "A 114-114"]);
+        assert_eq!(sent(&[(Problem::warning("W", "", "", ""), 0..310)]), ["W 300-540", "W 324-324"]);
+        assert_eq!(sent(&[(critical("A"), 0..30), (Problem::info("I", "", "", ""), 0..600)]), [""; 0]);
+    }
+
+    #[test]
+    fn the_loss_of_the_leader_resolves_no_alert() {
+        assert_eq!(sent(&[(critical("A"), 0..40), (critical("A"), 48..60)]), ["A 30-270", "A 74-74"]);
+        let sent = sent(&[(critical("A"), 0..40), (critical(NO_LEADER), 40..100)]);
+        assert_eq!(sent, ["A 30-270", "NarthexNoLeader 70-310", "A 90-330", "A 114-114", "NarthexNoLeader 114-114"]);
+    }
+
+    #[test]
+    fn an_alert_about_a_clock_outlasts_a_clock_that_is_behind() {
+        assert_eq!(sent(&[(critical(CLOCK_WRONG), 0..31)]), ["NarthexClockWrong 30-86430", "NarthexClockWrong 45-45"]);
+    }
+}

@@ -1,0 +1,38 @@
+//! What does not work of an ingester's log and bucket.
+
+use std::sync::Arc;
+
+use health::{Problem, Registry};
+
+use crate::{BucketStatus, Ingester};
+
+impl Ingester {
+    /// Lists a log that takes no samples. `log_bytes_max` is the limit of the log, if it has one.
+    pub(crate) fn report_to(self: &Arc<Ingester>, health: &Registry, log_bytes_max: Option<u64>) {
+        let ingester = Arc::downgrade(self);
+        health.add_source(move || {
+            let status = ingester.upgrade()?.status();
+            let (reason, advice) = if let Some(error) = status.log_failure {
+                (error, "If the disk is full, free some space. After a failed sync, restart the process.")
+            } else {
+                let max = log_bytes_max.filter(|max| status.log_bytes > *max)?;
+                let advice =
+                    "Bring back the ingesters of its group and the stores of remote_write, which it waits for.";
+                (format!("it has reached its limit of {max} bytes"), advice)
+            };
+            Some(Problem::critical("NarthexLogFailing", "", format!("The log takes no samples: {reason}."), advice))
+        });
+    }
+}
+
+impl BucketStatus {
+    /// Lists a bucket that cannot be used.
+    pub fn report_to(&self, health: &Registry) {
+        let status = self.clone();
+        health.add_source(move || {
+            let description = format!("Samples stay in memory: {}.", status.message()?);
+            let advice = "Check the object store, its credentials and the network.";
+            Some(Problem::warning("NarthexBucketUnreachable", "", description, advice))
+        });
+    }
+}

@@ -1,0 +1,65 @@
+//! What the log and the status pages say about the command line.
+
+use clap::parser::ValueSource;
+use clap::{Arg, ArgMatches};
+use tracing::info;
+
+use super::{Accepted, Command, CommandLine};
+
+/// The flags that are on the command line.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct GivenFlags {
+    /// Those with an effect, by their names in `/api/v1/status/flags`.
+    pub(crate) names: Vec<String>,
+    /// The others as they are written, each with the reason.
+    pub(crate) without_effect: Vec<(String, &'static str)>,
+}
+
+impl CommandLine {
+    /// Tells the role which of its `flags` are given.
+    pub(super) fn note_given<'a>(
+        &mut self,
+        flags: impl Iterator<Item = &'a Arg>,
+        given: &ArgMatches,
+        without_effect: &[Accepted],
+    ) {
+        let is_given = |flag: &&Arg| given.value_source(flag.get_id().as_str()) == Some(ValueSource::CommandLine);
+        let shown = |flag: &Arg| {
+            let mut names = flag.get_long().into_iter().chain(flag.get_all_aliases().into_iter().flatten());
+            names.find(|name| self.values.contains_key(*name)).map(str::to_owned)
+        };
+        let names = flags.filter(is_given).filter_map(shown).collect();
+        let (web, query) = match &mut self.command {
+            Command::All(flags) => (&mut flags.web, Some(&flags.query)),
+            Command::Ruler(flags) => (&mut flags.node.web, Some(&flags.query)),
+            Command::Querier(flags) => (&mut flags.node.web, Some(&flags.query)),
+            Command::Ingester(flags) => (&mut flags.node.web, None),
+            Command::Distributor(flags) => (&mut flags.node.web, None),
+            Command::Store(flags) => (&mut flags.node.web, None),
+            Command::Compactor(flags) => (&mut flags.node.web, None),
+            Command::Scraper(flags) => (&mut flags.node.web, None),
+            Command::Admin(_) | Command::Tool(_) => return,
+        };
+        let features = query.into_iter().flat_map(|query| query.features_without_effect());
+        let features = features.map(|(feature, reason)| (format!("--enable-feature={feature}"), reason));
+        let flags = without_effect.iter().map(|flag| (format!("--{}", flag.name), flag.reason));
+        web.given = GivenFlags { names, without_effect: flags.chain(features).collect() };
+    }
+
+    /// The first line of a server's log.
+    pub(crate) fn log_start(&self) {
+        let role = match &self.command {
+            Command::All(_) => "all",
+            Command::Ruler(_) => "ruler",
+            Command::Querier(_) => "querier",
+            Command::Ingester(_) => "ingester",
+            Command::Distributor(_) => "distributor",
+            Command::Store(_) => "store",
+            Command::Compactor(_) => "compactor",
+            Command::Scraper(_) => "scraper",
+            Command::Admin(_) | Command::Tool(_) => return,
+        };
+        let config_file = self.values.get("config.file").filter(|file| !file.is_empty());
+        info!(version = env!("CARGO_PKG_VERSION"), role, config_file, "starting Narthex");
+    }
+}
