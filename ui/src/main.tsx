@@ -1,7 +1,9 @@
 import { render } from 'preact';
 import { AlertsPage } from './alerts/alerts-page';
+import { replaceAddress } from './app/address';
 import { App } from './app/app';
 import { ClusterPage } from './cluster/cluster-page';
+import { addressOfFragment } from './query/panel-address';
 import { QueryPage } from './query/query-page';
 import { SeriesPage } from './series/series-page';
 import { StatusPage } from './status/status-page';
@@ -15,5 +17,8 @@ const pages = {
   series: SeriesPage,
   status: StatusPage,
 };
+
+const ofOldLink = addressOfFragment(location.hash);
+if (ofOldLink) replaceAddress(ofOldLink);
 
 render(<App pages={pages} />, document.body);

@@ -3,6 +3,9 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { loadModule } from './lab/load-module.mjs';
 
+// The module of preferences asks the browser for its theme.
+globalThis.matchMedia = () => new EventTarget();
+
 const { RangeReader } = await loadModule('src/query/answer/range-reader.ts');
 const { readHeatmap } = await loadModule('src/query/answer/heatmap.ts');
 const { addMatcher } = await loadModule('src/promql/selectors.ts');
@@ -11,6 +14,11 @@ const { similarNames } = await loadModule('src/promql/similar-names.ts');
 const { readQueryState, writeQueryState } = await loadModule('src/query/panel-address.ts');
 const { formatDuration, parseDuration } = await loadModule('src/format/duration.ts');
 const { formatValue } = await loadModule('src/format/number.ts');
+const { formatReadable } = await loadModule('src/format/unit.ts');
+const { mendExpression } = await loadModule('src/promql/mends.ts');
+const { mergeWarnings } = await loadModule('src/api/warnings.ts');
+const { tableAsCsv } = await loadModule('src/query/copies.ts');
+const { tableOfInstant } = await loadModule('src/query/answer/series-table.ts');
 const { textFilter } = await loadModule('src/components/text-filter.ts');
 const { findLines } = await loadModule('src/status/configuration-search.ts');
 const { causeOf } = await loadModule('src/targets/scrape-error.ts');
@@ -114,11 +122,49 @@ test('the address of the Query page says everything, and old links are understoo
   assert.equal(state.panels[0].view, 'graph');
   const panels = [
     { ...state.panels[0], compareWith: '1d', showsExemplars: true, showsLimit: false, stepSeconds: 30 },
+    { ...state.panels[0], joined: ['b', ''], yAxis: 'log', asLines: true, filter: 'job=a' },
+    { ...state.panels[0], yAxis: 'zero' },
     { ...state.panels[0], expression: 'a{b="c&d"}', view: 'table', showsExplanation: true },
   ];
-  const written = writeQueryState({ ...state, panels });
-  assert.deepEqual(readQueryState(written.split('?')[1]), { ...state, panels });
+  const written = writeQueryState({ ...state, panels, refreshSeconds: 15 });
+  assert.deepEqual(readQueryState(written.split('?')[1]), { ...state, panels, refreshSeconds: 15 });
   assert.equal(writeQueryState(readQueryState('')), 'query');
+});
+
+test('the name of a metric gives the unit of its readable value', () => {
+  const check = (value, metric, expected) => assert.equal(formatReadable(value, metric), expected);
+  assert.match(formatReadable(1798000000, 'node_boot_time_seconds'), /^2026-12-2\d /);
+  assert.match(formatReadable(1798000000, 'job_last_success_unixtime'), /^2026-12-2\d /);
+  check(3 * 2 ** 30, 'node_memory_MemFree_bytes', '3.0 GiB');
+  check(0.25, 'node_disk_io_time_seconds_total', '250 ms');
+  check(0.25, 'cpu_ratio', '25 %');
+  check(2000, 'request_size_bytes_count', '');
+  check(1234567, '', '1.235 M');
+});
+
+test('usual mistakes are mended', () => {
+  const range = 'expected type range vector in call to function "rate", got instant vector';
+  const check = (expression, expected, error = '') => assert.equal(mendExpression(expression, error), expected);
+  check('rate(a) / rate(b{c="d"}) + rate(e[1m])', 'rate(a[5m]) / rate(b{c="d"}[5m]) + rate(e[1m])', range);
+  check('rate(sum(a))', 'rate((sum(a))[5m:])', range);
+  check('rate(a{b="$__range"}[$__rate_interval])', 'rate(a{b="$__range"}[5m])');
+  check('sum by (a.b) (http.active{c.d="e.f"}) + g.h', 'sum by ("a.b") ({"http.active", "c.d"="e.f"}) + {"g.h"}');
+  check('sum(up) bz (job) > 1.5', undefined);
+});
+
+test('a fault that two responses report for different times is shown once', () => {
+  const missing = (group, hour) => `group ${group}: samples since 2026-01-01T0${hour}:00:00Z may be missing`;
+  const first = [missing(0, 1), missing(0, 2)];
+  assert.deepEqual(mergeWarnings([first, [missing(0, 3), missing(1, 3)]]), [...first, missing(1, 3)]);
+});
+
+test('no cell of a copied table is a formula', () => {
+  const csvOf = (text, value) => tableAsCsv(tableOfInstant([{ metric: { a: text }, value: [0, value] }]));
+  const check = (text, value, expected) => assert.equal(csvOf(text, value), `a,value\n${expected}`);
+  check('=1+1', '-2.5', "'=1+1,-2.5");
+  check(' @SUM(A1)', '-Inf', "' @SUM(A1),'-Inf");
+  check('a;=1\t+2\n-3', '1', `"a;'=1\t'+2\n'-3",1`);
+  check('a-b', '1', 'a-b,1');
 });
 
 test('durations are written as PromQL reads them', () => {

@@ -59,6 +59,11 @@ const check = describePage(start, async (narthex) => {
   await narthex.remove();
 });
 
+check('shows a few minutes on a server that has just begun', async (page, { url }) => {
+  await page.goto(url + queryPath('up'));
+  await until(async () => Number(await page.getByLabel('Range').inputValue()) < 3600e3);
+});
+
 check('types with completion, runs and sees a graph, by keyboard only', async (page, { url }) => {
   await page.goto(url);
   await page.waitForSelector('.cm-content:focus');
@@ -69,8 +74,9 @@ check('types with completion, runs and sees a graph, by keyboard only', async (p
   await seeGraph(page);
   await see(page, /^1 series/);
   await page.keyboard.press('Escape');
-  await page.keyboard.press('-');
-  await page.waitForFunction(() => location.search.includes('range_input=30m'));
+  const range = await page.getByLabel('Range').inputValue();
+  await page.keyboard.press('+');
+  await until(async () => Number(await page.getByLabel('Range').inputValue()) > Number(range));
   await page.keyboard.press('g');
   await page.keyboard.press('t');
   await see(page, 'targets is down.');
@@ -122,6 +128,10 @@ check('opens the links of Prometheus and of old notifications', async (page, { u
   assert.equal(await page.locator('.uplot').count(), 0);
   await page.goto(`${url}graph?g0.range_input=1h&g0.expr=up&g0.tab=0&g1.expr=node_load1&g1.tab=0`);
   await seeGraph(page, 2);
+  await page.goto(`${url}graph?g0.expr=up+%3D%3D+0&g0.tab=1`);
+  await see(page, 'with the limit as a line');
+  await page.goto(`${url}graph#${encodeURIComponent('[{"range_input":"2h","expr":"node_load1","tab":0}]')}`);
+  await see(page, /^1 series/);
   const pages = {
     rules: /rules|evaluated/,
     'tsdb-status': 'series in memory',
@@ -182,6 +192,46 @@ check('shows texts from data as text', async (page, { url }) => {
   }
   assert.equal(await page.locator('.rows b, .rows img, .rows script').count(), 0);
   assert.match(await page.title(), /Narthex$/);
+});
+
+check('shows every digit in a table, and a readable form beside it', async (page, { url }) => {
+  await page.goto(url + queryPath('node_memory_MemTotal_bytes or vector(1234567)', { tab: 'table' }));
+  await page.getByRole('row', { name: /^25769803776 24 GiB/ }).waitFor();
+  await page.getByRole('row', { name: /^1234567 1.235 M/ }).waitFor();
+});
+
+check('draws two expressions in one graph, with a step and a logarithmic axis', async (page, { url }) => {
+  await page.goto(url + queryPath('sum  by(job)(node_memory_MemTotal_bytes)', { range_input: '5m' }));
+  await page.getByText('More').click();
+  await page.getByRole('button', { name: 'Format the expression' }).click();
+  await page.getByRole('region', { name: 'sum by (job) (node_memory_MemTotal_bytes)' }).waitFor();
+  await page.getByLabel('Y axis').selectOption('log');
+  await page.getByLabel('Step').fill('7s');
+  await page.getByLabel('Step').press('Enter');
+  await page.getByRole('button', { name: 'Add an expression to this graph' }).click();
+  await page.locator('.cm-content').nth(1).fill('rate(up)');
+  await page.getByRole('button', { name: 'Draw this expression, too' }).click();
+  await page.getByRole('button', { name: 'Use rate(up[5m])' }).click();
+  await page.reload();
+  await see(page, 'Logarithmic scale');
+  await see(page, 'step 7s');
+  await page
+    .getByRole('row', { name: /rate\(up\[5m\]\)/ })
+    .first()
+    .waitFor();
+  await page.getByRole('row', { name: /25.77 G.*sum by/ }).waitFor();
+  assert.equal(await page.locator('.uplot').count(), 1);
+});
+
+check('completes a name with dots to one in quotes', async (page, { url }) => {
+  await page.route('**/label/__name__/values', (route) =>
+    route.fulfill({ json: { status: 'success', data: ['http.server.active'] } }),
+  );
+  await page.goto(url);
+  await page.waitForSelector('.cm-content:focus');
+  await page.keyboard.type('http.ser', { delay: 40 });
+  await page.getByRole('option', { name: 'http.server.active' }).click();
+  assert.equal(await page.locator('.cm-content').textContent(), '{"http.server.active"}');
 });
 
 check('marks the place of an error', async (page, { url }) => {

@@ -25,11 +25,21 @@ const explanation = {
     },
   ],
 };
+const buckets = [
+  [0, '0.25', '0.5', '3'],
+  [0, '0.5', '1', '4'],
+];
+const histogram = {
+  resultType: 'vector',
+  result: [{ metric: { __name__: 'latency_seconds' }, histogram: [0, { count: '7', sum: '3.5', buckets }] }],
+};
 const alertmanagers = { activeAlertmanagers: [], droppedAlertmanagers: [] };
 
 async function start() {
+  const series = manySeries(10_000);
   const routes = {
-    ...manySeries(10_000),
+    ...series,
+    query: (parameters) => (parameters.get('query') === 'latency_seconds' ? histogram : series.query(parameters)),
     alertmanagers: () => alertmanagers,
     explain: () => explanation,
     rules: () => alerts(),
@@ -75,7 +85,7 @@ check('shows what is firing, since when, and the rule that cannot fire', async (
   alerts = rules;
   await page.goto(`${url}alerts`);
   await see(page, '7 alerts are firing.');
-  await see(page, 'Alerts are not sent: no Alertmanager is configured.');
+  await see(page, 'Alerts are not sent: no Alertmanager is known.');
   await page.getByRole('row', { name: /InstanceDown/ }).click();
   await page.getByRole('link', { name: 'Graph with its limit' }).waitFor();
   await page.getByRole('button', { name: /^1 rule cannot be evaluated/ }).click();
@@ -98,10 +108,15 @@ check('says in one sentence that rules are not evaluated', async (page, { url })
   await see(page, 'This server does not evaluate rules.');
 });
 
-check('says what a cluster with a lost ingester still promises', async (page, { url }) => {
+check('shows the nodes of a cluster, and what moves', async (page, { url }) => {
+  const moves = [{ from: 0, to: 1, partitions: 32, first: 0, last: 60_000 }];
+  const replacements = [{ group: 0, joining: 'ingester-4', copiesFrom: 'ingester-1', copiedPercent: 35 }];
+  cluster = () => ({ ...clusterWithLostIngester(), moves, replacements });
   await page.goto(`${url}cluster`);
-  await see(page, 'All data is available, but a replica is missing.');
   await see(page, 'ingester-3 down');
+  await see(page, 'ingester-4 is being filled from ingester-1, 35 % so far.');
+  await page.getByRole('row', { name: /^0 → 1 32/ }).waitFor();
+  cluster = clusterWithLostIngester;
 });
 
 check('shows what the compactor merges, and damaged blocks', async (page, { url }) => {
@@ -125,12 +140,18 @@ check('explains an expression with one request, and what each node had to do', a
 check('shows Cluster and Status only on a node that answers no queries', async (page, { url }) => {
   const self = { name: 'ingester-1', roles: ['ingester'], queries: false };
   cluster = () => ({ ...clusterWithLostIngester(), mode: 'cluster', self });
-  await page.goto(url);
+  await page.goto(`${url}graph?g0.expr=up`);
   await page.getByRole('link', { name: 'Query' }).waitFor({ state: 'hidden' });
-  await see(page, 'a replica is missing');
+  await see(page, 'This node has no page Query.');
   const names = await page.locator('.navigation a:not(.brand) > span').allTextContents();
   assert.deepEqual(names, ['Cluster', 'Status']);
   cluster = clusterWithLostIngester;
+});
+
+check('shows count, sum and buckets of a native histogram', async (page, { url }) => {
+  await page.goto(url + queryPath('latency_seconds', { tab: 'table' }));
+  await page.getByRole('row', { name: /^count 7, sum 3.5 histogram, mean 500 ms/ }).click();
+  await page.getByRole('row', { name: '(0.5, 1] 4' }).waitFor();
 });
 
 check('says how far a starting server is, and goes on when it is ready', async (page, { url }) => {

@@ -1,4 +1,5 @@
 import type { Labels } from '../api/types';
+import { LinkedText } from '../components/external-link';
 import { LabelList } from '../components/label-list';
 import { useNarrowScreen } from '../components/narrow-screen';
 import { Rows, type Column } from '../components/rows';
@@ -47,7 +48,7 @@ function AlertDetails({ alert }: { alert: Alert }) {
         <>
           <dt>{name}</dt>
           <dd>
-            <bdi>{text}</bdi>
+            <LinkedText text={text} />
           </dd>
         </>
       ))}

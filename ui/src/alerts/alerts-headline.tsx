@@ -6,11 +6,12 @@ import { activeSinceMs, alertsOf, isBroken, isFiring, type Rule } from './rules-
 
 interface AlertsHeadlineProps {
   rules: Rule[];
+  mayBeBlind: boolean;
   onBroken: () => void;
 }
 
 /** How many alerts are firing, and the rules that could not fire. */
-export function AlertsHeadline({ rules, onBroken }: AlertsHeadlineProps) {
+export function AlertsHeadline({ rules, mayBeBlind, onBroken }: AlertsHeadlineProps) {
   const firing = rules.filter(isFiring);
   const brokenCount = rules.filter(isBroken).length;
   const alertCount = firing.flatMap(alertsOf).filter(({ state }) => state === 'firing').length;
@@ -30,6 +31,13 @@ export function AlertsHeadline({ rules, onBroken }: AlertsHeadlineProps) {
     return (
       <Headline tone="bad" more={more}>
         {formatCount(alertCount, 'alert is', 'alerts are')} firing.
+      </Headline>
+    );
+  }
+  if (mayBeBlind) {
+    return (
+      <Headline tone="warn" more={brokenCount > 0 && more}>
+        No alert is known to fire, but Narthex may not see all.
       </Headline>
     );
   }

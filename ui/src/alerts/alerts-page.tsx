@@ -6,6 +6,7 @@ import { Failure } from '../components/failure';
 import { FilterField } from '../components/filter-field';
 import { Headline } from '../components/headline';
 import { Note } from '../components/note';
+import { useMayBeBlind } from '../problems/problems';
 import { AlertsHeadline } from './alerts-headline';
 import { GroupRows } from './group-rows';
 import { matchingRules, sortByState, sortByUrgency } from './rule-order';
@@ -25,11 +26,13 @@ export function AlertsPage() {
   const groups = response?.data.groups;
   const rules = useMemo(() => listRules(groups ?? []), [groups]);
   const matching = useMemo(() => matchingRules(rules, filter), [rules, filter]);
+  const mayBeBlind = useMayBeBlind(response?.warnings);
   if (error?.kind === 'missing') return <Headline tone="none">This server does not evaluate rules.</Headline>;
   if (!groups) return error ? <Failure error={error} subject="rules" /> : <div class="blank" />;
 
   const view = readView(search, rules);
   const show = (next: View) => writeAddress(next, filter);
+  if (!rules.length && mayBeBlind) return <Headline tone="warn">No rule is known.</Headline>;
   if (!rules.length) {
     return (
       <Headline tone="none" more="Add rule files under rule_files in the configuration, and reload.">
@@ -41,9 +44,9 @@ export function AlertsPage() {
   const broken = rules.filter(isBroken);
   return (
     <>
-      <AlertsHeadline rules={rules} onBroken={() => writeAddress('broken', '')} />
+      <AlertsHeadline rules={rules} mayBeBlind={mayBeBlind} onBroken={() => writeAddress('broken', '')} />
       {alertmanagers?.length === 0 && rules.some(({ type }) => type === 'alerting') && (
-        <Note tone="warn">Alerts are not sent: no Alertmanager is configured.</Note>
+        <Note tone="warn">Alerts are not sent: no Alertmanager is known.</Note>
       )}
       <div class="tools">
         <Choice<View>
@@ -68,14 +71,15 @@ export function AlertsPage() {
       ) : (
         <Matches view={view} rules={matching} filter={filter} />
       )}
-      {alertmanagers && alertmanagers.length > 0 && <p class="hint">Alerts are sent to {alertmanagers.join(', ')}.</p>}
+      {alertmanagers && alertmanagers.length > 0 && <p class="hint">Alertmanagers: {alertmanagers.join(', ')}.</p>}
     </>
   );
 }
 
 /** What a person most likely came for, unless the address says more. */
 function readView(search: URLSearchParams, rules: Rule[]): View {
-  const show = search.get('show');
+  // `state` is Prometheus' word.
+  const show = search.get('show') ?? search.get('state');
   if (show === 'firing' || show === 'pending' || show === 'broken' || show === 'rules') return show;
   if (pageOf(address.value) === 'rules' || search.get('search')) return 'rules';
   if (rules.some(isFiring)) return 'firing';
@@ -101,7 +105,7 @@ function Matches({ view, rules, filter }: { view: View; rules: Rule[]; filter: s
     rules: () => sortByState(rules),
   }[view]();
   if (shown.length) return <RuleRows rules={shown} showsGroup />;
-  return <Note tone={filter ? 'none' : 'ok'}>{filter ? `No rule here matches “${filter}”.` : NOTHING[view]}</Note>;
+  return <Note tone="none">{filter ? `No rule here matches “${filter}”.` : NOTHING[view]}</Note>;
 }
 
 interface AlertmanagersResponse {

@@ -4,12 +4,13 @@ import { State } from '../components/state';
 import { formatDuration, formatElapsed } from '../format/duration';
 import { formatInteger } from '../format/number';
 import { RuleRows } from './rule-rows';
-import { isBroken, isFiring, listRules, type RuleGroup } from './rules-response';
+import { isBroken, isFiring, isPending, listRules, type RuleGroup } from './rules-response';
 
 /** All rules, by group; groups with a problem first. */
 export function GroupRows({ groups }: { groups: RuleGroup[] }) {
   const isNarrow = useNarrowScreen();
-  const rank = ({ rules }: RuleGroup) => (rules.some(isBroken) ? 0 : rules.some(isFiring) ? 1 : 2);
+  const rank = ({ rules }: RuleGroup) =>
+    rules.some(isBroken) ? 0 : rules.some(isFiring) ? 1 : rules.some(isPending) ? 2 : 3;
   return (
     <Rows
       name="Rule groups"
@@ -31,7 +32,9 @@ const STATE: Column<RuleGroup> = {
     const broken = rules.filter(isBroken).length;
     const firing = rules.filter(isFiring).length;
     if (broken) return <State tone="warn">{broken} broken</State>;
-    return firing ? <State tone="bad">{firing} firing</State> : <State tone="ok">Ok</State>;
+    if (firing) return <State tone="bad">{firing} firing</State>;
+    const pending = rules.filter(isPending).length;
+    return pending ? <State tone="wait">{pending} pending</State> : <State tone="ok">Ok</State>;
   },
 };
 

@@ -27,8 +27,8 @@ export function sortByUrgency(rules: Rule[]): Rule[] {
   return rules.toSorted((a, b) => urgencyOf(a) - urgencyOf(b) || activeSinceMs(b) - activeSinceMs(a));
 }
 
-/** Rules with a problem first. */
+/** Rules with a problem first, each kind by severity. */
 export function sortByState(rules: Rule[]): Rule[] {
   const rank = (rule: Rule) => [isFiring, isBroken, isPending, () => true].findIndex((applies) => applies(rule));
-  return rules.toSorted((a, b) => rank(a) - rank(b));
+  return rules.toSorted((a, b) => rank(a) - rank(b) || urgencyOf(a) - urgencyOf(b));
 }

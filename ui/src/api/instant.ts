@@ -1,6 +1,7 @@
 // Small instant queries, with which the page finds out things by itself.
 import { request } from './request';
 import type { Labels, QueryData } from './types';
+import { showWarnings } from './warnings';
 
 export interface CountedLabels {
   labels: Labels;
@@ -10,7 +11,8 @@ export interface CountedLabels {
 /** The series that `expression` returns at `timeMs`, or now. */
 export async function queryVector(expression: string, timeMs?: number, signal?: AbortSignal): Promise<CountedLabels[]> {
   const time = timeMs === undefined ? undefined : timeMs / 1000;
-  const { data } = await request<QueryData>('query', { query: expression, time }, signal);
+  const { data, warnings } = await request<QueryData>('query', { query: expression, time }, signal);
+  if (signal) showWarnings(signal, expression, warnings);
   if (data.resultType !== 'vector') return [];
   return data.result.map(({ metric, value }) => ({ labels: metric, value: Number(value?.[1]) }));
 }

@@ -28,7 +28,7 @@ export interface ApiResponse<T> {
 export type Params = Record<string, string | number | undefined>;
 
 /** Long expressions do not fit into an address. */
-const SENT_AS_FORM = /^(query|query_range|query_exemplars|series|labels|explain)$/;
+const SENT_AS_FORM = /^(query|query_range|query_exemplars|series|labels|explain|format_query)$/;
 
 export async function request<T>(path: string, params: Params = {}, signal?: AbortSignal): Promise<ApiResponse<T>> {
   const began = performance.now();

@@ -1,6 +1,7 @@
 import { useEffect, useState } from 'preact/hooks';
 import { checkServerHealth } from '../app/server-health';
 import { ApiError, request, type ApiResponse, type Params } from './request';
+import { showWarnings } from './warnings';
 
 const RETRY_MS = 2000;
 
@@ -31,6 +32,7 @@ export function useApi<T>(path: string, { params, everyMs }: Options = {}): Load
       try {
         const response = await request<T>(path, params, abort.signal);
         setLoaded({ response, receivedMs: Date.now() });
+        showWarnings(abort.signal, path, response.warnings);
         if (everyMs) askLater(everyMs);
       } catch (error) {
         if (abort.signal.aborted) return;

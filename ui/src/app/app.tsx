@@ -1,7 +1,10 @@
 import type { ComponentType } from 'preact';
 import { useCallback, useEffect, useState } from 'preact/hooks';
+import { apiWarnings } from '../api/warnings';
 import { Note } from '../components/note';
 import { formatPercent } from '../format/number';
+import { WorstProblem } from '../problems/problem-views';
+import { problems, watchProblems } from '../problems/problems';
 import { address, navigate, pageOf } from './address';
 import { areaOf, AREAS, type AreaId } from './areas';
 import { KeyboardHelp, useShortcuts } from './keyboard';
@@ -18,11 +21,13 @@ export function App({ pages }: { pages: Record<AreaId, ComponentType> }) {
   const [showsHelp, setShowsHelp] = useState(false);
   const toggleHelp = useCallback(() => setShowsHelp((shown) => !shown), []);
   const health = useObservable(serverHealth);
+  const problemList = useObservable(problems);
   const page = pageOf(useObservable(address));
   // Every time on the page is rendered again.
   useObservable(inUtc);
   useShortcuts(toggleHelp);
   useEffect(() => void watchServerHealth(), []);
+  useEffect(() => void watchProblems(), []);
   useEffect(() => {
     document.addEventListener('click', followLink);
     return () => document.removeEventListener('click', followLink);
@@ -41,12 +46,31 @@ export function App({ pages }: { pages: Record<AreaId, ComponentType> }) {
       <a class="skip" href="#main">
         Skip to the page
       </a>
-      <Navigation current={area.id} health={health} onHelp={toggleHelp} />
+      <Navigation current={area.id} health={health} problems={problemList} onHelp={toggleHelp} />
       <ServerBanner health={health} />
       <main id="main">
+        {area !== named && page !== '' && (
+          <Note>This node has no page {named.title}. Open the same address at a querier.</Note>
+        )}
+        {/* The pages of every node have the whole list. */}
+        {!area.onEveryNode && <WorstProblem list={problemList} />}
+        {/* Each expression has its own. */}
+        {area.id !== 'query' && <ApiWarnings />}
         <Page />
       </main>
       {showsHelp && <KeyboardHelp onClose={() => setShowsHelp(false)} />}
+    </>
+  );
+}
+
+function ApiWarnings() {
+  return (
+    <>
+      {useObservable(apiWarnings).map((warning) => (
+        <Note key={warning} tone="warn">
+          <b>This page may be incomplete:</b> {warning}
+        </Note>
+      ))}
     </>
   );
 }

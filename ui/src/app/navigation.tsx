@@ -1,5 +1,6 @@
 import { Icon } from '../components/icon';
 import type { Tone } from '../components/state';
+import { seriousOf, TONES, type Problem } from '../problems/problems';
 import { AREAS, type AreaId } from './areas';
 import type { ServerHealth } from './server-health';
 
@@ -9,28 +10,31 @@ interface Badge {
   text: string;
 }
 
-function badgesOf(health: ServerHealth): Partial<Record<AreaId, Badge>> {
-  return {
+function badgesOf(health: ServerHealth, problems: Problem[] = []): Partial<Record<AreaId, Badge>> {
+  const badges: Partial<Record<AreaId, Badge>> = {
     targets: { count: health.targetsDown, tone: 'bad', text: 'down' },
     alerts: { count: health.alertsFiring, tone: 'bad', text: 'firing' },
-    cluster: {
-      count: health.clusterProblems,
-      tone: 'warn',
-      text: health.clusterProblems === 1 ? 'problem' : 'problems',
-    },
-    status: { count: health.notifications, tone: 'warn', text: health.notifications === 1 ? 'notice' : 'notices' },
   };
+  const serious = seriousOf(problems);
+  const notices = problems.length - serious.length;
+  badges.status = { count: notices, tone: 'none', text: notices === 1 ? 'notice' : 'notices' };
+  if (serious.length) {
+    const text = serious.length === 1 ? 'problem' : 'problems';
+    badges[health.isCluster ? 'cluster' : 'status'] = { count: serious.length, tone: TONES[serious[0].severity], text };
+  }
+  return badges;
 }
 
 interface NavigationProps {
   current: AreaId;
   health: ServerHealth;
+  problems: Problem[] | undefined;
   onHelp: () => void;
 }
 
 /** At the top; on phones at the bottom, within reach of a thumb. */
-export function Navigation({ current, health, onHelp }: NavigationProps) {
-  const badges = badgesOf(health);
+export function Navigation({ current, health, problems, onHelp }: NavigationProps) {
+  const badges = badgesOf(health, problems);
   return (
     <nav class="navigation" aria-label="Pages">
       <a class="brand" href={health.answersQueries ? 'query' : 'cluster'}>

@@ -13,19 +13,17 @@ export interface ServerHealth {
   replayed?: number;
   /** Nodes of a cluster other than queriers show Cluster and Status only. */
   answersQueries: boolean;
+  isCluster: boolean;
   targetsDown: number;
   alertsFiring: number;
-  clusterProblems: number;
-  notifications: number;
 }
 
 const READY: ServerHealth = {
   state: 'ready',
   answersQueries: true,
+  isCluster: false,
   targetsDown: 0,
   alertsFiring: 0,
-  clusterProblems: 0,
-  notifications: 0,
 };
 
 export const serverHealth = new Observable<ServerHealth>(READY);
@@ -47,16 +45,12 @@ export async function watchServerHealth(): Promise<never> {
 
 async function readHealth(): Promise<ServerHealth> {
   try {
-    const [cluster, notifications] = await Promise.all([
-      orWithout(request<ClusterStatus>('status/cluster')),
-      orWithout(request<unknown[]>('notifications')),
-    ]);
+    const cluster = await orWithout(request<ClusterStatus>('status/cluster'));
     const answersQueries = cluster?.data.self?.queries ?? true;
     return {
       state: 'ready',
       answersQueries,
-      clusterProblems: (cluster?.data.shortcomings?.length ?? 0) + (cluster?.data.holes?.length ?? 0),
-      notifications: notifications?.data.length ?? 0,
+      isCluster: cluster?.data.mode === 'cluster',
       ...(answersQueries ? await countTrouble() : { targetsDown: 0, alertsFiring: 0 }),
     };
   } catch (error) {

@@ -1,13 +1,12 @@
 import { useApi } from '../api/use-api';
+import { useObservable } from '../app/observable';
 import { Failure } from '../components/failure';
-import { Headline } from '../components/headline';
-import { Note } from '../components/note';
 import { formatElapsed } from '../format/duration';
 import { formatCount } from '../format/number';
-import { BucketNote } from './bucket-note';
+import { ProblemReport } from '../problems/problem-views';
+import { problems } from '../problems/problems';
 import type { ClusterStatus } from './cluster-status';
 import { CompactorNotes } from './compactor-notes';
-import { judge } from './judgement';
 import { MoveRows } from './move-rows';
 import { NodeTable } from './node-table';
 import { readMembers } from './members';
@@ -19,25 +18,25 @@ const REFRESH_MS = 5e3;
 /** What holds now, and what to do about what does not. */
 export function ClusterPage() {
   const { response, error } = useApi<ClusterStatus>('status/cluster', { everyMs: REFRESH_MS });
+  const list = useObservable(problems);
   if (response?.data.mode === 'single' || error?.kind === 'missing') {
-    return <SingleProcess bucket={response?.data.bucket} compactors={response?.data.compactors} />;
+    return <SingleProcess problems={list} compactors={response?.data.compactors} />;
   }
   if (!response) return error ? <Failure error={error} subject="cluster status" /> : <div class="blank" />;
 
   const status = response.data;
   const members = readMembers(status);
-  const judgement = judge(status, members);
+  const { promise, replacements = [] } = status;
   return (
     <>
-      <Headline tone={judgement.tone} more={judgement.advice}>
-        {judgement.text}
-      </Headline>
-      {problemTexts(status).map((text) => (
-        <Note key={text} tone="warn">
-          {text}
-        </Note>
+      <ProblemReport list={list} more={promise && `${promise.charAt(0).toUpperCase()}${promise.slice(1)}.`}>
+        The cluster reports no problem.
+      </ProblemReport>
+      {replacements.map(({ group, joining, copiesFrom, copiedPercent }) => (
+        <p class="hint" key={group}>
+          Group {group}: {joining} is being filled{copiesFrom && ` from ${copiesFrom}, ${copiedPercent} % so far`}.
+        </p>
       ))}
-      <BucketNote bucket={status.bucket} />
       <CompactorNotes compactors={status.compactors} />
       <h2>Nodes</h2>
       <NodeTable nodes={status.nodes ?? []} />
@@ -51,16 +50,4 @@ export function ClusterPage() {
       </p>
     </>
   );
-}
-
-/** Without those of a node that is down, which the headline and the table say already. */
-function problemTexts({ problems, shortcomings = [], holes = [], nodes = [] }: ClusterStatus): string[] {
-  const down = nodes.filter(({ state }) => state !== 'up').map(({ name }) => name);
-  const texts = problems
-    ? problems.filter(({ node }) => !node || !down.includes(node)).map(({ text }) => text)
-    : shortcomings.filter((text) => !down.some((name) => text.includes(name)));
-  const lost = holes.map(({ group, mint, maxt }) => {
-    return `Group ${group} has lost samples from ${new Date(mint).toISOString()} to ${new Date(maxt).toISOString()}.`;
-  });
-  return [...texts, ...lost];
 }

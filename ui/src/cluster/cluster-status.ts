@@ -4,28 +4,17 @@ export interface ClusterStatus {
   mode?: 'single' | 'cluster';
   /** The node that answers. */
   self?: { name: string; roles: string[]; queries: boolean };
-  /** Null where no bucket is configured, absent where the node does not know. */
-  bucket?: BucketStatus | null;
   compactors?: CompactorStatus[];
   version?: number;
   ageSeconds?: number | null;
   replicationFactor?: number;
   partitions?: number;
-  partitionsWithoutOwner?: number;
-  shortcomings?: string[];
-  problems?: ClusterProblem[];
+  /** What an acknowledged write survives while no group is short. */
+  promise?: string | null;
+  replacements?: Replacement[];
   moves?: Move[];
   nodes?: ClusterNode[];
   groups?: ReplicaGroup[];
-  holes?: Hole[];
-}
-
-export interface BucketStatus {
-  reachable: boolean;
-  /** Seconds since 1970; null before the first upload. */
-  lastUpload: number | null;
-  pendingBlocks: number;
-  lastError: string;
 }
 
 /** What a compactor does with the blocks of the bucket. */
@@ -41,22 +30,23 @@ export interface CompactorStatus {
   lastRound: number | null;
 }
 
-export interface ClusterProblem {
-  kind: string;
-  group: number | null;
-  node: string | null;
-  since: number | null;
-  text: string;
+/** A new member of a group that copies its samples. */
+export interface Replacement {
+  group: number;
+  joining: string;
+  /** Empty until it has begun. */
+  copiesFrom: string;
+  copiedPercent: number;
 }
 
-/** Data on its way from one node to another. */
+/** Partitions that get another group, or got one while older samples are not in blocks yet. */
 export interface Move {
-  group: number;
-  from: string;
-  to: string;
-  done: number;
-  total: number;
-  unit: string;
+  from: number;
+  to: number;
+  partitions: number;
+  /** When the first and the last of them move, in milliseconds. */
+  first: number;
+  last: number;
 }
 
 export interface ClusterNode {
@@ -79,11 +69,4 @@ export interface GroupMember {
   node: string;
   incarnation: string;
   filled: boolean;
-}
-
-/** A time for which a group has lost samples. */
-export interface Hole {
-  group: number;
-  mint: number;
-  maxt: number;
 }

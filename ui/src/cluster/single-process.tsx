@@ -1,22 +1,21 @@
 import { useApi } from '../api/use-api';
-import { Headline } from '../components/headline';
+import { ProblemReport } from '../problems/problem-views';
+import type { Problem } from '../problems/problems';
 import { Fact } from '../status/server-facts';
-import { BucketNote } from './bucket-note';
-import type { ClusterStatus } from './cluster-status';
+import type { CompactorStatus } from './cluster-status';
 import { CompactorNotes } from './compactor-notes';
 
 /** What is promised without a cluster. */
-export function SingleProcess({ bucket, compactors }: Pick<ClusterStatus, 'bucket' | 'compactors'>) {
+export function SingleProcess({ problems, compactors }: { problems?: Problem[]; compactors?: CompactorStatus[] }) {
   const flags = useApi<Record<string, string>>('status/flags').response?.data;
   return (
     <>
-      <Headline
-        tone="ok"
+      <ProblemReport
+        list={problems}
         more="Acknowledged samples survive a crash of the process. They are on one disk: if it fails, the samples that are not in a bucket are lost."
       >
         Narthex runs as a single process.
-      </Headline>
-      <BucketNote bucket={bucket} />
+      </ProblemReport>
       <CompactorNotes compactors={compactors} />
       {flags && (
         <dl class="pairs">

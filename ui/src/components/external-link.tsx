@@ -16,3 +16,15 @@ export function ExternalLink({ url, class: className, children = url }: External
     </a>
   );
 }
+
+/** Punctuation at the end belongs to the sentence. */
+const WEB_ADDRESS = /(https?:\/\/[^\s<>"]*[^\s<>".,;:!?)\]'])/i;
+
+/** A text whose web addresses are links. */
+export function LinkedText({ text }: { text: string }) {
+  return (
+    <bdi>
+      {text.split(WEB_ADDRESS).map((part, index) => (index % 2 ? <ExternalLink key={index} url={part} /> : part))}
+    </bdi>
+  );
+}

@@ -50,3 +50,15 @@ function formatFinite(value: number): string {
   const digits = Number((value / unit).toPrecision(size < 1 ? 3 : 4));
   return prefix ? `${digits} ${prefix}` : String(digits);
 }
+
+/** The number of a sample as the API writes it. */
+export function parseValue(text: string | undefined): number {
+  return Number(text?.replace('Inf', 'Infinity'));
+}
+
+/** Every digit, as the API writes it. */
+export function formatExact(value: number): string {
+  return String(value)
+    .replace(/^Infinity/, '+Inf')
+    .replace('Infinity', 'Inf');
+}

@@ -1,4 +1,5 @@
 // All that needs the parser of PromQL. It is loaded beside the page: `loadAnalysis()`.
+export { mendExpression } from '../promql/mends';
 export { addMatcher } from '../promql/selectors';
 export { parseComparison } from '../promql/syntax';
 export { findReasons } from './empty/reasons';

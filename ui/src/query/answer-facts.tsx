@@ -51,7 +51,7 @@ function Facts({ answer }: { answer: Answer }) {
   return (
     <>
       <b>{describeResult(answer)}</b> in {formatElapsed(durationMs)}
-      {samplesRead ? `, ${formatInteger(samplesRead)} samples read` : ''}
+      {samplesRead ? `, ${formatCount(samplesRead, 'sample')} read` : ''}
       {step ? `, step ${formatDuration(step * 1000)}` : ''}
     </>
   );

@@ -1,4 +1,5 @@
 // A query in the forms in which people take it elsewhere.
+import { formatExact } from '../format/number';
 import type { SeriesTable } from './answer/series-table';
 
 export function curlCommand(expression: string, timeSeconds: number | undefined): string {
@@ -10,12 +11,18 @@ export function curlCommand(expression: string, timeSeconds: number | undefined)
 
 export function tableAsCsv({ metrics, last, commonLabels, differingLabels }: SeriesTable): string {
   const names = [...Object.keys(commonLabels), ...differingLabels.map(({ name }) => name)];
-  const lines = metrics.map((labels, row) => [...names.map((name) => labels[name] ?? ''), String(last[row])]);
+  const lines = metrics.map((labels, row) => [...names.map((name) => labels[name] ?? ''), formatExact(last[row])]);
   return [[...names, 'value'], ...lines].map((cells) => cells.map(csvCell).join(',')).join('\n');
 }
 
-function csvCell(text: string): string {
-  return /[",\r\n]/.test(text) ? `"${text.replaceAll('"', '""')}"` : text;
+const NUMBER = /^-?\d+(\.\d+)?(e[+-]?\d+)?$/;
+/** Spreadsheets also begin a cell after a tab, a line break or, in many countries, a semicolon. */
+const FORMULA = /(^|[;\t\r\n])(?=[\s"]*[=+\-@])/g;
+
+/** Labels come from targets. An apostrophe keeps a spreadsheet from running one as a formula. */
+function csvCell(cell: string): string {
+  const text = NUMBER.test(cell) ? cell : cell.replace(FORMULA, "$1'");
+  return /[",;\t\r\n]/.test(text) ? `"${text.replaceAll('"', '""')}"` : text;
 }
 
 export function alertingRule(expression: string): string {

@@ -2,7 +2,7 @@ import type { RangeSeries } from '../api/types';
 import { Note } from '../components/note';
 import { Rows, type Column } from '../components/rows';
 import { seriesSelector } from '../format/labels';
-import { formatInteger, formatValue } from '../format/number';
+import { formatInteger } from '../format/number';
 import { formatClock } from '../format/time';
 import type { OtherData } from './answer/answer';
 
@@ -67,7 +67,7 @@ const COLUMNS: Column<RangeSeries>[] = [
     alignRight: true,
     cell: ({ values }) => {
       const newest = values?.at(-1);
-      return newest ? `${formatValue(Number(newest[1]))} at ${formatClock(newest[0] * 1000)}` : 'histogram';
+      return newest ? `${newest[1]} at ${formatClock(newest[0] * 1000)}` : 'histogram';
     },
   },
 ];

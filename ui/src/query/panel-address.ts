@@ -1,14 +1,24 @@
 // The Query page in its address: reads links of Prometheus 1, 2 and 3, and writes links that Prometheus 3 reads.
 import { formatDuration, parseDuration } from '../format/duration';
-import { DEFAULT_LENGTH_MS, type TimeRange } from './time-range';
+import { DEFAULT_LENGTH_MS, REFRESH_SECONDS, type TimeRange } from './time-range';
 
 /** How long before the shown time the thin lines of a comparison are. */
 export type Comparison = '1h' | '1d' | '1w';
 
+export type YAxis = 'fit' | 'zero' | 'log';
+
 /** One expression with the way in which it is shown. */
 export interface Panel {
   expression: string;
+  /** Further expressions in the same graph. Prometheus shows each in one of its own. */
+  joined: string[];
   view: 'graph' | 'table';
+  /** `fit`: as the values need. */
+  yAxis: YAxis;
+  /** Lines in place of the bands of states, or of a heatmap. */
+  asLines: boolean;
+  /** Of the rows of the table. */
+  filter: string;
   isStacked: boolean;
   showsExemplars: boolean;
   showsExplanation: boolean;
@@ -22,12 +32,18 @@ export interface Panel {
 export interface QueryState {
   panels: Panel[];
   range: TimeRange;
+  /** 0: the page asks when it is told to. */
+  refreshSeconds: number;
 }
 
 export function newPanel(expression = ''): Panel {
   return {
     expression,
+    joined: [],
     view: 'graph',
+    yAxis: 'fit',
+    asLines: false,
+    filter: '',
     isStacked: false,
     showsExemplars: false,
     showsExplanation: false,
@@ -35,12 +51,32 @@ export function newPanel(expression = ''): Panel {
   };
 }
 
-export function readQueryState(search: string): QueryState {
+export function readQueryState(search: string, defaultLengthMs = DEFAULT_LENGTH_MS): QueryState {
   const parameters = new URLSearchParams(search);
   const panels: Panel[] = [];
-  while (parameters.has(`g${panels.length}.expr`)) panels.push(readPanel(parameters, `g${panels.length}.`));
+  for (let index = 0; parameters.has(`g${index}.expr`); index++) {
+    const panel = readPanel(parameters, `g${index}.`);
+    if (index > 0 && parameters.get(`g${index}.joined`) === '1') panels.at(-1)!.joined.push(panel.expression);
+    else panels.push(panel);
+  }
+  // The link of an alert asks for a table, which is empty once the alert has ended.
+  if (parameters.size === 2 && panels.length && parameters.get('g0.tab') === '1') panels[0].view = 'graph';
   if (!panels.length) panels.push(newPanel(parameters.get('query') ?? ''));
-  return { panels, range: readRange(parameters) };
+  const refreshSeconds = REFRESH_SECONDS.find((seconds) => `${seconds}s` === parameters.get('refresh')) ?? 0;
+  return { panels, range: readRange(parameters, defaultLengthMs), refreshSeconds };
+}
+
+/** The address for a link of Prometheus 1, which has its panels as JSON after `#`. Undefined if it is none. */
+export function addressOfFragment(fragment: string): string | undefined {
+  try {
+    const panels: object[] = JSON.parse(decodeURIComponent(fragment.slice(1)));
+    const pairs = panels.flatMap((panel, index) =>
+      Object.entries(panel).map(([name, value]) => [`g${index}.${name}`, String(value)]),
+    );
+    return `graph?${new URLSearchParams(pairs)}`;
+  } catch {
+    return undefined;
+  }
 }
 
 function readPanel(parameters: URLSearchParams, prefix: string): Panel {
@@ -49,6 +85,10 @@ function readPanel(parameters: URLSearchParams, prefix: string): Panel {
   const compare = get('compare');
   return {
     expression: get('expr'),
+    joined: [],
+    yAxis: get('y_axis') === 'log' ? 'log' : get('y_axis_min') === '0' ? 'zero' : 'fit',
+    asLines: get('lines') === '1',
+    filter: get('filter'),
     view: tab === '1' || tab === 'table' ? 'table' : 'graph',
     isStacked: get('display_mode') === 'stacked' || get('stacked') === '1',
     showsExemplars: get('show_exemplars') === '1',
@@ -66,21 +106,26 @@ function readStep(get: (name: string) => string): number | undefined {
 }
 
 /** The time of the first panel is that of the page. */
-function readRange(parameters: URLSearchParams): TimeRange {
-  const lengthMs = parseDuration(parameters.get('g0.range_input') ?? '') ?? DEFAULT_LENGTH_MS;
+function readRange(parameters: URLSearchParams, defaultLengthMs: number): TimeRange {
+  const lengthMs = parseDuration(parameters.get('g0.range_input') ?? '') ?? defaultLengthMs;
   const end = parameters.get('g0.end_input') || parameters.get('g0.moment_input');
   const endMs = end ? Date.parse(end.replace(' ', 'T').replace(/Z?$/, 'Z')) : NaN;
   return Number.isNaN(endMs) ? { lengthMs } : { lengthMs, endMs };
 }
 
-export function writeQueryState({ panels, range }: QueryState): string {
-  if (panels.length === 1 && !panels[0].expression) return 'query';
+export function writeQueryState({ panels, range, refreshSeconds }: QueryState): string {
+  if (panels.length === 1 && !panels[0].expression && !refreshSeconds) return 'query';
   const parameters = new URLSearchParams();
-  panels.forEach((panel, index) => {
-    for (const [name, value] of Object.entries(panelParameters(panel, range))) {
+  const all = panels.flatMap((panel) => {
+    const own = panelParameters(panel, range);
+    return [own, ...panel.joined.map((expr) => ({ ...own, expr, joined: '1' }))];
+  });
+  all.forEach((ofPanel, index) => {
+    for (const [name, value] of Object.entries(ofPanel)) {
       if (value !== undefined) parameters.set(`g${index}.${name}`, value);
     }
   });
+  if (refreshSeconds) parameters.set('refresh', `${refreshSeconds}s`);
   return `query?${parameters}`;
 }
 
@@ -97,5 +142,9 @@ function panelParameters(panel: Panel, { lengthMs, endMs }: TimeRange): Record<s
     step_input: panel.stepSeconds?.toString(),
     limit_line: panel.showsLimit ? undefined : '0',
     compare: panel.compareWith,
+    y_axis: panel.yAxis === 'log' ? 'log' : undefined,
+    y_axis_min: panel.yAxis === 'zero' ? '0' : undefined,
+    lines: panel.asLines ? '1' : undefined,
+    filter: panel.filter || undefined,
   };
 }

@@ -1,8 +1,11 @@
+import { useState } from 'preact/hooks';
+import { request } from '../api/request';
 import { CopyButton } from '../components/copy-button';
 import { Menu } from '../components/menu';
+import { formatDuration, parseDuration } from '../format/duration';
 import type { Answer } from './answer/answer';
 import { alertingRule, curlCommand, tableAsCsv } from './copies';
-import type { Comparison, Panel } from './panel-address';
+import type { Comparison, Panel, YAxis } from './panel-address';
 
 interface PanelMenuProps {
   panel: Panel;
@@ -17,6 +20,8 @@ export function PanelMenu({ panel, answer, onPanel }: PanelMenuProps) {
       {panel.view === 'graph' && (
         <>
           <Switch label="Stacked" isOn={panel.isStacked} onChange={(isStacked) => onPanel({ isStacked })} />
+          <StepField panel={panel} onPanel={onPanel} />
+          {!panel.isStacked && <YAxisSelect panel={panel} onPanel={onPanel} />}
           <CompareSelect panel={panel} onPanel={onPanel} />
           <Switch label="Exemplars" isOn={panel.showsExemplars} onChange={(on) => onPanel({ showsExemplars: on })} />
         </>
@@ -26,6 +31,11 @@ export function PanelMenu({ panel, answer, onPanel }: PanelMenuProps) {
         isOn={panel.showsExplanation}
         onChange={(showsExplanation) => onPanel({ showsExplanation })}
       />
+      <hr />
+      <button class="link" onClick={() => onPanel({ joined: [...panel.joined, ''] })}>
+        Add an expression to this {panel.view}
+      </button>
+      <FormatButton panel={panel} onPanel={onPanel} />
       <hr />
       <CopyButton text={() => location.href}>Copy link</CopyButton>
       <CopyButton text={() => curlCommand(expression, answer?.end)}>Copy as curl</CopyButton>
@@ -61,5 +71,52 @@ function CompareSelect({ panel, onPanel }: Pick<PanelMenuProps, 'panel' | 'onPan
         <option value="1w">one week earlier</option>
       </select>
     </label>
+  );
+}
+
+function YAxisSelect({ panel, onPanel }: Pick<PanelMenuProps, 'panel' | 'onPanel'>) {
+  return (
+    <label>
+      Y axis{' '}
+      <select value={panel.yAxis} onChange={(event) => onPanel({ yAxis: event.currentTarget.value as YAxis })}>
+        <option value="fit">fits the values</option>
+        <option value="zero">from zero</option>
+        <option value="log">logarithmic</option>
+      </select>
+    </label>
+  );
+}
+
+/** Takes seconds or a duration. With anything else, the page chooses. */
+function StepField({ panel: { stepSeconds }, onPanel }: Pick<PanelMenuProps, 'panel' | 'onPanel'>) {
+  const choose = (text: string) => {
+    const seconds = (parseDuration(text) ?? Number(text) * 1000) / 1000;
+    onPanel({ stepSeconds: seconds > 0 && Number.isFinite(seconds) ? seconds : undefined });
+  };
+  return (
+    <label>
+      Step{' '}
+      <input
+        key={stepSeconds}
+        size={9}
+        placeholder="automatic"
+        defaultValue={stepSeconds ? formatDuration(stepSeconds * 1000) : ''}
+        onChange={(event) => choose(event.currentTarget.value)}
+      />
+    </label>
+  );
+}
+
+function FormatButton({ panel: { expression }, onPanel }: Pick<PanelMenuProps, 'panel' | 'onPanel'>) {
+  const [refused, setRefused] = useState<string>();
+  const format = () =>
+    request<string>('format_query', { query: expression }).then(
+      ({ data }) => onPanel({ expression: data }),
+      () => setRefused(expression),
+    );
+  return (
+    <button class="link" onClick={format}>
+      {refused === expression ? 'It cannot be formatted' : 'Format the expression'}
+    </button>
   );
 }

@@ -4,12 +4,13 @@ import { Icon } from '../components/icon';
 import { Note } from '../components/note';
 import { formatClock } from '../format/time';
 import { AnswerFacts } from './answer-facts';
-import type { Answer } from './answer/answer';
+import { ExpressionError, type Answer } from './answer/answer';
 import { useAnswer } from './answer/use-answer';
 import { ExpressionField, type ExpressionFieldHandle } from './editor/expression-field';
 import { addToHistory } from './editor/expression-history';
 import { Empty } from './empty/empty';
 import { Explanation } from './explain/explanation';
+import { JoinedField } from './joined-field';
 import { OtherResult } from './other-result';
 import type { Panel } from './panel-address';
 import { PanelMenu } from './panel-menu';
@@ -41,7 +42,18 @@ export function PanelView(props: PanelViewProps) {
   const state = useAnswer({ panel, range, run, width: () => box.current!.clientWidth });
   const { answer, running, error } = state;
 
-  useEffect(() => field.current?.mark(error && findMistake(error, expression)), [error]);
+  const failed = error instanceof ExpressionError ? error.expression : expression;
+  useEffect(
+    () => field.current?.mark(error && failed === expression ? findMistake(error, expression) : undefined),
+    [error],
+  );
+
+  const mend = (next: string) =>
+    onPanel(
+      failed === expression
+        ? { expression: next }
+        : { joined: panel.joined.map((one) => (one === failed ? next : one)) },
+    );
 
   const submit = (next: string) => {
     if (next) addToHistory(next);
@@ -74,6 +86,14 @@ export function PanelView(props: PanelViewProps) {
           </button>
         )}
       </div>
+      {panel.joined.map((joined, index) => (
+        <JoinedField
+          key={index}
+          expression={joined}
+          onRun={(next) => (next === joined ? props.onRunAgain() : onPanel({ joined: panel.joined.with(index, next) }))}
+          onRemove={() => onPanel({ joined: panel.joined.toSpliced(index, 1) })}
+        />
+      ))}
       {expression && (
         <>
           <div class="facts">
@@ -92,7 +112,7 @@ export function PanelView(props: PanelViewProps) {
           </div>
           {error && !error.passes && (
             <Note tone="bad">
-              <Problem error={error} expression={expression} />
+              <Problem error={error} expression={failed} onAsk={mend} />
             </Note>
           )}
           {error?.passes && answer && <Note tone="wait">Last result: {formatClock(answer.end * 1000)}.</Note>}

@@ -1,7 +1,9 @@
 // Errors and warnings of the server, in the words of a person who wants to go on.
+import { useEffect, useState } from 'preact/hooks';
 import type { ApiError } from '../api/request';
 import { formatDateTime } from '../format/time';
 import type { Mistake } from './editor/expression-editor';
+import { loadAnalysis } from './load-analysis';
 
 interface SyntaxError {
   /** Both from 1. */
@@ -26,9 +28,22 @@ export function findMistake(error: ApiError, expression: string): Mistake | unde
   return { from: Math.min(place, expression.length - 1), to: place + 1, message: found.message };
 }
 
-export function Problem({ error, expression }: { error: ApiError; expression: string }) {
+interface ProblemProps {
+  error: ApiError;
+  expression: string;
+  onAsk: (expression: string) => void;
+}
+
+export function Problem({ error, expression, onAsk }: ProblemProps) {
   const found = parseSyntaxError(error);
-  if (found) return <SyntaxProblem found={found} expression={expression} />;
+  if (found) {
+    return (
+      <>
+        <SyntaxProblem found={found} expression={expression} />
+        <Mend error={error} expression={expression} onAsk={onAsk} />
+      </>
+    );
+  }
   if (error.kind === 'timeout') {
     return (
       <>
@@ -45,6 +60,19 @@ export function Problem({ error, expression }: { error: ApiError; expression: st
     );
   }
   return <>{readableWarning(error.message)}</>;
+}
+
+function Mend({ error, expression, onAsk }: ProblemProps) {
+  const [mended, setMended] = useState<string>();
+  useEffect(() => {
+    loadAnalysis().then(({ mendExpression }) => setMended(mendExpression(expression, error.message)));
+  }, [expression, error]);
+  if (!mended) return null;
+  return (
+    <button class="chip" title={mended} onClick={() => onAsk(mended)}>
+      Use {mended}
+    </button>
+  );
 }
 
 const CONTEXT = 40;

@@ -1,9 +1,10 @@
 import { useEffect, useMemo, useRef, useState } from 'preact/hooks';
-import { address, navigate } from '../app/address';
+import { address, navigate, replaceAddress } from '../app/address';
 import { isTyping } from '../app/keyboard';
 import { useObservable } from '../app/observable';
 import { serverReturns } from '../app/server-health';
 import { Icon } from '../components/icon';
+import { useDefaultLength } from './default-length';
 import { newPanel, readQueryState, writeQueryState, type Panel, type QueryState } from './panel-address';
 import { PanelView } from './panel-view';
 import { Start } from './start/start';
@@ -13,8 +14,9 @@ import { narrow, shift, widen, type TimeRange } from './time-range';
 /** Expressions, each with its graph and its table. The address holds all that a link should bring back. */
 export function QueryPage() {
   const search = useObservable(address).split('?')[1] ?? '';
-  const state = useMemo(() => readQueryState(search), [search]);
-  const [refreshSeconds, setRefreshSeconds] = useState(0);
+  const defaultLengthMs = useDefaultLength();
+  const state = useMemo(() => readQueryState(search, defaultLengthMs), [search, defaultLengthMs]);
+  const { panels, range, refreshSeconds } = state;
   const [runs, setRuns] = useState(0);
   const returns = useObservable(serverReturns);
   const runAgain = () => setRuns((count) => count + 1);
@@ -24,9 +26,11 @@ export function QueryPage() {
   useRefresh(refreshSeconds, runAgain);
   useTimeShortcuts(state.range, changeRange);
 
-  const { panels, range } = state;
-  const changePanel = (index: number, changes: Partial<Panel>) =>
-    change({ panels: panels.with(index, { ...panels[index], ...changes }) });
+  const changePanel = (index: number, changes: Partial<Panel>) => {
+    // The filter is for the series of one expression, and its letters are no steps of the history.
+    const panel = { ...panels[index], ...('expression' in changes && { filter: '' }), ...changes };
+    ('filter' in changes ? replaceAddress : navigate)(writeQueryState({ ...state, panels: panels.with(index, panel) }));
+  };
   const removePanel = (index: number) => {
     keys.remove(index);
     change({ panels: panels.toSpliced(index, 1) });
@@ -36,7 +40,12 @@ export function QueryPage() {
   return (
     <>
       <h1 class="unseen">Query</h1>
-      <TimeBar range={range} onRange={changeRange} refreshSeconds={refreshSeconds} onRefresh={setRefreshSeconds} />
+      <TimeBar
+        range={range}
+        onRange={changeRange}
+        refreshSeconds={refreshSeconds}
+        onRefresh={(refreshSeconds) => change({ refreshSeconds })}
+      />
       {panels.map((panel, index) => (
         <PanelView
           key={keys.list[index]}

@@ -3,9 +3,7 @@ import { useObservable } from '../app/observable';
 import { inUtc } from '../app/preferences';
 import { Icon } from '../components/icon';
 import { formatDateTime, parseDateTime } from '../format/time';
-import { describeLength, endOf, LENGTHS_MS, shift, type TimeRange } from './time-range';
-
-const REFRESH_SECONDS = [5, 15, 60];
+import { describeLength, endOf, LENGTHS_MS, REFRESH_SECONDS, shift, type TimeRange } from './time-range';
 
 interface TimeBarProps {
   range: TimeRange;

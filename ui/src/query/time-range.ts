@@ -9,6 +9,8 @@ export interface TimeRange {
 
 export const DEFAULT_LENGTH_MS = 3600e3;
 
+export const REFRESH_SECONDS = [5, 15, 60];
+
 export const LENGTHS_MS = ['5m', '15m', '30m', '1h', '3h', '6h', '12h', '1d', '2d', '1w', '2w', '4w'].map((text) =>
   parseDuration(text)!,
 );

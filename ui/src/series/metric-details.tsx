@@ -3,31 +3,34 @@ import { queryLink } from '../app/address';
 import { useNarrowScreen } from '../components/narrow-screen';
 import { Rows, type Column } from '../components/rows';
 import { ShareBar } from '../components/share-bar';
+import { formatDuration } from '../format/duration';
 import { formatInteger, formatPercent } from '../format/number';
 import { quote } from '../format/labels';
 import { readMetricStatistics, type LabelEffect, type MetricStatistics, type Source } from './metric-statistics';
 
 /** Which labels make the series of a metric, what dropping them would save, and where the series come from. */
-export function MetricDetails({ metric }: { metric: string }) {
+export function MetricDetails({ metric, lengthMs }: { metric: string; lengthMs: number }) {
   const isNarrow = useNarrowScreen();
   const [statistics, setStatistics] = useState<MetricStatistics>();
   const [failure, setFailure] = useState('');
   useEffect(() => {
     const abort = new AbortController();
-    readMetricStatistics(metric, abort.signal).then(setStatistics, (error: Error) => {
+    readMetricStatistics(metric, lengthMs, abort.signal).then(setStatistics, (error: Error) => {
       if (!abort.signal.aborted) setFailure(error.message);
     });
     return () => abort.abort();
-  }, [metric]);
+  }, [metric, lengthMs]);
 
   if (failure) return <p class="hint">Cannot count the series: {failure}</p>;
   if (!statistics) return <p class="hint">Counting …</p>;
-  const { growth, labels, sources } = statistics;
+  const { seriesCount, activeCount, growth, labels, sources } = statistics;
   return (
     <>
       <p class="quiet">
+        {formatInteger(seriesCount)} series within the last {formatDuration(lengthMs)}:{' '}
+        {formatInteger(Math.max(0, seriesCount - activeCount))} ended, {formatInteger(activeCount)} active,{' '}
         {growth === 0
-          ? 'As many as one hour ago.'
+          ? 'as many as one hour ago.'
           : `${formatInteger(Math.abs(growth))} ${growth > 0 ? 'more' : 'fewer'} than one hour ago.`}{' '}
         <a class="chip" href={queryLink(`count({__name__=${quote(metric)}})`, { range_input: '1d' })}>
           Graph of the count

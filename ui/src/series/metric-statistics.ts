@@ -1,5 +1,7 @@
 import { countSeries, queryVector } from '../api/instant';
 import { request } from '../api/request';
+import { showWarnings } from '../api/warnings';
+import { formatDuration } from '../format/duration';
 import { labelName, quote } from '../format/labels';
 
 /** What a label adds to the number of series of a metric. */
@@ -19,7 +21,11 @@ export interface Source {
 }
 
 export interface MetricStatistics {
-  /** Series more than an hour ago. */
+  /** All that had a sample within the time. */
+  seriesCount: number;
+  /** Those of them that have a value now. */
+  activeCount: number;
+  /** Active series more than an hour ago. */
   growth: number;
   /** Those that would save the most first. */
   labels: LabelEffect[];
@@ -29,16 +35,29 @@ export interface MetricStatistics {
 /** Each label costs two queries. */
 const LABELS_MAX = 30;
 
-export async function readMetricStatistics(metric: string, signal: AbortSignal): Promise<MetricStatistics> {
+/** The series of `selector` that had a sample within a time, also those that have ended. */
+export function seriesWithin(selector: string, lengthMs: number): string {
+  return `last_over_time(${selector}[${formatDuration(lengthMs)}])`;
+}
+
+export async function readMetricStatistics(
+  metric: string,
+  lengthMs: number,
+  signal: AbortSignal,
+): Promise<MetricStatistics> {
   const nowMs = Date.now();
-  const selector = `{__name__=${quote(metric)}}`;
+  const active = `{__name__=${quote(metric)}}`;
+  const selector = seriesWithin(active, lengthMs);
   const count = (expression: string) => countSeries(expression, nowMs, signal);
-  const [seriesCount, seriesBefore, labelNames, sources] = await Promise.all([
+  const [seriesCount, activeCount, activeBefore, labelNames, sources] = await Promise.all([
     count(selector),
-    count(`${selector} offset 1h`),
-    request<string[]>('labels', { 'match[]': selector }, signal),
+    count(active),
+    count(`${active} offset 1h`),
+    request<string[]>('labels', { 'match[]': active, start: (nowMs - lengthMs) / 1000 }, signal),
     queryVector(`topk(5, count by (job, instance) (${selector}))`, nowMs, signal),
   ]);
+
+  showWarnings(signal, 'labels', labelNames.warnings);
 
   const names = labelNames.data.filter((name) => name !== '__name__').slice(0, LABELS_MAX);
   const effectOf = async (name: string): Promise<LabelEffect> => {
@@ -51,7 +70,9 @@ export async function readMetricStatistics(metric: string, signal: AbortSignal):
   const labels = await Promise.all(names.map(effectOf));
 
   return {
-    growth: seriesCount - seriesBefore,
+    seriesCount,
+    activeCount,
+    growth: activeCount - activeBefore,
     labels: labels.sort((a, b) => b.share - a.share),
     sources: sources
       .map(({ labels: { job, instance }, value }) => ({ job, instance, seriesCount: value }))

@@ -1,5 +1,5 @@
-import { useState } from 'preact/hooks';
 import { useApi } from '../api/use-api';
+import { link, replaceAddress, useSearch } from '../app/address';
 import { Choice } from '../components/choice';
 import { Failure } from '../components/failure';
 import { FilterField } from '../components/filter-field';
@@ -8,7 +8,9 @@ import { useNarrowScreen } from '../components/narrow-screen';
 import { Rows, type Column } from '../components/rows';
 import { ShareBar } from '../components/share-bar';
 import { textFilter } from '../components/text-filter';
+import { parseDuration } from '../format/duration';
 import { formatBytes, formatCount, formatInteger, formatPercent } from '../format/number';
+import { ChurnRows } from './churn-rows';
 import { LabelDetails } from './label-details';
 import { MetricDetails } from './metric-details';
 
@@ -18,7 +20,7 @@ interface Entry {
 }
 
 interface TsdbStatus {
-  headStats: { numSeries: number };
+  headStats: { numSeries: number; minTime: number };
   seriesCountByMetricName: Entry[];
   seriesCountByLabelValuePair: Entry[];
   labelValueCountByLabelName: Entry[];
@@ -27,21 +29,26 @@ interface TsdbStatus {
 
 type View = 'metrics' | 'pairs' | 'labels' | 'memory';
 
+const VIEWS = ['metrics', 'churn', 'pairs', 'labels', 'memory'] as const;
+const RANGES = ['1h', '6h', '1d', '1w'];
 const ENTRIES_MAX = 200;
+const HOUR_MS = 3600e3;
 
 /** Where the series come from: metrics, their labels, and the targets that bring them. */
 export function SeriesPage() {
-  const { response, error } = useApi<TsdbStatus>('status/tsdb', { params: { limit: ENTRIES_MAX } });
-  const isNarrow = useNarrowScreen();
-  const [view, setView] = useState<View>('metrics');
-  const [filter, setFilter] = useState('');
+  const { response, receivedMs, error } = useApi<TsdbStatus>('status/tsdb', { params: { limit: ENTRIES_MAX } });
+  const search = useSearch();
+  const view = VIEWS.find((view) => view === search.get('show')) ?? 'metrics';
+  const filter = search.get('search') ?? '';
+  const range = RANGES.find((range) => range === search.get('range')) ?? '';
+  const change = (changes: Record<string, string>) =>
+    replaceAddress(link('series', { show: view, search: filter, range, ...changes }));
   if (!response) return error ? <Failure error={error} subject="series statistics" /> : <div class="blank" />;
 
   const status = response.data;
   const seriesCount = status.headStats.numSeries;
-  const entries = entriesOf(status, view);
-  const matches = textFilter(filter);
-  const shown = entries.filter(({ name }) => matches(name));
+  const inMemoryMs = Math.max(1, Math.ceil((receivedMs! - status.headStats.minTime) / HOUR_MS)) * HOUR_MS;
+  const lengthMs = parseDuration(range) ?? inMemoryMs;
   const [largest] = status.seriesCountByMetricName;
   return (
     <>
@@ -58,27 +65,64 @@ export function SeriesPage() {
         {formatCount(seriesCount, 'series', 'series')} in memory.
       </Headline>
       <div class="tools">
-        <Choice<View>
+        <Choice
           name="Show"
           value={view}
           options={[
             { id: 'metrics', label: 'Metrics' },
+            { id: 'churn', label: 'Churn' },
             { id: 'pairs', label: 'Label values' },
             { id: 'labels', label: 'Labels' },
             { id: 'memory', label: 'Memory' },
           ]}
-          onChange={setView}
+          onChange={(show) => change({ show })}
         />
-        <FilterField name="Filter by name" value={filter} onChange={setFilter} />
+        <FilterField name="Filter by name" value={filter} onChange={(search) => change({ search })} />
+        <select
+          aria-label="Time of churn and of opened rows"
+          value={range}
+          onChange={(event) => change({ range: event.currentTarget.value })}
+        >
+          <option value="">The time in memory</option>
+          {RANGES.map((range) => (
+            <option key={range} value={range}>
+              Last {range}
+            </option>
+          ))}
+        </select>
       </div>
+      {view === 'churn' ? (
+        <ChurnRows key={lengthMs} lengthMs={lengthMs} filter={filter} />
+      ) : (
+        <EntryRows status={status} view={view} filter={filter} lengthMs={lengthMs} />
+      )}
+    </>
+  );
+}
+
+interface EntryRowsProps {
+  status: TsdbStatus;
+  view: View;
+  filter: string;
+  /** The time that opened rows look back. */
+  lengthMs: number;
+}
+
+function EntryRows({ status, view, filter, lengthMs }: EntryRowsProps) {
+  const isNarrow = useNarrowScreen();
+  const entries = entriesOf(status, view);
+  const matches = textFilter(filter);
+  const shown = entries.filter(({ name }) => matches(name));
+  return (
+    <>
       <Rows
         key={view}
         name="Series statistics"
         rows={shown}
-        columns={columnsOf(view, entries, seriesCount, isNarrow)}
+        columns={columnsOf(view, entries, status.headStats.numSeries, isNarrow)}
         keyOf={({ name }) => name}
         initialCount={40}
-        detail={detailOf(view)}
+        detail={detailOf(view, lengthMs)}
       />
       {!shown.length && (
         <p class="hint">
@@ -102,9 +146,9 @@ function entriesOf(status: TsdbStatus, view: View): Entry[] {
   }
 }
 
-function detailOf(view: View) {
-  if (view === 'metrics') return ({ name }: Entry) => <MetricDetails metric={name} />;
-  if (view === 'labels') return ({ name }: Entry) => <LabelDetails label={name} />;
+function detailOf(view: View, lengthMs: number) {
+  if (view === 'metrics') return ({ name }: Entry) => <MetricDetails metric={name} lengthMs={lengthMs} />;
+  if (view === 'labels') return ({ name }: Entry) => <LabelDetails label={name} lengthMs={lengthMs} />;
   return undefined;
 }
 

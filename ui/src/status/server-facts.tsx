@@ -15,7 +15,6 @@ export interface RuntimeInfo {
   hostname?: string;
   CWD?: string;
   GOMAXPROCS?: number;
-  reloadConfigSuccess?: boolean;
   lastConfigTime?: string;
   corruptionCount?: number;
   storageRetention?: string;

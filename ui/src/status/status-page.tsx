@@ -5,10 +5,10 @@ import { useApi } from '../api/use-api';
 import { Choice } from '../components/choice';
 import { Failure } from '../components/failure';
 import { FilterField } from '../components/filter-field';
-import { Headline } from '../components/headline';
 import { Note } from '../components/note';
 import { formatElapsed } from '../format/duration';
-import { formatCount } from '../format/number';
+import { ProblemReport } from '../problems/problem-views';
+import { problems } from '../problems/problems';
 import { ConfigurationView } from './configuration-view';
 import { DeviceSettings } from './device-settings';
 import { FlagsView } from './flags-view';
@@ -19,31 +19,29 @@ type View = 'status' | 'config' | 'flags';
 
 const REFRESH_MS = 15e3;
 
-/** The server itself. What it does not act on comes first. */
+/** The server itself. What does not work comes first. */
 export function StatusPage() {
   const page = pageOf(useObservable(address));
   const view: View = page === 'config' || page === 'flags' ? page : 'status';
   const [filter, setFilter] = useState('');
   const build = useApi<BuildInfo>('status/buildinfo');
   const runtime = useApi<RuntimeInfo>('status/runtimeinfo', { everyMs: REFRESH_MS });
-  const notifications = useApi<{ text: string }[]>('notifications', { everyMs: REFRESH_MS }).response?.data ?? [];
+  const list = useObservable(problems);
   if (!runtime.response) {
     return runtime.error ? <Failure error={runtime.error} subject="status" /> : <div class="blank" />;
   }
 
+  const { serverTime, startTime } = runtime.response.data;
   const show = (next: View) => {
     setFilter('');
     replaceAddress(next);
   };
   return (
     <>
-      <StatusHeadline runtime={runtime.response.data} noticeCount={notifications.length} />
-      {notifications.map(({ text }) => (
-        <Note key={text} tone="warn">
-          {text}
-        </Note>
-      ))}
-      <ClockDifference serverTime={runtime.response.data.serverTime} receivedMs={runtime.receivedMs!} />
+      <ProblemReport list={list}>
+        Running for {formatElapsed(Date.parse(serverTime) - Date.parse(startTime))}.
+      </ProblemReport>
+      <ClockDifference serverTime={serverTime} receivedMs={runtime.receivedMs!} />
       <div class="tools">
         <Choice<View>
           name="Part"
@@ -73,22 +71,6 @@ export function StatusPage() {
         </>
       )}
     </>
-  );
-}
-
-function StatusHeadline({ runtime, noticeCount }: { runtime: RuntimeInfo; noticeCount: number }) {
-  const upMs = Date.parse(runtime.serverTime) - Date.parse(runtime.startTime);
-  if (runtime.reloadConfigSuccess === false) {
-    return (
-      <Headline tone="bad" more="The server still uses the configuration from before. Its log says what is wrong.">
-        The last reload of the configuration failed.
-      </Headline>
-    );
-  }
-  return (
-    <Headline tone={noticeCount ? 'warn' : 'ok'} more={noticeCount > 0 && `${formatCount(noticeCount, 'notice')}:`}>
-      Running for {formatElapsed(upMs)}.
-    </Headline>
   );
 }
 

@@ -8,6 +8,7 @@ import { Headline } from '../components/headline';
 import { Note } from '../components/note';
 import { searchableLabels, textFilter } from '../components/text-filter';
 import { formatCount, formatInteger } from '../format/number';
+import { useMayBeBlind } from '../problems/problems';
 import { DroppedTargets } from './dropped-targets';
 import { causesOf, JobsView } from './jobs-view';
 import { TargetRows } from './target-rows';
@@ -25,6 +26,7 @@ export function TargetsPage() {
     params: view === 'dropped' ? { state: 'any' } : { state: 'active', discoveredLabels: 'false' },
   });
   const targets = useMemo(() => filterTargets(response?.data.activeTargets ?? [], filter), [response, filter]);
+  const mayBeBlind = useMayBeBlind(response?.warnings);
   if (!response) return error ? <Failure error={error} subject="targets" /> : <div class="blank" />;
 
   const all = response.data.activeTargets;
@@ -34,8 +36,8 @@ export function TargetsPage() {
   const show = (next: View) => writeAddress(next, next === 'jobs' ? '' : filter);
   return (
     <>
-      <TargetsHeadline targets={all} />
-      {!all.length && <FirstTarget />}
+      <TargetsHeadline targets={all} mayBeBlind={mayBeBlind} />
+      {!all.length && !mayBeBlind && <FirstTarget />}
       <div class="tools">
         <Choice<View>
           name="Show"
@@ -57,7 +59,9 @@ export function TargetsPage() {
       {view === 'jobs' && <JobsView targets={targets} />}
       {(view === 'down' || view === 'all') && shown.length > 0 && <TargetRows targets={shown} showsJob />}
       {(view === 'down' || view === 'all') && !shown.length && (
-        <Note tone={filter ? 'none' : 'ok'}>{filter ? `No target matches “${filter}”.` : 'No target is down.'}</Note>
+        <Note tone={filter || mayBeBlind ? 'none' : 'ok'}>
+          {filter ? `No target matches “${filter}”.` : 'No target is down.'}
+        </Note>
       )}
       {view === 'dropped' && (
         <DroppedTargets targets={response.data.droppedTargets} filter={filter} total={droppedCount} />
@@ -66,9 +70,9 @@ export function TargetsPage() {
   );
 }
 
-/** Also reads the addresses of Prometheus: `service-discovery`, `pool` and `health=down`. */
+/** Also reads the addresses of Prometheus: `service-discovery`, `pool`, `scrapePool` and `health=down`. */
 function readAddress(search: URLSearchParams): { view: View; filter: string } {
-  const filter = search.get('search') ?? search.get('pool') ?? '';
+  const filter = search.get('search') ?? search.get('pool') ?? search.get('scrapePool') ?? '';
   const show = search.get('show');
   if (pageOf(address.value) === 'service-discovery') return { view: 'dropped', filter };
   if (show === 'down' || show === 'all' || show === 'dropped') return { view: show, filter };
@@ -94,10 +98,11 @@ function countDropped({ droppedTargetCounts }: TargetsResponse): number {
   return Object.values(droppedTargetCounts ?? {}).reduce((sum, count) => sum + count, 0);
 }
 
-function TargetsHeadline({ targets }: { targets: Target[] }) {
+function TargetsHeadline({ targets, mayBeBlind }: { targets: Target[]; mayBeBlind: boolean }) {
   const down = targets.filter(isDown);
   const pendingCount = targets.filter(({ health }) => health === 'unknown').length;
   const pending = pendingCount ? `${formatCount(pendingCount, 'target')} not scraped yet.` : undefined;
+  if (!targets.length && mayBeBlind) return <Headline tone="warn">No target is known.</Headline>;
   if (!targets.length) return <Headline tone="none">There are no targets.</Headline>;
   if (down.length) {
     return (
@@ -107,6 +112,13 @@ function TargetsHeadline({ targets }: { targets: Target[] }) {
     );
   }
   if (pendingCount === targets.length) return <Headline tone="wait">No target has been scraped yet.</Headline>;
+  if (mayBeBlind) {
+    return (
+      <Headline tone="warn">
+        {formatCount(targets.length - pendingCount, 'target is', 'targets are')} known to be up.
+      </Headline>
+    );
+  }
   return (
     <Headline tone={pendingCount ? 'wait' : 'ok'} more={pending}>
       {pendingCount || targets.length === 1

@@ -18,18 +18,19 @@ export function findBinary() {
 
 export class Narthex {
   /** `configuration(port)` gives the text of prometheus.yml; `files` are written beside it. */
-  static async start({ configuration, files = {} }) {
+  static async start({ configuration, files = {}, flags = [] }) {
     const port = await freePort();
     const folder = mkdtempSync(join(tmpdir(), 'narthex-page-'));
     for (const [name, text] of Object.entries(files)) writeFileSync(join(folder, name), text);
     writeFileSync(join(folder, 'prometheus.yml'), configuration(port));
-    const narthex = new Narthex(port, folder);
+    const narthex = new Narthex(port, folder, flags);
     await narthex.launch();
     await narthex.servePage();
     return narthex;
   }
 
-  constructor(port, folder) {
+  constructor(port, folder, flags) {
+    this.flags = flags;
     this.port = port;
     this.folder = folder;
     this.api = `http://127.0.0.1:${port}`;
@@ -41,6 +42,7 @@ export class Narthex {
       `--config.file=prometheus.yml`,
       `--storage.path=${data}`,
       `--web.listen-address=127.0.0.1:${this.port}`,
+      ...this.flags,
     ];
     this.process = spawn(findBinary(), ['all', ...options], { cwd: this.folder, stdio: ['ignore', 'ignore', 'pipe'] });
     let log = '';

@@ -13,8 +13,8 @@ function fixture(name) {
  */
 export function startStubServer(routes = {}, { isStarting = () => false, ...options } = {}) {
   const all = {
-    notifications: () => [],
     query: () => ({ resultType: 'vector', result: [] }),
+    'status/problems': () => [],
     'status/walreplay': () => ({ min: 0, max: 400, current: 100 }),
     'status/cluster': () => ({ mode: 'single', self: { name: '', roles: [], queries: true }, bucket: null }),
     ...routes,

@@ -1,11 +1,13 @@
 // Asks for an expression in two steps: the instant query fills the table at once, and its number of series decides how
 // many points the graph can take.
-import { request } from '../../api/request';
+import { ApiError, request } from '../../api/request';
 import type { InstantSeries, QueryData } from '../../api/types';
+import { mergeWarnings } from '../../api/warnings';
 import { parseDuration } from '../../format/duration';
 import { loadAnalysis } from '../load-analysis';
 import type { Comparison, Panel } from '../panel-address';
-import { queryRange, type RangeQuery } from './query-range';
+import { joinInstants, joinRanges } from './joined';
+import { queryRange } from './query-range';
 import type { RangeData } from './range-data';
 import { tableOfInstant, tableOfRange, type SeriesTable } from './series-table';
 
@@ -40,66 +42,95 @@ export interface AskOptions {
   onProgress: (seriesRead: number, seriesExpected: number) => void;
 }
 
+/** An error of one of the expressions of a graph. */
+export class ExpressionError extends ApiError {
+  constructor(
+    { kind, message, status }: ApiError,
+    readonly expression: string,
+  ) {
+    super(kind, message, status);
+  }
+}
+
 export async function ask({ panel, start, end, width, signal, onAnswer, onProgress }: AskOptions): Promise<void> {
   const { expression } = panel;
+  const expressions = [...new Set([expression, ...panel.joined.filter(Boolean)])];
+  const isJoined = expressions.length > 1;
   const beganMs = performance.now();
-  const asking = request<QueryData>('query', { query: expression, time: end, stats: 'true' }, signal);
+  const asking = forEach(expressions, (query) =>
+    request<QueryData>('query', { query, time: end, stats: 'true' }, signal),
+  );
   // Awaited below; a rejection that comes before the parser must not count as unhandled.
   asking.catch(() => {});
   const isGraph = panel.view === 'graph';
-  const comparison = isGraph && panel.showsLimit ? (await loadAnalysis()).parseComparison(expression) : undefined;
+  const hasLimit = isGraph && panel.showsLimit && !isJoined;
+  const comparison = hasLimit ? (await loadAnalysis()).parseComparison(expression) : undefined;
 
-  const { data, warnings, infos, durationMs } = await asking;
-  const samplesRead = data.stats?.samples?.totalQueryableSamples;
-  const common = { expression, start, end, warnings, infos, durationMs, samplesRead };
-  const series = seriesOf(data, isGraph);
-  if (!series) return onAnswer({ ...common, other: data as OtherData }, true);
-  const instant = tableOfInstant(series);
+  const responses = await asking;
+  const common = {
+    expression,
+    start,
+    end,
+    warnings: mergeWarnings(responses.map(({ warnings }) => warnings)),
+    infos: mergeWarnings(responses.map(({ infos }) => infos)),
+    durationMs: Math.max(...responses.map(({ durationMs }) => durationMs)),
+    samplesRead: responses.reduce((sum, { data }) => sum + (data.stats?.samples?.totalQueryableSamples ?? 0), 0),
+  };
+  const series = responses.map(({ data }) => seriesOf(data, isGraph || isJoined));
+  if (!series.every((list) => list !== undefined)) {
+    if (!isJoined) return onAnswer({ ...common, other: responses[0].data as OtherData }, true);
+    const other = expressions[series.indexOf(undefined)];
+    throw new ApiError(
+      'rejected',
+      `${other} returns no single value for each series, so it cannot be drawn with others.`,
+    );
+  }
+  const instant = tableOfInstant(joinInstants(expressions, series));
   onAnswer({ ...common, table: instant }, !isGraph);
   if (!isGraph) return;
 
   const seriesCount = instant.metrics.length;
-  const query: RangeQuery = {
-    expression: comparison?.left ?? expression,
-    start,
-    end,
-    stepSeconds: panel.stepSeconds ?? chooseStep(end - start, width, seriesCount),
+  const stepSeconds = panel.stepSeconds ?? chooseStep(end - start, width, seriesCount);
+  const drawn = comparison ? [comparison.left] : expressions;
+  const askRange = async (agoSeconds: number, onRead: (seriesRead: number) => void = () => {}) => {
+    const time = { start: start - agoSeconds, end: end - agoSeconds, stepSeconds };
+    return joinRanges(drawn, await forEach(drawn, (expression) => queryRange({ expression, ...time }, signal, onRead)));
   };
-  const range = await queryRange(query, signal, (read) => onProgress(read, seriesCount));
+  const range = await askRange(0, (read) => onProgress(read, seriesCount));
   const answer: Answer = {
     ...common,
     table: tableOfRange(range, comparison ? undefined : instant),
     limit: comparison && { value: comparison.limit, seriesWithin: seriesCount },
-    warnings: [...new Set([...warnings, ...range.warnings])],
-    infos: [...new Set([...infos, ...range.infos])],
+    warnings: mergeWarnings([range.warnings, common.warnings]),
+    infos: mergeWarnings([range.infos, common.infos]),
     durationMs: performance.now() - beganMs,
-    samplesRead: range.stats?.samples?.totalQueryableSamples ?? samplesRead,
+    samplesRead: range.stats?.samples?.totalQueryableSamples ?? common.samplesRead,
   };
   onAnswer(answer, true);
-  if (panel.compareWith) await compare(answer, query, panel.compareWith, signal, onAnswer);
+
+  const ago = panel.compareWith;
+  if (!ago || range.metrics.length > COMPARED_SERIES_MAX) return;
+  const data = await askRange(parseDuration(ago)! / 1000);
+  onAnswer({ ...answer, earlier: { data, ago }, warnings: [...new Set([...answer.warnings, ...data.warnings])] }, true);
+}
+
+/** Asks for all expressions at once. An error says which has failed. */
+function forEach<T>(expressions: string[], askOne: (expression: string) => Promise<T>): Promise<T[]> {
+  const named = (expression: string) =>
+    askOne(expression).catch((error) => {
+      throw error instanceof ApiError && expressions.length > 1 ? new ExpressionError(error, expression) : error;
+    });
+  return Promise.all(expressions.map(named));
 }
 
 /** A number over time is a series without labels. Undefined: there is nothing to draw or to list. */
-function seriesOf(data: QueryData, isGraph: boolean): InstantSeries[] | undefined {
+function seriesOf(data: QueryData, takesNumber: boolean): InstantSeries[] | undefined {
   if (data.resultType === 'vector') return data.result;
-  return data.resultType === 'scalar' && isGraph ? [{ metric: {}, value: data.result }] : undefined;
+  return data.resultType === 'scalar' && takesNumber ? [{ metric: {}, value: data.result }] : undefined;
 }
 
 /** Thin lines for more series than this could not be told apart. */
 const COMPARED_SERIES_MAX = 1000;
-
-async function compare(
-  answer: Answer,
-  query: RangeQuery,
-  ago: Comparison,
-  signal: AbortSignal,
-  onAnswer: AskOptions['onAnswer'],
-): Promise<void> {
-  if (answer.table!.metrics.length > COMPARED_SERIES_MAX) return;
-  const seconds = parseDuration(ago)! / 1000;
-  const data = await queryRange({ ...query, start: query.start - seconds, end: query.end - seconds }, signal);
-  onAnswer({ ...answer, earlier: { data, ago } }, true);
-}
 
 const PIXELS_PER_POINT = 3;
 /** What the page can hold: 12 MB of numbers. */

@@ -1,5 +1,6 @@
 // An answer as the table and the graph need it: one row for each series.
-import type { InstantSeries, Labels } from '../../api/types';
+import type { Histogram, InstantSeries, Labels } from '../../api/types';
+import { parseValue } from '../../format/number';
 import { readHeatmap, type Heatmap } from './heatmap';
 import type { RangeData } from './range-data';
 
@@ -18,6 +19,8 @@ export interface SeriesTable {
   last: Float64Array;
   /** Keys of the series whose last value is the number NaN. */
   isNaNValue: Set<string>;
+  /** The native histograms at the end of the time, by key. Their value is their count. */
+  histograms: Map<string, Histogram>;
   /** Labels that are equal in all series are shown once. */
   commonLabels: Labels;
   /** The others are columns, those with the fewest values first. */
@@ -39,12 +42,15 @@ export interface RangeTable {
 const STATE_SERIES_MAX = 30;
 
 export function tableOfInstant(series: InstantSeries[]): SeriesTable {
-  const last = Float64Array.from(series, ({ value, histogram }) => Number(value ? value[1] : histogram?.[1].count));
+  const last = Float64Array.from(series, ({ value, histogram }) => parseValue(value ? value[1] : histogram?.[1].count));
   const table = describe(
     series.map(({ metric }) => metric),
     last,
   );
-  return { ...table, isNaNValue: new Set(table.keys.filter((_, row) => Number.isNaN(last[row]))) };
+  const histograms = new Map(
+    series.flatMap(({ histogram }, row) => (histogram ? [[table.keys[row], histogram[1]] as const] : [])),
+  );
+  return { ...table, histograms, isNaNValue: new Set(table.keys.filter((_, row) => Number.isNaN(last[row]))) };
 }
 
 /** The order of the instant answer comes first, since sort() and topk() chose it; then the series that have ended. */
@@ -59,6 +65,7 @@ export function tableOfRange(received: RangeData, instant?: SeriesTable): Series
   return {
     ...describe(metrics, last),
     isNaNValue: instant?.isNaNValue ?? new Set(),
+    histograms: instant?.histograms ?? new Map(),
     range: { data, ...summarize(data), heatmap: readHeatmap(data), areStates },
   };
 }

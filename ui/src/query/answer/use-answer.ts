@@ -31,6 +31,7 @@ export function useAnswer({ panel, range, run, width }: UseAnswerOptions): Answe
   const [state, setState] = useState<Omit<AnswerState, 'stop'>>({});
   const stop = useRef(() => {});
   const { expression, view, showsLimit, stepSeconds, compareWith } = panel;
+  const joined = JSON.stringify(panel.joined.filter(Boolean));
 
   useEffect(() => {
     if (!expression) return setState({});
@@ -69,7 +70,7 @@ export function useAnswer({ panel, range, run, width }: UseAnswerOptions): Answe
       setState(({ answer }) => ({ answer: error.passes ? answer : undefined, error }));
     });
     return () => abort.abort();
-  }, [expression, view, showsLimit, stepSeconds, compareWith, range, run]);
+  }, [expression, view, showsLimit, stepSeconds, compareWith, joined, range.lengthMs, range.endMs, run]);
 
   return { ...state, stop: () => stop.current() };
 }

@@ -1,4 +1,5 @@
 import type uPlot from 'uplot';
+import { isDark } from '../../app/preferences';
 import type { RangeData } from '../answer/range-data';
 import { themeColour } from './line-style';
 
@@ -12,6 +13,7 @@ export function drawDensity(
   data: RangeData,
   rows: Int32Array,
   yRange: [number, number],
+  isLogarithmic: boolean,
 ): HTMLCanvasElement {
   const width = Math.min(Math.round(plot.bbox.width), WIDTH_MAX);
   const height = Math.min(Math.round(plot.bbox.height), HEIGHT_MAX);
@@ -19,7 +21,17 @@ export function drawDensity(
   const columnsX = Float64Array.from({ length: data.steps }, (_, column) => {
     return (plot.valToPos(data.start + column * data.stepSeconds, 'x', true) - plot.bbox.left) * scale;
   });
-  const counts = countLines(data, rows, columnsX, yRange, width, height);
+  const log = (value: number) => (value > 0 ? Math.log10(value) : NaN);
+  const counts = isLogarithmic
+    ? countLines(
+        { ...data, values: data.values.map(log) },
+        rows,
+        columnsX,
+        [log(yRange[0]), log(yRange[1])],
+        width,
+        height,
+      )
+    : countLines(data, rows, columnsX, yRange, width, height);
   return paint(counts, width, height, rows.length);
 }
 
@@ -82,7 +94,9 @@ function paint(counts: Int32Array, width: number, height: number, seriesCount: n
   const shades = new Uint32Array(most + 1);
   for (let count = 1; count <= most; count++) {
     const share = Math.log(count) / Math.log(most + 8);
-    const opacity = Math.min(0.9, 0.1 + 0.75 * share + (seriesCount < FEW_SERIES ? 0.22 : 0));
+    // A single series must be seen, and on a dark ground that takes more.
+    const least = isDark.value ? 0.4 : 0.2;
+    const opacity = Math.min(0.9, least + (0.85 - least) * share + (seriesCount < FEW_SERIES ? 0.15 : 0));
     shades[count] = (Math.round(255 * opacity) << 24) | (blue << 16) | (green << 8) | red;
   }
 

@@ -1,6 +1,7 @@
 import type uPlot from 'uplot';
 import type { Heatmap } from '../answer/heatmap';
 import type { RangeData } from '../answer/range-data';
+import type { YAxis } from '../panel-address';
 
 /** A row of the data that is drawn as a line of its own. */
 export interface Line {
@@ -11,6 +12,8 @@ export interface Line {
 /** What a graph shows. */
 export interface ChartContent {
   kind: 'lines' | 'stack' | 'states' | 'heatmap';
+  /** Of lines. */
+  yAxis: YAxis;
   data: RangeData;
   /** The rows that are drawn at all. Those without a line of their own are drawn together. */
   rows: Int32Array;
@@ -31,6 +34,7 @@ export interface DrawnSeries {
 /** What a kind of graph adds to uPlot, which brings axes, zoom and the pointer. */
 export interface Drawing {
   yRange: [number, number];
+  isLogarithmic?: boolean;
   series: DrawnSeries[];
   yAxis: Partial<uPlot.Axis>;
   /** Undefined: as high as the page wants it. */
@@ -56,4 +60,9 @@ export function clipped(plot: uPlot, draw: (canvas: CanvasRenderingContext2D) =>
 /** A series that draws nothing: uPlot does not follow the pointer without one. */
 export function invisibleSeries(data: RangeData): DrawnSeries {
   return { options: { show: false }, values: new Array(data.steps).fill(null) };
+}
+
+/** Whether the y axis has a place for a value. */
+export function isDrawable(value: number, yAxis: YAxis): boolean {
+  return Number.isFinite(value) && (yAxis !== 'log' || value > 0);
 }

@@ -1,5 +1,5 @@
 import type uPlot from 'uplot';
-import type { ChartContent } from './drawing';
+import { isDrawable, type ChartContent } from './drawing';
 import { lineStyle, themeColour } from './line-style';
 
 /** Draws the series that is meant once more and stronger, on a canvas of its own, so that moving the pointer is cheap. */
@@ -23,7 +23,7 @@ export function drawHighlight(
   const path = new Path2D();
   let isDrawing = false;
   for (let at = 0; at < steps; at++) {
-    if (!Number.isFinite(values[row * steps + at])) {
+    if (!isDrawable(values[row * steps + at], content.yAxis)) {
       isDrawing = false;
       continue;
     }
@@ -43,7 +43,7 @@ export function drawHighlight(
   context.lineWidth = 2.5 * devicePixelRatio;
   context.stroke(path);
 
-  if (column === undefined || !Number.isFinite(values[row * steps + column])) return;
+  if (column === undefined || !isDrawable(values[row * steps + column], content.yAxis)) return;
   context.fillStyle = colour;
   context.beginPath();
   context.arc(...pointAt(column), 4 * devicePixelRatio, 0, 2 * Math.PI);

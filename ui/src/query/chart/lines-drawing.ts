@@ -1,31 +1,34 @@
 import uPlot from 'uplot';
 import { formatValue } from '../../format/number';
 import type { RangeData } from '../answer/range-data';
+import type { YAxis } from '../panel-address';
 import { drawDensity } from './density';
 import type { ChartContent, DrawnSeries, Drawing, Line } from './drawing';
-import { clipped } from './drawing';
+import { clipped, isDrawable } from './drawing';
 import { LINE_COUNT, lineStyle, themeColour } from './line-style';
 
 /** Some series are lines; all together are a density, so that 10,000 series cost as much as ten and none is left out. */
 export function linesDrawing(content: ChartContent): Drawing {
-  const { data, rows, lines, limit } = content;
+  const { data, rows, lines, limit, yAxis } = content;
   const earlier = content.earlier ? findEarlierLines(data, lines, content.earlier) : [];
-  const extent = extentOf([...rowsOf(data, rows), ...earlier.map(({ values }) => values)], limit);
-  const yRange = padded(extent);
+  const extent = extentOf([...rowsOf(data, rows), ...earlier.map(({ values }) => values)], limit, yAxis);
+  const yRange = rangeOf(extent, yAxis);
+  const isLogarithmic = yAxis === 'log';
   let density: HTMLCanvasElement | undefined;
   return {
     yRange,
-    series: lines.map((line) => lineSeries(data, line)),
-    yAxis: { values: (_plot, ticks) => ticks.map(formatValue) },
+    isLogarithmic,
+    series: lines.map((line) => lineSeries(data, line, yAxis)),
+    yAxis: { values: (_plot, ticks) => ticks.map(formatValue), ...(isLogarithmic && powersOfTen(yRange)) },
     drawBelow: (plot) => {
       if (rows.length > lines.length) {
-        density ??= drawDensity(plot, data, rows, yRange);
+        density ??= drawDensity(plot, data, rows, yRange, isLogarithmic);
         plot.ctx.drawImage(density, plot.bbox.left, plot.bbox.top, plot.bbox.width, plot.bbox.height);
       }
-      for (const line of earlier) drawEarlierLine(plot, data, line);
+      for (const line of earlier) drawEarlierLine(plot, data, line, yAxis);
     },
     drawAbove: (plot) => {
-      if (limit !== undefined) drawLimit(plot, limit);
+      if (limit !== undefined && isDrawable(limit, yAxis)) drawLimit(plot, limit);
     },
     rowAt: (plot, column, top) => nearestRow(content, plot, column, top),
   };
@@ -35,16 +38,37 @@ function* rowsOf({ values, steps }: RangeData, rows: Int32Array): Generator<Floa
   for (const row of rows) yield values.subarray(row * steps, (row + 1) * steps);
 }
 
-function extentOf(all: Float64Array[], limit: number | undefined): [number, number] {
-  let low = limit ?? Infinity;
-  let high = limit ?? -Infinity;
-  for (const values of all) {
+function extentOf(all: Float64Array[], limit: number | undefined, yAxis: YAxis): [number, number] {
+  let [low, high] = [Infinity, -Infinity];
+  for (const values of [...all, Float64Array.of(limit ?? NaN)]) {
     for (const value of values) {
-      if (value < low && value !== -Infinity) low = value;
-      if (value > high && value !== Infinity) high = value;
+      if (value < low && isDrawable(value, yAxis)) low = value;
+      if (value > high && isDrawable(value, yAxis)) high = value;
     }
   }
-  return low <= high ? [low, high] : [0, 1];
+  return low <= high ? [low, high] : [yAxis === 'log' ? 0.1 : 0, 1];
+}
+
+/** uPlot computes with powers of ten up to this one. */
+const EXPONENT_MAX = 30;
+
+function rangeOf([low, high]: [number, number], yAxis: YAxis): [number, number] {
+  if (yAxis === 'fit') return padded([low, high]);
+  if (yAxis === 'zero') return padded([Math.min(0, low), Math.max(0, high)]);
+  const exponentOf = (value: number) => Math.max(-EXPONENT_MAX, Math.min(EXPONENT_MAX, Math.floor(Math.log10(value))));
+  return [Number(`1e${exponentOf(low)}`), Number(`1e${exponentOf(high) + 1}`)];
+}
+
+const TICKS_MAX = 8;
+
+/** uPlot's own ticks are nine for each power of ten. */
+function powersOfTen(range: [number, number]): Partial<uPlot.Axis> {
+  const [low, high] = range.map((bound) => Math.round(Math.log10(bound)));
+  const step = Math.ceil((high - low) / TICKS_MAX);
+  const ticks = Array.from({ length: Math.floor((high - low) / step) + 1 }, (_, index) =>
+    Number(`1e${low + index * step}`),
+  );
+  return { splits: ticks, filter: (_plot, all) => all };
 }
 
 function padded([low, high]: [number, number]): [number, number] {
@@ -55,9 +79,9 @@ function padded([low, high]: [number, number]): [number, number] {
   return [range[0] ?? low, range[1] ?? high];
 }
 
-function lineSeries({ values, steps }: RangeData, { row, slot }: Line): DrawnSeries {
+function lineSeries({ values, steps }: RangeData, { row, slot }: Line, yAxis: YAxis): DrawnSeries {
   const { colour, dash } = lineStyle(slot);
-  const own = Array.from(values.subarray(row * steps, (row + 1) * steps), (v) => (Number.isFinite(v) ? v : null));
+  const own = Array.from(values.subarray(row * steps, (row + 1) * steps), (v) => (isDrawable(v, yAxis) ? v : null));
   return {
     values: own,
     options: {
@@ -92,11 +116,16 @@ function findEarlierLines(data: RangeData, lines: Line[], earlier: RangeData): E
   });
 }
 
-function drawEarlierLine(plot: uPlot, { start, stepSeconds }: RangeData, { values, slot }: EarlierLine): void {
+function drawEarlierLine(
+  plot: uPlot,
+  { start, stepSeconds }: RangeData,
+  { values, slot }: EarlierLine,
+  yAxis: YAxis,
+): void {
   const path = new Path2D();
   let isDrawing = false;
   values.forEach((value, column) => {
-    if (!Number.isFinite(value)) {
+    if (!isDrawable(value, yAxis)) {
       isDrawing = false;
       return;
     }
@@ -147,9 +176,10 @@ const PREFERENCE = 3;
 
 function nearestRow(content: ChartContent, plot: uPlot, column: number, top: number): number | undefined {
   const { data, rows, lines } = content;
-  const pointed = plot.posToVal(top, 'y');
-  const perPixel = Math.abs(plot.posToVal(0, 'y') - plot.posToVal(1, 'y'));
-  const distanceOf = (row: number) => Math.abs(data.values[row * data.steps + column] - pointed) / perPixel;
+  const distanceOf = (row: number) => {
+    const value = data.values[row * data.steps + column];
+    return isDrawable(value, content.yAxis) ? Math.abs(plot.valToPos(value, 'y') - top) : NaN;
+  };
   let nearest: number | undefined;
   let least = reachOf(rows.length);
   for (const row of rows) {

@@ -26,6 +26,10 @@ interface PlotOptions {
   onSelect: (row: number) => void;
 }
 
+/** Distributions of uPlot's scales. */
+const LINEAR = 1;
+const LOGARITHMIC = 3;
+
 const FONT = '12px system-ui, sans-serif';
 /** A drag that is shorter is a click. */
 const ZOOM_PIXELS_MIN = 6;
@@ -39,7 +43,10 @@ export function createPlot(box: HTMLElement, options: PlotOptions): uPlot {
       height,
       legend: { show: false },
       padding: [10, 18, 0, 0],
-      scales: { x: { time: true, range: () => [start, end] }, y: { range: () => drawing.yRange } },
+      scales: {
+        x: { time: true, range: () => [start, end] },
+        y: { range: () => drawing.yRange, distr: drawing.isLogarithmic ? LOGARITHMIC : LINEAR },
+      },
       series: [{}, ...drawing.series.map((series) => series.options)],
       axes: [timeAxis(), valueAxis(drawing)],
       cursor: { y: false, points: { show: false }, drag: { x: true, y: false, setScale: false } },

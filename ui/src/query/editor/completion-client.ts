@@ -1,4 +1,5 @@
 // What the completion asks the server for.
+import type { CompletionContext, CompletionResult } from '@codemirror/autocomplete';
 import type { PromQLExtension } from '@prometheus-io/codemirror-promql';
 import { loadMetadata, loadMetricNames } from '../../api/metric-names';
 import { request } from '../../api/request';
@@ -30,3 +31,12 @@ export const completionClient = {
   },
   flags: async () => (await request<Record<string, string>>('status/flags')).data,
 } satisfies CompleteConfiguration['remote'];
+
+/** Names with dots, which the grammar knows only in quotes. */
+export async function completeDottedNames(context: CompletionContext): Promise<CompletionResult | null> {
+  const typed = context.matchBefore(/[a-zA-Z_][\w:]*\.[\w:.]*/);
+  const isInMatchers = typed && /\{[^}]*$/.test(context.state.sliceDoc(0, typed.from));
+  if (!typed || isInMatchers) return null;
+  const names = (await loadMetricNames().catch(() => [])).filter((name) => name.includes('.'));
+  return { from: typed.from, options: names.map((label) => ({ label, apply: selectorOf(label) })) };
+}

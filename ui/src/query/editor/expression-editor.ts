@@ -9,7 +9,7 @@ import { EditorState, Prec } from '@codemirror/state';
 import { EditorView, keymap, placeholder, tooltips } from '@codemirror/view';
 import { tags } from '@lezer/highlight';
 import { PromQLExtension } from '@prometheus-io/codemirror-promql';
-import { completionClient } from './completion-client';
+import { completeDottedNames, completionClient } from './completion-client';
 
 export interface EditorEvents {
   onRun: () => void;
@@ -95,6 +95,7 @@ function extensions(events: EditorEvents) {
     bracketMatching(),
     syntaxHighlighting(highlighting),
     promql.asExtension(),
+    EditorState.languageData.of(() => [{ autocomplete: completeDottedNames }]),
     EditorView.lineWrapping,
     autocompletion({ icons: false, activateOnTypingDelay: 40, maxRenderedOptions: 60 }),
     tooltips({ parent: document.body }),
@@ -139,9 +140,13 @@ function ownKeys(events: EditorEvents) {
   ];
 }
 
-/** Whether the proposal would add nothing: who typed a whole name wants to run it. */
+/** Whether the proposal would add nothing: who typed a whole name wants to run it. A name with dots lacks quotes. */
 function isTyped({ doc, selection }: EditorState, proposal: Completion | null): boolean {
-  return proposal !== null && doc.sliceString(0, selection.main.head).endsWith(proposal.label);
+  return (
+    proposal !== null &&
+    !proposal.label.includes('.') &&
+    doc.sliceString(0, selection.main.head).endsWith(proposal.label)
+  );
 }
 
 function isAtEdge(view: EditorView, line: 'first' | 'last'): boolean {

@@ -1,6 +1,6 @@
 import { useEffect, useState } from 'preact/hooks';
 import { formatElapsed } from '../../format/duration';
-import { formatCount, formatInteger } from '../../format/number';
+import { formatCount } from '../../format/number';
 import { loadAnalysis } from '../load-analysis';
 import type { NodeCost, PartCost } from './part-costs';
 
@@ -76,7 +76,7 @@ function CostCells({ cost, most }: { cost: PartCost | NodeCost; most: number }) 
         <i style={{ width: `${100 * Math.sqrt((series ?? 0) / most)}%` }} />
       </span>
       <span class="number">{describeSeries(cost)}</span>
-      <span class="number quiet wide">{samples !== undefined && `${formatInteger(samples)} samples`}</span>
+      <span class="number quiet wide">{samples !== undefined && formatCount(samples, 'sample')}</span>
       <span class="number quiet wide">{durationMs !== undefined && formatElapsed(durationMs)}</span>
     </>
   );

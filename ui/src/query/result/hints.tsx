@@ -25,6 +25,16 @@ export function ComparisonHint({ earlier }: { earlier: NonNullable<Answer['earli
   return <p class="hint">{hasData ? `Thin lines: ${AGO[earlier.ago]}.` : `There is no data ${AGO[earlier.ago]}.`}</p>;
 }
 
+/** What the kind of the graph does to the values. */
+export function ScaleHint({ content: { kind, yAxis, data } }: { content: ChartContent }) {
+  if (kind === 'heatmap' && data.buckets && data.metrics.length > 1) {
+    return <p class="hint">The heatmap adds up the buckets of all {formatInteger(data.metrics.length)} series.</p>;
+  }
+  if (kind !== 'heatmap' && data.buckets) return <p class="hint">A native histogram is drawn as its count.</p>;
+  if (kind !== 'lines' || yAxis !== 'log') return null;
+  return <p class="hint">Logarithmic scale: values of zero and below are left out.</p>;
+}
+
 export function StackHint({ content: { rows, lines } }: { content: ChartContent }) {
   const others = rows.length - lines.length;
   if (others <= 0) return null;

@@ -3,6 +3,7 @@ import { FilterField } from '../../components/filter-field';
 import { LabelList } from '../../components/label-list';
 import { labelName } from '../../format/labels';
 import { formatInteger } from '../../format/number';
+import { EXPRESSION_LABEL } from '../answer/joined';
 import type { SeriesTable } from '../answer/series-table';
 import type { ChartContent } from '../chart/drawing';
 import type { Selection } from './selection';
@@ -48,7 +49,7 @@ export function Legend(props: LegendProps) {
         />
       )}
       {selection.keys.size > 0 && <SelectionBar selection={selection} />}
-      {seriesCount > FILTER_SERIES_MIN && (
+      {(seriesCount > FILTER_SERIES_MIN || props.filter !== '') && (
         <FilterField
           name={`Filter ${formatInteger(seriesCount)} series`}
           value={props.filter}
@@ -97,7 +98,8 @@ function Aggregations({ table, expression, onAsk }: AggregationsProps) {
       ({ name, valueCount }) => valueCount > 1 && valueCount < seriesCount && name !== '__name__' && name !== 'le',
     )
     .slice(0, LABELS_MAX);
-  if (!labels.length || seriesCount < SERIES_MIN) return null;
+  const isJoined = EXPRESSION_LABEL in table.metrics[0];
+  if (!labels.length || seriesCount < SERIES_MIN || isJoined) return null;
   const aggregation = SUMMABLE.test(expression) ? 'sum' : 'avg';
   return (
     <p class="aggregations">

@@ -9,11 +9,11 @@ import type { SeriesTable } from '../answer/series-table';
 import { Chart } from '../chart/chart';
 import type { ChartContent } from '../chart/drawing';
 import { LINE_COUNT, LineSlots } from '../chart/line-style';
-import type { Panel } from '../panel-address';
+import type { Panel, YAxis } from '../panel-address';
 import type { TimeRange } from '../time-range';
 import { chooseDrawnRows } from './drawn-rows';
 import { Exemplars } from './exemplars';
-import { ComparisonHint, CrowdHint, LimitHint, StackHint } from './hints';
+import { ComparisonHint, CrowdHint, LimitHint, ScaleHint, StackHint } from './hints';
 import { Legend } from './legend';
 import { labelColumnId, orderRows, UNSORTED } from './row-order';
 import { useSelection, type Selection } from './selection';
@@ -37,15 +37,15 @@ export function Result({ answer, table, panel, onPanel, onRange }: ResultProps) 
   const width = useElementWidth(box);
   const isNarrow = useNarrowScreen();
   const [sort, setSort] = useState(() => initialSort(table, panel.expression));
-  const [filter, setFilter] = useState('');
+  const { filter, asLines } = panel;
+  const setFilter = (filter: string) => onPanel({ filter });
   const selection = useSelection();
   const [hovered, setHovered] = useState<number>();
   const [column, setColumn] = useState<number>();
-  const [asLines, setAsLines] = useState(false);
 
   const rows = useMemo(() => orderRows(table, filter, sort), [table, filter, sort]);
   const kind = chartKind(answer, table, panel, asLines);
-  const content = useChartContent({ answer, table, rows, kind, selection });
+  const content = useChartContent({ answer, table, rows, kind, selection, yAxis: panel.yAxis });
 
   const hasLines = kind === 'lines' || kind === 'stack';
   const select = (row: number) => selection.toggle(table.keys[row]);
@@ -87,12 +87,13 @@ export function Result({ answer, table, panel, onPanel, onRange }: ResultProps) 
         expression={answer.expression}
         chosenKind={chartKind(answer, table, panel, false)}
         asLines={asLines}
-        onAsLines={setAsLines}
+        onAsLines={(asLines) => onPanel({ asLines })}
         selection={selection}
         filter={filter}
         onFilter={setFilter}
         onAsk={(expression) => onPanel({ expression })}
       />
+      {content && <ScaleHint content={content} />}
       {content?.kind === 'stack' && <StackHint content={content} />}
       {content?.kind === 'lines' && (
         <CrowdHint content={content} hasSelection={selection.keys.size > 0} sort={sort} onSort={setSort} />
@@ -113,6 +114,7 @@ export function Result({ answer, table, panel, onPanel, onRange }: ResultProps) 
           <SeriesDetails
             labels={table.metrics[row]}
             value={table.last[row]}
+            histogram={table.histograms.get(table.keys[row])}
             expression={answer.expression}
             onAsk={(expression) => onPanel({ expression })}
           />
@@ -137,10 +139,18 @@ interface ChartContentOptions {
   rows: number[];
   kind: ChartContent['kind'];
   selection: Selection;
+  yAxis: YAxis;
 }
 
 /** What the graph shows; undefined where only one moment was asked for. */
-function useChartContent({ answer, table, rows, kind, selection }: ChartContentOptions): ChartContent | undefined {
+function useChartContent({
+  answer,
+  table,
+  rows,
+  kind,
+  selection,
+  yAxis,
+}: ChartContentOptions): ChartContent | undefined {
   const slots = useRef({ lines: new LineSlots(), areas: new LineSlots() });
   const { keys, isExclusive } = selection;
   return useMemo(() => {
@@ -157,18 +167,19 @@ function useChartContent({ answer, table, rows, kind, selection }: ChartContentO
     return {
       ...drawn,
       kind,
+      yAxis,
       data: table.range.data,
       heatmap: table.range.heatmap,
       limit: answer.limit?.value,
       earlier: answer.earlier?.data,
       nameOf: (row) => nameOf(table, row),
     };
-  }, [table, rows, keys, isExclusive, kind, answer.limit, answer.earlier]);
+  }, [table, rows, keys, isExclusive, kind, yAxis, answer.limit, answer.earlier]);
 }
 
 function chartKind(answer: Answer, { range }: SeriesTable, panel: Panel, asLines: boolean): ChartContent['kind'] {
   if (panel.isStacked) return 'stack';
-  if (asLines || answer.limit || !range) return 'lines';
+  if (asLines || answer.limit || !range || panel.yAxis !== 'fit' || panel.joined.some(Boolean)) return 'lines';
   if (range.heatmap) return 'heatmap';
   return range.areStates ? 'states' : 'lines';
 }

@@ -2,8 +2,10 @@ import type { Labels } from '../../api/types';
 import { LabelList } from '../../components/label-list';
 import type { Column } from '../../components/rows';
 import { labelName } from '../../format/labels';
-import { formatValue } from '../../format/number';
+import { formatExact, formatValue, parseValue } from '../../format/number';
 import { formatClock } from '../../format/time';
+import { formatReadable } from '../../format/unit';
+import { EXPRESSION_LABEL } from '../answer/joined';
 import type { DifferingLabel, SeriesTable } from '../answer/series-table';
 import { lineStyle } from '../chart/line-style';
 import { labelColumnId, type NumberColumn } from './row-order';
@@ -22,6 +24,10 @@ export interface SeriesColumnsOptions {
   isNarrow: boolean;
 }
 
+const HEADS = new Map([
+  ['__name__', 'metric'],
+  [EXPRESSION_LABEL, 'expression'],
+]);
 const NUMBER_WIDTH = 80;
 const GAP = 12;
 const LINE_WIDTH = 34;
@@ -30,7 +36,7 @@ const NOW_SECONDS = 60;
 
 export function seriesColumns(options: SeriesColumnsOptions): Column<number>[] {
   const { table, slots, isNarrow } = options;
-  const numbers = [lastColumn(options)];
+  const numbers = table.range ? [lastColumn(options)] : exactColumns(table, isNarrow);
   if (table.range && !isNarrow) {
     numbers.push(
       numberColumn('min', table.range.min),
@@ -38,7 +44,7 @@ export function seriesColumns(options: SeriesColumnsOptions): Column<number>[] {
       numberColumn('max', table.range.max),
     );
   }
-  const taken = numbers.length * (NUMBER_WIDTH + GAP) + (slots ? LINE_WIDTH + GAP : 0);
+  const taken = numbers.reduce((sum, { width }) => sum + parseInt(width) + GAP, 0) + (slots ? LINE_WIDTH + GAP : 0);
   const labels = isNarrow ? [allLabels(table, table.differingLabels)] : labelColumns(table, options.width - taken);
   return slots ? [lineColumn(options, slots), ...numbers, ...labels] : [...numbers, ...labels];
 }
@@ -76,6 +82,45 @@ function LineSample({ slot }: { slot: number | undefined }) {
   );
 }
 
+/** Columns are as wide as the texts of this many rows. */
+const MEASURED_ROWS = 2000;
+const CHARACTER_WIDTH = 9;
+
+/** Every digit, and beside it the same in a form that people read. */
+function exactColumns({ last, metrics, keys, histograms }: SeriesTable, isNarrow: boolean): Column<number>[] {
+  const exact = (row: number) => {
+    const histogram = histograms.get(keys[row]);
+    return histogram ? `count ${histogram.count}, sum ${histogram.sum}` : formatExact(last[row]);
+  };
+  const readable = (row: number) => {
+    const histogram = histograms.get(keys[row]);
+    if (!histogram) return formatReadable(last[row], metrics[row].__name__);
+    const mean = parseValue(histogram.sum) / last[row];
+    return last[row]
+      ? `histogram, mean ${formatReadable(mean, metrics[row].__name__) || formatValue(mean)}`
+      : 'histogram';
+  };
+  const longest = (text: (row: number) => string) =>
+    Math.max(0, ...keys.slice(0, MEASURED_ROWS).map((_, row) => text(row).length));
+  const widthOf = (characters: number) =>
+    `${Math.min(isNarrow ? 200 : 480, Math.max(NUMBER_WIDTH, characters * CHARACTER_WIDTH))}px`;
+  const value = {
+    ...numberColumn('last', last, 'value'),
+    width: widthOf(longest(exact)),
+    cell: (row: number) => <span title={exact(row)}>{exact(row)}</span>,
+  };
+  if (isNarrow || !longest(readable)) return [value];
+  return [
+    value,
+    {
+      id: 'readable',
+      head: <span class="unseen">readable value</span>,
+      width: widthOf(longest(readable)),
+      cell: (row) => <span class="quiet">{readable(row)}</span>,
+    },
+  ];
+}
+
 function lastColumn({ table, end, column }: SeriesColumnsOptions): Column<number> {
   const { last, range, keys, isNaNValue } = table;
   if (range && column !== undefined) {
@@ -103,7 +148,7 @@ function numberColumn(id: NumberColumn, values: Float64Array, head: string = id)
 
 function Value({ value, isNaNValue = false }: { value: number; isNaNValue?: boolean }) {
   if (Number.isNaN(value) && !isNaNValue) return <span class="quiet">–</span>;
-  return <>{formatValue(value)}</>;
+  return <span title={formatExact(value)}>{formatValue(value)}</span>;
 }
 
 /** A column for each label that differs, as far as there is room; the others share the last. */
@@ -120,7 +165,7 @@ function labelColumns(table: SeriesTable, width: number): Column<number>[] {
 function labelColumn({ metrics }: SeriesTable, { name, width }: DifferingLabel, isLast: boolean): Column<number> {
   return {
     id: labelColumnId(name),
-    head: name === '__name__' ? 'metric' : labelName(name),
+    head: HEADS.get(name) ?? labelName(name),
     width: isLast ? 'minmax(60px, 1fr)' : `minmax(60px, ${Math.max(7, width + 1)}ch)`,
     sortable: true,
     cell: (row) => <LabelValue value={metrics[row][name]} />,

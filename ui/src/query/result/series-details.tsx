@@ -1,52 +1,73 @@
-import type { Labels } from '../../api/types';
+import type { Histogram, Labels } from '../../api/types';
 import { CopyButton } from '../../components/copy-button';
 import { seriesSelector } from '../../format/labels';
+import { formatExact } from '../../format/number';
+import { formatReadable } from '../../format/unit';
+import { EXPRESSION_LABEL } from '../answer/joined';
 import { loadAnalysis } from '../load-analysis';
+import { BucketRows } from './bucket-rows';
 
 interface SeriesDetailsProps {
   labels: Labels;
   value: number;
+  histogram?: Histogram;
   expression: string;
   onAsk: (expression: string) => void;
 }
 
 /** Every digit, every label, and the way to more or fewer of them. */
-export function SeriesDetails({ labels, value, expression, onAsk }: SeriesDetailsProps) {
+export function SeriesDetails({ labels: all, value, histogram, expression, onAsk }: SeriesDetailsProps) {
+  const { [EXPRESSION_LABEL]: source = expression, ...labels } = all;
   const narrow = async (label: string, operator: '=' | '!=') => {
     const { addMatcher } = await loadAnalysis();
     onAsk(addMatcher(expression, label, operator, labels[label]));
   };
   return (
-    <table class="series-details">
-      <tbody>
-        {Object.entries(labels).map(([name, text]) => (
-          <tr key={name}>
-            <th>{name === '__name__' ? 'metric' : name}</th>
-            <td>
-              <bdi>{text}</bdi>
-            </td>
+    <>
+      <table class="series-details">
+        <tbody>
+          {Object.entries(labels).map(([name, text]) => (
+            <tr key={name}>
+              <th>{name === '__name__' ? 'metric' : name}</th>
+              <td>
+                <bdi>{text}</bdi>
+              </td>
+              <td class="actions">
+                {name !== '__name__' && source === expression && (
+                  <>
+                    <button class="link" title={`Add ${name}="…" to the expression`} onClick={() => narrow(name, '=')}>
+                      Filter
+                    </button>
+                    <button
+                      class="link"
+                      title={`Add ${name}!="…" to the expression`}
+                      onClick={() => narrow(name, '!=')}
+                    >
+                      Exclude
+                    </button>
+                  </>
+                )}
+              </td>
+            </tr>
+          ))}
+          <tr>
+            <th>{histogram ? 'histogram' : 'value'}</th>
+            {histogram ? (
+              <td>
+                count {histogram.count}, sum {histogram.sum}
+              </td>
+            ) : (
+              <td>
+                {formatExact(value)} <span class="quiet">{formatReadable(value, labels.__name__)}</span>
+              </td>
+            )}
             <td class="actions">
-              {name !== '__name__' && (
-                <>
-                  <button class="link" title={`Add ${name}="…" to the expression`} onClick={() => narrow(name, '=')}>
-                    Filter
-                  </button>
-                  <button class="link" title={`Add ${name}!="…" to the expression`} onClick={() => narrow(name, '!=')}>
-                    Exclude
-                  </button>
-                </>
-              )}
+              <CopyButton text={() => seriesSelector(labels)}>Copy series</CopyButton>
             </td>
           </tr>
-        ))}
-        <tr>
-          <th>value</th>
-          <td>{String(value)}</td>
-          <td class="actions">
-            <CopyButton text={() => seriesSelector(labels)}>Copy series</CopyButton>
-          </td>
-        </tr>
-      </tbody>
-    </table>
+        </tbody>
+      </table>
+      {histogram?.buckets && <BucketRows histogram={histogram} />}
+    </>
   );
 }

@@ -1,0 +1,52 @@
+// The server's list of what does not work. The page shows it, and judges nothing itself.
+import { ApiError, request } from '../api/request';
+import { Observable, useObservable } from '../app/observable';
+import type { Tone } from '../components/state';
+
+export interface Problem {
+  name: string;
+  severity: 'critical' | 'warning' | 'info';
+  subject: string;
+  /** Null for problems of the whole cluster, and in a single process. */
+  node: string | null;
+  since: string;
+  description: string;
+  advice: string;
+}
+
+export const TONES: Record<Problem['severity'], Tone> = { critical: 'bad', warning: 'warn', info: 'none' };
+
+const ASK_EVERY_MS = 5e3;
+
+/** Worst first. Undefined while the server does not tell. */
+export const problems = new Observable<Problem[] | undefined>(undefined);
+
+/** Asks for as long as the page is open, apart from queries: these may hang when the list matters most. */
+export async function watchProblems(): Promise<never> {
+  for (;;) {
+    const list = await readProblems();
+    // Equal news render nothing.
+    if (JSON.stringify(list) !== JSON.stringify(problems.value)) problems.set(list);
+    await new Promise((resolve) => setTimeout(resolve, ASK_EVERY_MS));
+  }
+}
+
+async function readProblems(): Promise<Problem[] | undefined> {
+  try {
+    return (await request<Problem[]>('status/problems')).data;
+  } catch (error) {
+    if (error instanceof ApiError) return undefined;
+    // The connection broke within the response.
+    return problems.value;
+  }
+}
+
+export function seriousOf(list: Problem[] = []): Problem[] {
+  return list.filter(({ severity }) => severity !== 'info');
+}
+
+/** Whether "none is down" or "none is firing" may be only what Narthex does not see. */
+export function useMayBeBlind(warnings: string[] = []): boolean {
+  const list = useObservable(problems);
+  return warnings.length > 0 || list?.[0]?.severity === 'critical';
+}
