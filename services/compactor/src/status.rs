@@ -5,6 +5,18 @@ use proto::v1;
 use crate::{Progress, ProgressReport};
 
 impl Progress {
+    /// Lists blocks that are not merged because they are damaged.
+    pub fn report_to(&self, health: &health::Registry) {
+        let progress = self.clone();
+        health.add_source(move || {
+            progress.report().damaged.into_iter().map(|block| {
+                let description = format!("Block {} is damaged, and is not merged: {}.", block.ulid, block.problem);
+                let advice = "Restore it from a backup or delete its folder, then restart the process.";
+                health::Problem::warning("NarthexBlocksDamaged", block.ulid.to_string(), description, advice)
+            })
+        });
+    }
+
     /// What a compactor is doing, for the web page.
     pub fn status(&self) -> v1::CompactorStatus {
         let ProgressReport { merge, pending_merges, damaged, last_round } = self.report();

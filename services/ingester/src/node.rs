@@ -116,6 +116,14 @@ impl Node {
         let is_member = entry_of(&config.map.borrow(), &config.replica).is_some();
         let (slot, is_replaced) = (MemberSlot::default(), AtomicBool::new(false));
         let context = Arc::new(Context { config, bucket, bucket_status, time, slot, is_replaced });
+        let weak = Arc::downgrade(&context);
+        context.config.metrics.health().add_source(move || {
+            let peers = |context: Arc<Context>| {
+                let map = context.config.map.borrow().clone();
+                Some(context.slot.ingester()?.unreachable_peers(&map))
+            };
+            weak.upgrade().and_then(peers).unwrap_or_default()
+        });
         let member: BoxFuture<'static, Result<(), NodeError>> = if is_member {
             context.clone().join_group().await?.run().boxed()
         } else {

@@ -1,7 +1,8 @@
-//! What does not work of an ingester's log and bucket.
+//! What does not work of an ingester's log, peers and bucket.
 
 use std::sync::Arc;
 
+use cluster::{ClusterMap, NodeState};
 use health::{Problem, Registry};
 
 use crate::{BucketStatus, Ingester};
@@ -22,6 +23,19 @@ impl Ingester {
             };
             Some(Problem::critical("NarthexLogFailing", "", format!("The log takes no samples: {reason}."), advice))
         });
+    }
+
+    /// Peers that are up, and from which this ingester gets nothing. The cluster map shows those that are down.
+    pub(crate) fn unreachable_peers(&self, map: &ClusterMap) -> Vec<Problem> {
+        let group = self.entry().id();
+        let problems = self.status().peers.into_iter().filter_map(|(peer, status)| {
+            map.node(&peer.node).filter(|node| node.state == NodeState::Up && node.incarnation == peer.incarnation)?;
+            let (node, failure) = (&peer.node, status.failure?);
+            let description = format!("Group {group} may not survive a failure: pulling from {node} fails: {failure}.");
+            let advice = "Check that the ingesters reach each other on their gRPC port.";
+            Some(Problem::warning("NarthexGroupNotRepaired", format!("group {group} from {node}"), description, advice))
+        });
+        problems.collect()
     }
 }
 

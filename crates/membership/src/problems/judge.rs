@@ -86,9 +86,9 @@ fn nodes(map: &ClusterMap, role: Role) -> impl Iterator<Item = (&NodeId, NodeSta
 }
 
 fn of_role(map: &ClusterMap, role: Role) -> Vec<Problem> {
-    // Members are judged with their groups.
+    // Members are judged with their groups, and a drained ingester may be switched off.
     let has_failed = |(id, state): &(&NodeId, NodeState)| {
-        matches!(state, NodeState::Down | NodeState::Lost) && map.group_of(id).is_none()
+        matches!(state, NodeState::Down | NodeState::Lost) && map.group_of(id).is_none() && !map.is_node_drained(id)
     };
     let failed: Vec<&NodeId> = nodes(map, role).filter(has_failed).map(|(id, _)| id).collect();
     let is_up = nodes(map, role).any(|(_, state)| state == NodeState::Up);
@@ -139,8 +139,9 @@ impl Outage {
 
     fn problem(&self, map: &ClusterMap, role: Role, failed: &[&NodeId]) -> Option<Problem> {
         let (name, effect) = (role.as_str(), self.effect);
-        let (severity, advice) = if let Some(node) = failed.first() {
-            (self.failed, format!("Start {node} again, or another {name}. The end of its log says why it ended."))
+        let (severity, advice) = if !failed.is_empty() {
+            let names = failed.iter().map(|node| node.as_str()).collect::<Vec<_>>().join(" or ");
+            (self.failed, format!("Start {names} again, or another {name}. The end of its log says why it ended."))
         } else if nodes(map, role).next().is_some() {
             (self.left, format!("Start a {name}."))
         } else if self.is_expected && !map.groups().is_empty() {

@@ -63,6 +63,7 @@ async fn start_role(node: &Node, flags: &CompactorFlags, values: FlagValues) -> 
     let (scratch, clock) = (storage.join("merging"), time.clone());
     let (mut stopped, reporter) = (node.stopped.clone(), node.reporter.clone());
     let progress = Progress::default();
+    progress.report_to(node.metrics.health());
     let shown = progress.clone();
     let compact = async move {
         let cluster = tokio::select! {

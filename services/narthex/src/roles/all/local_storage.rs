@@ -117,6 +117,7 @@ impl LocalStorage {
             tasks: Vec::new(),
         };
         local.bucket_status.report_to(metrics.health());
+        local.compaction.report_to(metrics.health());
         local.time.report_to(metrics.health());
         let moved_in = MovedIn::new(storage.clone(), local.blocks.clone(), cluster);
         local.loops = Some((local.upkeep(&inputs, closer), local.compactor(&inputs, cluster), moved_in));
