@@ -57,6 +57,23 @@ check('names settings and flags without effect, and puts given flags first', asy
   assert.match((await page.locator('.body .row').allTextContents())[2], /^--web.enable-admin-api/);
 });
 
+check('says that a rule fails and that alerts are not delivered', async (page, narthex) => {
+  const twice = 'label_replace(vector(1), "a", "1", "", "") or label_replace(vector(1), "a", "2", "", "")';
+  const list = [
+    { alert: 'Always', expr: 'vector(1)' },
+    { record: 'broken', expr: `vector(1) + on() (${twice})` },
+  ];
+  writeFileSync(join(narthex.folder, 'rules.yml'), JSON.stringify({ groups: [{ name: 'g', rules: list }] }));
+  // Nothing listens on that port.
+  const alerting = 'alerting: { alertmanagers: [{ static_configs: [{ targets: ["127.0.0.1:1"] }] }] }';
+  await reload(narthex, `rule_files: [rules.yml]\n${alerting}`);
+  await page.goto(`${narthex.url}alerts`);
+  await see(page, 'Sending alerts to http://127.0.0.1:1/api/v2/alerts fails');
+  await page.getByRole('link', { name: '1 more problem' }).click();
+  await see(page, 'Rule broken of group g cannot be evaluated');
+  await reload(narthex, '');
+});
+
 check('shows a failed reload with its error on every page', async (page, narthex) => {
   await reload(narthex, 'scrape_konfigs: []');
   await page.goto(narthex.url);

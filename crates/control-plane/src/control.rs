@@ -173,7 +173,7 @@ impl ControlPlane for Control {
             self.leader.on_compactor_status(&sender.replica.node, status);
         }
         if outcome == HeartbeatOutcome::Counted {
-            self.problems.record(&sender.replica.node, request.health, clock::now());
+            self.problems.record(&sender.replica.node, request.problems, clock::now());
         }
         let upgrade = Some(membership::upgrade(&self.leader.pending()));
         let map = self.node.map().borrow().clone();
@@ -184,7 +184,7 @@ impl ControlPlane for Control {
             upgrade,
             replication: self.leader.replication_news(),
             compactors: self.leader.compactors(),
-            health: Some(self.problems.reply(clock::now())),
+            problems: self.problems.reply(clock::now()),
         }))
     }
 

@@ -7,13 +7,12 @@ use std::time::Duration;
 use axum::Router;
 use cluster::{Address, ClusterMap, Command, Incarnation, Joining, LeaseTimes, NodeId, Program, Role, Roles, Zone};
 use membership::{
-    Caller, ClusterProblems, Identity, JoinState, MapService, MapSource, Noticed, Own, Presence, Reporter, log_changes,
-    read_map,
+    Caller, Identity, JoinState, MapService, MapSource, Noticed, Own, Presence, Reporter, log_changes, read_map,
 };
 use model::DurationMs;
 use proto::{ClientTls, Dialer};
 use raft::{GrpcTransport, Node, OpenError, Options, RaftService};
-use server::{Limits, ListenError, Metrics, Server, clock};
+use server::{Limits, ListenError, Metrics, Server};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tonic::service::RoutesBuilder;
@@ -155,7 +154,7 @@ impl ControlPlaneNode {
             let _runtime = threads.enter();
             Presence::start(identity(&config), caller)
         };
-        presence.share(ClusterProblems::new(metrics.health(), &config.node, node.map(), clock::now));
+        presence.share(metrics.health(), node.map());
         crate::metrics::register(metrics, &node, config.lease_times.lease);
         let pages = StatusRoutes {
             node: node.clone(),

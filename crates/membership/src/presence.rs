@@ -169,9 +169,10 @@ impl Presence {
         }
     }
 
-    /// Exchanges problems with the leader at each heartbeat from now on. Later calls have no effect.
-    pub fn share(&self, problems: ClusterProblems) {
-        drop(self.problems.set(problems));
+    /// Adds the problems of the cluster to `health`, and sends its own with each heartbeat. Later calls have no effect.
+    pub fn share(&self, health: &health::Registry, map: watch::Receiver<Arc<cluster::ClusterMap>>) {
+        let own = &self.reporter.identity.joining.node;
+        self.problems.get_or_init(|| ClusterProblems::new(health, own, map, self.clock.clone()));
     }
 
     /// The node's state, with a notification of each change.
@@ -284,9 +285,10 @@ async fn heartbeat(
         let (cluster, node) = (cluster.clone(), Some(node.clone()));
         let RoleStatus { ingester, compactor } = status();
         let held_map = caller.held_map();
-        let (health, reported) = news.problems.get().map(ClusterProblems::report).unzip();
+        let problems = news.problems.get().map(ClusterProblems::report).unwrap_or_default();
         let (clock_ms, sent) = (news.clock.wall().0, tokio::time::Instant::now());
-        let request = HeartbeatRequest { cluster, node, map_version, ingester, compactor, held_map, clock_ms, health };
+        let request =
+            HeartbeatRequest { cluster, node, map_version, ingester, compactor, held_map, clock_ms, problems };
         let reply = caller.call_within(ANSWER_TIMEOUT, SlowLeader::Skip, |mut client| {
             let request = request.clone();
             async move { client.heartbeat(request).await }
@@ -302,8 +304,8 @@ async fn heartbeat(
                 news.upgrade.send_replace(reply.upgrade);
                 news.replication.send_replace(reply.replication);
                 news.compactors.send_replace(reply.compactors);
-                if let Some((problems, sent)) = news.problems.get().zip(reported) {
-                    problems.on_reply(reply.health, sent);
+                if let Some(problems) = news.problems.get() {
+                    problems.on_reply(reply.problems);
                 }
                 JoinState::Joined
             }

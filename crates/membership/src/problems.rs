@@ -16,24 +16,28 @@ use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::ClusterClock;
+
 pub use judge::{promise_in_force, scraper_missing};
-pub use reports::{CLOCK_WRONG, ProblemReports};
+pub use reports::ProblemReports;
 
 /// The problem of a node that knows nothing about the problems of others.
 pub const NO_LEADER: &str = "NarthexNoLeader";
 
 /// A report of the leader counts for this long. An election and the next heartbeat take less.
 const REPORT_AGE_MAX: Duration = Duration::from_secs(15);
+/// The default lookback of queries. With a clock that is further off, they miss the newest samples.
+const OFFSET_CRITICAL: DurationMs = DurationMs::mins(5);
 /// Limit of the texts in a message. Protects the leader, which replies to each node every three seconds.
 const TEXT_BYTES_MAX: usize = 32 << 10;
 /// Limit of problems in a message, for those without texts.
 const PROBLEMS_MAX: usize = 256;
 
 /// What a node knows about the problems of its cluster.
-pub struct ClusterProblems {
+pub(crate) struct ClusterProblems {
     registry: Registry,
     view: Arc<View>,
-    clock: fn() -> TimestampMs,
+    clock: ClusterClock,
 }
 
 struct View {
@@ -47,43 +51,39 @@ struct State {
     /// When a leader last answered, or the node started.
     answered: Instant,
     of_others: Vec<Listed>,
-    clock_offset: Option<DurationMs>,
     onsets: Onsets,
 }
 
 impl ClusterProblems {
-    /// Adds the problems of the cluster to `registry`. `clock` is the wall clock.
-    pub fn new(
+    /// Adds the problems of the cluster to `registry`.
+    pub(crate) fn new(
         registry: &Registry,
         own: &NodeId,
         map: watch::Receiver<Arc<ClusterMap>>,
-        clock: fn() -> TimestampMs,
+        clock: ClusterClock,
     ) -> ClusterProblems {
-        let state =
-            State { answered: Instant::now(), of_others: Vec::new(), clock_offset: None, onsets: Onsets::default() };
+        let state = State { answered: Instant::now(), of_others: Vec::new(), onsets: Onsets::default() };
         let view = Arc::new(View { own: own.clone(), map, state: Mutex::new(state) });
         let listed = view.clone();
         registry.join(own.as_str(), move |now| listed.problems(now));
+        let compared = clock.clone();
+        registry.add_source(move || compared.offset().map(clock_wrong));
         ClusterProblems { registry: registry.clone(), view, clock }
     }
 
-    /// What this node sends with a heartbeat, and the time on its clock.
-    pub(crate) fn report(&self) -> (v1::NodeHealth, TimestampMs) {
-        let now = (self.clock)();
+    /// What this node sends with a heartbeat.
+    pub(crate) fn report(&self) -> Vec<v1::Problem> {
+        let now = self.clock.wall();
         // Notes when problems of the cluster begin, even if nobody asks for them.
         drop(self.view.problems(now));
-        let problems = encode_problems(&self.registry.own(now), now);
-        let clock_offset_ms = self.view.state.lock().clock_offset.map(|offset| offset.0);
-        (v1::NodeHealth { problems, clock_offset_ms }, (self.clock)())
+        encode_problems(&self.registry.own(now), now)
     }
 
-    /// Takes the leader's reply to a heartbeat that was sent at `sent`. Older rulers reply without problems.
-    pub(crate) fn on_reply(&self, reply: Option<v1::ClusterHealth>, sent: TimestampMs) {
-        let now = (self.clock)();
+    /// Takes the leader's reply to a heartbeat. Older rulers reply without problems.
+    pub(crate) fn on_reply(&self, problems: Vec<v1::Problem>) {
         let mut state = self.view.state.lock();
         state.answered = Instant::now();
-        state.clock_offset = reply.as_ref().map(|reply| clock_offset(sent, TimestampMs(reply.clock_ms), now));
-        state.of_others = decode_problems(reply.unwrap_or_default().problems, now);
+        state.of_others = decode_problems(problems, self.clock.wall());
         state.of_others.retain(|listed| listed.node.as_deref() != Some(self.view.own.as_str()));
     }
 }
@@ -113,10 +113,15 @@ fn no_leader() -> Problem {
     )
 }
 
-/// How far this clock is ahead of the leader's, at least. The leader has read its clock between `sent` and `received`,
-/// so a slow reply is no wrong clock.
-fn clock_offset(sent: TimestampMs, of_leader: TimestampMs, received: TimestampMs) -> DurationMs {
-    of_leader.max(sent).min(received.max(sent)) - of_leader
+fn clock_wrong(offset: DurationMs) -> Problem {
+    let direction = if offset.0 > 0 { "ahead of" } else { "behind" };
+    let off = DurationMs(offset.0.saturating_abs().saturating_add(500) / 1000 * 1000);
+    let severity = if off >= OFFSET_CRITICAL { Severity::Critical } else { Severity::Warning };
+    let description = format!("The clock is {off} {direction} those of the other nodes.");
+    Problem {
+        severity,
+        ..Problem::warning("NarthexClockWrong", "", description, "Start or repair NTP on its machine.")
+    }
 }
 
 /// The worst problems that fit into a message. It has ages, not times, because clocks may differ.

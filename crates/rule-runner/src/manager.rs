@@ -105,6 +105,12 @@ impl Manager {
         let notifier = Arc::new(Notifier::new(notifier, Arc::new(transport), discovery, notifier_metrics));
         let sending = Arc::clone(&notifier);
         report_problems(metrics, &notifier, clock.clone());
+        let problems = ProblemAlerts {
+            health: metrics.health().clone(),
+            notifier: sends_problems.then(|| notifier.clone()),
+            clock: clock.clone(),
+            external_url: settings.external_url.clone(),
+        };
         let pool = evaluator.pool().with_priority(Priority::Parsing);
         let (evaluator, now) = (evaluator.with_priority(Priority::Rules), Arc::new(move || clock.now()));
         let storage =
@@ -119,15 +125,15 @@ impl Manager {
                 Box::new(move || active_config.window())
             },
         };
-        let problems = ProblemAlerts {
-            health: metrics.health().clone(),
-            notifier: sends_problems.then(|| notifier.clone()),
-            external_url: settings.external_url.clone(),
-        };
         let parse = settings.parse;
         let runner = Runner::new(settings, dependencies, saved, metrics);
         let configured = tokio::sync::Mutex::default();
-        Ok(Arc::new(Manager { runner, notifier, problems, parse, pool, cluster, stored, configured }))
+        let manager = Arc::new(Manager { runner, notifier, problems, parse, pool, cluster, stored, configured });
+        let weak = Arc::downgrade(&manager);
+        metrics
+            .health()
+            .add_source(move || weak.upgrade().and_then(|manager| problems::rules_fail(&manager.runner.groups())));
+        Ok(manager)
     }
 
     /// Checks what a configuration says about rules and alerts, and reads its rule files, without changing anything.

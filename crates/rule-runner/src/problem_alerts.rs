@@ -7,11 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use health::{Listed, Registry, Severity};
-use membership::{CLOCK_WRONG, NO_LEADER};
+use membership::{ClusterClock, NO_LEADER};
 use model::{DurationMs, Labels, TimestampMs};
 use notifier::Notifier;
 use rules::{Notification, TimeNs};
-use server::clock;
 use tokio::sync::watch;
 use tracing::{info, warn};
 
@@ -25,14 +24,13 @@ const RESOLVED_AFTER: DurationMs = DurationMs::secs(15);
 const RESEND_INTERVAL: DurationMs = DurationMs::mins(1);
 /// How long an Alertmanager keeps an alert that is not sent again.
 const VALIDITY: DurationMs = DurationMs::mins(4);
-/// The same while a clock is wrong. If it is this one, the alert must not arrive as one that has ended.
-const VALIDITY_BY_WRONG_CLOCK: DurationMs = DurationMs::hours(24);
 
 /// Logs serious problems, and sends them to the Alertmanagers.
 pub(crate) struct ProblemAlerts {
     pub(crate) health: Registry,
     /// `None` if the user wants no such alerts.
     pub(crate) notifier: Option<Arc<Notifier>>,
+    pub(crate) clock: ClusterClock,
     pub(crate) external_url: String,
 }
 
@@ -40,8 +38,11 @@ impl ProblemAlerts {
     pub(crate) async fn run(&self, mut stopped: watch::Receiver<bool>) {
         let mut firing = Firing { alerts: BTreeMap::new(), link: format!("{}/status", self.external_url).into() };
         loop {
-            let now = clock::now();
-            let due = firing.update(self.health.all(now), now);
+            // By a clock that is behind, an alert would arrive as one that has ended.
+            let (wall, offset) = (self.clock.wall(), self.clock.offset().unwrap_or(DurationMs::ZERO));
+            let list =
+                self.health.all(wall).into_iter().map(|listed| Listed { since: listed.since - offset, ..listed });
+            let due = firing.update(list.collect(), wall - offset);
             if let Some(notifier) = self.notifier.as_ref().filter(|_| !due.is_empty()) {
                 notifier.send(due);
             }
@@ -69,10 +70,8 @@ struct Alert {
 impl Firing {
     /// Returns what has to be sent now.
     fn update(&mut self, list: Vec<Listed>, now: TimestampMs) -> Vec<Notification> {
-        let is_listed = |name: &str| list.iter().any(|listed| listed.problem.name == name);
-        let (is_blind, has_wrong_clock) = (is_listed(NO_LEADER), is_listed(CLOCK_WRONG));
+        let is_blind = list.iter().any(|listed| listed.problem.name == NO_LEADER);
         list.into_iter().for_each(|listed| self.observe(listed, now));
-        let validity = if has_wrong_clock { VALIDITY_BY_WRONG_CLOCK } else { VALIDITY };
         let mut due = Vec::new();
         self.alerts.retain(|labels, alert| {
             // Without a leader, nobody knows whether the problems of other nodes have ended.
@@ -86,7 +85,7 @@ impl Firing {
             }
             if has_ended || has_passed(RESEND_INTERVAL, alert.sent_at, now) {
                 alert.sent_at = now;
-                due.push(alert.notification(labels, if has_ended { now } else { now + validity }, &self.link));
+                due.push(alert.notification(labels, if has_ended { now } else { now + VALIDITY }, &self.link));
             }
             !has_ended
         });
@@ -180,10 +179,5 @@ mod tests {
         assert_eq!(sent(&[(critical("A"), 0..40), (critical("A"), 48..60)]), ["A 30-270", "A 74-74"]);
         let sent = sent(&[(critical("A"), 0..40), (critical(NO_LEADER), 40..100)]);
         assert_eq!(sent, ["A 30-270", "NarthexNoLeader 70-310", "A 90-330", "A 114-114", "NarthexNoLeader 114-114"]);
-    }
-
-    #[test]
-    fn an_alert_about_a_clock_outlasts_a_clock_that_is_behind() {
-        assert_eq!(sent(&[(critical(CLOCK_WRONG), 0..31)]), ["NarthexClockWrong 30-86430", "NarthexClockWrong 45-45"]);
     }
 }

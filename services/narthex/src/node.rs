@@ -19,8 +19,8 @@ use futures::future::BoxFuture;
 use grpc::{Connections, Own};
 use ingester::ReplayProgress;
 use membership::{
-    Caller, ClusterProblems, Follower, HeldMap, Identity, JoinState, MapFile, MapService, MapSource, Noticed, Presence,
-    Reporter, RoleStatus, StatusSource, log_changes,
+    Caller, Follower, HeldMap, Identity, JoinState, MapFile, MapService, MapSource, Noticed, Presence, Reporter,
+    RoleStatus, StatusSource, log_changes,
 };
 use proto::Dialer;
 use server::{Metrics, Server, clock};
@@ -195,7 +195,7 @@ async fn run_until(
     services.add_service(MapService::server(&node.own.cluster, held.clone(), process.listeners_closed.clone()));
     process.serve(grpc, services.routes().into_axum_router());
     let presence = Presence::start_with_status(identity, caller, status);
-    presence.share(ClusterProblems::new(node.metrics.health(), &flags.node_id, held.map(), clock::now));
+    presence.share(node.metrics.health(), held.map());
     let storage = kind.has_disk.then_some(flags.storage.path.as_path());
     metrics::register(&node.metrics, held.clone(), presence.join_state(), storage);
     let status_routes = StatusRoutes {

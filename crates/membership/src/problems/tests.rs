@@ -53,7 +53,7 @@ impl Cluster {
 
     fn node(&self, name: &str, clock: fn() -> TimestampMs) -> ClusterProblems {
         let (_, map) = watch::channel(Arc::new(self.0.map().clone()));
-        ClusterProblems::new(&Registry::default(), &id(name), map, clock)
+        ClusterProblems::new(&Registry::default(), &id(name), map, ClusterClock::new(clock))
     }
 }
 
@@ -63,17 +63,17 @@ fn brief(problem: &Problem) -> String {
 
 fn listed(node: &ClusterProblems) -> Vec<String> {
     let on = |listed: &Listed| listed.node.as_ref().map(|node| format!(" on {node}")).unwrap_or_default();
-    node.registry.all((node.clock)()).iter().map(|listed| brief(&listed.problem) + &on(listed)).collect()
+    node.registry.all(node.clock.wall()).iter().map(|listed| brief(&listed.problem) + &on(listed)).collect()
 }
 
-/// Enough rounds of heartbeats to measure clocks, report them, and get the result. The first node leads.
+/// Enough rounds of heartbeats for each node to get the reports of all. The first node leads.
 async fn exchange(leader: &ProblemReports, nodes: &[&ClusterProblems]) {
-    for _ in 0..3 {
+    for _ in 0..2 {
         tokio::time::sleep(Duration::from_secs(3)).await;
         for node in nodes {
-            let ((report, sent), now) = (node.report(), (nodes[0].clock)());
-            leader.record(&node.view.own, Some(report), now);
-            node.on_reply(Some(leader.reply(now)), sent);
+            let now = nodes[0].clock.wall();
+            leader.record(&node.view.own, node.report(), now);
+            node.on_reply(leader.reply(now));
         }
     }
 }
@@ -123,29 +123,18 @@ async fn each_node_lists_the_problems_of_all_and_without_a_leader_what_it_sees_i
     assert_eq!(listed(&store), ["critical NarthexNoLeader", role, bucket]);
     exchange(&leader, &[&ruler]).await;
     assert_eq!(listed(&ruler), [role], "the report of a silent node expires");
-    store.on_reply(None, NOW);
+    store.on_reply(Vec::new());
     assert_eq!(listed(&store), [role, bucket], "an older ruler is a leader, too");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_wrong_clock_is_named_even_if_it_is_that_of_the_leader() {
-    let cluster = Cluster::whole();
-    let wrong = cluster.node("ruler1", || NOW + DurationMs::mins(10));
-    let (a, b) = (cluster.node("ruler2", || NOW), cluster.node("store1", || NOW + DurationMs(300)));
-    for nodes in [[&wrong, &a, &b], [&a, &b, &wrong]] {
-        let leader = ProblemReports::default();
-        exchange(&leader, &nodes).await;
-        assert_eq!(listed(&b), ["critical NarthexClockWrong ruler1"]);
-        let description = &a.registry.all(NOW)[0].problem.description;
-        assert_eq!(description, "The clock of ruler1 is 10m ahead of those of the other nodes.");
-    }
-}
-
-#[test]
-fn a_slow_reply_is_no_wrong_clock() {
-    let offset =
-        |sent, of_leader, received| clock_offset(TimestampMs(sent), TimestampMs(of_leader), TimestampMs(received));
-    assert_eq!([offset(0, 1, 90), offset(100, 1, 190), offset(0, 100, 10)], [0, 99, -90].map(DurationMs));
+async fn a_wrong_clock_is_named_at_the_other_nodes() {
+    let (cluster, leader) = (Cluster::whole(), ProblemReports::default());
+    let (ruler, store) = (cluster.node("ruler1", || NOW), cluster.node("store1", || NOW + DurationMs::mins(10)));
+    store.clock.on_reply(Some(v1::Clocks { time_ms: NOW.0, ..v1::Clocks::default() }), Instant::now());
+    assert_eq!(store.report()[0].description, "The clock is 10m ahead of those of the other nodes.");
+    exchange(&leader, &[&ruler, &store]).await;
+    assert_eq!(listed(&ruler), ["critical NarthexClockWrong on store1"]);
 }
 
 #[test]
