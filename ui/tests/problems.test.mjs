@@ -152,7 +152,13 @@ check('does not call it well that no target is down and no alert fires without a
 });
 
 check('shows the warnings of the API in every view', async (page, { api, url }) => {
-  const views = { alerts: 'rules', series: 'status/tsdb', config: 'status/config', 'series?show=churn': 'query' };
+  const views = {
+    query: 'label/__name__/values',
+    alerts: 'rules',
+    series: 'status/tsdb',
+    config: 'status/config',
+    'series?show=churn': 'query',
+  };
   for (const [view, path] of Object.entries(views)) {
     const { data } = await fetch(`${api}/api/v1/${path}?query=up`).then((response) => response.json());
     await answer(page, { [path]: { data, warnings: [`${path} lacks something`] } });

@@ -24,7 +24,9 @@ function cached<T>(load: () => Promise<T>): () => Promise<T> {
   };
 }
 
-export const loadMetricNames = cached(async () => (await request<string[]>('label/__name__/values')).data);
+export const loadMetricList = cached(() => request<string[]>('label/__name__/values'));
+
+export const loadMetricNames = async () => (await loadMetricList()).data;
 
 export const loadMetadata = cached(async () => (await request<MetadataByMetric>('metadata')).data);
 

@@ -1,9 +1,11 @@
 import { useEffect, useMemo, useState } from 'preact/hooks';
 import { useObservable } from '../../app/observable';
 import { serverReturns } from '../../app/server-health';
-import { loadMetadata, loadMetricNames, type MetadataByMetric } from '../../api/metric-names';
+import type { ApiResponse } from '../../api/request';
+import { loadMetadata, loadMetricList, type MetadataByMetric } from '../../api/metric-names';
 import { FilterField } from '../../components/filter-field';
 import { useNarrowScreen } from '../../components/narrow-screen';
+import { Note } from '../../components/note';
 import { Rows, type Column } from '../../components/rows';
 import { textFilter } from '../../components/text-filter';
 import { formatCount } from '../../format/number';
@@ -19,8 +21,15 @@ const HISTORY_SHOWN = 6;
 
 /** Before the first question: questions that this server can answer, earlier expressions, and all metrics. */
 export function Start({ onAsk }: StartProps) {
-  const { names, metadata } = useMetrics();
-  if (!names) return <div class="blank" />;
+  const { list, metadata } = useMetrics();
+  if (!list) return <div class="blank" />;
+  const { data: names, warnings } = list;
+  const notes = warnings.map((warning) => (
+    <Note key={warning} tone="warn">
+      <b>Metrics may be missing from this page:</b> {warning}
+    </Note>
+  ));
+  if (!names.length && notes.length) return <>{notes}</>;
   if (!names.length) {
     return (
       <div class="empty">
@@ -35,6 +44,7 @@ export function Start({ onAsk }: StartProps) {
   const history = readHistory().slice(0, HISTORY_SHOWN);
   return (
     <>
+      {notes}
       <section>
         <h2>Examples</h2>
         <ul class="questions">
@@ -69,15 +79,15 @@ export function Start({ onAsk }: StartProps) {
 
 /** Asks again when the server is back. */
 function useMetrics() {
-  const [names, setNames] = useState<string[]>();
+  const [list, setList] = useState<ApiResponse<string[]>>();
   const [metadata, setMetadata] = useState<MetadataByMetric>({});
   const returns = useObservable(serverReturns);
   useEffect(() => {
     const ignore = () => {}; // the banner of the page says what is wrong
-    loadMetricNames().then(setNames, ignore);
+    loadMetricList().then(setList, ignore);
     loadMetadata().then(setMetadata, ignore);
   }, [returns]);
-  return { names, metadata };
+  return { list, metadata };
 }
 
 interface MetricTableProps extends StartProps {
