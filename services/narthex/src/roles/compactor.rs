@@ -58,7 +58,7 @@ async fn start_role(node: &Node, flags: &CompactorFlags, values: FlagValues) -> 
     time.report_to(node.metrics.health());
     let metrics = Metrics::default();
     node.metrics.register(|registry| metrics.register(registry));
-    info!(retention = %flags.retention.time, size = %flags.retention.size, "retention of blocks; 0 is no limit");
+    info!(retention = %flags.retention.time(), size = %flags.retention.size, "retention of blocks; 0 is no limit");
     let (map, own) = (node.map.clone(), node.own.replica.clone());
     let (scratch, clock) = (storage.join("merging"), time.clone());
     let (mut stopped, reporter) = (node.stopped.clone(), node.reporter.clone());
