@@ -51,7 +51,7 @@ impl Fleet {
         self.targets
     }
 
-    /// The series of each target, in the order of an exposition page.
+    /// The series of each target, in the order of a scrape body.
     pub fn templates(&self) -> &[Template] {
         &self.templates
     }

@@ -1,4 +1,4 @@
-//! Serves the exposition pages of all targets on one port: `/metrics/N` is the page of target N.
+//! Serves the scrape bodies of all targets on one port: `/metrics/N` is the body of target N.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
@@ -10,10 +10,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::fleet::{Fleet, SERIES_PER_TARGET};
 
-/// A page has the values of the last whole second, so that few values are possible when stored samples are checked.
+/// A body has the values of the last whole second, so that few values are possible when stored samples are checked.
 pub const PAGE_GRID_MS: i64 = 1_000;
 
-/// The totals of served pages.
+/// The totals of served bodies.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub struct Served {
     pub pages: u64,
@@ -34,7 +34,7 @@ impl Counters {
     }
 }
 
-/// Replaces `out` by the page of a target.
+/// Replaces `out` by the body of a target.
 pub fn render(fleet: &Fleet, target: usize, at_ms: i64, out: &mut Vec<u8>) {
     out.clear();
     let mut family = "";

@@ -70,7 +70,7 @@ pub struct System {
 /// Settings that depend on the phase.
 #[derive(Clone, Debug, Default)]
 pub struct Purpose {
-    /// The address of the exposition pages and the scrape interval in seconds.
+    /// The address of the scrape bodies and the scrape interval in seconds.
     pub scrape: Option<(String, u32)>,
     /// The out-of-order window of Narthex, or `None` for its default. With a long one, old samples stay in the head.
     /// After a restart with a short one they are written as blocks.

@@ -287,7 +287,7 @@ fn parse_batch(rounds: u64) {
 }
 
 fn cached_page(rounds: u64) {
-    // A quarter of the values changes from page to page.
+    // A quarter of the values changes from scrape to scrape.
     let page = |round: u64| -> String {
         let line = |n: u64| {
             let value = if n.is_multiple_of(4) { n + round } else { n };
@@ -303,7 +303,7 @@ fn cached_page(rounds: u64) {
     }
 }
 
-/// Parses a page like the scraper. Returns the number of new lines.
+/// Parses a body like the scraper. Returns the number of new lines.
 fn scrape(cache: &mut ScrapeCache<u64>, page: &str) -> u64 {
     let mut parser = Parser::new(Format::Text, page.as_bytes());
     let (mut sum, mut new) = (0.0, 0);

@@ -1,4 +1,4 @@
-//! The generator: sends samples by remote write, serves exposition pages, and checks stored samples. It is a separate process, so
+//! The generator: sends samples by remote write, serves scrape bodies, and checks stored samples. It is a separate process, so
 //! that its CPU is not counted. It prints one line of JSON.
 
 #![expect(clippy::print_stdout, reason = "the answer of a command")]
@@ -57,7 +57,7 @@ enum Mode {
         #[arg(long)]
         rate: Option<f64>,
     },
-    /// Serve exposition pages at /metrics/N and totals at /stats until the standard input ends.
+    /// Serve scrape bodies at /metrics/N and totals at /stats until the standard input ends.
     Serve {
         /// The address to listen on. Port 0: a free one.
         #[arg(long, default_value = "127.0.0.1:0")]

@@ -18,7 +18,7 @@ use crate::verify::Verdict;
 
 const INTERVAL_S: u32 = 5;
 
-/// The generator as a server of exposition pages.
+/// The generator as a server of scrape bodies.
 struct PageServer {
     child: Child,
     address: String,

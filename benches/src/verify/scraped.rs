@@ -1,4 +1,4 @@
-//! Checks scraped samples. Scrapers choose the times, so a value is correct if a page had it at about that time.
+//! Checks scraped samples. Scrapers choose the times, so a value is correct if a body had it at about that time.
 
 use std::collections::HashMap;
 
@@ -10,7 +10,7 @@ use crate::answer::{ask_instant, close, key, parse};
 use crate::fleet::{Fleet, Generation, Template};
 use crate::page::PAGE_GRID_MS;
 
-/// The maximum time between a sample's timestamp and the page.
+/// The maximum time between a sample's timestamp and the body.
 const LAG_MS_MAX: i64 = 4_000;
 /// A scraper may move a timestamp forward by a few milliseconds, so that intervals are equal.
 const ALIGN_MS_MAX: i64 = 10;
@@ -26,7 +26,7 @@ pub struct ScrapedWindow {
 }
 
 /// Checks all samples of the window. Each series must have a sample per interval (one may be missing at the edge), and each
-/// value must be that of a page at that time.
+/// value must be that of a body at that time.
 pub fn scraped(fleet: &Fleet, window: &ScrapedWindow) -> Result<Verdict> {
     let mut client = Client::new(&window.address, ANSWER_TIME_MAX);
     let mut verdict = Verdict::default();
@@ -66,7 +66,7 @@ fn scraped_target(
             verdict.mismatch(|| format!("never served: {:?}", series.metric));
             continue;
         };
-        // VictoriaMetrics returns staleness markers as NaN. Pages have no NaN.
+        // VictoriaMetrics returns staleness markers as NaN. Bodies have no NaN.
         let samples: Vec<(i64, f64)> = series.samples()?.into_iter().filter(|(_, value)| !value.is_nan()).collect();
         verdict.raw_samples += samples.len() as u64;
         verdict.samples += samples.len() as u64;
@@ -89,7 +89,7 @@ fn scraped_target(
     Ok(())
 }
 
-/// The key of a series with normalised bounds: Prometheus 3 and Narthex store `le="1"` of a page as `1.0`, Prometheus 2 does not.
+/// The key of a series with normalised bounds: Prometheus 3 and Narthex store `le="1"` of a body as `1.0`, Prometheus 2 does not.
 fn scraped_key<'a>(labels: impl Iterator<Item = (&'a str, &'a str)>) -> String {
     let labels: Vec<(&str, String)> = labels
         .map(|(name, value)| match (name, value.parse::<f64>()) {

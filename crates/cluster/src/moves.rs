@@ -17,8 +17,8 @@ use crate::{Blocked, ClusterMap, Command, Feature, Group, GroupDrain, GroupId, R
 
 /// The part of all partitions that move at once. Their new owners have to learn the labels of all series.
 const PART_AT_ONCE: usize = 16;
-/// So many times within the lead time, partitions begin to move. With the numbers above, half of all partitions have
-/// moved after twice the lead time.
+/// The number of moves that begin within one lead time. With `PART_AT_ONCE`, half of all partitions have moved after twice
+/// the lead time.
 const STEPS: i64 = 8;
 
 /// Why partitions that should move do not.
@@ -32,7 +32,7 @@ pub enum MovesBlocked {
     Incomplete { group: GroupId, member: Replica },
 }
 
-/// What the members of a group report about their samples, each the least of all.
+/// How far a group has closed its ranges. Each field is the minimum over the reports of its members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClosedRanges {
     /// All samples before this time are in blocks, and no more are accepted.

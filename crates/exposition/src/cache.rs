@@ -51,13 +51,13 @@ pub enum Staleness {
 /// The result of a scrape.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// The page was read completely, and its samples are kept.
+    /// The body was read completely, and its samples are kept.
     Good,
-    /// Nothing of the page is kept: the target is down, the page is invalid, or a limit was exceeded.
+    /// Nothing of the body is kept: the target is down, the body is invalid, or a limit was exceeded.
     Failed,
 }
 
-/// A line of a page.
+/// A line of a body.
 #[derive(Clone, Debug)]
 pub enum Line<'a> {
     /// A remembered series line.
@@ -65,7 +65,7 @@ pub enum Line<'a> {
         /// The slot of the line.
         slot: Slot,
         sample: Sample,
-        /// Whether the same text occurred in this page before. As Prometheus: the sample is then rejected unless it
+        /// Whether the same text occurred in this body before. As Prometheus: the sample is then rejected unless it
         /// has a timestamp.
         repeated: bool,
     },
@@ -139,13 +139,13 @@ pub struct ScrapeCache<T> {
     index: HashTable<u32>,
     hasher: RandomState,
     staleness: Staleness,
-    /// The dialect in which the page was parsed.
+    /// The dialect in which the body was parsed.
     read_as: Option<(Dialect, Words)>,
     /// Number of the current scrape.
     scrape: u32,
     /// The last scrape whose series have no staleness markers yet.
     live_scrape: u32,
-    /// Whether a line of the current page was read.
+    /// Whether a line of the current body was read.
     started: bool,
     /// Slot of the first line.
     first: u32,
@@ -190,7 +190,7 @@ impl<T: Hash + Eq> ScrapeCache<T> {
         }
     }
 
-    /// Returns the next line of a page. Call it for all lines of one page, and then [`ScrapeCache::finish`] once.
+    /// Returns the next line of a body. Call it for all lines of one body, and then [`ScrapeCache::finish`] once.
     pub fn next<'p>(&mut self, parser: &'p mut Parser<'_>) -> Result<Option<Line<'p>>, ParseError> {
         if !self.started {
             self.start((parser.dialect, parser.words));
@@ -277,8 +277,8 @@ impl<T: Hash + Eq> ScrapeCache<T> {
     }
 
     /// Ends a scrape. Calls `vanished` once for each series that was in the last scrape and is missing now. These
-    /// need a staleness marker. As in Prometheus, a page that does not parse has the series before the error. Lines
-    /// that a good page no longer contains are forgotten.
+    /// need a staleness marker. As in Prometheus, a body that does not parse has the series before the error. Lines
+    /// that a good body no longer contains are forgotten.
     pub fn finish(&mut self, outcome: Outcome, mut vanished: impl FnMut(&T)) {
         self.finish_with_text(outcome, |value, _| vanished(value));
     }
@@ -326,7 +326,7 @@ impl<T: Hash + Eq> ScrapeCache<T> {
         Line::Known { slot: Slot(number), sample, repeated }
     }
 
-    /// Marks the line `number` as following the last one. Returns whether it occurred in this page before.
+    /// Marks the line `number` as following the last one. Returns whether it occurred in this body before.
     fn mark_seen(&mut self, number: u32) -> bool {
         if number != self.predicted {
             match self.slots.get_mut(index(self.last)) {
@@ -416,7 +416,7 @@ impl<T: Hash + Eq> ScrapeCache<T> {
         Ok(at)
     }
 
-    /// Starts a page. The same text may have another meaning in another format. Then all lines are new, and their
+    /// Starts a body. The same text may have another meaning in another format. Then all lines are new, and their
     /// values tell which series continue.
     #[cold]
     fn start(&mut self, read_as: (Dialect, Words)) {

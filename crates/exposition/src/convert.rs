@@ -1,7 +1,7 @@
-//! Converts the classic histograms of a page to native ones with custom buckets. Source: `nhcbparse.go` of Prometheus
+//! Converts the classic histograms of a body to native ones with custom buckets. Source: `nhcbparse.go` of Prometheus
 //! 3.14.
 //!
-//! The lines of a histogram are adjacent, so it is complete when other lines follow or the page ends. As Prometheus:
+//! The lines of a histogram are adjacent, so it is complete when other lines follow or the body ends. As Prometheus:
 //! histograms that cannot be converted are omitted.
 
 use model::{Exemplar, MetricType, SampleValue, TimestampMs};
@@ -21,7 +21,7 @@ pub enum ClassicLines {
     Drop,
 }
 
-/// Rewrites a page of text or OpenMetrics. Native histograms replace the classic ones, or come after them.
+/// Rewrites a body of text or OpenMetrics. Native histograms replace the classic ones, or come after them.
 pub fn with_custom_buckets(format: Format, page: &[u8], classic: ClassicLines) -> Lines {
     let out = LinesWriter::new(format, LINES_BYTES_MAX);
     let mut conversion = Conversion { out, classic, family: Vec::new(), open: None, scratch: LabelsScratch::new() };

@@ -1,4 +1,4 @@
-//! Writes pages. Source of the notation: `text_create.go` and `openmetrics_create.go` of prometheus/common `expfmt`.
+//! Writes bodies. Source of the notation: `text_create.go` and `openmetrics_create.go` of prometheus/common `expfmt`.
 //!
 //! The caller ensures that the lines of a family are adjacent, that a histogram has a `+Inf` bucket and that names
 //! are valid.
@@ -39,7 +39,7 @@ pub struct ExemplarLine<'a> {
     pub timestamp: Option<TimestampMs>,
 }
 
-/// Writes a page, family by family.
+/// Writes a body, family by family.
 #[derive(Clone, Debug)]
 pub struct Encoder {
     page: ResponseFormat,
@@ -48,7 +48,7 @@ pub struct Encoder {
 }
 
 impl Encoder {
-    /// Creates an empty page.
+    /// Creates an empty body.
     pub fn new(page: ResponseFormat, escaping: Escaping) -> Encoder {
         Encoder { page, escaping, out: Vec::new() }
     }
@@ -128,7 +128,7 @@ impl Encoder {
         self.out.is_empty()
     }
 
-    /// Returns the page, with `# EOF` if the format requires it.
+    /// Returns the body, with `# EOF` if the format requires it.
     pub fn finish(mut self) -> Vec<u8> {
         if self.is_openmetrics() {
             self.out.extend_from_slice(b"# EOF\n");

@@ -1,4 +1,4 @@
-//! The entries of a page.
+//! The entries of a body.
 
 use std::borrow::Cow;
 
@@ -7,7 +7,7 @@ use model::{Exemplar, MetricType, TimestampMs};
 use crate::labels::{LabelsError, LabelsScratch};
 use crate::scan::Dialect;
 
-/// An entry of a page. Native histograms are separate, see [`Lines`](crate::Lines).
+/// An entry of a body. Native histograms are separate, see [`Lines`](crate::Lines).
 #[derive(Clone, Debug)]
 pub enum Entry<'a> {
     /// A sample of a series.

@@ -4,7 +4,7 @@ use std::fmt;
 
 use model::quote::Quoted;
 
-/// An error in a page. Displays Prometheus' text. The fields contain the position.
+/// An error in a body. Displays Prometheus' text. The fields contain the position.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ParseError {
     /// Line at which the invalid entry starts, counted from 1.
@@ -22,7 +22,7 @@ impl fmt::Display for ParseError {
 
 impl std::error::Error for ParseError {}
 
-/// Why an entry is invalid. Bytes are as in the page. `parsed` is the entry up to the point at which parsing stopped.
+/// Why an entry is invalid. Bytes are as in the body. `parsed` is the entry up to the point at which parsing stopped.
 /// Source: `promparse.go` and `openmetricsparse.go` of Prometheus.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ParseErrorKind {

@@ -1,4 +1,4 @@
-//! The formats of pages, and their negotiation by the scraper.
+//! The formats of bodies, and their negotiation by the scraper.
 
 use std::fmt::{self, Write};
 
@@ -70,7 +70,7 @@ impl ScrapeProtocol {
         ScrapeProtocol::ALL.into_iter().find(|p| p.name() == name)
     }
 
-    /// The format of its pages.
+    /// The format of its bodies.
     pub fn format(self) -> Format {
         match self {
             ScrapeProtocol::PrometheusProto => Format::Protobuf,
@@ -130,7 +130,7 @@ pub fn accept_header(protocols: &[ScrapeProtocol], escaping: Escaping) -> String
     out
 }
 
-/// The format chosen for a page.
+/// The format chosen for a body.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FormatChoice {
     pub format: Format,
@@ -191,7 +191,7 @@ impl fmt::Display for ContentTypeError {
 
 impl std::error::Error for ContentTypeError {}
 
-/// Chooses the format for a page with this `Content-Type`, which is empty if the header is missing. Only the media
+/// Chooses the format for a body with this `Content-Type`, which is empty if the header is missing. Only the media
 /// type matters, not the version. Source: `New` and `extractMediaType` of Prometheus `model/textparse`.
 pub fn format_for(content_type: &str, fallback: Option<ScrapeProtocol>) -> Result<FormatChoice, ContentTypeError> {
     let kind = match media_type::parse(content_type) {

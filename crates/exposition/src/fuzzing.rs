@@ -21,7 +21,7 @@ pub fn fuzz_parser(page: &[u8]) {
     }
 }
 
-/// Fuzzes a page of messages. The first byte selects how to read histograms. The resulting lines must parse without
+/// Fuzzes a protobuf body. The first byte selects how to read histograms. The resulting lines must parse without
 /// an error, and histograms and exemplars must belong to a line.
 pub fn fuzz_messages(bytes: &[u8]) {
     let Some((first, page)) = bytes.split_first() else { return };
@@ -65,13 +65,13 @@ pub fn fuzz_cache(first: &[u8], second: &[u8]) {
     }
 }
 
-/// Splits two pages at the byte `0xff`, for [`fuzz_cache`].
+/// Splits two bodies at the byte `0xff`, for [`fuzz_cache`].
 pub fn fuzz_cached_pages(bytes: &[u8]) {
     let mut pages = bytes.splitn(2, |b| *b == 0xff);
     fuzz_cache(pages.next().unwrap_or_default(), pages.next().unwrap_or_default());
 }
 
-/// Fuzzes a header as `Content-Type` of a page and as `Accept` of a client.
+/// Fuzzes a header as `Content-Type` of a body and as `Accept` of a client.
 pub fn fuzz_headers(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
     for fallback in [None, Some(ScrapeProtocol::PrometheusText0_0_4)] {
@@ -88,7 +88,7 @@ pub fn fuzz_headers(bytes: &[u8]) {
     }
 }
 
-/// Fuzzes a number of a page. A printed number must parse to the same value.
+/// Fuzzes a number of a body. A printed number must parse to the same value.
 pub fn fuzz_number(text: &[u8]) {
     let go = parse_go_float(text);
     let Ok(value) = parse_value(text) else { return };

@@ -2,8 +2,8 @@
 //!
 //! - [`Parser`] reads the Prometheus text format (0.0.4 and 1.0.0) and OpenMetrics (0.0.1 and 1.0.0) with the results
 //!   and error texts of Prometheus 3.14.
-//! - [`protobuf`] converts a page of protobuf messages to [`Lines`], and [`with_custom_buckets`] does the same for a
-//!   page whose classic histograms become native ones.
+//! - [`protobuf`] converts a body of protobuf messages to [`Lines`], and [`with_custom_buckets`] does the same for a
+//!   body whose classic histograms become native ones.
 //! - [`ScrapeCache`] remembers the lines of the last scrape, so that an unchanged line only costs a comparison.
 //! - [`Encoder`] writes both formats.
 //! - [`format_for`] and [`accept_header`] negotiate the format for the scraper, [`negotiate`] for the server.

@@ -1,6 +1,6 @@
-//! A page that was converted to lines: a page of messages, or one whose classic histograms become native ones.
+//! A body that was converted to lines: a protobuf body, or one whose classic histograms become native ones.
 //!
-//! The cache remembers pages by line, and most lines are the same as in the last scrape, so pages in other formats
+//! The cache remembers bodies by line, and most lines are the same as in the last scrape, so bodies in other formats
 //! are converted to lines, too. Histograms and some exemplars do not fit into a line. They are stored separately with
 //! the number of their line.
 
@@ -14,7 +14,7 @@ use crate::negotiate::ResponseFormat;
 use crate::number::format_float;
 use crate::protobuf::ProtobufError;
 
-/// Maximum length of the converted page. Protects memory, because each bucket of a message becomes a line with all
+/// Maximum length of the converted body. Protects memory, because each bucket of a message becomes a line with all
 /// labels.
 pub const LINES_BYTES_MAX: usize = 256 << 20;
 
@@ -30,7 +30,7 @@ pub struct HistogramChoice {
 }
 
 impl HistogramChoice {
-    /// Whether a page of this format must be converted.
+    /// Whether a body of this format must be converted.
     pub fn changes(self, format: Format) -> bool {
         format == Format::Protobuf || self.to_custom_buckets
     }
@@ -47,7 +47,7 @@ pub struct LineHistogram {
     pub value: SampleValue,
 }
 
-/// A page converted to lines.
+/// A body converted to lines.
 #[derive(Debug)]
 pub struct Lines {
     /// The text of the lines.
@@ -60,13 +60,13 @@ pub struct Lines {
     pub error: Option<LinesError>,
 }
 
-/// Why a page could not be converted completely.
+/// Why a body could not be converted completely.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LinesError {
-    /// A page of lines is invalid.
+    /// A text body is invalid.
     #[error(transparent)]
     Parse(#[from] ParseError),
-    /// A page of messages is invalid.
+    /// A protobuf body is invalid.
     #[error(transparent)]
     Protobuf(#[from] ProtobufError),
     /// The result exceeds the limit.
@@ -103,7 +103,7 @@ impl LinesWriter {
         if self.encoder.len() > self.bytes_max { Err(LinesError::TooLong) } else { Ok(()) }
     }
 
-    /// Writes the metadata lines of a family, including those that only pages of messages have.
+    /// Writes the metadata lines of a family, including those that only protobuf bodies have.
     pub(crate) fn family(
         &mut self,
         name: &str,
@@ -183,7 +183,7 @@ impl LinesWriter {
         }
     }
 
-    /// Copies lines of another page. `samples` of them are sample lines.
+    /// Copies lines of another body. `samples` of them are sample lines.
     pub(crate) fn copy(&mut self, text: &[u8], samples: u64) -> Result<(), LinesError> {
         self.encoder.out.extend_from_slice(text);
         // In OpenMetrics, zero bytes after a line break belong to the line.

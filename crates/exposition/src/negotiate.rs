@@ -4,7 +4,7 @@
 
 use crate::escape::Escaping;
 
-/// The format of a page.
+/// The format of a body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ResponseFormat {
     /// Prometheus text 0.0.4.
@@ -14,7 +14,7 @@ pub enum ResponseFormat {
 }
 
 impl ResponseFormat {
-    /// The `Content-Type` of the page.
+    /// The `Content-Type` of the body.
     pub fn content_type(self, escaping: Escaping) -> String {
         let media_type = match self {
             ResponseFormat::Text => "text/plain; version=0.0.4",

@@ -60,7 +60,7 @@ fn eight_digits(digits: u64) -> u32 {
     fours.wrapping_mul(10_000).wrapping_add(fours >> 32) as u32
 }
 
-/// Like [`take_digits`], byte by byte near the end of the page.
+/// Like [`take_digits`], byte by byte near the end of the body.
 fn take_last_digits(bytes: &[u8], mut at: usize, mantissa: &mut u64) -> usize {
     while let Some(digit) = bytes.get(at).map(|b| b.wrapping_sub(b'0')).filter(|d| *d < 10) {
         *mantissa = mantissa.wrapping_mul(10).wrapping_add(u64::from(digit));

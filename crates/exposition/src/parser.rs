@@ -1,4 +1,4 @@
-//! Parses a page entry by entry. This module contains the common part of both formats, `text` and `openmetrics` their
+//! Parses a body entry by entry. This module contains the common part of both formats, `text` and `openmetrics` their
 //! grammars.
 
 use model::{MetricType, TimestampMs};
@@ -24,7 +24,7 @@ pub(crate) enum Place {
     Done,
 }
 
-/// Parses a page. The entries borrow from it.
+/// Parses a body. The entries borrow from it.
 #[derive(Clone, Debug)]
 pub struct Parser<'a> {
     pub(crate) cursor: Cursor<'a>,
@@ -40,7 +40,7 @@ pub struct Parser<'a> {
 }
 
 impl<'a> Parser<'a> {
-    /// Creates a parser. A page of messages must have been converted by [`protobuf::lines`](crate::protobuf::lines).
+    /// Creates a parser. A protobuf body must have been converted by [`protobuf::lines`](crate::protobuf::lines).
     pub fn new(format: Format, page: &'a [u8]) -> Parser<'a> {
         let (dialect, words) = match format {
             Format::Text => (Dialect::Text, Words::Text),
@@ -59,7 +59,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Returns the next entry, or `None` at the end of the page and after an error. A page may fail after some
+    /// Returns the next entry, or `None` at the end of the body and after an error. A body may fail after some
     /// entries, so callers must be able to roll back their samples.
     #[expect(clippy::should_implement_trait, reason = "a failed parser is no iterator that ends")]
     pub fn next(&mut self) -> Result<Option<Entry<'_>>, ParseError> {
@@ -76,7 +76,7 @@ impl<'a> Parser<'a> {
         self.metric_type
     }
 
-    /// Parses the labels of a series text that was accepted on any page of this format, as if it followed the last
+    /// Parses the labels of a series text that was accepted on any body of this format, as if it followed the last
     /// `TYPE` line.
     pub fn labels_of(&self, series_text: &[u8], scratch: &mut LabelsScratch) -> Result<(), LabelsError> {
         scratch.read_series(series_text, self.dialect, self.metric_type)
@@ -92,7 +92,7 @@ impl<'a> Parser<'a> {
         self.settle(entry)
     }
 
-    /// Ends the page after its last entry or an error.
+    /// Ends the body after its last entry or an error.
     #[inline]
     fn settle<T>(&mut self, outcome: Result<Option<T>, Box<ParseErrorKind>>) -> Result<Option<T>, ParseError> {
         match outcome {
@@ -121,7 +121,7 @@ impl<'a> Parser<'a> {
         begins
     }
 
-    /// Parses a line that consists of `series`, a text known from an earlier page of the same format, and a value in
+    /// Parses a line that consists of `series`, a text known from an earlier body of the same format, and a value in
     /// the usual notation. In the text format, it may have a timestamp. Returns `None` and reads nothing for any
     /// other line. The parser must be at the start of a line.
     #[inline(always)]
@@ -178,7 +178,7 @@ impl<'a> Parser<'a> {
         self.settle(sample.map(Some))
     }
 
-    /// Skips `line`, a whole line with its line break, known from an earlier page of the same format. `metric_type`
+    /// Skips `line`, a whole line with its line break, known from an earlier body of the same format. `metric_type`
     /// is the type that it sets. Returns `false` and reads nothing if another line is next.
     #[inline]
     pub(crate) fn skip_line(&mut self, line: &[u8], metric_type: Option<MetricType>) -> bool {

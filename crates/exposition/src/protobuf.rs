@@ -1,7 +1,7 @@
-//! Pages of messages: `io.prometheus.client.MetricFamily`, each preceded by its length. Source: `metrics.proto` of
+//! Protobuf bodies: `io.prometheus.client.MetricFamily`, each preceded by its length. Source: `metrics.proto` of
 //! prometheus/client_model, `protobufparse.go` of Prometheus 3.14.
 //!
-//! A page is converted to [`Lines`]. Start timestamps are skipped, because `_created` lines are not used either.
+//! A body is converted to [`Lines`]. Start timestamps are skipped, because `_created` lines are not used either.
 
 mod message;
 
@@ -15,7 +15,7 @@ use crate::number::format_openmetrics_float;
 use message::{Metric, RawHistogram};
 use model::quote::Quoted;
 
-/// Why a page of messages is invalid.
+/// Why a protobuf body is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProtobufError {
     /// It is not valid protobuf.
@@ -64,7 +64,7 @@ impl From<Malformed> for LinesError {
     }
 }
 
-/// Converts a page to lines.
+/// Converts a body to lines.
 pub fn lines(page: &[u8], choice: HistogramChoice) -> Lines {
     lines_within(page, choice, LINES_BYTES_MAX)
 }

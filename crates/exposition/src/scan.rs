@@ -1,4 +1,4 @@
-//! The position in a page, and the tokens of both formats.
+//! The position in a body, and the tokens of both formats.
 //!
 //! As Prometheus: zero bytes are skipped in some positions and end a token in others, and error texts contain the
 //! position at which a token was rejected.
@@ -8,7 +8,7 @@ use crate::error::Token;
 /// The two text formats, as far as their lexers differ.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Dialect {
-    /// Prometheus text: blanks between tokens. A page always ends with a line break, which may be implicit.
+    /// Prometheus text: blanks between tokens. A body always ends with a line break, which may be implicit.
     Text,
     /// OpenMetrics: single spaces in defined positions only.
     OpenMetrics,
@@ -23,11 +23,11 @@ pub(crate) struct QuoteRules {
     pub(crate) zeros: bool,
 }
 
-/// The current position in a page.
+/// The current position in a body.
 #[derive(Clone, Debug)]
 pub(crate) struct Cursor<'a> {
     pub(crate) bytes: &'a [u8],
-    /// The end of the page. In the text format, this includes an implicit line break.
+    /// The end of the body. In the text format, this includes an implicit line break.
     pub(crate) end: usize,
     /// Offset of the next byte.
     pub(crate) at: usize,

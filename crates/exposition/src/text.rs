@@ -26,7 +26,7 @@ pub(crate) fn next<'a>(p: &mut Parser<'a>) -> Result<Option<Entry<'a>>> {
         p.cursor.token = p.cursor.at;
         match p.cursor.current() {
             b'\n' => p.cursor.step(),
-            // As Prometheus: a zero byte ends the page without an error.
+            // As Prometheus: a zero byte ends the body without an error.
             0 => return Ok(None),
             b'#' => return comment_or_metadata(p),
             b'{' => {
@@ -56,7 +56,7 @@ pub(crate) fn next<'a>(p: &mut Parser<'a>) -> Result<Option<Entry<'a>>> {
 pub(crate) enum Words {
     /// Those of the text format.
     Text,
-    /// In addition, those that pages of messages need after conversion: `UNIT` and the type of gauge histograms.
+    /// In addition, those that protobuf bodies need after conversion: `UNIT` and the type of gauge histograms.
     OfMessages,
 }
 
@@ -129,7 +129,7 @@ fn metadata<'a>(p: &mut Parser<'a>, keyword: Token) -> Result<Entry<'a>> {
     };
     p.cursor.token = p.cursor.at;
     let ends = p.cursor.current() == b'\n';
-    // Otherwise it is a zero byte. As Prometheus: that ends the page.
+    // Otherwise it is a zero byte. As Prometheus: that ends the body.
     p.cursor.step();
     if ends { Ok(entry) } else { Err(p.unexpected("linebreak expected after metadata", Token::Eof)) }
 }

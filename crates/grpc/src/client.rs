@@ -156,7 +156,7 @@ impl Link {
             let head = messages.next().await?;
             match message_stream::read(&head)? {
                 Message::Head(from) => Ok((message_stream::finished(from)?, messages)),
-                Message::Page(_) | Message::Series(_) | Message::End(_) => Err(ReadError::Unexpected),
+                Message::Fragment(_) | Message::Series(_) | Message::End(_) => Err(ReadError::Unexpected),
                 Message::Failed(error) => Err(ReadError::Failed(error)),
             }
         };
@@ -202,7 +202,7 @@ impl Reading {
                     return Err(ReadError::TooLarge { bytes_max });
                 }
                 match message_stream::read(&message)? {
-                    Message::Page(from) => message_stream::items(from, &mut items)?,
+                    Message::Fragment(from) => message_stream::items(from, &mut items)?,
                     Message::End(count) if count == items.len() as u64 => return Ok(items),
                     Message::End(_) => return Err(ReadError::Cut),
                     Message::Failed(error) => return Err(ReadError::Failed(error)),
@@ -236,7 +236,7 @@ impl Reading {
             let message = self.messages.next().await?;
             match message_stream::read(&message)? {
                 Message::Series(from) => {
-                    let batch = reader.page(from)?;
+                    let batch = reader.fragment(from)?;
                     if !batch.is_empty() {
                         return Ok(Some(batch));
                     }
@@ -246,7 +246,7 @@ impl Reading {
                     return Ok(None);
                 }
                 Message::Failed(error) => return Err(ReadError::Failed(error)),
-                Message::Head(_) | Message::Page(_) => return Err(ReadError::Unexpected),
+                Message::Head(_) | Message::Fragment(_) => return Err(ReadError::Unexpected),
             }
         }
     }

@@ -65,7 +65,7 @@ pub fn fuzz_pages(bytes: &[u8]) {
     fn read_stream<R: Record>(bytes: &Bytes) {
         match read(bytes) {
             Ok(Message::Head(from)) => drop(finished::<R>(from)),
-            Ok(Message::Page(from)) => drop(items::<R>(from, &mut Vec::new())),
+            Ok(Message::Fragment(from)) => drop(items::<R>(from, &mut Vec::new())),
             Ok(Message::Series(_) | Message::End(_) | Message::Failed(_)) | Err(_) => {}
         }
     }
@@ -81,14 +81,14 @@ pub fn fuzz_pages(bytes: &[u8]) {
     read_stream::<ReadReply>(bytes);
     read_stream::<ReadReplies>(bytes);
     if let Ok(Message::Series(from)) = read(bytes)
-        && let Ok(batch) = SeriesReader::default().page(from)
+        && let Ok(batch) = SeriesReader::default().fragment(from)
     {
         // Decoded series can be sent again.
-        let pages: Vec<Bytes> = SeriesMessages::new(batch.clone(), 0, Arc::new(WantedLabels::All)).collect();
+        let fragments: Vec<Bytes> = SeriesMessages::new(batch.clone(), 0, Arc::new(WantedLabels::All)).collect();
         let mut reader = SeriesReader::default();
-        let again = pages.iter().flat_map(|page| match read(page) {
-            Ok(Message::Series(from)) => reader.page(from).expect("encoded pages can be decoded"),
-            _ => unreachable!("the pages contain series"),
+        let again = fragments.iter().flat_map(|fragment| match read(fragment) {
+            Ok(Message::Series(from)) => reader.fragment(from).expect("encoded fragments can be decoded"),
+            _ => unreachable!("the fragments contain series"),
         });
         assert!(again.map(|series| series.chunks).eq(batch.into_iter().map(|series| series.chunks)));
     }

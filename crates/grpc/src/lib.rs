@@ -4,8 +4,8 @@
 //!
 //! A call contains the name of the cluster, the node and incarnation that it is for, and its content in a frame of
 //! `proto` with a little-endian layout of its own (`record.rs` and its submodules). If a call fails on the way, it
-//! ends with a status, which the caller gets as `role_api::Unanswered`. Responses of any length are streams of pages
-//! (`page.rs`), sent as fast as they are read. Dropping a stream cancels the work on the other side. `replication`
+//! ends with a status, which the caller gets as `role_api::Unanswered`. Responses of any length are streams of fragments
+//! (`message_stream.rs`), sent as fast as they are read. Dropping a stream cancels the work on the other side. `replication`
 //! decides what calls mean.
 
 mod client;
@@ -27,7 +27,7 @@ pub use service::{IngesterService, Own, RefusedBatches, RulesService, ScraperSer
 
 use std::time::Duration;
 
-/// Maximum length of a message. A batch takes at most 1 MiB, and a page a quarter of that, unless a single item is
+/// Maximum length of a message. A batch takes at most 1 MiB, and a fragment a quarter of that, unless a single item is
 /// larger.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 4 << 20;
 

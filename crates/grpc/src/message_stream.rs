@@ -1,4 +1,4 @@
-//! Responses of any length as messages: a head, pages of items, and an end with their number, or a failure instead.
+//! Responses of any length as messages: a head, fragments of items, and an end with their number, or a failure instead.
 //!
 //! The end is a message of its own, because an interrupted stream looks the same as a complete one.
 
@@ -14,20 +14,20 @@ use storage::{Chunk, SelectError, Series, SeriesBatch, WantedLabels};
 
 use crate::record::{Record, Source, VERSION, impossible, put_part};
 
-/// Length at which a page is sent.
-const PAGE_BYTES: usize = 256 << 10;
+/// Length at which a fragment is sent.
+const FRAGMENT_BYTES: usize = 256 << 10;
 
 /// Types of messages.
 mod kind {
     pub(super) const HEAD: u8 = 0;
-    pub(super) const PAGE: u8 = 1;
-    /// A page of series. The last one may continue in the next page.
+    pub(super) const FRAGMENT: u8 = 1;
+    /// A fragment of series. The last one may continue in the next fragment.
     pub(super) const SERIES: u8 = 2;
     pub(super) const END: u8 = 3;
     pub(super) const FAILED: u8 = 4;
 }
 
-/// Offset of the flag that the last series of a page continues in the next.
+/// Offset of the flag that the last series of a fragment continues in the next.
 const CONTINUES_OFFSET: usize = 2;
 /// Length of a chunk without its data, and of a series without labels and chunks.
 const CHUNK_BYTES: usize = Chunk::BYTES_MIN;
@@ -52,15 +52,15 @@ pub(crate) fn messages<H: Record, T: Record + Send + 'static>(
 ) -> impl Stream<Item = Bytes> + Send + 'static {
     let end = message(kind::END, &(items.len() as u64));
     let mut items = items.into_iter().peekable();
-    let pages = std::iter::from_fn(move || {
+    let fragments = std::iter::from_fn(move || {
         items.peek()?;
-        let mut out = begin(kind::PAGE);
-        while let Some(item) = items.next_if(|_| out.byte_len() < PAGE_BYTES) {
+        let mut out = begin(kind::FRAGMENT);
+        while let Some(item) = items.next_if(|_| out.byte_len() < FRAGMENT_BYTES) {
             item.put(&mut out);
         }
         Some(Bytes::from(out.finish()))
     });
-    futures::stream::iter(std::iter::once(message(kind::HEAD, head)).chain(pages).chain(std::iter::once(end)))
+    futures::stream::iter(std::iter::once(message(kind::HEAD, head)).chain(fragments).chain(std::iter::once(end)))
 }
 
 /// Converts a head and a stream of series to messages, one at a time on request. Series contain only the requested
@@ -73,15 +73,15 @@ pub(crate) fn series_messages<H: Record>(
     let head = futures::stream::iter([message(kind::HEAD, head)]);
     let wanted = Arc::new(wanted);
     let begun = (None::<SeriesMessages>, Some(series), 0, wanted);
-    head.chain(unfold(begun, |(mut pages, mut series, mut count, wanted)| async move {
+    head.chain(unfold(begun, |(mut fragments, mut series, mut count, wanted)| async move {
         loop {
-            if let Some(page) = pages.as_mut().and_then(Iterator::next) {
-                return Some((page, (pages, series, count, wanted)));
+            if let Some(fragment) = fragments.as_mut().and_then(Iterator::next) {
+                return Some((fragment, (fragments, series, count, wanted)));
             }
             let last = match series.as_mut()?.next().await {
                 Some(Ok(batch)) => {
                     let len = batch.len();
-                    pages = Some(SeriesMessages::new(batch, count, wanted.clone()));
+                    fragments = Some(SeriesMessages::new(batch, count, wanted.clone()));
                     count += len;
                     continue;
                 }
@@ -93,7 +93,7 @@ pub(crate) fn series_messages<H: Record>(
     }))
 }
 
-/// Converts series to pages. Each page is encoded when it is requested, so that it is still in the core's cache when
+/// Converts series to fragments. Each fragment is encoded when it is requested, so that it is still in the core's cache when
 /// it is sent.
 pub(crate) struct SeriesMessages {
     batch: SeriesBatch,
@@ -114,18 +114,18 @@ impl SeriesMessages {
         SeriesMessages { batch, next: (0, 0), before, wanted, labels: Vec::new() }
     }
 
-    /// Starts a page with enough capacity, because growing would copy it several times.
+    /// Starts a fragment with enough capacity, because growing would copy it several times.
     fn begin(&self) -> Encoder {
         let chunk_bytes = |chunk: &Chunk| CHUNK_BYTES + chunk.data.len();
         let mut room = CONTINUES_OFFSET + 1;
         for series in &self.batch[self.next.0..] {
             room += SERIES_BYTES + series.labels.as_packed().len();
             room += series.chunks.iter().map(chunk_bytes).sum::<usize>();
-            if room >= PAGE_BYTES {
+            if room >= FRAGMENT_BYTES {
                 break;
             }
         }
-        let mut out = Encoder::with_capacity(VERSION, room.min(PAGE_BYTES + PAGE_BYTES / 8));
+        let mut out = Encoder::with_capacity(VERSION, room.min(FRAGMENT_BYTES + FRAGMENT_BYTES / 8));
         out.u8(kind::SERIES);
         out.bool(false);
         out
@@ -135,13 +135,13 @@ impl SeriesMessages {
 impl Iterator for SeriesMessages {
     type Item = Bytes;
 
-    /// A series larger than a page continues in the next one.
+    /// A series larger than a fragment continues in the next one.
     fn next(&mut self) -> Option<Bytes> {
         self.batch.get(self.next.0)?;
         let mut out = self.begin();
         let empty = out.byte_len();
         let mut continues = false;
-        while let Some(series) = self.batch.get(self.next.0).filter(|_| !continues && out.byte_len() < PAGE_BYTES) {
+        while let Some(series) = self.batch.get(self.next.0).filter(|_| !continues && out.byte_len() < FRAGMENT_BYTES) {
             let chunks = &series.chunks[self.next.1..];
             let labels = match self.wanted.of(self.before + self.next.0) {
                 None => series.labels.as_packed(),
@@ -152,21 +152,21 @@ impl Iterator for SeriesMessages {
                 }
             };
             let fixed = SERIES_BYTES + labels.len();
-            let mut count = fitting(chunks, PAGE_BYTES.saturating_sub(out.byte_len() + fixed));
+            let mut count = fitting(chunks, FRAGMENT_BYTES.saturating_sub(out.byte_len() + fixed));
             if count == 0 && !chunks.is_empty() {
                 if out.byte_len() > empty {
                     break;
                 }
-                // At least one chunk whatever its length, so that each page makes progress.
+                // At least one chunk whatever its length, so that each fragment makes progress.
                 count = 1;
             }
             put_part(series, labels, &chunks[..count], &mut out);
             continues = count < chunks.len();
             self.next = if continues { (self.next.0, self.next.1 + count) } else { (self.next.0 + 1, 0) };
         }
-        let mut page = out.finish();
-        page[CONTINUES_OFFSET] = u8::from(continues);
-        Some(Bytes::from(page))
+        let mut fragment = out.finish();
+        fragment[CONTINUES_OFFSET] = u8::from(continues);
+        Some(Bytes::from(fragment))
     }
 }
 
@@ -183,7 +183,7 @@ fn fitting(chunks: &[Chunk], room: usize) -> usize {
 /// A message of a streamed response, with its type decoded.
 pub(crate) enum Message<'a> {
     Head(Source<'a>),
-    Page(Source<'a>),
+    Fragment(Source<'a>),
     Series(Source<'a>),
     /// The number of items.
     End(u64),
@@ -195,7 +195,7 @@ pub(crate) fn read(bytes: &Bytes) -> Result<Message<'_>, DecodeError> {
     let mut from = Source::new(bytes)?;
     match from.decoder.u8()? {
         kind::HEAD => Ok(Message::Head(from)),
-        kind::PAGE => Ok(Message::Page(from)),
+        kind::FRAGMENT => Ok(Message::Fragment(from)),
         kind::SERIES => Ok(Message::Series(from)),
         kind::END => finished(from).map(Message::End),
         kind::FAILED => finished(from).map(Message::Failed),
@@ -218,26 +218,26 @@ pub(crate) fn items<R: Record>(mut from: Source<'_>, into: &mut Vec<R>) -> Resul
     Ok(())
 }
 
-/// Joins pages of series, and checks conditions for the whole response.
+/// Joins fragments of series, and checks conditions for the whole response.
 #[derive(Debug, Default)]
 pub(crate) struct SeriesReader {
-    /// The last series of a page, if it continues in the next.
+    /// The last series of a fragment, if it continues in the next.
     partial: Option<Series>,
     last: Option<SeriesId>,
     count: u64,
-    /// Number of series in the last page, as an estimate for the next.
-    page_len: usize,
+    /// Number of series in the last fragment, as an estimate for the next.
+    fragment_len: usize,
 }
 
 impl SeriesReader {
-    /// Returns the series that are complete with this page.
-    pub(crate) fn page(&mut self, mut from: Source<'_>) -> Result<SeriesBatch, DecodeError> {
+    /// Returns the series that are complete with this fragment.
+    pub(crate) fn fragment(&mut self, mut from: Source<'_>) -> Result<SeriesBatch, DecodeError> {
         let continues = from.decoder.bool("whether the last series continues")?;
-        let mut batch: Vec<Series> = Vec::with_capacity(self.page_len + self.page_len / 8);
+        let mut batch: Vec<Series> = Vec::with_capacity(self.fragment_len + self.fragment_len / 8);
         if let Some(mut series) = self.partial.take() {
             let rest = Series::get(&mut from)?;
             if rest.id != series.id {
-                return Err(DecodeError::Rule { rule: "a series that continues is the first of the next page" });
+                return Err(DecodeError::Rule { rule: "a series that continues is the first of the next fragment" });
             }
             series.chunks.extend(rest.chunks);
             batch.push(series);
@@ -251,7 +251,7 @@ impl SeriesReader {
             self.count += 1;
             batch.push(series);
         }
-        self.page_len = batch.len();
+        self.fragment_len = batch.len();
         if continues {
             self.partial = batch.pop();
         }

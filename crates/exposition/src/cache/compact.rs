@@ -7,7 +7,7 @@ use hashbrown::HashTable;
 use super::{CachedLine, Kind, NONE, ScrapeCache, index, number};
 
 impl<T: Hash + Eq> ScrapeCache<T> {
-    /// Compacts slots and texts, in the order of the page as far as it is known.
+    /// Compacts slots and texts, in the order of the body as far as it is known.
     #[cold]
     pub(super) fn compact(&mut self) {
         let mut old: Vec<Option<CachedLine<T>>> = std::mem::take(&mut self.slots).into_iter().map(Some).collect();

@@ -21,7 +21,7 @@ impl Target {
         Target { cache: ScrapeCache::new(staleness), new_lines: 0, metadata: Vec::new(), repeated: 0 }
     }
 
-    /// Scrapes a page and returns the vanished series. An invalid page is a failed scrape.
+    /// Scrapes a body and returns the vanished series. An invalid body is a failed scrape.
     fn scrape(&mut self, format: Format, page: &str) -> Vec<String> {
         (self.new_lines, self.repeated) = (0, 0);
         self.metadata.clear();
@@ -292,7 +292,7 @@ proptest! {
     ) {
         let first: String = (0..values.len()).map(|i| format!("a{{i=\"{i}\"}} 1\n")).collect();
         let second: String = values.iter().enumerate().map(|(i, v)| format!("a{{i=\"{i}\"}} {v}\n")).collect();
-        // As OpenMetrics, the pages lack their end, and that must be reported.
+        // As OpenMetrics, the bodies lack their end, and that must be reported.
         crate::fuzzing::fuzz_cache(first.as_bytes(), second.as_bytes());
         let with_end = |page: String| page + "# EOF\n";
         crate::fuzzing::fuzz_cache(with_end(first).as_bytes(), with_end(second).as_bytes());

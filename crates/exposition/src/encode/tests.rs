@@ -1,4 +1,4 @@
-//! Compares pages with the output of `expfmt` of prometheus/common v0.70.1, and parses them.
+//! Compares bodies with the output of `expfmt` of prometheus/common v0.70.1, and parses them.
 
 use super::*;
 use crate::{Entry, Format, LabelsScratch, Parser};

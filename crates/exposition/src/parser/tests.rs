@@ -158,7 +158,7 @@ fn real_pages_parse_whole() {
     check_page("textparse/alltypes.237mfs.nometa.prom.txt", Format::Text, [1857, 0, 0, 0, 1]);
 }
 
-/// Parses `m INPUT`, or `m 1 INPUT` for a timestamp, as a page.
+/// Parses `m INPUT`, or `m 1 INPUT` for a timestamp, as a body.
 fn one_line(format: Format, line: &str) -> Result<Sample, String> {
     let end = if format == Format::OpenMetrics { "# EOF\n" } else { "" };
     let page = format!("{line}\n{end}");

@@ -1,4 +1,4 @@
-//! Decodes `io.prometheus.client.Metric` and its parts, borrowed from the page.
+//! Decodes `io.prometheus.client.Metric` and its parts, borrowed from the body.
 
 use model::{Exemplar, Labels, Span, TimestampMs};
 use protowire::{Content, Fields, Malformed, zigzag};

@@ -189,7 +189,7 @@ pub fn pages() -> Vec<Vec<Bytes>> {
     let one = |id, chunks: &[Chunk]| Series { id: SeriesId(id), labels: labels("m"), chunks: chunks.to_vec() };
     let series = vec![one(1, &chunks), one(2, &[]), one(u128::MAX, &chunks[..1])];
     let large = Chunk { data: Bytes::from(vec![9; 300 << 10]), ..chunks[0].clone() };
-    // Larger than a page, so it continues in the next.
+    // Larger than a fragment, so it continues in the next.
     let split = vec![one(1, &[large.clone(), chunks[1].clone(), large])];
     let failure = SelectError::Unavailable("gone".into());
     vec![

@@ -35,8 +35,8 @@ impl Scraper for ScraperService {
 
     async fn ask(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {
         let (call, (path, query)) = self.gate.admit::<(String, String)>(request)?;
-        let page = Bytes::from(call.wait(respond(self.scraper.clone(), path, query).boxed()).await?);
-        Ok(call.stream(messages(&true, pieces(&page))))
+        let body = Bytes::from(call.wait(respond(self.scraper.clone(), path, query).boxed()).await?);
+        Ok(call.stream(messages(&true, pieces(&body))))
     }
 }
 

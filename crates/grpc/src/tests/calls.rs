@@ -86,7 +86,7 @@ async fn requests_of_readers_arrive_unchanged() {
     let fake = Arc::new(Fake { values, exemplars: all.clone(), ..own() });
     let batches = [
         series(1, &[&[100, 200, 0], &[], &[50]]),
-        // A series larger than a page, and one much larger than an HTTP/2 frame.
+        // A series larger than a fragment, and one much larger than an HTTP/2 frame.
         series(10, &[&[200_000; 11], &[10], &[1_500_000]]),
         Vec::new(),
         series(20, &vec![&[1usize][..]; 20_000]),

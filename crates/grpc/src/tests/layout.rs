@@ -1,4 +1,4 @@
-//! Tests damaged messages, and pages at their limits.
+//! Tests damaged messages, and fragments at their limits.
 
 use std::sync::Arc;
 
@@ -97,16 +97,16 @@ fn lists_longer_than_the_message_fail_without_allocation() {
     assert!(crate::record::decode::<PushResponse>(&bytes).is_err());
 }
 
-fn pages_of(series: SeriesBatch) -> SeriesMessages {
+fn fragments_of(series: SeriesBatch) -> SeriesMessages {
     SeriesMessages::new(series, 0, Arc::new(WantedLabels::All))
 }
 
-/// Joins the series of several pages.
-fn read_pages(pages: &[Bytes]) -> SeriesBatch {
+/// Joins the series of several fragments.
+fn read_fragments(fragments: &[Bytes]) -> SeriesBatch {
     let mut reader = SeriesReader::default();
-    let read = pages.iter().flat_map(|page| match read(page) {
-        Ok(Message::Series(from)) => reader.page(from).unwrap(),
-        _ => panic!("a page of series"),
+    let read = fragments.iter().flat_map(|fragment| match read(fragment) {
+        Ok(Message::Series(from)) => reader.fragment(from).unwrap(),
+        _ => panic!("a fragment of series"),
     });
     read.collect()
 }
@@ -118,23 +118,23 @@ fn later_series_have_only_the_requested_labels() {
     let names = all[..1].to_vec();
     for before in 0..4 {
         let wanted = Arc::new(WantedLabels::Named { names: names.clone(), whole: 2 });
-        let pages: Vec<Bytes> = SeriesMessages::new(given.clone(), before, wanted).collect();
-        for (at, (read, given)) in read_pages(&pages).iter().zip(&given).enumerate() {
+        let fragments: Vec<Bytes> = SeriesMessages::new(given.clone(), before, wanted).collect();
+        for (at, (read, given)) in read_fragments(&fragments).iter().zip(&given).enumerate() {
             let expected = if before + at < 2 { given.labels.clone() } else { given.labels.only(&names) };
             assert_eq!((read.id, &read.labels, &read.chunks), (given.id, &expected, &given.chunks));
         }
     }
 }
 
-/// Checks the number of pages for these series, and the joined result.
-fn check_pages(chunk_bytes: &[&[usize]], pages_expected: std::ops::RangeInclusive<usize>) {
+/// Checks the number of fragments for these series, and the joined result.
+fn check_fragments(chunk_bytes: &[&[usize]], fragments_expected: std::ops::RangeInclusive<usize>) {
     let given = series(1, chunk_bytes);
-    let pages: Vec<Bytes> = pages_of(given.clone()).collect();
-    assert!(pages_expected.contains(&pages.len()), "{} pages", pages.len());
+    let fragments: Vec<Bytes> = fragments_of(given.clone()).collect();
+    assert!(fragments_expected.contains(&fragments.len()), "{} fragments", fragments.len());
     let (mut reader, mut all) = (SeriesReader::default(), Vec::new());
-    for page in &pages {
-        let Ok(Message::Series(from)) = read(page) else { panic!("a page of series") };
-        all.extend(reader.page(from).unwrap());
+    for fragment in &fragments {
+        let Ok(Message::Series(from)) = read(fragment) else { panic!("a fragment of series") };
+        all.extend(reader.fragment(from).unwrap());
     }
     reader.end(given.len() as u64).unwrap();
     assert!(reader.end(given.len() as u64 + 1).is_err(), "a series is missing");
@@ -142,34 +142,34 @@ fn check_pages(chunk_bytes: &[&[usize]], pages_expected: std::ops::RangeInclusiv
 }
 
 #[test]
-fn long_series_continue_in_the_next_page() {
-    check_pages(&[], 0..=0);
-    check_pages(&[&[]], 1..=1);
-    check_pages(&[&[10, 20], &[30], &[]], 1..=1);
-    check_pages(&[&[100_000; 5], &[1]], 2..=3);
-    check_pages(&[&[1], &[600_000], &[1]], 2..=3);
-    check_pages(&[&[600_000, 600_000, 600_000]], 3..=3);
-    check_pages(&[&[261_000], &[261_000]], 2..=2);
-    check_pages(&vec![&[][..]; 20_000], 3..=8);
+fn long_series_continue_in_the_next_fragment() {
+    check_fragments(&[], 0..=0);
+    check_fragments(&[&[]], 1..=1);
+    check_fragments(&[&[10, 20], &[30], &[]], 1..=1);
+    check_fragments(&[&[100_000; 5], &[1]], 2..=3);
+    check_fragments(&[&[1], &[600_000], &[1]], 2..=3);
+    check_fragments(&[&[600_000, 600_000, 600_000]], 3..=3);
+    check_fragments(&[&[261_000], &[261_000]], 2..=2);
+    check_fragments(&vec![&[][..]; 20_000], 3..=8);
 }
 
 #[test]
 fn split_series_must_continue_with_the_same_id() {
-    let pages: Vec<Bytes> = pages_of(series(1, &[&[200_000; 4]])).collect();
-    assert!(pages.len() > 1);
-    let other: Vec<Bytes> = pages_of(series(2, &[&[10]])).collect();
+    let fragments: Vec<Bytes> = fragments_of(series(1, &[&[200_000; 4]])).collect();
+    assert!(fragments.len() > 1);
+    let other: Vec<Bytes> = fragments_of(series(2, &[&[10]])).collect();
     let mut reader = SeriesReader::default();
-    let Ok(Message::Series(from)) = read(&pages[0]) else { panic!("a page of series") };
-    assert!(reader.page(from).unwrap().is_empty(), "what goes on is held back");
+    let Ok(Message::Series(from)) = read(&fragments[0]) else { panic!("a fragment of series") };
+    assert!(reader.fragment(from).unwrap().is_empty(), "what goes on is held back");
     assert!(reader.end(1).is_err());
-    let Ok(Message::Series(from)) = read(&other[0]) else { panic!("a page of series") };
-    assert!(reader.page(from).is_err());
+    let Ok(Message::Series(from)) = read(&other[0]) else { panic!("a fragment of series") };
+    assert!(reader.fragment(from).is_err());
     // The same for series in the wrong order.
     let mut reader = SeriesReader::default();
-    let Ok(Message::Series(from)) = read(&other[0]) else { panic!("a page of series") };
-    reader.page(from).unwrap();
-    let Ok(Message::Series(from)) = read(&pages[0]) else { panic!("a page of series") };
-    assert!(reader.page(from).is_err());
+    let Ok(Message::Series(from)) = read(&other[0]) else { panic!("a fragment of series") };
+    reader.fragment(from).unwrap();
+    let Ok(Message::Series(from)) = read(&fragments[0]) else { panic!("a fragment of series") };
+    assert!(reader.fragment(from).is_err());
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Lines with the results of `textparse` of Prometheus v3.14.0 (Go 1.26): dialect, page, entries.
+//! Lines with the results of `textparse` of Prometheus v3.14.0 (Go 1.26): dialect, body, entries.
 
 /// `t` is the text format, `o` OpenMetrics. Entries are separated by `; `.
 pub(super) const VERDICTS: &[(char, &[u8], &str)] = &[
