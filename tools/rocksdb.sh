@@ -68,7 +68,8 @@ compile_bundled() {
   if [ ! -e "$kept" ]; then
     echo "Compiling RocksDB ${version#*+}, because $1. This is slow, and done only once."
     built=$(ROCKSDB_COMPILE=1 cargo build --locked --profile quick -p librocksdb-sys --message-format json-render-diagnostics |
-      grep '"build-script-executed".*librocksdb-sys@' | grep -o '"out_dir":"[^"]*' | cut -d '"' -f 4)
+      grep '"build-script-executed".*librocksdb-sys@' | grep -o '"out_dir":"[^"]*' | cut -d '"' -f 4) ||
+      { echo "RocksDB could not be compiled. It needs libclang and a compiler for C++20." >&2; exit 1; }
     cp "$built/librocksdb.a" "$kept.new" && mv "$kept.new" "$kept"
     cargo clean --quiet --profile quick -p librocksdb-sys
   fi
