@@ -1,7 +1,7 @@
 //! Deleting blocks: those whose samples are in a merged block, and those that have expired.
 //!
-//! A block is marked first, then deleted. The mark says whose it is and goes last, so an interrupted deletion can be finished although
-//! the block has no `meta.json` any more.
+//! A block is marked first, then deleted. The mark names the cluster that owns the block, and is removed last. So the
+//! compactor can finish an interrupted deletion although `meta.json` is gone.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
