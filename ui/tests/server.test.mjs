@@ -26,6 +26,7 @@ async function start() {
   const { port } = exporter.address();
   const narthex = await Narthex.start({
     files: { 'rules.yml': RULES },
+    flags: ['--web.enable-admin-api'],
     configuration: (own) => `
 global: { scrape_interval: 1s, scrape_timeout: 1s, evaluation_interval: 1s }
 rule_files: [rules.yml]
@@ -301,6 +302,16 @@ check('ends a query on the server with Stop', async (page, narthex) => {
   await page.getByRole('button', { name: 'Stop' }).click();
   await page.getByRole('button', { name: 'Run' }).waitFor();
   await until(async () => (await narthex.metric('prometheus_engine_queries')) === 0);
+});
+
+check('lists a running query, cancels it, and counts it among the slowest', async (page, { api, url }) => {
+  const query = `sum_over_time(${'cos('.repeat(300)}vector(time())${')'.repeat(300)}[30d:1s])`;
+  const asked = fetch(`${api}/api/v1/query`, { method: 'POST', body: new URLSearchParams({ query }) });
+  await page.goto(`${url}status?show=queries&search=cos`);
+  await page.getByRole('button', { name: 'Cancel' }).click();
+  assert.equal((await asked).ok, false);
+  await see(page, 'No running query matches');
+  await page.getByRole('treegrid', { name: 'Slowest' }).getByText('sum_over_time(cos(').waitFor();
 });
 
 check('goes on after a restart of the server', async (page, narthex) => {

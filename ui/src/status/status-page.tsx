@@ -1,6 +1,6 @@
-import { useState } from 'preact/hooks';
-import { address, pageOf, replaceAddress } from '../app/address';
+import { address, link, pageOf, replaceAddress, useSearch } from '../app/address';
 import { useObservable } from '../app/observable';
+import { serverHealth } from '../app/server-health';
 import { useApi } from '../api/use-api';
 import { Choice } from '../components/choice';
 import { Failure } from '../components/failure';
@@ -13,17 +13,23 @@ import { ConfigurationView } from './configuration-view';
 import { DeviceSettings } from './device-settings';
 import { FlagsView } from './flags-view';
 import { Licenses } from './licenses';
+import { QueriesView } from './queries-view';
 import { ServerFacts, type BuildInfo, type RuntimeInfo } from './server-facts';
 
-type View = 'status' | 'config' | 'flags';
+type View = 'status' | 'queries' | 'config' | 'flags';
+
+const FILTERS = { queries: 'Filter queries', config: 'Find in the configuration', flags: 'Filter flags' };
 
 const REFRESH_MS = 15e3;
 
 /** The server itself. What does not work comes first. */
 export function StatusPage() {
   const page = pageOf(useObservable(address));
-  const view: View = page === 'config' || page === 'flags' ? page : 'status';
-  const [filter, setFilter] = useState('');
+  const search = useSearch();
+  const view: View =
+    page === 'config' || page === 'flags' ? page : search.get('show') === 'queries' ? 'queries' : 'status';
+  const filter = search.get('search') ?? '';
+  const { answersQueries } = useObservable(serverHealth);
   const build = useApi<BuildInfo>('status/buildinfo');
   const runtime = useApi<RuntimeInfo>('status/runtimeinfo', { everyMs: REFRESH_MS });
   const list = useObservable(problems);
@@ -32,10 +38,8 @@ export function StatusPage() {
   }
 
   const { serverTime, startTime } = runtime.response.data;
-  const show = (next: View) => {
-    setFilter('');
-    replaceAddress(next);
-  };
+  const show = (next: View, search = '') =>
+    replaceAddress(next === 'queries' ? link('status', { show: next, search }) : link(next, { search }));
   return (
     <>
       <ProblemReport list={list}>
@@ -48,19 +52,15 @@ export function StatusPage() {
           value={view}
           options={[
             { id: 'status', label: 'Server' },
+            ...(answersQueries ? [{ id: 'queries' as const, label: 'Queries' }] : []),
             { id: 'config', label: 'Configuration' },
             { id: 'flags', label: 'Flags' },
           ]}
           onChange={show}
         />
-        {view !== 'status' && (
-          <FilterField
-            name={view === 'config' ? 'Find in the configuration' : 'Filter flags'}
-            value={filter}
-            onChange={setFilter}
-          />
-        )}
+        {view !== 'status' && <FilterField name={FILTERS[view]} value={filter} onChange={(text) => show(view, text)} />}
       </div>
+      {view === 'queries' && <QueriesView filter={filter} />}
       {view === 'config' && <ConfigurationView filter={filter} />}
       {view === 'flags' && <FlagsView filter={filter} />}
       {view === 'status' && (

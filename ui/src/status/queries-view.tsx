@@ -1,0 +1,137 @@
+import { useState } from 'preact/hooks';
+import { ApiError, readEnvelope, send } from '../api/request';
+import { useApi } from '../api/use-api';
+import { queryLink } from '../app/address';
+import { Failure } from '../components/failure';
+import { useNarrowScreen } from '../components/narrow-screen';
+import { Note } from '../components/note';
+import { Rows, type Column } from '../components/rows';
+import { textFilter } from '../components/text-filter';
+import { formatElapsed } from '../format/duration';
+import { formatInteger } from '../format/number';
+
+interface Running {
+  id: string;
+  query: string;
+  seconds: number;
+}
+
+interface Totals {
+  query: string;
+  count: number;
+  maxSeconds: number;
+  totalSeconds: number;
+}
+
+interface Queries {
+  running: Running[];
+  slowest: Totals[];
+  frequent: Totals[];
+}
+
+const REFRESH_MS = 2e3;
+
+/** The queries of this process: those that run, and the slowest and most frequent since its start. */
+export function QueriesView({ filter }: { filter: string }) {
+  const { response, error } = useApi<Queries>('status/queries', { everyMs: REFRESH_MS });
+  const isNarrow = useNarrowScreen();
+  const [refusal, setRefusal] = useState('');
+  if (!response) return error ? <Failure error={error} subject="list of queries" /> : null;
+
+  const matches = textFilter(filter);
+  const shown = <T extends { query: string }>(list: T[]) => list.filter(({ query }) => matches(query));
+  const running = shown(response.data.running);
+  const cancel: Column<Running> = {
+    id: 'cancel',
+    head: <span class="unseen">action</span>,
+    width: '60px',
+    cell: ({ id }) => (
+      <button class="link" onClick={() => cancelQuery(id).then(setRefusal)}>
+        Cancel
+      </button>
+    ),
+  };
+  const ranking = (name: string, list: Totals[]) => (
+    <>
+      <h2>{name}</h2>
+      <Rows
+        name={name}
+        rows={shown(list)}
+        columns={isNarrow ? [COUNT, LONGEST, QUERY] : [COUNT, LONGEST, TOTAL, QUERY]}
+        keyOf={({ query }) => query}
+        initialCount={10}
+        detail={details}
+      />
+    </>
+  );
+  return (
+    <>
+      <h2>Running</h2>
+      {refusal && (
+        <Note tone="bad">
+          <b>The query was not cancelled:</b> {refusal}
+        </Note>
+      )}
+      {running.length ? (
+        <Rows
+          name="Running"
+          rows={running}
+          columns={[cancel, ELAPSED, QUERY]}
+          keyOf={({ id }) => id}
+          detail={details}
+        />
+      ) : (
+        <p class="hint">{filter ? `No running query matches “${filter}”.` : 'No query is running.'}</p>
+      )}
+      {ranking('Slowest', response.data.slowest)}
+      {ranking('Most frequent', response.data.frequent)}
+      <p class="hint">Queries of the API since this process started. Each querier has its own lists.</p>
+    </>
+  );
+}
+
+/** Returns why the server has refused, or an empty text. */
+async function cancelQuery(id: string): Promise<string> {
+  try {
+    const response = await send(`api/v1/status/queries/${encodeURIComponent(id)}/cancel`, { method: 'POST' });
+    if (!response.ok) await readEnvelope(response);
+    return '';
+  } catch (error) {
+    if (error instanceof ApiError) return error.message;
+    throw error;
+  }
+}
+
+function details({ query }: { query: string }) {
+  return (
+    <>
+      <pre class="rule-expression">{query}</pre>
+      <p>
+        <a class="chip" href={queryLink(query, { tab: 'table' })}>
+          Run it
+        </a>
+      </p>
+    </>
+  );
+}
+
+function timeColumn<T>(head: string, secondsOf: (row: T) => number): Column<T> {
+  return { id: head, head, width: '70px', alignRight: true, cell: (row) => formatElapsed(secondsOf(row) * 1000) };
+}
+
+const QUERY: Column<{ query: string }> = {
+  id: 'query',
+  head: 'query',
+  width: 'minmax(100px, 1fr)',
+  cell: ({ query }) => <code>{query}</code>,
+};
+const COUNT: Column<Totals> = {
+  id: 'count',
+  head: 'count',
+  width: '60px',
+  alignRight: true,
+  cell: ({ count }) => formatInteger(count),
+};
+const ELAPSED = timeColumn<Running>('for', ({ seconds }) => seconds);
+const LONGEST = timeColumn<Totals>('longest', ({ maxSeconds }) => maxSeconds);
+const TOTAL = timeColumn<Totals>('total', ({ totalSeconds }) => totalSeconds);
