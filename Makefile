@@ -101,11 +101,16 @@ differential: setup ## random queries against a Prometheus 3: PROMETHEUS=<its pr
 	cargo build --quiet -p narthex
 	NARTHEX_FULL=1 NARTHEX_PROMETHEUS=$(realpath $(PROMETHEUS)) cargo test --quiet -p e2e --test e2e -- --nocapture --test-threads=1 differential errors agree native memory
 
-# All scenarios of chaos/scenarios, Debian's Prometheus and VictoriaMetrics among them; about ten minutes.
-chaos: setup ## kill it under load and look for every acknowledged sample
-	tools/peers.sh prometheus victoria-metrics >/dev/null
+# All scenarios of chaos/scenarios, Debian's Prometheus and VictoriaMetrics among them; about ten minutes. Then random
+# faults with every feature switched on; twenty minutes.
+SEEDS := 1-4
+ROUNDS := 36
+JOBS := 2
+chaos: setup ## make it fail under load, and check its promises: SEEDS=1-4 ROUNDS=36 JOBS=2
+	tools/peers.sh prometheus victoria-metrics alertmanager libfaketime >/dev/null
 	cargo build --quiet -p narthex -p chaos
 	$(if $(RELEASED),NARTHEX_RELEASED=$(RELEASED)) $(TARGET)/debug/chaos-run chaos/scenarios
+	$(TARGET)/debug/chaos-random --seeds $(SEEDS) --rounds $(ROUNDS) --jobs $(JOBS)
 
 fmt: ## format the code
 	cargo fmt --all

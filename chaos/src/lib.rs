@@ -4,6 +4,9 @@
 //! continues. Afterwards it compares the samples that the system returns with what it wrote. It uses only remote write and
 //! the query API, so it works with any system. Scenarios (`chaos-run`) start processes, write to them, make them fail, and
 //! compare. The tests of the ledger put [`fault`] between it and a [`fake_prometheus`], to change one sample.
+//!
+//! The [`random`] run (`chaos-random`) switches every feature of a cluster on, draws its faults from a seed, and checks
+//! every promise.
 
 pub mod block_pass;
 pub mod classes;
@@ -14,6 +17,7 @@ pub mod load;
 pub mod owner;
 pub mod plan;
 pub mod proxy;
+pub mod random;
 pub mod reconcile;
 pub mod record;
 pub mod run;

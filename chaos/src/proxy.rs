@@ -14,7 +14,7 @@ use crate::owner::Owners;
 use crate::serve::Connections;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// How often a connection looks for a change of the mode.
+/// How often a stalled connection looks for a change of the mode.
 const POLL: Duration = Duration::from_millis(20);
 /// Further connections are closed at once.
 const CONNECTIONS_MAX: usize = 512;
@@ -148,7 +148,6 @@ fn connect(stream: TcpStream, upstream: &str, connection: &Connection, connectio
     let stream = connections.add(stream);
     for one in [&stream, &other] {
         one.set_nodelay(true)?;
-        one.set_read_timeout(Some(POLL))?;
     }
     std::thread::scope(|scope| {
         scope.spawn(|| copy(&other, &stream, connection, connections));
@@ -168,7 +167,7 @@ fn copy(mut from: &TcpStream, mut to: &TcpStream, connection: &Connection, conne
         let length = match from.read(&mut buffer) {
             Ok(0) => break,
             Ok(length) => length,
-            Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => continue,
+            Err(error) if error.kind() == ErrorKind::Interrupted => continue,
             Err(_) => break,
         };
         // The mode may have changed during the read.

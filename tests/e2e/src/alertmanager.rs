@@ -1,11 +1,13 @@
-//! A fake Alertmanager that records the alerts it gets.
+//! A fake Alertmanager that records the alerts it gets, and help to start the real one.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
+use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
 /// The newest `endsAt` of each alert, by its labels and `startsAt`.
@@ -75,4 +77,15 @@ impl Alertmanager {
         }
         Ok(())
     }
+}
+
+/// Debian's Alertmanager reads its templates below /usr/share, where they are only if it is installed. Writes a copy of the program with
+/// a relative path of the same length, and returns it with the folder in which it finds them.
+pub fn relocate(program: &Path, folder: &Path) -> Result<(PathBuf, PathBuf)> {
+    let (copy, root) = (folder.join("alertmanager.bin"), program.ancestors().nth(3).context("the program's folder")?);
+    // The shell writes the file, because a process cannot start a program that it has open for writing.
+    let script = "sed 's#/usr/share/prometheus/alertmanager#usr/share//prometheus/alertmanager#g' \"$0\" >\"$1\" && chmod +x \"$1\"";
+    let status = Command::new("sh").args(["-c", script]).args([program, &copy]).status().context("run sh")?;
+    ensure!(status.success(), "copy {}: {status}", program.display());
+    Ok((copy, root.to_path_buf()))
 }

@@ -1,7 +1,6 @@
 //! Alerts on their way from a rule to a receiver, through a real Alertmanager.
 
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -23,22 +22,11 @@ const RULES: &str = "groups:\n- name: rooms\n  rules:\n  - alert: TooHot\n    ex
                      \x20   labels: {severity: page}\n\
                      \x20   annotations: {summary: '{{ $labels.room }} has {{ $value }} °C'}\n";
 
-/// Debian's program reads its templates below /usr/share, where they are only if it is installed. Writes a copy of the program with
-/// a relative path of the same length, and returns it with the folder in which it finds them.
-fn relocate(program: &Path, folder: &Path) -> Result<(PathBuf, PathBuf)> {
-    let (copy, root) = (folder.join("alertmanager.bin"), program.ancestors().nth(3).context("the program's folder")?);
-    // The shell writes the file, because a process cannot start a program that it has open for writing.
-    let script = "sed 's#/usr/share/prometheus/alertmanager#usr/share//prometheus/alertmanager#g' \"$0\" >\"$1\" && chmod +x \"$1\"";
-    let status = Command::new("sh").args(["-c", script]).args([program, &copy]).status().context("run sh")?;
-    ensure!(status.success(), "copy {}: {status}", program.display());
-    Ok((copy, root.to_path_buf()))
-}
-
 fn start_alertmanager(program: &Path, folder: &Path, receiver: &str) -> Result<(Process, String)> {
     let address = harness::free_address()?;
     let config = folder.join("alertmanager.yml");
     std::fs::write(&config, ALERTMANAGER.replace("RECEIVER", receiver)).context("write the configuration")?;
-    let (program, root) = relocate(program, folder)?;
+    let (program, root) = e2e::alertmanager::relocate(program, folder)?;
     let mut command = process::command(&program);
     command.current_dir(root);
     command.arg(format!("--config.file={}", config.display()));

@@ -1,0 +1,147 @@
+//! Performs random runs, and prints a verdict for each seed.
+//!
+//! Exit status: 0 if all runs keep all promises, otherwise 1.
+#![expect(clippy::print_stdout, reason = "a program that reports")]
+
+use std::fmt::Write as _;
+use std::ops::RangeInclusive;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result};
+use benches::machine;
+use chaos::random::history::History;
+use chaos::random::schedule::{self, Kind};
+use chaos::random::{Programs, Run, check};
+use chaos::system;
+use clap::Parser;
+
+/// The verdict shows this many violations of each promise; `verdict.txt` has all.
+const SHOWN_MAX: usize = 2;
+
+/// Injects random faults into a cluster with every feature switched on, and checks every promise.
+#[derive(Parser)]
+#[command(name = "chaos-random", version)]
+struct Arguments {
+    /// A seed, or a range such as 1-20.
+    #[arg(long, default_value = "1", value_parser = parse_seeds)]
+    seeds: RangeInclusive<u64>,
+    /// Runs at the same time.
+    #[arg(long, default_value_t = 1)]
+    jobs: usize,
+    /// Rounds of faults in each run. Twelve have each main fault once.
+    #[arg(long, default_value_t = 12)]
+    rounds: usize,
+    /// Only these kinds of faults, comma separated.
+    #[arg(long, value_delimiter = ',')]
+    faults: Vec<Kind>,
+    /// The program under test; otherwise `narthex` beside this program.
+    #[arg(long)]
+    program: Option<PathBuf>,
+    /// Folder for data and logs. Each seed has a folder in it, which is emptied first, and kept if the run fails.
+    #[arg(long)]
+    work: Option<PathBuf>,
+    /// Keeps the folders of runs that pass, too.
+    #[arg(long)]
+    keep: bool,
+    /// How long the cluster may take for anything that a run waits for.
+    #[arg(long, default_value_t = 180)]
+    patience_s: u64,
+    /// Runs nothing, and checks the `history.json` of an earlier run.
+    #[arg(long)]
+    check: Option<PathBuf>,
+}
+
+fn main() -> Result<ExitCode> {
+    let arguments = Arguments::parse();
+    if let Some(file) = &arguments.check {
+        let bytes = std::fs::read(file).with_context(|| format!("read {}", file.display()))?;
+        let violations = describe_violations(&serde_json::from_slice(&bytes)?, usize::MAX);
+        print!("{violations}");
+        return Ok(if violations.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE });
+    }
+    let programs = Programs::find(&arguments.program.clone().map_or_else(|| system::built_binary("narthex"), Ok)?)?;
+    let work = match &arguments.work {
+        Some(work) => std::path::absolute(work)?,
+        None => machine::cache_folder()?.join("narthex-chaos"),
+    };
+    let (seeds, failed) = (Mutex::new(arguments.seeds.clone()), Mutex::new(Vec::new()));
+    let next_seed = || seeds.lock().unwrap_or_else(PoisonError::into_inner).next();
+    std::thread::scope(|scope| {
+        for _ in 0..arguments.jobs.max(1) {
+            scope.spawn(|| {
+                while let Some(seed) = next_seed() {
+                    let passed = run_seed(&arguments, &programs, &work, seed);
+                    if !passed.inspect_err(|error| println!("seed {seed}: FAILED: {error:#}")).unwrap_or(false) {
+                        failed.lock().unwrap_or_else(PoisonError::into_inner).push(seed);
+                    }
+                }
+            });
+        }
+    });
+    let mut failed = failed.into_inner().unwrap_or_else(PoisonError::into_inner);
+    failed.sort_unstable();
+    println!("{} of {} seeds failed {failed:?}", failed.len(), arguments.seeds.count());
+    Ok(if failed.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// Prints the verdict, and returns whether the run has passed.
+fn run_seed(arguments: &Arguments, programs: &Programs, work: &Path, seed: u64) -> Result<bool> {
+    let folder = work.join(format!("seed-{seed}"));
+    if folder.exists() {
+        std::fs::remove_dir_all(&folder).with_context(|| format!("empty {}", folder.display()))?;
+    }
+    std::fs::create_dir_all(&folder).with_context(|| format!("create {}", folder.display()))?;
+    let (rounds, began) = (schedule::rounds(seed, arguments.rounds, &arguments.faults), Instant::now());
+    let patience = Duration::from_secs(arguments.patience_s);
+    let (history, result) =
+        Run { seed, rounds, programs: programs.clone(), folder: folder.clone(), patience }.perform();
+
+    let stuck = result.err().map(|error| format!("  the run ended early: {error:#}\n")).unwrap_or_default();
+    let problems = stuck.clone() + &describe_violations(&history, SHOWN_MAX);
+    let summary = format!("{} s, {}", began.elapsed().as_secs(), summarize(&history));
+    if problems.is_empty() {
+        println!("seed {seed}: passed; {summary}");
+    } else {
+        println!("seed {seed}: FAILED; {summary}\n{problems}  logs: {}", folder.display());
+    }
+    if problems.is_empty() && !arguments.keep {
+        std::fs::remove_dir_all(&folder).with_context(|| format!("delete {}", folder.display()))?;
+    } else {
+        std::fs::write(folder.join("verdict.txt"), stuck + &describe_violations(&history, usize::MAX))?;
+        std::fs::write(folder.join("history.json"), serde_json::to_vec(&history)?)?;
+    }
+    Ok(problems.is_empty())
+}
+
+fn summarize(history: &History) -> String {
+    let warned = history.reads.iter().filter(|read| !read.warnings.is_empty()).count();
+    format!(
+        "{} faults, {} samples, {} answers ({warned} warned), {} deletions, {} notifications",
+        history.faults.len(),
+        history.acknowledged(i64::MAX).count(),
+        history.reads.len(),
+        history.deletions.len(),
+        history.notifications.len(),
+    )
+}
+
+/// A line for each violation, and at most `shown_max` for a promise.
+fn describe_violations(history: &History, shown_max: usize) -> String {
+    let mut text = String::new();
+    for (promise, check) in check::CHECKERS {
+        let violations = check(history);
+        for (index, violation) in violations.iter().take(shown_max).enumerate() {
+            writeln!(text, "  {promise} ({} of {}): {}", index + 1, violations.len(), violation.text)
+                .expect("a string");
+        }
+    }
+    text
+}
+
+fn parse_seeds(text: &str) -> Result<RangeInclusive<u64>> {
+    let (first, last) = text.split_once('-').unwrap_or((text, text));
+    Ok(first.parse()?..=last.parse()?)
+}

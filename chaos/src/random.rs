@@ -1,0 +1,109 @@
+//! A seeded random run on a cluster with every feature switched on. `chaos/README.md` describes it.
+//!
+//! The [`schedule`] follows from the seed. The `nemesis` performs it on the `nodes`, while the `workload` writes, reads
+//! and deletes, and the `surroundings` are scraped, notified and written to. All of them record a [`history`], and the
+//! [`check`]ers judge it.
+
+mod bucket;
+pub mod check;
+mod config;
+mod end;
+pub mod history;
+mod nemesis;
+mod nodes;
+pub mod schedule;
+mod surroundings;
+mod workload;
+
+use std::net::Ipv4Addr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU8, Ordering};
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use harness::now_ms;
+
+use history::{History, Recorder};
+use nemesis::Nemesis;
+use nodes::Nodes;
+use schedule::Step;
+use surroundings::Surroundings;
+use workload::Workload;
+
+/// The programs of a run.
+#[derive(Clone, Debug)]
+pub struct Programs {
+    pub narthex: PathBuf,
+    pub prometheus: PathBuf,
+    pub promtool: PathBuf,
+    pub alertmanager: PathBuf,
+    pub libfaketime: PathBuf,
+}
+
+impl Programs {
+    /// Finds the other programs as the end-to-end tests do.
+    pub fn find(narthex: &Path) -> Result<Programs> {
+        let peer = |name| harness::peer::find(name)?.with_context(|| format!("{name} is missing: run tools/peers.sh"));
+        Ok(Programs {
+            narthex: narthex.canonicalize().with_context(|| format!("find {}", narthex.display()))?,
+            prometheus: peer("PROMETHEUS")?,
+            promtool: peer("PROMTOOL")?,
+            alertmanager: peer("ALERTMANAGER")?,
+            libfaketime: peer("LIBFAKETIME")?,
+        })
+    }
+}
+
+#[derive(Clone, Debug)]
+pub struct Run {
+    pub seed: u64,
+    pub rounds: Vec<Vec<Step>>,
+    pub programs: Programs,
+    /// An empty folder for data and logs, as an absolute path.
+    pub folder: PathBuf,
+    /// How long the cluster may take for anything that the run waits for.
+    pub patience: Duration,
+}
+
+impl Run {
+    /// Returns the history, and why the run ended early, if it did.
+    pub fn perform(&self) -> (History, Result<()>) {
+        let recorder = Arc::new(Recorder::default());
+        recorder.lock().began_ms = now_ms();
+        let result = self.record(&recorder);
+        let mut history = std::mem::take(&mut *recorder.lock());
+        history.panics = nodes::panics(&self.folder);
+        (history, result)
+    }
+
+    fn record(&self, recorder: &Arc<Recorder>) -> Result<()> {
+        let host = own_host();
+        let surroundings = Surroundings::start(self, host, recorder)?;
+        config::write_files(&self.folder, &surroundings)?;
+        let mut nodes = Nodes::start(self, host, recorder.clone())?;
+        nodes.wait_until_recovered()?;
+        let fronts = nodes.fronts();
+        let workload = Workload::start(self.seed, &fronts, recorder);
+        nodes.wait_for("the first writes", |_| Ok(workload::has_begun(&recorder.lock())))?;
+        config::write_rules(&self.folder)?;
+        nodes.wait_for("the first alerts", |_| Ok(config::are_rules_firing(&recorder.lock())))?;
+
+        let mut nemesis = Nemesis::new(self, &mut nodes, &surroundings, recorder);
+        for (number, steps) in self.rounds.iter().enumerate() {
+            config::narrow_window(&self.folder, &surroundings, number)?;
+            nemesis.perform(steps).with_context(|| format!("round {}", number + 1))?;
+        }
+        config::narrow_window(&self.folder, &surroundings, usize::MAX)?;
+        nodes.switch_off_drained()?;
+        workload.finish(&mut nodes)?;
+        end::observe_until_settled(self, &mut nodes, &surroundings, recorder)
+    }
+}
+
+/// A loopback address for the processes of one run. So no other run or test takes the port of a node that is down.
+fn own_host() -> Ipv4Addr {
+    static RUNS: AtomicU8 = AtomicU8::new(0);
+    let [_, _, high, low] = std::process::id().to_be_bytes();
+    Ipv4Addr::new(127, high % 250 + 1, low, RUNS.fetch_add(1, Ordering::Relaxed) % 250 + 1)
+}

@@ -1,0 +1,25 @@
+//! "Overload is refused".
+
+use super::Violation;
+use crate::random::history::{History, time_of_day};
+
+/// Counts the samples that a distributor has refused.
+pub const REJECTED_SAMPLES: &str = "narthex_distributor_rejected_samples_total";
+
+/// No process panics or ends by itself, except a replaced ingester. A request beyond a limit is refused with its cause,
+/// and counted. In the end, rules are still evaluated, which the checker of alerts sees.
+pub(super) fn check(history: &History) -> Vec<Violation> {
+    let mut texts = history.panics.clone();
+    for exit in history.exits.iter().filter(|exit| !exit.was_replaced) {
+        texts.push(format!("{} ended at {}: {}", exit.node, time_of_day(exit.at_ms), exit.status));
+    }
+    // During a fault, any request may get 5xx.
+    let answered = || history.excesses.iter().filter(|excess| excess.status < 500);
+    for excess in answered().filter(|excess| excess.status < 400 || !excess.message.contains(&excess.cause)) {
+        texts.push(format!("{} got {} without {:?}: {}", excess.name, excess.status, excess.cause, excess.message));
+    }
+    if history.end.is_some() && (answered().next().is_none() || history.counter(REJECTED_SAMPLES) == 0.0) {
+        texts.push(format!("no request was refused and counted in {REJECTED_SAMPLES}"));
+    }
+    texts.into_iter().map(Violation::broken).collect()
+}

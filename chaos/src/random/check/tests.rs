@@ -1,0 +1,253 @@
+//! Each test puts one fault into the history of a correct run. Exactly the checkers of its promises must fail.
+
+use super::alerts::{NEVER, PERIODIC, STEADY};
+use super::overload::REJECTED_SAMPLES;
+use super::sending::FAILED_SAMPLES;
+use crate::random::history::*;
+use crate::random::schedule::Kind;
+
+const BEGAN: i64 = 100 * DAY_MS;
+const CALM: i64 = at(500);
+const EXPIRED: i64 = BEGAN - 9 * DAY_MS;
+const MERGED: i64 = BEGAN - 3 * DAY_MS;
+
+const fn at(second: i64) -> i64 {
+    BEGAN + second * 1000
+}
+
+fn samples(stream: Stream, times_ms: &[i64]) -> Vec<(SampleId, f64)> {
+    let write = Write { stream, times_ms: times_ms.to_vec(), sent_ms: 0, acknowledged_ms: None };
+    write.samples().map(|id| (id, id.value())).collect()
+}
+
+fn ids(stream: Stream, times_ms: &[i64]) -> Vec<SampleId> {
+    samples(stream, times_ms).into_iter().map(|(id, _)| id).collect()
+}
+
+fn read(querier: &str, stream: Stream, sent_ms: i64, times_ms: &[i64]) -> Read {
+    let (querier, samples) = (querier.to_owned(), samples(stream, times_ms));
+    let answered_ms = sent_ms + 10;
+    Read { querier, stream, after_ms: 0, until_ms: sent_ms, sent_ms, answered_ms, samples, warnings: Vec::new() }
+}
+
+/// The old samples that are neither expired nor deleted.
+fn old_read(querier: &str, sent_ms: i64) -> Read {
+    let mut read = read(querier, Stream::Old, sent_ms, &[MERGED]);
+    read.samples.retain(|(id, _)| id.series != 0);
+    read
+}
+
+fn fault(kind: Kind, nodes: &[&str], peers: &[&str], seconds: (i64, i64)) -> Fault {
+    let owned = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
+    Fault { kind, nodes: owned(nodes), peers: owned(peers), began_ms: at(seconds.0), ended_ms: at(seconds.1) }
+}
+
+fn notification(name: &str, received_ms: i64) -> Notification {
+    let labels = format!("{{\"alertname\":\"{name}\"}}");
+    Notification { name: name.to_owned(), labels, starts_ms: at(1), ends_ms: received_ms + 60_000, received_ms }
+}
+
+fn page(name: &str, group: u32, received_ms: i64) -> Page {
+    Page { name: name.to_owned(), labels: format!("{{\"i\":\"{group}\"}}"), is_resolved: false, received_ms }
+}
+
+fn readiness(node: &str, second: i64, text: &str) -> Readiness {
+    Readiness { node: node.to_owned(), text: text.to_owned(), sent_ms: at(second) }
+}
+
+fn correct() -> History {
+    let write = |stream, times_ms: &[i64], sent_ms| Write {
+        stream,
+        times_ms: times_ms.to_vec(),
+        sent_ms,
+        acknowledged_ms: Some(sent_ms + 10),
+    };
+    let forwarded = |samples, status| Forwarded { samples, status, received_ms: 0 };
+    let live = [at(1), at(30)];
+    let points = [("{}".to_owned(), vec![(at(30), 1.5)])];
+    History {
+        began_ms: BEGAN,
+        faults: vec![
+            fault(Kind::RulersApart, &["ruler-1", "ruler-2", "ruler-3"], &[], (10, 40)),
+            fault(Kind::FillDisk, &["ingester-3"], &["ingester-1"], (100, 110)),
+            fault(Kind::LongOutage, &["ingester-2", "ingester-3"], &["ingester-1"], (200, 280)),
+        ],
+        writes: vec![
+            write(Stream::Old, &[EXPIRED, MERGED], at(0)),
+            write(Stream::Live, &live[..1], live[0]),
+            write(Stream::Live, &live[1..], live[1]),
+        ],
+        reads: vec![
+            read("querier-1", Stream::Live, at(31), &live),
+            read("querier-1", Stream::Scraped, at(32), &[at(30)]),
+            read("querier-1", Stream::Recorded, at(33), &[at(30)]),
+            // The other querier learns of the deletion a little later.
+            read("querier-2", Stream::Old, at(52), &[EXPIRED, MERGED]),
+            old_read("querier-2", at(53)),
+            Read { warnings: vec!["no quorum".to_owned()], ..read("querier-1", Stream::Live, at(210), &[]) },
+        ],
+        deletions: vec![Deletion {
+            stream: Stream::Old,
+            series: 0,
+            mint: MERGED,
+            maxt: MERGED,
+            sent_ms: at(50),
+            acknowledged: Some(("querier-1".to_owned(), at(51))),
+        }],
+        notifications: vec![notification(STEADY, at(2)), notification("NarthexNoQuorum", at(230))],
+        pages: (0..SERIES).flat_map(|i| [page(STEADY, i, at(3)), page(PERIODIC, i, CALM + 1)]).collect(),
+        forwarded: vec![
+            forwarded(ids(Stream::Old, &[EXPIRED, MERGED]), 400),
+            forwarded(ids(Stream::Live, &live[..1]), 204),
+            forwarded(ids(Stream::Live, &live[1..]), 204),
+        ],
+        excesses: vec![Excess { name: "a".into(), cause: "too many".into(), status: 422, message: "too many".into() }],
+        exits: vec![Exit { node: "ingester-4".into(), status: "0".into(), was_replaced: true, at_ms: at(300) }],
+        panics: Vec::new(),
+        readiness: vec![
+            readiness("ingester-1", 101, "ready\nrepaired\n"),
+            readiness("ingester-1", 105, "ready\n"),
+            readiness("querier-1", 105, "ingester-3 stores nothing"),
+            readiness("ingester-1", 220, "ready\n"),
+            readiness("querier-1", 220, "ingester-2 and ingester-3 are down"),
+        ],
+        counters: [(FAILED_SAMPLES.to_owned(), 12.0), (REJECTED_SAMPLES.to_owned(), 1.0)].into(),
+        end: Some(End {
+            calm_ms: CALM,
+            reads: vec![
+                read("querier-1", Stream::Live, at(510), &live),
+                old_read("querier-1", at(510)),
+                read("querier-1", Stream::Scraped, at(510), &[at(505)]),
+            ],
+            received: ids(Stream::Live, &live),
+            comparisons: vec![Comparison {
+                expression: "sum(x)".to_owned(),
+                narthex: points.clone().into(),
+                prometheus: points.into(),
+            }],
+            bucket: Bucket { samples: old_read("", 0).samples, merged_blocks: 1, ..Bucket::default() },
+        }),
+    }
+}
+
+fn end(history: &mut History) -> &mut End {
+    history.end.as_mut().unwrap()
+}
+
+/// Expects no violation for an empty `promise`, and otherwise only violations of it, one of them with `text`.
+#[track_caller]
+fn check(promise: &str, text: &str, change: impl FnOnce(&mut History)) {
+    let mut history = correct();
+    change(&mut history);
+    let found = super::all(&history);
+    assert!(found.iter().all(|(name, _)| *name == promise), "{found:#?}");
+    assert!(promise.is_empty() || found.iter().any(|(_, violation)| violation.text.contains(text)), "{found:#?}");
+}
+
+#[test]
+fn a_correct_run_breaks_no_promise() {
+    check("", "", |_| {});
+    check("", "", |h| h.end = None);
+}
+
+#[test]
+fn lost_repeated_altered_and_invented_samples_are_not_durable() {
+    check("durable", "1 samples are lost", |h| end(h).reads[0].samples.truncate(11));
+    check("durable", "still warns: expired", |h| end(h).reads[1].warnings.push("expired".to_owned()));
+    check("durable", "twice", |h| h.reads[0].samples.extend(samples(Stream::Live, &[at(1)])));
+    check("durable", "another value", |h| h.reads[0].samples[0].1 += 1.0);
+    check("durable", "never sent", |h| h.reads[0].samples.extend(samples(Stream::Live, &[at(2)])));
+    check("durable", "not scraped", |h| end(h).reads[2].samples.truncate(1));
+}
+
+#[test]
+fn an_answer_that_lacks_samples_needs_a_warning() {
+    check("complete", "12 samples are missing without a warning", |h| h.reads[5].warnings.clear());
+    check("complete", "1 samples are missing", |h| h.reads[4].samples.truncate(4));
+    // The write was not acknowledged yet.
+    check("", "", |h| h.reads.push(read("querier-2", Stream::Live, at(30) + 5, &[at(1)])));
+}
+
+#[test]
+fn another_result_than_prometheus_has_is_found() {
+    let answer = |points: Vec<(i64, f64)>| [("{}".to_owned(), points)].into();
+    check("same answers", "1.6", |h| end(h).comparisons[0].narthex = answer(vec![(at(30), 1.6)]));
+    check("same answers", "0 points", |h| end(h).comparisons[0].narthex = answer(Vec::new()));
+    check("same answers", "series", |h| end(h).comparisons[0].narthex.clear());
+}
+
+#[test]
+fn alerts_that_a_failure_resolves_restarts_fires_or_swallows_are_found() {
+    let resolved = |second| Page { is_resolved: true, ..page(STEADY, 0, at(second)) };
+    check("one alert", "the Alertmanager resolved", |h| h.pages.push(resolved(270)));
+    check("", "", |h| h.pages.push(resolved(60)));
+    check("one alert", "with the end", |h| h.notifications[0].ends_ms = at(2));
+    let restarted = Notification { starts_ms: at(9), ..notification(STEADY, at(9)) };
+    check("one alert", "has the starts", |h| h.notifications.push(restarted));
+    check("one alert", "fired", |h| h.notifications.push(notification(NEVER, at(9))));
+    check("one alert", "no alert of Narthex", |h| h.notifications.truncate(1));
+    check("one alert", "do not reach the webhook", |h| h.pages.truncate(11));
+}
+
+#[test]
+fn work_that_stops_without_a_majority_of_rulers_is_found() {
+    check("control plane", "no acknowledged write", |h| h.writes[2].acknowledged_ms = Some(at(41)));
+    check("control plane", "no complete answer", |h| h.reads.iter_mut().for_each(|r| r.warnings.push("old".into())));
+    check("control plane", "no scrape", |h| h.reads[1].samples.clear());
+    check("control plane", "no evaluation", |h| h.reads[2].samples = samples(Stream::Recorded, &[at(11)]));
+}
+
+#[test]
+fn blocks_that_are_unreadable_incomplete_or_taken_from_others_are_found() {
+    check("your data", "no Thanos", |h| end(h).bucket.defects.push("no Thanos metadata".to_owned()));
+    check("your data", "of another system", |h| end(h).bucket.foreign_changes.push("01/index".to_owned()));
+    check("your data", "1 samples are in no block", |h| end(h).bucket.samples.truncate(4));
+    check("your data", "another value", |h| end(h).bucket.samples[0].1 += 1.0);
+    check("your data", "merged", |h| end(h).bucket.merged_blocks = 0);
+}
+
+#[test]
+fn deleted_samples_that_come_back_or_stay_are_found() {
+    for querier in ["querier-1", "querier-2"] {
+        check("deleted", "1 samples are back", |h| h.reads.push(read(querier, Stream::Old, at(60), &[MERGED])));
+    }
+    check("deleted", "are not deleted", |h| end(h).reads[1].samples = samples(Stream::Old, &[MERGED]));
+    check("deleted", "still in blocks", |h| end(h).bucket.samples = samples(Stream::Old, &[MERGED]));
+    check("deleted", "not expired", |h| end(h).bucket.samples.extend(samples(Stream::Old, &[EXPIRED])));
+}
+
+#[test]
+fn samples_that_are_skipped_or_dropped_with_others_are_found() {
+    let lose_first = |h: &mut History| end(h).received = ids(Stream::Live, &[at(30)]);
+    check("sent on", "6 samples were never sent", |h| {
+        h.forwarded.remove(1);
+        lose_first(h);
+    });
+    check("sent on", "6 samples were dropped", |h| {
+        h.forwarded[1].status = 400;
+        lose_first(h);
+    });
+    // Prometheus had newer samples of these series.
+    check("", "", |h| {
+        h.forwarded[1].status = 400;
+        h.forwarded.swap(1, 2);
+        lose_first(h);
+    });
+    check("sent on", "is 0", |h| h.counters.retain(|name, _| name != FAILED_SAMPLES));
+    check("sent on", "never sent", |h| end(h).reads[2].samples.extend(samples(Stream::Scraped, &[at(30)])));
+}
+
+#[test]
+fn crashes_and_excesses_that_are_not_refused_are_found() {
+    check("overload", "ingester-4 ended", |h| h.exits[0].was_replaced = false);
+    check("overload", "panicked", |h| h.panics.push("ruler-1: panicked at".to_owned()));
+    check("overload", "got 200", |h| h.excesses[0].status = 200);
+    check("overload", "without \"too many\"", |h| h.excesses[0].message.clear());
+    check("overload", "counted", |h| h.counters.retain(|name, _| name != REJECTED_SAMPLES));
+}
+
+#[test]
+fn a_status_that_hides_a_full_disk_is_found() {
+    check("status", "ingester-1 says `repaired`", |h| h.readiness[1].text.push_str("repaired\n"));
+    check("status", "no querier names ingester-3", |h| h.readiness[2].text = "ready".to_owned());
+}

@@ -1,0 +1,101 @@
+//! Observes the cluster after the faults, until nothing is pending any more.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use e2e::api::{self, Range};
+use harness::{Client, now_ms};
+
+use super::history::{Comparison, End, HOUR_MS, Read, Recorder, Stream};
+use super::nodes::Nodes;
+use super::schedule::Role;
+use super::surroundings::{Surroundings, start_prometheus};
+use super::workload::{self, EVERYTHING_MS};
+use super::{Run, bucket, check};
+
+const OBSERVE_INTERVAL: Duration = Duration::from_secs(4);
+/// A compactor has a round every minute, and one when it starts.
+const COMPACTOR_RESTART_INTERVAL: Duration = Duration::from_secs(12);
+
+/// `M` is the metric. They mean the same in Prometheus 2 and 3.
+const EXPRESSIONS: [&str; 6] = [
+    "M + 0",
+    "sum(rate(M[20s]))",
+    "increase(M[1m])",
+    "quantile_over_time(0.9, M[30s] offset 5s)",
+    "avg by (i) (resets(M[2m])) / on () group_left count(M)",
+    "topk(2, max_over_time(M[10s]))",
+];
+
+/// Returns without an error if the patience runs out, because the checkers then say what is pending.
+pub(super) fn observe_until_settled(
+    run: &Run,
+    nodes: &mut Nodes<'_>,
+    surroundings: &Surroundings,
+    recorder: &Recorder,
+) -> Result<()> {
+    let (calm_ms, began, fronts) = (now_ms(), Instant::now(), nodes.fronts());
+    nodes.wait_until_recovered()?;
+    workload::send_excesses(&fronts, recorder);
+    let mut comparisons = Vec::new();
+    let reference = start_prometheus(run, "reference", &surroundings.reference)?;
+    nodes.wait_for("answers to compare", |_| {
+        compare(run, &fronts.queriers[0], &surroundings.reference).map(|all| comparisons = all).map(|()| true)
+    })?;
+    drop(reference);
+    let mut restarted = Instant::now();
+    loop {
+        let mut reads = Vec::new();
+        nodes
+            .wait_for("the last answers", |_| read_all(run, &fronts.queriers).map(|all| reads = all).map(|()| true))?;
+        let prometheus = read_all(run, &[("prometheus".to_owned(), surroundings.prometheus.clone())])?;
+        let received = prometheus.into_iter().flat_map(|read| read.samples).map(|(id, _)| id).collect();
+        let bucket = bucket::observe(run, &surroundings.s3, &surroundings.foreign_block)?;
+        nodes.record_counters();
+        let history = {
+            let mut history = recorder.lock();
+            history.reads.extend(reads.iter().cloned());
+            history.end = Some(End { calm_ms, reads, received, comparisons: comparisons.clone(), bucket });
+            history.clone()
+        };
+        let is_pending = check::all(&history).iter().any(|(_, violation)| violation.is_pending);
+        if !is_pending || began.elapsed() > run.patience {
+            return Ok(());
+        }
+        if restarted.elapsed() > COMPACTOR_RESTART_INTERVAL {
+            restarted = Instant::now();
+            for name in nodes.names(Role::Compactor) {
+                nodes.stop(&name)?;
+                nodes.switch_on(&name);
+            }
+        }
+        let paused = Instant::now();
+        nodes.wait_for("the next look", |_| Ok(paused.elapsed() > OBSERVE_INTERVAL))?;
+    }
+}
+
+fn read_all(run: &Run, servers: &[(String, String)]) -> Result<Vec<Read>> {
+    let pairs = servers.iter().flat_map(|server| Stream::ALL.map(|stream| (server, stream)));
+    pairs.map(|(server, stream)| workload::read(server, stream, EVERYTHING_MS, run.patience)).collect()
+}
+
+/// An empty Prometheus gets the raw samples, so that a fault in sending changes nothing here.
+fn compare(run: &Run, querier: &(String, String), prometheus: &str) -> Result<Vec<Comparison>> {
+    let raw = workload::read(querier, Stream::Live, HOUR_MS / 2, run.patience)?;
+    ensure!(raw.warnings.is_empty(), "{:?}", raw.warnings);
+    let times_ms = || raw.samples.iter().map(|(id, _)| id.at_ms / 1000 * 1000);
+    let (first_ms, end_ms) = times_ms().min().zip(times_ms().max()).context("no samples")?;
+    // Prometheus refuses the samples if an earlier attempt has sent them.
+    workload::post_samples(prometheus, &workload::encode(Stream::Live.metric(), raw.samples.iter().copied()))?;
+    let range = Range { start_ms: first_ms.max(end_ms - HOUR_MS / 3), end_ms, step_ms: 7000 };
+    let ask = |address: &str, expression: &str| -> Result<BTreeMap<_, _>> {
+        let answer = api::query_range(&mut Client::new(address, run.patience), expression, &range)?.answer;
+        Ok(answer.series().iter().map(|series| (format!("{:?}", series.labels), series.samples.clone())).collect())
+    };
+    let compare = |expression: &str| {
+        let expression = expression.replace('M', Stream::Live.metric());
+        Ok(Comparison { narthex: ask(&querier.1, &expression)?, prometheus: ask(prometheus, &expression)?, expression })
+    };
+    EXPRESSIONS.into_iter().map(compare).collect()
+}

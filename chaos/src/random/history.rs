@@ -1,0 +1,317 @@
+//! What a run has done and seen. The checkers read nothing else. All times are those of the machine, in milliseconds
+//! since 1970.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use serde::{Deserialize, Serialize};
+
+use super::schedule::Kind;
+
+pub const HOUR_MS: i64 = 3_600_000;
+pub const DAY_MS: i64 = 24 * HOUR_MS;
+/// The retention of the compactor.
+pub const RETENTION_DAYS: i64 = 5;
+/// Each stream has this many series, with the label `i`.
+pub const SERIES: u32 = 6;
+
+/// A metric, and the way in which its samples arrive.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Stream {
+    /// Written in order, at the current time.
+    Live,
+    /// Written in order, minutes late.
+    Late,
+    /// Written at random times of the last half hour.
+    Unordered,
+    /// As `Live`, and deleted in parts.
+    Doomed,
+    /// Days old and written first. It is closed into blocks, merged, deleted in parts, and its oldest part expires.
+    Old,
+    /// Each series is a target.
+    Scraped,
+    /// Each series is a rule group.
+    Recorded,
+}
+
+impl Stream {
+    pub const ALL: [Stream; 7] =
+        [Stream::Live, Stream::Late, Stream::Unordered, Stream::Doomed, Stream::Old, Stream::Scraped, Stream::Recorded];
+
+    pub fn metric(self) -> &'static str {
+        match self {
+            Stream::Live => "chaos_live",
+            Stream::Late => "chaos_late",
+            Stream::Unordered => "chaos_unordered",
+            Stream::Doomed => "chaos_doomed",
+            Stream::Old => "chaos_old",
+            Stream::Scraped => "chaos_scraped",
+            Stream::Recorded => "chaos:recorded",
+        }
+    }
+
+    /// Whether the run writes the samples itself.
+    pub fn is_written(self) -> bool {
+        !matches!(self, Stream::Scraped | Stream::Recorded)
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct SampleId {
+    pub stream: Stream,
+    pub series: u32,
+    pub at_ms: i64,
+}
+
+impl SampleId {
+    /// The sample with these labels, if it belongs to a stream.
+    pub fn of(metric: &str, i: &str, at_ms: i64) -> Option<SampleId> {
+        let stream = Stream::ALL.into_iter().find(|stream| stream.metric() == metric)?;
+        Some(SampleId { stream, series: i.parse().ok()?, at_ms })
+    }
+
+    /// The value that the sample must have.
+    pub fn value(self) -> f64 {
+        match self.stream {
+            Stream::Scraped => f64::from(self.series),
+            Stream::Recorded => self.at_ms as f64 / 1000.0,
+            // A counter with a reset every 100 seconds.
+            _ => (self.at_ms % 100_000 * i64::from(self.series + 1)) as f64,
+        }
+    }
+}
+
+impl std::fmt::Display for SampleId {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}{{i=\"{}\"}} @{} ({})", self.stream.metric(), self.series, self.at_ms, time_of_day(self.at_ms))
+    }
+}
+
+/// A time as the logs of the nodes show it, without the date.
+pub fn time_of_day(at_ms: i64) -> String {
+    let ms = at_ms.rem_euclid(DAY_MS);
+    format!("{:02}:{:02}:{:02}.{:03}", ms / HOUR_MS, ms / 60_000 % 60, ms / 1000 % 60, ms % 1000)
+}
+
+/// Samples at the same times for all series of a stream. The request is repeated until it gets 2xx or 4xx.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Write {
+    pub stream: Stream,
+    pub times_ms: Vec<i64>,
+    pub sent_ms: i64,
+    pub acknowledged_ms: Option<i64>,
+}
+
+impl Write {
+    pub fn samples(&self) -> impl Iterator<Item = SampleId> {
+        let stream = self.stream;
+        (0..SERIES).flat_map(move |series| self.times_ms.iter().map(move |&at_ms| SampleId { stream, series, at_ms }))
+    }
+}
+
+/// An answer with the raw samples of a stream in `(after_ms, until_ms]`. Failed queries are not recorded.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Read {
+    pub querier: String,
+    pub stream: Stream,
+    pub after_ms: i64,
+    pub until_ms: i64,
+    pub sent_ms: i64,
+    pub answered_ms: i64,
+    pub samples: Vec<(SampleId, f64)>,
+    pub warnings: Vec<String>,
+}
+
+impl Read {
+    pub fn covers(&self, sample: SampleId) -> bool {
+        sample.stream == self.stream && self.after_ms < sample.at_ms && sample.at_ms <= self.until_ms
+    }
+}
+
+/// A request to delete `[mint, maxt]` of one series. It is repeated until it succeeds.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Deletion {
+    pub stream: Stream,
+    pub series: u32,
+    pub mint: i64,
+    pub maxt: i64,
+    pub sent_ms: i64,
+    /// The querier that answered with 2xx, and when.
+    pub acknowledged: Option<(String, i64)>,
+}
+
+impl Deletion {
+    pub fn covers(&self, sample: SampleId) -> bool {
+        (sample.stream, sample.series) == (self.stream, self.series) && (self.mint..=self.maxt).contains(&sample.at_ms)
+    }
+}
+
+/// A fault that was injected.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Fault {
+    pub kind: Kind,
+    pub nodes: Vec<String>,
+    /// For ingesters: the other members of their group.
+    pub peers: Vec<String>,
+    pub began_ms: i64,
+    /// `i64::MAX` while it lasts.
+    pub ended_ms: i64,
+}
+
+impl Fault {
+    pub fn lasts_at(&self, at_ms: i64) -> bool {
+        (self.began_ms..=self.ended_ms).contains(&at_ms)
+    }
+}
+
+/// An alert as a ruler has sent it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Notification {
+    pub name: String,
+    /// All labels as JSON.
+    pub labels: String,
+    pub starts_ms: i64,
+    pub ends_ms: i64,
+    pub received_ms: i64,
+}
+
+/// An alert as the Alertmanager has sent it to its webhook.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Page {
+    pub name: String,
+    pub labels: String,
+    pub is_resolved: bool,
+    pub received_ms: i64,
+}
+
+/// A request of `remote_write` that Prometheus has answered.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Forwarded {
+    pub samples: Vec<SampleId>,
+    pub status: u16,
+    pub received_ms: i64,
+}
+
+/// The response to a request beyond a limit.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Excess {
+    pub name: String,
+    /// Words that name the cause.
+    pub cause: String,
+    pub status: u16,
+    pub message: String,
+}
+
+/// A process that ended although the run did not end it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Exit {
+    pub node: String,
+    pub status: String,
+    /// Whether it is an ingester that has given its place to another one.
+    pub was_replaced: bool,
+    pub at_ms: i64,
+}
+
+/// The text of `/-/ready`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Readiness {
+    pub node: String,
+    pub text: String,
+    pub sent_ms: i64,
+}
+
+impl Readiness {
+    pub fn says_repaired(&self) -> bool {
+        self.text.lines().any(|line| line == "repaired")
+    }
+}
+
+/// One expression over the same samples, in Narthex and in Prometheus.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Comparison {
+    pub expression: String,
+    /// Points by labels.
+    pub narthex: BTreeMap<String, Vec<(i64, f64)>>,
+    pub prometheus: BTreeMap<String, Vec<(i64, f64)>>,
+}
+
+/// The blocks of the cluster that are complete and not marked for deletion.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Bucket {
+    /// What promtool reads in them.
+    pub samples: Vec<(SampleId, f64)>,
+    /// Why promtool or Thanos cannot read blocks.
+    pub defects: Vec<String>,
+    pub merged_blocks: usize,
+    /// Objects in the block of another system that were added, changed or deleted.
+    pub foreign_changes: Vec<String>,
+}
+
+/// The state after all faults and writes have ended.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct End {
+    /// When the faults and writes ended.
+    pub calm_ms: i64,
+    /// Each stream in full, from each querier.
+    pub reads: Vec<Read>,
+    /// The samples that Prometheus holds.
+    pub received: Vec<SampleId>,
+    pub comparisons: Vec<Comparison>,
+    pub bucket: Bucket,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct History {
+    pub began_ms: i64,
+    pub faults: Vec<Fault>,
+    pub writes: Vec<Write>,
+    /// For each querier in the order of time.
+    pub reads: Vec<Read>,
+    pub deletions: Vec<Deletion>,
+    pub notifications: Vec<Notification>,
+    pub pages: Vec<Page>,
+    /// In the order in which Prometheus got them.
+    pub forwarded: Vec<Forwarded>,
+    pub excesses: Vec<Excess>,
+    pub exits: Vec<Exit>,
+    /// Lines of logs that report a panic.
+    pub panics: Vec<String>,
+    pub readiness: Vec<Readiness>,
+    /// The highest value of some counters on any node, by name.
+    pub counters: BTreeMap<String, f64>,
+    /// `None` if the run did not get that far.
+    pub end: Option<End>,
+}
+
+impl History {
+    /// The samples of the writes that were acknowledged before a time.
+    pub fn acknowledged(&self, before_ms: i64) -> impl Iterator<Item = SampleId> {
+        let is_acknowledged = move |write: &&Write| write.acknowledged_ms.is_some_and(|at_ms| at_ms < before_ms);
+        self.writes.iter().filter(is_acknowledged).flat_map(Write::samples)
+    }
+
+    pub fn is_beyond_retention(&self, sample: SampleId) -> bool {
+        sample.at_ms < self.began_ms - RETENTION_DAYS * DAY_MS
+    }
+
+    /// Whether the retention or a deletion may have removed the sample by this time.
+    pub fn may_be_gone(&self, sample: SampleId, at_ms: i64) -> bool {
+        let is_deleted = self.deletions.iter().any(|deletion| deletion.sent_ms <= at_ms && deletion.covers(sample));
+        is_deleted || self.is_beyond_retention(sample)
+    }
+
+    pub fn counter(&self, name: &str) -> f64 {
+        self.counters.get(name).copied().unwrap_or(0.0)
+    }
+}
+
+/// The history of a run, shared by its threads.
+#[derive(Debug, Default)]
+pub struct Recorder(Mutex<History>);
+
+impl Recorder {
+    pub fn lock(&self) -> MutexGuard<'_, History> {
+        // The panic of another thread is reported when that thread is joined.
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,362 @@
+//! The processes of the cluster, and their supervisor, which starts again what has ended.
+
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+use std::path::Path;
+use std::process::Command;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, anyhow, bail, ensure};
+use e2e::process::{self, Process, Signal};
+use harness::{Client, now_ms};
+use serde_json::Value;
+
+use super::check::overload::REJECTED_SAMPLES;
+use super::check::sending::FAILED_SAMPLES;
+use super::history::{Exit, Readiness, Recorder};
+use super::schedule::{Kind, Role};
+use super::workload::Fronts;
+use super::{Run, config};
+use crate::owner::Owners;
+use crate::proxy::{Mode, TcpProxy};
+
+/// The counters that checkers read.
+const COUNTERS: [&str; 2] = [FAILED_SAMPLES, REJECTED_SAMPLES];
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
+const RESTART_DELAY_MS: i64 = 1000;
+/// Below the ports that other tests take.
+const PORT_FIRST: usize = 18_010;
+
+/// A limit on the size of files stands for a full disk. Writes beyond it must fail instead of raising a signal, and the
+/// log must pass through a process without the limit.
+const WRAPPER: &str = r#"trap '' XFSZ; exec env "$@" > >(exec cat) 2>&1"#;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum State {
+    /// The supervisor starts it whenever it has ended.
+    On,
+    /// It has got SIGTERM, and is started when it has ended.
+    Restarting,
+    Off,
+}
+
+struct Node {
+    role: Role,
+    /// From 0.
+    zone: usize,
+    http: String,
+    flags: Vec<String>,
+    /// Other nodes reach the node through it.
+    proxy: TcpProxy,
+    process: Option<Process>,
+    state: State,
+    start_after_ms: i64,
+    is_drained: bool,
+}
+
+pub(super) struct Nodes<'a> {
+    run: &'a Run,
+    host: Ipv4Addr,
+    recorder: Arc<Recorder>,
+    owners: Arc<Owners>,
+    nodes: BTreeMap<String, Node>,
+}
+
+impl<'a> Nodes<'a> {
+    pub(super) fn start(run: &'a Run, host: Ipv4Addr, recorder: Arc<Recorder>) -> Result<Nodes<'a>> {
+        let mut nodes = Nodes { run, host, recorder, owners: Arc::default(), nodes: BTreeMap::new() };
+        for (role, count) in Role::COUNTS {
+            for zone in 0..count {
+                nodes.add(role, zone, &[])?;
+            }
+        }
+        nodes.supervise()?;
+        Ok(nodes)
+    }
+
+    /// Adds a node, which the supervisor starts.
+    pub(super) fn add(&mut self, role: Role, zone: usize, more_flags: &[&str]) -> Result<String> {
+        let name = format!("{}-{}", role.name(), self.names(role).len() + 1);
+        let port = PORT_FIRST + 2 * self.nodes.len();
+        let (http, grpc) = (format!("{}:{port}", self.host), format!("{}:{}", self.host, port + 1));
+        let proxy = TcpProxy::start(&grpc, self.owners.clone())?;
+        let mut flags = vec![
+            format!("--cluster.node-id={name}"),
+            format!("--cluster.zone=z{}", zone + 1),
+            format!("--storage.path={name}"),
+            format!("--web.listen-address={http}"),
+            format!("--grpc.listen-address={grpc}"),
+            format!("--grpc.advertise-address={}", proxy.address()),
+        ];
+        flags.extend(config::flags(role).into_iter().chain(more_flags.iter().map(|flag| (*flag).to_owned())));
+        let state = State::On;
+        let node = Node { role, zone, http, flags, proxy, process: None, state, start_after_ms: 0, is_drained: false };
+        self.nodes.insert(name.clone(), node);
+        self.shift_clock(&name, 0)?;
+        Ok(name)
+    }
+
+    pub(super) fn names(&self, role: Role) -> Vec<String> {
+        self.nodes.iter().filter(|(_, node)| node.role == role).map(|(name, _)| name.clone()).collect()
+    }
+
+    pub(super) fn zone(&self, name: &str) -> usize {
+        self.nodes[name].zone
+    }
+
+    pub(super) fn fronts(&self) -> Fronts {
+        let of = |role| self.names(role).into_iter().map(|name| (self.nodes[&name].http.clone(), name));
+        let writers = of(Role::Distributor).chain(of(Role::Querier)).map(|(address, _)| address).collect();
+        Fronts { writers, queriers: of(Role::Querier).map(|(address, name)| (name, address)).collect() }
+    }
+
+    /// Records the processes that have ended, and starts those that should run.
+    pub(super) fn supervise(&mut self) -> Result<()> {
+        for name in Vec::from_iter(self.nodes.keys().cloned()) {
+            let node = self.node(&name);
+            if let Some(mut process) = node.process.take_if(|process| process.ensure_running().is_err()) {
+                let status = process.exit(Duration::ZERO)?;
+                forget_clock(&process);
+                node.start_after_ms = now_ms() + RESTART_DELAY_MS;
+                if node.state == State::On {
+                    let was_replaced = status.code().is_some() && self.was_replaced(&name);
+                    let status = format!("{status}: {}", process.log_tail().lines().last().unwrap_or_default());
+                    self.recorder.lock().exits.push(Exit { node: name.clone(), status, was_replaced, at_ms: now_ms() });
+                }
+            }
+            let node = &self.nodes[&name];
+            if node.process.is_none() && node.state != State::Off && now_ms() >= node.start_after_ms {
+                self.launch(&name)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn was_replaced(&self, name: &str) -> bool {
+        let mut entries = std::fs::read_dir(self.run.folder.join(name)).into_iter().flatten().flatten();
+        entries.any(|entry| entry.file_name().to_string_lossy().starts_with("replaced-"))
+    }
+
+    fn launch(&mut self, name: &str) -> Result<()> {
+        let node = &self.nodes[name];
+        let mut command = process::command(Path::new("bash"));
+        command.current_dir(&self.run.folder).args(["-c", WRAPPER, "-", "AWS_EC2_METADATA_DISABLED=true"]);
+        let mut steps = self.run.rounds.iter().flatten();
+        if steps.any(|step| step.kind == Kind::ShiftClock && step.role == node.role) {
+            command.arg(format!("LD_PRELOAD={}", self.run.programs.libfaketime.display()));
+            command.arg(format!("FAKETIME_TIMESTAMP_FILE={name}.clock"));
+            command.args(["FAKETIME_CACHE_DURATION=1", "DONT_FAKE_MONOTONIC=1"]);
+        }
+        // Other roles may get the cluster map from ingesters.
+        let seeds: &[Role] = if node.role == Role::Ruler { &[Role::Ruler] } else { &[Role::Ruler, Role::Ingester] };
+        command.arg(&self.run.programs.narthex).arg(node.role.name()).arg(self.control_plane(seeds)).args(&node.flags);
+        let process = Process::start(command, &self.run.folder.join(format!("{name}.log")))?;
+        self.owners.set(name, process.id());
+        let node = self.node(name);
+        (node.process, node.state) = (Some(process), State::On);
+        Ok(())
+    }
+
+    fn control_plane(&self, roles: &[Role]) -> String {
+        let names = roles.iter().flat_map(|role| self.names(*role).into_iter().take(3));
+        format!(
+            "--cluster.control-plane={}",
+            Vec::from_iter(names.map(|name| self.nodes[&name].proxy.address())).join(",")
+        )
+    }
+
+    fn node(&mut self, name: &str) -> &mut Node {
+        self.nodes.get_mut(name).expect("names come from this map")
+    }
+
+    /// Starts `narthex admin`, with its output in `admin.log`.
+    pub(super) fn admin(&self, arguments: &[String]) -> Result<Process> {
+        let mut command = process::command(&self.run.programs.narthex);
+        command.arg("admin").args(arguments).arg(self.control_plane(&[Role::Ruler]));
+        Process::start(command, &self.run.folder.join("admin.log"))
+    }
+}
+
+/// Faults.
+impl Nodes<'_> {
+    pub(super) fn kill(&mut self, name: &str) -> Result<()> {
+        let node = self.node(name);
+        node.state = State::Off;
+        let Some(mut process) = node.process.take() else { return Ok(()) };
+        process.kill()?;
+        forget_clock(&process);
+        Ok(())
+    }
+
+    pub(super) fn stop(&mut self, name: &str) -> Result<()> {
+        self.node(name).state = State::Off;
+        self.signal(name, Signal::Term)
+    }
+
+    /// Lets the supervisor start a node that was killed or stopped.
+    pub(super) fn switch_on(&mut self, name: &str) {
+        self.node(name).state = State::Restarting;
+    }
+
+    pub(super) fn signal(&self, name: &str, signal: Signal) -> Result<()> {
+        self.nodes[name].process.as_ref().map_or(Ok(()), |process| process.signal(signal))
+    }
+
+    /// Kills a node and deletes its data directory.
+    pub(super) fn wipe(&mut self, name: &str) -> Result<()> {
+        self.kill(name)?;
+        let folder = self.run.folder.join(name);
+        if folder.exists() {
+            std::fs::remove_dir_all(&folder).with_context(|| format!("delete {}", folder.display()))?;
+        }
+        Ok(())
+    }
+
+    /// Holds back the calls of a node to others.
+    pub(super) fn cut(&self, name: &str, others: &[String]) {
+        others.iter().filter(|other| *other != name).for_each(|other| self.nodes[other].proxy.cut_off(name));
+    }
+
+    /// Holds back all calls from and to a node.
+    pub(super) fn cut_off(&self, name: &str) {
+        self.nodes.values().for_each(|node| node.proxy.cut_off(name));
+        self.nodes[name].proxy.set(Mode::Stall);
+    }
+
+    pub(super) fn mend(&self, name: &str) {
+        self.nodes.values().for_each(|node| node.proxy.mend(name));
+        self.nodes[name].proxy.set(Mode::Pass);
+    }
+
+    /// `bytes` is a number or `unlimited`.
+    pub(super) fn limit_file_size(&self, name: &str, bytes: &str) -> Result<()> {
+        let Some(process) = &self.nodes[name].process else { return Ok(()) };
+        let limit = [format!("--pid={}", process.id()), format!("--fsize={bytes}:")];
+        let status = Command::new("prlimit").args(limit).status().context("run prlimit")?;
+        ensure!(status.success(), "prlimit for {name}: {status}");
+        Ok(())
+    }
+
+    pub(super) fn shift_clock(&self, name: &str, seconds: i64) -> Result<()> {
+        let file = self.run.folder.join(format!("{name}.clock"));
+        let unfinished = file.with_extension("new");
+        std::fs::write(&unfinished, format!("{seconds:+}"))?;
+        Ok(std::fs::rename(unfinished, file)?)
+    }
+
+    /// Notes that `admin drain` has allowed to switch the machine off. It runs on until the end of the faults.
+    pub(super) fn set_drained(&mut self, name: &str) {
+        self.node(name).is_drained = true;
+    }
+
+    pub(super) fn switch_off_drained(&mut self) -> Result<()> {
+        let drained = self.nodes.iter().filter(|(_, node)| node.is_drained).map(|(name, _)| name.clone());
+        Vec::from_iter(drained).iter().try_for_each(|name| self.wipe(name))
+    }
+}
+
+/// What the nodes say.
+impl Nodes<'_> {
+    /// Supervises until `is_done` returns true. Its errors count as false, and the last one is reported.
+    pub(super) fn wait_for(&mut self, what: &str, mut is_done: impl FnMut(&mut Self) -> Result<bool>) -> Result<()> {
+        let began = Instant::now();
+        loop {
+            self.supervise()?;
+            let error = match is_done(self) {
+                Ok(true) => return Ok(()),
+                Ok(false) => anyhow!("it did not happen"),
+                Err(error) => error,
+            };
+            if began.elapsed() > self.run.patience {
+                return Err(error.context(format!("waited {:?} for {what}", self.run.patience)));
+            }
+            std::thread::sleep(POLL_INTERVAL);
+        }
+    }
+
+    /// Waits until an operator would go on: all members of groups say `repaired`, and the other roles are ready.
+    pub(super) fn wait_until_recovered(&mut self) -> Result<()> {
+        self.wait_for("the cluster to recover", |nodes| {
+            let members = nodes.groups()?.concat();
+            let is_needed = |(name, node): &(&String, &Node)| node.role != Role::Ingester || members.contains(name);
+            for (name, node) in nodes.nodes.iter().filter(is_needed) {
+                ensure!(node.state == State::On, "{name} is {:?}", node.state);
+                let (status, page) = nodes.readiness(name)?;
+                if status != 200 || node.role == Role::Ingester && !page.says_repaired() {
+                    bail!("{name} says {status} {:?}", page.text);
+                }
+            }
+            Ok(!members.is_empty())
+        })
+    }
+
+    /// The members of each group, in the newest cluster map that a querier has.
+    pub(super) fn groups(&self) -> Result<Vec<Vec<String>>> {
+        let status = self.cluster_status()?;
+        let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
+        let name = |member: &Value| member["node"].as_str().unwrap_or_default().to_owned();
+        Ok(list(&status["groups"]).iter().map(|group| list(&group["members"]).iter().map(name).collect()).collect())
+    }
+
+    pub(super) fn cluster_status(&self) -> Result<Value> {
+        let ask = |name: &String| e2e::api::get(&mut self.client(name), "/api/v1/status/cluster");
+        let answers = self.names(Role::Querier).iter().map(ask).collect::<Result<Vec<_>>>()?;
+        answers.into_iter().max_by_key(|status| status["version"].as_u64()).context("no querier")
+    }
+
+    pub(super) fn readiness(&self, name: &str) -> Result<(u16, Readiness)> {
+        let (sent_ms, response) = (now_ms(), self.client(name).get("/-/ready").with_context(|| name.to_owned())?);
+        let text = String::from_utf8_lossy(&response.body).into_owned();
+        Ok((response.status, Readiness { node: name.to_owned(), text, sent_ms }))
+    }
+
+    /// Records the counters of the nodes that answer.
+    pub(super) fn record_counters(&self) {
+        for page in self.nodes.keys().filter_map(|name| self.client(name).get("/metrics").ok()) {
+            let page = String::from_utf8_lossy(&page.body);
+            for name in COUNTERS {
+                let lines = page.lines().filter(|line| line.split(['{', ' ']).next() == Some(name));
+                let sum: f64 = lines.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok()).sum();
+                let mut history = self.recorder.lock();
+                let highest = history.counter(name).max(sum);
+                history.counters.insert(name.to_owned(), highest);
+            }
+        }
+    }
+
+    fn client(&self, name: &str) -> Client {
+        Client::new(&self.nodes[name].http, STATUS_TIMEOUT)
+    }
+}
+
+impl Drop for Nodes<'_> {
+    fn drop(&mut self) {
+        for name in Vec::from_iter(self.nodes.keys().cloned()) {
+            // Fails only if the process has ended.
+            self.kill(&name).ok();
+        }
+    }
+}
+
+/// Deletes the shared memory that libfaketime leaves behind. A later process with the same id would not start.
+fn forget_clock(process: &Process) {
+    for prefix in ["faketime_shm", "sem.faketime_sem"] {
+        // Most processes have none.
+        std::fs::remove_file(format!("/dev/shm/{prefix}_{}", process.id())).ok();
+    }
+}
+
+/// The lines in the logs of the nodes that report a panic.
+pub(super) fn panics(folder: &Path) -> Vec<String> {
+    let files = std::fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
+    let mut found = Vec::new();
+    for file in files.filter(|file| file.extension().is_some_and(|extension| extension == "log")) {
+        let log = String::from_utf8_lossy(&std::fs::read(&file).unwrap_or_default()).into_owned();
+        found.extend(
+            log.lines().filter(|line| line.contains("panicked")).map(|line| format!("{}: {line}", file.display())),
+        );
+    }
+    found
+}

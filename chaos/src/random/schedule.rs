@@ -1,0 +1,186 @@
+//! The faults of a run. They follow from the seed alone.
+//!
+//! A round has one main fault, mostly of an ingester, and beside it faults of a ruler, of another node, and of the
+//! bucket or the receiver of `remote_write`. So no round goes beyond what the contract covers. Main faults are drawn
+//! like cards: each kind comes once before any comes again.
+
+use clap::ValueEnum;
+use harness::Random;
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ValueEnum)]
+pub enum Kind {
+    /// SIGKILL, and a start with the same disk.
+    Kill,
+    /// SIGTERM, and a start with the same disk.
+    Stop,
+    /// SIGSTOP and SIGCONT.
+    Pause,
+    /// SIGKILL, and a start with an empty disk.
+    Wipe,
+    /// No bytes pass between the node and the other nodes.
+    CutOff,
+    /// The node cannot write to its files.
+    FillDisk,
+    /// The clock of the node jumps, and jumps back.
+    ShiftClock,
+    /// An ingester is lost for good, and a spare is started.
+    Lose,
+    /// `admin drain` of an ingester. Its machine is switched off at the end of the run.
+    Drain,
+    /// Three more ingesters are started. If the cluster has grown already, its last group is drained.
+    Resize,
+    /// Two ingesters of a group are killed, and keep their disks.
+    Outage,
+    /// The same, for longer than the Alertmanager keeps an alert that is not sent again.
+    LongOutage,
+    /// All rulers run, and none reaches another.
+    RulersApart,
+    /// All rulers are killed.
+    RulersDown,
+    /// The bucket refuses connections.
+    BucketAway,
+    /// The bucket answers 503, and loses responses to writes.
+    BucketFlaky,
+    /// The receiver of `remote_write` answers 503.
+    ReceiverAway,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Role {
+    Ruler,
+    Ingester,
+    Store,
+    Compactor,
+    Distributor,
+    Querier,
+    Scraper,
+}
+
+impl Role {
+    /// The roles with their numbers of nodes at the start.
+    pub const COUNTS: [(Role, usize); 7] = [
+        (Role::Ruler, 3),
+        (Role::Ingester, 3),
+        (Role::Store, 2),
+        (Role::Compactor, 1),
+        (Role::Distributor, 1),
+        (Role::Querier, 2),
+        (Role::Scraper, 2),
+    ];
+
+    pub fn name(self) -> String {
+        format!("{self:?}").to_lowercase()
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Step {
+    pub kind: Kind,
+    /// The role of the node that is hit, for kinds that hit one.
+    pub role: Role,
+    /// Chooses among the nodes that have the role at that time.
+    pub choice: usize,
+    /// From the start of the round.
+    pub delay_ms: i64,
+    /// The fault lasts longer if the run waits for an effect of it.
+    pub length_ms: i64,
+    /// For [`Kind::ShiftClock`].
+    pub shift_s: i64,
+}
+
+/// The Alertmanager ends an alert after four times this delay.
+pub const RESEND_DELAY_MS: i64 = 15_000;
+
+const OF_ANY_NODE: [Kind; 5] = [Kind::Kill, Kind::Stop, Kind::Pause, Kind::Wipe, Kind::CutOff];
+const OF_DISK_AND_CLOCK: [Kind; 2] = [Kind::FillDisk, Kind::ShiftClock];
+const OF_MEMBERSHIP: [Kind; 3] = [Kind::Lose, Kind::Drain, Kind::Resize];
+const OF_SERVICES: [Kind; 3] = [Kind::BucketAway, Kind::BucketFlaky, Kind::ReceiverAway];
+/// Their checkers need a cluster without other faults.
+const ALONE: [Kind; 3] = [Kind::LongOutage, Kind::RulersApart, Kind::RulersDown];
+
+/// The steps of each round. If `only` is not empty, other kinds are left out.
+pub fn rounds(seed: u64, count: usize, only: &[Kind]) -> Vec<Vec<Step>> {
+    let mut random = Random::new(seed);
+    let mut deck = Vec::new();
+    let allowed = |kinds: &[Kind]| -> Vec<Kind> {
+        kinds.iter().copied().filter(|kind| only.is_empty() || only.contains(kind)).collect()
+    };
+    let mut rounds = Vec::new();
+    for _ in 0..count {
+        if deck.is_empty() {
+            let outage = if random.one_in(4) { Kind::LongOutage } else { Kind::Outage };
+            let no_majority = random.pick(&[Kind::RulersApart, Kind::RulersDown]);
+            deck = [&OF_ANY_NODE[..], &OF_DISK_AND_CLOCK, &OF_MEMBERSHIP, &[outage, no_majority]].concat();
+            if !only.is_empty() {
+                deck = only.iter().copied().filter(|kind| !OF_SERVICES.contains(kind)).collect();
+            }
+        }
+        let main = (!deck.is_empty()).then(|| deck.swap_remove(random.index(deck.len())));
+        let mut steps = Vec::from_iter(main.map(|kind| step(&mut random, kind, Role::Ingester)));
+        if main.is_none_or(|kind| !ALONE.contains(&kind)) {
+            let other = random.pick(&Role::COUNTS[2..]).0;
+            let of_rulers = [&OF_ANY_NODE[..], &OF_DISK_AND_CLOCK].concat();
+            for (role, kinds) in [(Role::Ruler, &of_rulers[..]), (other, &OF_ANY_NODE), (other, &OF_SERVICES)] {
+                let kinds = allowed(kinds);
+                if !kinds.is_empty() && !random.one_in(3) {
+                    let kind = random.pick(&kinds);
+                    steps.push(step(&mut random, kind, role));
+                }
+            }
+        }
+        rounds.push(steps);
+    }
+    rounds
+}
+
+fn step(random: &mut Random, kind: Kind, role: Role) -> Step {
+    let length_ms = match kind {
+        Kind::LongOutage => 5 * RESEND_DELAY_MS,
+        // Longer than it takes the control plane to give a node up.
+        _ if random.one_in(5) => random.between(11_000, 14_000),
+        _ => random.between(300, 6000),
+    };
+    let shift_s = random.pick(&[-600, -30, 30, 600, 6 * 3600]);
+    Step { kind, role, choice: random.index(60), delay_ms: random.between(0, 2000), length_ms, shift_s }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn a_seed_gives_the_same_rounds_each_time() {
+        assert_eq!(rounds(7, 12, &[]), rounds(7, 12, &[]));
+        assert_ne!(rounds(7, 12, &[]), rounds(8, 12, &[]));
+    }
+
+    #[test]
+    fn twelve_rounds_have_twelve_different_main_faults_and_twenty_seeds_have_every_kind() {
+        let mut seen = BTreeSet::new();
+        for seed in 1..=20 {
+            let rounds = rounds(seed, 12, &[]);
+            assert_eq!(rounds.iter().map(|steps| steps[0].kind).collect::<BTreeSet<_>>().len(), 12);
+            seen.extend(rounds.iter().flatten().map(|step| step.kind));
+        }
+        assert_eq!(Vec::from_iter(seen), Kind::value_variants());
+    }
+
+    #[test]
+    fn no_round_has_two_faults_of_ingesters_or_of_rulers() {
+        for steps in rounds(1, 500, &[]) {
+            for role in [Role::Ingester, Role::Ruler] {
+                assert!(steps.iter().filter(|step| step.role == role).count() <= 1, "{steps:?}");
+            }
+            assert!(steps.len() == 1 || !ALONE.contains(&steps[0].kind), "{steps:?}");
+        }
+    }
+
+    #[test]
+    fn only_the_named_kinds_are_drawn() {
+        let only = [Kind::Drain, Kind::ReceiverAway];
+        assert!(rounds(1, 20, &only).iter().flatten().all(|step| only.contains(&step.kind)));
+    }
+}
