@@ -34,7 +34,7 @@ impl fmt::Display for Position {
 pub struct TypeError {
     /// The position of the value or key.
     pub at: Position,
-    /// The error text of Go's `yaml.v2`.
+    /// The error text of Go's `yaml.v2`. A suggestion follows for a key that looks mistyped.
     pub text: String,
 }
 

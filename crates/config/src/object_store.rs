@@ -465,9 +465,12 @@ config:
             ),
             (
                 "type: S3\nconfig:\n  bukket: a",
-                "yaml: unmarshal errors:\n  line 3: field bukket not found in type s3.Config",
+                "yaml: unmarshal errors:\n  line 3: field bukket not found in type s3.Config; did you mean bucket?",
             ),
-            ("tipe: S3", "yaml: unmarshal errors:\n  line 1: field tipe not found in type client.BucketConfig"),
+            (
+                "tipe: S3",
+                "yaml: unmarshal errors:\n  line 1: field tipe not found in type client.BucketConfig; did you mean type?",
+            ),
         ] {
             match parse_object_store(text) {
                 Err(e) => {

@@ -184,7 +184,7 @@ mod tests {
         for (text, error) in [
             (
                 "tests:\n- intervall: 1m",
-                "yaml: unmarshal errors:\n  line 2: field intervall not found in type main.testGroup",
+                "yaml: unmarshal errors:\n  line 2: field intervall not found in type main.testGroup; did you mean interval?",
             ),
             ("evaluation_interval: soon", "not a valid duration string: \"soon\""),
         ] {

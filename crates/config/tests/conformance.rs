@@ -49,6 +49,8 @@ fn every_file_has_prometheus_verdict_and_words() {
             ("refused", Err(e)) => {
                 refused += 1;
                 let text = e.prometheus_text().replace('\n', "\\n");
+                // Prometheus suggests no keys.
+                let text = text.split("; did you mean").next().unwrap();
                 match LIBRARY_TEXT.iter().find(|(f, _)| *f == file) {
                     Some((_, prefix)) => assert!(text.contains(prefix), "{file}: {text}"),
                     None => assert_eq!(text, error, "{file}"),

@@ -191,6 +191,8 @@ fn files_have_the_verdicts_of_promtool() {
             ("loads", Ok(_)) => {}
             ("refused", Err(errors)) => {
                 let texts: Vec<String> = errors.iter().map(|e| e.prometheus_text().replace('\n', "\\n")).collect();
+                // Prometheus suggests no keys.
+                let texts: Vec<&str> = texts.iter().map(|text| text.split("; did you mean").next().unwrap()).collect();
                 assert_eq!(texts, [error], "{file}");
                 assert!(errors.iter().all(|e| e.at.line > 0), "{file}: {errors:?}");
             }

@@ -94,12 +94,14 @@ impl Decode for RawFile {
         for entry in entries(d, pairs)? {
             match entry.name.as_str() {
                 "groups" => d.fill(entry.value, &mut self.groups)?,
-                name => d.unknown_key(entry.key, name, &Self::type_name()),
+                name => d.unknown_key(entry.key, name, &Self::type_name(), &["groups"]),
             };
         }
         Ok(true)
     }
 }
+
+const GROUP_KEYS: [&str; 6] = ["name", "interval", "query_offset", "limit", "labels", "rules"];
 
 impl Decode for RawGroup {
     fn type_name() -> String {
@@ -115,12 +117,14 @@ impl Decode for RawGroup {
                 "limit" => d.fill(entry.value, &mut self.limit)?,
                 "labels" => d.fill(entry.value, &mut self.labels)?,
                 "rules" => d.fill(entry.value, &mut self.rules)?,
-                name => d.unknown_key(entry.key, name, &Self::type_name()),
+                name => d.unknown_key(entry.key, name, &Self::type_name(), &GROUP_KEYS),
             };
         }
         Ok(true)
     }
 }
+
+const RULE_KEYS: [&str; 7] = ["record", "alert", "expr", "for", "keep_firing_for", "labels", "annotations"];
 
 impl Decode for RawRule {
     fn type_name() -> String {
@@ -137,7 +141,7 @@ impl Decode for RawRule {
                 "keep_firing_for" => d.fill(entry.value, &mut self.keep_firing_for)?,
                 "labels" => d.fill(entry.value, &mut self.labels)?,
                 "annotations" => d.fill(entry.value, &mut self.annotations)?,
-                name => d.unknown_key(entry.key, name, &Self::type_name()),
+                name => d.unknown_key(entry.key, name, &Self::type_name(), &RULE_KEYS),
             };
         }
         Ok(true)

@@ -251,10 +251,14 @@ impl<'d> Decoder<'d> {
         self.note(id, format!("cannot unmarshal {tag}{shown} into {wanted}"));
     }
 
-    /// Records an error for an unknown key, unless they are ignored. Returns false, because nothing is decoded.
-    pub(crate) fn unknown_key(&mut self, key: NodeId, name: &str, type_name: &str) -> bool {
+    /// Records an error for a key that is none of `keys`, unless such are ignored. Returns false, because nothing is
+    /// decoded.
+    pub(crate) fn unknown_key(&mut self, key: NodeId, name: &str, type_name: &str, keys: &[&str]) -> bool {
         match self.unknown_keys {
-            UnknownKeys::Refuse => self.note(key, format!("field {name} not found in type {type_name}")),
+            UnknownKeys::Refuse => {
+                let hint = super::spelling::closest(name, keys).map(|key| format!("; did you mean {key}?"));
+                self.note(key, format!("field {name} not found in type {type_name}{}", hint.unwrap_or_default()));
+            }
             UnknownKeys::Ignore => {}
         }
         false

@@ -46,7 +46,7 @@ macro_rules! record {
                 let mut done = std::collections::HashSet::new();
                 d.entries(pairs, self, |d, this, name, key, value| {
                     if !Self::knows(&name) {
-                        d.unknown_key(key, &name, $plain);
+                        d.unknown_key(key, &name, $plain, &Self::keys());
                         return Ok(());
                     }
                     if !done.insert(name.clone()) {
@@ -84,6 +84,10 @@ macro_rules! record {
             #[allow(unused_variables, reason = "a record may have no fields")]
             fn knows(name: &str) -> bool {
                 $($crate::yaml::record::knows!(name, $type, $key) ||)* false
+            }
+            fn keys() -> Vec<&'static str> {
+                let keys: &[Vec<&str>] = &[$($crate::yaml::record::keys!($type, $key)),*];
+                keys.concat()
             }
             #[allow(unused_variables, reason = "a record may have no fields")]
             fn fill_field(
@@ -131,6 +135,16 @@ macro_rules! knows {
     };
     ($name:ident, $type:ty, $key:literal) => {
         $name == $key
+    };
+}
+
+/// The keys of a field.
+macro_rules! keys {
+    ($type:ty, inline) => {
+        <$type as $crate::yaml::record::Fields>::keys()
+    };
+    ($type:ty, $key:literal) => {
+        vec![$key]
     };
 }
 
@@ -216,7 +230,7 @@ macro_rules! unmarshal {
     };
 }
 
-pub(crate) use {fill, has, join_path, knows, print, record, unmarshal};
+pub(crate) use {fill, has, join_path, keys, knows, print, record, unmarshal};
 
 use std::collections::BTreeMap;
 
@@ -227,6 +241,7 @@ use crate::go;
 /// The parts of a record that also apply when it is inlined into another one.
 pub(crate) trait Fields {
     fn knows(name: &str) -> bool;
+    fn keys() -> Vec<&'static str>;
     fn fill_field(&mut self, d: &mut Decoder<'_>, name: &str, value: NodeId) -> Result<(), Fail>;
     fn print_into(&self, out: &mut Vec<(String, Out)>);
     fn all_zero(&self) -> bool;

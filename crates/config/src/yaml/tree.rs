@@ -5,6 +5,7 @@ use std::collections::HashMap;
 
 use granit_parser::{Event, Marker, Parser, ScalarStyle, Span, StructureStyle, Tag};
 
+use super::libyaml;
 use crate::error::Position;
 
 /// Maximum nesting depth. libyaml allows 10,000, and real configurations stay far below 100.
@@ -72,18 +73,22 @@ impl Document {
     /// Parses the first document of `text`. As in `yaml.v2`, later ones are ignored.
     pub(crate) fn parse(text: &str) -> Result<Document, SyntaxError> {
         let text = text.strip_prefix('\u{feff}').unwrap_or(text);
-        match Document::build(text, text) {
+        let attempt = |parsed: &str| {
+            let build = |rewritten: &str| Document::build(rewritten, text, parsed.len() != text.len());
+            build(parsed).or_else(|refused| libyaml::rewrite(parsed).map_or(Err(refused), |other| build(&other)))
+        };
+        match attempt(text) {
             // YAML 1.2 also forbids tabs at the start of lines within brackets and quotes, where libyaml accepts them.
-            Err(refused) if refused.text == TAB => Document::build(&widen_tabs(text), text).map_err(|_| refused),
+            Err(refused) if refused.text == TAB => attempt(&widen_tabs(text)).map_err(|_| refused),
             built => built,
         }
     }
 
-    /// Parses `text`, which is `written` or the result of [`widen_tabs`] for it.
-    fn build(text: &str, written: &str) -> Result<Document, SyntaxError> {
+    /// Parses `text`, which has the lines of `written`. `is_widened` says whether it went through [`widen_tabs`].
+    fn build(text: &str, written: &str, is_widened: bool) -> Result<Document, SyntaxError> {
         let mut building = Building {
             lines: written.lines().collect(),
-            is_widened: text.len() != written.len(),
+            is_widened,
             nodes: Vec::new(),
             open: Vec::new(),
             anchors: HashMap::new(),
@@ -91,7 +96,7 @@ impl Document {
             scalar_end: Position::default(),
         };
         // The names of anchors are checked separately, because YAML 1.2 allows more characters.
-        let options = granit_parser::options! { emit_anchor_events: true };
+        let options = granit_parser::options! { emit_anchor_events: true, block_scalar_eof_without_line_feed: true };
         let mut events = Parser::new_from_str_with_options(text, options);
         for event in events.by_ref() {
             let (event, span) = event.map_err(|e| {
