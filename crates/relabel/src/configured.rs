@@ -24,3 +24,18 @@ fn rule(config: &RelabelConfig) -> Result<Rule, String> {
     };
     Draft::new(fields).map_err(|e| e.to_string())?.validate(config.name_validation).map_err(|e| e.to_string())
 }
+
+#[cfg(test)]
+mod tests {
+    use model::Labels;
+
+    #[test]
+    fn a_null_among_the_source_labels_is_an_absent_label() {
+        let text = "scrape_configs: [{job_name: a, relabel_configs: [{source_labels: [zone, ~], target_label: b}]}]";
+        let parse = |text: &str| config::parse(text, "/", &config::Defaults::default(), &|_| None);
+        let rules = super::compile(&parse(text).unwrap().scrape_configs[0].relabel_configs).unwrap();
+        let labels = crate::relabel(&rules, &Labels::from_pairs([("zone", "z")]).unwrap()).unwrap();
+        assert_eq!(labels.to_string(), r#"{b="z;", zone="z"}"#);
+        assert!(parse(&text.replace('~', "''")).is_err());
+    }
+}

@@ -9,7 +9,7 @@ use regexp::Regexp;
 /// means.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Fields {
-    /// Null: `None`. An empty list does not count as missing.
+    /// Null: `None`. An empty list does not count as missing. An empty name is an absent label.
     pub source_labels: Option<Vec<String>>,
     /// Missing: `;`. Null: empty.
     pub separator: Option<String>,
@@ -28,9 +28,6 @@ pub struct Fields {
 /// Why a field is invalid. Prometheus reports these as YAML errors, before any [`InvalidRule`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
-    /// A source label has an invalid name.
-    #[error("{} is not a valid label name", Quoted(.0.as_bytes()))]
-    SourceLabel(String),
     /// The regular expression is invalid.
     #[error(transparent)]
     Regex(#[from] regexp::Error),
@@ -80,9 +77,6 @@ pub struct Draft {
 
 impl Draft {
     pub fn new(fields: Fields) -> Result<Draft, ReadError> {
-        if let Some(name) = fields.source_labels.iter().flatten().find(|name| name.is_empty()) {
-            return Err(ReadError::SourceLabel(name.clone()));
-        }
         let regex = fields.regex.as_deref().map(Regexp::wrapped).transpose()?;
         let action = match &fields.action {
             None => Some(RelabelAction::Replace),

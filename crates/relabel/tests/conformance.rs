@@ -107,6 +107,10 @@ fn rules(case: &Case) -> Result<Vec<Rule>, Outcome> {
     };
     let mut drafts = Vec::new();
     for rule in list.unwrap_or_default() {
+        // The crate `config` checks names while it reads them. Rules take an empty one, which stands for a null.
+        if rule.iter().flat_map(|y| y.source_labels.iter().flatten()).any(String::is_empty) {
+            return Err(yaml("\"\" is not a valid label name".to_owned()));
+        }
         let rule = rule.map(|y| {
             Draft::new(Fields {
                 source_labels: y.source_labels,

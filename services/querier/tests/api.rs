@@ -451,6 +451,17 @@ async fn targets_and_their_metadata_are_listed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_step_that_maps_a_label_to_an_empty_name_shows_the_other_labels() {
+    let map = Fields { regex: Some("zon.".to_owned()), action: Some(Some("labelmap".to_owned())), ..Fields::default() };
+    let relabel_rules = vec![Draft::new(map).unwrap().validate(NameValidation::Utf8).unwrap()];
+    let process = FakeProcess { relabel_rules, ..scraping_process() };
+    let (address, _) = start_process(MemoryStore::default(), ApiOptions::default(), process).await;
+    let answer =
+        get(address, "/api/v1/targets/relabel_steps?scrapePool=x&labels=%7B%22zone%22:%22eu%22%7D").await.text();
+    assert!(answer.contains(r#""output":{"zone":"eu"},"keep":true"#), "{answer}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn targets_of_a_cluster_are_listed_with_their_scrapers_and_warnings() {
     let mut process = scraping_process();
     process.targets.active[0].scraper = Some("s&1".to_owned());

@@ -216,7 +216,9 @@ pub(crate) async fn relabel_steps(api: &Api, form: &Form) -> ApiResult {
         out.extend_from_slice(b"{\"steps\":");
         put_list(out, b"[]", &rules, |out, rule| {
             keeps = keeps && relabel::process(std::slice::from_ref(rule), &mut builder) == Verdict::Keep;
-            let output = if keeps { Labels::from_pairs(builder.iter()) } else { None };
+            // `labelmap` can create a label without a name, which a label set cannot hold.
+            let named = builder.iter().filter(|(name, _)| !name.is_empty());
+            let output = if keeps { Labels::from_pairs(named) } else { None };
             out.extend_from_slice(b"{\"rule\":");
             put_rule(out, rule);
             out.extend_from_slice(b",\"output\":");
