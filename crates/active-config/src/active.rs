@@ -19,6 +19,7 @@ use crate::metrics::{Block, ReloadMetrics};
 use crate::objects::Refusals;
 use crate::problems::{RELOAD_FAILED, problems};
 use crate::support::unsupported;
+use crate::triggers::Fingerprint;
 use crate::{Cause, Reloaders, Source, Supported};
 
 /// Why a configuration is not in force.
@@ -66,6 +67,8 @@ pub struct ActiveConfig {
     last_reload: Mutex<LastReload>,
     /// Remembers a SIGHUP that arrives before [`ActiveConfig::start`].
     hang_ups: Mutex<Option<Signal>>,
+    /// The files before the first load, if they are watched.
+    pub(crate) first_seen: Option<Fingerprint>,
     pub(crate) monitors: OnceLock<Monitors>,
     pub(crate) refusals: Refusals,
     metrics: ReloadMetrics,
@@ -75,6 +78,7 @@ impl ActiveConfig {
     /// Loads the file. [`ActiveConfig::start`] applies it.
     pub fn load(source: Source, supported: Supported, metrics: &Metrics) -> Result<Arc<ActiveConfig>, ReloadError> {
         // Before the file is read, so that no later change is missed.
+        let first_seen = source.auto_reload.map(|_| Fingerprint::take(&source));
         let hang_ups = signal(SignalKind::hangup()).map_err(ReloadError::Signal)?;
         let config = source.load()?;
         let active = Arc::new(ActiveConfig {
@@ -86,6 +90,7 @@ impl ActiveConfig {
             last_reload: Mutex::new(LastReload { success: true, error: None, at: clock::now(), notices: Vec::new() }),
             hang_ups: Mutex::new(Some(hang_ups)),
             monitors: OnceLock::new(),
+            first_seen,
             refusals: Refusals::default(),
             metrics: ReloadMetrics::new(metrics),
         });

@@ -1,6 +1,5 @@
 //! Reads `prometheus.yml` and the files that it names.
 
-use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -30,26 +29,26 @@ impl Source {
 
     /// The error has file, line and column.
     pub(crate) fn load(&self) -> Result<Config, LoadError> {
+        self.load_with(&files)
+    }
+
+    /// The patterns of other files in the file, whether those are valid or not. `None` if the file itself is invalid.
+    pub(crate) fn patterns(&self) -> Option<Vec<String>> {
+        let config = self.load_with(&|_| Vec::new()).ok()?;
+        Some([config.rule_files, config.scrape_config_files].concat())
+    }
+
+    fn load_with(&self, glob: &dyn Fn(&str) -> Vec<String>) -> Result<Config, LoadError> {
         let directory = std::env::current_dir().unwrap_or_default();
         let access = FileAccess {
             read: &|path| config::text_of(std::fs::read(path)?),
-            glob: &files,
+            glob,
             variable: &self.variable,
             working_directory: &directory.to_string_lossy(),
         };
         let (retention_time, retention_size) = (self.retention, self.retention_size);
         let defaults = Defaults { retention_time, retention_size, max_exemplars: Some(100_000) };
         config::load(&self.file.to_string_lossy(), &defaults, &access)
-    }
-
-    /// Changes when the file changes, or a file that `config` names.
-    pub(crate) fn checksum(&self, config: &Config) -> u64 {
-        let mut hasher = DefaultHasher::new();
-        let named = config.rule_files.iter().chain(&config.scrape_config_files).flat_map(|pattern| files(pattern));
-        for path in std::iter::once(self.file.to_string_lossy().into_owned()).chain(named) {
-            (std::fs::read(&path).ok(), path).hash(&mut hasher);
-        }
-        hasher.finish()
     }
 }
 

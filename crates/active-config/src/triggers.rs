@@ -1,10 +1,12 @@
 //! Starts reloads: at SIGHUP, and when a file has changed.
 
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::path::Path;
 use std::time::Duration;
 
 use tokio::signal::unix::Signal;
 
-use crate::ActiveConfig;
+use crate::{ActiveConfig, Source, files};
 
 /// The shortest interval between two looks for a changed configuration, as in Prometheus.
 const RELOAD_INTERVAL_MIN: Duration = Duration::from_secs(1);
@@ -19,15 +21,47 @@ impl ActiveConfig {
 
     /// Reloads when the configuration or a file that it names has changed, if the source asks for that.
     pub(crate) async fn reload_on_change(&self) {
-        let Some(interval) = self.source.auto_reload else { return };
-        let mut active = self.source.checksum(&self.config());
+        let Some((interval, mut seen)) = self.source.auto_reload.zip(self.first_seen.clone()) else { return };
         loop {
             tokio::time::sleep(interval.max(RELOAD_INTERVAL_MIN)).await;
-            if self.source.checksum(&self.config()) != active {
+            if seen.is_outdated(&self.source) {
+                seen = Fingerprint::take(&self.source);
                 // `reload` logs its errors. A wrong file is read again when it changes.
                 drop(self.reload().await);
-                active = self.source.checksum(&self.config());
             }
         }
     }
+}
+
+/// The state of the configuration file and of the files that it names, also if a reload refuses them. It is taken before
+/// the files are loaded, so that a change during the load causes another one.
+#[derive(Clone, Debug)]
+pub(crate) struct Fingerprint {
+    of_main_file: u64,
+    patterns: Vec<String>,
+    of_named_files: u64,
+}
+
+impl Fingerprint {
+    pub(crate) fn take(source: &Source) -> Fingerprint {
+        let of_main_file = checksum([&source.file]);
+        let patterns = source.patterns().unwrap_or_default();
+        Fingerprint { of_main_file, of_named_files: checksum_of_matches(&patterns), patterns }
+    }
+
+    fn is_outdated(&self, source: &Source) -> bool {
+        checksum([&source.file]) != self.of_main_file || checksum_of_matches(&self.patterns) != self.of_named_files
+    }
+}
+
+fn checksum_of_matches(patterns: &[String]) -> u64 {
+    checksum(patterns.iter().flat_map(|pattern| files(pattern)))
+}
+
+fn checksum(paths: impl IntoIterator<Item = impl AsRef<Path>>) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    for path in paths {
+        (path.as_ref(), std::fs::read(&path).ok()).hash(&mut hasher);
+    }
+    hasher.finish()
 }

@@ -81,3 +81,29 @@ async fn a_changed_file_is_reloaded() {
         applied.changed().await.unwrap();
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_newly_named_file_that_is_broken_is_loaded_once_it_is_mended() {
+    let folder = tempfile::tempdir().unwrap();
+    let source = Source { auto_reload: Some(Duration::from_secs(30)), ..source(folder.path()) };
+    let (active, _stop) = start(source, "", Reloaders::default()).await;
+    std::fs::write(&active.source.file, "scrape_config_files: [jobs.yml]").unwrap();
+    for (text, jobs) in [("scrape_configs: [{job: a}]", 0), ("scrape_configs: [{job_name: a}]", 1)] {
+        std::fs::write(folder.path().join("jobs.yml"), text).unwrap();
+        tokio::time::sleep(Duration::from_secs(100)).await;
+        assert_eq!((active.last_reload().success, active.config().scrape_configs.len()), (jobs == 1, jobs));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_change_while_the_process_starts_is_reloaded() {
+    let folder = tempfile::tempdir().unwrap();
+    let source = Source { auto_reload: Some(Duration::from_secs(30)), ..source(folder.path()) };
+    std::fs::write(&source.file, "").unwrap();
+    let active = ActiveConfig::load(source, Supported::default(), &Metrics::default()).unwrap();
+    std::fs::write(&active.source.file, "scrape_configs: [{job_name: a}]").unwrap();
+    let (_stop, stopped) = watch::channel(false);
+    active.start(Reloaders::default(), stopped).await.unwrap();
+    tokio::time::sleep(Duration::from_secs(100)).await;
+    assert_eq!(active.config().scrape_configs.len(), 1);
+}
