@@ -2,6 +2,7 @@
 
 mod accepted;
 mod given;
+mod spellings;
 mod values;
 
 use std::ffi::OsString;
@@ -68,7 +69,7 @@ pub(crate) enum Command {
     Compactor(Box<CompactorFlags>),
     /// Scrapes its share of the targets.
     Scraper(Box<ScraperFlags>),
-    /// Shows and changes who votes in the control plane of a cluster.
+    /// Operates a cluster: shows its groups, drains ingesters and groups, recovers a group, and changes who votes.
     Admin(Box<Admin>),
     /// Checks files and tests rules, as promtool does.
     Tool(Box<Tool>),

@@ -2,6 +2,7 @@
 
 mod config_flags;
 mod kubernetes_flags;
+mod listen_address;
 mod log_flags;
 mod memory_flags;
 mod node_flags;

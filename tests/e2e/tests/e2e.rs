@@ -43,6 +43,7 @@ mod rules;
 mod rules_api;
 mod scrape;
 mod series_limits;
+mod sighup;
 mod slow_bucket;
 mod takeover;
 mod upgrade;

@@ -7,7 +7,7 @@ use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command, CommandFactory, FromArgMatches};
 
-use super::{CommandLine, values};
+use super::{CommandLine, spellings, values};
 
 /// How a flag is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -136,7 +136,10 @@ pub(super) fn parse(arguments: Vec<OsString>) -> Result<(CommandLine, Vec<Accept
     } else if let Some(role) = &role {
         without_effect = accepted(role);
         arguments = with_plain_switches(arguments, role, &without_effect);
+        arguments = spellings::normalize(arguments, &Vec::from_iter(flags_of(role)));
         command = command.mut_subcommand(role, |role| role.args(without_effect.iter().map(hidden)));
+    } else {
+        command = with_flags_of_all(command);
     }
     let matches = command.try_get_matches_from_mut(arguments)?;
     let mut line = CommandLine::from_arg_matches(&matches).map_err(|e| e.format(&mut command))?;
@@ -147,6 +150,14 @@ pub(super) fn parse(arguments: Vec<OsString>) -> Result<(CommandLine, Vec<Accept
         line.note_given(flags_of(&role), given, &without_effect);
     }
     Ok((line, without_effect))
+}
+
+/// Adds the flags of `all` to the help of the program, where users of Prometheus look for them.
+fn with_flags_of_all(command: Command) -> Command {
+    let all = command.find_subcommand("all").expect("a role").clone();
+    let flags = all.help_template("{options}").disable_help_flag(true).render_help();
+    let introduction = command.get_after_help().cloned().unwrap_or_default();
+    command.after_help(format!("{introduction}\n\n{flags}"))
 }
 
 fn is_given(matches: &ArgMatches, name: &str) -> bool {

@@ -5,7 +5,7 @@ use clap::{Args, ValueEnum};
 #[derive(Args, Debug, Clone, Copy)]
 pub(crate) struct LogFlags {
     /// Least severe messages to print.
-    #[arg(long = "log.level", value_name = "LEVEL", default_value = "info")]
+    #[arg(long = "log.level", value_name = "LEVEL", default_value = "info", ignore_case = true)]
     pub(crate) level: LogLevel,
     /// Form of messages.
     #[arg(long = "log.format", value_name = "FORMAT", default_value = "logfmt")]

@@ -23,7 +23,7 @@ pub(crate) struct NodeFlags {
     pub(crate) web: WebFlags,
     /// Address that other nodes of the cluster speak to: port 9095 of all interfaces, or of loopback without TLS and
     /// without --grpc.insecure.
-    #[arg(long = "grpc.listen-address", value_name = "HOST:PORT")]
+    #[arg(long = "grpc.listen-address", value_name = "HOST:PORT", value_parser = super::listen_address::listen_address)]
     pub(crate) grpc_listen_address: Option<String>,
     /// Where other nodes reach that address, if not under it: by the host's name where it listens on all interfaces.
     #[arg(long = "grpc.advertise-address", value_name = "HOST:PORT")]

@@ -12,6 +12,7 @@ use crate::command_line::GivenFlags;
 pub(crate) struct WebFlags {
     /// Address of HTTP; may be repeated.
     #[arg(long = "web.listen-address", value_name = "HOST:PORT", default_value = "0.0.0.0:9090")]
+    #[arg(value_parser = super::listen_address::listen_address)]
     pub(crate) listen_addresses: Vec<String>,
     /// TLS, passwords and headers of HTTP, in Prometheus' format.
     #[arg(long = "web.config.file", value_name = "FILE")]
