@@ -178,6 +178,10 @@ impl ActiveConfig {
             refused_objects.extend(report.objects);
             refused_entries.extend(report.entries.into_iter().map(|cause| (name, cause)));
         }
+        if self.supported.rules {
+            let unmatched = crate::rule_files::unmatched(&config).into_iter();
+            refused_entries.extend(unmatched.map(|entry| ("rule_files", entry.into())));
+        }
         self.refusals.replace(refused_objects);
         let now = clock::now();
         let texts = self.report_without_effect(&config, refused_entries);

@@ -9,6 +9,7 @@ mod metrics;
 mod objects;
 mod problems;
 mod reloader;
+mod rule_files;
 mod source;
 mod support;
 mod triggers;

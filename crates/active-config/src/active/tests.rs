@@ -107,3 +107,18 @@ async fn a_change_while_the_process_starts_is_reloaded() {
     tokio::time::sleep(Duration::from_secs(100)).await;
     assert_eq!(active.config().scrape_configs.len(), 1);
 }
+
+#[tokio::test]
+async fn rule_files_that_match_nothing_are_pointed_out() {
+    let folder = tempfile::tempdir().unwrap();
+    let source = source(folder.path());
+    std::fs::write(folder.path().join("a.yml"), "").unwrap();
+    std::fs::write(&source.file, "rule_files: [a.yml, a.yaml, '*.rules', 'missing/*.yml']").unwrap();
+    let supported = Supported { rules: true, ..Supported::default() };
+    let active = ActiveConfig::load(source, supported, &Metrics::default()).unwrap();
+    active.reload().await.unwrap();
+    let text =
+        |name| format!("rule_files: {}/{name} matches no file. This entry does nothing.", folder.path().display());
+    let notices = active.last_reload().notices.into_iter().map(|notice| notice.text);
+    assert_eq!(Vec::from_iter(notices), ["a.yaml", "missing/*.yml"].map(text));
+}

@@ -1,0 +1,28 @@
+//! Points out entries of `rule_files` that match no file. Prometheus ignores them, so a typing mistake silently turns
+//! alerts off.
+
+use std::path::Path;
+
+use config::Config;
+use tracing::info;
+
+use crate::files;
+
+#[derive(Debug, thiserror::Error)]
+#[error("rule_files: {0} matches no file")]
+pub(crate) struct Unmatched(String);
+
+/// The entries that look like mistakes. A wildcard in a folder that exists may wait for files, and is only logged.
+pub(crate) fn unmatched(config: &Config) -> Vec<Unmatched> {
+    let mut mistakes = Vec::new();
+    for pattern in config.rule_files.iter().filter(|pattern| files(pattern).is_empty()) {
+        let fixed = pattern.find(['*', '?', '[']).map(|wildcard| &pattern[..wildcard]);
+        let folder = fixed.map(|fixed| fixed.rfind('/').map_or(".", |slash| &fixed[..=slash]));
+        if folder.is_some_and(|folder| Path::new(folder).is_dir()) {
+            info!(pattern, "this entry of rule_files matches no file");
+        } else {
+            mistakes.push(Unmatched(pattern.clone()));
+        }
+    }
+    mistakes
+}
