@@ -13,7 +13,11 @@ const INODE: usize = 9;
 
 /// Names and ids of processes that may own a connection.
 #[derive(Debug, Default)]
-pub struct Owners(Mutex<BTreeMap<String, u32>>);
+pub struct Owners {
+    processes: Mutex<BTreeMap<String, u32>>,
+    /// The last content of `/proc/net/tcp`. The kernel takes milliseconds for it, and a cut asks for all connections.
+    table: Mutex<String>,
+}
 
 impl Owners {
     /// Sets the id of a process. A restarted process has another one.
@@ -24,14 +28,21 @@ impl Owners {
     /// The name of the process that connected from `client` to `server`. `None` if it is unknown or has closed the connection.
     pub fn of(&self, client: SocketAddr, server: SocketAddr) -> Option<String> {
         let (SocketAddr::V4(client), SocketAddr::V4(server)) = (client, server) else { return None };
-        let table = std::fs::read_to_string("/proc/net/tcp").ok()?;
-        let inode = inode(&table, client, server)?;
         let processes = self.processes().clone();
-        processes.into_iter().find(|(_, id)| holds(*id, &inode)).map(|(name, _)| name)
+        let find = |table: &str| {
+            let inode = inode(table, client, server)?;
+            processes.iter().find(|(_, id)| holds(**id, &inode)).map(|(name, _)| name.clone())
+        };
+        let mut table = self.table.lock().expect("nothing panics while it holds the table");
+        // An outdated row names a socket that no process holds.
+        find(&table).or_else(|| {
+            *table = std::fs::read_to_string("/proc/net/tcp").ok()?;
+            find(&table)
+        })
     }
 
     fn processes(&self) -> std::sync::MutexGuard<'_, BTreeMap<String, u32>> {
-        self.0.lock().expect("nothing panics while it holds the map")
+        self.processes.lock().expect("nothing panics while it holds the map")
     }
 }
 
@@ -40,7 +51,7 @@ fn inode(table: &str, from: SocketAddrV4, to: SocketAddrV4) -> Option<String> {
     // The kernel prints the address as a number in the byte order of the machine.
     let shown = |a: SocketAddrV4| format!("{:08X}:{:04X}", u32::from_ne_bytes(a.ip().octets()), a.port());
     let (from, to) = (shown(from), shown(to));
-    table.lines().find_map(|line| {
+    table.lines().filter(|line| line.contains(&from)).find_map(|line| {
         let columns: Vec<&str> = line.split_whitespace().collect();
         let is_it = columns.get(LOCAL) == Some(&from.as_str()) && columns.get(REMOTE) == Some(&to.as_str());
         columns.get(INODE).filter(|_| is_it).map(|inode| (*inode).to_string())
