@@ -22,7 +22,7 @@ pub(super) fn check(history: &History) -> Vec<Violation> {
     let is_uncounted = !missing.is_disjoint(&refused) && history.counter(FAILED_SAMPLES) == 0.0;
     let found = [
         count("were never sent", missing.difference(&offered)),
-        count("were dropped with a request that Prometheus refused for other samples", dropped),
+        count("were refused because of other samples, and not sent again", dropped),
         is_uncounted.then(|| format!("Prometheus refused samples, and {FAILED_SAMPLES} is 0")),
     ];
     found.into_iter().flatten().map(Violation::pending).collect()

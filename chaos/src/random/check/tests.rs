@@ -223,7 +223,7 @@ fn samples_that_are_skipped_or_dropped_with_others_are_found() {
         h.forwarded.remove(1);
         lose_first(h);
     });
-    check("sent on", "6 samples were dropped", |h| {
+    check("sent on", "6 samples were refused because", |h| {
         h.forwarded[1].status = 400;
         lose_first(h);
     });
