@@ -11,7 +11,7 @@ use replication::alone::Voucher;
 use replication::manifest::BlockName;
 use replication::replica::{ListReply, ReadReply, SealReply};
 use replication::{Entry, Position};
-use role_api::{FetchRequest, IndexEntry, LabelRequest, ManifestReply, RulerStatus, SnapshotReply};
+use role_api::{FetchRequest, IndexEntry, LabelRequest, ManifestReply, RulerStatus, SendingStatus, SnapshotReply};
 use storage::{SelectError, SelectRequest, WantedLabels};
 
 use crate::message_stream::{Message, SeriesMessages, SeriesReader, finished, items, read};
@@ -33,6 +33,7 @@ pub fn fuzz_questions(bytes: &[u8]) {
     one_encoding::<(Replica, Entry, u64)>(bytes);
     one_encoding::<(Entry, TimestampMs)>(bytes);
     one_encoding::<FetchRequest>(bytes);
+    one_encoding::<SendingStatus>(bytes);
     one_encoding::<Entry>(bytes);
     one_encoding::<(Entry, SelectRequest)>(bytes);
     one_encoding::<(Entry, TimeRange, Position)>(bytes);

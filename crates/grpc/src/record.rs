@@ -7,6 +7,7 @@
 mod replies;
 mod requests;
 mod rules;
+mod sending;
 mod series;
 
 pub(crate) use replies::{PushResponse, ReadReplies, merge_neighbours, split_large};

@@ -2,13 +2,16 @@
 //! queue manager.
 //!
 //! [`Selector`] turns logged batches into samples with the labels that the store gets. [`Queue`] distributes them over
-//! shards, each of which sends one request at a time, so that the samples of a series stay in order. The queue also
-//! knows up to which position of the log everything was delivered or dropped.
+//! shards, each of which sends one request at a time, so that the samples of a series stay in order. A sample that
+//! the store refuses costs no others. The queue also knows up to which position of the log everything was delivered
+//! or dropped.
 //!
 //! This crate has no clock, network or task: callers pass the time and the responses.
 
 mod counts;
 mod load;
+mod order;
+mod parts;
 mod queue;
 mod response;
 mod selector;

@@ -9,8 +9,10 @@ use model::{DurationMs, TimestampMs};
 use remote_write::SentItem;
 
 use crate::load::{self, Load, next_shards};
+use crate::order::Sorter;
+use crate::parts::{Budget, Next};
 use crate::response::{Outcome, Response};
-use crate::shard::{QueuedItem, Shard, Waiting};
+use crate::shard::{QueuedItem, Shard, Tag, Waiting};
 use crate::{Counts, Position};
 
 /// Minimum of `batch_send_deadline`, for which the configuration allows zero.
@@ -53,11 +55,14 @@ pub struct Queue {
     config: QueueConfig,
     message: RemoteWriteMessage,
     deadline: Duration,
+    sorter: Sorter,
+    budget: Budget,
     shards: Vec<Shard>,
     /// Differs from the length of `shards` while the queue waits for open requests before it changes the shards.
     shards_wanted: usize,
     /// As calculated from the load, without minimum and maximum.
     shards_desired: f64,
+    /// Number of samples that wait in shards.
     waiting: usize,
     pending: Counts,
     /// Number of samples that are not finished, by their position in the log.
@@ -80,6 +85,8 @@ impl Queue {
         Queue {
             deadline: config.batch_send_deadline.to_std().max(DEADLINE_MIN),
             message,
+            sorter: Sorter::new(Duration::ZERO),
+            budget: Budget::new(now.elapsed),
             shards: (0..shards).map(|_| Shard::new(now.elapsed)).collect(),
             shards_wanted: shards,
             shards_desired: shards as f64,
@@ -96,9 +103,15 @@ impl Queue {
         }
     }
 
+    /// Holds samples back for `delay`, for a log in which older samples of a series may follow newer ones.
+    pub fn with_sorting_delay(self, delay: Duration) -> Queue {
+        Queue { sorter: Sorter::new(delay), ..self }
+    }
+
     /// Whether more may be read from the log. One read can exceed the capacity.
     pub fn has_room(&self) -> bool {
-        self.waiting < self.config.capacity.saturating_mul(self.shards.len())
+        let capacity = self.config.capacity.saturating_mul(self.shards.len());
+        self.waiting + self.sorter.len() < capacity.saturating_add(self.sorter.capacity())
     }
 
     /// Adds samples of the log's record at `position`.
@@ -107,17 +120,22 @@ impl Queue {
             return;
         }
         *self.unfinished.entry(position).or_default() += items.len();
-        self.waiting += items.len();
         self.load.read(items.len());
         for queued in items {
             self.pending += Counts::of(&queued.item);
-            self.assign(now.elapsed, (position, queued));
+            self.sorter.push(now.elapsed, position, queued);
         }
+        self.release(now.elapsed);
     }
 
     /// Everything before `next` was read from the log.
     pub fn read_to(&mut self, next: Position) {
         self.next = next;
+    }
+
+    /// Everything that the log held at this time was read.
+    pub fn read_all(&mut self, elapsed: Duration) {
+        self.sorter.complete(elapsed);
     }
 
     /// Where reading the log continues.
@@ -151,6 +169,7 @@ impl Queue {
     /// Sends what waits at once, because the queue ends.
     pub fn flush(&mut self) {
         self.is_flushing = true;
+        self.sorter.flush();
     }
 
     /// Returns what has happened since the last call.
@@ -160,7 +179,8 @@ impl Queue {
 
     /// Returns a request that is due. Call it until it returns `None`.
     pub fn next_request(&mut self, now: Now) -> Option<Request> {
-        if self.shards_wanted != self.shards.len() && self.shards.iter().all(|shard| shard.request.is_none()) {
+        self.release(now.elapsed);
+        if self.shards_wanted != self.shards.len() && self.shards.iter().all(Shard::is_idle) {
             self.change_shards(now.elapsed);
         }
         (0..self.shards.len()).find_map(|shard| self.request_of(shard, now))
@@ -194,10 +214,27 @@ impl Queue {
             (None, RemoteWriteMessage::V1) if outcome == Outcome::Delivered => all,
             (None, _) => Counts::default(),
         };
-        self.report.failed += all - written;
-        self.load.sent(open.items.len(), now.elapsed.saturating_sub(open.sent_at));
+        // A receiver of 2.0 that counts has stored what it could.
+        let has_counted = self.message == RemoteWriteMessage::V2 && open.written.is_some();
+        let is_refused_whole = response.is_some_and(|r| r.status == 400) && written.total() == 0 && !has_counted;
         self.finished_at = Some(now.elapsed);
-        self.close(shard, now.elapsed);
+        let shard = &mut self.shards[shard];
+        let Some(open) = shard.close(now.elapsed) else { return outcome };
+        let took = now.elapsed.saturating_sub(open.sent_at);
+        if is_refused_whole {
+            let refused = shard.parts.refused(open.into_part(), &mut self.budget, now.elapsed);
+            self.load.sent(refused.len(), took);
+            self.drop_refused(&refused);
+            return outcome;
+        }
+        if outcome == Outcome::Delivered {
+            shard.parts.accepted(open.kind);
+        }
+        self.report.failed += all - written;
+        self.load.sent(open.items.len(), took);
+        let newest = open.items.iter().map(|item| item.timestamp).max();
+        self.report.newest_sent = self.report.newest_sent.max(newest);
+        self.finish(all, open.tags);
         outcome
     }
 
@@ -219,8 +256,16 @@ impl Queue {
         }
     }
 
+    /// Passes samples that need not be held back any longer to their shards.
+    fn release(&mut self, now: Duration) {
+        while let Some(sorted) = self.sorter.pop() {
+            self.waiting += 1;
+            self.assign(now, sorted);
+        }
+    }
+
     fn assign(&mut self, now: Duration, item: Waiting) {
-        let shard = item.1.key % self.shards.len() as u64;
+        let shard = item.tag.key % self.shards.len() as u64;
         self.shards[usize::try_from(shard).expect("less than the number of shards")].push(now, self.deadline, item);
     }
 
@@ -239,63 +284,71 @@ impl Queue {
         loop {
             let is_changing = self.shards_wanted != self.shards.len();
             let shard = &mut self.shards[n];
-            let open = match &mut shard.request {
-                Some(open) => {
-                    open.next_attempt.filter(|at| *at <= now.elapsed)?;
-                    open.attempt += 1;
-                    open
-                }
-                None => {
+            let open = if let Some(open) = &mut shard.request {
+                open.next_attempt.filter(|at| *at <= now.elapsed)?;
+                open.attempt += 1;
+                open
+            } else {
+                if shard.parts.is_empty() {
                     let is_due = shard.due_at(self.deadline)? <= now.elapsed;
                     let is_full = shard.waiting.len() >= self.config.samples_per_send_max;
                     if is_changing || !(is_due || is_full || self.is_flushing) {
                         return None;
                     }
-                    let waiting = shard.waiting.len();
-                    shard.open(now.elapsed, &self.config);
-                    self.waiting -= waiting - shard.waiting.len();
-                    shard.request.as_mut()?
+                    self.waiting -= shard.take_waiting(&self.config);
+                }
+                match shard.parts.pop()? {
+                    Next::Send(part) => shard.open(now.elapsed, &self.config, part),
+                    Next::Drop(refused) => {
+                        self.drop_refused(&refused);
+                        continue;
+                    }
                 }
             };
             let limit = self.config.sample_age_limit;
-            let (too_old, positions) =
-                open.retain(|item| limit == DurationMs::ZERO || item.timestamp >= (now.wall - limit).0);
+            let too_old = open.retain(|item| limit == DurationMs::ZERO || item.timestamp >= (now.wall - limit).0);
             if !open.items.is_empty() {
                 open.next_attempt = None;
                 let counts = Counts::of_all(&open.items);
                 self.report.sent += counts;
-                if open.attempt > 0 {
+                if open.attempt > 0 || open.is_repeated {
                     self.report.retried += counts;
                 }
                 let request = Request { shard: n, items: Arc::clone(&open.items), attempt: open.attempt };
-                self.drop_old(too_old, &positions);
+                self.drop_old(&too_old);
                 return Some(request);
             }
-            self.drop_old(too_old, &positions);
-            self.close(n, now.elapsed);
+            self.drop_old(&too_old);
+            self.shards[n].close(now.elapsed);
         }
     }
 
-    fn drop_old(&mut self, counts: Counts, positions: &[Position]) {
+    fn drop_old(&mut self, samples: &[Waiting]) {
+        let counts = self.discard(samples);
         self.report.too_old += counts;
-        self.finish(counts, positions);
     }
 
-    fn close(&mut self, shard: usize, now: Duration) {
-        if let Some(open) = self.shards[shard].close(now) {
-            let newest = open.items.iter().map(|item| item.timestamp).max();
-            self.report.newest_sent = self.report.newest_sent.max(newest);
-            self.finish(Counts::of_all(&open.items), &open.positions);
-        }
+    fn drop_refused(&mut self, samples: &[Waiting]) {
+        let counts = self.discard(samples);
+        self.report.failed += counts;
+        let newest = samples.iter().map(|waiting| waiting.item.timestamp).max();
+        self.report.newest_sent = self.report.newest_sent.max(newest);
     }
 
-    fn finish(&mut self, counts: Counts, positions: &[Position]) {
+    fn discard(&mut self, samples: &[Waiting]) -> Counts {
+        let mut counts = Counts::default();
+        samples.iter().for_each(|waiting| counts += Counts::of(&waiting.item));
+        self.finish(counts, samples.iter().map(|waiting| waiting.tag));
+        counts
+    }
+
+    fn finish(&mut self, counts: Counts, tags: impl IntoIterator<Item = Tag>) {
         self.pending = self.pending - counts;
-        for position in positions {
-            if let Some(left) = self.unfinished.get_mut(position) {
+        for Tag { position, .. } in tags {
+            if let Some(left) = self.unfinished.get_mut(&position) {
                 *left -= 1;
                 if *left == 0 {
-                    self.unfinished.remove(position);
+                    self.unfinished.remove(&position);
                 }
             }
         }

@@ -6,7 +6,7 @@ use std::hash::{BuildHasher, Hash, Hasher};
 use batch::{Batch, Column};
 use config::{RemoteWriteConfig, RemoteWriteMessage};
 use foldhash::fast::FixedState;
-use model::{Labels, LabelsBuilder, SampleValue, SeriesId, TenantId, TimestampMs};
+use model::{Labels, LabelsBuilder, SampleValue, SeriesId, TenantId};
 use relabel::{Rule, Verdict};
 use remote_write::{SentItem, SentValue};
 
@@ -92,8 +92,6 @@ type SeriesMap = HashMap<SeriesId, Series, FixedState>;
 
 pub struct Selector {
     selection: Selection,
-    /// Older samples are not sent.
-    since: TimestampMs,
     /// Series with samples since the last rotation.
     series: SeriesMap,
     /// Series with samples only before it.
@@ -104,11 +102,9 @@ pub struct Selector {
 }
 
 impl Selector {
-    /// Samples before `since` are not sent.
-    pub fn new(selection: Selection, since: TimestampMs) -> Selector {
+    pub fn new(selection: Selection) -> Selector {
         Selector {
             selection,
-            since,
             series: SeriesMap::default(),
             older: SeriesMap::default(),
             rotated_at: i64::MIN,
@@ -169,9 +165,8 @@ impl Selector {
             SentValue::Sample(SampleValue::Float(_)) | SentValue::Exemplar { .. } => false,
         };
         let (count, is_sent) = match &value {
-            SentValue::Sample(SampleValue::Float(_)) => (Counts::SAMPLE, timestamp >= self.since.0),
-            SentValue::Sample(_) => (Counts::HISTOGRAM, self.selection.sends_histograms && timestamp >= self.since.0),
-            // The exemplar of a new sample may be old.
+            SentValue::Sample(SampleValue::Float(_)) => (Counts::SAMPLE, true),
+            SentValue::Sample(_) => (Counts::HISTOGRAM, self.selection.sends_histograms),
             SentValue::Exemplar { .. } => (Counts::EXEMPLAR, self.selection.sends_exemplars),
         };
         selected.read += count;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use config::QueueConfig;
 use remote_write::{SentItem, SentValue};
 
+use crate::parts::{Kind, Part, Parts};
 use crate::response::Backoff;
 use crate::{Counts, Position};
 
@@ -18,12 +19,35 @@ pub struct QueuedItem {
     pub item: SentItem,
 }
 
-/// A sample with its position in the log.
-pub(crate) type Waiting = (Position, QueuedItem);
+/// A sample in a queue.
+#[derive(Clone)]
+pub(crate) struct Waiting {
+    pub(crate) tag: Tag,
+    pub(crate) item: SentItem,
+}
+
+/// What a queue knows about a sample.
+#[derive(Clone, Copy)]
+pub(crate) struct Tag {
+    pub(crate) position: Position,
+    pub(crate) key: u64,
+    /// The timestamp by which it is sorted. An exemplar has that of its sample.
+    pub(crate) at: i64,
+    /// Whether a sample of its series that is not older goes before it.
+    pub(crate) is_late: bool,
+}
+
+impl Waiting {
+    pub(crate) fn is_exemplar(&self) -> bool {
+        matches!(self.item.value, SentValue::Exemplar { .. })
+    }
+}
 
 pub(crate) struct Shard {
     pub(crate) waiting: VecDeque<Waiting>,
     pub(crate) request: Option<OpenRequest>,
+    /// Requests that follow the open one at once.
+    pub(crate) parts: Parts,
     /// Start of the current interval of `batch_send_deadline`. As in Prometheus, intervals follow each other, so a
     /// sample may wait for less than one.
     ticked: Duration,
@@ -32,8 +56,11 @@ pub(crate) struct Shard {
 /// A request that was not answered for good.
 pub(crate) struct OpenRequest {
     pub(crate) items: Arc<Vec<SentItem>>,
-    /// The position of each item.
-    pub(crate) positions: Vec<Position>,
+    /// The tag of each item.
+    pub(crate) tags: Vec<Tag>,
+    pub(crate) kind: Kind,
+    /// Whether its samples were in a refused request.
+    pub(crate) is_repeated: bool,
     /// Number of earlier attempts.
     pub(crate) attempt: u32,
     pub(crate) backoff: Backoff,
@@ -46,11 +73,15 @@ pub(crate) struct OpenRequest {
 
 impl Shard {
     pub(crate) fn new(now: Duration) -> Shard {
-        Shard { waiting: VecDeque::new(), request: None, ticked: now }
+        Shard { waiting: VecDeque::new(), request: None, parts: Parts::default(), ticked: now }
+    }
+
+    pub(crate) fn is_idle(&self) -> bool {
+        self.request.is_none() && self.parts.is_empty()
     }
 
     pub(crate) fn push(&mut self, now: Duration, deadline: Duration, item: Waiting) {
-        if self.waiting.is_empty() && self.request.is_none() {
+        if self.waiting.is_empty() && self.is_idle() {
             let (passed, interval) = (now.saturating_sub(self.ticked).as_nanos(), deadline.as_nanos());
             let whole = u64::try_from(passed - passed % interval).unwrap_or(u64::MAX);
             self.ticked += Duration::from_nanos(whole);
@@ -61,31 +92,36 @@ impl Shard {
     /// When the waiting samples are sent, even if they do not fill a request; `None` if another request must finish
     /// first, or nothing waits.
     pub(crate) fn due_at(&self, deadline: Duration) -> Option<Duration> {
-        (self.request.is_none() && !self.waiting.is_empty()).then(|| self.ticked + deadline)
+        (self.is_idle() && !self.waiting.is_empty()).then(|| self.ticked + deadline)
     }
 
-    /// Starts a request with the oldest waiting samples.
-    pub(crate) fn open(&mut self, now: Duration, config: &QueueConfig) {
+    /// Makes parts of the oldest waiting samples. Returns their number.
+    pub(crate) fn take_waiting(&mut self, config: &QueueConfig) -> usize {
         let count = self.count_of_next(config.samples_per_send_max);
-        let (positions, items) = self.waiting.drain(..count).map(|(position, queued)| (position, queued.item)).unzip();
+        self.parts = Parts::new(self.waiting.drain(..count).collect());
+        count
+    }
+
+    pub(crate) fn open(&mut self, now: Duration, config: &QueueConfig, part: Part) -> &mut OpenRequest {
+        let (tags, items) = part.samples.into_iter().map(|waiting| (waiting.tag, waiting.item)).unzip();
         let backoff = Backoff::new(config.backoff_min.to_std(), config.backoff_max.to_std());
-        self.request = Some(OpenRequest {
+        self.request.insert(OpenRequest {
             items: Arc::new(items),
-            positions,
+            tags,
+            kind: part.kind,
+            is_repeated: part.is_repeated,
             attempt: 0,
             backoff,
             next_attempt: Some(now),
             sent_at: now,
             written: None,
-        });
+        })
     }
 
     /// Number of samples in the next request. An exemplar is not separated from the sample in front of it, because
     /// receivers of remote write 2.0 refuse exemplars without a sample.
     fn count_of_next(&self, max: usize) -> usize {
-        let is_exemplar = |at: usize| {
-            self.waiting.get(at).is_some_and(|(_, queued)| matches!(queued.item.value, SentValue::Exemplar { .. }))
-        };
+        let is_exemplar = |at: usize| self.waiting.get(at).is_some_and(Waiting::is_exemplar);
         let full = max.min(self.waiting.len());
         (1..=full).rev().find(|count| !is_exemplar(*count)).unwrap_or(full)
     }
@@ -97,24 +133,23 @@ impl Shard {
 }
 
 impl OpenRequest {
-    /// Removes samples for which `keep` is false. Returns their numbers and positions.
-    pub(crate) fn retain(&mut self, keep: impl Fn(&SentItem) -> bool) -> (Counts, Vec<Position>) {
+    /// Removes and returns the samples for which `keep` is false.
+    pub(crate) fn retain(&mut self, keep: impl Fn(&SentItem) -> bool) -> Vec<Waiting> {
         if self.items.iter().all(&keep) {
-            return (Counts::default(), Vec::new());
+            return Vec::new();
         }
-        let (mut removed, mut positions) = (Counts::default(), Vec::new());
-        let all = std::mem::take(&mut self.positions);
-        let mut kept = Vec::with_capacity(all.len());
-        for (item, position) in self.items.iter().zip(all) {
-            if keep(item) {
-                kept.push(item.clone());
-                self.positions.push(position);
-            } else {
-                removed += Counts::of(item);
-                positions.push(position);
-            }
-        }
-        self.items = Arc::new(kept);
-        (removed, positions)
+        let (kept, removed): (Vec<_>, _) = self.take_samples().into_iter().partition(|waiting| keep(&waiting.item));
+        let (tags, items) = kept.into_iter().map(|waiting| (waiting.tag, waiting.item)).unzip();
+        (self.tags, self.items) = (tags, Arc::new(items));
+        removed
+    }
+
+    pub(crate) fn into_part(mut self) -> Part {
+        Part { kind: self.kind, samples: self.take_samples(), is_repeated: self.is_repeated }
+    }
+
+    fn take_samples(&mut self) -> Vec<Waiting> {
+        let items = Arc::unwrap_or_clone(std::mem::take(&mut self.items));
+        self.tags.drain(..).zip(items).map(|(tag, item)| Waiting { tag, item }).collect()
     }
 }

@@ -1,129 +1,304 @@
-//! Sends the samples of a group of ingesters: all members have them in their logs, and one sends.
+//! Sends the samples of a group of ingesters: all members have them in their logs, and one sends each entry.
 //!
-//! The first member that is up and filled sends. The others remember where their logs ended two minutes ago. When the
-//! sender is lost, the next member continues from there, so that samples are sent again but none is left out.
+//! Members exchange a [`SendingStatus`] twice a second, without the control plane. Each keeps its log from the first
+//! batch that the group has not sent, so any of them can continue. Two members may send at once for a moment, or while
+//! they cannot reach each other; that repeats samples and loses none.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::{ClusterMap, NodeState, Replica};
 use config::Config;
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
+use model::{DurationMs, TimestampMs};
+use parking_lot::Mutex;
+use remote_write_queue::Position;
+use role_api::{Answer, SendingStatus, SentProgress};
 use tokio::sync::watch;
-use tokio::time::Instant;
+use tokio::time::{Instant, MissedTickBehavior, timeout};
 use tracing::{info, warn};
 
-use crate::{Clock, SampleLog, Sender, Start};
+use crate::Sender;
+use crate::positions::EntryId;
+use crate::turn::{Coverage, Marks, Progress, turns};
 
-/// How long a member remembers the end of its log. Longer than the control plane takes to notice a lost ingester, with
-/// the time that samples usually wait.
-const OVERLAP: Duration = Duration::from_secs(120);
-const INTERVAL: Duration = Duration::from_secs(10);
-/// An ingester that was the sender before a restart keeps its positions for this time, until others see that it is up.
-const KEEPS_POSITIONS_FOR: Duration = Duration::from_secs(600);
-/// Names this task as a holder of the log.
-const HOLDER: &str = "remote_write of another member";
+const INTERVAL: Duration = Duration::from_millis(500);
+/// A member that was not heard for this long counts as lost.
+const SILENCE_MAX: Duration = Duration::from_secs(5);
+/// A member that stood still for this long has missed batches, and another one may have taken over.
+const PAUSE_MAX: Duration = Duration::from_secs(4);
+const _: () = assert!(PAUSE_MAX.as_millis() + INTERVAL.as_millis() < SILENCE_MAX.as_millis());
+/// After a start or an interruption, a member counts as steady from this much later on. Members that were there
+/// meanwhile go first, even if clocks differ a little.
+const SETTLING_TIME: DurationMs = DurationMs::secs(10);
+/// A peer whose response is later still gets the status.
+const CALL_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a member that stops tries to tell the others.
+const FAREWELL_TIMEOUT: Duration = Duration::from_secs(1);
+/// A sender of an earlier version is assumed to be at most this far behind.
+const ASSUMED_DELAY: Duration = Duration::from_secs(120);
+/// Maximum number of members whose status is kept. A group has far fewer.
+const HEARD_MAX: usize = 64;
 
-/// The ends of the log of the last minutes.
-#[derive(Debug, Default)]
-struct RecentEnds(VecDeque<(Instant, Start)>);
+/// The group of a member, as far as sending needs it.
+pub trait Group: Send + Sync + 'static {
+    fn membership(&self) -> Membership;
 
-impl RecentEnds {
-    /// Adds the current end, and forgets those that are older than [`OVERLAP`], but for the last of them.
-    fn add(&mut self, now: Instant, end: Start) {
-        self.0.push_back((now, end));
-        while self.0.get(1).is_some_and(|(at, _)| now.duration_since(*at) >= OVERLAP) {
-            self.0.pop_front();
+    /// Gives this member's status to a peer, and returns the peer's; `None` if its version has none.
+    fn exchange(&self, peer: &Replica, own: SendingStatus) -> Answer<Option<SendingStatus>>;
+
+    /// The member that sends by the rule of versions without a status. See [`first_member_up`].
+    fn sender_of_earlier_versions(&self) -> Option<Replica>;
+}
+
+/// The state of a member.
+#[derive(Clone, Debug)]
+pub struct Membership {
+    /// The other live members.
+    pub peers: Vec<Replica>,
+    pub is_filling: bool,
+    /// Whether its log gets new samples. A full disk prevents that.
+    pub is_receiving: bool,
+    pub coverage: Coverage,
+}
+
+/// The status of this member, and those that it has heard.
+#[derive(Default)]
+pub struct Statuses {
+    own: Mutex<Option<SendingStatus>>,
+    heard: Mutex<BTreeMap<Replica, (Instant, SendingStatus)>>,
+}
+
+impl Statuses {
+    /// Answers the call of a peer; `None` while this member has no status.
+    pub fn exchange(&self, theirs: SendingStatus) -> Option<SendingStatus> {
+        self.hear(theirs);
+        self.own.lock().clone()
+    }
+
+    fn hear(&self, status: SendingStatus) {
+        let mut heard = self.heard.lock();
+        if heard.len() < HEARD_MAX || heard.contains_key(&status.member) {
+            heard.insert(status.member.clone(), (Instant::now(), status));
         }
     }
 
-    fn oldest(&self) -> Option<Start> {
-        self.0.front().map(|(_, end)| *end)
+    fn recent(&self, peers: &[Replica]) -> Vec<SendingStatus> {
+        let mut heard = self.heard.lock();
+        heard.retain(|member, (at, _)| peers.contains(member) && at.elapsed() < SILENCE_MAX);
+        heard.values().map(|(_, status)| status.clone()).collect()
     }
 }
 
-/// Whether a replica sends the samples of its group.
-fn is_sender(map: &ClusterMap, own: &Replica) -> bool {
+/// The first member of the group of `own` that is up and filled.
+pub fn first_member_up(map: &ClusterMap, own: &Replica) -> Option<Replica> {
     let is_up = |replica: &Replica| {
         map.node(&replica.node).is_some_and(|n| n.state == NodeState::Up && n.incarnation == replica.incarnation)
     };
-    let groups = map.groups().iter().map(|group| &group.newest().members);
-    let own_group = groups.into_iter().find(|members| members.iter().any(|member| member.replica == *own));
-    let mut senders = own_group.into_iter().flatten().filter(|member| member.filled && is_up(&member.replica));
-    senders.next().is_some_and(|first| first.replica == *own)
+    let group = map.groups().iter().find(|group| group.newest().position(own).is_some())?;
+    let first = group.newest().members.iter().find(|member| member.filled && is_up(&member.replica));
+    first.map(|member| member.replica.clone())
 }
 
 /// The ingester that sends, as a member of its group.
 pub struct GroupMember {
     pub replica: Replica,
-    pub log: Arc<dyn SampleLog>,
-    /// The clock by which the ingester accepts samples.
-    pub clock: Clock,
+    pub group: Arc<dyn Group>,
+    pub statuses: Arc<Statuses>,
     pub config: watch::Receiver<Arc<Config>>,
-    pub map: watch::Receiver<Arc<ClusterMap>>,
 }
 
-/// Sends while it is this member's turn, until `stopped` is true.
+/// Sends the entries for which it is this member's turn, until `stopped` is true.
 pub async fn send_for_group(sender: Arc<Sender>, member: GroupMember, mut stopped: watch::Receiver<bool>) {
-    let GroupMember { replica, log, clock, config: mut reloaded, mut map } = member;
-    let (end, started) = (log.end(), Instant::now());
-    let (mut ends, mut sends, mut is_reloaded, mut has_positions) = (RecentEnds::default(), false, false, true);
+    let mut config = member.config.clone();
+    let mut state = State::new(sender, member);
+    let first = config.borrow_and_update().clone();
+    state.apply(&first);
+    let mut ticks = tokio::time::interval(INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        let config = reloaded.borrow().clone();
-        ends.add(Instant::now(), Start { next: *end.borrow() + 1, since: clock() });
-        let held = ends.oldest().filter(|_| !config.remote_write.is_empty());
-        log.hold(HOLDER, held.map(|start| start.next));
-        let is_turn = is_sender(&map.borrow_and_update(), &replica);
-        match (sends, is_turn) {
-            (false, true) => apply(&sender, &config, held),
-            // Entries that are added now begin now.
-            (true, true) if is_reloaded => apply(&sender, &config, None),
-            (true, false) => sender.remove_all(),
-            (false, false) if has_positions && started.elapsed() >= KEEPS_POSITIONS_FOR => {
-                sender.remove_all();
-                has_positions = false;
-            }
-            (true, true) | (false, false) => {}
-        }
-        sends = is_turn;
-        is_reloaded = tokio::select! {
+        tokio::select! {
             // Cancel-safe because all of them only wait.
-            changed = map.changed() => match changed {
-                Ok(()) => false,
-                Err(_) => return sender.stop().await,
-            },
-            changed = reloaded.changed() => changed.is_ok(),
-            () = tokio::time::sleep(INTERVAL) => false,
-            () = server::stopped(&mut stopped) => return sender.stop().await,
-        };
-    }
-}
-
-fn apply(sender: &Sender, config: &Config, first: Option<Start>) {
-    let entries = config.remote_write.len();
-    if entries > 0 {
-        info!(entries, "this ingester sends the samples of its group by remote write");
-    }
-    for error in sender.apply_from(config, first) {
-        warn!(%error, "this entry of the configuration does nothing");
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use model::TimestampMs;
-
-    use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn the_end_of_two_minutes_ago_is_remembered() {
-        let (mut ends, start) = (RecentEnds::default(), Instant::now());
-        let mut oldest = Vec::new();
-        for minute in 0..6u32 {
-            let end = Start { next: minute.into(), since: TimestampMs(0) };
-            ends.add(start + Duration::from_secs(60) * minute, end);
-            oldest.extend(ends.oldest().map(|start| start.next));
+            _ = ticks.tick() => state.tick(),
+            Some((peer, reply)) = state.calls.next() => state.on_reply(peer, reply),
+            Ok(()) = config.changed() => {
+                let reloaded = config.borrow_and_update().clone();
+                state.apply(&reloaded);
+            }
+            () = server::stopped(&mut stopped) => return state.stop().await,
         }
-        assert_eq!(oldest, [0, 0, 0, 1, 2, 3]);
+    }
+}
+
+/// What a peer has answered.
+enum Reply {
+    Status(SendingStatus),
+    EarlierVersion,
+    Silence,
+}
+
+struct State {
+    sender: Arc<Sender>,
+    member: GroupMember,
+    marks: Marks,
+    steady_since: TimestampMs,
+    ticked: Instant,
+    /// After a start or a pause, the member sends nothing until it has heard all peers, or until this time.
+    listens_until: Instant,
+    calls: FuturesUnordered<BoxFuture<'static, (Replica, Reply)>>,
+    /// Peers with a call in progress.
+    called: BTreeSet<Replica>,
+    earlier_versions: BTreeSet<Replica>,
+    /// Where the log ended during the last [`ASSUMED_DELAY`], oldest first.
+    ends: VecDeque<(Instant, Progress)>,
+    /// The entries that this member sends.
+    sending: BTreeSet<EntryId>,
+}
+
+impl State {
+    fn new(sender: Arc<Sender>, member: GroupMember) -> State {
+        State {
+            steady_since: sender.now() + SETTLING_TIME,
+            sender,
+            member,
+            marks: Marks::default(),
+            ticked: Instant::now(),
+            listens_until: Instant::now() + SILENCE_MAX,
+            calls: FuturesUnordered::new(),
+            called: BTreeSet::new(),
+            earlier_versions: BTreeSet::new(),
+            ends: VecDeque::new(),
+            sending: BTreeSet::new(),
+        }
+    }
+
+    fn apply(&self, config: &Config) {
+        for error in self.sender.apply_in_group(config) {
+            warn!(%error, "this entry of the configuration does nothing");
+        }
+    }
+
+    fn tick(&mut self) {
+        let (now, membership) = (Instant::now(), self.member.group.membership());
+        let was_paused = now - std::mem::replace(&mut self.ticked, now) > PAUSE_MAX;
+        if was_paused {
+            self.listens_until = now + SILENCE_MAX;
+        }
+        let heard = self.member.statuses.recent(&membership.peers);
+        self.earlier_versions
+            .retain(|peer| membership.peers.contains(peer) && heard.iter().all(|status| status.member != *peer));
+        let answering = heard.len() + self.earlier_versions.len();
+        if answering == membership.peers.len() {
+            self.listens_until = now;
+        }
+        if was_paused || membership.is_filling || !membership.is_receiving {
+            self.steady_since = self.sender.now() + SETTLING_TIME;
+        } else if answering == 0 {
+            // The member may be cut off.
+            self.steady_since = self.steady_since.max(self.sender.now());
+        }
+        let own = self.status(&membership, membership.is_filling || now < self.listens_until);
+        self.decide(&own, &heard, &membership);
+        if !own.entries.is_empty() {
+            for peer in membership.peers {
+                if self.called.insert(peer.clone()) {
+                    self.calls.push(self.call(peer, own.clone(), CALL_TIMEOUT));
+                }
+            }
+        }
+    }
+
+    /// Computes this member's status, which peers get from now on.
+    fn status(&mut self, membership: &Membership, abstains: bool) -> SendingStatus {
+        let positions = self.sender.positions();
+        self.marks.add(membership.coverage.clone());
+        self.marks.forget_before(positions.iter().map(|saved| saved.next).min().unwrap_or(Position::MAX));
+        let entries = positions.into_iter().map(|saved| {
+            let EntryId { name, url, index } = saved.id;
+            SentProgress { name, url, index, since: TimestampMs(saved.since), sent: self.marks.sent(saved.next) }
+        });
+        let own = SendingStatus {
+            member: self.member.replica.clone(),
+            steady_since: membership.is_receiving.then_some(self.steady_since),
+            abstains,
+            entries: entries.collect(),
+        };
+        *self.member.statuses.own.lock() = Some(own.clone());
+        own
+    }
+
+    fn decide(&mut self, own: &SendingStatus, heard: &[SendingStatus], membership: &Membership) {
+        let assumed = self.assumed_progress(membership.coverage.end);
+        let (positions, mut sending) = (self.sender.positions(), BTreeSet::new());
+        for (id, mut turn) in turns(own, heard) {
+            turn.has_peers = !membership.peers.is_empty();
+            if let Some(assumed) = assumed {
+                // A sender of an earlier version knows nothing of this member's backlog.
+                let has_backlog = positions.iter().any(|saved| saved.id == id && saved.next < assumed.next);
+                turn.sends &= has_backlog && self.sending.contains(&id);
+                turn.assumed = Some(assumed);
+            }
+            match (self.sending.contains(&id), turn.sends) {
+                (false, true) => info!(url = id.url, "this ingester sends the samples of its group by remote write"),
+                (true, false) => info!(url = id.url, "this ingester leaves remote write to another member"),
+                (true, true) | (false, false) => {}
+            }
+            if turn.sends {
+                sending.insert(id.clone());
+            }
+            self.sender.set_turn(&id, turn);
+        }
+        self.sending = sending;
+    }
+
+    /// How far a member of an earlier version has probably sent; `None` if none sends.
+    fn assumed_progress(&mut self, end: Position) -> Option<Progress> {
+        let now = Instant::now();
+        self.ends.push_back((now, Progress { since: self.sender.now(), next: end + 1 }));
+        while self.ends.get(1).is_some_and(|(at, _)| now - *at >= ASSUMED_DELAY) {
+            self.ends.pop_front();
+        }
+        self.member.group.sender_of_earlier_versions().filter(|sender| self.earlier_versions.contains(sender))?;
+        let (at, oldest) = *self.ends.front()?;
+        Some(if now - at >= ASSUMED_DELAY { oldest } else { Progress { next: 0, ..oldest } })
+    }
+
+    fn call(&self, peer: Replica, own: SendingStatus, limit: Duration) -> BoxFuture<'static, (Replica, Reply)> {
+        let answer = timeout(limit, self.member.group.exchange(&peer, own));
+        async move {
+            let reply = match answer.await {
+                Ok(Ok(Some(status))) if status.member == peer => Reply::Status(status),
+                Ok(Ok(None)) => Reply::EarlierVersion,
+                _ => Reply::Silence,
+            };
+            (peer, reply)
+        }
+        .boxed()
+    }
+
+    fn on_reply(&mut self, peer: Replica, reply: Reply) {
+        self.called.remove(&peer);
+        match reply {
+            Reply::Status(status) => self.member.statuses.hear(status),
+            Reply::EarlierVersion => {
+                self.member.statuses.heard.lock().remove(&peer);
+                self.earlier_versions.insert(peer);
+            }
+            Reply::Silence => {}
+        }
+    }
+
+    /// Sends what waits in memory, and tells the others where to continue.
+    async fn stop(mut self) {
+        self.sender.stop().await;
+        let membership = self.member.group.membership();
+        let own = self.status(&membership, true);
+        if !own.entries.is_empty() {
+            let calls = membership.peers.into_iter().map(|peer| self.call(peer, own.clone(), FAREWELL_TIMEOUT));
+            calls.collect::<FuturesUnordered<_>>().count().await;
+        }
     }
 }

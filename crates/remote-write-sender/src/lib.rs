@@ -2,7 +2,8 @@
 //!
 //! Each entry has a task ([`queue_task`]) that reads the ingester's log ([`SampleLog`]) from a remembered position on.
 //! The log is the queue on disk: a sample that was not delivered stays there, through reloads and restarts, until the
-//! entry has more of it than its limit. `remote-write-queue` decides what is sent, when, and how often; this crate does I/O.
+//! entry has more of it than its limit. `remote-write-queue` decides what is sent, when, and how often; this crate
+//! does I/O. In a cluster, [`group_sender`] lets one member of each group send.
 
 mod failure_log;
 mod group_sender;
@@ -13,10 +14,13 @@ mod queue_task;
 mod reader;
 mod sample_log;
 mod sender;
+mod standby;
 mod transport;
+mod turn;
 
-pub use group_sender::{GroupMember, send_for_group};
+pub use group_sender::{Group, GroupMember, Membership, Statuses, first_member_up, send_for_group};
 pub use metrics::SenderMetrics;
 pub use sample_log::{Batches, SampleLog};
-pub use sender::{Clock, Dependencies, Options, RefusedEntry, Sender, Start};
+pub use sender::{Clock, Dependencies, Options, RefusedEntry, Sender};
 pub use transport::{HttpTransport, Post, PostError, Posted, Transport};
+pub use turn::Coverage;

@@ -55,11 +55,12 @@ async fn send(entry: &Entry, families: u64, body: Bytes) {
                 entry.metrics.metadata_retried.inc_by(families);
             }
             Outcome::Rejected => {
-                entry.failures.refused(&describe(&posted), 0);
+                entry.failures.refused_metadata(&describe(&posted));
                 entry.metrics.metadata_failed.inc_by(families);
                 return;
             }
             Outcome::Delivered => {
+                entry.failures.succeeded();
                 entry.metrics.metadata_bytes.inc_by(body.len() as u64);
                 return;
             }

@@ -62,26 +62,36 @@ impl Reason {
 type Seconds = Gauge<f64, AtomicU64>;
 
 macro_rules! entry_metrics {
-    ($($field:ident: $type:ty = $name:literal, $help:literal;)*) => {
+    (
+        counters { $($counter:ident = $counter_name:literal, $counter_help:literal;)* }
+        gauges { $($field:ident: $type:ty = $name:literal, $help:literal;)* }
+    ) => {
         /// The metrics that each entry has.
         #[derive(Clone, Debug, Default)]
         struct Families {
+            $($counter: Family<EntryLabels, Counter>,)*
             $($field: Family<EntryLabels, $type>,)*
         }
 
         impl Families {
             fn register(&self, r: &mut Registry) {
+                $(r.register($counter_name, $counter_help, self.$counter.clone());)*
                 $(r.register($name, $help, self.$field.clone());)*
             }
 
-            fn remove(&self, labels: &EntryLabels) {
+            fn remove_counters(&self, labels: &EntryLabels) {
+                $(self.$counter.remove(labels);)*
+            }
+
+            fn remove_gauges(&self, labels: &EntryLabels) {
                 $(self.$field.remove(labels);)*
             }
         }
 
-        /// The metrics of one entry. They are removed when this is dropped.
+        /// The metrics of one entry while it sends. Its gauges are removed when this is dropped.
         #[derive(Debug)]
         pub(crate) struct EntryMetrics {
+            $(pub(crate) $counter: Counter,)*
             $(pub(crate) $field: $type,)*
             pub(crate) sent_batch_duration: Histogram,
             labels: EntryLabels,
@@ -93,6 +103,7 @@ macro_rules! entry_metrics {
             pub(crate) fn of(&self, remote_name: &str, url: &str) -> EntryMetrics {
                 let labels = EntryLabels { remote_name: remote_name.to_owned(), url: url.to_owned() };
                 EntryMetrics {
+                    $($counter: self.entries.$counter.get_or_create(&labels).clone(),)*
                     $($field: self.entries.$field.get_or_create(&labels).clone(),)*
                     sent_batch_duration: self.sent_batch_duration.get_or_create(&labels).clone(),
                     labels,
@@ -104,33 +115,38 @@ macro_rules! entry_metrics {
 }
 
 entry_metrics! {
-    samples: Counter = "prometheus_remote_storage_samples", "Total number of samples sent to remote storage";
-    exemplars: Counter = "prometheus_remote_storage_exemplars", "Total number of exemplars sent to remote storage";
-    histograms: Counter = "prometheus_remote_storage_histograms", "Total number of histograms sent to remote storage";
-    metadata: Counter = "prometheus_remote_storage_metadata", "Total number of metadata entries sent to remote storage";
-    samples_failed: Counter = "prometheus_remote_storage_samples_failed", "Total number of samples which failed on send to remote storage, non-recoverable errors";
-    exemplars_failed: Counter = "prometheus_remote_storage_exemplars_failed", "Total number of exemplars which failed on send to remote storage, non-recoverable errors";
-    histograms_failed: Counter = "prometheus_remote_storage_histograms_failed", "Total number of histograms which failed on send to remote storage, non-recoverable errors";
-    metadata_failed: Counter = "prometheus_remote_storage_metadata_failed", "Total number of metadata entries which failed on send to remote storage, non-recoverable errors";
-    samples_retried: Counter = "prometheus_remote_storage_samples_retried", "Total number of samples which failed on send to remote storage but were retried because the send error was recoverable";
-    exemplars_retried: Counter = "prometheus_remote_storage_exemplars_retried", "Total number of exemplars which failed on send to remote storage but were retried because the send error was recoverable";
-    histograms_retried: Counter = "prometheus_remote_storage_histograms_retried", "Total number of histograms which failed on send to remote storage but were retried because the send error was recoverable";
-    metadata_retried: Counter = "prometheus_remote_storage_metadata_retried", "Total number of metadata entries which failed on send to remote storage but were retried because the send error was recoverable";
-    samples_pending: Gauge = "prometheus_remote_storage_samples_pending", "The number of samples pending in the queues shards to be sent to the remote storage";
-    exemplars_pending: Gauge = "prometheus_remote_storage_exemplars_pending", "The number of exemplars pending in the queues shards to be sent to the remote storage";
-    histograms_pending: Gauge = "prometheus_remote_storage_histograms_pending", "The number of histograms pending in the queues shards to be sent to the remote storage";
-    enqueue_retries: Counter = "prometheus_remote_storage_enqueue_retries", "Total number of times enqueue has failed because a shards queue was full";
-    bytes: Counter = "prometheus_remote_storage_bytes", "The total number of bytes of data (not metadata) sent by the queue after compression";
-    metadata_bytes: Counter = "prometheus_remote_storage_metadata_bytes", "The total number of bytes of metadata sent by the queue after compression";
-    highest_timestamp: Seconds = "prometheus_remote_storage_queue_highest_timestamp_seconds", "Highest timestamp that waits to be sent or was sent, in seconds since epoch";
-    highest_sent_timestamp: Seconds = "prometheus_remote_storage_queue_highest_sent_timestamp_seconds", "Highest timestamp successfully sent by this queue, in seconds since epoch";
-    shards: Gauge = "prometheus_remote_storage_shards", "The number of shards used for parallel sending to the remote storage";
-    shards_max: Gauge = "prometheus_remote_storage_shards_max", "The maximum number of shards that the queue is allowed to run";
-    shards_min: Gauge = "prometheus_remote_storage_shards_min", "The minimum number of shards that the queue is allowed to run";
-    shards_desired: Seconds = "prometheus_remote_storage_shards_desired", "The number of shards that the queues shard calculation wants to run based on the rate of samples in vs. samples out";
-    shard_capacity: Gauge = "prometheus_remote_storage_shard_capacity", "The capacity of each shard of the queue used for parallel sending to the remote storage";
-    samples_per_send_max: Gauge = "prometheus_remote_storage_max_samples_per_send", "The maximum number of samples to be sent, in a single request, to the remote storage";
-    backlog_bytes: Gauge = "narthex_forwarder_backlog_bytes", "Size of the log that an entry of remote_write still has to send";
+    counters {
+        samples = "prometheus_remote_storage_samples", "Total number of samples sent to remote storage";
+        exemplars = "prometheus_remote_storage_exemplars", "Total number of exemplars sent to remote storage";
+        histograms = "prometheus_remote_storage_histograms", "Total number of histograms sent to remote storage";
+        metadata = "prometheus_remote_storage_metadata", "Total number of metadata entries sent to remote storage";
+        samples_failed = "prometheus_remote_storage_samples_failed", "Total number of samples which failed on send to remote storage, non-recoverable errors";
+        exemplars_failed = "prometheus_remote_storage_exemplars_failed", "Total number of exemplars which failed on send to remote storage, non-recoverable errors";
+        histograms_failed = "prometheus_remote_storage_histograms_failed", "Total number of histograms which failed on send to remote storage, non-recoverable errors";
+        metadata_failed = "prometheus_remote_storage_metadata_failed", "Total number of metadata entries which failed on send to remote storage, non-recoverable errors";
+        samples_retried = "prometheus_remote_storage_samples_retried", "Total number of samples which failed on send to remote storage but were retried because the send error was recoverable";
+        exemplars_retried = "prometheus_remote_storage_exemplars_retried", "Total number of exemplars which failed on send to remote storage but were retried because the send error was recoverable";
+        histograms_retried = "prometheus_remote_storage_histograms_retried", "Total number of histograms which failed on send to remote storage but were retried because the send error was recoverable";
+        metadata_retried = "prometheus_remote_storage_metadata_retried", "Total number of metadata entries which failed on send to remote storage but were retried because the send error was recoverable";
+        enqueue_retries = "prometheus_remote_storage_enqueue_retries", "Total number of times enqueue has failed because a shards queue was full";
+        bytes = "prometheus_remote_storage_bytes", "The total number of bytes of data (not metadata) sent by the queue after compression";
+        metadata_bytes = "prometheus_remote_storage_metadata_bytes", "The total number of bytes of metadata sent by the queue after compression";
+        lost_records = "narthex_forwarder_lost_records", "Records of the log that were damaged or deleted before an entry of remote_write has read them";
+    }
+    gauges {
+        samples_pending: Gauge = "prometheus_remote_storage_samples_pending", "The number of samples pending in the queues shards to be sent to the remote storage";
+        exemplars_pending: Gauge = "prometheus_remote_storage_exemplars_pending", "The number of exemplars pending in the queues shards to be sent to the remote storage";
+        histograms_pending: Gauge = "prometheus_remote_storage_histograms_pending", "The number of histograms pending in the queues shards to be sent to the remote storage";
+        highest_timestamp: Seconds = "prometheus_remote_storage_queue_highest_timestamp_seconds", "Highest timestamp that waits to be sent or was sent, in seconds since epoch";
+        highest_sent_timestamp: Seconds = "prometheus_remote_storage_queue_highest_sent_timestamp_seconds", "Highest timestamp successfully sent by this queue, in seconds since epoch";
+        shards: Gauge = "prometheus_remote_storage_shards", "The number of shards used for parallel sending to the remote storage";
+        shards_max: Gauge = "prometheus_remote_storage_shards_max", "The maximum number of shards that the queue is allowed to run";
+        shards_min: Gauge = "prometheus_remote_storage_shards_min", "The minimum number of shards that the queue is allowed to run";
+        shards_desired: Seconds = "prometheus_remote_storage_shards_desired", "The number of shards that the queues shard calculation wants to run based on the rate of samples in vs. samples out";
+        shard_capacity: Gauge = "prometheus_remote_storage_shard_capacity", "The capacity of each shard of the queue used for parallel sending to the remote storage";
+        samples_per_send_max: Gauge = "prometheus_remote_storage_max_samples_per_send", "The maximum number of samples to be sent, in a single request, to the remote storage";
+        backlog_bytes: Gauge = "narthex_forwarder_backlog_bytes", "Size of the log that an entry of remote_write still has to send";
+    }
 }
 
 /// The metrics of all entries. Clones share them.
@@ -190,6 +206,18 @@ impl SenderMetrics {
         r.register("prometheus_remote_storage_highest_timestamp_in_seconds", help, self.highest_timestamp_in.clone());
     }
 
+    /// Removes the counters of an entry. They outlive its turn to send, so that no drop goes unnoticed.
+    pub(crate) fn remove(&self, remote_name: &str, url: &str) {
+        let labels = EntryLabels { remote_name: remote_name.to_owned(), url: url.to_owned() };
+        self.entries.remove_counters(&labels);
+        self.sent_batch_duration.remove(&labels);
+        for labels in Reason::ALL.map(|reason| labels.with_reason(reason)) {
+            self.samples_dropped.remove(&labels);
+            self.exemplars_dropped.remove(&labels);
+            self.histograms_dropped.remove(&labels);
+        }
+    }
+
     /// Counts what a record of the log holds, unless another entry has read it before.
     pub(crate) fn read(&self, position: Position, counts: Counts) {
         if self.counted.fetch_max(position, Ordering::Relaxed) < position {
@@ -239,25 +267,20 @@ impl EntryMetrics {
             (histograms_dropped, counts.histograms),
         ];
         for (family, count) in counters.into_iter().filter(|(_, count)| *count > 0) {
-            family.get_or_create(&self.dropped_labels(reason)).inc_by(count);
+            family.get_or_create(&self.labels.with_reason(reason)).inc_by(count);
         }
     }
+}
 
-    fn dropped_labels(&self, reason: Reason) -> DroppedLabels {
-        let EntryLabels { remote_name, url } = self.labels.clone();
+impl EntryLabels {
+    fn with_reason(&self, reason: Reason) -> DroppedLabels {
+        let EntryLabels { remote_name, url } = self.clone();
         DroppedLabels { reason: reason.as_str(), remote_name, url }
     }
 }
 
 impl Drop for EntryMetrics {
     fn drop(&mut self) {
-        let SenderMetrics { entries, sent_batch_duration, .. } = &self.all;
-        entries.remove(&self.labels);
-        sent_batch_duration.remove(&self.labels);
-        for labels in Reason::ALL.map(|reason| self.dropped_labels(reason)) {
-            self.all.samples_dropped.remove(&labels);
-            self.all.exemplars_dropped.remove(&labels);
-            self.all.histograms_dropped.remove(&labels);
-        }
+        self.all.entries.remove_gauges(&self.labels);
     }
 }

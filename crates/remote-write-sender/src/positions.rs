@@ -6,6 +6,7 @@ use std::sync::Arc;
 use disk::Disk;
 use parking_lot::Mutex;
 use remote_write_queue::Position;
+use role_api::SentProgress;
 use serde::{Deserialize, Serialize};
 
 /// Identifies an entry of `remote_write` through reloads and restarts.
@@ -20,6 +21,28 @@ pub(crate) struct EntryId {
     pub(crate) index: usize,
 }
 
+impl EntryId {
+    pub(crate) fn of(entry: &SentProgress) -> EntryId {
+        EntryId { name: entry.name.clone(), url: entry.url.clone(), index: entry.index }
+    }
+}
+
+/// For each of the `wanted` entries, the index of the known one that it continues: the same, else one with the same
+/// name, else one with the same URL.
+pub(crate) fn continued(known: &[EntryId], wanted: &[EntryId]) -> Vec<Option<usize>> {
+    let rules: [fn(&EntryId, &EntryId) -> bool; 3] =
+        [|a, b| a == b, |a, b| !a.name.is_empty() && a.name == b.name, |a, b| a.url == b.url];
+    let mut found = vec![None; wanted.len()];
+    for is_same in rules {
+        for (at, id) in wanted.iter().enumerate() {
+            if found[at].is_none() {
+                found[at] = (0..known.len()).find(|n| !found.contains(&Some(*n)) && is_same(&known[*n], id));
+            }
+        }
+    }
+    found
+}
+
 /// What is remembered of an entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SavedPosition {
@@ -27,7 +50,7 @@ pub(crate) struct SavedPosition {
     pub(crate) id: EntryId,
     /// Everything before this position was delivered or dropped.
     pub(crate) next: Position,
-    /// When the entry was added, in ms. Older samples are not sent.
+    /// When the entry was added, in ms: here, or on the member whose progress this one has followed.
     pub(crate) since: i64,
 }
 
@@ -48,6 +71,7 @@ pub(crate) struct Positions {
 struct State {
     entries: Vec<SavedPosition>,
     has_changed: bool,
+    failures_in_a_row: u64,
 }
 
 const FILE: &str = "remote_write.json";
@@ -73,7 +97,7 @@ impl Positions {
     }
 
     fn new(disk: Arc<dyn Disk>, folder: &Path, entries: Vec<SavedPosition>) -> Positions {
-        let state = Mutex::new(State { entries, has_changed: false });
+        let state = Mutex::new(State { entries, ..State::default() });
         Positions { disk, folder: folder.to_owned(), state, writing: Mutex::default() }
     }
 
@@ -115,10 +139,14 @@ impl Positions {
             Content { entries: state.entries.clone() }
         };
         let written = self.write(&serde_json::to_vec(&content)?);
-        if written.is_err() {
-            self.state.lock().has_changed = true;
-        }
+        let mut state = self.state.lock();
+        state.has_changed |= written.is_err();
+        state.failures_in_a_row = if written.is_err() { state.failures_in_a_row + 1 } else { 0 };
         written
+    }
+
+    pub(crate) fn failures_in_a_row(&self) -> u64 {
+        self.state.lock().failures_in_a_row
     }
 
     /// Replaces the file, so that a crash leaves the old or the new one.
@@ -140,6 +168,20 @@ mod tests {
 
     fn remembered(name: &str, next: Position) -> SavedPosition {
         SavedPosition { id: EntryId { name: name.into(), url: "http://h".into(), index: 0 }, next, since: 5 }
+    }
+
+    #[test]
+    fn an_entry_continues_the_one_with_the_same_name_or_url() {
+        let id = |name: &str, url: &str| EntryId { name: name.into(), url: url.into(), index: 0 };
+        let known = [id("", "a"), id("x", "b"), id("", "c")];
+        for (wanted, expected) in [
+            (vec![id("", "c"), id("", "a")], vec![Some(2), Some(0)]),
+            (vec![id("x", "new"), id("named", "a")], vec![Some(1), Some(0)]),
+            (vec![id("", "new"), id("y", "b")], vec![None, Some(1)]),
+            (vec![id("y", "a"), id("", "a")], vec![None, Some(0)]),
+        ] {
+            assert_eq!(continued(&known, &wanted), expected, "{wanted:?}");
+        }
     }
 
     #[test]

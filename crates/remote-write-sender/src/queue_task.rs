@@ -9,22 +9,24 @@ use config::{MetadataConfig, RemoteWriteConfig, RemoteWriteMessage};
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
-use model::{Labels, TimestampMs};
+use model::Labels;
 use remote_write::{compress, encode_v1, encode_v2};
-use remote_write_queue::{Now, Outcome, Position, Queue, Request, Selection, Selector};
+use remote_write_queue::{Counts, Now, Outcome, Position, Queue, Report, Request, Selection, Selector};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::{error, info, warn};
 
-use crate::failure_log::FailureLog;
+use crate::failure_log::{FailureLog, Loss};
 use crate::metadata::send_metadata;
 use crate::metrics::{EntryMetrics, Reason, SenderMetrics};
 use crate::positions::{EntryId, Positions, SavedPosition};
-use crate::reader::{Read, Reader};
+use crate::reader::{Read, Reader, limit};
 use crate::sample_log::SampleLog;
 use crate::sender::{Clock, Options};
+use crate::standby::{Skipped, stand_by};
 use crate::transport::{Post, PostError, Posted};
+use crate::turn::Turn;
 
 /// Minimum time between two reads of the log, so that many small batches are read together.
 const READ_INTERVAL: Duration = Duration::from_millis(20);
@@ -34,6 +36,8 @@ const READ_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the size of the waiting log is compared with the limit.
 const LIMIT_INTERVAL: Duration = Duration::from_secs(10);
+/// How long a member of a group holds samples back. It pulls a batch that it has missed within half of this time.
+const SORTING_DELAY: Duration = Duration::from_secs(3);
 
 /// An entry's settings. They change at a reload.
 pub(crate) struct Settings {
@@ -44,6 +48,7 @@ pub(crate) struct Settings {
     pub(crate) external_labels: Labels,
     pub(crate) selection: Selection,
     pub(crate) post: Arc<dyn Post>,
+    pub(crate) failures: Arc<FailureLog>,
 }
 
 /// What the task of an entry is to do.
@@ -71,33 +76,64 @@ pub(crate) struct Entry {
     pub(crate) config: RemoteWriteConfig,
     pub(crate) log: Arc<dyn SampleLog>,
     pub(crate) metrics: EntryMetrics,
-    pub(crate) failures: FailureLog,
+    pub(crate) failures: Arc<FailureLog>,
     pub(crate) clock: Clock,
     post: Arc<dyn Post>,
 }
 
+impl Shared {
+    /// Notes up to where an entry is done, and releases the log before it.
+    pub(crate) fn remember(&self, saved: &SavedPosition) {
+        self.log.hold(&holder(&saved.id), Some(saved.next));
+        self.positions.set(saved.clone());
+    }
+
+    pub(crate) fn forget(&self, id: &EntryId) {
+        self.positions.remove(id);
+        self.log.hold(&holder(id), None);
+    }
+}
+
 /// Runs an entry until it is removed or the process stops.
-pub(crate) async fn run(shared: Shared, mut remembered: SavedPosition, mut orders: watch::Receiver<Order>) {
+pub(crate) async fn run(
+    shared: Shared,
+    mut remembered: SavedPosition,
+    mut orders: watch::Receiver<Order>,
+    mut turns: watch::Receiver<Turn>,
+) {
+    let (mut skipped, mut last) = (Skipped::default(), None::<Arc<Settings>>);
     loop {
         let order = orders.borrow_and_update().clone();
+        if let Some(last) = last.take()
+            && !matches!(&order, Order::Send(settings) if Arc::ptr_eq(settings, &last))
+        {
+            shared.metrics.remove(&last.remote_name, &last.id.url);
+        }
         let settings = match order {
             Order::Send(settings) => settings,
             Order::Stop => return,
             Order::Remove => {
-                shared.positions.remove(&remembered.id);
-                shared.log.hold(&holder(&remembered.id), None);
-                return;
+                if turns.borrow().sends && remembered.next <= *shared.log.end().borrow() {
+                    warn!(
+                        url = remembered.id.url,
+                        "the entry of remote_write is gone: what it has not sent is dropped"
+                    );
+                }
+                return shared.forget(&remembered.id);
             }
         };
         if settings.id != remembered.id {
             // The entry was renamed. First the new name holds the log.
             let old = std::mem::replace(&mut remembered.id, settings.id.clone());
-            shared.log.hold(&holder(&remembered.id), Some(remembered.next));
-            shared.positions.set(remembered.clone());
-            shared.positions.remove(&old);
-            shared.log.hold(&holder(&old), None);
+            shared.remember(&remembered);
+            shared.forget(&old);
         }
-        remembered = Sending::new(&shared, &settings, remembered).run(&mut orders).await;
+        if stand_by(&shared, &mut remembered, &mut skipped, &mut orders, &mut turns).await {
+            let sending = Sending::new(&shared, &settings, remembered, turns.borrow().has_peers);
+            sending.entry.dropped_backlog(std::mem::take(&mut skipped).samples);
+            remembered = sending.run(&mut orders, &mut turns).await;
+        }
+        last = Some(settings);
     }
 }
 
@@ -117,6 +153,17 @@ impl Entry {
     /// `None` if metadata is not sent. Remote write 2.0 has no requests for it.
     pub(crate) fn metadata_config(&self) -> Option<&MetadataConfig> {
         self.config.metadata.as_ref().filter(|_| self.config.message == RemoteWriteMessage::V1)
+    }
+
+    fn report(&self, report: Report) {
+        self.metrics.report(report);
+        self.failures.dropped(Loss::Refused, report.failed.total());
+        self.failures.dropped(Loss::TooOld, report.too_old.total());
+    }
+
+    fn dropped_backlog(&self, samples: Counts) {
+        self.metrics.dropped(Reason::Backlog, samples);
+        self.failures.dropped(Loss::Backlog, samples.total());
     }
 
     /// Sends a compressed body once.
@@ -177,6 +224,8 @@ struct Sending {
     /// `None` while a read is in progress.
     reader: Option<Reader>,
     reading: Option<Reading>,
+    /// When the last read began, and where the log ended then.
+    read_began: (Duration, Position),
     next_read: Instant,
     next_limit: Instant,
     /// The log before this position was skipped. Samples from it may still be in memory.
@@ -188,7 +237,7 @@ struct Sending {
 }
 
 impl Sending {
-    fn new(shared: &Shared, settings: &Settings, remembered: SavedPosition) -> Sending {
+    fn new(shared: &Shared, settings: &Settings, remembered: SavedPosition, has_peers: bool) -> Sending {
         let Settings { remote_name, config, .. } = settings;
         let url = config.url.to_string();
         let metrics = shared.metrics.of(remote_name, &url);
@@ -201,22 +250,24 @@ impl Sending {
             config: config.clone(),
             log: shared.log.clone(),
             metrics,
-            failures: FailureLog::new(remote_name, &url),
+            failures: settings.failures.clone(),
             clock: shared.clock.clone(),
             post: settings.post.clone(),
         };
         let started = Instant::now();
         let now = Now { elapsed: Duration::ZERO, wall: (shared.clock)() };
-        let selector = Selector::new(settings.selection.clone(), TimestampMs(remembered.since));
+        let selector = Selector::new(settings.selection.clone());
+        let delay = if has_peers { SORTING_DELAY } else { Duration::ZERO };
         info!(remote_name, url, position = remembered.next, "remote write started");
         Sending {
-            queue: Queue::new(config.queue.clone(), config.message, remembered.next, now),
+            queue: Queue::new(config.queue.clone(), config.message, remembered.next, now).with_sorting_delay(delay),
             reader: Some(Reader { log: shared.log.clone(), selector }),
             shared: shared.clone(),
             entry: Arc::new(entry),
             remembered,
             started,
             reading: None,
+            read_began: (Duration::ZERO, 0),
             next_read: started,
             next_limit: started,
             skipped_to: 0,
@@ -225,14 +276,18 @@ impl Sending {
         }
     }
 
-    /// Sends until there is a new order, and then what waits in memory. Returns the position to continue from.
-    async fn run(mut self, orders: &mut watch::Receiver<Order>) -> SavedPosition {
+    /// Sends until there is a new order, and then what waits in memory; or until the turn is over. Returns the position
+    /// to continue from.
+    async fn run(mut self, orders: &mut watch::Receiver<Order>, turns: &mut watch::Receiver<Turn>) -> SavedPosition {
         let entry = self.entry.clone();
         tokio::select! {
-            // Cancel-safe because metadata is sent completely at each interval.
+            // Cancel-safe because metadata is sent completely at each interval, and samples count as sent only
+            // after their response.
             () = self.send_samples(orders) => {}
             () = send_metadata(&entry) => {}
+            true = async { turns.wait_for(|turn| !turn.sends).await.is_ok() } => {}
         }
+        entry.failures.pause();
         self.remember();
         self.remembered
     }
@@ -242,13 +297,15 @@ impl Sending {
         let mut end = self.shared.log.end();
         let mut upkeep = tokio::time::interval(UPKEEP_INTERVAL);
         loop {
-            let now = self.now();
+            let (now, last) = (self.now(), *end.borrow_and_update());
+            if self.queue.next() > last {
+                self.queue.read_all(now.elapsed);
+            }
             while let Some(request) = self.queue.next_request(now) {
                 let entry = self.entry.clone();
                 requests.push(Box::pin(async move { (request.shard, entry.send(&request).await) }));
             }
-            self.entry.metrics.report(self.queue.take_report());
-            let last = *end.borrow_and_update();
+            self.entry.report(self.queue.take_report());
             self.start_read(last);
             if self.flush_until.is_some() && self.reading.is_none() && self.queue.is_empty() {
                 return;
@@ -310,10 +367,11 @@ impl Sending {
         } else {
             self.next_read = now + READ_INTERVAL;
             self.has_last_read = false;
+            self.read_began = (self.started.elapsed(), last);
         }
         self.reading = Some(tokio::task::spawn_blocking(move || {
             if checks_limit {
-                let (backlog, read) = reader.limit(first, backlog_bytes_max);
+                let (backlog, read) = limit(&*reader.log, first, backlog_bytes_max);
                 return (reader, Some(backlog), read);
             }
             let read = reader.read(first);
@@ -323,19 +381,20 @@ impl Sending {
 
     fn finish_read(&mut self, reader: Reader, backlog: Option<u64>, read: Option<Read>) {
         self.reader = Some(reader);
-        let (now, metrics, url) = (self.now(), &self.entry.metrics, &self.entry.config.url);
+        let (now, metrics, failures) = (self.now(), &self.entry.metrics, &self.entry.failures);
         if let Some(bytes) = backlog {
             metrics.backlog_bytes.set(i64::try_from(bytes).unwrap_or(i64::MAX));
         }
         match read {
             None => {}
             Some(Read::Samples { batches, next, lost_records }) => {
-                if lost_records > 0 {
-                    warn!(%url, records = lost_records, "the log was truncated before remote write has read it");
-                }
+                metrics.lost_records.inc_by(lost_records);
+                failures.dropped(Loss::Unreadable, lost_records);
                 for (position, selected) in batches {
                     self.shared.metrics.read(position, selected.read);
                     metrics.selected(selected.dropped);
+                    failures.dropped(Loss::UnknownSeries, selected.dropped.unknown_series.total());
+                    failures.dropped(Loss::CustomBuckets, selected.dropped.custom_buckets.total());
                     let newest = selected.items.iter().map(|queued| queued.item.timestamp).max();
                     if let Some(newest) = newest {
                         let seconds = (newest / 1000) as f64;
@@ -344,24 +403,21 @@ impl Sending {
                     self.queue.push(now, position, selected.items);
                 }
                 self.queue.read_to(next);
+                let (began, last) = self.read_began;
+                if next > last {
+                    self.queue.read_all(began);
+                }
                 if !self.queue.has_room() {
                     metrics.enqueue_retries.inc();
                 }
             }
             Some(Read::Skipped { next, samples }) => {
-                let limit_bytes = self.shared.options.backlog_bytes_max;
-                error!(
-                    %url,
-                    samples = samples.samples,
-                    limit_bytes,
-                    "the remote store was away for too long: the oldest samples are not sent"
-                );
-                metrics.dropped(Reason::Backlog, samples);
+                self.entry.dropped_backlog(samples);
                 self.queue.read_to(next);
                 self.skipped_to = next;
             }
             Some(Read::Failed(error)) => {
-                warn!(%url, error, "reading the log for remote write failed, it is tried again");
+                failures.retried(&format!("read the log: {error}"));
                 self.next_read = Instant::now() + READ_RETRY_INTERVAL;
             }
         }
@@ -370,18 +426,18 @@ impl Sending {
     fn answered(&mut self, shard: usize, posted: &Result<Posted, PostError>) {
         let now = self.now();
         let outcome = self.queue.answered(now, shard, posted.as_ref().ok().map(|posted| &posted.response));
-        let report = self.queue.take_report();
-        self.entry.metrics.report(report);
-        let failures = &self.entry.failures;
+        let (report, failures) = (self.queue.take_report(), &self.entry.failures);
         match outcome {
             Outcome::Retry(_) => failures.retried(&describe(posted)),
-            Outcome::Rejected => failures.refused(&describe(posted), report.failed.total()),
+            Outcome::Rejected => failures.refused(describe(posted)),
             Outcome::Delivered if report.failed.total() > 0 => {
-                failures
-                    .refused("the store accepted the request, but did not confirm all samples", report.failed.total());
+                failures.refused("the store accepted the request, but did not confirm all samples".to_owned());
             }
             Outcome::Delivered => failures.succeeded(),
         }
+        self.entry.report(report);
+        // Another member would send everything after the remembered position again.
+        self.remember();
     }
 
     fn upkeep(&mut self, last: Position) {
@@ -402,13 +458,12 @@ impl Sending {
         metrics.pending(self.queue.pending());
         metrics.shards.set(i64::try_from(self.queue.shard_count()).unwrap_or(i64::MAX));
         metrics.shards_desired.set(self.queue.shards_desired());
+        self.entry.failures.tick();
         self.remember();
     }
 
-    /// Notes up to where everything is sent, and releases the log before it.
     fn remember(&mut self) {
         self.remembered.next = self.queue.needed_from().max(self.skipped_to);
-        self.shared.log.hold(&holder(&self.remembered.id), Some(self.remembered.next));
-        self.shared.positions.set(self.remembered.clone());
+        self.shared.remember(&self.remembered);
     }
 }

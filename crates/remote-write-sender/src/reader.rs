@@ -22,7 +22,7 @@ pub(crate) enum Read {
         /// The samples of each batch.
         batches: Vec<(Position, Selected)>,
         next: Position,
-        /// Number of records that were deleted before they were read.
+        /// Number of records that are damaged or were deleted.
         lost_records: u64,
     },
     /// The log is larger than the limit, and was skipped up to `next`.
@@ -44,34 +44,34 @@ impl Reader {
         for (position, batch) in read.batches {
             batches.push((position, self.selector.select(&batch, |ids| self.log.definitions(ids))));
         }
-        Read::Samples { batches, next: read.next, lost_records: read.oldest.saturating_sub(first) }
+        Read::Samples { batches, next: read.next, lost_records: read.lost_records }
     }
+}
 
-    /// Skips as much of the log from `first` on as is over the limit, and counts the samples. Returns the size of the
-    /// rest.
-    pub(crate) fn limit(&self, first: Position, bytes_max: u64) -> (u64, Option<Read>) {
-        let (mut next, mut samples) = (first, Counts::default());
-        loop {
-            let bytes = match self.log.bytes_from(next) {
-                Ok(bytes) => bytes,
-                Err(error) => return (0, Some(Read::Failed(error))),
-            };
-            if bytes <= bytes_max {
-                return (bytes, (next > first).then_some(Read::Skipped { next, samples }));
-            }
-            let excess = usize::try_from(bytes - bytes_max).unwrap_or(usize::MAX);
-            let read = match self.log.read(next, excess.min(SKIP_BYTES_MAX)) {
-                Ok(read) => read,
-                Err(error) => return (bytes, Some(Read::Failed(error))),
-            };
-            // The whole log is skipped.
-            if read.next <= next {
-                return (bytes, (next > first).then_some(Read::Skipped { next, samples }));
-            }
-            next = read.next;
-            for (_, batch) in &read.batches {
-                samples += Counts { samples: batch.sample_count() as u64, ..Counts::default() };
-            }
+/// Skips as much of the log from `first` on as is over the limit, and counts the samples. Returns the size of the
+/// rest.
+pub(crate) fn limit(log: &dyn SampleLog, first: Position, bytes_max: u64) -> (u64, Option<Read>) {
+    let (mut next, mut samples) = (first, Counts::default());
+    loop {
+        let bytes = match log.bytes_from(next) {
+            Ok(bytes) => bytes,
+            Err(error) => return (0, Some(Read::Failed(error))),
+        };
+        if bytes <= bytes_max {
+            return (bytes, (next > first).then_some(Read::Skipped { next, samples }));
+        }
+        let excess = usize::try_from(bytes - bytes_max).unwrap_or(usize::MAX);
+        let read = match log.read(next, excess.min(SKIP_BYTES_MAX)) {
+            Ok(read) => read,
+            Err(error) => return (bytes, Some(Read::Failed(error))),
+        };
+        // The whole log is skipped.
+        if read.next <= next {
+            return (bytes, (next > first).then_some(Read::Skipped { next, samples }));
+        }
+        next = read.next;
+        for (_, batch) in &read.batches {
+            samples += Counts { samples: batch.sample_count() as u64, ..Counts::default() };
         }
     }
 }

@@ -14,8 +14,8 @@ pub struct Batches {
     pub batches: Vec<(Position, Arc<Batch>)>,
     /// Where the next read continues.
     pub next: Position,
-    /// The oldest position in the log. Everything before it was deleted.
-    pub oldest: Position,
+    /// Number of records before `next` that are damaged or were deleted.
+    pub lost_records: u64,
 }
 
 /// What is sent: logged batches, and what is known about their series. Functions with a `Result` read files and block

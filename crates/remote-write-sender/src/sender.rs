@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use config::{Config, RemoteWriteConfig};
 use disk::Disk;
+use health::Problem;
 use httpclient::UnsupportedOption;
 use model::{Labels, TimestampMs};
 use parking_lot::Mutex;
@@ -14,11 +15,13 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tracing::{error, warn};
 
+use crate::failure_log::FailureLog;
 use crate::metrics::SenderMetrics;
-use crate::positions::{EntryId, Positions, SavedPosition};
+use crate::positions::{EntryId, Positions, SavedPosition, continued};
 use crate::queue_task::{self, Order, Settings, Shared, holder};
 use crate::sample_log::SampleLog;
 use crate::transport::Transport;
+use crate::turn::Turn;
 
 pub type Clock = Arc<dyn Fn() -> TimestampMs + Send + Sync>;
 
@@ -37,15 +40,6 @@ impl Default for Options {
     fn default() -> Options {
         Options { flush_deadline: Duration::from_secs(60), backlog_bytes_max: 4 << 30 }
     }
-}
-
-/// Where a new entry begins.
-#[derive(Clone, Copy, Debug)]
-pub struct Start {
-    /// The first position of the log.
-    pub next: Position,
-    /// Older samples are not sent.
-    pub since: TimestampMs,
 }
 
 /// What a sender needs.
@@ -74,6 +68,8 @@ pub enum RefusedEntry {
 pub struct Sender {
     shared: Shared,
     transport: Arc<dyn Transport>,
+    /// Where entries of the first configuration begin: behind what the log held when it was opened.
+    first_position: Position,
     /// The lock is held while a configuration is applied, and never across an await.
     state: Mutex<State>,
 }
@@ -89,6 +85,7 @@ struct State {
 struct Task {
     settings: Arc<Settings>,
     orders: watch::Sender<Order>,
+    turns: watch::Sender<Turn>,
     done: JoinHandle<()>,
 }
 
@@ -108,19 +105,44 @@ impl Sender {
         for remembered in positions.all() {
             log.hold(&holder(&remembered.id), Some(remembered.next));
         }
+        let first_position = *log.end().borrow() + 1;
         let shared = Shared { log, positions: Arc::new(positions), metrics, clock, options };
-        Sender { shared, transport, state: Mutex::default() }
+        Sender { shared, transport, first_position, state: Mutex::default() }
     }
 
     /// Applies a configuration. Must be called within a Tokio runtime. Unchanged entries go on. Changed ones first send
     /// what waits with their old settings, and continue from there with the new ones. Returns the entries that are not
     /// acted on. Writes a small file, which blocks the thread for a moment.
     pub fn apply(&self, config: &Config) -> Vec<RefusedEntry> {
-        self.apply_from(config, None)
+        self.apply_with(config, &Turn::alone())
     }
 
-    /// Like [`Sender::apply`]. Entries that are added begin at `first`, and not at the end of the log.
-    pub fn apply_from(&self, config: &Config, first: Option<Start>) -> Vec<RefusedEntry> {
+    /// Like [`Sender::apply`], but an entry that is added waits for [`Sender::set_turn`].
+    pub(crate) fn apply_in_group(&self, config: &Config) -> Vec<RefusedEntry> {
+        self.apply_with(config, &Turn::default())
+    }
+
+    pub(crate) fn set_turn(&self, id: &EntryId, turn: Turn) {
+        if let Some(task) = self.state.lock().tasks.iter().find(|task| task.settings.id == *id) {
+            task.turns.send_if_modified(|known| std::mem::replace(known, turn.clone()) != turn);
+        }
+    }
+
+    /// How far each entry has come.
+    pub(crate) fn positions(&self) -> Vec<SavedPosition> {
+        self.shared.positions.all()
+    }
+
+    pub(crate) fn now(&self) -> TimestampMs {
+        (self.shared.clock)()
+    }
+
+    /// Entries whose requests fail, or that drop samples.
+    pub fn problems(&self) -> Vec<Problem> {
+        self.state.lock().tasks.iter().flat_map(|task| task.settings.failures.problems()).collect()
+    }
+
+    fn apply_with(&self, config: &Config, turn: &Turn) -> Vec<RefusedEntry> {
         let (mut wanted, mut refused) = (Vec::<Arc<Settings>>::new(), Vec::new());
         for entry in &config.remote_write {
             match self.settings(entry, &config.global.external_labels, &wanted) {
@@ -128,20 +150,17 @@ impl Sender {
                 Err(e) => refused.push(e),
             }
         }
-        self.set_entries(wanted, first);
+        self.set_entries(wanted, turn);
         refused
     }
 
-    /// Ends all entries. They send what waits in memory, and forget their positions.
-    pub fn remove_all(&self) {
-        self.set_entries(Vec::new(), None);
-    }
-
-    fn set_entries(&self, wanted: Vec<Arc<Settings>>, first: Option<Start>) {
+    fn set_entries(&self, wanted: Vec<Arc<Settings>>, turn: &Turn) {
         let mut state = self.state.lock();
+        let mut next = *self.shared.log.end().borrow() + 1;
         if state.saving.is_none() {
+            next = self.first_position;
             state.saving = Some(tokio::spawn(save_positions(self.shared.positions.clone())));
-            self.continue_remembered(&mut state, &wanted);
+            self.continue_remembered(&mut state, &wanted, turn);
         }
         let ids = |settings: &Arc<Settings>| settings.id.clone();
         let known: Vec<EntryId> = state.tasks.iter().map(|task| ids(&task.settings)).collect();
@@ -152,11 +171,8 @@ impl Sender {
             state.tasks.push(match task {
                 Some(task) => task.change(settings),
                 None => {
-                    let first = first.map(|Start { next, since }| {
-                        let id = settings.id.clone();
-                        SavedPosition { id, next, since: since.0 }
-                    });
-                    self.start(settings, first)
+                    let added = SavedPosition { id: settings.id.clone(), next, since: self.now().0 };
+                    self.start(settings, added, turn)
                 }
             });
         }
@@ -185,35 +201,29 @@ impl Sender {
     }
 
     /// Starts the entries that the previous process has sent to, at their positions.
-    fn continue_remembered(&self, state: &mut State, wanted: &[Arc<Settings>]) {
+    fn continue_remembered(&self, state: &mut State, wanted: &[Arc<Settings>], turn: &Turn) {
         let remembered = self.shared.positions.all();
         let known: Vec<EntryId> = remembered.iter().map(|remembered| remembered.id.clone()).collect();
         let wanted_ids: Vec<EntryId> = wanted.iter().map(|settings| settings.id.clone()).collect();
         let mut remembered: Vec<Option<SavedPosition>> = remembered.into_iter().map(Some).collect();
         for (settings, continued) in wanted.iter().zip(continued(&known, &wanted_ids)) {
             if let Some(remembered) = continued.and_then(|at| remembered[at].take()) {
-                state.tasks.push(self.start(settings.clone(), Some(remembered)));
+                state.tasks.push(self.start(settings.clone(), remembered, turn));
             }
         }
         for removed in remembered.into_iter().flatten() {
-            self.shared.positions.remove(&removed.id);
-            self.shared.log.hold(&holder(&removed.id), None);
+            self.shared.forget(&removed.id);
         }
     }
 
-    fn start(&self, settings: Arc<Settings>, remembered: Option<SavedPosition>) -> Task {
-        let Shared { log, positions, clock, .. } = &self.shared;
-        let after_end = *log.end().borrow() + 1;
-        let remembered = match remembered {
-            // After a power failure, the log may have lost its end.
-            Some(remembered) => SavedPosition { next: remembered.next.min(after_end), ..remembered },
-            None => SavedPosition { id: settings.id.clone(), next: after_end, since: clock().0 },
-        };
-        positions.set(remembered.clone());
-        log.hold(&holder(&remembered.id), Some(remembered.next));
-        let (orders, received) = watch::channel(Order::Send(settings.clone()));
-        let done = tokio::spawn(queue_task::run(self.shared.clone(), remembered, received));
-        Task { settings, orders, done }
+    fn start(&self, settings: Arc<Settings>, mut saved: SavedPosition, turn: &Turn) -> Task {
+        // After a power failure, the log may have lost its end.
+        saved.next = saved.next.min(*self.shared.log.end().borrow() + 1);
+        self.shared.remember(&saved);
+        let (orders, ordered) = watch::channel(Order::Send(settings.clone()));
+        let (turns, turned) = watch::channel(turn.clone());
+        let done = tokio::spawn(queue_task::run(self.shared.clone(), saved, ordered, turned));
+        Task { settings, orders, turns, done }
     }
 
     fn settings(
@@ -237,6 +247,7 @@ impl Sender {
         Ok(Settings {
             selection: selection.map_err(|why| RefusedEntry::Relabel { url: url.clone(), why })?,
             post: self.transport.open(config).map_err(|source| RefusedEntry::Client { url: url.clone(), source })?,
+            failures: Arc::new(FailureLog::new(&remote_name, &url)),
             id: EntryId { name: config.name.clone(), url, index },
             remote_name,
             config: config.clone(),
@@ -264,22 +275,6 @@ impl Task {
     }
 }
 
-/// For each of the `wanted` entries, the index of the known one that it continues: the same, else one with the same
-/// name, else one with the same URL.
-fn continued(known: &[EntryId], wanted: &[EntryId]) -> Vec<Option<usize>> {
-    let rules: [fn(&EntryId, &EntryId) -> bool; 3] =
-        [|a, b| a == b, |a, b| !a.name.is_empty() && a.name == b.name, |a, b| a.url == b.url];
-    let mut found = vec![None; wanted.len()];
-    for is_same in rules {
-        for (at, id) in wanted.iter().enumerate() {
-            if found[at].is_none() {
-                found[at] = (0..known.len()).find(|n| !found.contains(&Some(*n)) && is_same(&known[*n], id));
-            }
-        }
-    }
-    found
-}
-
 async fn save_positions(positions: Arc<Positions>) {
     loop {
         tokio::time::sleep(SAVE_INTERVAL).await;
@@ -297,26 +292,9 @@ async fn save_in_background(positions: &Arc<Positions>) {
 }
 
 fn save(positions: &Positions) {
-    if let Err(e) = positions.save() {
+    if let Err(e) = positions.save()
+        && positions.failures_in_a_row() == 1
+    {
         warn!(error = %e, "write remote_write.json failed: a restart sends samples again");
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_entry_continues_the_one_with_the_same_name_or_url() {
-        let id = |name: &str, url: &str| EntryId { name: name.into(), url: url.into(), index: 0 };
-        let known = [id("", "a"), id("x", "b"), id("", "c")];
-        for (wanted, expected) in [
-            (vec![id("", "c"), id("", "a")], vec![Some(2), Some(0)]),
-            (vec![id("x", "new"), id("named", "a")], vec![Some(1), Some(0)]),
-            (vec![id("", "new"), id("y", "b")], vec![None, Some(1)]),
-            (vec![id("y", "a"), id("", "a")], vec![None, Some(0)]),
-        ] {
-            assert_eq!(continued(&known, &wanted), expected, "{wanted:?}");
-        }
     }
 }

@@ -11,6 +11,7 @@ mod evaluating;
 mod limits;
 mod member;
 mod scraping;
+mod sending;
 mod store;
 
 pub use evaluating::{
@@ -22,6 +23,7 @@ pub use member::{
     SelectReply, SnapshotReply,
 };
 pub use scraping::{ScrapingNode, ScrapingNodes};
+pub use sending::{SendingStatus, SentProgress};
 pub use store::{Index, IndexEntry, ManifestReply, Store, StoreLabels, StoreSeries, Stores};
 
 use futures::future::BoxFuture;

@@ -12,7 +12,7 @@ use replication::replica::{ListReply, PushReply, ReadReply, SealReply, SnapshotH
 use replication::{Entry, Position};
 use storage::{LabelQuery, SelectError, SelectRequest, SeriesBatch};
 
-use crate::{Answer, Unanswered};
+use crate::{Answer, SendingStatus, Unanswered};
 
 /// Asks a member for batches that the caller's log lacks.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -122,6 +122,11 @@ pub trait Member: Send + Sync + 'static {
 
     /// Vouches for a peer that holds this replica's log up to the position `after`.
     fn vouch(&self, entry: Entry, range: TimeRange, after: Position) -> Answer<Voucher>;
+
+    /// Exchanges how far `remote_write` has come. `None` if the member's version does not report that.
+    fn sending(&self, _status: SendingStatus) -> Answer<Option<SendingStatus>> {
+        Box::pin(std::future::ready(Ok(None)))
+    }
 
     /// Returns label names or label values.
     fn labels(&self, entry: Entry, question: LabelRequest) -> Answer<LabelReply>;

@@ -31,6 +31,7 @@ mod recent;
 mod records;
 mod recover;
 mod sample_log;
+mod sending_group;
 mod series_limits;
 mod single;
 mod start;

@@ -15,8 +15,8 @@ pub struct LoggedBatches {
     pub batches: Vec<(Position, Arc<Batch>)>,
     /// Where the next read continues.
     pub next: Position,
-    /// The oldest position of the log. Everything before it was truncated.
-    pub oldest: Position,
+    /// Number of records before `next` that are damaged or were truncated.
+    pub lost_records: u64,
 }
 
 impl Ingester {
@@ -26,15 +26,17 @@ impl Ingester {
     }
 
     /// Returns logged batches from `first` on, as many as fit into `bytes_max`, and at least one if there are any.
-    /// Damaged and truncated records are skipped. Blocks the thread.
+    /// Samples that were copied from a peer are among them. Damaged and truncated records are skipped. Blocks the
+    /// thread.
     pub fn read_log(&self, first: Position, bytes_max: usize) -> Result<LoggedBatches, wal::Error> {
         let last = *self.shared.readable.borrow();
         let read = self.shared.bodies.read_from(first, last, bytes_max)?;
         let batches = read.records.iter().filter_map(|(position, payload)| match records::decode(payload) {
-            Ok(Record::Batch(batch)) => Some((*position, batch)),
+            Ok(Record::Batch(batch) | Record::Part(batch)) => Some((*position, batch)),
             _ => None,
         });
-        Ok(LoggedBatches { batches: batches.collect(), next: read.next, oldest: read.oldest })
+        let lost_records = read.next.saturating_sub(first.max(1)).saturating_sub(read.records.len() as u64);
+        Ok(LoggedBatches { batches: batches.collect(), next: read.next, lost_records })
     }
 
     /// Size of the part of the log that holds `first` and everything after it. Blocks the thread.

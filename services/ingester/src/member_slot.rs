@@ -9,12 +9,13 @@ use cluster::{ClusterMap, Replica};
 use futures::FutureExt;
 use model::{ExemplarSeries, Matcher, Metadata, TenantId, TimeRange, TimestampMs};
 use parking_lot::Mutex;
+use remote_write_sender::Statuses;
 use replication::alone::Voucher;
 use replication::replica::{ListReply, NotNow, PushReply, SealReply};
 use replication::{Entry, Position, takes_part};
 use role_api::{
-    Answer, Cardinality, FetchReply, FetchRequest, LabelReply, LabelRequest, Member, SelectReply, SnapshotReply,
-    Unanswered,
+    Answer, Cardinality, FetchReply, FetchRequest, LabelReply, LabelRequest, Member, SelectReply, SendingStatus,
+    SnapshotReply, Unanswered,
 };
 use storage::SelectRequest;
 
@@ -27,6 +28,8 @@ pub(crate) struct MemberSlot {
     /// Acknowledged samples of this time were lost, and the cluster map does not have the loss yet. Queries for this
     /// time are refused, because their answers would seem complete.
     unrecorded_loss: Arc<Mutex<Option<TimeRange>>>,
+    /// How far the members have come with `remote_write`.
+    pub(crate) statuses: Arc<Statuses>,
 }
 
 /// The group of which this replica is the learner, or a member in any generation that counts.
@@ -110,6 +113,10 @@ impl Member for MemberSlot {
 
     fn vouch(&self, entry: Entry, range: TimeRange, after: Position) -> Answer<Voucher> {
         self.ingester().map_or_else(not_a_member, |ingester| ingester.vouch(entry, range, after))
+    }
+
+    fn sending(&self, status: SendingStatus) -> Answer<Option<SendingStatus>> {
+        self.statuses.exchange(status).map_or_else(not_a_member, |own| futures::future::ready(Ok(Some(own))).boxed())
     }
 
     fn labels(&self, entry: Entry, question: LabelRequest) -> Answer<LabelReply> {

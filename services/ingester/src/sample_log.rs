@@ -32,7 +32,10 @@ pub async fn open_sender(
         folder: storage.to_path_buf(),
         metrics: sender_metrics,
     };
-    tokio::task::spawn_blocking(move || Arc::new(Sender::open(options, dependencies))).await
+    let sender = tokio::task::spawn_blocking(move || Arc::new(Sender::open(options, dependencies))).await?;
+    let watched = Arc::downgrade(&sender);
+    metrics.health().add_source(move || watched.upgrade().map(|sender| sender.problems()).unwrap_or_default());
+    Ok(sender)
 }
 
 /// The log of an ingester, as the sender reads it.
@@ -45,7 +48,7 @@ impl SampleLog for LocalLog {
 
     fn read(&self, first: u64, bytes_max: usize) -> Result<Batches, String> {
         let read = self.0.read_log(first, bytes_max).map_err(|e| chain(&e))?;
-        Ok(Batches { batches: read.batches, next: read.next, oldest: read.oldest })
+        Ok(Batches { batches: read.batches, next: read.next, lost_records: read.lost_records })
     }
 
     fn bytes_from(&self, first: u64) -> Result<u64, String> {

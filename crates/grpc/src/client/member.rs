@@ -14,7 +14,7 @@ use replication::replica::{ListReply, PushReply, ReadReply, SealReply};
 use replication::{Entry, Position};
 use role_api::{
     Answer, Cardinality, FetchReply, FetchRequest, LabelReply, LabelRequest, LimitStatus, Member, SelectReply,
-    SnapshotReply, Unanswered,
+    SendingStatus, SnapshotReply, Unanswered,
 };
 use storage::SelectRequest;
 
@@ -163,6 +163,22 @@ impl Member for RemoteMember {
             let timeout = link.limits.short_timeout;
             let request = link.framed(&(entry, range, after), timeout);
             link.unary(timeout, client(&link).vouch(request)).await
+        })
+    }
+
+    fn sending(&self, status: SendingStatus) -> Answer<Option<SendingStatus>> {
+        let link = self.link();
+        Box::pin(async move {
+            let timeout = link.limits.short_timeout;
+            let request = link.framed(&status, timeout);
+            let (mut client, mut is_unknown) = (client(&link), false);
+            let call = async {
+                let response = client.sending(request).await;
+                is_unknown = response.as_ref().is_err_and(|status| status.code() == tonic::Code::Unimplemented);
+                response
+            };
+            let reply = link.unary(timeout, call).await;
+            if is_unknown { Ok(None) } else { reply }
         })
     }
 

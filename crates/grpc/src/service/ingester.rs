@@ -10,7 +10,7 @@ use proto::v1::ingester_server::{Ingester, IngesterServer};
 use proto::v1::{PeerReply, PeerRequest, PushRequest};
 use replication::replica::PushReply;
 use replication::{Entry, Position};
-use role_api::{FetchRequest, LabelRequest, Member, SelectReply};
+use role_api::{FetchRequest, LabelRequest, Member, SelectReply, SendingStatus};
 use storage::SelectRequest;
 use tokio::sync::{Semaphore, watch};
 use tonic::{Request, Response, Status};
@@ -163,6 +163,11 @@ impl Ingester for IngesterService {
     async fn vouch(&self, request: Request<PeerRequest>) -> Result<Response<PeerReply>, Status> {
         let (call, (entry, range, after)) = self.gate.admit::<(Entry, TimeRange, Position)>(request)?;
         call.unary(self.member.vouch(entry, range, after)).await
+    }
+
+    async fn sending(&self, request: Request<PeerRequest>) -> Result<Response<PeerReply>, Status> {
+        let (call, status) = self.gate.admit::<SendingStatus>(request)?;
+        call.unary(self.member.sending(status)).await
     }
 
     async fn labels(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {

@@ -206,3 +206,14 @@ async fn entries_are_sent_until_the_receiver_knows_them() {
     assert_eq!(another, entry, "an equal entry that is another allocation");
     assert_eq!(member.push(another, batch(9, 3)).await, ok);
 }
+
+#[tokio::test]
+async fn the_status_of_remote_write_arrives_unchanged() {
+    let node = TestNode::plain(&Arc::new(Fake::default()));
+    let (member, entry) = member_at(&node.address, Limits::default());
+    let own = entry.newest().members[0].replica.clone();
+    let (name, url, sent) = ("name".to_owned(), "http://store".to_owned(), [(own.clone(), 7)].into());
+    let entries = vec![role_api::SentProgress { name, url, index: 1, since: TimestampMs(2), sent }];
+    let status = role_api::SendingStatus { member: own, steady_since: Some(TimestampMs(3)), abstains: true, entries };
+    assert_eq!(member.sending(status.clone()).await, Ok(Some(status)));
+}

@@ -250,6 +250,10 @@ impl Member for Fake {
         self.answer("push".into(), reply)
     }
 
+    fn sending(&self, status: role_api::SendingStatus) -> Answer<Option<role_api::SendingStatus>> {
+        self.answer("sending".into(), Some(status))
+    }
+
     fn list(&self, puller: Replica, entry: Entry, after: Position) -> Answer<ListReply> {
         let batch =
             Listed::Batch { key: BatchKey { writer: 7, seq: 9 }, bounds: Some((TimestampMs(1), TimestampMs(2))) };

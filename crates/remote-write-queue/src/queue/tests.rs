@@ -46,7 +46,7 @@ fn full_requests_leave_at_once_and_the_rest_at_the_deadline() {
     assert_eq!(queue.wake_at(), Some(Duration::from_millis(7100)));
     assert!(queue.next_request(at(7099)).is_none());
     assert_eq!(times(queue.next_request(at(7100))), [3, 4]);
-    queue.answered(at(7200), 0, Some(&response(400)));
+    queue.answered(at(7200), 0, Some(&response(403)));
     assert_eq!((queue.needed_from(), queue.is_empty(), queue.pending()), (2, true, Counts::default()));
     let report = queue.take_report();
     assert_eq!((report.sent.samples, report.failed.samples, report.newest_sent), (5, 2, Some(4)));
@@ -157,4 +157,92 @@ fn samples_of_a_series_stay_in_order_whatever_the_store_answers() {
         assert_eq!(report.sent.samples - report.retried.samples, delivered, "seed {seed}");
         assert!(shard_counts.len() > 1, "seed {seed}: the number of shards changes with the load");
     }
+}
+
+/// Like Prometheus, refuses a whole request if a sample is not newer than the last of its series.
+#[derive(Default)]
+struct StrictStore {
+    newest: BTreeMap<u64, i64>,
+    stored: usize,
+    requests: Vec<Vec<i64>>,
+}
+
+impl StrictStore {
+    /// Answers all requests that are due.
+    fn serve(&mut self, queue: &mut Queue, now: Now) {
+        while let Some(request) = queue.next_request(now) {
+            let mut changed = BTreeMap::new();
+            let is_accepted = request.items.iter().all(|item| {
+                let key: u64 = item.labels.get("key").unwrap().parse().unwrap();
+                let last = changed.insert(key, item.timestamp).or(self.newest.get(&key).copied());
+                last.is_none_or(|last| last < item.timestamp)
+            });
+            if is_accepted {
+                self.newest.extend(changed);
+                self.stored += request.items.len();
+            }
+            queue.answered(now, request.shard, Some(&response(if is_accepted { 204 } else { 400 })));
+            self.requests.push(times(Some(request)));
+        }
+    }
+}
+
+#[test]
+fn late_and_old_samples_get_requests_of_their_own() {
+    const HOUR: i64 = 3_600_000;
+    let (mut queue, mut store) = (queue("batch_send_deadline: 1s"), StrictStore::default());
+    push(&mut queue, at(0), 1, vec![item(1, HOUR + 5), item(2, HOUR + 5)]);
+    store.serve(&mut queue, at(0));
+    let second = vec![item(1, HOUR + 3), item(2, HOUR + 5), item(2, HOUR + 6), item(3, 7)];
+    push(&mut queue, at(0), 2, second);
+    store.serve(&mut queue, at(0));
+    store.serve(&mut queue, at(1000));
+    assert_eq!(store.requests, [vec![7], vec![HOUR + 5, HOUR + 5, HOUR + 6], vec![HOUR + 3, HOUR + 5]]);
+    assert_eq!((queue.take_report().failed.samples, queue.needed_from()), (2, 3));
+}
+
+#[test]
+fn a_batch_that_was_pulled_late_is_sent_before_newer_ones() {
+    let mut queue = queue("batch_send_deadline: 1ms").with_sorting_delay(Duration::from_secs(3));
+    let mut store = StrictStore::default();
+    for (ms, position, timestamp) in [(0, 1, 30), (1000, 2, 40), (2000, 3, 10), (2000, 4, 20)] {
+        push(&mut queue, at(ms), position, vec![item(1, timestamp)]);
+        queue.read_all(at(ms).elapsed);
+        store.serve(&mut queue, at(ms));
+    }
+    queue.read_all(at(3000).elapsed);
+    [3000, 3001].into_iter().for_each(|ms| store.serve(&mut queue, at(ms)));
+    assert_eq!((store.stored, queue.needed_from()), (1, 1), "the first record is not sent yet");
+    queue.read_all(at(5000).elapsed);
+    [5000, 5001].into_iter().for_each(|ms| store.serve(&mut queue, at(ms)));
+    assert_eq!((store.requests.concat(), store.stored, queue.needed_from()), (vec![10, 20, 30, 40], 4, 5));
+}
+
+/// Sends `rounds` samples of each series to a store that has those up to `has(series)`. Returns the number of requests.
+fn check_split(series: u64, rounds: i64, has: impl Fn(u64) -> i64) -> usize {
+    let mut queue = queue("");
+    let mut store = StrictStore { newest: (0..series).map(|key| (key, has(key))).collect(), ..StrictStore::default() };
+    for round in 1..=rounds {
+        push(&mut queue, at(0), round.cast_unsigned(), (0..series).map(|key| item(key, round)).collect());
+    }
+    queue.flush();
+    store.serve(&mut queue, at(0));
+    let repeated: i64 = (0..series).map(|key| has(key).min(rounds)).sum();
+    assert_eq!(store.stored as u64, series * rounds.cast_unsigned() - repeated.cast_unsigned(), "all new samples");
+    assert_eq!(queue.take_report().failed.samples, repeated.cast_unsigned(), "the others are counted");
+    assert!(queue.is_empty() && queue.pending() == Counts::default());
+    store.requests.len()
+}
+
+#[test]
+fn a_refused_request_is_split_until_only_refused_samples_are_dropped() {
+    assert!(check_split(2000, 1, |key| i64::from(key == 777)) <= 23);
+    check_split(300, 10, |key| (key % 7).cast_signed());
+}
+
+#[test]
+fn splitting_is_bounded_and_still_finds_the_first_new_sample() {
+    assert!(check_split(300, 150, |_| 123) < 9000);
+    assert!(check_split(5000, 9, |key| 7 + i64::from(key < 1234)) < 9000);
+    assert!(check_split(1000, 100, |_| i64::MAX) < 9000, "a store that refuses everything");
 }

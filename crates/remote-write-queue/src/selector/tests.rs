@@ -31,7 +31,7 @@ fn selector(entry: &str) -> Selector {
     let text = format!("global: {{external_labels: {{zone: eu}}}}\nremote_write: [{{url: 'http://h', {entry}}}]");
     let config = config::parse(&text, "", &config::Defaults::default(), &|_| None).unwrap();
     let selection = Selection::new(&config.remote_write[0], &config.global.external_labels).unwrap();
-    Selector::new(selection, TimestampMs(10))
+    Selector::new(selection)
 }
 
 /// Looks up all series in `known`.
@@ -70,10 +70,10 @@ fn external_labels_and_rules_apply_and_samples_are_sorted_by_series() {
 }
 
 #[test]
-fn samples_before_the_start_and_of_other_tenants_are_not_sent() {
+fn samples_of_any_age_are_sent_but_not_those_of_other_tenants() {
     let mut selector = selector("");
     let selected = selector.select(&floats(&[("__name__=a", 9), ("__name__=a", 10)]), known(&["__name__=a"]));
-    assert_eq!(texts(&selected), [r#"{__name__="a", zone="eu"} @10"#]);
+    assert_eq!(texts(&selected), [r#"{__name__="a", zone="eu"} @9"#, r#"{__name__="a", zone="eu"} @10"#]);
     assert_eq!((selected.read.samples, selected.dropped), (2, Dropped::default()));
     let mut builder = BatchBuilder::new();
     builder.push(PartitionId(0), id(&labels("__name__=a")), 10, 1.0);

@@ -73,6 +73,21 @@ impl FakeLog {
         assert_eq!(written.unwrap().rejections.len(), 0);
     }
 
+    pub(crate) fn batches(&self) -> Vec<Arc<Batch>> {
+        self.content.lock().unwrap().batches.clone()
+    }
+
+    /// Logs a batch of another log, unless this one has it.
+    pub(crate) fn copy(&self, batch: &Arc<Batch>, from: &FakeLog) {
+        let labels = from.content.lock().unwrap().labels.clone();
+        let mut content = self.content.lock().unwrap();
+        if !content.batches.iter().rev().any(|known| Arc::ptr_eq(known, batch)) {
+            content.labels.extend(labels);
+            content.batches.push(batch.clone());
+            self.end.send_replace(content.batches.len() as u64);
+        }
+    }
+
     /// The first position that an entry still needs.
     pub(crate) fn held_from(&self) -> Option<u64> {
         self.content.lock().unwrap().held.values().min().copied()
@@ -86,7 +101,7 @@ impl SampleLog for FakeLog {
 
     fn read(&self, first: u64, bytes_max: usize) -> Result<Batches, String> {
         let content = self.content.lock().unwrap();
-        let mut read = Batches { next: first, oldest: 1, ..Batches::default() };
+        let mut read = Batches { next: first, ..Batches::default() };
         let mut bytes = 0;
         for batch in content.batches.iter().skip(usize::try_from(first - 1).unwrap()) {
             bytes += batch.bytes().len();

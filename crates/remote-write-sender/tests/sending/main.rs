@@ -4,5 +4,6 @@
 mod conformance;
 mod decode;
 mod fake_log;
+mod group;
 mod outage;
 mod store;

@@ -164,6 +164,28 @@ async fn a_store_that_is_away_for_too_long_loses_the_oldest_samples() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn failing_requests_and_dropped_samples_are_problems() {
+    let process = Process::new(FakeLog::new());
+    let sender = process.start("{url: 'http://store', queue_config: {sample_age_limit: 1m}}");
+    let names = || sender.problems().into_iter().map(|problem| problem.name).collect::<Vec<_>>();
+    process.reachable(false);
+    process.write("a", 1);
+    seconds(10).await;
+    assert_eq!(names(), [""; 0], "a short outage is none");
+    seconds(40).await;
+    assert_eq!(names(), ["NarthexRemoteWriteFailing"]);
+    assert!(sender.problems()[0].description.contains("connection refused"));
+    seconds(30).await;
+    process.reachable(true);
+    process.write("a", 2);
+    seconds(10).await;
+    assert_eq!(names(), ["NarthexRemoteWriteLosesSamples"]);
+    seconds(300).await;
+    assert_eq!(names(), [""; 0]);
+    sender.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn metadata_is_sent_at_intervals_until_it_arrives() {
     let mut log = FakeLog::new();
     log.metadata = ["a", "b", "c"].map(|name| (name.to_owned(), Metadata::default())).into();

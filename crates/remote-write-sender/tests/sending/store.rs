@@ -40,6 +40,8 @@ pub(crate) struct Store {
     answers: Vec<Answer>,
     pub(crate) is_open: AtomicBool,
     pub(crate) seen: Mutex<Vec<Seen>>,
+    /// If set, the timestamps of each series, and the store refuses a whole request for an older one, like Prometheus.
+    pub(crate) in_order: Option<Mutex<BTreeMap<String, Vec<i64>>>>,
 }
 
 pub(crate) struct FakeTransport(pub(crate) Arc<Store>);
@@ -52,7 +54,23 @@ impl Transport for FakeTransport {
 
 impl Store {
     pub(crate) fn new(answers: Vec<Answer>) -> Store {
-        Store { answers, is_open: AtomicBool::new(true), seen: Mutex::default() }
+        Store { answers, is_open: AtomicBool::new(true), seen: Mutex::default(), in_order: None }
+    }
+
+    /// Stores the samples, unless one of them is out of order.
+    fn takes(&self, samples: &[Sample]) -> bool {
+        let Some(in_order) = &self.in_order else { return true };
+        let (mut stored, mut newest) = (in_order.lock().unwrap(), BTreeMap::new());
+        let is_in_order = samples.iter().all(|Sample { series, at, .. }| {
+            let last = newest.insert(series, *at).or_else(|| stored.get(series)?.last().copied());
+            last.is_none_or(|last| last <= *at)
+        });
+        for sample in samples.iter().filter(|_| is_in_order) {
+            let times = stored.entry(sample.series.clone()).or_default();
+            times.push(sample.at);
+            times.dedup();
+        }
+        is_in_order
     }
 
     /// The values of all samples that have arrived.
@@ -77,7 +95,7 @@ impl Post for Store {
                 seen.push(Seen { at: Instant::now(), headers, samples: samples.clone(), families });
                 answer
             };
-            let accepted = Response { status: 204, ..Response::default() };
+            let accepted = Response { status: if self.takes(&samples) { 204 } else { 400 }, ..Response::default() };
             let answer = answer.unwrap_or(Answer { response: Some(accepted), confirms: true, ..Answer::default() });
             tokio::time::sleep(answer.delay).await;
             let mut response = answer.response.ok_or_else(|| PostError("connection reset".to_owned()))?;

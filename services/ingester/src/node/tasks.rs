@@ -13,7 +13,7 @@ use server::stopped;
 use tracing::{error, warn};
 
 use super::{Context, NodeError, REPORT_INTERVAL, RESTART_HINT};
-use crate::sample_log::LocalLog;
+use crate::sending_group::SendingGroup;
 use crate::{
     Closer, Ingester, PullLimits, RecordLoss, ReportFilled, SNAPSHOT_INTERVAL, Upkeep, UpkeepMetrics,
     snapshot_after_loss,
@@ -57,12 +57,12 @@ impl MemberTasks {
 
     fn group_member(&self) -> GroupMember {
         let config = &self.context.config;
+        let (ingester, members, map) = (self.ingester.clone(), config.members.clone(), config.map.clone());
         GroupMember {
             replica: config.replica.clone(),
-            log: Arc::new(LocalLog(self.ingester.clone())),
-            clock: self.context.time.clock(),
+            group: Arc::new(SendingGroup { ingester, members, map }),
+            statuses: self.context.slot.statuses.clone(),
             config: config.config.clone(),
-            map: config.map.clone(),
         }
     }
 

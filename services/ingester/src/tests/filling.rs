@@ -173,3 +173,14 @@ async fn a_member_acknowledges_until_its_learner_takes_over_which_then_copies_no
     check_holds(&group.read(3).await, &acknowledged, "the new member");
     assert_eq!(group.network.selects.load(Ordering::SeqCst), copied);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn readers_of_the_log_of_a_new_member_get_the_copied_samples() {
+    let (mut random, mut acknowledged) = (Random::new(1), Samples::new());
+    let (mut group, control) = with_a_new_member(&mut random, &mut acknowledged).await;
+    group.fill(3, &control);
+    until_filled(&group, 3).await;
+    let read = group.node(3).read_log(1, usize::MAX).unwrap();
+    let samples: usize = read.batches.iter().map(|(_, batch)| batch.sample_count()).sum();
+    assert_eq!((samples, read.lost_records), (acknowledged.len(), 0));
+}

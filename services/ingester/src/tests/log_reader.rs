@@ -49,6 +49,8 @@ async fn a_reader_gets_all_batches_and_can_keep_its_part_of_the_log() {
     truncate(&ingester).await;
     assert_eq!(read_all(&ingester, held), (held, 100), "the rest is there");
     assert!(read_all(&ingester, 1).0 > start, "and the part before it was truncated");
+    let lost = [held, 1].map(|first| ingester.read_log(first, 500).unwrap().lost_records);
+    assert!(lost[0] == 0 && lost[1] >= start, "{lost:?}");
     drop(writer);
     ingester.stop();
     drop(ingester);

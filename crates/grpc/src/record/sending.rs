@@ -1,0 +1,49 @@
+//! What members exchange about `remote_write`.
+
+use cluster::DecodeError;
+use cluster::codec::Encoder;
+use role_api::{SendingStatus, SentProgress};
+
+use super::{Record, Source};
+
+impl Record for SendingStatus {
+    const BYTES_MIN: usize = 17;
+
+    fn put(&self, out: &mut Encoder) {
+        self.member.put(out);
+        self.steady_since.put(out);
+        self.abstains.put(out);
+        self.entries.put(out);
+    }
+
+    fn get(from: &mut Source<'_>) -> Result<SendingStatus, DecodeError> {
+        Ok(SendingStatus {
+            member: Record::get(from)?,
+            steady_since: Record::get(from)?,
+            abstains: Record::get(from)?,
+            entries: Record::get(from)?,
+        })
+    }
+}
+
+impl Record for SentProgress {
+    const BYTES_MIN: usize = 28;
+
+    fn put(&self, out: &mut Encoder) {
+        self.name.put(out);
+        self.url.put(out);
+        self.index.put(out);
+        self.since.put(out);
+        self.sent.put(out);
+    }
+
+    fn get(from: &mut Source<'_>) -> Result<SentProgress, DecodeError> {
+        Ok(SentProgress {
+            name: Record::get(from)?,
+            url: Record::get(from)?,
+            index: Record::get(from)?,
+            since: Record::get(from)?,
+            sent: Record::get(from)?,
+        })
+    }
+}

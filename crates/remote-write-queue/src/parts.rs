@@ -1,0 +1,171 @@
+//! Divides samples into requests so that a sample that the store refuses costs no others.
+//!
+//! Prometheus refuses a whole request with 400 if one sample is older than the newest of its series, or than an hour.
+//! Samples that are likely to be refused get requests of their own. Any other refused request is sorted by time and
+//! halved, until the refused samples are alone.
+//!
+//! Halving a request of which nothing is accepted takes two requests per sample, so a [`Budget`] limits it. Without
+//! budget, one series of the request's newest sample is tried first. If the store takes nothing of it, the older
+//! samples count as refused, too.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use crate::shard::Waiting;
+
+/// Samples that are this much older than the newest of their request go first, in a request of their own.
+const OLD_AFTER_MS: i64 = 30 * 60_000;
+/// Number of splits that a queue may make at once. It covers what is sent again after a change of the sender.
+const BUDGET_MAX: u32 = 4096;
+/// The budget grows by one split per interval.
+const BUDGET_INTERVAL: Duration = Duration::from_millis(500);
+/// Maximum number of splits of one request and its parts when the budget is used up.
+const SPLITS_WITHOUT_BUDGET_MAX: u32 = 128;
+
+/// The samples of one request.
+pub(crate) struct Part {
+    pub(crate) kind: Kind,
+    pub(crate) samples: Vec<Waiting>,
+    /// Whether the samples were in a refused request.
+    pub(crate) is_repeated: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Kind {
+    /// Each sample is newer than those of its series that this queue has sent.
+    InOrder,
+    /// No sample is. Such a request is never split.
+    Late,
+    /// Samples of one series of a refused request.
+    Probe,
+    /// The other samples of that request.
+    AfterProbe,
+}
+
+/// What a shard does next.
+pub(crate) enum Next {
+    Send(Part),
+    /// The store has refused these samples.
+    Drop(Vec<Waiting>),
+}
+
+/// The splits that the shards of a queue may still make.
+pub(crate) struct Budget {
+    left: u32,
+    refilled_at: Duration,
+}
+
+impl Budget {
+    pub(crate) fn new(now: Duration) -> Budget {
+        Budget { left: BUDGET_MAX, refilled_at: now }
+    }
+
+    fn take(&mut self, now: Duration) -> bool {
+        let earned = now.saturating_sub(self.refilled_at).as_millis() / BUDGET_INTERVAL.as_millis();
+        if earned > 0 {
+            self.left = self.left.saturating_add(u32::try_from(earned).unwrap_or(u32::MAX)).min(BUDGET_MAX);
+            self.refilled_at = now;
+        }
+        let is_left = self.left > 0;
+        self.left -= u32::from(is_left);
+        is_left
+    }
+}
+
+/// The requests that a shard sends before it takes other samples, in order.
+#[derive(Default)]
+pub(crate) struct Parts {
+    parts: VecDeque<Part>,
+    splits_without_budget: u32,
+    /// Whether the store has taken a sample of the current probe.
+    is_probe_accepted: bool,
+}
+
+impl Parts {
+    pub(crate) fn new(samples: Vec<Waiting>) -> Parts {
+        let newest = samples.iter().map(|waiting| waiting.tag.at).max().unwrap_or(i64::MIN);
+        let (mut old, mut current, mut late) = (Vec::new(), Vec::with_capacity(samples.len()), Vec::new());
+        for waiting in samples {
+            if waiting.tag.is_late {
+                late.push(waiting);
+            } else if waiting.tag.at < newest.saturating_sub(OLD_AFTER_MS) {
+                old.push(waiting);
+            } else {
+                current.push(waiting);
+            }
+        }
+        // A store that accepted a late sample earlier would refuse older ones of its series.
+        let parts = [(Kind::InOrder, old), (Kind::InOrder, current), (Kind::Late, late)].into_iter();
+        let parts = parts.filter(|(_, samples)| !samples.is_empty());
+        Parts {
+            parts: parts.map(|(kind, samples)| Part { kind, samples, is_repeated: false }).collect(),
+            ..Parts::default()
+        }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.parts.is_empty()
+    }
+
+    pub(crate) fn pop(&mut self) -> Option<Next> {
+        let part = self.parts.pop_front()?;
+        if part.kind != Kind::AfterProbe {
+            return Some(Next::Send(part));
+        }
+        if !self.is_probe_accepted {
+            return Some(Next::Drop(part.samples));
+        }
+        // The probe may have held the only samples that the store refuses.
+        let (older, newer) = halves(part.samples);
+        self.push_front(Kind::InOrder, newer);
+        self.push_front(Kind::InOrder, older);
+        self.pop()
+    }
+
+    /// The store has accepted a part of this kind.
+    pub(crate) fn accepted(&mut self, kind: Kind) {
+        self.is_probe_accepted |= kind == Kind::Probe;
+    }
+
+    /// The store has refused a part as a whole. Returns the samples that are not tried again.
+    pub(crate) fn refused(&mut self, part: Part, budget: &mut Budget, now: Duration) -> Vec<Waiting> {
+        let Part { kind, mut samples, .. } = part;
+        if kind == Kind::Late || samples.iter().filter(|waiting| !waiting.is_exemplar()).count() < 2 {
+            return samples;
+        }
+        let has_budget = budget.take(now);
+        if !has_budget {
+            if self.splits_without_budget == SPLITS_WITHOUT_BUDGET_MAX {
+                return samples;
+            }
+            self.splits_without_budget += 1;
+        }
+        // Stable, so that exemplars stay behind their samples.
+        samples.sort_by_key(|waiting| waiting.tag.at);
+        let newest = samples.last().map(|waiting| waiting.tag.key);
+        if has_budget || samples.iter().all(|waiting| Some(waiting.tag.key) == newest) {
+            let (older, newer) = halves(samples);
+            self.push_front(kind, newer);
+            self.push_front(kind, older);
+        } else {
+            let (probe, others) = samples.into_iter().partition(|waiting| Some(waiting.tag.key) == newest);
+            self.is_probe_accepted = false;
+            self.push_front(Kind::AfterProbe, others);
+            self.push_front(Kind::Probe, probe);
+        }
+        Vec::new()
+    }
+
+    fn push_front(&mut self, kind: Kind, samples: Vec<Waiting>) {
+        if !samples.is_empty() {
+            self.parts.push_front(Part { kind, samples, is_repeated: true });
+        }
+    }
+}
+
+/// Cuts in front of the middle sample, so never between a sample and its exemplar.
+fn halves(mut samples: Vec<Waiting>) -> (Vec<Waiting>, Vec<Waiting>) {
+    let starts: Vec<usize> = (0..samples.len()).filter(|at| !samples[*at].is_exemplar()).collect();
+    let newer = samples.split_off(starts.get(starts.len() / 2).copied().unwrap_or(0));
+    (samples, newer)
+}

@@ -1,0 +1,63 @@
+//! An entry while another member of the group sends it: keeps the log from where that member has come.
+
+use std::time::Duration;
+
+use remote_write_queue::{Counts, Position};
+use tokio::sync::watch;
+use tokio::time::MissedTickBehavior;
+
+use crate::positions::SavedPosition;
+use crate::queue_task::{Order, Shared};
+use crate::reader::{Read, limit};
+use crate::turn::Turn;
+
+/// How often the size of the kept log is compared with the limit.
+const LIMIT_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Samples that a member has skipped because of the limit, and that the sender has not passed yet. The sender usually
+/// drops and counts them, too. If this member takes over before, they are its to count.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Skipped {
+    pub(crate) samples: Counts,
+    before: Position,
+}
+
+/// Follows the sender until it is this member's turn, or there is a new order. Returns whether it is its turn.
+pub(crate) async fn stand_by(
+    shared: &Shared,
+    own: &mut SavedPosition,
+    skipped: &mut Skipped,
+    orders: &mut watch::Receiver<Order>,
+    turns: &mut watch::Receiver<Turn>,
+) -> bool {
+    let mut limit_checks = tokio::time::interval(LIMIT_INTERVAL);
+    limit_checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        let turn = turns.borrow_and_update().clone();
+        turn.follow(own);
+        // What this member skipped is settled when the sender has come as far, or has reached the same limit.
+        if turn.reports.iter().any(|report| report.next >= skipped.before) {
+            *skipped = Skipped::default();
+        }
+        shared.remember(own);
+        if turn.sends {
+            return true;
+        }
+        tokio::select! {
+            // Cancel-safe because all of them only wait.
+            Ok(()) = turns.changed() => {}
+            _ = orders.changed() => return false,
+            _ = limit_checks.tick() => {
+                let (log, first, bytes_max) = (shared.log.clone(), own.next, shared.options.backlog_bytes_max);
+                let limited = tokio::task::spawn_blocking(move || limit(&*log, first, bytes_max)).await;
+                if let Ok((_, Some(Read::Skipped { next, samples }))) = limited {
+                    if turn.reports.iter().any(|report| report.next >= first) {
+                        *skipped = Skipped::default();
+                    }
+                    skipped.samples += samples;
+                    (skipped.before, own.next) = (next, next);
+                }
+            }
+        }
+    }
+}

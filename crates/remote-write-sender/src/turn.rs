@@ -1,0 +1,178 @@
+//! Decides which member of a group sends an entry, and translates progress between the logs of members.
+//!
+//! Members log the same batches in other orders and at other positions. Covers connect the logs: if Y's log held all
+//! of X's up to position c when it ended at e, and Y is done with its log up to e, then X's log is done up to c.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use cluster::Replica;
+use model::TimestampMs;
+use remote_write_queue::Position;
+use role_api::{SendingStatus, SentProgress};
+
+use crate::positions::{EntryId, SavedPosition, continued};
+
+/// Maximum number of remembered covers. Beyond it every second one is forgotten, so a takeover in a long backlog sends
+/// more again.
+const MARKS_MAX: usize = 4096;
+
+/// What the group asks of a member for an entry.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Turn {
+    pub(crate) sends: bool,
+    /// Whether the log also gets batches from other members, out of order.
+    pub(crate) has_peers: bool,
+    /// How far other members say that this member's log is done.
+    pub(crate) reports: Vec<Progress>,
+    /// Set while a member of an earlier version sends, which reports nothing: how far it has probably come.
+    pub(crate) assumed: Option<Progress>,
+}
+
+/// Everything that arrived from `since` on and is before `next` in this member's log was delivered or dropped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Progress {
+    pub(crate) since: TimestampMs,
+    pub(crate) next: Position,
+}
+
+impl Turn {
+    /// For a process that has no group.
+    pub(crate) fn alone() -> Turn {
+        Turn { sends: true, ..Turn::default() }
+    }
+
+    /// Moves the position of a member that does not send.
+    pub(crate) fn follow(&self, own: &mut SavedPosition) {
+        for report in &self.reports {
+            // A member that got the entry later has skipped samples for which this one is responsible.
+            if report.since.0 <= own.since && report.next >= own.next {
+                (own.since, own.next) = (report.since.0, report.next);
+            }
+        }
+        if let Some(assumed) = self.assumed.filter(|assumed| assumed.next > own.next) {
+            // Once the sender is upgraded, its earlier `since` lets it send its backlog.
+            (own.since, own.next) = (own.since.max(assumed.since.0), assumed.next);
+        }
+    }
+}
+
+/// The turn of a member for each of its entries, given the members that it hears.
+///
+/// The member that has the oldest obligation sends, and of those the one that has been steady for longest. So a member
+/// that comes back, with a gap in its log, does not take over.
+pub(crate) fn turns(own: &SendingStatus, heard: &[SendingStatus]) -> Vec<(EntryId, Turn)> {
+    let ids = |status: &SendingStatus| status.entries.iter().map(EntryId::of).collect::<Vec<_>>();
+    let rank = |status: &SendingStatus, entry: &SentProgress| {
+        (status.steady_since.is_none(), entry.since, status.steady_since, status.member.clone())
+    };
+    let own_ids = ids(own);
+    let mut turns = vec![Turn { sends: !own.abstains, ..Turn::default() }; own_ids.len()];
+    for peer in heard {
+        for (at, same) in continued(&ids(peer), &own_ids).into_iter().enumerate() {
+            let Some(theirs) = same.map(|same| &peer.entries[same]) else { continue };
+            turns[at].sends &= peer.abstains || rank(own, &own.entries[at]) < rank(peer, theirs);
+            let sent = theirs.sent.get(&own.member).copied().unwrap_or(0);
+            turns[at].reports.push(Progress { since: theirs.since, next: sent.saturating_add(1) });
+        }
+    }
+    own_ids.into_iter().zip(turns).collect()
+}
+
+/// Up to its position `end`, a log held the logs of other members up to `covers`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Coverage {
+    pub end: Position,
+    pub covers: BTreeMap<Replica, Position>,
+}
+
+/// The coverages of this member's log, oldest first, as far as an entry has not passed them.
+#[derive(Default)]
+pub(crate) struct Marks(VecDeque<Coverage>);
+
+impl Marks {
+    pub(crate) fn add(&mut self, coverage: Coverage) {
+        self.0.pop_back_if(|last| last.end == coverage.end);
+        self.0.push_back(coverage);
+        if self.0.len() > MARKS_MAX {
+            let mut is_kept = false;
+            self.0.retain(|_| {
+                is_kept = !is_kept;
+                is_kept
+            });
+        }
+    }
+
+    /// How far the logs of the others are done if this member's is done before `next`.
+    pub(crate) fn sent(&self, next: Position) -> BTreeMap<Replica, Position> {
+        let passed = self.0.partition_point(|mark| mark.end < next);
+        passed.checked_sub(1).map(|last| self.0[last].covers.clone()).unwrap_or_default()
+    }
+
+    /// Forgets what [`Marks::sent`] does not need from `next` on.
+    pub(crate) fn forget_before(&mut self, next: Position) {
+        let passed = self.0.partition_point(|mark| mark.end < next);
+        self.0.drain(..passed.saturating_sub(1));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use cluster::{Incarnation, NodeId};
+
+    use super::*;
+
+    fn replica(name: &str) -> Replica {
+        Replica { node: NodeId::new(name).unwrap(), incarnation: Incarnation(1) }
+    }
+
+    fn status(name: &str, since: i64, steady_since: Option<i64>) -> SendingStatus {
+        let (url, sent) = ("http://store".to_owned(), [(replica("a"), 9)].into());
+        SendingStatus {
+            member: replica(name),
+            steady_since: steady_since.map(TimestampMs),
+            abstains: false,
+            entries: vec![SentProgress { name: String::new(), url, index: 0, since: TimestampMs(since), sent }],
+        }
+    }
+
+    #[test]
+    fn the_oldest_obligation_sends_and_then_the_steadiest_member() {
+        let own = status("a", 5, Some(50));
+        for (peer, sends) in [
+            (status("b", 5, Some(60)), true),
+            (status("b", 5, Some(50)), true),
+            (status("b", 5, Some(40)), false),
+            (status("b", 4, Some(60)), false),
+            (status("b", 6, Some(40)), true),
+            (status("b", 4, None), true),
+            (SendingStatus { abstains: true, ..status("b", 4, Some(40)) }, true),
+            (SendingStatus { entries: Vec::new(), ..status("b", 4, Some(40)) }, true),
+        ] {
+            assert_eq!(turns(&own, std::slice::from_ref(&peer))[0].1.sends, sends, "{peer:?}");
+        }
+    }
+
+    #[test]
+    fn only_a_member_that_began_earlier_moves_the_position() {
+        for (since, next, expected) in [(4, 3, (4, 10)), (5, 3, (5, 10)), (6, 3, (5, 3)), (4, 11, (5, 11))] {
+            let (id, turn) = turns(&status("a", 5, None), &[status("b", since, None)]).remove(0);
+            let mut own = SavedPosition { id, next, since: 5 };
+            turn.follow(&mut own);
+            assert_eq!((own.since, own.next), expected, "{since} {next}");
+        }
+    }
+
+    #[test]
+    fn marks_never_claim_too_much_however_long_the_backlog_is() {
+        let mut marks = Marks::default();
+        for end in 1..=20_000 {
+            marks.add(Coverage { end, covers: [(replica("b"), 2 * end)].into() });
+        }
+        assert!(marks.0.len() <= MARKS_MAX && marks.sent(1).is_empty());
+        for next in [2, 777, 19_000] {
+            marks.forget_before(next);
+            assert!(marks.sent(next)[&replica("b")] < 2 * next, "{next}");
+        }
+        assert_eq!(marks.sent(20_001)[&replica("b")], 40_000);
+    }
+}

@@ -1,0 +1,304 @@
+//! A group whose members have logs of different orders sends to a store that wants each series in order.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use cluster::{Incarnation, NodeId, Replica};
+use disk::{Disk, SimDisk};
+use futures::FutureExt;
+use model::{Labels, SampleValue, TimestampMs};
+use remote_write_sender::{
+    Coverage, Dependencies, Group, GroupMember, Membership, Options, SampleLog, Sender, SenderMetrics, Statuses,
+    send_for_group,
+};
+use role_api::{Answer, SendingStatus, Unanswered};
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep};
+
+use crate::fake_log::FakeLog;
+use crate::store::{FakeTransport, Store};
+
+const START: i64 = 1_700_000_000_000;
+const SERIES: usize = 3;
+
+struct Member {
+    log: Arc<FakeLog>,
+    disk: SimDisk,
+    covers: BTreeMap<Replica, u64>,
+    process: Option<Process>,
+    is_live: bool,
+    has_room: bool,
+    is_cut_off: bool,
+    is_earlier_version: bool,
+}
+
+struct Process {
+    statuses: Arc<Statuses>,
+    stop: watch::Sender<bool>,
+    task: JoinHandle<()>,
+}
+
+impl Member {
+    fn is_reachable(&self) -> bool {
+        self.process.is_some() && !self.is_cut_off
+    }
+
+    fn end(&self) -> u64 {
+        *self.log.end().borrow()
+    }
+}
+
+type Members = Arc<Mutex<Vec<Member>>>;
+
+/// The group as one member sees it.
+struct View(Members, usize);
+
+fn replica(n: usize) -> Replica {
+    Replica { node: NodeId::new(&format!("member{n}")).unwrap(), incarnation: Incarnation(1) }
+}
+
+impl Group for View {
+    fn membership(&self) -> Membership {
+        let members = self.0.lock().unwrap();
+        let own = &members[self.1];
+        Membership {
+            peers: (0..members.len()).filter(|n| *n != self.1 && members[*n].is_live).map(replica).collect(),
+            is_filling: false,
+            is_receiving: own.has_room,
+            coverage: Coverage { end: own.end(), covers: own.covers.clone() },
+        }
+    }
+
+    fn exchange(&self, peer: &Replica, own: SendingStatus) -> Answer<Option<SendingStatus>> {
+        let members = self.0.lock().unwrap();
+        let peer = &members[(0..members.len()).find(|n| replica(*n) == *peer).unwrap()];
+        let silence = || Unanswered("no answer".to_owned());
+        let reply = match &peer.process {
+            _ if peer.is_cut_off || members[self.1].is_cut_off => return std::future::pending().boxed(),
+            _ if peer.is_earlier_version => Ok(None),
+            Some(process) => process.statuses.exchange(own).map(Some).ok_or_else(silence),
+            None => Err(silence()),
+        };
+        std::future::ready(reply).boxed()
+    }
+
+    fn sender_of_earlier_versions(&self) -> Option<Replica> {
+        Some(replica(0))
+    }
+}
+
+struct Cluster {
+    began: Instant,
+    /// Has every acknowledged batch.
+    written: FakeLog,
+    members: Members,
+    store: Arc<Store>,
+    times: Vec<i64>,
+    /// How late samples arrive, in ms.
+    lag: i64,
+}
+
+impl Cluster {
+    /// Member 0 starts first, so it sends.
+    async fn new() -> Cluster {
+        let mut store = Store::new(Vec::new());
+        store.in_order = Some(Mutex::default());
+        let (began, written, members) = (Instant::now(), FakeLog::new(), Members::default());
+        let cluster = Cluster { began, written, members, store: Arc::new(store), times: Vec::new(), lag: 0 };
+        (0..3).for_each(|_| cluster.add());
+        for n in 0..3 {
+            cluster.start(n);
+            sleep(Duration::from_millis(70)).await;
+        }
+        cluster
+    }
+
+    fn add(&self) {
+        let disk = SimDisk::new();
+        disk.create_dir_all(Path::new("/data")).unwrap();
+        self.members.lock().unwrap().push(Member {
+            log: Arc::new(FakeLog::new()),
+            disk,
+            covers: BTreeMap::new(),
+            process: None,
+            is_live: true,
+            has_room: true,
+            is_cut_off: false,
+            is_earlier_version: false,
+        });
+    }
+
+    fn with<T>(&self, n: usize, change: impl FnOnce(&mut Member) -> T) -> T {
+        change(&mut self.members.lock().unwrap()[n])
+    }
+
+    fn start(&self, n: usize) {
+        let began = self.began;
+        let parts = self.with(n, |member| Dependencies {
+            log: member.log.clone(),
+            transport: Arc::new(FakeTransport(self.store.clone())),
+            clock: Arc::new(move || TimestampMs(START + i64::try_from(began.elapsed().as_millis()).unwrap())),
+            disk: Arc::new(member.disk.clone()),
+            folder: "/data".into(),
+            metrics: SenderMetrics::default(),
+        });
+        let options = Options { flush_deadline: Duration::from_secs(1), ..Options::default() };
+        let text = "remote_write: [{url: 'http://store', queue_config: {max_samples_per_send: 50}}]";
+        let config = Arc::new(config::parse(text, "", &config::Defaults::default(), &|_| None).unwrap());
+        let (statuses, stop) = (Arc::<Statuses>::default(), watch::Sender::new(false));
+        let member = GroupMember {
+            replica: replica(n),
+            group: Arc::new(View(self.members.clone(), n)),
+            statuses: statuses.clone(),
+            config: watch::channel(config).1,
+        };
+        let task = tokio::spawn(send_for_group(Arc::new(Sender::open(options, parts)), member, stop.subscribe()));
+        self.with(n, |member| member.process = Some(Process { statuses, stop, task }));
+    }
+
+    async fn kill(&self, n: usize) {
+        let process = self.with(n, |member| member.process.take().unwrap());
+        process.task.abort();
+        process.task.await.unwrap_err();
+    }
+
+    async fn stop(&self, n: usize) {
+        let process = self.with(n, |member| member.process.take().unwrap());
+        process.stop.send_replace(true);
+        process.task.await.unwrap();
+    }
+
+    fn open_store(&self, is_open: bool) {
+        self.store.is_open.store(is_open, Ordering::Relaxed);
+    }
+
+    /// Writes a sample of each series per second. Each member misses some pushes, and pulls them behind a newer one.
+    async fn run(&mut self, seconds: usize) {
+        for _ in 0..seconds {
+            let now = START + i64::try_from(self.began.elapsed().as_millis()).unwrap();
+            let at = now - self.lag;
+            let series = (0..SERIES).map(|n| {
+                let labels = Labels::from_pairs([("__name__", format!("m{n}").as_str())]).unwrap();
+                (labels, vec![(at, SampleValue::Float(1.0))])
+            });
+            self.written.write(TimestampMs(now), &series.collect::<Vec<_>>());
+            self.times.push(at);
+            self.pull(Some(self.times.len() % 7));
+            sleep(Duration::from_secs(1)).await;
+        }
+    }
+
+    /// All members but `missing` get the newest batch, and then what they lack.
+    fn pull(&self, missing: Option<usize>) {
+        let mut members = self.members.lock().unwrap();
+        let newest = self.written.batches().pop().unwrap();
+        let is_working =
+            |(n, member): &(usize, &Member)| member.is_reachable() && member.has_room && Some(*n) != missing;
+        let working: Vec<usize> = members.iter().enumerate().filter(is_working).map(|(n, _)| n).collect();
+        working.iter().for_each(|n| members[*n].log.copy(&newest, &self.written));
+        for (to, from) in working.iter().flat_map(|to| working.iter().map(move |from| (*to, *from))) {
+            if to != from {
+                let (batches, end) = (members[from].log.batches(), members[from].end());
+                let cover = members[to].covers.insert(replica(from), end).unwrap_or(0);
+                let new = batches.iter().skip(usize::try_from(cover).unwrap());
+                new.for_each(|batch| members[to].log.copy(batch, &self.written));
+            }
+        }
+    }
+
+    /// The store has every sample, and the members have released their logs. Returns how many were sent again.
+    async fn check(&mut self, case: &str) -> usize {
+        self.open_store(true);
+        self.run(20).await;
+        self.pull(None);
+        sleep(Duration::from_secs(20)).await;
+        let stored = self.store.in_order.as_ref().unwrap().lock().unwrap();
+        assert_eq!(stored.len(), SERIES, "{case}");
+        stored.values().for_each(|times| assert_eq!(*times, self.times, "{case}"));
+        for member in self.members.lock().unwrap().iter().filter(|member| member.is_reachable() && member.has_room) {
+            assert_eq!(member.log.held_from(), Some(member.end() + 1), "{case}");
+        }
+        self.store.values().len() - SERIES * self.times.len()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_member_sends_each_sample_once_and_in_order() {
+    let mut cluster = Cluster::new().await;
+    cluster.run(30).await;
+    cluster.kill(1).await;
+    cluster.run(20).await;
+    cluster.start(1);
+    assert_eq!(cluster.check("").await, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_fault_of_the_sender_loses_samples_or_its_backlog() {
+    for fault in ["loss", "kill", "restart", "cut", "full disk"] {
+        for (is_store_open, lag) in [(true, 0), (false, 0), (true, 1_000_000)] {
+            let mut cluster = Cluster::new().await;
+            cluster.lag = lag;
+            cluster.run(20).await;
+            cluster.open_store(is_store_open);
+            cluster.run(if is_store_open { 3 } else { 150 }).await;
+            match fault {
+                "loss" | "kill" => cluster.kill(0).await,
+                "restart" => cluster.stop(0).await,
+                "cut" => cluster.with(0, |member| member.is_cut_off = true),
+                _ => cluster.with(0, |member| member.has_room = false),
+            }
+            cluster.run(if fault == "kill" { 3 } else { 20 }).await;
+            match fault {
+                "kill" | "restart" => cluster.start(0),
+                _ => cluster.with(0, |member| member.is_cut_off = false),
+            }
+            let case = format!("{fault}, store open: {is_store_open}, lag {lag}");
+            let repeated = cluster.check(&case).await;
+            // With the parts of refused requests. A backlog that is sent twice would be several times more.
+            assert!(repeated < 450, "{case}: {repeated} samples were sent again");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backlog_survives_the_exchange_of_all_members() {
+    let mut cluster = Cluster::new().await;
+    cluster.run(10).await;
+    cluster.open_store(false);
+    for old in 0..3 {
+        cluster.add();
+        cluster.start(old + 3);
+        cluster.run(15).await;
+        cluster.stop(old).await;
+        cluster.with(old, |member| member.is_live = false);
+    }
+    cluster.check("").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sender_of_an_earlier_version_sends_alone_and_its_backlog_after_the_upgrade() {
+    let mut cluster = Cluster::new().await;
+    cluster.open_store(false);
+    // It has a saved position, reports nothing, and cannot reach the store.
+    cluster.with(0, |member| member.is_earlier_version = true);
+    cluster.stop(0).await;
+    let task = tokio::spawn(std::future::pending());
+    let process = Process { statuses: Arc::default(), stop: watch::Sender::new(false), task };
+    cluster.with(0, |member| member.process = Some(process));
+    cluster.open_store(true);
+    cluster.run(200).await;
+    assert_eq!(cluster.store.values().len(), 0, "the others leave it to that member");
+    let kept = cluster.with(1, |member| member.end() + 1 - member.log.held_from().unwrap());
+    assert!((118..125).contains(&kept), "and keep two minutes: {kept}");
+    cluster.open_store(false);
+    cluster.kill(0).await;
+    cluster.with(0, |member| member.is_earlier_version = false);
+    cluster.run(5).await;
+    cluster.start(0);
+    cluster.run(5).await;
+    cluster.check("").await;
+}

@@ -1,0 +1,36 @@
+//! What the members of a group tell each other about `remote_write`.
+
+use std::collections::BTreeMap;
+
+use cluster::Replica;
+use model::TimestampMs;
+use replication::Position;
+
+/// Whether a member can send, and how far the samples of its log are sent.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SendingStatus {
+    /// The member that reports.
+    pub member: Replica,
+    /// Since when the member gets all samples of its group without interruption, by its own clock. `None` if it does
+    /// not get them now.
+    pub steady_since: Option<TimestampMs>,
+    /// Whether it sends nothing in any case: it is being filled, or it stops.
+    pub abstains: bool,
+    /// Its entries of `remote_write`.
+    pub entries: Vec<SentProgress>,
+}
+
+/// How far an entry of `remote_write` is sent.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SentProgress {
+    /// The name in the configuration. May be empty.
+    pub name: String,
+    /// The URL without password.
+    pub url: String,
+    /// Number of earlier entries with the same name and URL.
+    pub index: usize,
+    /// The member knows nothing about samples that arrived before this time.
+    pub since: TimestampMs,
+    /// For other members: up to this position of their logs, everything was delivered or dropped.
+    pub sent: BTreeMap<Replica, Position>,
+}

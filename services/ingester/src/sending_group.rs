@@ -1,0 +1,47 @@
+//! Gives the sender of `remote_write` the group of the ingester in the same process.
+
+use std::sync::Arc;
+
+use cluster::{ClusterMap, Replica};
+use futures::FutureExt;
+use model::DurationMs;
+use remote_write_sender::{Coverage, Group, Membership, first_member_up};
+use role_api::{Answer, Members, SendingStatus, Unanswered};
+use tokio::sync::watch;
+
+use crate::{Ingester, PeerStatus};
+
+/// A member whose pulls from all peers have failed for this long may lack samples.
+const PULL_AGE_MAX: DurationMs = DurationMs::secs(10);
+
+pub(crate) struct SendingGroup {
+    pub(crate) ingester: Arc<Ingester>,
+    pub(crate) members: Arc<dyn Members>,
+    pub(crate) map: watch::Receiver<Arc<ClusterMap>>,
+}
+
+impl Group for SendingGroup {
+    fn membership(&self) -> Membership {
+        let (state, status, now) = (self.ingester.state(), self.ingester.status(), self.ingester.now());
+        let is_stuck =
+            |peer: &PeerStatus| peer.failure.is_some() && peer.pulled.is_none_or(|at| now - at > PULL_AGE_MAX);
+        let is_cut_off = !status.peers.is_empty() && status.peers.values().all(is_stuck);
+        Membership {
+            is_filling: status.is_filling,
+            is_receiving: status.log_failure.is_none() && !is_cut_off,
+            peers: status.peers.into_keys().collect(),
+            coverage: Coverage { end: state.data_position, covers: state.covers },
+        }
+    }
+
+    fn exchange(&self, peer: &Replica, own: SendingStatus) -> Answer<Option<SendingStatus>> {
+        match self.members.member(peer) {
+            Some(member) => member.sending(own),
+            None => futures::future::ready(Err(Unanswered(format!("the address of {peer} is unknown")))).boxed(),
+        }
+    }
+
+    fn sender_of_earlier_versions(&self) -> Option<Replica> {
+        first_member_up(&self.map.borrow(), self.ingester.replica())
+    }
+}
