@@ -27,6 +27,7 @@ pub mod rule_tests;
 pub mod scheme;
 pub mod scrape_config;
 pub mod secret;
+mod secrets;
 pub mod size;
 mod storage;
 pub mod target_groups;
@@ -53,6 +54,7 @@ pub use rule_files::{
 pub use scheme::NameValidation;
 pub use scrape_config::{ScrapeConfig, ScrapeLimits};
 pub use secret::Secret;
+pub use secrets::without_secrets;
 pub use size::ByteSize;
 pub use target_groups::{TargetFormat, TargetGroup, parse_target_groups};
 pub use web::{WebConfig, parse_web};

@@ -225,7 +225,9 @@ impl Loading {
 impl Config {
     /// The main file with defaults and without secrets, as `/api/v1/status/config` returns it.
     pub fn to_yaml(&self) -> String {
-        self.raw.encode().print()
+        let mut out = self.raw.encode();
+        crate::secrets::hide(&mut out);
+        out.print()
     }
 
     /// Like [`Config::to_yaml`], with the jobs of further texts. Those that [`Config::more_jobs`] refuses and those

@@ -6,7 +6,7 @@ use crate::yaml::record::Paths;
 use crate::yaml::{Decode, Decoder, Encode, Fail, NodeId, Out};
 
 /// Replaces secrets in output.
-const SHOWN: &str = "<secret>";
+pub(crate) const SHOWN: &str = "<secret>";
 
 /// A password, key or token. `Debug` and `Display` print `<secret>`, or nothing if it is empty.
 #[derive(Clone, Default, PartialEq, Eq)]

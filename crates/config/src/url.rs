@@ -1,10 +1,10 @@
-//! URLs with the syntax and output of Go's `net/url`. Passwords are printed as `xxxxx`.
+//! URLs with the syntax and output of Go's `net/url`. Passwords and tokens are printed as `xxxxx`.
 
-use std::borrow::Cow;
 use std::fmt;
 use std::net::Ipv6Addr;
 
 use crate::go;
+use crate::secrets::{IN_URL, without_possible_secrets, without_secrets};
 use crate::yaml::record::Paths;
 use crate::yaml::{Decode, Decoder, Encode, Fail, NodeId, Out, Refusal};
 
@@ -55,8 +55,18 @@ enum Part {
 }
 
 impl Url {
-    /// Parses a URL like Go's `url.Parse`.
+    /// Parses a URL like Go's `url.Parse`. The error has no secret of the text.
     pub fn parse(text: &str) -> Result<Url, ParseUrlError> {
+        Url::parse_revealing(text).map_err(|_| {
+            // The reason can quote a part of the password, too.
+            let text = without_possible_secrets(text);
+            Url::parse_revealing(&text)
+                .err()
+                .unwrap_or(ParseUrlError { text, why: "net/url: invalid userinfo".to_owned() })
+        })
+    }
+
+    fn parse_revealing(text: &str) -> Result<Url, ParseUrlError> {
         let (before, fragment) = text.split_once('#').unwrap_or((text, ""));
         let mut url = parse_before_fragment(before).map_err(|why| ParseUrlError { text: before.to_owned(), why })?;
         let unescaped =
@@ -134,10 +144,6 @@ impl Url {
 
     /// The complete URL with its password.
     pub fn reveal(&self) -> String {
-        self.print(Cow::Borrowed)
-    }
-
-    fn print<'a>(&'a self, password_as: impl Fn(&'a [u8]) -> Cow<'a, [u8]>) -> String {
         let mut out = String::new();
         if !self.scheme.is_empty() {
             out.push_str(&self.scheme);
@@ -153,7 +159,7 @@ impl Url {
                 out.push_str(&escape(&user.name, Part::User));
                 if let Some(password) = &user.password {
                     out.push(':');
-                    out.push_str(&escape(&password_as(password), Part::User));
+                    out.push_str(&escape(password, Part::User));
                 }
                 out.push('@');
             }
@@ -179,9 +185,9 @@ impl Url {
 }
 
 impl fmt::Display for Url {
-    /// Prints the URL without the password.
+    /// Prints the URL without its secrets.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.print(|_| Cow::Borrowed(b"xxxxx")))
+        f.write_str(&without_secrets(&self.reveal(), IN_URL))
     }
 }
 

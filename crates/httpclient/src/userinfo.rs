@@ -19,13 +19,9 @@ pub(crate) fn split(url: &str) -> (String, Option<String>) {
     }
 }
 
-/// Replaces the password with `***` for output, like Go.
+/// Replaces the password with `***` for output, like Go, and tokens too.
 pub fn without_password(url: &str) -> String {
-    let Some(user) = place(url) else { return url.to_owned() };
-    match url[user.clone()].split_once(':') {
-        Some((name, _)) => format!("{}{name}:***{}", &url[..user.start], &url[user.end..]),
-        None => url.to_owned(),
-    }
+    config::without_secrets(url, "***")
 }
 
 /// Creates the header for basic authentication from `user:password` or a user.

@@ -88,7 +88,7 @@ impl Positions {
                 serde_json::from_slice::<Content>(&file.bytes(0, len)?)?.entries
             }
         };
-        Ok(Positions::new(disk, folder, entries))
+        Ok(Positions::new(disk, folder, without_tokens(entries)))
     }
 
     /// Starts without remembered positions.
@@ -160,6 +160,17 @@ impl Positions {
     }
 }
 
+/// Earlier versions saved URLs with their tokens. Entries that differed only by these are told apart by their index.
+fn without_tokens(mut entries: Vec<SavedPosition>) -> Vec<SavedPosition> {
+    for at in 0..entries.len() {
+        entries[at].id.url = config::without_secrets(&entries[at].id.url, "xxxxx");
+        while entries[..at].iter().any(|earlier| earlier.id == entries[at].id) {
+            entries[at].id.index += 1;
+        }
+    }
+    entries
+}
+
 #[cfg(test)]
 mod tests {
     use disk::SimDisk;
@@ -168,6 +179,18 @@ mod tests {
 
     fn remembered(name: &str, next: Position) -> SavedPosition {
         SavedPosition { id: EntryId { name: name.into(), url: "http://h".into(), index: 0 }, next, since: 5 }
+    }
+
+    #[test]
+    fn entries_that_were_saved_with_tokens_are_recognised() {
+        let saved = |url: &str, index| SavedPosition {
+            id: EntryId { name: String::new(), url: url.into(), index },
+            next: 1,
+            since: 5,
+        };
+        let found = without_tokens(vec![saved("http://h?token=a", 0), saved("http://h?token=b", 0)]);
+        let url = config::url::Url::parse("http://h?token=a").unwrap().to_string();
+        assert_eq!(found, [saved(&url, 0), saved(&url, 1)]);
     }
 
     #[test]
