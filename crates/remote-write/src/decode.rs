@@ -38,6 +38,11 @@ impl<'a> WriteRequest<'a> {
         WriteRequest { bytes }
     }
 
+    /// Estimates the memory that decoding and writing the request takes, beside its own bytes.
+    pub fn memory_bytes(&self) -> usize {
+        crate::size::of_v1(self.bytes)
+    }
+
     /// Decodes everything and returns the numbers of items.
     pub fn validate(&self) -> Result<Counts, String> {
         let mut counts = Counts::default();

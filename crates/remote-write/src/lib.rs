@@ -8,6 +8,7 @@
 mod decode;
 mod encode;
 mod histogram;
+mod size;
 mod snappy;
 #[cfg(test)]
 mod testing;
@@ -15,7 +16,7 @@ pub mod v2;
 
 pub use decode::{Counts, WriteRequest};
 pub use encode::{SentItem, SentValue, encode_metadata, encode_v1, encode_v2};
-pub use snappy::{DECODED_BYTES_MAX, SnappyError, compress, decompress};
+pub use snappy::{DECODED_BYTES_MAX, SnappyError, compress, decompress, decompressed_len};
 
 #[doc(hidden)]
 pub mod fuzzing {
@@ -32,12 +33,15 @@ pub mod fuzzing {
     /// Fuzzes an uncompressed request of version 2.0.
     pub fn fuzz_v2_request(bytes: &[u8]) {
         if let Ok(request) = super::v2::Request::new(bytes) {
+            request.memory_bytes();
             drop(request.validate());
         }
     }
 
     /// Fuzzes an uncompressed request of version 1.0.
     pub fn fuzz_write_request(bytes: &[u8]) {
-        drop(super::WriteRequest::new(bytes).validate());
+        let request = super::WriteRequest::new(bytes);
+        request.memory_bytes();
+        drop(request.validate());
     }
 }

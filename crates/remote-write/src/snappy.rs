@@ -16,6 +16,12 @@ pub enum SnappyError {
 
 /// Decompresses a request body. Checks the length that the header claims first.
 pub fn decompress(body: &[u8]) -> Result<Vec<u8>, SnappyError> {
+    decompressed_len(body)?;
+    snap::raw::Decoder::new().decompress_vec(body).map_err(|_| SnappyError::Corrupt)
+}
+
+/// The length that the header of a request body claims, if it is possible and allowed.
+pub fn decompressed_len(body: &[u8]) -> Result<usize, SnappyError> {
     let len = snap::raw::decompress_len(body).map_err(|_| SnappyError::Corrupt)?;
     if len > DECODED_BYTES_MAX {
         return Err(SnappyError::TooLong(len));
@@ -24,7 +30,7 @@ pub fn decompress(body: &[u8]) -> Result<Vec<u8>, SnappyError> {
     if len > body.len().saturating_mul(64) {
         return Err(SnappyError::Corrupt);
     }
-    snap::raw::Decoder::new().decompress_vec(body).map_err(|_| SnappyError::Corrupt)
+    Ok(len)
 }
 
 /// Compresses a request body. Requests are at most a few MiB long; snappy cannot compress 4 GiB at once.

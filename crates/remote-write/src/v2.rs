@@ -19,7 +19,7 @@ use storage::{Appender, RejectReason, SampleSource};
 use crate::decode::{Counts, put_text};
 use crate::histogram;
 use series::Series;
-use symbols::Symbols;
+pub(crate) use symbols::Symbols;
 
 pub use families::KnownFamilies;
 pub use symbols::SYMBOLS_MAX;
@@ -55,6 +55,11 @@ impl<'a> Request<'a> {
         if let Some(known) = self.known {
             known.remember(std::mem::take(&mut *self.new_metadata.lock().unwrap_or_else(PoisonError::into_inner)));
         }
+    }
+
+    /// Estimates the memory that decoding and writing the request takes, beside its own bytes.
+    pub fn memory_bytes(&self) -> usize {
+        crate::size::of_v2(self.bytes, &self.symbols)
     }
 
     /// Decodes everything and returns the numbers of items, without rejected series.

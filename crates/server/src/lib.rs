@@ -2,8 +2,11 @@
 //!
 //! It has no logic of a role and no routes of an API. The only configuration file it reads is that of the listener.
 
+mod bind;
 mod body;
 pub mod clock;
+mod connections;
+mod foreign_pages;
 #[doc(hidden)]
 pub mod fuzzing;
 mod host;
@@ -14,12 +17,16 @@ mod metrics;
 mod pool;
 mod raw_target;
 mod route_prefix;
+mod stall;
+mod unknown_routes;
 mod web;
 
-pub use body::{BodyError, read_body};
+pub use body::{BodyError, BodyReader, read_body};
+pub use connections::ListenerMetrics;
+pub use foreign_pages::refuse_foreign_pages;
 pub use host::{host_name, reachable_address};
 pub use line_log::LineLog;
-pub use listen::{Limits, ListenError, Server, stopped};
+pub use listen::{Limits, ListenError, Probes, Server, stopped};
 pub use memory::memory_limit;
 pub use metrics::{Metrics, ProcessStats, Summary, SummaryFamily};
 pub use pool::{ComputePool, Priority, STACK_BYTES};

@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 use axum::Router;
 use axum::body::{Body, Bytes};
 use axum::extract::ConnectInfo;
-use axum::http::HeaderValue;
-use axum::response::Response;
+use axum::http::{HeaderValue, Method, StatusCode, Version, header};
+use axum::response::{IntoResponse, Response};
 use hyper::body::{Body as _, Incoming};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
@@ -21,14 +21,16 @@ use hyper_util::server::graceful::{GracefulShutdown, Watcher};
 use request_id::RequestId;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
 use tower::ServiceExt;
 use tracing::{Instrument, Span, debug, error, warn};
 
-use crate::Web;
 use crate::body::ReadTimeout;
+use crate::connections::{Connections, ListenerMetrics, Slot};
 use crate::raw_target::Escaped;
+use crate::stall::Stall;
+use crate::{Web, bind};
 
 /// Largest accepted HTTP/2 frame. A batch of samples takes one or two of them, instead of a dozen of the default 16
 /// KiB.
@@ -44,10 +46,11 @@ const NO_TIMEOUT: Duration = Duration::from_secs(365 * 86_400);
 /// Limits of a listener.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// Maximum number of open connections. Further ones wait in the kernel's queue.
+    /// Maximum number of open connections. On further ones, only [`Probes`] are answered.
     pub connections_max: usize,
     /// How long a client may take for the head of its request, for a body that [`read_body`](crate::read_body) reads,
-    /// and for the TLS handshake. Zero means no timeout.
+    /// and for the TLS handshake. Zero means no timeout. A client that stalls, sending or reading, gets at most a
+    /// minute.
     pub read_timeout: Duration,
     /// How long open requests may continue after the stop signal.
     pub drain_timeout: Duration,
@@ -56,6 +59,22 @@ pub struct Limits {
 impl Default for Limits {
     fn default() -> Limits {
         Limits { connections_max: 512, read_timeout: Duration::from_secs(30), drain_timeout: Duration::from_secs(10) }
+    }
+}
+
+/// The pages that a supervisor asks to see whether the process works.
+#[derive(Clone, Debug, Default)]
+pub struct Probes {
+    pub paths: Vec<String>,
+    /// Whether requests without a valid password get their status code.
+    pub are_public: bool,
+}
+
+impl Probes {
+    fn contains<B>(&self, request: &hyper::Request<B>) -> bool {
+        let path = request.uri().path();
+        let path = path.strip_suffix('/').unwrap_or(path);
+        matches!(*request.method(), Method::GET | Method::HEAD) && self.paths.iter().any(|probe| probe == path)
     }
 }
 
@@ -70,29 +89,50 @@ pub struct ListenError {
 /// A bound listener.
 pub struct Server {
     listener: TcpListener,
+    settings: Settings,
+}
+
+/// What all connections of a listener share.
+struct Settings {
     tls: Option<TlsAcceptor>,
-    web: Option<Arc<Web>>,
+    web: Option<Web>,
     limits: Limits,
+    probes: Probes,
+    metrics: ListenerMetrics,
 }
 
 impl Server {
-    /// Binds `address`: `host:port`, or `:port` for all interfaces. Port 0 selects a free port.
+    /// Binds `address`: `host:port`, or `:port` for all interfaces, with IPv4 and IPv6. Port 0 selects a free port.
     pub async fn bind(
         address: &str,
         tls: Option<Arc<rustls::ServerConfig>>,
         limits: Limits,
     ) -> Result<Server, ListenError> {
-        let full = if address.starts_with(':') { format!("0.0.0.0{address}") } else { address.to_owned() };
         let read_timeout = if limits.read_timeout.is_zero() { NO_TIMEOUT } else { limits.read_timeout };
         let limits = Limits { read_timeout, ..limits };
         let listener =
-            TcpListener::bind(&full).await.map_err(|source| ListenError { address: address.to_owned(), source })?;
-        Ok(Server { listener, tls: tls.map(TlsAcceptor::from), web: None, limits })
+            bind::bind(address).await.map_err(|source| ListenError { address: address.to_owned(), source })?;
+        let (probes, metrics) = (Probes::default(), ListenerMetrics::default());
+        Ok(Server {
+            listener,
+            settings: Settings { tls: tls.map(TlsAcceptor::from), web: None, limits, probes, metrics },
+        })
     }
 
     /// Adds the TLS, passwords and headers of a web configuration.
-    pub fn with_web(self, web: Web) -> Server {
-        Server { web: Some(Arc::new(web)), ..self }
+    pub fn with_web(mut self, web: Web) -> Server {
+        self.settings.web = Some(web);
+        self
+    }
+
+    pub fn with_probes(mut self, probes: Probes) -> Server {
+        self.settings.probes = probes;
+        self
+    }
+
+    pub fn with_metrics(mut self, metrics: ListenerMetrics) -> Server {
+        self.settings.metrics = metrics;
+        self
     }
 
     /// The address that was bound.
@@ -102,17 +142,14 @@ impl Server {
 
     /// Serves until `stop` is true, then lets open requests finish within the drain timeout.
     pub async fn serve(self, router: Router, mut stop: watch::Receiver<bool>) {
-        let permits = Arc::new(Semaphore::new(self.limits.connections_max));
+        let address = self.address().map(|address| address.to_string()).unwrap_or_default();
+        let (listener, settings) = (self.listener, Arc::new(self.settings));
+        let mut connections = Connections::new(address, settings.limits.connections_max, settings.metrics.clone());
         let graceful = GracefulShutdown::new();
         loop {
-            let permit = tokio::select! {
-                // Cancel-safe because a permit that was not taken and a connection that was not accepted stay where
-                // they are.
-                permit = permits.clone().acquire_owned() => permit.expect("the semaphore is never closed"),
-                () = stopped(&mut stop) => break,
-            };
             let (stream, peer) = tokio::select! {
-                accepted = self.listener.accept() => match accepted {
+                // Cancel-safe because a connection that was not accepted stays in the kernel's queue.
+                accepted = listener.accept() => match accepted {
                     Ok(accepted) => accepted,
                     Err(e) => {
                         // Usually there are too many open files; without a pause this loop would spin.
@@ -123,15 +160,19 @@ impl Server {
                 },
                 () = stopped(&mut stop) => break,
             };
-            let (router, limits, watcher) = (router.clone(), self.limits, graceful.watcher());
-            let (tls, web) = (self.tls.clone(), self.web.clone());
-            tokio::spawn(async move {
-                connection(stream, peer, router, Security { tls, web }, limits, watcher).await;
-                drop(permit);
-            });
+            let (slot, evicted) = connections.admit();
+            let connection = Connection {
+                // A socket for both families shows IPv4 addresses in the form of IPv6.
+                peer: SocketAddr::new(peer.ip().to_canonical(), peer.port()),
+                router: router.clone(),
+                stall: Stall::new(ReadTimeout(settings.limits.read_timeout).of_stall()),
+                settings: settings.clone(),
+                slot,
+            };
+            tokio::spawn(Arc::new(connection).run(stream, graceful.watcher(), evicted));
         }
-        drop(self.listener);
-        if tokio::time::timeout(self.limits.drain_timeout, graceful.shutdown()).await.is_err() {
+        drop(listener);
+        if tokio::time::timeout(settings.limits.drain_timeout, graceful.shutdown()).await.is_err() {
             warn!("some requests did not end within the drain timeout");
         }
     }
@@ -142,83 +183,125 @@ pub async fn stopped(stop: &mut watch::Receiver<bool>) {
     drop(stop.wait_for(|s| *s).await);
 }
 
-/// The TLS and web configuration of a connection.
-struct Security {
-    tls: Option<TlsAcceptor>,
-    web: Option<Arc<Web>>,
-}
-
-async fn connection(
-    stream: TcpStream,
+/// An accepted connection.
+struct Connection {
     peer: SocketAddr,
     router: Router,
-    security: Security,
-    limits: Limits,
-    watcher: Watcher,
-) {
-    if let Err(e) = stream.set_nodelay(true) {
-        debug!(error = %e, "set nodelay failed");
+    settings: Arc<Settings>,
+    slot: Arc<Slot>,
+    stall: Stall,
+}
+
+impl Connection {
+    async fn run(self: Arc<Connection>, stream: TcpStream, watcher: Watcher, evicted: impl Future<Output = ()>) {
+        tokio::select! {
+            // Cancel-safe because this is the same as a client that disconnects.
+            () = self.clone().serve(stream, watcher) => {}
+            () = evicted => {}
+            () = self.stall.expired() => {
+                self.settings.metrics.stalled.inc();
+                warn!(peer = %self.peer, "the client does not read its response; the connection is closed");
+            }
+        }
     }
-    let Security { tls, web } = security;
-    let tls = match web.as_deref().map(Web::acceptor).transpose() {
-        Ok(of_web) => of_web.unwrap_or(tls),
-        Err(e) => return error!(%peer, error = storage::chain(&e), "web configuration cannot be used"),
-    };
-    let Some(tls) = tls else { return serve_stream(stream, peer, router, web, limits, watcher).await };
-    match tokio::time::timeout(limits.read_timeout, tls.accept(stream)).await {
-        Ok(Ok(stream)) => serve_stream(stream, peer, router, web, limits, watcher).await,
-        Ok(Err(e)) => debug!(%peer, error = %e, "TLS handshake failed"),
-        Err(_) => debug!(%peer, "TLS handshake timed out"),
+
+    async fn serve(self: Arc<Connection>, stream: TcpStream, watcher: Watcher) {
+        let (peer, Settings { tls, web, limits, .. }) = (self.peer, &*self.settings);
+        if let Err(e) = stream.set_nodelay(true) {
+            debug!(error = %e, "set nodelay failed");
+        }
+        let stream = self.stall.watch_socket(stream);
+        let tls = match web.as_ref().map(Web::acceptor).transpose() {
+            Ok(of_web) => of_web.unwrap_or_else(|| tls.clone()),
+            Err(e) => return error!(%peer, error = storage::chain(&e), "web configuration cannot be used"),
+        };
+        let Some(tls) = tls else { return self.serve_stream(stream, watcher).await };
+        match tokio::time::timeout(limits.read_timeout, tls.accept(stream)).await {
+            Ok(Ok(stream)) => self.serve_stream(stream, watcher).await,
+            Ok(Err(e)) => debug!(%peer, error = %e, "TLS handshake failed"),
+            Err(_) => debug!(%peer, "TLS handshake timed out"),
+        }
+    }
+
+    async fn serve_stream(
+        self: Arc<Connection>,
+        stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+        watcher: Watcher,
+    ) {
+        let (peer, read_timeout) = (self.peer, self.settings.limits.read_timeout);
+        let service = service_fn(move |mut request: hyper::Request<Incoming>| {
+            request.extensions_mut().insert(ConnectInfo(peer));
+            request.extensions_mut().insert(ReadTimeout(read_timeout));
+            self.clone().answer(request)
+        });
+        let mut builder = auto::Builder::new(TokioExecutor::new());
+        builder.http1().timer(TokioTimer::new()).header_read_timeout(read_timeout);
+        builder
+            .http2()
+            .timer(TokioTimer::new())
+            .max_frame_size(FRAME_BYTES_MAX)
+            .keep_alive_interval(PING_INTERVAL)
+            .keep_alive_timeout(PING_TIMEOUT);
+        let stream = TokioIo::new(Escaped::new(stream, read_timeout));
+        let connection = builder.serve_connection_with_upgrades(stream, service).into_owned();
+        if let Err(e) = watcher.watch(connection).await {
+            debug!(%peer, error = %e, "connection ended");
+        }
+    }
+
+    /// Answers in a span that carries the request's id. The response has the id as well.
+    async fn answer(self: Arc<Connection>, request: hyper::Request<Incoming>) -> Result<Response, Infallible> {
+        let sent = request.headers().get(request_id::HEADER).and_then(|id| RequestId::parse(id.as_bytes()));
+        let (id, version) = (sent.unwrap_or_else(RequestId::random), request.version());
+        let (span, began) = (request_id::span(request.uri().path(), &id), Instant::now());
+        let mut response = self.admit(request).instrument(span.clone()).await?;
+        let value = HeaderValue::from_str(id.as_str()).expect("ids are valid header values");
+        response.headers_mut().insert(request_id::HEADER, value);
+        span.in_scope(|| {
+            let elapsed_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
+            debug!(status = response.status().as_u16(), elapsed_ms, "answered");
+        });
+        if version < Version::HTTP_2 && !self.slot.is_regular() {
+            response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+        }
+        // Calls between nodes have deadlines, and share their connection.
+        let is_grpc = response.headers().get(header::CONTENT_TYPE).is_some_and(|kind| kind == "application/grpc");
+        if version == Version::HTTP_2 && !is_grpc {
+            response = response.map(|body| self.stall.watch_body(body));
+        }
+        // Streamed bodies, such as the series of a query, are produced within the span, too.
+        let is_complete = response.body().size_hint().exact().is_some();
+        Ok(if is_complete { response } else { response.map(|body| Body::new(Spanned { body, span })) })
+    }
+
+    async fn admit(&self, request: hyper::Request<Incoming>) -> Result<Response, Infallible> {
+        let (router, Settings { web, probes, .. }) = (self.router.clone(), &*self.settings);
+        let is_probe = probes.contains(&request);
+        if !is_probe && !self.slot.make_regular().await {
+            let text = "all connections are taken (--web.max-connections)\n";
+            return Ok((StatusCode::SERVICE_UNAVAILABLE, [(header::RETRY_AFTER, "1")], text).into_response());
+        }
+        let Some(web) = web else { return router.oneshot(request).await };
+        let headers = match web.admit(request.headers()).await {
+            Ok(headers) => headers,
+            // The text names nodes and their problems.
+            Err(_) if is_probe && probes.are_public => return router.oneshot(request).await.map(status_only),
+            Err(refusal) => return Ok(*refusal),
+        };
+        let mut response = router.oneshot(request).await?;
+        for (name, value) in &headers {
+            // Headers that the response sets itself take precedence.
+            response.headers_mut().entry(name).or_insert_with(|| value.clone());
+        }
+        Ok(response)
     }
 }
 
-async fn serve_stream(
-    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    peer: SocketAddr,
-    router: Router,
-    web: Option<Arc<Web>>,
-    limits: Limits,
-    watcher: Watcher,
-) {
-    let service = service_fn(move |mut request: hyper::Request<Incoming>| {
-        request.extensions_mut().insert(ConnectInfo(peer));
-        request.extensions_mut().insert(ReadTimeout(limits.read_timeout));
-        answer(router.clone(), web.clone(), request)
-    });
-    let mut builder = auto::Builder::new(TokioExecutor::new());
-    builder.http1().timer(TokioTimer::new()).header_read_timeout(limits.read_timeout);
-    builder
-        .http2()
-        .timer(TokioTimer::new())
-        .max_frame_size(FRAME_BYTES_MAX)
-        .keep_alive_interval(PING_INTERVAL)
-        .keep_alive_timeout(PING_TIMEOUT);
-    let stream = TokioIo::new(Escaped::new(stream, limits.read_timeout));
-    let connection = builder.serve_connection_with_upgrades(stream, service).into_owned();
-    if let Err(e) = watcher.watch(connection).await {
-        debug!(%peer, error = %e, "connection ended");
-    }
-}
-
-/// Answers in a span that carries the request's id. The response has the id as well.
-async fn answer(
-    router: Router,
-    web: Option<Arc<Web>>,
-    request: hyper::Request<Incoming>,
-) -> Result<Response, Infallible> {
-    let sent = request.headers().get(request_id::HEADER).and_then(|id| RequestId::parse(id.as_bytes()));
-    let id = sent.unwrap_or_else(RequestId::random);
-    let (span, began) = (request_id::span(request.uri().path(), &id), Instant::now());
-    let mut response = admit(router, web, request).instrument(span.clone()).await?;
-    let value = HeaderValue::from_str(id.as_str()).expect("ids are valid header values");
-    response.headers_mut().insert(request_id::HEADER, value);
-    span.in_scope(|| {
-        let elapsed_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
-        debug!(status = response.status().as_u16(), elapsed_ms, "answered");
-    });
-    // Streamed bodies, such as the series of a query, are produced within the span, too.
-    let is_complete = response.body().size_hint().exact().is_some();
-    Ok(if is_complete { response } else { response.map(|body| Body::new(Spanned { body, span })) })
+fn status_only(mut response: Response) -> Response {
+    let status = response.status();
+    let mut bare = (status, format!("{}\n", status.canonical_reason().unwrap_or(""))).into_response();
+    bare.headers_mut().extend(response.headers_mut().remove(header::LOCATION).map(|to| (header::LOCATION, to)));
+    bare
 }
 
 /// A body that is produced within a span.
@@ -247,22 +330,4 @@ impl hyper::body::Body for Spanned {
     fn size_hint(&self) -> hyper::body::SizeHint {
         self.body.size_hint()
     }
-}
-
-async fn admit(
-    router: Router,
-    web: Option<Arc<Web>>,
-    request: hyper::Request<Incoming>,
-) -> Result<Response, Infallible> {
-    let Some(web) = web else { return router.oneshot(request).await };
-    let headers = match web.admit(request.headers()).await {
-        Ok(headers) => headers,
-        Err(refusal) => return Ok(*refusal),
-    };
-    let mut response = router.oneshot(request).await?;
-    for (name, value) in &headers {
-        // Headers that the response sets itself take precedence.
-        response.headers_mut().entry(name).or_insert_with(|| value.clone());
-    }
-    Ok(response)
 }

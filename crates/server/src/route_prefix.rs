@@ -6,10 +6,12 @@ use axum::http::uri::PathAndQuery;
 use axum::http::{HeaderValue, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use config::url::{ParseUrlError, Url};
-use tower::ServiceExt;
 
-/// First parts of the paths of routes. An external URL with such a path does not hide these routes.
-const OWN_PATHS: [&str; 7] = ["-", "api", "assets", "cluster", "federate", "metrics", "version"];
+use crate::unknown_routes;
+
+const PROBES: [&str; 2] = ["/-/healthy", "/-/ready"];
+/// Routes beside the probes, the API and the files of the page that an external URL could hide.
+const OTHER_ROUTES: [&str; 6] = ["/-/quit", "/-/reload", "/cluster", "/federate", "/metrics", "/version"];
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RoutePrefix {
@@ -30,28 +32,48 @@ impl RoutePrefix {
             return Ok(RoutePrefix { path: trimmed(prefix), also_at_root: false });
         }
         let url = external_url.unwrap_or_default();
-        let path = trimmed(Url::parse(url)?.path());
-        let is_own = path.split('/').nth(1).is_some_and(|first| OWN_PATHS.contains(&first));
-        Ok(RoutePrefix { path: if is_own { String::new() } else { path }, also_at_root: true })
+        Ok(RoutePrefix { path: trimmed(Url::parse(url)?.path()), also_at_root: true })
     }
 
+    /// The paths at which `/-/healthy` and `/-/ready` are served.
+    pub fn probe_paths(&self) -> Vec<String> {
+        let prefixes = [self.path.as_str()].into_iter().chain(self.also_at_root.then_some(""));
+        prefixes.flat_map(|prefix| PROBES.map(|probe| format!("{prefix}{probe}"))).collect()
+    }
+
+    /// Also improves the answers for routes that `router` lacks.
     pub fn in_front_of(self, router: Router) -> Router {
-        if self.path.is_empty() {
-            return router;
-        }
         Router::new().fallback(move |request: Request| answer(self.clone(), router.clone(), request))
     }
+
+    /// The rest of the request's path after the prefix; `None` if the request is not meant for it. A prefix such as
+    /// `/metrics` or `/api` hides no route at the root.
+    fn below<'a>(&self, request: &'a Request) -> Option<&'a str> {
+        let path = request.uri().path();
+        let below = path.strip_prefix(&self.path).filter(|_| !self.path.is_empty())?;
+        let accepted = request.headers().get(header::ACCEPT).and_then(|accepted| accepted.to_str().ok());
+        let wants_page = below.is_empty() && accepted.is_some_and(|accepted| accepted.contains("text/html"));
+        let is_own = is_route(path) && !is_route(below) && !self.path.starts_with("/api/v1/");
+        (!self.also_at_root || wants_page || !is_own).then_some(below)
+    }
+}
+
+fn is_route(path: &str) -> bool {
+    PROBES.contains(&path)
+        || OTHER_ROUTES.contains(&path)
+        || path.strip_prefix("/api/v1/").is_some_and(|rest| !rest.is_empty())
+        || path.strip_prefix("/assets/").is_some_and(|name| name.contains('.') && !name.contains('/'))
 }
 
 async fn answer(prefix: RoutePrefix, router: Router, mut request: Request) -> Response {
     let path = request.uri().path();
-    match path.strip_prefix(&prefix.path) {
+    match prefix.below(&request) {
         // The page loads its files relative to the folder of its address.
         Some("") => redirect(&format!("{}/{}", prefix.path, query(request.uri()))),
         Some(below) if below.starts_with('/') => {
             let Some(uri) = with_path(request.uri(), below) else { return StatusCode::BAD_REQUEST.into_response() };
             *request.uri_mut() = uri;
-            let mut response = router.oneshot(request).await.into_response();
+            let mut response = unknown_routes::answer(router, request).await;
             let location = response.headers().get(header::LOCATION).and_then(|to| to.to_str().ok());
             if let Some(to) = location.filter(|to| to.starts_with('/'))
                 && let Ok(to) = HeaderValue::from_str(&format!("{}{to}", prefix.path))
@@ -60,7 +82,7 @@ async fn answer(prefix: RoutePrefix, router: Router, mut request: Request) -> Re
             }
             response
         }
-        _ if prefix.also_at_root => router.oneshot(request).await.into_response(),
+        _ if prefix.also_at_root || prefix.path.is_empty() => unknown_routes::answer(router, request).await,
         _ if path == "/" => redirect(&format!("{}/{}", prefix.path, query(request.uri()))),
         _ => (StatusCode::NOT_FOUND, "404 page not found\n").into_response(),
     }
@@ -85,6 +107,7 @@ fn redirect(to: &str) -> Response {
 mod tests {
     use axum::body::{Body, to_bytes};
     use axum::routing::get;
+    use tower::ServiceExt;
 
     use super::*;
 
@@ -94,6 +117,7 @@ mod tests {
         let routes = Router::new()
             .route("/", get(|| async { "page" }))
             .route("/metrics", get(|uri: Uri| async move { uri.to_string() }))
+            .route("/api/v1/query", get(|| async { "result" }))
             .route("/old", get(|| async { redirect("/new?a=b") }));
         let router =
             RoutePrefix::new(value("--web.route-prefix="), value("--web.external-url=")).unwrap().in_front_of(routes);
@@ -116,6 +140,7 @@ mod tests {
             ("/prom?a=b", 302, "/prom/?a=b"),
             ("/prom/", 200, "page"),
             ("/prom/old", 302, "/prom/new?a=b"),
+            ("/prom/metrics/", 301, "/prom/metrics"),
             ("/prometheus/metrics", 404, ""),
         ];
         check(&["--web.external-url=http://h/prom/"], &below).await;
@@ -137,6 +162,12 @@ mod tests {
 
     #[tokio::test]
     async fn an_external_url_hides_no_route() {
-        check(&["--web.external-url=http://h/metrics"], &[("/metrics", 200, "/metrics")]).await;
+        for prefix in ["/metrics", "/metrics/prometheus", "/api", "/api/v1", "/api/v1/p", "/cluster", "/assets", "/-"] {
+            let paths = ["/", "/metrics", "/api/v1/query"];
+            let [page, metrics, query] = paths.map(|path| format!("{prefix}{path}"));
+            let below = [(&*page, 200, "page"), (&*metrics, 200, "/metrics"), (&*query, 200, "result")];
+            let at_root = [("/", 200, "page"), ("/metrics", 200, "/metrics"), ("/api/v1/query", 200, "result")];
+            check(&[&format!("--web.external-url=http://h{prefix}")], &[below, at_root].concat()).await;
+        }
     }
 }

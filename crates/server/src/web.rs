@@ -1,6 +1,6 @@
 //! The settings of `--web.config.file`: TLS, passwords and headers. As in Prometheus, a connection or request reads the
 //! file, and the files that it names, again if they have changed. Whether the listener uses TLS at all is decided at
-//! its start.
+//! its start, and only a restart removes the last user.
 //!
 //! Not supported, and rejected with an error: rate limits, allowed names in client certificates, verifying client
 //! certificates against the system's authorities, and ciphers that rustls lacks.
@@ -19,7 +19,7 @@ use config::Secret;
 use config::http_client::Source;
 use parking_lot::Mutex;
 use tokio_rustls::TlsAcceptor;
-use tracing::error;
+use tracing::{error, warn};
 
 use auth::Passwords;
 
@@ -111,7 +111,13 @@ impl Web {
     fn current(&self) -> Result<Arc<Current>, WebError> {
         let mut current = self.current.lock();
         if current.stamp.refreshed() != current.stamp {
-            *current = Arc::new(Current::read(&self.file)?);
+            let mut changed = Current::read(&self.file)?;
+            // A file is empty or incomplete for a moment while it is written.
+            if changed.users.is_empty() && !current.users.is_empty() {
+                warn!(file = %self.file.display(), "the web configuration has no users any more; the last ones stay until a restart");
+                changed.users.clone_from(&current.users);
+            }
+            *current = Arc::new(changed);
         }
         Ok(current.clone())
     }

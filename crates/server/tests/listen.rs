@@ -1,12 +1,13 @@
-//! Clients that send nothing, or invalid requests.
+//! Clients that send nothing, read nothing, or send invalid requests.
 #![expect(clippy::unwrap_used, reason = "a test, though not all of it stands in test functions")]
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use axum::Router;
 use axum::extract::Request;
-use axum::routing::post;
-use server::{Limits, Server};
+use axum::routing::{get, post};
+use server::{Limits, ListenerMetrics, Metrics, Probes, Server};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
@@ -55,5 +56,72 @@ async fn bodies_are_limited_in_size_and_time() {
     ] {
         let answer = answer(&format!("POST /read HTTP/1.1\r\nHost: h\r\nConnection: close\r\n{sent}")).await;
         assert_eq!(answer.split_once("\r\n\r\n").map(|(_, body)| body), Some(expected), "{answer}");
+    }
+}
+
+/// A server with one connection, a probe and a large page.
+async fn small_server(read_timeout: Duration, metrics: &Metrics) -> (SocketAddr, watch::Sender<bool>) {
+    let limits = Limits { connections_max: 1, read_timeout, ..Limits::default() };
+    let server = Server::bind("127.0.0.1:0", None, limits).await.unwrap();
+    let probes = Probes { paths: vec!["/-/healthy".to_owned()], are_public: false };
+    let server = server.with_probes(probes).with_metrics(ListenerMetrics::register(metrics));
+    let (address, (stop, stopped)) = (server.address().unwrap(), watch::channel(false));
+    let router =
+        Router::new().route("/-/healthy", get(async || "")).route("/large", get(async || vec![0_u8; 32 << 20]));
+    tokio::spawn(server.serve(router, stopped));
+    (address, stop)
+}
+
+async fn status(address: SocketAddr, path: &str) -> String {
+    let mut stream = TcpStream::connect(address).await.unwrap();
+    stream.write_all(format!("GET {path} HTTP/1.1\r\nHost: h\r\n\r\n").as_bytes()).await.unwrap();
+    let mut start = [0; 12];
+    stream.read_exact(&mut start).await.unwrap();
+    String::from_utf8_lossy(&start[9..]).into_owned()
+}
+
+#[tokio::test]
+async fn probes_are_answered_when_all_connections_are_taken() {
+    let metrics = Metrics::default();
+    let (address, _stop) = small_server(Duration::from_secs(300), &metrics).await;
+    let mut idle = Vec::new();
+    for _ in 0..100 {
+        idle.push(TcpStream::connect(address).await.unwrap());
+    }
+    assert_eq!(status(address, "/-/healthy").await, "200");
+    assert_eq!(metrics.health().all(server::clock::now())[0].problem.name, "NarthexConnectionsExhausted");
+    assert_eq!(status(address, "/large").await, "503");
+    drop(idle);
+    assert_eq!(status(address, "/large").await, "200");
+    assert!(metrics.encode().contains("narthex_http_connections_over_limit_total 10"));
+}
+
+#[tokio::test]
+async fn a_client_that_does_not_read_loses_its_connection() {
+    // The preface, empty settings, and `GET /large`. The window of 64 KiB is never raised.
+    let http2 = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0\0\0\x0d\x01\x05\0\0\0\x01\x82\x86\x04\x06/large\x01\x01h";
+    for request in [&b"GET /large HTTP/1.1\r\nHost: h\r\n\r\n"[..], http2] {
+        let metrics = Metrics::default();
+        let (address, _stop) = small_server(Duration::from_millis(500), &metrics).await;
+        let mut stream = TcpStream::connect(address).await.unwrap();
+        stream.write_all(request).await.unwrap();
+        let closed = async {
+            while !metrics.encode().contains("narthex_http_stalled_connections_total 1") {
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(20), closed).await.unwrap();
+        assert_eq!(status(address, "/large").await, "200", "its place is free");
+    }
+}
+
+#[tokio::test]
+async fn an_address_without_host_takes_both_families() {
+    let has_ipv6 = std::net::TcpListener::bind("[::1]:0").is_ok();
+    for address in [":0", "0.0.0.0:0", "[::]:0"] {
+        let server = Server::bind(address, None, Limits::default()).await.unwrap();
+        let port = server.address().unwrap().port();
+        TcpStream::connect(("127.0.0.1", port)).await.unwrap();
+        assert_eq!(TcpStream::connect(("::1", port)).await.is_ok(), has_ipv6, "{address}");
     }
 }

@@ -192,7 +192,29 @@ async fn users_come_in_with_their_password() {
     let answer = running.get_plain(wrong).await;
     assert!(answer.starts_with("HTTP/1.1 500 ") && answer.ends_with("\r\n\r\nInternal Server Error\n"), "{answer}");
     running.write("web.yml", "");
-    ok(Ok(running.get_plain("").await));
+    assert!(running.get_plain("").await.starts_with("HTTP/1.1 401 "), "an emptied file keeps the last users");
+    ok(Ok(running.get_plain(wrong).await));
+}
+
+#[tokio::test]
+async fn public_probes_get_the_status_without_a_password() {
+    let folder = tempfile::tempdir().unwrap();
+    write(folder.path(), "web.yml", &format!("basic_auth_users: {{alice: {}}}\n", bcrypt::hash("secret", 4).unwrap()));
+    let secret = "Authorization: Basic YWxpY2U6c2VjcmV0\r\n";
+    for (path, are_public, headers, body) in [
+        ("/", true, "", "OK\n"),
+        ("/", true, secret, "hello"),
+        ("/", false, "", "Unauthorized\n"),
+        ("/-/ready", true, "", "Unauthorized\n"),
+    ] {
+        let server = Server::bind("127.0.0.1:0", None, Limits::default()).await.unwrap();
+        let probes = server::Probes { paths: vec![path.trim_end_matches('/').to_owned()], are_public };
+        let server = server.with_web(Web::open(&folder.path().join("web.yml")).unwrap()).with_probes(probes);
+        let (address, (_stop, stopped)) = (server.address().unwrap(), watch::channel(false));
+        tokio::spawn(server.serve(Router::new().route("/", get(|| async { "hello" })), stopped));
+        let answer = get_over(TcpStream::connect(address).await.unwrap(), headers).await.unwrap();
+        assert!(answer.ends_with(&format!("\r\n\r\n{body}")), "{path} {are_public}: {answer}");
+    }
 }
 
 #[tokio::test]

@@ -377,10 +377,12 @@ impl<'a> SampleSink<'a> {
     #[cold]
     fn reject_time(&mut self, timestamp: i64) {
         let Admission { oldest, newest } = self.admission;
+        let (at, date) = (TimestampMs(timestamp), model::date::format);
         if timestamp < oldest.0 {
-            self.reject(RejectReason::TooOld, 1, || format!("sample at {timestamp} is older than {oldest}"));
+            self.reject(RejectReason::TooOld, 1, || format!("sample at {} is older than {}", date(at), date(oldest)));
         } else {
-            let why = || format!("sample at {timestamp} is more than 10 minutes ahead of the clock ({newest})");
+            let why =
+                || format!("sample at {} is more than 10 minutes ahead of the clock, after {}", date(at), date(newest));
             self.reject(RejectReason::TooFarInFuture, 1, why);
         }
     }

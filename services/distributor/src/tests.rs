@@ -1,4 +1,5 @@
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::body::{Body, to_bytes};
 use axum::http::{Request, header};
@@ -15,7 +16,13 @@ use writer::testing::{ACCEPTED, PushOnly, alone};
 
 use crate::{Distributor, Limits};
 
-const LIMITS: Limits = Limits { body_bytes_max: 1000, requests_max: 1 };
+const LIMITS: Limits = Limits {
+    body_bytes_max: 1000,
+    requests_max: 1,
+    request_memory_bytes_max: 5000,
+    memory_bytes_max: 6000,
+    wait_max: Duration::from_millis(100),
+};
 
 fn distributor(reply: PushReply) -> Arc<Distributor> {
     slow_distributor(reply, Arc::new(Semaphore::new(0)), Arc::new(Semaphore::new(1)), &Metrics::default())
@@ -109,7 +116,8 @@ async fn what_is_refused_for_good_is_told_in_prometheus_words() {
     let (status, _, text) = post(&taking, request(&[-4 * HOUR, 0, -5 * HOUR, HOUR])).await;
     assert_eq!(status, 400);
     let parts: Vec<&str> = text.split("; ").collect();
-    assert!(parts[0].starts_with("out of bounds: 2 samples refused: sample at "), "{text}");
+    assert!(parts[0].starts_with("out of bounds: 2 samples refused: sample at 20"), "{text}");
+    assert!(parts[0].contains("Z is older than 20") && parts[0].ends_with('Z'), "times are dates: {text}");
     assert!(parts[1].starts_with("out of bounds: timestamp is too far in the future: 1 samples refused: "), "{text}");
     assert!(parts[1].ends_with(" (1 samples of the request are stored)\n"), "{text}");
 }
@@ -234,4 +242,62 @@ async fn a_response_to_2_0_reports_written_counts_and_rejections() {
     let full = distributor(PushReply::Full { limit_bytes: 9 });
     let got = post_2(&full, request_2(symbols, &[(&[1, 2], &[0])])).await;
     assert_eq!(got, (503, "0 0 0".to_owned(), "too many bytes in flight (limit 9)\n".to_owned()));
+}
+
+fn stalled(bytes: usize) -> Body {
+    Body::from_stream(
+        futures::stream::iter([Ok::<_, std::io::Error>(vec![0; bytes])]).chain(futures::stream::pending()),
+    )
+}
+
+#[tokio::test(start_paused = true)]
+async fn stalled_uploads_block_nobody() {
+    let distributor = distributor(ACCEPTED);
+    let upload = |bytes| {
+        let distributor = distributor.clone();
+        tokio::spawn(async move { post(&distributor, stalled(bytes)).await })
+    };
+    let small: Vec<_> = (0..100).map(|_| upload(10)).collect();
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert_eq!(post(&distributor, request(&[0])).await.0, 204);
+    // These take the rest of the budget, until they count as slow.
+    let large: Vec<_> = (0..5).map(|_| upload(1000)).collect();
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    let busy = (503, Some("1".to_owned()), "write requests use all their memory\n".to_owned());
+    assert_eq!(post(&distributor, request(&[0])).await, busy);
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    assert_eq!(post(&distributor, request(&[0])).await.0, 204);
+    for upload in small.into_iter().chain(large) {
+        assert!(upload.await.unwrap().2.starts_with("the request body arrives too slowly"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_request_is_limited_by_what_it_becomes() {
+    let (distributor, long) = (distributor(ACCEPTED), "x".repeat(120));
+    let series: (&[u8], &[i64]) = (&[1, 2, 3, 4], &[0]);
+    let naming = |count| request_2(&["", "__name__", "m", "stack", &long], &vec![series; count]);
+    assert_eq!(post_2(&distributor, naming(2)).await.0, 204);
+    assert_eq!(post_2(&distributor, naming(12)).await.0, 413, "references to one symbol");
+    let empty_labels = [&[0x0a, 0x90, 0x03][..], &[0x0a, 0].repeat(200)].concat();
+    let (status, _, text) = post(&distributor, remote_write::compress(&empty_labels)).await;
+    assert!(status == 413 && text.contains("more than 5000; send fewer series at once"), "{status} {text}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn decompressed_bodies_share_one_budget() {
+    let (arrived, may, metrics) = (Arc::new(Semaphore::new(0)), Arc::new(Semaphore::new(0)), Metrics::default());
+    let distributor = slow_distributor(ACCEPTED, arrived.clone(), may.clone(), &metrics);
+    // An unknown field of 700 zeros, which take a few bytes when they are compressed.
+    let message = [remote_write::decompress(&request(&[0])).unwrap(), vec![0x7a, 0xbc, 0x05], vec![0; 700]].concat();
+    let body = remote_write::compress(&message);
+    let first = tokio::spawn({
+        let (distributor, body) = (distributor.clone(), body.clone());
+        async move { post(&distributor, body).await }
+    });
+    drop(arrived.acquire().await.unwrap());
+    assert_eq!(post(&distributor, body.clone()).await.2, "write requests use all their memory\n");
+    assert_eq!(metrics.health().all(clock::now())[0].problem.name, "NarthexWritesOverloaded");
+    may.add_permits(1);
+    assert_eq!((first.await.unwrap().0, post(&distributor, body).await.0), (204, 204));
 }

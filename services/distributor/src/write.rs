@@ -1,23 +1,27 @@
 //! `POST /api/v1/write`.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::Router;
-use axum::body::{Body, Bytes};
 use axum::extract::{Request, State};
 use axum::http::{HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::post;
-use model::TenantId;
+use health::Problem;
+use model::{DurationMs, TenantId};
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use remote_write::{WriteRequest, v2};
-use server::{BodyError, Metrics, clock};
+use server::{BodyError, BodyReader, Metrics, clock};
 use storage::{AppendError, AppendOutcome, ErrorClass, RejectReason, Rejection};
+use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
+use tokio::time::{sleep, timeout};
 use writer::Writer;
 
+use crate::budget::{Budget, Exhausted, Share};
 use crate::content::{self, Message};
 
 /// Headers of a response to 2.0, with the numbers of stored samples, histograms and exemplars.
@@ -27,17 +31,35 @@ const WRITTEN: [&str; 3] = [
     "x-prometheus-remote-write-exemplars-written",
 ];
 
+/// An upload that takes longer gives its memory up when another request needs some.
+const SLOW_UPLOAD: Duration = Duration::from_secs(5);
+/// The usual memory of a request, for each decompressed byte. It is reserved at once, so that requests do not hold a
+/// part of the budget while they wait for another.
+const USUAL_EXPANSION: usize = 6;
+
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
     /// Maximum size of a compressed request.
     pub body_bytes_max: usize,
-    /// Maximum number of requests that are being decoded or written. Further ones get a 503 at once.
+    /// Maximum number of requests that are being decoded or written. Each blocks a thread.
     pub requests_max: usize,
+    /// Maximum memory that one request may become when it is decoded.
+    pub request_memory_bytes_max: usize,
+    /// Maximum memory of all requests together.
+    pub memory_bytes_max: usize,
+    /// How long a request waits for memory or a thread, before it gets a 503.
+    pub wait_max: Duration,
 }
 
 impl Default for Limits {
     fn default() -> Limits {
-        Limits { body_bytes_max: 32 << 20, requests_max: 64 }
+        Limits {
+            body_bytes_max: 32 << 20,
+            requests_max: 64,
+            request_memory_bytes_max: 128 << 20,
+            memory_bytes_max: 256 << 20,
+            wait_max: Duration::from_secs(2),
+        }
     }
 }
 
@@ -51,17 +73,48 @@ struct Code {
     code: u16,
 }
 
+/// Why a request is not written.
+#[derive(Debug, thiserror::Error)]
+enum Refusal {
+    #[error("request body is longer than {bytes_max} bytes")]
+    TooLong { bytes_max: usize },
+    #[error("the request takes {bytes} bytes when it is decoded, more than {bytes_max}; send fewer series at once")]
+    TooLarge { bytes: usize, bytes_max: usize },
+    #[error("the request body did not arrive in time (--web.read-timeout)")]
+    Late,
+    #[error("the request body ended too early")]
+    CutOff,
+    #[error("the request body arrives too slowly, and other write requests need its memory")]
+    Slow,
+    #[error("write requests use all their memory")]
+    Memory,
+    #[error("too many write requests at once")]
+    Busy,
+    #[error(transparent)]
+    Append(#[from] AppendError),
+    #[error("internal error")]
+    Panicked,
+}
+
+impl From<Exhausted> for Refusal {
+    fn from(_: Exhausted) -> Refusal {
+        Refusal::Memory
+    }
+}
+
 /// Serves remote write.
 pub struct Distributor {
     writer: Arc<Writer>,
     limits: Limits,
     running: Arc<Semaphore>,
+    budget: Budget,
     /// Families of remote write 2.0 whose metadata is stored already.
     known_families: v2::KnownFamilies,
     /// Requests by the status of their response.
     requests: Family<Code, Counter>,
     samples: Counter,
     rejected: Family<Reason, Counter>,
+    metrics: Metrics,
 }
 
 impl Distributor {
@@ -76,12 +129,126 @@ impl Distributor {
             r.register(name, "Samples that were refused for good, by reason", rejected.clone());
         });
         let running = Arc::new(Semaphore::new(limits.requests_max));
+        let budget = Budget::new(limits.memory_bytes_max, limits.wait_max);
         let known_families = v2::KnownFamilies::default();
-        Arc::new(Distributor { writer, limits, running, known_families, requests, samples, rejected })
+        Arc::new(Distributor {
+            writer,
+            limits,
+            running,
+            budget,
+            known_families,
+            requests,
+            samples,
+            rejected,
+            metrics: metrics.clone(),
+        })
     }
 
     pub fn router(self: &Arc<Distributor>) -> Router {
         Router::new().route("/api/v1/write", post(write)).with_state(self.clone())
+    }
+
+    async fn receive(self: Arc<Distributor>, message: Message, request: Request) -> Result<AppendOutcome, Refusal> {
+        let mut share = Share::default();
+        let body = tokio::select! {
+            // Cancel-safe because the request is refused.
+            body = self.read_body(request, &mut share) => body?,
+            () = async {
+                sleep(SLOW_UPLOAD).await;
+                self.budget.shortage().await;
+            } => return Err(Refusal::Slow),
+        };
+        let len = remote_write::decompressed_len(&body).map_err(|e| AppendError::Malformed(e.to_string()))?;
+        self.budget.grow(&mut share, body.capacity() + USUAL_EXPANSION * len).await?;
+        let waited = timeout(self.limits.wait_max, self.running.clone().acquire_owned()).await;
+        let permit = waited.ok().and_then(Result::ok).ok_or(Refusal::Busy)?;
+        // Decoding and hashing 5,000 series takes milliseconds, too long for the threads that serve sockets.
+        let (runtime, span) = (Handle::current(), tracing::Span::current());
+        let done = tokio::task::spawn_blocking(move || {
+            // The permit and the share are held until the work is done, even if the client has gone.
+            let (_within, _permit) = (span.enter(), permit);
+            runtime.block_on(self.decode_and_write(message, body, &mut share))
+        });
+        done.await.unwrap_or_else(|e| {
+            tracing::error!(error = %e, "a write request panicked");
+            Err(Refusal::Panicked)
+        })
+    }
+
+    /// Only bytes that have arrived count for the budget, so an upload that stalls holds little of it.
+    async fn read_body(&self, request: Request, share: &mut Share) -> Result<Vec<u8>, Refusal> {
+        let (bytes_max, (parts, body)) = (self.limits.body_bytes_max, request.into_parts());
+        let announced = parts.headers.get(header::CONTENT_LENGTH).and_then(|v| v.to_str().ok()?.parse::<u64>().ok());
+        if announced.is_some_and(|n| n > bytes_max as u64) {
+            return Err(Refusal::TooLong { bytes_max });
+        }
+        let refusal = |why| match why {
+            BodyError::TooLong => Refusal::TooLong { bytes_max },
+            BodyError::Late => Refusal::Late,
+            BodyError::CutOff => Refusal::CutOff,
+        };
+        let (mut reader, mut body) = (BodyReader::new(&parts.extensions, body, bytes_max), Vec::new());
+        while let Some(part) = reader.next_part().await.map_err(refusal)? {
+            body.reserve(part.len());
+            self.budget.grow(share, body.capacity()).await?;
+            body.extend_from_slice(&part);
+        }
+        Ok(body)
+    }
+
+    /// Blocks the thread.
+    async fn decode_and_write(
+        &self,
+        message: Message,
+        body: Vec<u8>,
+        share: &mut Share,
+    ) -> Result<AppendOutcome, Refusal> {
+        let decompressed = remote_write::decompress(&body).map_err(|e| AppendError::Malformed(e.to_string()))?;
+        drop(body);
+        let mut reserve = async |bytes: usize| {
+            let bytes_max = self.limits.request_memory_bytes_max;
+            if bytes > bytes_max {
+                return Err(Refusal::TooLarge { bytes, bytes_max });
+            }
+            Ok(self.budget.grow(share, decompressed.len() + bytes).await?)
+        };
+        let (tenant, now) = (TenantId::anonymous(), clock::now());
+        match message {
+            Message::V1 => {
+                let request = WriteRequest::new(&decompressed);
+                reserve(request.memory_bytes()).await?;
+                Ok(self.writer.write(&tenant, &request, now).await?)
+            }
+            Message::V2 => {
+                let request = v2::Request::new(&decompressed).map_err(AppendError::Malformed)?;
+                reserve(request.memory_bytes()).await?;
+                let request = request.leaving_out(&self.known_families, now);
+                let outcome = self.writer.write(&tenant, &request, now).await?;
+                request.is_stored();
+                Ok(outcome)
+            }
+        }
+    }
+
+    fn refuse(&self, refusal: &Refusal) -> Response {
+        let why = refusal.to_string();
+        if matches!(refusal, Refusal::Memory | Refusal::Busy | Refusal::Slow) {
+            let advice =
+                "Senders retry. If it lasts, add distributors, or let senders use fewer shards or smaller requests.";
+            let problem =
+                Problem::warning("NarthexWritesOverloaded", "", format!("Writes are refused: {why}."), advice);
+            self.metrics.health().report(problem, clock::now(), DurationMs::mins(1));
+        }
+        match refusal {
+            Refusal::TooLong { .. } | Refusal::TooLarge { .. } => text(StatusCode::PAYLOAD_TOO_LARGE, &why),
+            // Prometheus retries after a 5xx and drops the samples after any other error.
+            Refusal::Late | Refusal::CutOff | Refusal::Slow | Refusal::Memory | Refusal::Busy => unavailable(&why),
+            Refusal::Append(e) => match e.class() {
+                ErrorClass::Caller => text(StatusCode::BAD_REQUEST, &why),
+                ErrorClass::Overload | ErrorClass::Unavailable | ErrorClass::Corrupt => unavailable(&why),
+            },
+            Refusal::Panicked => text(StatusCode::INTERNAL_SERVER_ERROR, &why),
+        }
     }
 
     fn count(&self, outcome: &AppendOutcome) {
@@ -103,54 +270,15 @@ async fn answer_write(distributor: &Arc<Distributor>, request: Request) -> Respo
         Ok(message) => message,
         Err(why) => return text(StatusCode::UNSUPPORTED_MEDIA_TYPE, &why),
     };
-    let Ok(permit) = distributor.running.clone().try_acquire_owned() else {
-        return unavailable("too many write requests at once");
-    };
-    let body = match read_body(request, distributor.limits.body_bytes_max).await {
-        Ok(body) => body,
-        Err(refusal) => return refusal,
-    };
-    let runtime = tokio::runtime::Handle::current();
-    // Decoding and hashing 5,000 series takes milliseconds, too long for the threads that serve sockets.
-    let this = distributor.clone();
-    let span = tracing::Span::current();
-    let done = tokio::task::spawn_blocking(move || {
-        let _within = span.enter();
-        // The permit is held until the work is done, even if the client has gone.
-        let _permit = permit;
-        let decompressed = remote_write::decompress(&body).map_err(|e| AppendError::Malformed(e.to_string()))?;
-        drop(body);
-        let (tenant, now) = (TenantId::anonymous(), clock::now());
-        match message {
-            Message::V1 => {
-                let request = WriteRequest::new(&decompressed);
-                runtime.block_on(this.writer.write(&tenant, &request, now))
-            }
-            Message::V2 => {
-                let request = v2::Request::new(&decompressed).map_err(AppendError::Malformed)?;
-                let request = request.leaving_out(&this.known_families, now);
-                let written = runtime.block_on(this.writer.write(&tenant, &request, now));
-                written.inspect(|_| request.is_stored())
-            }
-        }
-    })
-    .await;
     let mut written = [0; WRITTEN.len()];
-    let mut response = match done {
-        Ok(Ok(outcome)) => {
+    let mut response = match distributor.clone().receive(message, request).await {
+        Ok(outcome) => {
             distributor.count(&outcome);
             let floats = outcome.stored_samples.saturating_sub(outcome.stored_histograms);
             written = [floats, outcome.stored_histograms, outcome.stored_exemplars];
             answer(message, &outcome)
         }
-        Ok(Err(e)) => match e.class() {
-            ErrorClass::Caller => text(StatusCode::BAD_REQUEST, &e.to_string()),
-            ErrorClass::Overload | ErrorClass::Unavailable | ErrorClass::Corrupt => unavailable(&e.to_string()),
-        },
-        Err(e) => {
-            tracing::error!(error = %e, "a write request panicked");
-            text(StatusCode::INTERNAL_SERVER_ERROR, "internal error")
-        }
+        Err(refusal) => distributor.refuse(&refusal),
     };
     if message == Message::V2 {
         let names = WRITTEN.map(HeaderName::from_static);
@@ -202,21 +330,6 @@ fn prometheus_text(rejection: &Rejection) -> Option<&str> {
         }
         RejectReason::InvalidExemplar => None,
     }
-}
-
-async fn read_body(request: Request<Body>, bytes_max: usize) -> Result<Bytes, Response> {
-    let too_long = || text(StatusCode::PAYLOAD_TOO_LARGE, &format!("request body is longer than {bytes_max} bytes"));
-    let announced = request.headers().get(header::CONTENT_LENGTH).and_then(|v| v.to_str().ok()?.parse::<u64>().ok());
-    if announced.is_some_and(|n| n > bytes_max as u64) {
-        return Err(too_long());
-    }
-    let (parts, body) = request.into_parts();
-    server::read_body(&parts.extensions, body, bytes_max).await.map_err(|why| match why {
-        BodyError::TooLong => too_long(),
-        // Prometheus retries after a 5xx and drops the samples after any other error.
-        BodyError::Late => unavailable("the request body did not arrive in time (--web.read-timeout)"),
-        BodyError::CutOff => unavailable("the request body ended too early"),
-    })
 }
 
 fn unavailable(why: &str) -> Response {

@@ -139,7 +139,8 @@ async fn run_until(
     let (server_tls, client_tls) = flags.grpc_tls()?;
     let data = if kind.has_disk { Some(DataDir::open(&flags.storage.path)?) } else { None };
     let incarnation = data.as_ref().map_or_else(|| Incarnation(rand::random()), |data| data.incarnation);
-    let http = listen_http(&flags.web).await?;
+    let metrics = Metrics::default();
+    let http = listen_http(&flags.web, &metrics).await?;
     let grpc = listen_grpc(&grpc_listen, server_tls).await?;
     let replay = ReplayProgress::default();
     let startup_router = StartupRouter::new(replay.clone(), &flags.web.page_title);
@@ -178,7 +179,7 @@ async fn run_until(
         had_map,
         connections: Connections::new(name, dialer, held.map(), grpc::Limits::default()),
         reporter: Reporter::new(identity.clone(), caller.clone()),
-        metrics: Metrics::default(),
+        metrics,
         stop: process.stop.clone(),
         stopped: process.stopped.clone(),
         replay,

@@ -14,7 +14,7 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use axum::Router;
 use data_dir::DataDir;
-use server::{RoutePrefix, Server, Web, stopped};
+use server::{ListenerMetrics, Metrics, Probes, RoutePrefix, Server, Web, stopped};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -48,7 +48,7 @@ pub(crate) struct HttpListeners {
 }
 
 /// Binds the addresses.
-pub(crate) async fn listen_http(flags: &WebFlags) -> anyhow::Result<HttpListeners> {
+pub(crate) async fn listen_http(flags: &WebFlags, metrics: &Metrics) -> anyhow::Result<HttpListeners> {
     let prefix = RoutePrefix::new(flags.route_prefix.as_deref(), flags.external_url.as_deref());
     let prefix = prefix.context("use --web.external-url")?;
     let limits = server::Limits {
@@ -56,14 +56,16 @@ pub(crate) async fn listen_http(flags: &WebFlags) -> anyhow::Result<HttpListener
         read_timeout: flags.read_timeout,
         ..server::Limits::default()
     };
-    let mut listeners = Vec::new();
+    let probes = Probes { paths: prefix.probe_paths(), are_public: flags.public_probes };
+    let (metrics, mut listeners) = (ListenerMetrics::register(metrics), Vec::new());
     for address in &flags.listen_addresses {
         let web = match flags.web_config_file.as_ref().filter(|file| !file.as_os_str().is_empty()) {
             None => None,
             Some(file) => Some(Web::open(file).context("use --web.config.file")?),
         };
         let tls = web.as_ref().is_some_and(Web::has_tls);
-        let mut listener = Server::bind(address, None, limits).await?;
+        let mut listener =
+            Server::bind(address, None, limits).await?.with_probes(probes.clone()).with_metrics(metrics.clone());
         if let Some(web) = web {
             listener = listener.with_web(web);
         }

@@ -22,6 +22,9 @@ use super::{MemoryFlags, QueriesRun, duration, model_duration};
 const COMPUTE_QUEUE_MAX: usize = 256;
 
 /// Flags of the query API, beside [`QueryFlags`].
+/// The default of `--web.cors.origin`.
+const ANY_ORIGIN: &str = ".*";
+
 #[derive(Args, Debug, Clone)]
 pub(crate) struct ApiFlags {
     /// Allow POST /api/v1/admin/tsdb/…: deleting series and copying blocks.
@@ -31,13 +34,23 @@ pub(crate) struct ApiFlags {
     #[arg(long = "web.enable-remote-write-receiver")]
     pub(crate) enable_remote_write_receiver: bool,
     /// Regular expression of origins that browsers may call from.
-    #[arg(long = "web.cors.origin", value_name = "REGEX", default_value = ".*")]
+    #[arg(long = "web.cors.origin", value_name = "REGEX", default_value = ANY_ORIGIN)]
     pub(crate) cors_origin: String,
 }
 
 impl ApiFlags {
     pub(crate) fn cors_origin(&self) -> anyhow::Result<Regexp> {
         Regexp::matcher(&self.cors_origin).context("parse --web.cors.origin")
+    }
+
+    /// Lets web pages change something only if they are ours, or if the user has named them.
+    pub(crate) fn guard(&self, router: axum::Router, web: &super::WebFlags) -> anyhow::Result<axum::Router> {
+        let named = Some(self.cors_origin()?).filter(|_| self.cors_origin != ANY_ORIGIN);
+        let own = format!("{}/", web.external_url());
+        let is_trusted = move |origin: &str| {
+            own.starts_with(&format!("{origin}/")) || named.as_ref().is_some_and(|named| named.is_match(origin))
+        };
+        Ok(server::refuse_foreign_pages(router, is_trusted))
     }
 }
 

@@ -17,6 +17,9 @@ pub(crate) struct WebFlags {
     /// TLS, passwords and headers of HTTP, in Prometheus' format.
     #[arg(long = "web.config.file", value_name = "FILE")]
     pub(crate) web_config_file: Option<PathBuf>,
+    /// Let /-/healthy and /-/ready tell their status code without a password.
+    #[arg(long = "web.public-probes")]
+    pub(crate) public_probes: bool,
     /// How long a client may take to send the head of a request, and as long again for its body.
     #[arg(long = "web.read-timeout", value_name = "DURATION", default_value = "5m", value_parser = duration)]
     pub(crate) read_timeout: Duration,

@@ -56,7 +56,7 @@ async fn serve(flags: &AllFlags, values: FlagValues) -> anyhow::Result<()> {
     let replay = ReplayProgress::default();
     let startup_router = StartupRouter::new(replay.clone(), &flags.web.page_title);
     let mut process = RunningProcess::new(Some(data), CloseListeners::First);
-    process.serve_http(listen_http(&flags.web).await?, startup_router.router());
+    process.serve_http(listen_http(&flags.web, metrics).await?, startup_router.router());
     metrics.register_process();
     register_process(metrics, Some(&flags.storage.path));
 
@@ -194,7 +194,7 @@ impl Roles {
         let location = flags.block_location();
         let bucket = (location != BlockLocation::Disk).then(|| storage.bucket_status.clone());
         let cluster_status = cluster_status::routes(bucket, location.merges().then(|| storage.compaction.clone()));
-        let routes = api.router().merge(distributor.router()).merge(cluster_status);
+        let routes = flags.api.guard(api.router(), &flags.web)?.merge(distributor.router()).merge(cluster_status);
         let routes = routes.merge(problem_routes(metrics, &flags.web.given));
         if !flags.rules.enable_rules_api {
             return Ok(routes);

@@ -73,7 +73,7 @@ async fn start_role(node: &Node, flags: &QuerierFlags, values: FlagValues) -> an
     active_config.start(writer_reloader(&writer), node.stopped.clone()).await?;
     state.set_ready();
     Ok(RunningRole {
-        router: api.router().merge(distributor.router()).merge(rules_api.router()),
+        router: flags.api.guard(api.router(), &flags.node.web)?.merge(distributor.router()).merge(rules_api.router()),
         not_ready_reasons: unplaced_partitions(node.map.clone()),
         ..RunningRole::idle()
     })

@@ -80,7 +80,7 @@ async fn serve(flags: &RulerFlags, values: FlagValues) -> anyhow::Result<()> {
     let data = DataDir::open(&flags.node.storage.path)?;
     let config = control_plane_config(flags, data.incarnation).await?;
     register_process(&metrics, Some(&flags.node.storage.path));
-    let http = startup::listen_http(&flags.node.web).await?;
+    let http = startup::listen_http(&flags.node.web, &metrics).await?;
     let dialer = Dialer::new(config.client_tls.clone());
     let mut ruler = Ruler::start(config, &metrics).await?;
     let mut process = RunningProcess::new(Some(data), CloseListeners::AfterWindDown);

@@ -48,7 +48,7 @@ fn lifecycle_routes(active_config: Arc<ActiveConfig>, stop: watch::Sender<bool>,
         }
     };
     let router = Router::new().route("/-/reload", axum::routing::post(reload.clone()).put(reload));
-    router.route("/-/quit", axum::routing::post(quit.clone()).put(quit))
+    server::refuse_foreign_pages(router.route("/-/quit", axum::routing::post(quit.clone()).put(quit)), |_| false)
 }
 
 fn reload_failed(error: &str) -> Response {

@@ -1,0 +1,83 @@
+//! Helps with requests for routes that do not exist: a slash too many, or an API of another program.
+
+use axum::Router;
+use axum::extract::Request;
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use hyper::ext::ReasonPhrase;
+use tower::ServiceExt;
+
+/// Passes a request to `router`, and improves a 404.
+pub(crate) async fn answer(router: Router, request: Request) -> Response {
+    let (is_read, uri) = (request.method().is_safe(), request.uri().clone());
+    let response = router.oneshot(request).await.into_response();
+    if response.status() != StatusCode::NOT_FOUND {
+        return response;
+    }
+    if let Some((what, advice)) = missing_api(uri.path()) {
+        let mut response = (StatusCode::NOT_FOUND, format!("{what}. {advice}\n")).into_response();
+        // Many clients print only the status line.
+        response.extensions_mut().insert(ReasonPhrase::from_static(what.as_bytes()));
+        return response;
+    }
+    // Elsewhere, a change without its last part could affect more: the namespace of a rule group, for example.
+    let Some(path) = without_slash(uri.path()).filter(|path| is_read || path.starts_with("/-/")) else {
+        return response;
+    };
+    let to = uri.query().map_or_else(|| path.to_owned(), |query| format!("{path}?{query}"));
+    let status = if is_read { StatusCode::MOVED_PERMANENTLY } else { StatusCode::TEMPORARY_REDIRECT };
+    (status, [(header::LOCATION, to)]).into_response()
+}
+
+/// What Narthex lacks, and what to do.
+fn missing_api(path: &str) -> Option<(&'static str, &'static str)> {
+    Some(match path {
+        "/api/v1/otlp/v1/metrics" | "/otlp/v1/metrics" | "/v1/metrics" => (
+            "Narthex does not have OTLP yet",
+            "Send through an OpenTelemetry Collector with the exporter prometheusremotewrite to /api/v1/write.",
+        ),
+        "/api/v1/push" | "/api/prom/push" | "/api/v1/receive" => {
+            ("Narthex takes remote write at /api/v1/write", "Change the URL at the sender.")
+        }
+        "/api/v2/alerts" => ("Narthex is no Alertmanager", "Send alerts to an Alertmanager."),
+        _ if path.starts_with("/metrics/job/") || path.starts_with("/metrics/job@base64/") => {
+            ("Narthex is no Pushgateway", "Push to a Pushgateway and scrape it, or use remote write at /api/v1/write.")
+        }
+        _ => return None,
+    })
+}
+
+/// As in Prometheus, this does not apply below `/api/v1`.
+fn without_slash(path: &str) -> Option<&str> {
+    let shorter = path.strip_suffix('/')?.trim_end_matches('/');
+    // Browsers read `//host` and `/\host` as another server.
+    let is_local = shorter.strip_prefix('/').is_some_and(|rest| !rest.starts_with(['/', '\\']));
+    (is_local && !path.starts_with("/api/v1/")).then_some(shorter)
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::body::{Body, to_bytes};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_slash_at_the_end_is_removed_and_missing_apis_are_named() {
+        for (method, path, status, expected) in [
+            ("GET", "/federate/?match[]=up", 301, "/federate?match[]=up"),
+            ("POST", "/-/reload/", 307, "/-/reload"),
+            ("DELETE", "/config/v1/rules/namespace/", 404, ""),
+            ("GET", "/api/v1/query/", 404, ""),
+            ("GET", "//other.example/", 404, ""),
+            ("GET", "/", 404, ""),
+            ("POST", "/api/v1/otlp/v1/metrics", 404, "Narthex does not have OTLP yet"),
+            ("PUT", "/metrics/job/batch/", 404, "Narthex is no Pushgateway"),
+        ] {
+            let request = Request::builder().method(method).uri(path).body(Body::empty()).unwrap();
+            let (head, body) = answer(Router::new(), request).await.into_parts();
+            let text = String::from_utf8(to_bytes(body, 1000).await.unwrap().to_vec()).unwrap();
+            let found = head.headers.get(header::LOCATION).map(|to| to.to_str().unwrap());
+            assert_eq!((head.status.as_u16(), found.or(text.split('.').next())), (status, Some(expected)), "{path}");
+        }
+    }
+}
