@@ -59,6 +59,7 @@ pub trait Group: Send + Sync + 'static {
 pub struct Membership {
     /// The other live members.
     pub peers: Vec<Replica>,
+    /// Whether it is a learner, or a member that is not filled.
     pub is_filling: bool,
     /// Whether its log gets new samples. A full disk prevents that.
     pub is_receiving: bool,

@@ -27,7 +27,7 @@ impl Group for SendingGroup {
             |peer: &PeerStatus| peer.failure.is_some() && peer.pulled.is_none_or(|at| now - at > PULL_AGE_MAX);
         let is_cut_off = !status.peers.is_empty() && status.peers.values().all(is_stuck);
         Membership {
-            is_filling: status.is_filling,
+            is_filling: status.is_filling || state.entry.is_learner(self.ingester.replica()),
             is_receiving: status.log_failure.is_none() && !is_cut_off,
             peers: status.peers.into_keys().collect(),
             coverage: Coverage { end: state.data_position, covers: state.covers },
