@@ -98,6 +98,7 @@ fn a_group_whose_log_is_at_its_bound_refuses_writes_and_takes_them_again_when_th
         let page = cluster.until_says(name, "more than --wal.retention-bytes=8388608")?;
         ensure!(page.starts_with("Narthex ingester is not ready."), "{page}");
     }
+    cluster.until_says("querier-1", "critical: NarthexLogFailing on ingester-")?;
 
     // When it has pulled what it missed, the others delete that part of their logs.
     cluster.start("ingester-3")?;
