@@ -20,7 +20,7 @@ template() {
   kubectl kustomize "$work/k8s/$1" | awk -v RS='(^|\n)---\n' -v defaults="$work/$1" '
     function replace(text) { $0 = substr($0, 1, RSTART - 1) text substr($0, RSTART + RLENGTH) }
     /kind: Namespace\n/ { next }
-    /kind: ConfigMap\nmetadata:\n  name: narthex\n/ { sub(/data:.*kind: ConfigMap/, "data:\n  prometheus.yml: {{ .Values.config | quote }}\n{{- range $name, $text := .Values.rules }}\n  {{ $name }}: {{ $text | quote }}\n{{- end }}\nkind: ConfigMap") }
+    /kind: ConfigMap\nmetadata:\n  name: narthex\n/ { sub(/data:.*kind: ConfigMap/, "data:\n  prometheus.yml: {{ include \"narthex.config\" . | quote }}\n{{- range $name, $text := .Values.rules }}\n  {{ $name }}: {{ $text | quote }}\n{{- end }}\nkind: ConfigMap") }
     /kind: Secret\n/ { sub(/data:.*kind: Secret/, "data:\n  bucket.yml: {{ .Values.bucket | b64enc }}\nkind: Secret") }
     /name: narthex-monitors\n/ { $0 = "{{- if .Values.monitors }}\n" $0 "\n{{- end }}" }
     # The name of the role or binding, and the role to which a binding refers.

@@ -32,6 +32,7 @@ count 0 --kubernetes.monitors cluster=true
 count 2 'file-namespaces=$(NAMESPACE),a"' 'cluster=true,monitors=true,monitorFileNamespaces={a}'
 count 3 'name: narthex-in-other' monitors=true --namespace=other
 count 3 'name: narthex-monitors-in-other' monitors=true --namespace=other
+count 7 --web.public-probes cluster=true,users=true
 count 7 --grpc.config.file cluster=true
 count 1 '"tls.key"' cluster=true
 count 7 'secretName: own' cluster=true,tls.secret=own --is-upgrade

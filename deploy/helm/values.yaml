@@ -17,13 +17,16 @@ retention:
 
 # The URL under which users reach Narthex, for links in alerts. Empty: that of the ingress, if there is one.
 externalUrl: ""
-# With a host, an ingress leads to queries, remote write and the web page. It checks no passwords.
+# With a host, an ingress leads to queries, remote write and the web page.
 ingress:
   host: ""
   className: ""
   annotations: {}
   # A secret with the certificate of the host.
   tlsSecret: ""
+
+# Whether HTTP needs passwords, from the secret `web`. docs/kubernetes.md says how to make it.
+users: false
 
 # TLS between the nodes of a cluster.
 tls:

@@ -3,6 +3,11 @@
 {{- if ne .Release.Namespace "narthex" }}-in-{{ .Release.Namespace }}{{ end -}}
 {{- end -}}
 
+{{/* prometheus.yml. With users, the job that scrapes Narthex needs a password. */}}
+{{- define "narthex.config" -}}
+{{- if .Values.users }}{{ replace "# basic_auth: {username: narthex," "basic_auth: {username: narthex," .Values.config }}{{ else }}{{ .Values.config }}{{ end -}}
+{{- end -}}
+
 {{/* The limit of one pod's data. Narthex' MB and GB are powers of two. */}}
 {{- define "narthex.retentionSize" -}}
 {{- if .Values.retention.size -}}
@@ -35,6 +40,9 @@
 {{- if has $role (list "all" "ruler" "querier") -}}
 {{- $ofIngress := and $values.ingress.host (print (ternary "http" "https" (empty $values.ingress.tlsSecret)) "://" $values.ingress.host) -}}
 {{- with $values.externalUrl | default $ofIngress }}{{ $flags = append $flags (print "--web.external-url=" .) }}{{ end -}}
+{{- end -}}
+{{- if $values.users -}}
+{{- $flags = concat $flags (list "--web.config.file=/etc/web/web.yml" "--web.public-probes") -}}
 {{- end -}}
 {{- if eq $role "compactor" -}}
 {{- with $values.retention.size }}{{ $flags = append $flags (print "--storage.tsdb.retention.size=" .) }}{{ end -}}

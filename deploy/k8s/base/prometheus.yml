@@ -13,6 +13,7 @@ rule_files: ["*.rules.yml"]
 scrape_configs:
 # Narthex itself.
 - job_name: narthex
+  # basic_auth: {username: narthex, password_file: /etc/web/password} # with users
   kubernetes_sd_configs:
   - role: pod
     namespaces: {own_namespace: true}

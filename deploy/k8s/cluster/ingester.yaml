@@ -27,7 +27,14 @@ spec:
         - --config.auto-reload
         - --objstore.config-file=/etc/bucket/bucket.yml
         readinessProbe:
-          exec: {command: [sh, -c, "wget -qO- http://localhost:9090/-/ready | grep -qE '^repaired|of no group'"]}
+          exec:
+            command:
+            - sh
+            - -c
+            # With users, only a request with a password gets the text.
+            - |
+              user=$(printf narthex:%s "$(cat /etc/web/password 2>/dev/null)" | base64 | tr -d '\n')
+              wget -qO- --header "Authorization: Basic $user" http://localhost:9090/-/ready | grep -qE '^repaired|of no group'
           periodSeconds: 5
           timeoutSeconds: 5
         resources:

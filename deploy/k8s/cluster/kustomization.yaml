@@ -6,6 +6,7 @@ components:
 - ../../mixin # alerts about Narthex itself
 - ../tls # or ../without-tls
 - ../pods
+# - ../users # passwords for HTTP
 # - ../monitors # ServiceMonitor, PrometheusRule and other objects of the Prometheus Operator
 secretGenerator:
 - name: bucket

@@ -31,7 +31,10 @@ spec:
           failureThreshold: 6
         volumeMounts:
         - {name: config, mountPath: /etc/narthex}
+        - {name: web, mountPath: /etc/web}
         - {name: data, mountPath: /data}
       volumes:
       - name: config
         configMap: {name: narthex}
+      - name: web
+        secret: {secretName: web, optional: true}

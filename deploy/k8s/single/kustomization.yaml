@@ -5,4 +5,5 @@ resources: [../base, narthex.yaml]
 components:
 - ../../mixin # alerts about Narthex itself
 - ../pods
+# - ../users # passwords for HTTP
 # - ../monitors # ServiceMonitor, PrometheusRule and other objects of the Prometheus Operator
