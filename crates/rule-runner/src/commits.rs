@@ -198,6 +198,12 @@ impl Committer {
 
     fn add(&mut self, evaluation: Evaluation, waiting: Option<oneshot::Sender<Committed>>) {
         let Evaluation { group, term, at, before, changes } = evaluation;
+        // The task of an earlier term completes its evaluation while that of the next term runs already. If it displaced
+        // the newer commit, the newer task would end, and no ruler would evaluate the group.
+        if self.pending.get(&group).is_some_and(|pending| pending.term > term) {
+            waiting.into_iter().for_each(|waiting| _ = waiting.send(Committed::Superseded));
+            return;
+        }
         if self.pending.get(&group).is_some_and(|pending| pending.term != term)
             && let Some(old) = self.pending.remove(&group)
         {

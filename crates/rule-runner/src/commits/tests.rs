@@ -118,3 +118,12 @@ async fn without_a_leader_alerts_wait_ten_seconds_once_and_their_state_is_commit
     assert_eq!(control_plane.take().concat().last(), Some(&(1, 30, 2)));
     assert_eq!(commits.commit(evaluation(1, 40, 1)).await, Committed::Yes);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_late_evaluation_of_an_earlier_term_does_not_supersede_the_current_term() {
+    let (control_plane, commits) = ControlPlane::start();
+    let current = commits.commit(Evaluation { term: 2, ..evaluation(1, 30, 1) });
+    let late = commits.commit(evaluation(1, 20, 1));
+    assert_eq!(tokio::join!(current, late), (Committed::Yes, Committed::Superseded));
+    assert_eq!(control_plane.take(), [[(1, 30, 1)]]);
+}
