@@ -134,3 +134,10 @@ fn ingesters_that_stay_spares_form_no_group() {
     }
     assert_eq!(cluster.groups(), ["a b c"]);
 }
+
+#[test]
+fn two_hundred_groups_share_1024_partitions_evenly() {
+    let ingesters: Vec<String> = (0..200).map(|n| format!("n{n}@z")).collect();
+    let loads = TestCluster::new(1024, 1, 200).grow(&ingesters.join(" ")).loads();
+    assert_eq!((loads.len(), loads.iter().min(), loads.iter().max()), (200, Some(&5), Some(&6)));
+}

@@ -7,7 +7,7 @@ use active_config::{ActiveConfig, Supported};
 use anyhow::{Context, bail};
 use axum::Router;
 use clap::Args;
-use cluster::{Incarnation, LeaseTimes};
+use cluster::{ClusterMap, Incarnation, LeaseTimes};
 use control_plane::Config;
 use data_dir::DataDir;
 use grpc::Connections;
@@ -26,9 +26,6 @@ use crate::flags::{
 use crate::startup::{self, CloseListeners, RunningProcess};
 use crate::status::{config_routes, problem_routes, process_routes, register_process};
 
-/// Stored in the cluster map when the cluster is created; later changes have no effect.
-const PARTITION_COUNT: u32 = 64;
-
 /// The minimum of `--cluster.move-after`. Nodes get a new cluster map within milliseconds while they reach a ruler.
 const MOVE_AFTER_MIN: Duration = Duration::from_secs(5);
 
@@ -43,6 +40,10 @@ pub(crate) struct RulerFlags {
     /// Ingesters that hold each sample. Read at the cluster's birth only.
     #[arg(long = "cluster.replication-factor", value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=3))]
     pub(crate) replication_factor: u8,
+    /// Partitions of the series: a power of two, about five for each group of ingesters that the cluster will ever have.
+    /// Read at the cluster's birth only.
+    #[arg(long = "cluster.partitions", value_name = "N", default_value_t = 64, value_parser = partition_count)]
+    pub(crate) partition_count: u32,
     /// Ingesters to wait for before partitions are placed over them. Read at the cluster's birth only.
     #[arg(long = "cluster.bootstrap-ingesters", value_name = "N", default_value_t = 3)]
     pub(crate) bootstrap_ingesters: u32,
@@ -66,6 +67,13 @@ pub(crate) struct RulerFlags {
     /// less.
     #[arg(long = "cluster.move-after", value_name = "DURATION", default_value = "2m", value_parser = duration)]
     pub(crate) move_after: Duration,
+}
+
+fn partition_count(text: &str) -> anyhow::Result<u32> {
+    match text.parse::<u32>() {
+        Ok(count) if count.is_power_of_two() && count <= ClusterMap::PARTITIONS_MAX => Ok(count),
+        _ => bail!("expected a power of two up to {}", ClusterMap::PARTITIONS_MAX),
+    }
 }
 
 pub(crate) fn run(flags: &RulerFlags, values: FlagValues) -> anyhow::Result<()> {
@@ -129,7 +137,7 @@ async fn control_plane_config(flags: &RulerFlags, incarnation: Incarnation) -> a
         control_plane: flags.node.control_plane.clone(),
         replication_factor: flags.replication_factor,
         bootstrap_ingesters: flags.bootstrap_ingesters,
-        partition_count: PARTITION_COUNT,
+        partition_count: flags.partition_count,
         lease_times,
         downgrade_window: flags.downgrade_window,
         move_lead: DurationMs(i64::try_from(flags.move_after.as_millis()).unwrap_or(i64::MAX)),
@@ -178,4 +186,15 @@ async fn start_rules(
     }
     ruler.evaluate(rules.clone(), process.stopped.clone());
     Ok(rules)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn partitions_are_a_power_of_two_that_the_map_allows() {
+        let parsed = ["1", "1024", "4096", "0", "200", "8192", "many"].map(|text| partition_count(text).ok());
+        assert_eq!(parsed, [Some(1), Some(1024), Some(4096), None, None, None, None]);
+    }
 }
