@@ -199,6 +199,18 @@ impl Log {
         Ok(self.durable)
     }
 
+    /// The first position of the newest segments that fit into `bytes_max` together, or of the last segment.
+    pub fn first_within(&self, bytes_max: u64) -> Position {
+        let mut bytes = self.bytes();
+        for (first, closed) in &self.closed_bytes {
+            if bytes <= bytes_max {
+                return *first;
+            }
+            bytes -= closed;
+        }
+        self.segments.last().copied().unwrap_or(1)
+    }
+
     /// The oldest readable position after [`Log::truncate_before`] with this `position`.
     pub fn first_after_truncation(&self, position: Position) -> Position {
         let at = self.segments.partition_point(|first| *first <= position).saturating_sub(1);

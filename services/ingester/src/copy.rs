@@ -75,6 +75,7 @@ impl Ingester {
                 return Ok(Some(head));
             }
         }
+        let _turn = self.pulls.copy_turn.lock().await;
         self.copy_from(member, peer).await
     }
 

@@ -178,6 +178,7 @@ impl Ingester {
             refuses: AtomicBool::new(false),
             may_truncate: AtomicBool::new(false),
             log_bytes: AtomicU64::new(log_bytes),
+            kept_for_peers_bytes: AtomicU64::new(u64::MAX),
         });
         let pipeline = Pipeline::start(opened.log, shared.clone(), config.sync)?;
         Ok(Arc::new(Ingester {
@@ -237,6 +238,13 @@ impl Ingester {
     /// From now on, refuses samples that belong to another group by this cluster map.
     pub fn follow_owners(&self, map: Arc<ClusterMap>) {
         *self.owners.write() = Some(Owners::new(self.group, map));
+    }
+
+    /// From now on, keeps at most three quarters of the log's limit for peers, so that one that stays away stops no
+    /// writes. To be called once all peers can copy a snapshot.
+    pub fn limit_log_for_peers(&self) {
+        self.shared.kept_for_peers_bytes.store(self.log_bytes_max / 4 * 3, Ordering::Relaxed);
+        self.shared.request_truncation();
     }
 
     /// Which samples of this replica are in blocks, as of the last run of its closer.

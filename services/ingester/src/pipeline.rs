@@ -76,6 +76,8 @@ pub(crate) struct Shared {
     pub(crate) may_truncate: AtomicBool,
     /// Size of the log's files.
     pub(crate) log_bytes: AtomicU64,
+    /// Bytes of log that are kept for peers. A peer that lacks older records copies a snapshot.
+    pub(crate) kept_for_peers_bytes: AtomicU64,
 }
 
 impl Shared {
@@ -224,6 +226,8 @@ struct LogThread {
     /// Records taken from the group that are not written and synced yet. They are retried until that succeeds.
     commit: VecDeque<LogEntry>,
     commit_bytes: usize,
+    /// Whether the log was truncated beyond the cover of a peer, which has not caught up since.
+    has_cut_off_peer: bool,
 }
 
 /// What the log thread does next.
@@ -237,7 +241,17 @@ enum Work {
 impl LogThread {
     fn new(log: Log, shared: Arc<Shared>, sync: Sync, commits: SyncSender<Commit>) -> LogThread {
         let (commit, commit_bytes) = (VecDeque::new(), 0);
-        LogThread { log, shared, sync, last_sync: Instant::now(), last_failure: None, commits, commit, commit_bytes }
+        LogThread {
+            log,
+            shared,
+            sync,
+            last_sync: Instant::now(),
+            last_failure: None,
+            commits,
+            commit,
+            commit_bytes,
+            has_cut_off_peer: false,
+        }
     }
 
     fn run(mut self) {
@@ -403,14 +417,21 @@ impl LogThread {
         waiting.into_iter().for_each(Waiter::fail);
     }
 
-    /// Deletes the part of the log that all kept snapshots contain and all peers have covered.
+    /// Deletes the part of the log that all kept snapshots contain, and that all peers have covered or that is too much
+    /// to keep for them.
     fn truncate(&mut self) {
         let snapshot = *self.shared.snapshot_position.lock();
-        // The log has no time limit: a peer that lacks a deleted part would have to copy all samples.
+        // The log has no time limit: a peer that lacks a deleted part has to copy all samples.
+        let expired = self.log.first_within(self.shared.kept_for_peers_bytes.load(Ordering::Relaxed)) - 1;
         let (to, covered) = {
             let group = self.shared.lock();
-            (group.core.truncatable(snapshot, 0), group.core.covered())
+            (group.core.truncatable(snapshot, expired), group.core.covered())
         };
+        let cuts_off_peer = to > covered && expired >= self.log.first();
+        if cuts_off_peer && !self.has_cut_off_peer {
+            warn!("the log is too long to keep for a member that is away or behind, which will copy all samples");
+        }
+        self.has_cut_off_peer = cuts_off_peer || self.has_cut_off_peer && to > covered;
         self.shared.bodies.evict(covered);
         // Readers in this process may still need records that peers and snapshots do not. Peers never get these.
         let mut floor = self.log.first_after_truncation(to + 1) - 1;

@@ -113,6 +113,8 @@ pub(crate) struct Pulls {
     hurry: Notify,
     /// The copy of a peer's samples that is in progress.
     pub(crate) copying: Mutex<Option<CopyStatus>>,
+    /// Held during a copy, so that there is one at a time. The lock is asynchronous, because a copy waits for a peer.
+    pub(crate) copy_turn: tokio::sync::Mutex<()>,
     /// Why this replica could not be filled at the last attempt.
     fill_error: Mutex<Option<String>>,
     /// Starts of ranges for which a peer has samples, but no definitions any more. Such a range is closed, and the
@@ -199,6 +201,8 @@ pub(crate) enum PullError {
     Log(String),
     #[error("the peer did not send the batches and definitions that it has listed")]
     Incomplete,
+    #[error("waiting for the copy of the samples of another peer")]
+    OtherCopy,
 }
 
 /// FetchReply batches, checked before they are logged.
@@ -367,7 +371,9 @@ impl Ingester {
         let (positions, define) = match request {
             PullRequest::Fetch { positions, define } => (positions, define),
             PullRequest::Snapshot => {
-                // The peer has truncated its log, or has merged samples of a replica that has left.
+                // The peer has truncated its log, or has merged samples of a replica that has left. After a copy
+                // from another peer, a pull is usually enough.
+                let _turn = self.pulls.copy_turn.try_lock().map_err(|_| PullError::OtherCopy)?;
                 let Some(head) = self.copy_from(&**member, peer).await? else { return Err(PullError::Incomplete) };
                 let at = (self.clock)();
                 return Ok(self.step(|puller, core| puller.snapshot(core, peer, id, head, at)));

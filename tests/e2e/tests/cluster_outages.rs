@@ -69,7 +69,7 @@ fn without_rulers_and_bucket_scraping_goes_on_and_an_ingester_restarts_from_the_
 }
 
 #[test]
-fn a_group_whose_log_is_at_its_bound_refuses_writes_and_takes_them_again_when_the_member_is_back() -> Result<()> {
+fn a_group_cuts_its_logs_for_a_member_that_stays_away_and_the_member_copies_what_it_missed() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let mut cluster = Cluster::of_factor(folder.path(), 3)?;
     for n in 1..=3 {
@@ -89,19 +89,15 @@ fn a_group_whose_log_is_at_its_bound_refuses_writes_and_takes_them_again_when_th
     })?;
 
     cluster.kill("ingester-3")?;
-    let refused = wait::until("the log is full", PATIENCE, || {
-        let status = cluster.push("querier-1", &series("filling", 1000, 50))?;
-        Ok((status != 204).then_some(status))
+    cluster.write("querier-1", &series("meanwhile", 50, 1))?;
+    wait::until("the logs are cut", PATIENCE, || {
+        cluster.write("querier-1", &series("filling", 1000, 50))?;
+        let is_cut = |name| cluster.log(name).contains("the log is too long to keep");
+        Ok((is_cut("ingester-1") && is_cut("ingester-2")).then_some(()))
     })?;
-    ensure!(refused == 503, "status {refused}");
-    for name in ["ingester-1", "ingester-2"] {
-        let page = cluster.until_says(name, "more than --wal.retention-bytes=8388608")?;
-        ensure!(page.starts_with("Narthex ingester is not ready."), "{page}");
-    }
-    cluster.until_says("querier-1", "critical: NarthexLogFailing on ingester-")?;
 
-    // When it has pulled what it missed, the others delete that part of their logs.
     cluster.start("ingester-3")?;
+    cluster.until_says("ingester-3", "\nrepaired\n")?;
     for n in 1..=3 {
         let name = format!("ingester-{n}");
         cluster.until_metric(&name, "narthex_ingester_peer_behind_positions", 0.0)?;
@@ -111,6 +107,7 @@ fn a_group_whose_log_is_at_its_bound_refuses_writes_and_takes_them_again_when_th
     }
     cluster.write("querier-1", &series("after", 50, 1))?;
     until_counted(&cluster, "before", 50)?;
+    until_counted(&cluster, "meanwhile", 50)?;
     until_counted(&cluster, "after", 50)
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bucket::Blocks;
-use cluster::{ClusterId, Command, Hole};
+use cluster::{ClusterId, Command, Feature, Hole};
 use deletions::Deletions;
 use model::TimeRange;
 use remote_write_sender::{GroupMember, Sender, send_for_group};
@@ -153,6 +153,9 @@ async fn follow_map(ingester: Arc<Ingester>, context: Arc<Context>) {
     loop {
         let held = map.borrow_and_update().clone();
         ingester.follow_owners(held.clone());
+        if held.features().contains(Feature::MemberReplacement) {
+            ingester.limit_log_for_peers();
+        }
         if let Some(entry) = held.group(group) {
             ingester.adopt(&Arc::new(entry.clone()));
             if !takes_part(&ingester.entry(), ingester.replica()) {

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use harness::Random;
 use parking_lot::Mutex;
-use replication::replica::{Effects, NotNow, PushReply};
+use replication::replica::{Effects, ListReply, NotNow, PushReply};
+use role_api::Member as _;
 
 use super::test_group::*;
 use crate::Config;
@@ -183,4 +184,33 @@ async fn readers_of_the_log_of_a_new_member_get_the_copied_samples() {
     let read = group.node(3).read_log(1, usize::MAX).unwrap();
     let samples: usize = read.batches.iter().map(|(_, batch)| batch.sample_count()).sum();
     assert_eq!((samples, read.lost_records), (acknowledged.len(), 0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_that_is_away_for_longer_than_the_log_lasts_stops_no_writes_and_copies_a_snapshot() {
+    const LOG_BYTES_MAX: u64 = 32_000;
+    let (mut random, mut acknowledged) = (Random::new(1), Samples::new());
+    let mut group = TestGroup::configured(|config| Config {
+        log: wal::Limits { segment_bytes: LOG_BYTES_MAX / 16 },
+        log_bytes_max: LOG_BYTES_MAX,
+        ..config
+    });
+    (0..3).for_each(|n| group.pull(n));
+    write_some(&mut group, &mut random, &[0, 1, 2], 0, &mut acknowledged).await;
+    group.settled().await;
+    group.crash(2);
+    let (first, second) = (group.node(0), group.node(1));
+    [&first, &second].iter().for_each(|node| node.limit_log_for_peers());
+    for round in 0..100 {
+        let samples: Vec<_> = (0..30).map(|n| (n, NOW + 100_000 + round, 1.0)).collect();
+        assert!(group.write(&[0, 1], &samples).await, "round {round}");
+        acknowledged.extend(samples.iter().map(|(n, at, value)| ((n.to_string(), *at), value.to_bits())));
+        [&first, &second].iter().for_each(|node| node.write_snapshot().unwrap());
+    }
+    assert_eq!(first.list(id(2), group.entry.clone(), 1).await, Ok(ListReply::Truncated));
+    group.start(2);
+    group.pull(2);
+    group.settled().await;
+    group.node(2).change(|_| Effects::default()).await.unwrap();
+    check_holds(&group.read(2).await, &acknowledged, "the member that was away");
 }

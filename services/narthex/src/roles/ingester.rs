@@ -43,7 +43,8 @@ pub(crate) struct IngesterFlags {
     pub(crate) memory: MemoryFlags,
     #[command(flatten)]
     pub(crate) series: SeriesFlags,
-    /// Bytes of log that are kept for members that do not answer; past it the group takes no writes.
+    /// Limit of the log. Three quarters of it are kept for members that are away; one that has missed more copies all
+    /// samples.
     #[arg(long = "wal.retention-bytes", value_name = "BYTES", default_value_t = 8 << 30, value_parser = clap::value_parser!(u64).range(LOG_BYTES_MIN..))]
     pub(crate) wal_retention_bytes: u64,
     /// Stay a spare: take the place of a lost ingester of the zone, but form no new group.
