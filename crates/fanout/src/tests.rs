@@ -447,6 +447,17 @@ async fn an_unknown_cluster_map_is_reported() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_recorded_hole_is_missing_for_good() {
+    let fake = plain(|fake_cluster| fake_cluster.record_hole(GroupId(0), RECENT));
+    let map = fake.fake_cluster.lock().map();
+    let (cluster, _, _sender) = cluster(&fake, map);
+    let (mut selection, missing) = (cluster.select(request(RECENT)), storage::Missing::new());
+    while selection.next().await.is_some() {}
+    selection.copy_missing(&missing);
+    assert_eq!((missing.to_vec().len(), missing.temporary()), (1, Vec::new()));
+}
+
+#[tokio::test(start_paused = true)]
 async fn too_many_series_fail_the_query() {
     let fake = plain(|_| {});
     let map = fake.fake_cluster.lock().map();

@@ -53,6 +53,17 @@ async fn no_reloader_applies_a_configuration_that_a_later_one_refuses() {
 }
 
 #[tokio::test]
+async fn a_reload_that_panics_counts_as_failed() {
+    let folder = tempfile::tempdir().unwrap();
+    let reloaders =
+        Reloaders::default().with_fn("faulty", |config| assert!(config.rule_files.is_empty(), "on purpose"));
+    let (active, _stop) = start(source(folder.path()), "global: {}", reloaders).await;
+    std::fs::write(&active.source.file, "rule_files: [a]").unwrap();
+    assert!(matches!(active.reload().await, Err(ReloadError::Panicked)));
+    assert_eq!((active.last_reload().success, active.metrics.successful.get()), (false, 0));
+}
+
+#[tokio::test]
 async fn a_change_that_needs_a_restart_is_reported_until_it_is_reverted() {
     let folder = tempfile::tempdir().unwrap();
     let (active, _stop) = start(source(folder.path()), "global: {}", Reloaders::default()).await;
