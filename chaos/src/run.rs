@@ -201,12 +201,6 @@ impl Runner<'_> {
                 self.log(&format!("{page} says {:?}", says.text));
                 said
             }
-            Step::SaysNot(says) => {
-                let page = self.fill(&says.page, "")?;
-                let text = get(&page)?;
-                ensure!(!text.contains(&says.text), "{page}: {text}");
-                Ok(())
-            }
             Step::Features(features) => {
                 let url = format!("{}/api/v1/status/cluster", self.address(&features.of, MAIN_PORT)?);
                 let rest = self.rest();

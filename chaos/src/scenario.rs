@@ -148,8 +148,6 @@ pub enum Step {
     Answers(Vec<String>),
     /// Waits until a page contains a text.
     Says(Says),
-    /// A page must not contain a text.
-    SaysNot(Says),
     /// Checks the features that a node lists. It waits for `supported` and `enabled`.
     Features(Features),
     /// Runs `narthex admin` until it prints a text.
@@ -354,7 +352,6 @@ impl Scenario {
                 }
                 Step::Post(_)
                 | Step::Says(_)
-                | Step::SaysNot(_)
                 | Step::Features(_)
                 | Step::Admin(_)
                 | Step::EndLoad(_)
