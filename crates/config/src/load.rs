@@ -225,9 +225,7 @@ impl Loading {
 impl Config {
     /// The main file with defaults and without secrets, as `/api/v1/status/config` returns it.
     pub fn to_yaml(&self) -> String {
-        let mut out = self.raw.encode();
-        crate::secrets::hide(&mut out);
-        out.print()
+        self.to_yaml_with(std::iter::empty())
     }
 
     /// Like [`Config::to_yaml`], with the jobs of further texts. Those that [`Config::more_jobs`] refuses and those
@@ -237,7 +235,9 @@ impl Config {
         let is_free = |job: &RawScrapeConfig| self.scrape_configs.iter().all(|own| own.job_name != job.job_name);
         let jobs = more_jobs.filter_map(|text| self.read_jobs(text).ok()).flatten();
         raw.scrape_configs.extend(jobs.filter(|(job, _)| is_free(job)).map(|(job, _)| Some(job)));
-        raw.encode().print()
+        let mut out = raw.encode();
+        crate::secrets::hide(&mut out);
+        out.print()
     }
 
     /// Reads more jobs, as in a file of `scrape_config_files`, with the defaults of this configuration. Refuses

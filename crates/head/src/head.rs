@@ -55,6 +55,7 @@ pub struct Head {
     pub(crate) usage: Mutex<Usage>,
     /// Metadata that was not stored because of [`Limits::metadata_families_max`].
     pub(crate) dropped_metadata: AtomicU64,
+    pub(crate) has_room: std::sync::OnceLock<crate::select::HasRoom>,
 }
 
 /// The partitions of one tenant.

@@ -34,6 +34,12 @@ const BATCH_CHUNKS: usize = 1536;
 /// ones.
 const RANGES_MAX: i64 = 1024;
 
+/// A list of matching series up to this size is never refused.
+const LIST_BYTES_FREE: usize = 1 << 20;
+
+/// Tells whether there is memory for so many more bytes.
+pub(crate) type HasRoom = Box<dyn Fn(usize) -> bool + Send + Sync>;
+
 /// The order of series in a selection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Order {
@@ -81,6 +87,12 @@ impl Head {
         })
     }
 
+    /// Lets `has_room` refuse large selections for queries: each holds a list of its series until it is read. It is asked
+    /// for one selection at a time. Only the first call has an effect.
+    pub fn limit_selections(&self, has_room: impl Fn(usize) -> bool + Send + Sync + 'static) {
+        self.has_room.get_or_init(|| Box::new(has_room));
+    }
+
     /// Whether at most `few` series can match, estimated from the index only.
     pub fn selects_few(&self, request: &SelectRequest, few: usize) -> bool {
         let Some(tenant) = self.tenant(&request.tenant) else { return true };
@@ -104,7 +116,7 @@ impl Head {
         };
         let partitions: Vec<u32> = (0..self.limits.partition_count).filter(in_shard).collect();
         let mut found = loop {
-            if let Some(found) = self.try_resolve(tenant, &partitions, &request.matchers, request.series_max)? {
+            if let Some(found) = self.try_resolve(tenant, &partitions, &request.matchers, request.series_max, order)? {
                 break found;
             }
         };
@@ -136,6 +148,7 @@ impl Head {
         partitions: &[u32],
         matchers: &[Matcher],
         series_max: usize,
+        order: Order,
     ) -> Result<Option<Vec<(u32, Selected)>>, SelectError> {
         let partition = |p: &u32| tenant.partitions[*p as usize].lock();
         // Series created later are invisible. Otherwise a part of a target's first scrape could be seen.
@@ -155,6 +168,10 @@ impl Head {
         }
         let mut found = Vec::with_capacity(count);
         let _gate = self.gate.lock();
+        let bytes = count * size_of::<(u32, Selected)>();
+        if order == Order::Id && bytes > LIST_BYTES_FREE && self.has_room.get().is_some_and(|has| !has(bytes)) {
+            return Err(SelectError::Unavailable(format!("memory for {count} series (--memory.limit)")));
+        }
         for ((p, bounds), refs) in partitions.iter().zip(&bounds).zip(&refs) {
             let Some(visible) = partition(p).visible(refs, *bounds) else { return Ok(None) };
             found.extend(visible.into_iter().map(|s| (*p, s)));

@@ -313,6 +313,7 @@ fn empty_head(disk: Arc<dyn Disk>, snapshots: SnapshotFiles, limits: Limits, fil
         appended: AtomicU64::new(0),
         usage: Mutex::default(),
         dropped_metadata: AtomicU64::new(0),
+        has_room: std::sync::OnceLock::new(),
     }
 }
 

@@ -61,6 +61,9 @@ pub enum QueryError {
     /// Other queries hold the rest of the budget.
     #[error("other queries use the {limit_mib} MiB that queries may take of --memory.limit: try again")]
     MemoryInUse { limit_mib: u64 },
+    /// The process has no memory left for queries, whatever they have reserved.
+    #[error("the process has nearly used up --memory.limit: try again, select fewer series, or use a larger step")]
+    MemoryExhausted,
     /// `label_join` or `label_replace` makes labels that no series could have.
     #[error("{function} makes labels of more than {bytes_max} bytes")]
     LabelsTooLong { function: &'static str, bytes_max: usize },
@@ -261,7 +264,10 @@ impl QueryError {
     /// Whether the caller, the load or the data caused the error.
     pub fn class(&self) -> ErrorClass {
         match self {
-            QueryError::Canceled | QueryError::TimedOut | QueryError::MemoryInUse { .. } => ErrorClass::Overload,
+            QueryError::Canceled
+            | QueryError::TimedOut
+            | QueryError::MemoryInUse { .. }
+            | QueryError::MemoryExhausted => ErrorClass::Overload,
             QueryError::Corrupt { .. } => ErrorClass::Corrupt,
             _ => ErrorClass::Caller,
         }

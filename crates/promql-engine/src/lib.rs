@@ -273,6 +273,7 @@ impl Plan {
             | QueryError::TooManySeries
             | QueryError::TooManyBytes
             | QueryError::MemoryInUse { .. }
+            | QueryError::MemoryExhausted
             | QueryError::Sparse
             | QueryError::Corrupt { .. } => None,
             // With partitions, another error may come first than in the whole. A join may also need less memory

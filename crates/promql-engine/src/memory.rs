@@ -18,6 +18,8 @@ struct Counters {
     bytes_max: u64,
     used_bytes: AtomicU64,
     refusals: AtomicU64,
+    /// The memory of the whole process, and the most at which queries still grow.
+    process: Option<(fn() -> u64, u64)>,
 }
 
 /// Whether a query is refused because of the memory of others.
@@ -38,7 +40,18 @@ impl Default for MemoryBudget {
 
 impl MemoryBudget {
     pub fn new(bytes_max: u64) -> MemoryBudget {
-        MemoryBudget(Arc::new(Counters { bytes_max, used_bytes: AtomicU64::new(0), refusals: AtomicU64::new(0) }))
+        MemoryBudget::within(bytes_max, None)
+    }
+
+    /// What queries reserve is an estimate, so they also stop growing while `measure` returns more than
+    /// `process_bytes_max`.
+    pub fn measured(bytes_max: u64, measure: fn() -> u64, process_bytes_max: u64) -> MemoryBudget {
+        MemoryBudget::within(bytes_max, Some((measure, process_bytes_max)))
+    }
+
+    fn within(bytes_max: u64, process: Option<(fn() -> u64, u64)>) -> MemoryBudget {
+        let (used_bytes, refusals) = Default::default();
+        MemoryBudget(Arc::new(Counters { bytes_max, used_bytes, refusals, process }))
     }
 
     /// `None` without a limit.
@@ -97,6 +110,8 @@ impl Reservation {
             QueryError::TooMuchMemory { limit_mib }
         } else if used > all.bytes_max && share.precedence == Precedence::Normal {
             QueryError::MemoryInUse { limit_mib }
+        } else if share.precedence == Precedence::Normal && all.process.is_some_and(|(measure, max)| measure() > max) {
+            QueryError::MemoryExhausted
         } else {
             return Ok(());
         };
@@ -133,5 +148,14 @@ mod tests {
         assert!(matches!(grown(Precedence::First, 11 * STEP_BYTES), Err(QueryError::TooMuchMemory { .. })));
         drop(waiting_result);
         assert_eq!((budget.used_bytes(), budget.refusals()), (0, 2));
+    }
+
+    #[test]
+    fn only_small_queries_and_rules_grow_in_a_process_that_is_nearly_full() {
+        let budget = MemoryBudget::measured(100 * STEP_BYTES, || 81, 80);
+        let query = budget.reservation(Precedence::Normal);
+        assert!(query.grow_to(STEP_BYTES - 1).is_ok());
+        assert!(matches!(query.grow_to(STEP_BYTES), Err(QueryError::MemoryExhausted)));
+        assert!(budget.reservation(Precedence::First).grow_to(STEP_BYTES).is_ok());
     }
 }

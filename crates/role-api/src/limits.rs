@@ -24,7 +24,7 @@ pub struct RefusedMetric {
     pub job: String,
     /// The name of the metric.
     pub metric: String,
-    /// The label with the most values.
+    /// The label with the most values. Empty if none has many.
     pub label: String,
     /// Series that the ingester holds of it.
     pub series: u64,

@@ -82,14 +82,21 @@ pub enum AppendError {
     #[error("{0}")]
     Malformed(String),
     /// The limit for bytes in flight was reached.
-    #[error("too many bytes in flight (limit {limit_bytes})")]
+    #[error("{}", overload_message(*limit_bytes))]
     Overload {
-        /// The limit in bytes.
+        /// The limit in bytes. It is 0 while an ingester has no memory left.
         limit_bytes: usize,
     },
     /// The component is not ready or stopping, or the disk fails.
     #[error("ingester unavailable: {0}")]
     Unavailable(String),
+}
+
+fn overload_message(limit_bytes: usize) -> String {
+    match limit_bytes {
+        0 => "an ingester has nearly used up --memory.limit".to_owned(),
+        _ => format!("too many bytes in flight (limit {limit_bytes})"),
+    }
 }
 
 impl AppendError {

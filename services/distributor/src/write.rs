@@ -63,6 +63,20 @@ impl Default for Limits {
     }
 }
 
+impl Limits {
+    /// The limits for a process with this much memory: all requests get at most an eighth of it.
+    pub fn within(process_bytes: Option<u64>) -> Limits {
+        let most = process_bytes.and_then(|bytes| usize::try_from(bytes / 8).ok()).unwrap_or(usize::MAX);
+        let usual = Limits::default();
+        Limits {
+            body_bytes_max: usual.body_bytes_max.min(most / 2),
+            request_memory_bytes_max: usual.request_memory_bytes_max.min(most),
+            memory_bytes_max: usual.memory_bytes_max.min(most),
+            ..usual
+        }
+    }
+}
+
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 struct Reason {
     reason: &'static str,

@@ -99,8 +99,7 @@ impl Ingester {
     pub(crate) fn admit(&self, batch: &Batch, owners: Option<&Owners>) -> Result<Option<PendingSeries>, PushReply> {
         let (admission, head) = (&self.admission, &self.shared.head);
         if admission.is_exhausted.load(Ordering::Relaxed) {
-            let limit_bytes = admission.limits.memory_bytes.and_then(|bytes| usize::try_from(bytes).ok());
-            return Err(PushReply::Full { limit_bytes: limit_bytes.unwrap_or(usize::MAX) });
+            return Err(PushReply::Full { limit_bytes: 0 });
         }
         if admission.limits == SeriesLimits::default() || owners.is_some_and(|owners| !owners.allow_series_limits()) {
             return Ok(None);
@@ -182,7 +181,7 @@ impl Ingester {
     }
 
     pub fn limit_status(&self) -> LimitStatus {
-        let refused = self.admission.culprits.lock().most_refused(self.now());
+        let refused = self.admission.culprits.lock().most_refused(self.head(), self.now());
         LimitStatus { refused, ..self.usage(self.owners.read().as_ref()) }
     }
 }

@@ -20,7 +20,7 @@ fn a_query_ends_at_the_limits_of_the_flags() -> Result<()> {
             "vector(1)[2m:1s]",
             "query processing would load too many samples into memory in query execution",
         ),
-        ("--memory.limit=128MiB", "vector(1)[60d:1s]", "MiB that queries may take of --memory.limit"),
+        ("--memory.limit=134217728", "vector(1)[60d:1s]", "MiB that queries may take of --memory.limit"),
         ("--query.timeout=2m", &joined, "label_join makes labels of more than 1048576 bytes"),
         ("--query.timeout=200ms", SLOW, "query timed out in expression evaluation"),
     ] {

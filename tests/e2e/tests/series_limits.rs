@@ -1,5 +1,7 @@
 //! A label with ids in it stops its own metric, and nothing else.
 
+use std::io::Write;
+use std::net::TcpStream;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
@@ -46,6 +48,17 @@ fn series_stop_below_the_memory_limit_and_a_deletion_makes_room() -> Result<()> 
     let refused = &api::get(&mut server.client, "/api/v1/status/limits")?["groups"][0]["refused"][0];
     ensure!(refused["job"] == "api" && refused["label"] == "request_id", "{refused}");
 
+    // Each of these queries holds a list of all series.
+    let queries = (0..20).map(|_| {
+        let mut client = setup.client();
+        std::thread::spawn(move || api::query(&mut client, "sum by (request_id) (requests)", now_ms()).map(drop))
+    });
+    let queries: Vec<_> = queries.collect();
+    while !queries.iter().all(std::thread::JoinHandle::is_finished) {
+        ensure!(server.process.rss_anon()? < 256 << 20, "too much memory beside queries");
+        std::thread::sleep(Duration::from_millis(5));
+    }
+
     server.kill()?;
     let mut server = setup.start()?;
     ensure!(server.process.rss_anon()? < 256 << 20 && post(&mut server, &numbered("api", 900_000..905_000))? == 400);
@@ -68,5 +81,25 @@ fn a_target_whose_series_are_refused_is_up_and_shows_why() -> Result<()> {
         Ok(target["health"] == "up" && error.contains("--storage.max-series=100"))
     })?;
     until("samples of up", || Ok(server.query("count_over_time(up[1m]) > 2", now_ms())?.number().is_some()))?;
+    server.stop()
+}
+
+#[test]
+fn stalled_uploads_stay_within_the_memory_limit() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let server = Setup::narthex(folder.path())?.with_flag("--memory.limit=256MiB").start()?;
+    let upload = || -> Result<TcpStream> {
+        let mut stream = TcpStream::connect(server.setup.address())?;
+        stream.set_write_timeout(Some(Duration::from_millis(100)))?;
+        let head = "POST /api/v1/write HTTP/1.1\r\nHost: a\r\nContent-Type: application/x-protobuf\r\n\
+                    Content-Encoding: snappy\r\nContent-Length: 15000000\r\n\r\n";
+        stream.write_all(head.as_bytes())?;
+        // The server stops reading, or closes the connection.
+        stream.write_all(&vec![0; 12 << 20]).ok();
+        Ok(stream)
+    };
+    let stalled = (0..25).map(|_| upload()).collect::<Result<Vec<_>>>()?;
+    ensure!(server.process.rss_anon()? < 150 << 20);
+    drop(stalled);
     server.stop()
 }

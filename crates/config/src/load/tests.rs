@@ -241,7 +241,11 @@ fn the_print_is_that_of_prometheus() {
 fn further_jobs_are_printed_with_defaults_and_without_secrets() {
     let text = "global: {scrape_interval: 7s}\nscrape_configs: [{job_name: own}]";
     let config = crate::parse(text, "", &crate::Defaults::default(), &|_| None).unwrap();
-    let more = ["{job_name: more, bearer_token: hunter2}", "{job_name: own}", "{job_name: bad, x: 1}"];
+    let more = [
+        "{job_name: more, bearer_token: hunter2, params: {token: [hunter2]}}",
+        "{job_name: own}",
+        "{job_name: bad, x: 1}",
+    ];
     let more = more.map(|job| format!("scrape_configs: [{job}]"));
     let yaml = config.to_yaml_with(more.iter().map(String::as_str));
     let jobs: Vec<&str> = yaml.lines().filter_map(|line| line.strip_prefix("- job_name: ")).collect();

@@ -16,6 +16,8 @@ const REMEMBERED_MAX: usize = 100;
 const LISTED_MAX: usize = 10;
 /// Series from which the label with the most values is found.
 const EXAMINED_MAX: usize = 1000;
+/// A label with fewer values is not to blame.
+const BLAMED_VALUES_MIN: usize = 10;
 /// Names from senders are cut to this many characters.
 const NAME_CHARS_MAX: usize = 200;
 
@@ -59,8 +61,10 @@ impl Culprits {
             // If no metric has two series, the names differ.
             let like =
                 if series.len() == 1 { refused.iter().map(|(_, labels)| labels).collect() } else { series.clone() };
-            Culprit { status: examine(head, tenant, limit, series[0], &like), examined: now }
+            Culprit { status: examine(head, tenant, series[0], &like), examined: now }
         });
+        culprit.status.series = head.size_of(*key).series;
+        culprit.status.why = message(&culprit.status, limit);
         if self.logged.is_none_or(|logged| now - logged >= EXAMINE_INTERVAL) {
             warn!(why = culprit.status.why, "new series refused");
             self.logged = Some(now);
@@ -76,10 +80,16 @@ impl Culprits {
         why
     }
 
-    pub(super) fn most_refused(&self, now: TimestampMs) -> Vec<RefusedMetric> {
-        let all = self.by_metric.values().map(|culprit| &culprit.status);
-        let mut listed: Vec<RefusedMetric> =
-            all.filter(|status| now - status.last_refused < LISTED_FOR).cloned().collect();
+    /// After a deletion has made room. What is still refused is listed again at once.
+    pub(super) fn clear(&mut self) {
+        self.by_metric.clear();
+    }
+
+    pub(super) fn most_refused(&self, head: &Head, now: TimestampMs) -> Vec<RefusedMetric> {
+        let recent = self.by_metric.iter().filter(|(_, culprit)| now - culprit.status.last_refused < LISTED_FOR);
+        let mut listed: Vec<RefusedMetric> = recent
+            .map(|(key, culprit)| RefusedMetric { series: head.size_of(*key).series, ..culprit.status.clone() })
+            .collect();
         listed.sort_by(|a, b| (b.refusals, &a.job, &a.metric).cmp(&(a.refusals, &b.job, &b.metric)));
         listed.truncate(LISTED_MAX);
         listed
@@ -87,7 +97,7 @@ impl Culprits {
 }
 
 /// Describes the metric of `first`, from refused series like it and from those that the head has of it.
-fn examine(head: &Head, tenant: &TenantId, limit: Limit, first: &Labels, like: &[&Labels]) -> RefusedMetric {
+fn examine(head: &Head, tenant: &TenantId, first: &Labels, like: &[&Labels]) -> RefusedMetric {
     let (job, metric) = (first.get("job").unwrap_or_default(), first.metric_name().unwrap_or_default());
     let held =
         head.some_series(tenant, &[Matcher::equal(METRIC_NAME, metric), Matcher::equal("job", job)], EXAMINED_MAX);
@@ -95,16 +105,20 @@ fn examine(head: &Head, tenant: &TenantId, limit: Limit, first: &Labels, like: &
     for label in held.iter().chain(like.iter().copied().take(EXAMINED_MAX)).flat_map(Labels::iter) {
         values.entry(label.name).or_default().insert(label.value);
     }
-    let label = values.iter().max_by_key(|(_, values)| values.len()).map_or("", |(name, _)| name);
+    let label = values.iter().max_by_key(|(_, values)| values.len());
+    let label = label.filter(|(_, values)| values.len() >= BLAMED_VALUES_MIN).map_or("", |(name, _)| name);
     let [job, metric, label] = [job, metric, label].map(|name| name.chars().take(NAME_CHARS_MAX).collect::<String>());
-    let series = head.size_of(UsageKey::of_metric(first)).series;
+    RefusedMetric { job, metric, label, ..RefusedMetric::default() }
+}
+
+fn message(RefusedMetric { job, metric, label, series, .. }: &RefusedMetric, limit: Limit) -> String {
     let limit = match limit {
         Limit::Series(max) => format!("--storage.max-series={max}"),
         Limit::Bytes(max) => format!("the {} MiB that series may take of --memory.limit", max >> 20),
     };
-    let why = format!(
-        "too many series: new ones of metric {metric:?} of job {job:?} are refused at {limit}. It has {series} series in \
-         this ingester, and its label {label:?} has the most values"
-    );
-    RefusedMetric { job, metric, label, series, why, ..RefusedMetric::default() }
+    let cause = match label.as_str() {
+        "" => "Other metrics have taken the room".to_owned(),
+        _ => format!("It has {series} series in this ingester, and its label {label:?} has the most values"),
+    };
+    format!("too many series: new ones of metric {metric:?} of job {job:?} are refused at {limit}. {cause}")
 }

@@ -15,8 +15,8 @@ impl Ingester {
     pub(crate) fn limit_problems(&self) -> Vec<Problem> {
         let LimitStatus { series, series_max, bytes, bytes_max, refused } = self.limit_status();
         let now = self.now();
-        let mut problems: Vec<Problem> =
-            refused.iter().filter(|metric| now - metric.last_refused < REFUSAL_LASTS).map(of_refused).collect();
+        let refused: Vec<_> = refused.iter().filter(|metric| now - metric.last_refused < REFUSAL_LASTS).collect();
+        let mut problems = Vec::from_iter(of_refused(&refused));
         if self.is_out_of_memory() {
             problems.push(Problem::critical(
                 "NarthexOutOfMemory",
@@ -44,11 +44,18 @@ impl Ingester {
     }
 }
 
-fn of_refused(RefusedMetric { job, metric, label, series, .. }: &RefusedMetric) -> Problem {
-    Problem::critical(
-        "NarthexSeriesRefused",
-        format!("{job}/{metric}"),
-        format!("New series of metric {metric:?} of job {job:?} are refused. It has {series} series in this ingester."),
-        format!("Drop its label {label:?}, which has the most values, or raise the limit."),
-    )
+/// One problem for all metrics, so that small ones that are refused beside the largest do not displace its alert.
+fn of_refused(refused: &[&RefusedMetric]) -> Option<Problem> {
+    let RefusedMetric { job, metric, label, series, .. } = refused.iter().max_by_key(|metric| metric.series)?;
+    let others = if refused.len() > 1 { ", and of smaller metrics," } else { "" };
+    let description = format!(
+        "New series of metric {metric:?} of job {job:?}{others} are refused. It has {series} series in this ingester."
+    );
+    let advice = match label.as_str() {
+        "" => {
+            "Others have taken the room: see the largest metrics at /api/v1/status/tsdb, or raise the limit.".to_owned()
+        }
+        _ => format!("Drop its label {label:?}, which has the most values, or raise the limit."),
+    };
+    Some(Problem::critical("NarthexSeriesRefused", "", description, advice))
 }

@@ -17,6 +17,8 @@ use crate::Ingester;
 const INTERVAL: Duration = Duration::from_millis(250);
 /// Above this part of its memory, in per cent, the process takes no writes.
 const EXHAUSTED_PERCENT: u64 = 90;
+/// Above this part, large selections are refused.
+const SELECTING_PERCENT: u64 = 80;
 /// Longer than a batch takes from the check of its series to the queue of the log.
 const CHECK_TO_LOG_TIME: Duration = Duration::from_secs(2);
 
@@ -60,6 +62,9 @@ impl Ingester {
     }
 
     async fn watch_memory(&self) {
+        if let Some(max) = self.admission.limits.memory_bytes.map(|bytes| bytes / 100 * SELECTING_PERCENT) {
+            self.head().limit_selections(move |bytes| ProcessStats::anonymous_bytes() + bytes as u64 <= max);
+        }
         let mut has_dropped_metadata = false;
         loop {
             let exhausted = self.admission.limits.exhausted();
@@ -103,6 +108,7 @@ impl Ingester {
         let this = self.clone();
         let remove = move || {
             info!(series = this.head().remove_empty_series(), "deleted series removed from memory");
+            this.admission.culprits.lock().clear();
             // Otherwise the next start would load them.
             if let Err(e) = this.write_snapshot() {
                 warn!(error = storage::chain(&e), "write head snapshot failed");

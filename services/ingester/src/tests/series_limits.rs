@@ -58,6 +58,7 @@ async fn a_member_that_has_not_pulled_since_its_start_admits_no_series() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_deletion_gives_the_room_back_also_after_a_restart() {
     let mut group = full_group().await;
+    assert!(!group.write(&[0], &samples_of(80..90, NOW + 1)).await);
     let range = TimeRange::new(TimestampMs::MIN, TimestampMs::MAX);
     let matchers = [Matcher::equal("__name__", "m")].into();
     let deleted = Deleted { id: 1, tenant: TenantId::anonymous(), matchers, range, requested: None };
@@ -66,6 +67,7 @@ async fn a_deletion_gives_the_room_back_also_after_a_restart() {
     }
     assert!(group.write(&[0, 1], &samples_of(80..90, NOW + 1)).await);
     group.settled().await;
+    assert_eq!(group.node(0).limit_problems(), []);
     group.crash(0);
     group.start(0);
     assert_eq!([0, 1, 2].map(|n| group.node(n).limit_status().series), [10; 3]);

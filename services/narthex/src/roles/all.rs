@@ -190,7 +190,7 @@ impl Roles {
             ..self.queries.clone()
         };
         let api = Arc::new(Api::new(self.evaluator.clone(), sources, options));
-        let distributor = Distributor::new(storage.writer.clone(), distributor::Limits::default(), metrics);
+        let distributor = Distributor::new(storage.writer.clone(), flags.query.memory.for_writes(), metrics);
         let location = flags.block_location();
         let bucket = (location != BlockLocation::Disk).then(|| storage.bucket_status.clone());
         let cluster_status = cluster_status::routes(bucket, location.merges().then(|| storage.compaction.clone()));

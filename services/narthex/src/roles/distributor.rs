@@ -5,7 +5,7 @@ use cluster::Role;
 use distributor::Distributor;
 
 use super::wiring::{cluster_writer, unplaced_partitions, writer_reloader};
-use crate::flags::{ConfigFlags, FlagValues, NodeFlags};
+use crate::flags::{ConfigFlags, FlagValues, MemoryFlags, NodeFlags};
 use crate::node::{self, Kind, Node, RunningRole};
 use crate::status::config_routes;
 
@@ -19,6 +19,8 @@ pub(crate) struct DistributorFlags {
     pub(crate) node: NodeFlags,
     #[command(flatten)]
     pub(crate) config: ConfigFlags,
+    #[command(flatten)]
+    pub(crate) memory: MemoryFlags,
 }
 
 pub(crate) fn run(flags: &DistributorFlags, values: FlagValues) -> anyhow::Result<()> {
@@ -29,7 +31,7 @@ pub(crate) fn run(flags: &DistributorFlags, values: FlagValues) -> anyhow::Resul
 async fn start_role(node: &Node, flags: &DistributorFlags, values: FlagValues) -> anyhow::Result<RunningRole> {
     let active_config = flags.config.load(&node.metrics)?;
     let writer = cluster_writer(node, &active_config);
-    let distributor = Distributor::new(writer.clone(), distributor::Limits::default(), &node.metrics);
+    let distributor = Distributor::new(writer.clone(), flags.memory.for_writes(), &node.metrics);
     active_config.start(writer_reloader(&writer), node.stopped.clone()).await?;
     let lifecycle = config_routes(values, active_config, node.stop.clone(), flags.config.enable_lifecycle);
     Ok(RunningRole {

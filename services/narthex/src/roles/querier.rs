@@ -45,7 +45,7 @@ async fn start_role(node: &Node, flags: &QuerierFlags, values: FlagValues) -> an
     let cluster = cluster_reader(node.map.clone(), node.connections.clone(), &node.metrics, &active_config);
     expect_scraper(node.map.clone(), &node.metrics, &active_config);
     let writer = cluster_writer(node, &active_config);
-    let distributor = Distributor::new(writer.clone(), distributor::Limits::default(), &node.metrics);
+    let distributor = Distributor::new(writer.clone(), flags.query.memory.for_writes(), &node.metrics);
     let recent = RecentSamples::Cluster(cluster.clone());
     let rules_api = ClusterRulesApi::new(node.connections.clone());
     drop(tokio::spawn(rules_api.clone().announce(flags.node.web.external_url(), node.stopped.clone())));

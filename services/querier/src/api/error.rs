@@ -118,7 +118,7 @@ impl From<QueryError> for ApiError {
             QueryError::NotForRangeQuery { .. } | QueryError::Duration { .. } => ApiError::parameter("query", error),
             QueryError::Canceled => ApiError::new(ErrorType::Canceled, error),
             QueryError::TimedOut => ApiError::new(ErrorType::Timeout, error),
-            QueryError::MemoryInUse { .. } => ApiError::new(ErrorType::Overloaded, error),
+            QueryError::MemoryInUse { .. } | QueryError::MemoryExhausted => ApiError::new(ErrorType::Overloaded, error),
             QueryError::Corrupt { .. } => ApiError::internal(with_sources(&error)),
             _ => ApiError::new(ErrorType::Execution, error),
         }
