@@ -21,7 +21,7 @@ use model::DurationMs;
 pub(crate) use config_flags::ConfigFlags;
 pub(crate) use kubernetes_flags::KubernetesFlags;
 pub(crate) use log_flags::{LogFlags, LogFormat, LogLevel};
-pub(crate) use memory_flags::{MemoryFlags, QueriesRun, SeriesFlags};
+pub(crate) use memory_flags::{MemoryFlags, Runs, SeriesFlags};
 pub(crate) use node_flags::{NodeFlags, node_id};
 pub(crate) use query_flags::{ApiFlags, QueryFlags};
 pub(crate) use remote_write_flags::RemoteWriteFlags;

@@ -343,7 +343,16 @@ impl ScrapeLoop {
     /// A target whose new series are refused is up, and shows why.
     fn last_error(&self, error: &Option<ScrapeError>) -> String {
         let refused = || self.last_write.lock().as_ref()?.refused.as_ref().map(|refused| refused.1.clone());
-        error.as_ref().map(ToString::to_string).or_else(refused).unwrap_or_default()
+        let of_job = self.rules.job.config.limits.body_size.0;
+        match error {
+            Some(ScrapeError::Body(e @ BodyError::TooLong { limit_bytes }))
+                if (*limit_bytes).try_into() != Ok(of_job) =>
+            {
+                format!("{e}: the memory of this process allows {} MiB (--memory.limit)", limit_bytes >> 20)
+            }
+            Some(error) => error.to_string(),
+            None => refused().unwrap_or_default(),
+        }
     }
 
     fn set_status(&self, at: TimestampMs, seconds: f64, error: &Option<ScrapeError>) {

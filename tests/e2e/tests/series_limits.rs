@@ -1,7 +1,7 @@
 //! A label with ids in it stops its own metric, and nothing else.
 
-use std::io::Write;
-use std::net::TcpStream;
+use std::io::{Read, Write};
+use std::net::{TcpListener, TcpStream};
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
@@ -101,5 +101,29 @@ fn stalled_uploads_stay_within_the_memory_limit() -> Result<()> {
     let stalled = (0..25).map(|_| upload()).collect::<Result<Vec<_>>>()?;
     ensure!(server.process.rss_anon()? < 150 << 20);
     drop(stalled);
+    server.stop()
+}
+
+#[test]
+fn a_target_with_more_series_than_memory_is_down_and_shows_why() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let target = TcpListener::bind("127.0.0.1:0")?;
+    let config = "scrape_configs: [{job_name: big, scrape_interval: 2s, static_configs: [{targets: ['@']}]}]";
+    let config = config.replace('@', &target.local_addr()?.to_string());
+    std::thread::spawn(move || {
+        let lines: Vec<String> = (0..400_000).map(|id| format!("requests{{id=\"{id:032}\"}} 1\n")).collect();
+        let body = lines.concat();
+        let head = format!("HTTP/1.1 200 OK\r\nContent-Type: text/plain\r\nContent-Length: {}\r\n\r\n", body.len());
+        for mut stream in target.incoming().flatten() {
+            // The scraper closes the connection at its limit.
+            stream.read(&mut [0; 4096]).and_then(|_| stream.write_all(format!("{head}{body}").as_bytes())).ok();
+        }
+    });
+    let mut server = Setup::narthex(folder.path())?.with_flag("--memory.limit=256MiB").with_config(&config).start()?;
+    until("the error", || {
+        let target = &api::get(&mut server.client, "/api/v1/targets")?["activeTargets"][0];
+        Ok(target["lastError"].as_str().is_some_and(|error| error.contains("allows 8 MiB (--memory.limit)")))
+    })?;
+    ensure!(post(&mut server, &numbered("node", 0..100))? == 204);
     server.stop()
 }

@@ -61,7 +61,7 @@ pub(super) fn notes(slot: &MemberSlot) -> Vec<String> {
     if let Some(learner) = entry.learner().filter(|_| is_learner) {
         notes.push(format!("group {}: this ingester takes the place of {} soon", entry.id(), learner.leaving.node));
     }
-    if status.log_failure.is_some() {
+    if status.log_failure.is_some() || ingester.is_out_of_memory() {
         notes.push(format!("group {}: this ingester stores no samples", entry.id()));
     }
     if !entry.newest().all_filled() {

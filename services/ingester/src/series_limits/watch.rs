@@ -81,9 +81,14 @@ impl Ingester {
     }
 
     async fn free_deleted_series(self: &Arc<Ingester>, deletions: Deletions) {
-        let mut done = HashSet::new();
+        let (mut done, mut seen) = (HashSet::new(), None);
         loop {
             tokio::time::sleep(INTERVAL).await;
+            // A new member may have copied deleted series since.
+            let membership = Some((self.entry().newest().number, self.is_filling()));
+            if std::mem::replace(&mut seen, membership) != membership {
+                done.clear();
+            }
             let current = deletions.current();
             let new: Vec<Deleted> = current.iter().filter(|deleted| !done.contains(&deleted.id)).cloned().collect();
             if new.is_empty() || self.free(new).await.is_some() {
@@ -107,7 +112,8 @@ impl Ingester {
         }
         let this = self.clone();
         let remove = move || {
-            info!(series = this.head().remove_empty_series(), "deleted series removed from memory");
+            let series = this.head().remove_empty_series();
+            info!(series, "deleted series removed from memory");
             this.admission.culprits.lock().clear();
             // Otherwise the next start would load them.
             if let Err(e) = this.write_snapshot() {

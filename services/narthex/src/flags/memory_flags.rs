@@ -9,7 +9,7 @@ use super::byte_size;
 
 #[derive(Args, Debug, Clone)]
 pub(crate) struct MemoryFlags {
-    /// The memory of this process, of which series, queries and writes get a part each; 0 is no limit. By default that of its
+    /// The memory of this process, of which series, queries, writes and scrapes get a part each; 0 is no limit. By default that of its
     /// container or machine.
     #[arg(long = "memory.limit", value_name = "SIZE", value_parser = memory_size)]
     pub(crate) memory_limit: Option<ByteSize>,
@@ -22,9 +22,9 @@ fn memory_size(text: &str) -> Result<ByteSize, String> {
         .map_err(|e| format!("{e}; write it like 512MiB or 4GiB"))
 }
 
-/// What else needs memory in a process that evaluates queries.
+/// Whether queries or scrapes share the process with series.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum QueriesRun {
+pub(crate) enum Runs {
     BesideSeries,
     Alone,
 }
@@ -34,15 +34,24 @@ impl MemoryFlags {
         self.memory_limit.map_or_else(server::memory_limit, ByteSize::as_limit)
     }
 
+    /// The largest scraped body. New series take some thirteen times the size of their lines until they are stored.
+    pub(crate) fn for_scraped_body(&self, runs: Runs) -> usize {
+        let parts = match runs {
+            Runs::BesideSeries => 32,
+            Runs::Alone => 16,
+        };
+        self.bytes().and_then(|bytes| usize::try_from(bytes / parts).ok()).unwrap_or(usize::MAX)
+    }
+
     pub(crate) fn for_writes(&self) -> distributor::Limits {
         distributor::Limits::within(self.bytes())
     }
 
-    pub(crate) fn for_queries(&self, queries: QueriesRun) -> MemoryBudget {
+    pub(crate) fn for_queries(&self, runs: Runs) -> MemoryBudget {
         // Queries are refused before writes are.
-        let (percent, process_percent) = match queries {
-            QueriesRun::BesideSeries => (25, 80),
-            QueriesRun::Alone => (70, 90),
+        let (percent, process_percent) = match runs {
+            Runs::BesideSeries => (25, 80),
+            Runs::Alone => (70, 90),
         };
         self.bytes().map_or_else(MemoryBudget::default, |bytes| {
             let measure = server::ProcessStats::anonymous_bytes;

@@ -16,7 +16,7 @@ use server::ComputePool;
 use storage::Queryable;
 use tracing::{info, warn};
 
-use super::{MemoryFlags, QueriesRun, duration, model_duration};
+use super::{MemoryFlags, Runs, duration, model_duration};
 
 /// Computations that wait for a thread.
 const COMPUTE_QUEUE_MAX: usize = 256;
@@ -88,7 +88,7 @@ impl QueryFlags {
         store: Arc<dyn Queryable>,
         folder: &Path,
         active_config: &Arc<ActiveConfig>,
-        queries: QueriesRun,
+        queries: Runs,
     ) -> anyhow::Result<Evaluator> {
         let threads = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
         let pool = ComputePool::start(threads, COMPUTE_QUEUE_MAX).context("start compute pool")?;

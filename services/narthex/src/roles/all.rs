@@ -27,7 +27,7 @@ use tracing::info;
 
 use super::wiring::{scraper_environment, scraper_limits, writer_reloader};
 use crate::environment;
-use crate::flags::{ConfigFlags, FlagValues, QueriesRun};
+use crate::flags::{ConfigFlags, FlagValues, Runs};
 use crate::startup::{CloseListeners, RunningProcess, block_on, listen_http, stop_signal};
 use crate::startup_router::StartupRouter;
 use crate::status::{QueryApiStatus, RecentSamples, problem_routes, register_process, retention_text};
@@ -123,14 +123,15 @@ impl Roles {
     ) -> anyhow::Result<Roles> {
         let settings = scraper_environment();
         flags.kubernetes.follow(active_config, &settings.discovery).await?;
-        let scraper = Scraper::new(storage.writer.clone(), settings.clone(), scraper_limits(), metrics);
+        let scraper = Scraper::new(
+            storage.writer.clone(),
+            settings.clone(),
+            scraper_limits(flags.query.memory.for_scraped_body(Runs::BesideSeries)),
+            metrics,
+        );
         let scraper = Arc::new(scraper.context("start the scraper")?);
-        let evaluator = flags.query.evaluator(
-            storage.queryable.clone(),
-            &flags.storage.path,
-            active_config,
-            QueriesRun::BesideSeries,
-        )?;
+        let evaluator =
+            flags.query.evaluator(storage.queryable.clone(), &flags.storage.path, active_config, Runs::BesideSeries)?;
         let queries = flags.query.api_options(active_config);
         // Rules share the threads of other queries, but have their own queue, so that dashboards do not delay alerts.
         let of_rules = Evaluator::new(storage.queryable.clone(), evaluator.pool().clone(), *evaluator.limits());

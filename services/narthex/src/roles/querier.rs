@@ -13,7 +13,7 @@ use querier::{Administration, Api, ApiOptions, ApiSources, ClusterRules, Cluster
 use super::wiring::{
     cluster_reader, cluster_writer, expect_scraper, unplaced_partitions, without_deleted, writer_reloader,
 };
-use crate::flags::{ApiFlags, ConfigFlags, FlagValues, NodeFlags, QueriesRun, QueryFlags};
+use crate::flags::{ApiFlags, ConfigFlags, FlagValues, NodeFlags, QueryFlags, Runs};
 use crate::node::{self, Kind, Node, RunningRole};
 use crate::status::{QueryApiStatus, RecentSamples};
 use administration::ClusterAdministration;
@@ -62,8 +62,7 @@ async fn start_role(node: &Node, flags: &QuerierFlags, values: FlagValues) -> an
         metrics: node.metrics.clone(),
     };
     let store = without_deleted(cluster.clone(), node.map.clone());
-    let evaluator =
-        flags.query.evaluator(Arc::new(store), &flags.node.storage.path, &active_config, QueriesRun::Alone)?;
+    let evaluator = flags.query.evaluator(Arc::new(store), &flags.node.storage.path, &active_config, Runs::Alone)?;
     let administration = ClusterAdministration { cluster, reporter: node.reporter.clone(), map: node.map.clone() };
     let administration = flags.api.enable_admin_api.then(|| Arc::new(administration) as Arc<dyn Administration>);
     let (cors_origin, lifecycle_enabled) = (flags.api.cors_origin()?, flags.config.enable_lifecycle);

@@ -21,7 +21,7 @@ use tracing::info;
 use super::wiring::{cluster_reader, expect_scraper, without_deleted, writer_reloader, writer_to};
 use crate::environment;
 use crate::flags::{
-    ConfigFlags, FlagValues, KubernetesFlags, NodeFlags, QueriesRun, QueryFlags, RuleFlags, duration, duration_text,
+    ConfigFlags, FlagValues, KubernetesFlags, NodeFlags, QueryFlags, RuleFlags, Runs, duration, duration_text,
 };
 use crate::startup::{self, CloseListeners, RunningProcess};
 use crate::status::{config_routes, problem_routes, process_routes, register_process};
@@ -168,12 +168,7 @@ async fn start_rules(
     let components = Components {
         state: ruler.alert_state(),
         active_config,
-        evaluator: flags.query.evaluator(
-            Arc::new(store),
-            &flags.node.storage.path,
-            active_config,
-            QueriesRun::Alone,
-        )?,
+        evaluator: flags.query.evaluator(Arc::new(store), &flags.node.storage.path, active_config, Runs::Alone)?,
         writer: writer.clone(),
         stored: ruler.stored_rules(),
         discovery,

@@ -12,7 +12,7 @@ use tonic::service::Routes;
 use tracing::warn;
 
 use super::wiring::{cluster_writer, scraper_environment, scraper_limits, unplaced_partitions, writer_reloader};
-use crate::flags::{ConfigFlags, FlagValues, KubernetesFlags, NodeFlags};
+use crate::flags::{ConfigFlags, FlagValues, KubernetesFlags, MemoryFlags, NodeFlags, Runs};
 use crate::node::{self, Kind, Node, RunningRole};
 use crate::status::config_routes;
 
@@ -30,6 +30,8 @@ pub(crate) struct ScraperFlags {
     pub(crate) config: ConfigFlags,
     #[command(flatten)]
     pub(crate) kubernetes: KubernetesFlags,
+    #[command(flatten)]
+    pub(crate) memory: MemoryFlags,
 }
 
 pub(crate) fn run(flags: &ScraperFlags, values: FlagValues) -> anyhow::Result<()> {
@@ -43,7 +45,8 @@ async fn start_role(node: &Node, flags: &ScraperFlags, values: FlagValues) -> an
     let sharing = Sharing { me: node.own.replica.node.clone(), map: node.map.clone() };
     let settings = scraper_environment();
     flags.kubernetes.follow(&active_config, &settings.discovery).await?;
-    let scraper = Scraper::of_cluster(writer.clone(), settings, scraper_limits(), &node.metrics, sharing);
+    let limits = scraper_limits(flags.memory.for_scraped_body(Runs::Alone));
+    let scraper = Scraper::of_cluster(writer.clone(), settings, limits, &node.metrics, sharing);
     let scraper = Arc::new(scraper.context("start the scraper")?);
     active_config.start(writer_reloader(&writer).with("scrape_configs", scraper.clone()), node.stopped.clone()).await?;
     if tokio::time::timeout(DISCOVERY_TIMEOUT, scraper.discovered()).await.is_err() {

@@ -91,9 +91,10 @@ pub(crate) fn expect_scraper(map: watch::Receiver<Arc<ClusterMap>>, metrics: &Me
 }
 
 /// Half of the cores scrape. One thread reads about 800,000 samples per second; the other cores store and query them.
-pub(crate) fn scraper_limits() -> scraper::Limits {
+pub(crate) fn scraper_limits(body_bytes_max: usize) -> scraper::Limits {
     let threads = std::thread::available_parallelism().map_or(1, |cores| cores.get().div_ceil(2));
-    scraper::Limits { threads, ..scraper::Limits::default() }
+    let usual = scraper::Limits::default();
+    scraper::Limits { threads, body_bytes_max: usual.body_bytes_max.min(body_bytes_max), ..usual }
 }
 
 pub(crate) fn scraper_environment() -> ProcessSettings {
