@@ -198,7 +198,10 @@ fn refused(
     for (id, labels) in new {
         let keys = [UsageKey::of_metric(&labels), UsageKey::of_job(&labels)];
         let [metric, job] = keys.map(|key| *sizes.entry(key).or_insert_with(|| head.size_of(key) + pending));
-        match budgets.iter().find(|budget| !budget.admits(added, metric, job)) {
+        // A job that has filled its part must still show whether its targets are up, and which alerts fire.
+        let is_vital = matches!(labels.metric_name(), Some("up" | "ALERTS" | "ALERTS_FOR_STATE"));
+        let counted_job = if is_vital { metric } else { job };
+        match budgets.iter().find(|budget| !budget.admits(added, metric, counted_job)) {
             Some(budget) => {
                 limit = Some(budget.limit);
                 refused.push((id, labels));

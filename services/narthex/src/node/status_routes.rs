@@ -84,7 +84,9 @@ async fn healthy(State(node): State<Arc<StatusRoutes>>) -> String {
 
 async fn ready(State(node): State<Arc<StatusRoutes>>) -> Response {
     let reasons = node.not_ready_reasons();
-    let (map, problems) = (node.held.map().borrow().clone(), node.metrics.health().all(clock::now()));
+    let map = node.held.map().borrow().clone();
+    // Sources of problems borrow the map too. A second borrow would wait for an update that waits for the first.
+    let problems = node.metrics.health().all(clock::now());
     let word = if reasons.is_empty() { "ready" } else { "not ready" };
     let mut lines = vec![format!("Narthex {} is {word}.", node.role.as_str())];
     lines.extend(reasons.iter().cloned().chain(promise_in_force(&map).map(|promise| promise.to_string())));
