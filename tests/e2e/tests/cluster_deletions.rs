@@ -45,14 +45,18 @@ fn deleted_samples_are_gone_from_every_querier_at_once_and_from_the_bucket_after
     cluster.start_all()?;
     cluster.write("querier-1", &history("deleted_total"))?;
     cluster.write("querier-1", &history("kept_total"))?;
-    let count = |name: &str| format!("count(count_over_time({name}[5d])) or vector(0)");
+    // A series without a newer sample would be removed from memory, and never reach a block.
+    let newer = history("deleted_total").into_iter().map(|series| Series { samples: vec![(now_ms(), 1.0)], ..series });
+    cluster.write("querier-1", &newer.collect::<Vec<_>>())?;
+    let count = |name: &str| format!("count(count_over_time({name}[4d] offset 1d)) or vector(0)");
     for querier in ["querier-1", "querier-2"] {
         cluster.until_number(querier, &count("deleted_total"), SERIES as f64)?;
     }
 
     // Refused until the leader has seen that every node can hide deleted samples.
-    let delete = "/api/v1/admin/tsdb/delete_series?match[]=deleted_total";
-    wait::until_ok("the deletion is taken", PATIENCE, || cluster.post("querier-1", delete))?;
+    let end = (now_ms() - 24 * HOUR_MS) / 1000;
+    let delete = format!("/api/v1/admin/tsdb/delete_series?match[]=deleted_total&end={end}");
+    wait::until_ok("the deletion is taken", PATIENCE, || cluster.post("querier-1", &delete))?;
     let answer = cluster.query("querier-1", &count("deleted_total"))?;
     ensure!(answer.answer.number() == Some(0.0), "right after the deletion: {answer:?}");
     cluster.until_number("querier-2", &count("deleted_total"), 0.0)?;

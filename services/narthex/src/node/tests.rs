@@ -286,3 +286,36 @@ async fn a_node_that_the_cluster_refuses_permanently_ends_with_the_reason() {
     }
     cluster.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 6)]
+async fn readiness_is_answered_while_the_map_changes_and_a_source_of_problems_reads_it() {
+    let cluster = Cluster::start().await;
+    let flags = cluster.flags("n");
+    let (http, (stop, stop_signal)) = (flags.web.listen_addresses[0].clone(), oneshot::channel::<()>());
+    let start_role = async |node: &Node| {
+        let map = node.map.clone();
+        node.metrics.health().add_source(move || {
+            std::thread::sleep(Duration::from_millis(200));
+            drop(map.borrow());
+            None
+        });
+        Ok(RunningRole::idle())
+    };
+    let ask = async {
+        wait_for_status(&http, "/-/ready", 200).await;
+        for name in ["a", "b", "c"] {
+            let (stop_other, other_signal) = oneshot::channel();
+            let until_joined = async {
+                let map = cluster.rulers[0].node().map();
+                while map.borrow().node(&NodeId::new(name).unwrap()).is_none() {
+                    tokio::time::timeout(TIMEOUT, get_page(&http, "/-/ready")).await.expect("an answer");
+                }
+                stop_other.send(()).unwrap();
+            };
+            tokio::join!(run_idle(DISTRIBUTOR, cluster.flags(name), other_signal), until_joined).0.unwrap();
+        }
+        stop.send(()).unwrap();
+    };
+    tokio::join!(run_until(DISTRIBUTOR, flags, start_role, async { Ok(stop_signal.await?) }), ask).0.unwrap();
+    cluster.stop().await;
+}
