@@ -12,11 +12,21 @@ interface FilterFieldProps {
 export function FilterField({ name, value, onChange }: FilterFieldProps) {
   const [text, setText] = useState(value);
   const timer = useRef(0);
-  useEffect(() => setText(value), [value]);
+  // A text that was passed on comes back as `value`, when more may have been typed.
+  const passedOn = useRef<string[]>([]);
+  useEffect(() => {
+    const at = passedOn.current.indexOf(value);
+    passedOn.current = at < 0 ? [] : passedOn.current.slice(at + 1);
+    if (at < 0) setText(value);
+  }, [value]);
+  const passOn = (next: string) => {
+    passedOn.current.push(next);
+    onChange(next);
+  };
   const type = (next: string) => {
     setText(next);
     clearTimeout(timer.current);
-    timer.current = window.setTimeout(() => onChange(next), DELAY_MS);
+    timer.current = window.setTimeout(() => passOn(next), DELAY_MS);
   };
   return (
     <input
