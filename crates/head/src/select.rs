@@ -37,7 +37,7 @@ const RANGES_MAX: i64 = 1024;
 /// A list of matching series up to this size is never refused.
 const LIST_BYTES_FREE: usize = 1 << 20;
 
-/// Tells whether there is memory for so many more bytes.
+/// Returns whether the process may allocate this many more bytes.
 pub(crate) type HasRoom = Box<dyn Fn(usize) -> bool + Send + Sync>;
 
 /// The order of series in a selection.

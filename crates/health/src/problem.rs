@@ -38,7 +38,7 @@ pub struct Problem {
     /// The name of the alert and of its runbook, such as `NarthexGroupWithoutQuorum`.
     pub name: String,
     pub severity: Severity,
-    /// What tells it from other problems of this name: a node, a group, a job. It does not change while the problem
+    /// The node, group or job that it is about; with the name, its identity. It does not change while the problem
     /// lasts. Empty if a process has at most one of this name.
     pub subject: String,
     /// What does not work, in a sentence.

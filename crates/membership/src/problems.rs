@@ -74,7 +74,7 @@ impl ClusterProblems {
     /// What this node sends with a heartbeat.
     pub(crate) fn report(&self) -> Vec<v1::Problem> {
         let now = self.clock.wall();
-        // Notes when problems of the cluster begin, even if nobody asks for them.
+        // Records the start time of new cluster problems, also when no request lists them.
         drop(self.view.problems(now));
         encode_problems(&self.registry.own(now), now)
     }

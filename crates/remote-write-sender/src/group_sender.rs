@@ -26,7 +26,7 @@ use crate::positions::EntryId;
 use crate::turn::{Coverage, Marks, Progress, turns};
 
 const INTERVAL: Duration = Duration::from_millis(500);
-/// A member that was not heard for this long counts as lost.
+/// A member that has sent no status for this long counts as lost.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 /// A member that stood still for this long has missed batches, and another one may have taken over.
 const PAUSE_MAX: Duration = Duration::from_secs(4);
@@ -66,7 +66,7 @@ pub struct Membership {
     pub coverage: Coverage,
 }
 
-/// The status of this member, and those that it has heard.
+/// The status of this member, and the last one received from each peer.
 #[derive(Default)]
 pub struct Statuses {
     own: Mutex<Option<SendingStatus>>,
@@ -147,7 +147,7 @@ struct State {
     marks: Marks,
     steady_since: TimestampMs,
     ticked: Instant,
-    /// After a start or a pause, the member sends nothing until it has heard all peers, or until this time.
+    /// After a start or a pause, the member sends nothing until it has the status of all peers, or until this time.
     listens_until: Instant,
     calls: FuturesUnordered<BoxFuture<'static, (Replica, Reply)>>,
     /// Peers with a call in progress.
@@ -292,7 +292,7 @@ impl State {
         }
     }
 
-    /// Sends what waits in memory, and tells the others where to continue.
+    /// Flushes the queues, and sends the final positions to the other members.
     async fn stop(mut self) {
         self.sender.stop().await;
         let membership = self.member.group.membership();

@@ -160,7 +160,7 @@ impl Positions {
     }
 }
 
-/// Earlier versions saved URLs with their tokens. Entries that differed only by these are told apart by their index.
+/// Earlier versions saved URLs with their tokens. Entries that differed only by these are identified by their index.
 fn without_tokens(mut entries: Vec<SavedPosition>) -> Vec<SavedPosition> {
     for at in 0..entries.len() {
         entries[at].id.url = config::without_secrets(&entries[at].id.url, "xxxxx");

@@ -53,7 +53,7 @@ pub struct RulesApiResponse {
 pub trait EvaluatingNode: Send + Sync + 'static {
     /// Returns the state of its rules.
     fn status(&self) -> Answer<RulerStatus>;
-    /// Tells the ruler the URL under which users reach a querier. Returns whether the ruler has the rules API.
+    /// Sends the external URL of a querier to the ruler. Returns whether the ruler has the rules API.
     fn announce(&self, querier_url: String) -> Answer<bool>;
     /// Answers a request of the rules API. `None` if the ruler does not have that API.
     fn configure(&self, request: RulesApiRequest) -> Answer<Option<RulesApiResponse>>;

@@ -74,7 +74,7 @@ impl Firing {
         list.into_iter().for_each(|listed| self.observe(listed, now));
         let mut due = Vec::new();
         self.alerts.retain(|labels, alert| {
-            // Without a leader, nobody knows whether the problems of other nodes have ended.
+            // Without a leader, the list lacks the problems of other nodes, although they may still last.
             if is_blind {
                 alert.seen_at = now;
             }
