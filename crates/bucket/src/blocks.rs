@@ -123,7 +123,7 @@ impl Blocks {
             };
             known.write().add_meta(ulid, meta_read);
         }
-        known.write().find_superseded();
+        known.write().finish(&listed);
         open.lock().retain(|ulid, _| known.read().contains(*ulid));
         let folders: Vec<_> =
             top.into_iter().filter(|name| ForeignFolders::is_candidate(name)).take(FOLDERS_MAX).collect();

@@ -108,7 +108,8 @@ pub(crate) struct BlockList {
     by_end: BTreeSet<(i64, Ulid)>,
     /// Downsampled copies; queries do not use them.
     copies: BTreeMap<Ulid, Arc<BlockMeta>>,
-    /// Listed, but `meta.json` was not read yet. Such a block may have samples of any time.
+    /// Listed, but `meta.json` was not read yet. Such a block may have samples of any time. Only until a refresh has
+    /// completed: a later one is like a listing that has not happened yet, until it has read what is new.
     unread: BTreeSet<Ulid>,
     /// Names without a `meta.json` when it was last looked for: uploads in progress, and remains of deleted blocks.
     absent: BTreeSet<Ulid>,
@@ -122,18 +123,17 @@ pub(crate) struct BlockList {
     pub(crate) foreign: Foreign,
     /// Whether a listing has succeeded.
     is_listed: bool,
+    /// Whether all `meta.json` of a listing were read.
+    is_read: bool,
 }
 
 impl BlockList {
     /// Updates the state from a listing. Returns the names whose `meta.json` must be read, the newest first.
+    /// [`BlockList::finish`] follows when they are.
     pub(crate) fn list(&mut self, listed: &BTreeSet<Ulid>) -> Vec<Ulid> {
         self.is_listed = true;
-        let gone: Vec<Ulid> = self.blocks.keys().filter(|ulid| !listed.contains(ulid)).copied().collect();
-        gone.into_iter().for_each(|ulid| self.forget(ulid));
-        self.copies.retain(|ulid, _| listed.contains(ulid));
         self.unread.retain(|ulid| listed.contains(ulid));
         self.absent.retain(|ulid| listed.contains(ulid));
-        self.unreadable.retain(|ulid, _| listed.contains(ulid));
         for (ulid, meta) in std::mem::take(&mut self.uploaded) {
             if listed.contains(&ulid) {
                 self.add(ulid, meta);
@@ -151,9 +151,21 @@ impl BlockList {
             is_read || self.unreadable.get(ulid).is_some_and(|block| block.retry == Retry::Never)
         };
         let unread: Vec<Ulid> = listed.iter().rev().filter(|ulid| !is_settled(ulid)).copied().collect();
-        let is_new = |ulid: &&Ulid| !self.unreadable.contains_key(ulid) && !self.absent.contains(ulid);
-        self.unread.extend(unread.iter().filter(is_new));
+        if !self.is_read {
+            let is_new = |ulid: &&Ulid| !self.unreadable.contains_key(ulid) && !self.absent.contains(ulid);
+            self.unread.extend(unread.iter().filter(is_new));
+        }
         unread
+    }
+
+    /// Forgets the blocks that a listing lacks. Not before the new ones are read, which may have their samples.
+    pub(crate) fn finish(&mut self, listed: &BTreeSet<Ulid>) {
+        self.is_read = true;
+        let gone: Vec<Ulid> = self.blocks.keys().filter(|ulid| !listed.contains(ulid)).copied().collect();
+        gone.into_iter().for_each(|ulid| self.forget(ulid));
+        self.copies.retain(|ulid, _| listed.contains(ulid));
+        self.unreadable.retain(|ulid, _| listed.contains(ulid));
+        self.find_superseded();
     }
 
     /// Updates the state with the result of reading a `meta.json`.
@@ -187,8 +199,8 @@ impl BlockList {
         self.uploaded.insert(ulid, meta);
     }
 
-    /// Selects the blocks to read. To be called after `meta.json` files were read.
-    pub(crate) fn find_superseded(&mut self) {
+    /// Selects the blocks to read.
+    fn find_superseded(&mut self) {
         let readable = || self.blocks.values().map(|meta| &**meta);
         let unreadable = self.unreadable.values().filter_map(|block| block.meta.as_deref());
         self.superseded = superseded(readable(), readable().chain(unreadable));

@@ -445,6 +445,32 @@ async fn a_listed_block_that_is_not_open_is_reported_as_missing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_refresh_that_reads_a_new_block_changes_no_answer_meanwhile() {
+    let store = RecordingStore::new();
+    let bucket = Bucket::of_store(store.clone());
+    let old = put(&bucket, 0, "a").await;
+    let blocks = Blocks::new(bucket.clone());
+    blocks.refresh().await.unwrap();
+    let new = put(&bucket, 0, "a").await;
+    bucket.delete(old).await.unwrap();
+    let known = || blocks.metas().iter().map(|meta| meta.ulid).collect::<Vec<_>>();
+    store.holds.send_replace(true);
+    store.done.lock().clear();
+    let refresh = tokio::spawn({
+        let blocks = blocks.clone();
+        async move { blocks.refresh().await }
+    });
+    while !store.done.lock().contains(&format!("get {new}/meta.json")) {
+        assert!(!refresh.is_finished());
+        tokio::task::yield_now().await;
+    }
+    assert_eq!((known(), missing(&blocks)), (vec![old], Vec::new()));
+    store.holds.send_replace(false);
+    refresh.await.unwrap().unwrap();
+    assert_eq!((known(), missing(&blocks)), (vec![new], Vec::new()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_upload_in_progress_is_not_reported_as_missing() {
     let store = RecordingStore::new();
     let bucket = Bucket::of_store(store.clone());
