@@ -62,6 +62,19 @@ pub fn imported_for(owner: &Owner, now: TimestampMs) -> Value {
     json!({ SOURCE: own })
 }
 
+/// `extensions` from [`imported_for`] for a block that may have been in a bucket before. The deletions that spared it
+/// there still do.
+pub fn imported_again(mut extensions: Value, meta: &BlockMeta) -> Value {
+    if let Some(before) = own_extension(meta) {
+        let own = &mut extensions[SOURCE];
+        own[IMPORTED_AT] = own[IMPORTED_AT].as_i64().max(before[IMPORTED_AT].as_i64()).into();
+        if let Some(spared_by) = before.get(SPARED_BY) {
+            own[SPARED_BY] = spared_by.clone();
+        }
+    }
+    extensions
+}
+
 /// The owner that the import of a block has named. `None` if Narthex has not imported it.
 pub fn import_owner(meta: &BlockMeta) -> Option<Owner> {
     own_extension(meta).filter(|own| own.get(IMPORTED).is_some()).map(Owner::from_json)
@@ -74,7 +87,7 @@ pub fn imported_block(meta: &BlockMeta) -> Option<ImportedBlock> {
     if let Some(own) = own_extension(meta) {
         let spared_by = ids(&own[SPARED_BY]);
         return match own[IMPORTED_AT].as_i64() {
-            Some(imported) => block(TimestampMs(imported), Vec::new()),
+            Some(imported) => block(TimestampMs(imported), spared_by),
             None if spared_by.is_empty() => None,
             None => block(TimestampMs::MIN, spared_by),
         };
@@ -105,6 +118,21 @@ mod tests {
         });
         let (ulid, compaction) = (Ulid::from_parts(70, 0), Compaction { level, ..Compaction::default() });
         BlockMeta { ulid, min_time: 0, max_time: 1, stats: BlockStats::default(), compaction, version: 1, thanos }
+    }
+
+    #[test]
+    fn a_block_that_is_imported_again_is_spared_as_before() {
+        let at = |ms| imported_for(&Owner::AnyCluster, TimestampMs(ms));
+        for (before, expected) in [
+            (None, (50, vec![])),
+            (Some(("narthex", at(40))), (50, vec![])),
+            (Some(("narthex", at(90))), (90, vec![])),
+            (Some(("narthex", crate::merged_by("c", &[1, 2], &[2]))), (50, vec![2])),
+        ] {
+            let again = imported_again(at(50), &meta(1, before));
+            let block = imported_block(&meta(1, Some(("narthex", again)))).unwrap();
+            assert_eq!((block.imported.0, block.spared_by), expected);
+        }
     }
 
     #[test]

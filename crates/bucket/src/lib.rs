@@ -35,7 +35,7 @@ mod threads;
 
 pub use blocks::Blocks;
 pub use foreign::{Foreign, ForeignFolders};
-pub use imports::{Owner, import_owner, imported_block, imported_for};
+pub use imports::{Owner, import_owner, imported_again, imported_block, imported_for};
 pub use known::{applied_deletions, belongs, foreign_labels, is_downsampled, merged_by, written_by};
 pub use manifest::{Created, Manifest, ManifestBlock};
 pub use marks::{BegunUpload, DeletionMark};

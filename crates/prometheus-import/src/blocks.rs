@@ -104,7 +104,7 @@ pub(crate) fn link(folder: &Path, meta: &BlockMeta, import: &Import) -> Result<(
         source: origin.source.clone(),
         files,
         index_stats: None,
-        extensions: origin.extensions.clone(),
+        extensions: origin.extensions.clone().map(|extensions| bucket::imported_again(extensions, meta)),
     };
     let meta = BlockMeta { thanos: Some(thanos), ..meta.clone() };
     let text = serde_json::to_vec_pretty(&meta).map_err(io::Error::from);

@@ -41,6 +41,11 @@ impl Contents {
         self.blocks.iter().map(Ulid::to_string).chain(self.log.as_ref().map(Log::name)).collect()
     }
 
+    /// Whether a Prometheus has written to the logs since the imports that have `finished`.
+    pub(crate) fn has_new_log(&self, finished: &BTreeSet<String>) -> bool {
+        self.log.as_ref().is_some_and(|log| !finished.contains(&log.name()))
+    }
+
     /// The names of the folders.
     pub fn folders(&self) -> Vec<String> {
         self.folders.iter().map(|name| (*name).to_owned()).chain(self.blocks.iter().map(Ulid::to_string)).collect()

@@ -14,9 +14,9 @@ use std::time::{Duration, Instant};
 
 use block::{BlockMeta, Origin};
 use bucket::{Blocks, Bucket, Owner};
-use cluster::ClusterId;
+use cluster::{ClusterId, ClusterMap};
 use data_dir::{Error as DirError, write_durably};
-use model::{Exemplar, Labels, Metadata, TenantId};
+use model::{Exemplar, Labels, Metadata, TenantId, TimestampMs};
 use remote_write::v2::family_of;
 use server::stopped;
 use storage::{Appender, SampleSource, chain};
@@ -64,6 +64,7 @@ pub async fn at_start(
     blocks: &Arc<Blocks>,
     writer: &Writer,
     cluster: ClusterId,
+    map: &ClusterMap,
     on_log_read: impl Fn(u64, u64) + Send + 'static,
 ) -> Result<Option<Arc<Blocks>>, ImportError> {
     let contents = Contents::find(storage)?;
@@ -88,7 +89,11 @@ pub async fn at_start(
     info!(folder = %storage.display(), "importing the data of a Prometheus");
     let started = Instant::now();
     let target = waiting.as_ref().unwrap_or(blocks);
-    let import = of_data_directory(storage, target, cluster, finished);
+    // A Prometheus that has run here knows of no deletion. Its logs and its new blocks may have deleted samples, so they
+    // do not count as imported later.
+    let deleted = map.deletions().filter_map(|deletion| deletion.requested).filter(|_| contents.has_new_log(&finished));
+    let imported_at = deleted.fold(server::clock::now(), TimestampMs::min);
+    let import = of_data_directory(storage, target, cluster, finished, imported_at);
     let mut imported = import_into(target, import, log_progress(on_log_read)).await?;
     imported.problems.iter().for_each(|problem| warn!("import: {problem}"));
     write_annotations(imported.exemplars.make_contiguous(), &imported.metadata, writer).await;
@@ -100,19 +105,26 @@ pub async fn at_start(
     Ok(waiting)
 }
 
+/// Whether the data directory has files from which a Prometheus can bring deleted samples back. Deletions stay in force
+/// for as long.
+pub fn may_return(storage: &Path) -> bool {
+    !Contents::find(storage).is_ok_and(|contents| contents.names().is_empty())
+}
+
 /// The import of what is in the data directory of this process.
 pub(crate) fn of_data_directory(
     storage: &Path,
     into: &Blocks,
     cluster: ClusterId,
     finished: BTreeSet<String>,
+    imported_at: TimestampMs,
 ) -> Import {
     Import {
         from: storage.to_owned(),
         scratch: storage.join("cut").join("import"),
         finished,
         held: held(into),
-        origin: origin(&TenantId::anonymous(), &Owner::Cluster(cluster.to_string())),
+        origin: origin(&TenantId::anonymous(), &Owner::Cluster(cluster.to_string()), imported_at),
         links: Links::Hard,
     }
 }
@@ -216,7 +228,7 @@ pub async fn into_bucket(
         scratch: scratch.clone(),
         finished: BTreeSet::new(),
         held: held(&blocks),
-        origin: origin(tenant, owner.as_ref().unwrap_or(&Owner::Nobody)),
+        origin: origin(tenant, owner.as_ref().unwrap_or(&Owner::Nobody), server::clock::now()),
         links: Links::Symbolic,
     };
     let imported = import_into(&blocks, import, report).await;
@@ -299,11 +311,11 @@ pub(crate) fn log_removable(storage: &Path, folders: &[String]) {
 }
 
 /// What `meta.json` says about the origin of imported blocks: `owner` may merge and delete them like its own.
-fn origin(tenant: &TenantId, owner: &Owner) -> Origin {
+fn origin(tenant: &TenantId, owner: &Owner, imported_at: TimestampMs) -> Origin {
     Origin {
         labels: [("tenant_id".to_owned(), tenant.to_string())].into(),
         source: "narthex".to_owned(),
-        extensions: Some(bucket::imported_for(owner, server::clock::now())),
+        extensions: Some(bucket::imported_for(owner, imported_at)),
         ..Origin::default()
     }
 }

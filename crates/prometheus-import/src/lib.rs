@@ -22,7 +22,7 @@ pub use adopt::adopt;
 pub use below::point_out_data_below;
 pub use blocks::sources;
 pub use import::{Contents, Import, Imported, Links, Progress, Store};
-pub use into_bucket::{ImportError, at_start, into_bucket, upload};
+pub use into_bucket::{ImportError, at_start, into_bucket, may_return, upload};
 pub use moved_in::MovedIn;
 
 use std::path::{Path, PathBuf};

@@ -76,7 +76,7 @@ impl MovedIn {
         }
         self.blocks.refresh().await?;
         let others = Contents::find(&self.storage)?.names().difference(&ready).cloned().collect();
-        let import = of_data_directory(&self.storage, &self.blocks, self.cluster, others);
+        let import = of_data_directory(&self.storage, &self.blocks, self.cluster, others, server::clock::now());
         let imported = import_into(&self.blocks, import, drop).await?;
         self.blocks.refresh().await?;
         let (done, failed): (Vec<String>, Vec<_>) = ready.into_iter().partition(|name| imported.names.contains(name));

@@ -327,6 +327,18 @@ async fn a_block_that_is_copied_in_is_imported_when_it_is_whole_and_only_once() 
 }
 
 #[test]
+fn deleted_samples_may_return_while_blocks_or_logs_of_a_prometheus_are_there() {
+    let folders = Folders::new();
+    folders.put("bucket/file", b"x");
+    assert!(!crate::may_return(&folders.data()));
+    folders.put("wal/00000000", b"x");
+    assert!(crate::may_return(&folders.data()));
+    fs::remove_dir_all(folders.data().join("wal")).unwrap();
+    folders.put_block(Ulid(1), (0, 10), "a", 5, Origin::default());
+    assert!(crate::may_return(&folders.data()));
+}
+
+#[test]
 fn the_data_of_a_prometheus_below_the_data_directory_is_found() {
     let folders = Folders::new();
     assert_eq!(crate::below::data_below(folders.root.path()), None);

@@ -114,6 +114,10 @@ fn check(prometheus: Setup) -> Result<()> {
     late.samples = (1..=400).map(|n| (until_ms - n * 20_000, n as f64)).rev().collect();
     write::push(&mut server.client, &[late])?;
     let expected = answers(&mut server, from_ms, until_ms)?;
+    let mut secret = Series::new("secret", &[]);
+    secret.samples.push((until_ms + 30_000, 1.0));
+    write::push(&mut server.client, &[secret])?;
+    let has_secret = |server: &mut Server| anyhow::Ok(!server.query("secret[1h]", until_ms + 60_000)?.is_empty());
 
     let narthex = Setup::narthex(data.parent().context("a data directory in a folder")?)?;
     let mut second = narthex.launch()?;
@@ -128,11 +132,13 @@ fn check(prometheus: Setup) -> Result<()> {
         narthex.clone().run_by(&program).start()?.stop()?;
         ensure!(blocks(&data.join("bucket"))? == 0, "{} has imported the directory already", released.version);
     }
-    let mut server = narthex.start()?;
+    let mut server = narthex.clone().with_flag("--web.enable-admin-api").start()?;
     ensure_same(&answers(&mut server, from_ms, until_ms)?, &expected).context("after the import")?;
     let log = server.process.plain_log();
     ensure!(log.contains("can be removed"), "{log}");
     let imported = blocks(&data.join("bucket"))?;
+    ensure!(has_secret(&mut server)?);
+    server.client.post_form("/api/v1/admin/tsdb/delete_series", &[("match[]", "secret")])?.success("delete")?;
     server.stop()?;
 
     // Prometheus finds its data unchanged, gets the blocks back as docs/storage.md says, and adds to them.
@@ -149,6 +155,7 @@ fn check(prometheus: Setup) -> Result<()> {
     let mut server = narthex.start()?;
     ensure_same(&answers(&mut server, from_ms, until_ms)?, &expected).context("after a second import")?;
     ensure!(!server.query("newer", now_ms())?.is_empty(), "the sample that Prometheus got in between is missing");
+    ensure!(!has_secret(&mut server)?, "a deleted sample has come back from the log of Prometheus");
     server.stop()?;
     ensure!(blocks(&data.join("bucket"))? > imported, "the new samples are in no block");
 

@@ -90,7 +90,8 @@ impl LocalStorage {
         metrics.register(|registry| writer.register(registry));
         let (blocks, replay) = (Blocks::load(inputs.bucket.clone()).await?, inputs.replay.clone());
         let on_log_read = move |done, total| replay.set(done, total);
-        let uploads = prometheus_import::at_start(storage, &blocks, &writer, cluster, on_log_read).await?;
+        let map = control_plane.map().borrow().clone();
+        let uploads = prometheus_import::at_start(storage, &blocks, &writer, cluster, &map, on_log_read).await?;
 
         prometheus_import::point_out_data_below(storage, metrics.health());
 
@@ -140,7 +141,7 @@ impl LocalStorage {
         let (config, voter, metrics) =
             (inputs.config.clone(), self.control_plane.clone(), compactor::Metrics::default());
         inputs.metrics.register(|registry| metrics.register(registry));
-        let (ingester, uploads) = (self.ingester.clone(), self.uploads.clone());
+        let (ingester, uploads, folder) = (self.ingester.clone(), self.uploads.clone(), storage.clone());
         Compactor::new(compactor::Config {
             blocks: self.blocks.clone(),
             scratch: storage.join("merging"),
@@ -155,8 +156,9 @@ impl LocalStorage {
             deletions: Deletions::new(self.control_plane.map()),
             forget_deletions: Arc::new(move |ids| {
                 let ids = voter.map().borrow().deletions_not_held(&ids, &|_| ingester.closed_ranges());
-                // The compactor does not see blocks that wait for their upload.
-                if ids.is_empty() || uploads.as_ref().is_some_and(|uploads| !uploads.metas().is_empty()) {
+                // The compactor sees neither blocks that wait for their upload, nor the files of a Prometheus.
+                let is_uploading = uploads.as_ref().is_some_and(|uploads| !uploads.metas().is_empty());
+                if ids.is_empty() || is_uploading || prometheus_import::may_return(&folder) {
                     return futures::future::ready(Ok(())).boxed();
                 }
                 let (voter, forget) = (voter.clone(), Command::ForgetDeletions { ids });
