@@ -19,8 +19,11 @@ const OLD_AFTER_MS: i64 = 30 * 60_000;
 const BUDGET_MAX: u32 = 4096;
 /// The budget grows by one split per interval.
 const BUDGET_INTERVAL: Duration = Duration::from_millis(500);
-/// Maximum number of splits of one request and its parts when the budget is used up.
+/// Number of splits of one request and its parts when the budget is used up.
 const SPLITS_WITHOUT_BUDGET_MAX: u32 = 128;
+/// Beyond these, only parts with more samples are split. The oldest samples may have used up the splits, and this limits
+/// what they cost of the newer ones.
+const UNSPLIT_SAMPLES_MAX: usize = 32;
 
 /// The samples of one request.
 pub(crate) struct Part {
@@ -135,7 +138,10 @@ impl Parts {
         }
         let has_budget = budget.take(now);
         if !has_budget {
-            if self.splits_without_budget == SPLITS_WITHOUT_BUDGET_MAX {
+            // The newest sample of a probe decides about the whole request, so it is tried alone if need be.
+            let ends_probe = self.parts.front().is_some_and(|next| next.kind == Kind::AfterProbe);
+            let may_stay_whole = samples.len() <= UNSPLIT_SAMPLES_MAX && !ends_probe;
+            if self.splits_without_budget >= SPLITS_WITHOUT_BUDGET_MAX && may_stay_whole {
                 return samples;
             }
             self.splits_without_budget += 1;

@@ -246,3 +246,16 @@ fn splitting_is_bounded_and_still_finds_the_first_new_sample() {
     assert!(check_split(5000, 9, |key| 7 + i64::from(key < 1234)) < 9000);
     assert!(check_split(1000, 100, |_| i64::MAX) < 9000, "a store that refuses everything");
 }
+
+#[test]
+fn repeated_history_costs_few_of_the_newer_samples_in_its_request() {
+    let mut queue = queue("");
+    let mut store = StrictStore { newest: (0..50).map(|key| (key, 510)).collect(), ..StrictStore::default() };
+    // Series by series, as in the copy of a new member. It uses up the budget.
+    push(&mut queue, at(0), 1, (0..50).flat_map(|key| (1..=510).map(move |time| item(key, time))).collect());
+    push(&mut queue, at(0), 2, (511..=520).flat_map(|time| (0..50).map(move |key| item(key, time))).collect());
+    queue.flush();
+    store.serve(&mut queue, at(0));
+    assert!(store.stored >= 500 - 32, "{} of 500", store.stored);
+    assert!(store.requests.len() < 15_000, "{}", store.requests.len());
+}
