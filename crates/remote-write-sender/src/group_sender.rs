@@ -23,7 +23,8 @@ use tracing::{info, warn};
 
 use crate::Sender;
 use crate::positions::EntryId;
-use crate::turn::{Coverage, Marks, Progress, turns};
+use crate::sender::Origin;
+use crate::turn::{Coverage, Marks, Progress, Turn, awaited_store, turns};
 
 const INTERVAL: Duration = Duration::from_millis(500);
 /// A member that has sent no status for this long counts as lost.
@@ -61,9 +62,14 @@ pub struct Membership {
     pub peers: Vec<Replica>,
     /// Whether it is a learner, or a member that is not filled.
     pub is_filling: bool,
+    /// Whether another one has replaced it.
+    pub has_left: bool,
     /// Whether its log gets new samples. A full disk prevents that.
     pub is_receiving: bool,
     pub coverage: Coverage,
+    /// Set by a learner that has pulled since its copy: up to `end`, its log holds nothing but what the others have up
+    /// to `covers`. No member pulls from a learner, so none can tell it how far its log is sent.
+    pub pulled: Option<Coverage>,
 }
 
 /// The status of this member, and the last one received from each peer.
@@ -78,6 +84,12 @@ impl Statuses {
     pub fn exchange(&self, theirs: SendingStatus) -> Option<SendingStatus> {
         self.hear(theirs);
         self.own.lock().clone()
+    }
+
+    /// For a learner: the URL of a store that must get its backlog before `leaving` is replaced.
+    pub fn awaited_store(&self, leaving: &Replica, members: &[Replica]) -> Option<String> {
+        let own = self.own.lock().clone()?;
+        awaited_store(&own, &self.recent(members), leaving, members.len())
     }
 
     fn hear(&self, status: SendingStatus) {
@@ -145,6 +157,8 @@ struct State {
     sender: Arc<Sender>,
     member: GroupMember,
     marks: Marks,
+    /// See [`Membership::pulled`].
+    pulled: Marks,
     steady_since: TimestampMs,
     ticked: Instant,
     /// After a start or a pause, the member sends nothing until it has the status of all peers, or until this time.
@@ -166,6 +180,7 @@ impl State {
             sender,
             member,
             marks: Marks::default(),
+            pulled: Marks::default(),
             ticked: Instant::now(),
             listens_until: Instant::now() + SILENCE_MAX,
             calls: FuturesUnordered::new(),
@@ -177,7 +192,8 @@ impl State {
     }
 
     fn apply(&self, config: &Config) {
-        for error in self.sender.apply_in_group(config) {
+        let origin = if self.member.group.membership().is_filling { Origin::Copied } else { Origin::Written };
+        for error in self.sender.apply_in_group(config, origin) {
             warn!(%error, "this entry of the configuration does nothing");
         }
     }
@@ -216,10 +232,17 @@ impl State {
     fn status(&mut self, membership: &Membership, abstains: bool) -> SendingStatus {
         let positions = self.sender.positions();
         self.marks.add(membership.coverage.clone());
-        self.marks.forget_before(positions.iter().map(|saved| saved.next).min().unwrap_or(Position::MAX));
+        if let Some(pulled) = &membership.pulled {
+            self.pulled.add(pulled.clone());
+        }
+        let needed_from = positions.iter().map(|saved| saved.next).min().unwrap_or(Position::MAX);
+        self.marks.forget_before(needed_from);
+        self.pulled.forget_before(needed_from);
         let entries = positions.into_iter().map(|saved| {
             let EntryId { name, url, index } = saved.id;
-            SentProgress { name, url, index, since: TimestampMs(saved.since), sent: self.marks.sent(saved.next) }
+            let mut sent = self.marks.sent(saved.next);
+            sent.insert(self.member.replica.clone(), saved.next.saturating_sub(1));
+            SentProgress { name, url, index, since: TimestampMs(saved.since), is_in_copy: saved.is_in_copy, sent }
         });
         let own = SendingStatus {
             member: self.member.replica.clone(),
@@ -234,7 +257,7 @@ impl State {
     fn decide(&mut self, own: &SendingStatus, heard: &[SendingStatus], membership: &Membership) {
         let assumed = self.assumed_progress(membership.coverage.end);
         let (positions, mut sending) = (self.sender.positions(), BTreeSet::new());
-        for (id, mut turn) in turns(own, heard) {
+        for (id, mut turn) in turns(own, heard, &self.pulled) {
             turn.has_peers = !membership.peers.is_empty();
             if let Some(assumed) = assumed {
                 // A sender of an earlier version knows nothing of this member's backlog.
@@ -294,6 +317,10 @@ impl State {
 
     /// Flushes the queues, and sends the final positions to the other members.
     async fn stop(mut self) {
+        if self.member.group.membership().has_left {
+            // The others have taken over and do not hear this member any more. They would repeat all that it flushes.
+            self.sending.iter().for_each(|id| self.sender.set_turn(id, Turn::default()));
+        }
         self.sender.stop().await;
         let membership = self.member.group.membership();
         let own = self.status(&membership, true);

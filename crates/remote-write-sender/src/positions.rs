@@ -52,6 +52,9 @@ pub(crate) struct SavedPosition {
     pub(crate) next: Position,
     /// When the entry was added, in ms: here, or on the member whose progress this one has followed.
     pub(crate) since: i64,
+    /// Whether the log may have samples from `next` on that this member has copied when it joined its group.
+    #[serde(default)]
+    pub(crate) is_in_copy: bool,
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -178,7 +181,8 @@ mod tests {
     use super::*;
 
     fn remembered(name: &str, next: Position) -> SavedPosition {
-        SavedPosition { id: EntryId { name: name.into(), url: "http://h".into(), index: 0 }, next, since: 5 }
+        let id = EntryId { name: name.into(), url: "http://h".into(), index: 0 };
+        SavedPosition { id, next, since: 5, is_in_copy: next > 2 }
     }
 
     #[test]
@@ -187,6 +191,7 @@ mod tests {
             id: EntryId { name: String::new(), url: url.into(), index },
             next: 1,
             since: 5,
+            is_in_copy: false,
         };
         let found = without_tokens(vec![saved("http://h?token=a", 0), saved("http://h?token=b", 0)]);
         let url = config::url::Url::parse("http://h?token=a").unwrap().to_string();

@@ -230,6 +230,8 @@ struct Sending {
     next_limit: Instant,
     /// The log before this position was skipped. Samples from it may still be in memory.
     skipped_to: Position,
+    /// Where the log ended when sending began. The copy of a new member is before it.
+    first_end: Position,
     /// When the entry gives up sending what waits; `None` until its settings change or the process stops.
     flush_until: Option<Instant>,
     /// The last read before the end, for samples that were just stored.
@@ -259,6 +261,13 @@ impl Sending {
         let selector = Selector::new(settings.selection.clone());
         let delay = if has_peers { SORTING_DELAY } else { Duration::ZERO };
         info!(remote_name, url, position = remembered.next, "remote write started");
+        if remembered.is_in_copy {
+            warn!(
+                remote_name,
+                url,
+                "no running member knows which of the samples that this one has copied were sent: it sends them all"
+            );
+        }
         Sending {
             queue: Queue::new(config.queue.clone(), config.message, remembered.next, now).with_sorting_delay(delay),
             reader: Some(Reader { log: shared.log.clone(), selector }),
@@ -271,6 +280,7 @@ impl Sending {
             next_read: started,
             next_limit: started,
             skipped_to: 0,
+            first_end: *shared.log.end().borrow(),
             flush_until: None,
             has_last_read: false,
         }
@@ -464,6 +474,7 @@ impl Sending {
 
     fn remember(&mut self) {
         self.remembered.next = self.queue.needed_from().max(self.skipped_to);
+        self.remembered.is_in_copy &= self.remembered.next <= self.first_end;
         self.shared.remember(&self.remembered);
     }
 }

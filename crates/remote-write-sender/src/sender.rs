@@ -64,6 +64,14 @@ pub enum RefusedEntry {
     Duplicate { url: String },
 }
 
+/// How the next samples get into the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Origin {
+    Written,
+    /// A new member copies all samples of a peer, also those that were sent long ago.
+    Copied,
+}
+
 /// Sends stored samples as `remote_write` says.
 pub struct Sender {
     shared: Shared,
@@ -114,12 +122,12 @@ impl Sender {
     /// what waits with their old settings, and continue from there with the new ones. Returns the entries that are not
     /// acted on. Writes a small file, which blocks the thread for a moment.
     pub fn apply(&self, config: &Config) -> Vec<RefusedEntry> {
-        self.apply_with(config, &Turn::alone())
+        self.apply_with(config, &Turn::alone(), Origin::Written)
     }
 
     /// Like [`Sender::apply`], but an entry that is added waits for [`Sender::set_turn`].
-    pub(crate) fn apply_in_group(&self, config: &Config) -> Vec<RefusedEntry> {
-        self.apply_with(config, &Turn::default())
+    pub(crate) fn apply_in_group(&self, config: &Config, origin: Origin) -> Vec<RefusedEntry> {
+        self.apply_with(config, &Turn::default(), origin)
     }
 
     pub(crate) fn set_turn(&self, id: &EntryId, turn: Turn) {
@@ -142,7 +150,7 @@ impl Sender {
         self.state.lock().tasks.iter().flat_map(|task| task.settings.failures.problems()).collect()
     }
 
-    fn apply_with(&self, config: &Config, turn: &Turn) -> Vec<RefusedEntry> {
+    fn apply_with(&self, config: &Config, turn: &Turn, origin: Origin) -> Vec<RefusedEntry> {
         let (mut wanted, mut refused) = (Vec::<Arc<Settings>>::new(), Vec::new());
         for entry in &config.remote_write {
             match self.settings(entry, &config.global.external_labels, &wanted) {
@@ -150,11 +158,11 @@ impl Sender {
                 Err(e) => refused.push(e),
             }
         }
-        self.set_entries(wanted, turn);
+        self.set_entries(wanted, turn, origin);
         refused
     }
 
-    fn set_entries(&self, wanted: Vec<Arc<Settings>>, turn: &Turn) {
+    fn set_entries(&self, wanted: Vec<Arc<Settings>>, turn: &Turn, origin: Origin) {
         let mut state = self.state.lock();
         let mut next = *self.shared.log.end().borrow() + 1;
         if state.saving.is_none() {
@@ -171,7 +179,8 @@ impl Sender {
             state.tasks.push(match task {
                 Some(task) => task.change(settings),
                 None => {
-                    let added = SavedPosition { id: settings.id.clone(), next, since: self.now().0 };
+                    let is_in_copy = origin == Origin::Copied;
+                    let added = SavedPosition { id: settings.id.clone(), next, since: self.now().0, is_in_copy };
                     self.start(settings, added, turn)
                 }
             });

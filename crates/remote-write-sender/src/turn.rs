@@ -2,6 +2,10 @@
 //!
 //! Members log the same batches in other orders and at other positions. Covers connect the logs: if Y's log held all
 //! of X's up to position c when it ended at e, and Y is done with its log up to e, then X's log is done up to c.
+//!
+//! The log of a new member begins with a copy of hours of samples, in which those that were sent cannot be told from the
+//! backlog. A store that wants order refuses the two together. So such a member sends last, and a drain waits rather
+//! than leave the backlog to such members.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -45,7 +49,12 @@ impl Turn {
     pub(crate) fn follow(&self, own: &mut SavedPosition) {
         for report in &self.reports {
             // A member that got the entry later has skipped samples for which this one is responsible.
-            if report.since.0 <= own.since && report.next >= own.next {
+            if report.since.0 > own.since {
+                continue;
+            }
+            // No cover ends within a copy.
+            own.is_in_copy &= report.next <= 1;
+            if report.next >= own.next {
                 (own.since, own.next) = (report.since.0, report.next);
             }
         }
@@ -58,12 +67,12 @@ impl Turn {
 
 /// The turn of a member for each of its entries, given the members that it hears.
 ///
-/// The member that has the oldest obligation sends, and of those the one that has been steady for longest. So a member
-/// that comes back, with a gap in its log, does not take over.
-pub(crate) fn turns(own: &SendingStatus, heard: &[SendingStatus]) -> Vec<(EntryId, Turn)> {
-    let ids = |status: &SendingStatus| status.entries.iter().map(EntryId::of).collect::<Vec<_>>();
+/// The member that has the oldest obligation sends, and of those the one that is past its copy and has been steady for
+/// longest. So a member that comes back, with a gap in its log, does not take over. `pulled` are the marks of the time
+/// in which this member was a learner.
+pub(crate) fn turns(own: &SendingStatus, heard: &[SendingStatus], pulled: &Marks) -> Vec<(EntryId, Turn)> {
     let rank = |status: &SendingStatus, entry: &SentProgress| {
-        (status.steady_since.is_none(), entry.since, status.steady_since, status.member.clone())
+        (status.steady_since.is_none(), entry.since, entry.is_in_copy, status.steady_since, status.member.clone())
     };
     let own_ids = ids(own);
     let mut turns = vec![Turn { sends: !own.abstains, ..Turn::default() }; own_ids.len()];
@@ -72,10 +81,40 @@ pub(crate) fn turns(own: &SendingStatus, heard: &[SendingStatus]) -> Vec<(EntryI
             let Some(theirs) = same.map(|same| &peer.entries[same]) else { continue };
             turns[at].sends &= peer.abstains || rank(own, &own.entries[at]) < rank(peer, theirs);
             let sent = theirs.sent.get(&own.member).copied().unwrap_or(0);
+            let sent = sent.max(pulled.end_within(&theirs.sent));
             turns[at].reports.push(Progress { since: theirs.since, next: sent.saturating_add(1) });
         }
     }
     own_ids.into_iter().zip(turns).collect()
+}
+
+/// The URL of an entry whose backlog would not survive the next loss if the learner `own` replaced `leaving` now.
+///
+/// A member can send the backlog if it has the oldest obligation and is past its copy. Half of the members must be able
+/// to, unless the replacement does not make them fewer.
+pub(crate) fn awaited_store(
+    own: &SendingStatus,
+    heard: &[SendingStatus],
+    leaving: &Replica,
+    member_count: usize,
+) -> Option<String> {
+    let own_ids = ids(own);
+    let same: Vec<_> = heard.iter().map(|peer| (peer, continued(&ids(peer), &own_ids))).collect();
+    let is_awaited = |(at, entry): &(usize, &SentProgress)| {
+        let theirs = || same.iter().filter_map(|(peer, same)| Some((&peer.member, &peer.entries[same[*at]?])));
+        let oldest = theirs().map(|(_, theirs)| theirs.since).fold(entry.since, TimestampMs::min);
+        let can_send = |entry: &SentProgress| entry.since == oldest && !entry.is_in_copy;
+        let (left, staying): (Vec<_>, Vec<_>) =
+            theirs().filter(|(_, theirs)| can_send(theirs)).partition(|(member, _)| *member == leaving);
+        // A member that restarts comes back with its log.
+        let is_needed = !left.is_empty() || heard.iter().all(|peer| peer.member != *leaving);
+        is_needed && !can_send(entry) && staying.len() < member_count.div_ceil(2)
+    };
+    own.entries.iter().enumerate().find(is_awaited).map(|(_, entry)| entry.url.clone())
+}
+
+fn ids(status: &SendingStatus) -> Vec<EntryId> {
+    status.entries.iter().map(EntryId::of).collect()
 }
 
 /// Up to its position `end`, a log held the logs of other members up to `covers`.
@@ -108,6 +147,13 @@ impl Marks {
         passed.checked_sub(1).map(|last| self.0[last].covers.clone()).unwrap_or_default()
     }
 
+    /// How far a log that holds only what it has pulled is done, if the logs of the others are done up to `sent`.
+    fn end_within(&self, sent: &BTreeMap<Replica, Position>) -> Position {
+        let is_sent = |(member, cover): (&Replica, &Position)| sent.get(member).unwrap_or(&0) >= cover;
+        let is_within = |mark: &&Coverage| !mark.covers.is_empty() && mark.covers.iter().all(is_sent);
+        self.0.iter().rev().find(is_within).map_or(0, |mark| mark.end)
+    }
+
     /// Forgets what [`Marks::sent`] does not need from `next` on.
     pub(crate) fn forget_before(&mut self, next: Position) {
         let passed = self.0.partition_point(|mark| mark.end < next);
@@ -127,11 +173,37 @@ mod tests {
 
     fn status(name: &str, since: i64, steady_since: Option<i64>) -> SendingStatus {
         let (url, sent) = ("http://store".to_owned(), [(replica("a"), 9)].into());
+        let since = TimestampMs(since);
         SendingStatus {
             member: replica(name),
             steady_since: steady_since.map(TimestampMs),
             abstains: false,
-            entries: vec![SentProgress { name: String::new(), url, index: 0, since: TimestampMs(since), sent }],
+            entries: vec![SentProgress { name: String::new(), url, index: 0, since, is_in_copy: false, sent }],
+        }
+    }
+
+    fn in_copy(mut status: SendingStatus) -> SendingStatus {
+        status.entries[0].is_in_copy = true;
+        status
+    }
+
+    #[test]
+    fn a_learner_waits_if_too_few_members_could_send_the_backlog() {
+        let (old, new) = (|name| status(name, 5, None), |name| in_copy(status(name, 5, None)));
+        let without_entry = SendingStatus { entries: Vec::new(), ..old("a") };
+        for (own, heard, member_count, waits) in [
+            (new("d"), vec![old("a"), old("b"), old("c")], 3, false),
+            (new("d"), vec![old("a"), old("b"), new("c")], 3, true),
+            (new("d"), vec![old("b"), new("c")], 3, true),
+            (new("d"), vec![old("a"), old("b"), status("c", 6, None)], 3, true),
+            (old("d"), vec![old("a"), new("b"), new("c")], 3, false),
+            (new("d"), vec![new("a"), old("b"), new("c")], 3, false),
+            (new("d"), vec![without_entry, new("b"), new("c")], 3, false),
+            (new("d"), vec![old("a"), old("b")], 2, false),
+            (new("d"), vec![old("a")], 1, true),
+        ] {
+            let awaited = awaited_store(&own, &heard, &replica("a"), member_count);
+            assert_eq!(awaited.is_some(), waits, "{own:?} {heard:?}");
         }
     }
 
@@ -145,20 +217,22 @@ mod tests {
             (status("b", 4, Some(60)), false),
             (status("b", 6, Some(40)), true),
             (status("b", 4, None), true),
+            (in_copy(status("b", 5, Some(40))), true),
             (SendingStatus { abstains: true, ..status("b", 4, Some(40)) }, true),
             (SendingStatus { entries: Vec::new(), ..status("b", 4, Some(40)) }, true),
         ] {
-            assert_eq!(turns(&own, std::slice::from_ref(&peer))[0].1.sends, sends, "{peer:?}");
+            assert_eq!(turns(&own, std::slice::from_ref(&peer), &Marks::default())[0].1.sends, sends, "{peer:?}");
         }
     }
 
     #[test]
     fn only_a_member_that_began_earlier_moves_the_position() {
         for (since, next, expected) in [(4, 3, (4, 10)), (5, 3, (5, 10)), (6, 3, (5, 3)), (4, 11, (5, 11))] {
-            let (id, turn) = turns(&status("a", 5, None), &[status("b", since, None)]).remove(0);
-            let mut own = SavedPosition { id, next, since: 5 };
+            let (id, turn) = turns(&status("a", 5, None), &[status("b", since, None)], &Marks::default()).remove(0);
+            let mut own = SavedPosition { id, next, since: 5, is_in_copy: true };
             turn.follow(&mut own);
             assert_eq!((own.since, own.next), expected, "{since} {next}");
+            assert_eq!(own.is_in_copy, since > 5, "{since} {next}");
         }
     }
 

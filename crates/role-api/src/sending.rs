@@ -31,6 +31,9 @@ pub struct SentProgress {
     pub index: usize,
     /// The member knows nothing about samples that arrived before this time.
     pub since: TimestampMs,
-    /// For other members: up to this position of their logs, everything was delivered or dropped.
+    /// Whether the member is new, and the group has not sent everything that it has copied. A copy does not tell which of
+    /// its samples were sent.
+    pub is_in_copy: bool,
+    /// For this member and others: up to this position of their logs, everything was delivered or dropped.
     pub sent: BTreeMap<Replica, Position>,
 }

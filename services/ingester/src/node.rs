@@ -157,14 +157,14 @@ impl Node {
     /// Other lines for `/-/ready`.
     pub fn notes(&self) -> Vec<String> {
         let Context { config, slot, .. } = &*self.context;
-        let drained = readiness::drained(&config.map.borrow(), &config.replica);
-        readiness::notes(slot).into_iter().chain(drained).collect()
+        let map = config.map.borrow().clone();
+        readiness::notes(slot, &map).into_iter().chain(readiness::drained(&map, &config.replica)).collect()
     }
 
     /// For heartbeats; `None` for a spare.
     pub fn status(&self) -> Option<MemberStatus> {
-        let slot = &self.context.slot;
-        slot.ingester().map(|ingester| readiness::member_status(ingester, &readiness::notes(slot)))
+        let (slot, map) = (&self.context.slot, self.context.config.map.borrow().clone());
+        slot.ingester().map(|ingester| readiness::member_status(ingester, slot, &map))
     }
 
     /// Whether another ingester has replaced this one, so that it leaves the cluster.

@@ -6,6 +6,7 @@ use cluster::{ClusterMap, Replica};
 use futures::FutureExt;
 use model::DurationMs;
 use remote_write_sender::{Coverage, Group, Membership, first_member_up};
+use replication::takes_part;
 use role_api::{Answer, Members, SendingStatus, Unanswered};
 use tokio::sync::watch;
 
@@ -26,7 +27,14 @@ impl Group for SendingGroup {
         let is_stuck =
             |peer: &PeerStatus| peer.failure.is_some() && peer.pulled.is_none_or(|at| now - at > PULL_AGE_MAX);
         let is_cut_off = !status.peers.is_empty() && status.peers.values().all(is_stuck);
+        // The first pulls bring the batches whose samples were written during the copy, and may be in it.
+        let has_pulled = status.peers.values().all(|peer| peer.pulled.is_some() || peer.failure.is_some());
+        // A batch can be durable before the cover that stands for it.
+        let appended = self.ingester.shared.lock().core.appended_state().clone();
+        let only_pulls = has_pulled && appended.entry.is_learner(self.ingester.replica());
         Membership {
+            has_left: !takes_part(&appended.entry, self.ingester.replica()),
+            pulled: only_pulls.then_some(Coverage { end: appended.data_position, covers: appended.covers }),
             is_filling: status.is_filling || state.entry.is_learner(self.ingester.replica()),
             is_receiving: status.log_failure.is_none() && !is_cut_off,
             peers: status.peers.into_keys().collect(),

@@ -27,13 +27,14 @@ impl Record for SendingStatus {
 }
 
 impl Record for SentProgress {
-    const BYTES_MIN: usize = 28;
+    const BYTES_MIN: usize = 29;
 
     fn put(&self, out: &mut Encoder) {
         self.name.put(out);
         self.url.put(out);
         self.index.put(out);
         self.since.put(out);
+        self.is_in_copy.put(out);
         self.sent.put(out);
     }
 
@@ -43,6 +44,7 @@ impl Record for SentProgress {
             url: Record::get(from)?,
             index: Record::get(from)?,
             since: Record::get(from)?,
+            is_in_copy: Record::get(from)?,
             sent: Record::get(from)?,
         })
     }

@@ -213,7 +213,7 @@ async fn the_status_of_remote_write_arrives_unchanged() {
     let (member, entry) = member_at(&node.address, Limits::default());
     let own = entry.newest().members[0].replica.clone();
     let (name, url, sent) = ("name".to_owned(), "http://store".to_owned(), [(own.clone(), 7)].into());
-    let entries = vec![role_api::SentProgress { name, url, index: 1, since: TimestampMs(2), sent }];
+    let entries = vec![role_api::SentProgress { name, url, index: 1, since: TimestampMs(2), is_in_copy: true, sent }];
     let status = role_api::SendingStatus { member: own, steady_since: Some(TimestampMs(3)), abstains: true, entries };
     assert_eq!(member.sending(status.clone()).await, Ok(Some(status)));
 }

@@ -19,7 +19,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
-use crate::fake_log::FakeLog;
+use crate::fake_log::{FakeLog, Series};
 use crate::store::{FakeTransport, Store};
 
 const START: i64 = 1_700_000_000_000;
@@ -31,6 +31,7 @@ struct Member {
     covers: BTreeMap<Replica, u64>,
     process: Option<Process>,
     is_live: bool,
+    is_learner: bool,
     has_room: bool,
     is_cut_off: bool,
     is_earlier_version: bool,
@@ -61,15 +62,23 @@ fn replica(n: usize) -> Replica {
     Replica { node: NodeId::new(&format!("member{n}")).unwrap(), incarnation: Incarnation(1) }
 }
 
+fn series(times: &[i64]) -> Vec<Series> {
+    let labels = (0..SERIES).map(|n| Labels::from_pairs([("__name__", format!("m{n}").as_str())]).unwrap());
+    labels.map(|labels| (labels, times.iter().map(|at| (*at, SampleValue::Float(1.0))).collect())).collect()
+}
+
 impl Group for View {
     fn membership(&self) -> Membership {
         let members = self.0.lock().unwrap();
         let own = &members[self.1];
+        let coverage = Coverage { end: own.end(), covers: own.covers.clone() };
         Membership {
             peers: (0..members.len()).filter(|n| *n != self.1 && members[*n].is_live).map(replica).collect(),
-            is_filling: false,
+            is_filling: own.is_learner,
+            has_left: !own.is_live && !own.is_learner,
             is_receiving: own.has_room,
-            coverage: Coverage { end: own.end(), covers: own.covers.clone() },
+            pulled: own.is_learner.then(|| coverage.clone()),
+            coverage,
         }
     }
 
@@ -105,12 +114,16 @@ struct Cluster {
 impl Cluster {
     /// Member 0 starts first, so it sends.
     async fn new() -> Cluster {
+        Cluster::of(3).await
+    }
+
+    async fn of(size: usize) -> Cluster {
         let mut store = Store::new(Vec::new());
         store.in_order = Some(Mutex::default());
         let (began, written, members) = (Instant::now(), FakeLog::new(), Members::default());
         let cluster = Cluster { began, written, members, store: Arc::new(store), times: Vec::new(), lag: 0 };
-        (0..3).for_each(|_| cluster.add());
-        for n in 0..3 {
+        (0..size).for_each(|_| cluster.add());
+        for n in 0..size {
             cluster.start(n);
             sleep(Duration::from_millis(70)).await;
         }
@@ -126,6 +139,7 @@ impl Cluster {
             covers: BTreeMap::new(),
             process: None,
             is_live: true,
+            is_learner: false,
             has_room: true,
             is_cut_off: false,
             is_earlier_version: false,
@@ -172,6 +186,48 @@ impl Cluster {
         process.task.await.unwrap();
     }
 
+    /// Starts a learner, which copies all samples of the last member, series by series. Returns its number.
+    async fn learn(&self) -> usize {
+        self.pull(None);
+        let source = self.members.lock().unwrap().len() - 1;
+        let (mut covers, end) = self.with(source, |member| (member.covers.clone(), member.end()));
+        covers.insert(replica(source), end);
+        self.add();
+        self.with(source + 1, |learner| (learner.is_live, learner.is_learner) = (false, true));
+        self.start(source + 1);
+        sleep(Duration::from_millis(70)).await;
+        self.with(source + 1, |learner| learner.covers = covers);
+        let copy = series(&self.times);
+        self.with(source + 1, |learner| learner.log.write(TimestampMs(*self.times.last().unwrap()), &copy));
+        source + 1
+    }
+
+    /// Lets a learner replace a member as soon as it does not wait for the store. Returns false if it still does after
+    /// a minute.
+    async fn drain(&mut self, leaving: usize, learner: usize) -> bool {
+        let statuses = self.with(learner, |learner| learner.process.as_ref().unwrap().statuses.clone());
+        let members = View(self.members.clone(), learner).membership().peers;
+        for _ in 0..30 {
+            self.run(2).await;
+            if statuses.awaited_store(&replica(leaving), &members).is_none() {
+                self.hand_over(leaving, learner);
+                self.stop(leaving).await;
+                return true;
+            }
+        }
+        false
+    }
+
+    fn hand_over(&self, leaving: usize, learner: usize) {
+        let mut members = self.members.lock().unwrap();
+        (members[leaving].is_live, members[learner].is_live, members[learner].is_learner) = (false, true, false);
+        for (_, member) in members.iter_mut().enumerate().filter(|(n, _)| *n != learner) {
+            // The copy is the first batch, and is not pulled.
+            member.covers.insert(replica(learner), 1);
+        }
+        members.iter_mut().for_each(|member| member.covers.retain(|of, _| *of != replica(leaving)));
+    }
+
     fn open_store(&self, is_open: bool) {
         self.store.is_open.store(is_open, Ordering::Relaxed);
     }
@@ -181,13 +237,11 @@ impl Cluster {
         for _ in 0..seconds {
             let now = START + i64::try_from(self.began.elapsed().as_millis()).unwrap();
             let at = now - self.lag;
-            let series = (0..SERIES).map(|n| {
-                let labels = Labels::from_pairs([("__name__", format!("m{n}").as_str())]).unwrap();
-                (labels, vec![(at, SampleValue::Float(1.0))])
-            });
-            self.written.write(TimestampMs(now), &series.collect::<Vec<_>>());
+            self.written.write(TimestampMs(now), &series(&[at]));
             self.times.push(at);
-            self.pull(Some(self.times.len() % 7));
+            // In smaller groups, a write needs all members.
+            let may_miss = self.members.lock().unwrap().iter().filter(|member| member.is_live).count() >= 3;
+            self.pull(may_miss.then_some(self.times.len() % 7));
             sleep(Duration::from_secs(1)).await;
         }
     }
@@ -199,8 +253,9 @@ impl Cluster {
         let is_working =
             |(n, member): &(usize, &Member)| member.is_reachable() && member.has_room && Some(*n) != missing;
         let working: Vec<usize> = members.iter().enumerate().filter(is_working).map(|(n, _)| n).collect();
-        working.iter().for_each(|n| members[*n].log.copy(&newest, &self.written));
-        for (to, from) in working.iter().flat_map(|to| working.iter().map(move |from| (*to, *from))) {
+        let sources: Vec<usize> = working.iter().copied().filter(|n| !members[*n].is_learner).collect();
+        sources.iter().for_each(|n| members[*n].log.copy(&newest, &self.written));
+        for (to, from) in working.iter().flat_map(|to| sources.iter().map(move |from| (*to, *from))) {
             if to != from {
                 let (batches, end) = (members[from].log.batches(), members[from].end());
                 let cover = members[to].covers.insert(replica(from), end).unwrap_or(0);
@@ -265,16 +320,56 @@ async fn no_fault_of_the_sender_loses_samples_or_its_backlog() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_backlog_survives_the_exchange_of_all_members() {
+async fn drains_of_all_members_neither_lose_the_backlog_nor_send_the_history_again() {
+    for (size, is_store_open) in [(3, true), (3, false), (2, false), (1, true), (1, false)] {
+        let (mut cluster, case) = (Cluster::of(size).await, format!("{size} members, store open: {is_store_open}"));
+        cluster.run(120).await;
+        cluster.open_store(is_store_open);
+        cluster.run(10).await;
+        let mut waited = Vec::new();
+        for old in 0..size {
+            let learner = cluster.learn().await;
+            if !cluster.drain(old, learner).await {
+                waited.push(old);
+                cluster.open_store(true);
+                assert!(cluster.drain(old, learner).await, "{case}");
+            }
+        }
+        // One drain does not wait for the store, if others stay.
+        assert_eq!(waited, Vec::from_iter((!is_store_open).then_some(1.min(size - 1))), "{case}");
+        let repeated = cluster.check(&case).await;
+        assert!(repeated < 300, "{case}: {repeated} samples were sent again");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_member_leaves_the_backlog_to_older_ones_that_have_restarted() {
+    let mut cluster = Cluster::new().await;
+    cluster.run(120).await;
+    cluster.open_store(false);
+    cluster.run(10).await;
+    let learner = cluster.learn().await;
+    assert!(cluster.drain(0, learner).await);
+    for n in [learner, 1, 2] {
+        cluster.stop(n).await;
+        cluster.start(n);
+        cluster.run(20).await;
+    }
+    cluster.kill(1).await;
+    let repeated = cluster.check("").await;
+    assert!(repeated < 300, "{repeated} samples were sent again");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_member_sends_its_copy_if_all_older_ones_are_lost() {
     let mut cluster = Cluster::new().await;
     cluster.run(10).await;
     cluster.open_store(false);
     for old in 0..3 {
-        cluster.add();
-        cluster.start(old + 3);
         cluster.run(15).await;
-        cluster.stop(old).await;
-        cluster.with(old, |member| member.is_live = false);
+        let learner = cluster.learn().await;
+        cluster.kill(old).await;
+        cluster.hand_over(old, learner);
     }
     cluster.check("").await;
 }

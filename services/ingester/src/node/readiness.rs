@@ -1,6 +1,6 @@
 //! What an ingester of a cluster says about itself: in `/-/ready`, and with its heartbeats.
 
-use cluster::{ClusterMap, Member, Replica};
+use cluster::{ClusterMap, Member, NodeState, Replica};
 use model::{TimeRange, TimestampMs};
 use proto::v1::MemberStatus;
 
@@ -52,14 +52,17 @@ pub(super) fn not_ready_reasons(ingester: &Ingester, log_bytes_max: u64) -> Vec<
 
 /// The line `repaired` if the group survives the next loss: all members are filled and store samples, this one has the
 /// log of each peer, and each peer has this one's. Otherwise what is missing.
-pub(super) fn notes(slot: &MemberSlot) -> Vec<String> {
+pub(super) fn notes(slot: &MemberSlot, map: &ClusterMap) -> Vec<String> {
     let Some(ingester) = slot.ingester() else { return vec!["this ingester is a member of no group".to_owned()] };
     let now = ingester.now();
     let mut notes = Vec::from_iter(slot.unrecorded_loss(ALL_TIME));
     let (entry, status) = (ingester.entry(), ingester.status());
     let is_learner = entry.is_learner(ingester.replica());
     if let Some(learner) = entry.learner().filter(|_| is_learner) {
-        notes.push(format!("group {}: this ingester takes the place of {} soon", entry.id(), learner.leaving.node));
+        let when = awaited_store(slot, map).map_or("soon".to_owned(), |url| {
+            format!("when the store of remote_write at {url} has the samples that wait for it")
+        });
+        notes.push(format!("group {}: this ingester takes the place of {} {when}", entry.id(), learner.leaving.node));
     }
     if status.log_failure.is_some() || ingester.is_out_of_memory() {
         notes.push(format!("group {}: this ingester stores no samples", entry.id()));
@@ -90,19 +93,30 @@ pub(super) fn notes(slot: &MemberSlot) -> Vec<String> {
     notes
 }
 
+/// The URL of a store of `remote_write` for which this learner waits, because the member that leaves is needed to send
+/// its backlog. A member that is lost is replaced in any case.
+fn awaited_store(slot: &MemberSlot, map: &ClusterMap) -> Option<String> {
+    let ingester = slot.ingester()?;
+    let entry = ingester.entry();
+    let leaving = &entry.learner().filter(|learner| learner.replica == *ingester.replica())?.leaving;
+    map.node(&leaving.node).filter(|node| node.state != NodeState::Lost && node.incarnation == leaving.incarnation)?;
+    let members: Vec<Replica> = entry.newest().members.iter().map(|member| member.replica.clone()).collect();
+    slot.statuses.awaited_store(leaving, &members)
+}
+
 fn percent(copying: &CopyStatus) -> u32 {
     100 * copying.done / copying.all.max(1)
 }
 
-/// What a member reports with its heartbeats. `notes` are its lines for `/-/ready`.
-pub(super) fn member_status(ingester: &Ingester, notes: &[String]) -> MemberStatus {
-    let status = ingester.status();
+/// What a member reports with its heartbeats.
+pub(super) fn member_status(ingester: &Ingester, slot: &MemberSlot, map: &ClusterMap) -> MemberStatus {
+    let (status, notes) = (ingester.status(), notes(slot, map));
     let repaired = notes == [REPAIRED];
     let open = ingester.open_time(ingester.now());
     let problem = status.log_failure.or(status.fill_error).or_else(|| notes.first().filter(|_| !repaired).cloned());
     let closed = ingester.closed_ranges();
-    let is_learner = ingester.entry().is_learner(ingester.replica());
-    let caught_up = status.peers.iter().filter(|(_, peer)| is_learner && peer.is_held(ingester.now()));
+    let may_take_over = ingester.entry().is_learner(ingester.replica()) && awaited_store(slot, map).is_none();
+    let caught_up = status.peers.iter().filter(|(_, peer)| may_take_over && peer.is_held(ingester.now()));
     MemberStatus {
         group: ingester.entry().id().0,
         repaired,
