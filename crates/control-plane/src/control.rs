@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use cluster::{
-    Address, COMMAND_BYTES_MAX, Command, Drain, GroupId, HeartbeatOutcome, NodeId, NodeState, Program, Recovery,
-    Replica, Role,
+    Address, COMMAND_BYTES_MAX, Command, Drain, GroupId, HeartbeatOutcome, MapVersion, NodeId, NodeState, Program,
+    Recovery, Replica, Role,
 };
 use health::Registry;
 use membership::wire::{self, Sender};
@@ -168,6 +168,7 @@ impl ControlPlane for Control {
         let outcome = self.leader.on_heartbeat(&sender).map_err(|why| refusal_status(&sender.replica, &why))?;
         if outcome == HeartbeatOutcome::Counted && self.is_ingester(&sender.replica.node) {
             self.leader.on_ingester_status(&sender.replica, request.ingester.unwrap_or_default());
+            self.leader.on_ingester_map(&sender.replica, MapVersion(request.map_version));
         }
         if let Some(status) = request.compactor {
             self.leader.on_compactor_status(&sender.replica.node, status);

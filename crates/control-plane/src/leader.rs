@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use cluster::{
     Address, Blocked, ClusterId, ClusterMap, Command, Drain, Feature, Features, HeartbeatOutcome, JoinRefusal, Joining,
-    Learner, LeaseTimes, Leases, NodeId, NodeState, NotRecovered, Outcome, PendingFeature, Program, Programs, Recovery,
-    Refusal, Replica, RuleGroupId, next_growth_among,
+    Learner, LeaseTimes, Leases, MapVersion, NodeId, NodeState, NotRecovered, Outcome, PendingFeature, Program,
+    Programs, Recovery, Refusal, Replica, RuleGroupId, next_growth_among,
 };
 use membership::wire::Sender;
 use model::{DurationMs, TimeRange, TimestampMs};
@@ -81,6 +81,7 @@ impl From<ProposeError> for DecisionError {
             e @ (ProposeError::NoMajority
             | ProposeError::TooLarge { .. }
             | ProposeError::NotEnabled(_)
+            | ProposeError::Disk(_)
             | ProposeError::Stopped(_)) => DecisionError::Retry(e.to_string()),
         }
     }
@@ -389,6 +390,13 @@ impl Leader {
     pub(crate) fn on_ingester_status(&self, from: &Replica, status: v1::IngesterStatus) {
         if let Some(state) = self.state.lock().as_mut() {
             state.replication.on_report(from, status);
+        }
+    }
+
+    /// Records which version of the map an ingester holds.
+    pub(crate) fn on_ingester_map(&self, from: &Replica, version: MapVersion) {
+        if let Some(state) = self.state.lock().as_mut() {
+            state.replication.on_map_version(from, version);
         }
     }
 

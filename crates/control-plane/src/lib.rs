@@ -12,8 +12,10 @@ mod leader;
 mod metrics;
 mod moves;
 mod node;
+mod problems;
 mod replication;
 pub mod single;
 mod status_routes;
 
 pub use node::{Config, ControlPlaneNode, StartError};
+pub use problems::report_problems;

@@ -155,6 +155,7 @@ impl ControlPlaneNode {
             Presence::start(identity(&config), caller)
         };
         presence.share(metrics.health(), node.map());
+        crate::report_problems(&node, metrics.health());
         crate::metrics::register(metrics, &node, config.lease_times.lease);
         let pages = StatusRoutes {
             node: node.clone(),

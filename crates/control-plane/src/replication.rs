@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use cluster::{
-    Blocked, ClusterMap, Command, Feature, Group, Incarnation, NodeId, PendingFeature, RecentJoins, Replacements,
-    Replica, members_to_replace, next_handover, next_replacement,
+    Blocked, ClusterMap, Command, Feature, Group, Incarnation, MapVersion, NodeId, PendingFeature, RecentJoins,
+    Replacements, Replica, members_to_replace, next_handover, next_replacement,
 };
 use model::{TimeRange, TimestampMs};
 use proto::v1;
@@ -20,6 +20,8 @@ const MEMBERS_MAX: usize = 512;
 #[derive(Debug, Default)]
 pub(crate) struct ReplicationReports {
     ingesters: BTreeMap<NodeId, (Incarnation, v1::IngesterStatus)>,
+    /// The version of the map that each of them has reported with its last heartbeat.
+    map_versions: BTreeMap<Replica, MapVersion>,
     joins: RecentJoins,
     blocked: Vec<Blocked>,
     /// Why partitions do not move that should.
@@ -33,6 +35,14 @@ impl ReplicationReports {
         if self.ingesters.len() < 2 * ClusterMap::NODES_MAX || self.ingesters.contains_key(&from.node) {
             self.ingesters.insert(from.node.clone(), (from.incarnation, status));
         }
+    }
+
+    pub(crate) fn on_map_version(&mut self, from: &Replica, version: MapVersion) {
+        self.map_versions.insert(from.clone(), version);
+    }
+
+    pub(crate) fn holds_map(&self, member: &Replica, version: MapVersion) -> bool {
+        self.map_versions.get(member).is_some_and(|held| *held >= version)
     }
 
     /// Whether an ingester may be in a new group. Only if it has reported to this leader that it does not stay a spare.
@@ -50,6 +60,7 @@ impl ReplicationReports {
         now: Duration,
     ) -> Option<Command> {
         self.ingesters.retain(|id, _| map.node(id).is_some());
+        self.map_versions.retain(|of, _| map.node(&of.node).is_some_and(|node| node.incarnation == of.incarnation));
         let found = self.replacements(map, pending, now);
         let is_new = |reason: &&Blocked| !self.blocked.iter().any(|known| known.to_string() == reason.to_string());
         for reason in found.blocked.iter().filter(is_new) {

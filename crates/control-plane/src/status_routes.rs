@@ -55,7 +55,9 @@ impl StatusRoutes {
         if !raft.running {
             found.push("the raft node has stopped".to_owned());
         }
-        if !has_leader(&self.node, self.lease) {
+        if let Some(error) = self.node.disk_error() {
+            found.push(error.to_string());
+        } else if !has_leader(&self.node, self.lease) {
             found.push(
                 "the control plane has no leader that this ruler reaches: is a majority of the rulers up?".to_owned(),
             );

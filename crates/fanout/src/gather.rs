@@ -4,17 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use cluster::{ClusterMap, Group, GroupDrain, GroupId, NodeId, Replica as ReplicaId};
-use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
 use model::{TimeRange, TimestampMs};
 use replication::manifest::BlockName;
 use replication::reader::{self, Ask, Reader};
-use role_api::{Index, MapSummary};
+use role_api::{Index, MapSummary, groups_to_read, new_groups};
 use storage::ForeignBlocks;
 
 use crate::cluster::Shared;
 use crate::imports::{Listed, list_blocks};
-use crate::members::{GroupReplies, query_group};
+use crate::members::{GroupReplies, query_group, query_new_group};
 use crate::missing::{MissingData, Reason};
 use crate::request::Request;
 use crate::stores::{Failures, StoreClients, read_blocks};
@@ -66,7 +66,7 @@ pub(crate) async fn gather<Q: Request>(shared: &Shared, request: &Q) -> Gathered
     let newer = shared.members.newest_map().filter(|newest| newest.version > map.version());
     if let Some(newer) = &newer {
         let before = std::mem::replace(&mut map, shared.wait_for_map(newer.version).await);
-        if !before.groups_with_samples().map(Group::id).eq(map.groups_with_samples().map(Group::id)) {
+        if group_ids(&before) != group_ids(&map) {
             drop(round);
             round = query_groups(shared, request, &map).await;
         }
@@ -77,6 +77,10 @@ pub(crate) async fn gather<Q: Request>(shared: &Shared, request: &Q) -> Gathered
     gathering.check_drained();
     gathering.check_index(open_since);
     Gathered { foreign, ..gathering.finish(groups, ImportedBlocks::Include, &BTreeSet::new()).await }
+}
+
+fn group_ids(map: &ClusterMap) -> BTreeSet<GroupId> {
+    groups_to_read(map).map(Group::id).collect()
 }
 
 /// The first replies of all groups of a map.
@@ -98,10 +102,14 @@ async fn query_groups<Q: Request>(shared: &Shared, request: &Q, map: &ClusterMap
         GroupDrain::Drained { until } => Some(until),
     });
     let open_since = drained.fold((shared.clock)() - shared.timing.recent, TimestampMs::max);
-    let entries = map.groups_with_samples().map(|group| Arc::new(group.clone()));
     // Bounded by the number of groups in the cluster.
-    let mut pending: FuturesUnordered<_> =
-        entries.map(|entry| async move { query_group(shared, entry, request, &[]).await }).collect();
+    let mut pending = FuturesUnordered::new();
+    for group in map.groups_with_samples() {
+        pending.push(query_group(shared, Arc::new(group.clone()), request, &[]).left_future());
+    }
+    for group in new_groups(map) {
+        pending.push(query_new_group(shared, Arc::new(group.clone()), request).right_future());
+    }
     let groups = async {
         let mut answered = Vec::new();
         while let Some(group) = pending.next().await {
@@ -171,7 +179,7 @@ impl<Q: Request> Gathering<'_, Q> {
         } else if self.map.unplaced().next().is_some() {
             self.add_missing(range, Reason::Placement);
         } else if let Some(newer) = of_members.filter(|newest| newest.version > self.map.version()) {
-            let asked: BTreeSet<GroupId> = self.map.groups_with_samples().map(Group::id).collect();
+            let asked = group_ids(self.map);
             let left_out = newer.groups.iter().filter(|group| !asked.contains(group));
             self.missing.extend(left_out.map(|group| MissingData {
                 group: Some(*group),

@@ -1,6 +1,7 @@
 //! Queries the replicas of one group until a quorum has answered.
 
 use std::pin::Pin;
+use std::time::Duration;
 
 use cluster::Replica as ReplicaId;
 use futures::future::BoxFuture;
@@ -16,6 +17,9 @@ use tracing::debug;
 
 use crate::cluster::Shared;
 use crate::request::{Replies, Request};
+
+/// Pause between two attempts to read a new group.
+const NEW_GROUP_PAUSE: Duration = Duration::from_millis(200);
 
 /// The replies of a group.
 pub(crate) struct GroupReplies<P> {
@@ -136,6 +140,20 @@ pub(crate) async fn query_group<Q: Request>(
     GroupReplies { reader, parts }
 }
 
-fn millis(duration: std::time::Duration) -> DurationMs {
+/// Queries a group that owns no partitions yet. Its members answer only when they have got the cluster map that names
+/// them, so they have as long as a query waits for a map.
+pub(crate) async fn query_new_group<Q: Request>(shared: &Shared, entry: Entry, request: &Q) -> GroupReplies<Q::Part> {
+    let deadline = Instant::now() + shared.timing.map_wait;
+    loop {
+        let replies = query_group(shared, entry.clone(), request, &[]).await;
+        if replies.reader.replicas_done() || Instant::now() >= deadline {
+            return replies;
+        }
+        drop(replies);
+        tokio::time::sleep(NEW_GROUP_PAUSE).await;
+    }
+}
+
+fn millis(duration: Duration) -> DurationMs {
     DurationMs(i64::try_from(duration.as_millis()).unwrap_or(i64::MAX))
 }

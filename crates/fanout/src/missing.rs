@@ -34,7 +34,7 @@ pub enum Reason {
     Hole,
     /// The cluster map is unknown.
     Map,
-    /// Ingesters have a newer cluster map, in which the group owns partitions.
+    /// Ingesters have a newer cluster map, in which the group owns partitions or is about to.
     OutdatedMap,
     /// Some partitions have no owner.
     Placement,

@@ -18,8 +18,9 @@ use crate::serve::{KEEPALIVE_INTERVAL, MAP_BYTES_MAX};
 
 /// A stream without a message for this long is broken.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
-/// If the control plane confirmed the map longer ago than this, the follower looks for a peer with a newer one.
-const AGE_MAX: Duration = Duration::from_secs(15);
+/// If the control plane confirmed the map longer ago than this, the follower looks for a peer with a newer one. Nodes
+/// that follow each other in a circle get no new map for this long.
+const AGE_MAX: Duration = Duration::from_secs(5);
 /// How long to follow a peer whose map is that old before trying another.
 const STALE_PEER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause between two peers, so that a cluster in which no one answers is not asked without end.
@@ -162,7 +163,14 @@ impl FollowTask {
                 peers = self.peers();
             }
             if let Some(address) = peers.pop_front() {
+                let began = Instant::now();
                 let error = self.watch(&address).await;
+                // A peer that has served current maps is gone. Rulers come first again, or followers would drift to
+                // the end of the list, and get their maps from each other.
+                if self.held.age().is_some_and(|age| age + AGE_MAX < began.elapsed()) {
+                    peers = self.peers();
+                    peers.retain(|peer| *peer != address);
+                }
                 let text = chain(&error);
                 // Log the same error only once.
                 match &error {

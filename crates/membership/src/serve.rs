@@ -2,7 +2,7 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use cluster::{ClusterMap, MapVersion};
@@ -29,6 +29,7 @@ pub struct MapService {
     source: Arc<dyn MapSource>,
     stop: watch::Receiver<bool>,
     streams: Arc<Semaphore>,
+    began: Instant,
 }
 
 impl MapService {
@@ -39,7 +40,7 @@ impl MapService {
         stop: watch::Receiver<bool>,
     ) -> ClusterMapServer<MapService> {
         let streams = Arc::new(Semaphore::new(STREAMS_MAX));
-        ClusterMapServer::new(MapService { cluster: cluster.to_owned(), source, stop, streams })
+        ClusterMapServer::new(MapService { cluster: cluster.to_owned(), source, stop, streams, began: Instant::now() })
             .max_decoding_message_size(SMALL_BYTES_MAX)
             .max_encoding_message_size(MAP_BYTES_MAX + SMALL_BYTES_MAX)
     }
@@ -53,6 +54,8 @@ struct MapStream {
     /// The version that the follower has.
     sent: MapVersion,
     started: bool,
+    /// A map that was never confirmed, as that of a restarted ruler, is at least as old as the service.
+    service_began: Instant,
     _permit: OwnedSemaphorePermit,
 }
 
@@ -72,7 +75,7 @@ impl MapStream {
         let newer = map.cluster().is_some() && version > self.sent;
         let frame = newer.then(|| proto::seal(Bytes::from(map.encode())));
         self.sent = self.sent.max(version);
-        let age = self.source.age().unwrap_or_default();
+        let age = self.source.age().unwrap_or_else(|| self.service_began.elapsed());
         let age_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
         let version = if map.cluster().is_some() { version.0 } else { 0 };
         Some((Ok(MapUpdate { map: frame, version, age_ms }), self))
@@ -94,6 +97,7 @@ impl ClusterMapRpc for MapService {
             stop: self.stop.clone(),
             sent: MapVersion(known_version),
             started: false,
+            service_began: self.began,
             _permit: permit,
         };
         Ok(Response::new(Box::pin(unfold(stream, MapStream::next))))

@@ -9,8 +9,9 @@
 //! `tools/rocksdb-functions.txt`, against which `tools/rocksdb.sh` checks a distribution's library.
 
 use std::fs::{self, File, TryLockError};
-use std::io;
+use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use rocksdb::{
     BlockBasedOptions, ColumnFamily, ColumnFamilyDescriptor, DB, DBCompressionType, DBRecoveryMode, Direction,
@@ -50,6 +51,10 @@ const WRITE_BUFFER_BYTES: usize = 4 << 20;
 /// Limit of all write-ahead logs of RocksDB together. Above it, RocksDB flushes column families to delete old logs.
 const WAL_BYTES_MAX: u64 = 32 << 20;
 
+/// Room that must be free before RocksDB is opened. It then writes some 40 KiB to its file `LOG`, and a build with
+/// assertions, such as Debian's, aborts the process if that fails.
+const OPEN_ROOM_BYTES: usize = 256 << 10;
+
 /// Why a Raft directory cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
@@ -86,12 +91,19 @@ pub enum OpenError {
     Start(#[source] Box<dyn std::error::Error + Send + Sync>),
 }
 
-/// RocksDB, and the lock on its directory. Reads and writes block. A write is durable after [`Db::sync`].
+/// A directory that this process has locked.
+pub(crate) struct Directory {
+    path: PathBuf,
+    _lock: File,
+}
+
+/// RocksDB, and the lock on its directory. Reads and writes block. A write is durable after [`Db::sync`]. After a
+/// failed write or sync, neither may be called again.
 pub(crate) struct Db {
     // Dropped in this order: RocksDB closes its files before the lock is released.
     rocks: DB,
     id: VoterId,
-    _lock: File,
+    directory: Arc<Directory>,
 }
 
 impl Db {
@@ -108,9 +120,19 @@ impl Db {
         if !path.try_exists().map_err(fail)? {
             create(dir, &path, new_id)?;
         }
-        let rocks = open_rocks(&path, Existing::Must).map_err(|e| classify(dir, e))?;
+        Db::open_existing(Arc::new(Directory { path: dir.into(), _lock: lock }))
+    }
+
+    pub(crate) fn open_existing(directory: Arc<Directory>) -> Result<Db, OpenError> {
+        let dir = &directory.path;
+        check_room(dir)?;
+        let rocks = open_rocks(&dir.join("db"), Existing::Must).map_err(|e| classify(dir, e))?;
         let id = identify(dir, &rocks)?;
-        Ok(Db { rocks, id, _lock: lock })
+        Ok(Db { rocks, id, directory })
+    }
+
+    pub(crate) fn directory(&self) -> Arc<Directory> {
+        Arc::clone(&self.directory)
     }
 
     /// The voter's id. It never changes for a directory.
@@ -124,10 +146,19 @@ impl Db {
     }
 
     /// Makes all changes of a batch together.
-    pub(crate) fn write(&self, fill: impl FnOnce(&mut Batch<'_>)) -> io::Result<()> {
-        let mut batch = Batch { db: self, batch: WriteBatch::default() };
-        fill(&mut batch);
-        self.rocks.write_opt(batch.batch, &WriteOptions::default()).map_err(to_io)
+    pub(crate) fn apply(&self, batch: &Batch) -> io::Result<()> {
+        let mut all = WriteBatch::default();
+        for change in &batch.0 {
+            match change {
+                Change::Put { key, value } => all.put_cf(meta(&self.rocks), key, value),
+                Change::PutEntry { index, value } => all.put_cf(log(&self.rocks), index.to_be_bytes(), value),
+                Change::RemoveEntries { first, end } => {
+                    let end = end.map_or(AFTER_LAST.to_vec(), |end| end.to_be_bytes().to_vec());
+                    all.delete_range_cf(log(&self.rocks), first.to_be_bytes().to_vec(), end);
+                }
+            }
+        }
+        self.rocks.write_opt(all, &WriteOptions::default()).map_err(to_io)
     }
 
     /// Makes all earlier writes durable.
@@ -150,29 +181,42 @@ impl Db {
 }
 
 /// Changes that are made together or not at all.
-pub(crate) struct Batch<'a> {
-    db: &'a Db,
-    batch: WriteBatch,
+#[derive(Default)]
+pub(crate) struct Batch(Vec<Change>);
+
+enum Change {
+    Put { key: &'static str, value: Vec<u8> },
+    PutEntry { index: u64, value: Vec<u8> },
+    RemoveEntries { first: u64, end: Option<u64> },
 }
 
-impl Batch<'_> {
-    pub(crate) fn put(&mut self, key: &str, value: &[u8]) {
-        self.batch.put_cf(meta(&self.db.rocks), key, value);
+impl Batch {
+    pub(crate) fn of(fill: impl FnOnce(&mut Batch)) -> Batch {
+        let mut batch = Batch::default();
+        fill(&mut batch);
+        batch
+    }
+
+    pub(crate) fn put(&mut self, key: &'static str, value: &[u8]) {
+        self.0.push(Change::Put { key, value: value.to_vec() });
     }
 
     pub(crate) fn put_entry(&mut self, index: u64, value: &[u8]) {
-        self.batch.put_cf(log(&self.db.rocks), index.to_be_bytes(), value);
+        self.0.push(Change::PutEntry { index, value: value.to_vec() });
     }
 
     /// Removes the entries with indices up to `last`.
     pub(crate) fn remove_entries_up_to(&mut self, last: u64) {
-        let end = last.checked_add(1).map_or(AFTER_LAST.to_vec(), |end| end.to_be_bytes().to_vec());
-        self.batch.delete_range_cf(log(&self.db.rocks), 0_u64.to_be_bytes().to_vec(), end);
+        self.0.push(Change::RemoveEntries { first: 0, end: last.checked_add(1) });
     }
 
     /// Removes the entries with indices from `first` on.
     pub(crate) fn remove_entries_from(&mut self, first: u64) {
-        self.batch.delete_range_cf(log(&self.db.rocks), first.to_be_bytes().to_vec(), AFTER_LAST.to_vec());
+        self.0.push(Change::RemoveEntries { first, end: None });
+    }
+
+    pub(crate) fn append(&mut self, later: Batch) {
+        self.0.extend(later.0);
     }
 }
 
@@ -206,6 +250,13 @@ enum Existing {
     MustNot,
 }
 
+/// Writes a file and deletes it. Unlike the free space of the file system, this also finds quotas.
+fn check_room(dir: &Path) -> Result<(), OpenError> {
+    let path = dir.join("probe");
+    let written = File::create(&path).and_then(|mut file| file.write_all(&vec![0; OPEN_ROOM_BYTES]));
+    written.and(fs::remove_file(&path)).map_err(|source| OpenError::Io { dir: dir.into(), source })
+}
+
 fn open_rocks(path: &Path, existing: Existing) -> Result<DB, rocksdb::Error> {
     let mut options = Options::default();
     let create = matches!(existing, Existing::MustNot);
@@ -219,7 +270,8 @@ fn open_rocks(path: &Path, existing: Existing) -> Result<DB, rocksdb::Error> {
     options.set_max_total_wal_size(WAL_BYTES_MAX);
     options.set_max_open_files(64);
     options.set_max_background_jobs(2);
-    options.set_log_level(LogLevel::Warn);
+    // The least there is. A message that does not fit on the disk aborts a build with assertions.
+    options.set_log_level(LogLevel::Header);
     options.set_keep_log_file_num(2);
     options.set_max_log_file_size(1 << 20);
     let mut tables = BlockBasedOptions::default();
@@ -242,6 +294,7 @@ fn create(dir: &Path, path: &Path, id: VoterId) -> Result<(), OpenError> {
     if unfinished.try_exists().map_err(fail)? {
         fs::remove_dir_all(&unfinished).map_err(fail)?;
     }
+    check_room(dir)?;
     let rocks = open_rocks(&unfinished, Existing::MustNot).map_err(|e| classify(dir, e))?;
     let mut batch = WriteBatch::default();
     batch.put_cf(meta(&rocks), KEY_FORMAT, [FORMAT]);

@@ -4,25 +4,44 @@ use std::io;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
+use openraft::type_config::TypeConfigExt as _;
 use tokio::sync::mpsc;
 
-use crate::disk::Db;
-use crate::types::IoFlushed;
+use crate::disk::Batch;
+use crate::store::{Store, Written};
+use crate::types::{IoFlushed, TypeConfig};
 
 /// Writes that may wait for an fsync at once. More writers wait until there is room.
 const CALLBACKS_MAX: usize = 1024;
 
-/// Queues callbacks until writes are durable. Clones share the thread, which ends when the last clone is dropped.
+/// Writes, and queues callbacks until writes are durable. Clones share the thread, which ends when the last clone is dropped.
 #[derive(Clone)]
 pub(crate) struct Flusher {
+    store: Arc<Store>,
     callbacks: mpsc::Sender<IoFlushed>,
 }
 
 impl Flusher {
-    pub(crate) fn start(db: Arc<Db>) -> io::Result<(Flusher, JoinHandle<()>)> {
+    pub(crate) fn start(store: Arc<Store>) -> io::Result<(Flusher, JoinHandle<()>)> {
         let (callbacks, queue) = mpsc::channel(CALLBACKS_MAX);
-        let thread = std::thread::Builder::new().name("raft-flush".into()).spawn(move || run(&db, queue))?;
-        Ok((Flusher { callbacks }, thread))
+        let flusher = Flusher { store: Arc::clone(&store), callbacks };
+        let thread = std::thread::Builder::new().name("raft-flush".into()).spawn(move || run(&store, queue))?;
+        Ok((flusher, thread))
+    }
+
+    /// Returns when the changes can be read. If the disk has failed, that is when they are durable.
+    pub(crate) async fn write(&self, batch: Batch) -> io::Result<()> {
+        match self.store.write(batch).await {
+            Written::Readable => Ok(()),
+            Written::Deferred => self.flush().await,
+        }
+    }
+
+    /// Returns when all earlier writes are durable.
+    pub(crate) async fn flush(&self) -> io::Result<()> {
+        let (sender, receiver) = TypeConfig::oneshot();
+        self.when_flushed(IoFlushed::signal(sender)).await?;
+        receiver.await.map_err(|_| io::Error::other("the flush thread has ended"))?
     }
 
     /// Calls `flushed` once all earlier writes are durable.
@@ -32,7 +51,7 @@ impl Flusher {
     }
 }
 
-fn run(db: &Db, mut queue: mpsc::Receiver<IoFlushed>) {
+fn run(store: &Store, mut queue: mpsc::Receiver<IoFlushed>) {
     let mut batch = Vec::new();
     while let Some(first) = queue.blocking_recv() {
         batch.push(first);
@@ -41,7 +60,7 @@ fn run(db: &Db, mut queue: mpsc::Receiver<IoFlushed>) {
         {
             batch.push(next);
         }
-        let result = db.sync();
+        let result = store.sync(|| queue.is_closed());
         for flushed in batch.drain(..) {
             // An I/O error cannot be cloned.
             let result = match &result {

@@ -11,11 +11,11 @@ use std::sync::Arc;
 
 use openraft::OptionalSend;
 use openraft::storage::{LogState, RaftLogReader, RaftLogStorage};
-use openraft::type_config::TypeConfigExt as _;
 
 use crate::codec;
-use crate::disk::{Db, KEY_COMMITTED, KEY_PURGED, KEY_VOTE, invalid};
+use crate::disk::{Batch, KEY_COMMITTED, KEY_PURGED, KEY_VOTE, invalid};
 use crate::flusher::Flusher;
+use crate::store::Store;
 use crate::types::{Entry, IoFlushed, LogId, TypeConfig, Vote};
 
 /// Bytes of entries in one request to a follower. The last entry may exceed it.
@@ -24,29 +24,23 @@ const READ_BYTES_MAX: usize = 1 << 20;
 /// The log of a voter. Clones are the same log.
 #[derive(Clone)]
 pub(crate) struct Log {
-    db: Arc<Db>,
+    store: Arc<Store>,
     flusher: Flusher,
 }
 
 impl Log {
-    pub(crate) fn new(db: Arc<Db>, flusher: Flusher) -> Log {
-        Log { db, flusher }
+    pub(crate) fn new(store: Arc<Store>, flusher: Flusher) -> Log {
+        Log { store, flusher }
     }
 
-    /// Returns when all earlier writes are durable.
-    pub(crate) async fn flush(flusher: &Flusher) -> io::Result<()> {
-        let (sender, receiver) = TypeConfig::oneshot();
-        flusher.when_flushed(IoFlushed::signal(sender)).await?;
-        receiver.await.map_err(|_| io::Error::other("the flush thread has ended"))?
-    }
-
-    fn read(&self, start: u64, end: u64, bytes_max: usize) -> io::Result<Vec<Entry>> {
+    async fn read(&self, start: u64, end: u64, bytes_max: usize) -> io::Result<Vec<Entry>> {
         let mut entries: Vec<Entry> = Vec::new();
         let mut bytes = 0;
         if start >= end {
             return Ok(entries);
         }
-        for item in self.db.entries(start) {
+        let db = self.store.db().await?;
+        for item in db.entries(start) {
             let (index, value) = item?;
             if index >= end || bytes >= bytes_max {
                 break;
@@ -62,8 +56,8 @@ impl Log {
         Ok(entries)
     }
 
-    fn log_id(&self, key: &str) -> io::Result<Option<LogId>> {
-        match self.db.get(key)? {
+    async fn log_id(&self, key: &str) -> io::Result<Option<LogId>> {
+        match self.store.db().await?.get(key)? {
             Some(bytes) => codec::decode_log_id(&bytes).map_err(invalid),
             None => Ok(None),
         }
@@ -85,15 +79,16 @@ impl RaftLogReader<TypeConfig> for Log {
             Bound::Excluded(end) => *end,
             Bound::Unbounded => u64::MAX,
         };
-        self.read(start, end, usize::MAX)
+        self.read(start, end, usize::MAX).await
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
-        self.read(start, end, READ_BYTES_MAX)
+        self.read(start, end, READ_BYTES_MAX).await
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
-        self.db.get(KEY_VOTE)?.map(|bytes| codec::decode_vote(&bytes).map_err(invalid)).transpose()
+        let vote = self.store.db().await?.get(KEY_VOTE)?;
+        vote.map(|bytes| codec::decode_vote(&bytes).map_err(invalid)).transpose()
     }
 }
 
@@ -101,8 +96,8 @@ impl RaftLogStorage<TypeConfig> for Log {
     type LogReader = Log;
 
     async fn get_log_state(&mut self) -> io::Result<LogState<TypeConfig>> {
-        let last_purged_log_id = self.log_id(KEY_PURGED)?;
-        let last = self.db.last_entry()?;
+        let last_purged_log_id = self.log_id(KEY_PURGED).await?;
+        let last = self.store.db().await?.last_entry()?;
         let last = last.map(|(_, value)| codec::decode_entry_log_id(&value).map_err(invalid)).transpose()?;
         Ok(LogState { last_purged_log_id, last_log_id: last.or(last_purged_log_id) })
     }
@@ -112,18 +107,18 @@ impl RaftLogStorage<TypeConfig> for Log {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
-        self.db.write(|batch| batch.put(KEY_VOTE, &codec::encode_vote(vote)))?;
-        Log::flush(&self.flusher).await
+        self.flusher.write(Batch::of(|batch| batch.put(KEY_VOTE, &codec::encode_vote(vote)))).await?;
+        self.flusher.flush().await
     }
 
     /// Does not wait until the write is durable. After a power loss, the state machine may start with an older state,
     /// and catches up when the group commits again. After a kill it starts with the same state.
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
-        self.db.write(|batch| batch.put(KEY_COMMITTED, &codec::encode_log_id(committed.as_ref())))
+        self.flusher.write(Batch::of(|batch| batch.put(KEY_COMMITTED, &codec::encode_log_id(committed.as_ref())))).await
     }
 
     async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
-        self.log_id(KEY_COMMITTED)
+        self.log_id(KEY_COMMITTED).await
     }
 
     async fn append<I>(&mut self, entries: I, callback: IoFlushed) -> io::Result<()>
@@ -131,11 +126,12 @@ impl RaftLogStorage<TypeConfig> for Log {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        self.db.write(|batch| {
+        let batch = Batch::of(|batch| {
             for entry in entries {
                 batch.put_entry(entry.log_id.index, &codec::encode_entry(&entry));
             }
-        })?;
+        });
+        self.flusher.write(batch).await?;
         self.flusher.when_flushed(callback).await
     }
 
@@ -143,15 +139,16 @@ impl RaftLogStorage<TypeConfig> for Log {
     /// this voter.
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> io::Result<()> {
         let first = last_log_id.map_or(0, |last| last.index + 1);
-        self.db.write(|batch| batch.remove_entries_from(first))
+        self.flusher.write(Batch::of(|batch| batch.remove_entries_from(first))).await
     }
 
     /// Does not wait until the write is durable. A durable snapshot contains what is purged.
     async fn purge(&mut self, log_id: LogId) -> io::Result<()> {
-        self.db.write(|batch| {
+        let batch = Batch::of(|batch| {
             batch.put(KEY_PURGED, &codec::encode_log_id(Some(&log_id)));
             batch.remove_entries_up_to(log_id.index);
-        })
+        });
+        self.flusher.write(batch).await
     }
 }
 

@@ -15,9 +15,9 @@ use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use tokio::sync::{Mutex, watch};
 
 use crate::codec;
-use crate::disk::{Db, KEY_SNAPSHOT, invalid};
+use crate::disk::{Batch, Db, KEY_SNAPSHOT, invalid};
 use crate::flusher::Flusher;
-use crate::log::Log;
+use crate::store::Store;
 use crate::types::{LogId, Payload, Snapshot, SnapshotMeta, StoredMembership, TypeConfig};
 
 pub(crate) struct Machine {
@@ -38,12 +38,12 @@ pub(crate) struct Published {
 
 impl Machine {
     /// A state machine that has applied nothing. openraft passes it the newest snapshot and the log.
-    pub(crate) fn new(db: Arc<Db>, flusher: Flusher, published: Published) -> Machine {
+    pub(crate) fn new(store: Arc<Store>, flusher: Flusher, published: Published) -> Machine {
         Machine {
             state: State::default(),
             last_applied: None,
             membership: StoredMembership::default(),
-            snapshots: Snapshots { db, flusher, writing: Arc::default() },
+            snapshots: Snapshots { store, flusher, writing: Arc::default() },
             published,
         }
     }
@@ -142,7 +142,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
     }
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
-        let Some(bytes) = self.snapshots.db.get(KEY_SNAPSHOT)? else { return Ok(None) };
+        let Some(bytes) = self.snapshots.store.db().await?.get(KEY_SNAPSHOT)? else { return Ok(None) };
         let stored = codec::decode_snapshot(&bytes).map_err(invalid)?;
         Ok(Some(Snapshot { meta: stored.meta, snapshot: stored.data }))
     }
@@ -167,7 +167,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
 /// The newest snapshot on disk.
 #[derive(Clone)]
 struct Snapshots {
-    db: Arc<Db>,
+    store: Arc<Store>,
     flusher: Flusher,
     /// Held while a snapshot is compared with the stored one and replaces it. Otherwise a snapshot that is built in the
     /// background could replace a newer one from the leader. No other lock is taken while it is held.
@@ -178,11 +178,11 @@ impl Snapshots {
     /// Returns when this snapshot, or one that covers more, is durable.
     async fn save(&self, meta: &SnapshotMeta, data: &[u8]) -> io::Result<()> {
         let _writing = self.writing.lock().await;
-        let stored = self.db.get(KEY_SNAPSHOT)?;
+        let stored = self.store.db().await?.get(KEY_SNAPSHOT)?;
         let stored = stored.map(|bytes| codec::decode_snapshot_meta(&bytes).map_err(invalid)).transpose()?;
         if stored.is_none_or(|stored| stored.last_log_id <= meta.last_log_id) {
-            self.db.write(|batch| batch.put(KEY_SNAPSHOT, &codec::encode_snapshot(meta, data)))?;
+            self.flusher.write(Batch::of(|batch| batch.put(KEY_SNAPSHOT, &codec::encode_snapshot(meta, data)))).await?;
         }
-        Log::flush(&self.flusher).await
+        self.flusher.flush().await
     }
 }

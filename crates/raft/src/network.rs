@@ -14,6 +14,7 @@ use openraft::network::{RPCOption, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
 
 use crate::codec;
 use crate::node::HandleError;
+use crate::store::DiskStatus;
 use crate::transport::{Call, Peer, Transport, TransportError, VoterId};
 use crate::types::{
     AppendRequest, AppendResponse, Raft, Snapshot, SnapshotResponse, TransferRequest, TransferResponse, TypeConfig,
@@ -26,6 +27,7 @@ type RpcError = RPCError<TypeConfig>;
 pub(crate) struct Network {
     own: VoterId,
     transport: Arc<dyn Transport>,
+    disk: DiskStatus,
 }
 
 /// A connection to one peer. `append` is the kind of call that carries entries on it.
@@ -34,16 +36,17 @@ pub(crate) struct Link {
     peer: Peer,
     append: Call,
     transport: Arc<dyn Transport>,
+    disk: DiskStatus,
 }
 
 impl Network {
-    pub(crate) fn new(own: VoterId, transport: Arc<dyn Transport>) -> Network {
-        Network { own, transport }
+    pub(crate) fn new(own: VoterId, transport: Arc<dyn Transport>, disk: DiskStatus) -> Network {
+        Network { own, transport, disk }
     }
 
     fn link(&self, target: u64, record: &VoterRecord, append: Call) -> Link {
         let peer = Peer { id: VoterId(target), name: record.name.clone(), address: record.address.clone() };
-        Link { own: self.own, peer, append, transport: Arc::clone(&self.transport) }
+        Link { own: self.own, peer, append, transport: Arc::clone(&self.transport), disk: self.disk.clone() }
     }
 }
 
@@ -67,6 +70,10 @@ impl Link {
         put: impl FnOnce(&mut Encoder),
         get: impl FnOnce(&mut Decoder<'_>) -> Result<T, DecodeError>,
     ) -> Result<T, RpcError> {
+        // A leader that can write nothing must not keep the others from electing another one.
+        if let Some(error) = self.disk.error() {
+            return Err(RPCError::Unreachable(Unreachable::new(&error)));
+        }
         let request = codec::encode_request(self.peer.id.0, put);
         let timeout = option.soft_ttl();
         // The transport has to respect the timeout. This second timeout protects elections if it does not.

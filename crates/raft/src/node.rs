@@ -22,6 +22,7 @@ use crate::flusher::Flusher;
 use crate::log::Log;
 use crate::machine::{self, Machine, Published};
 use crate::network::{self, Network};
+use crate::store::{DiskError, DiskStatus, Store};
 use crate::transport::{Call, Peer, Transport, VoterId};
 use crate::types::{Raft, TypeConfig, VoterRecord};
 
@@ -70,6 +71,7 @@ pub struct Node {
     stored_rules: watch::Receiver<Arc<StoredRules>>,
     rule_groups: watch::Receiver<Arc<RuleGroups>>,
     threads: Handle,
+    disk: DiskStatus,
     /// When a leader last sent this node a heartbeat or entries. The lock guards a value that is copied, and is never
     /// held over an await.
     last_leader_contact: Mutex<Option<Instant>>,
@@ -80,6 +82,7 @@ pub struct Node {
 /// What ends with the node.
 struct Running {
     runtime: OwnRuntime,
+    store: Arc<Store>,
     flush_thread: JoinHandle<()>,
 }
 
@@ -91,6 +94,7 @@ pub struct Metrics {
     pub term: u64,
     /// The leader that this voter knows. It may be this voter.
     pub leader: Option<Peer>,
+    /// False while the disk has failed.
     pub is_leader: bool,
     /// Whether the group has ever been initialised, as far as this voter knows.
     pub initialized: bool,
@@ -108,7 +112,7 @@ pub struct Metrics {
     pub snapshot: Option<u64>,
     /// Index of the last entry that was removed from the log.
     pub purged: Option<u64>,
-    /// False once the node has stopped, on request or because its disk failed.
+    /// False once the node has stopped, on request or because its log cannot be read.
     pub running: bool,
 }
 
@@ -150,9 +154,19 @@ pub enum ProposeError {
     /// Some voters may not be able to read the command. It was not written.
     #[error("{0} is not enabled: some nodes cannot read it, or have not sent a heartbeat yet")]
     NotEnabled(Feature),
-    /// The node has stopped, on request or because its disk failed. The command may be in its log.
+    /// The node has stopped, on request or because its log cannot be read. The command may be in its log.
     #[error("the raft node has stopped")]
     Stopped(#[source] Box<dyn std::error::Error + Send + Sync>),
+    /// The node pauses until it can write. A command that was under way may be applied then.
+    #[error(transparent)]
+    Disk(DiskError),
+}
+
+impl ProposeError {
+    /// For an error of [`Node::on_own_threads`].
+    pub(crate) fn interrupted(error: Box<dyn std::error::Error + Send + Sync>) -> ProposeError {
+        error.downcast().map_or_else(ProposeError::Stopped, |error| ProposeError::Disk(*error))
+    }
 }
 
 /// Why a node has not caught up with its group.
@@ -192,35 +206,40 @@ impl Node {
         let threads = runtime.handle();
         let dir = options.dir.clone();
         let opened = threads.spawn_blocking(move || Db::open(&dir, VoterId(rand::random())));
-        let db = Arc::new(opened.await.map_err(|e| start(e.into()))??);
+        let db = opened.await.map_err(|e| start(e.into()))??;
         let id = db.id();
-        let (flusher, flush_thread) = Flusher::start(Arc::clone(&db)).map_err(|e| start(e.into()))?;
+        let store = Arc::new(Store::new(db));
+        let disk = store.status();
+        let (flusher, flush_thread) = Flusher::start(Arc::clone(&store)).map_err(|e| start(e.into()))?;
         let (publish_map, map) = watch::channel(Arc::new(ClusterMap::default()));
         let (publish_stored_rules, stored_rules) = watch::channel(Arc::new(StoredRules::default()));
         let (publish_rule_groups, rule_groups) = watch::channel(Arc::new(RuleGroups::default()));
         let published =
             Published { map: publish_map, rule_groups: publish_rule_groups, stored_rules: publish_stored_rules };
-        let machine = Machine::new(Arc::clone(&db), flusher.clone(), published);
-        let log = Log::new(Arc::clone(&db), flusher);
+        let machine = Machine::new(Arc::clone(&store), flusher.clone(), published);
+        let log = Log::new(Arc::clone(&store), flusher);
         let config = Arc::new(config().validate().map_err(|e| start(e.into()))?);
-        let network = Network::new(id, transport);
+        let network = Network::new(id, transport, disk.clone());
         let raft = threads.spawn(async move {
             let raft = Raft::new(id.0, config, network, log, machine).await?;
             // The metrics are empty until openraft's own task has started. It answers only then.
             raft.is_initialized().await?;
             Ok(raft)
         });
-        let raft = raft.await.map_err(|e| start(e.into()))?.map_err(|e| match e {
-            Fatal::StorageError(e) => match machine::newer_record(&db) {
-                Some(source) => OpenError::Newer { dir: options.dir.clone(), source },
-                None => OpenError::Damaged { dir: options.dir.clone(), source: e.into() },
-            },
-            other => start(other.into()),
-        })?;
+        let raft = match raft.await.map_err(|e| start(e.into()))? {
+            Ok(raft) => raft,
+            Err(Fatal::StorageError(e)) => {
+                return Err(match store.db().await.ok().and_then(|db| machine::newer_record(&db)) {
+                    Some(source) => OpenError::Newer { dir: options.dir, source },
+                    None => OpenError::Damaged { dir: options.dir, source: e.into() },
+                });
+            }
+            Err(other) => return Err(start(other.into())),
+        };
         tracing::debug!(dir = %options.dir.display(), voter = %id, "raft node opened");
-        let running = Mutex::new(Some(Running { runtime, flush_thread }));
+        let running = Mutex::new(Some(Running { runtime, store, flush_thread }));
         let last_leader_contact = Mutex::default();
-        Ok(Node { raft, id, options, map, stored_rules, rule_groups, threads, last_leader_contact, running })
+        Ok(Node { raft, id, options, map, stored_rules, rule_groups, threads, disk, last_leader_contact, running })
     }
 
     /// This node as a member of the group.
@@ -278,7 +297,7 @@ impl Node {
         }
         let raft = self.raft.clone();
         let written = self.on_own_threads(async move { raft.client_write(command).await });
-        match written.await.map_err(ProposeError::Stopped)? {
+        match written.await.map_err(ProposeError::interrupted)? {
             Ok(response) => Ok(response.data.expect("the entry of a command has an outcome")),
             Err(error) => Err(propose_error(error)),
         }
@@ -320,6 +339,11 @@ impl Node {
         self.last_leader_contact.lock().unwrap_or_else(PoisonError::into_inner).map(|at| at.elapsed())
     }
 
+    /// Why the node cannot write its log. Meanwhile it takes no part in its group.
+    pub fn disk_error(&self) -> Option<DiskError> {
+        self.disk.error()
+    }
+
     pub fn metrics(&self) -> Metrics {
         let metrics = self.raft.metrics().borrow_watched().clone();
         let peer = |id: u64, record: &VoterRecord| Peer {
@@ -328,12 +352,14 @@ impl Node {
             address: record.address.clone(),
         };
         let membership = metrics.membership_config.membership();
-        let leader = metrics.current_leader.and_then(|id| Some(peer(id, membership.get_node(&id)?)));
+        let is_paused = self.disk.error().is_some();
+        let leader =
+            metrics.current_leader.filter(|_| !is_paused).and_then(|id| Some(peer(id, membership.get_node(&id)?)));
         Metrics {
             id: self.id,
             term: metrics.current_term,
             leader,
-            is_leader: metrics.state.is_leader(),
+            is_leader: metrics.state.is_leader() && !is_paused,
             initialized: metrics.last_log_index.is_some() || metrics.purged.is_some(),
             voters: membership.voter_ids().filter_map(|id| Some(peer(id, membership.get_node(&id)?))).collect(),
             learners: membership.learner_ids().filter_map(|id| Some(peer(id, membership.get_node(&id)?))).collect(),
@@ -361,9 +387,11 @@ impl Node {
     pub async fn shutdown(&self) {
         let raft = self.raft.clone();
         let running = self.running.lock().unwrap_or_else(PoisonError::into_inner).take();
-        let Some(Running { runtime, flush_thread }) = running else { return };
-        if let Err(error) = self.on_own_threads(async move { raft.shutdown().await }).await {
-            tracing::warn!(error, "raft node did not stop cleanly");
+        let Some(Running { runtime, store, flush_thread }) = running else { return };
+        store.stop_waiting();
+        drop(store);
+        if let Err(error) = self.threads.spawn(async move { raft.shutdown().await }).await {
+            tracing::warn!(%error, "raft node did not stop cleanly");
         }
         // A thread of one runtime must not wait for another runtime to stop.
         let (done, stopped) = oneshot::channel();
@@ -383,12 +411,22 @@ impl Node {
         }
     }
 
-    /// Runs a future on the node's own threads, where openraft's timers are.
+    /// Runs a future on the node's own threads, where openraft's timers are. Fails with a [`DiskError`] as soon as the
+    /// disk has failed, because openraft then answers nothing.
     pub(crate) async fn on_own_threads<T: Send + 'static>(
         &self,
         work: impl Future<Output = T> + Send + 'static,
     ) -> Result<T, Box<dyn std::error::Error + Send + Sync>> {
-        self.threads.spawn(work).await.map_err(Into::into)
+        let disk = self.disk.clone();
+        let outcome = self.threads.spawn(async move {
+            tokio::select! {
+                biased;
+                // Cancel-safe because openraft continues a request whose caller has left.
+                Some(error) = disk.failed() => Err(error),
+                outcome = work => Ok(outcome),
+            }
+        });
+        Ok(outcome.await??)
     }
 }
 

@@ -67,7 +67,7 @@ impl Node {
         let raft = self.raft.clone();
         let confirmed = async move { raft.ensure_linearizable(ReadPolicy::ReadIndex).await };
         let confirmed = self.on_own_threads(async move { tokio::time::timeout(timeout, confirmed).await });
-        match confirmed.await.map_err(ProposeError::Stopped)? {
+        match confirmed.await.map_err(ProposeError::interrupted)? {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(to)))) => {
                 Err(ProposeError::NotLeader { leader: leader(to) })
@@ -175,7 +175,7 @@ impl Node {
         let (raft, id) = (self.raft.clone(), peer.id.0);
         let learned = async move { raft.add_learner(id, record, true).await };
         let learned = self.on_own_threads(async move { tokio::time::timeout(CATCH_UP_TIMEOUT, learned).await });
-        match learned.await.map_err(ProposeError::Stopped)? {
+        match learned.await.map_err(ProposeError::interrupted)? {
             Ok(written) => outcome(written),
             Err(_) => Err(ChangeVotersError::Lagging { peer: peer.name.clone(), timeout: CATCH_UP_TIMEOUT }),
         }
@@ -185,7 +185,7 @@ impl Node {
         let raft: Raft = self.raft.clone();
         let changed = async move { raft.change_membership(changes, false).await };
         let changed = self.on_own_threads(async move { tokio::time::timeout(CATCH_UP_TIMEOUT, changed).await });
-        match changed.await.map_err(ProposeError::Stopped)? {
+        match changed.await.map_err(ProposeError::interrupted)? {
             Ok(written) => outcome(written),
             Err(_) => Err(ProposeError::NoMajority.into()),
         }

@@ -20,7 +20,7 @@ pub use evaluating::{
 pub use limits::{LimitStatus, RefusedMetric};
 pub use member::{
     Cardinality, Definitions, FetchReply, FetchRequest, LabelReply, LabelRequest, MapSummary, Member, Members,
-    SelectReply, SnapshotReply,
+    SelectReply, SnapshotReply, groups_to_read, new_groups,
 };
 pub use scraping::{ScrapingNode, ScrapingNodes};
 pub use sending::{SendingStatus, SentProgress};

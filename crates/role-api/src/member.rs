@@ -1,10 +1,10 @@
 //! A member of a group of ingesters. Writers, queriers and the other members call it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use batch::Batch;
-use cluster::{ClusterMap, Group, GroupId, MapVersion, Replica as ReplicaId};
+use cluster::{ClusterMap, Feature, Group, GroupId, MapVersion, NodeState, Replica as ReplicaId};
 use futures::stream::BoxStream;
 use model::{ExemplarSeries, Matcher, Metadata, SeriesId, TenantId, TimeRange, TimestampMs};
 use replication::alone::Voucher;
@@ -169,6 +169,25 @@ pub struct MapSummary {
 impl MapSummary {
     /// The summary of this map.
     pub fn of(map: &ClusterMap) -> MapSummary {
-        MapSummary { version: map.version(), groups: map.groups_with_samples().map(Group::id).collect() }
+        MapSummary { version: map.version(), groups: groups_to_read(map).map(Group::id).collect() }
     }
+}
+
+/// The groups that queries ask.
+pub fn groups_to_read(map: &ClusterMap) -> impl Iterator<Item = &Group> {
+    map.groups_with_samples().chain(new_groups(map))
+}
+
+/// The groups that own no partitions, but can get some with the next version of the map (`cluster::next_move`). So they
+/// may have samples, if this map is outdated.
+pub fn new_groups(map: &ClusterMap) -> impl Iterator<Item = &Group> {
+    let can_move = map.features().contains(Feature::PartitionMoves) && map.unplaced().next().is_none();
+    let with_samples = map.groups_with_samples().map(Group::id);
+    let others: BTreeSet<GroupId> = with_samples.chain(map.drains().map(|(group, _)| group)).collect();
+    let is_up = |replica: &ReplicaId| {
+        map.node(&replica.node)
+            .is_some_and(|node| node.state == NodeState::Up && node.incarnation == replica.incarnation)
+    };
+    let is_complete = move |group: &Group| group.newest().members.iter().all(|m| m.filled && is_up(&m.replica));
+    map.groups().iter().filter(move |group| can_move && !others.contains(&group.id()) && is_complete(group))
 }

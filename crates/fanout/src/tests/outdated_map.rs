@@ -6,13 +6,12 @@ use tokio::time::Instant;
 
 use super::*;
 
-/// Five groups and four partitions. Returns the map from before the last group got one.
+/// Five groups and four partitions. Returns the map from before the last group could get one.
 fn grown() -> (Fake, Arc<ClusterMap>) {
     let mut fake_cluster = FakeCluster::new(1, 5, 0);
     fake_cluster.write(40, 100);
-    fake_cluster
-        .decide(&Command::EnableFeature { feature: Feature::PartitionMoves, seen: fake_cluster.map().version() });
     let before = fake_cluster.map();
+    fake_cluster.decide(&Command::EnableFeature { feature: Feature::PartitionMoves, seen: before.version() });
     fake_cluster.decide(&Command::MovePartitions { since: TimestampMs(0), owners: vec![(PartitionId(0), GroupId(4))] });
     (fake(fake_cluster), before)
 }
@@ -50,4 +49,42 @@ async fn a_newer_map_with_the_same_groups_is_waited_for_once_and_causes_no_warni
         assert_eq!(read(&cluster, request(RECENT)).await.unwrap().1, Vec::<String>::new());
         assert_eq!(began.elapsed() >= Timing::default().map_wait, waits);
     }
+}
+
+/// The last group has samples, but the move of its partition has reached neither the querier nor any member.
+fn moved_unnoticed() -> Fake {
+    let mut fake_cluster = FakeCluster::new(1, 5, 0);
+    fake_cluster.write(40, 100);
+    let seen = fake_cluster.map().version();
+    fake_cluster.decide(&Command::EnableFeature { feature: Feature::PartitionMoves, seen });
+    fake(fake_cluster)
+}
+
+fn set_fault_of_new_group(fake: &Fake, fault: Fault) {
+    let mut fake_cluster = fake.fake_cluster.lock();
+    fake_cluster.groups.get_mut(&GroupId(4)).unwrap().members.values_mut().for_each(|member| member.fault = fault);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_group_that_can_get_partitions_is_asked_also_if_the_members_have_no_newer_map() {
+    let fake = moved_unnoticed();
+    let (cluster, _, _sender) = cluster(&fake, fake.fake_cluster.lock().map());
+    let (found, warnings) = read(&cluster, request(RECENT)).await.unwrap();
+    assert_eq!((found.len(), warnings), (40, vec![]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_group_has_time_to_start_and_is_named_if_it_does_not() {
+    let fake = moved_unnoticed();
+    let (cluster, _, _sender) = cluster(&fake, fake.fake_cluster.lock().map());
+    set_fault_of_new_group(&fake, Fault::Fails);
+    let expected = format!("group 4: samples {RECENT} may be missing: no quorum of its replicas answered");
+    assert_eq!(read(&cluster, request(RECENT)).await.unwrap().1, [expected]);
+    let starts = async {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        set_fault_of_new_group(&fake, Fault::None);
+    };
+    let (answer, ()) = tokio::join!(read(&cluster, request(RECENT)), starts);
+    let (found, warnings) = answer.unwrap();
+    assert_eq!((found.len(), warnings), (40, vec![]));
 }

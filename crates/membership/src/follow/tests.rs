@@ -11,7 +11,7 @@ use super::*;
 use crate::MapService;
 use crate::held::tests::{map, map_at, map_with_group};
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const PATIENCE: Duration = Duration::from_secs(60);
 
 /// A node that serves a map.
 struct Peer {
@@ -22,10 +22,14 @@ struct Peer {
 
 impl Peer {
     async fn start(cluster: &str, held: Arc<HeldMap>) -> Peer {
+        Peer::serving(cluster, held.clone(), held).await
+    }
+
+    async fn serving(cluster: &str, held: Arc<HeldMap>, source: Arc<dyn MapSource>) -> Peer {
         let (stop, stopped) = watch::channel(false);
         let server = Server::bind("127.0.0.1:0", None, Limits::default()).await.unwrap();
         let address = server.address().unwrap().to_string();
-        let service = MapService::server(cluster, held.clone(), stopped.clone());
+        let service = MapService::server(cluster, source, stopped.clone());
         tokio::spawn(server.serve(Routes::new(service).into_axum_router(), stopped));
         Peer { address, held, stop }
     }
@@ -103,6 +107,30 @@ async fn a_follower_leaves_a_peer_with_an_old_map() {
     let old = Peer::start("c", Arc::default()).await;
     let new = Peer::start("c", Arc::default()).await;
     old.held.adopt(map(3), Duration::from_secs(1000)).unwrap();
+    new.held.adopt(map(5), Duration::ZERO).unwrap();
+    let follower = follow(&[&old.address, &new.address], None).await;
+    wait_for_version(&follower, 5).await;
+}
+
+/// A ruler that has read its map from disk, and reaches no leader.
+struct Unconfirmed(Arc<HeldMap>);
+
+impl MapSource for Unconfirmed {
+    fn map(&self) -> watch::Receiver<Arc<ClusterMap>> {
+        self.0.map()
+    }
+
+    fn age(&self) -> Option<Duration> {
+        None
+    }
+}
+
+#[tokio::test]
+async fn a_follower_leaves_a_ruler_whose_map_was_never_confirmed() {
+    let held = Arc::<HeldMap>::default();
+    let old = Peer::serving("c", held.clone(), Arc::new(Unconfirmed(held))).await;
+    let new = Peer::start("c", Arc::default()).await;
+    old.held.adopt(map(3), Duration::ZERO).unwrap();
     new.held.adopt(map(5), Duration::ZERO).unwrap();
     let follower = follow(&[&old.address, &new.address], None).await;
     wait_for_version(&follower, 5).await;

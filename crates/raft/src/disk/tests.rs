@@ -4,6 +4,12 @@ use tempfile::TempDir;
 
 use super::*;
 
+impl Db {
+    pub(crate) fn write(&self, fill: impl FnOnce(&mut Batch)) -> io::Result<()> {
+        self.apply(&Batch::of(fill))
+    }
+}
+
 fn open(dir: &TempDir, id: u64) -> Result<Db, OpenError> {
     Db::open(&dir.path().join("raft"), VoterId(id))
 }

@@ -8,6 +8,7 @@ use tempfile::TempDir;
 use tokio::sync::watch;
 
 use super::*;
+use crate::disk::Db;
 use crate::machine::{Machine, Published};
 use crate::transport::VoterId;
 use crate::types::{LeaderId, Payload};
@@ -23,14 +24,14 @@ impl StoreBuilder<TypeConfig, Log, Machine, TempDir> for Builder {
 }
 
 fn open(dir: &TempDir) -> (Log, Machine) {
-    let db = Arc::new(Db::open(dir.path(), VoterId(1)).unwrap());
-    let (flusher, _) = Flusher::start(Arc::clone(&db)).unwrap();
+    let store = Arc::new(Store::new(Db::open(dir.path(), VoterId(1)).unwrap()));
+    let (flusher, _) = Flusher::start(Arc::clone(&store)).unwrap();
     let published = Published {
         map: watch::Sender::default(),
         rule_groups: watch::Sender::default(),
         stored_rules: watch::Sender::default(),
     };
-    (Log::new(Arc::clone(&db), flusher.clone()), Machine::new(db, flusher, published))
+    (Log::new(Arc::clone(&store), flusher.clone()), Machine::new(store, flusher, published))
 }
 
 #[test]
@@ -49,8 +50,9 @@ fn a_read_is_bounded_in_bytes_but_never_empty() {
     TypeConfig::run(async move {
         log.blocking_append((0..10).map(entry)).await.unwrap();
         let bytes = codec::encode_entry(&entry(0)).len();
-        let read = |bytes_max| log.read(2, 9, bytes_max).unwrap().len();
-        assert_eq!([read(1), read(bytes), read(bytes + 1), read(usize::MAX)], [1, 1, 2, 7]);
+        for (bytes_max, expected) in [(1, 1), (bytes, 1), (bytes + 1, 2), (usize::MAX, 7)] {
+            assert_eq!(log.read(2, 9, bytes_max).await.unwrap().len(), expected);
+        }
     });
 }
 
@@ -62,9 +64,9 @@ fn a_hole_in_the_log_is_an_error() {
         log.blocking_append([entry(0), entry(2)]).await.unwrap();
         let error = log.try_get_log_entries(0..3).await.unwrap_err();
         assert_eq!(error.to_string(), "log entry 2 is missing or misplaced");
-        log.db.write(|batch| batch.put_entry(1, &codec::encode_entry(&entry(7)))).unwrap();
+        log.store.db().await.unwrap().write(|batch| batch.put_entry(1, &codec::encode_entry(&entry(7)))).unwrap();
         assert!(log.try_get_log_entries(0..2).await.is_err());
-        log.db.write(|batch| batch.put_entry(1, b"?")).unwrap();
+        log.store.db().await.unwrap().write(|batch| batch.put_entry(1, b"?")).unwrap();
         assert_eq!(log.try_get_log_entries(1..2).await.unwrap_err().kind(), io::ErrorKind::InvalidData);
     });
 }

@@ -120,6 +120,7 @@ impl LocalStorage {
         local.bucket_status.report_to(metrics.health());
         local.compaction.report_to(metrics.health());
         local.time.report_to(metrics.health());
+        control_plane::report_problems(&local.control_plane, metrics.health());
         let moved_in = MovedIn::new(storage.clone(), local.blocks.clone(), cluster);
         local.loops = Some((local.upkeep(&inputs, closer), local.compactor(&inputs, cluster), moved_in));
         Ok(local)
