@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, SocketAddrV4};
-use std::path::Path;
+use std::path::PathBuf;
 use std::sync::Mutex;
 
 /// Columns of `/proc/net/tcp`.
@@ -15,8 +15,21 @@ const INODE: usize = 9;
 #[derive(Debug, Default)]
 pub struct Owners {
     processes: Mutex<BTreeMap<String, u32>>,
-    /// The last content of `/proc/net/tcp`. The kernel takes milliseconds for it, and a cut asks for all connections.
-    table: Mutex<String>,
+    /// Reading `/proc` takes long on a busy machine, and a cut asks for all connections at once. They stand still
+    /// meanwhile.
+    snapshot: Mutex<Snapshot>,
+}
+
+/// The connections of the processes, by their local and remote addresses as `/proc/net/tcp` shows them.
+type Snapshot = BTreeMap<(String, String), Socket>;
+
+#[derive(Clone, Debug)]
+struct Socket {
+    owner: String,
+    /// `/proc/PID/fd/N`.
+    file: PathBuf,
+    /// What that file links to: `socket:[INODE]`.
+    link: PathBuf,
 }
 
 impl Owners {
@@ -28,16 +41,18 @@ impl Owners {
     /// The name of the process that connected from `client` to `server`. `None` if it is unknown or has closed the connection.
     pub fn of(&self, client: SocketAddr, server: SocketAddr) -> Option<String> {
         let (SocketAddr::V4(client), SocketAddr::V4(server)) = (client, server) else { return None };
-        let processes = self.processes().clone();
-        let find = |table: &str| {
-            let inode = inode(table, client, server)?;
-            processes.iter().find(|(_, id)| holds(**id, &inode)).map(|(name, _)| name.clone())
+        // The kernel prints the address as a number in the byte order of the machine.
+        let shown = |a: SocketAddrV4| format!("{:08X}:{:04X}", u32::from_ne_bytes(a.ip().octets()), a.port());
+        let addresses = (shown(client), shown(server));
+        let find = |snapshot: &Snapshot| {
+            let is_open = |socket: &&Socket| std::fs::read_link(&socket.file).is_ok_and(|link| link == socket.link);
+            snapshot.get(&addresses).filter(is_open).map(|socket| socket.owner.clone())
         };
-        let mut table = self.table.lock().expect("nothing panics while it holds the table");
-        // An outdated row names a socket that no process holds.
-        find(&table).or_else(|| {
-            *table = std::fs::read_to_string("/proc/net/tcp").ok()?;
-            find(&table)
+        let mut snapshot = self.snapshot.lock().expect("nothing panics while it holds the snapshot");
+        find(&snapshot).or_else(|| {
+            let processes = self.processes().clone();
+            *snapshot = take_snapshot(&processes);
+            find(&snapshot)
         })
     }
 
@@ -46,23 +61,25 @@ impl Owners {
     }
 }
 
-/// The inode of the socket that is connected from one address to the other.
-fn inode(table: &str, from: SocketAddrV4, to: SocketAddrV4) -> Option<String> {
-    // The kernel prints the address as a number in the byte order of the machine.
-    let shown = |a: SocketAddrV4| format!("{:08X}:{:04X}", u32::from_ne_bytes(a.ip().octets()), a.port());
-    let (from, to) = (shown(from), shown(to));
-    table.lines().filter(|line| line.contains(&from)).find_map(|line| {
-        let columns: Vec<&str> = line.split_whitespace().collect();
-        let is_it = columns.get(LOCAL) == Some(&from.as_str()) && columns.get(REMOTE) == Some(&to.as_str());
-        columns.get(INODE).filter(|_| is_it).map(|inode| (*inode).to_string())
-    })
-}
-
-fn holds(id: u32, inode: &str) -> bool {
-    let socket = format!("socket:[{inode}]");
-    // The folder is missing if the process has ended.
-    let files = std::fs::read_dir(format!("/proc/{id}/fd")).into_iter().flatten().flatten();
-    files.filter_map(|file| std::fs::read_link(file.path()).ok()).any(|link| link == Path::new(&socket))
+fn take_snapshot(processes: &BTreeMap<String, u32>) -> Snapshot {
+    let mut by_inode = BTreeMap::new();
+    for (owner, id) in processes {
+        // The folder is missing if the process has ended.
+        for file in std::fs::read_dir(format!("/proc/{id}/fd")).into_iter().flatten().flatten() {
+            let Ok(link) = std::fs::read_link(file.path()) else { continue };
+            let inode = link.to_str().and_then(|link| link.strip_prefix("socket:[")?.strip_suffix(']'));
+            if let Some(inode) = inode.map(str::to_owned) {
+                by_inode.insert(inode, Socket { owner: owner.clone(), file: file.path(), link });
+            }
+        }
+    }
+    let table = std::fs::read_to_string("/proc/net/tcp").unwrap_or_default();
+    let row = |line: &str| {
+        let columns: Vec<&str> = line.split_ascii_whitespace().take(INODE + 1).collect();
+        let socket = by_inode.get(*columns.get(INODE)?)?.clone();
+        Some(((columns[LOCAL].to_owned(), columns[REMOTE].to_owned()), socket))
+    };
+    table.lines().filter_map(row).collect()
 }
 
 #[cfg(test)]

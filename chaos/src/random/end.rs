@@ -7,6 +7,7 @@ use anyhow::{Context, Result, ensure};
 use e2e::api::{self, Range};
 use harness::{Client, now_ms};
 
+use super::check::overload::REJECTED_SAMPLES;
 use super::history::{Comparison, End, HOUR_MS, Read, Recorder, Stream};
 use super::nodes::Nodes;
 use super::schedule::Role;
@@ -15,7 +16,8 @@ use super::workload::{self, EVERYTHING_MS};
 use super::{Run, bucket, check};
 
 const OBSERVE_INTERVAL: Duration = Duration::from_secs(4);
-/// A compactor has a round every minute, and one when it starts.
+/// A compactor has a round every minute, and one when it starts. The interval doubles with each restart, so that a slow
+/// compactor finishes a round, too.
 const COMPACTOR_RESTART_INTERVAL: Duration = Duration::from_secs(12);
 
 /// `M` is the metric. They mean the same in Prometheus 2 and 3.
@@ -35,17 +37,21 @@ pub(super) fn observe_until_settled(
     surroundings: &Surroundings,
     recorder: &Recorder,
 ) -> Result<()> {
-    let (calm_ms, began, fronts) = (now_ms(), Instant::now(), nodes.fronts());
+    let (calm_ms, fronts) = (now_ms(), nodes.fronts());
     nodes.wait_until_recovered()?;
-    workload::send_excesses(&fronts, recorder);
     let mut comparisons = Vec::new();
     let reference = start_prometheus(run, "reference", &surroundings.reference)?;
     nodes.wait_for("answers to compare", |_| {
         compare(run, &fronts.queriers[0], &surroundings.reference).map(|all| comparisons = all).map(|()| true)
     })?;
     drop(reference);
-    let mut restarted = Instant::now();
+    let began = Instant::now();
+    let (mut restarted, mut restart_interval) = (began, COMPACTOR_RESTART_INTERVAL);
+    let mut is_first_look = true;
     loop {
+        if std::mem::take(&mut is_first_look) || recorder.lock().counter(REJECTED_SAMPLES) == 0.0 {
+            workload::send_excesses(&fronts, recorder);
+        }
         let mut reads = Vec::new();
         nodes
             .wait_for("the last answers", |_| read_all(run, &fronts.queriers).map(|all| reads = all).map(|()| true))?;
@@ -63,8 +69,8 @@ pub(super) fn observe_until_settled(
         if !is_pending || began.elapsed() > run.patience {
             return Ok(());
         }
-        if restarted.elapsed() > COMPACTOR_RESTART_INTERVAL {
-            restarted = Instant::now();
+        if restarted.elapsed() > restart_interval {
+            (restarted, restart_interval) = (Instant::now(), 2 * restart_interval);
             for name in nodes.names(Role::Compactor) {
                 nodes.stop(&name)?;
                 nodes.switch_on(&name);
@@ -88,10 +94,19 @@ fn compare(run: &Run, querier: &(String, String), prometheus: &str) -> Result<Ve
     let (first_ms, end_ms) = times_ms().min().zip(times_ms().max()).context("no samples")?;
     // Prometheus refuses the samples if an earlier attempt has sent them.
     workload::post_samples(prometheus, &workload::encode(Stream::Live.metric(), raw.samples.iter().copied()))?;
+    // An earlier attempt that has timed out may still be under way.
+    let copy = workload::read(&("prometheus".to_owned(), prometheus.to_owned()), Stream::Live, HOUR_MS, run.patience)?;
+    ensure!(copy.samples.len() >= raw.samples.len(), "Prometheus has not stored the samples");
     let range = Range { start_ms: first_ms.max(end_ms - HOUR_MS / 3), end_ms, step_ms: 7000 };
     let ask = |address: &str, expression: &str| -> Result<BTreeMap<_, _>> {
-        let answer = api::query_range(&mut Client::new(address, run.patience), expression, &range)?.answer;
-        Ok(answer.series().iter().map(|series| (format!("{:?}", series.labels), series.samples.clone())).collect())
+        let response = api::query_range(&mut Client::new(address, run.patience), expression, &range)?;
+        ensure!(!response.annotations.iter().any(|text| text.contains("may be missing")), "{:?}", response.annotations);
+        Ok(response
+            .answer
+            .series()
+            .iter()
+            .map(|series| (format!("{:?}", series.labels), series.samples.clone()))
+            .collect())
     };
     let compare = |expression: &str| {
         let expression = expression.replace('M', Stream::Live.metric());

@@ -110,14 +110,10 @@ impl<'a, 'run> Nemesis<'a, 'run> {
             }
             Kind::Stop => self.nodes.stop(name)?,
             Kind::Pause => self.nodes.signal(name, Signal::Stop)?,
-            Kind::Wipe => self.nodes.wipe(name)?,
+            Kind::Wipe | Kind::Lose => self.nodes.wipe(name)?,
             Kind::CutOff => self.nodes.cut_off(name),
             Kind::FillDisk => self.nodes.limit_file_size(name, "1")?,
             Kind::ShiftClock => self.nodes.shift_clock(name, step.shift_s)?,
-            Kind::Lose => {
-                self.nodes.wipe(name)?;
-                self.add_spare(name)?;
-            }
             Kind::Drain => self.add_spare(name)?,
             Kind::Resize if self.groups.len() == 1 => {
                 (0..3).try_for_each(|zone| self.nodes.add(Role::Ingester, zone, &[]).map(drop))?;
@@ -179,7 +175,9 @@ impl<'a, 'run> Nemesis<'a, 'run> {
             Kind::ShiftClock => self.nodes.shift_clock(name, 0)?,
             Kind::BucketAway => self.surroundings.bucket_proxy.set(Mode::Pass),
             Kind::ReceiverAway => self.surroundings.bring_receiver_back(),
-            Kind::Lose | Kind::Drain | Kind::Resize | Kind::BucketFlaky => {}
+            // Not earlier: the group could be repaired before the run has looked at its status.
+            Kind::Lose => self.add_spare(name)?,
+            Kind::Drain | Kind::Resize | Kind::BucketFlaky => {}
         }
         Ok(())
     }

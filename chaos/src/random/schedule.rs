@@ -89,8 +89,9 @@ pub struct Step {
     pub shift_s: i64,
 }
 
-/// The Alertmanager ends an alert after four times this delay.
-pub const RESEND_DELAY_MS: i64 = 15_000;
+/// The Alertmanager ends an alert after four times this delay. A failover of rulers must fit into three times on a slow
+/// machine, too.
+pub const RESEND_DELAY_MS: i64 = 30_000;
 
 const OF_ANY_NODE: [Kind; 5] = [Kind::Kill, Kind::Stop, Kind::Pause, Kind::Wipe, Kind::CutOff];
 const OF_DISK_AND_CLOCK: [Kind; 2] = [Kind::FillDisk, Kind::ShiftClock];
@@ -136,7 +137,7 @@ pub fn rounds(seed: u64, count: usize, only: &[Kind]) -> Vec<Vec<Step>> {
 
 fn step(random: &mut Random, kind: Kind, role: Role) -> Step {
     let length_ms = match kind {
-        Kind::LongOutage => 5 * RESEND_DELAY_MS,
+        Kind::LongOutage => 4 * RESEND_DELAY_MS + 15_000,
         // Longer than it takes the control plane to give a node up.
         _ if random.one_in(5) => random.between(11_000, 14_000),
         _ => random.between(300, 6000),

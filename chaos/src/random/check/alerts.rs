@@ -51,7 +51,7 @@ pub fn is_reported(history: &History, fault: &Fault) -> bool {
 }
 
 /// Several faults of rulers in a row may keep a group from being evaluated for longer than its alerts are valid, which
-/// is a minute here instead of four.
+/// is two minutes here instead of four.
 fn follows_faults_of_rulers(history: &History, page: &Page) -> bool {
     let from_ms = page.received_ms - 4 * RESEND_DELAY_MS;
     let of_rulers = history.faults.iter().filter(|fault| fault.nodes.iter().any(|node| node.starts_with("ruler")));

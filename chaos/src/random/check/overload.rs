@@ -18,8 +18,7 @@ pub(super) fn check(history: &History) -> Vec<Violation> {
     for excess in answered().filter(|excess| excess.status < 400 || !excess.message.contains(&excess.cause)) {
         texts.push(format!("{} got {} without {:?}: {}", excess.name, excess.status, excess.cause, excess.message));
     }
-    if history.end.is_some() && (answered().next().is_none() || history.counter(REJECTED_SAMPLES) == 0.0) {
-        texts.push(format!("no request was refused and counted in {REJECTED_SAMPLES}"));
-    }
-    texts.into_iter().map(Violation::broken).collect()
+    let is_unseen = history.end.is_some() && (answered().next().is_none() || history.counter(REJECTED_SAMPLES) == 0.0);
+    let unseen = is_unseen.then(|| format!("no request was refused and counted in {REJECTED_SAMPLES}"));
+    texts.into_iter().map(Violation::broken).chain(unseen.map(Violation::pending)).collect()
 }

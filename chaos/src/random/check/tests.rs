@@ -68,7 +68,7 @@ fn correct() -> History {
     History {
         began_ms: BEGAN,
         faults: vec![
-            fault(Kind::RulersApart, &["ruler-1", "ruler-2", "ruler-3"], &[], (10, 40)),
+            fault(Kind::RulersApart, &["ruler-1", "ruler-2", "ruler-3"], &[], (5, 40)),
             fault(Kind::FillDisk, &["ingester-3"], &["ingester-1"], (100, 110)),
             fault(Kind::LongOutage, &["ingester-2", "ingester-3"], &["ingester-1"], (200, 280)),
         ],
