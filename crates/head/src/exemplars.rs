@@ -70,6 +70,17 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_full_ring_drops_the_oldest_exemplar() {
+        let mut ring = ExemplarRing::default();
+        for at in 0..=10 {
+            let exemplar = Exemplar { labels: Labels::empty(), value: 1.0, timestamp: Some(TimestampMs(at)) };
+            ring.add(SeriesId(1), &Labels::empty(), exemplar, 10);
+        }
+        let kept: Vec<_> = ring.iter().map(|(_, _, e)| e.timestamp.unwrap().0).collect();
+        assert_eq!(kept, Vec::from_iter(1..=10));
+    }
+
+    #[test]
     fn old_and_repeated_exemplars_are_dropped() {
         let mut ring = ExemplarRing::default();
         let (id, labels) = (SeriesId(1), Labels::empty());

@@ -95,8 +95,8 @@ fn everything(head: &Arc<Head>) -> Vec<Result<Vec<SeriesContent>, String>> {
         };
         results.push(select(head, &request));
         let query = LabelQuery { tenant: tenant.clone(), range: ALL, matcher_sets: Vec::new() };
-        for name in head.label_names(&query) {
-            assert!(head.label_values(&name, &query).is_sorted());
+        for name in head.label_names(&query).expect("no limit is set") {
+            assert!(head.label_values(&name, &query).is_ok_and(|values| values.is_sorted()));
         }
         head.metadata(&tenant);
         head.exemplars(&tenant, ALL, &[Vec::new()]);

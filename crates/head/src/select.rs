@@ -34,7 +34,7 @@ const BATCH_CHUNKS: usize = 1536;
 /// ones.
 const RANGES_MAX: i64 = 1024;
 
-/// A list of matching series up to this size is never refused.
+/// A list of series, or of label names or values, up to this size is never refused.
 const LIST_BYTES_FREE: usize = 1 << 20;
 
 /// Returns whether the process may allocate this many more bytes.
@@ -87,8 +87,8 @@ impl Head {
         })
     }
 
-    /// Lets `has_room` refuse large selections for queries: each holds a list of its series until it is read. It is asked
-    /// for one selection at a time. Only the first call has an effect.
+    /// Lets `has_room` refuse long lists of labels, and large selections for queries: each holds a list of its series
+    /// until it is read. It is asked for one selection at a time. Only the first call has an effect.
     pub fn limit_selections(&self, has_room: impl Fn(usize) -> bool + Send + Sync + 'static) {
         self.has_room.get_or_init(|| Box::new(has_room));
     }
@@ -185,54 +185,45 @@ impl Head {
     }
 
     /// Returns label names, sorted.
-    pub fn label_names(&self, query: &LabelQuery) -> Vec<String> {
-        let mut names = BTreeSet::new();
-        self.for_each_matching(query, |partition, refs| match refs {
-            None => names.extend(partition.postings().names().map(str::to_owned)),
-            Some(refs) => {
-                for r in refs {
-                    for l in &partition.get(r).labels {
-                        if !names.contains(l.name) {
-                            names.insert(l.name.to_owned());
-                        }
-                    }
-                }
-            }
-        });
-        names.into_iter().collect()
+    pub fn label_names(&self, query: &LabelQuery) -> Result<Vec<String>, SelectError> {
+        self.collect_texts(query, |partition, refs, names| match refs {
+            None => partition.postings().names().try_for_each(|name| names.add(name)),
+            Some(refs) => refs.into_iter().flat_map(|r| &partition.get(r).labels).try_for_each(|l| names.add(l.name)),
+        })
     }
 
     /// Returns the values of the label `name`, sorted.
-    pub fn label_values(&self, name: &str, query: &LabelQuery) -> Vec<String> {
-        let mut values = BTreeSet::new();
-        self.for_each_matching(query, |partition, refs| match refs {
-            None => values.extend(partition.postings().values(name).map(|(v, _)| v.to_owned())),
+    pub fn label_values(&self, name: &str, query: &LabelQuery) -> Result<Vec<String>, SelectError> {
+        self.collect_texts(query, |partition, refs, values| match refs {
+            None => partition.postings().values(name).try_for_each(|(value, _)| values.add(value)),
             Some(refs) => {
-                for r in refs {
-                    if let Some(v) = partition.get(r).labels.get(name).filter(|v| !values.contains(*v)) {
-                        values.insert(v.to_owned());
-                    }
-                }
+                refs.into_iter().filter_map(|r| partition.get(r).labels.get(name)).try_for_each(|v| values.add(v))
             }
-        });
-        values.into_iter().collect()
+        })
     }
 
     /// Calls `f` for each partition with the matching series, or with `None` if all match. As Prometheus: the time
     /// range only decides whether the head is queried at all.
-    fn for_each_matching(&self, query: &LabelQuery, mut f: impl FnMut(&Partition, Option<Vec<u32>>)) {
-        let Some(tenant) = self.tenant(&query.tenant).filter(|_| self.overlaps(query.range)) else { return };
+    fn collect_texts(
+        &self,
+        query: &LabelQuery,
+        f: impl Fn(&Partition, Option<Vec<u32>>, &mut Texts<'_>) -> Result<(), SelectError>,
+    ) -> Result<Vec<String>, SelectError> {
+        let Some(tenant) = self.tenant(&query.tenant).filter(|_| self.overlaps(query.range)) else {
+            return Ok(Vec::new());
+        };
+        let mut texts = Texts { found: BTreeSet::new(), unchecked_bytes: 0, has_room: self.has_room.get() };
         for partition in &tenant.partitions {
             let partition = partition.lock();
             if query.matcher_sets.is_empty() {
-                f(&partition, None);
-                continue;
+                f(&partition, None, &mut texts)?;
             }
             for set in &query.matcher_sets {
                 let refs = partition.select(set, partition.bounds()).expect("the lock is held");
-                f(&partition, Some(refs));
+                f(&partition, Some(refs), &mut texts)?;
             }
         }
+        Ok(texts.found.into_iter().collect())
     }
 
     /// Returns the start of each time range of `length` in which a chunk of any tenant may have samples. Ranges are
@@ -251,6 +242,32 @@ impl Head {
             }
         }
         starts
+    }
+}
+
+/// Distinct label names or values. They grow only while the process has room.
+struct Texts<'a> {
+    found: BTreeSet<String>,
+    unchecked_bytes: usize,
+    has_room: Option<&'a HasRoom>,
+}
+
+impl Texts<'_> {
+    fn add(&mut self, text: &str) -> Result<(), SelectError> {
+        if self.found.contains(text) {
+            return Ok(());
+        }
+        self.found.insert(text.to_owned());
+        // Nodes of the tree are half full.
+        self.unchecked_bytes += 2 * size_of::<String>() + text.len();
+        if self.unchecked_bytes > LIST_BYTES_FREE {
+            self.unchecked_bytes = 0;
+            let count = self.found.len();
+            if self.has_room.is_some_and(|has| !has(LIST_BYTES_FREE + count * size_of::<String>())) {
+                return Err(SelectError::Unavailable(format!("memory for over {count} labels (--memory.limit)")));
+            }
+        }
+        Ok(())
     }
 }
 

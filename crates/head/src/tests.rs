@@ -241,12 +241,12 @@ fn names_and_values_of_labels_are_those_of_matching_series() {
         range: TimeRange::new(TimestampMs(0), TimestampMs(maxt)),
         matcher_sets: sets,
     };
-    assert_eq!(head.label_names(&query(vec![], 100)), ["__name__", "instance", "zone"]);
-    assert_eq!(head.label_names(&query(vec![up()], 100)), ["__name__", "instance"]);
+    assert_eq!(head.label_names(&query(vec![], 100)).unwrap(), ["__name__", "instance", "zone"]);
+    assert_eq!(head.label_names(&query(vec![up()], 100)).unwrap(), ["__name__", "instance"]);
     // The range decides whether the head is queried, not which series match.
-    assert_eq!(head.label_values("instance", &query(vec![up()], 100)), ["1", "2"]);
-    assert_eq!(head.label_values("instance", &query(vec![up()], 10)), [""; 0]);
-    assert_eq!(head.label_values("nothing", &query(vec![], 100_000)), [""; 0]);
+    assert_eq!(head.label_values("instance", &query(vec![up()], 100)).unwrap(), ["1", "2"]);
+    assert_eq!(head.label_values("instance", &query(vec![up()], 10)).unwrap(), [""; 0]);
+    assert_eq!(head.label_values("nothing", &query(vec![], 100_000)).unwrap(), [""; 0]);
 }
 
 #[derive(Clone, Debug)]
@@ -322,4 +322,27 @@ proptest! {
         cut.values_mut().for_each(keep_newest);
         prop_assert_eq!(read_newest(&head, part), cut);
     }
+}
+
+#[test]
+fn only_long_lists_are_refused_when_the_process_has_no_room() {
+    let (head, _) = open(&SimDisk::new());
+    for position in 0..8 {
+        let all: Vec<Labels> = (0..5000).map(|n| labels("up", position * 5000 + n)).collect();
+        apply(&head, u64::from(position) + 1, &batch_of(&all.iter().map(|l| (l, 10, 1.0)).collect::<Vec<_>>()));
+    }
+    let has_room = Arc::new(AtomicBool::new(true));
+    let seen = has_room.clone();
+    head.limit_selections(move |_| seen.load(Ordering::Relaxed));
+    let query = LabelQuery { tenant: tenant(), range: ALL_TIME, matcher_sets: Vec::new() };
+    let selects = |matchers| {
+        let (samples, labels, series_max) = (WantedSamples::All, WantedLabels::All, usize::MAX);
+        let (range, shard, deadline) = (ALL_TIME, Shard::ALL, None);
+        let request = SelectRequest { tenant: tenant(), range, matchers, shard, samples, labels, series_max, deadline };
+        head.select(&request, Order::Id).is_ok()
+    };
+    assert!(selects(up()) && head.label_values("instance", &query).unwrap().len() == 40_000);
+    has_room.store(false, Ordering::Relaxed);
+    assert!(!selects(up()) && head.label_values("instance", &query).is_err());
+    assert!(selects(vec![Matcher::equal("instance", "1")]) && head.label_names(&query).is_ok());
 }

@@ -45,16 +45,25 @@ pub(crate) fn unparen(expr: &Expr) -> &Expr {
 
 /// Whether the expression contains a subquery.
 pub(crate) fn has_subquery(expr: &Expr) -> bool {
-    match &expr.kind {
-        ExprKind::Subquery(_) => true,
-        ExprKind::Aggregate(aggregate) => {
-            has_subquery(&aggregate.expr) || aggregate.param.as_deref().is_some_and(has_subquery)
+    contains(expr, |kind| matches!(kind, ExprKind::Subquery(_)))
+}
+
+/// Whether planning the expression compiles a regular expression.
+pub(crate) fn compiles_regexp(expr: &Expr) -> bool {
+    contains(expr, |kind| matches!(kind, ExprKind::Call(call) if call.function == "label_replace"))
+}
+
+fn contains(expr: &Expr, is_wanted: fn(&ExprKind) -> bool) -> bool {
+    let within = |inner: &Expr| contains(inner, is_wanted);
+    is_wanted(&expr.kind)
+        || match &expr.kind {
+            ExprKind::Subquery(subquery) => within(&subquery.expr),
+            ExprKind::Aggregate(aggregate) => within(&aggregate.expr) || aggregate.param.as_deref().is_some_and(within),
+            ExprKind::Binary(binary) => within(&binary.lhs) || within(&binary.rhs),
+            ExprKind::Call(call) => call.args.iter().any(within),
+            ExprKind::Unary(_, inner) | ExprKind::Paren(inner) => within(inner),
+            ExprKind::Vector(_) | ExprKind::Matrix(_) | ExprKind::Number(_) | ExprKind::String(_) => false,
         }
-        ExprKind::Binary(binary) => has_subquery(&binary.lhs) || has_subquery(&binary.rhs),
-        ExprKind::Call(call) => call.args.iter().any(has_subquery),
-        ExprKind::Unary(_, inner) | ExprKind::Paren(inner) => has_subquery(inner),
-        ExprKind::Vector(_) | ExprKind::Matrix(_) | ExprKind::Number(_) | ExprKind::String(_) => false,
-    }
 }
 
 impl Invariants {

@@ -199,13 +199,13 @@ pub struct Plan {
 }
 
 /// Whether planning `expr` is fast enough for an async task. Planning computes scalars at each step, and a subquery
-/// may have millions of steps.
+/// may have millions of steps. A few bytes of a regular expression can take a second to compile.
 pub fn is_quick_to_plan(expr: &Expr, params: &QueryParams) -> bool {
     /// Limit for steps multiplied by bytes of the query text. The text has fewer scalars than bytes.
     const NUMBERS_MAX: i64 = 1 << 20;
     let steps = if params.is_instant() { 1 } else { params.end.0.saturating_sub(params.start.0) / params.step.0 + 1 };
     let bytes = i64::try_from(params.text.len()).unwrap_or(i64::MAX);
-    steps.saturating_mul(bytes) <= NUMBERS_MAX && !invariant::has_subquery(expr)
+    steps.saturating_mul(bytes) <= NUMBERS_MAX && !invariant::has_subquery(expr) && !invariant::compiles_regexp(expr)
 }
 
 /// Plans `expr`. Fails if the expression cannot be evaluated whatever the data is.

@@ -85,7 +85,6 @@ struct Share {
     budget: MemoryBudget,
     precedence: Precedence,
     bytes: AtomicU64,
-    /// Results of earlier slices of the query.
     kept_bytes: AtomicU64,
 }
 
@@ -96,8 +95,8 @@ impl Default for Reservation {
 }
 
 impl Reservation {
-    /// Makes room for `bytes` of the running plan.
-    pub(crate) fn grow_to(&self, bytes: u64) -> Result<(), QueryError> {
+    /// Makes room for `bytes` beside those that are kept.
+    pub fn grow_to(&self, bytes: u64) -> Result<(), QueryError> {
         let (share, all) = (&*self.0, &*self.0.budget.0);
         let wanted = bytes.saturating_add(share.kept_bytes.load(Ordering::Relaxed)) / STEP_BYTES * STEP_BYTES;
         if wanted <= share.bytes.load(Ordering::Relaxed) {
@@ -119,8 +118,8 @@ impl Reservation {
         Err(error)
     }
 
-    /// Adds memory that outlives the running plan.
-    pub(crate) fn keep(&self, bytes: u64) -> Result<(), QueryError> {
+    /// Adds memory that stays until the end, such as the result of a slice.
+    pub fn keep(&self, bytes: u64) -> Result<(), QueryError> {
         self.0.kept_bytes.fetch_add(bytes, Ordering::Relaxed);
         self.grow_to(0)
     }

@@ -170,6 +170,7 @@ impl Member for Ingester {
                         None => head.label_names(&query),
                     })
                     .await?
+                    .map_err(|e| Unanswered(e.to_string()))?
                 }
             };
             Ok(LabelReply { reply, values })

@@ -98,11 +98,11 @@ impl Ingester {
 
 fn blocking(
     warnings: Vec<String>,
-    f: impl FnOnce() -> Vec<String> + Send + 'static,
+    f: impl FnOnce() -> Result<Vec<String>, SelectError> + Send + 'static,
 ) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
     async move {
         match tokio::task::spawn_blocking(f).await {
-            Ok(values) => Ok(LabelQueryAnswer { values, warnings }),
+            Ok(values) => Ok(LabelQueryAnswer { values: values?, warnings }),
             Err(e) => Err(SelectError::Unavailable(e.to_string())),
         }
     }

@@ -10,6 +10,7 @@ mod explain;
 mod features;
 mod federate;
 mod form;
+mod held;
 mod limits;
 mod params;
 mod queries;
@@ -306,6 +307,11 @@ impl Api {
         }
         self.set_cors(&mut response, parts.headers.get(header::ORIGIN));
         response
+    }
+
+    /// For an answer that the evaluator does not make.
+    fn reservation(&self) -> engine::Reservation {
+        self.evaluator.memory().reservation(engine::Precedence::Normal)
     }
 
     async fn compute<T: Send + 'static>(&self, f: impl FnOnce() -> T + Send + 'static) -> Result<T, ApiError> {

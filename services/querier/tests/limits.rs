@@ -16,9 +16,9 @@ use chunkenc::XorEncoder;
 use evaluator::{Evaluator, Limits};
 use futures::future::BoxFuture;
 use futures::stream::{self, StreamExt};
-use model::{Labels, SeriesId, TenantId, TimestampMs};
+use model::{DurationMs, Labels, SeriesId, TenantId, TimestampMs};
 use promql::{ParseOptions, parse_expr};
-use promql_engine::{self as engine, Interrupt, QueryParams};
+use promql_engine::{self as engine, Interrupt, MemoryBudget, QueryParams};
 use querier::{Api, ApiOptions, ApiSources};
 use server::{ComputePool, Metrics};
 use sources::FakeProcess;
@@ -125,11 +125,41 @@ impl Queryable for Finite {
     }
 }
 
+/// A store of this many series, label names and label values, each of 100 kB.
+struct Wide(u64);
+
+impl Wide {
+    fn texts(&self) -> Vec<String> {
+        (0..self.0).map(|number| format!("{}{number}", "x".repeat(100_000))).collect()
+    }
+}
+
+impl Queryable for Wide {
+    fn select(&self, _: SelectRequest) -> Selection {
+        let labels = |text: &str| Labels::from_pairs([("__name__", "x"), ("n", text)]).unwrap();
+        let batches =
+            self.texts().into_iter().map(move |text| Ok(vec![Series { labels: labels(&text), ..series(0, 1) }]));
+        stream::iter(batches).boxed().into()
+    }
+
+    fn label_names(&self, _: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
+        Box::pin(std::future::ready(Ok(LabelQueryAnswer { values: self.texts(), warnings: Vec::new() })))
+    }
+
+    fn label_values(&self, _: &str, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
+        self.label_names(query)
+    }
+}
+
 fn evaluator(store: impl Queryable, limits: Limits) -> Evaluator {
     Evaluator::new(Arc::new(store), ComputePool::start(WORKERS, 64).unwrap(), limits)
 }
 
 async fn start(store: impl Queryable, limits: Limits, options: ApiOptions) -> SocketAddr {
+    serve(evaluator(store, limits), options).await
+}
+
+async fn serve(evaluator: Evaluator, options: ApiOptions) -> SocketAddr {
     let process = Arc::new(FakeProcess::default());
     let sources = ApiSources {
         status: process.clone(),
@@ -140,7 +170,7 @@ async fn start(store: impl Queryable, limits: Limits, options: ApiOptions) -> So
         rules: None,
         metrics: Metrics::default(),
     };
-    let api = Arc::new(Api::new(evaluator(store, limits), sources, options));
+    let api = Arc::new(Api::new(evaluator, sources, options));
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     tokio::spawn(async move { axum::serve(listener, api.router()).await });
@@ -303,4 +333,36 @@ async fn a_query_over_the_concurrency_limit_waits_and_times_out() {
     until("the first query is dropped", || store.dropped.load(Ordering::SeqCst)).await;
     let target = format!("/api/v1/query?query=1&time={END_S}&timeout=60s");
     assert_eq!(error_of(address, &target).await.0, 200);
+}
+
+#[test]
+fn regular_expressions_are_not_compiled_on_the_thread_of_a_socket() {
+    let is_quick = |query| {
+        engine::is_quick_to_plan(&parse_expr(query, &ParseOptions::ALL).unwrap(), &QueryParams::instant(TimestampMs(0)))
+    };
+    assert!(is_quick("sum(abs(x))") && !is_quick(r#"sum(label_replace(x, "a", "", "b", ".*"))"#));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn lists_and_federation_count_in_the_memory_of_queries_until_they_are_sent() {
+    // The items and the answer take 30 MB each, far more than the buffers of a socket.
+    let start_with = async |budget: &MemoryBudget| {
+        let options = ApiOptions { lookback: DurationMs(i64::MAX / 4), ..ApiOptions::default() };
+        serve(evaluator(Wide(300), Limits::default()).with_memory(budget.clone()), options).await
+    };
+    let status_of = async |connection: &mut TcpStream| {
+        let mut line = [0; 12];
+        connection.read_exact(&mut line).await.unwrap();
+        String::from_utf8_lossy(&line[9..]).into_owned()
+    };
+    let (small, large) = (MemoryBudget::new(50 << 20), MemoryBudget::new(70 << 20));
+    let (with_small, with_large) = (start_with(&small).await, start_with(&large).await);
+    for target in ["/api/v1/series?match[]=x", "/api/v1/labels", "/api/v1/label/n/values", "/federate?match[]=x"] {
+        assert_eq!(status_of(&mut ask(with_small, target).await).await, "422", "{target}");
+        let mut unread = ask(with_large, target).await;
+        assert_eq!(status_of(&mut unread).await, "200", "{target}");
+        assert_eq!(status_of(&mut ask(with_large, target).await).await, "503", "{target}");
+        drop(unread);
+        until("the memory is released", || small.used_bytes() + large.used_bytes() == 0).await;
+    }
 }

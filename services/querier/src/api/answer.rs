@@ -10,16 +10,20 @@ use flate2::Compression;
 use flate2::write::{GzEncoder, ZlibEncoder};
 use futures::stream;
 use json::{put_text, put_texts};
+use promql_engine::Reservation;
 use regexp::Regexp;
 use server::ComputePool;
 
 use super::error::ApiError;
+use super::held;
 use super::result::ResultJson;
 
 /// The response of an endpoint.
 pub(crate) enum Answer {
     /// Data with its envelope.
     Data(Vec<u8>),
+    /// The same, if it counts in the memory of queries.
+    Held(Vec<u8>, Reservation),
     /// The value of a query, which is written in pieces.
     Result(Box<ResultJson>),
     /// Status 204.
@@ -171,22 +175,24 @@ const SAMPLES_INLINE_MAX: usize = 500;
 
 /// The JSON response, compressed as requested. The caller sets all headers but status, content type and encoding.
 pub(crate) async fn respond(result: ApiResult, encoding: Encoding, pool: &ComputePool) -> Response {
-    let (status, json) = match result {
+    let (status, json, memory) = match result {
         Ok(Answer::Nothing) => return empty(StatusCode::NO_CONTENT),
         Ok(Answer::Result(result)) => {
             let outgoing = Outgoing { result, compressor: Compressor::new(encoding), more: More::Follows };
             let Some(body) = stream_result(outgoing, pool.clone()).await else { return failed() };
             return json_response(StatusCode::OK, encoding, body);
         }
-        Ok(Answer::Data(json)) => (StatusCode::OK, json),
-        Err(error) => (error.status(), error_json(&error)),
+        Ok(Answer::Data(json)) => (StatusCode::OK, json, None),
+        Ok(Answer::Held(json, memory)) => (StatusCode::OK, json, Some(memory)),
+        Err(error) => (error.status(), error_json(&error), None),
     };
     let inline = encoding == Encoding::Identity || json.len() <= INLINE_BYTES_MAX;
     let packed = move || compress(json, encoding);
     let body = if inline { Some(packed()) } else { pool.run(packed).await };
-    match body {
-        Some(Ok(body)) => json_response(status, encoding, Body::from(body)),
-        Some(Err(_)) | None => failed(),
+    match (body, memory) {
+        (Some(Ok(body)), Some(memory)) => json_response(status, encoding, Body::from(held::body(body, memory))),
+        (Some(Ok(body)), None) => json_response(status, encoding, Body::from(body)),
+        (Some(Err(_)) | None, _) => failed(),
     }
 }
 
@@ -244,7 +250,7 @@ pub(crate) fn compress(body: Vec<u8>, encoding: Encoding) -> std::io::Result<Vec
 }
 
 /// A compressed page. Its `Vary` header names `Accept-Encoding`.
-pub(crate) fn page(content_type: String, encoding: Encoding, body: Vec<u8>) -> Response {
+pub(crate) fn page(content_type: String, encoding: Encoding, body: Bytes) -> Response {
     let mut response = Response::new(Body::from(body));
     let headers = response.headers_mut();
     if let Ok(content_type) = HeaderValue::try_from(content_type) {

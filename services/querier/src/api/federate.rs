@@ -19,13 +19,14 @@ use model::{
     CounterResetHint, FloatHistogram, Labels, METRIC_NAME, MatchOp, Matcher, MetricType, TenantId, TimeRange,
     TimestampMs, is_legacy_metric_name,
 };
+use promql_engine::{QueryError, Reservation};
 use server::clock;
 use storage::{Chunk, ChunkEncoding, SelectRequest, Series, Shard, WantedLabels, WantedSamples};
 
 use super::answer::{self, Encoding};
-use super::error::ApiError;
+use super::error::{ApiError, ErrorType};
 use super::form::Form;
-use super::{Api, method_not_allowed};
+use super::{Api, held, method_not_allowed};
 
 /// The label that names a target. If a series lacks it, the page has it with an empty value, so that the scraping
 /// server does not add its own.
@@ -36,6 +37,17 @@ struct Newest {
     labels: Labels,
     at: TimestampMs,
     sample: Sample,
+}
+
+impl Newest {
+    fn bytes(&self) -> u64 {
+        let of_sample = match &self.sample {
+            Sample::Float(_) => 0,
+            // A bound and a count for each bucket.
+            Sample::Histogram(histogram) => size_of::<FloatHistogram>() + 2 * size_of_val(&histogram.custom_values[..]),
+        };
+        held::text_bytes(&self.name) + held::labels_bytes(&self.labels) + (size_of::<Newest>() + of_sample) as u64
+    }
 }
 
 enum Sample {
@@ -86,6 +98,9 @@ async fn federate(api: &Api, request: &Parts) -> Response {
     };
     match page {
         Ok(Ok(response)) => response,
+        Ok(Err(error)) if matches!(error.error_type, ErrorType::Execution | ErrorType::Overloaded) => {
+            error_response(error.status(), &error.text)
+        }
         Ok(Err(error)) => error_response(StatusCode::INTERNAL_SERVER_ERROR, &error.text),
         Err(_) => error_response(StatusCode::SERVICE_UNAVAILABLE, "federation timed out"),
     }
@@ -114,21 +129,27 @@ async fn selectors(api: &Api, form: &Form) -> Result<Vec<Vec<Matcher>>, ApiError
 
 async fn page(api: &Api, sets: Vec<Vec<Matcher>>, accept: &str, encoding: Encoding) -> Result<Response, ApiError> {
     let now = clock::now();
-    let mut newest = Vec::new();
+    let (mut newest, memory) = (Vec::new(), api.reservation());
     for set in sets {
-        select(api, set, now, &mut newest).await?;
+        newest.extend(select(api, set, now, &memory).await?);
     }
     let (page, escaping) = negotiate(accept, Offer::Text, Escaping::Underscores);
     let external = api.sources.status.external_labels();
     let write = move || {
-        let text = write_page(newest, &external, escaping, page);
-        answer::compress(text, encoding)
+        let text = write_page(newest, &external, escaping, page, &memory)?;
+        answer::compress(text, encoding).map(|text| held::body(text, memory)).map_err(ApiError::internal)
     };
-    let text = api.compute(write).await?.map_err(ApiError::internal)?;
+    let text = api.compute(write).await??;
     Ok(answer::page(page.content_type(escaping), encoding, text))
 }
 
-async fn select(api: &Api, matchers: Vec<Matcher>, now: TimestampMs, newest: &mut Vec<Newest>) -> Result<(), ApiError> {
+async fn select(
+    api: &Api,
+    matchers: Vec<Matcher>,
+    now: TimestampMs,
+    memory: &Reservation,
+) -> Result<Vec<Newest>, ApiError> {
+    let mut newest = Vec::new();
     let range = TimeRange::new(TimestampMs(now.0 - api.options.lookback.0), TimestampMs(now.0 + 1));
     let mut batches = api.evaluator.store().select(SelectRequest {
         tenant: TenantId::anonymous(),
@@ -145,9 +166,11 @@ async fn select(api: &Api, matchers: Vec<Matcher>, now: TimestampMs, newest: &mu
         let decode =
             move || batch.into_iter().filter_map(|s| newest_of(s, range).transpose()).collect::<Result<Vec<_>, _>>();
         let found = api.compute(decode).await?;
-        newest.extend(found.map_err(|e: chunkenc::DecodeError| ApiError::internal(format!("decode chunk: {e}")))?);
+        let found = found.map_err(|e: chunkenc::DecodeError| ApiError::internal(format!("decode chunk: {e}")))?;
+        memory.keep(found.iter().map(Newest::bytes).sum())?;
+        newest.extend(found);
     }
-    Ok(())
+    Ok(newest)
 }
 
 /// `None` if the series has no sample or has ended, or if its newest sample is a histogram without a text format.
@@ -204,7 +227,13 @@ fn escaped(name: &str, escaping: Escaping) -> Cow<'_, str> {
     if is_legacy_metric_name(name) { Cow::Borrowed(name) } else { escape_name(name, escaping) }
 }
 
-fn write_page(mut all: Vec<Newest>, external: &Labels, escaping: Escaping, page: ResponseFormat) -> Vec<u8> {
+fn write_page(
+    mut all: Vec<Newest>,
+    external: &Labels,
+    escaping: Escaping,
+    page: ResponseFormat,
+    memory: &Reservation,
+) -> Result<Vec<u8>, QueryError> {
     // `escaped` has already escaped the names.
     let mut page = Encoder::new(page, Escaping::AllowUtf8);
     all.sort_by(|a, b| (&a.name, &a.labels).cmp(&(&b.name, &b.labels)));
@@ -228,18 +257,27 @@ fn write_page(mut all: Vec<Newest>, external: &Labels, escaping: Escaping, page:
         let labels: Vec<(&str, &str)> = labels.iter().map(|(name, value)| (name.as_ref(), *value)).collect();
         match &one.sample {
             Sample::Float(value) => page.sample(name, labels, Value::Float(*value), Some(one.at), None),
-            Sample::Histogram(histogram) => write_classic(&mut page, name, &labels, histogram, one.at),
+            Sample::Histogram(histogram) => write_classic(&mut page, name, &labels, histogram, one.at, memory)?,
         }
+        memory.grow_to(page.len() as u64)?;
     }
-    page.finish()
+    Ok(page.finish())
 }
 
 /// Writes a histogram with custom buckets as a classic one.
-fn write_classic(page: &mut Encoder, name: &str, labels: &[(&str, &str)], histogram: &FloatHistogram, at: TimestampMs) {
+fn write_classic(
+    page: &mut Encoder,
+    name: &str,
+    labels: &[(&str, &str)],
+    histogram: &FloatHistogram,
+    at: TimestampMs,
+    memory: &Reservation,
+) -> Result<(), QueryError> {
     let mut line = |suffix: &str, le: Option<f64>, value: f64| {
         let le = le.map(|bound| page.float_label(bound));
         let labels = labels.iter().copied().chain(le.as_deref().map(|le| ("le", le)));
         page.sample(&format!("{name}{suffix}"), labels, Value::Float(value), Some(at), None);
+        memory.grow_to(page.len() as u64)
     };
     let mut buckets = histogram.positive().peekable();
     let mut below = 0.0;
@@ -247,9 +285,9 @@ fn write_classic(page: &mut Encoder, name: &str, labels: &[(&str, &str)], histog
         while let Some(bucket) = buckets.next_if(|bucket| bucket.upper <= *bound) {
             below += bucket.count;
         }
-        line("_bucket", Some(*bound), below);
+        line("_bucket", Some(*bound), below)?;
     }
-    line("_bucket", Some(f64::INFINITY), histogram.count);
-    line("_sum", None, histogram.sum);
-    line("_count", None, histogram.count);
+    line("_bucket", Some(f64::INFINITY), histogram.count)?;
+    line("_sum", None, histogram.sum)?;
+    line("_count", None, histogram.count)
 }

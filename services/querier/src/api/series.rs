@@ -3,15 +3,17 @@
 use std::collections::BTreeSet;
 
 use futures::StreamExt;
-use json::{put_labels, put_list, put_texts};
+use json::{put_labels, put_text};
 use model::{Labels, Matcher, TenantId, TimeRange};
 use promql::numbers::ApiTime;
+use promql_engine::Reservation;
 use storage::{LabelQuery, SelectRequest, Shard, WantedLabels, WantedSamples};
 
 use super::Api;
-use super::answer::{Answer, ApiResult};
+use super::answer::ApiResult;
 use super::error::ApiError;
 use super::form::{Form, Plus, unescape};
+use super::held;
 use super::params;
 use super::query::TRUNCATED;
 
@@ -25,7 +27,7 @@ pub(crate) async fn series(api: &Api, form: &Form) -> ApiResult {
     let limit = params::limit(form)?;
     let (start, end) = params::start_and_end(form)?;
     let sets = params::matcher_sets(api, form, |problem| ApiError::parameter("match[]", problem)).await?;
-    let mut found: Vec<Labels> = Vec::new();
+    let mut found = Found { series: Vec::new(), bytes: 0, memory: api.reservation() };
     let mut missing = BTreeSet::new();
     let range = params::range(start, end);
     // One more than the limit, to know whether there are more.
@@ -37,15 +39,31 @@ pub(crate) async fn series(api: &Api, form: &Form) -> ApiResult {
         }
     }
     let sort = move || {
+        let Found { series: mut found, bytes, memory } = found;
+        memory.keep(bytes)?;
         found.sort_unstable();
         found.dedup();
         let truncated = limit.is_some_and(|limit| found.len() > limit);
         found.truncate(limit.unwrap_or(usize::MAX));
         let mut warnings: Vec<String> = missing.into_iter().collect();
         warnings.extend(truncated.then(|| TRUNCATED.to_owned()));
-        Answer::with_warnings(warnings, |out| put_list(out, b"[]", &found, put_labels))
+        held::list(&found, &warnings, memory, put_labels)
     };
-    api.compute(sort).await
+    api.compute(sort).await?
+}
+
+/// The series that were selected so far.
+struct Found {
+    series: Vec<Labels>,
+    bytes: u64,
+    memory: Reservation,
+}
+
+impl Found {
+    fn truncate(&mut self, len: usize) {
+        self.series.truncate(len);
+        self.bytes = self.series.iter().map(held::labels_bytes).sum();
+    }
 }
 
 /// Which series to return if there are more than the limit.
@@ -64,7 +82,7 @@ async fn select(
     matchers: Vec<Matcher>,
     range: TimeRange,
     truncation: Truncation,
-    found: &mut Vec<Labels>,
+    found: &mut Found,
 ) -> Result<Vec<String>, ApiError> {
     let mut batches = api.evaluator.store().select(SelectRequest {
         tenant: TenantId::anonymous(),
@@ -77,16 +95,20 @@ async fn select(
         deadline: None,
     });
     while let Some(batch) = batches.next().await {
-        found.extend(batch?.into_iter().map(|series| series.labels));
+        for series in batch? {
+            found.bytes += held::labels_bytes(&series.labels);
+            found.series.push(series.labels);
+        }
+        found.memory.grow_to(found.bytes)?;
         match truncation {
-            Truncation::Any(most) if found.len() >= most => {
+            Truncation::Any(most) if found.series.len() >= most => {
                 found.truncate(most);
                 break;
             }
             // Sort from time to time, so that at most twice as many series as needed are in memory.
-            Truncation::First(most) if found.len() / 2 > most => {
-                found.sort_unstable();
-                found.dedup();
+            Truncation::First(most) if found.series.len() / 2 > most => {
+                found.series.sort_unstable();
+                found.series.dedup();
                 found.truncate(most);
             }
             Truncation::Any(_) | Truncation::First(_) => {}
@@ -136,6 +158,7 @@ async fn texts(api: &Api, mut values: Vec<String>, mut warnings: Vec<String>, li
         values.truncate(limit);
         warnings.push(TRUNCATED.to_owned());
     }
-    let write = move || Answer::with_warnings(warnings, |out| put_texts(out, &values));
-    api.compute(write).await
+    let memory = api.reservation();
+    memory.keep(values.iter().map(|value| held::text_bytes(value)).sum())?;
+    api.compute(move || held::list(values.iter().map(String::as_str), &warnings, memory, put_text)).await?
 }

@@ -1,0 +1,55 @@
+//! Answers that are built as a whole. They count in the memory of queries until they are sent.
+
+use bytes::Bytes;
+use model::Labels;
+use promql_engine::{QueryError, Reservation};
+
+use super::answer::{Answer, ApiResult, enveloped};
+
+/// What the allocator and a growing list add to each item.
+const ITEM_BYTES: usize = 48;
+
+pub(crate) fn text_bytes(text: &str) -> u64 {
+    (ITEM_BYTES + text.len()) as u64
+}
+
+pub(crate) fn labels_bytes(labels: &Labels) -> u64 {
+    (ITEM_BYTES + labels.as_packed().len()) as u64
+}
+
+/// A list in JSON. The caller has added the items to `memory` with [`Reservation::keep`].
+pub(crate) fn list<T>(
+    items: impl IntoIterator<Item = T>,
+    warnings: &[String],
+    memory: Reservation,
+    put: impl Fn(&mut Vec<u8>, T),
+) -> ApiResult {
+    let mut outcome: Result<(), QueryError> = Ok(());
+    let json = enveloped(warnings, |out| {
+        out.push(b'[');
+        outcome = items.into_iter().enumerate().try_for_each(|(i, item)| {
+            out.extend((i > 0).then_some(b','));
+            put(out, item);
+            memory.grow_to(out.len() as u64)
+        });
+        out.push(b']');
+    });
+    outcome?;
+    Ok(Answer::Held(json, memory))
+}
+
+/// A body that releases `memory` when it is sent, or when its connection ends.
+pub(crate) fn body(bytes: Vec<u8>, memory: Reservation) -> Bytes {
+    Bytes::from_owner(HeldBody { bytes, _memory: memory })
+}
+
+struct HeldBody {
+    bytes: Vec<u8>,
+    _memory: Reservation,
+}
+
+impl AsRef<[u8]> for HeldBody {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
