@@ -73,6 +73,11 @@ impl Inflate {
         written.map_err(|e| self.error(e))
     }
 
+    /// The size of what was collected so far, decompressed.
+    pub fn byte_len(&self) -> usize {
+        self.bounded().out.len()
+    }
+
     /// Returns the whole body.
     pub fn finish(mut self) -> Result<Vec<u8>, BodyError> {
         match &mut self.inner {
@@ -84,12 +89,19 @@ impl Inflate {
         }
     }
 
-    fn error(&self, error: io::Error) -> BodyError {
-        let bounded = match &self.inner {
+    fn bounded(&self) -> &Bounded {
+        match &self.inner {
             Inner::Plain(bounded) => bounded,
             Inner::Gzip(decoder) => decoder.get_ref(),
-        };
-        if bounded.reached { BodyError::TooLong { limit_bytes: self.limit_bytes } } else { BodyError::Gzip(error) }
+        }
+    }
+
+    fn error(&self, error: io::Error) -> BodyError {
+        if self.bounded().reached {
+            BodyError::TooLong { limit_bytes: self.limit_bytes }
+        } else {
+            BodyError::Gzip(error)
+        }
     }
 }
 

@@ -142,6 +142,8 @@ pub(crate) enum ReadError {
 pub(crate) struct Memory {
     pub(crate) cache: ScrapeCache<KnownLine>,
     pub(crate) families: Families,
+    /// The size of the body for which [`crate::room::Room`] had room.
+    pub(crate) admitted_bytes: usize,
     /// Exemplars without a timestamp on the last body. Targets repeat an exemplar until there is a new one.
     undated: HashMap<SeriesId, Exemplar>,
     labels: LabelsScratch,
@@ -159,6 +161,7 @@ impl Memory {
         Memory {
             cache: ScrapeCache::new(if all { Staleness::All } else { Staleness::WithoutTimestamp }),
             families: Families::default(),
+            admitted_bytes: 0,
             undated: HashMap::new(),
             labels: LabelsScratch::new(),
             exemplar_labels: LabelsScratch::new(),

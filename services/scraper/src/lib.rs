@@ -28,6 +28,7 @@ mod pools;
 mod reload;
 mod remote_targets;
 mod report;
+mod room;
 mod sample_rules;
 mod schedule;
 mod scrape_loop;

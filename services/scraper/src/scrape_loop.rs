@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use httpclient::{BodyError, FetchError, HeaderName, HeaderValue};
+use httpclient::{BodyError, FetchError, HeaderName, HeaderValue, Inflate, header};
 use model::{DurationMs, TenantId, TimestampMs};
 use parking_lot::Mutex;
 use target_status::TargetHealth;
-use tokio::sync::watch;
+use tokio::sync::{SemaphorePermit, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tracing::{debug, warn};
@@ -21,6 +21,7 @@ use crate::loops::Loops;
 use crate::metrics::{GaugePart, ScraperMetrics};
 use crate::remote_targets::RemoteTargets;
 use crate::report::{Report, ReportSeries};
+use crate::room::{NoRoom, Room};
 use crate::sample_rules::SampleRules;
 use crate::schedule::Schedule;
 use crate::share::{Overlap, Share};
@@ -32,6 +33,9 @@ use crate::threads::Threads;
 /// millisecond if all lines are known, and nine milliseconds if none is (60 and 4,600 ns per line, measured with
 /// `opt-level = 1` on a busy machine).
 const INLINE_BODY_BYTES_MAX: usize = 128 << 10;
+
+/// The memory of the process is checked whenever this much more of a body has arrived.
+const CHECK_INTERVAL_BYTES: usize = 512 << 10;
 
 /// Minimum time for a write, however long the scrape took.
 const WRITE_TIME_MIN: Duration = Duration::from_millis(500);
@@ -48,6 +52,7 @@ pub(crate) struct Shared {
     pub(crate) overlap: Overlap,
     pub(crate) remote_targets: RemoteTargets,
     pub(crate) pending_writes: PendingWrites,
+    pub(crate) room: Room,
     pub(crate) failure_log: server::LineLog,
     pub(crate) shutdown: watch::Receiver<bool>,
 }
@@ -154,6 +159,8 @@ enum ScrapeError {
     Status(String),
     #[error(transparent)]
     Read(#[from] ReadError),
+    #[error(transparent)]
+    NoRoom(#[from] NoRoom),
     #[error("reading the page panicked")]
     Panicked,
 }
@@ -212,6 +219,10 @@ impl ScrapeLoop {
             Some(error) => Err(ScrapeError::Forced(error)),
             None => self.fetch(*expected_bytes).await,
         };
+        let (fetched, turn) = match self.admit(fetched, started).await {
+            Ok((response, turn)) => (Ok(response), turn),
+            Err(e) => (Err(e), None),
+        };
         let body_bytes = match &fetched {
             Ok(response) => i64::try_from(response.bytes.len()).unwrap_or(i64::MAX),
             Err(ScrapeError::Body(BodyError::TooLong { .. })) => -1,
@@ -248,13 +259,44 @@ impl ScrapeLoop {
             // Refused series are not known to the writer.
             written_at: self.last_write.lock().as_ref().filter(|last| last.refused.is_none()).map(|last| last.epoch),
         };
+        // Only definitions take much memory while they are written.
+        let turn = turn.filter(|_| scrape.may_define_many());
         let deadline = (started + self.schedule.interval().to_std()).max(Instant::now() + WRITE_TIME_MIN);
         let written = coalesce::write_coalesced(&self.shared, scrape, self.schedule.interval(), deadline).await;
+        drop(turn);
         if written.is_none() {
             self.memory.lock().families.forget_written();
         }
         *self.last_write.lock() = written;
         self.status.lock().last_error = self.last_error(&error);
+    }
+
+    /// Waits until the process has room for reading a response.
+    async fn admit(
+        &self,
+        fetched: Result<ScrapeResponse, ScrapeError>,
+        started: Instant,
+    ) -> Result<(ScrapeResponse, Option<SemaphorePermit<'_>>), ScrapeError> {
+        let (response, deadline) = (fetched?, started + self.schedule.interval().to_std());
+        let mut admitted_bytes = self.memory.lock().admitted_bytes;
+        let turn = self.shared.room.admit(response.bytes.len(), &mut admitted_bytes, deadline).await?;
+        self.memory.lock().admitted_bytes = admitted_bytes;
+        Ok((response, turn))
+    }
+
+    /// Reads a body, and gives up as soon as the process has no room for it.
+    async fn receive(&self, mut response: httpclient::Response, expected_bytes: usize) -> Result<Vec<u8>, ScrapeError> {
+        let encoding = response.header(&header::CONTENT_ENCODING);
+        let mut body = Inflate::new(encoding, self.rules.job.body_bytes_limit, expected_bytes);
+        let (admitted_bytes, mut checked_bytes) = (self.memory.lock().admitted_bytes, 0);
+        while let Some(piece) = response.chunk().await? {
+            body.push(&piece)?;
+            if body.byte_len() > checked_bytes + CHECK_INTERVAL_BYTES {
+                checked_bytes = body.byte_len();
+                self.shared.room.check(checked_bytes, admitted_bytes)?;
+            }
+        }
+        Ok(body.finish()?)
     }
 
     async fn fetch(&self, expected_bytes: usize) -> Result<ScrapeResponse, ScrapeError> {
@@ -270,10 +312,10 @@ impl ScrapeLoop {
                 return Err(ScrapeError::Status(response.status_text()));
             }
             let content_type = response.content_type().to_owned();
-            let bytes = response.read(job.body_bytes_limit, expected_bytes).await?;
+            let bytes = self.receive(response, expected_bytes).await?;
             Ok(ScrapeResponse { bytes, content_type })
         };
-        let timed_out = || Err(ScrapeError::Timeout(self.target.url.clone()));
+        let timed_out = || Err(ScrapeError::Timeout(self.shown_url()));
         tokio::time::timeout(timeout.to_std(), get).await.unwrap_or_else(|_| timed_out())
     }
 
@@ -290,7 +332,7 @@ impl ScrapeLoop {
             }
         };
         if let Some(problem) = &choice.problem {
-            debug!(target = %self.target.url, %problem, "fallback format used");
+            debug!(target = %self.shown_url(), %problem, "fallback format used");
         }
         let format = choice.format;
         let admission = self.shared.writer.admission(server::clock::now());
@@ -321,22 +363,29 @@ impl ScrapeLoop {
         }
     }
 
+    /// For errors and logs.
+    fn shown_url(&self) -> String {
+        httpclient::without_password(&self.target.url)
+    }
+
     fn count(&self, error: &Option<ScrapeError>, counts: Counts) {
         let metrics = &self.shared.metrics;
         metrics.duplicates.inc_by(counts.duplicates);
         metrics.out_of_bounds.inc_by(counts.out_of_bounds);
         match error {
-            Some(ScrapeError::Body(BodyError::TooLong { .. })) => drop(metrics.over_body_size.inc()),
+            Some(ScrapeError::Body(BodyError::TooLong { .. }) | ScrapeError::NoRoom(_)) => {
+                metrics.over_body_size.inc();
+            }
             Some(ScrapeError::Read(ReadError::SampleLimit)) => drop(metrics.over_sample_limit.inc()),
             Some(ScrapeError::Read(ReadError::BucketLimit)) => drop(metrics.over_bucket_limit.inc()),
             Some(ScrapeError::Read(ReadError::Series(e))) if e.is_limit() => drop(metrics.over_label_limits.inc()),
             _ => {}
         }
         if counts.duplicates > 0 {
-            warn!(target = %self.target.url, count = counts.duplicates, "series occur several times on the page");
+            warn!(target = %self.shown_url(), count = counts.duplicates, "series occur several times on the page");
         }
         if counts.out_of_bounds > 0 {
-            warn!(target = %self.target.url, count = counts.out_of_bounds, "samples too old or too far in the future");
+            warn!(target = %self.shown_url(), count = counts.out_of_bounds, "samples too old or too far in the future");
         }
     }
 
@@ -357,7 +406,7 @@ impl ScrapeLoop {
 
     fn set_status(&self, at: TimestampMs, seconds: f64, error: &Option<ScrapeError>) {
         if let Some(e) = error {
-            debug!(target = %self.target.url, error = %e, "scrape failed");
+            debug!(target = %self.shown_url(), error = %e, "scrape failed");
             let job = &self.rules.job.config;
             if let Some(file) = &job.scrape_failure_log_file {
                 let line = crate::failure_log::line(at, &e.to_string(), &job.job_name, &self.target.url);

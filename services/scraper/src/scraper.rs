@@ -21,6 +21,7 @@ use crate::metrics::ScraperMetrics;
 use crate::pool::{Epoch, Pool};
 use crate::pools::Pools;
 use crate::remote_targets::RemoteTargets;
+use crate::room::Room;
 use crate::scrape_loop::Shared;
 use crate::settings::{JobError, JobSettings};
 use crate::share::{Overlap, Share, Sharing};
@@ -34,6 +35,8 @@ const CLEANUP_INTERVAL: Duration = Duration::from_secs(1);
 pub struct Limits {
     /// Maximum size of an uncompressed page if `body_size_limit` is larger or not set. Protects memory.
     pub body_bytes_max: usize,
+    /// The memory of the process. Large pages fail if it is nearly used up.
+    pub memory_bytes: Option<u64>,
     /// How long running scrapes may continue when the process ends.
     pub stop_timeout: Duration,
     /// Number of threads for scrapes; with 0 they run on the caller's runtime.
@@ -50,6 +53,7 @@ impl Default for Limits {
     fn default() -> Limits {
         Limits {
             body_bytes_max: 512 << 20,
+            memory_bytes: None,
             stop_timeout: Duration::from_secs(2),
             threads: 0,
             propagation: Duration::from_secs(5),
@@ -162,6 +166,7 @@ impl Scraper {
             overlap: Overlap { propagation: limits.propagation, max: limits.handover_max },
             remote_targets: RemoteTargets::default(),
             pending_writes: PendingWrites::default(),
+            room: Room::new(limits.memory_bytes, limits.body_bytes_max),
             failure_log: server::LineLog::default(),
             shutdown: watched,
         };

@@ -48,6 +48,11 @@ impl Scrape {
         self.body.len() + of_target * series + self.sample_bytes()
     }
 
+    /// Whether over a tenth of its series may need a definition.
+    pub(crate) fn may_define_many(&self) -> bool {
+        self.written_at.is_none() || self.rows.fresh.len() > self.float_count() / 10
+    }
+
     fn float_count(&self) -> usize {
         self.rows.samples.len() + self.rows.markers.len() + self.report.2.len()
     }

@@ -30,7 +30,7 @@ pub(crate) enum Runs {
 }
 
 impl MemoryFlags {
-    fn bytes(&self) -> Option<u64> {
+    pub(crate) fn bytes(&self) -> Option<u64> {
         self.memory_limit.map_or_else(server::memory_limit, ByteSize::as_limit)
     }
 

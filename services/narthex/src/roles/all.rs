@@ -126,7 +126,7 @@ impl Roles {
         let scraper = Scraper::new(
             storage.writer.clone(),
             settings.clone(),
-            scraper_limits(flags.query.memory.for_scraped_body(Runs::BesideSeries)),
+            scraper_limits(&flags.query.memory, Runs::BesideSeries),
             metrics,
         );
         let scraper = Arc::new(scraper.context("start the scraper")?);

@@ -45,7 +45,7 @@ async fn start_role(node: &Node, flags: &ScraperFlags, values: FlagValues) -> an
     let sharing = Sharing { me: node.own.replica.node.clone(), map: node.map.clone() };
     let settings = scraper_environment();
     flags.kubernetes.follow(&active_config, &settings.discovery).await?;
-    let limits = scraper_limits(flags.memory.for_scraped_body(Runs::Alone));
+    let limits = scraper_limits(&flags.memory, Runs::Alone);
     let scraper = Scraper::of_cluster(writer.clone(), settings, limits, &node.metrics, sharing);
     let scraper = Arc::new(scraper.context("start the scraper")?);
     active_config.start(writer_reloader(&writer).with("scrape_configs", scraper.clone()), node.stopped.clone()).await?;

@@ -219,3 +219,14 @@ async fn errors_have_the_texts_of_prometheus() {
         format!("Get \"http://{}/metrics\": context deadline exceeded", server.address)
     );
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_log_of_failed_scrapes_has_no_tokens() {
+    let (server, folder) = (TestServer::start(|_| Reply::hang()).await, tempfile::tempdir().unwrap());
+    let file = folder.path().join("failures.log");
+    let lines = format!("    scrape_failure_log_file: {}\n    params: {{token: [s3cret]}}\n", file.display());
+    let _fixture = ScraperFixture::start(&job(&lines, &[&server.address])).await;
+    let logged = || std::fs::read_to_string(&file).unwrap_or_default();
+    until("a line", || logged().contains('\n')).await;
+    assert!(logged().contains("token=xxxxx") && !logged().contains("s3cret"), "{}", logged());
+}
