@@ -169,6 +169,7 @@ impl Ingester {
         if parts.is_empty() {
             return Ok(());
         }
+        self.check_room_for(parts.iter())?;
         // Waiting for the sync limits the memory.
         let logged = self.change(|core| core.copy(parts.into_iter().map(std::sync::Arc::new))).await;
         logged.map(drop).map_err(|e| PullError::Log(e.0))

@@ -1,7 +1,7 @@
 //! An ingester as a node of a cluster: a spare until the cluster map names it, then a member until it is replaced.
 
 mod join;
-mod readiness;
+pub(crate) mod readiness;
 mod tasks;
 
 use std::path::PathBuf;

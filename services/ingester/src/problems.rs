@@ -5,6 +5,7 @@ use std::sync::Arc;
 use cluster::{ClusterMap, NodeState};
 use health::{Problem, Registry};
 
+use crate::pull::PullError;
 use crate::{BucketStatus, Ingester};
 
 impl Ingester {
@@ -32,7 +33,11 @@ impl Ingester {
             map.node(&peer.node).filter(|node| node.state == NodeState::Up && node.incarnation == peer.incarnation)?;
             let (node, failure) = (&peer.node, status.failure?);
             let description = format!("Group {group} may not survive a failure: pulling from {node} fails: {failure}.");
-            let advice = "Check that the ingesters reach each other on their gRPC port.";
+            let advice = if failure == PullError::OutOfMemory.to_string() {
+                "Give this ingester as much memory as the other members of its group."
+            } else {
+                "Check that the ingesters reach each other on their gRPC port."
+            };
             Some(Problem::warning("NarthexGroupNotRepaired", format!("group {group} from {node}"), description, advice))
         });
         problems.collect()

@@ -203,6 +203,8 @@ pub(crate) enum PullError {
     Incomplete,
     #[error("waiting for the copy of the samples of another peer")]
     OtherCopy,
+    #[error("the series of the group need more memory than this ingester has (--memory.limit)")]
+    OutOfMemory,
 }
 
 /// FetchReply batches, checked before they are logged.
@@ -386,6 +388,7 @@ impl Ingester {
         let Some(fetched) = within(limits.timeout, member.fetch(fetch)).await? else {
             return Err(PullError::Incomplete);
         };
+        self.check_room_for(fetched.definitions.iter().chain(&fetched.batches))?;
         let share = |batches: Vec<Batch>| batches.into_iter().map(Arc::new).collect::<Vec<_>>();
         let bodies = Bodies { batches: share(fetched.batches), definitions: share(fetched.definitions) };
         let CheckedBodies { bodies, unknown, oldest } = self.check_bodies(bodies).await?;

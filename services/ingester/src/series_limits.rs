@@ -1,5 +1,5 @@
-//! Admits the new series of pushed batches. Pulls, replay and filling check nothing: a limit decides what is
-//! acknowledged, never what is applied.
+//! Admits the new series of pushed batches. Pulls, replay and filling refuse no series: a limit decides what is
+//! acknowledged, never what is applied. A member that has no memory for the series of its peers stays behind as a whole.
 //!
 //! The largest is refused first. A new series is admitted if its metric holds less than four times what is free, and its
 //! job less than 32 times. So a metric that explodes stops at four fifths of the room that it found.
@@ -56,6 +56,10 @@ pub(crate) struct Admission {
     has_caught_up: AtomicBool,
     /// The process is about to run out of memory, whatever the estimate says.
     is_exhausted: AtomicBool,
+    /// Pulls and copies that were stopped for lack of memory.
+    stopped_pulls: AtomicU64,
+    /// A deletion cannot free its series before the peers have the log.
+    is_deletion_waiting: AtomicBool,
     pub(crate) refused_series: AtomicU64,
 }
 

@@ -52,7 +52,7 @@ pub(super) fn not_ready_reasons(ingester: &Ingester, log_bytes_max: u64) -> Vec<
 
 /// The line `repaired` if the group survives the next loss: all members are filled and store samples, this one has the
 /// log of each peer, and each peer has this one's. Otherwise what is missing.
-pub(super) fn notes(slot: &MemberSlot, map: &ClusterMap) -> Vec<String> {
+pub(crate) fn notes(slot: &MemberSlot, map: &ClusterMap) -> Vec<String> {
     let Some(ingester) = slot.ingester() else { return vec!["this ingester is a member of no group".to_owned()] };
     let now = ingester.now();
     let mut notes = Vec::from_iter(slot.unrecorded_loss(ALL_TIME));

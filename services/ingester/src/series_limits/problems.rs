@@ -1,5 +1,7 @@
 //! What the limits report to the list of problems.
 
+use std::sync::atomic::Ordering;
+
 use health::Problem;
 use model::DurationMs;
 use role_api::{LimitStatus, RefusedMetric};
@@ -28,9 +30,17 @@ impl Ingester {
         for (used, max, what) in [(bytes, bytes_max, "--memory.limit"), (series, series_max, "--storage.max-series")] {
             if let Some(percent) = (used * 100).checked_div(max).filter(|percent| *percent >= NEAR_PERCENT) {
                 let description = format!("Series take {percent} % of what they may take of {what}.");
-                let advice = "Raise the limit, add a group of ingesters, or drop series.";
+                let advice = if what == "--memory.limit" && percent > 100 && !self.peers().is_empty() {
+                    "Give all members of the group the same limit: each holds what any of them admits."
+                } else {
+                    "Raise the limit, add a group of ingesters, or drop series."
+                };
                 problems.push(Problem::warning("NarthexSeriesNearLimit", what, description, advice));
             }
+        }
+        // A deletion that waits matters only while memory is short.
+        if !problems.is_empty() {
+            problems.extend(self.waiting_deletion());
         }
         if self.head().dropped_metadata() > 0 {
             problems.push(Problem::info(
@@ -41,6 +51,18 @@ impl Ingester {
             ));
         }
         problems
+    }
+
+    fn waiting_deletion(&self) -> Option<Problem> {
+        if !self.admission.is_deletion_waiting.load(Ordering::Relaxed) {
+            return None;
+        }
+        let (peer, _) = self.peers().into_iter().find(|(_, status)| !status.keeps_up(self.now()))?;
+        let description =
+            format!("Deleted series stay in memory until {} has the samples of this ingester.", peer.node);
+        let advice = "Start that ingester, or add one in its zone to replace it. Until then, drop the series at their \
+                      source, or raise the limit.";
+        Some(Problem::warning("NarthexDeletionWaits", "", description, advice))
     }
 }
 

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use batch::Batch;
 use deletions::{Deleted, Deletions};
+use head::Size;
 use replication::Position;
 use server::ProcessStats;
 use tokio::sync::watch;
@@ -13,11 +15,12 @@ use tracing::{error, info, warn};
 
 use super::SeriesLimits;
 use crate::Ingester;
+use crate::pull::PullError;
 
 const INTERVAL: Duration = Duration::from_millis(250);
 /// Above this part of its memory, in per cent, the process takes no writes.
 const EXHAUSTED_PERCENT: u64 = 90;
-/// Above this part, large selections are refused.
+/// Above this part, large selections are refused, and series of peers that are beyond the limit.
 const SELECTING_PERCENT: u64 = 80;
 /// Longer than a batch takes from the check of its series to the queue of the log.
 const CHECK_TO_LOG_TIME: Duration = Duration::from_secs(2);
@@ -61,6 +64,23 @@ impl Ingester {
         self.admission.is_exhausted.load(Ordering::Relaxed)
     }
 
+    /// Fails if the new series of these batches from a peer could end the process. The member then stays behind, as if
+    /// it were cut off. Near its own limit for series it always goes on: a group whose members all stop pulling closes no
+    /// range.
+    pub(crate) fn check_room_for<'a>(&self, batches: impl Iterator<Item = &'a Batch>) -> Result<(), PullError> {
+        let limits = &self.admission.limits;
+        let Some((bytes_max, memory_bytes)) = limits.bytes_max().zip(limits.memory_bytes) else { return Ok(()) };
+        let new = batches.flat_map(|batch| self.head().new_series(batch));
+        let needed: u64 = new.map(|(_, labels)| Size::of_series(labels.as_bytes()).bytes).sum();
+        let is_beyond_limit = needed > 0 && self.head().size().bytes + needed > bytes_max + bytes_max / 10;
+        // Another peer may send as many at the same time.
+        if is_beyond_limit && ProcessStats::anonymous_bytes() + 2 * needed > memory_bytes / 100 * SELECTING_PERCENT {
+            self.admission.stopped_pulls.fetch_add(1, Ordering::Relaxed);
+            return Err(PullError::OutOfMemory);
+        }
+        Ok(())
+    }
+
     async fn watch_memory(&self) {
         if let Some(max) = self.admission.limits.memory_bytes.map(|bytes| bytes / 100 * SELECTING_PERCENT) {
             self.head().limit_selections(move |bytes| ProcessStats::anonymous_bytes() + bytes as u64 <= max);
@@ -84,9 +104,11 @@ impl Ingester {
         let (mut done, mut seen) = (HashSet::new(), None);
         loop {
             tokio::time::sleep(INTERVAL).await;
-            // A new member may have copied deleted series since.
-            let membership = Some((self.entry().newest().number, self.is_filling()));
-            if std::mem::replace(&mut seen, membership) != membership {
+            // A member that is new, or was behind, may have got deleted series since.
+            let follows_peers = self.peers().values().all(|peer| peer.was_pulled_lately(self.now()));
+            let stopped_pulls = self.admission.stopped_pulls.load(Ordering::Relaxed);
+            let state = Some((self.entry().newest().number, self.is_filling(), follows_peers, stopped_pulls));
+            if std::mem::replace(&mut seen, state) != state {
                 done.clear();
             }
             let current = deletions.current();
@@ -128,8 +150,10 @@ impl Ingester {
     async fn until_peers_have_the_log(&self) -> Option<()> {
         let position: Position = self.change(|_| Default::default()).await.ok()?;
         while self.shared.lock().core.covered() < position {
+            self.admission.is_deletion_waiting.store(true, Ordering::Relaxed);
             tokio::time::sleep(INTERVAL).await;
         }
+        self.admission.is_deletion_waiting.store(false, Ordering::Relaxed);
         Some(())
     }
 }

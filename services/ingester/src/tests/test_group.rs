@@ -11,6 +11,7 @@ use cluster::{
     Address, ClusterId, Command, Feature, GenerationNumber, GroupId, Incarnation, Learner, NodeId, Outcome,
     Replica as ReplicaId, Role, Roles, Zone,
 };
+use deletions::Deletions;
 use disk::SimDisk;
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
@@ -79,6 +80,15 @@ impl ControlPlaneModel {
         self.decide(&Command::EnableFeature { feature: Feature::Learners, seen: self.0.map().version() });
         let (seen, learner) = (self.entry().newest().number, Learner { replica: id(joining), leaving: id(leaving) });
         self.decide(&Command::SetLearner { group: GroupId(0), seen, learner: Some(learner) });
+    }
+
+    /// Deletes all samples of the metric `m` up to [`NOW`].
+    pub(super) fn delete(&mut self) -> Deletions {
+        self.decide(&Command::EnableFeature { feature: Feature::Compaction, seen: self.0.map().version() });
+        let (tenant, range) = (TenantId::anonymous(), TimeRange::new(TimestampMs(0), TimestampMs(NOW + 1)));
+        let selector = "m".to_owned();
+        self.decide(&Command::DeleteSeries(cluster::Deletion { id: 1, tenant, selector, range, requested: None }));
+        Deletions::new(watch::channel(Arc::new(self.0.map().clone())).1)
     }
 
     /// A member reports that it is filled.
@@ -229,11 +239,15 @@ impl TestGroup {
     }
 
     pub(super) fn batch(&mut self, define: bool, samples: &[(u32, i64, f64)]) -> Batch {
+        self.batch_of("m", define, samples)
+    }
+
+    pub(super) fn batch_of(&mut self, metric: &str, define: bool, samples: &[(u32, i64, f64)]) -> Batch {
         self.seq += 1;
         let mut builder = BatchBuilder::new();
         let tenant = TenantId::anonymous();
         for (n, at, value) in samples {
-            let (id, labels) = (series(*n), labels(*n));
+            let (id, labels) = (series_of(metric, *n), labels_of(metric, *n));
             if define {
                 builder.define(id.partition(16), id, labels.as_packed());
             }
@@ -306,11 +320,19 @@ impl TestGroup {
 }
 
 pub(super) fn labels(n: u32) -> Labels {
-    Labels::from_pairs([("__name__", "m"), ("n", &n.to_string())]).unwrap()
+    labels_of("m", n)
+}
+
+fn labels_of(metric: &str, n: u32) -> Labels {
+    Labels::from_pairs([("__name__", metric), ("n", &n.to_string())]).unwrap()
 }
 
 pub(super) fn series(n: u32) -> SeriesId {
-    SeriesId::compute(&TenantId::anonymous(), &labels(n), &mut Vec::new())
+    series_of("m", n)
+}
+
+pub(super) fn series_of(metric: &str, n: u32) -> SeriesId {
+    SeriesId::compute(&TenantId::anonymous(), &labels_of(metric, n), &mut Vec::new())
 }
 
 pub(super) fn everything() -> SelectRequest {
