@@ -2,7 +2,7 @@
 SHELL := /bin/bash
 TARGET := $(if $(XDG_CACHE_HOME),$(XDG_CACHE_HOME),$(HOME)/.cache)/narthex-target
 
-.PHONY: help build build-profiling install deb archive run setup setup-tests check check-dependencies test just-test check-skipped test-e2e doc differential chaos fmt fuzz sim bench bench-check bench-check-process bench-check-promql bench-instructions bench-check-cluster test-compose test-k8s test-portable test-debian13
+.PHONY: help build build-profiling install deb archive run setup setup-tests check check-dependencies test just-test check-skipped test-e2e doc differential overload chaos fmt fuzz sim bench bench-check bench-check-process bench-check-promql bench-instructions bench-check-cluster test-compose test-k8s test-portable test-debian13
 
 # Lists the targets that have a description behind `##`.
 help:
@@ -100,6 +100,10 @@ differential: setup ## random queries against a Prometheus 3: PROMETHEUS=<its pr
 	@[ -x "$(PROMETHEUS)" ] || { echo "say which: make differential PROMETHEUS=<the program of a Prometheus 3>"; exit 1; }
 	cargo build --quiet -p narthex
 	NARTHEX_FULL=1 NARTHEX_PROMETHEUS=$(realpath $(PROMETHEUS)) cargo test --quiet -p e2e --test e2e -- --nocapture --test-threads=1 differential errors agree native memory
+
+overload: setup ## five million new series at 512 MiB, large targets, and rules beside heavy queries
+	cargo build --quiet -p narthex
+	NARTHEX_FULL=1 cargo test --quiet -p e2e --test e2e -- --nocapture --test-threads=1 overload::
 
 # All scenarios of chaos/scenarios, Debian's Prometheus and VictoriaMetrics among them; about ten minutes. Then random
 # faults with every feature switched on; twenty minutes.

@@ -371,3 +371,25 @@ fn the_page_of_the_protocol_lists_the_rules_that_can_be_left_out() {
     let listed = section.lines().filter(|line| line.starts_with("| `")).filter_map(|row| quoted(row).next());
     assert_eq!(listed.collect::<BTreeSet<&str>>(), rules);
 }
+
+/// `limits.txt` has a line for each row of the page: the beginning of its first cell, `|`, and its tests.
+#[test]
+fn each_limit_has_a_test() {
+    let (page, all) = (page("docs/limits.md"), sources());
+    let lines: Vec<&str> = page.lines().chain([""]).collect();
+    let is_row = |pair: &&[&str]| pair[0].starts_with("| ") && !pair[1].starts_with("|-");
+    let rows: Vec<&str> = lines.windows(2).filter(is_row).map(|pair| &pair[0][2..]).collect();
+    let listed: Vec<(&str, &str)> = include_str!("limits.txt").lines().filter_map(|l| l.rsplit_once(" | ")).collect();
+    let untested: Vec<_> = rows.iter().filter(|row| !listed.iter().any(|(start, _)| row.starts_with(start))).collect();
+    assert!(
+        rows.len() > 50 && untested.is_empty(),
+        "name their tests in services/narthex/tests/limits.txt: {untested:#?}"
+    );
+    for (start, tests) in listed {
+        assert!(rows.iter().any(|row| row.starts_with(start)), "docs/limits.md has no row {start:?}");
+        for test in tests.split(' ') {
+            let function = format!("fn {test}(");
+            assert!(all.values().any(|text| text.contains(&function)), "{start}: there is no test {test}");
+        }
+    }
+}

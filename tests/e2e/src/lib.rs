@@ -12,6 +12,7 @@ pub mod narthex;
 pub mod process;
 pub mod released;
 pub mod wait;
+pub mod watchdog;
 pub mod write;
 
 pub use harness::peer;

@@ -116,17 +116,17 @@ impl Process {
 
     /// Resident anonymous memory in bytes.
     pub fn rss_anon(&self) -> Result<u64> {
-        self.memory("RssAnon:")
+        memory(self.id(), "RssAnon:")
     }
 
     /// Resident memory in bytes.
     pub fn rss(&self) -> Result<u64> {
-        self.memory("VmRSS:")
+        memory(self.id(), "VmRSS:")
     }
 
     /// The peak of resident memory since [`Process::forget_rss_peak`].
     pub fn rss_peak(&self) -> Result<u64> {
-        self.memory("VmHWM:")
+        memory(self.id(), "VmHWM:")
     }
 
     /// Resets the peak of resident memory, see proc_pid_clear_refs(5).
@@ -134,17 +134,18 @@ impl Process {
         std::fs::write(format!("/proc/{}/clear_refs", self.child.id()), "5").context("write clear_refs")
     }
 
-    fn memory(&self, field: &str) -> Result<u64> {
-        let path = format!("/proc/{}/status", self.child.id());
-        let status = std::fs::read_to_string(&path).with_context(|| format!("read {path}"))?;
-        let line = status.lines().find_map(|line| line.strip_prefix(field)).with_context(|| format!("no {field}"))?;
-        let kb: u64 = line.trim().trim_end_matches(" kB").parse().with_context(|| format!("{field} {line}"))?;
-        Ok(kb << 10)
-    }
-
     pub fn id(&self) -> u32 {
         self.child.id()
     }
+}
+
+/// A field of the status of a process, in bytes.
+pub(crate) fn memory(id: u32, field: &str) -> Result<u64> {
+    let path = format!("/proc/{id}/status");
+    let status = std::fs::read_to_string(&path).with_context(|| format!("read {path}"))?;
+    let line = status.lines().find_map(|line| line.strip_prefix(field)).with_context(|| format!("no {field}"))?;
+    let kb: u64 = line.trim().trim_end_matches(" kB").parse().with_context(|| format!("{field} {line}"))?;
+    Ok(kb << 10)
 }
 
 impl Drop for Process {

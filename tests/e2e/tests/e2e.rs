@@ -7,8 +7,8 @@
 //!   edges of windows, newer functions and error texts.
 //! - `NARTHEX_THANOS`: the program `thanos`, which looks for faults in merged blocks. Without it, that test is skipped.
 //! - `NARTHEX_RELEASED`: a folder of released versions. Without it, tests of upgrades are skipped.
-//! - `NARTHEX_FULL=1`: a million series instead of 50,000 in the test of memory, and ten thousand random expressions instead of one
-//!   thousand.
+//! - `NARTHEX_FULL=1`: a million series instead of 50,000 in the test of memory, ten thousand random expressions instead of one
+//!   thousand, and the tests of overload at full size and with bounds on time.
 //! - `NARTHEX_SEED`: the seed that a failed test printed.
 
 mod active;
@@ -35,6 +35,7 @@ mod memory;
 mod mixin;
 mod native;
 mod object_store;
+mod overload;
 mod page;
 mod problems;
 mod remote_write;

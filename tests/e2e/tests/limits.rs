@@ -1,10 +1,15 @@
-//! Flags that limit queries. `services/querier/tests/limits.rs` tests all limits and their error texts.
+//! Limits as a user meets them. `services/querier/tests/limits.rs` tests those of queries with their error texts.
 
 use anyhow::{Result, ensure};
+use e2e::cluster::{Cluster, PATIENCE};
+use e2e::fake_server::{self, Page};
+use e2e::histogram::{Buckets, Hint, Histogram};
 use e2e::narthex::Setup;
+use e2e::watchdog::Watchdog;
 use e2e::write::Series;
-use e2e::{api, write};
+use e2e::{api, wait, write};
 use harness::now_ms;
+use harness::protobuf::{put_bytes, put_whole};
 
 const AT_MS: i64 = 1_772_322_300_000;
 /// Takes minutes unless it is stopped.
@@ -14,6 +19,8 @@ const SLOW: &str = "quantile_over_time(0.5, (vector(time()))[2d:1s])[2d:1s]";
 fn a_query_ends_at_the_limits_of_the_flags() -> Result<()> {
     let start = r#"label_replace(vector(1), "a", "12345678", "", "")"#.to_owned();
     let joined = (0..20).fold(start, |inner, _| format!(r#"label_join({inner}, "a", "", "a", "a", "a", "a")"#));
+    let replaced = (0..100)
+        .fold("vector(1)".to_owned(), |inner, _| format!(r#"label_replace({inner}, "a", "", "a", `\pL{{100}}`)"#));
     for (flag, query, expected) in [
         (
             "--query.max-samples=100",
@@ -22,6 +29,7 @@ fn a_query_ends_at_the_limits_of_the_flags() -> Result<()> {
         ),
         ("--memory.limit=134217728", "vector(1)[60d:1s]", "MiB that queries may take of --memory.limit"),
         ("--query.timeout=2m", &joined, "label_join makes labels of more than 1048576 bytes"),
+        ("--query.timeout=2m", &replaced, "invalid regular expression in label_replace()"),
         ("--query.timeout=200ms", SLOW, "query timed out in expression evaluation"),
     ] {
         let folder = tempfile::tempdir()?;
@@ -78,4 +86,91 @@ fn a_query_is_listed_can_be_cancelled_and_is_logged() -> Result<()> {
     let line: serde_json::Value = serde_json::from_str(logged.lines().next().unwrap_or_default())?;
     ensure!(line["params"]["query"] == "20 + 22", "{line}");
     Ok(())
+}
+
+#[test]
+fn requests_just_past_their_limits_are_refused_within_the_memory() -> Result<()> {
+    let (folder, watchdog) = (tempfile::tempdir()?, Watchdog::new(512));
+    let mut server = Setup::narthex(folder.path())?.with_flag(&watchdog.flag()).start()?;
+    watchdog.watch(&server.process);
+    for (bytes, expected) in [(65_000, 200), (64 << 10, 414)] {
+        let status = server.setup.client().get(&format!("/api/v1/query?query=1&a={}", "a".repeat(bytes)))?.status;
+        ensure!(status == expected, "a URL of {bytes} bytes: {status}");
+    }
+    let long = |bytes| Series { samples: vec![(now_ms(), 1.0)], ..Series::new("m", &[("a", &"a".repeat(bytes))]) };
+    let wide = |buckets| {
+        let histogram = Histogram {
+            at_ms: now_ms(),
+            schema: 8,
+            floats: true,
+            hint: Hint::Gauge,
+            sum: 1.0,
+            zero_threshold: 0.0,
+            zero_count: 0.0,
+            positive: Buckets { first: 0, counts: vec![0.3; buckets] },
+            negative: Buckets::default(),
+            bounds: Vec::new(),
+        };
+        Series { histograms: vec![histogram], ..Series::new("h", &[]) }
+    };
+    // As in Prometheus, remote write 1.0 does not report invalid labels.
+    let cases = [(long(255 << 10), 204), (long(256 << 10), 204), (wide(20_000), 204), (wide(32 << 10), 400)];
+    for (case, (series, expected)) in cases.into_iter().enumerate() {
+        let status = write::post(&mut server.client, &write::compress(&write::encode(&[series]))?)?;
+        ensure!(status == expected, "case {case}: {status}");
+    }
+    ensure!(server.number("count(m)", now_ms())? == 1.0);
+    let mut families = Vec::new();
+    for n in 0..=100_000 {
+        let mut metadata = Vec::new();
+        put_whole(&mut metadata, 1, 1);
+        put_bytes(&mut metadata, 2, format!("m{n}").as_bytes());
+        put_bytes(&mut families, 3, &metadata);
+    }
+    ensure!(write::post(&mut server.client, &write::compress(&families)?)? == 204);
+    wait::until_ok("the dropped metadata is logged", PATIENCE, || {
+        ensure!(server.process.log().contains("too many metric families"));
+        Ok(())
+    })?;
+    watchdog.check()?;
+    server.stop()
+}
+
+#[test]
+fn an_answer_of_a_discovery_ends_at_its_limit() -> Result<()> {
+    let (folder, watchdog) = (tempfile::tempdir()?, Watchdog::new(1024));
+    let address =
+        fake_server::start(|_| Page { status: "200 OK", content_type: "application/json", body: vec![0; 257 << 20] })?;
+    let discovery = format!("{{url: 'http://{address}/', refresh_interval: 1h}}");
+    let config = format!("scrape_configs: [{{job_name: j, http_sd_configs: [{discovery}]}}]");
+    let server = Setup::narthex(folder.path())?.with_config(&config).start()?;
+    watchdog.watch(&server.process);
+    wait::until_ok("the error is logged", PATIENCE, || {
+        ensure!(server.process.log().contains("body size limit exceeded"), "{}", server.process.log_tail());
+        Ok(())
+    })?;
+    watchdog.check()?;
+    server.stop()
+}
+
+#[test]
+fn a_file_whose_aliases_repeat_too_much_is_refused() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let config = format!("rule_files: [&a {}{}]", "a".repeat(1 << 20), ", *a".repeat(65));
+    let mut process = Setup::narthex(folder.path())?.with_config(&config).launch()?;
+    ensure!(!process.exit(PATIENCE)?.success());
+    ensure!(process.log().contains("excessive aliasing: more than 67108864 bytes"), "{}", process.log_tail());
+    Ok(())
+}
+
+#[test]
+fn a_ruler_refuses_more_rule_groups_than_a_cluster_evaluates() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let mut cluster = Cluster::new(folder.path(), 1)?;
+    let groups: Vec<_> = (0..=7000).map(|n| format!("- {{name: g{n}, rules: [{{record: r, expr: up}}]}}\n")).collect();
+    std::fs::write(folder.path().join("rules.yml"), format!("groups:\n{}", groups.concat()))?;
+    cluster.config = "rule_files: [../rules.yml]".to_owned();
+    cluster.flag("ruler-1", format!("--config.file={}", cluster.config_file("ruler-1").display()));
+    cluster.launch("ruler-1")?;
+    cluster.until_logged("ruler-1", &["7001 groups", "at most 7000"])
 }

@@ -516,3 +516,12 @@ proptest! {
         prop_assert_eq!(answer(&select(&block, &request).unwrap()), naive(&series, &request));
     }
 }
+
+#[test]
+fn the_cache_of_matches_stays_within_its_size() {
+    let (matches, block) = (MatchCache::new(100_000), ulid::Ulid::nil());
+    let of = |n: usize| request(vec![Matcher::equal("a", &format!("{n:1000}"))]);
+    (0..101).for_each(|n| matches.insert(block, &of(n), &Arc::default()));
+    let kept = (0..101).filter(|n| matches.get(block, &of(*n)).is_some()).count();
+    assert!((50..100).contains(&kept), "{kept}");
+}

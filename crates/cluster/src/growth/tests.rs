@@ -141,3 +141,9 @@ fn two_hundred_groups_share_1024_partitions_evenly() {
     let loads = TestCluster::new(1024, 1, 200).grow(&ingesters.join(" ")).loads();
     assert_eq!((loads.len(), loads.iter().min(), loads.iter().max()), (200, Some(&5), Some(&6)));
 }
+
+#[test]
+fn ingesters_beyond_256_groups_stay_spares() {
+    let ingesters: Vec<String> = (0..=ClusterMap::GROUPS_MAX).map(|n| format!("n{n}@z")).collect();
+    assert_eq!(TestCluster::new(64, 1, 1).grow(&ingesters.join(" ")).loads().len(), 256);
+}

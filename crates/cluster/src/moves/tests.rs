@@ -224,3 +224,20 @@ proptest! {
         prop_assert!(moving.map().placement.iter().all(|owners| owners.len() == 1));
     }
 }
+
+#[test]
+fn a_partition_with_sixteen_owners_does_not_move() {
+    let mut moving = Moving::new(1, 2);
+    let next = |moving: &Moving| {
+        let owners = moving.map().ownership(PartitionId(0));
+        let (since, to) = (moving.now + DurationMs(owners.len() as i64), GroupId(1 - owners.last().unwrap().group.0));
+        Command::MovePartitions { since, owners: vec![(PartitionId(0), to)] }
+    };
+    for _ in 1..ClusterMap::OWNERS_MAX {
+        let command = next(&moving);
+        moving.cluster.apply(&command);
+    }
+    let (command, state) = (next(&moving), &mut moving.cluster.0);
+    let outcome = state.apply(state.applied() + 1, &command);
+    assert!(format!("{outcome:?}").contains("moved too often"), "{outcome:?}");
+}

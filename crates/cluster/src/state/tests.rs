@@ -741,3 +741,17 @@ fn damaged_bytes_are_refused_or_are_another_legal_value() {
         fuzzing::fuzz_snapshot(&bytes);
     }
 }
+
+#[test]
+fn deletions_are_limited_in_number_and_length() {
+    let mut state = State::default();
+    apply(&mut state, &create(1));
+    for feature in [Feature::Compaction, Feature::DatedDeletions] {
+        let enable = Command::EnableFeature { feature, seen: state.map.version };
+        apply(&mut state, &enable);
+    }
+    apply(&mut state, &dated_deletion(0, &"m".repeat(Deletion::SELECTOR_BYTES_MAX + 1)));
+    assert_eq!(state.map.deletions().count(), 0);
+    (0..Deletion::DATED_MAX as u64).for_each(|id| drop(state.apply(state.applied + 1, &dated_deletion(id, "m"))));
+    assert!(apply(&mut state, &dated_deletion(5000, "m")).contains("no more than 4096"));
+}

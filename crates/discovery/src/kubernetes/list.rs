@@ -170,6 +170,13 @@ mod tests {
     }
 
     #[test]
+    fn an_object_beyond_the_limit_is_an_error() {
+        let object = format!(r#"{{"a": "{}"}}"#, "x".repeat(OBJECT_BYTES_MAX));
+        assert!(matches!(split(&format!(r#"{{"items": [{object}]}}"#), 1 << 20), Err(SplitError::TooLong)));
+        assert!(matches!(LineSplitter::default().push(object.as_bytes(), &mut |_| {}), Err(SplitError::TooLong)));
+    }
+
+    #[test]
     fn lines_come_out_however_they_are_split() {
         for piece_bytes in [1, 3, 100] {
             let (mut splitter, mut lines) = (LineSplitter::default(), 0);

@@ -112,3 +112,17 @@ async fn killed_servers_are_detected_at_once() {
     far.push(entry, batch(2, 3)).await.unwrap_err();
     assert!(began.elapsed() < Limits::default().push_timeout, "{:?}", began.elapsed());
 }
+
+#[tokio::test]
+async fn calls_beyond_the_limit_of_a_node_are_refused() {
+    let fake = Arc::new(Fake { hangs: true, ..Fake::default() });
+    let node = TestNode::plain(&fake);
+    let limits = || Limits { stream_timeout: Duration::from_secs(3600), ..Limits::default() };
+    // Several connections, because one carries a limited number of calls.
+    let members: Vec<_> = (0..8).map(|_| member_at(&node.address, limits())).collect();
+    let calls = members.iter().cycle().take(513).map(|(far, entry)| far.select(entry.clone(), select_request()));
+    let (first, _, waiting) = futures::future::select_all(calls).await;
+    let refused = first.err().unwrap().to_string();
+    assert!(refused.contains("too many calls at once"), "{refused}");
+    drop(waiting);
+}

@@ -116,6 +116,20 @@ fn an_exemplar_stays_with_its_sample() {
 /// Random responses and loads. Samples of a series must leave in order, none may get lost, and the remembered position
 /// must never be after a sample that is still needed.
 #[test]
+fn a_queue_reads_no_more_than_its_capacity() {
+    for (delay, capacity) in [(0, 40), (3, 40 + 262_144)] {
+        let mut queue = queue("max_samples_per_send: 5, capacity: 40").with_sorting_delay(Duration::from_secs(delay));
+        let first = item(0, 0);
+        let items =
+            (1..capacity).map(|timestamp| QueuedItem { key: 0, item: SentItem { timestamp, ..first.item.clone() } });
+        push(&mut queue, at(0), 1, items.collect());
+        assert!(queue.has_room());
+        push(&mut queue, at(0), 2, vec![item(0, capacity)]);
+        assert!(!queue.has_room());
+    }
+}
+
+#[test]
 fn samples_of_a_series_stay_in_order_whatever_the_store_answers() {
     for seed in 0..30 {
         let mut random = Random::new(seed);
