@@ -45,8 +45,8 @@ pub(super) fn observe_until_settled(
         compare(run, &fronts.queriers[0], &surroundings.reference).map(|all| comparisons = all).map(|()| true)
     })?;
     drop(reference);
-    let began = Instant::now();
-    let (mut restarted, mut restart_interval) = (began, COMPACTOR_RESTART_INTERVAL);
+    let (mut progressed, mut sent_on_max) = (Instant::now(), 0);
+    let (mut restarted, mut restart_interval) = (progressed, COMPACTOR_RESTART_INTERVAL);
     let mut is_first_look = true;
     loop {
         if std::mem::take(&mut is_first_look) || recorder.lock().counter(REJECTED_SAMPLES) == 0.0 {
@@ -56,7 +56,12 @@ pub(super) fn observe_until_settled(
         nodes
             .wait_for("the last answers", |_| read_all(run, &fronts.queriers).map(|all| reads = all).map(|()| true))?;
         let prometheus = read_all(run, &[("prometheus".to_owned(), surroundings.prometheus.clone())])?;
-        let received = prometheus.into_iter().flat_map(|read| read.samples).map(|(id, _)| id).collect();
+        let received: Vec<_> = prometheus.into_iter().flat_map(|read| read.samples).map(|(id, _)| id).collect();
+        // The backlog of `remote_write` may take any time while it shrinks.
+        let sent_on = received.iter().filter(|id| id.at_ms < calm_ms).count();
+        if sent_on > sent_on_max {
+            (progressed, sent_on_max) = (Instant::now(), sent_on);
+        }
         let bucket = bucket::observe(run, &surroundings.s3, &surroundings.foreign_block)?;
         nodes.record_counters();
         let history = {
@@ -66,7 +71,7 @@ pub(super) fn observe_until_settled(
             history.clone()
         };
         let is_pending = check::all(&history).iter().any(|(_, violation)| violation.is_pending);
-        if !is_pending || began.elapsed() > run.patience {
+        if !is_pending || progressed.elapsed() > run.patience {
             return Ok(());
         }
         if restarted.elapsed() > restart_interval {
