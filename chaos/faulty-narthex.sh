@@ -18,6 +18,12 @@ for fault in $BREAK; do
     long-retention:compactor) set_flag --storage.tsdb.retention.time=30d ;;
     lookback:querier) set_flag --query.lookback-delta=100ms ;;
     no-limit:querier) set_flag --query.max-samples=50000000 ;;
+    lose-samples:querier)
+      address=$(printf '%s\n' "$@" | sed -n 's/^--web.listen-address=//p')
+      while sleep 5 && kill -0 $$ 2>/dev/null; do
+        curl -s --noproxy '*' -d 'match[]=chaos_late' "http://$address/api/v1/admin/tsdb/delete_series" || true
+      done &
+      ;;
     scrapes-need-rulers:scraper)
       cp prometheus.yml scraper.yml
       set_flag --config.file=scraper.yml
