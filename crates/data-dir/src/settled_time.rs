@@ -57,21 +57,21 @@ impl SettledTime {
     pub fn message(&self) -> Option<String> {
         self.clock.pending_jump().map(|PendingJump { ahead, left }| {
             format!(
-                "the clock jumped {} ahead since this node last read it; no range is closed and no block deleted by the new time before the \
-                 clock has stayed there for another {}",
+                "the process was stopped for {}, or its clock was set ahead by that; no range is closed and no block deleted by the new \
+                 time before the clock has stayed there for another {}",
                 to_minutes(ahead),
                 to_minutes(left)
             )
         })
     }
 
-    /// Lists a jump of the clock until the new time is accepted.
+    /// Lists the wait until the new time is accepted. After a start, a stop cannot be told from a jump of the clock.
     pub fn report_to(&self, health: &health::Registry) {
         let time = self.clone();
         health.add_source(move || {
             let description = format!("Blocks wait: {}.", time.message()?);
             let advice = "If the time is wrong, correct it. After a long stop of the process, nothing has to be done.";
-            Some(health::Problem::info("NarthexClockJumped", "", description, advice))
+            Some(health::Problem::info("NarthexClockNotSettled", "", description, advice))
         });
     }
 
@@ -148,7 +148,13 @@ mod tests {
         let later = SettledTime::open(dir.path()).unwrap();
         assert!(clock::now() - later.now() > DurationMs::hours(23));
         let message = later.message().unwrap();
-        assert!(message.starts_with("the clock jumped 1d ahead") && message.contains("another 30m"), "{message}");
+        assert!(
+            message.starts_with("the process was stopped for 1d, or") && message.contains("another 30m"),
+            "{message}"
+        );
+        let health = health::Registry::default();
+        later.report_to(&health);
+        assert_eq!(health.own(clock::now())[0].problem.name, "NarthexClockNotSettled");
         // Another start with the same wrong clock does not confirm it.
         later.keep(watch::channel(true).1).await;
         let again = SettledTime::open(dir.path()).unwrap();

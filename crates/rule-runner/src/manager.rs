@@ -104,7 +104,7 @@ impl Manager {
         metrics.register(|r| notifier_metrics.register(r));
         let notifier = Arc::new(Notifier::new(notifier, Arc::new(transport), discovery, notifier_metrics));
         let sending = Arc::clone(&notifier);
-        report_problems(metrics, &notifier, clock.clone());
+        report_problems(metrics, &notifier);
         let problems = ProblemAlerts {
             health: metrics.health().clone(),
             notifier: sends_problems.then(|| notifier.clone()),
@@ -242,11 +242,10 @@ impl Manager {
     }
 }
 
-fn report_problems(metrics: &Metrics, notifier: &Arc<Notifier>, clock: ClusterClock) {
+fn report_problems(metrics: &Metrics, notifier: &Arc<Notifier>) {
     let notifier = Arc::downgrade(notifier);
     let failures = move || notifier.upgrade().map(|notifier| notifier.failures()).unwrap_or_default();
     metrics.health().add_source(move || failures().into_iter().map(problems::notifications_fail));
-    metrics.health().add_source(move || clock.offset().map(problems::clock_off));
 }
 
 impl Reloader for Manager {

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use health::Problem;
-use model::DurationMs;
 use notifier::Failure;
 use rules::GroupStatus;
 
@@ -44,17 +43,4 @@ pub(crate) fn notifications_fail(Failure { url, error }: Failure) -> Problem {
         ),
     };
     Problem::critical("NarthexNotificationsFailing", url, description, advice)
-}
-
-pub(crate) fn clock_off(offset: DurationMs) -> Problem {
-    let direction = if offset.0 > 0 { "ahead of" } else { "behind" };
-    let seconds = offset.0.unsigned_abs() / 1000;
-    Problem::warning(
-        "NarthexRulerClockOff",
-        "",
-        format!(
-            "The clock of the ruler is {seconds} s {direction} the other nodes. It leaves its rule groups to other rulers, if there are any."
-        ),
-        "Set the clock of its machine, and check NTP.",
-    )
 }

@@ -64,7 +64,7 @@ fn a_clock_that_is_ahead_for_a_moment_costs_no_sample() -> Result<()> {
         close_ranges(&server)?;
         write_now(&mut server).context("while the clock is ahead")?;
         let text = String::from_utf8(server.client.get("/api/v1/notifications")?.success("notifications")?.body)?;
-        ensure!(text.contains("the clock jumped 6h"), "{text}");
+        ensure!(text.contains("the process was stopped for 6h"), "{text}");
         set_ahead(&clock, 0)?;
         write_now(&mut server).context("after the clock was set right")?;
         server.stop()?;
