@@ -196,6 +196,13 @@ impl Blocks {
         self.0.known.read().unreadable().map(|(ulid, block)| (*ulid, block.reason.clone())).collect()
     }
 
+    /// Blocks that answers lack until they are restored or deleted, with the reason.
+    pub fn damaged(&self) -> Vec<(Ulid, String)> {
+        let known = self.0.known.read();
+        let damaged = known.lacking().filter(|(_, block)| block.retry == Retry::Never);
+        damaged.map(|(ulid, block)| (*ulid, block.reason.clone())).collect()
+    }
+
     /// Deletes a block from the bucket. New queries stop using it first.
     pub async fn delete(&self, ulid: Ulid) -> Result<(), Error> {
         self.0.known.write().remove(ulid);
@@ -205,7 +212,7 @@ impl Blocks {
 
     /// Warnings about samples of the range that may be missing, because blocks cannot be read at the moment.
     pub fn missing(&self, range: TimeRange) -> Vec<String> {
-        self.0.known.read().missing(range, self.0.bucket.is_remote())
+        self.0.known.read().missing(range, self.0.bucket.is_remote()).to_vec()
     }
 
     /// Warnings about blocks of other systems in the range.
@@ -362,7 +369,7 @@ impl Queryable for Blocks {
     fn select(&self, request: SelectRequest) -> Selection {
         // If a block turns out to be damaged while it is read, this query fails; the next one lists the block as
         // missing.
-        let missing = Missing::from_iter(self.missing(request.range));
+        let missing = self.0.known.read().missing(request.range, self.0.bucket.is_remote());
         self.foreign(&request.tenant, request.range).into_iter().for_each(|warning| missing.add_permanent(warning));
         let wanted = self.0.known.read().wanted(&request.tenant, request.range);
         let streams = wanted.into_iter().map(|meta| self.stream(meta, request.clone(), &missing)).collect();

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use block::BlockMeta;
 use model::{TenantId, TimeRange};
+use storage::Missing;
 use ulid::Ulid;
 
 use crate::foreign::{Foreign, ForeignFolders};
@@ -295,24 +296,30 @@ impl BlockList {
         self.unreadable.iter()
     }
 
-    /// Warnings about samples of the range that may be missing. With `may_be_away`, a bucket that was never listed
-    /// counts as missing, because it may have blocks.
-    pub(crate) fn missing(&self, range: TimeRange, may_be_away: bool) -> Vec<String> {
+    /// Warnings about samples of the range that may be missing. Those about damaged blocks are permanent. With
+    /// `may_be_away`, a bucket that was never listed counts as missing, because it may have blocks.
+    pub(crate) fn missing(&self, range: TimeRange, may_be_away: bool) -> Missing {
         if !self.is_listed && may_be_away {
-            return vec!["the bucket could not be listed yet, the samples of its blocks are missing".to_owned()];
+            return Missing::from_iter(["the bucket could not be listed yet, the samples of its blocks are missing"]);
         }
-        let mut warnings = Warnings::default();
+        let (mut temporary, mut permanent) = (Warnings::default(), Warnings::default());
         for ulid in self.unread.iter().rev() {
-            warnings.add(|| not_open_warning(*ulid));
+            temporary.add(|| not_open_warning(*ulid));
         }
-        let is_lacking = |meta: &Arc<BlockMeta>| meta.range().overlaps(&range) && !foreign_labels(meta);
-        let may_be_in = |block: &Unreadable| block.meta.as_ref().is_none_or(is_lacking);
-        let is_superseded = |ulid: &Ulid| self.superseded.contains_key(ulid);
-        let unreadable = self.unreadable.iter().filter(|(ulid, _)| !is_superseded(ulid));
-        for (ulid, block) in unreadable.filter(|(_, block)| may_be_in(block)) {
+        let may_be_in = |block: &Unreadable| block.meta.as_ref().is_none_or(|meta| meta.range().overlaps(&range));
+        for (ulid, block) in self.lacking().filter(|(_, block)| may_be_in(block)) {
+            let warnings = if block.retry == Retry::Never { &mut permanent } else { &mut temporary };
             warnings.add(|| unreadable_warning(*ulid, &block.reason));
         }
-        warnings.finish()
+        let missing = Missing::from_iter(temporary.finish());
+        permanent.finish().into_iter().for_each(|warning| missing.add_permanent(warning));
+        missing
+    }
+
+    /// The unreadable blocks that answers would use.
+    pub(crate) fn lacking(&self) -> impl Iterator<Item = (&Ulid, &Unreadable)> {
+        let is_foreign = |block: &Unreadable| block.meta.as_deref().is_some_and(foreign_labels);
+        self.unreadable.iter().filter(move |(ulid, block)| !self.superseded.contains_key(ulid) && !is_foreign(block))
     }
 }
 

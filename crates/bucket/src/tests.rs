@@ -187,6 +187,13 @@ fn everything(series_max: usize) -> SelectRequest {
     }
 }
 
+/// The number of warnings that fail a rule.
+fn missing_for_now(blocks: &Blocks) -> usize {
+    let missing = storage::Missing::new();
+    blocks.select(everything(1000)).copy_missing(&missing);
+    missing.temporary().len()
+}
+
 fn missing(blocks: &Blocks) -> Vec<String> {
     blocks.missing(TimeRange::new(TimestampMs(0), TimestampMs(i64::MAX)))
 }
@@ -338,6 +345,7 @@ async fn a_damaged_block_stays_unreadable_while_others_answer() {
         assert!(named.len() == 2 && [early, late].iter().all(|u| named.iter().any(|m| m.contains(&u.to_string()))));
         blocks.refresh().await.unwrap();
     }
+    assert_eq!((missing_for_now(&blocks), blocks.damaged().len()), (0, 2), "they fail no rule");
     assert_eq!(blocks.metas().iter().map(|m| m.ulid).collect::<Vec<_>>(), [good]);
     // Queries about other times do not miss them.
     let later = TimeRange::new(TimestampMs(HOURS_2), TimestampMs(2 * HOURS_2));
@@ -358,6 +366,7 @@ async fn a_block_that_could_not_be_opened_for_a_moment_comes_back() {
     for _ in 0..2 {
         blocks.refresh().await.unwrap();
         assert_eq!((read(&blocks).await.unwrap().len(), missing(&blocks).len()), (0, 1));
+        assert_eq!((missing_for_now(&blocks), blocks.damaged().len()), (1, 0));
     }
     std::fs::remove_dir(&index).unwrap();
     std::fs::rename(&away, &index).unwrap();

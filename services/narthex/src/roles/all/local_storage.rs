@@ -118,6 +118,7 @@ impl LocalStorage {
             tasks: Vec::new(),
         };
         local.bucket_status.report_to(metrics.health());
+        report_damage(local.blocks.clone(), metrics.health());
         local.compaction.report_to(metrics.health());
         local.time.report_to(metrics.health());
         control_plane::report_problems(&local.control_plane, metrics.health());
@@ -227,4 +228,15 @@ fn writer_limits(window: DurationMs) -> writer::Limits {
     let mut in_flight = replication::writer::Limits::default();
     in_flight.replica_bytes_max = in_flight.in_flight_bytes_max;
     writer::Limits { window, in_flight, ..writer::Limits::default() }
+}
+
+/// Lists the damaged blocks that queries have met. They fail no rule, so nothing else would show them.
+fn report_damage(blocks: Arc<Blocks>, health: &health::Registry) {
+    health.add_source(move || {
+        blocks.damaged().into_iter().map(|(ulid, reason)| {
+            let description = format!("Block {ulid} is damaged, and answers and rules lack its samples: {reason}.");
+            let advice = "Restore it from a backup or delete its folder, then restart the process.";
+            health::Problem::warning("NarthexBlocksDamaged", ulid.to_string(), description, advice)
+        })
+    });
 }
