@@ -28,7 +28,8 @@ pub use held::{AdoptError, HeldMap, MapSource};
 pub use map_file::{MapFile, MapFileError};
 pub use presence::{Identity, JoinState, Presence, Reporter, RoleStatus, StatusSource};
 pub use problems::{
-    NO_LEADER, ProblemReports, decode_problems, encode_problems, problems_as_json, promise_in_force, scraper_missing,
+    NO_LEADER, ProblemReports, decode_problems, encode_problems, lacks_quorum, problems_as_json, promise_in_force,
+    scraper_missing,
 };
 pub use serve::{MAP_BYTES_MAX, MapService};
 pub use status_json::{Own, add_compactors, add_replication, add_status, map_as_json};

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 use crate::ClusterClock;
 
-pub use judge::{promise_in_force, scraper_missing};
+pub use judge::{lacks_quorum, promise_in_force, scraper_missing};
 pub use reports::ProblemReports;
 
 /// The problem of a node that knows nothing about the problems of others.

@@ -4,7 +4,7 @@
 //! again, up to the last committed entry.
 
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use cluster::codec::DecodeError;
@@ -21,7 +21,6 @@ use crate::store::Store;
 use crate::types::{LogId, Payload, Snapshot, SnapshotMeta, StoredMembership, TypeConfig};
 
 pub(crate) struct Machine {
-    state: State,
     last_applied: Option<LogId>,
     membership: StoredMembership,
     snapshots: Snapshots,
@@ -30,6 +29,8 @@ pub(crate) struct Machine {
 
 /// What the node shows of the state, with a notification of each change.
 pub(crate) struct Published {
+    /// The state itself, without notifications. The lock is never held over an await.
+    pub(crate) state: Arc<std::sync::Mutex<State>>,
     pub(crate) map: watch::Sender<Arc<ClusterMap>>,
     pub(crate) stored_rules: watch::Sender<Arc<StoredRules>>,
     /// Published when reports or owners change, not with each commit.
@@ -40,7 +41,6 @@ impl Machine {
     /// A state machine that has applied nothing. openraft passes it the newest snapshot and the log.
     pub(crate) fn new(store: Arc<Store>, flusher: Flusher, published: Published) -> Machine {
         Machine {
-            state: State::default(),
             last_applied: None,
             membership: StoredMembership::default(),
             snapshots: Snapshots { store, flusher, writing: Arc::default() },
@@ -48,8 +48,13 @@ impl Machine {
         }
     }
 
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.published.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn publish(&self) {
-        let (map, rule_groups, stored_rules) = (self.state.map(), self.state.rule_groups(), self.state.stored_rules());
+        let state = self.state();
+        let (map, rule_groups, stored_rules) = (state.map(), state.rule_groups(), state.stored_rules());
         self.published.stored_rules.send_if_modified(|published| {
             let has_changed = published.version() != stored_rules.version();
             if has_changed {
@@ -110,7 +115,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
             let (entry, responder) = item?;
             let outcome = match &entry.payload {
                 Payload::Blank => None,
-                Payload::Normal(command) => Some(self.state.apply(entry.log_id.index, command)),
+                Payload::Normal(command) => Some(self.state().apply(entry.log_id.index, command)),
                 Payload::Membership(membership) => {
                     self.membership = StoredMembership::new(Some(entry.log_id), membership.clone());
                     None
@@ -128,13 +133,13 @@ impl RaftStateMachine<TypeConfig> for Machine {
 
     async fn get_snapshot_builder(&mut self) -> Builder {
         let meta = SnapshotMeta { last_log_id: self.last_applied, last_membership: self.membership.clone() };
-        Builder { meta, data: self.state.encode().into(), snapshots: self.snapshots.clone() }
+        Builder { meta, data: self.state().encode().into(), snapshots: self.snapshots.clone() }
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: Bytes) -> io::Result<()> {
         let state = decode_state(meta, &snapshot).map_err(invalid)?;
         self.snapshots.save(meta, &snapshot).await?;
-        self.state = state;
+        *self.state() = state;
         self.last_applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
         self.publish();

@@ -8,7 +8,9 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use cluster::{Address, ClusterMap, Command, DecodeError, Feature, NodeId, Outcome, RuleGroups, StoredRules};
+use cluster::{
+    Address, ClusterMap, Command, DecodeError, Feature, NodeId, Outcome, RuleGroupId, RuleGroups, State, StoredRules,
+};
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::errors::{
     ClientWriteError, Fatal, ForwardReason, ForwardToLeader, InitializeError as RaftInitializeError, RaftError,
@@ -70,6 +72,7 @@ pub struct Node {
     map: watch::Receiver<Arc<ClusterMap>>,
     stored_rules: watch::Receiver<Arc<StoredRules>>,
     rule_groups: watch::Receiver<Arc<RuleGroups>>,
+    state: Arc<Mutex<State>>,
     threads: Handle,
     disk: DiskStatus,
     /// When a leader last sent this node a heartbeat or entries. The lock guards a value that is copied, and is never
@@ -214,8 +217,13 @@ impl Node {
         let (publish_map, map) = watch::channel(Arc::new(ClusterMap::default()));
         let (publish_stored_rules, stored_rules) = watch::channel(Arc::new(StoredRules::default()));
         let (publish_rule_groups, rule_groups) = watch::channel(Arc::new(RuleGroups::default()));
-        let published =
-            Published { map: publish_map, rule_groups: publish_rule_groups, stored_rules: publish_stored_rules };
+        let state = Arc::<Mutex<State>>::default();
+        let published = Published {
+            state: Arc::clone(&state),
+            map: publish_map,
+            rule_groups: publish_rule_groups,
+            stored_rules: publish_stored_rules,
+        };
         let machine = Machine::new(Arc::clone(&store), flusher.clone(), published);
         let log = Log::new(Arc::clone(&store), flusher);
         let config = Arc::new(config().validate().map_err(|e| start(e.into()))?);
@@ -239,7 +247,19 @@ impl Node {
         tracing::debug!(dir = %options.dir.display(), voter = %id, "raft node opened");
         let running = Mutex::new(Some(Running { runtime, store, flush_thread }));
         let last_leader_contact = Mutex::default();
-        Ok(Node { raft, id, options, map, stored_rules, rule_groups, threads, disk, last_leader_contact, running })
+        Ok(Node {
+            raft,
+            id,
+            options,
+            map,
+            stored_rules,
+            rule_groups,
+            state,
+            threads,
+            disk,
+            last_leader_contact,
+            running,
+        })
     }
 
     /// This node as a member of the group.
@@ -317,6 +337,12 @@ impl Node {
     /// state that its owner took over. Later commits are not shown.
     pub fn rule_groups(&self) -> watch::Receiver<Arc<RuleGroups>> {
         self.rule_groups.clone()
+    }
+
+    /// What the owner of a rule group has last committed under `key`, as far as this node has applied it.
+    pub fn committed_alert(&self, group: RuleGroupId, key: &[u8]) -> Option<Vec<u8>> {
+        let state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        state.rule_groups().group(group)?.alerts.get(key).cloned()
     }
 
     /// The node's own runtime. The service for its peers should run there, so that heavy work elsewhere cannot delay

@@ -5,9 +5,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::{
-    ClusterMap, Command, Feature, NodeState, Replica, Role, RuleGroup, RuleGroupId, RuleGroups, RulerReport,
-};
+use cluster::{ClusterMap, Command, Feature, NodeState, Replica, RuleGroup, RuleGroupId, RuleGroups, RulerReport};
 use membership::ClusterClock;
 use rules::{AlertChange, AlertStates, GroupDefinition};
 use tokio::sync::watch;
@@ -16,13 +14,27 @@ use tracing::{debug, warn};
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
 use crate::commits::{Commits, Propose};
+use crate::gaps::Recorders;
 use crate::group_loop::Term;
+use crate::outages::Outages;
 use crate::runner::{Assigned, GroupKey, Runner};
 
 /// How often the ruler checks whether it still follows the control plane, and whether its clock is right.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Time to tell the control plane that this ruler stops. Otherwise the groups move when its lease ends.
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The control plane, as one ruler sees it at the moment.
+pub trait ControlPlane: Send + Sync {
+    /// Whether the ruler receives the decisions of the control plane. If it can only send, it must not get more groups.
+    fn is_current(&self) -> bool;
+
+    /// Whether the ruler had contact with the leader within less than two seconds, so that it is not cut off.
+    fn hears_leader(&self) -> bool;
+
+    /// What the owner of a group has last committed under `key`.
+    fn committed(&self, group: RuleGroupId, key: &[u8]) -> Option<Vec<u8>>;
+}
 
 /// A ruler and its view of the cluster.
 pub struct ClusterRuler {
@@ -31,8 +43,7 @@ pub struct ClusterRuler {
     pub process: u64,
     pub map: watch::Receiver<Arc<ClusterMap>>,
     pub rule_groups: watch::Receiver<Arc<RuleGroups>>,
-    /// Whether the ruler receives the decisions of the control plane. If it can only send, it must not get more groups.
-    pub is_current: Box<dyn Fn() -> bool + Send + Sync>,
+    pub control_plane: Arc<dyn ControlPlane>,
     pub propose: Propose,
     pub clock: ClusterClock,
 }
@@ -49,6 +60,7 @@ pub struct ClusterGroups {
 struct Definitions {
     groups: BTreeMap<RuleGroupId, GroupDefinition>,
     keys: HashSet<GroupKey>,
+    recorders: Arc<Recorders>,
     /// A hash of all definitions.
     digest: u64,
 }
@@ -62,28 +74,34 @@ impl ClusterGroups {
 
     /// Replaces the groups of the rule files.
     pub fn define(&self, groups: Vec<GroupDefinition>) {
-        let digest = digest(&groups);
+        let (digest, recorders) = (digest(&groups), Arc::new(Recorders::new(&groups)));
         let keys = groups.iter().map(|group| (group.file.clone(), group.name.clone())).collect();
         let groups = groups.into_iter().map(|group| (id_of(&group), group)).collect();
-        self.definitions.send_replace(Some(Arc::new(Definitions { groups, keys, digest })));
+        self.definitions.send_replace(Some(Arc::new(Definitions { groups, keys, recorders, digest })));
     }
 
     /// Evaluates what the control plane assigns, until `stopped` is true.
     pub async fn run(&self, runner: &Runner, mut stopped: watch::Receiver<bool>) {
         let mut definitions = self.definitions.subscribe();
         let (mut map, mut rule_groups) = (self.ruler.map.clone(), self.ruler.rule_groups.clone());
-        let mut is_assigned = false;
+        let mut outages = Outages::default();
+        // What the runner was last given. Several things can change at once, so the cause of a wake-up says nothing.
+        let mut assigned: Option<(Arc<Definitions>, u64)> = None;
+        runner.gaps().connect(Arc::clone(&self.ruler.control_plane));
         while !*stopped.borrow() {
             let (defined, groups) = (definitions.borrow_and_update().clone(), rule_groups.borrow_and_update().clone());
             let is_enabled = map.borrow_and_update().features().contains(Feature::Rules);
-            runner.set_lacks_scrapers(has_lost_scrapers(&map.borrow()));
+            let is_current = self.ruler.control_plane.is_current();
+            outages.observe(&map.borrow(), is_current, runner.now(), runner.gaps());
             // A ruler takes no group before it knows whether its clock is right.
             if let Some(defined) = defined.filter(|_| is_enabled && self.ruler.clock.is_compared()) {
-                if !is_assigned {
+                let is_same = |(old, version): &(_, u64)| Arc::ptr_eq(old, &defined) && *version == groups.version();
+                if !assigned.as_ref().is_some_and(is_same) {
+                    runner.gaps().set_recorders(Arc::clone(&defined.recorders));
                     runner.assign(self.assigned(&defined, &groups), |key| defined.keys.contains(key));
-                    is_assigned = true;
+                    assigned = Some((Arc::clone(&defined), groups.version()));
                 }
-                let is_leaving = !(self.ruler.is_current)() || self.yields_to_better_clock(&defined, &groups);
+                let is_leaving = !is_current || self.yields_to_better_clock(&defined, &groups);
                 let report = RulerReport { is_leaving, ..self.report(&defined) };
                 if groups.report_of(&self.ruler.replica.node) != Some(&report) {
                     self.send(report).await;
@@ -92,9 +110,9 @@ impl ClusterGroups {
             tokio::select! {
                 // Cancel-safe because all branches only wait.
                 _ = stopped.wait_for(|stopped| *stopped) => {}
-                Ok(()) = definitions.changed() => is_assigned = false,
-                Ok(()) = rule_groups.changed() => is_assigned = false,
-                Ok(()) = map.changed(), if !is_enabled => {}
+                Ok(()) = definitions.changed() => {}
+                Ok(()) = rule_groups.changed() => {}
+                Ok(()) = map.changed() => {}
                 () = sleep(CHECK_INTERVAL) => {}
             }
         }
@@ -156,12 +174,6 @@ impl ClusterGroups {
     }
 }
 
-/// Whether scrapers have failed, and none is up. Scrapers that were stopped do not count.
-fn has_lost_scrapers(map: &ClusterMap) -> bool {
-    let states = || map.nodes().filter(|(_, node)| node.roles.contains(Role::Scraper)).map(|(_, node)| node.state);
-    states().all(|state| state != NodeState::Up) && states().any(|state| state != NodeState::Left)
-}
-
 fn states_of(group: &RuleGroup) -> AlertStates {
     let mut states = AlertStates::default();
     for (key, state) in &group.alerts {
@@ -173,7 +185,7 @@ fn states_of(group: &RuleGroup) -> AlertStates {
     states
 }
 
-fn id_of(group: &GroupDefinition) -> RuleGroupId {
+pub(crate) fn id_of(group: &GroupDefinition) -> RuleGroupId {
     RuleGroupId(xxh3_64(format!("{}\0{}", group.file, group.name).as_bytes()))
 }
 

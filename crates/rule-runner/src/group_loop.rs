@@ -1,5 +1,7 @@
 //! Evaluates a group according to its schedule.
 
+mod missing_data;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,8 +24,9 @@ use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
 use crate::StorageError;
-use crate::blind::{BlindGroup, Cause};
+use crate::blind::BlindGroup;
 use crate::commits::{Commits, Committed, Evaluation};
+use crate::gaps::GroupGaps;
 use crate::keep_firing::KeepFiring;
 use crate::metrics::GroupMetrics;
 use crate::retries::Retries;
@@ -98,8 +101,8 @@ pub(crate) struct GroupLoop {
     /// How long the group has waited for nodes, for commits and made up evaluations since it was last on time, in
     /// nanoseconds. The evaluations that became due meanwhile are late, but not skipped.
     delay: i64,
-    /// The rules that lack data.
     blind: BlindGroup,
+    gaps: GroupGaps,
     keep_firing: KeepFiring,
 }
 
@@ -137,18 +140,19 @@ impl GroupLoop {
         GroupLoop {
             metrics: shared.metrics.of(&definition),
             blind: shared.blind.group(Arc::clone(&definition)),
+            gaps: shared.gaps.group(&definition),
             keep_firing: KeepFiring::new(Arc::clone(&shared), Arc::clone(&status)),
             reads: rules::reads(&definition),
             batches,
             shared_reads: Arc::new(SharedReads::new(shared_selectors.iter().map(|s| s.matchers.clone()))),
             shared_selectors,
+            retries: Arc::new(Retries::none(stop.clone(), Arc::clone(&shared.gaps))),
             group,
             shared,
             status,
             unwritten: Vec::new(),
             uncommitted: term.as_mut().map(|term| std::mem::take(&mut term.deletions)).unwrap_or_default(),
             term,
-            retries: Arc::new(Retries::none(stop.clone())),
             stop,
             delay: 0,
         }
@@ -156,6 +160,7 @@ impl GroupLoop {
 
     /// Runs until it is stopped or another ruler evaluates the group. Completes the current evaluation.
     pub(crate) async fn run(mut self) -> Stopped {
+        (0..self.reads.len()).filter(|rule| self.group.gap(*rule).is_some()).for_each(|rule| self.show_gap(rule));
         let keep_firing = self.keep_firing.clone().run(self.stop.clone());
         tokio::select! {
             biased;
@@ -281,16 +286,21 @@ impl GroupLoop {
         let (started_at, started) = (self.shared.now(), Instant::now());
         // If the storage has failed for long, waiting for it would only delay the rules that do not need it.
         self.retries = Arc::new(match self.term.is_some() && !self.retries.has_given_up() {
-            true => Retries::new(self.stop.clone()),
-            false => Retries::none(self.stop.clone()),
+            true => Retries::new(self.stop.clone(), Arc::clone(&self.shared.gaps)),
+            false => Retries::none(self.stop.clone(), Arc::clone(&self.shared.gaps)),
         });
         let definition = Arc::clone(self.group.definition());
         let mut of_rules = 0.0;
         let batches = std::mem::take(&mut self.batches);
         let is_in_scope = |rule: &usize| scope.alerts || definition.rules[*rule].alerting().is_none();
+        let mut gaps_stored = started;
         for batch in &batches {
             let batch: Vec<usize> = batch.iter().copied().filter(is_in_scope).collect();
             of_rules += self.evaluate_batch(&batch, slot.at).await;
+            if gaps_stored.elapsed() > CONFIRM_AFTER.to_std() {
+                self.commit_gaps().await;
+                gaps_stored = Instant::now();
+            }
         }
         self.batches = batches;
         self.shared_reads.clear();
@@ -300,7 +310,7 @@ impl GroupLoop {
         }
         self.write(slot.at).await;
         self.end_removed(slot.at).await;
-        self.blind.recovered(slot.at).into_iter().for_each(|rule| self.group.has_data(rule));
+        self.close_gaps(slot.at).await;
         if self.retries.has_given_up() {
             self.delay = 0;
         } else if self.retries.has_failed() {
@@ -354,21 +364,6 @@ impl GroupLoop {
             }
             notifications
         });
-    }
-
-    /// Keeps the alerts of a rule, and of the rules that read its series.
-    fn lacks_data(&mut self, rule: usize, at: TimeNs, cause: Cause) {
-        self.group.lacks_data(rule, at);
-        self.blind.mark(rule, at, cause);
-    }
-
-    /// Why the result of a rule's query cannot be trusted to end alerts.
-    fn missing_data(&self, rule: usize, result: &Result<Value, StorageError>) -> Option<Cause> {
-        match result {
-            Err(error) => error.is_missing_data().then(|| Cause::Failed(error.to_string())),
-            Ok(_) if self.shared.lacks_scrapers() => Some(Cause::NoScraper),
-            Ok(_) => self.shared.blind.read_by(&self.group.definition().rules[rule]).map(Cause::Reads),
-        }
     }
 
     /// Stores changes of alerts. In a cluster, they are committed at the end of the evaluation.
@@ -452,8 +447,9 @@ impl GroupLoop {
         if has_queries {
             self.write(at).await;
         }
-        if let Some(cause) = self.missing_data(rule, &result) {
-            self.lacks_data(rule, at, cause);
+        match &result {
+            Ok(_) => self.find_gaps(rule, at),
+            Err(error) => self.failed(rule, at, error),
         }
         self.act_on(rule, at, result.map_err(|error| error.to_string()), has_queries).await;
         let timing = Timing { started: started_at.to_ms(), seconds: seconds + started.elapsed().as_secs_f64() };
@@ -549,9 +545,7 @@ impl GroupLoop {
                 for write in writes {
                     self.metrics.failures.inc();
                     // The storage probably takes no scraped samples either.
-                    if error.is_missing_data() {
-                        self.lacks_data(write.rule(), at, Cause::Failed(error.to_string()));
-                    }
+                    self.failed(write.rule(), at, &error);
                     self.group.written(write, Err(error.to_string()));
                 }
             }

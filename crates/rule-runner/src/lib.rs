@@ -4,7 +4,7 @@
 //! (`group_loop.rs`), reloads (`runner.rs`), queries and writes (`storage.rs`), and the stored state of alerts
 //! (`alert_log.rs`), so that they continue after a restart. In a cluster, the control plane decides which ruler
 //! evaluates a group (`assignment.rs`), and has the state (`commits.rs`), so that another ruler can continue.
-//! No failure of the storage ends an alert (`blind.rs`, `keep_firing.rs`).
+//! No failure of the storage ends an alert (`gaps.rs`, `outages.rs`, `keep_firing.rs`).
 //! [`Manager`] connects all of this with the sources of rules (`sources.rs`) and the Alertmanagers.
 
 mod alert_log;
@@ -13,10 +13,12 @@ mod blind;
 mod commits;
 #[doc(hidden)]
 pub mod fuzzing;
+mod gaps;
 mod group_loop;
 mod keep_firing;
 mod manager;
 mod metrics;
+mod outages;
 mod problem_alerts;
 mod problems;
 mod retries;
@@ -25,7 +27,7 @@ mod sources;
 mod storage;
 
 pub use alert_log::{AlertLog, AlertLogError, Saved};
-pub use assignment::{ClusterGroups, ClusterRuler};
+pub use assignment::{ClusterGroups, ClusterRuler, ControlPlane};
 pub use commits::{Propose, ProposeError};
 pub use manager::{AlertState, Components, Manager, Options};
 pub use runner::{Dependencies, Runner, Settings};

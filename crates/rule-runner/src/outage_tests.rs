@@ -10,7 +10,7 @@ use model::{DurationMs, Labels, TimestampMs};
 use parking_lot::Mutex;
 use promql::ast::Expr;
 use promql_engine::Value;
-use rules::{LoadOptions, Notification, Refused, TimeNs, Write, load};
+use rules::{Gap, LoadOptions, Notification, Refused, TimeNs, Write, load};
 use server::Metrics;
 use tokio::time::{Instant, sleep};
 
@@ -184,7 +184,8 @@ async fn an_alert_fires_on_while_no_samples_are_written_or_scraped() {
     for lacks_scrapers in [false, true] {
         let (outside, runner, _) = start(ONE_ALERT).await;
         let fail = |fails: bool| match lacks_scrapers {
-            true => runner.set_lacks_scrapers(fails),
+            true if fails => runner.gaps().add_outage(Gap::open(outside.now())),
+            true => runner.gaps().end_outage(outside.now()),
             false => *outside.takes_writes.lock() = !fails,
         };
         fail(true);

@@ -1,17 +1,36 @@
 //! Repeats queries and writes that fail because nodes do not answer. So a short failure leaves no gap, and a ruler that
 //! is cut off does not commit an evaluation that failed.
+//!
+//! If the storage has failed, scrapes may be lost, although an attempt succeeds in the end. If only this ruler was cut
+//! off, nothing is lost, and alerts must end at the same time as without the failure.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::StorageError;
+use crate::gaps::Gaps;
 
 /// Another ruler takes over within this time, if the failure is that of this one.
 const PATIENCE: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(500);
+/// If attempts fail for so long while the ruler hears the leader, the storage is at fault. A ruler that is cut off
+/// notices that earlier.
+const OUTAGE_MIN: Duration = Duration::from_secs(2);
+/// A ruler that is cut off for so long loses its groups, unless there is no leader. More than a lease.
+const CUT_OFF_MAX: Duration = Duration::from_secs(12);
+
+/// A failure that a later attempt has overcome, and that may have cost samples.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Overcome {
+    /// The storage has failed while there was no leader, or another ruler has the group by now.
+    Unexplained,
+    Outage,
+}
 
 /// The attempts of one evaluation.
 pub(crate) struct Retries {
@@ -20,18 +39,20 @@ pub(crate) struct Retries {
     stop: watch::Receiver<bool>,
     has_failed: AtomicBool,
     has_given_up: AtomicBool,
+    overcome: Mutex<Option<Overcome>>,
+    gaps: Arc<Gaps>,
 }
 
 impl Retries {
     /// Allows repetitions for some time, or until `stop` is true.
-    pub(crate) fn new(stop: watch::Receiver<bool>) -> Retries {
-        Retries { deadline: Some(Instant::now() + PATIENCE), ..Retries::none(stop) }
+    pub(crate) fn new(stop: watch::Receiver<bool>, gaps: Arc<Gaps>) -> Retries {
+        Retries { deadline: Some(Instant::now() + PATIENCE), ..Retries::none(stop, gaps) }
     }
 
     /// Allows no repetition.
-    pub(crate) fn none(stop: watch::Receiver<bool>) -> Retries {
+    pub(crate) fn none(stop: watch::Receiver<bool>, gaps: Arc<Gaps>) -> Retries {
         let (has_failed, has_given_up) = (AtomicBool::new(false), AtomicBool::new(false));
-        Retries { deadline: None, stop, has_failed, has_given_up }
+        Retries { deadline: None, stop, has_failed, has_given_up, overcome: Mutex::default(), gaps }
     }
 
     /// Whether an attempt has failed because of the storage.
@@ -44,18 +65,34 @@ impl Retries {
         self.has_given_up.load(Ordering::Relaxed)
     }
 
+    pub(crate) fn overcome(&self) -> Option<Overcome> {
+        *self.overcome.lock()
+    }
+
     /// Calls `attempt` until it succeeds, fails for good, or the time is over.
     pub(crate) async fn run<T, F>(&self, attempt: impl Fn() -> F) -> Result<T, StorageError>
     where
         F: Future<Output = Result<T, StorageError>>,
     {
+        let began = Instant::now();
+        let (mut failure, mut connected_since) = (None, None);
         loop {
             let error = match attempt().await {
-                Ok(result) => return Ok(result),
+                Ok(result) => {
+                    let mut overcome = self.overcome.lock();
+                    *overcome = failure.max(*overcome);
+                    return Ok(result);
+                }
                 Err(error @ StorageError::Unavailable(_)) => error,
                 Err(error @ (StorageError::Aborted(_) | StorageError::Failed(_))) => return Err(error),
             };
             self.has_failed.store(true, Ordering::Relaxed);
+            connected_since = self.gaps.hears_leader().then(|| connected_since.unwrap_or_else(Instant::now));
+            if connected_since.is_some_and(|since: Instant| since.elapsed() >= OUTAGE_MIN) {
+                failure = Some(Overcome::Outage);
+            } else if began.elapsed() >= CUT_OFF_MAX {
+                failure.get_or_insert(Overcome::Unexplained);
+            }
             let may_retry = self.deadline.is_some_and(|deadline| Instant::now() + PAUSE < deadline);
             let mut stop = self.stop.clone();
             // Cancel-safe because nothing is lost with the wait.

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use cluster::RuleGroup;
@@ -18,6 +17,7 @@ use tracing::{info, warn};
 
 use crate::alert_log::{AlertLog, Saved};
 use crate::blind::BlindRules;
+use crate::gaps::{Gaps, Recorders};
 use crate::group_loop::{GroupLoop, MISSED_ALERTS_MAX, Stopped, Term, external_url};
 use crate::metrics::AlerterMetrics;
 use crate::problems;
@@ -84,8 +84,7 @@ pub(crate) struct Shared {
     /// The address in the links of alerts.
     link_url: Mutex<Arc<str>>,
     pub(crate) blind: BlindRules,
-    /// Whether the cluster has lost all its scrapers.
-    lacks_scrapers: AtomicBool,
+    pub(crate) gaps: Arc<Gaps>,
     pub(crate) metrics: AlerterMetrics,
     /// Permits for rules that are evaluated beside others of their group.
     pub(crate) concurrent_rules: Arc<Semaphore>,
@@ -109,10 +108,6 @@ impl Shared {
 
     pub(crate) fn query_offset(&self) -> DurationMs {
         *self.query_offset.lock()
-    }
-
-    pub(crate) fn lacks_scrapers(&self) -> bool {
-        self.lacks_scrapers.load(Ordering::Relaxed)
     }
 
     /// See [`Sending::period`].
@@ -178,7 +173,7 @@ impl Runner {
         let shared = Shared {
             link_url: Mutex::new(settings.external_url.trim_end_matches('/').into()),
             blind,
-            lacks_scrapers: AtomicBool::new(false),
+            gaps: Arc::default(),
             external_url: external_url(&settings.external_url),
             concurrent_rules: Arc::new(Semaphore::new(settings.concurrent_rules_max)),
             settings,
@@ -208,9 +203,12 @@ impl Runner {
         *self.shared.link_url.lock() = url.into();
     }
 
-    /// While the cluster has lost all its scrapers, series vanish, and alerts must not end with them.
-    pub(crate) fn set_lacks_scrapers(&self, lacks_scrapers: bool) {
-        self.shared.lacks_scrapers.store(lacks_scrapers, Ordering::Relaxed);
+    pub(crate) fn gaps(&self) -> &Gaps {
+        &self.shared.gaps
+    }
+
+    pub(crate) fn now(&self) -> TimeNs {
+        self.shared.now()
     }
 
     /// Replaces all groups. Must be called within a Tokio runtime. Unchanged groups are not interrupted, and changed
@@ -218,8 +216,8 @@ impl Runner {
     pub async fn apply(&self, definitions: Vec<GroupDefinition>, query_offset: DurationMs) {
         self.set_query_offset(query_offset);
         let saved = self.saved.lock().take();
-        let keys =
-            definitions.iter().flat_map(|group| (0..group.rules.len()).map(|rule| group.rule_key(rule))).collect();
+        let keys = definitions.iter().flat_map(GroupDefinition::stored_keys).collect();
+        self.gaps().set_recorders(Arc::new(Recorders::new(&definitions)));
         let mut old = std::mem::take(&mut *self.groups.write());
         let mut groups = BTreeMap::new();
         for definition in definitions {
@@ -229,7 +227,7 @@ impl Runner {
                 before => {
                     let definition = Arc::new(definition);
                     let first = match &saved {
-                        Some(saved) => self.first(&definition, saved),
+                        Some(saved) => self.first(&definition, saved).with_gaps(&saved.states),
                         None => Group::new(Arc::clone(&definition)),
                     };
                     self.start(first, before, None)
@@ -262,7 +260,10 @@ impl Runner {
             }
             let running = match before {
                 Some(running) if running.definition.is_same(&definition) => running,
-                before => self.start(self.taken_over(Arc::new(definition), &term, &states), before, Some(term)),
+                before => {
+                    let first = self.taken_over(Arc::new(definition), &term, &states).with_gaps(&states);
+                    self.start(first, before, Some(term))
+                }
             };
             groups.insert(key, running);
         }

@@ -2,13 +2,16 @@
 //! notifications must equal those of an undisturbed run. Time is simulated, and series are in memory.
 #![expect(clippy::unwrap_used, reason = "what fails is to fail the test")]
 
+#[path = "cluster/outages.rs"]
+mod outages;
+
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use cluster::{
     Address, ClusterId, ClusterMap, Command, Feature, Incarnation, NodeId, NodeState, Outcome, Replica, Role, Roles,
-    RuleGroups, State, Zone,
+    RuleGroupId, RuleGroups, State, Zone,
 };
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -19,7 +22,8 @@ use promql::ast::Expr;
 use promql_engine::Value;
 use proto::v1::Clocks;
 use rule_runner::{
-    ClusterGroups, ClusterRuler, Dependencies, Propose, ProposeError, Runner, Saved, Settings, Storage, StorageError,
+    ClusterGroups, ClusterRuler, ControlPlane, Dependencies, Propose, ProposeError, Runner, Saved, Settings, Storage,
+    StorageError,
 };
 use rules::simulation::{Done, Settings as SimulationSettings, Simulation};
 use rules::{GroupDefinition, LoadOptions, Notification, Refused, TimeNs, Write, load};
@@ -55,6 +59,13 @@ fn groups() -> Vec<GroupDefinition> {
     load("r.yml", &text, &LoadOptions::default()).unwrap().groups
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum StorageState {
+    Works,
+    Refuses,
+    Hangs,
+}
+
 /// What all rulers share: time, series, Alertmanager and the control plane.
 struct SimulatedCluster {
     began: Instant,
@@ -66,11 +77,19 @@ struct SimulatedCluster {
     map: watch::Sender<Arc<ClusterMap>>,
     rule_groups: watch::Sender<Arc<RuleGroups>>,
     has_leader: Mutex<bool>,
+    groups: Vec<GroupDefinition>,
+    storage: watch::Sender<StorageState>,
+    /// A query that lacks data, while others work.
+    failing_query: Mutex<Option<&'static str>>,
 }
 
 impl SimulatedCluster {
     fn new(seed: u64) -> Arc<SimulatedCluster> {
-        let simulation = Simulation::new(SimulationSettings::default(), SERIES, START).unwrap();
+        SimulatedCluster::with(seed, SERIES, groups())
+    }
+
+    fn with(seed: u64, series: &str, groups: Vec<GroupDefinition>) -> Arc<SimulatedCluster> {
+        let simulation = Simulation::new(SimulationSettings::default(), series, START).unwrap();
         let simulated = SimulatedCluster {
             began: Instant::now(),
             random: Mutex::new(Random::new(seed)),
@@ -81,6 +100,9 @@ impl SimulatedCluster {
             map: watch::Sender::default(),
             rule_groups: watch::Sender::default(),
             has_leader: Mutex::new(true),
+            groups,
+            storage: watch::Sender::new(StorageState::Works),
+            failing_query: Mutex::default(),
         };
         let (cluster, partition_count) = (ClusterId(1), 4);
         simulated.apply(&Command::CreateCluster {
@@ -111,6 +133,12 @@ impl SimulatedCluster {
 
     fn random(&self, low: i64, high: i64) -> i64 {
         self.random.lock().unwrap().between(low, high)
+    }
+
+    fn join(&self, name: &str, role: Role) {
+        let Replica { node, incarnation } = replica(name);
+        let (zone, address) = (Zone::new("z").unwrap(), Address::new("r:1").unwrap());
+        self.apply(&Command::Join { node, roles: Roles::one(role), zone, address, incarnation });
     }
 
     fn set_state(&self, name: &str, state: NodeState) {
@@ -145,7 +173,31 @@ impl Connection {
     async fn answer(&self) -> Result<(), StorageError> {
         let limit = Duration::from_secs(self.simulated.random(1, 10).unsigned_abs());
         let passed = tokio::time::timeout(limit, self.pass()).await;
-        passed.map_err(|_| StorageError::Unavailable("no answer".to_owned()))
+        passed.map_err(|_| no_answer())?;
+        let mut storage = self.simulated.storage.subscribe();
+        let answered = storage.wait_for(|state| *state != StorageState::Hangs);
+        match tokio::time::timeout(Duration::from_secs(30), answered).await {
+            Ok(Ok(state)) if *state == StorageState::Works => Ok(()),
+            _ => Err(no_answer()),
+        }
+    }
+}
+
+fn no_answer() -> StorageError {
+    StorageError::Unavailable("no answer".to_owned())
+}
+
+impl ControlPlane for Connection {
+    fn is_current(&self) -> bool {
+        true
+    }
+
+    fn hears_leader(&self) -> bool {
+        !*self.is_cut.borrow() && *self.simulated.has_leader.lock().unwrap()
+    }
+
+    fn committed(&self, group: RuleGroupId, key: &[u8]) -> Option<Vec<u8>> {
+        self.simulated.state.lock().unwrap().rule_groups().group(group)?.alerts.get(key).cloned()
     }
 }
 
@@ -153,12 +205,16 @@ impl Storage for Connection {
     fn query<'a>(
         &'a self,
         expr: &'a Expr,
-        _: &Arc<str>,
+        text: &Arc<str>,
         at: TimestampMs,
         lookback: Option<DurationMs>,
     ) -> BoxFuture<'a, Result<Value, StorageError>> {
+        let fails = *self.simulated.failing_query.lock().unwrap() == Some(&**text);
         async move {
             self.answer().await?;
+            if fails {
+                return Err(no_answer());
+            }
             let mut simulation = self.simulated.simulation.lock().unwrap();
             simulation.advance(self.simulated.now().to_ms());
             let result = simulation.query_back(expr, at, lookback.unwrap_or(DurationMs::mins(5)));
@@ -274,20 +330,13 @@ fn start_with_clock(simulated: &Arc<SimulatedCluster>, name: &str, offset: Durat
         .on_reply(Some(Clocks { is_pending: false, time_ms: simulated.now().to_ms().0, wrong_rulers }), Instant::now());
     let (cut, is_cut) = watch::channel(false);
     let connection = Connection { simulated: simulated.clone(), is_cut };
-    let join = Command::Join {
-        node: replica(name).node,
-        roles: Roles::one(Role::Ruler),
-        zone: Zone::new("z").unwrap(),
-        address: Address::new("r:1").unwrap(),
-        incarnation: Incarnation(1),
-    };
-    simulated.apply(&join);
+    simulated.join(name, Role::Ruler);
     let ruler = ClusterRuler {
         replica: replica(name),
         process: simulated.random(0, i64::MAX).unsigned_abs(),
         map: connection.follow(simulated.map.subscribe()),
         rule_groups: connection.follow(simulated.rule_groups.subscribe()),
-        is_current: Box::new(|| true),
+        control_plane: Arc::new(connection.clone()),
         propose: connection.propose(),
         clock: clock.clone(),
     };
@@ -302,7 +351,7 @@ fn start_with_clock(simulated: &Arc<SimulatedCluster>, name: &str, offset: Durat
     let settings = Settings { resend_delay: DurationMs::secs(30), ..Settings::default() };
     let runner = Runner::new(settings, dependencies, Saved::default(), &Metrics::default());
     let groups_of_ruler = ClusterGroups::new(ruler);
-    groups_of_ruler.define(groups());
+    groups_of_ruler.define(simulated.groups.clone());
     drop(tokio::spawn(async move {
         let (_running, stopped) = watch::channel(false);
         groups_of_ruler.run(&runner, stopped).await;

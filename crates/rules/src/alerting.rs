@@ -53,12 +53,12 @@ impl AlertingDefinition {
 }
 
 impl Evaluation<'_> {
-    /// The alerts after this evaluation, whose query returned `elements`. With `is_settling`, active alerts without an
-    /// element do not change.
+    /// The alerts after this evaluation, whose query returned `elements`. Active alerts without an element do not change
+    /// if `is_kept` returns true.
     pub(crate) fn next_alerts(
         &self,
         alerts: &Alerts,
-        is_settling: bool,
+        is_kept: impl Fn(&Alert) -> bool,
         elements: &[VectorSample],
         outside: TemplateContext<'_>,
     ) -> Result<Alerts, String> {
@@ -78,7 +78,8 @@ impl Evaluation<'_> {
         }
         let unseen = alerts.values().filter(|alert| !seen.contains(&alert.labels));
         next.extend(unseen.filter_map(|alert| {
-            let alert = if is_settling && alert.is_active() { alert.clone() } else { alert.unseen(delays, self.at)? };
+            let alert =
+                if alert.is_active() && is_kept(alert) { alert.clone() } else { alert.unseen(delays, self.at)? };
             Some((alert.labels.clone(), alert))
         }));
         Ok(next)

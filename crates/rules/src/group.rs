@@ -8,19 +8,17 @@ use std::sync::Arc;
 use model::{DurationMs, Labels, SampleValue, TimestampMs};
 use promql_engine::{Value, VectorSample};
 
-use crate::alert::Notification;
+use crate::alert::{Alert, Notification};
 use crate::alerting::{Alerts, Evaluation, TemplateContext};
 use crate::collisions::Collisions;
 use crate::definition::{GroupDefinition, RuleDefinition};
+use crate::gap::GapState;
 use crate::recording;
 use crate::sending::Sending;
 use crate::state::AlertChange;
 use crate::time::TimeNs;
 
 pub use status::{AlertingStatus, GroupStatus, Health, RuleStatus, Timing};
-
-/// How long alerts are kept after the storage has failed: two scrapes at the default interval, which `rate` needs.
-const SETTLING_TIME_MAX: DurationMs = DurationMs::mins(2);
 
 /// A group of rules with its state.
 #[derive(Debug)]
@@ -38,16 +36,15 @@ pub struct Group {
 pub(crate) struct RuleState {
     pub(crate) alerts: Alerts,
     /// Number of evaluations in which alerts stay active without their elements, because data may be missing after a
-    /// start or a failure.
+    /// start.
     pub(crate) settling: u8,
+    pub(crate) gap: GapState,
     /// Whether series of alerts are not written yet, because their values from before the start must be read first.
     pub(crate) is_restoring: bool,
     /// Series written by the last evaluation.
     pub(crate) series: HashSet<Labels>,
     /// Time of the last evaluation whose query succeeded.
     evaluated_at: Option<TimeNs>,
-    /// Since when its evaluations lack data.
-    blind_since: Option<TimeNs>,
     /// Whether another rule of the group may write the same series.
     shares_name: bool,
     status: status::Outcome,
@@ -132,10 +129,10 @@ impl Group {
             let continued = self.definition.rules.iter().zip(&mut old).find(|(r, s)| s.is_some() && rule.continues(r));
             let Some((old_rule, continued)) = continued else { continue };
             let continued = continued.take().expect("it was found there");
-            state.series = continued.series;
+            (state.series, state.gap) = (continued.series, continued.gap);
             if rule.alerting().is_some() && old_rule.alerting().is_some() {
                 state.alerts = continued.alerts;
-                (state.settling, state.blind_since) = (continued.settling, continued.blind_since);
+                state.settling = continued.settling;
             }
         }
         new.removed_series.extend(old.into_iter().flatten().flat_map(|state| state.series));
@@ -188,7 +185,9 @@ impl Group {
         decision: &mut Decision,
     ) {
         let state = &self.rules[decision.rule];
-        let mut next = match evaluation.next_alerts(&state.alerts, state.settling > 0, elements, outside) {
+        let is_kept =
+            |alert: &Alert| state.settling > 0 || state.gap.current.is_some_and(|gap| gap.keeps(alert, evaluation.at));
+        let mut next = match evaluation.next_alerts(&state.alerts, is_kept, elements, outside) {
             Ok(next) => next,
             Err(error) => {
                 decision.samples = Err(error);
@@ -265,9 +264,9 @@ impl Group {
     /// Returns the alerts that must be sent after the evaluation of a rule at `at`, and marks them as sent. As in
     /// Prometheus, returns none if the evaluation failed, unless it failed [for missing data](Group::lacks_data).
     pub fn notify(&mut self, rule: usize, at: TimeNs, sending: &Sending<'_>) -> Vec<Notification> {
-        let RuleState { alerts, evaluated_at, blind_since, .. } = &mut self.rules[rule];
+        let RuleState { alerts, evaluated_at, gap, .. } = &mut self.rules[rule];
         let definition = &self.definition.rules[rule];
-        if definition.alerting().is_none() || *evaluated_at != Some(at) && blind_since.is_none() {
+        if definition.alerting().is_none() || *evaluated_at != Some(at) && !gap.is_open() {
             return Vec::new();
         }
         let due = alerts.values_mut().filter(|alert| alert.needs_sending(at, sending.resend_delay));
@@ -276,23 +275,6 @@ impl Group {
             &*alert
         });
         sending.notifications(due, &definition.query, at, self.definition.interval)
-    }
-
-    /// Records that the evaluation of a rule at `at` lacks data through no fault of the rule. Its active alerts do not
-    /// end, and are sent on even if its query fails, so that the Alertmanager does not end them either.
-    ///
-    /// While the storage fails, it may take no samples. So the alerts are also kept afterwards, for as long as data was
-    /// missing, until targets have been scraped again.
-    pub fn lacks_data(&mut self, rule: usize, at: TimeNs) {
-        let state = &mut self.rules[rule];
-        let blind_for = at.to_ms() - state.blind_since.get_or_insert(at).to_ms();
-        let evaluations = blind_for.min(SETTLING_TIME_MAX).0.max(0) / self.definition.interval.0.max(1);
-        state.settling = state.settling.max(u8::try_from(evaluations + 1).unwrap_or(u8::MAX));
-    }
-
-    /// Records that an evaluation of a rule has lacked no data.
-    pub fn has_data(&mut self, rule: usize) {
-        self.rules[rule].blind_since = None;
     }
 
     /// Series of removed rules. Write staleness markers for them after the evaluation, and then call [`Group::ended`].

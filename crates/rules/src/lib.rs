@@ -21,6 +21,7 @@ mod definition;
 mod dependencies;
 #[doc(hidden)]
 pub mod fuzzing;
+mod gap;
 mod group;
 mod load;
 mod recording;
@@ -35,6 +36,7 @@ pub use alert::{Alert, AlertState, Notification};
 pub use alerting::{TemplateContext, template_samples};
 pub use definition::{AlertingDefinition, GroupDefinition, RuleDefinition, RuleKind};
 pub use dependencies::{SharedSelector, batches, reads, shared_selectors};
+pub use gap::Gap;
 pub use group::{AlertingStatus, Decision, Group, GroupStatus, Health, Refused, RuleSample, RuleStatus, Timing, Write};
 pub use load::{LoadOptions, Loaded, load, load_group};
 pub use restore::ForState;

@@ -17,6 +17,7 @@ use xxhash_rust::xxh3::Xxh3;
 use crate::alert::{Alert, AlertState};
 use crate::alerting::Alerts;
 use crate::definition::GroupDefinition;
+use crate::gap::Gap;
 use crate::group::Group;
 use crate::time::TimeNs;
 
@@ -63,13 +64,23 @@ impl GroupDefinition {
         hash.update(&before.to_le_bytes());
         RuleKey(hash.digest128())
     }
+
+    /// The keys under which the alerts and gaps of the rules are stored.
+    pub fn stored_keys(&self) -> impl Iterator<Item = RuleKey> + '_ {
+        (0..self.rules.len()).map(|rule| self.rule_key(rule)).flat_map(|key| [key, key.of_gap()])
+    }
 }
 
 impl Group {
-    /// The alerts of all rules.
+    /// The alerts and the stored gaps of all rules.
     pub fn states(&self) -> AlertStates {
+        let key = |rule| self.definition().rule_key(rule);
         let rules = self.rules.iter().enumerate().filter(|(_, rule)| !rule.alerts.is_empty());
-        AlertStates { rules: rules.map(|(i, rule)| (self.definition().rule_key(i), rule.alerts.clone())).collect() }
+        let mut states = AlertStates { rules: rules.map(|(i, rule)| (key(i), rule.alerts.clone())).collect() };
+        for (i, rule) in self.rules.iter().enumerate().filter(|(_, rule)| rule.gap.stored.is_some()) {
+            states.apply(Gap::change(key(i), rule.gap.stored));
+        }
+        states
     }
 }
 
@@ -192,7 +203,7 @@ impl AlertStates {
 
     /// The changes that delete the alerts of all rules that `definition` does not have.
     pub fn deletions(&self, definition: &GroupDefinition) -> Vec<AlertChange> {
-        let kept: HashSet<RuleKey> = (0..definition.rules.len()).map(|rule| definition.rule_key(rule)).collect();
+        let kept: HashSet<RuleKey> = definition.stored_keys().collect();
         let removed = self.rules.iter().filter(|(key, _)| !kept.contains(key));
         removed.flat_map(|(key, alerts)| AlertChange::between(*key, alerts, &Alerts::new())).collect()
     }

@@ -7,8 +7,8 @@ use template::ExternalUrl;
 
 use crate::simulation::{Done, Settings, Simulation};
 use crate::{
-    Alert, AlertChange, AlertState, AlertStates, Group, GroupDefinition, LoadOptions, Schedule, Slot, TemplateContext,
-    TimeNs, load, shared_selectors,
+    Alert, AlertChange, AlertState, AlertStates, Gap, Group, GroupDefinition, LoadOptions, Schedule, Slot,
+    TemplateContext, TimeNs, load, shared_selectors,
 };
 
 const FIRES: &str =
@@ -90,6 +90,24 @@ fn an_alert_outlives_the_missing_data_after_a_long_stop_and_then_ends() {
     assert_eq!(fixture.alert(), None);
     assert_eq!((done.notifications[0].ends_at, Some(done.notifications[0].starts_at)), (at(26), fired_at));
     assert_eq!(done.notifications[0].annotations["v"], "is 1");
+}
+
+#[test]
+fn a_stored_gap_keeps_only_the_alerts_that_were_active_in_it() {
+    for (until, expected) in [(2, None), (4, Some((AlertState::Pending, 3)))] {
+        let mut fixture = Fixture::new(FIRES, "m 0 0 0 1 0x10");
+        fixture.evaluate(3);
+        fixture.group.lacks_data(0, at(3), Gap::closed(at(1), at(until)));
+        fixture.group.take_gap_changes().into_iter().for_each(|change| fixture.committed.apply(change));
+        assert_eq!(fixture.committed.deletions(fixture.group.definition()), []);
+        assert_eq!(fixture.group.states().deletions(&definition("groups: [{name: g}]")).len(), 2);
+        fixture.restart(1);
+        fixture.group = fixture.group.with_gaps(&fixture.committed);
+        fixture.evaluate(4);
+        assert_eq!(fixture.alert(), expected, "{until}");
+        fixture.evaluate(7);
+        assert_eq!((fixture.alert(), fixture.group.take_gap_changes()[0].alert.clone()), (None, None));
+    }
 }
 
 #[test]

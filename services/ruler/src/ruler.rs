@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use active_config::ActiveConfig;
 use axum::Router;
-use cluster::{ClusterMap, Replica, StoredRules};
+use cluster::{ClusterMap, Replica, RuleGroupId, StoredRules};
 use control_plane::{Config, ControlPlaneNode, StartError};
 use futures::FutureExt;
 use grpc::{Own, RulesService};
 use membership::{CallError, Reporter};
-use rule_runner::{AlertState, ClusterRuler, Manager, Propose, ProposeError};
+use rule_runner::{AlertState, ClusterRuler, ControlPlane, Manager, Propose, ProposeError};
 use server::Metrics;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -23,6 +23,8 @@ use crate::rules_api;
 
 /// A ruler without contact to the leader for longer gives up its rule groups. An election takes less.
 const MAP_AGE_MAX: Duration = Duration::from_secs(20);
+/// A ruler without contact to the leader for longer may be cut off. The leader sends two heartbeats a second.
+const SILENCE_MAX: Duration = Duration::from_millis(1500);
 
 /// A running ruler.
 pub struct Ruler {
@@ -60,7 +62,7 @@ impl Ruler {
             process: rand::random(),
             map: node.map(),
             rule_groups: node.rule_groups(),
-            is_current: Box::new(move || node.map_age().is_some_and(|age| age < MAP_AGE_MAX)),
+            control_plane: Arc::new(Voter(node)),
             propose: propose(reporter),
             clock: self.control_plane.clock(),
         })
@@ -101,6 +103,22 @@ impl Ruler {
             rules.stop().await;
         }
         self.control_plane.stop().await;
+    }
+}
+
+struct Voter(Arc<raft::Node>);
+
+impl ControlPlane for Voter {
+    fn is_current(&self) -> bool {
+        self.0.map_age().is_some_and(|age| age < MAP_AGE_MAX)
+    }
+
+    fn hears_leader(&self) -> bool {
+        self.0.map_age().is_some_and(|age| age < SILENCE_MAX)
+    }
+
+    fn committed(&self, group: RuleGroupId, key: &[u8]) -> Option<Vec<u8>> {
+        self.0.committed_alert(group, key)
     }
 }
 

@@ -13,6 +13,11 @@ pub fn promise_in_force(map: &ClusterMap) -> Option<Promise> {
     Promise::of(map).filter(|_| map.groups_in_use().all(|group| complete_copies(map, group) >= factor))
 }
 
+/// Whether writes to some group of ingesters fail.
+pub fn lacks_quorum(map: &ClusterMap) -> bool {
+    map.groups_in_use().any(|group| complete_copies(map, group) <= usize::from(map.replication_factor()) / 2)
+}
+
 /// For a node whose configuration has jobs. The map alone does not show that a scraper is needed, unless one has failed.
 pub fn scraper_missing(map: &ClusterMap) -> Option<Problem> {
     let is_missing = !map.groups().is_empty() && nodes(map, Role::Scraper).all(|(_, state)| state == NodeState::Left);

@@ -27,6 +27,7 @@ fn open(dir: &TempDir) -> (Log, Machine) {
     let store = Arc::new(Store::new(Db::open(dir.path(), VoterId(1)).unwrap()));
     let (flusher, _) = Flusher::start(Arc::clone(&store)).unwrap();
     let published = Published {
+        state: Arc::default(),
         map: watch::Sender::default(),
         rule_groups: watch::Sender::default(),
         stored_rules: watch::Sender::default(),

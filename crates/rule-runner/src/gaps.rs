@@ -1,0 +1,162 @@
+//! Finds the [gaps](Gap) that concern a rule, beside its own failures: outages of the storage, and the gaps of the
+//! recording rules whose series it reads. Their series vanish, although the queries that read them succeed.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use cluster::RuleGroupId;
+use model::{MatchOp, Matcher};
+use parking_lot::Mutex;
+use rules::{Gap, GroupDefinition, RuleDefinition, RuleKey, TimeNs};
+
+use crate::assignment::{ControlPlane, id_of};
+
+/// What a process knows about gaps.
+#[derive(Default)]
+pub(crate) struct Gaps {
+    /// The lock is held only briefly, and never across an await.
+    state: Mutex<State>,
+    /// Not set in a single process.
+    control_plane: OnceLock<Arc<dyn ControlPlane>>,
+    next_number: AtomicU64,
+}
+
+#[derive(Default)]
+struct State {
+    /// The last outage, which concerns all rules.
+    outage: Option<Gap>,
+    recorders: Arc<Recorders>,
+    /// The groups that this process evaluates, each with the number of its [`GroupGaps`].
+    groups: HashMap<RuleGroupId, (u64, HashMap<RuleKey, Gap>)>,
+}
+
+/// The recording rules of all groups by name, whichever ruler evaluates them.
+#[derive(Default)]
+pub(crate) struct Recorders(BTreeMap<String, Vec<Recorder>>);
+
+struct Recorder {
+    group: RuleGroupId,
+    key: RuleKey,
+    reads: Vec<NameMatchers>,
+}
+
+/// The matchers of a selector for the name of the metric. Never empty.
+type NameMatchers = Vec<Matcher>;
+
+/// Shows the gaps of a group to the rules of this process, until it is dropped or the group starts again.
+pub(crate) struct GroupGaps {
+    all: Arc<Gaps>,
+    group: RuleGroupId,
+    number: u64,
+}
+
+impl Gaps {
+    pub(crate) fn connect(&self, control_plane: Arc<dyn ControlPlane>) {
+        self.control_plane.get_or_init(|| control_plane);
+    }
+
+    /// See [`ControlPlane::hears_leader`].
+    pub(crate) fn hears_leader(&self) -> bool {
+        self.control_plane.get().is_some_and(|control_plane| control_plane.hears_leader())
+    }
+
+    pub(crate) fn set_recorders(&self, recorders: Arc<Recorders>) {
+        self.state.lock().recorders = recorders;
+    }
+
+    /// Records a time in which samples were not scraped or not stored.
+    pub(crate) fn add_outage(&self, gap: Gap) {
+        let outage = &mut self.state.lock().outage;
+        *outage = Some(gap.join(*outage));
+    }
+
+    /// Ends an open outage.
+    pub(crate) fn end_outage(&self, now: TimeNs) {
+        if let Some(outage) = &mut self.state.lock().outage {
+            outage.until.get_or_insert(now);
+        }
+    }
+
+    pub(crate) fn group(self: &Arc<Gaps>, definition: &GroupDefinition) -> GroupGaps {
+        let (group, number) = (id_of(definition), self.next_number.fetch_add(1, Ordering::Relaxed));
+        self.state.lock().groups.insert(group, (number, HashMap::new()));
+        GroupGaps { all: Arc::clone(self), group, number }
+    }
+
+    /// The last outage, and the gaps of the recording rules that `rule` reads, directly or through others.
+    pub(crate) fn of_input(&self, rule: &RuleDefinition) -> Vec<Gap> {
+        let (outage, recorders) = {
+            let state = self.state.lock();
+            (state.outage, Arc::clone(&state.recorders))
+        };
+        let read = recorders.read_by(rule);
+        outage.into_iter().chain(read.into_iter().filter_map(|recorder| self.of_recorder(recorder))).collect()
+    }
+
+    fn of_recorder(&self, Recorder { group, key, .. }: &Recorder) -> Option<Gap> {
+        let local = self.state.lock().groups.get(group).map(|(_, gaps)| gaps.get(key).copied());
+        local.unwrap_or_else(|| {
+            let key = Gap::entry_key(*key);
+            Gap::from_entry(&key, &self.control_plane.get()?.committed(*group, &key)?)
+        })
+    }
+}
+
+impl Recorders {
+    pub(crate) fn new(groups: &[GroupDefinition]) -> Recorders {
+        let mut by_name = BTreeMap::<String, Vec<Recorder>>::new();
+        for definition in groups {
+            let group = id_of(definition);
+            for (index, rule) in definition.rules.iter().enumerate().filter(|(_, rule)| rule.alerting().is_none()) {
+                let recorder = Recorder { group, key: definition.rule_key(index), reads: reads(rule) };
+                by_name.entry(rule.name.clone()).or_default().push(recorder);
+            }
+        }
+        Recorders(by_name)
+    }
+
+    /// The rules whose series `rule` reads, directly or through others.
+    fn read_by(&self, rule: &RuleDefinition) -> Vec<&Recorder> {
+        let own = reads(rule);
+        let mut pending = Vec::from_iter(&own);
+        let (mut names, mut found) = (HashSet::new(), Vec::new());
+        while let Some(matchers) = pending.pop() {
+            let exact = matchers.iter().find(|matcher| matcher.op() == MatchOp::Equal).map(Matcher::value);
+            let candidates = self.0.range(exact.unwrap_or("").to_owned()..);
+            for (name, recorders) in candidates.take_while(|(name, _)| exact.is_none_or(|exact| exact == *name)) {
+                if matchers.iter().all(|matcher| matcher.matches(name)) && names.insert(name) {
+                    pending.extend(recorders.iter().flat_map(|recorder| &recorder.reads));
+                    found.extend(recorders);
+                }
+            }
+        }
+        found
+    }
+}
+
+fn reads(rule: &RuleDefinition) -> Vec<NameMatchers> {
+    let named = rule.name_matchers().into_iter().filter(|matchers| !matchers.is_empty());
+    named.map(|matchers| matchers.into_iter().cloned().collect()).collect()
+}
+
+impl GroupGaps {
+    pub(crate) fn set(&self, rule: RuleKey, gap: Option<Gap>) {
+        let mut state = self.all.state.lock();
+        if let Some((_, gaps)) = state.groups.get_mut(&self.group).filter(|(number, _)| *number == self.number) {
+            match gap {
+                Some(gap) => gaps.insert(rule, gap),
+                None => gaps.remove(&rule),
+            };
+        }
+    }
+}
+
+impl Drop for GroupGaps {
+    fn drop(&mut self) {
+        let groups = &mut self.all.state.lock().groups;
+        if groups.get(&self.group).is_some_and(|(number, _)| *number == self.number) {
+            groups.remove(&self.group);
+        }
+    }
+}

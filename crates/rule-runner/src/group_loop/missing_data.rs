@@ -1,0 +1,89 @@
+//! Keeps the [gaps](Gap) of the rules of a group up to date during its evaluations.
+
+use model::DurationMs;
+use rules::{Gap, TimeNs};
+
+use super::GroupLoop;
+use crate::StorageError;
+use crate::commits::Evaluation;
+use crate::retries::Overcome;
+
+impl GroupLoop {
+    /// Opens a gap if the query or write of a rule has failed for missing data.
+    pub(super) fn failed(&mut self, rule: usize, at: TimeNs, error: &StorageError) {
+        if error.is_missing_data() {
+            self.blind.mark(rule, at, error.to_string());
+            self.lacks_data(rule, at, Gap::open(at));
+        }
+    }
+
+    /// Records the gaps that affect the alerts of a rule whose query has succeeded.
+    pub(super) fn find_gaps(&mut self, rule: usize, at: TimeNs) {
+        if !self.group.has_active_alerts(rule) {
+            return;
+        }
+        let of_input = self.shared.gaps.of_input(&self.group.definition().rules[rule]);
+        for gap in of_input.into_iter().chain(self.overcome_gap(at)) {
+            let gap = self.with_query_offset(gap, at);
+            if !gap.is_settled(at) {
+                self.lacks_data(rule, at, gap);
+            }
+        }
+    }
+
+    /// Ends the gaps that the evaluation at `at` has not met, and stores all changes of gaps.
+    pub(super) async fn close_gaps(&mut self, at: TimeNs) {
+        // Earlier rules were decided before the failure.
+        if let Some(gap) = self.overcome_gap(at) {
+            let gap = self.with_query_offset(gap, at);
+            (0..self.group.definition().rules.len()).for_each(|rule| self.lacks_data(rule, at, gap));
+        }
+        self.blind.remove_recovered(at);
+        let until = self.shared.now() + self.query_offset(at);
+        self.group.close_gaps(at, until).into_iter().for_each(|rule| self.show_gap(rule));
+        let changes = self.group.take_gap_changes();
+        self.store(changes).await;
+    }
+
+    /// Commits gaps in the middle of a slow evaluation. Otherwise rules of other rulers would miss the series first.
+    pub(super) async fn commit_gaps(&mut self) {
+        let Some(term) = &self.term else { return };
+        let (at, changes) = (term.evaluated_at, self.group.take_gap_changes());
+        if !changes.is_empty() {
+            // The end of the evaluation shows whether another ruler has the group.
+            term.commits.commit(Evaluation { group: term.group, term: term.number, at, before: at, changes }).await;
+        }
+    }
+
+    /// Shows the gap of a recording rule to the other rules of this process.
+    pub(super) fn show_gap(&self, rule: usize) {
+        let definition = self.group.definition();
+        if definition.rules[rule].alerting().is_none() {
+            self.gaps.set(definition.rule_key(rule), self.group.gap(rule));
+        }
+    }
+
+    fn lacks_data(&mut self, rule: usize, at: TimeNs, gap: Gap) {
+        self.group.lacks_data(rule, at, gap);
+        self.show_gap(rule);
+    }
+
+    /// The gap from a failure that retries of the evaluation at `at` have overcome. An outage concerns all groups.
+    fn overcome_gap(&self, at: TimeNs) -> Option<Gap> {
+        let gap = Gap::closed(at, self.shared.now());
+        match self.retries.overcome()? {
+            Overcome::Outage => self.shared.gaps.add_outage(gap),
+            Overcome::Unexplained => {}
+        }
+        Some(gap)
+    }
+
+    /// Queries with an offset pass the end of a gap later.
+    fn with_query_offset(&self, gap: Gap, at: TimeNs) -> Gap {
+        Gap { until: gap.until.map(|until| until + self.query_offset(at)), ..gap }
+    }
+
+    fn query_offset(&self, at: TimeNs) -> DurationMs {
+        (at.to_ms() - self.group.query_time(at, self.shared.query_offset())).max(DurationMs::ZERO)
+    }
+}

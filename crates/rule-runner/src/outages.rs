@@ -1,0 +1,41 @@
+//! Reads outages from the cluster map. Every ruler sees them there, also if none of its groups is evaluated meanwhile,
+//! or if its queries only hang.
+
+use std::collections::BTreeSet;
+
+use cluster::{ClusterMap, NodeId, NodeState, Role};
+use model::DurationMs;
+use rules::{Gap, TimeNs};
+
+use crate::gaps::Gaps;
+
+/// The map shows a failure when the lease of the node has ended.
+const LEASE: DurationMs = DurationMs::secs(10);
+
+/// Follows the cluster map.
+#[derive(Default)]
+pub(crate) struct Outages {
+    /// The scrapers that were up in the last map.
+    scrapers: BTreeSet<NodeId>,
+}
+
+impl Outages {
+    /// Records in `gaps` what the map shows. If it is not current, ingesters may be back without a change of the map.
+    pub(crate) fn observe(&mut self, map: &ClusterMap, is_current: bool, now: TimeNs, gaps: &Gaps) {
+        let scrapers = || map.nodes().filter(|(_, node)| node.roles.contains(Role::Scraper));
+        let up = scrapers().filter(|(_, node)| node.state == NodeState::Up).map(|(id, _)| id.clone());
+        let were_up = std::mem::replace(&mut self.scrapers, up.collect());
+        // Scrapers that were stopped do not count.
+        let failed = scrapers().filter(|(_, node)| matches!(node.state, NodeState::Down | NodeState::Lost));
+        let failed: Vec<&NodeId> = failed.map(|(id, _)| id).collect();
+        // Its targets were not scraped until now.
+        if failed.iter().any(|id| were_up.contains(*id)) {
+            gaps.add_outage(Gap::closed(now - LEASE, now));
+        }
+        if self.scrapers.is_empty() && !failed.is_empty() || is_current && membership::lacks_quorum(map) {
+            gaps.add_outage(Gap::open(now - LEASE));
+        } else {
+            gaps.end_outage(now);
+        }
+    }
+}

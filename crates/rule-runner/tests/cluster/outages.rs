@@ -1,0 +1,145 @@
+//! Samples are lost while the storage or a scraper fails. No alert ends for that, whichever ruler evaluates it.
+
+use cluster::next_growth;
+
+use super::*;
+
+/// When the failure begins, in seconds.
+const FAILS_AT: u64 = 120;
+/// How much longer than the failure samples are missing.
+const NEXT_SCRAPE: u64 = 15;
+/// When the series `m` ends for good.
+const ENDS_AT: u64 = 360;
+/// Enough for each ruler to get some.
+const ALERTS: usize = 8;
+
+/// A cluster whose alerts fire until [`ENDS_AT`], unless they see a gap.
+struct Scenario {
+    simulated: Arc<SimulatedCluster>,
+    rulers: Vec<Ruler>,
+}
+
+impl Scenario {
+    /// Runs until the failure begins. Each alert has a group of its own. `m` has no samples for `lost` seconds.
+    async fn start(expr: &str, interval: &str, lost: u64) -> Scenario {
+        let is_lost = |second: &u64| (FAILS_AT..FAILS_AT + lost).contains(second);
+        let values: String = (0..ENDS_AT).step_by(5).map(|second| if is_lost(&second) { " _" } else { " 1" }).collect();
+        let alert = |n| format!("{{name: g{n}, interval: {interval}, rules: [{{alert: A{n}, expr: '{expr}'}}]}}, ");
+        let text = format!(
+            "groups: [{}{{name: first, interval: 5s, rules: [{{record: first, expr: 'count_over_time(m[20s])'}}]}}, \
+             {{name: second, interval: 5s, rules: [{{record: second, expr: 'last_over_time(first[1m])'}}]}}]",
+            (0..ALERTS).map(alert).collect::<String>()
+        );
+        let groups = load("r.yml", &text, &LoadOptions::default()).unwrap().groups;
+        let simulated = SimulatedCluster::with(1, &format!("load 5s\n  m{values}\n"), groups);
+        for (name, role) in [("ingester", Role::Ingester), ("scraper1", Role::Scraper), ("scraper2", Role::Scraper)] {
+            simulated.join(name, role);
+        }
+        let growth = || next_growth(&simulated.map.borrow());
+        while let Some(command) = growth() {
+            simulated.apply(&command);
+        }
+        let rulers = RULERS.iter().map(|name| start(&simulated, name)).collect();
+        seconds(FAILS_AT).await;
+        Scenario { simulated, rulers }
+    }
+
+    /// Alerts with a window that is shorter than the gap from a failure of so many seconds.
+    async fn of_short_windows(interval: &str, failure: u64) -> Scenario {
+        Scenario::start("count_over_time(m[20s])", interval, failure + NEXT_SCRAPE).await
+    }
+
+    /// Lets the storage fail, while its nodes send heartbeats.
+    async fn refuse(&self, time: u64) {
+        self.simulated.storage.send_replace(StorageState::Refuses);
+        seconds(time).await;
+        self.simulated.storage.send_replace(StorageState::Works);
+    }
+
+    /// Lets the ingester stand still.
+    async fn hang(&self, time: u64) {
+        self.simulated.storage.send_replace(StorageState::Hangs);
+        silence(&self.simulated, "ingester", Duration::from_secs(time)).await;
+        self.simulated.storage.send_replace(StorageState::Works);
+        self.simulated.set_state("ingester", NodeState::Up);
+    }
+
+    /// The new processes know only what was committed.
+    fn restart_rulers(&mut self) {
+        self.rulers.clear();
+        self.rulers.extend(RULERS.iter().map(|name| start(&self.simulated, name)));
+    }
+
+    /// Checks that each alert has begun once, and has ended within `ends`, in seconds.
+    async fn check(self, what: &str, ends: std::ops::Range<u64>) {
+        sleep(Duration::from_secs(ends.end).saturating_sub(self.simulated.began.elapsed())).await;
+        let sent = self.simulated.sent.lock().unwrap();
+        let end = |note: &String| note.split_once("Some(")?.1.trim_end_matches(')').parse::<u64>().ok();
+        let in_time = sent.iter().filter_map(end).filter(|end| ends.contains(end)).count();
+        assert!(sent.len() == 2 * ALERTS && in_time == ALERTS, "{what}: {sent:#?}");
+    }
+}
+
+async fn seconds(count: u64) {
+    sleep(Duration::from_secs(count)).await;
+}
+
+/// When alerts with a window of 20 seconds and an interval of 5 end without a failure.
+const AS_USUAL: std::ops::Range<u64> = ENDS_AT + 15..ENDS_AT + 21;
+
+#[tokio::test(start_paused = true)]
+async fn a_failure_that_retries_overcome_ends_no_alert() {
+    for (time, has_leader) in [(9, true), (22, true), (22, false), (55, true)] {
+        let scenario = Scenario::of_short_windows("5s", time).await;
+        *scenario.simulated.has_leader.lock().unwrap() = has_leader;
+        scenario.refuse(time).await;
+        *scenario.simulated.has_leader.lock().unwrap() = true;
+        scenario.check(&format!("{time} s, leader: {has_leader}"), AS_USUAL).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hang_ends_no_alert_even_between_two_evaluations() {
+    for (time, interval, ends) in [(25, "5s", AS_USUAL), (50, "5s", AS_USUAL), (25, "1m", ENDS_AT..ENDS_AT + 80)] {
+        let scenario = Scenario::of_short_windows(interval, time).await;
+        scenario.hang(time).await;
+        scenario.check(&format!("{time} s, every {interval}"), ends).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_loss_of_one_scraper_ends_no_alert() {
+    let scenario = Scenario::of_short_windows("5s", 10).await;
+    silence(&scenario.simulated, "scraper1", Duration::from_secs(11)).await;
+    scenario.check("a scraper", AS_USUAL).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn other_ruler_processes_keep_the_alerts_after_an_outage() {
+    for time in [22, 55] {
+        let mut scenario = Scenario::of_short_windows("5s", time).await;
+        scenario.refuse(time).await;
+        seconds(2).await;
+        scenario.restart_rulers();
+        scenario.check(&format!("{time} s"), AS_USUAL).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_alert_whose_condition_ends_during_an_outage_ends_two_minutes_after_it() {
+    let scenario = Scenario::start("count_over_time(m[20s])", "5s", ENDS_AT).await;
+    scenario.hang(50).await;
+    let settled = FAILS_AT + 50 + 120;
+    scenario.check("ended", settled..settled + 15).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_alert_fires_on_while_a_recording_rule_of_another_ruler_fails() {
+    let mut scenario = Scenario::start("second", "5s", 0).await;
+    *scenario.simulated.failing_query.lock().unwrap() = Some("count_over_time(m[20s])");
+    seconds(90).await;
+    scenario.restart_rulers();
+    seconds(90).await;
+    *scenario.simulated.failing_query.lock().unwrap() = None;
+    scenario.check("recorded", ENDS_AT + 60..ENDS_AT + 100).await;
+}

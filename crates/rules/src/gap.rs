@@ -1,0 +1,168 @@
+//! Gaps: times in which a rule lacks data through no fault of its own.
+//!
+//! This is the one rule for missing data: an alert that was active during a gap does not end before the gap has
+//! settled. A gap is stored with the alerts of its rule, so it outlives the process that has noticed it.
+
+use std::collections::BTreeMap;
+
+use model::{DurationMs, Labels};
+
+use crate::alert::{Alert, AlertState};
+use crate::group::Group;
+use crate::state::{AlertChange, AlertStates, RuleKey};
+use crate::time::{TimeNs, nanos};
+
+/// A gap settles in this many times its length. A lost scrape matters for as long as it is in the window of a rule,
+/// and ten seconds without storage can cost a scrape in a window of a minute.
+const SETTLING_FACTOR: i64 = 6;
+/// Two scrapes at the default interval, which `rate` needs.
+const SETTLING_TIME_MAX: DurationMs = DurationMs::mins(2);
+/// How long a gap is kept after its end. Rules that read the series of its rule may be evaluated late.
+const RETENTION: DurationMs = DurationMs::mins(15);
+
+/// A time in which data was missing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Gap {
+    pub since: TimeNs,
+    /// `None` while data is missing.
+    pub until: Option<TimeNs>,
+}
+
+impl Gap {
+    pub fn open(since: TimeNs) -> Gap {
+        Gap { since, until: None }
+    }
+
+    pub fn closed(since: TimeNs, until: TimeNs) -> Gap {
+        Gap { since, until: Some(until) }
+    }
+
+    /// Whether results at `at` are not affected any more.
+    pub fn is_settled(self, at: TimeNs) -> bool {
+        self.until.is_some_and(|until| {
+            let settling = until.since(self.since).saturating_mul(SETTLING_FACTOR);
+            at.since(until) > settling.clamp(0, nanos(SETTLING_TIME_MAX))
+        })
+    }
+
+    /// One gap for both. If the earlier one had settled when the later one began, that is the later one.
+    pub fn join(self, other: Option<Gap>) -> Gap {
+        let Some(other) = other else { return self };
+        let (earlier, later) = if self.since <= other.since { (self, other) } else { (other, self) };
+        if earlier.is_settled(later.since) {
+            return later;
+        }
+        Gap { since: earlier.since, until: earlier.until.zip(later.until).map(|(a, b)| a.max(b)) }
+    }
+
+    /// Whether the alert stays as it is, although the evaluation at `at` has no element for it.
+    pub(crate) fn keeps(self, alert: &Alert, at: TimeNs) -> bool {
+        !self.is_settled(at) && self.until.is_none_or(|until| alert.active_at <= until)
+    }
+
+    /// The key of the [entry](AlertChange::to_entry) with the gap of a rule.
+    pub fn entry_key(rule: RuleKey) -> Vec<u8> {
+        Gap::change(rule, None).to_entry().0
+    }
+
+    /// Decodes the entry with this key.
+    pub fn from_entry(key: &[u8], state: &[u8]) -> Option<Gap> {
+        AlertChange::from_entry(key, state).ok()?.alert.as_ref().map(Gap::from_alert)
+    }
+
+    /// A gap is stored as an alert of a rule that no group has. So programs that know no gaps read and delete it.
+    pub(crate) fn change(rule: RuleKey, gap: Option<Gap>) -> AlertChange {
+        let as_alert = |gap: Gap| Alert {
+            state: AlertState::Inactive,
+            resolved_at: gap.until,
+            ..Alert::new(Labels::empty(), BTreeMap::new(), 0.0, gap.since)
+        };
+        AlertChange { rule: rule.of_gap(), labels: Labels::empty(), alert: gap.map(as_alert) }
+    }
+
+    fn from_alert(alert: &Alert) -> Gap {
+        Gap { since: alert.active_at, until: alert.resolved_at }
+    }
+}
+
+impl RuleKey {
+    /// The key under which the gap of this rule is stored.
+    pub(crate) fn of_gap(self) -> RuleKey {
+        RuleKey(!self.0)
+    }
+}
+
+/// The last gap of a rule.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct GapState {
+    pub(crate) current: Option<Gap>,
+    pub(crate) stored: Option<Gap>,
+    /// The last evaluation that found the gap open.
+    open_at: Option<TimeNs>,
+}
+
+impl GapState {
+    pub(crate) fn is_open(self) -> bool {
+        self.current.is_some_and(|gap| gap.until.is_none())
+    }
+}
+
+impl Group {
+    /// Continues the stored gaps of the rules.
+    pub fn with_gaps(mut self, states: &AlertStates) -> Group {
+        for rule in 0..self.rules.len() {
+            let alerts = states.of_rule(self.definition().rule_key(rule).of_gap());
+            let stored = alerts.and_then(|alerts| alerts.values().next()).map(Gap::from_alert);
+            self.rules[rule].gap = GapState { current: stored, stored, open_at: None };
+        }
+        self
+    }
+
+    pub fn gap(&self, rule: usize) -> Option<Gap> {
+        self.rules[rule].gap.current
+    }
+
+    /// Whether the rule has pending or firing alerts.
+    pub fn has_active_alerts(&self, rule: usize) -> bool {
+        self.rules[rule].alerts.values().any(Alert::is_active)
+    }
+
+    /// Records a gap that the evaluation of a rule at `at` has met. While the gap is open, alerts are sent even if the
+    /// query fails, so that the Alertmanager does not end them either.
+    pub fn lacks_data(&mut self, rule: usize, at: TimeNs, gap: Gap) {
+        let state = &mut self.rules[rule].gap;
+        state.current = Some(gap.join(state.current));
+        if gap.until.is_none() {
+            state.open_at = Some(at);
+        }
+    }
+
+    /// After the evaluation at `at`, ends the gaps at `until` that it has not found open. Forgets old gaps. Returns the
+    /// rules whose gaps have changed.
+    pub fn close_gaps(&mut self, at: TimeNs, until: TimeNs) -> Vec<usize> {
+        let close = |(rule, GapState { current, open_at, .. }): (usize, &mut GapState)| {
+            let gap = (*current)?;
+            *current = match gap.until {
+                None if *open_at != Some(at) => Some(Gap::closed(gap.since, until)),
+                Some(end) if at.is_past(end, RETENTION) => None,
+                None | Some(_) => return None,
+            };
+            Some(rule)
+        };
+        self.rules.iter_mut().map(|rule| &mut rule.gap).enumerate().filter_map(close).collect()
+    }
+
+    /// The changes of gaps since the last call, which the caller must store. The gap of an alerting rule matters only
+    /// for its active alerts, and that of a recording rule for all rules that read its series.
+    pub fn take_gap_changes(&mut self) -> Vec<AlertChange> {
+        let mut changes = Vec::new();
+        for rule in 0..self.rules.len() {
+            let matters = |_: &Gap| self.definition().rules[rule].alerting().is_none() || self.has_active_alerts(rule);
+            let gap = self.gap(rule).filter(matters);
+            if std::mem::replace(&mut self.rules[rule].gap.stored, gap) != gap {
+                changes.push(Gap::change(self.definition().rule_key(rule), gap));
+            }
+        }
+        changes
+    }
+}
