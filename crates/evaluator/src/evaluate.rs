@@ -19,7 +19,7 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use crate::metrics::QueryMetrics;
-use crate::{ActiveQueries, QueryLog, SharedReads};
+use crate::{ActiveQueries, Progress, QueryLog, SharedReads};
 
 /// Limits for all queries of an evaluator together.
 #[derive(Clone, Copy, Debug)]
@@ -68,6 +68,7 @@ pub struct Evaluator {
     active: Option<ActiveQueries>,
     memory: (MemoryBudget, Precedence),
     log: Option<Arc<QueryLog>>,
+    progress: Option<Progress>,
 }
 
 /// Duration of each phase of a query.
@@ -177,6 +178,7 @@ impl Evaluator {
             active: None,
             memory: Default::default(),
             log: None,
+            progress: None,
         }
     }
 
@@ -205,9 +207,15 @@ impl Evaluator {
         self.over(reads.over(Arc::clone(&self.store)))
     }
 
+    /// The same evaluator, with the same limits for all, that counts what it reads in `progress`.
+    pub fn counting(&self, progress: Progress) -> Evaluator {
+        Evaluator { progress: Some(progress), ..self.clone() }
+    }
+
     /// Registers the metrics of queries. To be called once.
     pub fn register(&self, metrics: &Metrics) {
         self.metrics.register(metrics, &self.limits);
+        self.log.iter().for_each(|log| log.report_to(metrics));
         crate::metrics::register_memory(metrics, self.memory().clone());
     }
 
@@ -470,6 +478,7 @@ impl Evaluator {
             match batch {
                 Some(batch) => {
                     let batch: SeriesBatch = batch?;
+                    self.progress.iter().for_each(|progress| progress.add_series(batch.len()));
                     let bytes = batch.iter().flat_map(|series| &series.chunks).map(|chunk| chunk.data.len()).sum();
                     let effort_ns = plan.effort_ns(batch.len(), bytes);
                     if plan.buffers_series(leaf) || effort_ns <= INLINE_EFFORT_MAX_NS {

@@ -6,10 +6,12 @@
 mod active;
 mod evaluate;
 mod metrics;
+mod progress;
 mod query_log;
 mod shared_reads;
 
 pub use active::{ActiveQueries, ActiveQuery};
 pub use evaluate::{EvaluateError, Evaluated, Evaluator, Limits, Timings};
+pub use progress::Progress;
 pub use query_log::QueryLog;
 pub use shared_reads::SharedReads;

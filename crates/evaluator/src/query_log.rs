@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use json::{put_number, put_text, put_uint};
 use model::date;
 use promql_engine::QueryParams;
-use server::LineLog;
+use server::{LineLog, Metrics};
 
 use crate::{EvaluateError, Evaluated};
 
@@ -17,7 +17,11 @@ pub struct QueryLog {
 
 impl QueryLog {
     pub fn new(file: impl Fn() -> Option<PathBuf> + Send + Sync + 'static) -> QueryLog {
-        QueryLog { file: Box::new(file), lines: LineLog::default() }
+        QueryLog { file: Box::new(file), lines: LineLog::new("query_log_file") }
+    }
+
+    pub(crate) fn report_to(&self, metrics: &Metrics) {
+        self.lines.report_to(metrics.health());
     }
 
     pub(crate) fn record(&self, params: &QueryParams, outcome: &Result<Evaluated, EvaluateError>) {

@@ -2,25 +2,78 @@
 
 use std::io::Write as _;
 use std::path::Path;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use health::{Problem, Registry};
+use model::DurationMs;
 use tracing::warn;
 
+const PROBLEM: &str = "NarthexSettingWithoutEffect";
+/// A failure is listed for this long, unless a later line is written.
+const PROBLEM_LASTS: DurationMs = DurationMs::mins(10);
+
 /// Opens the file for each line, so that it can be rotated at any time. Logs the first of a series of failures.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct LineLog {
+    setting: &'static str,
     is_failing: AtomicBool,
+    health: OnceLock<Registry>,
 }
 
 impl LineLog {
+    /// `setting` is the key of the configuration that names the file.
+    pub fn new(setting: &'static str) -> LineLog {
+        LineLog { setting, is_failing: AtomicBool::new(false), health: OnceLock::new() }
+    }
+
+    /// Lists failures as a problem. Later calls have no effect.
+    pub fn report_to(&self, health: &Registry) {
+        self.health.get_or_init(|| health.clone());
+    }
+
     pub fn append(&self, file: &Path, mut line: Vec<u8>) {
         line.push(b'\n');
         // One write, so that lines of several threads do not mix.
         let written =
             std::fs::File::options().create(true).append(true).open(file).and_then(|mut f| f.write_all(&line));
         let was_failing = self.is_failing.swap(written.is_err(), Ordering::Relaxed);
-        if let (Err(error), false) = (written, was_failing) {
+        if let (Err(error), false) = (&written, was_failing) {
             warn!(%error, file = %file.display(), "write to a log file of the configuration failed");
         }
+        let Some(health) = self.health.get() else { return };
+        let subject = || format!("{} {}", self.setting, file.display());
+        match written {
+            Err(error) => {
+                let description = format!("{} cannot be written: {error}.", subject());
+                let advice = "Create its folder, and check its rights and the free space.";
+                health.report(
+                    Problem::warning(PROBLEM, subject(), description, advice),
+                    crate::clock::now(),
+                    PROBLEM_LASTS,
+                );
+            }
+            Ok(()) if was_failing => health.resolve(PROBLEM, &subject()),
+            Ok(()) => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_that_cannot_be_written_is_a_problem_until_it_can() {
+        let (folder, health) = (tempfile::tempdir().unwrap(), Registry::default());
+        let (log, file) = (LineLog::new("query_log_file"), folder.path().join("logs/queries"));
+        log.report_to(&health);
+        log.append(&file, b"lost".to_vec());
+        let problems = health.own(crate::clock::now());
+        assert!(problems[0].problem.description.starts_with("query_log_file "), "{problems:?}");
+        std::fs::create_dir(folder.path().join("logs")).unwrap();
+        log.append(&file, b"kept".to_vec());
+        assert_eq!(health.own(crate::clock::now()), []);
+        assert_eq!(std::fs::read_to_string(file).unwrap(), "kept\n");
     }
 }

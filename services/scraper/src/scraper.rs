@@ -154,6 +154,8 @@ impl Scraper {
         let threads = Threads::start(limits.threads, &watched)?;
         metrics.register(|r| process.discovery.metrics.register(r));
         process.discovery.report_problems(metrics.health());
+        let failure_log = server::LineLog::new("scrape_failure_log_file");
+        failure_log.report_to(metrics.health());
         let metrics = ScraperMetrics::new(metrics);
         metrics.sharing_scrapers.set(i64::try_from(share.scrapers()).unwrap_or(i64::MAX));
         let shared = Shared {
@@ -167,7 +169,7 @@ impl Scraper {
             remote_targets: RemoteTargets::default(),
             pending_writes: PendingWrites::default(),
             room: Room::new(limits.memory_bytes, limits.body_bytes_max),
-            failure_log: server::LineLog::default(),
+            failure_log,
             shutdown: watched,
         };
         let left = Arc::new(watch::channel(false).0);

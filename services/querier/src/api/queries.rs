@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use evaluator::Progress;
 use json::{put_list, put_number, put_text, put_uint};
 use model::{TimestampMs, date};
 use parking_lot::Mutex;
@@ -34,6 +35,7 @@ struct RunningQuery {
     text: Arc<str>,
     started_at: TimestampMs,
     started: Instant,
+    progress: Progress,
     cancel: Arc<Notify>,
 }
 
@@ -49,10 +51,15 @@ struct Entry<'a>(&'a Queries, u64);
 
 impl Queries {
     /// Lists the query while `evaluation` runs. `None` if it was cancelled.
-    pub(crate) async fn run<T>(&self, text: &str, evaluation: impl Future<Output = T>) -> Option<T> {
+    pub(crate) async fn run<T>(
+        &self,
+        text: &str,
+        progress: Progress,
+        evaluation: impl Future<Output = T>,
+    ) -> Option<T> {
         let (text, cancel) = (text[..text.floor_char_boundary(TEXT_BYTES_MAX)].into(), Arc::new(Notify::new()));
-        let query =
-            RunningQuery { text, started_at: server::clock::now(), started: Instant::now(), cancel: cancel.clone() };
+        let started_at = server::clock::now();
+        let query = RunningQuery { text, started_at, started: Instant::now(), progress, cancel: cancel.clone() };
         let _entry = {
             let mut lists = self.0.lock();
             lists.last_id += 1;
@@ -84,6 +91,8 @@ impl Queries {
             put_text(out, &date::format(query.started_at));
             out.extend_from_slice(b",\"seconds\":");
             put_number(out, query.started.elapsed().as_secs_f64());
+            out.extend_from_slice(b",\"seriesRead\":");
+            put_uint(out, query.progress.series_read());
             out.push(b'}');
         });
         for (name, ranking) in [",\"slowest\":", ",\"frequent\":"].into_iter().zip(lists.rankings(LISTED_MAX)) {
@@ -165,12 +174,13 @@ mod tests {
             assert_eq!(listed(&queries)["running"][0]["query"], "slow");
             assert!(queries.cancel(1) && !queries.cancel(2));
         };
-        assert_eq!(tokio::join!(queries.run("slow", std::future::pending::<()>()), cancel).0, None);
+        assert_eq!(
+            tokio::join!(queries.run("slow", Progress::default(), std::future::pending::<()>()), cancel).0,
+            None
+        );
         for n in 0..3 * TEXTS_MAX {
-            assert_eq!(
-                queries.run(&if n % 2 == 0 { "often".to_owned() } else { format!("q{n}") }, async {}).await,
-                Some(())
-            );
+            let text = if n % 2 == 0 { "often".to_owned() } else { format!("q{n}") };
+            assert_eq!(queries.run(&text, Progress::default(), async {}).await, Some(()));
         }
         let found = listed(&queries);
         assert_eq!((&found["running"], &found["frequent"][0]["count"]), (&json!([]), &json!(3 * TEXTS_MAX / 2)));

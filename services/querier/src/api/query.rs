@@ -95,7 +95,9 @@ async fn evaluate(api: &Api, form: &Form, query: QueryParams, limit: Option<usiz
     let times = (params.start.0, params.step.0);
     let expr = parse_query(api, form).await?;
     let (tenant, text) = (TenantId::anonymous(), params.text.clone());
-    let evaluated = api.queries.run(&text, api.evaluator.evaluate(&tenant, &expr, params, timeout)).await;
+    let progress = evaluator::Progress::default();
+    let evaluator = api.evaluator.counting(progress.clone());
+    let evaluated = api.queries.run(&text, progress, evaluator.evaluate(&tenant, &expr, params, timeout)).await;
     let Evaluated { mut result, timings, missing, memory, .. } = evaluated.ok_or(QueryError::Canceled)??;
 
     // Missing data comes first, so that the limit for annotations does not cut it off.
