@@ -120,13 +120,30 @@ impl ReplicationReports {
     pub(crate) fn news(&self, map: &ClusterMap) -> v1::Replication {
         let is_noteworthy = |status: &v1::MemberStatus| !status.repaired;
         let waiting = self.waiting().take(NEWS_MAX).collect();
-        v1::Replication { members: self.members(map, is_noteworthy, NEWS_MAX), waiting }
+        v1::Replication {
+            members: self.members(map, is_noteworthy, NEWS_MAX),
+            waiting,
+            in_blocks_before_ms: self.in_blocks_before_ms(map),
+        }
     }
 
     /// For an operator: all members.
     pub(crate) fn all(&self, map: &ClusterMap) -> v1::Replication {
         let waiting = self.waiting().collect();
-        v1::Replication { members: self.members(map, |_| true, MEMBERS_MAX), waiting }
+        v1::Replication {
+            members: self.members(map, |_| true, MEMBERS_MAX),
+            waiting,
+            in_blocks_before_ms: self.in_blocks_before_ms(map),
+        }
+    }
+
+    /// The oldest time that a member has reported. 0 if there is a group of which none has.
+    fn in_blocks_before_ms(&self, map: &ClusterMap) -> i64 {
+        let of_group = |group: &Group| {
+            let reports = group.newest().members.iter().filter_map(|member| self.status_of(&member.replica));
+            reports.map(|status| status.closed_before_ms).filter(|before| *before > 0).min().unwrap_or(0)
+        };
+        map.groups_in_use().map(of_group).min().unwrap_or(0)
     }
 
     fn members(
@@ -154,7 +171,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lost_member_that_waits_for_the_feature_has_a_reason() {
+    fn the_report_says_what_is_in_blocks_and_why_a_lost_member_waits() {
         let (mut state, node) = (State::default(), NodeId::new("a").unwrap());
         let join = |incarnation| Command::Join {
             node: node.clone(),
@@ -178,6 +195,14 @@ mod tests {
             reports.all(state.map()).waiting.concat()
         };
         assert_eq!(waiting(&state, &["x"]), "");
+
+        let mut reports = ReplicationReports::default();
+        assert_eq!(reports.news(state.map()).in_blocks_before_ms, 0);
+        let member = Some(v1::MemberStatus { repaired: true, closed_before_ms: 7, ..Default::default() });
+        let replica = Replica { node: node.clone(), incarnation: Incarnation(1) };
+        reports.on_report(&replica, v1::IngesterStatus { member, ..Default::default() });
+        assert_eq!(reports.news(state.map()).in_blocks_before_ms, 7);
+
         state.apply(4, &join(2));
         let feature = "no ingester is replaced: the feature member-replacement";
         let nodes = "waits for nodes that are silent or run an older version: x, y";

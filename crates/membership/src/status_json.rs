@@ -13,15 +13,15 @@ use serde_json::{Value, json};
 use crate::Noticed;
 use crate::upgrade::features_as_json;
 
-/// The node that serves the page.
+/// The node that serves the status.
 #[derive(Clone, Debug)]
 pub struct Own {
     pub node: NodeId,
     pub roles: Roles,
 }
 
-/// Adds the node that serves the page, and each shortcoming as an object.
-pub fn add_status(page: &mut Value, map: &ClusterMap, noticed: &Noticed, now: TimestampMs, own: &Own) {
+/// Adds the node that serves the status, and each shortcoming as an object.
+pub fn add_status(data: &mut Value, map: &ClusterMap, noticed: &Noticed, now: TimestampMs, own: &Own) {
     let problem = |shortcoming: &Shortcoming| {
         let since = noticed.age(shortcoming).map(|age| now.0 as f64 / 1000.0 - age.as_secs_f64());
         json!({
@@ -33,20 +33,23 @@ pub fn add_status(page: &mut Value, map: &ClusterMap, noticed: &Noticed, now: Ti
             "text": shortcoming.to_string(),
         })
     };
-    page["mode"] = json!("cluster");
-    page["self"] = json!({
+    data["mode"] = json!("cluster");
+    data["self"] = json!({
         "name": own.node.as_str(),
         "roles": own.roles.iter().map(Role::as_str).collect::<Vec<_>>(),
         "queries": own.roles.contains(Role::Querier),
     });
-    page["problems"] = shortcomings(map).iter().map(problem).collect();
+    data["problems"] = shortcomings(map).iter().map(problem).collect();
 }
 
-/// Adds the members that are being filled, and why others are not replaced. `report` is the last one of the leader.
-pub fn add_replication(page: &mut Value, map: &ClusterMap, report: Option<&proto::v1::Replication>) {
+/// Adds the members that are being filled, why others are not replaced, and which samples are in the bucket. `report`
+/// is the last one of the leader.
+pub fn add_replication(data: &mut Value, map: &ClusterMap, report: Option<&proto::v1::Replication>) {
     let replacements = map.groups_in_use().filter_map(|group| replacement(group, report));
-    page["replacements"] = replacements.collect();
-    page["replacementsWaiting"] = json!(report.map(|report| report.waiting.clone()).unwrap_or_default());
+    data["replacements"] = replacements.collect();
+    data["replacementsWaiting"] = json!(report.map(|report| report.waiting.clone()).unwrap_or_default());
+    let before = report.map(|report| report.in_blocks_before_ms).filter(|before| *before > 0);
+    data["bucket"] = json!({ "completeBefore": before });
 }
 
 /// The member of a group that is being filled, with its progress as far as the leader knows it.
@@ -71,7 +74,7 @@ fn replacement(group: &Group, report: Option<&proto::v1::Replication>) -> Option
 }
 
 /// Adds what compactors are doing.
-pub fn add_compactors(page: &mut Value, reports: &[CompactorReport]) {
+pub fn add_compactors(data: &mut Value, reports: &[CompactorReport]) {
     let compactor = |report: &CompactorReport| {
         let status = report.status.clone().unwrap_or_default();
         let merge = status.merge.map(
@@ -86,7 +89,7 @@ pub fn add_compactors(page: &mut Value, reports: &[CompactorReport]) {
             "lastRound": Some(status.last_round_ms).filter(|at| *at > 0).map(|at| at as f64 / 1000.0),
         })
     };
-    page["compactors"] = reports.iter().map(compactor).collect();
+    data["compactors"] = reports.iter().map(compactor).collect();
 }
 
 /// The map as JSON. `age` is the time since the control plane confirmed it. `upgrade` is the leader's last report of
@@ -171,13 +174,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_page_names_nodes_and_what_is_missing() {
-        let page = map_as_json(&crate::held::tests::map(3), Some(Duration::from_millis(1500)), None);
-        assert_eq!(page["version"], 3);
-        assert_eq!(page["ageSeconds"], 1.5);
-        assert_eq!(page["nodes"][1]["name"], "n3");
-        assert_eq!(page["nodes"][1]["roles"], json!(["ruler"]));
-        assert_eq!(page["shortcomings"][0], "the first groups wait for 3 ingesters, and 0 are up");
+    fn the_status_names_nodes_and_what_is_missing() {
+        let data = map_as_json(&crate::held::tests::map(3), Some(Duration::from_millis(1500)), None);
+        assert_eq!(data["version"], 3);
+        assert_eq!(data["ageSeconds"], 1.5);
+        assert_eq!(data["nodes"][1]["name"], "n3");
+        assert_eq!(data["nodes"][1]["roles"], json!(["ruler"]));
+        assert_eq!(data["shortcomings"][0], "the first groups wait for 3 ingesters, and 0 are up");
         assert_eq!(map_as_json(&ClusterMap::default(), None, None)["cluster"], Value::Null);
     }
 
@@ -205,13 +208,16 @@ mod tests {
         apply(Command::ReplaceMember { group, seen, leaving: replica("a"), joining: replica("b") });
         let status = v1::MemberStatus { copies_from: "a".into(), copied_percent: 35, ..Default::default() };
         let member = v1::MemberReport { node: "b".into(), incarnation: 1, status: Some(status) };
-        let report = v1::Replication { members: vec![member], waiting: vec!["why".into()] };
-        let mut page = json!({});
-        add_replication(&mut page, state.map(), Some(&report));
+        let report = v1::Replication { members: vec![member], waiting: vec!["why".into()], in_blocks_before_ms: 7 };
+        let mut data = json!({});
+        add_replication(&mut data, state.map(), Some(&report));
         let expected = json!({
             "group": 0, "joining": "b", "leaving": "a", "copiesFrom": "a", "copiedPercent": 35, "problem": "",
         });
-        assert_eq!(page, json!({ "replacements": [expected], "replacementsWaiting": ["why"] }));
+        assert_eq!(
+            data,
+            json!({ "replacements": [expected], "replacementsWaiting": ["why"], "bucket": { "completeBefore": 7 } })
+        );
     }
 
     #[test]
@@ -220,8 +226,8 @@ mod tests {
         let damaged = vec![v1::DamagedBlock { ulid: "01".into(), problem: "no index".into() }];
         let status = v1::CompactorStatus { pending_merges: 5, merge: Some(merge), damaged, last_round_ms: 1500 };
         let idle = CompactorReport { node: "b".into(), status: None };
-        let mut page = json!({});
-        add_compactors(&mut page, &[CompactorReport { node: "a".into(), status: Some(status) }, idle]);
+        let mut data = json!({});
+        add_compactors(&mut data, &[CompactorReport { node: "a".into(), status: Some(status) }, idle]);
         let busy = json!({
             "node": "a",
             "pendingMerges": 5,
@@ -230,7 +236,7 @@ mod tests {
             "lastRound": 1.5,
         });
         let idle = json!({ "node": "b", "pendingMerges": 0, "merge": null, "damagedBlocks": [], "lastRound": null });
-        assert_eq!(page["compactors"], json!([busy, idle]));
+        assert_eq!(data["compactors"], json!([busy, idle]));
     }
 
     #[test]

@@ -194,7 +194,8 @@ impl Roles {
         let distributor = Distributor::new(storage.writer.clone(), flags.query.memory.for_writes(), metrics);
         let location = flags.block_location();
         let bucket = (location != BlockLocation::Disk).then(|| storage.bucket_status.clone());
-        let cluster_status = cluster_status::routes(bucket, location.merges().then(|| storage.compaction.clone()));
+        let cluster_status =
+            cluster_status::routes(bucket, &storage.ingester, location.merges().then(|| storage.compaction.clone()));
         let routes = flags.api.guard(api.router(), &flags.web)?.merge(distributor.router()).merge(cluster_status);
         let routes = routes.merge(problem_routes(metrics, &flags.web.given));
         if !flags.rules.enable_rules_api {
