@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cluster::{ClusterMap, Feature, Group, Node, NodeId, Replica, Role};
+use cluster::{ClusterMap, Feature, Group, Node, NodeId, NodeState, Replica, Role};
 use membership::{Follower, MapSource as _, add_replication, decode_problems, map_as_json, problems_as_json};
 use proto::v1::{MemberStatus, Replication};
 use serde_json::json;
@@ -138,6 +138,10 @@ pub(crate) fn samples(
     if node.incarnation != replica.incarnation {
         return "lost: it came back with an empty directory".to_owned();
     }
+    if node.state != NodeState::Up {
+        // Its last report is outdated.
+        return "unknown".to_owned();
+    }
     let reported = replication
         .members
         .iter()
@@ -163,7 +167,7 @@ fn progress(status: &MemberStatus) -> String {
 
 #[cfg(test)]
 mod tests {
-    use cluster::{Address, ClusterId, Command, GenerationNumber, Incarnation, NodeState, Outcome, Roles, State, Zone};
+    use cluster::{Address, ClusterId, Command, GenerationNumber, Incarnation, Outcome, Roles, State, Zone};
     use proto::v1::MemberReport;
 
     use cluster::GroupId;
@@ -204,7 +208,7 @@ mod tests {
             report("ingester-2", MemberStatus { repaired: true, ..Default::default() }),
             report("ingester-3", copying),
         ];
-        let replication = Replication { members, waiting: vec!["a reason".into()] };
+        let replication = Replication { members, waiting: vec!["a reason".into()], ..Default::default() };
         let snapshot =
             Snapshot { map: std::sync::Arc::new(state.map().clone()), age: None, replication, problems: Vec::new() };
         let expected = "\
@@ -221,5 +225,10 @@ waiting: a reason
         let data: serde_json::Value = serde_json::from_str(&as_json(&snapshot)).unwrap();
         assert_eq!(data["replacements"][0]["copiedPercent"], 35);
         assert_eq!(data["members"][0]["repaired"], true);
+
+        let Replica { node, incarnation } = replica("ingester-2");
+        state.apply(state.applied() + 1, &Command::SetNodeState { node, incarnation, state: NodeState::Down });
+        let table = as_table(&Snapshot { map: std::sync::Arc::new(state.map().clone()), ..snapshot });
+        assert!(table.contains("ingester-2  z2    down   unknown"), "{table}");
     }
 }

@@ -58,7 +58,10 @@ impl fmt::Display for ReadError {
         match self {
             // The message is often only "transport error". The sources contain the reason.
             ReadError::Status(status) => match std::error::Error::source(status) {
-                Some(source) => write!(f, "{}: {}", status.message(), storage::chain(source)),
+                Some(source) => match storage::chain(source) {
+                    causes if causes.contains(status.message()) => f.write_str(&causes),
+                    causes => write!(f, "{}: {causes}", status.message()),
+                },
                 None => f.write_str(status.message()),
             },
             ReadError::Frame(error) => error.fmt(f),

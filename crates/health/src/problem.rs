@@ -82,10 +82,16 @@ impl Problem {
             name: clip(&self.name, SUBJECT_BYTES_MAX),
             severity: self.severity,
             subject: clip(&self.subject, SUBJECT_BYTES_MAX),
-            description: clip(&self.description, SENTENCE_BYTES_MAX),
+            description: clip(&with_full_stop(&self.description), SENTENCE_BYTES_MAX),
             advice: clip(&self.advice, SENTENCE_BYTES_MAX),
         }
     }
+}
+
+/// Descriptions often end with the text of an error, and the advice follows them on the same line.
+fn with_full_stop(text: &str) -> String {
+    let text = text.trim();
+    if text.is_empty() || text.ends_with(['.', '?', '!', '…']) { text.to_owned() } else { format!("{text}.") }
 }
 
 fn clip(text: &str, bytes_max: usize) -> String {
@@ -102,6 +108,12 @@ fn clip(text: &str, bytes_max: usize) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_description_ends_with_one_full_stop() {
+        let problem = Problem::warning("W", "", "It fails: connection refused\n", "").clipped();
+        assert_eq!(problem.clipped().description, "It fails: connection refused.");
+    }
 
     #[test]
     fn texts_become_one_line_within_the_limit() {

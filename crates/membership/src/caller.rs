@@ -23,8 +23,13 @@ pub enum CallError {
     #[error("the control plane refuses: {}", .0.message())]
     Refused(Status),
     /// No leading ruler answered. The request may still have been processed, unless the whole control plane is down.
-    #[error("no leading ruler of the control plane answered")]
-    Unavailable(#[source] Option<Status>),
+    #[error("no leading ruler of the control plane answered{}", as_cause(.0.as_ref()))]
+    Unavailable(Option<Status>),
+}
+
+/// Only the message: a `Status` prints itself with the debug form of its sources.
+fn as_cause(status: Option<&Status>) -> String {
+    status.map(|status| format!(": {}", status.message())).unwrap_or_default()
 }
 
 /// What to do with a ruler that did not answer in time, if other rulers name it as the leader.
@@ -215,6 +220,8 @@ mod tests {
         let reply = caller.call_within(Duration::from_millis(5), SlowLeader::RetryLast, hang);
         let reply: Result<Infallible, _> = reply.await;
         assert!(matches!(reply, Err(CallError::Unavailable(Some(_)))), "{reply:?}");
+        let error = reply.unwrap_err();
+        assert!(std::error::Error::source(&error).is_none() && !error.to_string().contains('{'), "{error}");
     }
 
     #[tokio::test]

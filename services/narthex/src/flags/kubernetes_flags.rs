@@ -25,6 +25,7 @@ pub(crate) struct KubernetesFlags {
         long = "kubernetes.monitors.file-namespaces",
         value_name = "NAMES",
         value_delimiter = ',',
+        value_parser = |name: &str| Ok::<_, std::convert::Infallible>(name.trim().to_owned()),
         requires = "monitors"
     )]
     pub(crate) file_namespaces: Option<Vec<String>>,
