@@ -60,6 +60,9 @@ const check = describePage(start, async (narthex) => {
   await narthex.remove();
 });
 
+/** The editor ignores keys for a moment after its list of proposals has opened. */
+const PROPOSALS_IGNORE_KEYS_MS = 200;
+
 check('shows a few minutes on a server that has just begun', async (page, { url }) => {
   await page.goto(url + queryPath('up'));
   await until(async () => Number(await page.getByLabel('Range').inputValue()) < 3600e3);
@@ -69,7 +72,8 @@ check('types with completion, runs and sees a graph, by keyboard only', async (p
   await page.goto(url);
   await page.waitForSelector('.cm-content:focus');
   await page.keyboard.type('node_load', { delay: 40 });
-  await page.waitForSelector('.cm-tooltip-autocomplete');
+  await page.getByRole('option', { name: 'node_load1' }).first().waitFor();
+  await page.waitForTimeout(PROPOSALS_IGNORE_KEYS_MS);
   await page.keyboard.press('Tab');
   await page.keyboard.press('Enter');
   await seeGraph(page);
@@ -235,6 +239,29 @@ check('completes a name with dots to one in quotes', async (page, { url }) => {
   assert.equal(await page.locator('.cm-content').textContent(), '{"http.server.active"}');
 });
 
+check('runs an expression that ends with a bracket, also after a pause', async (page, { url }) => {
+  await page.goto(url);
+  await page.waitForSelector('.cm-content:focus');
+  await page.locator('.cm-content').fill('sum(up)');
+  await page.waitForTimeout(5 * PROPOSALS_IGNORE_KEYS_MS);
+  await page.keyboard.press('Enter');
+  assert.equal(await page.locator('.cm-content').textContent(), 'sum(up)');
+  await seeGraph(page);
+});
+
+check('opens no proposals for a field that was left', async (page, { url }) => {
+  let answer;
+  const isLeft = new Promise((resolve) => (answer = resolve));
+  await page.route('**/label/__name__/values', (route) => isLeft.then(() => route.continue()));
+  await page.goto(url);
+  await page.waitForSelector('.cm-content:focus');
+  await page.keyboard.type('node_lo', { delay: 60 });
+  await page.locator('.cm-content').blur();
+  answer();
+  await page.waitForTimeout(5 * PROPOSALS_IGNORE_KEYS_MS);
+  assert.equal(await page.locator('.cm-tooltip-autocomplete').count(), 0);
+});
+
 check('marks the place of an error', async (page, { url }) => {
   await page.goto(url + queryPath('sum(up) bz (job)'));
   await page.waitForSelector('.place mark');
@@ -312,6 +339,12 @@ check('lists a running query, cancels it, and counts it among the slowest', asyn
   assert.equal((await asked).ok, false);
   await see(page, 'No running query matches');
   await page.getByRole('treegrid', { name: 'Slowest' }).getByText('sum_over_time(cos(').waitFor();
+});
+
+check('says how many series the server has read before its answer begins', async (page, { url }) => {
+  const slow = `sum_over_time(${'cos('.repeat(280)}vector(time())${')'.repeat(280)}[90d:1s])`;
+  await page.goto(url + queryPath(`count(node_cpu_seconds_total) + ${slow}`, { tab: 'table' }));
+  await see(page, 'Running, 16 series read');
 });
 
 check('goes on after a restart of the server', async (page, narthex) => {

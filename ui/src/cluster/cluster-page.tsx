@@ -5,6 +5,7 @@ import { formatElapsed } from '../format/duration';
 import { formatCount } from '../format/number';
 import { ProblemReport } from '../problems/problem-views';
 import { problems } from '../problems/problems';
+import { BucketNote } from './bucket-note';
 import type { ClusterStatus } from './cluster-status';
 import { CompactorNotes } from './compactor-notes';
 import { MoveRows } from './move-rows';
@@ -20,7 +21,7 @@ export function ClusterPage() {
   const { response, error } = useApi<ClusterStatus>('status/cluster', { everyMs: REFRESH_MS });
   const list = useObservable(problems);
   if (response?.data.mode === 'single' || error?.kind === 'missing') {
-    return <SingleProcess problems={list} compactors={response?.data.compactors} />;
+    return <SingleProcess problems={list} status={response?.data} />;
   }
   if (!response) return error ? <Failure error={error} subject="cluster status" /> : <div class="blank" />;
 
@@ -37,6 +38,7 @@ export function ClusterPage() {
           Group {group}: {joining} is being filled{copiesFrom && ` from ${copiesFrom}, ${copiedPercent} % so far`}.
         </p>
       ))}
+      <BucketNote bucket={status.bucket} />
       <CompactorNotes compactors={status.compactors} />
       <h2>Nodes</h2>
       <NodeTable nodes={status.nodes ?? []} />

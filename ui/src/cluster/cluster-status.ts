@@ -5,6 +5,8 @@ export interface ClusterStatus {
   /** The node that answers. */
   self?: { name: string; roles: string[]; queries: boolean };
   compactors?: CompactorStatus[];
+  /** Null in one process whose blocks stay in the data directory. */
+  bucket?: BucketStatus | null;
   version?: number;
   ageSeconds?: number | null;
   replicationFactor?: number;
@@ -15,6 +17,11 @@ export interface ClusterStatus {
   moves?: Move[];
   nodes?: ClusterNode[];
   groups?: ReplicaGroup[];
+}
+
+export interface BucketStatus {
+  /** In milliseconds; null until the ingesters have reported. */
+  completeBefore?: number | null;
 }
 
 /** What a compactor does with the blocks of the bucket. */

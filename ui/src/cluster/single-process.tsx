@@ -2,11 +2,12 @@ import { useApi } from '../api/use-api';
 import { ProblemReport } from '../problems/problem-views';
 import type { Problem } from '../problems/problems';
 import { Fact } from '../status/server-facts';
-import type { CompactorStatus } from './cluster-status';
+import { BucketNote } from './bucket-note';
+import type { ClusterStatus } from './cluster-status';
 import { CompactorNotes } from './compactor-notes';
 
 /** What is promised without a cluster. */
-export function SingleProcess({ problems, compactors }: { problems?: Problem[]; compactors?: CompactorStatus[] }) {
+export function SingleProcess({ problems, status }: { problems?: Problem[]; status?: ClusterStatus }) {
   const flags = useApi<Record<string, string>>('status/flags').response?.data;
   return (
     <>
@@ -16,7 +17,8 @@ export function SingleProcess({ problems, compactors }: { problems?: Problem[]; 
       >
         Narthex runs as a single process.
       </ProblemReport>
-      <CompactorNotes compactors={compactors} />
+      <BucketNote bucket={status?.bucket} />
+      <CompactorNotes compactors={status?.compactors} />
       {flags && (
         <dl class="pairs">
           <Fact name="Data directory">{flags['storage.tsdb.path']}</Fact>

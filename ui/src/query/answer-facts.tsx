@@ -25,7 +25,8 @@ export function AnswerFacts({ answer, running, isChanged }: AnswerFactsProps) {
 const QUIET_MS = 300;
 const TICK_MS = 200;
 
-function Progress({ running: { sinceMs, seriesRead, seriesExpected } }: { running: Running }) {
+function Progress({ running }: { running: Running }) {
+  const { sinceMs, seriesRead, seriesExpected, seriesReadByServer } = running;
   const [, tick] = useState(0);
   useEffect(() => {
     const timer = setInterval(() => tick((count) => count + 1), TICK_MS);
@@ -36,7 +37,9 @@ function Progress({ running: { sinceMs, seriesRead, seriesExpected } }: { runnin
   const expected = Math.max(seriesRead, seriesExpected);
   const progress = seriesRead
     ? `${formatInteger(seriesRead)} of ${formatInteger(expected)} series received`
-    : 'Running';
+    : seriesReadByServer
+      ? `Running, ${formatInteger(seriesReadByServer)} series read`
+      : 'Running';
   return (
     <>
       <span class="spinner" />

@@ -14,6 +14,7 @@ interface Running {
   id: string;
   query: string;
   seconds: number;
+  seriesRead: number;
 }
 
 interface Totals {
@@ -76,7 +77,7 @@ export function QueriesView({ filter }: { filter: string }) {
         <Rows
           name="Running"
           rows={running}
-          columns={[cancel, ELAPSED, QUERY]}
+          columns={isNarrow ? [cancel, ELAPSED, QUERY] : [cancel, ELAPSED, SERIES_READ, QUERY]}
           keyOf={({ id }) => id}
           detail={details}
         />
@@ -131,6 +132,13 @@ const COUNT: Column<Totals> = {
   width: '60px',
   alignRight: true,
   cell: ({ count }) => formatInteger(count),
+};
+const SERIES_READ: Column<Running> = {
+  id: 'series',
+  head: 'series read',
+  width: '90px',
+  alignRight: true,
+  cell: ({ seriesRead }) => formatInteger(seriesRead),
 };
 const ELAPSED = timeColumn<Running>('for', ({ seconds }) => seconds);
 const LONGEST = timeColumn<Totals>('longest', ({ maxSeconds }) => maxSeconds);

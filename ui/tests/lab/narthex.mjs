@@ -19,7 +19,7 @@ export function findBinary() {
 export class Narthex {
   /** `configuration(port)` gives the text of prometheus.yml; `files` are written beside it. */
   static async start({ configuration, files = {}, flags = [] }) {
-    const port = await freePort();
+    const [port] = await freePorts(1);
     const folder = mkdtempSync(join(tmpdir(), 'narthex-page-'));
     for (const [name, text] of Object.entries(files)) writeFileSync(join(folder, name), text);
     writeFileSync(join(folder, 'prometheus.yml'), configuration(port));
@@ -100,10 +100,10 @@ export class Narthex {
   }
 }
 
-async function freePort() {
-  const server = net.createServer();
-  await new Promise((resolve) => server.listen(0, '127.0.0.1', resolve));
-  const { port } = server.address();
-  await new Promise((resolve) => server.close(resolve));
-  return port;
+export async function freePorts(count) {
+  const servers = Array.from({ length: count }, () => net.createServer());
+  await Promise.all(servers.map((server) => new Promise((resolve) => server.listen(0, '127.0.0.1', resolve))));
+  const ports = servers.map((server) => server.address().port);
+  await Promise.all(servers.map((server) => new Promise((resolve) => server.close(resolve))));
+  return ports;
 }

@@ -4,11 +4,14 @@ import { checkServerHealth } from '../../app/server-health';
 import type { Panel } from '../panel-address';
 import { endOf, type TimeRange } from '../time-range';
 import { ask, type Answer } from './answer';
+import { watchServerProgress } from './server-progress';
 
 export interface Running {
   sinceMs: number;
   seriesRead: number;
   seriesExpected: number;
+  /** By the server, before its answer begins. */
+  seriesReadByServer?: number;
 }
 
 export interface AnswerState {
@@ -44,6 +47,11 @@ export function useAnswer({ panel, range, run, width }: UseAnswerOptions): Answe
     const sinceMs = performance.now();
     setState(({ answer }) => ({ answer, running: { sinceMs, seriesRead: 0, seriesExpected: 0 } }));
 
+    const stopWatching = watchServerProgress([expression, ...panel.joined], (seriesReadByServer) =>
+      setState((old) => (old.running ? { ...old, running: { ...old.running, seriesReadByServer } } : old)),
+    );
+    signal.addEventListener('abort', stopWatching);
+
     const end = Math.floor(endOf(range) / 1000);
     ask({
       panel,
@@ -62,13 +70,15 @@ export function useAnswer({ panel, range, run, width }: UseAnswerOptions): Answe
       onProgress: (seriesRead, seriesExpected) => {
         if (!signal.aborted) setState((old) => ({ ...old, running: { sinceMs, seriesRead, seriesExpected } }));
       },
-    }).catch((error) => {
-      if (signal.aborted) return;
-      if (!(error instanceof ApiError)) throw error;
-      if (error.passes) checkServerHealth();
-      // The last answer stays while the server is away; an error of the expression belongs to a new answer.
-      setState(({ answer }) => ({ answer: error.passes ? answer : undefined, error }));
-    });
+    })
+      .catch((error) => {
+        if (signal.aborted) return;
+        if (!(error instanceof ApiError)) throw error;
+        if (error.passes) checkServerHealth();
+        // The last answer stays while the server is away; an error of the expression belongs to a new answer.
+        setState(({ answer }) => ({ answer: error.passes ? answer : undefined, error }));
+      })
+      .finally(stopWatching);
     return () => abort.abort();
   }, [expression, view, showsLimit, stepSeconds, compareWith, joined, range.lengthMs, range.endMs, run]);
 

@@ -38,6 +38,7 @@ const highlighting = HighlightStyle.define([
 /** One for all fields of the page, so that names are fetched once. */
 const promql = new PromQLExtension().setComplete({ remote: completionClient, maxMetricsMetadata: 30_000 });
 checkOnlyWhatIsParsed(promql);
+proposeNothingAfterBrackets(promql);
 
 /** On a busy machine the check would read half a syntax tree, and find mistakes that are none. */
 function checkOnlyWhatIsParsed(extension: PromQLExtension): void {
@@ -46,6 +47,16 @@ function checkOnlyWhatIsParsed(extension: PromQLExtension): void {
     promQL: () => {
       const check = linter.promQL();
       return (view) => (forceParsing(view) ? check.call(linter, view) : []);
+    },
+  });
+}
+
+/** An expression often ends there, and Enter would take the first operator of the list instead of running it. */
+function proposeNothingAfterBrackets(extension: PromQLExtension): void {
+  const strategy = extension.getComplete();
+  extension.setComplete({
+    completeStrategy: {
+      promQL: (context) => (!context.explicit && context.matchBefore(/[)\]}]\s*/) ? null : strategy.promQL(context)),
     },
   });
 }
@@ -108,6 +119,9 @@ function extensions(events: EditorEvents) {
     }),
     EditorView.updateListener.of((update) => {
       if (update.docChanged) events.onChange(update.state.doc.toString());
+      // Proposals that arrive after the field was left would cover the page for good.
+      const isLeft = document.activeElement !== update.view.contentDOM;
+      if (isLeft && completionStatus(update.state) === 'active') closeCompletion(update.view);
     }),
   ];
 }

@@ -1,0 +1,68 @@
+// What the page says while a real cluster falls apart. Each test leaves its failure to the next.
+import assert from 'node:assert/strict';
+import { Cluster } from './lab/cluster.mjs';
+import { startExporter } from './lab/exporter.mjs';
+import { describePage, see, until } from './lab/page-test.mjs';
+
+/** Narthex lists some problems only after half a minute. */
+const NOTICED_MS_MAX = 120_000;
+
+let exporter;
+
+async function start() {
+  exporter = await startExporter();
+  // Nothing listens on port 1.
+  const configuration = `
+global: { scrape_interval: 1s, scrape_timeout: 1s }
+scrape_configs: [{ job_name: node, static_configs: [{ targets: ["127.0.0.1:${exporter.address().port}"] }] }]
+remote_write: [{ url: "http://127.0.0.1:1/write" }]
+`;
+  return Cluster.start({ configuration, flags: { ingester: ['--storage.max-series=10'] } });
+}
+
+const check = describePage(start, async (cluster) => {
+  exporter.close();
+  exporter.closeAllConnections();
+  await cluster.remove();
+});
+
+async function open(page, { url }, path) {
+  const isUp = () =>
+    fetch(`${url}api/v1/status/problems`).then(
+      ({ ok }) => ok,
+      () => false,
+    );
+  await until(isUp, NOTICED_MS_MAX);
+  page.setDefaultTimeout(NOTICED_MS_MAX);
+  await page.goto(url + path);
+}
+
+check('names refused series and a store that takes nothing, and what is in the bucket', async (page, cluster) => {
+  await open(page, cluster, 'cluster');
+  await see(page, /New series of metric ".*" of job "node".* are refused/);
+  await see(page, 'Sending to http://127.0.0.1:1/write fails');
+  await see(page, /Bucket: all samples before .* are uploaded/);
+});
+
+check('says that nothing is scraped without the only scraper', async (page, cluster) => {
+  await cluster.kill('scraper-1');
+  await open(page, cluster, 'cluster');
+  await see(page, 'No scraper is up: no target is scraped.');
+  await page.getByRole('link', { name: /^Targets/ }).click();
+  await see(page, 'No target is known.');
+  assert.equal(await page.getByText('Add one').count(), 0);
+});
+
+check('says that writes fail without two ingesters, and promises nothing', async (page, cluster) => {
+  await Promise.all([cluster.kill('ingester-1'), cluster.kill('ingester-2')]);
+  await open(page, cluster, 'cluster');
+  await see(page, 'Writes to group 0 fail');
+  await page.locator('a[href=cluster] .badge.bad').waitFor();
+  assert.equal(await page.getByText('survives').count(), 0);
+});
+
+check('says that no ruler answers', async (page, cluster) => {
+  await cluster.kill('ruler-1');
+  await open(page, cluster, 'cluster');
+  await see(page, 'NarthexNoLeader');
+});
