@@ -4,10 +4,10 @@
 
 pub mod aims;
 pub mod answer;
+pub mod exporter;
 pub mod fleet;
 pub mod machine;
 pub mod native;
-pub mod page;
 pub mod phases;
 pub mod process;
 pub mod queries;

@@ -42,7 +42,7 @@ const NATIVE_SERIES: u64 = 200;
 const JOIN_SERIES: u64 = 1_000;
 const VALUES: u64 = 10_000;
 const BATCH_SAMPLES: u64 = 5_000;
-const PAGE_LINES: u64 = 2_000;
+const BODY_LINES: u64 = 2_000;
 const QUERIES: [&str; 6] = [
     "sum by (job, instance) (rate(http_requests_total{code=~\"5..\", method!=\"GET\"}[5m]))",
     "histogram_quantile(0.99, sum by (le, route) (rate(http_request_duration_seconds_bucket{job=\"web\"}[5m])))",
@@ -72,7 +72,7 @@ impl Loop {
         Loop { name: "parse-query", unit: "per query", units: QUERIES.len() as u64, run: parse_queries },
         Loop { name: "match-values", unit: "per value", units: VALUES, run: match_values },
         Loop { name: "parse-batch", unit: "per sample", units: BATCH_SAMPLES, run: parse_batch },
-        Loop { name: "cached-page", unit: "per line", units: PAGE_LINES, run: cached_page },
+        Loop { name: "cached-body", unit: "per line", units: BODY_LINES, run: cached_body },
     ];
 
     pub(crate) fn find(name: &str) -> Option<&'static Loop> {
@@ -286,26 +286,26 @@ fn parse_batch(rounds: u64) {
     }
 }
 
-fn cached_page(rounds: u64) {
+fn cached_body(rounds: u64) {
     // A quarter of the values changes from scrape to scrape.
-    let page = |round: u64| -> String {
+    let exposition = |round: u64| -> String {
         let line = |n: u64| {
             let value = if n.is_multiple_of(4) { n + round } else { n };
             format!("http_requests_total{{code=\"200\",method=\"GET\",route=\"/api/v1/items/{n:04}\"}} {value}\n")
         };
-        (0..PAGE_LINES).map(line).collect()
+        (0..BODY_LINES).map(line).collect()
     };
-    let pages: [String; 2] = [page(0), page(10_000)];
+    let expositions: [String; 2] = [exposition(0), exposition(10_000)];
     let mut cache = ScrapeCache::new(Staleness::WithoutTimestamp);
-    scrape(&mut cache, &pages[0]);
+    scrape(&mut cache, &expositions[0]);
     for round in 0..rounds {
-        assert_eq!(scrape(&mut cache, &pages[usize::from(round.is_multiple_of(2))]), 0, "lines that are new");
+        assert_eq!(scrape(&mut cache, &expositions[usize::from(round.is_multiple_of(2))]), 0, "lines that are new");
     }
 }
 
 /// Parses a body like the scraper. Returns the number of new lines.
-fn scrape(cache: &mut ScrapeCache<u64>, page: &str) -> u64 {
-    let mut parser = Parser::new(Format::Text, page.as_bytes());
+fn scrape(cache: &mut ScrapeCache<u64>, exposition: &str) -> u64 {
+    let mut parser = Parser::new(Format::Text, exposition.as_bytes());
     let (mut sum, mut new) = (0.0, 0);
     loop {
         match cache.next(&mut parser).expect("the page is good") {

@@ -129,7 +129,7 @@ mod tests {
             assert!(one.units > 0 && !one.name.contains(char::is_whitespace));
         }
         // Loops that are fast without optimisation. The other loops differ only in size.
-        for name in ["decode-xor", "parse-query", "match-values", "parse-batch", "cached-page"] {
+        for name in ["decode-xor", "parse-query", "match-values", "parse-batch", "cached-body"] {
             (Loop::find(name).unwrap().run)(1);
         }
     }

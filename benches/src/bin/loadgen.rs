@@ -10,7 +10,7 @@ use std::process::ExitCode;
 use anyhow::{Context, Result};
 use benches::fleet::Fleet;
 use benches::verify::{self, ScrapedWindow, Verdict, Written};
-use benches::{page, writer};
+use benches::{exporter, writer};
 use clap::{Args, Parser, Subcommand};
 
 #[derive(Parser)]
@@ -153,7 +153,7 @@ fn serve(fleet: Fleet, listen: &str) -> Result<ExitCode> {
     let listener = TcpListener::bind(listen).with_context(|| format!("listen on {listen}"))?;
     println!("{}", serde_json::json!({ "address": listener.local_addr()?.to_string() }));
     std::thread::spawn(move || {
-        if let Err(error) = page::serve(fleet, listener) {
+        if let Err(error) = exporter::serve(fleet, listener) {
             eprintln!("{error:#}");
             std::process::exit(1);
         }

@@ -34,9 +34,10 @@ pub(super) fn measure(bench: &Bench, run: usize, system: &System, report: &mut R
     let (began, cpu_before) = (Instant::now(), sender.process.cpu_seconds()?);
     bench.send(&sender.address, fleet.targets(), History { start_ms, steps: STEPS }, 10)?;
     receiver.wait("receive all samples", ARRIVAL_TIME_MAX, |receiver| {
-        let page = receiver.client().get("/metrics").map(|page| String::from_utf8_lossy(&page.body).into_owned());
+        let body =
+            receiver.client().get("/metrics").map(|response| String::from_utf8_lossy(&response.body).into_owned());
         let received =
-            page.ok().and_then(|page| page.lines().find_map(|line| line.strip_prefix(RECEIVED)?.parse().ok()));
+            body.ok().and_then(|body| body.lines().find_map(|line| line.strip_prefix(RECEIVED)?.parse().ok()));
         received.is_some_and(|received: f64| received >= samples)
     })?;
     let (seconds, cpu) = (began.elapsed().as_secs_f64(), sender.process.cpu_seconds()? - cpu_before);

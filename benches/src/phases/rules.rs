@@ -113,8 +113,8 @@ struct Evaluated {
 
 impl Evaluated {
     fn read(running: &Running<'_>) -> Result<Evaluated> {
-        let page = running.client().get("/metrics")?.success("metrics")?;
-        let text = String::from_utf8_lossy(&page.body).into_owned();
+        let response = running.client().get("/metrics")?.success("metrics")?;
+        let text = String::from_utf8_lossy(&response.body).into_owned();
         let sum = |name: &str| -> Result<f64> {
             let prefix = format!("{name}{{");
             let values = text.lines().filter(|line| line.starts_with(&prefix)).map(|line| {

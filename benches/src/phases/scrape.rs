@@ -10,7 +10,7 @@ use harness::Client;
 use super::running::Running;
 use super::{Bench, Phase, answer_of};
 use crate::answer::{ask_instant, parse};
-use crate::page::Served;
+use crate::exporter::Served;
 use crate::process::tied_to_parent;
 use crate::report::{Report, Unit};
 use crate::system::{Purpose, System};
@@ -19,30 +19,29 @@ use crate::verify::Verdict;
 const INTERVAL_S: u32 = 5;
 
 /// The generator as a server of scrape bodies.
-struct PageServer {
+struct Exporter {
     child: Child,
     address: String,
 }
 
-impl PageServer {
-    fn start(bench: &Bench, targets: usize) -> Result<PageServer> {
+impl Exporter {
+    fn start(bench: &Bench, targets: usize) -> Result<Exporter> {
         let mut command = tied_to_parent(&bench.generator(targets, "serve"));
-        let mut child =
-            command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().context("start the page server")?;
+        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().context("start the exporter")?;
         let mut line = String::new();
         BufReader::new(child.stdout.take().context("its output")?).read_line(&mut line).context("its address")?;
-        let start: serde_json::Value = serde_json::from_str(&line).context("the page server printed no address")?;
-        let address = start["address"].as_str().context("the page server printed no address")?.to_string();
-        Ok(PageServer { child, address })
+        let start: serde_json::Value = serde_json::from_str(&line).context("the exporter printed no address")?;
+        let address = start["address"].as_str().context("the exporter printed no address")?.to_string();
+        Ok(Exporter { child, address })
     }
 
     fn served(&self) -> Result<Served> {
         let response = Client::new(&self.address, Duration::from_secs(10)).get("/stats")?;
-        serde_json::from_slice(&response.success("stats")?.body).context("stats of the page server")
+        serde_json::from_slice(&response.success("stats")?.body).context("stats of the exporter")
     }
 }
 
-impl Drop for PageServer {
+impl Drop for Exporter {
     fn drop(&mut self) {
         // Both fail only if the process has ended already.
         self.child.kill().ok();
@@ -53,7 +52,7 @@ impl Drop for PageServer {
 /// Each target is scraped every five seconds.
 pub(super) fn measure(bench: &Bench, run: usize, system: &System, report: &mut Report) -> Result<()> {
     let fleet = bench.fleet(bench.scale.targets);
-    let server = PageServer::start(bench, fleet.targets())?;
+    let server = Exporter::start(bench, fleet.targets())?;
     let purpose = Purpose { scrape: Some((server.address.clone(), INTERVAL_S)), ..Purpose::default() };
     let mut running = Running::start(bench, system, &fleet, &purpose)?;
     let all = fleet.targets().to_string();

@@ -7,8 +7,8 @@ use harness::Client;
 
 use super::{ANSWER_TIME_MAX, VALUE_ERROR, Verdict, spread};
 use crate::answer::{ask_instant, close, key, parse};
+use crate::exporter::BODY_GRID_MS;
 use crate::fleet::{Fleet, Generation, Template};
-use crate::page::PAGE_GRID_MS;
 
 /// The maximum time between a sample's timestamp and the body.
 const LAG_MS_MAX: i64 = 4_000;
@@ -107,8 +107,8 @@ fn was_served(
     generation: Generation,
     (at_ms, value): (i64, f64),
 ) -> bool {
-    let first_ms = (at_ms - ALIGN_MS_MAX) / PAGE_GRID_MS * PAGE_GRID_MS;
+    let first_ms = (at_ms - ALIGN_MS_MAX) / BODY_GRID_MS * BODY_GRID_MS;
     (first_ms..=at_ms + LAG_MS_MAX)
-        .step_by(PAGE_GRID_MS as usize)
-        .any(|page_ms| close(fleet.value(template, stream, generation, page_ms), value, VALUE_ERROR))
+        .step_by(BODY_GRID_MS as usize)
+        .any(|body_ms| close(fleet.value(template, stream, generation, body_ms), value, VALUE_ERROR))
 }

@@ -157,7 +157,7 @@ impl ControlPlaneNode {
         presence.share(metrics.health(), node.map());
         crate::report_problems(&node, metrics.health());
         crate::metrics::register(metrics, &node, config.lease_times.lease);
-        let pages = StatusRoutes {
+        let status_routes = StatusRoutes {
             node: node.clone(),
             own: Own { node: config.node.clone(), roles: Roles::one(Role::Ruler) },
             noticed,
@@ -174,7 +174,7 @@ impl ControlPlaneNode {
             node,
             presence,
             reporter,
-            router: pages.router(),
+            router: status_routes.router(),
             stop,
             listener,
             leading,

@@ -1,4 +1,4 @@
-//! The HTTP pages of a ruler: health, readiness, metrics, the cluster.
+//! The HTTP routes of a ruler: health, readiness, metrics, the cluster.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use tokio::sync::watch;
 use crate::admission::VoterStatus;
 use crate::metrics::has_leader;
 
-/// The state that the pages show.
+/// The state that the routes show.
 pub(crate) struct StatusRoutes {
     pub(crate) node: Arc<Node>,
     pub(crate) own: Own,
@@ -149,6 +149,6 @@ async fn cluster(State(node): State<Arc<StatusRoutes>>) -> Response {
         "snapshot": raft.snapshot,
     });
     data["rules"] = rules_as_json(&node.node.rule_groups().borrow());
-    let page = json!({ "status": "success", "data": data });
-    ([(header::CONTENT_TYPE, "application/json")], page.to_string()).into_response()
+    let envelope = json!({ "status": "success", "data": data });
+    ([(header::CONTENT_TYPE, "application/json")], envelope.to_string()).into_response()
 }

@@ -109,10 +109,10 @@ struct CachedLine<T> {
 ///
 /// let mut cache = ScrapeCache::new(Staleness::WithoutTimestamp);
 /// let mut sum = 0.0;
-/// for page in ["a 1\nb 2\n", "a 3\nc 4\n"] {
-///     let mut parser = Parser::new(Format::Text, page.as_bytes());
+/// for body in ["a 1\nb 2\n", "a 3\nc 4\n"] {
+///     let mut parser = Parser::new(Format::Text, body.as_bytes());
 ///     loop {
-///         match cache.next(&mut parser).expect("the page is good") {
+///         match cache.next(&mut parser).expect("the body is good") {
 ///             Some(Line::Known { sample, .. }) => sum += sample.value,
 ///             Some(Line::New(series)) => {
 ///                 let text = String::from_utf8_lossy(series.text()).into_owned();

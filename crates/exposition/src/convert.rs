@@ -22,10 +22,10 @@ pub enum ClassicLines {
 }
 
 /// Rewrites a body of text or OpenMetrics. Native histograms replace the classic ones, or come after them.
-pub fn with_custom_buckets(format: Format, page: &[u8], classic: ClassicLines) -> Lines {
+pub fn with_custom_buckets(format: Format, body: &[u8], classic: ClassicLines) -> Lines {
     let out = LinesWriter::new(format, LINES_BYTES_MAX);
     let mut conversion = Conversion { out, classic, family: Vec::new(), open: None, scratch: LabelsScratch::new() };
-    let outcome = conversion.page(format, page);
+    let outcome = conversion.body(format, body);
     conversion.out.finish(outcome)
 }
 
@@ -71,8 +71,8 @@ fn group(labels: &LabelsScratch) -> impl Iterator<Item = (&str, &str)> {
 }
 
 impl Conversion {
-    fn page(&mut self, format: Format, page: &[u8]) -> Result<(), LinesError> {
-        let mut parser = Parser::new(format, page);
+    fn body(&mut self, format: Format, body: &[u8]) -> Result<(), LinesError> {
+        let mut parser = Parser::new(format, body);
         while let Some(entry) = parser.next_entry()? {
             let text = parser.entry_bytes();
             let Entry::Series(series) = entry else {

@@ -42,15 +42,15 @@ pub struct ExemplarLine<'a> {
 /// Writes a body, family by family.
 #[derive(Clone, Debug)]
 pub struct Encoder {
-    page: ResponseFormat,
+    response_format: ResponseFormat,
     escaping: Escaping,
     pub(crate) out: Vec<u8>,
 }
 
 impl Encoder {
     /// Creates an empty body.
-    pub fn new(page: ResponseFormat, escaping: Escaping) -> Encoder {
-        Encoder { page, escaping, out: Vec::new() }
+    pub fn new(response_format: ResponseFormat, escaping: Escaping) -> Encoder {
+        Encoder { response_format, escaping, out: Vec::new() }
     }
 
     /// Starts a family: writes its `HELP`, `TYPE` and `UNIT` lines.
@@ -114,7 +114,7 @@ impl Encoder {
     /// Formats a float as the value of `le` or `quantile`.
     pub fn float_label(&self, value: f64) -> String {
         let mut out = Vec::new();
-        put_float(&mut out, self.page, value);
+        put_float(&mut out, self.response_format, value);
         String::from_utf8(out).expect("floats are written in ASCII")
     }
 
@@ -137,7 +137,7 @@ impl Encoder {
     }
 
     fn is_openmetrics(&self) -> bool {
-        match self.page {
+        match self.response_format {
             ResponseFormat::Text => false,
             ResponseFormat::OpenMetrics0_0_1 | ResponseFormat::OpenMetrics1_0_0 => true,
         }
@@ -219,7 +219,7 @@ impl Encoder {
     }
 
     fn put_float(&mut self, value: f64) {
-        put_float(&mut self.out, self.page, value);
+        put_float(&mut self.out, self.response_format, value);
     }
 
     /// Writes milliseconds in the text format, and seconds in OpenMetrics.
@@ -243,8 +243,8 @@ impl Encoder {
     }
 }
 
-fn put_float(out: &mut Vec<u8>, page: ResponseFormat, value: f64) {
-    match page {
+fn put_float(out: &mut Vec<u8>, response_format: ResponseFormat, value: f64) {
+    match response_format {
         ResponseFormat::Text => format_float(out, value),
         ResponseFormat::OpenMetrics0_0_1 | ResponseFormat::OpenMetrics1_0_0 => format_openmetrics_float(out, value),
     }

@@ -6,11 +6,11 @@ use crate::{
     parse_go_float, parse_value, with_custom_buckets,
 };
 
-/// Parses `page` in both formats, including labels and exemplars.
-pub fn fuzz_parser(page: &[u8]) {
+/// Parses `body` in both formats, including labels and exemplars.
+pub fn fuzz_parser(body: &[u8]) {
     let mut scratch = LabelsScratch::new();
     for format in [Format::Text, Format::OpenMetrics] {
-        let mut parser = Parser::new(format, page);
+        let mut parser = Parser::new(format, body);
         while let Ok(Some(entry)) = parser.next() {
             if let Entry::Series(series) = entry {
                 let labels = series.labels(&mut scratch).and_then(|()| scratch.to_labels()).ok();
@@ -24,18 +24,18 @@ pub fn fuzz_parser(page: &[u8]) {
 /// Fuzzes a protobuf body. The first byte selects how to read histograms. The resulting lines must parse without
 /// an error, and histograms and exemplars must belong to a line.
 pub fn fuzz_messages(bytes: &[u8]) {
-    let Some((first, page)) = bytes.split_first() else { return };
+    let Some((first, body)) = bytes.split_first() else { return };
     let choice =
         HistogramChoice { native: first & 1 > 0, classic_too: first & 2 > 0, to_custom_buckets: first & 4 > 0 };
-    check_lines(&crate::protobuf::lines(page, choice), Format::Protobuf);
+    check_lines(&crate::protobuf::lines(body, choice), Format::Protobuf);
 }
 
 /// Fuzzes the conversion of classic histograms.
-pub fn fuzz_conversion(page: &[u8]) {
+pub fn fuzz_conversion(body: &[u8]) {
     for format in [Format::Text, Format::OpenMetrics] {
-        let error = plain(format, page).1;
+        let error = plain(format, body).1;
         for classic in [ClassicLines::Keep, ClassicLines::Drop] {
-            let lines = with_custom_buckets(format, page, classic);
+            let lines = with_custom_buckets(format, body, classic);
             assert_eq!(lines.error.is_some(), error.is_some(), "{:?} {error:?}", lines.error);
             if error.is_none() {
                 check_lines(&lines, format);
@@ -58,17 +58,17 @@ fn check_lines(lines: &Lines, format: Format) {
 pub fn fuzz_cache(first: &[u8], second: &[u8]) {
     for format in [Format::Text, Format::OpenMetrics] {
         let mut cache = ScrapeCache::new(Staleness::WithoutTimestamp);
-        for page in [first, second, second, first] {
-            let expected = plain(format, page);
-            assert_eq!(scrape(&mut cache, format, page), expected, "the cache and the parser differ");
+        for body in [first, second, second, first] {
+            let expected = plain(format, body);
+            assert_eq!(scrape(&mut cache, format, body), expected, "the cache and the parser differ");
         }
     }
 }
 
 /// Splits two bodies at the byte `0xff`, for [`fuzz_cache`].
-pub fn fuzz_cached_pages(bytes: &[u8]) {
-    let mut pages = bytes.splitn(2, |b| *b == 0xff);
-    fuzz_cache(pages.next().unwrap_or_default(), pages.next().unwrap_or_default());
+pub fn fuzz_cached_bodies(bytes: &[u8]) {
+    let mut bodies = bytes.splitn(2, |b| *b == 0xff);
+    fuzz_cache(bodies.next().unwrap_or_default(), bodies.next().unwrap_or_default());
 }
 
 /// Fuzzes a header as `Content-Type` of a body and as `Accept` of a client.
@@ -81,10 +81,10 @@ pub fn fuzz_headers(bytes: &[u8]) {
         }
     }
     for offer in [Offer::Text, Offer::TextAndOpenMetrics] {
-        let (page, escaping) = negotiate(&text, offer, Escaping::Underscores);
-        let said = page.content_type(escaping);
+        let (body, escaping) = negotiate(&text, offer, Escaping::Underscores);
+        let said = body.content_type(escaping);
         assert!(format_for(&said, None).is_ok(), "{said}");
-        assert_eq!(negotiate(&said, offer, Escaping::Underscores), (page, escaping), "{said}");
+        assert_eq!(negotiate(&said, offer, Escaping::Underscores), (body, escaping), "{said}");
     }
 }
 
@@ -104,9 +104,9 @@ pub fn fuzz_number(text: &[u8]) {
 
 type Samples = (Vec<(Vec<u8>, u64, Option<i64>)>, Option<String>);
 
-fn scrape(cache: &mut ScrapeCache<Vec<u8>>, format: Format, page: &[u8]) -> Samples {
+fn scrape(cache: &mut ScrapeCache<Vec<u8>>, format: Format, body: &[u8]) -> Samples {
     let mut samples = Vec::new();
-    let mut parser = Parser::new(format, page);
+    let mut parser = Parser::new(format, body);
     let error = loop {
         let (slot, sample) = match cache.next(&mut parser) {
             Ok(Some(Line::Known { slot, sample, .. })) => (slot, sample),
@@ -126,9 +126,9 @@ fn scrape(cache: &mut ScrapeCache<Vec<u8>>, format: Format, page: &[u8]) -> Samp
     (samples, error)
 }
 
-fn plain(format: Format, page: &[u8]) -> Samples {
+fn plain(format: Format, body: &[u8]) -> Samples {
     let mut samples = Vec::new();
-    let mut parser = Parser::new(format, page);
+    let mut parser = Parser::new(format, body);
     loop {
         match parser.next() {
             Ok(Some(Entry::Series(series))) => {

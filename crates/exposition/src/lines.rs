@@ -70,7 +70,7 @@ pub enum LinesError {
     #[error(transparent)]
     Protobuf(#[from] ProtobufError),
     /// The result exceeds the limit.
-    #[error("page is longer than {LINES_BYTES_MAX} bytes as lines")]
+    #[error("body is longer than {LINES_BYTES_MAX} bytes as lines")]
     TooLong,
 }
 
@@ -86,12 +86,12 @@ pub(crate) struct LinesWriter {
 impl LinesWriter {
     /// Creates a writer of lines in `format`.
     pub(crate) fn new(format: Format, bytes_max: usize) -> LinesWriter {
-        let page = match format {
+        let response_format = match format {
             Format::Text | Format::Protobuf => ResponseFormat::Text,
             Format::OpenMetrics => ResponseFormat::OpenMetrics1_0_0,
         };
         LinesWriter {
-            encoder: Encoder::new(page, Escaping::AllowUtf8),
+            encoder: Encoder::new(response_format, Escaping::AllowUtf8),
             bytes_max,
             lines: 0,
             histograms: Vec::new(),

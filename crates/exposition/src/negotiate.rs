@@ -106,8 +106,8 @@ fn clauses(accept: &str) -> Vec<Clause<'_>> {
 mod tests {
     use super::*;
 
-    fn check(accept: &str, offer: Offer, page: ResponseFormat, escaping: Escaping) {
-        assert_eq!(negotiate(accept, offer, Escaping::Underscores), (page, escaping), "{accept}");
+    fn check(accept: &str, offer: Offer, response_format: ResponseFormat, escaping: Escaping) {
+        assert_eq!(negotiate(accept, offer, Escaping::Underscores), (response_format, escaping), "{accept}");
     }
 
     #[test]

@@ -41,13 +41,13 @@ pub struct Parser<'a> {
 
 impl<'a> Parser<'a> {
     /// Creates a parser. A protobuf body must have been converted by [`protobuf::lines`](crate::protobuf::lines).
-    pub fn new(format: Format, page: &'a [u8]) -> Parser<'a> {
+    pub fn new(format: Format, body: &'a [u8]) -> Parser<'a> {
         let (dialect, words) = match format {
             Format::Text => (Dialect::Text, Words::Text),
             Format::OpenMetrics => (Dialect::OpenMetrics, Words::Text),
             Format::Protobuf => (Dialect::Text, Words::OfMessages),
         };
-        let cursor = Cursor::new(page, dialect);
+        let cursor = Cursor::new(body, dialect);
         Parser {
             cursor,
             dialect,

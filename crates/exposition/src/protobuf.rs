@@ -65,14 +65,14 @@ impl From<Malformed> for LinesError {
 }
 
 /// Converts a body to lines.
-pub fn lines(page: &[u8], choice: HistogramChoice) -> Lines {
-    lines_within(page, choice, LINES_BYTES_MAX)
+pub fn lines(body: &[u8], choice: HistogramChoice) -> Lines {
+    lines_within(body, choice, LINES_BYTES_MAX)
 }
 
-fn lines_within(page: &[u8], choice: HistogramChoice, bytes_max: usize) -> Lines {
+fn lines_within(body: &[u8], choice: HistogramChoice, bytes_max: usize) -> Lines {
     let mut out = LinesWriter::new(Format::Protobuf, bytes_max);
     let mut scratch = Scratch::default();
-    let outcome = families(page, choice, &mut scratch, &mut out);
+    let outcome = families(body, choice, &mut scratch, &mut out);
     out.finish(outcome)
 }
 
@@ -86,14 +86,14 @@ struct Scratch<'a> {
 }
 
 fn families<'a>(
-    mut page: &'a [u8],
+    mut body: &'a [u8],
     choice: HistogramChoice,
     scratch: &mut Scratch<'a>,
     out: &mut LinesWriter,
 ) -> Result<(), LinesError> {
-    while !page.is_empty() {
-        let (message, rest) = delimited(page)?;
-        page = rest;
+    while !body.is_empty() {
+        let (message, rest) = delimited(body)?;
+        body = rest;
         family(message, choice, scratch, out)?;
     }
     Ok(())

@@ -17,7 +17,7 @@ use storage::{SelectError, SelectRequest, WantedLabels};
 use crate::message_stream::{Message, SeriesMessages, SeriesReader, finished, items, read};
 use crate::record::{PushResponse, ReadReplies, Record, decode, encode};
 
-pub use seeds::{answers, pages, questions};
+pub use seeds::{answers, questions, streams};
 
 /// A decoded value must be encoded to the same bytes.
 fn one_encoding<R: Record>(bytes: &Bytes) {
@@ -62,7 +62,7 @@ pub fn fuzz_answers(bytes: &[u8]) {
 
 /// Decodes the bytes as a message of a streamed response.
 #[doc(hidden)]
-pub fn fuzz_pages(bytes: &[u8]) {
+pub fn fuzz_messages(bytes: &[u8]) {
     fn read_stream<R: Record>(bytes: &Bytes) {
         match read(bytes) {
             Ok(Message::Head(from)) => drop(finished::<R>(from)),

@@ -84,7 +84,7 @@ struct Series {
     labels: Option<Labels>,
     /// Samples are sent in this order. Similar series are next to each other, which compresses better.
     rank: u64,
-    /// A hash of the last exemplar. Pages repeat exemplars until there is a new one.
+    /// A hash of the last exemplar. Targets repeat exemplars until there is a new one.
     exemplar: Option<u64>,
 }
 

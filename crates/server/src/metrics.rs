@@ -45,11 +45,11 @@ impl Metrics {
 
     /// All metrics, in OpenMetrics 1.0.
     pub fn encode(&self) -> String {
-        let mut page = String::new();
+        let mut body = String::new();
         let registered = self.registered.lock();
-        prometheus_client::encoding::text::encode(&mut page, &registered.registry).expect("a String takes every write");
-        page.truncate(page.strip_suffix(END).map_or(page.len(), str::len));
-        registered.summaries.iter().for_each(|family| family.encode(&mut page));
-        page + END
+        prometheus_client::encoding::text::encode(&mut body, &registered.registry).expect("a String takes every write");
+        body.truncate(body.strip_suffix(END).map_or(body.len(), str::len));
+        registered.summaries.iter().for_each(|family| family.encode(&mut body));
+        body + END
     }
 }

@@ -1,4 +1,4 @@
-//! `check metrics`: checks a page of metrics for violations of conventions, and lists the metrics with the most series.
+//! `check metrics`: checks a body of metrics for violations of conventions, and lists the metrics with the most series.
 //! Source: `testutil/promlint` of client_golang.
 
 use std::io::{self, Read};

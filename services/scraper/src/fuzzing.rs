@@ -29,7 +29,7 @@ scrape_configs:
 /// are read. The memory of earlier bodies must not change the samples: a scraper that sees the body for the first time
 /// must read the same. There is one exception, as in Prometheus: lines are remembered by their text, so `le` may keep
 /// its old form after a type has changed.
-pub fn fuzz_pages(bytes: &[u8]) {
+pub fn fuzz_bodies(bytes: &[u8]) {
     static JOB: LazyLock<Arc<JobSettings>> = LazyLock::new(|| job(CONFIG));
     let job = JOB.clone();
     let target_labels = Labels::from_pairs([("instance", "i"), ("job", "j")]).expect("two names");

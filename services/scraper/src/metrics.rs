@@ -211,7 +211,7 @@ impl ScraperMetrics {
             );
             r.register(
                 "prometheus_target_scrapes_sample_duplicate_timestamp",
-                "Samples left out because their series stood in the page already.",
+                "Samples left out because their series stood in the body already.",
                 self.duplicates.clone(),
             );
             r.register(

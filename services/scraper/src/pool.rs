@@ -57,7 +57,7 @@ struct Running {
 /// A loop that another one replaces.
 struct Predecessor {
     running: Running,
-    /// Whether the new loop continues its series, because the rules for pages are the same.
+    /// Whether the new loop continues its series, because the rules for bodies are the same.
     continues_series: bool,
     /// Whether the target had been handed over before. Another scraper has then scraped the ticks since.
     was_handed_over: bool,
@@ -107,7 +107,7 @@ impl Pool {
     }
 
     /// Applies another configuration. Loops of targets that stay are restarted after their current scrape. They keep
-    /// the memory of their pages if it is still valid.
+    /// the memory of their bodies if it is still valid.
     pub(crate) fn reload(&mut self, settings: Arc<JobSettings>, groups: Arc<Vec<Arc<Group>>>) -> Epoch {
         self.shared.metrics.pool_reloads.inc();
         self.settings = settings;
@@ -192,7 +192,7 @@ impl Pool {
     }
 
     fn predecessor(&self, running: Running) -> Predecessor {
-        let continues_series = self.settings.reads_pages_like(&running.scrape_loop.rules.job);
+        let continues_series = self.settings.reads_bodies_like(&running.scrape_loop.rules.job);
         Predecessor { continues_series, was_handed_over: running.task.is_finished(), running }
     }
 

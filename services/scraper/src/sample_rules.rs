@@ -1,4 +1,4 @@
-//! Converts the labels on a page to those of the stored series. Source: `mutateSampleLabels`,
+//! Converts the labels in a body to those of the stored series. Source: `mutateSampleLabels`,
 //! `mutateReportSampleLabels` and `verifyLabelLimits` of Prometheus `scrape/scrape.go`.
 
 use std::sync::Arc;
@@ -79,7 +79,7 @@ impl SampleRules {
         Ok(Some(builder.build()).filter(|labels| !labels.is_empty()))
     }
 
-    /// Whether pages of both targets may contain series with the same labels. They cannot if the targets differ in a
+    /// Whether bodies of both targets may contain series with the same labels. They cannot if the targets differ in a
     /// label that all their series have.
     pub(crate) fn may_share_series(&self, other: &SampleRules) -> bool {
         let differs = |l: &Label<'_>| other.target_labels.get(l.name).is_some_and(|value| value != l.value);

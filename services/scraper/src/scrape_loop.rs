@@ -29,7 +29,7 @@ use crate::source::Scrape;
 use crate::target::Target;
 use crate::threads::Threads;
 
-/// Larger pages are read on a separate thread. This size is about 2,000 lines. Reading them takes a tenth of a
+/// Larger bodies are read on a separate thread. This size is about 2,000 lines. Reading them takes a tenth of a
 /// millisecond if all lines are known, and nine milliseconds if none is (60 and 4,600 ns per line, measured with
 /// `opt-level = 1` on a busy machine).
 const INLINE_BODY_BYTES_MAX: usize = 128 << 10;
@@ -111,7 +111,7 @@ pub(crate) struct ScrapeLoop {
     pub(crate) rules: SampleRules,
     pub(crate) report: Arc<ReportSeries>,
     pub(crate) schedule: Schedule,
-    /// A new loop with the same rules takes it over. Locked while a page is read, and by requests for metadata. Never
+    /// A new loop with the same rules takes it over. Locked while a body is read, and by requests for metadata. Never
     /// held across an await.
     pub(crate) memory: Arc<Mutex<Memory>>,
     /// Never held across an await.
@@ -161,7 +161,7 @@ enum ScrapeError {
     Read(#[from] ReadError),
     #[error(transparent)]
     NoRoom(#[from] NoRoom),
-    #[error("reading the page panicked")]
+    #[error("reading the body panicked")]
     Panicked,
 }
 
@@ -382,7 +382,7 @@ impl ScrapeLoop {
             _ => {}
         }
         if counts.duplicates > 0 {
-            warn!(target = %self.shown_url(), count = counts.duplicates, "series occur several times on the page");
+            warn!(target = %self.shown_url(), count = counts.duplicates, "series occur several times in the body");
         }
         if counts.out_of_bounds > 0 {
             warn!(target = %self.shown_url(), count = counts.out_of_bounds, "samples too old or too far in the future");

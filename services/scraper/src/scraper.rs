@@ -33,9 +33,9 @@ const CLEANUP_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// Maximum size of an uncompressed page if `body_size_limit` is larger or not set. Protects memory.
+    /// Maximum size of an uncompressed body if `body_size_limit` is larger or not set. Protects memory.
     pub body_bytes_max: usize,
-    /// The memory of the process. Large pages fail if it is nearly used up.
+    /// The memory of the process. Large bodies fail if it is nearly used up.
     pub memory_bytes: Option<u64>,
     /// How long running scrapes may continue when the process ends.
     pub stop_timeout: Duration,

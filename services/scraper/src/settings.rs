@@ -42,7 +42,7 @@ pub(crate) struct JobSettings {
     /// Headers of each request, except for the timeout.
     pub(crate) headers: HeaderMap,
     pub(crate) fallback: Option<ScrapeProtocol>,
-    /// Maximum size of a page.
+    /// Maximum size of a body.
     pub(crate) body_bytes_limit: usize,
 }
 
@@ -76,9 +76,9 @@ impl JobSettings {
         }))
     }
 
-    /// Whether the memory of pages that were read with `other` is still valid: known lines are neither relabelled nor
+    /// Whether the memory of bodies that were read with `other` is still valid: known lines are neither relabelled nor
     /// checked again. Prometheus' `reusableCache` is more careful and drops its cache after almost every change.
-    pub(crate) fn reads_pages_like(&self, other: &JobSettings) -> bool {
+    pub(crate) fn reads_bodies_like(&self, other: &JobSettings) -> bool {
         fn relevant(config: &ScrapeConfig) -> impl PartialEq + '_ {
             let limits = &config.limits;
             (

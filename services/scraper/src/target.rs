@@ -38,7 +38,7 @@ pub(crate) struct Target {
     pub(crate) url: String,
     pub(crate) interval: DurationMs,
     pub(crate) timeout: DurationMs,
-    /// Which histograms are read from its pages.
+    /// Which histograms are read from its bodies.
     pub(crate) histograms: HistogramChoice,
     /// Identifies the target: hash of all labels after relabelling, and of the URL.
     pub(crate) hash: u64,

@@ -472,9 +472,9 @@ fn messages() -> anyhow::Result<()> {
     for (name, message) in grpc::fuzzing::answers() {
         put_with_damage("grpc_answers", name, &message)?;
     }
-    for (answer, pages) in grpc::fuzzing::pages().iter().enumerate() {
-        for (i, page) in pages.iter().enumerate().filter(|(_, page)| page.len() < 10_000) {
-            put_with_damage("grpc_pages", &format!("answer_{answer}_{i}"), page)?;
+    for (answer, bodies) in grpc::fuzzing::streams().iter().enumerate() {
+        for (i, body) in bodies.iter().enumerate().filter(|(_, body)| body.len() < 10_000) {
+            put_with_damage("grpc_messages", &format!("answer_{answer}_{i}"), body)?;
         }
     }
     Ok(())
@@ -536,8 +536,8 @@ fn bodies() -> anyhow::Result<()> {
         encoder.write_all(bytes)?;
         Ok(encoder.finish()?)
     };
-    let page = "up 1\nup{a=\"b\"} 2\n".repeat(20);
-    put_with_damage("httpclient_body", "page", &gzip(page.as_bytes())?)?;
+    let body = "up 1\nup{a=\"b\"} 2\n".repeat(20);
+    put_with_damage("httpclient_body", "body", &gzip(body.as_bytes())?)?;
     put("httpclient_body", "nothing", &gzip(b"")?)?;
     put("httpclient_body", "bomb", &gzip(&vec![b' '; 1 << 20])?)?;
     put("httpclient_body", "two_members", &[gzip(b"a")?, gzip(b"b")?].concat())?;
@@ -716,7 +716,7 @@ fn remote_write_2() -> anyhow::Result<()> {
     put("remotewrite_v2_request", "torn", &whole[..whole.len() - 3])
 }
 
-/// Pages of `io.prometheus.client.MetricFamily`, each after a byte that says which histograms are read.
+/// Bodies of `io.prometheus.client.MetricFamily`, each after a byte that says which histograms are read.
 fn scraped_messages() -> anyhow::Result<()> {
     let family = |name: &str, kind: u8, rest: &[Vec<u8>]| {
         let message = [field(1, name.as_bytes()), field(2, b"Help."), vec![0x18, kind], rest.concat()].concat();
@@ -732,7 +732,7 @@ fn scraped_messages() -> anyhow::Result<()> {
     let floats = [double(4, 2.5), double(8, 0.5), double(6, 0.25), field(9, &[0x10, 1]), double(11, 2.0)].concat();
     let histogram = |parts: &[Vec<u8>]| metric(&[field(7, &parts.concat())]);
     let quantile = field(3, &[double(1, 0.5), double(2, 7.0)].concat());
-    let pages = [
+    let bodies = [
         ("counter", family("c_total", 0, &[metric(&[field(3, &[double(1, 7.0), exemplar(2)].concat())])])),
         ("gauge", family("g", 1, &[field(5, b"seconds"), metric(&[field(2, &double(1, -0.0)), vec![0x30, 77]])])),
         ("summary", family("s", 2, &[metric(&[field(4, &[vec![0x08, 5], double(2, 1.5), quantile].concat())])])),
@@ -748,10 +748,10 @@ fn scraped_messages() -> anyhow::Result<()> {
         ("nothing", vec![]),
     ];
     for target in ["exposition_messages", "scraper_messages"] {
-        for (name, page) in &pages {
-            put(target, name, &[&[7][..], page].concat())?;
+        for (name, body) in &bodies {
+            put(target, name, &[&[7][..], body].concat())?;
         }
-        let all: Vec<u8> = pages[..8].iter().flat_map(|(_, page)| page.clone()).collect();
+        let all: Vec<u8> = bodies[..8].iter().flat_map(|(_, body)| body.clone()).collect();
         for choice in 0..8 {
             put(target, &format!("all_{choice}"), &[&[choice][..], &all].concat())?;
         }

@@ -105,7 +105,7 @@ const NO_TARGETS: &[(&str, &str)] = &[
     ("block::fuzzing::fuzz_index_and_chunks", "called by fuzz_files, which takes one text of bytes"),
     ("chaos::fuzzing::fuzz_account", "no part of the program: chaos reads its own files; run by its tests"),
     ("chaos::fuzzing::fuzz_request", "no part of the program: chaos reads its own requests; run by its tests"),
-    ("exposition::fuzzing::fuzz_cache", "called by fuzz_cached_pages, which takes one text of bytes"),
+    ("exposition::fuzzing::fuzz_cache", "called by fuzz_cached_bodies, which takes one text of bytes"),
 ];
 
 /// Calls `f` with the crate and the text of every source file below `folder`. `of` is the crate that contains the

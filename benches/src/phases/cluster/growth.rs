@@ -97,10 +97,10 @@ fn send(bench: &Bench, processes: &Processes, history: History) -> Result<u64> {
 fn wait_for_shares(processes: &Processes, groups: usize) -> Result<()> {
     let (mut client, began) = (processes.client(), Instant::now());
     loop {
-        let page = client.get("/api/v1/status/cluster")?;
-        let page: Value = serde_json::from_slice(&page.body).context("read the status of the cluster")?;
+        let response = client.get("/api/v1/status/cluster")?;
+        let body: Value = serde_json::from_slice(&response.body).context("read the status of the cluster")?;
         let numbers = |list: &str, field: &str| -> Vec<i64> {
-            let all = page["data"][list].as_array().into_iter().flatten();
+            let all = body["data"][list].as_array().into_iter().flatten();
             all.filter_map(|one| one[field].as_i64()).collect()
         };
         let (shares, starts) = (numbers("groups", "partitions"), numbers("moves", "last"));

@@ -200,8 +200,9 @@ impl Processes {
         node.process = Process::start(&node.command, &log)?;
         let address = format!("127.0.0.1:{}", node.ports[0]);
         loop {
-            let page = Client::new(&address, Duration::from_secs(10)).request("GET", "/-/ready", &[], &[]);
-            let text = page.map(|page| String::from_utf8_lossy(&page.body).into_owned()).unwrap_or_default();
+            let response = Client::new(&address, Duration::from_secs(10)).request("GET", "/-/ready", &[], &[]);
+            let text =
+                response.map(|response| String::from_utf8_lossy(&response.body).into_owned()).unwrap_or_default();
             if text.lines().any(|line| line == "repaired") {
                 return Ok(start.elapsed().as_secs_f64());
             }

@@ -22,10 +22,10 @@ impl Target {
     }
 
     /// Scrapes a body and returns the vanished series. An invalid body is a failed scrape.
-    fn scrape(&mut self, format: Format, page: &str) -> Vec<String> {
+    fn scrape(&mut self, format: Format, body: &str) -> Vec<String> {
         (self.new_lines, self.repeated) = (0, 0);
         self.metadata.clear();
-        let mut parser = Parser::new(format, page.as_bytes());
+        let mut parser = Parser::new(format, body.as_bytes());
         let mut scratch = LabelsScratch::new();
         let outcome = loop {
             match self.cache.next(&mut parser) {
@@ -50,8 +50,8 @@ impl Target {
 
 fn check(staleness: Staleness, scrapes: &[(&str, &[&str])]) {
     let mut target = Target::new(staleness);
-    for (page, vanished) in scrapes {
-        assert_eq!(target.scrape(Format::Text, page), *vanished, "{page:?} of {scrapes:?}");
+    for (body, vanished) in scrapes {
+        assert_eq!(target.scrape(Format::Text, body), *vanished, "{body:?} of {scrapes:?}");
     }
 }
 
@@ -71,7 +71,7 @@ fn vanished_series_are_reported_once() {
 }
 
 #[test]
-fn a_page_that_does_not_parse_has_the_series_before_the_error() {
+fn a_body_that_does_not_parse_has_the_series_before_the_error() {
     check(
         Staleness::WithoutTimestamp,
         &[
@@ -133,10 +133,10 @@ fn series_with_another_text_have_not_vanished() {
 #[test]
 fn unchanged_lines_are_known_and_repetitions_reported() {
     let mut target = Target::new(Staleness::WithoutTimestamp);
-    let page = |v: u32| format!("# TYPE a gauge\n# HELP a x\na 1\na{{b=\"c\"}} {v}\n\n# note\nb {v}\nb {v}\n");
-    assert!(target.scrape(Format::Text, &page(1)).is_empty());
+    let body = |v: u32| format!("# TYPE a gauge\n# HELP a x\na 1\na{{b=\"c\"}} {v}\n\n# note\nb {v}\nb {v}\n");
+    assert!(target.scrape(Format::Text, &body(1)).is_empty());
     assert_eq!((target.new_lines, target.metadata.len(), target.repeated), (3, 3, 1));
-    assert!(target.scrape(Format::Text, &page(2)).is_empty());
+    assert!(target.scrape(Format::Text, &body(2)).is_empty());
     assert_eq!((target.new_lines, target.repeated), (0, 1));
     // The blank line ends the prediction of the comment after it.
     assert_eq!(target.metadata.len(), 1);
@@ -205,8 +205,8 @@ struct Naive {
 }
 
 impl Naive {
-    fn scrape(&mut self, format: Format, page: &str) -> BTreeSet<String> {
-        let mut parser = Parser::new(format, page.as_bytes());
+    fn scrape(&mut self, format: Format, body: &str) -> BTreeSet<String> {
+        let mut parser = Parser::new(format, body.as_bytes());
         let (mut seen, mut scratch) = (BTreeSet::new(), LabelsScratch::new());
         loop {
             match parser.next() {
@@ -245,7 +245,7 @@ fn edit(lines: &mut Vec<String>, random: &mut Random, fresh: &mut usize) {
 }
 
 #[test]
-fn cached_pages_give_the_same_samples_as_the_parser() {
+fn cached_bodies_give_the_same_samples_as_the_parser() {
     for seed in 1..60u64 {
         let mut random = Random::new(seed);
         let mut lines: Vec<String> = (0..40).map(|i| format!("m{}{{i=\"{i}\"}} {i}\n", i % 7)).collect();
@@ -255,24 +255,24 @@ fn cached_pages_give_the_same_samples_as_the_parser() {
         let mut fresh = 0;
         let mut before = lines.concat();
         for round in 0..30 {
-            let page = lines.concat();
-            let vanished: BTreeSet<String> = target.scrape(Format::Text, &page).into_iter().collect();
-            assert_eq!(vanished, naive.scrape(Format::Text, &page), "seed {seed} round {round}\n{page}");
-            crate::fuzzing::fuzz_cache(before.as_bytes(), page.as_bytes());
-            before = page;
+            let body = lines.concat();
+            let vanished: BTreeSet<String> = target.scrape(Format::Text, &body).into_iter().collect();
+            assert_eq!(vanished, naive.scrape(Format::Text, &body), "seed {seed} round {round}\n{body}");
+            crate::fuzzing::fuzz_cache(before.as_bytes(), body.as_bytes());
+            before = body;
             edit(&mut lines, &mut random, &mut fresh);
         }
     }
 }
 
 #[test]
-fn lines_of_real_pages_are_predicted() {
-    let Some(page) = conformance("textparse/alltypes.237mfs.prom.txt") else { return };
-    let page = String::from_utf8(page).unwrap();
+fn lines_of_real_bodies_are_predicted() {
+    let Some(body) = conformance("textparse/alltypes.237mfs.prom.txt") else { return };
+    let body = String::from_utf8(body).unwrap();
     let mut target = Target::new(Staleness::WithoutTimestamp);
-    target.scrape(Format::Text, &page);
+    target.scrape(Format::Text, &body);
     assert_eq!((target.new_lines, target.metadata.len()), (1857, 475));
-    target.scrape(Format::Text, &page);
+    target.scrape(Format::Text, &body);
     assert_eq!((target.new_lines, target.metadata.len()), (0, 0));
     assert_eq!(target.cache.len(), 1857 + 475);
     let texts: BTreeMap<usize, usize> = target.cache.slots.iter().map(|s| (index(s.offset), index(s.length))).collect();
@@ -294,7 +294,7 @@ proptest! {
         let second: String = values.iter().enumerate().map(|(i, v)| format!("a{{i=\"{i}\"}} {v}\n")).collect();
         // As OpenMetrics, the bodies lack their end, and that must be reported.
         crate::fuzzing::fuzz_cache(first.as_bytes(), second.as_bytes());
-        let with_end = |page: String| page + "# EOF\n";
+        let with_end = |body: String| body + "# EOF\n";
         crate::fuzzing::fuzz_cache(with_end(first).as_bytes(), with_end(second).as_bytes());
     }
 }

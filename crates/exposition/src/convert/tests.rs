@@ -1,8 +1,8 @@
 use super::*;
 
 #[track_caller]
-fn check(format: Format, page: &str, classic: ClassicLines, text: &str, beside: &[&str]) {
-    let got = with_custom_buckets(format, page.as_bytes(), classic);
+fn check(format: Format, body: &str, classic: ClassicLines, text: &str, beside: &[&str]) {
+    let got = with_custom_buckets(format, body.as_bytes(), classic);
     assert_eq!(got.error, None);
     assert_eq!(String::from_utf8_lossy(&got.text), text);
     let histogram = |h: &crate::LineHistogram| {
@@ -64,7 +64,7 @@ fn classic_lines_may_stay_before_them() {
 
 #[test]
 fn openmetrics_has_exemplars_timestamps_and_an_end() {
-    let page = "# TYPE h histogram
+    let body = "# TYPE h histogram
 h_bucket{le=\"1.0\"} 1 12.25 # {t=\"dated\"} 0.5 3.5
 h_bucket{le=\"+Inf\"} 2 12.25 # {t=\"undated\"} 1.5
 h_sum 2.5 12.25
@@ -76,34 +76,34 @@ c_total 1 # {t=\"x\"} 1
 ";
     let text = "# TYPE h histogram\nh 0 12.25\nh_created 1\n# TYPE c counter\nc_total 1 # {t=\"x\"} 1\n# EOF\n";
     let beside = ["0 Some(12250) 2 2.5 [1.0] [1, 0]", r#"0 {t="dated"} 0.5 Some(3500)"#];
-    check(Format::OpenMetrics, page, ClassicLines::Drop, text, &beside);
+    check(Format::OpenMetrics, body, ClassicLines::Drop, text, &beside);
 }
 
 #[test]
 fn lines_of_other_metrics_are_unchanged() {
     // Another family's name, no bound, an invalid bound, no type.
-    for page in [
+    for body in [
         "# TYPE x histogram\nh_bucket{le=\"1\"} 1\n",
         "# TYPE h histogram\nh_bucket 1\nh_bucket{le=\"x\"} 1\nh 1\n",
         "# TYPE h summary\nh_count 1\nh_sum 1\n",
         "h_bucket{le=\"1\"} 1\nh_count 1\n",
         "\"\n",
     ] {
-        let got = with_custom_buckets(Format::Text, page.as_bytes(), ClassicLines::Drop);
+        let got = with_custom_buckets(Format::Text, body.as_bytes(), ClassicLines::Drop);
         if got.error.is_none() {
-            assert_eq!((String::from_utf8_lossy(&got.text).as_ref(), got.histograms), (page, vec![]));
+            assert_eq!((String::from_utf8_lossy(&got.text).as_ref(), got.histograms), (body, vec![]));
         }
     }
 }
 
 #[test]
 fn histograms_that_cannot_be_converted_are_omitted() {
-    let page = "# TYPE h histogram\nh_bucket{le=\"1\"} 3\nh_bucket{le=\"+Inf\"} 2\nh_count 2\ng 1\n";
-    check(Format::Text, page, ClassicLines::Drop, "# TYPE h histogram\ng 1\n", &[]);
+    let body = "# TYPE h histogram\nh_bucket{le=\"1\"} 3\nh_bucket{le=\"+Inf\"} 2\nh_count 2\ng 1\n";
+    check(Format::Text, body, ClassicLines::Drop, "# TYPE h histogram\ng 1\n", &[]);
 }
 
 #[test]
-fn pages_keep_the_lines_before_an_error() {
+fn bodies_keep_the_lines_before_an_error() {
     let got = with_custom_buckets(Format::Text, b"g 1\nbad bad\n", ClassicLines::Drop);
     assert_eq!(got.text, b"g 1\n");
     assert!(matches!(got.error, Some(LinesError::Parse(e)) if e.line == 2));

@@ -4,8 +4,8 @@ use super::*;
 use crate::{Entry, Format, LabelsScratch, Parser};
 use proptest::prelude::*;
 
-fn page(page: ResponseFormat, escaping: Escaping) -> String {
-    let mut e = Encoder::new(page, escaping);
+fn body(response_format: ResponseFormat, escaping: Escaping) -> String {
+    let mut e = Encoder::new(response_format, escaping);
     let at = Some(TimestampMs(1_520_879_607_789));
     let family = |name, metric_type, help, unit| Family { name, metric_type, help, unit };
     e.family(&family("req_total", MetricType::Counter, Some("All \"requests\"\n of \\ it."), None));
@@ -76,16 +76,16 @@ h_seconds_count{a="b"} 1000000
 "#;
 
 #[test]
-fn pages_equal_those_of_expfmt() {
-    assert_eq!(page(ResponseFormat::Text, Escaping::AllowUtf8), TEXT);
-    assert_eq!(page(ResponseFormat::OpenMetrics1_0_0, Escaping::AllowUtf8), OPENMETRICS);
+fn bodies_equal_those_of_expfmt() {
+    assert_eq!(body(ResponseFormat::Text, Escaping::AllowUtf8), TEXT);
+    assert_eq!(body(ResponseFormat::OpenMetrics1_0_0, Escaping::AllowUtf8), OPENMETRICS);
     let underscores = |text: &str| {
         text.replace("# TYPE \"my.name\"", "# TYPE my_name")
             .replace("{\"my.name\"}", "my_name")
             .replace("{\"my.name\",\"l.b\"=", "my_name{l_b=")
     };
-    assert_eq!(page(ResponseFormat::Text, Escaping::Underscores), underscores(TEXT));
-    assert_eq!(page(ResponseFormat::OpenMetrics0_0_1, Escaping::Underscores), underscores(OPENMETRICS));
+    assert_eq!(body(ResponseFormat::Text, Escaping::Underscores), underscores(TEXT));
+    assert_eq!(body(ResponseFormat::OpenMetrics0_0_1, Escaping::Underscores), underscores(OPENMETRICS));
 }
 
 #[test]
@@ -108,8 +108,8 @@ fn names_are_escaped_as_in_prometheus() {
 
 #[test]
 fn missing_types_become_the_nearest_one() {
-    let written = |page, metric_type| {
-        let mut e = Encoder::new(page, Escaping::AllowUtf8);
+    let written = |response_format, metric_type| {
+        let mut e = Encoder::new(response_format, Escaping::AllowUtf8);
         e.family(&Family { name: "x", metric_type, help: None, unit: Some("y") });
         String::from_utf8(e.finish()).unwrap()
     };
@@ -154,9 +154,9 @@ fn any_written() -> impl Strategy<Value = Written> {
 
 proptest! {
     #[test]
-    fn written_pages_parse_to_the_same_content(samples in proptest::collection::vec(any_written(), 0..6), help in "[^\\p{C}]{0,9}[\\\\\"\nn]{0,3}") {
-        for (page, format) in [(ResponseFormat::Text, Format::Text), (ResponseFormat::OpenMetrics1_0_0, Format::OpenMetrics)] {
-            let mut e = Encoder::new(page, Escaping::AllowUtf8);
+    fn written_bodies_parse_to_the_same_content(samples in proptest::collection::vec(any_written(), 0..6), help in "[^\\p{C}]{0,9}[\\\\\"\nn]{0,3}") {
+        for (response_format, format) in [(ResponseFormat::Text, Format::Text), (ResponseFormat::OpenMetrics1_0_0, Format::OpenMetrics)] {
+            let mut e = Encoder::new(response_format, Escaping::AllowUtf8);
             for s in &samples {
                 e.family(&Family { name: &s.name, metric_type: MetricType::Gauge, help: Some(&help), unit: None });
                 let labels = s.labels.iter().map(|(n, v)| (n.as_str(), v.as_str()));
@@ -170,8 +170,8 @@ proptest! {
                 let at = s.seconds.filter(|t| format == Format::OpenMetrics || *t >= 0).map(|t| TimestampMs(t * 1000));
                 e.sample(&s.name, labels, Value::Float(s.value), at, exemplar.as_ref());
             }
-            let page = e.finish();
-            let mut parser = Parser::new(format, &page);
+            let body = e.finish();
+            let mut parser = Parser::new(format, &body);
             // The text parser skips a help text of blanks, like Prometheus'.
             let blank = format == Format::Text && help.bytes().all(|b| b == b' ');
             let help = if blank { "" } else { &help };

@@ -3,9 +3,9 @@
 use super::*;
 use crate::{Entry, Format, Parser};
 
-fn labels(page: &str) -> Result<String, LabelsError> {
-    let mut parser = Parser::new(Format::Text, page.as_bytes());
-    let Ok(Some(Entry::Series(series))) = parser.next() else { panic!("{page}") };
+fn labels(body: &str) -> Result<String, LabelsError> {
+    let mut parser = Parser::new(Format::Text, body.as_bytes());
+    let Ok(Some(Entry::Series(series))) = parser.next() else { panic!("{body}") };
     let mut scratch = LabelsScratch::new();
     series.labels(&mut scratch)?;
     Ok(scratch.to_labels()?.to_string())
@@ -13,7 +13,7 @@ fn labels(page: &str) -> Result<String, LabelsError> {
 
 #[test]
 fn label_sets_equal_those_of_a_prometheus_scrape() {
-    for (page, expected) in [
+    for (body, expected) in [
         (r#"foo{b="1",a="2"} 1"#, r#"{__name__="foo", a="2", b="1"}"#),
         (r#"foo{a="",b="1"} 1"#, r#"{__name__="foo", b="1"}"#),
         // An empty value removes all values of the same name.
@@ -22,7 +22,7 @@ fn label_sets_equal_those_of_a_prometheus_scrape() {
         (r#"{""} 1"#, "{}"),
         (r#"  foo {a="1"} 1"#, r#"{__name__="  foo", a="1"}"#),
     ] {
-        assert_eq!(labels(page).unwrap(), expected, "{page}");
+        assert_eq!(labels(body).unwrap(), expected, "{body}");
     }
 }
 
@@ -40,8 +40,8 @@ fn invalid_label_sets_are_rejected() {
 
 #[test]
 fn labels_can_be_parsed_from_remembered_texts() {
-    let page = b"# TYPE h histogram\nh{le=\"1\"} 1\n";
-    let mut parser = Parser::new(Format::Text, page);
+    let body = b"# TYPE h histogram\nh{le=\"1\"} 1\n";
+    let mut parser = Parser::new(Format::Text, body);
     while parser.next().unwrap().is_some() {}
     let mut scratch = LabelsScratch::new();
     parser.labels_of(b"h{le=\"2\"}", &mut scratch).unwrap();

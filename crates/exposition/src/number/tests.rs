@@ -60,7 +60,7 @@ fn ties_between_shortest_digits_are_even_as_in_go() {
 }
 
 #[test]
-fn the_fast_path_handles_numbers_of_real_pages() {
+fn the_fast_path_handles_numbers_of_real_bodies() {
     for (text, value, length) in [
         ("0", 0.0, 1),
         ("190932\n", 190_932.0, 6),

@@ -55,8 +55,8 @@ fn show_exemplar(exemplar: &ExemplarText<'_>) -> String {
     format!(" # {} {}{at}", braces(&scratch), float(exemplar.value))
 }
 
-fn read(format: Format, page: &[u8]) -> Vec<String> {
-    let mut parser = Parser::new(format, page);
+fn read(format: Format, body: &[u8]) -> Vec<String> {
+    let mut parser = Parser::new(format, body);
     let mut out = Vec::new();
     loop {
         match parser.next() {
@@ -76,37 +76,37 @@ fn read(format: Format, page: &[u8]) -> Vec<String> {
 
 #[test]
 fn verdicts_and_texts_are_those_of_prometheus() {
-    for (dialect, page, expected) in VERDICTS {
+    for (dialect, body, expected) in VERDICTS {
         let format = if *dialect == 't' { Format::Text } else { Format::OpenMetrics };
-        assert_eq!(read(format, page).join("; "), *expected, "{dialect} {}", Quoted(page));
+        assert_eq!(read(format, body).join("; "), *expected, "{dialect} {}", Quoted(body));
     }
     assert_eq!(VERDICTS.len(), 339);
 }
 
 #[test]
 fn errors_say_where() {
-    for (format, page, line, offset) in [
+    for (format, body, line, offset) in [
         (Format::Text, &b"foo 1\n\n# HELP foo\nbar{a=b} 1\n"[..], 4, 24),
         (Format::Text, b"foo", 1, 3),
         (Format::OpenMetrics, b"foo 1\nbar 2\n", 3, 12),
         (Format::OpenMetrics, b"foo 1\n\n# EOF\n", 2, 6),
     ] {
-        let mut parser = Parser::new(format, page);
+        let mut parser = Parser::new(format, body);
         let error = loop {
             match parser.next() {
-                Ok(entry) => assert!(entry.is_some(), "{}", Quoted(page)),
+                Ok(entry) => assert!(entry.is_some(), "{}", Quoted(body)),
                 Err(e) => break e,
             }
         };
-        assert_eq!((error.line, error.offset), (line, offset), "{}", Quoted(page));
+        assert_eq!((error.line, error.offset), (line, offset), "{}", Quoted(body));
     }
 }
 
 #[test]
 fn lines_of_messages_have_units_and_gauge_histograms() {
-    let page = b"# UNIT h seconds\n# TYPE h gaugehistogram\n";
+    let body = b"# UNIT h seconds\n# TYPE h gaugehistogram\n";
     let entries = |format| {
-        let mut parser = Parser::new(format, page);
+        let mut parser = Parser::new(format, body);
         let mut words = Vec::new();
         while words.len() < 3 {
             match parser.next() {
@@ -125,9 +125,9 @@ fn lines_of_messages_have_units_and_gauge_histograms() {
 }
 
 /// Checks the number of series, of those with an exemplar, and of `HELP`, `TYPE` and other entries.
-fn check_page(path: &str, format: Format, expected: [usize; 5]) {
-    let Some(page) = conformance(path) else { return };
-    let mut parser = Parser::new(format, &page);
+fn check_body(path: &str, format: Format, expected: [usize; 5]) {
+    let Some(body) = conformance(path) else { return };
+    let mut parser = Parser::new(format, &body);
     let mut scratch = LabelsScratch::new();
     let mut counts = [0usize; 5];
     while let Some(entry) = parser.next().unwrap() {
@@ -150,19 +150,19 @@ fn check_page(path: &str, format: Format, expected: [usize; 5]) {
 }
 
 #[test]
-fn real_pages_parse_whole() {
-    check_page("textparse/1histogram.om.txt", Format::OpenMetrics, [42, 0, 1, 1, 0]);
-    check_page("textparse/alltypes.5mfs.om.txt", Format::OpenMetrics, [53, 6, 5, 5, 0]);
+fn real_bodies_parse_whole() {
+    check_body("textparse/1histogram.om.txt", Format::OpenMetrics, [42, 0, 1, 1, 0]);
+    check_body("textparse/alltypes.5mfs.om.txt", Format::OpenMetrics, [53, 6, 5, 5, 0]);
     // Both end with `# EOF`, which is a comment in this format.
-    check_page("textparse/alltypes.237mfs.prom.txt", Format::Text, [1857, 0, 237, 237, 1]);
-    check_page("textparse/alltypes.237mfs.nometa.prom.txt", Format::Text, [1857, 0, 0, 0, 1]);
+    check_body("textparse/alltypes.237mfs.prom.txt", Format::Text, [1857, 0, 237, 237, 1]);
+    check_body("textparse/alltypes.237mfs.nometa.prom.txt", Format::Text, [1857, 0, 0, 0, 1]);
 }
 
 /// Parses `m INPUT`, or `m 1 INPUT` for a timestamp, as a body.
 fn one_line(format: Format, line: &str) -> Result<Sample, String> {
     let end = if format == Format::OpenMetrics { "# EOF\n" } else { "" };
-    let page = format!("{line}\n{end}");
-    let mut parser = Parser::new(format, page.as_bytes());
+    let body = format!("{line}\n{end}");
+    let mut parser = Parser::new(format, body.as_bytes());
     match parser.next() {
         Ok(Some(Entry::Series(series))) => Ok(series.sample),
         Ok(other) => panic!("{line}: {other:?}"),
@@ -178,7 +178,7 @@ fn numbers_and_times_parse_as_in_prometheus() {
         let case: serde_json::Value = serde_json::from_str(line).unwrap();
         let op = case["op"].as_str().unwrap();
         let format = if op.ends_with("_text") { Format::Text } else { Format::OpenMetrics };
-        let (count, page) = match op {
+        let (count, body) = match op {
             "exposition_text" | "exposition_openmetrics" => (0, "m {}"),
             "timestamp_text" | "timestamp_openmetrics" => (1, "m 1 {}"),
             "le_text" | "le_openmetrics" => {
@@ -189,7 +189,7 @@ fn numbers_and_times_parse_as_in_prometheus() {
             _ => continue,
         };
         counts[count] += 1;
-        let read = one_line(format, &page.replace("{}", case["input"].as_str().unwrap()));
+        let read = one_line(format, &body.replace("{}", case["input"].as_str().unwrap()));
         match read {
             Err(text) => assert_eq!(case["error"].as_str(), Some(text.as_str()), "{line}"),
             Ok(sample) if count == 0 => {
@@ -202,8 +202,8 @@ fn numbers_and_times_parse_as_in_prometheus() {
 }
 
 fn check_le(format: Format, input: &str, expected: &str) {
-    let page = format!("# TYPE h histogram\nh{{le=\"{input}\"}} 1\n# EOF\n");
-    let mut parser = Parser::new(format, page.as_bytes());
+    let body = format!("# TYPE h histogram\nh{{le=\"{input}\"}} 1\n# EOF\n");
+    let mut parser = Parser::new(format, body.as_bytes());
     assert!(matches!(parser.next(), Ok(Some(Entry::Type { .. }))));
     let Ok(Some(Entry::Series(series))) = parser.next() else { panic!("{input}") };
     let mut scratch = LabelsScratch::new();
@@ -212,7 +212,7 @@ fn check_le(format: Format, input: &str, expected: &str) {
 }
 
 #[test]
-fn mutated_pages_never_panic() {
+fn mutated_bodies_never_panic() {
     let seeds: [&[u8]; 4] = [
         b"# HELP a b\\n\n# TYPE a histogram\na_bucket{le=\"1\",x=\"\\\"y\"} 5 123\n{\"u.t\",\"f 8\"=\"\xc3\xa9\"} 1e5\n",
         b"# TYPE a histogram\n# UNIT a_s s\na_bucket{le=\"1\"} 5 1.5 # {t=\"x\"} 0.1 2.5\n# EOF\n",
@@ -223,16 +223,16 @@ fn mutated_pages_never_panic() {
     let mut random = Random::new(1);
     for round in 0..8000 {
         let seed = seeds[round % seeds.len()];
-        let mut page = seed.to_vec();
+        let mut body = seed.to_vec();
         for _ in 0..=random.below(5) {
-            let at = random.index(page.len());
+            let at = random.index(body.len());
             match random.below(3) {
-                0 => page.insert(at, random.pick(alphabet)),
-                1 if page.len() > 1 => drop(page.remove(at)),
-                _ => page[at] = random.pick(alphabet),
+                0 => body.insert(at, random.pick(alphabet)),
+                1 if body.len() > 1 => drop(body.remove(at)),
+                _ => body[at] = random.pick(alphabet),
             }
         }
-        crate::fuzzing::fuzz_parser(&page);
-        crate::fuzzing::fuzz_cache(seed, &page);
+        crate::fuzzing::fuzz_parser(&body);
+        crate::fuzzing::fuzz_cache(seed, &body);
     }
 }

@@ -79,8 +79,8 @@ fn beside(lines: &Lines) -> Vec<String> {
 }
 
 #[track_caller]
-fn check(page: &[u8], choice: HistogramChoice, text: &str, expected: &[&str]) {
-    let got = lines(page, choice);
+fn check(body: &[u8], choice: HistogramChoice, text: &str, expected: &[&str]) {
+    let got = lines(body, choice);
     assert_eq!(got.error, None);
     assert_eq!(String::from_utf8_lossy(&got.text), text);
     assert_eq!(beside(&got), expected);
@@ -91,7 +91,7 @@ fn simple_metrics_become_single_lines() {
     let help = bytes_field(2, b"One\nhelp \\.");
     let unit = bytes_field(5, b"seconds");
     let counter = bytes_field(3, &[double(1, 7.0), exemplar(2, "x", 0.5, Some(3))].concat());
-    let page = [
+    let body = [
         delimited_family("c_total", 0, &[help, unit, metric(&[label("a", "x\"y\n"), label("b", ""), counter])]),
         delimited_family("nothing", 1, &[]),
         delimited_family("g", 1, &[metric(&[bytes_field(2, &double(1, -0.0)), varint(6, 77)])]),
@@ -100,7 +100,7 @@ fn simple_metrics_become_single_lines() {
     ]
     .concat();
     check(
-        &page,
+        &body,
         CLASSIC,
         "# HELP c_total One\\nhelp \\\\.\n# TYPE c_total counter\n# UNIT c_total seconds\n\
          c_total{a=\"x\\\"y\\n\",b=\"\"} 7\n\
@@ -117,9 +117,9 @@ fn summaries_have_a_line_for_each_quantile() {
     let quantile = |q: f64, v: f64| bytes_field(3, &[double(1, q), double(2, v)].concat());
     let full = bytes_field(4, &[varint(1, 5), double(2, 1.5), quantile(0.5, 0.1), quantile(1.0, 9.0)].concat());
     let empty = bytes_field(4, &[varint(1, 1)].concat());
-    let page = delimited_family("s", 2, &[metric(&[label("a", "1"), full]), metric(&[empty])]);
+    let body = delimited_family("s", 2, &[metric(&[label("a", "1"), full]), metric(&[empty])]);
     check(
-        &page,
+        &body,
         NATIVE,
         "# TYPE s summary\ns_count{a=\"1\"} 5\ns_sum{a=\"1\"} 1.5\ns{a=\"1\",quantile=\"0.5\"} 0.1\n\
          s{a=\"1\",quantile=\"1.0\"} 9\ns_count 1\ns_sum 0\n",
@@ -142,29 +142,29 @@ const CLASSIC_LINES: &str =
 
 #[test]
 fn the_choice_decides_how_histograms_are_read() {
-    let page = delimited_family("h", 4, &[metric(&[both()])]);
+    let body = delimited_family("h", 4, &[metric(&[both()])]);
     let native = "0 integers 3 [Span { offset: 1, length: 2 }] [1, 1] [] Unknown";
     let dated = |line: u64| format!(r#"{line} {{trace_id="dated"}} 0.4 Some(1500)"#);
     let undated = |line: u64| format!(r#"{line} {{trace_id="undated"}} 0.9 None"#);
-    check(&page, CLASSIC, &format!("{TYPE}{CLASSIC_LINES}"), &[&dated(2), &undated(3)]);
+    check(&body, CLASSIC, &format!("{TYPE}{CLASSIC_LINES}"), &[&dated(2), &undated(3)]);
     // Exemplars of native histograms require a timestamp.
-    check(&page, NATIVE, &format!("{TYPE}h 0\n"), &[native, &dated(0)]);
+    check(&body, NATIVE, &format!("{TYPE}h 0\n"), &[native, &dated(0)]);
     let also = HistogramChoice { classic_too: true, ..NATIVE };
-    check(&page, also, &format!("{TYPE}h 0\n{CLASSIC_LINES}"), &[native, &dated(0), &dated(3), &undated(4)]);
+    check(&body, also, &format!("{TYPE}h 0\n{CLASSIC_LINES}"), &[native, &dated(0), &dated(3), &undated(4)]);
     // Native histograms are only converted if they are not read as native ones.
-    check(&page, HistogramChoice { to_custom_buckets: true, ..NATIVE }, &format!("{TYPE}h 0\n"), &[native, &dated(0)]);
+    check(&body, HistogramChoice { to_custom_buckets: true, ..NATIVE }, &format!("{TYPE}h 0\n"), &[native, &dated(0)]);
     let custom = |line: u64| format!("{line} integers 3 [Span {{ offset: 0, length: 2 }}] [1, 1] [0.5, 1.0] Unknown");
     let to_custom_buckets = HistogramChoice { to_custom_buckets: true, ..CLASSIC };
-    check(&page, to_custom_buckets, &format!("{TYPE}h 0\n"), &[&custom(0), &dated(0)]);
+    check(&body, to_custom_buckets, &format!("{TYPE}h 0\n"), &[&custom(0), &dated(0)]);
     let all = HistogramChoice { classic_too: true, ..to_custom_buckets };
-    check(&page, all, &format!("{TYPE}{CLASSIC_LINES}h 0\n"), &[&custom(5), &dated(2), &undated(3), &dated(5)]);
+    check(&body, all, &format!("{TYPE}{CLASSIC_LINES}h 0\n"), &[&custom(5), &dated(2), &undated(3), &dated(5)]);
 }
 
 #[test]
 fn float_and_gauge_histograms_are_distinguished() {
     let zero = [double(4, 2.5), double(8, 0.5), double(6, 0.25)];
     let floats = [zero.concat(), span(9, 0, 1), double(11, 2.0), exemplar(16, "own", 1.0, Some(1))];
-    let page = [
+    let body = [
         delimited_family("f", 5, &[metric(&[bytes_field(7, &floats.concat()), varint(6, 9)])]),
         // An empty span only marks the histogram as native.
         delimited_family("n", 4, &[metric(&[bytes_field(7, &span(12, 0, 0))])]),
@@ -176,12 +176,12 @@ fn float_and_gauge_histograms_are_distinguished() {
     ]
     .concat();
     check(
-        &page,
+        &body,
         NATIVE,
         "# TYPE f gaugehistogram\nf 0 9\n# TYPE n histogram\nn 0\n# TYPE c histogram\nc_count 0\nc_sum 0\nc_bucket{le=\"+Inf\"} 0\n",
         &["0 floats 2.5 [] [] [] Gauge", "1 integers 0 [] [] [] Unknown", r#"0 {trace_id="own"} 1 Some(1500)"#],
     );
-    let got = lines(&page, NATIVE);
+    let got = lines(&body, NATIVE);
     let SampleValue::FloatHistogram(h) = &got.histograms[0].value else { panic!("a float histogram") };
     assert_eq!((h.zero_count, h.zero_threshold, &h.negative_buckets[..]), (0.5, 0.25, &[2.0][..]));
     assert_eq!(got.histograms[0].timestamp, Some(TimestampMs(9)));
@@ -222,21 +222,21 @@ fn invalid_messages_are_reported_after_the_valid_lines() {
 }
 
 #[test]
-fn pages_fail_if_the_result_is_too_long() {
+fn bodies_fail_if_the_result_is_too_long() {
     let buckets: Vec<Vec<u8>> = (0..100).map(|i| bucket(f64::from(i), 0, vec![])).collect();
     let histogram = bytes_field(7, &buckets.concat());
-    let page = delimited_family("h", 4, &[metric(&[label("a", &"x".repeat(1000)), histogram])]);
-    assert_eq!(lines_within(&page, CLASSIC, 200_000).error, None);
-    assert_eq!(lines_within(&page, CLASSIC, 50_000).error, Some(LinesError::TooLong));
+    let body = delimited_family("h", 4, &[metric(&[label("a", &"x".repeat(1000)), histogram])]);
+    assert_eq!(lines_within(&body, CLASSIC, 200_000).error, None);
+    assert_eq!(lines_within(&body, CLASSIC, 50_000).error, Some(LinesError::TooLong));
 }
 
 #[test]
 fn converted_lines_have_the_content_of_the_messages() {
     let value = "a\\b\"c\nd\0e\\";
     let gauge = bytes_field(2, &double(1, 1e-300));
-    let page =
+    let body =
         delimited_family("g", 1, &[metric(&[label("l", value), label("quote\"d", "x"), gauge, vec![6 << 3, 0x85, 7]])]);
-    let got = lines(&page, NATIVE);
+    let got = lines(&body, NATIVE);
     let mut parser = Parser::new(Format::Protobuf, &got.text);
     let mut scratch = crate::LabelsScratch::new();
     assert!(matches!(parser.next(), Ok(Some(Entry::Type { .. }))));

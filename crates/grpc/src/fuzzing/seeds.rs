@@ -169,7 +169,7 @@ pub fn answers() -> Vec<Seed> {
 }
 
 /// Messages of streamed responses, each with its position in the response.
-pub fn pages() -> Vec<Vec<Bytes>> {
+pub fn streams() -> Vec<Vec<Bytes>> {
     let exemplar = |t: Option<i64>| Exemplar { labels: labels("trace"), value: 0.5, timestamp: t.map(TimestampMs) };
     let exemplars = ExemplarSeries { labels: labels("m"), exemplars: vec![exemplar(None), exemplar(Some(-1))] };
     let metadata = Metadata { metric_type: MetricType::GaugeHistogram, help: "é".into(), unit: "s".into() };

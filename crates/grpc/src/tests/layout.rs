@@ -16,7 +16,7 @@ use storage::{SeriesBatch, WantedLabels};
 use super::support::{
     batch, comparable, exemplars, group_of_a, held, label_request, metadata, replica, select_request, series,
 };
-use crate::fuzzing::{fuzz_answers, fuzz_pages, fuzz_questions};
+use crate::fuzzing::{fuzz_answers, fuzz_messages, fuzz_questions};
 use crate::message_stream::{Message, SeriesMessages, SeriesReader, messages, read, series_messages};
 use crate::record::{PushResponse, encode};
 
@@ -86,7 +86,7 @@ fn decoding_damaged_messages_never_panics() {
         }
         fuzz_questions(&bytes);
         fuzz_answers(&bytes);
-        fuzz_pages(&bytes);
+        fuzz_messages(&bytes);
     }
 }
 

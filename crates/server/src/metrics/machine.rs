@@ -46,8 +46,8 @@ impl Collector for MachineMetrics {
 mod tests {
     use super::*;
 
-    fn value(page: &str, name: &str) -> Option<f64> {
-        page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok())
+    fn value(body: &str, name: &str) -> Option<f64> {
+        body.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok())
     }
 
     #[test]
@@ -56,10 +56,10 @@ mod tests {
         let (metrics, without_disk) = (Metrics::default(), Metrics::default());
         metrics.register_machine(Some(folder.path()));
         without_disk.register_machine(None);
-        let page = metrics.encode();
-        let (free, size) = (value(&page, "narthex_storage_free_bytes"), value(&page, "narthex_storage_size_bytes"));
-        assert!(free.unwrap() <= size.unwrap() && size.unwrap() > 1e6, "{page}");
-        let behind = clock::now().0 as f64 / 1000.0 - value(&page, "narthex_clock_timestamp_seconds").unwrap();
+        let body = metrics.encode();
+        let (free, size) = (value(&body, "narthex_storage_free_bytes"), value(&body, "narthex_storage_size_bytes"));
+        assert!(free.unwrap() <= size.unwrap() && size.unwrap() > 1e6, "{body}");
+        let behind = clock::now().0 as f64 / 1000.0 - value(&body, "narthex_clock_timestamp_seconds").unwrap();
         assert!((0.0..60.0).contains(&behind), "{behind}");
         assert!(!without_disk.encode().contains("narthex_storage"));
         // A folder that is gone has no free space to report.

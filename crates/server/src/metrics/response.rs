@@ -14,18 +14,19 @@ use super::Metrics;
 impl Metrics {
     /// The response to a request with these headers. The default is the text format, as in Prometheus.
     pub fn answer(&self, request: &HeaderMap) -> Response {
-        let (page, escaping) =
+        let (response_format, escaping) =
             negotiate(&all(request, header::ACCEPT), Offer::TextAndOpenMetrics, Escaping::Underscores);
         let openmetrics = self.encode();
-        let text = if page == ResponseFormat::Text { to_text(&openmetrics) } else { openmetrics };
+        let text = if response_format == ResponseFormat::Text { to_text(&openmetrics) } else { openmetrics };
         let (body, encoding) = match accepts_gzip(&all(request, header::ACCEPT_ENCODING)).then(|| gzip(&text)) {
             Some(Ok(packed)) => (packed, Some("gzip")),
             None | Some(Err(_)) => (text.into_bytes(), None),
         };
         let mut response = Response::new(Body::from(body));
         let headers = response.headers_mut();
-        headers
-            .extend(HeaderValue::try_from(page.content_type(escaping)).ok().map(|kind| (header::CONTENT_TYPE, kind)));
+        headers.extend(
+            HeaderValue::try_from(response_format.content_type(escaping)).ok().map(|kind| (header::CONTENT_TYPE, kind)),
+        );
         headers.extend(encoding.map(|word| (header::CONTENT_ENCODING, HeaderValue::from_static(word))));
         headers.insert(header::VARY, HeaderValue::from_static("Accept, Accept-Encoding"));
         response
@@ -65,7 +66,7 @@ fn text_type(openmetrics: &str) -> (&str, &'static str) {
     }
 }
 
-/// Converts our own page, which has neither timestamps nor exemplars, from OpenMetrics to the text format.
+/// Converts our own body, which has neither timestamps nor exemplars, from OpenMetrics to the text format.
 fn to_text(openmetrics: &str) -> String {
     let mut text = String::with_capacity(openmetrics.len() + openmetrics.len() / 16);
     let mut help = None;

@@ -81,20 +81,20 @@ impl SummaryFamily {
     }
 
     /// Writes the family in OpenMetrics.
-    pub(super) fn encode(&self, page: &mut String) {
+    pub(super) fn encode(&self, body: &mut String) {
         let SummaryFamily { name, help, quantiles, series } = self;
-        write!(page, "# HELP {name} {help}.\n# TYPE {name} summary\n").expect("a String takes every write");
+        write!(body, "# HELP {name} {help}.\n# TYPE {name} summary\n").expect("a String takes every write");
         for (labels, summary) in &*series.lock() {
             let recent = summary.recent();
             let comma = if labels.is_empty() { "" } else { "," };
             for quantile in *quantiles {
                 let value = nearest_rank(&recent, *quantile);
-                writeln!(page, "{name}{{{labels}{comma}quantile=\"{quantile}\"}} {}", text(value)).expect("as above");
+                writeln!(body, "{name}{{{labels}{comma}quantile=\"{quantile}\"}} {}", text(value)).expect("as above");
             }
             let braces = if labels.is_empty() { String::new() } else { format!("{{{labels}}}") };
             let sum = f64::from_bits(summary.0.sum.load(Ordering::Relaxed));
             let count = summary.0.count.load(Ordering::Relaxed);
-            write!(page, "{name}_sum{braces} {}\n{name}_count{braces} {count}\n", text(sum)).expect("as above");
+            write!(body, "{name}_sum{braces} {}\n{name}_count{braces} {count}\n", text(sum)).expect("as above");
         }
     }
 }
@@ -143,9 +143,9 @@ interval_seconds_count{{interval=\"a\\\"b\"}} 0
 
     #[test]
     fn a_summary_without_labels_has_no_empty_braces() {
-        let (family, mut page) = (SummaryFamily::new("s", "Seconds", &[0.9]), String::new());
+        let (family, mut body) = (SummaryFamily::new("s", "Seconds", &[0.9]), String::new());
         family.alone().observe(0.5);
-        family.encode(&mut page);
-        assert_eq!(page, "# HELP s Seconds.\n# TYPE s summary\ns{quantile=\"0.9\"} 0.5\ns_sum 0.5\ns_count 1\n");
+        family.encode(&mut body);
+        assert_eq!(body, "# HELP s Seconds.\n# TYPE s summary\ns{quantile=\"0.9\"} 0.5\ns_sum 0.5\ns_count 1\n");
     }
 }

@@ -108,6 +108,6 @@ async fn cluster(State(node): State<Arc<StatusRoutes>>) -> Response {
     add_status(&mut data, &map, &node.noticed, clock::now(), &own);
     add_replication(&mut data, &map, node.replication.borrow().as_ref());
     add_compactors(&mut data, &node.compactors.borrow());
-    let page = json!({ "status": "success", "data": data });
-    ([(header::CONTENT_TYPE, "application/json")], page.to_string()).into_response()
+    let envelope = json!({ "status": "success", "data": data });
+    ([(header::CONTENT_TYPE, "application/json")], envelope.to_string()).into_response()
 }

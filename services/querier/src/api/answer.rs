@@ -249,8 +249,8 @@ pub(crate) fn compress(body: Vec<u8>, encoding: Encoding) -> std::io::Result<Vec
     Compressor::new(encoding).push(body, More::Ends)
 }
 
-/// A compressed page. Its `Vary` header names `Accept-Encoding`.
-pub(crate) fn page(content_type: String, encoding: Encoding, body: Bytes) -> Response {
+/// A compressed body. Its `Vary` header names `Accept-Encoding`.
+pub(crate) fn compressed(content_type: String, encoding: Encoding, body: Bytes) -> Response {
     let mut response = Response::new(Body::from(body));
     let headers = response.headers_mut();
     if let Ok(content_type) = HeaderValue::try_from(content_type) {

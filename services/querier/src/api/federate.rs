@@ -1,6 +1,6 @@
-//! `/federate`: the newest sample of each selected series, as a page that another Prometheus scrapes.
+//! `/federate`: the newest sample of each selected series, as a body that another Prometheus scrapes.
 //!
-//! Pages are in the text format, which has no native histograms. As in Prometheus, histograms with custom buckets
+//! Bodies are in the text format, which has no native histograms. As in Prometheus, histograms with custom buckets
 //! become classic ones, and exponential ones are omitted.
 
 use std::borrow::Cow;
@@ -28,7 +28,7 @@ use super::error::{ApiError, ErrorType};
 use super::form::Form;
 use super::{Api, held, method_not_allowed};
 
-/// The label that names a target. If a series lacks it, the page has it with an empty value, so that the scraping
+/// The label that names a target. If a series lacks it, the body has it with an empty value, so that the scraping
 /// server does not add its own.
 const INSTANCE: &str = "instance";
 
@@ -92,11 +92,11 @@ async fn federate(api: &Api, request: &Parts) -> Response {
     let form = Form::parse(request.uri.path(), request.uri.query().unwrap_or(""), None);
     let accept = request.headers.get(header::ACCEPT).and_then(|v| v.to_str().ok()).unwrap_or("");
     let encoding = Encoding::of_request(&request.headers);
-    let page = match selectors(api, &form).await {
-        Ok(sets) => tokio::time::timeout(api.options.query_timeout, page(api, sets, accept, encoding)).await,
+    let response = match selectors(api, &form).await {
+        Ok(sets) => tokio::time::timeout(api.options.query_timeout, respond(api, sets, accept, encoding)).await,
         Err(error) => return error_response(StatusCode::BAD_REQUEST, &error.text),
     };
-    match page {
+    match response {
         Ok(Ok(response)) => response,
         Ok(Err(error)) if matches!(error.error_type, ErrorType::Execution | ErrorType::Overloaded) => {
             error_response(error.status(), &error.text)
@@ -127,20 +127,20 @@ async fn selectors(api: &Api, form: &Form) -> Result<Vec<Vec<Matcher>>, ApiError
     Ok(sets)
 }
 
-async fn page(api: &Api, sets: Vec<Vec<Matcher>>, accept: &str, encoding: Encoding) -> Result<Response, ApiError> {
+async fn respond(api: &Api, sets: Vec<Vec<Matcher>>, accept: &str, encoding: Encoding) -> Result<Response, ApiError> {
     let now = clock::now();
     let (mut newest, memory) = (Vec::new(), api.reservation());
     for set in sets {
         newest.extend(select(api, set, now, &memory).await?);
     }
-    let (page, escaping) = negotiate(accept, Offer::Text, Escaping::Underscores);
+    let (response_format, escaping) = negotiate(accept, Offer::Text, Escaping::Underscores);
     let external = api.sources.status.external_labels();
     let write = move || {
-        let text = write_page(newest, &external, escaping, page, &memory)?;
+        let text = write_body(newest, &external, escaping, response_format, &memory)?;
         answer::compress(text, encoding).map(|text| held::body(text, memory)).map_err(ApiError::internal)
     };
     let text = api.compute(write).await??;
-    Ok(answer::page(page.content_type(escaping), encoding, text))
+    Ok(answer::compressed(response_format.content_type(escaping), encoding, text))
 }
 
 async fn select(
@@ -221,21 +221,21 @@ fn samples(chunk: &Chunk, range: TimeRange) -> Result<Vec<(i64, Sample)>, chunke
     }
 }
 
-/// The name as it appears on the page. Legacy names stay as they are, even if the escaping scheme would double their
+/// The name as it appears in the body. Legacy names stay as they are, even if the escaping scheme would double their
 /// underscores. Source: `EscapeMetricFamily` of prometheus/common.
 fn escaped(name: &str, escaping: Escaping) -> Cow<'_, str> {
     if is_legacy_metric_name(name) { Cow::Borrowed(name) } else { escape_name(name, escaping) }
 }
 
-fn write_page(
+fn write_body(
     mut all: Vec<Newest>,
     external: &Labels,
     escaping: Escaping,
-    page: ResponseFormat,
+    response_format: ResponseFormat,
     memory: &Reservation,
 ) -> Result<Vec<u8>, QueryError> {
     // `escaped` has already escaped the names.
-    let mut page = Encoder::new(page, Escaping::AllowUtf8);
+    let mut encoder = Encoder::new(response_format, Escaping::AllowUtf8);
     all.sort_by(|a, b| (&a.name, &a.labels).cmp(&(&b.name, &b.labels)));
     // Several selectors may match the same series.
     all.dedup_by(|a, b| a.labels == b.labels);
@@ -248,7 +248,7 @@ fn write_page(
     for one in &all {
         let (name, metric_type) = (&escaped(&one.name, escaping), one.sample.metric_type());
         if family != Some((&one.name, metric_type)) {
-            page.family(&Family { name, metric_type, help: None, unit: None });
+            encoder.family(&Family { name, metric_type, help: None, unit: None });
             family = Some((&one.name, metric_type));
         }
         let own = one.labels.iter().filter(|l| l.name != METRIC_NAME).map(|l| (l.name, l.value));
@@ -256,17 +256,17 @@ fn write_page(
         let labels: Vec<(Cow<'_, str>, &str)> = own.chain(absent).map(|(n, v)| (escaped(n, escaping), v)).collect();
         let labels: Vec<(&str, &str)> = labels.iter().map(|(name, value)| (name.as_ref(), *value)).collect();
         match &one.sample {
-            Sample::Float(value) => page.sample(name, labels, Value::Float(*value), Some(one.at), None),
-            Sample::Histogram(histogram) => write_classic(&mut page, name, &labels, histogram, one.at, memory)?,
+            Sample::Float(value) => encoder.sample(name, labels, Value::Float(*value), Some(one.at), None),
+            Sample::Histogram(histogram) => write_classic(&mut encoder, name, &labels, histogram, one.at, memory)?,
         }
-        memory.grow_to(page.len() as u64)?;
+        memory.grow_to(encoder.len() as u64)?;
     }
-    Ok(page.finish())
+    Ok(encoder.finish())
 }
 
 /// Writes a histogram with custom buckets as a classic one.
 fn write_classic(
-    page: &mut Encoder,
+    encoder: &mut Encoder,
     name: &str,
     labels: &[(&str, &str)],
     histogram: &FloatHistogram,
@@ -274,10 +274,10 @@ fn write_classic(
     memory: &Reservation,
 ) -> Result<(), QueryError> {
     let mut line = |suffix: &str, le: Option<f64>, value: f64| {
-        let le = le.map(|bound| page.float_label(bound));
+        let le = le.map(|bound| encoder.float_label(bound));
         let labels = labels.iter().copied().chain(le.as_deref().map(|le| ("le", le)));
-        page.sample(&format!("{name}{suffix}"), labels, Value::Float(value), Some(at), None);
-        memory.grow_to(page.len() as u64)
+        encoder.sample(&format!("{name}{suffix}"), labels, Value::Float(value), Some(at), None);
+        memory.grow_to(encoder.len() as u64)
     };
     let mut buckets = histogram.positive().peekable();
     let mut below = 0.0;

@@ -16,18 +16,18 @@ const GET_HEAD: &[Method] = &[Method::GET, Method::HEAD];
 
 pub(crate) fn routes(api: &Arc<Api>) -> Router {
     Router::new()
-        .route("/metrics", page(api, GET, |api, request| api.sources.metrics.answer(request.headers())))
-        .route("/version", page(api, GET, |api, _| version(api)))
+        .route("/metrics", plain_route(api, GET, |api, request| api.sources.metrics.answer(request.headers())))
+        .route("/version", plain_route(api, GET, |api, _| version(api)))
         .route(
             "/-/healthy",
-            page(api, GET_HEAD, |_, request| state(request, "Prometheus Server is Healthy.\n".to_owned())),
+            plain_route(api, GET_HEAD, |_, request| state(request, "Prometheus Server is Healthy.\n".to_owned())),
         )
-        .route("/-/ready", page(api, GET_HEAD, ready))
+        .route("/-/ready", plain_route(api, GET_HEAD, ready))
         .route("/-/reload", lifecycle(api, Action::Reload))
         .route("/-/quit", lifecycle(api, Action::Quit))
 }
 
-fn page(api: &Arc<Api>, methods: &'static [Method], answer: fn(&Api, &Request) -> Response) -> MethodRouter {
+fn plain_route(api: &Arc<Api>, methods: &'static [Method], answer: fn(&Api, &Request) -> Response) -> MethodRouter {
     let api = api.clone();
     any(move |request: Request| async move {
         if methods.contains(request.method()) {

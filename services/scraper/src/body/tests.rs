@@ -1,10 +1,10 @@
 use harness::Random;
 
-use crate::fuzzing::fuzz_pages;
+use crate::fuzzing::fuzz_bodies;
 
-/// Pages that have much in common, as those of a target do, with some damage.
+/// Bodies that have much in common, as those of a target do, with some damage.
 #[test]
-fn the_memory_of_earlier_pages_does_not_change_the_samples() {
+fn the_memory_of_earlier_bodies_does_not_change_the_samples() {
     const LINES: [&str; 16] = [
         "# TYPE h histogram\n",
         "# TYPE g gauge\n",
@@ -46,6 +46,6 @@ fn the_memory_of_earlier_pages_does_not_change_the_samples() {
             }
             bytes.push(0xff);
         }
-        fuzz_pages(&bytes);
+        fuzz_bodies(&bytes);
     }
 }

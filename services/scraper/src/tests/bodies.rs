@@ -1,4 +1,4 @@
-//! Tests the samples of pages: report series, staleness, labels, limits and formats.
+//! Tests the samples of bodies: report series, staleness, labels, limits and formats.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -6,11 +6,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use super::support::{Reply, ScraperFixture, TestServer, job, until};
 use parking_lot::Mutex;
 
-/// A server whose page the test can change.
+/// A server whose body the test can change.
 async fn changing(first: Reply) -> (TestServer, Arc<Mutex<Reply>>) {
-    let page = Arc::new(Mutex::new(first));
-    let shown = page.clone();
-    (TestServer::start(move |_| shown.lock().clone()).await, page)
+    let exposition = Arc::new(Mutex::new(first));
+    let shown = exposition.clone();
+    (TestServer::start(move |_| shown.lock().clone()).await, exposition)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -50,7 +50,7 @@ async fn a_scrape_stores_its_samples_and_a_report_at_one_time() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn extra_metrics_are_stored_if_enabled() {
-    let (server, page) = changing(Reply::text("a 1\n")).await;
+    let (server, exposition) = changing(Reply::text("a 1\n")).await;
     let fixture = ScraperFixture::start(&job(
         "    extra_scrape_metrics: true\n    sample_limit: 3\n    body_size_limit: 20B\n",
         &[&server.address],
@@ -59,24 +59,24 @@ async fn extra_metrics_are_stored_if_enabled() {
     until("a scrape", || fixture.replica.last("scrape_body_size_bytes") == Some(4.0)).await;
     assert_eq!(fixture.replica.last("scrape_timeout_seconds"), Some(0.1));
     assert_eq!(fixture.replica.last("scrape_sample_limit"), Some(3.0));
-    *page.lock() = Reply::text("a 1\n".repeat(5));
+    *exposition.lock() = Reply::text("a 1\n".repeat(5));
     until("a body that is too long", || fixture.replica.last("scrape_body_size_bytes") == Some(-1.0)).await;
-    *page.lock() = Reply::status("500 Internal Server Error");
+    *exposition.lock() = Reply::status("500 Internal Server Error");
     until("a failure", || fixture.replica.last("scrape_body_size_bytes") == Some(0.0)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn vanished_series_are_marked_stale_and_a_failure_ends_all() {
-    let (server, page) = changing(Reply::text("a 1\nb 1\nc 1 1700000000000\n")).await;
+    let (server, exposition) = changing(Reply::text("a 1\nb 1\nc 1 1700000000000\n")).await;
     let fixture = ScraperFixture::start(&job("    honor_timestamps: true\n", &[&server.address])).await;
     fixture.until_up().await;
-    *page.lock() = Reply::text("a 2\n");
+    *exposition.lock() = Reply::text("a 2\n");
     until("the end of b", || fixture.replica.values(&[("__name__", "b")]).contains(&None)).await;
-    *page.lock() = Reply::status("503 Out Of Order");
+    *exposition.lock() = Reply::status("503 Out Of Order");
     until("the end of a", || fixture.replica.values(&[("__name__", "a")]).contains(&None)).await;
     assert_eq!(fixture.failure().await, "server returned HTTP status 503 Out Of Order");
     until("down", || fixture.replica.last("up") == Some(0.0)).await;
-    *page.lock() = Reply::text("a 3\n");
+    *exposition.lock() = Reply::text("a 3\n");
     until("up again", || fixture.replica.last("a") == Some(3.0)).await;
     fixture.scraper.stop().await;
     let ends = |name| fixture.replica.values(&[("__name__", name)]).iter().filter(|v| v.is_none()).count();
@@ -87,14 +87,14 @@ async fn vanished_series_are_marked_stale_and_a_failure_ends_all() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_invalid_line_fails_the_scrape_after_counting_the_lines_before() {
-    let (server, page) = changing(Reply::text("a 1\nd 1\n")).await;
+    let (server, exposition) = changing(Reply::text("a 1\nd 1\n")).await;
     let fixture = ScraperFixture::start(&job("", &[&server.address])).await;
     fixture.until_up().await;
-    *page.lock() = Reply::text("a 2\nb 2\nc{ 1\nd 2\n");
+    *exposition.lock() = Reply::text("a 2\nb 2\nc{ 1\nd 2\n");
     assert!(fixture.failure().await.starts_with("expected label name"), "{}", fixture.failure().await);
     until("a marker", || fixture.replica.values(&[("__name__", "d")]).contains(&None)).await;
     fixture.scraper.stop().await;
-    // As in Prometheus, a series ends if the page does not have it up to the error.
+    // As in Prometheus, a series ends if the body does not have it up to the error.
     assert!(!fixture.replica.values(&[("__name__", "a")]).contains(&None));
     assert!(fixture.replica.series(&[("__name__", "b")]).is_empty());
     assert_eq!(fixture.replica.last("scrape_samples_scraped"), Some(2.0));
@@ -103,7 +103,7 @@ async fn an_invalid_line_fails_the_scrape_after_counting_the_lines_before() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn target_labels_take_precedence_without_honor_labels() {
-    let page = "a{job=\"x\",exported_job=\"y\",z=\"1\"} 1\n";
+    let exposition = "a{job=\"x\",exported_job=\"y\",z=\"1\"} 1\n";
     for (honor, expected) in [
         (
             "false",
@@ -111,7 +111,7 @@ async fn target_labels_take_precedence_without_honor_labels() {
         ),
         ("true", "{__name__=\"a\", exported_job=\"y\", instance=\"i\", job=\"x\", z=\"1\"}"),
     ] {
-        let server = TestServer::start(move |_| Reply::text(page)).await;
+        let server = TestServer::start(move |_| Reply::text(exposition)).await;
         let relabel =
             format!("    honor_labels: {honor}\n    relabel_configs: [{{target_label: instance, replacement: i}}]\n");
         let fixture = ScraperFixture::start(&job(&relabel, &[&server.address])).await;
@@ -132,7 +132,7 @@ async fn with_honor_labels_an_empty_label_stays_absent() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn limits_fail_the_scrape() {
-    for (lines, page, error) in [
+    for (lines, exposition, error) in [
         ("sample_limit: 2", "a 1\nb 1\nc 1\n", "sample limit exceeded"),
         ("body_size_limit: 8B", "a 1\nb 1\n", "body size limit exceeded"),
         ("label_limit: 3", "a{x=\"1\"} 1\n", "label_limit exceeded (metric: a, number of labels: 4, limit: 3)"),
@@ -147,7 +147,7 @@ async fn limits_fail_the_scrape() {
             "label_value_length_limit exceeded (metric: a, label name: x, value: \"123456789012345678901\", length: 21, limit: 20)",
         ),
     ] {
-        let server = TestServer::start(move |_| Reply::text(page)).await;
+        let server = TestServer::start(move |_| Reply::text(exposition)).await;
         let fixture = ScraperFixture::start(&job(&format!("    {lines}\n"), &[&server.address])).await;
         assert_eq!(fixture.failure().await, error);
         until("down", || fixture.replica.last("up") == Some(0.0)).await;
@@ -219,7 +219,7 @@ async fn timestamps_are_used_with_honor_timestamps() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn openmetrics_pages_have_exemplars_and_metadata() {
+async fn openmetrics_bodies_have_exemplars_and_metadata() {
     let text = "# TYPE a counter\n# UNIT a_seconds seconds\n# HELP a Help.\na_total 1 # {trace_id=\"x\"} 0.5\n# EOF\n";
     let text = text.replace("# UNIT a_seconds seconds\n", "");
     let server = TestServer::start(move |request| {
@@ -244,7 +244,7 @@ async fn openmetrics_pages_have_exemplars_and_metadata() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_page_without_a_content_type_needs_a_fallback() {
+async fn a_body_without_a_content_type_needs_a_fallback() {
     let server = TestServer::start(|_| Reply::of("text/html", "a 1\n")).await;
     let fixture = ScraperFixture::start(&job("", &[&server.address])).await;
     assert!(fixture.failure().await.contains("text/html"), "{}", fixture.failure().await);
@@ -253,20 +253,20 @@ async fn a_page_without_a_content_type_needs_a_fallback() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_empty_page_is_valid() {
-    let (server, page) = changing(Reply::text("a 1\n")).await;
+async fn an_empty_body_is_valid() {
+    let (server, exposition) = changing(Reply::text("a 1\n")).await;
     let fixture = ScraperFixture::start(&job("", &[&server.address])).await;
     fixture.until_up().await;
-    *page.lock() = Reply::status("200 OK");
+    *exposition.lock() = Reply::status("200 OK");
     until("a marker", || fixture.replica.values(&[("__name__", "a")]).contains(&None)).await;
     assert_eq!(fixture.replica.last("up"), Some(1.0));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_large_page_is_read_on_another_thread() {
-    let page: String = (0..8000).map(|i| format!("some_metric{{number=\"{i}\"}} {i}\n")).collect();
-    assert!(page.len() > 128 << 10);
-    let server = TestServer::start(move |_| Reply::text(page.clone())).await;
+async fn a_large_body_is_read_on_another_thread() {
+    let exposition: String = (0..8000).map(|i| format!("some_metric{{number=\"{i}\"}} {i}\n")).collect();
+    assert!(exposition.len() > 128 << 10);
+    let server = TestServer::start(move |_| Reply::text(exposition.clone())).await;
     let fixture = ScraperFixture::start(&job("", &[&server.address]).replace("100ms", "500ms")).await;
     until("two scrapes", || fixture.replica.values(&[("__name__", "up")]).len() >= 2).await;
     assert_eq!(fixture.replica.last("scrape_samples_scraped"), Some(8000.0));

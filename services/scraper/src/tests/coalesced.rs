@@ -49,8 +49,8 @@ async fn each_scrape_is_in_one_batch_even_if_many_share_its_write() {
     const SERIES: usize = 700;
     const REPORT: usize = 5;
     let padding = "x".repeat(200);
-    let page: String = (0..SERIES).map(|n| format!("a{{n=\"{n}\",padding=\"{padding}\"}} {n}\n")).collect();
-    let server = TestServer::start(move |_| Reply::text(page.clone())).await;
+    let body: String = (0..SERIES).map(|n| format!("a{{n=\"{n}\",padding=\"{padding}\"}} {n}\n")).collect();
+    let server = TestServer::start(move |_| Reply::text(body.clone())).await;
     let fixture = ScraperFixture::start(&many(&server, 24)).await;
     let all_have = |count: usize| {
         let of = scrapes(&fixture);

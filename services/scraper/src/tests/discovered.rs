@@ -7,13 +7,13 @@ use target_status::TargetHealth;
 
 use super::support::{Reply, ScraperFixture, TestServer, job, until};
 
-fn page(_: &super::support::Request) -> Reply {
+fn body(_: &super::support::Request) -> Reply {
     Reply::text("a 1\n")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_target_added_to_a_file_is_scraped_within_an_interval_and_the_others_miss_nothing() {
-    let (old, new) = (TestServer::start(page).await, TestServer::start(page).await);
+    let (old, new) = (TestServer::start(body).await, TestServer::start(body).await);
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("targets.json");
     let list = |sites: &[&TestServer]| {
@@ -59,7 +59,7 @@ async fn a_target_added_to_a_file_is_scraped_within_an_interval_and_the_others_m
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn removing_a_target_does_not_end_series_that_another_one_writes() {
-    let (old, new) = (TestServer::start(page).await, TestServer::start(|_| Reply::text("a 1\nb 1\n")).await);
+    let (old, new) = (TestServer::start(body).await, TestServer::start(|_| Reply::text("a 1\nb 1\n")).await);
     let dir = tempfile::tempdir().unwrap();
     let list = |sites: &[&TestServer]| {
         let targets: Vec<_> = sites.iter().map(|s| s.address.as_str()).collect();
@@ -84,7 +84,7 @@ async fn removing_a_target_does_not_end_series_that_another_one_writes() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn http_discovery_keeps_the_last_good_list() {
-    let target = TestServer::start(page).await;
+    let target = TestServer::start(body).await;
     let is_bad = Arc::new(AtomicBool::new(false));
     let (bad, address) = (is_bad.clone(), target.address.clone());
     let list = TestServer::start(move |request| {
@@ -113,7 +113,7 @@ async fn http_discovery_keeps_the_last_good_list() {
     until("more of both", || list.hits() > asked + 2 && target.hits() > scraped + 2).await;
     assert_eq!(fixture.pool().active.len(), 1);
     // No samples are lost when other targets of the job change.
-    let other = TestServer::start(page).await;
+    let other = TestServer::start(body).await;
     fixture.apply(&format!("{yaml}  static_configs: [{{targets: ['{}']}}]\n", other.address)).await;
     let (asked, scraped) = (list.hits(), target.hits());
     until("more of all", || list.hits() > asked + 2 && target.hits() > scraped + 2 && other.hits() > 2).await;
@@ -122,7 +122,7 @@ async fn http_discovery_keeps_the_last_good_list() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn dropped_and_invalid_targets_are_not_scraped() {
-    let server = TestServer::start(page).await;
+    let server = TestServer::start(body).await;
     let lines = "    keep_dropped_targets: 1\n    relabel_configs:\n    - {source_labels: [__address__], regex: 'drop.*', action: drop}\n";
     let fixture = ScraperFixture::start(&job(lines, &[&server.address, "drop1:1", "drop2:1", "http://x"])).await;
     fixture.until_up().await;

@@ -92,9 +92,9 @@ async fn job_and_target_select_which_histograms_are_read() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn classic_histograms_in_the_text_format_are_converted() {
-    let page =
+    let body =
         "# TYPE h histogram\nh_bucket{le=\"1\"} 2\nh_bucket{le=\"+Inf\"} 5\nh_sum 9\nh_count 5\n# TYPE g gauge\ng 1\n";
-    let server = TestServer::start(move |_| Reply::text(page)).await;
+    let server = TestServer::start(move |_| Reply::text(body)).await;
     let fixture =
         ScraperFixture::start(&job("    convert_classic_histograms_to_nhcb: true\n", &[&server.address])).await;
     until("two histograms", || fixture.replica.histograms("h").len() >= 2).await;

@@ -26,7 +26,7 @@ async fn unchanged_jobs_are_not_affected() {
     })
     .await;
     fixture.scraper.stop().await;
-    // The memory of its pages was kept, and no tick was missed.
+    // The memory of its bodies was kept, and no tick was missed.
     let added = fixture.replica.values(&[("__name__", "scrape_series_added"), ("job", "j")]);
     assert!(added.len() > seen && added[1..].iter().all(|v| *v == Some(0.0)), "{added:?}");
     let ups = fixture.replica.series(&[("__name__", "up"), ("job", "j")]);
@@ -35,7 +35,7 @@ async fn unchanged_jobs_are_not_affected() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn changes_that_do_not_affect_pages_keep_their_memory() {
+async fn changes_that_do_not_affect_bodies_keep_their_memory() {
     let server = TestServer::start(|_| Reply::text("a 1\n")).await;
     let fixture = ScraperFixture::start(&job("", &[&server.address])).await;
     until("a", || fixture.replica.values(&[("__name__", "a")]).len() >= 2).await;

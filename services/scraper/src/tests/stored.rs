@@ -35,8 +35,8 @@ async fn scrapes_that_a_long_outage_loses_are_counted() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replica_that_lost_its_definitions_gets_them_again() {
-    let page = "# TYPE h histogram\nh_bucket{le=\"1\"} 1\nh_sum 1\n# TYPE g gauge\ng{le=\"1\"} 1\nbad{x=\"1\"} 1\n";
-    let server = TestServer::start(move |_| Reply::text(page)).await;
+    let body = "# TYPE h histogram\nh_bucket{le=\"1\"} 1\nh_sum 1\n# TYPE g gauge\ng{le=\"1\"} 1\nbad{x=\"1\"} 1\n";
+    let server = TestServer::start(move |_| Reply::text(body)).await;
     let rules = "    metric_relabel_configs: [{source_labels: [__name__], regex: bad, action: drop}]\n";
     let fixture = ScraperFixture::start(&job(rules, &[&server.address])).await;
     fixture.until_up().await;

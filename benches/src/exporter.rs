@@ -11,26 +11,26 @@ use serde::{Deserialize, Serialize};
 use crate::fleet::{Fleet, SERIES_PER_TARGET};
 
 /// A body has the values of the last whole second, so that few values are possible when stored samples are checked.
-pub const PAGE_GRID_MS: i64 = 1_000;
+pub const BODY_GRID_MS: i64 = 1_000;
 
 /// The totals of served bodies.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub struct Served {
-    pub pages: u64,
+    pub bodies: u64,
     pub samples: u64,
     pub bytes: u64,
 }
 
 #[derive(Debug, Default)]
 struct Counters {
-    pages: AtomicU64,
+    bodies: AtomicU64,
     bytes: AtomicU64,
 }
 
 impl Counters {
     fn read(&self) -> Served {
-        let pages = self.pages.load(Ordering::Relaxed);
-        Served { pages, samples: pages * SERIES_PER_TARGET as u64, bytes: self.bytes.load(Ordering::Relaxed) }
+        let bodies = self.bodies.load(Ordering::Relaxed);
+        Served { bodies, samples: bodies * SERIES_PER_TARGET as u64, bytes: self.bytes.load(Ordering::Relaxed) }
     }
 }
 
@@ -77,29 +77,29 @@ pub fn serve(fleet: Fleet, listener: TcpListener) -> Result<()> {
 fn serve_connection(fleet: &Fleet, counters: &Counters, stream: &TcpStream) -> Result<()> {
     stream.set_nodelay(true)?;
     let mut reader = BufReader::new(stream);
-    let (mut page, mut answer) = (Vec::new(), Vec::new());
+    let (mut body, mut answer) = (Vec::new(), Vec::new());
     while let Some(path) = read_request(&mut reader)? {
         let target = path.strip_prefix("/metrics/").and_then(|number| number.parse::<usize>().ok());
         let (status, kind) = if let Some(target) = target.filter(|target| *target < fleet.targets()) {
             let now_ms = harness::now_ms();
-            render(fleet, target, now_ms - now_ms % PAGE_GRID_MS, &mut page);
+            render(fleet, target, now_ms - now_ms % BODY_GRID_MS, &mut body);
             ("200 OK", "text/plain; version=0.0.4; charset=utf-8")
         } else if path == "/stats" {
-            page = serde_json::to_vec(&counters.read())?;
+            body = serde_json::to_vec(&counters.read())?;
             ("200 OK", "application/json")
         } else {
-            page.clear();
+            body.clear();
             ("404 Not Found", "text/plain")
         };
-        let head = format!("HTTP/1.1 {status}\r\nContent-Type: {kind}\r\nContent-Length: {}\r\n\r\n", page.len());
+        let head = format!("HTTP/1.1 {status}\r\nContent-Type: {kind}\r\nContent-Length: {}\r\n\r\n", body.len());
         answer.clear();
         answer.extend_from_slice(head.as_bytes());
-        answer.extend_from_slice(&page);
+        answer.extend_from_slice(&body);
         let mut stream = stream;
         stream.write_all(&answer)?;
         if path != "/stats" {
-            counters.bytes.fetch_add(page.len() as u64, Ordering::Relaxed);
-            counters.pages.fetch_add(1, Ordering::Relaxed);
+            counters.bytes.fetch_add(body.len() as u64, Ordering::Relaxed);
+            counters.bodies.fetch_add(1, Ordering::Relaxed);
         }
     }
     Ok(())
@@ -131,28 +131,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_page_has_a_line_per_series_and_a_type_per_family() {
+    fn a_body_has_a_line_per_series_and_a_type_per_family() {
         let fleet = Fleet::new(1, 2, 0.01);
-        let mut page = Vec::new();
-        render(&fleet, 1, 1_700_000_000_000, &mut page);
-        let page = String::from_utf8(page).unwrap();
-        assert_eq!(page.lines().filter(|line| !line.starts_with('#')).count(), SERIES_PER_TARGET);
-        assert_eq!(page.matches("# TYPE http_request_duration_seconds histogram\n").count(), 1);
+        let mut body = Vec::new();
+        render(&fleet, 1, 1_700_000_000_000, &mut body);
+        let body = String::from_utf8(body).unwrap();
+        assert_eq!(body.lines().filter(|line| !line.starts_with('#')).count(), SERIES_PER_TARGET);
+        assert_eq!(body.matches("# TYPE http_request_duration_seconds histogram\n").count(), 1);
         assert!(
-            page.contains("\nnode_filesystem_size_bytes{device=\"/dev/mapper/vg0-lv0\",fstype=\"ext4\",mountpoint=")
+            body.contains("\nnode_filesystem_size_bytes{device=\"/dev/mapper/vg0-lv0\",fstype=\"ext4\",mountpoint=")
         );
-        assert!(page.contains("} 107374182400\n"));
+        assert!(body.contains("} 107374182400\n"));
     }
 
     #[test]
-    fn the_server_counts_the_pages_it_served() {
+    fn the_server_counts_the_bodies_it_served() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap().to_string();
         std::thread::spawn(move || serve(Fleet::new(1, 2, 0.01), listener));
         let mut client = Client::new(&address, Duration::from_secs(5));
-        let page = client.get("/metrics/1?x=y").unwrap();
-        assert_eq!((page.status, client.get("/metrics/2").unwrap().status), (200, 404));
+        let body = client.get("/metrics/1?x=y").unwrap();
+        assert_eq!((body.status, client.get("/metrics/2").unwrap().status), (200, 404));
         let served: Served = serde_json::from_slice(&client.get("/stats").unwrap().body).unwrap();
-        assert_eq!((served.pages, served.samples), (2, 2_000));
+        assert_eq!((served.bodies, served.samples), (2, 2_000));
     }
 }
