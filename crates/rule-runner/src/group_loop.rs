@@ -500,7 +500,8 @@ impl GroupLoop {
             let query = |text: &str| {
                 let expr = parse_expr(text, &shared.settings.parse).map_err(|e| e.to_string())?;
                 let answered = shared.storage.query(&expr, &text.into(), at.to_ms(), None);
-                runtime.block_on(answered).map_err(|e| e.to_string()).and_then(template_samples)
+                let value = runtime.block_on(answered).map_err(|e| e.to_string())?;
+                template_samples(value).map_err(|e| e.to_string())
             };
             let on_expanded = &|result| templates.count(result);
             let dependencies =

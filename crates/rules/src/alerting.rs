@@ -8,6 +8,7 @@ use template::{AlertData, ExternalUrl, Query, Sample};
 
 use crate::alert::{Alert, Delays};
 use crate::definition::{AlertingDefinition, GroupDefinition, NamedTemplate, RuleDefinition};
+use crate::error::RuleError;
 use crate::group::{RuleSample, elements_of, value_of};
 use crate::time::TimeNs;
 
@@ -33,7 +34,7 @@ pub struct TemplateContext<'a> {
 }
 
 /// Converts the result of a query for the template function `query`.
-pub fn template_samples(value: Value) -> Result<Vec<Sample>, String> {
+pub fn template_samples(value: Value) -> Result<Vec<Sample>, RuleError> {
     let elements = elements_of(value)?;
     Ok(elements.iter().map(|element| Sample { labels: element.labels.clone(), value: value_of(element) }).collect())
 }
@@ -61,14 +62,14 @@ impl Evaluation<'_> {
         is_kept: impl Fn(&Alert) -> bool,
         elements: &[VectorSample],
         outside: TemplateContext<'_>,
-    ) -> Result<Alerts, String> {
+    ) -> Result<Alerts, RuleError> {
         let delays = self.alerting.delays();
         let mut seen: HashSet<Labels> = HashSet::with_capacity(elements.len());
         let mut next = Alerts::new();
         for element in elements {
             let new = self.expand(element, outside);
             if !seen.insert(new.labels.clone()) {
-                return Err("vector contains metrics with the same labelset after applying alert labels".to_owned());
+                return Err(RuleError::DuplicateAlerts);
             }
             let alert = match alerts.get(&new.labels) {
                 Some(old) => old.seen(new, delays, self.at),

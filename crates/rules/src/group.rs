@@ -12,6 +12,7 @@ use crate::alert::{Alert, Notification};
 use crate::alerting::{Alerts, Evaluation, TemplateContext};
 use crate::collisions::Collisions;
 use crate::definition::{GroupDefinition, RuleDefinition};
+use crate::error::RuleError;
 use crate::gap::GapState;
 use crate::recording;
 use crate::sending::Sending;
@@ -67,7 +68,7 @@ pub struct Decision {
     pub changes: Vec<AlertChange>,
     /// The new alerts. `None` if they do not change.
     alerts: Option<Alerts>,
-    samples: Result<Vec<RuleSample>, String>,
+    samples: Result<Vec<RuleSample>, RuleError>,
 }
 
 /// The samples and staleness markers that a rule writes in one evaluation.
@@ -160,7 +161,7 @@ impl Group {
     ) -> Decision {
         let definition = &self.definition.rules[rule];
         let mut decision = Decision { rule, at, changes: Vec::new(), alerts: None, samples: Ok(Vec::new()) };
-        let elements = match result.and_then(elements_of) {
+        let elements = match result.map_err(RuleError::Query).and_then(elements_of) {
             Ok(elements) => elements,
             Err(error) => return Decision { samples: Err(error), ..decision },
         };
@@ -206,10 +207,10 @@ impl Group {
         decision.alerts = Some(next);
     }
 
-    fn check_limit(&self, count: usize, of: &str) -> Result<(), String> {
+    fn check_limit(&self, count: usize, of: &'static str) -> Result<(), RuleError> {
         let limit = self.definition.limit;
         if limit > 0 && i64::try_from(count).is_ok_and(|count| count > limit) {
-            return Err(format!("exceeded limit of {limit} with {count} {of}"));
+            return Err(RuleError::Limit { limit, count, of });
         }
         Ok(())
     }
@@ -226,7 +227,7 @@ impl Group {
         let mut samples = match decision.samples {
             Ok(samples) => samples,
             Err(error) => {
-                state.status.fail(error);
+                state.status.fail(error.to_string());
                 return None;
             }
         };
@@ -296,11 +297,11 @@ impl Group {
 }
 
 /// The elements of a query result. A scalar is an element without labels.
-pub(crate) fn elements_of(value: Value) -> Result<Vec<VectorSample>, String> {
+pub(crate) fn elements_of(value: Value) -> Result<Vec<VectorSample>, RuleError> {
     match value {
         Value::Vector { samples, .. } => Ok(samples),
         Value::Scalar { value, .. } => Ok(vec![VectorSample { labels: Labels::empty(), value, histogram: None }]),
-        Value::Matrix(_) | Value::String { .. } => Err("rule result is not a vector or scalar".to_owned()),
+        Value::Matrix(_) | Value::String { .. } => Err(RuleError::NotVector),
     }
 }
 

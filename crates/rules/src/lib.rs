@@ -19,6 +19,7 @@ mod alerting;
 mod collisions;
 mod definition;
 mod dependencies;
+mod error;
 #[doc(hidden)]
 pub mod fuzzing;
 mod gap;
@@ -36,6 +37,7 @@ pub use alert::{Alert, AlertState, Notification};
 pub use alerting::{TemplateContext, template_samples};
 pub use definition::{AlertingDefinition, GroupDefinition, RuleDefinition, RuleKind};
 pub use dependencies::{SharedSelector, batches, reads, shared_selectors};
+pub use error::RuleError;
 pub use gap::Gap;
 pub use group::{AlertingStatus, Decision, Group, GroupStatus, Health, Refused, RuleSample, RuleStatus, Timing, Write};
 pub use load::{LoadOptions, Loaded, load, load_group};

@@ -7,10 +7,11 @@ use model::{LabelsBuilder, METRIC_NAME};
 use promql_engine::VectorSample;
 
 use crate::definition::RuleDefinition;
+use crate::error::RuleError;
 use crate::group::{RuleSample, value_of};
 
 /// Returns the samples to write, or the error of the rule.
-pub(crate) fn samples(rule: &RuleDefinition, elements: Vec<VectorSample>) -> Result<Vec<RuleSample>, String> {
+pub(crate) fn samples(rule: &RuleDefinition, elements: Vec<VectorSample>) -> Result<Vec<RuleSample>, RuleError> {
     let mut seen = HashSet::with_capacity(elements.len());
     let mut samples = Vec::with_capacity(elements.len());
     for element in elements {
@@ -21,7 +22,7 @@ pub(crate) fn samples(rule: &RuleDefinition, elements: Vec<VectorSample>) -> Res
         }
         let labels = labels.build();
         if !seen.insert(labels.clone()) {
-            return Err("vector contains metrics with the same labelset after applying rule labels".to_owned());
+            return Err(RuleError::DuplicateSeries);
         }
         samples.push(RuleSample { labels, value: value_of(&element) });
     }

@@ -181,6 +181,6 @@ impl Simulation {
     fn answer_template(&self, text: &str, at: TimestampMs) -> Result<Vec<Sample>, String> {
         let expr = parse_expr(text, &self.settings.promql).map_err(|e| e.to_string())?;
         let result = self.query(&expr, at).map_err(|e| e.to_string())?;
-        template_samples(result.value)
+        template_samples(result.value).map_err(|e| e.to_string())
     }
 }

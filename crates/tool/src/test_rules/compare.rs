@@ -90,7 +90,7 @@ fn query(test: &ExpressionTest, run: &Run<'_>, simulation: &Simulation) -> Resul
     let expr = parse_expr(&test.expr, &run.options.promql).map_err(|e| e.to_string())?;
     let at = TimestampMs(run.begin().0 + test.eval_time.0);
     let result = simulation.query(&expr, at).map_err(|e| e.to_string())?;
-    let found = template_samples(result.value)?.into_iter().map(|sample| {
+    let found = template_samples(result.value).map_err(|e| e.to_string())?.into_iter().map(|sample| {
         let (value, histogram) = match &sample.value {
             SampleValue::Float(v) => (*v, String::new()),
             SampleValue::FloatHistogram(h) => (0.0, test_expression(h)),
