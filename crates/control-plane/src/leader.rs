@@ -18,6 +18,7 @@ use proto::v1;
 use raft::{Node, Peer, ProposeError};
 use tokio::sync::{OwnedRwLockReadGuard, RwLock, watch};
 
+use crate::last_ruler::loses_last_ruler;
 use crate::replication::ReplicationReports;
 
 /// The leader checks the cluster at this interval, and when the map changes.
@@ -492,9 +493,10 @@ impl Leader {
 
     /// Changes of node states that are due, because of missing or new heartbeats.
     fn node_states_due(&self) -> Vec<Command> {
-        let (map, now) = (self.map(), self.now());
+        let (map, groups, now) = (self.map(), self.node.rule_groups().borrow().clone(), self.now());
         let mut state = self.state.lock();
         let mut due = state.as_mut().map(|state| state.leases.due(&map, now)).unwrap_or_default();
+        due.retain(|command| !loses_last_ruler(command, &map, &groups));
         due.truncate(COMMANDS_MAX);
         due
     }

@@ -122,6 +122,11 @@ struct Answered {
     seconds: f64,
 }
 
+/// The time of the last evaluation, if the term takes the group over.
+fn last_of_previous_owner(term: &Term) -> Option<TimeNs> {
+    (term.takes_over && term.evaluated_at != RuleGroup::NEVER).then_some(TimeNs(term.evaluated_at))
+}
+
 impl GroupLoop {
     pub(crate) fn new(
         group: Group,
@@ -141,7 +146,11 @@ impl GroupLoop {
             metrics: shared.metrics.of(&definition),
             blind: shared.blind.group(Arc::clone(&definition)),
             gaps: shared.gaps.group(&definition),
-            keep_firing: KeepFiring::new(Arc::clone(&shared), Arc::clone(&status)),
+            keep_firing: KeepFiring::new(
+                Arc::clone(&shared),
+                Arc::clone(&status),
+                term.as_ref().and_then(last_of_previous_owner),
+            ),
             reads: rules::reads(&definition),
             batches,
             shared_reads: Arc::new(SharedReads::new(shared_selectors.iter().map(|s| s.matchers.clone()))),
@@ -176,8 +185,7 @@ impl GroupLoop {
         let schedule = self.group.definition().schedule();
         let interval = self.group.definition().interval.to_std();
         let mut slot = schedule.first(self.shared.now());
-        let taken_over = self.term.as_ref().filter(|term| term.takes_over && term.evaluated_at != RuleGroup::NEVER);
-        if let Some(last) = taken_over.map(|term| TimeNs(term.evaluated_at)) {
+        if let Some(last) = self.term.as_ref().and_then(last_of_previous_owner) {
             let Some(last) = self.catch_up(&schedule, last).await else { return };
             slot = schedule.next(last, self.on_time());
         }

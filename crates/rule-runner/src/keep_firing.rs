@@ -28,8 +28,14 @@ pub(crate) struct KeepFiring {
 }
 
 impl KeepFiring {
-    pub(crate) fn new(shared: Arc<Shared>, status: Arc<Mutex<Arc<GroupStatus>>>) -> KeepFiring {
-        KeepFiring { sent_at: Arc::new(AtomicI64::new(shared.now().0)), shared, status }
+    /// `evaluated_at` is the last evaluation of a previous owner. The alerts are as old, however often owners change.
+    pub(crate) fn new(
+        shared: Arc<Shared>,
+        status: Arc<Mutex<Arc<GroupStatus>>>,
+        evaluated_at: Option<TimeNs>,
+    ) -> KeepFiring {
+        let sent_at = evaluated_at.map_or(shared.now(), |at| at.min(shared.now()));
+        KeepFiring { sent_at: Arc::new(AtomicI64::new(sent_at.0)), shared, status }
     }
 
     /// Records that the alerts of the evaluation at `at` were sent.

@@ -5,7 +5,7 @@
 #[path = "cluster/outages.rs"]
 mod outages;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -73,6 +73,8 @@ struct SimulatedCluster {
     simulation: Mutex<Simulation>,
     written: Mutex<BTreeSet<String>>,
     sent: Mutex<BTreeSet<String>>,
+    /// When the Alertmanager ends each alert, by its labels.
+    ends_at: Mutex<BTreeMap<String, TimeNs>>,
     state: Mutex<State>,
     map: watch::Sender<Arc<ClusterMap>>,
     rule_groups: watch::Sender<Arc<RuleGroups>>,
@@ -96,6 +98,7 @@ impl SimulatedCluster {
             simulation: Mutex::new(simulation),
             written: Mutex::default(),
             sent: Mutex::default(),
+            ends_at: Mutex::default(),
             state: Mutex::default(),
             map: watch::Sender::default(),
             rule_groups: watch::Sender::default(),
@@ -267,6 +270,7 @@ impl Connection {
             let end = (alert.ends_at <= now).then(|| second(alert.ends_at));
             let note = format!("{:>5} {} ends {end:?}", second(alert.starts_at), alert.labels);
             self.simulated.sent.lock().unwrap().insert(note);
+            self.simulated.ends_at.lock().unwrap().insert(alert.labels.to_string(), alert.ends_at);
         }
     }
 

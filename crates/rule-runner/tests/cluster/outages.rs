@@ -126,6 +126,18 @@ async fn other_ruler_processes_keep_the_alerts_after_an_outage() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn no_alert_expires_while_no_owner_completes_an_evaluation() {
+    let mut scenario = Scenario::start("m", "5s", 0).await;
+    scenario.simulated.storage.send_replace(StorageState::Hangs);
+    for round in 0..8 {
+        scenario.restart_rulers();
+        seconds(25).await;
+        let (ends_at, now) = (scenario.simulated.ends_at.lock().unwrap().clone(), scenario.simulated.now());
+        assert_eq!(ends_at.values().filter(|end| **end > now).count(), ALERTS, "round {round}: {ends_at:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_alert_whose_condition_ends_during_an_outage_ends_two_minutes_after_it() {
     let scenario = Scenario::start("count_over_time(m[20s])", "5s", ENDS_AT).await;
     scenario.hang(50).await;
