@@ -186,6 +186,7 @@ impl GroupLoop {
         let interval = self.group.definition().interval.to_std();
         let mut slot = schedule.first(self.shared.now());
         if let Some(last) = self.term.as_ref().and_then(last_of_previous_owner) {
+            self.suspect_outage_since(last);
             let Some(last) = self.catch_up(&schedule, last).await else { return };
             slot = schedule.next(last, self.on_time());
         }
@@ -274,13 +275,16 @@ impl GroupLoop {
     /// Waits until `at`. Returns false if the group must stop. Waits for one interval at most, so that evaluations
     /// continue if the clock was set back.
     async fn wait_until(&mut self, at: TimeNs, interval: Duration) -> bool {
-        let wait = Duration::from_nanos(u64::try_from(at.since(self.shared.now())).unwrap_or(0)).min(interval);
-        tokio::select! {
+        let began = self.shared.now();
+        let wait = Duration::from_nanos(u64::try_from(at.since(began)).unwrap_or(0)).min(interval);
+        let goes_on = tokio::select! {
             biased;
             // Cancel-safe because both branches only wait.
             _ = self.stop.wait_for(|stop| *stop) => false,
             () = tokio::time::sleep(wait) => true,
-        }
+        };
+        self.woke_up(at.max(began));
+        goes_on
     }
 
     /// Evaluates the rules in `scope`. Returns false if another ruler evaluates the group.

@@ -142,6 +142,15 @@ async fn an_alert_fires_on_while_data_is_missing_and_until_targets_are_scraped_a
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_alert_fires_on_after_the_process_has_stood_still() {
+    let (outside, _runner, _) = start(ONE_ALERT).await;
+    outside.answer("x", Answer::Nothing);
+    tokio::time::advance(Duration::from_secs(40)).await;
+    outside.keeps_firing(110).await;
+    outside.ends_within(45).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_alert_of_a_wrong_expression_expires_as_in_prometheus() {
     let (outside, _runner, metrics) = start(ONE_ALERT).await;
     outside.answer("x", Answer::Error(0, StorageError::Failed("duplicate series".to_owned())));

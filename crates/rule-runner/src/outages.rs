@@ -11,12 +11,16 @@ use crate::gaps::Gaps;
 
 /// The map shows a failure when the lease of the node has ended.
 const LEASE: DurationMs = DurationMs::secs(10);
+/// How long a stop of the last scraper counts as an outage. It may be gone for good; the map keeps failed ones as long.
+const STOP_MAX: DurationMs = DurationMs::hours(1);
 
 /// Follows the cluster map.
 #[derive(Default)]
 pub(crate) struct Outages {
     /// The scrapers that were up in the last map.
     scrapers: BTreeSet<NodeId>,
+    /// When the last scraper ceased to be up.
+    without_scrapers_since: Option<TimeNs>,
 }
 
 impl Outages {
@@ -25,14 +29,19 @@ impl Outages {
         let scrapers = || map.nodes().filter(|(_, node)| node.roles.contains(Role::Scraper));
         let up = scrapers().filter(|(_, node)| node.state == NodeState::Up).map(|(id, _)| id.clone());
         let were_up = std::mem::replace(&mut self.scrapers, up.collect());
-        // Scrapers that were stopped do not count.
+        if !self.scrapers.is_empty() || !were_up.is_empty() {
+            self.without_scrapers_since = self.scrapers.is_empty().then_some(now);
+        }
+        let is_last_stopped = self.without_scrapers_since.is_some_and(|since| !now.is_past(since, STOP_MAX));
+        // A scraper that is stopped hands its targets over, if there is another.
         let failed = scrapers().filter(|(_, node)| matches!(node.state, NodeState::Down | NodeState::Lost));
         let failed: Vec<&NodeId> = failed.map(|(id, _)| id).collect();
         // Its targets were not scraped until now.
         if failed.iter().any(|id| were_up.contains(*id)) {
             gaps.add_outage(Gap::closed(now - LEASE, now));
         }
-        if self.scrapers.is_empty() && !failed.is_empty() || is_current && membership::lacks_quorum(map) {
+        let is_unscraped = self.scrapers.is_empty() && (!failed.is_empty() || is_last_stopped);
+        if is_unscraped || is_current && membership::lacks_quorum(map) {
             gaps.add_outage(Gap::open(now - LEASE));
         } else {
             gaps.end_outage(now);

@@ -85,6 +85,8 @@ pub(crate) struct Shared {
     link_url: Mutex<Arc<str>>,
     pub(crate) blind: BlindRules,
     pub(crate) gaps: Arc<Gaps>,
+    /// This process knows no outage before this time.
+    pub(crate) started_at: TimeNs,
     pub(crate) metrics: AlerterMetrics,
     /// Permits for rules that are evaluated beside others of their group.
     pub(crate) concurrent_rules: Arc<Semaphore>,
@@ -174,6 +176,7 @@ impl Runner {
             link_url: Mutex::new(settings.external_url.trim_end_matches('/').into()),
             blind,
             gaps: Arc::default(),
+            started_at: (dependencies.now)(),
             external_url: external_url(&settings.external_url),
             concurrent_rules: Arc::new(Semaphore::new(settings.concurrent_rules_max)),
             settings,

@@ -8,7 +8,29 @@ use crate::StorageError;
 use crate::commits::Evaluation;
 use crate::retries::Overcome;
 
+/// A living ruler takes a group over within this time.
+const FAILOVER_MAX: DurationMs = DurationMs::secs(15);
+/// A process that wakes up later than this has stood still.
+const OVERSLEEP_MAX: DurationMs = DurationMs::secs(10);
+
 impl GroupLoop {
+    /// Records an outage if no ruler has watched the cluster since the evaluation at `last`, as after a power failure.
+    /// The other nodes may have been down, too.
+    pub(super) fn suspect_outage_since(&self, last: TimeNs) {
+        let (due, now) = (last + self.group.definition().interval, self.shared.now());
+        if last < self.shared.started_at && now.is_past(due, FAILOVER_MAX) {
+            self.shared.gaps.add_outage(Gap::closed(last, now));
+        }
+    }
+
+    /// Records an outage if a single process wakes up long after `due`: it has scraped nothing meanwhile.
+    pub(super) fn woke_up(&self, due: TimeNs) {
+        let now = self.shared.now();
+        if self.term.is_none() && now.is_past(due, OVERSLEEP_MAX) {
+            self.shared.gaps.add_outage(Gap::closed(due - self.group.definition().interval, now));
+        }
+    }
+
     /// Opens a gap if the query or write of a rule has failed for missing data.
     pub(super) fn failed(&mut self, rule: usize, at: TimeNs, error: &StorageError) {
         if error.is_missing_data() {

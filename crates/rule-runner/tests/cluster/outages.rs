@@ -115,6 +115,25 @@ async fn the_loss_of_one_scraper_ends_no_alert() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_restart_of_all_scrapers_ends_no_alert() {
+    let scenario = Scenario::of_short_windows("5s", 30).await;
+    let scrapers = ["scraper1", "scraper2"];
+    scrapers.iter().for_each(|name| scenario.simulated.set_state(name, NodeState::Left));
+    seconds(30).await;
+    scrapers.iter().for_each(|name| scenario.simulated.join(name, Role::Scraper));
+    scenario.check("all scrapers", AS_USUAL).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_power_failure_that_no_ruler_has_seen_ends_no_alert() {
+    let mut scenario = Scenario::of_short_windows("5s", 22).await;
+    scenario.rulers.clear();
+    seconds(22).await;
+    scenario.restart_rulers();
+    scenario.check("all nodes", AS_USUAL).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn other_ruler_processes_keep_the_alerts_after_an_outage() {
     for time in [22, 55] {
         let mut scenario = Scenario::of_short_windows("5s", time).await;
