@@ -114,6 +114,8 @@ pub struct Api {
     options: ApiOptions,
     metrics: HttpMetrics,
     queries: queries::Queries,
+    /// Held while the label values of the heads are counted, which copies all of them.
+    counting: Arc<tokio::sync::Mutex<()>>,
 }
 
 type Endpoint = for<'a> fn(&'a Api, &'a Form) -> BoxFuture<'a, ApiResult>;
@@ -169,7 +171,7 @@ impl Api {
     pub fn new(evaluator: Evaluator, sources: ApiSources, options: ApiOptions) -> Api {
         let metrics = HttpMetrics::register(&sources.metrics);
         evaluator.register(&sources.metrics);
-        Api { evaluator, sources, options, metrics, queries: queries::Queries::default() }
+        Api { evaluator, sources, options, metrics, queries: queries::Queries::default(), counting: Arc::default() }
     }
 
     /// All routes, with a fallback for unknown paths. Routes of other services are merged in.

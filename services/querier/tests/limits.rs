@@ -160,7 +160,10 @@ async fn start(store: impl Queryable, limits: Limits, options: ApiOptions) -> So
 }
 
 async fn serve(evaluator: Evaluator, options: ApiOptions) -> SocketAddr {
-    let process = Arc::new(FakeProcess::default());
+    serve_process(evaluator, options, Arc::default()).await
+}
+
+async fn serve_process(evaluator: Evaluator, options: ApiOptions, process: Arc<FakeProcess>) -> SocketAddr {
     let sources = ApiSources {
         status: process.clone(),
         lifecycle: process,
@@ -211,6 +214,20 @@ async fn until(what: &str, holds: impl Fn() -> bool) {
         }
     };
     tokio::time::timeout(TIMEOUT, wait).await.unwrap_or_else(|_| panic!("{what}: not within {TIMEOUT:?}"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_heads_are_counted_for_one_request_at_a_time_even_if_its_client_leaves() {
+    let process = Arc::new(FakeProcess { endless_countings: Some(AtomicU64::new(0)), ..FakeProcess::default() });
+    let countings = || process.endless_countings.as_ref().unwrap().load(Ordering::SeqCst);
+    let evaluator = evaluator(Endless::new(1, 0), Limits::default());
+    let address = serve_process(evaluator, ApiOptions::default(), process.clone()).await;
+    let first = ask(address, "/api/v1/status/tsdb").await;
+    until("the first request counts", || countings() == 1).await;
+    let _second = ask(address, "/api/v1/status/tsdb").await;
+    drop(first);
+    tokio::time::sleep(Duration::from_millis(300)).await;
+    assert_eq!(countings(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -130,7 +130,7 @@ impl From<SelectError> for ApiError {
         match error {
             SelectError::TooManySeries { .. } => ApiError::new(ErrorType::Execution, error),
             SelectError::Unreadable { .. } => ApiError::internal(error),
-            SelectError::Unavailable(_) => ApiError::unavailable(error),
+            SelectError::Unavailable(_) => ApiError::new(ErrorType::Overloaded, error),
         }
     }
 }

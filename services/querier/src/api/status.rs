@@ -138,9 +138,13 @@ pub(crate) async fn tsdb(api: &Api, form: &Form) -> ApiResult {
     if limit > LIMIT_MAX {
         return Err(ApiError::bad_data(format!("limit must not exceed {LIMIT_MAX}")));
     }
-    let WithWarnings { value: groups, warnings } = api.sources.status.cardinality(&TenantId::anonymous()).await;
+    let turn = api.counting.clone().lock_owned().await;
+    let counting = api.sources.status.cardinality(&TenantId::anonymous());
+    // A task of its own keeps the turn if the client leaves: the heads go on counting.
+    let counted = tokio::spawn(async move { (counting.await, turn) }).await.map_err(ApiError::internal)?;
+    let (WithWarnings { value: groups, warnings }, turn) = counted;
     // Counting iterates over all label values, so it runs on the pool.
-    let status = api.compute(move || TsdbStatus::of(&groups, limit)).await?;
+    let (status, _turn) = api.compute(move || (TsdbStatus::of(&groups, limit), turn)).await?;
     // Without samples, Prometheus returns a maximum that is below the minimum.
     let head = [
         ("numSeries", Member::Uint(status.series_count)),

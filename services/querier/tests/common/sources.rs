@@ -1,7 +1,7 @@
 //! A fake process, which scrapes nothing unless a test sets targets, and evaluates no rules.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use futures::future::BoxFuture;
@@ -23,6 +23,8 @@ pub(crate) struct FakeProcess {
     pub(crate) relabel_rules: Vec<Rule>,
     pub(crate) metadata: Vec<TargetMetadata>,
     pub(crate) groups: Vec<Arc<GroupStatus>>,
+    /// If set, counting the heads never ends. It has the number of attempts.
+    pub(crate) endless_countings: Option<AtomicU64>,
 }
 
 impl FakeProcess {
@@ -105,6 +107,10 @@ impl StatusSource for FakeProcess {
     }
 
     fn cardinality(&self, _tenant: &TenantId) -> BoxFuture<'static, WithWarnings<Vec<Cardinality>>> {
+        if let Some(countings) = &self.endless_countings {
+            countings.fetch_add(1, Ordering::SeqCst);
+            return Box::pin(std::future::pending());
+        }
         let values = || vec![("a".to_owned(), 2), ("b".to_owned(), 1)];
         let labels = vec![("__name__".to_owned(), values()), ("job".to_owned(), values())];
         self.with_warnings(vec![Cardinality { labels, ..Cardinality::default() }])
