@@ -91,7 +91,12 @@ fn every_expression_of_alerts_and_dashboards_finds_its_series() -> Result<()> {
     let one = one.clone().with_config(&config(&[&one.address()], &more)).start()?;
     let mut old = Series::new("old", &[]);
     old.samples.push((now_ms() - 5 * 3_600_000, 1.0));
-    ensure!(cluster.push("distributor-1", &[old])? == 400, "an old sample is rejected");
+    // Writes get 503 until the group has its partitions.
+    wait::until_ok("an old sample is rejected", PATIENCE, || {
+        let status = cluster.push("distributor-1", std::slice::from_ref(&old))?;
+        ensure!(status == 400, "status {status}");
+        Ok(())
+    })?;
 
     wait::until_ok("all rules are healthy", PATIENCE, || ensure_healthy(&cluster))?;
     for dashboard in DASHBOARDS {

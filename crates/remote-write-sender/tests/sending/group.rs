@@ -24,6 +24,9 @@ use crate::store::{FakeTransport, Store};
 
 const START: i64 = 1_700_000_000_000;
 const SERIES: usize = 3;
+/// Limit of samples that are sent again when the sender changes. Their number varies with the order of timers. A refused
+/// sample counts some six times, once for each halving of its request, so two minutes of history would be over 2,000.
+const REPEATED_MAX: usize = 900;
 
 struct Member {
     log: Arc<FakeLog>,
@@ -313,8 +316,7 @@ async fn no_fault_of_the_sender_loses_samples_or_its_backlog() {
             }
             let case = format!("{fault}, store open: {is_store_open}, lag {lag}");
             let repeated = cluster.check(&case).await;
-            // With the parts of refused requests. A backlog that is sent twice would be several times more.
-            assert!(repeated < 450, "{case}: {repeated} samples were sent again");
+            assert!(repeated < REPEATED_MAX, "{case}: {repeated} samples were sent again");
         }
     }
 }
@@ -338,7 +340,7 @@ async fn drains_of_all_members_neither_lose_the_backlog_nor_send_the_history_aga
         // One drain does not wait for the store, if others stay.
         assert_eq!(waited, Vec::from_iter((!is_store_open).then_some(1.min(size - 1))), "{case}");
         let repeated = cluster.check(&case).await;
-        assert!(repeated < 300, "{case}: {repeated} samples were sent again");
+        assert!(repeated < REPEATED_MAX, "{case}: {repeated} samples were sent again");
     }
 }
 
@@ -357,7 +359,7 @@ async fn a_new_member_leaves_the_backlog_to_older_ones_that_have_restarted() {
     }
     cluster.kill(1).await;
     let repeated = cluster.check("").await;
-    assert!(repeated < 300, "{repeated} samples were sent again");
+    assert!(repeated < REPEATED_MAX, "{repeated} samples were sent again");
 }
 
 #[tokio::test(start_paused = true)]
