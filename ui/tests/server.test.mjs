@@ -249,6 +249,17 @@ check('runs an expression that ends with a bracket, also after a pause', async (
   await seeGraph(page);
 });
 
+check('runs a name that the list of metrics lacks, not a keyword that contains it', async (page, { url }) => {
+  await page.route('**/label/__name__/values', (route) => route.fulfill({ json: { status: 'success', data: [] } }));
+  await page.goto(url);
+  await page.waitForSelector('.cm-content:focus');
+  await page.keyboard.type('up', { delay: 40 });
+  await page.waitForSelector('.cm-tooltip-autocomplete');
+  await page.waitForTimeout(PROPOSALS_IGNORE_KEYS_MS);
+  await page.keyboard.press('Enter');
+  assert.equal(await page.locator('.cm-content').textContent(), 'up');
+});
+
 check('opens no proposals for a field that was left', async (page, { url }) => {
   let answer;
   const isLeft = new Promise((resolve) => (answer = resolve));

@@ -1,7 +1,12 @@
 // The expression field as an editor. It is loaded beside the page: a plain field takes what is typed until it is here.
 import { acceptCompletion, autocompletion, closeBrackets, closeBracketsKeymap } from '@codemirror/autocomplete';
 import { closeCompletion, completionKeymap, completionStatus } from '@codemirror/autocomplete';
-import { selectedCompletion, startCompletion, type Completion } from '@codemirror/autocomplete';
+import {
+  selectedCompletion,
+  selectedCompletionIndex,
+  startCompletion,
+  type Completion,
+} from '@codemirror/autocomplete';
 import { defaultKeymap, history, historyKeymap, insertNewlineAndIndent } from '@codemirror/commands';
 import { bracketMatching, forceParsing, HighlightStyle, syntaxHighlighting } from '@codemirror/language';
 import { setDiagnostics } from '@codemirror/lint';
@@ -132,7 +137,9 @@ function ownKeys(events: EditorEvents) {
       key: 'Enter',
       run: (view: EditorView) => {
         const isOpen = completionStatus(view.state) === 'active';
-        if (isOpen && !isTyped(view.state, selectedCompletion(view.state)) && acceptCompletion(view)) return true;
+        const proposal = selectedCompletion(view.state);
+        const isMeant = !isTyped(view.state, proposal) && !isStrayKeyword(view.state, proposal);
+        if (isOpen && isMeant && acceptCompletion(view)) return true;
         closeCompletion(view);
         events.onRun();
         return true;
@@ -161,6 +168,13 @@ function isTyped({ doc, selection }: EditorState, proposal: Completion | null): 
     !proposal.label.includes('.') &&
     doc.sliceString(0, selection.main.head).endsWith(proposal.label)
   );
+}
+
+/** Whether the first proposal is a keyword that only contains the typed word, as `group` does `up`. */
+function isStrayKeyword(state: EditorState, proposal: Completion | null): boolean {
+  const word = /\w*$/.exec(state.doc.sliceString(0, state.selection.main.head))![0];
+  const isKeyword = proposal?.type === 'keyword' || proposal?.type === 'function';
+  return isKeyword && selectedCompletionIndex(state) === 0 && !proposal.label.startsWith(word);
 }
 
 function isAtEdge(view: EditorView, line: 'first' | 'last'): boolean {
