@@ -14,12 +14,11 @@ const FAILOVER_MAX: DurationMs = DurationMs::secs(15);
 const OVERSLEEP_MAX: DurationMs = DurationMs::secs(10);
 
 impl GroupLoop {
-    /// Records an outage if no ruler has watched the cluster since the evaluation at `last`, as after a power failure.
-    /// The other nodes may have been down, too.
+    /// Records an outage if the evaluation after `last` was long overdue when this process started. Then all rulers
+    /// were down, and in a power failure the other nodes, too.
     pub(super) fn suspect_outage_since(&self, last: TimeNs) {
-        let (due, now) = (last + self.group.definition().interval, self.shared.now());
-        if last < self.shared.started_at && now.is_past(due, FAILOVER_MAX) {
-            self.shared.gaps.add_outage(Gap::closed(last, now));
+        if self.shared.started_at.is_past(last + self.group.definition().interval, FAILOVER_MAX) {
+            self.shared.gaps.add_outage(Gap::closed(last, self.shared.now()));
         }
     }
 
