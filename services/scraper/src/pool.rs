@@ -350,6 +350,7 @@ impl Running {
     fn snapshot(&self, pool: &str) -> ActiveTarget {
         let target = &self.scrape_loop.target;
         let status = self.scrape_loop.status.lock().clone();
+        let [scrape_interval, scrape_timeout] = target.time_texts.clone().map(String::from);
         ActiveTarget {
             discovered_labels: self.discovered.clone(),
             labels: target.labels.clone(),
@@ -360,8 +361,8 @@ impl Running {
             last_scrape: status.last_scrape,
             last_scrape_seconds: status.last_seconds,
             health: status.health,
-            scrape_interval: target.interval.to_string(),
-            scrape_timeout: target.timeout.to_string(),
+            scrape_interval,
+            scrape_timeout,
             scraper: None,
         }
     }

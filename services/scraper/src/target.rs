@@ -38,6 +38,8 @@ pub(crate) struct Target {
     pub(crate) url: String,
     pub(crate) interval: DurationMs,
     pub(crate) timeout: DurationMs,
+    /// The interval and the timeout as their labels spell them. The API shows these.
+    pub(crate) time_texts: [Box<str>; 2],
     /// Which histograms are read from its bodies.
     pub(crate) histograms: HistogramChoice,
     /// Identifies the target: hash of all labels after relabelling, and of the URL.
@@ -152,6 +154,7 @@ fn find_with(builder: &mut LabelsBuilder, job: &ScrapeConfig, rules: &[Rule]) ->
         return Err(TargetError::Address(address));
     }
     let (interval, timeout) = times(builder)?;
+    let time_texts = [SCRAPE_INTERVAL, SCRAPE_TIMEOUT].map(|name| builder.get(name).into());
     let histograms = histogram_choice(builder, job)?;
     let meta: Vec<String> =
         builder.iter().map(|(name, _)| name).filter(|n| n.starts_with(META_PREFIX)).map(str::to_owned).collect();
@@ -164,7 +167,8 @@ fn find_with(builder: &mut LabelsBuilder, job: &ScrapeConfig, rules: &[Rule]) ->
     let labels = Labels::from_pairs(public).expect("a part of a label set is one");
     let url = url_of(&full, &job.params);
     let hash = hash(&full, &url);
-    Ok(Relabeling::Target(Box::new(Target { discovered: before, labels, url, interval, timeout, histograms, hash })))
+    let target = Target { discovered: before, labels, url, interval, timeout, time_texts, histograms, hash };
+    Ok(Relabeling::Target(Box::new(target)))
 }
 
 /// The labels of a target before relabelling, and after it with those that start with `__`. The latter are empty if

@@ -23,6 +23,12 @@ fn target(address: &str, labels: &[(&str, &str)], lines: &str) -> Target {
 }
 
 #[test]
+fn interval_and_timeout_keep_their_spelling() {
+    let t = target("a:1", &[("__scrape_interval__", "120s"), ("__scrape_timeout__", "90s")], "");
+    assert_eq!(t.time_texts, ["120s".into(), "90s".into()]);
+}
+
+#[test]
 fn labels_and_url_come_from_group_and_job() {
     let t = target("a:1", &[("x", "1"), ("__meta_y", "2"), ("__z", "3")], "    params: {m: [b, c]}\n");
     assert_eq!(t.labels.to_string(), r#"{instance="a:1", job="j", x="1"}"#);
