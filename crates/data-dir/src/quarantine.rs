@@ -37,7 +37,7 @@ fn move_files(storage: &Path, why: &str) -> Result<PathBuf, Error> {
     std::fs::create_dir(&folder).map_err(Error::io("create", &folder))?;
     // The incarnation goes first. If a crash left it beside an empty log, the node would come back as a member that has
     // forgotten what it acknowledged.
-    for name in ["incarnation", "log", "chunks", "cut", "unsynced"] {
+    for name in ["incarnation", "log", "chunks", "cut", "unsynced", "remote_write.json"] {
         move_file(&storage.join(name), &folder.join(name))?;
     }
     // Snapshots of the admin API are folders, and belong to the user. Those of the head are files with numbers as names.
@@ -73,7 +73,9 @@ mod tests {
         let before = DataDir::open(dir.path()).unwrap().incarnation;
         std::fs::create_dir(dir.path().join("log")).unwrap();
         std::fs::write(dir.path().join("log/1"), "records").unwrap();
+        std::fs::write(dir.path().join("remote_write.json"), "positions in that log").unwrap();
         let folder = move_files(dir.path(), "damaged").unwrap();
+        assert!(!dir.path().join("remote_write.json").exists());
         assert_eq!(std::fs::read_to_string(folder.join("log/1")).unwrap(), "records");
         assert_ne!(DataDir::open(dir.path()).unwrap().incarnation, before);
     }

@@ -41,6 +41,8 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 const FAREWELL_TIMEOUT: Duration = Duration::from_secs(1);
 /// A sender of an earlier version is assumed to be at most this far behind.
 const ASSUMED_DELAY: Duration = Duration::from_secs(120);
+/// How long a member in its copy leaves the backlog to members that are away. By default they are replaced then.
+const ABSENCE_MAX: Duration = Duration::from_secs(300);
 /// Maximum number of members whose status is kept. A group has far fewer.
 const HEARD_MAX: usize = 64;
 
@@ -159,6 +161,11 @@ struct State {
     marks: Marks,
     /// See [`Membership::pulled`].
     pulled: Marks,
+    /// See [`Turn::copy_end`]. It follows the end of the log until the first tick after the copy.
+    copy_end: Position,
+    was_copying: bool,
+    /// Since when some peer is silent or abstains.
+    incomplete_since: Option<Instant>,
     steady_since: TimestampMs,
     ticked: Instant,
     /// After a start or a pause, the member sends nothing until it has the status of all peers, or until this time.
@@ -181,6 +188,9 @@ impl State {
             member,
             marks: Marks::default(),
             pulled: Marks::default(),
+            copy_end: 0,
+            was_copying: true,
+            incomplete_since: None,
             ticked: Instant::now(),
             listens_until: Instant::now() + SILENCE_MAX,
             calls: FuturesUnordered::new(),
@@ -210,6 +220,12 @@ impl State {
         let answering = heard.len() + self.earlier_versions.len();
         if answering == membership.peers.len() {
             self.listens_until = now;
+        }
+        let is_complete = answering == membership.peers.len() && heard.iter().all(|peer| !peer.abstains);
+        self.incomplete_since = (!is_complete).then(|| self.incomplete_since.unwrap_or(now));
+        let is_copying = membership.is_filling && membership.pulled.is_none();
+        if std::mem::replace(&mut self.was_copying, is_copying) || is_copying {
+            self.copy_end = membership.pulled.as_ref().unwrap_or(&membership.coverage).end;
         }
         if was_paused || membership.is_filling || !membership.is_receiving {
             self.steady_since = self.sender.now() + SETTLING_TIME;
@@ -259,6 +275,10 @@ impl State {
         let (positions, mut sending) = (self.sender.positions(), BTreeSet::new());
         for (id, mut turn) in turns(own, heard, &self.pulled) {
             turn.has_peers = !membership.peers.is_empty();
+            turn.copy_end = self.copy_end;
+            let is_in_copy = positions.iter().any(|saved| saved.id == id && saved.is_in_copy);
+            let may_come_back = self.incomplete_since.is_some_and(|since| since.elapsed() < ABSENCE_MAX);
+            turn.sends &= !(is_in_copy && may_come_back) || self.sending.contains(&id);
             if let Some(assumed) = assumed {
                 // A sender of an earlier version knows nothing of this member's backlog.
                 let has_backlog = positions.iter().any(|saved| saved.id == id && saved.next < assumed.next);

@@ -168,7 +168,7 @@ impl Sender {
         if state.saving.is_none() {
             next = self.first_position;
             state.saving = Some(tokio::spawn(save_positions(self.shared.positions.clone())));
-            self.continue_remembered(&mut state, &wanted, turn);
+            self.continue_remembered(&mut state, &wanted, turn, origin);
         }
         let ids = |settings: &Arc<Settings>| settings.id.clone();
         let known: Vec<EntryId> = state.tasks.iter().map(|task| ids(&task.settings)).collect();
@@ -210,8 +210,12 @@ impl Sender {
     }
 
     /// Starts the entries that the previous process has sent to, at their positions.
-    fn continue_remembered(&self, state: &mut State, wanted: &[Arc<Settings>], turn: &Turn) {
-        let remembered = self.shared.positions.all();
+    fn continue_remembered(&self, state: &mut State, wanted: &[Arc<Settings>], turn: &Turn, origin: Origin) {
+        // Earlier versions left the positions of a member that was replaced in its directory.
+        let is_of_other_log = |saved: &SavedPosition| origin == Origin::Copied && saved.next > self.first_position;
+        let (outdated, remembered): (Vec<_>, Vec<_>) =
+            self.shared.positions.all().into_iter().partition(is_of_other_log);
+        outdated.iter().for_each(|saved| self.shared.forget(&saved.id));
         let known: Vec<EntryId> = remembered.iter().map(|remembered| remembered.id.clone()).collect();
         let wanted_ids: Vec<EntryId> = wanted.iter().map(|settings| settings.id.clone()).collect();
         let mut remembered: Vec<Option<SavedPosition>> = remembered.into_iter().map(Some).collect();

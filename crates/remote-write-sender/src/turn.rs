@@ -30,6 +30,8 @@ pub(crate) struct Turn {
     pub(crate) reports: Vec<Progress>,
     /// Set while a member of an earlier version sends, which reports nothing: how far it has probably come.
     pub(crate) assumed: Option<Progress>,
+    /// If this member's log has a copy, it ends here at the latest.
+    pub(crate) copy_end: Position,
 }
 
 /// Everything that arrived from `since` on and is before `next` in this member's log was delivered or dropped.
@@ -52,8 +54,8 @@ impl Turn {
             if report.since.0 > own.since {
                 continue;
             }
-            // No cover ends within a copy.
-            own.is_in_copy &= report.next <= 1;
+            // Other records can be in front of the copy.
+            own.is_in_copy &= report.next <= self.copy_end.max(1);
             if report.next >= own.next {
                 (own.since, own.next) = (report.since.0, report.next);
             }
@@ -248,5 +250,16 @@ mod tests {
             assert!(marks.sent(next)[&replica("b")] < 2 * next, "{next}");
         }
         assert_eq!(marks.sent(20_001)[&replica("b")], 40_000);
+    }
+
+    #[test]
+    fn a_member_is_in_its_copy_until_the_group_has_sent_all_of_it() {
+        for (next, is_in_copy) in [(2, true), (17, true), (18, false)] {
+            let id = EntryId { name: String::new(), url: "u".to_owned(), index: 0 };
+            let mut own = SavedPosition { id, next: 1, since: 5, is_in_copy: true };
+            let reports = vec![Progress { since: TimestampMs(5), next }];
+            Turn { reports, copy_end: 17, ..Turn::default() }.follow(&mut own);
+            assert_eq!((own.next, own.is_in_copy), (next, is_in_copy));
+        }
     }
 }

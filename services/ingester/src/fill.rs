@@ -77,7 +77,7 @@ impl Ingester {
         Filler::is_due(&self.shared.lock().core)
     }
 
-    fn needs_snapshot(&self) -> bool {
+    pub(crate) fn needs_snapshot(&self) -> bool {
         let group = self.shared.lock();
         Filler::is_due(&group.core) || Filler::is_empty_learner(&group.core)
     }

@@ -29,9 +29,10 @@ impl Group for SendingGroup {
         let is_cut_off = !status.peers.is_empty() && status.peers.values().all(is_stuck);
         // The first pulls bring the batches whose samples were written during the copy, and may be in it.
         let has_pulled = status.peers.values().all(|peer| peer.pulled.is_some() || peer.failure.is_some());
+        let has_copied = status.copying.is_none() && !self.ingester.needs_snapshot();
         // A batch can be durable before the cover that stands for it.
         let appended = self.ingester.shared.lock().core.appended_state().clone();
-        let only_pulls = has_pulled && appended.entry.is_learner(self.ingester.replica());
+        let only_pulls = has_copied && has_pulled && appended.entry.is_learner(self.ingester.replica());
         Membership {
             has_left: !takes_part(&appended.entry, self.ingester.replica()),
             pulled: only_pulls.then_some(Coverage { end: appended.data_position, covers: appended.covers }),

@@ -112,6 +112,8 @@ struct Cluster {
     times: Vec<i64>,
     /// How late samples arrive, in ms.
     lag: i64,
+    /// The disk of the next learner, if it is not empty.
+    used_disk: Option<SimDisk>,
 }
 
 impl Cluster {
@@ -124,7 +126,8 @@ impl Cluster {
         let mut store = Store::new(Vec::new());
         store.in_order = Some(Mutex::default());
         let (began, written, members) = (Instant::now(), FakeLog::new(), Members::default());
-        let cluster = Cluster { began, written, members, store: Arc::new(store), times: Vec::new(), lag: 0 };
+        let cluster =
+            Cluster { began, written, members, store: Arc::new(store), times: Vec::new(), lag: 0, used_disk: None };
         (0..size).for_each(|_| cluster.add());
         for n in 0..size {
             cluster.start(n);
@@ -197,6 +200,9 @@ impl Cluster {
         covers.insert(replica(source), end);
         self.add();
         self.with(source + 1, |learner| (learner.is_live, learner.is_learner) = (false, true));
+        if let Some(disk) = &self.used_disk {
+            self.with(source + 1, |learner| learner.disk = disk.clone());
+        }
         self.start(source + 1);
         sleep(Duration::from_millis(70)).await;
         self.with(source + 1, |learner| learner.covers = covers);
@@ -358,6 +364,37 @@ async fn a_new_member_leaves_the_backlog_to_older_ones_that_have_restarted() {
         cluster.run(20).await;
     }
     cluster.kill(1).await;
+    let repeated = cluster.check("").await;
+    assert!(repeated < REPEATED_MAX, "{repeated} samples were sent again");
+}
+
+#[tokio::test(start_paused = true)]
+async fn positions_from_an_earlier_membership_do_not_end_a_drain_early() {
+    let mut cluster = Cluster::new().await;
+    cluster.run(30).await;
+    cluster.open_store(false);
+    cluster.run(10).await;
+    let learner = cluster.learn().await;
+    assert!(cluster.drain(0, learner).await);
+    cluster.used_disk = Some(cluster.with(0, |member| member.disk.clone()));
+    let learner = cluster.learn().await;
+    assert!(!cluster.drain(1, learner).await, "it waits for the store");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_member_waits_for_older_ones_that_are_away() {
+    let mut cluster = Cluster::new().await;
+    cluster.run(120).await;
+    cluster.open_store(false);
+    cluster.run(10).await;
+    let learner = cluster.learn().await;
+    assert!(cluster.drain(0, learner).await);
+    cluster.stop(1).await;
+    cluster.kill(2).await;
+    cluster.open_store(true);
+    sleep(Duration::from_secs(60)).await;
+    cluster.start(1);
+    cluster.start(2);
     let repeated = cluster.check("").await;
     assert!(repeated < REPEATED_MAX, "{repeated} samples were sent again");
 }
