@@ -117,6 +117,10 @@ fetch_deb() {
   download "$package" || { refresh_lists && download "$package"; } || { because; return 1; }
   deb=$(echo "$work/$package"_*.deb)
   mkdir "$work/root" && dpkg -x "$deb" "$work/root" >>"$log" 2>&1 && supply_libraries "$deb" "$work/root" || { because; return 1; }
+  # From Debian 13 on, promtool is a package of its own.
+  if [ "$package" = prometheus ] && [ ! -e "$work/root/usr/bin/promtool" ]; then
+    download promtool && dpkg -x "$work"/promtool_*.deb "$work/root" >>"$log" 2>&1 || { because; return 1; }
+  fi
   rm -rf "${cache:?}/$peer" && mv "$work/root" "$cache/$peer" || { because; return 1; }
   version=$(dpkg-deb -f "$deb" Version)
 }
