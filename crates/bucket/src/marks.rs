@@ -166,13 +166,18 @@ impl Bucket {
         moved.map_err(|source| Error::Local { path: folder.to_owned(), source })
     }
 
-    /// Copies a block into `folder`, as hard links if possible.
-    pub async fn link_out(&self, ulid: Ulid, folder: &Path) -> Result<(), Error> {
+    /// Copies a block into `folder`, as hard links if possible. Returns false if the block is deleted meanwhile; the
+    /// copy may be incomplete then.
+    pub async fn link_out(&self, ulid: Ulid, folder: &Path) -> Result<bool, Error> {
         let Some(root) = self.folder() else { return Err(Error::NotLocal) };
         let (from, to) = (root.join(ulid.to_string()), folder.join(ulid.to_string()));
         let linked = tokio::task::spawn_blocking(move || link_folder(&from, &to));
         let linked = linked.await.unwrap_or_else(|e| Err(std::io::Error::other(e)));
-        linked.map_err(|source| Error::Local { path: root.join(ulid.to_string()), source })
+        // A deletion begins with `meta.json`.
+        if !self.has(ulid).await? {
+            return Ok(false);
+        }
+        linked.map(|()| true).map_err(|source| Error::Local { path: root.join(ulid.to_string()), source })
     }
 
     /// Notes that a block is deleted because all of its samples were. An ingester that was away must not look for it.

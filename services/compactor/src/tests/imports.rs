@@ -91,6 +91,16 @@ async fn a_deletion_stays_in_force_while_a_block_cannot_be_looked_into() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_block_that_is_being_deleted_is_no_part_of_a_snapshot() {
+    let (mut place, root) = (Place::new(), tempfile::tempdir().unwrap());
+    let [bucket, _, _] = ["bucket", "a", "b"].map(|name| Bucket::local(&root.path().join(name)).unwrap());
+    let ulid = place.put_into(&bucket, cut(0, 0)).await;
+    assert!(bucket.link_out(ulid, &root.path().join("a")).await.unwrap());
+    std::fs::remove_file(root.path().join(format!("bucket/{ulid}/meta.json"))).unwrap();
+    assert!(!bucket.link_out(ulid, &root.path().join("b")).await.unwrap());
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn copies_of_blocks_lose_their_deleted_samples_and_the_originals_do_not_change() {
     let (mut place, root) = (Place::new(), tempfile::tempdir().unwrap());
     let [bucket, copy] = ["bucket", "copy"].map(|name| Bucket::local(&root.path().join(name)).unwrap());

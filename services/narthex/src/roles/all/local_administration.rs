@@ -17,6 +17,8 @@ use raft::Node;
 use server::clock;
 use tokio::sync::Notify;
 
+const SNAPSHOT_ATTEMPTS_MAX: usize = 10;
+
 /// Deletes series of this process, and copies its blocks.
 pub(super) struct LocalAdministration {
     pub(super) control_plane: Arc<Node>,
@@ -35,7 +37,19 @@ fn snapshot_name(now: TimestampMs) -> String {
 }
 
 impl LocalAdministration {
+    /// Begins anew if the compactor deletes a block meanwhile: its samples are in another one then.
     async fn write_snapshot(&self, folder: &Path, head: SnapshotHead) -> anyhow::Result<()> {
+        for _ in 0..SNAPSHOT_ATTEMPTS_MAX {
+            if self.try_snapshot(folder, head).await? {
+                return Ok(());
+            }
+            std::fs::remove_dir_all(folder)?;
+        }
+        anyhow::bail!("the compactor keeps replacing blocks; try again when it has finished")
+    }
+
+    /// Returns false if a block was deleted before it was linked.
+    async fn try_snapshot(&self, folder: &Path, head: SnapshotHead) -> anyhow::Result<bool> {
         // In the order in which samples move on: a deletion is forgotten after its samples, a range after its blocks.
         let deletions = Deletions::new(self.control_plane.map()).current();
         std::fs::create_dir_all(folder)?;
@@ -46,11 +60,14 @@ impl LocalAdministration {
         self.blocks.refresh().await?;
         let superseded = self.blocks.superseded();
         for meta in self.blocks.metas().into_iter().filter(|meta| !superseded.contains_key(&meta.ulid)) {
-            self.blocks.bucket().link_out(meta.ulid, folder).await?;
+            if !self.blocks.bucket().link_out(meta.ulid, folder).await? {
+                return Ok(false);
+            }
         }
         let cluster = self.control_plane.map().borrow().cluster().context("the cluster map has no cluster id")?;
         let (folder, cluster) = (folder.to_owned(), cluster.to_string());
-        Ok(tokio::task::spawn_blocking(move || compactor::remove_deleted(&folder, &cluster, &deletions)).await??)
+        tokio::task::spawn_blocking(move || compactor::remove_deleted(&folder, &cluster, &deletions)).await??;
+        Ok(true)
     }
 }
 
