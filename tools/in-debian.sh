@@ -36,6 +36,7 @@ git ls-files -z --cached --others --exclude-standard | tar --null --ignore-faile
 chroot "$root" chown -R "$user:" "$home/narthex"
 mount --bind -o ro "$(rustc --print sysroot)" "$root/opt/rust"
 mount -t proc proc "$root/proc"
+mount -t sysfs -o ro sysfs "$root/sys" # node_exporter reads it
 mount --rbind /dev "$root/dev"
 chroot "$root" setpriv --reuid "$user" --regid "$user" --init-groups env -i -C "$home/narthex" HOME="$home" \
   PATH=/opt/rust/bin:/usr/local/bin:/usr/sbin:/usr/bin SSL_CERT_FILE=$certificates CARGO_HTTP_CAINFO=$certificates \

@@ -83,7 +83,9 @@ pub(super) fn observe(run: &Run, s3: &MockS3, foreign: &ForeignBlock) -> Result<
 }
 
 fn dump(promtool: &Path, folder: &Path) -> Result<Vec<(SampleId, f64)>> {
-    let text = output(Command::new(promtool).args(["tsdb", "dump"]).arg(folder))?;
+    // promtool 2.53 works in a folder `data` of the working directory.
+    std::fs::create_dir_all(folder.join("data"))?;
+    let text = output(Command::new(promtool).args(["tsdb", "dump", "."]).current_dir(folder))?;
     Ok(text.lines().filter_map(parse_sample).collect())
 }
 

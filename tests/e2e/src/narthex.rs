@@ -117,13 +117,18 @@ impl Setup {
 
     /// Whether the program is a Prometheus 3 or later.
     pub fn is_prometheus_3(&self) -> Result<bool> {
+        Ok(self.prometheus_version()?.0 >= 3)
+    }
+
+    /// The major and the minor version.
+    pub fn prometheus_version(&self) -> Result<(u32, u32)> {
         let output = Command::new(&self.program).arg("--version").output();
         let output = output.with_context(|| format!("run {} --version", self.program.display()))?;
         // Prometheus 2.42 prints its version to stderr.
         let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
         let version = text.strip_prefix("prometheus, version ").and_then(|rest| rest.split_once('.'));
-        let major = version.and_then(|(major, _)| major.parse::<u32>().ok());
-        Ok(major.with_context(|| format!("the version of a Prometheus: {text}"))? >= 3)
+        let numbers = version.and_then(|(major, rest)| major.parse().ok().zip(rest.split('.').next()?.parse().ok()));
+        numbers.with_context(|| format!("the version of a Prometheus: {text}"))
     }
 
     pub fn data(&self) -> PathBuf {

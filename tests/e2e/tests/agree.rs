@@ -58,6 +58,7 @@ fn agree_on(grid: Grid) -> Result<()> {
     let window = "storage:\n  tsdb:\n    out_of_order_time_window: 20y\n";
     let mut narthex = Setup::narthex(&folder.path().join("narthex"))?.with_config(window);
     let newer = prometheus.is_prometheus_3()?;
+    let fixes_parameters = prometheus.prometheus_version()? == (2, 53);
     if !newer && grid.needs_3 {
         harness::skip("a Prometheus 3 (NARTHEX_PROMETHEUS)");
         return Ok(());
@@ -74,8 +75,15 @@ fn agree_on(grid: Grid) -> Result<()> {
     for server in [&mut ours, &mut theirs] {
         ensure_stored(server, &series)?;
     }
-    let mut comparison =
-        Comparison { ours, theirs, newer, failures: Vec::new(), compared: 0, with_content: BTreeMap::new() };
+    let mut comparison = Comparison {
+        ours,
+        theirs,
+        newer,
+        fixes_parameters,
+        failures: Vec::new(),
+        compared: 0,
+        with_content: BTreeMap::new(),
+    };
     comparison.run(grid)?;
     comparison.verdict()
 }
@@ -108,6 +116,8 @@ struct Comparison {
     theirs: Server,
     /// Whether `theirs` is a Prometheus 3, so that annotations are compared.
     newer: bool,
+    /// Whether `theirs` uses the first step's parameter of `quantile` for all steps, as 2.53 does, unlike 2.42 and 3.14.
+    fixes_parameters: bool,
     failures: Vec<String>,
     compared: usize,
     /// The number of non-empty answers by feature.
@@ -122,7 +132,7 @@ impl Comparison {
         for case in cases::all(Options { at: grid.at, newer: self.newer }) {
             self.instant(&case, minutes(74))?;
             self.instant(&case, minutes(103))?;
-            if case.in_range {
+            if case.in_range && !(self.fixes_parameters && case.expr.starts_with("quantile(scalar(")) {
                 self.range(&case, &range)?;
             }
         }

@@ -181,7 +181,9 @@ fn analyze(promtool: &Path, copy: &Path, blocks: &[Block], series: usize) -> Res
 
 /// Checks that promtool dumps exactly the samples before this time.
 fn ensure_dumped(promtool: &Path, copy: &Path, series: &[Series], before_ms: i64) -> Result<()> {
-    let dump = run(Command::new(promtool).args(["tsdb", "dump"]).arg(copy))?;
+    // promtool 2.53 works in a folder `data` of the working directory.
+    std::fs::create_dir_all(copy.join("data"))?;
+    let dump = run(Command::new(promtool).args(["tsdb", "dump", "."]).current_dir(copy))?;
     let mut dumped: BTreeMap<&str, Vec<(i64, f64)>> = BTreeMap::new();
     for line in dump.lines() {
         let (labels, sample) = line.split_once("} ").with_context(|| format!("a line of the dump: {line}"))?;

@@ -159,6 +159,8 @@ fn promtool_reads_our_blocks() {
 
     // promtool 2.42 only opens a database with a write-ahead log.
     std::fs::create_dir(dir.path().join("wal")).unwrap();
+    // 2.53 works in a folder `data` of the working directory.
+    std::fs::create_dir(dir.path().join("data")).unwrap();
     let dump = run(&promtool, &["tsdb", "dump", "."], dir.path());
     assert_eq!(parse_dump(&dump), printed(&samples));
     let some = run(
