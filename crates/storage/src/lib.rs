@@ -11,6 +11,8 @@ mod appender;
 mod blocks;
 mod cause;
 mod merge;
+mod revision;
+mod seen_blocks;
 mod select;
 mod sources;
 mod union;
@@ -20,6 +22,8 @@ pub use appender::{Appender, SampleSource};
 pub use blocks::{ForeignBlocks, ForeignCause, ImportedBlock, ImportedBlocks};
 pub use cause::chain;
 pub use merge::{Merge, SourceError};
+pub use revision::{HeadChanges, LogMark, Part, Revision, RevisionRequest};
+pub use seen_blocks::SeenBlocks;
 pub use select::{
     Chunk, ChunkEncoding, LINE_BYTES, LabelQuery, LabelQueryAnswer, Missing, Queryable, SelectError, SelectRequest,
     Selection, Series, SeriesBatch, Shard, WantedLabels, WantedSamples, fetch, sum_of_lines,

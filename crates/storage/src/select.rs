@@ -12,7 +12,7 @@ use futures::stream::BoxStream;
 use futures::{Stream, StreamExt};
 use model::{Labels, Matcher, SeriesId, TenantId, TimeRange, TimestampMs};
 
-use crate::{ErrorClass, Sources};
+use crate::{ErrorClass, Revision, RevisionRequest, Sources};
 
 /// The encoding of a chunk. The numbers are those of Prometheus' chunk files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -376,6 +376,12 @@ pub trait Queryable: Send + Sync + 'static {
     fn select_counted(&self, request: SelectRequest, sources: Sources) -> Selection {
         drop(sources);
         self.select(request)
+    }
+
+    /// The state of the store for a query. `None` if the store cannot tell what changes, or if data is missing. Then
+    /// the query is not cached.
+    fn revision(&self, _request: &RevisionRequest) -> BoxFuture<'static, Option<Revision>> {
+        Box::pin(std::future::ready(None))
     }
 
     /// Returns label names.

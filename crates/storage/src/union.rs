@@ -7,6 +7,7 @@ use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
 
 use crate::{LabelQuery, LabelQueryAnswer, Merge, Queryable, SelectError, SelectRequest, Selection, SourceError};
+use crate::{Revision, RevisionRequest};
 
 /// Queries several stores and merges their responses series by series.
 pub struct Union {
@@ -64,6 +65,18 @@ impl Queryable for Union {
             return only.select(request);
         }
         Selection::merged(self.stores.iter().map(|store| store.select(request.clone())))
+    }
+
+    fn revision(&self, request: &RevisionRequest) -> BoxFuture<'static, Option<Revision>> {
+        let of_stores: Vec<_> = self.stores.iter().map(|store| store.revision(request)).collect();
+        async move {
+            let mut all = Revision::default();
+            for of_store in of_stores {
+                all.add(of_store.await?);
+            }
+            Some(all)
+        }
+        .boxed()
     }
 
     fn label_names(&self, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
