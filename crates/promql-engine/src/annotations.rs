@@ -107,6 +107,16 @@ impl Annotations {
         self.by_text.is_empty()
     }
 
+    /// Whether one of them summarises occurrences at several steps. Its text cannot be made from parts of a query.
+    pub fn has_summary(&self) -> bool {
+        self.by_text.values().any(Annotation::is_merged)
+    }
+
+    /// Whether all of `other` are among these, with the same positions.
+    pub fn includes(&self, other: &Annotations) -> bool {
+        other.by_text.iter().all(|(text, annotation)| self.by_text.get(text) == Some(annotation))
+    }
+
     /// The annotations of one severity, ordered by text.
     pub fn of(&self, severity: Severity) -> Vec<&Annotation> {
         let mut out: Vec<&Annotation> = self.by_text.values().filter(|a| a.severity == severity).collect();

@@ -54,7 +54,9 @@ mod sink;
 mod slices;
 mod sort;
 mod source;
+mod splice;
 mod starts;
+mod step_local;
 mod steps;
 mod time;
 mod window;
@@ -76,6 +78,7 @@ pub use limits::{Interrupt, Limits, QueryStats};
 pub use memory::{MemoryBudget, Precedence, Reservation};
 pub use result::{Points, QueryResult, RangeSeries, Value, VectorSample};
 pub use slices::{Slices, can_slice};
+pub use splice::splice;
 pub use steps::StepStats;
 pub use worker::LeafWorker;
 
@@ -111,6 +114,9 @@ pub struct QueryParams {
     pub counts_steps: bool,
     /// Ends the query with [`QueryError::Sparse`] if it needs less memory in [`Slices`]. See [`can_slice`].
     pub is_divisible: bool,
+    /// The steps are a part of a step-local query. [`QueryError::TypesVary`] then ends the query, because the next plan
+    /// may not be step-local.
+    pub is_part: bool,
     /// The query's part of the memory that all queries share.
     pub memory: Reservation,
     /// Cancels the query.
@@ -140,6 +146,7 @@ impl QueryParams {
             partition_series: None,
             counts_steps: false,
             is_divisible: false,
+            is_part: false,
             memory: Reservation::default(),
             interrupt: Interrupt::default(),
             text: Arc::from(""),
@@ -152,7 +159,7 @@ impl QueryParams {
 }
 
 /// Options of evaluation for which Prometheus has feature flags.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Options {
     /// Drops metric names at the end of the query only (`promql-delayed-name-removal`).
     pub delayed_name_removal: bool,
@@ -267,6 +274,7 @@ impl Plan {
             QueryError::MixedKinds if !params.keeps_relabelled => {
                 Some(QueryParams { keeps_relabelled: true, ..params.clone() })
             }
+            QueryError::TypesVary if params.is_part => None,
             QueryError::TypesVary if !params.types_vary => Some(QueryParams { types_vary: true, ..params.clone() }),
             QueryError::Canceled
             | QueryError::TimedOut

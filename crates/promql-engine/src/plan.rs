@@ -42,6 +42,8 @@ pub(crate) struct Planned {
     pub(crate) cells: usize,
     /// The plan is only valid as long as no series has `__type__` or `__unit__`.
     pub(crate) assumes_one_type: bool,
+    /// Some rows conflict even if they have values at different steps ([`Uniqueness::Strict`]).
+    pub(crate) checks_whole_series: bool,
 }
 
 /// A vector during planning: either still evaluated series by series, or a node that needs all rows.
@@ -140,6 +142,8 @@ struct Planner<'a> {
     numbers: usize,
     /// See [`Planned::assumes_one_type`].
     assumes_one_type: bool,
+    /// See [`Planned::checks_whole_series`].
+    checks_whole_series: bool,
     /// Total size of the regular expressions of `label_replace`.
     regexp_bytes: usize,
     ticker: Ticker,
@@ -168,19 +172,29 @@ pub(crate) fn plan(expr: &Expr, params: &QueryParams) -> Result<Planned, QueryEr
         cells: 0,
         numbers: 0,
         assumes_one_type: false,
+        checks_whole_series: false,
         regexp_bytes: 0,
         ticker: Ticker::new(&params.interrupt),
     };
     let root = planner.root(expr, grid, is_instant)?;
-    let Planner { mut leaves, leaf_plans, pipelines, cells, assumes_one_type, .. } = planner;
+    let Planner { mut leaves, leaf_plans, pipelines, cells, assumes_one_type, checks_whole_series, .. } = planner;
     for (leaf, plan) in leaves.iter_mut().zip(&leaf_plans) {
         if plan.pipelines.iter().all(|at| wants_newest(&pipelines[*at], leaf.range)) {
             leaf.samples = WantedSamples::Newest;
         }
         leaf.labels = labels::wanted(plan.pipelines.iter().map(|at| &pipelines[*at]));
     }
-    let mut planned =
-        Planned { root, grid, leaves, leaf_plans, pipelines, partitioned: Vec::new(), cells, assumes_one_type };
+    let mut planned = Planned {
+        root,
+        grid,
+        leaves,
+        leaf_plans,
+        pipelines,
+        partitioned: Vec::new(),
+        cells,
+        assumes_one_type,
+        checks_whole_series,
+    };
     if params.partition_series.is_some() {
         partition::extract(&mut planned);
     }
@@ -351,7 +365,7 @@ impl Planner<'_> {
         let drops_name = matches!(changes, Changes::DropsName | Changes::Negates);
         let is_dropped_now = drops_name && !self.params.options.delayed_name_removal;
         self.assumes_one_type |= is_dropped_now && !names_vary && !self.types_vary();
-        match changes {
+        let (unique, names_vary) = match changes {
             Changes::Nothing => (None, names_vary),
             Changes::DropsAgain if self.params.options.delayed_name_removal => (None, names_vary),
             Changes::DropsAgain => (names_vary.then_some(Uniqueness::Strict), names_vary),
@@ -362,7 +376,9 @@ impl Planner<'_> {
                 (names_vary.then_some(mode), false)
             }
             Changes::Label { name } => (Some(Uniqueness::OverlapOfKind), names_vary || METADATA_LABELS.contains(name)),
-        }
+        };
+        self.checks_whole_series |= unique == Some(Uniqueness::Strict);
+        (unique, names_vary)
     }
 
     /// Returns a leaf with the same matchers and an overlapping range, or adds one.

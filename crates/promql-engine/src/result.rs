@@ -98,6 +98,14 @@ impl Points {
         floats + self.hists.len()
     }
 
+    /// The memory of the floats.
+    pub(crate) fn float_bytes(&self) -> usize {
+        match &self.floats {
+            Layout::OnGrid { values, .. } => size_of_val(&**values),
+            Layout::Listed { ts, values } => size_of_val(&ts[..]) + size_of_val(&values[..]),
+        }
+    }
+
     /// Whether there are no samples.
     pub fn is_empty(&self) -> bool {
         self.hists.is_empty() && self.iter().next().is_none()

@@ -94,4 +94,5 @@ mod monotonicity;
 mod order;
 mod partition;
 mod property;
+mod step_local;
 mod work;
