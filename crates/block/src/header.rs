@@ -13,13 +13,14 @@
 
 use std::fs;
 use std::io::{self, Write};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 
 use crate::read::{INDEX_END_BYTES, read_toc};
-use crate::source::{BlockSource, Checksums, MemoryFile, OpenFile, RangeRead};
+use crate::source::{BlockSource, Checksums, MemoryFile, OpenFile, RangeRead, read_each};
 use crate::{Block, BlockFile, BlockMeta, ReadError};
 
 const MAGIC: &[u8; 8] = b"NXIH\x01\0\0\0";
@@ -239,6 +240,24 @@ impl BlockSource for IndexHeader {
             },
         }
     }
+
+    fn has_cache(&self) -> bool {
+        self.remote.has_cache()
+    }
+
+    fn discard_cached(&self) {
+        self.remote.discard_cached();
+    }
+}
+
+impl HeaderIndex {
+    fn remote_index(&self) -> io::Result<&Arc<dyn RangeRead>> {
+        if let Some(open) = self.opened.get() {
+            return Ok(open);
+        }
+        let open = self.remote.open_sized(BlockFile::Index, self.len)?;
+        Ok(self.opened.get_or_init(|| open))
+    }
 }
 
 impl RangeRead for HeaderIndex {
@@ -254,14 +273,12 @@ impl RangeRead for HeaderIndex {
         if self.back <= offset {
             return self.local.read(self.base + self.front + (offset - self.back), len);
         }
-        let index = match self.opened.get() {
-            Some(open) => open,
-            None => {
-                let open = self.remote.open_sized(BlockFile::Index, self.len)?;
-                self.opened.get_or_init(|| open)
-            }
-        };
-        index.read(offset, len)
+        self.remote_index()?.read(offset, len)
+    }
+
+    fn read_many(&self, ranges: &[Range<u64>]) -> io::Result<Vec<Bytes>> {
+        let are_series = ranges.iter().all(|range| self.front <= range.start && range.end <= self.back);
+        if are_series { self.remote_index()?.read_many(ranges) } else { read_each(self, ranges) }
     }
 }
 

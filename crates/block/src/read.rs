@@ -13,6 +13,7 @@ mod select;
 mod series;
 mod sets;
 mod table;
+mod windows;
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
@@ -20,7 +21,7 @@ use std::sync::{Arc, Mutex};
 use model::{Matcher, TimeRange, TimestampMs};
 
 use crate::cursor::{Cursor, split_crc};
-use crate::source::{BlockSource, Checksums, OpenFile};
+use crate::source::{BlockSource, Checksums, OpenFile, with_refetch};
 use crate::stream::Stream;
 use crate::symbols::Texts;
 use crate::tombstones::Tombstones;
@@ -71,6 +72,8 @@ struct ReadSizes {
     gap_bytes: u64,
     /// Maximum size of a read of series or chunks, unless a single one is larger.
     read_bytes: u64,
+    /// Reads are passed to the source together until they have this size.
+    round_bytes: u64,
     /// Size of the read for the last series of a read, since its size is unknown. Most series are smaller.
     last_series_bytes: u64,
     /// Size of the read for the last chunk of a read. Chunks with 120 floats are smaller.
@@ -90,6 +93,7 @@ impl ReadSizes {
     const MAPPED: ReadSizes = ReadSizes {
         gap_bytes: u64::MAX,
         read_bytes: u64::MAX,
+        round_bytes: 0,
         last_series_bytes: 1 << 10,
         last_chunk_bytes: 1 << 11,
         batch_series_first: 128,
@@ -101,11 +105,22 @@ impl ReadSizes {
     const REMOTE: ReadSizes = ReadSizes {
         gap_bytes: 1 << 18,
         read_bytes: 1 << 22,
+        round_bytes: 0,
         last_series_bytes: 1 << 12,
         last_chunk_bytes: 1 << 14,
         batch_series_first: 1 << 12,
         batch_series: 1 << 14,
         batch_bytes: 1 << 24,
+    };
+
+    /// A read from a cache costs as much as copying some kilobytes. The cache joins what it lacks into large requests,
+    /// and sends those of a round at the same time.
+    const CACHED: ReadSizes = ReadSizes {
+        gap_bytes: 1 << 13,
+        read_bytes: 1 << 16,
+        round_bytes: 1 << 23,
+        last_chunk_bytes: 1 << 11,
+        ..ReadSizes::REMOTE
     };
 }
 
@@ -148,6 +163,10 @@ impl Block {
     /// Opens a block whose `meta.json` is known. For a remote block this takes one read if the index is small, and
     /// three otherwise.
     pub fn open_known(source: Arc<dyn BlockSource>, meta: Arc<BlockMeta>) -> Result<Block, ReadError> {
+        with_refetch(&*source, || Block::open_known_once(source.clone(), meta.clone()))
+    }
+
+    fn open_known_once(source: Arc<dyn BlockSource>, meta: Arc<BlockMeta>) -> Result<Block, ReadError> {
         let checksums = Checksums::Compared;
         let index = OpenFile::open_of(&meta, &*source, BlockFile::Index, checksums)?;
         let end = index.prefetch(index.len.saturating_sub(INDEX_END_BYTES), index.len)?;
@@ -172,7 +191,8 @@ impl Block {
         tombstones: Tombstones,
     ) -> Block {
         let Tables { toc, symbols, table } = tables;
-        let sizes = if index.is_mapped() { ReadSizes::MAPPED } else { ReadSizes::REMOTE };
+        let remote_sizes = if source.has_cache() { ReadSizes::CACHED } else { ReadSizes::REMOTE };
+        let sizes = if index.is_mapped() { ReadSizes::MAPPED } else { remote_sizes };
         let (matches, segments) = (None, Mutex::default());
         Block { meta, source, checksums, index, toc, symbols, table, tombstones, sizes, matches, segments }
     }
@@ -205,6 +225,10 @@ impl Block {
     /// The series that satisfy all matchers, in the order of their labels. No matchers select all series. Semantics:
     /// Prometheus' `PostingsForMatchers`.
     pub fn postings(&self, matchers: &[Matcher]) -> Result<Vec<SeriesRef>, ReadError> {
+        with_refetch(&*self.source, || self.read_postings(matchers))
+    }
+
+    fn read_postings(&self, matchers: &[Matcher]) -> Result<Vec<SeriesRef>, ReadError> {
         let candidates = self.candidates(matchers)?;
         if candidates.unchecked.is_empty() {
             return Ok(candidates.series.into_iter().map(SeriesRef).collect());

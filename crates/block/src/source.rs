@@ -3,11 +3,13 @@
 use std::collections::HashMap;
 use std::fs;
 use std::io;
+use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use storage::ErrorClass;
 
 use crate::{BlockFile, BlockMeta, Damage, ReadError};
 
@@ -19,6 +21,11 @@ pub trait RangeRead: Send + Sync {
 
     /// Reads exactly `len` bytes at `offset`. Fails with `UnexpectedEof` if the file ends before.
     fn read(&self, offset: u64, len: usize) -> io::Result<Bytes>;
+
+    /// Reads several ranges, which a remote file fetches at the same time.
+    fn read_many(&self, ranges: &[Range<u64>]) -> io::Result<Vec<Bytes>> {
+        read_each(self, ranges)
+    }
 
     /// Whether the file is in memory, so that reads cost nothing.
     fn is_mapped(&self) -> bool {
@@ -33,6 +40,34 @@ pub trait BlockSource: Send + Sync {
     /// Opens a file of known size, which may save a request.
     fn open_sized(&self, file: BlockFile, _len: u64) -> io::Result<Arc<dyn RangeRead>> {
         self.open(file)
+    }
+
+    /// Whether the files are read through a cache, so that small reads are cheap.
+    fn has_cache(&self) -> bool {
+        false
+    }
+
+    /// Removes the block from the cache.
+    fn discard_cached(&self) {}
+}
+
+/// Reads ranges one after the other.
+pub(crate) fn read_each(file: &(impl RangeRead + ?Sized), ranges: &[Range<u64>]) -> io::Result<Vec<Bytes>> {
+    let len = |range: &Range<u64>| usize::try_from(range.end - range.start).map_err(|_| io::ErrorKind::OutOfMemory);
+    ranges.iter().map(|range| file.read(range.start, len(range)?)).collect()
+}
+
+/// Repeats a read that finds damage, without what the cache has: the bytes may have been damaged on their way into it.
+pub(crate) fn with_refetch<T>(
+    source: &dyn BlockSource,
+    mut read: impl FnMut() -> Result<T, ReadError>,
+) -> Result<T, ReadError> {
+    match read() {
+        Err(e) if e.class() == ErrorClass::Corrupt && source.has_cache() => {
+            source.discard_cached();
+            read()
+        }
+        done => done,
     }
 }
 
@@ -153,6 +188,16 @@ impl OpenFile {
         let len = usize::try_from(len).map_err(|_| io(io::ErrorKind::OutOfMemory.into()))?;
         let bytes = self.reader.read(offset, len).map_err(io)?;
         if bytes.len() == len { Ok(bytes) } else { Err(io(io::ErrorKind::UnexpectedEof.into())) }
+    }
+
+    pub(crate) fn read_many(&self, ranges: &[Range<u64>]) -> Result<Vec<Bytes>, ReadError> {
+        if let Some(beyond) = ranges.iter().find(|range| range.end > self.len) {
+            return Err(self.corrupt(beyond.start, Damage::Truncated));
+        }
+        let io = |source| ReadError::Io { file: self.name, offset: ranges.first().map_or(0, |r| r.start), source };
+        let read = self.reader.read_many(ranges).map_err(io)?;
+        let is_whole = read.iter().map(|bytes| bytes.len() as u64).eq(ranges.iter().map(|r| r.end - r.start));
+        if is_whole { Ok(read) } else { Err(io(io::ErrorKind::UnexpectedEof.into())) }
     }
 
     /// Reads the bytes from `start` to `end` into memory. Returns the same file, whose reads use these bytes.

@@ -29,6 +29,8 @@ use crate::{Bucket, Error, ForeignFolders, OnFailure, Readers, imported_block, s
 const THREADS_MAX: usize = 64;
 /// Refreshes after which folders of other systems are searched for blocks again.
 const FOLDER_REFRESHES: u32 = 20;
+/// Blocks that one request lists.
+const SMALL_BLOCKS_MAX: usize = 1000;
 /// Limit of the bytes of symbols and tables that idle open blocks keep in memory. A block usually has some megabytes.
 const OPEN_BYTES_MAX: u64 = 1 << 30;
 /// Minimum weight of an open block. Each block maps some files, and the kernel allows a process 65,530 mappings.
@@ -105,6 +107,7 @@ impl Blocks {
     pub async fn refresh(&self) -> Result<(), Error> {
         let Inner { bucket, known, open, refreshing, .. } = &*self.0;
         let mut searched = refreshing.lock().await;
+        bucket.release_cache_space().await;
         let top = bucket.top_folders().await?;
         let listed = top.iter().filter_map(|name| name.parse().ok()).collect();
         let unread = known.write().list(&listed);
@@ -136,6 +139,13 @@ impl Blocks {
         known.write().find_foreign();
         self.0.is_refreshed.send_replace(true);
         Ok(())
+    }
+
+    /// For a process that answers no queries from the blocks: refreshes while that takes one request, and otherwise only
+    /// checks that the bucket can be listed.
+    pub async fn refresh_if_small(&self) -> Result<(), Error> {
+        let is_large = self.0.bucket.is_remote() && self.0.known.read().metas().nth(SMALL_BLOCKS_MAX).is_some();
+        if is_large { self.0.bucket.probe().await } else { self.refresh().await }
     }
 
     /// Waits until a refresh has completed.
@@ -243,7 +253,7 @@ impl Blocks {
         // The thread finishes even if the query gives up waiting; the next query finds the block open.
         let opening = self.0.readers.run(move || {
             let _held = lock;
-            match Block::open_known(this.0.bucket.source(ulid), meta.clone()) {
+            match Block::open_known(this.0.bucket.cached(ulid, this.0.bucket.source(ulid)), meta.clone()) {
                 Ok(block) => {
                     let block = Arc::new(block.with_matches(this.0.matches.clone()));
                     this.0.open.lock().insert(ulid, block.clone());

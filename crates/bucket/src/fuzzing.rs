@@ -1,9 +1,16 @@
 //! Fuzz targets: objects that other programs put into the bucket.
 
-use crate::Manifest;
+use crate::{Manifest, Partitions};
 
 /// Decodes a manifest, and checks that it is equal after encoding it again.
 pub fn fuzz_manifest(bytes: &[u8]) {
     let Ok(manifest) = Manifest::read(bytes) else { return };
     assert_eq!(Manifest::read(&manifest.write()).expect("we wrote it"), manifest);
+}
+
+/// Decodes the list of a block's partitions, and checks that it is equal after encoding it again.
+pub fn fuzz_partitions(bytes: &[u8]) {
+    let Some(list) = serde_json::from_slice(bytes).ok().as_ref().and_then(Partitions::from_json) else { return };
+    assert!(list.ids().iter().all(|id| id.0 < list.count()));
+    assert_eq!(Partitions::from_json(&list.to_json()), Some(list));
 }

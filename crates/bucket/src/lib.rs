@@ -5,17 +5,21 @@
 //! <ULID>/{deletion-mark.json, no-compact-mark.json}       marks, as Thanos has them
 //! <ULID>/adoption-mark.json                                who owns a block that was imported without an owner
 //! closed/<cluster>/<group>/<start of the range in ms>.json  the manifest of a closed range, created once
+//! closed/changed.json                                      written anew after a change of old blocks
 //! closed/<cluster>/expired.json                            how far history was deleted by its age
 //! closed/<cluster>/emptied/<ULID>.json                     all samples of a block were deleted
 //! merging/<cluster>/<ULID>.json                            a merged block is being uploaded
 //! ```
 //!
 //! The object store is a local directory or an S3 bucket. Only this crate knows object keys. It does not decide what
-//! is cut, closed or deleted, and reads no clock.
+//! is cut, closed or deleted, and reads no clock but the one that names blocks.
 
 mod blocks;
+mod bytes_read;
+mod cache;
 mod create;
 mod credentials;
+mod follow;
 mod foreign;
 #[doc(hidden)]
 pub mod fuzzing;
@@ -25,6 +29,7 @@ mod known;
 mod manifest;
 mod marks;
 mod open;
+mod partitions;
 mod remote;
 mod s3;
 mod store;
@@ -34,12 +39,16 @@ mod survey;
 mod threads;
 
 pub use blocks::Blocks;
+pub use bytes_read::BytesRead;
+pub use cache::PageCache;
+pub use follow::Follower;
 pub use foreign::{Foreign, ForeignFolders};
 pub use imports::{Owner, import_owner, imported_again, imported_block, imported_for};
 pub use known::{applied_deletions, belongs, foreign_labels, is_downsampled, merged_by, written_by};
 pub use manifest::{Created, Manifest, ManifestBlock};
 pub use marks::{BegunUpload, DeletionMark};
 pub use open::OpenError;
+pub use partitions::{Partitions, partitions, without_partitions};
 pub use remote::may_pass;
 pub use s3::S3Error;
 pub use store::{Bucket, Error};

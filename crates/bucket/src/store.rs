@@ -19,7 +19,7 @@ use crate::create;
 use crate::marks::DELETION_MARK;
 use crate::remote::{RemoteReads, is_absent};
 use crate::s3::{self, S3Error, Stores};
-use crate::{Created, Manifest};
+use crate::{Created, Manifest, PageCache};
 
 /// Size of a read and of an uploaded part. Longer files are uploaded in parts.
 const PART_BYTES: usize = 8 << 20;
@@ -140,6 +140,30 @@ impl Bucket {
         &self.store
     }
 
+    /// Lets queries read the blocks of an object store through `cache`.
+    pub fn with_cache(mut self, cache: &PageCache) -> Bucket {
+        if let Reads::Store(reads) = &mut self.reads {
+            reads.cache = cache.add_bucket();
+        }
+        self
+    }
+
+    /// The `source` of a block behind the page cache, if this bucket has one.
+    pub fn cached(&self, ulid: Ulid, source: Arc<dyn BlockSource>) -> Arc<dyn BlockSource> {
+        match &self.reads {
+            Reads::Store(RemoteReads { cache: Some(cache), .. }) => cache.block(ulid, source),
+            Reads::Store(_) | Reads::Folder(_) => source,
+        }
+    }
+
+    /// Shrinks the page cache if its disk is filling up. To be called regularly.
+    pub(crate) async fn release_cache_space(&self) {
+        if let Reads::Store(RemoteReads { cache: Some(cache), .. }) = &self.reads {
+            cache.release_space().await;
+        }
+    }
+
+    /// The files of a block, without the page cache.
     pub fn source(&self, ulid: Ulid) -> Arc<dyn BlockSource> {
         match &self.reads {
             Reads::Folder(folder) => Arc::new(LocalBlock::new(folder.join(ulid.to_string()))),
@@ -157,6 +181,7 @@ impl Bucket {
             let relative = file.strip_prefix(folder).expect("listed below the folder").to_string_lossy().into_owned();
             bytes += self.upload_file(&file, &Key::from(format!("{ulid}/{relative}"))).await?;
         }
+        self.announce_if_old(ulid).await;
         Ok(bytes)
     }
 

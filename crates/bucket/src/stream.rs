@@ -13,6 +13,7 @@ use futures::stream::BoxStream;
 use storage::{Merge, SelectError, SelectRequest, SeriesBatch, SourceError};
 use tokio::sync::oneshot;
 
+use crate::BytesRead;
 use crate::threads::Threads;
 
 /// Handles a read error of a block and converts it for the query.
@@ -30,17 +31,26 @@ pub struct Readers {
     threads: Arc<Threads>,
     /// Each stream holds a clone, which counts it.
     streams: Arc<()>,
+    bytes: Option<BytesRead>,
 }
 
 impl Readers {
     /// Allows `threads_max` reads at the same time; there may be more streams.
     pub fn new(threads_max: usize) -> Readers {
-        Readers { threads: Threads::new(threads_max), streams: Arc::default() }
+        Readers { threads: Threads::new(threads_max), streams: Arc::default(), bytes: None }
+    }
+
+    /// The same threads and limits. What they read for the result is added to `bytes`.
+    pub fn counting(&self, bytes: BytesRead) -> Arc<Readers> {
+        Arc::new(Readers { threads: self.threads.clone(), streams: self.streams.clone(), bytes: Some(bytes) })
     }
 
     /// Runs `work` on one of the threads. It is not started if the receiver is dropped before.
     pub fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> oneshot::Receiver<T> {
-        self.threads.run(work)
+        match self.bytes.clone() {
+            Some(bytes) => self.threads.run(move || bytes.count(work)),
+            None => self.threads.run(work),
+        }
     }
 
     /// Counts a stream that is about to start, for as long as the returned value lives.
@@ -88,7 +98,7 @@ pub fn stream_block(
     if block.lacks(&request.matchers) {
         return futures::stream::empty().boxed();
     }
-    let reading = Reading { block, _stream: readers.streams.clone(), readers, failed };
+    let reading = Reading { block, _stream: readers.expect_stream(), readers, failed };
     let first = reading.begin(Err(request));
     futures::stream::unfold((reading, Some(first)), |(reading, step)| async {
         match step?.await {
@@ -133,7 +143,7 @@ mod tests {
     fn the_more_streams_the_smaller_their_batches() {
         for (streams, expected) in [(1, 1 << 30), (127, 16 << 20), (4095, 512 << 10)] {
             let readers = Readers::new(1);
-            let _streams: Vec<Arc<()>> = (0..streams).map(|_| readers.streams.clone()).collect();
+            let _streams: Vec<Arc<()>> = (0..streams).map(|_| readers.expect_stream()).collect();
             assert_eq!(readers.batch_bytes(), expected, "{streams}");
         }
     }

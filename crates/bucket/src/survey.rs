@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use futures::{StreamExt, TryStreamExt};
+use object_store::path::Path as Key;
 use ulid::Ulid;
 
 use crate::marks::{ADOPTION_MARK, DELETION_MARK, NO_COMPACT_MARK};
@@ -34,18 +35,37 @@ pub struct ListedBlock {
     pub marked_for_deletion: bool,
 }
 
+/// One listing of the whole bucket.
+pub(crate) struct WholeListing {
+    found: BTreeMap<Ulid, Listed>,
+    pub(crate) folders: ForeignFolders,
+    pub(crate) objects: usize,
+    /// Whether the keys came in order.
+    pub(crate) is_ordered: bool,
+}
+
+impl WholeListing {
+    pub(crate) fn complete(&self) -> impl Iterator<Item = ListedBlock> {
+        let blocks = self.found.iter().filter(|(_, listed)| listed.is_complete);
+        blocks.map(|(ulid, listed)| ListedBlock { ulid: *ulid, marked_for_deletion: listed.has_deletion_mark })
+    }
+}
+
 impl Bucket {
     /// Everything under the names of blocks, from one listing of the whole bucket.
     pub async fn inventory(&self) -> Result<BTreeMap<Ulid, Listed>, Error> {
-        Ok(self.list_all().await?.0)
+        Ok(self.list_all().await?.found)
     }
 
-    async fn list_all(&self) -> Result<(BTreeMap<Ulid, Listed>, ForeignFolders), Error> {
+    pub(crate) async fn list_all(&self) -> Result<WholeListing, Error> {
+        let (mut count, mut is_ordered, mut last) = (0, true, Key::default());
         let mut folders = ForeignFolders::default();
         let failed = |source| Error::Store { action: "list", key: "blocks".to_owned(), source };
         let mut objects = self.objects().list(None);
         let mut found: BTreeMap<Ulid, Listed> = BTreeMap::new();
         while let Some(object) = objects.try_next().await.map_err(failed)? {
+            count += 1;
+            is_ordered &= std::mem::replace(&mut last, object.location.clone()) < object.location;
             folders.add(object.location.as_ref());
             let Some((folder, file)) = object.location.as_ref().split_once('/') else { continue };
             let Ok(ulid) = folder.parse::<Ulid>() else { continue };
@@ -59,15 +79,13 @@ impl Bucket {
                 _ => {}
             }
         }
-        Ok((found, folders))
+        Ok(WholeListing { found, folders, objects: count, is_ordered })
     }
 
     /// All blocks, sorted by name, and the folders with blocks of others, from one listing.
     pub async fn survey(&self) -> Result<(Vec<ListedBlock>, ForeignFolders), Error> {
-        let (all, folders) = self.list_all().await?;
-        let blocks = all.into_iter().filter(|(_, listed)| listed.is_complete);
-        let blocks = blocks.map(|(ulid, listed)| ListedBlock { ulid, marked_for_deletion: listed.has_deletion_mark });
-        Ok((blocks.collect(), folders))
+        let listing = self.list_all().await?;
+        Ok((listing.complete().collect(), listing.folders.clone()))
     }
 
     /// Those of these folders that have blocks. What cannot be listed is left out: it need not be readable for us.

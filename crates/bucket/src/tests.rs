@@ -34,6 +34,7 @@ use ulid::Ulid;
 
 use crate::{Blocks, Bucket, Created, Manifest, ManifestBlock};
 
+mod following;
 mod s3_faults;
 
 const HOURS_2: i64 = 7_200_000;

@@ -1,13 +1,14 @@
 //! Which blocks to merge next.
 //!
 //! Time is divided into windows of 8 hours, 2 days and 8 days, aligned to the epoch. The blocks within a window are merged into one,
-//! the shortest windows first.
+//! the shortest windows first. In a large window, blocks with different partitions stay apart, so that several stores can
+//! work on a query.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use block::BlockMeta;
-use model::{DurationMs, TimeRange, TimestampMs};
+use model::{DurationMs, PartitionId, TimeRange, TimestampMs};
 
 /// Lengths of the windows. Each is a multiple of the one before.
 pub const LENGTHS: [DurationMs; 3] = [DurationMs::hours(8), DurationMs::hours(2 * 24), DurationMs::hours(8 * 24)];
@@ -25,6 +26,8 @@ pub struct Candidate {
     pub meta: Arc<BlockMeta>,
     /// Bytes of all its files.
     pub bytes: u64,
+    /// The partitions of its series; `None` for all.
+    pub partitions: Option<Vec<PartitionId>>,
 }
 
 /// Limits of a plan.
@@ -38,6 +41,8 @@ pub struct Limits {
     pub bytes_max: u64,
     /// Number of blocks that are merged at once. They are all open.
     pub blocks_max: usize,
+    /// Bytes of a tenant's blocks in a window up to which they are merged whatever their partitions.
+    pub small_window_bytes: u64,
 }
 
 /// Blocks to merge into one.
@@ -79,7 +84,18 @@ fn jobs(candidates: &[Candidate], length: DurationMs, limits: &Limits) -> Vec<Jo
         let window = TimeRange::new(TimestampMs(start), TimestampMs(start) + length);
         (blocks.len() > 1).then_some(Job { window, blocks })
     };
-    windows.into_iter().rev().filter_map(job).collect()
+    let parts = |(window, blocks)| by_partitions(blocks, limits).into_iter().map(move |part| (window, part));
+    windows.into_iter().rev().flat_map(parts).filter_map(job).collect()
+}
+
+/// Divides the blocks of a window into those that may be merged with each other.
+fn by_partitions<'a>(blocks: Vec<&'a Candidate>, limits: &Limits) -> Vec<Vec<&'a Candidate>> {
+    if blocks.iter().map(|block| block.bytes).fold(0, u64::saturating_add) <= limits.small_window_bytes {
+        return vec![blocks];
+    }
+    let mut parts: BTreeMap<_, Vec<&Candidate>> = BTreeMap::new();
+    blocks.into_iter().for_each(|block| parts.entry(&block.partitions).or_default().push(block));
+    parts.into_values().collect()
 }
 
 /// The smallest blocks, as many as fit. A window may end up with several blocks that are too large to be merged.
@@ -114,12 +130,12 @@ mod tests {
             version: 1,
             thanos: Some(ThanosMeta { labels, ..ThanosMeta::default() }),
         };
-        Candidate { meta: Arc::new(meta), bytes: 10 }
+        Candidate { meta: Arc::new(meta), bytes: 10, partitions: None }
     }
 
     fn limits(settled: i64) -> Limits {
         let settled = TimestampMs(settled * HOUR);
-        Limits { settled, length_max: LENGTH_MAX, bytes_max: 1000, blocks_max: 100 }
+        Limits { settled, length_max: LENGTH_MAX, bytes_max: 1000, blocks_max: 100, small_window_bytes: 0 }
     }
 
     /// The jobs as hours of their windows and names of their blocks.
@@ -158,6 +174,19 @@ mod tests {
             candidate(5, 6, 10, "c"),
         ];
         assert_eq!(planned(&blocks, &limits(8)), [(0, 8, vec![1, 3])]);
+    }
+
+    #[test]
+    fn blocks_with_different_partitions_are_merged_only_in_a_small_window() {
+        let lists: [Option<&[u32]>; 7] = [Some(&[0]), Some(&[1, 2]), Some(&[0]), Some(&[1, 2]), Some(&[1]), None, None];
+        let block = |(name, list): (u128, Option<&[u32]>)| {
+            let partitions = list.map(|list| list.iter().copied().map(PartitionId).collect());
+            Candidate { partitions, ..candidate(name, 0, 2, "a") }
+        };
+        let blocks: Vec<Candidate> = (0..).zip(lists).map(block).collect();
+        let with = |small_window_bytes| planned(&blocks, &Limits { small_window_bytes, ..limits(8) });
+        assert_eq!(with(69), [(0, 8, vec![5, 6]), (0, 8, vec![0, 2]), (0, 8, vec![1, 3])]);
+        assert_eq!(with(70), [(0, 8, (0..7).collect())]);
     }
 
     #[test]

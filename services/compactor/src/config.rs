@@ -31,6 +31,8 @@ pub enum Expiring {
 pub struct Policy {
     /// Whether blocks are merged. Another compactor may look after the bucket.
     pub merges: bool,
+    /// Size of a window up to which blocks with different partitions are merged.
+    pub small_window_bytes: u64,
     /// How long blocks are kept; `None`: for ever.
     pub retention: Option<DurationMs>,
     /// Most bytes of blocks, and of what [`Policy::other_bytes`] counts; `None`: no limit.

@@ -147,10 +147,12 @@ impl Compactor {
         if let Err(e) = self.share_expired_before().await {
             warn!(error = chain(&e), "note how far history has expired failed, and is tried again");
         }
+        let mut is_changed = false;
         for (ulid, expiry) in expired {
             if self.marks.contains_key(&ulid) || view.has_mark(ulid) {
                 continue;
             }
+            is_changed = true;
             let metrics = &self.config.metrics;
             let (reason, counter) = match expiry {
                 Expiry::Age => ("older than the retention", metrics.expired_by_time.clone()),
@@ -162,6 +164,9 @@ impl Compactor {
                 // The disk may be full. Deleting makes room.
                 self.delete(ulid).await;
             }
+        }
+        if is_changed {
+            self.bucket().write_change_notice().await;
         }
     }
 

@@ -12,7 +12,7 @@ use compaction::{Candidate, Job, Limits, Merge, MergeError, length_max, plan};
 use model::{DurationMs, Labels};
 use tracing::{info, warn};
 use ulid::Ulid;
-use xxhash_rust::xxh3::xxh3_64;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::compactor::View;
 use crate::sparing::Applied;
@@ -49,6 +49,7 @@ impl Compactor {
             length_max: length_max(view.policy.retention),
             bytes_max: BYTES_MAX,
             blocks_max: BLOCKS_MAX,
+            small_window_bytes: view.policy.small_window_bytes,
         };
         let mut jobs = plan(&candidates, &limits);
         self.config.metrics.pending_merges.set(i64::try_from(jobs.len()).unwrap_or(i64::MAX));
@@ -88,7 +89,8 @@ impl Compactor {
         let is_readable = !self.skipped.contains_key(&ulid) && !is_gone;
         let is_raw = !bucket::is_downsampled(meta) && !bucket::foreign_labels(meta);
         let is_merged = !is_excluded && is_readable && is_raw && self.is_own(meta);
-        is_merged.then(|| Candidate { meta: meta.clone(), bytes: listed.bytes })
+        let partitions = || bucket::partitions(meta).filter(|list| !list.is_all()).map(|list| list.ids().to_vec());
+        is_merged.then(|| Candidate { meta: meta.clone(), bytes: listed.bytes, partitions: partitions() })
     }
 
     async fn merge(&mut self, view: &View, job: Job) -> Result<(), Error> {
@@ -115,6 +117,7 @@ impl Compactor {
             for ulid in blocks {
                 self.mark(ulid, "all samples were deleted", view.now).await;
             }
+            self.bucket().write_change_notice().await;
             return Ok(());
         };
         self.put(&meta).await?;
@@ -197,5 +200,8 @@ fn damaged_block(e: &MergeError) -> Option<Ulid> {
 /// The same for all compactors that plan the same job.
 fn hash(job: &Job) -> u64 {
     let labels = job.blocks[0].thanos.as_ref().map(|thanos| &thanos.labels);
-    xxh3_64(format!("{} {labels:?}", job.window.mint).as_bytes())
+    // Without partitions it is the hash of earlier versions, so that they share the work.
+    let partitions = bucket::Partitions::of_merged(job.blocks.iter().map(|meta| &**meta));
+    let lowest = partitions.map_or(0, |list| list.ids()[0].0);
+    xxh3_64_with_seed(format!("{} {labels:?}", job.window.mint).as_bytes(), lowest.into())
 }

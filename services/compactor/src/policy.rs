@@ -44,12 +44,18 @@ impl BlockLocation {
 
 impl Policy {
     /// For a compactor of a cluster. A `time` or `size` of zero is no limit.
-    pub fn of_cluster(time: DurationMs, size: ByteSize, delete_delay: DurationMs) -> Result<Policy, RetentionTooShort> {
+    pub fn of_cluster(
+        time: DurationMs,
+        size: ByteSize,
+        delete_delay: DurationMs,
+        small_window: ByteSize,
+    ) -> Result<Policy, RetentionTooShort> {
         if time != DurationMs::ZERO && time < CLUSTER_RETENTION_MIN {
             return Err(RetentionTooShort(time));
         }
         Ok(Policy {
             merges: true,
+            small_window_bytes: small_window.as_limit().unwrap_or(0),
             retention: Some(time).filter(|time| *time > DurationMs::ZERO),
             retention_bytes: size.as_limit(),
             other_bytes: 0,
@@ -69,6 +75,8 @@ impl Policy {
         let counts_disk = !is_shared && retention_bytes.is_some();
         Policy {
             merges: location.merges(),
+            // One process reads all blocks.
+            small_window_bytes: u64::MAX,
             retention: config.retention(),
             retention_bytes,
             other_bytes: if counts_disk { head_bytes(storage) } else { 0 },

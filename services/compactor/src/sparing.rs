@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use block::BlockMeta;
-use bucket::{belongs, imported_block};
+use bucket::{Partitions, belongs, imported_block};
 use deletions::{Deleted, DeletedSeries};
 use model::{Labels, TimeRange};
 
@@ -39,7 +39,11 @@ impl Applied {
         spared_by.dedup();
         let concerned = deletions.iter().filter(|deleted| metas.iter().any(|meta| concerns(deleted, meta)));
         let ids: Vec<u64> = concerned.map(|deleted| deleted.id).collect();
-        Applied { series, extensions: bucket::merged_by(cluster, &ids, &spared_by) }
+        let mut extensions = bucket::merged_by(cluster, &ids, &spared_by);
+        if let Some(partitions) = Partitions::of_merged(metas.iter().map(|meta| &**meta)) {
+            partitions.write_to(&mut extensions);
+        }
+        Applied { series, extensions }
     }
 
     /// See [`compaction::Merge::deleted`].

@@ -35,6 +35,7 @@ type Samples = BTreeMap<String, BTreeMap<i64, f64>>;
 fn policy() -> Policy {
     Policy {
         merges: true,
+        small_window_bytes: 0,
         retention: None,
         retention_bytes: None,
         other_bytes: 0,
@@ -513,4 +514,34 @@ async fn a_deletion_stays_in_force_while_blocks_of_others_have_its_samples() {
     place.map.send_replace(map_with("m", 0, 8));
     place.compact(policy()).await;
     assert_eq!((place.names().await, place.forgotten.lock().len()), (vec![foreign], 0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn merged_blocks_keep_the_partitions_of_their_groups_until_the_window_is_small() {
+    let mut place = Place::new();
+    for (hour, group, ids) in [(0, 0, "0-1"), (2, 0, "0-1"), (0, 1, "2"), (2, 1, "2")] {
+        let own = serde_json::json!({ "cluster": CLUSTER, "partitions": { "count": 4, "ids": ids } });
+        place.put_with(&place.bucket(), hour, group, serde_json::json!({ "narthex": own })).await;
+    }
+    for (small_window_bytes, expected) in [(0, vec![vec![0, 1], vec![2]]), (1 << 30, vec![vec![0, 1, 2]])] {
+        place.compact(Policy { small_window_bytes, ..policy() }).await;
+        let blocks = place.blocks().await;
+        let ids = |list: bucket::Partitions| list.ids().iter().map(|id| id.0).collect();
+        let mut lists: Vec<Vec<u32>> =
+            blocks.metas().iter().map(|meta| ids(bucket::partitions(meta).unwrap())).collect();
+        lists.sort();
+        assert_eq!((lists, &read(&blocks).await.0), (expected, &place.written));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn stores_get_a_change_notice_when_blocks_expire_and_none_for_a_merge() {
+    let mut place = Place::new();
+    for hour in [0, 2, 200] {
+        place.put(Cut { hour, group: 0, cluster: CLUSTER }).await;
+    }
+    for (retention, expected) in [(None, false), (Some(DurationMs::hours(100)), true)] {
+        place.compact(Policy { retention, ..policy() }).await;
+        assert_eq!(place.keys().await.contains(&"closed/changed.json".to_owned()), expected);
+    }
 }

@@ -384,7 +384,8 @@ impl Closer {
     async fn remove_left_overs(&self, start: TimestampMs, listed: &[BlockName]) -> Result<(), CloseError> {
         let ours = self.extensions(start);
         let is_ours = |meta: &Arc<block::BlockMeta>| {
-            let is_cut_here = meta.thanos.as_ref().is_some_and(|thanos| thanos.extensions.as_ref() == Some(&ours));
+            let extensions = meta.thanos.as_ref().and_then(|thanos| thanos.extensions.clone());
+            let is_cut_here = extensions.is_some_and(|extensions| bucket::without_partitions(extensions) == ours);
             // Thanos' compactor keeps the extensions of a block that it merges.
             is_cut_here && bucket::written_by(meta).is_some()
         };
@@ -462,9 +463,10 @@ impl Closer {
         for tenant in self.ingester.head().tenants() {
             let ulid = Ulid::new();
             let (head, owner, scratch) = (self.ingester.head().clone(), tenant.clone(), folder.to_owned());
-            let extensions = self.extensions(range.mint);
+            let (partition_count, extensions) = (self.ingester.partition_count, self.extensions(range.mint));
             let cut = tokio::task::spawn_blocking(move || {
-                Cut { head: &head, tenant: &owner, range, skip_damaged, extensions }.write(&scratch, ulid)
+                Cut { head: &head, tenant: &owner, range, skip_damaged, partition_count, extensions }
+                    .write(&scratch, ulid)
             });
             let written = cut.await?.map_err(|source| CloseError::Cut { tenant: tenant.clone(), source })?;
             if let Some(meta) = written.block {

@@ -42,7 +42,9 @@ pub(crate) struct Cut<'a> {
     pub(crate) range: TimeRange,
     /// Skips chunks that cannot be read, instead of returning an error.
     pub(crate) skip_damaged: bool,
-    /// Written to `thanos.extensions` of the block's `meta.json`.
+    /// The number of partitions of the cluster.
+    pub(crate) partition_count: u32,
+    /// Written to `thanos.extensions` of the block's `meta.json`, with the partitions of its series.
     pub(crate) extensions: serde_json::Value,
 }
 
@@ -65,8 +67,8 @@ impl Ingester {
         // A Prometheus accepts no sample before the end of its newest block.
         let range = TimeRange::new(*first, end_of(*last).min(newest + DurationMs(1)));
         for tenant in self.head().tenants() {
-            let extensions = serde_json::json!({});
-            Cut { head: self.head(), tenant: &tenant, range, skip_damaged: false, extensions }
+            let (partition_count, extensions) = (self.partition_count, serde_json::json!({}));
+            Cut { head: self.head(), tenant: &tenant, range, skip_damaged: false, partition_count, extensions }
                 .write(folder, Ulid::new())?;
         }
         Ok(())
@@ -122,10 +124,14 @@ impl Cut<'_> {
             writer.abort()?;
             return Ok(Written { block: None, skipped_chunks });
         }
+        let mut extensions = self.extensions.clone();
+        if let Some(partitions) = bucket::Partitions::of_series(self.partition_count, known) {
+            partitions.write_to(&mut extensions);
+        }
         let origin = Origin {
             labels: [("tenant_id".to_owned(), self.tenant.to_string())].into(),
             source: "narthex".to_owned(),
-            extensions: Some(self.extensions.clone()),
+            extensions: Some(extensions),
             ..Origin::default()
         };
         Ok(Written { block: Some(writer.finish(origin)?), skipped_chunks })

@@ -79,7 +79,9 @@ impl Upkeep {
     async fn run_forever(self) {
         let Upkeep { closer, config: mut reloaded, blocks, compact, bucket_status, metrics } = self;
         loop {
-            let is_reachable = bucket_status.record(blocks.refresh().await).is_some();
+            // In a cluster, stores and compactors follow the blocks.
+            let listed = if compact.is_some() { blocks.refresh().await } else { blocks.refresh_if_small().await };
+            let is_reachable = bucket_status.record(listed).is_some();
             metrics.listings.inc();
             metrics.failed_listings.inc_by(u64::from(!is_reachable));
             let closed = closer.run().await;

@@ -28,7 +28,7 @@ pub(crate) use remote_write_flags::RemoteWriteFlags;
 pub(crate) use rule_flags::{RULES_API_FLAG, RuleFlags};
 #[cfg(test)]
 pub(crate) use storage_flags::WalSync;
-pub(crate) use storage_flags::{BucketFlags, RetentionFlags, StorageFlags, WalFlags, required_bucket};
+pub(crate) use storage_flags::{BucketFlags, PageCacheFlags, RetentionFlags, StorageFlags, WalFlags, required_bucket};
 pub(crate) use web_flags::WebFlags;
 
 /// The flags of a role by name, with their values as text.

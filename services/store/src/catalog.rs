@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use block::{Block, BlockMeta, HeaderError, IndexHeader, MatchCache, ReadError};
+use block::{Block, BlockMeta, BlockSource, HeaderError, IndexHeader, MatchCache, ReadError};
 use bucket::{
-    Bucket, Foreign, ManifestBlock, Readers, belongs, foreign_labels, imported_block, is_downsampled, may_pass,
-    substitutes, superseded,
+    Bucket, Follower, Foreign, ManifestBlock, Readers, belongs, foreign_labels, imported_block, is_downsampled,
+    may_pass, substitutes, superseded,
 };
 use cluster::GroupId;
 use futures::StreamExt;
@@ -37,6 +37,7 @@ pub(crate) type ClusterName = Arc<dyn Fn() -> Option<String> + Send + Sync>;
 /// The blocks of a bucket.
 pub(crate) struct Catalog {
     bucket: Bucket,
+    follower: Follower,
     /// The folder of the index headers.
     headers: PathBuf,
     cluster: ClusterName,
@@ -66,6 +67,8 @@ struct Listing {
     unreadable: BTreeMap<Ulid, Unreadable>,
     /// How often reading each block has failed because of its content.
     failures: BTreeMap<Ulid, u32>,
+    /// Listed blocks of which a file was not found.
+    absent: BTreeSet<Ulid>,
     open: BTreeMap<Ulid, Open>,
     /// Number of uses of open blocks so far.
     uses: u64,
@@ -87,6 +90,10 @@ struct Unreadable {
 }
 
 impl Listing {
+    fn counts(&self) -> [usize; 2] {
+        [self.listed.len(), self.unreadable.len()]
+    }
+
     /// Selects the blocks to read.
     fn find_superseded(&mut self) {
         let is_readable = |meta: &&BlockMeta| !self.unreadable.contains_key(&meta.ulid);
@@ -122,7 +129,8 @@ impl Catalog {
     ) -> Catalog {
         let opening = (0..OPENING_LOCKS).map(|_| Arc::default()).collect();
         let (matches, known) = (Arc::default(), Mutex::default());
-        Catalog { bucket, headers, cluster, open_max, metrics, matches, known, opening, readers }
+        let follower = Follower::new(bucket.clone());
+        Catalog { bucket, follower, headers, cluster, open_max, metrics, matches, known, opening, readers }
     }
 
     pub(crate) fn bucket(&self) -> &Bucket {
@@ -132,7 +140,7 @@ impl Catalog {
     /// Lists the bucket, and reads the `meta.json` of new blocks.
     pub(crate) async fn refresh(&self) -> Result<(), bucket::Error> {
         let began = Instant::now();
-        let (survey, folders) = self.bucket.survey().await.inspect_err(|_| {
+        let (survey, folders) = self.follower.refresh().await.inspect_err(|_| {
             self.metrics.failed_listings.inc();
         })?;
         let there: BTreeSet<Ulid> = survey.iter().map(|block| block.ulid).collect();
@@ -140,18 +148,23 @@ impl Catalog {
         let (new, gone): (Vec<Ulid>, Vec<Ulid>) = {
             let mut known = self.known.lock();
             let gone = known.open.keys().filter(|ulid| !there.contains(ulid)).copied().collect();
+            let before = known.counts();
+            known.absent.retain(|ulid| there.contains(ulid));
             known.listed.retain(|ulid, _| listed.contains(ulid));
             known.copies.retain(|ulid, _| listed.contains(ulid));
             known.open.retain(|ulid, _| there.contains(ulid));
             known.deleted.retain(|ulid| !there.contains(ulid));
             known.failures.retain(|ulid, _| there.contains(ulid));
             known.unreadable.retain(|ulid, block| there.contains(ulid) && !block.retry);
-            known.find_superseded();
+            if known.counts() != before {
+                known.find_superseded();
+            }
             let is_listed = |ulid: &Ulid| known.listed.contains_key(ulid) || known.copies.contains_key(ulid);
             let seen = |ulid: &Ulid| is_listed(ulid) || known.unreadable.contains_key(ulid);
             (listed.into_iter().filter(|ulid| !seen(ulid)).collect(), gone)
         };
         gone.into_iter().for_each(|ulid| self.remove_header(ulid));
+        let has_new = !new.is_empty();
         let mut reading = futures::stream::iter(new)
             .map(|ulid| async move { (ulid, self.bucket.meta(ulid).await) })
             .buffer_unordered(self.bucket.meta_reads_max());
@@ -173,7 +186,9 @@ impl Catalog {
             }
         }
         let mut known = self.known.lock();
-        known.find_superseded();
+        if has_new {
+            known.find_superseded();
+        }
         let unreadable = known.unreadable.values().filter_map(|block| block.meta.as_ref());
         let all = known.listed.values().chain(known.copies.values()).chain(unreadable);
         known.foreign = Foreign::find(all.map(|meta| &**meta), &folders);
@@ -189,8 +204,22 @@ impl Catalog {
         self.metrics.blocks_unreadable.set(count(known.unreadable.len()));
     }
 
-    fn source(&self, ulid: Ulid) -> Arc<CountedBlock> {
-        Arc::new(CountedBlock { inner: self.bucket.source(ulid), metrics: self.metrics.clone() })
+    /// Makes the next refresh list the whole bucket.
+    pub(crate) fn list_whole_next(&self) {
+        self.follower.list_whole_next();
+    }
+
+    /// A listed block that is not found shows that the listing is out of date. A damaged block counts once.
+    fn on_absent(&self, ulid: Ulid) {
+        let mut known = self.known.lock();
+        if known.listed.contains_key(&ulid) && known.absent.insert(ulid) {
+            self.list_whole_next();
+        }
+    }
+
+    fn source(&self, ulid: Ulid) -> Arc<dyn BlockSource> {
+        let counted = CountedBlock { inner: self.bucket.source(ulid), metrics: self.metrics.clone() };
+        self.bucket.cached(ulid, Arc::new(counted))
     }
 
     /// The blocks of a tenant in a range; `None` before the first listing.
@@ -333,14 +362,12 @@ impl Catalog {
                 None
             }
             Ok(block) => Some(self.keep_open(ulid, Arc::new(block.with_matches(self.matches.clone())))),
-            Err(HeaderError::Block(e)) if is_absent(&e) => None,
-            Err(HeaderError::Block(e)) => {
-                self.on_read_error(ulid, &e);
+            Err(e) if is_absent(&e) => {
+                self.on_absent(ulid);
                 None
             }
             Err(e) => {
-                // The local disk is at fault, not the block.
-                warn!(block_ulid = %ulid, error = storage::chain(&e), "index header could not be stored");
+                self.on_read_error(ulid, &e);
                 None
             }
         }
@@ -365,6 +392,9 @@ impl Catalog {
     pub(crate) fn on_read_error(&self, ulid: Ulid, e: &ReadError) {
         if matches!(e, ReadError::TooManySeries { .. }) {
             return;
+        }
+        if is_absent(e) {
+            self.on_absent(ulid);
         }
         let (meta, is_first) = {
             let mut known = self.known.lock();
@@ -405,8 +435,23 @@ impl Catalog {
     }
 }
 
+fn open_block(source: Arc<dyn BlockSource>, path: &Path, created: &Counter) -> Result<Block, ReadError> {
+    match open_with_header(source.clone(), path, created) {
+        Ok(block) => return Ok(block),
+        // The cache may have got damaged bytes, and passed them on to the header.
+        Err(HeaderError::Block(e)) if source.has_cache() && e.class() == storage::ErrorClass::Corrupt => {
+            source.discard_cached();
+            drop(std::fs::remove_file(path));
+        }
+        Err(HeaderError::Block(e)) => return Err(e),
+        Err(e) => warn!(error = storage::chain(&e), "index header could not be stored; the block is read without it"),
+    }
+    let meta = Arc::new(Block::read_meta(&*source)?);
+    Block::open_known(source, meta)
+}
+
 /// Opens a block with its index header, which is created if it is missing or damaged.
-fn open_block(source: Arc<CountedBlock>, path: &Path, created: &Counter) -> Result<Block, HeaderError> {
+fn open_with_header(source: Arc<dyn BlockSource>, path: &Path, created: &Counter) -> Result<Block, HeaderError> {
     if let Ok(header) = IndexHeader::open(path, source.clone()) {
         return Ok(header.into_block()?);
     }

@@ -1,9 +1,12 @@
-//! Counts reads from the bucket.
+//! Counts requests to the bucket. The page cache reads through this, so its hits are not counted.
 
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 
 use block::{BlockFile, BlockSource, RangeRead};
+use bucket::BytesRead;
+use bytes::Bytes;
 
 use crate::Metrics;
 
@@ -39,9 +42,24 @@ impl RangeRead for CountedFile {
         self.inner.len()
     }
 
-    fn read(&self, offset: u64, len: usize) -> io::Result<bytes::Bytes> {
-        self.metrics.reads.inc();
-        self.metrics.read_bytes.inc_by(len as u64);
+    fn read(&self, offset: u64, len: usize) -> io::Result<Bytes> {
+        self.count(len as u64);
         self.inner.read(offset, len)
+    }
+
+    fn read_many(&self, ranges: &[Range<u64>]) -> io::Result<Vec<Bytes>> {
+        ranges.iter().for_each(|range| self.count(range.end - range.start));
+        self.inner.read_many(ranges)
+    }
+}
+
+impl CountedFile {
+    fn count(&self, bytes: u64) {
+        self.metrics.reads.inc();
+        self.metrics.read_bytes.inc_by(bytes);
+        // A file in an object store counts for the query by itself.
+        if self.inner.is_mapped() {
+            BytesRead::add_from_bucket(bytes);
+        }
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use block::{Block, ReadError};
 use bucket::{Bucket, Manifest, OnFailure, Readers, merged, stream_block};
+use cluster::ClusterMap;
 use futures::FutureExt;
 use futures::stream::BoxStream;
 use model::{TenantId, TimeRange, TimestampMs};
@@ -14,7 +15,7 @@ use parking_lot::Mutex;
 use replication::manifest::BlockName;
 use role_api::{Answer, Index, LabelRequest, ManifestReply, Store, StoreLabels, StoreSeries, Unanswered};
 use storage::{SelectError, SelectRequest, SeriesBatch};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tracing::{info, warn};
 use ulid::Ulid;
 
@@ -23,6 +24,10 @@ use crate::catalog::{Catalog, ClusterName, Opened};
 
 /// Blocks that are read at the same time: enough to keep the bucket busy.
 const THREADS_MAX: usize = 64;
+
+/// While a deletion is in force, the whole bucket is listed after this many refreshes. The deletion ends when its blocks are
+/// gone, and an earlier version of the compactor removes them without a change notice.
+const DELETION_REFRESHES: u64 = 10;
 
 /// Manifests in memory.
 const MANIFESTS_MAX: usize = 4096;
@@ -112,12 +117,15 @@ impl BlockStore {
     }
 
     /// Refreshes the listing at intervals, until the future is dropped.
-    pub async fn run(&self) {
+    pub async fn run(&self, map: watch::Receiver<Arc<ClusterMap>>) {
         let mut ticks = tokio::time::interval(self.0.limits.refresh_every);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut failing = false;
-        loop {
+        for refresh in 0u64.. {
             ticks.tick().await;
+            if refresh.is_multiple_of(DELETION_REFRESHES) && map.borrow().deletions().next().is_some() {
+                self.0.catalog.list_whole_next();
+            }
             match self.refresh().await {
                 Ok(()) if failing => {
                     failing = false;

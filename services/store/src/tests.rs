@@ -18,6 +18,8 @@ use ulid::Ulid;
 
 use crate::{BlockStore, Config, Limits, Metrics};
 
+mod remote;
+
 const HOURS_2: i64 = 7_200_000;
 const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(30);
 const CLUSTER: &str = "00000000000000000000000000000007";
@@ -49,8 +51,11 @@ impl TestBucket {
     }
 
     fn store(&self, limits: Limits) -> (BlockStore, Metrics) {
-        let metrics = Metrics::default();
-        let (bucket, folder) = (self.bucket.clone(), self.folder.path().join("headers"));
+        self.store_of(self.bucket.clone(), limits)
+    }
+
+    fn store_of(&self, bucket: Bucket, limits: Limits) -> (BlockStore, Metrics) {
+        let (metrics, folder) = (Metrics::default(), self.folder.path().join("headers"));
         let cluster = Arc::new(|| Some(CLUSTER.to_owned()));
         let config = Config { bucket, folder, cluster, limits, metrics: metrics.clone() };
         (BlockStore::new(config).unwrap(), metrics)

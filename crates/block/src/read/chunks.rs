@@ -7,6 +7,7 @@ use chunkenc::{CounterReset, DecodeError, FloatHistogramBuilder, HistogramSample
 use model::{Labels, TimestampMs};
 use storage::{Chunk, ChunkEncoding};
 
+use super::windows::Windows;
 use super::{Block, ChunkMeta, SeriesRef};
 use crate::cursor::{Cursor, split_crc};
 use crate::source::OpenFile;
@@ -47,40 +48,35 @@ impl Block {
         visit: &mut dyn FnMut(WantedChunk, ChunkEncoding, Bytes) -> Result<(), ReadError>,
     ) -> Result<(), ReadError> {
         wanted.sort_unstable_by_key(|w| w.meta.reference);
-        let mut rest = &*wanted;
-        while let Some(first) = rest.first() {
-            let (number, start) = position(first.meta.reference);
-            let file = &*self.segment(number)?;
-            let near = rest.windows(2).take_while(|pair| {
-                let near = pair[1].meta.reference - pair[0].meta.reference <= self.sizes.gap_bytes;
-                near && pair[1].meta.reference - first.meta.reference <= self.sizes.read_bytes
-            });
-            // References of adjacent chunks in different files may be close to each other.
-            let together = 1 + near.take_while(|pair| position(pair[1].meta.reference).0 == number).count();
-            let last = position(rest[together - 1].meta.reference).1;
-            if start < SEGMENT_HEADER_BYTES || last >= file.len {
+        let offset_of = |chunk: &WantedChunk| position(chunk.meta.reference).1;
+        let number_of = |chunk: &WantedChunk| position(chunk.meta.reference).0;
+        for of_file in wanted.chunk_by(|a, b| number_of(a) == number_of(b)) {
+            let (file, last) = (&*self.segment(number_of(&of_file[0]))?, offset_of(&of_file[of_file.len() - 1]));
+            if offset_of(&of_file[0]) < SEGMENT_HEADER_BYTES || last >= file.len {
                 return Err(file.corrupt(last, Damage::Truncated));
             }
-            let window = file.read(start, (last + self.sizes.last_chunk_bytes).min(file.len) - start)?;
-            // Gives this call a reference count of its own, which threads that evaluate other chunks of the same mapped
-            // file do not share.
-            let window = if file.is_mapped() { Bytes::from_owner(window) } else { window };
-            for one in &rest[..together] {
-                let offset = position(one.meta.reference).1;
-                let at = usize::try_from(offset - start).expect("within a window");
-                let mut bytes = chunk_bytes(file, offset, &window, at)?;
-                let (body, crc) = split_crc(&bytes).expect("longer than a checksum");
-                file.check(offset, crc, crc32c::crc32c(body))?;
-                let encoding = ChunkEncoding::from_number(body[0]).ok_or(ReadError::UnknownEncoding {
-                    file: file.name,
-                    offset,
-                    encoding: body[0],
-                })?;
-                bytes.truncate(body.len());
-                bytes.advance(1);
-                visit(*one, encoding, bytes)?;
-            }
-            rest = &rest[together..];
+            let windows = Windows { file, sizes: &self.sizes, last_bytes: self.sizes.last_chunk_bytes, end: file.len };
+            windows.visit(of_file, offset_of, |together, start, window| {
+                // Gives this call a reference count of its own, which threads that evaluate other chunks of the same
+                // mapped file do not share.
+                let window = if file.is_mapped() { Bytes::from_owner(window) } else { window };
+                for one in together {
+                    let offset = offset_of(one);
+                    let at = usize::try_from(offset - start).expect("within a window");
+                    let mut bytes = chunk_bytes(file, offset, &window, at)?;
+                    let (body, crc) = split_crc(&bytes).expect("longer than a checksum");
+                    file.check(offset, crc, crc32c::crc32c(body))?;
+                    let encoding = ChunkEncoding::from_number(body[0]).ok_or(ReadError::UnknownEncoding {
+                        file: file.name,
+                        offset,
+                        encoding: body[0],
+                    })?;
+                    bytes.truncate(body.len());
+                    bytes.advance(1);
+                    visit(*one, encoding, bytes)?;
+                }
+                Ok(())
+            })?;
         }
         Ok(())
     }

@@ -7,6 +7,7 @@ use model::Matcher;
 use super::postings::Candidates;
 use super::table::{ListRange, Values};
 use super::{Block, SeriesRef, sets};
+use crate::source::with_refetch;
 use crate::{Damage, ReadError};
 
 /// Up to this many series per value, reading the labels of the series is cheaper than reading the postings list of each
@@ -16,6 +17,10 @@ const SERIES_PER_VALUE: usize = 8;
 impl Block {
     /// Label names of the series that satisfy one of the sets of matchers, sorted. Without sets, those of all series.
     pub fn label_names(&self, matcher_sets: &[Vec<Matcher>]) -> Result<Vec<String>, ReadError> {
+        with_refetch(&*self.source, || self.read_label_names(matcher_sets))
+    }
+
+    fn read_label_names(&self, matcher_sets: &[Vec<Matcher>]) -> Result<Vec<String>, ReadError> {
         if matcher_sets.is_empty() {
             return Ok(self.table.names().map(str::to_owned).collect());
         }
@@ -42,6 +47,10 @@ impl Block {
     /// Values of the label `name` of the series that satisfy one of the sets of matchers, sorted. Without sets, those
     /// of all series.
     pub fn label_values(&self, name: &str, matcher_sets: &[Vec<Matcher>]) -> Result<Vec<String>, ReadError> {
+        with_refetch(&*self.source, || self.read_label_values(name, matcher_sets))
+    }
+
+    fn read_label_values(&self, name: &str, matcher_sets: &[Vec<Matcher>]) -> Result<Vec<String>, ReadError> {
         let mut values = BTreeSet::new();
         if name.is_empty() {
             return Ok(Vec::new());

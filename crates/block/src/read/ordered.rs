@@ -6,6 +6,7 @@ use storage::Chunk;
 use super::chunks::WantedChunk;
 use super::{Block, SeriesRef};
 use crate::ReadError;
+use crate::source::with_refetch;
 
 impl Block {
     /// All names and values of labels, sorted.
@@ -16,6 +17,10 @@ impl Block {
     /// Reads the labels and chunks of `series`, which must be sorted. Chunks are sorted by time and contain no deleted
     /// samples. Neighbours are read together, so this is the fastest way to read a whole block.
     pub fn read_many(&self, series: &[SeriesRef]) -> Result<Vec<(Labels, Vec<Chunk>)>, ReadError> {
+        with_refetch(&*self.source, || self.read_many_once(series))
+    }
+
+    fn read_many_once(&self, series: &[SeriesRef]) -> Result<Vec<(Labels, Vec<Chunk>)>, ReadError> {
         let refs: Vec<u32> = series.iter().map(|series| series.0).collect();
         let mut read: Vec<(Labels, Vec<Chunk>)> = Vec::with_capacity(series.len());
         let (mut labels, mut metas, mut wanted) = (LabelsWriter::default(), Vec::new(), Vec::new());

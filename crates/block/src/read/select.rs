@@ -1,6 +1,6 @@
 //! Selects series, and returns them in batches, sorted by id.
 
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
 use model::{LabelsWriter, MatchOp, Matcher, SeriesId};
@@ -10,6 +10,7 @@ use super::batch::BatchBuilder;
 use super::series::SeriesEntry;
 use super::{Block, SeriesRef};
 use crate::ReadError;
+use crate::source::with_refetch;
 
 /// The entries of this many series stay in memory between the search and the first batch.
 const ENTRIES_MAX: usize = 1024;
@@ -99,7 +100,7 @@ impl Block {
         let known = self.matches.as_ref().and_then(|matches| matches.get(self.meta.ulid, request));
         let (found, entries) = match known {
             Some(found) => (found, None),
-            None => self.find(request)?,
+            None => with_refetch(&*self.source, || self.find(request))?,
         };
         let (request, batch_series) = (request.clone(), self.sizes.batch_series_first);
         Ok(Matched { request, found, entries, processed: 0, returned: 0, batch_series, series_bytes: 0 })
@@ -148,30 +149,10 @@ impl Block {
             let count = left.min(matched.batch_series.min((left / 4).max(self.sizes.batch_series_first)));
             let end = matched.processed + count;
             let part = std::mem::replace(&mut matched.processed, end)..end;
-            let found = &matched.found[part.clone()];
-            let mut builder = BatchBuilder::new(self, &matched.request, matched.returned, found);
-            match &matched.entries {
-                Some(entries) => {
-                    for ((at, found), body) in found.iter().enumerate().zip(&entries[part]) {
-                        builder.add(at, &SeriesEntry::new(self, found.series, body))?;
-                    }
-                }
-                None => {
-                    // Read the entries in the order of their positions, so that adjacent ones are read together.
-                    let mut places: Vec<(u32, usize)> = found.iter().map(|found| found.series.0).zip(0..).collect();
-                    places.sort_unstable();
-                    let (places, order): (Vec<u32>, Vec<usize>) = places.into_iter().unzip();
-                    let mut order = order.into_iter();
-                    self.visit_series(&places, &mut |entry| {
-                        builder.add(order.next().expect("as many as places"), &entry)
-                    })?;
-                }
-            }
-            // Reserve a little more, so that larger chunks do not force a reallocation.
-            let (batch, bytes) = builder.read_chunks(found.len() * matched.series_bytes * 9 / 8)?;
-            matched.series_bytes = bytes.div_ceil(found.len()).max(1);
+            let (batch, bytes) = with_refetch(&*self.source, || self.read_batch(matched, part.clone()))?;
+            matched.series_bytes = bytes.div_ceil(count).max(1);
             let bytes_allow = self.sizes.batch_bytes / matched.series_bytes;
-            matched.batch_series = (2 * found.len()).min(self.sizes.batch_series).min(bytes_allow).max(1);
+            matched.batch_series = (2 * count).min(self.sizes.batch_series).min(bytes_allow).max(1);
             matched.returned += batch.len();
             if matched.returned > matched.request.series_max {
                 return Err(ReadError::TooManySeries { limit: matched.request.series_max });
@@ -181,5 +162,28 @@ impl Block {
             }
         }
         Ok(None)
+    }
+
+    /// Reads a part of the matching series. Also returns the size of their chunks.
+    fn read_batch(&self, matched: &Matched, part: Range<usize>) -> Result<(SeriesBatch, usize), ReadError> {
+        let found = &matched.found[part.clone()];
+        let mut builder = BatchBuilder::new(self, &matched.request, matched.returned, found);
+        match &matched.entries {
+            Some(entries) => {
+                for ((at, found), body) in found.iter().enumerate().zip(&entries[part]) {
+                    builder.add(at, &SeriesEntry::new(self, found.series, body))?;
+                }
+            }
+            None => {
+                // Read the entries in the order of their positions, so that adjacent ones are read together.
+                let mut places: Vec<(u32, usize)> = found.iter().map(|found| found.series.0).zip(0..).collect();
+                places.sort_unstable();
+                let (places, order): (Vec<u32>, Vec<usize>) = places.into_iter().unzip();
+                let mut order = order.into_iter();
+                self.visit_series(&places, &mut |entry| builder.add(order.next().expect("as many as places"), &entry))?;
+            }
+        }
+        // Reserve a little more, so that larger chunks do not force a reallocation.
+        builder.read_chunks(found.len() * matched.series_bytes * 9 / 8)
     }
 }

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use model::{Labels, LabelsWriter, Matcher, TimestampMs};
 
+use super::windows::Windows;
 use super::{Block, ChunkMeta, SeriesRef};
 use crate::cursor::{Cursor, split_crc};
 use crate::source::OpenFile;
@@ -23,36 +24,29 @@ impl Block {
         series: &[u32],
         visit: &mut dyn FnMut(SeriesEntry<'_>) -> Result<(), ReadError>,
     ) -> Result<(), ReadError> {
-        let mut rest = series;
-        while let Some(first) = rest.first() {
-            let start = offset_of(*first);
-            let near = rest.windows(2).take_while(|pair| {
-                let near = offset_of(pair[1]) - offset_of(pair[0]) <= self.sizes.gap_bytes;
-                near && offset_of(pair[1]) - start <= self.sizes.read_bytes
-            });
-            let together = 1 + near.count();
-            let last = offset_of(rest[together - 1]);
-            if start < self.toc.series || last >= self.toc.series_end {
-                return Err(self.index.corrupt(last, Damage::SeriesRef));
-            }
-            let window =
-                self.index.read(start, (last + self.sizes.last_series_bytes).min(self.toc.series_end) - start)?;
-            for series in &rest[..together] {
+        let (Some(first), Some(last)) = (series.first(), series.last()) else { return Ok(()) };
+        if offset_of(*first) < self.toc.series || offset_of(*last) >= self.toc.series_end {
+            return Err(self.index.corrupt(offset_of(*last), Damage::SeriesRef));
+        }
+        let (file, sizes) = (&self.index, &self.sizes);
+        let windows = Windows { file, sizes, last_bytes: sizes.last_series_bytes, end: self.toc.series_end };
+        let visit_window = |together: &[u32], start: u64, window: Bytes| {
+            for series in together {
                 let offset = offset_of(*series);
                 let at = usize::try_from(offset - start).expect("within a window");
-                match entry_body(&self.index, offset, &window[at..])? {
+                match entry_body(file, offset, &window[at..])? {
                     Some(body) => visit(SeriesEntry::new(self, SeriesRef(*series), body))?,
                     None => {
                         let bytes = self.read_long_entry(offset)?;
-                        let body = entry_body(&self.index, offset, &bytes)?
-                            .ok_or_else(|| self.index.corrupt(offset, Damage::Truncated))?;
+                        let body = entry_body(file, offset, &bytes)?;
+                        let body = body.ok_or_else(|| file.corrupt(offset, Damage::Truncated))?;
                         visit(SeriesEntry::new(self, SeriesRef(*series), body))?;
                     }
                 }
             }
-            rest = &rest[together..];
-        }
-        Ok(())
+            Ok(())
+        };
+        windows.visit(series, |series| offset_of(*series), visit_window)
     }
 
     /// Labels and chunk positions of one series.

@@ -24,7 +24,9 @@ async fn with_blocks(ns: &[&str]) -> (MockS3, Blocks) {
         put(&bucket, 0, n).await;
     }
     mock.take_requests();
-    (mock, Blocks::new(bucket))
+    // The open file outlives its folder.
+    let cache = crate::PageCache::open(tempfile::tempdir().unwrap().path(), 1 << 20);
+    (mock, Blocks::new(bucket.with_cache(&cache)))
 }
 
 #[tokio::test(flavor = "multi_thread")]

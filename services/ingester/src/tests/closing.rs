@@ -294,7 +294,10 @@ impl Closers {
                 assert!(listed.insert(block.ulid.clone()), "{what}: {} is listed twice", block.ulid);
                 let metas = blocks.metas();
                 let meta = metas.iter().find(|meta| meta.ulid.to_string() == block.ulid);
-                held += meta.unwrap_or_else(|| panic!("{what}: {} is not there", block.ulid)).stats.num_samples;
+                let meta = meta.unwrap_or_else(|| panic!("{what}: {} is not there", block.ulid));
+                let partitions = bucket::partitions(meta).unwrap_or_else(|| panic!("{what}: no partitions"));
+                assert!(partitions.ids().len() as u64 <= meta.stats.num_series, "{what}: {partitions:?}");
+                held += meta.stats.num_samples;
             }
             assert_eq!(held, *samples, "{what}: range {start}");
         }

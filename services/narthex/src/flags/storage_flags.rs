@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use bucket::{Bucket, OpenError};
+use bucket::{Bucket, OpenError, PageCache};
 use clap::{Arg, Args, ValueEnum};
 use config::ByteSize;
 use model::DurationMs;
@@ -41,6 +41,23 @@ impl BucketFlags {
             Some(file) => Bucket::from_file(file, &environment::variable),
             None => Ok(Bucket::local(&storage.path.join("bucket"))?),
         }
+    }
+}
+
+#[derive(Args, Debug, Clone)]
+pub(crate) struct PageCacheFlags {
+    /// Most bytes of the object store's blocks that are cached in the data directory; 0 turns the cache off.
+    #[arg(long = "objstore.cache-size", value_name = "SIZE", default_value = "10GiB", value_parser = byte_size)]
+    objstore_cache_size: ByteSize,
+}
+
+impl PageCacheFlags {
+    /// The cache for the buckets of this process. It is off unless `is_needed`, which says that one of them is remote.
+    pub(crate) fn open(&self, storage: &StorageFlags, is_needed: bool, metrics: &server::Metrics) -> PageCache {
+        let bytes_max = self.objstore_cache_size.as_limit().filter(|_| is_needed).unwrap_or(0);
+        let cache = PageCache::open(&storage.path.join("page-cache"), bytes_max);
+        metrics.register(|registry| cache.register(registry));
+        cache
     }
 }
 

@@ -51,6 +51,8 @@ async fn serve(flags: &AllFlags, values: FlagValues) -> anyhow::Result<()> {
     info!(retention = if retention.is_empty() { "for ever" } else { &retention }, "configuration loaded");
     let data = DataDir::open(&flags.storage.path)?;
     let (incarnation, bucket) = (data.incarnation, flags.bucket.open(&flags.storage)?);
+    let cache = flags.page_cache.open(&flags.storage, bucket.is_remote(), metrics);
+    let bucket = bucket.with_cache(&cache);
 
     // Listen, so that the progress of the start can be seen.
     let replay = ReplayProgress::default();

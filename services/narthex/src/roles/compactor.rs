@@ -6,6 +6,7 @@ use bucket::Blocks;
 use clap::{Arg, Args};
 use cluster::{Command, Role};
 use compactor::{Compactor, Config, Metrics, Policy, Progress, task_owner, wait_for_cluster};
+use config::ByteSize;
 use data_dir::SettledTime;
 use deletions::Deletions;
 use futures::{FutureExt, TryFutureExt};
@@ -14,7 +15,7 @@ use model::DurationMs;
 use tokio::sync::Notify;
 use tracing::info;
 
-use crate::flags::{BucketFlags, FlagValues, NodeFlags, RetentionFlags, model_duration, required_bucket};
+use crate::flags::{BucketFlags, FlagValues, NodeFlags, RetentionFlags, byte_size, model_duration, required_bucket};
 use crate::node::{self, Kind, Node, RunningRole};
 use crate::status::process_routes;
 
@@ -32,6 +33,9 @@ pub(crate) struct CompactorFlags {
     /// Time from marking a block for deletion to deleting it.
     #[arg(long = "compactor.delete-delay", value_name = "DURATION", default_value = "2h", value_parser = model_duration)]
     pub(crate) delete_delay: DurationMs,
+    /// Size of a window of time up to which the blocks of different groups are merged into one.
+    #[arg(long = "compactor.small-window-size", value_name = "SIZE", default_value = "1GiB", value_parser = byte_size)]
+    pub(crate) small_window: ByteSize,
 }
 
 /// Without Prometheus' old name of the flag, which has no effect in a cluster.
@@ -41,7 +45,7 @@ fn kept_for_ever(flag: Arg) -> Arg {
 
 impl CompactorFlags {
     fn policy(&self) -> anyhow::Result<Policy> {
-        Ok(Policy::of_cluster(self.retention.time(), self.retention.size, self.delete_delay)?)
+        Ok(Policy::of_cluster(self.retention.time(), self.retention.size, self.delete_delay, self.small_window)?)
     }
 }
 

@@ -10,7 +10,7 @@ use grpc::StoreService;
 use store::{BlockStore, Config, Limits, Metrics, listing_problem, not_ready_reason};
 use tonic::service::Routes;
 
-use crate::flags::{BucketFlags, FlagValues, NodeFlags, required_bucket};
+use crate::flags::{BucketFlags, FlagValues, NodeFlags, PageCacheFlags, required_bucket};
 use crate::node::{self, Kind, Node, RunningRole};
 use crate::status::process_routes;
 
@@ -21,6 +21,8 @@ pub(crate) struct StoreFlags {
     pub(crate) node: NodeFlags,
     #[command(flatten)]
     pub(crate) bucket: BucketFlags,
+    #[command(flatten)]
+    pub(crate) page_cache: PageCacheFlags,
 }
 
 pub(crate) fn run(flags: &StoreFlags, values: FlagValues) -> anyhow::Result<()> {
@@ -30,6 +32,8 @@ pub(crate) fn run(flags: &StoreFlags, values: FlagValues) -> anyhow::Result<()> 
 
 async fn start_role(node: &Node, flags: &StoreFlags, values: FlagValues) -> anyhow::Result<RunningRole> {
     let bucket = flags.bucket.open(&flags.node.storage)?;
+    let cache = flags.page_cache.open(&flags.node.storage, bucket.is_remote(), &node.metrics);
+    let bucket = bucket.with_cache(&cache);
     let metrics = Metrics::default();
     node.metrics.register(|registry| metrics.register(registry));
     let map = node.map.clone();
@@ -41,11 +45,11 @@ async fn start_role(node: &Node, flags: &StoreFlags, values: FlagValues) -> anyh
         metrics,
     };
     let store = BlockStore::new(config).context("start the store")?;
-    let (listing, mut stopped) = (store.clone(), node.stopped.clone());
+    let (listing, map, mut stopped) = (store.clone(), node.map.clone(), node.stopped.clone());
     let task = tokio::spawn(async move {
         tokio::select! {
             // Cancel-safe because a cancelled listing keeps the previous list.
-            () = listing.run() => {}
+            () = listing.run(map) => {}
             () = server::stopped(&mut stopped) => {}
         }
     });

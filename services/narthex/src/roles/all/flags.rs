@@ -6,8 +6,8 @@ use clap::Args;
 use compactor::BlockLocation;
 
 use crate::flags::{
-    ApiFlags, BucketFlags, ConfigFlags, KubernetesFlags, LogFlags, QueryFlags, RemoteWriteFlags, RetentionFlags,
-    RuleFlags, SeriesFlags, StorageFlags, WalFlags, WebFlags,
+    ApiFlags, BucketFlags, ConfigFlags, KubernetesFlags, LogFlags, PageCacheFlags, QueryFlags, RemoteWriteFlags,
+    RetentionFlags, RuleFlags, SeriesFlags, StorageFlags, WalFlags, WebFlags,
 };
 
 #[derive(Args, Debug, Clone)]
@@ -25,6 +25,8 @@ pub(crate) struct AllFlags {
     pub(crate) retention: RetentionFlags,
     #[command(flatten)]
     pub(crate) bucket: BucketFlags,
+    #[command(flatten)]
+    pub(crate) page_cache: PageCacheFlags,
     /// Merge the blocks of the object store. Not beside another compactor, such as Thanos'.
     #[arg(long = "objstore.compact", requires = "objstore_config_file")]
     pub(crate) objstore_compact: bool,

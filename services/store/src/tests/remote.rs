@@ -1,0 +1,131 @@
+//! A store over S3 with a page cache.
+
+use bucket::{BytesRead, PageCache, Readers, stream_block};
+use s3mock::MockS3;
+
+use super::*;
+
+/// A bucket on a server. Blocks are made in `place`, where they can be read directly.
+struct Remote {
+    place: TestBucket,
+    mock: MockS3,
+    bucket: Bucket,
+}
+
+impl Remote {
+    fn new() -> Remote {
+        // Another test of this process may have installed it already.
+        rustls::crypto::aws_lc_rs::default_provider().install_default().ok();
+        let (place, mock) = (TestBucket::new(), MockS3::start().unwrap());
+        let file = place.folder.path().join("bucket.yml");
+        std::fs::write(&file, mock.config("region: test")).unwrap();
+        let cache = PageCache::open(&place.folder.path().join("cache"), 1 << 30);
+        let bucket = Bucket::from_file(&file, &|_| None).unwrap().with_cache(&cache);
+        Remote { place, mock, bucket }
+    }
+
+    async fn cut(&self, count: i64) -> Ulid {
+        let ulid = self.place.cut(count, own(0)).await;
+        self.bucket.upload(&self.place.path(ulid, ""), ulid).await.unwrap();
+        ulid
+    }
+
+    fn store(&self) -> (BlockStore, Metrics) {
+        self.place.store_of(self.bucket.clone(), Limits::default())
+    }
+
+    /// The requests for ranges since the last call, and their bytes.
+    fn take_ranges(&self) -> (u64, u64) {
+        let bytes = |request: &s3mock::Request| {
+            let (first, last) = request.header("range").strip_prefix("bytes=")?.split_once('-')?;
+            Some(last.parse::<u64>().unwrap() + 1 - first.parse::<u64>().unwrap())
+        };
+        let sizes: Vec<u64> = self.mock.take_requests().iter().filter_map(bytes).collect();
+        (sizes.len() as u64, sizes.iter().sum())
+    }
+
+    fn len(&self, ulid: Ulid, file: &str) -> u64 {
+        self.mock.get(&format!("{ulid}/{file}")).unwrap().len() as u64
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn concurrent_queries_fetch_each_byte_once_and_later_ones_none() {
+    let remote = Remote::new();
+    // Each of several batches has series from all over the block.
+    let ulid = remote.cut(9000).await;
+    let ((store, metrics), blocks) = (remote.store(), [ulid]);
+    let expected = directly(&remote.place, &blocks, &all()).await;
+    let (first, second) = tokio::join!(ask(&store, &blocks, all()), ask(&store, &blocks, all()));
+    assert!(first.1.unwrap() == expected && second.1.unwrap() == expected);
+    let counted = metrics.reads.get();
+    // `meta.json` and `tombstones` are read whole.
+    let (requests, bytes) = remote.take_ranges();
+    let block_bytes = remote.len(ulid, "index") + remote.len(ulid, "chunks/000001");
+    // On a slow machine the client repeats requests, which the store does not count.
+    assert!(counted <= requests + 2 && bytes >= block_bytes, "{counted} of {requests} requests, {bytes} bytes");
+    let small_bytes = remote.len(ulid, "meta.json") + remote.len(ulid, "tombstones");
+    assert_eq!(metrics.read_bytes.get(), block_bytes + small_bytes);
+    assert!(ask(&store, &blocks, all()).await.1.unwrap() == expected);
+    assert_eq!((remote.take_ranges(), metrics.reads.get()), ((0, 0), counted));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_query_learns_its_bytes_from_bucket_and_cache() {
+    let remote = Remote::new();
+    let ulid = remote.cut(100).await;
+    let source = remote.bucket.cached(ulid, remote.bucket.source(ulid));
+    let readers = Readers::new(2);
+    let block = Arc::new(readers.run(move || Block::open(source).unwrap()).await.unwrap());
+    let chunk_bytes = remote.len(ulid, "chunks/000001");
+    for from_bucket in [chunk_bytes, 0] {
+        let (bytes, failed) = (BytesRead::default(), Arc::new(|e: block::ReadError| e.into_select_error("")));
+        assert_eq!(stream_block(block.clone(), all(), readers.counting(bytes.clone()), failed).count().await, 1);
+        assert!(bytes.bucket() == from_bucket && bytes.bucket() + bytes.cache() > chunk_bytes, "{bytes:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn bytes_that_were_damaged_on_their_way_into_the_cache_are_fetched_again() {
+    for (file, at) in [("chunks/000001", 100), ("index", 20)] {
+        let remote = Remote::new();
+        let ulid = remote.cut(100).await;
+        let key = format!("{ulid}/{file}");
+        let whole = remote.mock.get(&key).unwrap();
+        let mut damaged = whole.to_vec();
+        damaged[at] ^= 0x40;
+        remote.mock.put(&key, damaged);
+        let source = remote.bucket.cached(ulid, remote.bucket.source(ulid));
+        let name = if file == "index" { block::BlockFile::Index } else { block::BlockFile::Segment(1) };
+        tokio::task::spawn_blocking(move || source.open(name).unwrap().read(0, 1).unwrap()).await.unwrap();
+        remote.mock.put(&key, whole);
+        let (served, found) = ask(&remote.store().0, &[ulid], all()).await;
+        assert!(served == [ulid] && found.unwrap() == directly(&remote.place, &[ulid], &all()).await, "{file}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_block_is_served_although_its_index_header_cannot_be_stored() {
+    let remote = Remote::new();
+    let ulid = remote.cut(100).await;
+    let (store, metrics) = remote.store();
+    std::fs::remove_dir(remote.place.folder.path().join("headers")).unwrap();
+    let (served, found) = ask(&store, &[ulid], all()).await;
+    assert_eq!((served, found.unwrap().len(), metrics.headers.get()), (vec![ulid], 100, 0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_listed_block_that_is_not_found_makes_the_store_list_a_large_bucket_whole() {
+    let remote = Remote::new();
+    (0..5000).for_each(|n| remote.mock.put(&format!("closed/{n}.json"), *b"{}"));
+    let (old, (store, metrics)) = (Ulid(1), remote.store());
+    let meta = format!(r#"{{"ulid":"{old}","minTime":0,"maxTime":1,"version":1}}"#);
+    remote.mock.put(&format!("{old}/meta.json"), meta.into_bytes());
+    store.refresh().await.unwrap();
+    remote.mock.remove(&format!("{old}/meta.json"));
+    store.refresh().await.unwrap();
+    assert_eq!(metrics.blocks.get(), 1, "the sweep takes longer");
+    assert_eq!(ask(&store, &[old], all()).await.0, [], "the answer names it as missing");
+    store.refresh().await.unwrap();
+    assert_eq!(metrics.blocks.get(), 0);
+}
