@@ -11,10 +11,12 @@ mod appender;
 mod blocks;
 mod cause;
 mod merge;
+mod partition_set;
 mod revision;
 mod seen_blocks;
 mod select;
 mod sources;
+mod tasks;
 mod union;
 
 pub use append::{AppendError, AppendOutcome, ErrorClass, RejectReason, Rejection};
@@ -22,6 +24,7 @@ pub use appender::{Appender, SampleSource};
 pub use blocks::{ForeignBlocks, ForeignCause, ImportedBlock, ImportedBlocks};
 pub use cause::chain;
 pub use merge::{Merge, SourceError};
+pub use partition_set::{PARTITION_WORDS, PartitionSet};
 pub use revision::{HeadChanges, LogMark, Part, Revision, RevisionRequest};
 pub use seen_blocks::SeenBlocks;
 pub use select::{
@@ -29,4 +32,5 @@ pub use select::{
     Selection, Series, SeriesBatch, Shard, WantedLabels, WantedSamples, fetch, sum_of_lines,
 };
 pub use sources::{SourceCounts, Sources};
+pub use tasks::{Cut, Divided, Division, Size, Task, TaskCost, TaskResult, TaskSources, Tasks, Work, divide_beside};
 pub use union::Union;

@@ -12,7 +12,7 @@ use futures::stream::BoxStream;
 use futures::{Stream, StreamExt};
 use model::{Labels, Matcher, SeriesId, TenantId, TimeRange, TimestampMs};
 
-use crate::{ErrorClass, Revision, RevisionRequest, Sources};
+use crate::{Divided, Division, ErrorClass, Revision, RevisionRequest, Size, Sources};
 
 /// The encoding of a chunk. The numbers are those of Prometheus' chunk files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -382,6 +382,18 @@ pub trait Queryable: Send + Sync + 'static {
     /// the query is not cached.
     fn revision(&self, _request: &RevisionRequest) -> BoxFuture<'static, Option<Revision>> {
         Box::pin(std::future::ready(None))
+    }
+
+    /// Whether [`Queryable::divide`] can return tasks.
+    fn has_tasks(&self) -> bool {
+        false
+    }
+
+    /// Like [`Queryable::select`], but divides many series into tasks for the nodes that hold them. A store that adds
+    /// to the series of another, or changes them, must not pass this call on unless its tasks do the same.
+    fn divide(&self, request: SelectRequest, _size: Size) -> Division {
+        let series = self.select(request);
+        Box::pin(std::future::ready(Divided::Whole { series, reason: "no other node has the series" }))
     }
 
     /// Returns label names.

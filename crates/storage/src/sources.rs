@@ -13,6 +13,8 @@ pub struct SourceCounts {
     pub series: u64,
     /// Samples in the chunks of these series. Chunks may reach beyond the range of the selection.
     pub samples: u64,
+    /// Bytes of these chunks.
+    pub bytes: u64,
     /// Time from the request until the last series arrived.
     pub duration: Duration,
 }
@@ -33,11 +35,13 @@ impl Sources {
     /// Adds what `node` returned.
     pub fn add(&self, node: &str, batch: &SeriesBatch) {
         let chunks = batch.iter().flat_map(|series| &series.chunks);
+        let bytes = chunks.clone().map(|chunk| chunk.data.len() as u64).sum::<u64>();
         let samples = chunks.map(|chunk| u64::from(chunk.sample_count())).sum::<u64>();
         let mut all = self.lock();
         let counts = all.entry(node.to_owned()).or_default();
         counts.series += batch.len() as u64;
         counts.samples += samples;
+        counts.bytes += bytes;
         counts.duration = self.began.elapsed();
     }
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
 
+use crate::{Divided, Division, Size, divide_beside};
 use crate::{LabelQuery, LabelQueryAnswer, Merge, Queryable, SelectError, SelectRequest, Selection, SourceError};
 use crate::{Revision, RevisionRequest};
 
@@ -77,6 +78,20 @@ impl Queryable for Union {
             Some(all)
         }
         .boxed()
+    }
+
+    fn has_tasks(&self) -> bool {
+        self.stores.iter().any(|store| store.has_tasks())
+    }
+
+    fn divide(&self, request: SelectRequest, size: Size) -> Division {
+        let Some(own) = self.stores.iter().position(|store| store.has_tasks()) else {
+            let series = self.select(request);
+            return std::future::ready(Divided::Whole { series, reason: "no other node has the series" }).boxed();
+        };
+        let others = self.stores.iter().enumerate().filter(|(at, _)| *at != own);
+        let foreign = Selection::merged(others.map(|(_, store)| store.select(request.clone())));
+        divide_beside(self.stores[own].clone(), foreign, request, size)
     }
 
     fn label_names(&self, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {

@@ -98,6 +98,20 @@ impl HistogramSum {
             || parts.custom_values.iter().any(|bound| bound.is_infinite())
     }
 
+    /// The sums and their compensations, as two histograms of the same layout.
+    pub fn to_terms(&self) -> (FloatHistogram, FloatHistogram) {
+        (self.parts.map(|cell| cell.sum), self.parts.map(|cell| cell.c))
+    }
+
+    /// The inverse of [`HistogramSum::to_terms`]. The layout is that of `sums`.
+    pub fn of_terms(sums: &FloatHistogram, lost: &FloatHistogram) -> HistogramSum {
+        let mut parts: Parts<Compensated> = Parts::of(sums);
+        (parts.zero.c, parts.count.c, parts.sum.c) = (lost.zero_count, lost.count, lost.sum);
+        parts.positive.cells.iter_mut().zip(&lost.positive_buckets).for_each(|(cell, c)| cell.c = *c);
+        parts.negative.cells.iter_mut().zip(&lost.negative_buckets).for_each(|(cell, c)| cell.c = *c);
+        HistogramSum { parts }
+    }
+
     /// The hint of the current sum.
     pub fn hint(&self) -> CounterResetHint {
         self.parts.hint
