@@ -5,11 +5,13 @@
 #   tools/skipped.sh --judge FILE   exits 1 if a test was skipped that has to run in CI
 set -euo pipefail
 
-# The tests that CI may skip: Debian 12 has neither Prometheus 3 nor Thanos.
+# The tests that CI may skip: Debian 12 has no Prometheus 3, Thanos or Azurite.
 excused='
+bucket tests::clouds::azurite_satisfies_the_contract
 e2e agree::prometheus_3_gives_the_same_answers_at_the_edges_of_windows
 e2e differential::starts::start_timestamps_give_the_same_results_as_in_prometheus
 e2e errors::errors_and_warnings_are_those_of_prometheus
+e2e foreign_buckets::answers_over_a_bucket_that_thanos_compacts_equal_those_of_its_store_gateway
 e2e history::thanos_finds_no_fault_in_blocks_of_all_lengths
 '
 
@@ -27,7 +29,7 @@ judge() {
     case $reason in
       *NARTHEX_CONFORMANCE*) [ -n "${NARTHEX_CONFORMANCE:-}" ] || continue ;;
       *NARTHEX_RELEASED*) [ -n "${NARTHEX_RELEASED:-}" ] || continue ;;
-      *NARTHEX_PROMETHEUS* | *NARTHEX_THANOS*) ! grep -qxF "$test" <<<"$excused" || continue ;;
+      *NARTHEX_AZURITE* | *NARTHEX_PROMETHEUS* | *NARTHEX_THANOS*) ! grep -qxF "$test" <<<"$excused" || continue ;;
     esac
     echo "$test must run in CI, but needs $reason" >&2
     status=1

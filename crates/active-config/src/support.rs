@@ -5,8 +5,8 @@ use httpclient::{Client, EnvironmentProxy};
 
 use crate::Cause;
 
-/// Ways to authenticate to a store that Narthex does not support.
-const UNSUPPORTED_CREDENTIALS: [&str; 3] = ["sigv4", "azuread", "google_iam"];
+/// The way to authenticate to a store that Narthex does not support.
+const UNSUPPORTED_CREDENTIALS: &str = "azuread.certificate";
 
 /// A block that Prometheus accepts and Narthex cannot use.
 #[derive(Debug, thiserror::Error)]
@@ -21,9 +21,8 @@ pub enum UnusableBlock {
 
 /// Returns an error for entries of `remote_write` that cannot be sent to. The server starts with them.
 pub fn check_remote_write(config: &Config, proxies: &EnvironmentProxy) -> Result<(), UnusableBlock> {
-    let is_there = |way: &&str| config.unsupported.iter().any(|u| u.block == format!("remote_write.{way}"));
-    if let Some(way) = UNSUPPORTED_CREDENTIALS.into_iter().find(is_there) {
-        return Err(UnusableBlock::Credentials(way));
+    if config.unsupported.iter().any(|u| u.block.strip_prefix("remote_write.") == Some(UNSUPPORTED_CREDENTIALS)) {
+        return Err(UnusableBlock::Credentials(UNSUPPORTED_CREDENTIALS));
     }
     for entry in &config.remote_write {
         check_client(format!("remote_write to {}", entry.url), &entry.http_client, proxies)?;
@@ -84,8 +83,12 @@ mod tests {
     #[test]
     fn a_store_that_cannot_be_sent_to_is_named() {
         for (entry, expected) in [
-            ("sigv4: {region: r}", "remote_write: sigv4 is not supported"),
-            ("google_iam: {credentials_file: f}", "remote_write: google_iam is not supported"),
+            ("sigv4: {region: r}", ""),
+            ("google_iam: {credentials_file: f}", ""),
+            (
+                "azuread: {certificate: {client_id: 00000000000000000000000000000000, tenant_id: t, certificate_path: f}}",
+                "remote_write: azuread.certificate is not supported",
+            ),
             ("proxy_url: 'socks5://p'", "remote_write to http://a: only proxies with an http"),
             ("oauth2: {client_id: i, client_secret: s, token_url: 'http://t'}", ""),
             ("round_robin_dns: true", ""),

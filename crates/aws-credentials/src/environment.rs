@@ -56,6 +56,13 @@ const PARTITIONS: [(&str, &str); 6] = [
 #[derive(Clone)]
 pub struct Environment(HashMap<String, String>);
 
+/// No variables, and no metadata service.
+impl Default for Environment {
+    fn default() -> Environment {
+        Environment::read(&|name| (name == "AWS_EC2_METADATA_DISABLED").then(|| "true".to_owned()))
+    }
+}
+
 impl Environment {
     /// `variable` reads an environment variable.
     pub fn read(variable: &dyn Fn(&str) -> Option<String>) -> Environment {

@@ -1,4 +1,4 @@
-//! HTTP requests to S3, with features that the client library lacks: a stalled read is sent again, the server's
+//! HTTP requests to object stores, with features that the client library lacks: a stalled read is sent again, the server's
 //! answer corrects the region of the bucket, and listings skip keys that the library rejects.
 
 use std::ops::Range;

@@ -11,18 +11,21 @@
 //! merging/<cluster>/<ULID>.json                            a merged block is being uploaded
 //! ```
 //!
-//! The object store is a local directory or an S3 bucket. Only this crate knows object keys. It does not decide what
-//! is cut, closed or deleted, and reads no clock but the one that names blocks.
+//! The object store is a local directory, S3, Google Cloud Storage or Azure Blob Storage. Only this crate knows object
+//! keys. It does not decide what is cut, closed or deleted, and reads no clock but the one that names blocks.
 
+mod azure;
 mod blocks;
 mod bytes_read;
 mod cache;
+mod client;
 mod create;
 mod credentials;
 mod follow;
 mod foreign;
 #[doc(hidden)]
 pub mod fuzzing;
+mod gcs;
 mod http;
 mod imports;
 mod known;
@@ -30,6 +33,7 @@ mod manifest;
 mod marks;
 mod open;
 mod partitions;
+mod read_only;
 mod remote;
 mod s3;
 mod store;
@@ -41,6 +45,7 @@ mod threads;
 pub use blocks::Blocks;
 pub use bytes_read::BytesRead;
 pub use cache::PageCache;
+pub use client::ClientError;
 pub use follow::Follower;
 pub use foreign::{Foreign, ForeignFolders};
 pub use imports::{Owner, import_owner, imported_again, imported_block, imported_for};
@@ -49,8 +54,8 @@ pub use manifest::{Created, Manifest, ManifestBlock};
 pub use marks::{BegunUpload, DeletionMark};
 pub use open::OpenError;
 pub use partitions::{Partitions, partitions, without_partitions};
+pub use read_only::ReadOnlyBucket;
 pub use remote::may_pass;
-pub use s3::S3Error;
 pub use store::{Bucket, Error};
 pub use stream::{OnFailure, Readers, merged, stream_block};
 pub use superseded::{sources, substitutes, superseded};

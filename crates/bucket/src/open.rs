@@ -3,10 +3,11 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use config::ObjectStoreConfig;
 use config::object_store::Bucket as Kind;
 use tracing::warn;
 
-use crate::{Blocks, Bucket, Error};
+use crate::{Blocks, Bucket, ClientError, Error, azure, gcs, s3};
 
 /// Why the bucket of a file cannot be opened.
 #[derive(Debug, thiserror::Error)]
@@ -17,9 +18,9 @@ pub enum OpenError {
     /// The file is invalid.
     #[error("parse {}", .0.display())]
     Parse(PathBuf, #[source] config::Refused),
-    /// The settings of S3 cannot be used.
+    /// The settings of the client cannot be used.
     #[error("use {}", .0.display())]
-    S3(PathBuf, #[source] Box<Error>),
+    Client(PathBuf, #[source] Box<ClientError>),
     /// The bucket cannot be reached. Another attempt may succeed.
     #[error(transparent)]
     Unreachable(#[from] Error),
@@ -28,21 +29,32 @@ pub enum OpenError {
 impl Bucket {
     /// The bucket of an object store configuration. `variable` reads the environment.
     pub fn from_file(file: &Path, variable: &dyn Fn(&str) -> Option<String>) -> Result<Bucket, OpenError> {
-        let text = std::fs::read(file).and_then(config::text_of).map_err(|e| OpenError::Read(file.into(), e))?;
-        let parsed = config::parse_object_store(&text).map_err(|e| OpenError::Parse(file.into(), e))?;
-        match parsed.bucket {
-            Kind::Filesystem { directory } => Ok(Bucket::local(&Path::new(&directory).join(parsed.prefix))?),
-            Kind::S3(s3) => {
-                for key in &s3.ignored {
-                    warn!(key, file = %file.display(), "this key of the object store is not acted on");
-                }
-                Bucket::s3(&s3, &parsed.prefix, variable).map_err(|e| match e {
-                    Error::Local { .. } | Error::Store { .. } => OpenError::Unreachable(e),
-                    _ => OpenError::S3(file.into(), e.into()),
-                })
-            }
-        }
+        Bucket::of_config(file, &read_config(file)?, variable)
     }
+
+    /// `file` names the configuration in messages.
+    pub(crate) fn of_config(
+        file: &Path,
+        config: &ObjectStoreConfig,
+        variable: &dyn Fn(&str) -> Option<String>,
+    ) -> Result<Bucket, OpenError> {
+        let prefix = &config.prefix;
+        let (stores, ignored) = match &config.bucket {
+            Kind::Filesystem { directory } => return Ok(Bucket::local(&Path::new(directory).join(prefix))?),
+            Kind::S3(store) => (s3::stores(store, prefix, variable), &store.ignored),
+            Kind::Gcs(store) => (gcs::stores(store, prefix, variable), &store.ignored),
+            Kind::Azure(store) => (azure::stores(store, prefix, variable), &store.ignored),
+        };
+        for key in ignored {
+            warn!(key, file = %file.display(), "this key of the object store is not acted on");
+        }
+        stores.map(Bucket::of_stores).map_err(|e| OpenError::Client(file.into(), e.into()))
+    }
+}
+
+pub(crate) fn read_config(file: &Path) -> Result<ObjectStoreConfig, OpenError> {
+    let text = std::fs::read(file).and_then(config::text_of).map_err(|e| OpenError::Read(file.into(), e))?;
+    config::parse_object_store(&text).map_err(|e| OpenError::Parse(file.into(), e))
 }
 
 impl Blocks {

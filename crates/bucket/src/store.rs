@@ -15,11 +15,11 @@ use tokio::runtime::Handle;
 use tracing::warn;
 use ulid::Ulid;
 
+use crate::client::{ClientError, Stores};
 use crate::create;
 use crate::marks::DELETION_MARK;
 use crate::remote::{RemoteReads, is_absent};
-use crate::s3::{self, S3Error, Stores};
-use crate::{Created, Manifest, PageCache};
+use crate::{Created, Manifest, PageCache, s3};
 
 /// Size of a read and of an uploaded part. Longer files are uploaded in parts.
 const PART_BYTES: usize = 8 << 20;
@@ -44,7 +44,7 @@ pub enum Error {
         source: std::io::Error,
     },
     #[error(transparent)]
-    S3(#[from] S3Error),
+    Client(#[from] ClientError),
     #[error("manifest {key} is malformed")]
     Manifest {
         key: String,

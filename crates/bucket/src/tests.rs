@@ -34,6 +34,7 @@ use ulid::Ulid;
 
 use crate::{Blocks, Bucket, Created, Manifest, ManifestBlock};
 
+mod clouds;
 mod following;
 mod s3_faults;
 

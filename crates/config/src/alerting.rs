@@ -2,6 +2,7 @@
 
 use model::DurationMs;
 
+use crate::cloud_login::SigV4;
 use crate::discovery::ServiceDiscovery;
 use crate::http_client::HttpClientConfig;
 use crate::raw::alerting::{RawAlerting, RawAlertmanager};
@@ -29,6 +30,8 @@ pub struct AlertmanagerConfig {
     /// Timeout of a request.
     pub timeout: DurationMs,
     pub http_client: HttpClientConfig,
+    /// Set only if `http_client` has no authentication.
+    pub sigv4: Option<SigV4>,
     /// Apply to discovered Alertmanagers.
     pub relabel_configs: Vec<RelabelConfig>,
     /// Apply to alerts for these Alertmanagers, after the common rules.
@@ -56,6 +59,7 @@ impl AlertmanagerConfig {
             path_prefix: raw.path_prefix.clone(),
             timeout: raw.timeout,
             http_client: HttpClientConfig::from_raw(&raw.http_client),
+            sigv4: raw.sigv4.as_ref().map(SigV4::from_raw),
             relabel_configs: RawScrapeConfig::rules(&raw.relabel_configs, scheme)?,
             alert_relabel_configs: RawScrapeConfig::rules(&raw.alert_relabel_configs, scheme)?,
             service_discoveries: ServiceDiscovery::from_raw(&raw.discoveries),

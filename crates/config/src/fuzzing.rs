@@ -46,11 +46,14 @@ pub fn fuzz_web(bytes: &[u8]) {
     }
 }
 
-/// Parses the input as an object store configuration.
+/// Parses the input as an object store configuration, and as a list of foreign buckets.
 pub fn fuzz_object_store(bytes: &[u8]) {
     let Ok(text) = str::from_utf8(bytes) else { return };
     if let Ok(store) = crate::parse_object_store(text) {
         assert!(!store.prefix.starts_with('/'), "a prefix has no slash at its ends");
+    }
+    for bucket in crate::foreign_buckets::parse_foreign_buckets(text).unwrap_or_default() {
+        assert!(bucket.tenants.iter().all(|tenant| !tenant.source.contains('/')), "a tenant is one folder");
     }
 }
 

@@ -8,9 +8,11 @@
 //! prints them like Go's library. The public types contain only what Narthex uses.
 
 pub mod alerting;
+pub mod cloud_login;
 pub mod discovery;
 pub mod encoding;
 pub mod error;
+pub mod foreign_buckets;
 #[doc(hidden)]
 pub mod fuzzing;
 pub mod glob;
@@ -36,6 +38,7 @@ pub mod web;
 mod yaml;
 
 pub use alerting::{AlertingConfig, AlertmanagerConfig};
+pub use cloud_login::CloudLogin;
 pub use discovery::{
     AttachMetadata, ConsulDiscovery, DnsDiscovery, DnsRecordType, DockerDiscovery, DockerRole, Ec2Discovery,
     FileDiscovery, HttpDiscovery, KubernetesAccess, KubernetesDiscovery, KubernetesRole, KubernetesSelector,

@@ -382,7 +382,7 @@ fn unsupported<'a>(
         .collect();
     for alertmanager in raw.alerting.alertmanagers.iter().flatten() {
         let keys = alertmanager.discoveries.used().into_iter().filter(|key| !BUILT.contains(key));
-        for key in keys.chain(alertmanager.sigv4.as_ref().map(|_| "sigv4")) {
+        for key in keys.chain(alertmanager.sigv4.as_ref().and_then(|sigv4| sigv4.unsupported())) {
             let block = format!("alerting.alertmanagers.{key}");
             if !out.iter().any(|b| b.block == block) {
                 out.push(UnsupportedBlock { block, jobs: Vec::new() });
@@ -391,7 +391,8 @@ fn unsupported<'a>(
     }
     for entry in raw.remote_write.iter().flatten() {
         let round_robin_dns = entry.round_robin_dns.then_some("round_robin_dns");
-        for key in entry.unsupported_authentication().into_iter().chain(round_robin_dns) {
+        let of_sigv4 = entry.sigv4.as_ref().and_then(|sigv4| sigv4.unsupported());
+        for key in entry.unsupported_authentication().into_iter().chain(of_sigv4).chain(round_robin_dns) {
             let block = format!("remote_write.{key}");
             if !out.iter().any(|b| b.block == block) {
                 out.push(UnsupportedBlock { block, jobs: Vec::new() });

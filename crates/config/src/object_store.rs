@@ -1,5 +1,8 @@
-//! The file of `--objstore.config-file`, in the format of Thanos: `type:`, `config:` and `prefix:`, for `FILESYSTEM`
-//! and `S3`. Source: `client/factory.go`, `providers/s3/s3.go` and `exthttp` of thanos-io/objstore.
+//! The file of `--objstore.config-file`, in the format of Thanos: `type:`, `config:` and `prefix:`, for `FILESYSTEM`,
+//! `S3`, `GCS` and `AZURE`. Source: `client/factory.go`, `providers/s3/s3.go` and `exthttp` of thanos-io/objstore.
+
+mod azure;
+mod gcs;
 
 use std::collections::BTreeMap;
 
@@ -11,6 +14,10 @@ use crate::secret::Secret;
 use crate::yaml::decode::Uint64;
 use crate::yaml::record::no_paths;
 use crate::yaml::{Decode, Decoder, Document, Encode, Fail, NodeId, Out, Refusal, record, refuse};
+use azure::RawAzure;
+pub use azure::{AzureAccess, AzureConfig};
+pub use gcs::GcsConfig;
+use gcs::RawGcs;
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct ObjectStoreConfig {
@@ -29,6 +36,8 @@ pub enum Bucket {
     },
     /// Amazon S3 or a compatible store.
     S3(Box<S3Config>),
+    Gcs(Box<GcsConfig>),
+    Azure(Box<AzureConfig>),
 }
 
 /// Where URLs contain the name of the bucket.
@@ -162,7 +171,7 @@ record! {
 }
 
 record! {
-    struct RawHttp as "exthttp.HTTPConfig" in "exthttp.HTTPConfig" [] {
+    pub(crate) struct RawHttp as "exthttp.HTTPConfig" in "exthttp.HTTPConfig" [] {
         idle_conn_timeout: DurationMs = "idle_conn_timeout" [];
         response_header_timeout: DurationMs = "response_header_timeout" [];
         insecure_skip_verify: bool = "insecure_skip_verify" [];
@@ -177,7 +186,7 @@ record! {
 }
 
 record! {
-    struct RawTls as "exthttp.TLSConfig" in "exthttp.TLSConfig" [] {
+    pub(crate) struct RawTls as "exthttp.TLSConfig" in "exthttp.TLSConfig" [] {
         ca_file: String = "ca_file" [];
         cert_file: String = "cert_file" [];
         key_file: String = "key_file" [];
@@ -244,44 +253,84 @@ pub fn parse_object_store(text: &str) -> Result<ObjectStoreConfig, Refused> {
 enum RawBucket {
     Filesystem(RawFilesystem),
     S3(Box<RawS3>),
+    Gcs(Box<RawGcs>),
+    Azure(Box<RawAzure>),
     Unknown,
 }
 
 fn read_bucket(decoder: &mut Decoder<'_>, raw: &RawStore) -> Result<RawBucket, Fail> {
-    match raw.kind.to_uppercase().as_str() {
-        "FILESYSTEM" => {
-            let mut filesystem = RawFilesystem::default();
-            if let Some(id) = raw.config.0 {
-                decoder.fill(id, &mut filesystem)?;
-            }
-            Ok(RawBucket::Filesystem(filesystem))
+    fn filled<T: Decode>(decoder: &mut Decoder<'_>, raw: &RawStore, mut defaults: T) -> Result<T, Fail> {
+        if let Some(id) = raw.config.0 {
+            decoder.fill(id, &mut defaults)?;
         }
-        "S3" => {
-            let mut s3 = Box::new(RawS3::defaults());
-            if let Some(id) = raw.config.0 {
-                decoder.fill(id, &mut *s3)?;
-            }
-            Ok(RawBucket::S3(s3))
-        }
-        _ => Ok(RawBucket::Unknown),
+        Ok(defaults)
     }
+    Ok(match raw.kind.to_uppercase().as_str() {
+        "FILESYSTEM" => RawBucket::Filesystem(filled(decoder, raw, RawFilesystem::default())?),
+        "S3" => RawBucket::S3(Box::new(filled(decoder, raw, RawS3::defaults())?)),
+        "GCS" => RawBucket::Gcs(Box::new(filled(decoder, raw, RawGcs::defaults())?)),
+        "AZURE" => RawBucket::Azure(Box::new(filled(decoder, raw, RawAzure::defaults())?)),
+        _ => RawBucket::Unknown,
+    })
 }
 
 impl RawBucket {
     fn validate(self, kind: &str) -> Result<Bucket, Refusal> {
-        match self {
+        let bucket = match self {
             RawBucket::Filesystem(raw) if raw.directory.is_empty() => {
-                refuse(format!("create {kind} client: missing directory for filesystem bucket"))
+                Err("missing directory for filesystem bucket".to_owned())
             }
             RawBucket::Filesystem(raw) => Ok(Bucket::Filesystem { directory: raw.directory }),
-            RawBucket::S3(raw) => match raw.validate() {
-                Ok(s3) => Ok(Bucket::S3(Box::new(s3))),
-                Err(text) => refuse(format!("create {kind} client: {text}")),
-            },
+            RawBucket::S3(raw) => raw.validate().map(Box::new).map(Bucket::S3),
+            RawBucket::Gcs(raw) => raw.validate().map(Box::new).map(Bucket::Gcs),
+            RawBucket::Azure(raw) => raw.validate().map(Box::new).map(Bucket::Azure),
             RawBucket::Unknown => {
-                refuse(format!("bucket with type {kind} is not supported; there are FILESYSTEM and S3"))
+                return refuse(format!(
+                    "bucket with type {kind} is not supported; there are FILESYSTEM, S3, GCS and AZURE"
+                ));
             }
+        };
+        bucket.or_else(|text| refuse(format!("create {kind} client: {text}")))
+    }
+}
+
+impl RawHttp {
+    fn defaults() -> RawHttp {
+        RawHttp {
+            idle_conn_timeout: DurationMs::secs(90),
+            response_header_timeout: DurationMs::mins(2),
+            tls_handshake_timeout: DurationMs::secs(10),
+            expect_continue_timeout: DurationMs::secs(1),
+            max_idle_conns: 100,
+            max_idle_conns_per_host: 100,
+            ..RawHttp::default()
         }
+    }
+
+    fn settings(&self) -> StoreHttp {
+        StoreHttp {
+            idle_timeout: self.idle_conn_timeout,
+            response_header_timeout: self.response_header_timeout,
+            idle_per_host_max: self.max_idle_conns_per_host,
+            insecure_skip_verify: self.insecure_skip_verify || self.tls_config.insecure_skip_verify,
+            ca_file: self.tls_config.ca_file.clone(),
+            cert_file: self.tls_config.cert_file.clone(),
+            key_file: self.tls_config.key_file.clone(),
+            server_name: self.tls_config.server_name.clone(),
+        }
+    }
+
+    /// The keys that are set and have no effect: of `others`, each with whether it is set, and of this block.
+    fn ignored_with(&self, others: &[(&'static str, bool)]) -> Vec<&'static str> {
+        let defaults = RawHttp::defaults();
+        let own = [
+            ("http_config.tls_handshake_timeout", self.tls_handshake_timeout != defaults.tls_handshake_timeout),
+            ("http_config.expect_continue_timeout", self.expect_continue_timeout != defaults.expect_continue_timeout),
+            ("http_config.max_idle_conns", self.max_idle_conns != defaults.max_idle_conns),
+            ("http_config.max_conns_per_host", self.max_conns_per_host != 0),
+            ("http_config.disable_compression", self.disable_compression),
+        ];
+        others.iter().chain(&own).filter(|(_, is_set)| *is_set).map(|(key, _)| *key).collect()
     }
 }
 
@@ -290,15 +339,7 @@ const PART_BYTES: u64 = 64 << 20;
 impl RawS3 {
     fn defaults() -> RawS3 {
         RawS3 {
-            http_config: RawHttp {
-                idle_conn_timeout: DurationMs::secs(90),
-                response_header_timeout: DurationMs::mins(2),
-                tls_handshake_timeout: DurationMs::secs(10),
-                expect_continue_timeout: DurationMs::secs(1),
-                max_idle_conns: 100,
-                max_idle_conns_per_host: 100,
-                ..RawHttp::default()
-            },
+            http_config: RawHttp::defaults(),
             part_size: Uint64(PART_BYTES),
             send_content_md5: true,
             ..RawS3::default()
@@ -329,7 +370,6 @@ impl RawS3 {
                 return Err(format!("no s3 secret_key specified while access_key is present in config file; {EITHER}"));
             }
         };
-        let http = &self.http_config;
         Ok(S3Config {
             bucket: self.bucket.clone(),
             endpoint: self.endpoint.clone(),
@@ -346,23 +386,12 @@ impl RawS3 {
             part_bytes: self.part_size.0,
             sends_checksums: self.send_content_md5,
             retries_max: self.max_retries,
-            http: StoreHttp {
-                idle_timeout: http.idle_conn_timeout,
-                response_header_timeout: http.response_header_timeout,
-                idle_per_host_max: http.max_idle_conns_per_host,
-                insecure_skip_verify: http.insecure_skip_verify || http.tls_config.insecure_skip_verify,
-                ca_file: http.tls_config.ca_file.clone(),
-                cert_file: http.tls_config.cert_file.clone(),
-                key_file: http.tls_config.key_file.clone(),
-                server_name: http.tls_config.server_name.clone(),
-            },
+            http: self.http_config.settings(),
             ignored: self.ignored(),
         })
     }
 
     fn ignored(&self) -> Vec<&'static str> {
-        let defaults = RawS3::defaults();
-        let (http, http_defaults) = (&self.http_config, &defaults.http_config);
         let set = [
             ("disable_dualstack", self.disable_dualstack),
             ("aws_sdk_auth", self.aws_sdk_auth),
@@ -371,16 +400,8 @@ impl RawS3 {
             ("list_objects_version", !self.list_objects_version.is_empty()),
             ("disable_multipart", self.disable_multipart),
             ("sts_endpoint", !self.sts_endpoint.is_empty()),
-            ("http_config.tls_handshake_timeout", http.tls_handshake_timeout != http_defaults.tls_handshake_timeout),
-            (
-                "http_config.expect_continue_timeout",
-                http.expect_continue_timeout != http_defaults.expect_continue_timeout,
-            ),
-            ("http_config.max_idle_conns", http.max_idle_conns != http_defaults.max_idle_conns),
-            ("http_config.max_conns_per_host", http.max_conns_per_host != 0),
-            ("http_config.disable_compression", http.disable_compression),
         ];
-        set.into_iter().filter(|(_, is)| *is).map(|(key, _)| key).collect()
+        self.http_config.ignored_with(&set)
     }
 }
 
@@ -445,8 +466,21 @@ config:
     #[test]
     fn a_bad_store_is_refused_with_a_reason_and_a_place() {
         for (text, expected) in [
-            ("type: GCS\nconfig: {bucket: a}", "bucket with type GCS is not supported; there are FILESYSTEM and S3"),
-            ("", "bucket with type  is not supported; there are FILESYSTEM and S3"),
+            (
+                "type: OSS\nconfig: {bucket: a}",
+                "bucket with type OSS is not supported; there are FILESYSTEM, S3, GCS and AZURE",
+            ),
+            ("type: GCS", "create GCS client: missing Google Cloud Storage bucket name for stored blocks"),
+            ("type: AZURE\nconfig: {storage_account: a}", "create AZURE client: no container specified"),
+            (
+                "type: AZURE\nconfig: {storage_account: a, container: c, client_id: i}",
+                "create AZURE client: az_tenant_id, client_id, and client_secret must be set together",
+            ),
+            (
+                "type: AZURE\nconfig: {storage_account: a, container: c, storage_connection_string: 'Key=hunter2'}",
+                "create AZURE client: storage_connection_string has neither AccountKey nor SharedAccessSignature",
+            ),
+            ("", "bucket with type  is not supported; there are FILESYSTEM, S3, GCS and AZURE"),
             ("type: FILESYSTEM", "create FILESYSTEM client: missing directory for filesystem bucket"),
             ("type: S3\nconfig: {bucket: a}", "create S3 client: no s3 endpoint in config file"),
             ("type: S3\nconfig: {endpoint: a}", "create S3 client: no s3 bucket in config file"),

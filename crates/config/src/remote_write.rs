@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use model::DurationMs;
 
+use crate::cloud_login::CloudLogin;
 use crate::http_client::HttpClientConfig;
 use crate::raw::remote::{RawMetadata, RawQueue, RawRemoteWrite};
 use crate::raw::scrape::RawScrapeConfig;
@@ -37,6 +38,8 @@ pub struct RemoteWriteConfig {
     pub send_exemplars: bool,
     pub send_native_histograms: bool,
     pub http_client: HttpClientConfig,
+    /// Set only if `http_client` has no authentication.
+    pub login: Option<CloudLogin>,
     pub queue: QueueConfig,
     /// `None` if metadata is not sent.
     pub metadata: Option<MetadataConfig>,
@@ -93,6 +96,7 @@ impl RemoteWriteConfig {
             send_exemplars: raw.send_exemplars,
             send_native_histograms: raw.send_native_histograms,
             http_client: HttpClientConfig::from_raw(&raw.http_client),
+            login: CloudLogin::of_remote_write(raw),
             queue: QueueConfig::from_raw(&raw.queue_config),
             metadata: raw.metadata_config.send.then(|| MetadataConfig::from_raw(&raw.metadata_config)),
         })
@@ -159,11 +163,18 @@ mod tests {
     #[test]
     fn entries_that_cannot_authenticate_are_left_out_and_named() {
         let (entries, unsupported) = entries(
-            "remote_write:\n- {url: 'http://a', sigv4: {region: r}}\n- {url: 'http://b', round_robin_dns: true}\n\
-             - {url: 'http://c', google_iam: {credentials_file: f}}\n",
+            "remote_write:\n- {url: 'http://a', sigv4: {use_fips_sts_endpoint: true}}\n\
+             - {url: 'http://b', round_robin_dns: true}\n\
+             - {url: 'http://c', azuread: {certificate: {client_id: 00000000000000000000000000000000, tenant_id: t, \
+             certificate_path: f}}}\n",
         );
-        assert_eq!(entries.iter().map(|entry| entry.url.to_string()).collect::<Vec<_>>(), ["http://b"]);
-        let named = ["remote_write", "remote_write.google_iam", "remote_write.round_robin_dns", "remote_write.sigv4"];
+        assert_eq!(entries.iter().map(|entry| entry.url.to_string()).collect::<Vec<_>>(), ["http://a", "http://b"]);
+        let named = [
+            "remote_write",
+            "remote_write.azuread.certificate",
+            "remote_write.round_robin_dns",
+            "remote_write.sigv4.use_fips_sts_endpoint",
+        ];
         assert_eq!(unsupported, named);
     }
 }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use aws_credentials::Signer;
 use bytes::Bytes;
 use config::AlertmanagerConfig;
 use futures::FutureExt;
@@ -26,26 +27,38 @@ pub trait Post: Send + Sync + 'static {
 }
 
 /// Sends requests over HTTP.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Default)]
 pub struct HttpTransport {
     /// Proxies from environment variables.
     pub environment: EnvironmentProxy,
     /// The `User-Agent` of requests.
     pub user_agent: String,
+    /// For `sigv4`.
+    pub aws: aws_credentials::Environment,
+}
+
+struct HttpPost {
+    client: Client,
+    signer: Option<Signer>,
 }
 
 impl Transport for HttpTransport {
     fn open(&self, config: &AlertmanagerConfig) -> Result<Arc<dyn Post>, UnsupportedOption> {
-        Ok(Arc::new(Client::new(&config.http_client, &self.environment, &self.user_agent)?))
+        let client = Client::new(&config.http_client, &self.environment, &self.user_agent)?;
+        let signer = config.sigv4.as_ref().map(|sigv4| Signer::new(sigv4, &self.aws)).transpose()?;
+        Ok(Arc::new(HttpPost { client, signer }))
     }
 }
 
-impl Post for Client {
+impl Post for HttpPost {
     fn post(&self, url: String, body: Bytes) -> BoxFuture<'_, Result<(), String>> {
         async move {
             let mut headers = HeaderMap::new();
             headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
-            let response = self.send(Method::POST, &url, &headers, body).await.map_err(|e| e.to_string())?;
+            if let Some(signer) = &self.signer {
+                headers = signer.sign_post(&url, headers, &body).await.map_err(|e| format!("sigv4: {e}"))?;
+            }
+            let response = self.client.send(Method::POST, &url, &headers, body).await.map_err(|e| e.to_string())?;
             let (status, text) = (response.status(), response.status_text());
             let answer = response.read(ANSWER_BYTES_MAX, 0).await.unwrap_or_default();
             if status.is_success() {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use cloud_login::Login;
 use config::RemoteWriteConfig;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -40,16 +41,19 @@ pub trait Post: Send + Sync + 'static {
 }
 
 /// Sends requests over HTTP.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Default)]
 pub struct HttpTransport {
     /// Proxies from environment variables.
     pub environment: EnvironmentProxy,
     /// The `User-Agent` of requests.
     pub user_agent: String,
+    /// For `sigv4`, `azuread` and `google_iam`.
+    pub logins: cloud_login::Environment,
 }
 
 struct HttpPost {
     client: Client,
+    login: Option<Login>,
     url: String,
     headers: HeaderMap,
 }
@@ -63,7 +67,8 @@ impl Transport for HttpTransport {
             headers.insert(header, HeaderValue::from_str(value).map_err(|_| refused())?);
         }
         let client = Client::new(&config.http_client, &self.environment, &self.user_agent)?;
-        Ok(Arc::new(HttpPost { client, url: config.url.reveal(), headers }))
+        let login = config.login.as_ref().map(|login| Login::new(login, &self.logins)).transpose()?;
+        Ok(Arc::new(HttpPost { client, login, url: config.url.reveal(), headers }))
     }
 }
 
@@ -74,6 +79,9 @@ impl Post for HttpPost {
             for (name, value) in headers {
                 let value = HeaderValue::from_str(&value).map_err(|e| PostError(e.to_string()))?;
                 all.insert(HeaderName::from_static(name), value);
+            }
+            if let Some(login) = &self.login {
+                all = login.authorize(&self.url, all, &body).await.map_err(|e| PostError(e.to_string()))?;
             }
             let sent = self.client.send(Method::POST, &self.url, &all, body).await;
             let response = sent.map_err(|e| PostError(e.to_string()))?;

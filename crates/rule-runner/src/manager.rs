@@ -99,7 +99,7 @@ impl Manager {
             AlertState::Cluster(ruler) => (None, Saved::default(), Some(ClusterGroups::new(ruler))),
         };
         let (environment, user_agent) = (discovery.environment.clone(), discovery.user_agent.clone());
-        let transport = HttpTransport { environment, user_agent };
+        let transport = HttpTransport { environment, user_agent, aws: discovery.aws.clone().unwrap_or_default() };
         let notifier_metrics = NotifierMetrics::default();
         metrics.register(|r| notifier_metrics.register(r));
         let notifier = Arc::new(Notifier::new(notifier, Arc::new(transport), discovery, notifier_metrics));

@@ -62,10 +62,10 @@ pub enum ForeignCause {
 impl fmt::Display for ForeignBlocks {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let why = match self.cause {
-            ForeignCause::ExternalLabels => "they have external labels, which this version does not add on reading",
+            ForeignCause::ExternalLabels => "they have external labels, which only --objstore.foreign-config-file adds",
             ForeignCause::Tenant => "their label tenant_id names another tenant",
             ForeignCause::Folder => {
-                "they are in a folder, as Mimir keeps them; `prefix` of the object store selects one"
+                "they are in a folder, as Mimir keeps them; --objstore.foreign-config-file reads such a bucket"
             }
             ForeignCause::Downsampled => "they are downsampled, and the raw blocks are gone",
         };

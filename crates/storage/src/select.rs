@@ -222,13 +222,16 @@ pub enum SelectError {
     /// The store is not ready or stopping.
     #[error("{0} is not available")]
     Unavailable(String),
+    /// Series that must be collected before they are returned exceed a limit. The text names it.
+    #[error("{0}")]
+    Limit(String),
 }
 
 impl SelectError {
     /// The cause, which tells whether a retry is useful.
     pub fn class(&self) -> ErrorClass {
         match self {
-            SelectError::TooManySeries { .. } => ErrorClass::Caller,
+            SelectError::TooManySeries { .. } | SelectError::Limit(_) => ErrorClass::Caller,
             SelectError::Unreadable { .. } => ErrorClass::Corrupt,
             SelectError::Unavailable(_) => ErrorClass::Unavailable,
         }

@@ -37,7 +37,8 @@ pub fn start_receiver() -> Result<(String, Bodies)> {
     Ok((address, bodies))
 }
 
-fn listen(answer: impl Fn(&str, &[u8]) -> Page + Send + Sync + 'static) -> Result<String> {
+/// As [`start`], and `answer` also gets the body.
+pub fn listen(answer: impl Fn(&str, &[u8]) -> Page + Send + Sync + 'static) -> Result<String> {
     let listener = TcpListener::bind("127.0.0.1:0").context("listen")?;
     let (address, answer) = (listener.local_addr()?.to_string(), Arc::new(answer));
     std::thread::spawn(move || {

@@ -7,7 +7,7 @@ use std::ops::Bound;
 use std::time::Duration;
 
 use crate::http::{self, Request, Response};
-use crate::{Nature, Shared, State, Trouble};
+use crate::{Nature, Shared, State, Trouble, azure};
 
 /// Number of keys in a page of a listing, unless the client sets one.
 const PAGE_KEYS: usize = 1000;
@@ -67,11 +67,11 @@ impl State {
     }
 }
 
-fn response(status: u16, headers: Vec<(&'static str, String)>, body: impl Into<Vec<u8>>) -> Response {
+pub(crate) fn response(status: u16, headers: Vec<(&'static str, String)>, body: impl Into<Vec<u8>>) -> Response {
     Response { status, headers, body: body.into() }
 }
 
-fn error(status: u16, code: &str, message: &str) -> Response {
+pub(crate) fn error(status: u16, code: &str, message: &str) -> Response {
     let body = format!("<?xml version=\"1.0\"?><Error><Code>{code}</Code><Message>{message}</Message></Error>");
     response(status, Vec::new(), body)
 }
@@ -98,6 +98,10 @@ fn refusal(request: &Request, nature: &Nature) -> Option<Response> {
 fn answer(state: &mut State, request: &Request, body: Vec<u8>) -> Response {
     let query = |name: &str| request.query.get(name);
     let key = &request.key;
+    if azure::handles(request) {
+        return azure::answer(state, request, body);
+    }
+    let only_creates = request.header("if-none-match") == "*" || request.header("x-goog-if-generation-match") == "0";
     match request.method.as_str() {
         "GET" if request.is_listing() => list(state, request),
         "GET" | "HEAD" => match state.objects.get(key) {
@@ -108,7 +112,7 @@ fn answer(state: &mut State, request: &Request, body: Vec<u8>) -> Response {
             if let Some((upload, part)) = query("uploadId").zip(query("partNumber")) {
                 let Some(parts) = state.uploads.get_mut(upload) else { return error(404, "NoSuchUpload", "") };
                 parts.insert(part.parse().unwrap_or(0), body);
-            } else if request.header("if-none-match") == "*" && state.objects.contains_key(key) {
+            } else if only_creates && state.objects.contains_key(key) {
                 return error(
                     412,
                     "PreconditionFailed",

@@ -60,7 +60,7 @@ pub(crate) fn read(from: &mut BufReader<&TcpStream>) -> io::Result<Option<(Reque
     Ok(Some((request, body)))
 }
 
-fn decoded(text: &str) -> String {
+pub(crate) fn decoded(text: &str) -> String {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();
     while let Some((first, after)) = rest.split_first() {

@@ -4,8 +4,11 @@
 //! It supports the requests that Narthex sends: objects with ranges and conditions, paged listings, single and bulk
 //! deletion, and multipart uploads. URLs contain the bucket in the path, and any bucket name is accepted. Of
 //! signatures, only the region is checked.
+//!
+//! It also answers the XML API of Google Cloud Storage, which differs in one header, and Azure Blob Storage.
 
 mod answer;
+mod azure;
 mod http;
 
 use std::collections::BTreeMap;
@@ -74,6 +77,8 @@ struct State {
     /// Parts of incomplete uploads, by upload id and part number.
     uploads: BTreeMap<String, BTreeMap<u32, Vec<u8>>>,
     uploads_begun: usize,
+    /// Azure's parts of incomplete uploads, by key and id.
+    staged: BTreeMap<(String, String), Vec<u8>>,
     nature: Nature,
     doomed: Vec<Doomed>,
     requests: Vec<Request>,

@@ -167,12 +167,7 @@ impl RawRemoteWrite {
 
     /// The block of a way to authenticate that Narthex does not support.
     pub(crate) fn unsupported_authentication(&self) -> Option<&'static str> {
-        let used = [
-            (self.sigv4.is_some(), "sigv4"),
-            (self.azuread.is_some(), "azuread"),
-            (self.google_iam.is_some(), "google_iam"),
-        ];
-        used.into_iter().find_map(|(is_used, key)| is_used.then_some(key))
+        self.azuread.as_ref().filter(|azure| azure.supported().is_none()).map(|_| "azuread.certificate")
     }
 
     /// Validates relabelling rules, which depend on the rules for label names.
@@ -227,6 +222,11 @@ impl RawQueue {
 }
 
 impl RawSigV4 {
+    /// The key that is set and has no effect.
+    pub(crate) fn unsupported(&self) -> Option<&'static str> {
+        self.use_fips_sts_endpoint.then_some("sigv4.use_fips_sts_endpoint")
+    }
+
     fn check(&mut self) -> Result<(), Refusal> {
         if self.access_key.is_empty() != self.secret_key.is_empty() {
             return refuse(

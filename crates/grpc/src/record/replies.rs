@@ -94,6 +94,7 @@ variants!(SelectError, "an error of a select", {
     0 => SelectError::TooManySeries { limit },
     1 => SelectError::Unreadable { what, reason },
     2 => SelectError::Unavailable(what),
+    3 => SelectError::Limit(text),
 });
 
 variants!(ForeignCause, "a kind of foreign blocks", {

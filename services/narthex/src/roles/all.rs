@@ -51,7 +51,8 @@ async fn serve(flags: &AllFlags, values: FlagValues) -> anyhow::Result<()> {
     info!(retention = if retention.is_empty() { "for ever" } else { &retention }, "configuration loaded");
     let data = DataDir::open(&flags.storage.path)?;
     let (incarnation, bucket) = (data.incarnation, flags.bucket.open(&flags.storage)?);
-    let cache = flags.page_cache.open(&flags.storage, bucket.is_remote(), metrics);
+    let cache = flags.page_cache.open(&flags.storage, bucket.is_remote() || flags.foreign.is_given(), metrics);
+    let foreign = flags.foreign.open(Some(&cache), &flags.query.memory, metrics)?;
     let bucket = bucket.with_cache(&cache);
 
     // Listen, so that the progress of the start can be seen.
@@ -66,6 +67,7 @@ async fn serve(flags: &AllFlags, values: FlagValues) -> anyhow::Result<()> {
     let (reloaded, config) = watch::channel(active_config.config());
     let inputs = StorageInputs { flags, incarnation, bucket, config, replay, metrics, now: clock::now() };
     let mut storage = LocalStorage::open(inputs).await?;
+    storage.queryable = foreign.beside(storage.queryable).await;
     let roles = Roles::open(flags, &storage, &active_config, metrics).await?;
     let status = Arc::new(QueryApiStatus::new(values, active_config.clone(), recent(&storage), process.stop.clone()));
     let routes = roles.routes(flags, &storage, &active_config, &status, metrics)?;

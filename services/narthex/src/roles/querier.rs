@@ -13,7 +13,7 @@ use querier::{Administration, Api, ApiOptions, ApiSources, ClusterRules, Cluster
 use super::wiring::{
     cluster_reader, cluster_writer, expect_scraper, unplaced_partitions, without_deleted, writer_reloader,
 };
-use crate::flags::{ApiFlags, ConfigFlags, FlagValues, NodeFlags, QueryFlags, Runs};
+use crate::flags::{ApiFlags, ConfigFlags, FlagValues, ForeignFlags, NodeFlags, PageCacheFlags, QueryFlags, Runs};
 use crate::node::{self, Kind, Node, RunningRole};
 use crate::status::{QueryApiStatus, RecentSamples};
 use administration::ClusterAdministration;
@@ -33,6 +33,10 @@ pub(crate) struct QuerierFlags {
     pub(crate) query: QueryFlags,
     #[command(flatten)]
     pub(crate) api: ApiFlags,
+    #[command(flatten)]
+    pub(crate) foreign: ForeignFlags,
+    #[command(flatten)]
+    pub(crate) page_cache: PageCacheFlags,
 }
 
 pub(crate) fn run(flags: &QuerierFlags, values: FlagValues) -> anyhow::Result<()> {
@@ -61,8 +65,10 @@ async fn start_role(node: &Node, flags: &QuerierFlags, values: FlagValues) -> an
         rules: Some(Arc::new(ClusterRules::new(node.connections.clone()))),
         metrics: node.metrics.clone(),
     };
-    let store = without_deleted(cluster.clone(), node.map.clone());
-    let evaluator = flags.query.evaluator(Arc::new(store), &flags.node.storage.path, &active_config, Runs::Alone)?;
+    let cache = flags.foreign.is_given().then(|| flags.page_cache.open(&flags.node.storage, true, &node.metrics));
+    let foreign = flags.foreign.open(cache.as_ref(), &flags.query.memory, &node.metrics)?;
+    let store = foreign.beside(Arc::new(without_deleted(cluster.clone(), node.map.clone()))).await;
+    let evaluator = flags.query.evaluator(store, &flags.node.storage.path, &active_config, Runs::Alone)?;
     let administration = ClusterAdministration { cluster, reporter: node.reporter.clone(), map: node.map.clone() };
     let administration = flags.api.enable_admin_api.then(|| Arc::new(administration) as Arc<dyn Administration>);
     let (cors_origin, lifecycle_enabled) = (flags.api.cors_origin()?, flags.config.enable_lifecycle);

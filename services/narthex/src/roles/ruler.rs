@@ -21,7 +21,8 @@ use tracing::info;
 use super::wiring::{cluster_reader, expect_scraper, without_deleted, writer_reloader, writer_to};
 use crate::environment;
 use crate::flags::{
-    ConfigFlags, FlagValues, KubernetesFlags, NodeFlags, QueryFlags, RuleFlags, Runs, duration, duration_text,
+    ConfigFlags, FlagValues, ForeignFlags, KubernetesFlags, NodeFlags, QueryFlags, RuleFlags, Runs, duration,
+    duration_text,
 };
 use crate::startup::{self, CloseListeners, RunningProcess};
 use crate::status::{config_routes, problem_routes, process_routes, register_process};
@@ -57,6 +58,8 @@ pub(crate) struct RulerFlags {
     pub(crate) query: QueryFlags,
     #[command(flatten)]
     pub(crate) rules: RuleFlags,
+    #[command(flatten)]
+    pub(crate) foreign: ForeignFlags,
     #[command(flatten)]
     pub(crate) kubernetes: KubernetesFlags,
     /// After how long without a sign of life an ingester is lost, and replaced by a spare. Set it higher before long
@@ -158,7 +161,9 @@ async fn start_rules(
 ) -> anyhow::Result<Arc<Manager>> {
     let connections = Connections::new(&flags.node.cluster_name, dialer, ruler.map(), grpc::Limits::default());
     let cluster = cluster_reader(ruler.map(), connections.clone(), metrics, active_config);
-    let store = without_deleted(cluster, ruler.map());
+    // No page cache: it could fill the disk of the Raft log.
+    let foreign = flags.foreign.open(None, &flags.query.memory, metrics)?;
+    let store = foreign.beside(Arc::new(without_deleted(cluster, ruler.map()))).await;
     let writer = writer_to(ruler.map(), connections, metrics, active_config);
     expect_scraper(ruler.map(), metrics, active_config);
     let discovery = environment::discovery();
@@ -168,7 +173,7 @@ async fn start_rules(
     let components = Components {
         state: ruler.alert_state(),
         active_config,
-        evaluator: flags.query.evaluator(Arc::new(store), &flags.node.storage.path, active_config, Runs::Alone)?,
+        evaluator: flags.query.evaluator(store, &flags.node.storage.path, active_config, Runs::Alone)?,
         writer: writer.clone(),
         stored: ruler.stored_rules(),
         discovery,

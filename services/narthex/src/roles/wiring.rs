@@ -45,7 +45,8 @@ pub(crate) fn writer_reloader(writer: &Arc<Writer>) -> Reloaders {
 }
 
 pub(crate) fn remote_write_transport() -> Arc<HttpTransport> {
-    Arc::new(HttpTransport { environment: environment::proxies(), user_agent: environment::user_agent() })
+    let logins = cloud_login::Environment::read(&environment::variable);
+    Arc::new(HttpTransport { environment: environment::proxies(), user_agent: environment::user_agent(), logins })
 }
 
 /// A writer that sends samples to the ingesters of the cluster.

@@ -128,7 +128,7 @@ impl From<QueryError> for ApiError {
 impl From<SelectError> for ApiError {
     fn from(error: SelectError) -> ApiError {
         match error {
-            SelectError::TooManySeries { .. } => ApiError::new(ErrorType::Execution, error),
+            SelectError::TooManySeries { .. } | SelectError::Limit(_) => ApiError::new(ErrorType::Execution, error),
             SelectError::Unreadable { .. } => ApiError::internal(error),
             SelectError::Unavailable(_) => ApiError::new(ErrorType::Overloaded, error),
         }

@@ -1,10 +1,9 @@
 //! `azuread` of `remote_write`.
 
+use crate::cloud_login::{AZURE_TOKEN_FILE, AzureAd, AzureCloud, AzureIdentity};
+use crate::scrape_config::given;
 use crate::secret::Secret;
 use crate::yaml::{Refusal, record, refuse, refuse_at};
-
-/// The default file into which Azure's webhook writes the token.
-const TOKEN_FILE: &str = "/var/run/secrets/azure/tokens/azure-identity-token";
 
 record! {
     pub(crate) struct RawAzureAd as "azuread.AzureADConfig" in "azuread.plain" [reset = RawAzureAd::default, check = RawAzureAd::check] {
@@ -58,6 +57,28 @@ record! {
 }
 
 impl RawAzureAd {
+    /// `None` for a login by certificate.
+    pub(crate) fn supported(&self) -> Option<AzureAd> {
+        let managed = self.managed_identity.as_ref().map(|m| AzureIdentity::Managed { client_id: given(&m.client_id) });
+        let workload = self.workload_identity.as_ref().map(|method| AzureIdentity::Workload {
+            client_id: method.client_id.clone(),
+            tenant_id: method.tenant_id.clone(),
+            token_file: given(&method.token_file_path).filter(|file| file != AZURE_TOKEN_FILE),
+        });
+        let application = self.oauth.as_ref().map(|method| AzureIdentity::Application {
+            client_id: method.client_id.clone(),
+            tenant_id: method.tenant_id.clone(),
+            secret: method.client_secret.clone(),
+        });
+        let sdk = self.sdk.as_ref().map(|method| AzureIdentity::Environment { tenant_id: given(&method.tenant_id) });
+        let cloud = match self.cloud.as_str() {
+            "AzureChina" => AzureCloud::China,
+            "AzureGovernment" => AzureCloud::Government,
+            _ => AzureCloud::Public,
+        };
+        Some(AzureAd { identity: managed.or(workload).or(application).or(sdk)?, cloud, scope: given(&self.scope) })
+    }
+
     fn check(&mut self) -> Result<(), Refusal> {
         if self.cloud.is_empty() {
             "AzurePublic".clone_into(&mut self.cloud);
@@ -102,7 +123,7 @@ impl RawAzureAd {
             uuid(&method.client_id, "Workload Identity client_id")?;
             uuid(&method.tenant_id, "Workload Identity tenant_id")?;
             if method.token_file_path.is_empty() {
-                TOKEN_FILE.clone_into(&mut method.token_file_path);
+                AZURE_TOKEN_FILE.clone_into(&mut method.token_file_path);
             }
         }
         if let Some(method) = &self.oauth {

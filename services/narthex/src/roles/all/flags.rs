@@ -6,8 +6,8 @@ use clap::Args;
 use compactor::BlockLocation;
 
 use crate::flags::{
-    ApiFlags, BucketFlags, ConfigFlags, KubernetesFlags, LogFlags, PageCacheFlags, QueryFlags, RemoteWriteFlags,
-    RetentionFlags, RuleFlags, SeriesFlags, StorageFlags, WalFlags, WebFlags,
+    ApiFlags, BucketFlags, ConfigFlags, ForeignFlags, KubernetesFlags, LogFlags, PageCacheFlags, QueryFlags,
+    RemoteWriteFlags, RetentionFlags, RuleFlags, SeriesFlags, StorageFlags, WalFlags, WebFlags,
 };
 
 #[derive(Args, Debug, Clone)]
@@ -30,6 +30,8 @@ pub(crate) struct AllFlags {
     /// Merge the blocks of the object store. Not beside another compactor, such as Thanos'.
     #[arg(long = "objstore.compact", requires = "objstore_config_file")]
     pub(crate) objstore_compact: bool,
+    #[command(flatten)]
+    pub(crate) foreign: ForeignFlags,
     #[command(flatten)]
     pub(crate) wal: WalFlags,
     #[command(flatten)]

@@ -1,0 +1,145 @@
+//! What the clients of all object stores share: retries, timeouts, TLS and the prefix.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use config::object_store::StoreHttp;
+use object_store::prefix::PrefixStore;
+use object_store::{BackoffConfig, Certificate, ClientOptions, ObjectStore, RetryConfig};
+
+use crate::http::{Region, Requests};
+
+/// Retries of a request if the file sets none.
+const RETRIES: usize = 5;
+/// Limit for the number of retries in the file.
+const RETRIES_MAX: u64 = 20;
+/// No retry starts later than this after the first attempt. After that, the operation fails, and its caller decides
+/// when to run it again.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
+/// The same for queries, because a user waits for them.
+const READ_RETRY_TIMEOUT: Duration = Duration::from_secs(10);
+/// Longest wait between two attempts.
+const BACKOFF_MAX: Duration = Duration::from_secs(5);
+/// A read that receives nothing for this long is sent again. Amazon recommends two seconds.
+pub(crate) const STALLED_AFTER: Duration = Duration::from_secs(2);
+/// A query waits this many times [`STALLED_AFTER`] for a store that sends nothing.
+const STALLED_TIMES_MAX: u32 = 15;
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// Minimum timeout of a request.
+const REQUEST_TIMEOUT_MIN: Duration = Duration::from_secs(30);
+/// Size of a part of an upload: at least the minimum of S3 and Google, at most what we hold in memory.
+const PART_BYTES: std::ops::RangeInclusive<u64> = 5 << 20..=64 << 20;
+/// Size of a part if the configuration has no default. Google allows 10,000 parts, and an index has up to 64 GiB.
+pub(crate) const USUAL_PART_BYTES: u64 = 16 << 20;
+
+/// Why the client of an object store cannot be created.
+#[derive(Debug, thiserror::Error)]
+pub enum ClientError {
+    #[error("read {path}")]
+    Read {
+        path: PathBuf,
+        #[source]
+        source: std::io::Error,
+    },
+    /// The configuration uses a feature that this version lacks.
+    #[error("{key} of {kind} is not supported by this version")]
+    Unsupported { key: &'static str, kind: &'static str },
+    #[error(transparent)]
+    Login(#[from] cloud_login::Error),
+    #[error("{0:?} is not an http or https URL")]
+    Url(String),
+    /// The client library rejects the configuration.
+    #[error("create the client of the object store")]
+    Library(#[from] object_store::Error),
+}
+
+/// Two clients of the same bucket, with different timeouts.
+pub(crate) struct Stores {
+    /// For closing, listing and deleting.
+    pub(crate) store: Arc<dyn ObjectStore>,
+    /// For queries.
+    pub(crate) reads: Arc<dyn ObjectStore>,
+    pub(crate) part_bytes: usize,
+}
+
+pub(crate) struct Settings<'a> {
+    /// Names the store in errors, such as `an S3 bucket`.
+    pub(crate) kind: &'static str,
+    /// Of the server.
+    pub(crate) url: &'a str,
+    pub(crate) prefix: &'a str,
+    pub(crate) http: &'a StoreHttp,
+    /// 0 is the default.
+    pub(crate) retries_max: u64,
+    pub(crate) part_bytes: u64,
+    pub(crate) stalled_after: Duration,
+}
+
+impl Settings<'_> {
+    /// Creates both clients with `client`.
+    pub(crate) fn stores<S: ObjectStore>(
+        &self,
+        client: impl Fn(Requests, RetryConfig) -> Result<S, ClientError>,
+    ) -> Result<Stores, ClientError> {
+        let Settings { url, prefix, retries_max, stalled_after, .. } = *self;
+        let (authority, region) = (url.split('/').nth(2).unwrap_or_default(), Arc::<Region>::default());
+        let max_retries = if retries_max == 0 { RETRIES } else { retries_max.min(RETRIES_MAX) as usize };
+        let create = |retry_timeout, timeout_after| -> Result<Arc<dyn ObjectStore>, ClientError> {
+            let (authority, region) = (authority.to_owned(), region.clone());
+            let requests = Requests { authority, stalled_after, timeout_after, sends_checksums: false, region };
+            let backoff = BackoffConfig { max_backoff: BACKOFF_MAX, ..BackoffConfig::default() };
+            let client = client(requests, RetryConfig { backoff, max_retries, retry_timeout })?;
+            Ok(if prefix.is_empty() { Arc::new(client) } else { Arc::new(PrefixStore::new(client, prefix)) })
+        };
+        let part_bytes = self.part_bytes.clamp(*PART_BYTES.start(), *PART_BYTES.end());
+        Ok(Stores {
+            store: create(RETRY_TIMEOUT, self.request_timeout())?,
+            reads: create(READ_RETRY_TIMEOUT, stalled_after * STALLED_TIMES_MAX)?,
+            part_bytes: usize::try_from(part_bytes).expect("64 MiB fit"),
+        })
+    }
+
+    pub(crate) fn options(&self) -> Result<ClientOptions, ClientError> {
+        let http = self.http;
+        for (is_set, key) in [
+            (!http.cert_file.is_empty() || !http.key_file.is_empty(), "http_config.tls_config.cert_file"),
+            (!http.server_name.is_empty(), "http_config.tls_config.server_name"),
+        ] {
+            if is_set {
+                return Err(ClientError::Unsupported { key, kind: self.kind });
+            }
+        }
+        let mut options = ClientOptions::new()
+            .with_allow_http(self.url.starts_with("http://"))
+            .with_connect_timeout(CONNECT_TIMEOUT)
+            .with_timeout(self.request_timeout())
+            .with_pool_idle_timeout(http.idle_timeout.to_std())
+            .with_pool_max_idle_per_host(usize::try_from(http.idle_per_host_max).unwrap_or(usize::MAX))
+            .with_allow_invalid_certificates(http.insecure_skip_verify);
+        if !http.ca_file.is_empty() {
+            for certificate in Certificate::from_pem_bundle(&read(&http.ca_file)?)? {
+                options = options.with_root_certificate(certificate);
+            }
+            options = options.with_no_system_certificates(true);
+        }
+        Ok(options)
+    }
+
+    /// Timeout of a whole request with its body, at least [`REQUEST_TIMEOUT_MIN`] even if the file sets a shorter one
+    /// for headers.
+    fn request_timeout(&self) -> Duration {
+        self.http.response_header_timeout.to_std().max(REQUEST_TIMEOUT_MIN)
+    }
+}
+
+pub(crate) fn read(file: &str) -> Result<Vec<u8>, ClientError> {
+    std::fs::read(file).map_err(|source| ClientError::Read { path: PathBuf::from(file), source })
+}
+
+/// Checks the URL of a server, because the library panics at the first request to an invalid one.
+pub(crate) fn check_url(url: &str) -> Result<(), ClientError> {
+    let is_http = |parsed: reqwest::Url| matches!(parsed.scheme(), "http" | "https") && parsed.has_host();
+    let is_valid = reqwest::Url::parse(url).is_ok_and(is_http) && url.bytes().all(|byte| byte.is_ascii_graphic());
+    if is_valid { Ok(()) } else { Err(ClientError::Url(url.to_owned())) }
+}

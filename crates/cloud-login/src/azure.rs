@@ -1,0 +1,82 @@
+//! Tokens of Microsoft Entra ID.
+
+use config::Secret;
+use config::cloud_login::{AZURE_TOKEN_FILE, AzureCloud, AzureIdentity};
+use object_store::azure::{AzureCredentialProvider, MicrosoftAzureBuilder, authority_hosts};
+
+use crate::requests::{Change, Requests};
+use crate::{Environment, Error};
+
+/// The tokens of an identity for `scope`. Sends no request yet.
+pub fn azure_tokens(
+    identity: &AzureIdentity,
+    cloud: AzureCloud,
+    scope: &str,
+    environment: &Environment,
+) -> Result<AzureCredentialProvider, Error> {
+    let authority = environment.get("AZURE_AUTHORITY_HOST").unwrap_or_else(|| authority(cloud).to_owned());
+    // The library creates providers only as a part of a store, which is never used.
+    let builder = MicrosoftAzureBuilder::new()
+        .with_account("unused")
+        .with_container_name("unused")
+        .with_authority_host(authority.trim_end_matches('/'))
+        .with_http_connector(Requests::new(environment, Change::AzureScope(scope.to_owned()))?)
+        .with_retry(Requests::retry());
+    let builder = match identity {
+        AzureIdentity::Environment { tenant_id } => {
+            return azure_tokens(&of_environment(tenant_id.clone(), environment)?, cloud, scope, environment);
+        }
+        AzureIdentity::Application { client_id, tenant_id, secret } => {
+            builder.with_client_secret_authorization(client_id, secret.reveal(), tenant_id)
+        }
+        AzureIdentity::Workload { client_id, tenant_id, token_file } => {
+            let file = token_file.clone().or_else(|| environment.get("AZURE_FEDERATED_TOKEN_FILE"));
+            let builder = builder.with_client_id(client_id).with_tenant_id(tenant_id);
+            builder.with_federated_token_file(file.as_deref().unwrap_or(AZURE_TOKEN_FILE))
+        }
+        AzureIdentity::Managed { client_id } => {
+            let builder = client_id.iter().fold(builder, MicrosoftAzureBuilder::with_client_id);
+            match environment.get("IDENTITY_ENDPOINT") {
+                Some(endpoint) => builder.with_msi_endpoint(endpoint),
+                None if environment.has_metadata_service => builder,
+                None => return Err(Error::NoCredentials),
+            }
+        }
+    };
+    Ok(builder.build()?.credentials().clone())
+}
+
+/// The scope of Azure Monitor. Source: `storage/remote/azuread` of Prometheus.
+pub(crate) fn monitor_scope(cloud: AzureCloud) -> &'static str {
+    match cloud {
+        AzureCloud::Public => "https://monitor.azure.com//.default",
+        AzureCloud::China => "https://monitor.azure.cn//.default",
+        AzureCloud::Government => "https://monitor.azure.us//.default",
+    }
+}
+
+fn authority(cloud: AzureCloud) -> &'static str {
+    match cloud {
+        AzureCloud::Public => authority_hosts::AZURE_PUBLIC_CLOUD,
+        AzureCloud::China => authority_hosts::AZURE_CHINA,
+        AzureCloud::Government => authority_hosts::AZURE_GOVERNMENT,
+    }
+}
+
+/// The order of Azure's SDKs: the secret of an application, the service account of a pod, the machine.
+fn of_environment(tenant_id: Option<String>, environment: &Environment) -> Result<AzureIdentity, Error> {
+    let client_id = environment.get("AZURE_CLIENT_ID");
+    let ids = client_id.clone().zip(tenant_id.or_else(|| environment.get("AZURE_TENANT_ID")));
+    if let Some(secret) = environment.get("AZURE_CLIENT_SECRET") {
+        let (client_id, tenant_id) = ids.ok_or(Error::Incomplete("AZURE_CLIENT_SECRET"))?;
+        return Ok(AzureIdentity::Application { client_id, tenant_id, secret: Secret::new(secret) });
+    }
+    if environment.get("AZURE_CLIENT_CERTIFICATE_PATH").is_some() {
+        return Err(Error::Certificate);
+    }
+    if environment.get("AZURE_FEDERATED_TOKEN_FILE").is_some() {
+        let (client_id, tenant_id) = ids.ok_or(Error::Incomplete("AZURE_FEDERATED_TOKEN_FILE"))?;
+        return Ok(AzureIdentity::Workload { client_id, tenant_id, token_file: None });
+    }
+    Ok(AzureIdentity::Managed { client_id })
+}

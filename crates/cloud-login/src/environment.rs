@@ -1,0 +1,43 @@
+//! The environment variables that the SDKs of the clouds read.
+
+use std::collections::HashMap;
+
+const VARIABLES: [&str; 10] = [
+    "AZURE_AUTHORITY_HOST",
+    "AZURE_CLIENT_CERTIFICATE_PATH",
+    "AZURE_CLIENT_ID",
+    "AZURE_CLIENT_SECRET",
+    "AZURE_FEDERATED_TOKEN_FILE",
+    "AZURE_TENANT_ID",
+    "GCE_METADATA_HOST",
+    "GOOGLE_APPLICATION_CREDENTIALS",
+    "HOME",
+    "IDENTITY_ENDPOINT",
+];
+
+/// The variables of a process that concern logins. Empty ones count as not set. The default has none, and no metadata
+/// service either.
+#[derive(Clone, Default)]
+pub struct Environment {
+    pub(crate) aws: aws_credentials::Environment,
+    variables: HashMap<&'static str, String>,
+    /// Whether the metadata service at its usual address may be asked.
+    pub(crate) has_metadata_service: bool,
+}
+
+impl Environment {
+    /// `variable` reads an environment variable.
+    pub fn read(variable: &dyn Fn(&str) -> Option<String>) -> Environment {
+        let pair = |name| Some((name, variable(name).filter(|value| !value.is_empty())?));
+        Environment {
+            aws: aws_credentials::Environment::read(variable),
+            variables: VARIABLES.into_iter().filter_map(pair).collect(),
+            has_metadata_service: true,
+        }
+    }
+
+    pub(crate) fn get(&self, name: &str) -> Option<String> {
+        debug_assert!(VARIABLES.contains(&name), "{name} is not read");
+        self.variables.get(name).cloned()
+    }
+}

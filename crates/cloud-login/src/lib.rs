@@ -1,0 +1,18 @@
+//! Logs in to the services of Amazon, Azure and Google: `sigv4`, `azuread` and `google_iam`, and tokens for buckets.
+//!
+//! The credential providers of `object_store` fetch, sign and renew the tokens of Azure and Google. This crate selects
+//! the provider and sends its requests. A source that is configured and fails is an error: the next one would silently
+//! give another identity.
+
+mod azure;
+mod environment;
+mod google;
+mod login;
+mod requests;
+#[cfg(test)]
+mod tests;
+
+pub use azure::azure_tokens;
+pub use environment::Environment;
+pub use google::{GoogleKey, google_tokens};
+pub use login::{Error, Login};

@@ -1,0 +1,98 @@
+//! Sends the requests of the credential providers.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http_body_util::BodyExt;
+use httpclient::Client;
+use object_store::client::{
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
+};
+use object_store::{ClientOptions, RetryConfig};
+
+use crate::{Environment, Error};
+
+/// Longest response: protects memory. A token has a few kilobytes.
+const RESPONSE_BYTES_MAX: usize = 1 << 20;
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A change to each request, for what the providers have no setting for.
+#[derive(Clone, Debug)]
+pub(crate) enum Change {
+    None,
+    /// Another host and port.
+    Host(String),
+    /// Azure's providers always ask for a token for storage accounts.
+    AzureScope(String),
+}
+
+#[derive(Clone)]
+pub(crate) struct Requests {
+    /// Uses the proxy of the environment for `https` only. Metadata services speak `http`, and no proxy reaches them.
+    client: Arc<Client>,
+    change: Change,
+}
+
+impl Requests {
+    pub(crate) fn new(environment: &Environment, change: Change) -> Result<Requests, Error> {
+        let (http_client, proxies) = environment.aws.http_client();
+        Ok(Requests { client: Arc::new(Client::new(&http_client, &proxies, "Narthex")?), change })
+    }
+
+    /// One retry. The caller repeats its own request anyway.
+    pub(crate) fn retry() -> RetryConfig {
+        RetryConfig { max_retries: 1, retry_timeout: TIMEOUT, ..RetryConfig::default() }
+    }
+
+    async fn exchange(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let (head, body) = request.into_parts();
+        let (mut url, mut body) = (head.uri.to_string(), body.collect().await?.to_bytes());
+        match (&self.change, head.uri.query()) {
+            (Change::None, _) => {}
+            (Change::Host(host), _) => {
+                url = format!("http://{host}{}", head.uri.path_and_query().map_or("/", |path| path.as_str()));
+            }
+            // A managed identity has a resource in its query, the others a scope in their form.
+            (Change::AzureScope(scope), Some(query)) => {
+                let resource = scope.strip_suffix("/.default").unwrap_or(scope);
+                url = url.replace(query, &with_value(query.as_bytes(), "resource", resource));
+            }
+            (Change::AzureScope(scope), None) => body = Bytes::from(with_value(&body, "scope", scope)),
+        }
+        let sent = self.client.send(head.method, &url, &head.headers, body).await;
+        let response = sent.map_err(|e| HttpError::new(HttpErrorKind::Connect, e))?;
+        let status = response.status();
+        let body = response.read(RESPONSE_BYTES_MAX, 0).await.map_err(|e| HttpError::new(HttpErrorKind::Decode, e))?;
+        let mut response = HttpResponse::new(Bytes::from(body).into());
+        *response.status_mut() = status;
+        Ok(response)
+    }
+}
+
+/// A form in which the field `name` has another value.
+fn with_value(form: &[u8], name: &str, value: &str) -> String {
+    let others = form_urlencoded::parse(form).filter(|(of, _)| of != name);
+    form_urlencoded::Serializer::new(String::new()).extend_pairs(others).append_pair(name, value).finish()
+}
+
+impl HttpConnector for Requests {
+    fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
+        Ok(HttpClient::new(self.clone()))
+    }
+}
+
+#[async_trait::async_trait]
+impl HttpService for Requests {
+    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let exchanged = tokio::time::timeout(TIMEOUT, self.exchange(request)).await;
+        exchanged.map_err(|e| HttpError::new(HttpErrorKind::Timeout, e))?
+    }
+}
+
+impl fmt::Debug for Requests {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Requests").field("change", &self.change).finish_non_exhaustive()
+    }
+}

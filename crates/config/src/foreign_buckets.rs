@@ -1,0 +1,199 @@
+//! The file of `--objstore.foreign-config-file`: buckets of Thanos and Mimir that are read in place.
+
+use std::collections::BTreeMap;
+
+use model::{DurationMs, METRIC_NAME, TenantId};
+
+use crate::error::Refused;
+use crate::read::read_into;
+use crate::yaml::{Refusal, record, refuse, refuse_at};
+
+/// Maximum number of tenants of all buckets, where a bucket without `tenants` counts as one. Each is listed by itself.
+const SOURCES_MAX: usize = 64;
+const SYNC_INTERVAL: DurationMs = DurationMs::mins(5);
+const SYNC_INTERVAL_MIN: DurationMs = DurationMs::secs(1);
+
+/// A bucket that another system writes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ForeignBucket {
+    /// Names it in warnings and metrics. Unique, and of letters, digits, `_`, `-` and `.`.
+    pub name: String,
+    /// A file in the format of `--objstore.config-file`, as the user wrote its name.
+    pub objstore_config_file: String,
+    pub layout: Layout,
+    /// Labels that tell the replicas of a series apart.
+    pub replica_labels: Vec<String>,
+    /// The tenants to read. Empty for all blocks of Thanos.
+    pub tenants: Vec<ForeignTenant>,
+    /// Time between two listings.
+    pub sync_interval: DurationMs,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Layout {
+    /// Blocks are at the top of the bucket, and their labels belong to their series.
+    Thanos,
+    /// Each tenant has a folder, and the labels of blocks are internal.
+    Mimir,
+}
+
+/// A tenant of the other system.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ForeignTenant {
+    /// Its folder in Mimir, or its `tenant_id` in Thanos. Empty for the blocks of Thanos without that label.
+    pub source: String,
+    /// Added to all of its series. They differ between the tenants of a bucket.
+    pub labels: BTreeMap<String, String>,
+}
+
+record! {
+    struct RawFile as "the list of foreign buckets" in "the list of foreign buckets" [reset = RawFile::default, check = RawFile::check] {
+        buckets: Vec<Option<RawBucket>> = "buckets" [];
+    }
+}
+
+record! {
+    struct RawBucket as "foreign bucket" in "foreign bucket" [reset = RawBucket::defaults, check = RawBucket::check] {
+        name: String = "name" [];
+        objstore_config_file: String = "objstore_config_file" [];
+        layout: String = "layout" [];
+        replica_labels: Vec<String> = "replica_labels" [];
+        tenants: Vec<Option<RawTenant>> = "tenants" [];
+        sync_interval: DurationMs = "sync_interval" [];
+    }
+}
+
+record! {
+    struct RawTenant as "foreign tenant" in "foreign tenant" [reset = RawTenant::default, check = RawTenant::check] {
+        source: String = "source" [];
+        labels: BTreeMap<String, String> = "labels" [];
+    }
+}
+
+/// Parses and validates the text of the file.
+pub fn parse_foreign_buckets(text: &str) -> Result<Vec<ForeignBucket>, Refused> {
+    let mut raw = RawFile::default();
+    read_into(text, &mut raw)?;
+    let tenant = |raw: RawTenant| ForeignTenant { source: raw.source, labels: raw.labels };
+    let bucket = |raw: RawBucket| ForeignBucket {
+        layout: if raw.is_mimir() { Layout::Mimir } else { Layout::Thanos },
+        name: raw.name,
+        objstore_config_file: raw.objstore_config_file,
+        replica_labels: raw.replica_labels,
+        tenants: raw.tenants.into_iter().flatten().map(tenant).collect(),
+        sync_interval: raw.sync_interval,
+    };
+    Ok(raw.buckets.into_iter().flatten().map(bucket).collect())
+}
+
+impl RawFile {
+    fn check(&mut self) -> Result<(), Refusal> {
+        let buckets: Vec<&RawBucket> = self.buckets.iter().flatten().collect();
+        if buckets.iter().map(|bucket| bucket.tenants.len().max(1)).sum::<usize>() > SOURCES_MAX {
+            return refuse(format!("at most {SOURCES_MAX} buckets and tenants can be read"));
+        }
+        match pairs(&buckets).find(|(a, b)| a.name == b.name) {
+            Some((_, again)) => Err(Refusal::placed(again.at, format!("two buckets have the name {:?}", again.name))),
+            None => Ok(()),
+        }
+    }
+}
+
+impl RawBucket {
+    fn defaults() -> RawBucket {
+        RawBucket { sync_interval: SYNC_INTERVAL, ..RawBucket::default() }
+    }
+
+    fn is_mimir(&self) -> bool {
+        self.layout == "mimir"
+    }
+
+    fn check(&mut self) -> Result<(), Refusal> {
+        if self.name.is_empty() || !self.name.chars().all(|c| c.is_ascii_alphanumeric() || "_-.".contains(c)) {
+            return refuse_at("name", "a bucket needs a name of letters, digits, '_', '-' and '.'");
+        }
+        if self.objstore_config_file.is_empty() {
+            return refuse(format!("bucket {} has no objstore_config_file", self.name));
+        }
+        if !self.is_mimir() && self.layout != "thanos" {
+            return refuse_at("layout", "layout must be thanos or mimir");
+        }
+        if self.sync_interval < SYNC_INTERVAL_MIN {
+            return refuse_at("sync_interval", format!("sync_interval must be at least {SYNC_INTERVAL_MIN}"));
+        }
+        if self.replica_labels.iter().any(|name| name.is_empty() || name == METRIC_NAME) {
+            return refuse_at("replica_labels", "a replica label cannot be empty or the name of the metric");
+        }
+        self.check_tenants()
+    }
+
+    fn check_tenants(&self) -> Result<(), Refusal> {
+        let tenants: Vec<&RawTenant> = self.tenants.iter().flatten().collect();
+        if tenants.len() != self.tenants.len() || tenants.len() > SOURCES_MAX {
+            return refuse_at("tenants", format!("tenants must have at most {SOURCES_MAX} entries, and no empty one"));
+        }
+        if self.is_mimir() && (tenants.is_empty() || tenants.iter().any(|tenant| tenant.source.is_empty())) {
+            return refuse_at(
+                "layout",
+                "the layout mimir needs the folders to read, such as tenants: [{source: anonymous}]",
+            );
+        }
+        for (first, second) in pairs(&tenants) {
+            let (a, b) = (&first.source, &second.source);
+            if a == b {
+                return Err(Refusal::placed(second.at, format!("the tenant {a:?} is listed twice")));
+            }
+            if first.labels == second.labels {
+                let text =
+                    format!("the series of the tenants {a:?} and {b:?} would be mixed: give them different labels");
+                return Err(Refusal::placed(second.at, text));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl RawTenant {
+    fn check(&mut self) -> Result<(), Refusal> {
+        if !self.source.is_empty() && TenantId::new(&self.source).is_none() {
+            return refuse_at("source", format!("{:?} is not the name of a tenant", self.source));
+        }
+        if self.labels.iter().any(|(name, value)| name.is_empty() || name == METRIC_NAME || value.is_empty()) {
+            return refuse_at("labels", "a label needs a name and a value, and cannot be the name of the metric");
+        }
+        Ok(())
+    }
+}
+
+/// Each item with each later one.
+fn pairs<T>(items: &[T]) -> impl Iterator<Item = (&T, &T)> {
+    items.iter().enumerate().flat_map(|(at, first)| items[at + 1..].iter().map(move |second| (first, second)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_list_that_would_mix_or_miss_series_is_refused() {
+        let entry = |more: &str| format!("- {{name: old, objstore_config_file: f, {more}}}\n");
+        let many: String =
+            (0..65).map(|n| format!("- {{name: b{n}, objstore_config_file: f, layout: thanos}}\n")).collect();
+        for (entries, expected) in [
+            (entry("layout: cortex"), "layout must be thanos or mimir"),
+            (entry("layout: mimir"), "needs the folders to read"),
+            (entry("layout: mimir, tenants: [{source: ../a}]"), "\"../a\" is not the name of a tenant"),
+            (entry("layout: mimir, tenants: [{source: a}, {source: b}]"), "\"a\" and \"b\" would be mixed"),
+            (entry("layout: thanos, tenants: [{source: a}, {source: a, labels: {a: b}}]"), "listed twice"),
+            (entry("layout: thanos, tenants: [null]"), "no empty one"),
+            (entry("layout: thanos, replica_labels: [__name__]"), "a replica label cannot be"),
+            (entry("layout: thanos, sync_interval: 0s"), "at least 1s"),
+            (entry("layout: thanos, replica_label: [r]"), "did you mean replica_labels?"),
+            (entry("layout: thanos").repeat(2), "two buckets have the name \"old\""),
+            (many, "at most 64 buckets and tenants"),
+        ] {
+            let error = parse_foreign_buckets(&format!("buckets:\n{entries}")).unwrap_err();
+            assert!(error.to_string().contains(expected) && error.at().line > 0, "{entries}: {error}");
+        }
+    }
+}

@@ -1,0 +1,142 @@
+//! Opens blocks, and reads them on threads that may block.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use block::{Block, ReadError};
+use bucket::{Readers, may_pass};
+use futures::StreamExt;
+use model::TimeRange;
+use parking_lot::Mutex;
+use storage::{SelectError, chain};
+use tracing::warn;
+use ulid::Ulid;
+
+use crate::listing::ForeignBlock;
+use crate::source::{Source, span};
+
+/// Blocks that all queries read at the same time.
+const THREADS_MAX: usize = 64;
+/// Blocks that one selector reads at the same time, so that it leaves threads to others.
+const THREADS_OF_SELECTOR_MAX: usize = 16;
+/// Minimum weight of an open block. A local one maps some files, and the kernel allows a process 65,530 mappings.
+const OPEN_BLOCK_BYTES_MIN: u64 = 1 << 17;
+/// Sizes the hash table of the open blocks.
+const OPEN_BLOCKS_EXPECTED: usize = 1024;
+
+/// A block that a query reads.
+#[derive(Clone)]
+pub(crate) struct Located {
+    pub(crate) source: Arc<Source>,
+    pub(crate) block: Arc<ForeignBlock>,
+    /// The time to read.
+    pub(crate) range: TimeRange,
+}
+
+/// Why reading a block has ended early.
+pub(crate) enum Failure {
+    /// The answer lacks the block.
+    Block(ReadError),
+    /// There is no answer.
+    Query(SelectError),
+}
+
+impl From<ReadError> for Failure {
+    fn from(error: ReadError) -> Failure {
+        Failure::Block(error)
+    }
+}
+
+pub(crate) struct Reader {
+    threads: Readers,
+    /// By source and name; the least useful are evicted. Never held across I/O.
+    open: Mutex<quick_cache::unsync::Cache<(String, Ulid), Arc<Block>, HeldBytes>>,
+}
+
+#[derive(Clone)]
+struct HeldBytes;
+
+impl quick_cache::Weighter<(String, Ulid), Arc<Block>> for HeldBytes {
+    fn weight(&self, _: &(String, Ulid), block: &Arc<Block>) -> u64 {
+        OPEN_BLOCK_BYTES_MIN + block.memory_bytes() as u64
+    }
+}
+
+impl Reader {
+    pub(crate) fn new(open_bytes_max: u64) -> Reader {
+        let open = quick_cache::unsync::Cache::with_weighter(OPEN_BLOCKS_EXPECTED, open_bytes_max, HeldBytes);
+        Reader { threads: Readers::new(THREADS_MAX), open: Mutex::new(open) }
+    }
+
+    /// Runs `read` on each block. Returns one warning for each source with blocks that cannot be read.
+    pub(crate) async fn read_all(
+        self: Arc<Reader>,
+        blocks: Vec<Located>,
+        read: impl Fn(&Located, &Block) -> Result<(), Failure> + Send + Sync + 'static,
+    ) -> Result<Vec<String>, SelectError> {
+        // After one block has used up its retries, the query does not wait for the others of that source.
+        let (read, unreachable) = (Arc::new(read), Arc::new(Mutex::new(BTreeSet::<String>::new())));
+        let begin = |located: Located| {
+            let (this, read, unreachable) = (self.clone(), read.clone(), unreachable.clone());
+            self.threads.run(move || {
+                if unreachable.lock().contains(&located.source.name) {
+                    return (located, Ok(Some(String::new())));
+                }
+                let failed = match this.open(&located).map_err(Failure::Block).and_then(|block| read(&located, &block))
+                {
+                    Ok(()) => Ok(None),
+                    Err(Failure::Query(e)) => Err(e),
+                    Err(Failure::Block(e)) => {
+                        unreachable.lock().extend(may_pass(&e).then(|| located.source.name.clone()));
+                        Ok(Some(this.note_failure(&located, &e)))
+                    }
+                };
+                if matches!(failed, Ok(None)) {
+                    *located.block.damage.lock() = None;
+                }
+                (located, failed)
+            })
+        };
+        let mut reads = futures::stream::iter(blocks).map(begin).buffer_unordered(THREADS_OF_SELECTOR_MAX);
+        let mut failed: BTreeMap<String, Vec<(Located, String)>> = BTreeMap::new();
+        while let Some(done) = reads.next().await {
+            let (located, cause) = done.map_err(|_| SelectError::Unavailable("the reader of blocks".to_owned()))?;
+            if let Some(cause) = cause? {
+                failed.entry(located.source.name.clone()).or_default().push((located, cause));
+            }
+        }
+        Ok(failed.values().filter_map(|blocks| warning(blocks)).collect())
+    }
+
+    fn open(&self, Located { source, block, .. }: &Located) -> Result<Arc<Block>, ReadError> {
+        let (key, _opening) = ((source.name.clone(), block.meta.ulid), block.opening.lock());
+        if let Some(open) = self.open.lock().get(&key) {
+            return Ok(open.clone());
+        }
+        let open = Arc::new(Block::open_known(source.bucket.source(key.1), block.meta.clone())?);
+        self.open.lock().insert(key, open.clone());
+        Ok(open)
+    }
+
+    /// Returns the cause for the warning. The next query opens the block again.
+    fn note_failure(&self, Located { source, block, .. }: &Located, error: &ReadError) -> String {
+        let (ulid, cause) = (block.meta.ulid, chain(error));
+        source.metrics.failed_reads.get_or_create(&source.label()).inc();
+        source.outdated.notify_one();
+        if !may_pass(error) {
+            self.open.lock().remove(&(source.name.clone(), ulid));
+            if block.damage.lock().replace(cause.clone()).is_none() {
+                warn!(bucket = source.name, block_ulid = %ulid, error = cause, "foreign block cannot be read");
+            }
+        }
+        cause
+    }
+}
+
+/// The warning about blocks of one source. Those that were not tried have an empty cause.
+fn warning(blocks: &[(Located, String)]) -> Option<String> {
+    let range = span(blocks.iter().map(|(located, _)| located.block.meta.range()))?;
+    let (Located { source, block, .. }, cause) = blocks.iter().find(|(_, cause)| !cause.is_empty())?;
+    let cause = format!("{} of its blocks cannot be read, such as {}: {cause}", blocks.len(), block.meta.ulid);
+    Some(source.missing(range, &cause))
+}

@@ -1,0 +1,366 @@
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+
+use block::{LocalDirectory, Origin, SymbolsBuilder, WriterLimits};
+use bucket::{Blocks, Bucket};
+use chunkenc::{XorDecoder, XorEncoder};
+use futures::StreamExt;
+use model::{Labels, SeriesId, TenantId, TimeRange, TimestampMs};
+use s3mock::{MockS3, Trouble};
+use storage::{
+    Chunk, ChunkEncoding, LabelQuery, Missing, Queryable, RevisionRequest, SelectError, SelectRequest, Shard, Union,
+    WantedLabels, WantedSamples,
+};
+use tempfile::TempDir;
+use ulid::Ulid;
+
+use crate::{ForeignBuckets, Limits, Metrics, WithForeign};
+
+const HOUR: TimeRange = TimeRange { mint: TimestampMs(0), maxt: TimestampMs(3_600_000) };
+
+/// The seconds of the samples of each series.
+type Seconds = BTreeMap<String, Vec<i64>>;
+
+/// A folder with the own bucket in `own`, and a foreign one in `old`.
+struct Setup(TempDir);
+
+/// Parses `a=1,b=2`.
+fn pairs(text: &str) -> impl Iterator<Item = (&str, &str)> {
+    text.split(',').filter_map(|pair| pair.split_once('='))
+}
+
+impl Setup {
+    fn new() -> Setup {
+        let setup = Setup(tempfile::tempdir().unwrap());
+        let old = setup.0.path().join("old");
+        std::fs::create_dir(&old).unwrap();
+        setup.write("old.yml", &format!("type: FILESYSTEM\nconfig: {{directory: {old:?}}}"));
+        setup
+    }
+
+    fn write(&self, file: &str, text: &str) {
+        std::fs::write(self.0.path().join(file), text).unwrap();
+    }
+
+    /// Writes a block of the first hour. Its series are named `m`, and their values are their seconds.
+    fn block(&self, folder: &str, external: &str, series: &[(&str, &[i64])], sources: &[Ulid]) -> Ulid {
+        let named = |stored| Labels::from_pairs(pairs(stored).chain([("__name__", "m")])).unwrap();
+        let series: BTreeMap<Labels, &[i64]> =
+            series.iter().map(|(stored, seconds)| (named(stored), *seconds)).collect();
+        let (folder, ulid, mut symbols) = (self.0.path().join(folder), Ulid::new(), SymbolsBuilder::default());
+        std::fs::create_dir_all(&folder).unwrap();
+        series.keys().for_each(|labels| symbols.add_labels(labels).unwrap());
+        let (disk, limits) = (Arc::new(LocalDirectory), WriterLimits::default());
+        let mut writer = block::Writer::create(disk, &folder, ulid, HOUR, symbols.finish(), limits).unwrap();
+        for (labels, seconds) in series {
+            let mut encoder = XorEncoder::new();
+            seconds.iter().for_each(|second| encoder.append(second * 1000, *second as f64));
+            let [mint, maxt] = [seconds[0], seconds[seconds.len() - 1]].map(|second| TimestampMs(second * 1000));
+            let chunk = Chunk { encoding: ChunkEncoding::Xor, mint, maxt, data: encoder.into_bytes().into() };
+            writer.add_series(&labels, &[chunk]).unwrap();
+        }
+        let labels = pairs(external).map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+        let level = 1 + u32::from(!sources.is_empty());
+        writer.finish(Origin { labels, level, sources: sources.to_vec(), ..Origin::default() }).unwrap();
+        ulid
+    }
+
+    fn buckets(&self, settings: &str, limits: Limits) -> Result<ForeignBuckets, String> {
+        self.write("list.yml", &format!("buckets:\n- {{name: old, objstore_config_file: old.yml, {settings}}}"));
+        let file = self.0.path().join("list.yml");
+        ForeignBuckets::from_file(&file, &|_| None, None, limits, &Metrics::default()).map_err(|e| storage::chain(&e))
+    }
+
+    async fn open_with(&self, settings: &str, limits: Limits) -> WithForeign {
+        let own = Blocks::load(Bucket::local(&self.0.path().join("own")).unwrap()).await.unwrap();
+        let store = WithForeign::new(own, self.buckets(settings, limits).unwrap());
+        refresh(&store).await;
+        store
+    }
+
+    async fn open(&self, settings: &str) -> WithForeign {
+        self.open_with(settings, Limits::within(None)).await
+    }
+}
+
+async fn refresh(store: &WithForeign) {
+    for source in &store.buckets.sources {
+        source.refresh().await;
+    }
+}
+
+fn problems(store: &WithForeign) -> String {
+    store.buckets.sources.iter().filter_map(|source| source.problem()).map(|problem| problem.description).collect()
+}
+
+fn request(selector: &str) -> SelectRequest {
+    SelectRequest {
+        tenant: TenantId::anonymous(),
+        range: HOUR,
+        matchers: promql::parse_selector(selector).unwrap(),
+        shard: Shard::ALL,
+        samples: WantedSamples::All,
+        labels: WantedLabels::All,
+        series_max: usize::MAX,
+        deadline: None,
+    }
+}
+
+/// Also returns the warnings. Checks ids, order and values, and that no warning would fail a rule.
+async fn run(store: &WithForeign, request: SelectRequest) -> Result<(Seconds, String), SelectError> {
+    let (range, mut selection) = (request.range, store.select(request));
+    let (mut found, mut last, missing) = (Seconds::new(), None, Missing::new());
+    while let Some(batch) = selection.next().await {
+        for series in batch? {
+            assert_eq!(series.id, SeriesId::compute(&TenantId::anonymous(), &series.labels, &mut Vec::new()));
+            assert!(last.replace(series.id) < Some(series.id) && series.chunks.is_sorted_by_key(|chunk| chunk.mint));
+            let decoders = series.chunks.iter().map(|chunk| XorDecoder::new(&chunk.data).unwrap());
+            let samples = decoders.flat_map(|mut decoder| std::iter::from_fn(move || decoder.next().unwrap()));
+            let samples = samples.filter(|(at, _)| range.contains(TimestampMs(*at)));
+            let checked = samples.inspect(|(at, value)| assert_eq!(*at as f64, value * 1000.0));
+            let seconds: std::collections::BTreeSet<i64> = checked.map(|(at, _)| at / 1000).collect();
+            let labels = series.labels.without_metric_name();
+            let labels: Vec<String> = labels.iter().map(|label| format!("{}={}", label.name, label.value)).collect();
+            found.insert(labels.join(","), seconds.into_iter().collect());
+        }
+    }
+    selection.copy_missing(&missing);
+    assert_eq!(missing.temporary(), [] as [String; 0]);
+    Ok((found, missing.to_vec().join("\n")))
+}
+
+/// Returns the warnings.
+async fn check_incomplete(store: &WithForeign, selector: &str, expected: &[(&str, &[i64])]) -> String {
+    let (found, warnings) = run(store, request(selector)).await.unwrap();
+    let expected: Seconds = expected.iter().map(|(labels, seconds)| ((*labels).to_owned(), seconds.to_vec())).collect();
+    assert_eq!(found, expected, "{selector}");
+    warnings
+}
+
+async fn check(store: &WithForeign, selector: &str, expected: &[(&str, &[i64])]) {
+    assert_eq!(check_incomplete(store, selector, expected).await, "");
+}
+
+#[tokio::test]
+async fn external_labels_are_added_matched_and_listed() {
+    let setup = Setup::new();
+    setup.block("old", "site=eu,replica=a", &[("n=1", &[1]), ("n=2,site=stored", &[2])], &[]);
+    setup.block("old", "site=us,tenant_id=t", &[("n=3", &[3])], &[]);
+    setup.block("own", "", &[("n=4", &[4])], &[]);
+    let store = setup.open("layout: thanos, replica_labels: [replica]").await;
+    let all: [(&str, &[i64]); 4] =
+        [("n=1,site=eu", &[1]), ("n=2,site=eu", &[2]), ("n=3,site=us,tenant_id=t", &[3]), ("n=4", &[4])];
+    check(&store, "m", &all).await;
+    check(&store, r#"{site="eu"}"#, &all[..2]).await;
+    check(&store, r#"m{site!="eu"}"#, &all[2..]).await;
+    check(&store, r#"m{site=""}"#, &all[3..]).await;
+    check(&store, r#"m{replica="a",n="1"}"#, &all[..1]).await;
+    check(&store, r#"m{site="stored"}"#, &[]).await;
+    for (name, selectors, expected) in [
+        ("", &[][..], "__name__ n site tenant_id"),
+        ("", &[r#"{n="1"}"#], "__name__ n site"),
+        ("site", &[], "eu us"),
+        ("site", &[r#"{n="3"}"#], "us"),
+        ("n", &[r#"{site="eu"}"#, r#"{n="4"}"#], "1 2 4"),
+        ("replica", &[], ""),
+    ] {
+        let matcher_sets = selectors.iter().map(|selector| request(selector).matchers).collect();
+        let query = LabelQuery { tenant: TenantId::anonymous(), range: HOUR, matcher_sets };
+        let answer = if name.is_empty() { store.label_names(query) } else { store.label_values(name, query) };
+        assert_eq!(answer.await.unwrap().values.join(" "), expected, "{name} {selectors:?}");
+    }
+    assert_eq!(problems(&store), "");
+}
+
+#[tokio::test]
+async fn replicas_fill_the_gaps_of_the_own_series_in_their_order() {
+    let setup = Setup::new();
+    setup.block("own", "", &[("n=1", &[0, 10, 20, 30])], &[]);
+    setup.block("old", "replica=b", &[("n=1", &[2, 12, 22, 32, 42, 52, 62, 72, 82, 92])], &[]);
+    setup.block("old", "", &[("n=1,replica=a", &[1, 11, 21, 31, 41, 51, 61])], &[]);
+    let store = setup.open("layout: thanos, replica_labels: [replica]").await;
+    let expected = [0, 10, 20, 30, 41, 51, 61, 72, 82, 92];
+    check(&store, "m", &[("n=1", &expected)]).await;
+    for samples in [WantedSamples::All, WantedSamples::Newest] {
+        let range = TimeRange::new(TimestampMs(30_500), TimestampMs(63_000));
+        let (part, _) = run(&store, SelectRequest { range, samples, ..request("m") }).await.unwrap();
+        assert_eq!(part["n=1"], expected[4..7], "a part of the range has the samples of the whole");
+    }
+}
+
+#[tokio::test]
+async fn many_own_and_foreign_series_come_in_the_order_of_their_ids() {
+    let (setup, names) = (Setup::new(), (0..3000).map(|n| format!("n={n}")).collect::<Vec<_>>());
+    setup.block("own", "", &names[..2000].iter().map(|n| (&**n, &[1][..])).collect::<Vec<_>>(), &[]);
+    setup.block("old", "", &names[1000..].iter().map(|n| (&**n, &[2][..])).collect::<Vec<_>>(), &[]);
+    let store = setup.open("layout: thanos").await;
+    let expected = names.iter().enumerate().map(|(n, name)| (&**name, [&[1][..], &[1, 2], &[2]][n / 1000]));
+    check(&store, "m", &expected.collect::<Vec<_>>()).await;
+    let half = |index| run(&store, SelectRequest { shard: Shard { index, count: 2 }, ..request("m") });
+    assert_eq!(half(0).await.unwrap().0.len() + half(1).await.unwrap().0.len(), 3000);
+    let refused = run(&store, SelectRequest { series_max: 2999, ..request("m") }).await;
+    assert!(matches!(refused, Err(SelectError::TooManySeries { limit: 2999 })));
+}
+
+#[tokio::test]
+async fn the_folders_of_mimir_are_read_without_internal_labels_and_with_all_shards() {
+    let setup = Setup::new();
+    let copies = [&[1, 2][..], &[2, 3], &[1, 3]].map(|s| setup.block("old/a", "__org_id__=a", &[("n=1", s)], &[]));
+    setup.block("old/b", "__compactor_shard_id__=1_of_2", &[("n=1", &[4])], &copies);
+    setup.block("old/b", "__compactor_shard_id__=2_of_2", &[("n=2", &[5])], &copies);
+    setup.block("old/c", "", &[("n=1", &[6])], &[]);
+    let store = setup.open("layout: mimir, tenants: [{source: a}, {source: b, labels: {team: b}}]").await;
+    check(&store, "m", &[("n=1", &[1, 2, 3]), ("n=1,team=b", &[4]), ("n=2,team=b", &[5])]).await;
+    let of_other = SelectRequest { tenant: TenantId::new("a").unwrap(), ..request("m") };
+    assert_eq!(run(&store, of_other).await.unwrap().0, Seconds::new());
+
+    let error = setup.buckets("layout: mimir, tenants: [{source: typo}]", Limits::within(None)).err().unwrap();
+    assert!(
+        error.starts_with("open the foreign bucket old/typo") && !setup.0.path().join("old/typo").exists(),
+        "{error}"
+    );
+    assert!(problems(&setup.open("layout: thanos").await).contains("has no raw blocks"));
+}
+
+#[tokio::test]
+async fn tenant_id_selects_the_blocks_of_thanos() {
+    let setup = Setup::new();
+    for (external, second) in [("tenant_id=a,site=eu", 1), ("tenant_id=b", 2), ("site=us", 3)] {
+        setup.block("old", external, &[("", &[second])], &[]);
+    }
+    check(&setup.open("layout: thanos, tenants: [{source: a}]").await, "m", &[("site=eu", &[1])]).await;
+    let store = setup.open("layout: thanos, tenants: [{source: ''}, {source: typo, labels: {a: b}}]").await;
+    check(&store, "m", &[("site=us", &[3])]).await;
+    assert!(problems(&store).contains("has no blocks of the tenant \"typo\""));
+}
+
+#[tokio::test]
+async fn a_running_compactor_is_followed_and_downsampled_time_is_named() {
+    let setup = Setup::new();
+    let mark = |ulid: Ulid| setup.write(&format!("old/{ulid}/deletion-mark.json"), "{}");
+    let small = [1, 2].map(|second| setup.block("old", "site=eu", &[("", &[second])], &[]));
+    let store = setup.open("layout: thanos").await;
+    check(&store, "m", &[("site=eu", &[1, 2])]).await;
+    // Its samples differ, to show which block is read.
+    let [merged, coarse] = [3, 4].map(|second| setup.block("old", "site=eu", &[("", &[second])], &small));
+    let file = format!("old/{coarse}/meta.json");
+    let mut meta: serde_json::Value =
+        serde_json::from_slice(&std::fs::read(setup.0.path().join(&file)).unwrap()).unwrap();
+    meta["thanos"]["downsample"]["resolution"] = 300_000.into();
+    setup.write(&file, &meta.to_string());
+    refresh(&store).await;
+    check(&store, "m", &[("site=eu", &[3])]).await;
+    small.into_iter().chain([merged]).for_each(mark);
+    refresh(&store).await;
+    assert_eq!(
+        check_incomplete(&store, "m", &[]).await,
+        "foreign bucket old: samples between 1970-01-01T00:00:00Z and 1970-01-01T01:00:00Z are missing: only \
+         downsampled blocks are left, which Narthex does not read"
+    );
+    check(&store, r#"m{site="us"}"#, &[]).await;
+}
+
+#[tokio::test]
+async fn damaged_blocks_are_named_until_they_are_restored() {
+    let setup = Setup::new();
+    let [_, damaged] = [1, 2].map(|second| setup.block("old", "", &[("", &[second])], &[]));
+    for file in ["meta.json", "index", "chunks/000001"] {
+        let path = setup.0.path().join(format!("old/{damaged}/{file}"));
+        let intact = std::fs::read(&path).unwrap();
+        std::fs::write(&path, &intact[..intact.len() - 3]).unwrap();
+        let store = setup.open("layout: thanos").await;
+        let warnings = check_incomplete(&store, "m", &[("", &[1])]).await;
+        assert!(warnings.contains(&format!("cannot be read, such as {damaged}")), "{warnings}");
+        assert!(problems(&store).contains(&damaged.to_string()), "{file}");
+        std::fs::write(&path, intact).unwrap();
+        refresh(&store).await;
+        check(&store, "m", &[("", &[1, 2])]).await;
+        assert_eq!(problems(&store), "");
+    }
+}
+
+fn upload(folder: &Path, prefix: &str, mock: &MockS3) {
+    for entry in std::fs::read_dir(folder).unwrap().map(Result::unwrap) {
+        let key = format!("{prefix}{}", entry.file_name().display());
+        match std::fs::read(entry.path()) {
+            Ok(bytes) => mock.put(&key, bytes),
+            Err(_) => upload(&entry.path(), &format!("{key}/"), mock),
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_object_store_is_never_written_and_its_outages_are_named() {
+    // Another test of this process may have installed it already.
+    rustls::crypto::aws_lc_rs::default_provider().install_default().ok();
+    let (setup, mock) = (Setup::new(), MockS3::start().unwrap());
+    setup.block("old/a", "", &[("n=1", &[1])], &[]);
+    setup.block("own", "", &[("n=2", &[2])], &[]);
+    upload(&setup.0.path().join("old"), "blocks/", &mock);
+    setup.write("old.yml", &(mock.config("max_retries: 1") + "prefix: blocks"));
+    let is_down = Arc::new(std::sync::atomic::AtomicBool::new(true));
+    let set_down = |down| is_down.store(down, std::sync::atomic::Ordering::SeqCst);
+    let of_mock = is_down.clone();
+    mock.doom(Trouble::SlowDown, usize::MAX, move |_| of_mock.load(std::sync::atomic::Ordering::SeqCst));
+    let store = setup.open("layout: mimir, tenants: [{source: a}], sync_interval: 1s").await;
+    let own: [(&str, &[i64]); 1] = [("n=2", &[2])];
+    assert!(check_incomplete(&store, "m", &own).await.contains("old/a could not be listed yet"));
+    assert!(problems(&store).contains("cannot be listed"));
+    set_down(false);
+    refresh(&store).await;
+    set_down(true);
+    assert!(check_incomplete(&store, "m", &own).await.contains("1 of its blocks cannot be read"));
+    refresh(&store).await;
+    store.buckets.sources[0].age_list(std::time::Duration::from_secs(4));
+    assert!(check_incomplete(&store, "other", &[]).await.contains("the samples of its new blocks are missing"));
+    set_down(false);
+    refresh(&store).await;
+    check(&store, "m", &[("n=1", &[1]), own[0]]).await;
+    assert!(mock.take_requests().iter().all(|request| ["GET", "HEAD"].contains(&&*request.method)));
+}
+
+#[tokio::test]
+async fn collected_series_are_limited_for_each_selector_and_for_all() {
+    let setup = Setup::new();
+    setup.block("old", "", &[("n=1", &[1]), ("n=2", &[1])], &[]);
+    let limits = Limits { selector_bytes_max: 500, total_bytes_max: 500, ..Limits::within(None) };
+    let store = setup.open_with("layout: thanos", limits).await;
+    let refusal = async |selector| run(&store, request(selector)).await.unwrap_err().to_string();
+    assert!(refusal("m").await.starts_with("a selector would hold more than 500 bytes"));
+    let mut running = store.select(request(r#"m{n="1"}"#));
+    running.next().await.unwrap().unwrap();
+    assert!(refusal(r#"m{n="2"}"#).await.starts_with("the running queries would hold more than 500 bytes"));
+    drop(running);
+    check(&store, r#"m{n="2"}"#, &[("n=2", &[1])]).await;
+}
+
+#[tokio::test]
+async fn cached_results_count_until_a_matching_block_changes_and_never_with_a_warning() {
+    let setup = Setup::new();
+    let store = WithForeign::new(Arc::new(Union::new(Vec::new())), setup.open("layout: thanos").await.buckets);
+    let selectors = vec![request(r#"m{site="eu"}"#).matchers];
+    let request = RevisionRequest { tenant: TenantId::anonymous(), range: HOUR, selectors, since: Vec::new() };
+    let first = store.revision(&request).await.unwrap();
+    for (external, unchanged_before) in [("site=us", HOUR.maxt), ("site=eu", HOUR.mint)] {
+        setup.block("old", external, &[("", &[1])], &[]);
+        refresh(&store).await;
+        assert_eq!(store.revision(&request).await.unwrap().unchanged_before(&first, HOUR), unchanged_before);
+    }
+    let damaged = setup.block("old", "", &[("", &[1])], &[]);
+    setup.write(&format!("old/{damaged}/meta.json"), "{");
+    refresh(&store).await;
+    assert_eq!(store.revision(&request).await, None);
+}
+
+#[tokio::test]
+async fn the_own_store_divides_only_selections_without_foreign_series() {
+    let setup = Setup::new();
+    setup.block("old", "site=eu", &[("n=1", &[1])], &[]);
+    let store = setup.open("layout: thanos").await;
+    for (selector, is_foreign) in [("m", true), (r#"m{site="us"}"#, false), (r#"m{n="2"}"#, false)] {
+        let divided = store.divide(request(selector), storage::Size::Large).await;
+        let storage::Divided::Whole { series, reason } = divided else { panic!("blocks have no tasks") };
+        assert_eq!((reason.contains("foreign"), series.count().await), (is_foreign, usize::from(is_foreign)));
+    }
+}
