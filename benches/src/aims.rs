@@ -4,6 +4,7 @@ use crate::phases::{CANCELLED, CPU_OF_RULES, FILLED, Phase, WRITER, WRITER_OF_TW
 use crate::report::Report;
 use crate::system::{Kind, System};
 
+mod groups;
 mod shapes;
 
 #[derive(Clone, Copy, Debug)]
@@ -75,7 +76,7 @@ pub fn judge(report: &Report, systems: &[System], phases: &[Phase]) -> (String, 
     if ours.is_empty() && phases.iter().any(|phase| !phase.is_cluster()) {
         return ("not met: Narthex was not measured\n".to_string(), false);
     }
-    for aim in AIMS.iter().filter(|aim| phases.contains(&aim.phase)) {
+    for aim in AIMS.iter().chain(&groups::AIMS).filter(|aim| phases.contains(&aim.phase)) {
         for &kind in aim.of.as_ref().map_or(ours.as_slice(), std::slice::from_ref) {
             let phase = aim.phase.id();
             let value = match aim.peer {

@@ -27,6 +27,7 @@ mod running;
 mod scrape;
 mod window;
 
+pub use cluster::groups;
 pub(crate) use cluster::{FILLED, WRITER, WRITER_OF_TWO};
 pub(crate) use promql::CANCELLED;
 pub(crate) use rules::{CPU as CPU_OF_RULES, INTERVAL_S as RULES_INTERVAL_S};
@@ -70,10 +71,12 @@ pub enum Phase {
     Fill,
     /// Remote write and queries while a cluster grows from three to twelve ingesters.
     Growth,
+    /// One aggregation over more and more groups, in heads and in blocks, and beside Thanos.
+    Groups,
 }
 
 impl Phase {
-    pub const ALL: [Phase; 16] = [
+    pub const ALL: [Phase; 17] = [
         Phase::Write1,
         Phase::Query,
         Phase::Restart,
@@ -90,10 +93,14 @@ impl Phase {
         Phase::Cluster12,
         Phase::Fill,
         Phase::Growth,
+        Phase::Groups,
     ];
 
     pub fn is_cluster(self) -> bool {
-        matches!(self, Phase::Cluster | Phase::Cluster500 | Phase::Cluster12 | Phase::Fill | Phase::Growth)
+        matches!(
+            self,
+            Phase::Cluster | Phase::Cluster500 | Phase::Cluster12 | Phase::Fill | Phase::Growth | Phase::Groups
+        )
     }
 
     /// The name on the command line and in the results.
@@ -115,6 +122,7 @@ impl Phase {
             Phase::Cluster12 => "cluster12",
             Phase::Fill => "fill",
             Phase::Growth => "growth",
+            Phase::Groups => "groups",
         }
     }
 }

@@ -40,6 +40,10 @@ impl Process {
         Ok(Process { child: child.with_context(|| format!("start {command:?}"))? })
     }
 
+    pub fn id(&self) -> u32 {
+        self.child.id()
+    }
+
     /// User and system time of all threads, in seconds.
     pub fn cpu_seconds(&self) -> Result<f64> {
         cpu_seconds_of(&self.child.id().to_string())

@@ -2,6 +2,8 @@
 
 use anyhow::Result;
 
+use crate::phases::groups::GroupsSize;
+
 /// Samples are 15 s apart in all phases except scraping.
 #[derive(Clone, Debug)]
 pub struct Scale {
@@ -32,6 +34,12 @@ pub struct Scale {
     pub cluster_minutes: (u64, u64),
     /// Targets of which each sample is checked.
     pub raw_targets: usize,
+    /// Numbers of groups of the phase `groups`.
+    pub groups: Vec<usize>,
+    /// The histories that each of them gets.
+    pub groups_sizes: Vec<GroupsSize>,
+    /// Repeats of each of its queries, of which the mean counts.
+    pub groups_repeats: usize,
 }
 
 impl std::str::FromStr for Scale {
@@ -53,6 +61,9 @@ impl std::str::FromStr for Scale {
                 query_repeats: 3,
                 cluster_minutes: (10, 5),
                 raw_targets: 4,
+                groups: vec![1, 4],
+                groups_sizes: vec![GroupsSize { targets: 5, minutes: 240 }],
+                groups_repeats: 2,
             }),
             "medium" => Ok(Scale {
                 name: "medium",
@@ -68,6 +79,9 @@ impl std::str::FromStr for Scale {
                 query_repeats: 5,
                 cluster_minutes: (20, 10),
                 raw_targets: 8,
+                groups: vec![1, 4],
+                groups_sizes: vec![GroupsSize { targets: 50, minutes: 480 }],
+                groups_repeats: 3,
             }),
             "full" => Ok(Scale {
                 name: "full",
@@ -83,6 +97,9 @@ impl std::str::FromStr for Scale {
                 query_repeats: 7,
                 cluster_minutes: (40, 10),
                 raw_targets: 10,
+                groups: vec![1, 2, 4],
+                groups_sizes: vec![GroupsSize { targets: 50, minutes: 480 }, GroupsSize { targets: 500, minutes: 30 }],
+                groups_repeats: 5,
             }),
             _ => anyhow::bail!("not one of small, medium, full"),
         }

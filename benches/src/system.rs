@@ -23,6 +23,8 @@ pub enum Kind {
     Cluster3,
     /// Narthex as a cluster with twelve ingesters in four groups.
     Cluster12,
+    /// Narthex as a cluster whose groups have one ingester each.
+    Groups,
 }
 
 impl Kind {
@@ -38,6 +40,7 @@ impl Kind {
             Kind::VictoriaMetrics => "victoriametrics",
             Kind::Cluster3 => "cluster-3",
             Kind::Cluster12 => "cluster-12",
+            Kind::Groups => "groups",
         }
     }
 
@@ -87,7 +90,7 @@ impl System {
     /// `narthex` is the path of Narthex.
     pub fn find(kind: Kind, narthex: &Path) -> Result<System> {
         let (binary, packaged) = match kind {
-            Kind::Narthex | Kind::NarthexInterval | Kind::Cluster3 | Kind::Cluster12 => {
+            Kind::Narthex | Kind::NarthexInterval | Kind::Cluster3 | Kind::Cluster12 | Kind::Groups => {
                 (narthex.to_path_buf(), String::new())
             }
             Kind::Prometheus => match harness::variable("NARTHEX_PROMETHEUS") {
@@ -120,6 +123,7 @@ impl System {
             Kind::VictoriaMetrics => ("VictoriaMetrics", ""),
             Kind::Cluster3 => ("Narthex", ", cluster of 3 ingesters"),
             Kind::Cluster12 => ("Narthex", ", cluster of 12 ingesters"),
+            Kind::Groups => ("Narthex", ", groups of one ingester"),
         };
         format!("{name} {} ({}){mode}", self.version, self.year)
     }
@@ -142,7 +146,7 @@ impl System {
         match self.kind {
             Kind::VictoriaMetrics => Duration::from_secs(12),
             Kind::NarthexInterval => Duration::from_secs(2),
-            Kind::Narthex | Kind::Prometheus | Kind::Cluster3 | Kind::Cluster12 => Duration::ZERO,
+            Kind::Narthex | Kind::Prometheus | Kind::Cluster3 | Kind::Cluster12 | Kind::Groups => Duration::ZERO,
         }
     }
 
@@ -184,7 +188,7 @@ impl System {
                     command.arg(format!("-promscrape.config={config}"));
                 }
             }
-            Kind::Cluster3 | Kind::Cluster12 => bail!("a cluster is no single process"),
+            Kind::Cluster3 | Kind::Cluster12 | Kind::Groups => bail!("a cluster is no single process"),
         }
         Ok(command)
     }

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::{Context, Result, ensure};
+use benches::phases::groups::GroupsSize;
 use benches::phases::{Bench, Phase};
 use benches::report::Report;
 use benches::scale::Scale;
@@ -20,7 +21,7 @@ struct Arguments {
     #[arg(long, default_value = "full")]
     scale: Scale,
     /// Only these phases: write1, query, restart, write10, scrape, blocks, rules, forward, window, promql,
-    /// promql-blocks, cluster, cluster500, cluster12, fill, growth.
+    /// promql-blocks, cluster, cluster500, cluster12, fill, growth, groups.
     #[arg(long, value_delimiter = ',')]
     phases: Vec<Phase>,
     /// Only these systems: narthex, narthex-interval, prometheus, victoriametrics. Default: all that are installed.
@@ -38,6 +39,12 @@ struct Arguments {
     /// A folder on a local disk for the systems' data.
     #[arg(long)]
     work: Option<PathBuf>,
+    /// Numbers of groups for the phase `groups`, beginning with 1. Default: depends on the scale.
+    #[arg(long, value_delimiter = ',')]
+    groups: Option<Vec<usize>>,
+    /// Targets and minutes of history for the phase `groups`, such as 50x480,500x30. Default: depends on the scale.
+    #[arg(long, value_delimiter = ',')]
+    groups_sizes: Option<Vec<GroupsSize>>,
     /// The file to which results are appended as JSON lines.
     #[arg(long)]
     out: Option<PathBuf>,
@@ -60,6 +67,8 @@ fn main() -> Result<ExitCode> {
     let mut scale = arguments.scale;
     scale.targets = arguments.targets.unwrap_or(scale.targets);
     scale.minutes = arguments.minutes.unwrap_or(scale.minutes);
+    scale.groups = arguments.groups.unwrap_or(scale.groups);
+    scale.groups_sizes = arguments.groups_sizes.unwrap_or(scale.groups_sizes);
     ensure!(scale.targets > 0 && scale.minutes > 0 && scale.minutes % 5 == 0, "minutes are a positive multiple of 5");
     let phases = if arguments.phases.is_empty() { Phase::ALL.to_vec() } else { arguments.phases };
     let work = match arguments.work {
@@ -89,9 +98,13 @@ fn main() -> Result<ExitCode> {
     let bench = Bench { systems, narthex, scale, loadgen, work, seed: arguments.seed, churn: arguments.churn };
     let mut report = Report::create(&out)?;
     let mut shown = bench.systems.clone();
-    if phases.iter().any(|phase| phase.is_cluster()) {
+    if phases.iter().any(|phase| phase.is_cluster() && *phase != Phase::Groups) {
         shown.extend([Kind::Cluster3, Kind::Cluster12].map(|kind| bench.narthex.of_kind(kind)));
     }
+    if phases == [Phase::Groups] {
+        shown.clear();
+    }
+    shown.extend(phases.contains(&Phase::Groups).then(|| bench.narthex.of_kind(Kind::Groups)));
     for run in 0..runs {
         bench.run(run, &phases, &mut report)?;
     }

@@ -16,6 +16,7 @@ use crate::system::{Kind, System};
 use crate::writer::Sent;
 
 mod fill;
+pub mod groups;
 mod growth;
 mod processes;
 mod traffic;
@@ -51,6 +52,9 @@ pub(super) fn measure(bench: &Bench, run: usize, phase: Phase, report: &mut Repo
     }
     if phase == Phase::Growth {
         return growth::measure(bench, run, report);
+    }
+    if phase == Phase::Groups {
+        return groups::measure(bench, run, report);
     }
     let (flat, paced) = bench.scale.cluster_minutes;
     let (kinds, series_per_request) = match phase {

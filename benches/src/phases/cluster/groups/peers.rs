@@ -1,0 +1,79 @@
+//! The other programs of the phase `groups`: MinIO as the bucket, and Thanos.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+
+use super::nodes::Nodes;
+
+/// Name and password of a server that listens on loopback for minutes.
+const CREDENTIAL: &str = "benchmark";
+
+pub(super) struct Bucket {
+    /// Its configuration, which Narthex and Thanos read alike.
+    pub(super) file: PathBuf,
+    /// `None` if the bucket is a folder.
+    server: Option<Nodes>,
+}
+
+impl Bucket {
+    pub(super) fn is_remote(&self) -> bool {
+        self.server.is_some()
+    }
+}
+
+/// An empty bucket in MinIO, or in a folder if `NARTHEX_MINIO` names no program.
+pub(super) fn start_bucket(folder: &Path) -> Result<Bucket> {
+    let (mut nodes, file, objects) = (Nodes::new(folder)?, folder.join("bucket.yml"), folder.join("objects"));
+    // MinIO takes a folder for a bucket.
+    std::fs::create_dir_all(objects.join("blocks")).context("create the bucket")?;
+    let Some(minio) = harness::variable("NARTHEX_MINIO") else {
+        eprintln!("queries over blocks are left out: NARTHEX_MINIO names no program");
+        std::fs::write(&file, format!("type: FILESYSTEM\nconfig: {{directory: '{}'}}\n", objects.display()))?;
+        return Ok(Bucket { file, server: None });
+    };
+    nodes.start("minio", Path::new("env"), |command, _, folder, [http, _]| {
+        command.args(["MINIO_UPDATE=off", "MINIO_BROWSER=off", "MINIO_CALLHOME_ENABLE=off"]);
+        command.args([format!("MINIO_ROOT_USER={CREDENTIAL}"), format!("MINIO_ROOT_PASSWORD={CREDENTIAL}")]);
+        command.arg(minio).args(["server", "--quiet", "--address", &http]).arg("--certs-dir").arg(folder).arg(&objects);
+    })?;
+    nodes.until_ready("/minio/health/cluster")?;
+    let endpoint = nodes.address("minio")?;
+    let keys = format!("access_key: {CREDENTIAL}, secret_key: {CREDENTIAL}, region: us-east-1");
+    std::fs::write(
+        &file,
+        format!("type: S3\nconfig: {{bucket: blocks, endpoint: '{endpoint}', insecure: true, {keys}}}\n"),
+    )?;
+    Ok(Bucket { file, server: Some(nodes) })
+}
+
+/// A store gateway and a querier with default settings, and their name with the version. `None` if `NARTHEX_THANOS`
+/// names no program.
+pub(super) fn start_thanos(folder: &Path, bucket: &Bucket) -> Result<Option<(Nodes, String)>> {
+    let Some(thanos) = harness::variable("NARTHEX_THANOS").map(PathBuf::from) else {
+        eprintln!("Thanos is left out: NARTHEX_THANOS names no program");
+        return Ok(None);
+    };
+    let output = Command::new(&thanos).arg("--version").output().context("ask Thanos for its version")?;
+    // "thanos, version 0.42.4 (branch: …"
+    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    let name = format!("Thanos {}", text.split(' ').nth(2).context("the version of Thanos")?);
+    let listen = |[http, grpc]: [String; 2]| [format!("--http-address={http}"), format!("--grpc-address={grpc}")];
+    let mut nodes = Nodes::new(folder)?;
+    nodes.start("store", &thanos, |command, _, folder, addresses| {
+        command.arg("store").args(listen(addresses)).arg(format!("--data-dir={}", folder.display()));
+        command.arg(format!("--objstore.config-file={}", bucket.file.display()));
+    })?;
+    nodes.until_ready("/-/ready")?;
+    let endpoint = format!("--endpoint={}", nodes.grpc_address("store")?);
+    nodes.start("querier", &thanos, |command, _, _, addresses| {
+        command.args(["query", "--query.timeout=10m", &endpoint]).args(listen(addresses));
+    })?;
+    nodes.until(|nodes| {
+        let stores = nodes.client()?.get("/api/v1/stores")?.success("stores")?;
+        ensure!(stores.excerpt().contains("tenant_id"), "the querier does not know the gateway: {}", stores.excerpt());
+        Ok(())
+    })?;
+    Ok(Some((nodes, name)))
+}
