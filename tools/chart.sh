@@ -39,7 +39,7 @@ template() {
         print "  " role ":" substr($0, RSTART + 12, RLENGTH - 12) >(defaults ".replicas")
         replace("\n  replicas: {{ .Values.replicas." role " }}")
       }
-      if (role != "ruler") sub(/ storage: [0-9A-Za-z]+/, role == "compactor" ? " storage: {{ .Values.compactorStorage }}" : " storage: {{ .Values.storage }}")
+      if (role != "ruler") sub(/ storage: [0-9A-Za-z]+/, role ~ /^(compactor|store)$/ ? " storage: {{ .Values." role "Storage }}" : " storage: {{ .Values.storage }}")
     }
     { print "---\n" $0 }' | sed -E \
     -e "s|image: $image\$|image: {{ .Values.image }}|" \
@@ -47,6 +47,7 @@ template() {
     -e 's|(ame: bucket)-[0-9a-z]+$|\1-{{ .Values.bucket \| sha256sum \| trunc 10 }}|' \
     -e 's|secretName: node-tls$|secretName: {{ .Values.tls.secret \| default "node-tls" }}|' \
     -e 's|^( *)accessModes:$|{{- with .Values.storageClass }}\n\1storageClassName: {{ quote . }}\n{{- end }}\n&|' \
+    -e 's|(objstore.cache-size=).*$|\1{{ .Values.storeCacheSize }}|' \
     -e 's|(retention.time=)(.*)$|\1{{ .Values.retention.time \| default "\2" }}|' \
     -e 's|(retention.size=).*$|\1{{ include "narthex.retentionSize" . }}|'
   echo "{{- end }}"

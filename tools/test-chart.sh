@@ -24,8 +24,10 @@ count 0 retention.size cluster=true
 count 1 '"memory":"9Gi"' cluster=true,resources.ingester.limits.memory=9Gi
 count 1 'replicas: 6' cluster=true,replicas.ingester=6
 count 1 --query.timeout=1m 'cluster=true,extraArgs.querier={--query.timeout=1m}'
-count 3 'storageClassName: "fast"' cluster=true,storageClass=fast
+count 4 'storageClassName: "fast"' cluster=true,storageClass=fast
 count 1 'storage: 200Gi' cluster=true,compactorStorage=200Gi
+count 1 'storage: 90Gi' cluster=true,storeStorage=90Gi
+count 1 cache-size=60GiB cluster=true,storeCacheSize=60GiB
 count 1 'kind: Ingress' ingress.host=a.example
 count 2 --web.external-url=https://a.example cluster=true,ingress.host=a.example,ingress.tlsSecret=a
 count 0 --kubernetes.monitors cluster=true

@@ -198,9 +198,10 @@ services:
     - --grpc.config.file=/etc/tls/grpc.yml
     - --storage.path=/data
     - --objstore.config-file=/etc/narthex/bucket.yml
+    - --objstore.cache-size=10GiB
     volumes:
     - *tls
-    - store-1:/data
+    - store-1:/data # the page cache and index headers
     - ./bucket.yml:/etc/narthex/bucket.yml:ro
 
   compactor-1:

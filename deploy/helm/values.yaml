@@ -8,6 +8,9 @@ storage: 50Gi
 storageClass: ""
 # The volume on which the compactor of a cluster merges blocks.
 compactorStorage: 80Gi
+# The volume of each store, for its page cache and index headers, and the size of that cache.
+storeStorage: 20Gi
+storeCacheSize: 10GiB
 
 retention:
   # How long samples are kept, such as 90d; 0s is for ever. Empty: 15d for one pod, for ever for a cluster.

@@ -15,6 +15,7 @@ patches:
 - {path: with-disk.yaml, target: {kind: StatefulSet}}
 - {path: without-disk.yaml, target: {kind: Deployment}}
 - {path: compactor-volume.yaml}
+- {path: store-volume.yaml}
 - {path: with-bucket.yaml, target: {name: ingester|store|compactor, kind: StatefulSet|Deployment}}
 # Flags of every node. Each names the rulers, and one ingester or another, for a start without rulers.
 - target: {kind: StatefulSet|Deployment}

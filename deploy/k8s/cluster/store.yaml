@@ -14,6 +14,7 @@ spec:
         args:
         - store
         - --objstore.config-file=/etc/bucket/bucket.yml
+        - --objstore.cache-size=10GiB # half of store-volume.yaml
         resources:
           requests: {cpu: 100m, memory: 128Mi}
           limits: {memory: 2Gi}
