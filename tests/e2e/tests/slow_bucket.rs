@@ -119,5 +119,11 @@ fn until_the_bucket_can_be_reached_answers_have_a_warning() -> Result<()> {
         Ok(whole)
     })?;
     ensure!(warned > 0 && whole == Some(20.0), "{warned} warnings, then {whole:?}");
+
+    // The page cache has what was read.
+    late.take_requests();
+    let answer = api::query(&mut reader.client, "count(count_over_time(s3_test[12h]))", until_ms)?;
+    let ranges = late.take_requests().iter().filter(|request| !request.header("range").is_empty()).count();
+    ensure!(answer.answer.number() == whole && ranges == 0, "{ranges} requests for {answer:?}");
     reader.stop()
 }
