@@ -2,7 +2,7 @@
 
 use std::error::Error;
 
-const FILES: [&str; 9] = [
+const FILES: [&str; 10] = [
     "narthex/v1/frame.proto",
     "narthex/v1/raft.proto",
     "narthex/v1/control_plane.proto",
@@ -10,6 +10,7 @@ const FILES: [&str; 9] = [
     "narthex/v1/peer.proto",
     "narthex/v1/ingester.proto",
     "narthex/v1/store.proto",
+    "narthex/v1/tasks.proto",
     "narthex/v1/scraper.proto",
     "narthex/v1/rules.proto",
 ];

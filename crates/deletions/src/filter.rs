@@ -7,11 +7,13 @@ use compaction::without_deleted;
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
 use model::TimeRange;
+use storage::{Divided, Division, Size};
 use storage::{
     ImportedBlocks, LabelQuery, LabelQueryAnswer, Missing, Queryable, SelectError, SelectRequest, Selection,
     SeriesBatch, Sources, WantedLabels, WantedSamples,
 };
 
+use crate::tasks::without_deleted_tasks;
 use crate::{Deleted, DeletedSeries, Deletions};
 
 /// Filters the responses of a store. Names and values of labels are not filtered: as in Prometheus, they disappear with the samples
@@ -19,6 +21,7 @@ use crate::{Deleted, DeletedSeries, Deletions};
 ///
 /// All deletions are applied to the whole response. Blocks that some of them spare are read once more, and filtered by the
 /// others alone. So a failure can leave spared samples out, with a warning, but cannot bring deleted ones back.
+#[derive(Clone)]
 pub struct WithoutDeleted {
     store: Arc<dyn Queryable>,
     imports: Vec<Arc<dyn ImportedBlocks>>,
@@ -35,10 +38,26 @@ impl WithoutDeleted {
         WithoutDeleted { store, imports, deletions }
     }
 
-    fn filtered(&self, request: SelectRequest, select: impl FnOnce(SelectRequest) -> Selection) -> Selection {
-        let all = self.deletions.current();
+    /// The deletions that may concern the response.
+    fn matching(&self, request: &SelectRequest) -> Arc<[Deleted]> {
         let may_match = |deleted: &&Deleted| deleted.may_match(&request.tenant, request.range, &request.matchers);
-        let deleted: Arc<[Deleted]> = all.iter().filter(may_match).cloned().collect();
+        self.deletions.current().iter().filter(may_match).cloned().collect()
+    }
+
+    /// Whether one of `deleted` may spare a block of the response.
+    async fn may_spare(&self, deleted: &[Deleted], request: &SelectRequest) -> bool {
+        let missing = Missing::new();
+        for blocks in &self.imports {
+            let listed = blocks.list(&request.tenant, request.range, &missing).await;
+            if listed.iter().any(|block| deleted.iter().any(|deleted| deleted.spares(block))) {
+                return true;
+            }
+        }
+        !missing.to_vec().is_empty()
+    }
+
+    fn filtered(&self, request: SelectRequest, select: impl FnOnce(SelectRequest) -> Selection) -> Selection {
+        let deleted = self.matching(&request);
         if deleted.is_empty() {
             return select(request);
         }
@@ -80,7 +99,7 @@ fn spared(
     Selection::new(series.flatten_stream().boxed(), reported)
 }
 
-fn filter(
+pub(crate) fn filter(
     batch: SeriesBatch,
     deleted: &DeletedSeries,
     range: TimeRange,
@@ -114,6 +133,27 @@ fn filter(
 impl Queryable for WithoutDeleted {
     fn select(&self, request: SelectRequest) -> Selection {
         self.filtered(request, |request| self.store.select(request))
+    }
+
+    fn has_tasks(&self) -> bool {
+        self.store.has_tasks()
+    }
+
+    fn divide(&self, request: SelectRequest, size: Size) -> Division {
+        let deleted = self.matching(&request);
+        if deleted.is_empty() {
+            return self.store.divide(request, size);
+        }
+        let this = self.clone();
+        async move {
+            if this.may_spare(&deleted, &request).await {
+                return Divided::Whole { series: this.select(request), reason: "a deletion spares imported blocks" };
+            }
+            let (range, samples) = (request.range, request.samples);
+            let request = SelectRequest { labels: WantedLabels::All, samples: WantedSamples::All, ..request };
+            without_deleted_tasks(this.store.divide(request, size).await, &deleted, range, samples)
+        }
+        .boxed()
     }
 
     fn select_counted(&self, request: SelectRequest, sources: Sources) -> Selection {

@@ -5,6 +5,7 @@
 
 mod filter;
 mod request;
+mod tasks;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -18,6 +19,7 @@ use tracing::error;
 
 pub use filter::WithoutDeleted;
 pub use request::{SelectorTooLong, cover_imports, new_deletion};
+pub use tasks::select_without;
 
 /// Samples of some series that were deleted.
 #[derive(Clone, Debug)]

@@ -1,25 +1,35 @@
 //! Runs one query: reads the series of each selector and computes on the pool. No compute thread waits for a socket.
 
-use std::collections::VecDeque;
-use std::ops::ControlFlow;
+mod leaf;
+mod run;
+
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::try_join_all;
-use futures::stream::FuturesUnordered;
-use futures::{StreamExt, TryStreamExt};
 use model::{DurationMs, TenantId};
 use prometheus_client::metrics::gauge::Gauge;
 use promql::ast::Expr;
-use promql_engine::{self as engine, Interrupt, LeafWorker, Plan, QueryError, QueryParams, QueryResult, Severity};
-use promql_engine::{MemoryBudget, Precedence, Reservation, Slices};
+use promql_engine::{self as engine, Interrupt, Plan, QueryError, QueryParams, QueryResult, Severity};
+use promql_engine::{MemoryBudget, Precedence, Reservation};
 use server::{ComputePool, Metrics, Priority};
-use storage::{Missing, Queryable, SelectError, SelectRequest, SeriesBatch, Shard};
+use storage::{Queryable, SelectError};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use crate::metrics::QueryMetrics;
-use crate::{ActiveQueries, Progress, QueryLog, SharedReads};
+use crate::{ActiveQueries, Progress, QueryLog, SharedReads, Trace};
+
+/// How much of a query may run on the nodes that hold its series.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Pushdown {
+    /// Tasks, and slices with tasks of their own.
+    #[default]
+    Sliced,
+    /// Tasks only, so that the statistics are those of Prometheus.
+    Unsliced,
+    /// Nothing: this process fetches all chunks.
+    Off,
+}
 
 /// Limits for all queries of an evaluator together.
 #[derive(Clone, Copy, Debug)]
@@ -69,6 +79,8 @@ pub struct Evaluator {
     memory: (MemoryBudget, Precedence),
     log: Option<Arc<QueryLog>>,
     progress: Option<Progress>,
+    pushdown: Pushdown,
+    trace: Option<Trace>,
 }
 
 /// Duration of each phase of a query.
@@ -113,9 +125,6 @@ impl Evaluated {
 /// Maximum number of warnings, and of infos, per query.
 const ANNOTATIONS_MAX: usize = 10;
 
-/// Selectors of one query that are read at the same time.
-const CONCURRENT_LEAVES_MAX: usize = 4;
-
 /// Approximate number of series in a partition of a join. Their columns fit into the caches of a core, and match groups
 /// are usually much smaller.
 const PARTITION_SERIES: usize = 256;
@@ -124,24 +133,9 @@ const PARTITION_SERIES: usize = 256;
 /// buffer them.
 const PARTITIONED_STEP_MAX: DurationMs = DurationMs::mins(1);
 
-/// Work that takes less time than this runs on the calling thread, because handing it to the pool takes as long.
-/// Threads that serve sockets may be busy for this long.
-const INLINE_EFFORT_MAX_NS: usize = 250_000;
-
-/// A batch of series is divided into jobs of about this estimated effort, so that queries take turns on the threads.
-/// The estimate is rather too high. One series is never divided.
-const JOB_EFFORT_MAX_NS: usize = 100_000_000;
-
-/// Stores stop reading this long after the query's deadline. If they stopped earlier, their series would be reported as
-/// missing.
-const SELECT_GRACE: Duration = Duration::from_secs(1);
-
-/// How often a query runs again because the store found a damaged block and excluded it.
-const ATTEMPTS_MAX: usize = 4;
-
 /// Interrupts the engine when the future of [`Evaluator::evaluate`] is dropped, for example because a client
 /// disconnected.
-struct CancelOnDrop(Interrupt);
+pub(crate) struct CancelOnDrop(pub(crate) Interrupt);
 
 impl Drop for CancelOnDrop {
     fn drop(&mut self) {
@@ -179,6 +173,8 @@ impl Evaluator {
             memory: Default::default(),
             log: None,
             progress: None,
+            pushdown: Pushdown::default(),
+            trace: None,
         }
     }
 
@@ -210,6 +206,16 @@ impl Evaluator {
     /// The same evaluator, with the same limits for all, that counts what it reads in `progress`.
     pub fn counting(&self, progress: Progress) -> Evaluator {
         Evaluator { progress: Some(progress), ..self.clone() }
+    }
+
+    /// The same evaluator, with the same limits for all, that lets other nodes do this much.
+    pub fn with_pushdown(&self, pushdown: Pushdown) -> Evaluator {
+        Evaluator { pushdown, ..self.clone() }
+    }
+
+    /// The same evaluator, with the same limits for all, that records in `trace` which node does what.
+    pub fn tracing(&self, trace: Trace) -> Evaluator {
+        Evaluator { trace: Some(trace), ..self.clone() }
     }
 
     /// Registers the metrics of queries. To be called once.
@@ -298,7 +304,7 @@ impl Evaluator {
             // The runtime's timer is less precise than this comparison.
             return Err(EvaluateError::TimedOut { stage: "query execution" });
         }
-        match tokio::time::timeout_at(deadline, self.run_in_slices(tenant, expr, plan, deadline)).await {
+        match tokio::time::timeout_at(deadline, self.run_query(tenant, expr, plan, deadline)).await {
             Ok(result) => {
                 let (result, missing) = result?;
                 let timings = Timings {
@@ -332,98 +338,6 @@ impl Evaluator {
         self.compute(move || engine::plan(&expr, params)).await.map(Arc::new)
     }
 
-    /// Runs the plan, in slices of time if the engine asks for that. Returns the result and what is missing from it.
-    async fn run_in_slices(
-        &self,
-        tenant: &TenantId,
-        expr: &Expr,
-        plan: Arc<Plan>,
-        deadline: Instant,
-    ) -> Result<(QueryResult, Missing), EvaluateError> {
-        let whole = plan.params().clone();
-        let mut slices = match self.run_with_retries(tenant, expr, plan, deadline).await {
-            Err(EvaluateError::Query(QueryError::Sparse)) => Slices::new(whole),
-            done => return done,
-        };
-        let all_missing = Missing::new();
-        while let Some(slice) = slices.next_slice() {
-            let plan = self.plan(expr, slice.clone()).await?;
-            match self.run_with_retries(tenant, expr, plan, deadline).await {
-                Err(EvaluateError::Query(QueryError::Sparse)) => slices.divide(&slice),
-                done => {
-                    let (result, missing) = done?;
-                    all_missing.add_all(&missing);
-                    slices = self.compute(move || slices.add(result).map(|()| slices)).await?;
-                }
-            }
-        }
-        Ok((self.compute(move || slices.finish()).await?, all_missing))
-    }
-
-    /// Runs the plan. Repeats it with other parameters if the engine asks for that, and without damaged blocks if the
-    /// store found any. Returns the result and what is missing from it.
-    async fn run_with_retries(
-        &self,
-        tenant: &TenantId,
-        expr: &Expr,
-        mut plan: Arc<Plan>,
-        deadline: Instant,
-    ) -> Result<(QueryResult, Missing), EvaluateError> {
-        let mut attempts = 1;
-        loop {
-            let params = match self.run(tenant, Arc::clone(&plan), deadline).await {
-                Err(EvaluateError::Select(SelectError::Unreadable { .. })) if attempts < ATTEMPTS_MAX => {
-                    attempts += 1;
-                    plan.params().clone()
-                }
-                Err(EvaluateError::Query(error)) => plan.replan_params(&error).ok_or(error)?,
-                done => return done,
-            };
-            plan = self.plan(expr, params).await?;
-        }
-    }
-
-    async fn run(
-        &self,
-        tenant: &TenantId,
-        plan: Arc<Plan>,
-        deadline: Instant,
-    ) -> Result<(QueryResult, Missing), EvaluateError> {
-        let leaves = futures::stream::iter(0..plan.leaves().len()).map(|leaf| self.feed(tenant, &plan, leaf, deadline));
-        let fed: Vec<(Vec<LeafWorker>, Missing)> = leaves.buffered(CONCURRENT_LEAVES_MAX).try_collect().await?;
-        let (workers, of_leaves): (Vec<_>, Vec<_>) = fed.into_iter().unzip();
-        let workers: Vec<LeafWorker> = workers.into_iter().flatten().collect();
-        let missing = Missing::new();
-        of_leaves.iter().for_each(|of_leaf| missing.add_all(of_leaf));
-        let series_count = workers.iter().map(LeafWorker::series_count).sum();
-        let result = if plan.effort_ns(series_count, 0) <= INLINE_EFFORT_MAX_NS {
-            self.pool.run_here(|| plan.finish(workers)).ok_or(EvaluateError::Panicked)??
-        } else {
-            self.finish(plan, workers).await?
-        };
-        Ok((result, missing))
-    }
-
-    /// Joins the workers' results, on several threads if there are several partitions.
-    async fn finish(&self, plan: Arc<Plan>, workers: Vec<LeafWorker>) -> Result<QueryResult, EvaluateError> {
-        let gather = move || {
-            let (gathered, partitions) = plan.gather(workers)?;
-            if partitions.count() > 1 {
-                return Ok(ControlFlow::Continue((gathered, Arc::new(partitions))));
-            }
-            let joined = partitions.join()?;
-            gathered.finish([joined]).map(ControlFlow::Break)
-        };
-        let (gathered, partitions) = match self.compute(gather).await? {
-            ControlFlow::Break(result) => return Ok(result),
-            ControlFlow::Continue(shared) => shared,
-        };
-        let threads = partitions.count().min(self.pool.threads());
-        let joined = std::iter::repeat_n(partitions, threads).map(|all| self.compute(move || all.join()));
-        let joined = try_join_all(joined).await?;
-        self.compute(move || gathered.finish(joined)).await
-    }
-
     /// Runs `f` on the pool.
     async fn compute<T: Send + 'static>(
         &self,
@@ -431,104 +345,6 @@ impl Evaluator {
     ) -> Result<T, EvaluateError> {
         Ok(self.pool.run(f).await.ok_or(EvaluateError::Panicked)??)
     }
-
-    /// Reads the series of a leaf and pushes them into one worker per thread. Returns the workers, and what is missing.
-    async fn feed(
-        &self,
-        tenant: &TenantId,
-        plan: &Arc<Plan>,
-        leaf: usize,
-        deadline: Instant,
-    ) -> Result<(Vec<LeafWorker>, Missing), EvaluateError> {
-        let wanted = &plan.leaves()[leaf];
-        let mut series = self.store.select(SelectRequest {
-            tenant: tenant.clone(),
-            range: wanted.range,
-            matchers: wanted.matchers.clone(),
-            shard: Shard::ALL,
-            samples: wanted.samples,
-            labels: wanted.labels.clone(),
-            series_max: self.limits.series_max,
-            deadline: Some((deadline + SELECT_GRACE).into_std()),
-        });
-        let mut idle: VecDeque<LeafWorker> = VecDeque::new();
-        let mut started = 0;
-        let mut busy = FuturesUnordered::new();
-        loop {
-            let worker = match idle.pop_front() {
-                Some(worker) => worker,
-                None if started < self.pool.threads() => {
-                    started += 1;
-                    plan.worker(leaf)
-                }
-                None => match busy.next().await {
-                    Some(done) => returned(done)?,
-                    None => return Err(EvaluateError::Panicked),
-                },
-            };
-            // Work handed to the pool starts when it is first polled, so poll it before the store, which may take a
-            // while.
-            let batch = loop {
-                tokio::select! {
-                    biased;
-                    Some(done) = busy.next() => idle.push_back(returned(done)?),
-                    batch = series.next() => break batch,
-                }
-            };
-            match batch {
-                Some(batch) => {
-                    let batch: SeriesBatch = batch?;
-                    self.progress.iter().for_each(|progress| progress.add_series(batch.len()));
-                    let bytes = batch.iter().flat_map(|series| &series.chunks).map(|chunk| chunk.data.len()).sum();
-                    let effort_ns = plan.effort_ns(batch.len(), bytes);
-                    if plan.buffers_series(leaf) || effort_ns <= INLINE_EFFORT_MAX_NS {
-                        idle.push_back(returned(self.pool.run_here(|| push(worker, batch)))?);
-                    } else {
-                        busy.push(self.push_in_jobs(worker, batch, effort_ns.div_ceil(JOB_EFFORT_MAX_NS)));
-                    }
-                }
-                None => {
-                    idle.push_back(worker);
-                    break;
-                }
-            }
-        }
-        while let Some(done) = busy.next().await {
-            idle.push_back(returned(done)?);
-        }
-        idle.iter_mut().for_each(LeafWorker::end);
-        let missing = Missing::new();
-        series.copy_missing(&missing);
-        Ok((idle.into(), missing))
-    }
-
-    /// Pushes a batch in at most `jobs` parts. Each part goes to the end of the pool's queue when the one before is
-    /// done. Returns `None` after a panic.
-    async fn push_in_jobs(
-        &self,
-        mut worker: LeafWorker,
-        batch: SeriesBatch,
-        jobs: usize,
-    ) -> Option<Result<LeafWorker, QueryError>> {
-        let (part_len, mut rest) = (batch.len().div_ceil(jobs), batch.into_iter());
-        while rest.len() > 0 {
-            let part: SeriesBatch = rest.by_ref().take(part_len).collect();
-            worker = match self.pool.run(move || push(worker, part)).await? {
-                Ok(worker) => worker,
-                failed => return Some(failed),
-            };
-        }
-        Some(Ok(worker))
-    }
-}
-
-fn push(mut worker: LeafWorker, batch: SeriesBatch) -> Result<LeafWorker, QueryError> {
-    worker.push(batch)?;
-    Ok(worker)
-}
-
-fn returned(done: Option<Result<LeafWorker, QueryError>>) -> Result<LeafWorker, EvaluateError> {
-    Ok(done.ok_or(EvaluateError::Panicked)??)
 }
 
 #[cfg(test)]

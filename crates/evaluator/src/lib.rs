@@ -2,16 +2,23 @@
 //!
 //! A rule is evaluated as an instant query ([`promql_engine::QueryParams::instant`]) with [`Evaluator::evaluate`]. Its
 //! result is in [`Evaluated::result`]; [`Evaluated::warnings`] lists what is missing from it.
+//!
+//! If the store has tasks, other nodes evaluate the series of large selectors, each with a [`PlannedTask`].
 
 mod active;
 mod evaluate;
+mod feed;
 mod metrics;
 mod progress;
 mod query_log;
 mod shared_reads;
+mod task;
+mod trace;
 
 pub use active::{ActiveQueries, ActiveQuery};
-pub use evaluate::{EvaluateError, Evaluated, Evaluator, Limits, Timings};
-pub use progress::Progress;
+pub use evaluate::{EvaluateError, Evaluated, Evaluator, Limits, Pushdown, Timings};
+pub use progress::{CpuTime, Progress};
 pub use query_log::QueryLog;
 pub use shared_reads::SharedReads;
+pub use task::{Declined, PlannedTask};
+pub use trace::{Place, SliceTrace, TaskTrace, Trace};

@@ -2,6 +2,9 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use rustix::time::{ClockId, clock_gettime};
 
 /// Counts what a query has read. Clones share the count.
 #[derive(Clone, Debug, Default)]
@@ -15,5 +18,23 @@ impl Progress {
 
     pub(crate) fn add_series(&self, count: usize) {
         self.0.fetch_add(count as u64, Ordering::Relaxed);
+    }
+}
+
+/// Counts the CPU time of work on any thread. Clones share the count.
+#[derive(Clone, Debug, Default)]
+pub struct CpuTime(Arc<AtomicU64>);
+
+impl CpuTime {
+    pub fn get(&self) -> Duration {
+        Duration::from_nanos(self.0.load(Ordering::Relaxed))
+    }
+
+    pub(crate) fn count<T>(&self, work: impl FnOnce() -> T) -> T {
+        let used = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default();
+        let before = used();
+        let done = work();
+        self.0.fetch_add(u64::try_from(used().saturating_sub(before).as_nanos()).unwrap_or(0), Ordering::Relaxed);
+        done
     }
 }

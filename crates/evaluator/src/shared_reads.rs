@@ -9,8 +9,8 @@ use futures::stream::{self, BoxStream};
 use futures::{FutureExt, StreamExt};
 use model::{Matcher, TimeRange};
 use storage::{
-    LabelQuery, LabelQueryAnswer, Missing, Queryable, SelectError, SelectRequest, Selection, SeriesBatch, Sources,
-    WantedLabels, WantedSamples,
+    Divided, Division, LabelQuery, LabelQueryAnswer, Missing, Queryable, SelectError, SelectRequest, Selection,
+    SeriesBatch, Size, Sources, WantedLabels, WantedSamples,
 };
 
 /// Maximum number of series that [`SharedReads`] keeps. Protects memory: a series takes about 150 bytes, and its chunks
@@ -104,6 +104,39 @@ impl Queryable for SharingStore {
         Selection::new(selecting.flatten_stream().boxed(), missing)
     }
 
+    fn has_tasks(&self) -> bool {
+        self.store.has_tasks()
+    }
+
+    /// Tasks return no series that could be kept, so each query has its own.
+    fn divide(&self, request: SelectRequest, size: Size) -> Division {
+        let Some(read) = self.reads.read(&request) else { return self.store.divide(request, size) };
+        let (store, reads) = (Arc::clone(&self.store), Arc::clone(&self.reads));
+        async move {
+            let (mut read, missing) = (read.lock().await, Missing::new());
+            let (series, reason) = match &*read {
+                Read::Kept { batches, missing: of_read } => {
+                    missing.add_all(of_read);
+                    (stream::iter(batches.clone()).map(Ok).boxed(), "another rule has read the series")
+                }
+                Read::TooLarge => {
+                    drop(read);
+                    return store.divide(request, size).await;
+                }
+                Read::Unread => {
+                    match store.divide(SelectRequest { labels: WantedLabels::All, ..request }, size).await {
+                        Divided::Whole { series, reason } => {
+                            (keep(&reads, &mut read, series, missing.clone()).await, reason)
+                        }
+                        tasks @ Divided::Tasks(_) => return tasks,
+                    }
+                }
+            };
+            Divided::Whole { series: Selection::new(series, missing), reason }
+        }
+        .boxed()
+    }
+
     fn select_counted(&self, request: SelectRequest, sources: Sources) -> Selection {
         self.store.select_counted(request, sources)
     }
@@ -135,7 +168,12 @@ async fn select(
         Read::Unread => {}
     }
     // Other queries may use other labels.
-    let mut selection = store.select(SelectRequest { labels: WantedLabels::All, ..request });
+    let selection = store.select(SelectRequest { labels: WantedLabels::All, ..request });
+    keep(&reads, &mut read, selection, missing).await
+}
+
+/// Reads a selection, and keeps it in `read` if there is room.
+async fn keep(reads: &SharedReads, read: &mut Read, mut selection: Selection, missing: Missing) -> Batches {
     let mut batches: Vec<SeriesBatch> = Vec::new();
     while let Some(batch) = selection.next().await {
         let count = match &batch {

@@ -18,6 +18,7 @@ use tokio::time::Instant;
 
 use crate::gather::gather;
 use crate::imports::RecentBlocks;
+use crate::placement::KnownOutlines;
 use crate::request::Labels;
 use crate::{Metrics, stream};
 
@@ -87,6 +88,9 @@ pub(crate) struct Shared {
     unresponsive: Mutex<BTreeMap<ReplicaId, Instant>>,
     /// The ring of the stores that were live at the last query.
     ring: Mutex<Arc<Ring<NodeId>>>,
+    pub(crate) outlines: KnownOutlines,
+    /// Counts divided selections, to spread their tasks evenly over the replicas of a group.
+    pub(crate) task_turn: AtomicUsize,
     pub(crate) recent_blocks: RecentBlocks,
 }
 
@@ -114,6 +118,8 @@ impl Cluster {
             turn,
             unresponsive,
             ring,
+            outlines: KnownOutlines::default(),
+            task_turn: AtomicUsize::new(0),
             recent_blocks,
         };
         Cluster { shared: Arc::new(shared) }
@@ -144,6 +150,14 @@ impl Cluster {
 impl Queryable for Cluster {
     fn select(&self, request: SelectRequest) -> Selection {
         stream::select(self.shared.clone(), request, None)
+    }
+
+    fn has_tasks(&self) -> bool {
+        true
+    }
+
+    fn divide(&self, request: SelectRequest, size: storage::Size) -> storage::Division {
+        crate::divide::divide(self.shared.clone(), request, size).boxed()
     }
 
     fn select_counted(&self, request: SelectRequest, sources: Sources) -> Selection {
@@ -183,8 +197,12 @@ impl Shared {
     /// The members of a group in the order in which to query them: rotated for each query, then members that are still
     /// being filled, then unresponsive ones, then those in `avoid`.
     pub(crate) fn preferred(&self, group: &Group, avoid: &[ReplicaId]) -> Vec<ReplicaId> {
+        self.preferred_in_turn(group, avoid, self.turn.fetch_add(1, Ordering::Relaxed))
+    }
+
+    pub(crate) fn preferred_in_turn(&self, group: &Group, avoid: &[ReplicaId], turn: usize) -> Vec<ReplicaId> {
         let mut members = live_members(group);
-        let turn = self.turn.fetch_add(1, Ordering::Relaxed) % members.len().max(1);
+        let turn = turn % members.len().max(1);
         members.rotate_left(turn);
         let now = Instant::now();
         let unresponsive = self.unresponsive.lock();

@@ -16,6 +16,7 @@ use crate::cluster::Shared;
 use crate::imports::{Listed, list_blocks};
 use crate::members::{GroupReplies, query_group, query_new_group};
 use crate::missing::{MissingData, Reason};
+use crate::placement::{Outlines, Placement};
 use crate::request::Request;
 use crate::stores::{Failures, StoreClients, read_blocks};
 
@@ -32,6 +33,9 @@ pub(crate) struct Gathered<P> {
     pub(crate) contents: BlockContents,
     /// The listing of the bucket that was used.
     pub(crate) index: BlockList,
+    /// What is known about the requested blocks.
+    pub(crate) outlines: Outlines,
+    pub(crate) placement: Placement,
 }
 
 /// The data that would be missing without a block: time ranges of groups, or of no group for imported blocks.
@@ -237,6 +241,8 @@ impl<Q: Request> Gathering<'_, Q> {
         self.apply_index(&mut readers).await;
         let (wanted, contents) = self.wanted(&readers, imported);
         let to_read: BTreeSet<BlockName> = wanted.difference(streaming).copied().collect();
+        let outlines = self.shared.outlines.get(self.shared, &self.clients, &to_read).await;
+        self.clients.place(self.request.tenant(), &outlines);
         let served = read_blocks(self.shared, &self.clients, self.request, &to_read, &Failures::new()).await;
         for block in wanted.difference(&served.unserved) {
             readers.iter_mut().for_each(|reader| reader.block_read(*block));
@@ -255,6 +261,8 @@ impl<Q: Request> Gathering<'_, Q> {
             foreign: Vec::new(),
             contents,
             index: self.index,
+            outlines,
+            placement: self.clients.placement,
         }
     }
 

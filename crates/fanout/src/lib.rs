@@ -8,25 +8,33 @@
 //! 4. `stream.rs` merges the streams by series id, one batch per source at a time. If a stream breaks, another
 //!    replica's stream replaces it. It is read from its beginning, and series that were already returned are skipped.
 //!
+//! A large selection can instead be divided into tasks, which ingesters and stores evaluate (`divide.rs`, `task.rs`).
+//!
 //! Data that cannot be read is named in the answer: an answer without a warning is complete.
 //!
 //! This crate holds no data and starts no task. Dropping an answer cancels all its requests.
 
 mod cardinality;
 mod cluster;
+mod divide;
 mod extras;
+mod few;
 mod gather;
 mod imports;
 mod members;
 mod metrics;
 mod missing;
+mod placement;
 mod request;
 mod stores;
 mod stream;
+mod task;
+mod task_calls;
 
 pub use crate::cluster::{Clock, Cluster, Timing};
 pub use metrics::Metrics;
 pub use missing::{MissingData, Reason};
+pub use task::select_of_head;
 
 #[cfg(test)]
 mod tests;

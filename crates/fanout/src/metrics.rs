@@ -15,6 +15,12 @@ pub struct Metrics {
     pub answers: Counter,
     /// Answers with missing data.
     pub incomplete: Counter,
+    /// Tasks that ingesters and stores have completed.
+    pub remote_tasks: Counter,
+    /// Tasks that no other node has completed.
+    pub own_tasks: Counter,
+    /// Bytes of the results of tasks.
+    pub task_bytes: Counter,
 }
 
 impl Metrics {
@@ -30,6 +36,9 @@ impl Metrics {
         );
         add("narthex_querier_fanout_restarted", "Groups asked again at a later generation", &self.restarted);
         add("narthex_querier_fanout_replaced_streams", "Streams that broke and were replaced", &self.replaced);
+        add("narthex_querier_fanout_remote_tasks", "Tasks that ingesters and stores completed", &self.remote_tasks);
+        add("narthex_querier_fanout_own_tasks", "Tasks that this process had to run itself", &self.own_tasks);
+        add("narthex_querier_fanout_task_result_bytes", "Bytes of the results of tasks", &self.task_bytes);
         add("narthex_querier_fanout_answers", "Selects and label queries answered", &self.answers);
         add("narthex_querier_fanout_incomplete_answers", "Answers that name something as missing", &self.incomplete);
     }

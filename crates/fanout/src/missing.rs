@@ -55,6 +55,15 @@ impl fmt::Display for Reason {
     }
 }
 
+impl MissingData {
+    pub(crate) fn add_to(&self, all: &storage::Missing) {
+        match self.reason {
+            Reason::Hole => all.add_permanent(self.to_string()),
+            _ => all.add(self.to_string()),
+        }
+    }
+}
+
 impl fmt::Display for MissingData {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.group {

@@ -1,7 +1,7 @@
 //! Requests to the stores: manifests, the listing of the bucket, and blocks.
 //!
-//! A block is requested from the first stores after its hash on a ring of the live stores. Any store can load any
-//! block, so the next one on the ring replaces a store that fails or is slow.
+//! A block is requested from the store on which it is placed (`placement.rs`). Any store can load any block, so those
+//! after its hash on the ring replace a store that fails or is slow.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -12,12 +12,13 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use model::{TenantId, TimeRange};
 use replication::manifest::BlockName;
-use role_api::{Answer, Index, ManifestReply, Store, Unanswered};
+use role_api::{Answer, BlockOutline, Index, ManifestReply, Store, Unanswered};
 use tokio::time::Instant;
 use tracing::debug;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::cluster::Shared;
+use crate::placement::{Outlines, Placement, place};
 use crate::request::Request;
 
 /// How many stores are tried for one request: the two that should have the block, and two more.
@@ -30,13 +31,23 @@ pub(crate) type Failures = BTreeMap<BlockName, BTreeMap<NodeId, usize>>;
 pub(crate) struct StoreClients {
     stores: BTreeMap<NodeId, Arc<dyn Store>>,
     ring: Arc<Ring<NodeId>>,
+    pub(crate) placement: Placement,
 }
 
 impl StoreClients {
     pub(crate) fn live(shared: &Shared) -> StoreClients {
         let stores: BTreeMap<NodeId, Arc<dyn Store>> = shared.stores.stores().into_iter().collect();
         let ring = shared.ring(stores.keys());
-        StoreClients { stores, ring }
+        StoreClients { stores, ring, placement: Placement::new() }
+    }
+
+    /// Calls the store of this process directly.
+    pub(crate) fn set_own(&mut self, node: NodeId, store: Arc<dyn Store>) {
+        self.stores.insert(node, store);
+    }
+
+    pub(crate) fn place(&mut self, tenant: &TenantId, outlines: &Outlines) {
+        self.placement = place(&self.ring, tenant, outlines);
     }
 
     fn order(&self, bytes: &[u8]) -> impl Iterator<Item = &NodeId> {
@@ -44,8 +55,12 @@ impl StoreClients {
     }
 
     /// The stores to try for a block; those that failed to serve it come last.
-    fn order_of_block(&self, block: BlockName, failures: &Failures) -> VecDeque<NodeId> {
+    pub(crate) fn order_of_block(&self, block: BlockName, failures: &Failures) -> VecDeque<NodeId> {
         let mut order: Vec<NodeId> = self.ring.walk(xxh3_64(&block.to_le_bytes())).cloned().collect();
+        if let Some(first) = self.placement.get(&block).filter(|first| self.stores.contains_key(*first)) {
+            order.retain(|node| node != first);
+            order.insert(0, first.clone());
+        }
         if let Some(failed) = failures.get(&block) {
             order.sort_by_key(|node| failed.get(node).copied().unwrap_or(0));
         }
@@ -92,6 +107,12 @@ impl StoreClients {
     pub(crate) async fn manifest(&self, shared: &Shared, tenant: &TenantId, name: &str) -> Option<ManifestReply> {
         let call = |store: &dyn Store| store.manifest(tenant.clone(), name.to_owned());
         self.first(shared, name.as_bytes(), call, |_| true).await.ok()
+    }
+
+    /// Describes those of the blocks that a store has listed.
+    pub(crate) async fn describe(&self, shared: &Shared, blocks: Vec<BlockName>) -> Vec<(BlockName, BlockOutline)> {
+        let key = blocks.first().copied().unwrap_or(0).to_le_bytes();
+        self.first(shared, &key, |store| store.describe(blocks.clone()), |_| true).await.unwrap_or_default()
     }
 
     /// Lists the blocks in a range. Prefers a recent listing.

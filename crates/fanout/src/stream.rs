@@ -5,18 +5,20 @@ use std::sync::Arc;
 
 use cluster::{GroupId, NodeId, Replica as ReplicaId};
 use futures::StreamExt;
-use futures::stream::BoxStream;
+use futures::stream::{BoxStream, FuturesUnordered};
 use replication::manifest::BlockName;
+use role_api::Store;
 use storage::{Merge, Missing, SelectError, SelectRequest, Selection, SeriesBatch, SourceError, Sources};
 use tracing::warn;
 
 use crate::cluster::Shared;
 use crate::gather::{BlockContents, BlockList, Gathered, gather, gather_group, without_block};
 use crate::missing::{MissingData, Reason};
+use crate::placement::Placement;
 use crate::request::{Request, Select};
 use crate::stores::{Failures, StoreClients, read_blocks};
 
-type SeriesStream = BoxStream<'static, Result<SeriesBatch, SelectError>>;
+pub(crate) type SeriesStream = BoxStream<'static, Result<SeriesBatch, SelectError>>;
 
 /// How often broken streams of a group or block are replaced before the rest is reported as missing.
 const REPLACEMENTS_MAX: usize = 4;
@@ -42,12 +44,27 @@ struct Streaming {
     /// Replicas whose streams broke, by group.
     broken: BTreeMap<GroupId, Vec<ReplicaId>>,
     failures: Failures,
+    placement: Placement,
+    /// The store of this process.
+    own: Option<(NodeId, Arc<dyn Store>)>,
+}
+
+/// Some of the sources of a selection.
+#[derive(Clone)]
+pub(crate) struct ChosenSources {
+    /// Groups are asked as for any selection, so that their heads and the blocks that they name fit together.
+    pub(crate) groups: Vec<GroupId>,
+    pub(crate) blocks: Placement,
+    pub(crate) contents: BlockContents,
+    pub(crate) index: BlockList,
+    pub(crate) own: Option<(NodeId, Arc<dyn Store>)>,
 }
 
 enum State {
     Start(Arc<Shared>, Select, Missing, Option<Sources>),
     /// Of these blocks alone.
     StartBlocks(Arc<Shared>, Select, Missing, Vec<BlockName>),
+    StartChosen(Box<Streaming>, Vec<GroupId>),
     Streaming(Box<Streaming>),
 }
 
@@ -56,6 +73,30 @@ pub(crate) fn select(shared: Arc<Shared>, request: SelectRequest, sources: Optio
     let missing = Missing::new();
     let start = State::Start(shared, Select(request), missing.clone(), sources);
     Selection::new(series(start), missing)
+}
+
+/// The series of sources that have begun to answer.
+pub(crate) fn select_gathered(
+    shared: Arc<Shared>,
+    request: SelectRequest,
+    gathered: Gathered<SeriesStream>,
+) -> Selection {
+    let missing = Missing::new();
+    let streaming = Streaming::of(shared, Select(request), missing.clone(), None, gathered);
+    Selection::new(series(State::Streaming(Box::new(streaming))), missing)
+}
+
+/// The series of these sources alone.
+pub(crate) fn select_chosen(
+    shared: Arc<Shared>,
+    request: SelectRequest,
+    chosen: ChosenSources,
+    sources: Option<Sources>,
+) -> Selection {
+    let (missing, ChosenSources { groups, blocks, contents, index, own }) = (Missing::new(), chosen);
+    let streaming = Streaming::new(shared, Select(request), missing.clone(), sources, index);
+    let streaming = Box::new(Streaming { placement: blocks, contents, own, ..streaming });
+    Selection::new(series(State::StartChosen(streaming, groups)), missing)
 }
 
 /// The series of some blocks that no group has written.
@@ -81,6 +122,10 @@ fn series(start: State) -> SeriesStream {
                 streaming.add_blocks(&blocks.into_iter().collect()).await;
                 streaming
             }
+            State::StartChosen(mut streaming, groups) => {
+                streaming.add_chosen(groups).await;
+                streaming
+            }
             State::Streaming(streaming) => streaming,
         };
         match streaming.next().await {
@@ -98,6 +143,16 @@ fn series(start: State) -> SeriesStream {
 impl Streaming {
     async fn begin(shared: Arc<Shared>, request: Select, missing: Missing, sources: Option<Sources>) -> Streaming {
         let gathered = gather(&shared, &request).await;
+        Streaming::of(shared, request, missing, sources, gathered)
+    }
+
+    fn of(
+        shared: Arc<Shared>,
+        request: Select,
+        missing: Missing,
+        sources: Option<Sources>,
+        gathered: Gathered<SeriesStream>,
+    ) -> Streaming {
         gathered.foreign.iter().for_each(|blocks| missing.add_permanent(blocks.to_string()));
         let mut streaming = Streaming::new(shared, request, missing, sources, gathered.index.clone());
         streaming.add_sources(gathered);
@@ -122,7 +177,36 @@ impl Streaming {
             contents: BlockContents::new(),
             broken: BTreeMap::new(),
             failures: Failures::new(),
+            placement: Placement::new(),
+            own: None,
         }
+    }
+
+    /// Adds the blocks of `placement`, and the groups.
+    async fn add_chosen(&mut self, groups: Vec<GroupId>) {
+        let (shared, request, index) = (self.shared.clone(), self.request.clone(), self.index.clone());
+        let blocks: BTreeSet<BlockName> = self.placement.keys().copied().collect();
+        let (map, range) = (shared.map(), request.range());
+        let (known, unknown): (Vec<_>, Vec<_>) = groups.into_iter().partition(|group| map.group(*group).is_some());
+        self.report(unknown.into_iter().map(|group| MissingData {
+            group: Some(group),
+            range,
+            reason: Reason::OutdatedMap,
+        }));
+        // Bounded by the number of groups in the cluster.
+        let mut asked = FuturesUnordered::new();
+        for group in known {
+            asked.push(gather_group(&shared, &request, group, &[], index.clone(), &blocks));
+        }
+        let answers = async {
+            let mut answered = Vec::new();
+            while let Some(gathered) = asked.next().await {
+                answered.push(gathered);
+            }
+            answered
+        };
+        let (answered, ()) = futures::future::join(answers, self.add_blocks(&blocks)).await;
+        answered.into_iter().for_each(|gathered| self.add_sources(gathered));
     }
 
     fn add_sources(&mut self, gathered: Gathered<<Select as Request>::Part>) {
@@ -136,6 +220,7 @@ impl Streaming {
         for (block, spans) in gathered.contents {
             self.contents.entry(block).or_default().extend(spans);
         }
+        self.placement.extend(gathered.placement);
         self.report(gathered.missing);
     }
 
@@ -157,12 +242,7 @@ impl Streaming {
     }
 
     fn report(&self, missing: impl IntoIterator<Item = MissingData>) {
-        for missing in missing {
-            match missing.reason {
-                Reason::Hole => self.missing.add_permanent(missing.to_string()),
-                _ => self.missing.add(missing.to_string()),
-            }
-        }
+        missing.into_iter().for_each(|missing| missing.add_to(&self.missing));
     }
 
     /// The next batch; an empty one is the end.
@@ -245,7 +325,9 @@ impl Streaming {
     }
 
     async fn add_blocks(&mut self, blocks: &BTreeSet<BlockName>) {
-        let clients = StoreClients::live(&self.shared);
+        let mut clients = StoreClients::live(&self.shared);
+        clients.placement = self.placement.clone();
+        self.own.iter().cloned().for_each(|(node, store)| clients.set_own(node, store));
         let served = read_blocks(&self.shared, &clients, &self.request, blocks, &self.failures).await;
         for (node, blocks, series) in served.parts {
             self.add_store(node, blocks, series);

@@ -4,11 +4,13 @@ mod member;
 mod ruler;
 mod scraper;
 mod store;
+mod tasks;
 
 pub(crate) use member::RemoteMember;
 pub(crate) use ruler::RemoteRuler;
 pub(crate) use scraper::RemoteScraper;
 pub(crate) use store::RemoteStore;
+pub(crate) use tasks::RemoteTaskNode;
 
 use std::fmt;
 use std::sync::Arc;
@@ -140,8 +142,28 @@ impl Link {
 
     /// The remaining time for a selection, at most that of any stream.
     fn time_for(&self, request: &SelectRequest) -> Duration {
-        let left = request.deadline.map(|at| at.saturating_duration_since(Instant::now().into_std()));
+        self.time_until(request.deadline)
+    }
+
+    fn time_until(&self, deadline: Option<std::time::Instant>) -> Duration {
+        let left = deadline.map(|at| at.saturating_duration_since(Instant::now().into_std()));
         left.map_or(self.limits.stream_timeout, |left| left.min(self.limits.stream_timeout))
+    }
+
+    /// Like [`Link::stream`], for a method that earlier versions lack. Returns `None` for these.
+    async fn stream_if_known<H: Record>(
+        self: Arc<Link>,
+        timeout: Duration,
+        call: impl Future<Output = Result<Response<Streaming<PeerReply>>, Status>>,
+    ) -> Result<Option<(H, Reading)>, Unanswered> {
+        let mut is_unknown = false;
+        let call = async {
+            let response = call.await;
+            is_unknown = response.as_ref().is_err_and(|status| status.code() == tonic::Code::Unimplemented);
+            response
+        };
+        let opened = self.stream(timeout, call).await;
+        if is_unknown { Ok(None) } else { opened.map(Some) }
     }
 
     /// Calls a method whose response is a stream. Returns its head and the rest.

@@ -8,13 +8,13 @@ use cluster::{Address, ClusterMap, Feature, Incarnation, MapVersion, NodeId, Nod
 use parking_lot::Mutex;
 use proto::{Channel, Dialer};
 use role_api::{
-    EvaluatingNode, EvaluatingNodes, MapSummary, Member, Members, ScrapingNode, ScrapingNodes, Store, Stores,
+    EvaluatingNode, EvaluatingNodes, MapSummary, Member, Members, ScrapingNode, ScrapingNodes, Store, Stores, TaskNode,
 };
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 use crate::Limits;
-use crate::client::{Link, RemoteMember, RemoteRuler, RemoteScraper, RemoteStore};
+use crate::client::{Link, RemoteMember, RemoteRuler, RemoteScraper, RemoteStore, RemoteTaskNode};
 use crate::map_header::NewestMap;
 
 /// Maximum number of incarnations of a node that can be called at the same time. After a node lost its data directory,
@@ -144,6 +144,11 @@ impl Members for Connections {
         Some(member)
     }
 
+    fn task_node(&self, replica: &Replica) -> Option<Arc<dyn TaskNode>> {
+        let (map, nodes) = (self.map.borrow().clone(), vec![(replica.node.clone(), replica.incarnation)]);
+        self.each::<dyn TaskNode>(&map, nodes, |link| Arc::new(RemoteTaskNode(link))).pop().map(|(_, node)| node)
+    }
+
     fn newest_map(&self) -> Option<Arc<MapSummary>> {
         self.newest_map.get()
     }
@@ -154,6 +159,11 @@ impl Stores for Connections {
         let map = self.map.borrow().clone();
         let nodes = Connections::up(&map, Role::Store);
         self.each::<dyn Store>(&map, nodes, |link| Arc::new(RemoteStore(link)))
+    }
+
+    fn task_node(&self, store: &NodeId) -> Option<Arc<dyn TaskNode>> {
+        let incarnation = self.map.borrow().node(store)?.incarnation;
+        Members::task_node(self, &Replica { node: store.clone(), incarnation })
     }
 }
 

@@ -42,6 +42,8 @@ pub fn fuzz_questions(bytes: &[u8]) {
     one_encoding::<TenantId>(bytes);
     one_encoding::<(Vec<BlockName>, SelectRequest)>(bytes);
     one_encoding::<(TenantId, String)>(bytes);
+    one_encoding::<(Entry, TenantId, TimeRange)>(bytes);
+    one_encoding::<role_api::TaskRequest>(bytes);
     cluster::fuzzing::fuzz_group(bytes);
 }
 
@@ -57,6 +59,7 @@ pub fn fuzz_answers(bytes: &[u8]) {
     one_encoding::<SnapshotReply>(bytes);
     one_encoding::<ManifestReply>(bytes);
     one_encoding::<SelectError>(bytes);
+    one_encoding::<role_api::TaskMessage>(bytes);
     one_encoding::<RulerStatus>(bytes);
 }
 
@@ -81,6 +84,8 @@ pub fn fuzz_messages(bytes: &[u8]) {
     read_stream::<(storage::ImportedBlock, storage::ForeignBlocks)>(bytes);
     read_stream::<ReadReply>(bytes);
     read_stream::<ReadReplies>(bytes);
+    read_stream::<(ReadReply, storage::PartitionSet)>(bytes);
+    read_stream::<(BlockName, role_api::BlockOutline)>(bytes);
     if let Ok(Message::Series(from)) = read(bytes)
         && let Ok(batch) = SeriesReader::default().fragment(from)
     {

@@ -1,5 +1,5 @@
 //! The traits of `roles` over gRPC: services that make an implementation available ([`IngesterService`],
-//! [`StoreService`], [`ScraperService`], [`RulesService`]), and clients that implement the traits for the nodes of the cluster map
+//! [`StoreService`], [`TasksService`], [`ScraperService`], [`RulesService`]), and clients that implement the traits for the nodes of the cluster map
 //! ([`Connections`]).
 //!
 //! A call contains the name of the cluster, the node and incarnation that it is for, and its content in a frame of
@@ -23,7 +23,7 @@ mod tests;
 pub mod tls;
 
 pub use connections::Connections;
-pub use service::{IngesterService, Own, RefusedBatches, RulesService, ScraperService, StoreService};
+pub use service::{IngesterService, Own, RefusedBatches, RulesService, ScraperService, StoreService, TasksService};
 
 use std::time::Duration;
 

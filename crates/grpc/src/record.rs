@@ -9,6 +9,7 @@ mod requests;
 mod rules;
 mod sending;
 mod series;
+mod tasks;
 
 pub(crate) use replies::{PushResponse, ReadReplies, merge_neighbours, split_large};
 pub(crate) use series::put_part;

@@ -4,11 +4,13 @@ mod ingester;
 mod ruler;
 mod scraper;
 mod store;
+mod tasks;
 
 pub use ingester::{IngesterService, RefusedBatches};
 pub use ruler::RulesService;
 pub use scraper::ScraperService;
 pub use store::StoreService;
+pub use tasks::TasksService;
 
 use std::pin::Pin;
 use std::sync::Arc;

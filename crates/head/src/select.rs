@@ -104,6 +104,15 @@ impl Head {
         })
     }
 
+    /// The partitions in which a series of the tenant may have samples in the range.
+    pub fn partitions(&self, tenant: &model::TenantId, range: TimeRange) -> storage::PartitionSet {
+        let tenant = self.tenant(tenant).filter(|_| self.overlaps(range));
+        let is_within = |s: &MemSeries| s.time_bounds().is_some_and(|(mint, maxt)| overlaps(mint, maxt, range));
+        let all = (0..).map(model::PartitionId).zip(tenant.iter().flat_map(|tenant| &tenant.partitions));
+        let held = all.filter(|(_, partition)| partition.lock().series().iter().any(is_within));
+        storage::PartitionSet::of(self.limits.partition_count, held.map(|(id, _)| id))
+    }
+
     fn resolve(
         &self,
         tenant: &Tenant,

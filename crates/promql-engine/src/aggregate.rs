@@ -10,6 +10,7 @@ mod mean;
 mod order;
 mod presence;
 mod topk;
+mod wire;
 
 pub(crate) use count_values::CountValues;
 pub(crate) use group::{Grouper, put_labels};

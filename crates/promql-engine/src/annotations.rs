@@ -12,6 +12,7 @@ pub(crate) use histograms::HistogramOperation;
 pub(crate) use monotonicity::{Corrections, Forced};
 
 use super::format::{go_g, go_quote};
+use super::wire::{Reader, TaskError, Writer};
 use monotonicity::Monotonicity;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -236,6 +237,36 @@ impl Annotations {
             monotonicity: None,
             occurrences: count,
         });
+    }
+}
+
+impl Annotations {
+    /// For the annotations of pipelines. Only nodes of the tree correct histograms.
+    pub(crate) fn put(&self, out: &mut Writer) {
+        out.index(self.by_text.len());
+        for Annotation { severity, text, pos, after, monotonicity, occurrences } in self.by_text.values() {
+            debug_assert!(monotonicity.is_none());
+            out.bool(*severity == Severity::Warning);
+            out.bytes(text.as_bytes());
+            [pos.start, pos.end, after.start, after.end].into_iter().for_each(|at| out.index(at));
+            out.u64(*occurrences);
+        }
+    }
+
+    pub(crate) fn get(from: &mut Reader<'_>) -> Result<Annotations, TaskError> {
+        let mut by_text = HashMap::new();
+        for _ in 0..from.length()? {
+            let annotation = Annotation {
+                severity: if from.bool()? { Severity::Warning } else { Severity::Info },
+                text: from.text()?.to_owned(),
+                pos: Pos { start: from.index(usize::MAX)?, end: from.index(usize::MAX)? },
+                after: Pos { start: from.index(usize::MAX)?, end: from.index(usize::MAX)? },
+                monotonicity: None,
+                occurrences: from.count()?,
+            };
+            by_text.insert(annotation.text.clone(), annotation);
+        }
+        Ok(Annotations { by_text })
     }
 }
 

@@ -33,7 +33,7 @@ impl Diagnostics {
     }
 
     /// Adds those of another thread.
-    fn merge(&mut self, other: Diagnostics) {
+    pub(crate) fn merge(&mut self, other: Diagnostics) {
         self.annotations.merge(other.annotations);
         self.stats.add(&other.stats);
         if let (Some(steps), Some(theirs)) = (&mut self.steps, &other.steps) {

@@ -6,6 +6,7 @@ use model::{DurationMs, TimestampMs};
 use promql::{ParseOptions, parse_expr};
 
 use crate::promqltest::{self, series::Store};
+use crate::task::DecodedTask;
 use crate::{Limits, Options, QueryParams, Severity, Value};
 
 /// Ten minutes of data with everything that storage can contain: counters with resets and start timestamps, special
@@ -71,5 +72,56 @@ pub fn fuzz_script(bytes: &[u8]) {
     let Ok(text) = str::from_utf8(bytes) else { return };
     if let Err(e) = promqltest::check_syntax(text) {
         assert!(!e.to_string().is_empty());
+    }
+}
+
+/// Queries whose first leaves have all kinds of state.
+const TASK_QUERIES: [&str; 12] = [
+    "sum by (j) (rate(a_total[1m]))",
+    "avg by (j) (h)",
+    "sum(h)",
+    "stddev(b)",
+    "quantile(0.5, b)",
+    "topk by (j) (1, b)",
+    "count_values('v', b)",
+    "absent(b)",
+    "scalar(b)",
+    "label_replace(h, 'j', 'z', '', '')",
+    "abs({i='1'})",
+    "max without (i) (rate({i='2'}[1m]))",
+];
+
+/// The first byte selects a query. Each following pair changes one byte of its real task and result, so that the
+/// fuzzer reaches every field. The bytes are also decoded as they are. A result must be refused, or merged like any
+/// other.
+pub fn fuzz_task(bytes: &[u8]) {
+    let Some((selector, changes)) = bytes.split_first() else { return };
+    let text = TASK_QUERIES[usize::from(selector >> 1) % TASK_QUERIES.len()];
+    let expr = parse_expr(text, &ParseOptions::ALL).expect("the queries are valid");
+    // With many steps, aggregations keep groups instead of rows.
+    let step = DurationMs::secs(if selector & 1 == 0 { 200 } else { 1 });
+    let range = QueryParams::range(TimestampMs(100_000), TimestampMs(500_000), step);
+    let limits = Limits { samples_max: if selector & 1 == 0 { 5000 } else { 20_000 }, ..Limits::default() };
+    let params = QueryParams { limits, counts_steps: selector & 1 == 0, text: text.into(), ..range };
+    let plan = || crate::plan(&expr, params.clone()).expect("the queries are valid");
+    let node = plan();
+    let mut worker = node.worker(0);
+    let outcome = worker.push(STORE.select(&node.leaves()[0])).map(|()| vec![worker]);
+    let result = node.encode_result(0, outcome).unwrap_or_default();
+    let changed = |mut bytes: Vec<u8>| {
+        let mut at = 0;
+        for [distance, value] in changes.as_chunks().0 {
+            at = (at + usize::from(*distance)) % bytes.len().max(1);
+            bytes.get_mut(at).into_iter().for_each(|byte| *byte = *value);
+        }
+        bytes
+    };
+    for task in [changed(node.encode_task(&expr, 0)), changes.to_vec()] {
+        drop(DecodedTask::decode(&task));
+    }
+    for other in [changed(result.clone()), changes.to_vec()] {
+        let querier = plan();
+        let workers = [&result, &other].map(|bytes| querier.decode_result(0, bytes));
+        drop(querier.finish(workers.into_iter().flatten()));
     }
 }

@@ -53,7 +53,7 @@ pub(crate) fn compiles_regexp(expr: &Expr) -> bool {
     contains(expr, |kind| matches!(kind, ExprKind::Call(call) if call.function == "label_replace"))
 }
 
-fn contains(expr: &Expr, is_wanted: fn(&ExprKind) -> bool) -> bool {
+pub(crate) fn contains(expr: &Expr, is_wanted: fn(&ExprKind) -> bool) -> bool {
     let within = |inner: &Expr| contains(inner, is_wanted);
     is_wanted(&expr.kind)
         || match &expr.kind {

@@ -9,6 +9,9 @@
 //!    own.
 //! 3. [`Plan::finish`] merges the output of the workers and computes the value. Joins of vectors can also run on
 //!    several threads, with [`Plan::gather`], [`Partitions::join`] and [`Gathered::finish`].
+//!
+//! The workers of a leaf can run on other nodes: [`Plan::encode_task`], [`plan_task`], [`Plan::encode_result`] and
+//! [`Plan::decode_result`].
 
 mod aggregate;
 mod annotations;
@@ -58,8 +61,10 @@ mod splice;
 mod starts;
 mod step_local;
 mod steps;
+mod task;
 mod time;
 mod window;
+mod wire;
 #[cfg(test)]
 mod work;
 mod worker;
@@ -80,6 +85,8 @@ pub use result::{Points, QueryResult, RangeSeries, Value, VectorSample};
 pub use slices::{Slices, can_slice};
 pub use splice::splice;
 pub use steps::StepStats;
+pub use task::{RESULT_BYTES_MAX, plan_task};
+pub use wire::TaskError;
 pub use worker::LeafWorker;
 
 use limits::Budget;

@@ -12,6 +12,12 @@ use super::memory::Reservation;
 /// Most values that an aggregation keeps to add them in order, see [`Budget::kept_values_max`].
 pub(crate) const KEPT_VALUES_MAX: usize = 4096;
 
+#[cfg(test)]
+thread_local! {
+    /// Lets aggregations of few rows behave like those of many.
+    pub(crate) static KEEPS_NO_ROWS: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
+}
+
 /// Steps without a value that cost as much as one sample, because columns reserve space for them.
 const EMPTY_STEPS_PER_SAMPLE: usize = 4;
 
@@ -179,7 +185,11 @@ impl Budget {
     /// Counts series returned by storage. Called once per batch, because all workers write these counters.
     pub(crate) fn count_series(&self, batch: &[Series]) -> Result<(), QueryError> {
         let bytes: usize = batch.iter().flat_map(|series| &series.chunks).map(|chunk| chunk.data.len()).sum();
-        let (series, bytes) = (batch.len() as u64, bytes as u64);
+        self.count_read(batch.len() as u64, bytes as u64)
+    }
+
+    /// Counts series and the bytes of their chunks.
+    pub(crate) fn count_read(&self, series: u64, bytes: u64) -> Result<(), QueryError> {
         let count = self.series.fetch_add(series, Ordering::Relaxed) + series;
         let chunk_bytes = self.chunk_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
         if count > self.limits.series_max {
@@ -220,6 +230,10 @@ impl Budget {
         self.memory.grow_to(self.peak().saturating_mul(SAMPLE_BYTES) + self.row_bytes.load(Ordering::Relaxed))
     }
 
+    pub(crate) fn chunk_bytes(&self) -> u64 {
+        self.chunk_bytes.load(Ordering::Relaxed)
+    }
+
     pub(crate) fn held(&self) -> u64 {
         self.held.load(Ordering::Relaxed)
     }
@@ -247,6 +261,10 @@ impl Budget {
     /// a few thousand values, sorting would cost as much as the rest of an instant query. Their compensated sums may
     /// differ in the last digit.
     pub(crate) fn kept_values_max(&self) -> usize {
+        #[cfg(test)]
+        if KEEPS_NO_ROWS.get() {
+            return 0;
+        }
         usize::try_from(self.limits.samples_max / 8).map_or(KEPT_VALUES_MAX, |max| max.min(KEPT_VALUES_MAX))
     }
 

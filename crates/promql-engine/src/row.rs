@@ -8,6 +8,7 @@ use super::error::QueryError;
 use super::hists::{Hists, NO_HISTS, View};
 use super::limits::{Budget, Tally, Ticker};
 use super::merge_sort::sort_by_labels;
+use super::wire::{Reader, TaskError, Writer};
 
 /// Labels that describe the metric itself. They are dropped when an operation changes its meaning. Sorted.
 pub(crate) const METADATA_LABELS: [&str; 3] = [METRIC_NAME, "__type__", "__unit__"];
@@ -57,6 +58,34 @@ impl Key {
             self.relabel(strip_metadata(&self.labels));
             (self.drop_name, self.was_dropped) = (false, true);
         }
+    }
+}
+
+impl Key {
+    pub(crate) fn put(&self, out: &mut Writer) {
+        out.bool(self.drop_name);
+        out.bool(self.was_dropped);
+        out.labels(self.storage_labels());
+        match &self.origin {
+            None => out.u8(0),
+            Some(origin) if strip_metadata(origin) == self.labels => out.u8(1),
+            Some(_) => {
+                out.u8(2);
+                out.labels(&self.labels);
+            }
+        }
+    }
+
+    pub(crate) fn get(from: &mut Reader<'_>) -> Result<Key, TaskError> {
+        let (drop_name, was_dropped) = (from.bool()?, from.bool()?);
+        let mut key = Key { labels: from.labels()?, drop_name, was_dropped, origin: None };
+        match from.u8()? {
+            0 => {}
+            1 => key.relabel(strip_metadata(&key.labels)),
+            2 => key.relabel(from.labels()?),
+            _ => return Err(TaskError::Malformed("key")),
+        }
+        Ok(key)
     }
 }
 
@@ -269,6 +298,38 @@ impl SeenLabels {
         for (id, presence) in other.rows {
             ticker.tick(1 + presence.words())?;
             self.note(id, presence)?;
+        }
+        Ok(())
+    }
+}
+
+impl SeenLabels {
+    pub(crate) fn put(&self, out: &mut Writer) {
+        out.index(self.rows.len());
+        for (id, presence) in &self.rows {
+            out.u64((id >> 64) as u64);
+            out.u64(*id as u64);
+            let bitmaps = match presence {
+                Presence::Everywhere => &[][..],
+                Presence::Steps(steps) => std::slice::from_ref(steps),
+                Presence::Kinds(kinds) => &kinds[..],
+            };
+            out.u8(bitmaps.len() as u8);
+            bitmaps.iter().for_each(|bitmap| out.list(bitmap, |out, word| out.u64(*word)));
+        }
+    }
+
+    pub(crate) fn get(&mut self, from: &mut Reader<'_>, budget: &Budget) -> Result<(), TaskError> {
+        for _ in 0..from.length()? {
+            let id = u128::from(from.u64()?) << 64 | u128::from(from.u64()?);
+            let presence = match from.u8()? {
+                0 => Presence::Everywhere,
+                1 => Presence::Steps(from.list(Reader::u64)?.into()),
+                2 => Presence::Kinds([from.list(Reader::u64)?.into(), from.list(Reader::u64)?.into()]),
+                _ => return Err(TaskError::Malformed("check for duplicates")),
+            };
+            Tally { budget, held: &mut self.held }.hold(presence.words())?;
+            self.rows.insert(id, presence);
         }
         Ok(())
     }

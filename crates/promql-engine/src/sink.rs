@@ -17,6 +17,7 @@ use super::node::{Scalar, SinkSpec};
 use super::row::{Key, Row, cost_of};
 use super::source::Input;
 use super::window::{WindowSpec, Windows};
+use super::wire::{Reader, TaskError, Writer};
 
 /// A sink, and its cost in the sample budget.
 #[derive(Debug)]
@@ -186,6 +187,38 @@ impl Sink {
             (_, _) => debug_assert!(false, "sinks of two pipelines"),
         }
         Ok(())
+    }
+
+    pub(crate) fn put(self, out: &mut Writer, ticker: &mut Ticker) -> Result<(), TaskError> {
+        match self.state {
+            State::Collect(rows) => out.rows(&rows),
+            State::Aggregate(state) => state.put(out),
+            State::TopK(state) => state.put(out, ticker).map_err(|error| TaskError::Failed(error.to_string()))?,
+            State::CountValues(state) => state.put(out),
+            State::Absent(state) => state.put(out),
+            State::ScalarOf(state) => state.put(out),
+            State::Raw(_) | State::Points { .. } => return Err(TaskError::Failed("a task returns no samples".into())),
+        }
+        Ok(())
+    }
+
+    /// Fills an empty sink of `n` steps. What it holds is computed from the content, and not taken from the sender.
+    pub(crate) fn get(&mut self, from: &mut Reader<'_>, n: usize, budget: &Budget) -> Result<(), TaskError> {
+        let mut tally = Tally { budget, held: &mut self.held };
+        match &mut self.state {
+            State::Collect(rows) => from.rows(n, |row| {
+                tally.hold(row.view().cost())?;
+                budget.hold_row(&row.key.labels)?;
+                rows.push(row);
+                Ok(())
+            }),
+            State::Aggregate(state) => state.get(from, &mut tally),
+            State::TopK(state) => state.get(from, &mut tally),
+            State::CountValues(state) => state.get(from, &mut tally),
+            State::Absent(state) => state.get(from, &mut tally),
+            State::ScalarOf(state) => state.get(from, &mut tally),
+            State::Raw(_) | State::Points { .. } => Err(TaskError::Malformed("sink")),
+        }
     }
 
     /// Returns the output. Its rows count as held.

@@ -4,6 +4,8 @@
 //! [`QueryError::Sparse`]. The steps of a range query do not depend on each other, so the caller evaluates fewer of them
 //! at once, over only the series that live then, and [`Slices`] joins the results as lists of points.
 
+mod cuts;
+
 use std::sync::Arc;
 
 use hashbrown::HashMap;
@@ -61,17 +63,15 @@ struct ListedPoints {
 impl Slices {
     /// For a query that has ended with [`QueryError::Sparse`].
     pub fn new(whole: QueryParams) -> Slices {
-        let (annotations, stats) = Default::default();
-        let mut slices = Slices {
-            pending: Vec::new(),
-            whole: whole.clone(),
-            series: HashMap::new(),
-            samples: 0,
-            annotations,
-            stats,
-        };
+        let mut slices = Slices::joining(whole.clone());
         slices.divide(&whole);
         slices
+    }
+
+    /// Joins the results of slices that the caller has cut. They must be added in the order of time.
+    pub fn joining(whole: QueryParams) -> Slices {
+        let (annotations, stats) = Default::default();
+        Slices { pending: Vec::new(), whole, series: HashMap::new(), samples: 0, annotations, stats }
     }
 
     /// The next slice. Its result goes to [`Slices::add`], or it goes to [`Slices::divide`].

@@ -1,6 +1,8 @@
 //! A worker receives series of one leaf on one thread. It decodes each series once, runs it through the pipelines of
 //! the leaf, and drops it.
 
+mod wire;
+
 use std::borrow::Cow;
 use std::sync::Arc;
 
@@ -242,13 +244,29 @@ impl LeafWorker {
             for series in part {
                 self.push_one(&plan, series)?;
             }
-            let (steps, points) = self.steps_and_points;
-            let is_sparse = plan.params.is_divisible && points.saturating_mul(SPARSE_STEPS_PER_POINT) < steps;
-            if is_sparse && plan.budget.held() > SPARSE_HELD_MIN {
-                return Err(QueryError::Sparse);
-            }
+            self.check_sparse()?;
         }
         Ok(())
+    }
+
+    fn check_sparse(&self) -> Result<(), QueryError> {
+        let (steps, points) = self.steps_and_points;
+        let is_sparse = self.plan.params.is_divisible && points.saturating_mul(SPARSE_STEPS_PER_POINT) < steps;
+        if is_sparse && self.plan.budget.held() > SPARSE_HELD_MIN { Err(QueryError::Sparse) } else { Ok(()) }
+    }
+
+    /// Merges another worker of the same leaf, which must not buffer series. Groups that both have are held once
+    /// afterwards.
+    pub fn merge(&mut self, other: LeafWorker) -> Result<(), QueryError> {
+        assert!(self.leaf == other.leaf && other.buffered.is_none(), "only states of one leaf can be merged");
+        self.steps_and_points.0 += other.steps_and_points.0;
+        self.steps_and_points.1 += other.steps_and_points.1;
+        let other = other.into_output();
+        self.diagnostics.merge(other.diagnostics);
+        for (mine, theirs) in self.states.iter_mut().zip(other.states) {
+            mine.merge(theirs, &self.plan.budget, &mut self.ticker)?;
+        }
+        self.check_sparse()
     }
 
     fn push_one(&mut self, plan: &PlanState, series: &Series) -> Result<(), QueryError> {

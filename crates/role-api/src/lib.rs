@@ -13,6 +13,7 @@ mod member;
 mod scraping;
 mod sending;
 mod store;
+mod task;
 
 pub use evaluating::{
     AlertmanagerUrls, EvaluatingNode, EvaluatingNodes, RulerStatus, RulesApiRequest, RulesApiResponse,
@@ -24,7 +25,8 @@ pub use member::{
 };
 pub use scraping::{ScrapingNode, ScrapingNodes};
 pub use sending::{SendingStatus, SentProgress};
-pub use store::{Index, IndexEntry, ManifestReply, Store, StoreLabels, StoreSeries, Stores};
+pub use store::{BlockOutline, Index, IndexEntry, ManifestReply, Store, StoreLabels, StoreSeries, Stores};
+pub use task::{HeadInput, TaskInput, TaskMessage, TaskNode, TaskRequest};
 
 use futures::future::BoxFuture;
 

@@ -10,9 +10,9 @@ use model::{ExemplarSeries, Matcher, Metadata, SeriesId, TenantId, TimeRange, Ti
 use replication::alone::Voucher;
 use replication::replica::{ListReply, PushReply, ReadReply, SealReply, SnapshotHead};
 use replication::{Entry, Position};
-use storage::{LabelQuery, SelectError, SelectRequest, SeriesBatch};
+use storage::{LabelQuery, PartitionSet, SelectError, SelectRequest, SeriesBatch};
 
-use crate::{Answer, SendingStatus, Unanswered};
+use crate::{Answer, SendingStatus, TaskNode, Unanswered};
 
 /// Asks a member for batches that the caller's log lacks.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -131,6 +131,17 @@ pub trait Member: Send + Sync + 'static {
     /// Returns label names or label values.
     fn labels(&self, entry: Entry, question: LabelRequest) -> Answer<LabelReply>;
 
+    /// Returns the partitions of which the head may have samples in the range. `None` if the member's version does not
+    /// report them.
+    fn partitions(
+        &self,
+        _entry: Entry,
+        _tenant: TenantId,
+        _range: TimeRange,
+    ) -> Answer<Option<(ReadReply, PartitionSet)>> {
+        Box::pin(std::future::ready(Ok(None)))
+    }
+
     /// Exemplars of series of which one of the sets of matchers holds.
     fn exemplars(&self, tenant: TenantId, range: TimeRange, sets: Vec<Vec<Matcher>>) -> Answer<Vec<ExemplarSeries>>;
 
@@ -150,6 +161,11 @@ pub trait Member: Send + Sync + 'static {
 pub trait Members: Send + Sync + 'static {
     /// The member, if its address is known. Another incarnation may answer at that address; the call then fails.
     fn member(&self, replica: &ReplicaId) -> Option<Arc<dyn Member>>;
+
+    /// The member as a node that runs tasks, if its address is known.
+    fn task_node(&self, _replica: &ReplicaId) -> Option<Arc<dyn TaskNode>> {
+        None
+    }
 
     /// The newest cluster map that a member had when it answered a read. `None` if none has said so.
     fn newest_map(&self) -> Option<Arc<MapSummary>> {

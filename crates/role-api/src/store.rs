@@ -7,9 +7,9 @@ use cluster::{GroupId, NodeId};
 use futures::stream::BoxStream;
 use model::{TenantId, TimeRange, TimestampMs};
 use replication::manifest::BlockName;
-use storage::{ForeignBlocks, ImportedBlock, SelectError, SelectRequest, SeriesBatch};
+use storage::{ForeignBlocks, ImportedBlock, PartitionSet, SelectError, SelectRequest, SeriesBatch};
 
-use crate::{Answer, LabelRequest};
+use crate::{Answer, LabelRequest, TaskNode};
 
 /// Series from blocks.
 pub struct StoreSeries {
@@ -67,6 +67,18 @@ pub struct Index {
     pub foreign: Vec<ForeignBlocks>,
 }
 
+/// What a querier needs to know of a block to place it on a store and in a task. It holds for good. For a block that was
+/// merged, it may be that of the merged block.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BlockOutline {
+    /// The block has no series of other partitions.
+    pub partitions: PartitionSet,
+    /// The time range of the block.
+    pub range: TimeRange,
+    /// Number of its samples.
+    pub samples: u64,
+}
+
 /// Serves blocks of the bucket. A store loads any block on request, whether it owns it or not.
 pub trait Store: Send + Sync + 'static {
     /// Returns series of these blocks.
@@ -80,10 +92,20 @@ pub trait Store: Send + Sync + 'static {
 
     /// Lists the blocks in a time range.
     fn index(&self, tenant: TenantId, range: TimeRange) -> Answer<Index>;
+
+    /// Describes those of the blocks that the store has listed. A store of an earlier version describes none.
+    fn describe(&self, _blocks: Vec<BlockName>) -> Answer<Vec<(BlockName, BlockOutline)>> {
+        Box::pin(std::future::ready(Ok(Vec::new())))
+    }
 }
 
 /// Finds stores.
 pub trait Stores: Send + Sync + 'static {
     /// The stores that are up, sorted by name.
     fn stores(&self) -> Vec<(NodeId, Arc<dyn Store>)>;
+
+    /// The store as a node that runs tasks, if it is up.
+    fn task_node(&self, _store: &NodeId) -> Option<Arc<dyn TaskNode>> {
+        None
+    }
 }

@@ -14,7 +14,7 @@ use role_api::{
     Answer, Cardinality, FetchReply, FetchRequest, LabelReply, LabelRequest, Member, SelectReply, SnapshotReply,
     Unanswered,
 };
-use storage::SelectRequest;
+use storage::{PartitionSet, SelectRequest};
 
 use crate::Ingester;
 use crate::alone::vouched;
@@ -174,6 +174,20 @@ impl Member for Ingester {
                 }
             };
             Ok(LabelReply { reply, values })
+        }
+        .boxed()
+    }
+
+    fn partitions(
+        &self,
+        entry: Entry,
+        tenant: TenantId,
+        range: TimeRange,
+    ) -> Answer<Option<(ReadReply, PartitionSet)>> {
+        let (reply, head) = (self.read(&entry, range), self.head().clone());
+        async move {
+            let reply = reply.await?;
+            Ok(Some((reply, blocking(move || head.partitions(&tenant, range)).await?)))
         }
         .boxed()
     }

@@ -11,13 +11,13 @@ use model::{ExemplarSeries, Matcher, Metadata, TenantId, TimeRange, TimestampMs}
 use parking_lot::Mutex;
 use remote_write_sender::Statuses;
 use replication::alone::Voucher;
-use replication::replica::{ListReply, NotNow, PushReply, SealReply};
+use replication::replica::{ListReply, NotNow, PushReply, ReadReply, SealReply};
 use replication::{Entry, Position, takes_part};
 use role_api::{
     Answer, Cardinality, FetchReply, FetchRequest, LabelReply, LabelRequest, Member, SelectReply, SendingStatus,
     SnapshotReply, Unanswered,
 };
-use storage::SelectRequest;
+use storage::{PartitionSet, SelectRequest};
 
 use crate::Ingester;
 
@@ -122,6 +122,18 @@ impl Member for MemberSlot {
     fn labels(&self, entry: Entry, question: LabelRequest) -> Answer<LabelReply> {
         match self.reader(question.query.range) {
             Ok(ingester) => ingester.labels(entry, question),
+            Err(answer) => answer,
+        }
+    }
+
+    fn partitions(
+        &self,
+        entry: Entry,
+        tenant: TenantId,
+        range: TimeRange,
+    ) -> Answer<Option<(ReadReply, PartitionSet)>> {
+        match self.reader(range) {
+            Ok(ingester) => Member::partitions(&**ingester, entry, tenant, range),
             Err(answer) => answer,
         }
     }

@@ -260,6 +260,13 @@ impl Catalog {
         blocks.iter().all(|block| block.ulid.parse().is_ok_and(|ulid| self.has(ulid)))
     }
 
+    /// The listed block that is read for this name.
+    pub(crate) fn served_for(&self, name: Ulid) -> Option<Arc<BlockMeta>> {
+        let known = self.known.lock();
+        let substitute = known.superseded.get(&name).or_else(|| known.substitutes.get(&name));
+        known.listed.get(substitute.unwrap_or(&name)).cloned()
+    }
+
     pub(crate) fn has(&self, ulid: Ulid) -> bool {
         let known = self.known.lock();
         known.listed.contains_key(&ulid)

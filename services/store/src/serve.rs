@@ -13,8 +13,8 @@ use futures::stream::BoxStream;
 use model::{TenantId, TimeRange, TimestampMs};
 use parking_lot::Mutex;
 use replication::manifest::BlockName;
-use role_api::{Answer, Index, LabelRequest, ManifestReply, Store, StoreLabels, StoreSeries, Unanswered};
-use storage::{SelectError, SelectRequest, SeriesBatch};
+use role_api::{Answer, BlockOutline, Index, LabelRequest, ManifestReply, Store, StoreLabels, StoreSeries, Unanswered};
+use storage::{PartitionSet, SelectError, SelectRequest, SeriesBatch};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tracing::{info, warn};
 use ulid::Ulid;
@@ -75,13 +75,12 @@ pub enum StartError {
 
 /// Serves the blocks of a bucket. Clones share their state.
 #[derive(Clone)]
-pub struct BlockStore(Arc<Inner>);
+pub struct BlockStore(Arc<Inner>, Arc<Readers>);
 
 struct Inner {
     catalog: Catalog,
     limits: Limits,
     requests: Arc<Semaphore>,
-    readers: Arc<Readers>,
     /// Never held across I/O.
     manifests: Mutex<ManifestCache>,
 }
@@ -108,7 +107,12 @@ impl BlockStore {
         let requests = Arc::new(Semaphore::new(limits.requests_max));
         let (readers, manifests) = (Arc::new(Readers::new(THREADS_MAX)), Mutex::default());
         let catalog = Catalog::new(bucket, folder, cluster, limits.open_max, readers.clone(), metrics);
-        Ok(BlockStore(Arc::new(Inner { catalog, limits, requests, readers, manifests })))
+        Ok(BlockStore(Arc::new(Inner { catalog, limits, requests, manifests }), readers))
+    }
+
+    /// The same store, which counts in `bytes` what it reads for series.
+    pub fn counting(&self, bytes: bucket::BytesRead) -> BlockStore {
+        BlockStore(self.0.clone(), self.1.counting(bytes))
     }
 
     /// Lists the bucket.
@@ -167,7 +171,7 @@ impl BlockStore {
     fn stream(&self, block: Arc<Block>, request: SelectRequest) -> BoxStream<'static, Item> {
         let (this, failing) = (self.clone(), block.clone());
         let failed: OnFailure = Arc::new(move |e| this.failed(&failing, e));
-        stream_block(block, request, self.0.readers.clone(), failed)
+        stream_block(block, request, self.1.clone(), failed)
     }
 
     fn failed(&self, block: &Block, e: ReadError) -> SelectError {
@@ -258,6 +262,18 @@ impl Store for BlockStore {
             Ok(ManifestReply { start: TimestampMs(manifest.start), blocks, hole })
         }
         .boxed()
+    }
+
+    fn describe(&self, blocks: Vec<BlockName>) -> Answer<Vec<(BlockName, BlockOutline)>> {
+        let outline = |name: BlockName| {
+            let meta = self.0.catalog.served_for(Ulid(name))?;
+            let listed =
+                bucket::partitions(&meta).map(|list| PartitionSet::of(list.count(), list.ids().iter().copied()));
+            let partitions = listed.unwrap_or_else(PartitionSet::all);
+            Some((name, BlockOutline { partitions, range: meta.range(), samples: meta.stats.num_samples }))
+        };
+        let outlines = blocks.into_iter().take(BLOCKS_PER_REQUEST_MAX).filter_map(outline).collect();
+        futures::future::ready(Ok(outlines)).boxed()
     }
 
     fn index(&self, tenant: TenantId, range: TimeRange) -> Answer<Index> {

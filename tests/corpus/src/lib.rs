@@ -62,6 +62,7 @@ pub const TARGETS: &[(&str, Run)] = &[
     ("promql_script", promql_engine::fuzzing::fuzz_script),
     ("promql_selector", promql::fuzzing::fuzz_selector),
     ("promql_series_desc", promql::fuzzing::fuzz_series_desc),
+    ("promql_task", promql_engine::fuzzing::fuzz_task),
     ("proto_messages", proto::fuzzing::fuzz_messages),
     ("querier_parameters", querier::fuzzing::fuzz_form),
     ("raft_message", raft::fuzzing::fuzz_message),

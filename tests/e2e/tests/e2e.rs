@@ -49,5 +49,6 @@ mod series_limits;
 mod sighup;
 mod slow_bucket;
 mod takeover;
+mod tasks;
 mod upgrade;
 mod web;

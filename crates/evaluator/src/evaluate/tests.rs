@@ -6,10 +6,10 @@ use std::sync::{Condvar, Mutex};
 use bytes::Bytes;
 use chunkenc::XorEncoder;
 use futures::future::BoxFuture;
-use futures::stream;
+use futures::{StreamExt, stream};
 use model::{Labels, SeriesId, TimestampMs};
 use promql::{ParseOptions, parse_expr};
-use storage::{Chunk, ChunkEncoding, LabelQuery, LabelQueryAnswer, Selection, Series};
+use storage::{Chunk, ChunkEncoding, LabelQuery, LabelQueryAnswer, SelectRequest, Selection, Series, SeriesBatch};
 use tokio::sync::mpsc;
 
 use super::*;

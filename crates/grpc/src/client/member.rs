@@ -16,7 +16,7 @@ use role_api::{
     Answer, Cardinality, FetchReply, FetchRequest, LabelReply, LabelRequest, LimitStatus, Member, SelectReply,
     SendingStatus, SnapshotReply, Unanswered,
 };
-use storage::SelectRequest;
+use storage::{PartitionSet, SelectRequest};
 
 use super::Link;
 use crate::MESSAGE_BYTES_MAX;
@@ -190,6 +190,25 @@ impl Member for RemoteMember {
             let mut client = client(&link);
             let (reply, reading) = link.stream::<ReadReply>(timeout, client.labels(request)).await?;
             Ok(LabelReply { reply, values: reading.collect().await? })
+        })
+    }
+
+    fn partitions(
+        &self,
+        entry: Entry,
+        tenant: TenantId,
+        range: TimeRange,
+    ) -> Answer<Option<(ReadReply, PartitionSet)>> {
+        let link = self.link();
+        Box::pin(async move {
+            let timeout = link.limits.stream_timeout;
+            let request = link.framed(&(entry, tenant, range), timeout);
+            let mut client = client(&link);
+            let Some((held, reading)) = link.stream_if_known(timeout, client.partitions(request)).await? else {
+                return Ok(None);
+            };
+            reading.collect::<bool>().await?;
+            Ok(Some(held))
         })
     }
 

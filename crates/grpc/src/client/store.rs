@@ -8,7 +8,7 @@ use model::{TenantId, TimeRange};
 use proto::Channel;
 use proto::v1::store_client::StoreClient;
 use replication::manifest::BlockName;
-use role_api::{Answer, Index, LabelRequest, ManifestReply, Store, StoreLabels, StoreSeries};
+use role_api::{Answer, BlockOutline, Index, LabelRequest, ManifestReply, Store, StoreLabels, StoreSeries};
 use storage::SelectRequest;
 use tonic::Code;
 
@@ -52,6 +52,19 @@ impl Store for RemoteStore {
             let timeout = link.limits.short_timeout;
             let request = link.framed(&(tenant, name), timeout);
             link.unary(timeout, client(&link).manifest(request)).await
+        })
+    }
+
+    fn describe(&self, blocks: Vec<BlockName>) -> Answer<Vec<(BlockName, BlockOutline)>> {
+        let link = self.0.clone();
+        Box::pin(async move {
+            let timeout = link.limits.short_timeout;
+            let request = link.framed(&blocks, timeout);
+            let mut client = client(&link);
+            match link.stream_if_known::<bool>(timeout, client.describe(request)).await? {
+                Some((_, reading)) => reading.collect().await,
+                None => Ok(Vec::new()),
+            }
         })
     }
 

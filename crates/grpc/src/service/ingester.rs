@@ -111,6 +111,7 @@ impl Ingester for IngesterService {
     type SelectStream = ReplyStream;
     type SelectAloneStream = ReplyStream;
     type LabelsStream = ReplyStream;
+    type PartitionsStream = ReplyStream;
     type ExemplarsStream = ReplyStream;
     type MetadataStream = ReplyStream;
     type CardinalityStream = ReplyStream;
@@ -174,6 +175,13 @@ impl Ingester for IngesterService {
         let (call, (entry, request)) = self.gate.admit_matchers::<(Entry, LabelRequest)>(request).await?;
         let labelled = call.wait(self.member.labels(entry, request)).await?;
         Ok(self.with_map(call.stream(messages(&labelled.reply, labelled.values))))
+    }
+
+    async fn partitions(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {
+        let (call, (entry, tenant, range)) = self.gate.admit::<(Entry, TenantId, TimeRange)>(request)?;
+        let held = call.wait(self.member.partitions(entry, tenant, range)).await?;
+        let held = held.ok_or_else(|| Status::unimplemented("this member reports no partitions"))?;
+        Ok(self.with_map(call.stream(messages(&held, Vec::<bool>::new()))))
     }
 
     async fn exemplars(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {

@@ -33,6 +33,7 @@ impl StoreService {
 impl StoreRpc for StoreService {
     type SelectStream = ReplyStream;
     type LabelsStream = ReplyStream;
+    type DescribeStream = ReplyStream;
     type IndexStream = ReplyStream;
     type FullIndexStream = ReplyStream;
 
@@ -52,6 +53,12 @@ impl StoreRpc for StoreService {
     async fn manifest(&self, request: Request<PeerRequest>) -> Result<Response<PeerReply>, Status> {
         let (call, (tenant, name)) = self.gate.admit::<(TenantId, String)>(request)?;
         call.unary(self.store.manifest(tenant, name)).await
+    }
+
+    async fn describe(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {
+        let (call, blocks) = self.gate.admit::<Vec<BlockName>>(request)?;
+        let outlines = call.wait(self.store.describe(blocks)).await?;
+        Ok(call.stream(messages(&true, outlines)))
     }
 
     async fn index(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {

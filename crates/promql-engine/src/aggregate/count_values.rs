@@ -12,6 +12,7 @@ use crate::hists::View;
 use crate::limits::{Tally, Ticker, column_cost};
 use crate::node::Groups;
 use crate::row::{Key, Row};
+use crate::wire::{Reader, TaskError, Writer};
 
 #[derive(Debug)]
 pub(crate) struct CountValues {
@@ -97,6 +98,22 @@ impl CountValues {
                     self.counts.insert(labels, counts);
                 }
             }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn put(&self, out: &mut Writer) {
+        out.index(self.counts.len());
+        for (labels, counts) in &self.counts {
+            out.labels(labels);
+            out.column(counts);
+        }
+    }
+
+    pub(crate) fn get(&mut self, from: &mut Reader<'_>, tally: &mut Tally<'_>) -> Result<(), TaskError> {
+        for _ in 0..from.length()? {
+            tally.hold(column_cost(1, self.n))?;
+            self.counts.insert(from.labels()?, from.column(self.n)?.into());
         }
         Ok(())
     }

@@ -126,6 +126,13 @@ impl Grouper {
         }
     }
 
+    /// The number of the group with these labels.
+    pub(crate) fn adopt_labels(&mut self, labels: Labels) -> usize {
+        let mut id = Vec::new();
+        put_labels(&mut id, &labels, true, &[]);
+        self.adopt(Group { labels, id: id.into() })
+    }
+
     pub(crate) fn into_groups(self) -> Vec<Group> {
         self.groups
     }

@@ -9,7 +9,9 @@ use super::Columns;
 use crate::annotations::{Annotations, HistogramOperation};
 use crate::column::is_absent;
 use crate::hists::{Hists, weight};
+use crate::limits::Tally;
 use crate::window::HistogramMean;
+use crate::wire::{Reader, TaskError, Writer};
 
 /// The histograms of a group at one step.
 #[derive(Debug)]
@@ -181,6 +183,54 @@ impl HistTotals {
             out.set(i, n, Arc::new(h));
         }
         out
+    }
+}
+
+/// By their number in the result of a task.
+const ENDS: [End; 4] =
+    [End::Open, End::AfterFloat, End::Incompatible { had_float: false }, End::Incompatible { had_float: true }];
+
+impl HistTotals {
+    pub(super) fn put(&self, out: &mut Writer) {
+        out.bool(self.steps.is_some());
+        let Some(steps) = &self.steps else { return };
+        out.bytes(self.name.as_bytes());
+        for total in steps {
+            out.bool(total.is_some());
+            let Some(Total { value, end, reset_seen, not_reset_seen }) = total.as_deref() else { continue };
+            match value {
+                Value::Sum(sum) => out.histogram_sum(sum),
+                Value::Mean(mean) => mean.put(out),
+            }
+            out.index(ENDS.iter().position(|known| known == end).unwrap_or(0));
+            out.bool(*reset_seen);
+            out.bool(*not_reset_seen);
+        }
+    }
+
+    pub(super) fn get(
+        from: &mut Reader<'_>,
+        op: AggregateOp,
+        n: usize,
+        tally: &mut Tally<'_>,
+    ) -> Result<HistTotals, TaskError> {
+        if !from.bool()? {
+            return Ok(HistTotals::default());
+        }
+        let (name, mut steps) = (from.text()?.into(), Vec::new());
+        for _ in 0..n {
+            if !from.bool()? {
+                steps.push(None);
+                continue;
+            }
+            let sum = from.histogram_sum()?;
+            tally.hold(weight(&sum.total()))?;
+            let value =
+                if op == AggregateOp::Avg { Value::Mean(HistogramMean::get(sum, from)?) } else { Value::Sum(sum) };
+            let end = ENDS[from.index(ENDS.len())?];
+            steps.push(Some(Box::new(Total { value, end, reset_seen: from.bool()?, not_reset_seen: from.bool()? })));
+        }
+        Ok(HistTotals { steps: Some(steps.into()), name })
     }
 }
 

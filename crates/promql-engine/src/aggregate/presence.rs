@@ -6,6 +6,7 @@ use crate::error::QueryError;
 use crate::hists::View;
 use crate::limits::{Tally, column_cost};
 use crate::row::{Key, Row};
+use crate::wire::{Reader, TaskError, Writer};
 
 /// Returns `1` at steps at which no row has a value.
 #[derive(Debug)]
@@ -44,6 +45,15 @@ impl Absence {
             tally.release(self.cost());
             self.seen.iter_mut().zip(other.seen).for_each(|(a, b)| *a |= b);
         }
+    }
+
+    pub(crate) fn put(&self, out: &mut Writer) {
+        out.flags(&self.seen);
+    }
+
+    pub(crate) fn get(&mut self, from: &mut Reader<'_>, tally: &mut Tally<'_>) -> Result<(), TaskError> {
+        self.seen = from.flags(self.n)?;
+        Ok(tally.hold(if self.seen.is_empty() { 0 } else { self.cost() })?)
     }
 
     pub(crate) fn finish(mut self, key: Key) -> Vec<Row> {
@@ -95,6 +105,23 @@ impl Single {
         }
         for ((value, count), (v, n)) in self.values.iter_mut().zip(other.values).filter(|(_, (_, n))| *n > 0) {
             (*value, *count) = (v, count.saturating_add(n));
+        }
+    }
+
+    pub(crate) fn put(&self, out: &mut Writer) {
+        out.list(&self.values, |out, (value, count)| {
+            out.f64(*value);
+            // Only none, one and several differ.
+            out.u8((*count).min(2) as u8);
+        });
+    }
+
+    pub(crate) fn get(&mut self, from: &mut Reader<'_>, tally: &mut Tally<'_>) -> Result<(), TaskError> {
+        self.values = from.list(|from| Ok((from.f64()?, u32::from(from.u8()?))))?;
+        match self.values.len() {
+            0 => Ok(()),
+            n if n == self.n => Ok(tally.hold(self.cost())?),
+            _ => Err(TaskError::Malformed("number of steps")),
         }
     }
 

@@ -20,6 +20,7 @@ use crate::merge_sort::{sift_down, sort_by, sort_by_labels};
 use crate::node::{Groups, Scalar};
 use crate::row::{Key, Row, sort_in_storage_order};
 
+use crate::wire::{Reader, TaskError, Writer};
 use std::cmp::Ordering;
 use std::sync::Arc;
 
@@ -221,6 +222,25 @@ impl TopK {
             self.add_best(&row.key, row.view(), tally)?;
         }
         Ok(())
+    }
+
+    pub(crate) fn put(self, out: &mut Writer, ticker: &mut Ticker) -> Result<(), QueryError> {
+        out.bool(self.ignored);
+        out.bool(self.kept.is_some());
+        match &self.kept {
+            Some(kept) => out.rows(kept),
+            None => out.rows(&self.finish(&mut Annotations::default(), ticker)?),
+        }
+        Ok(())
+    }
+
+    /// Fills an empty selection.
+    pub(crate) fn get(&mut self, from: &mut Reader<'_>, tally: &mut Tally<'_>) -> Result<(), TaskError> {
+        self.ignored = from.bool()?;
+        if !from.bool()? {
+            self.kept = None;
+        }
+        from.rows(self.k.len(), |row| self.add(&row.key, row.view(), tally))
     }
 
     /// Keeps rows in the order in which they arrive.

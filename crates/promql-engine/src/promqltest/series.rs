@@ -130,7 +130,7 @@ impl Store {
     }
 
     /// Selects the series of `leaf`, ordered by id.
-    fn select(&self, leaf: &Leaf) -> Vec<Series> {
+    pub(crate) fn select(&self, leaf: &Leaf) -> Vec<Series> {
         let tenant = TenantId::anonymous();
         let selected = self.samples.iter().filter(|(labels, _)| leaf.matchers.iter().all(|m| m.matches_labels(labels)));
         let mut series: Vec<Series> = selected

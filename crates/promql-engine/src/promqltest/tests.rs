@@ -1,5 +1,7 @@
 //! Runs the upstream scripts, and tests the runner itself.
 
+mod tasks;
+
 use std::io::Write as _;
 
 use harness::conformance;

@@ -21,6 +21,7 @@ use crate::error::QueryError;
 use crate::extended::Extension;
 use crate::hists::Hists;
 use crate::starts::{Stamp, Starts, stamp};
+use crate::wire::{Reader, TaskError, Writer};
 use notes::{NoResult, WindowResult};
 
 /// Histograms of one series, ordered by time.
@@ -368,6 +369,17 @@ impl HistogramMean {
         }
         self.count = count;
         Ok(self.sum.merge(&other.sum)?.bounds_reconciled)
+    }
+
+    pub(crate) fn put(&self, out: &mut Writer) {
+        out.histogram_sum(&self.sum);
+        out.f64(self.count);
+        out.bool(self.incremental);
+    }
+
+    /// Reads what follows the sum.
+    pub(crate) fn get(sum: HistogramSum, from: &mut Reader<'_>) -> Result<HistogramMean, TaskError> {
+        Ok(HistogramMean { sum, count: from.f64()?, incremental: from.bool()? })
     }
 
     pub(crate) fn total(mut self) -> FloatHistogram {

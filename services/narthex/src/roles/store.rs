@@ -10,7 +10,7 @@ use grpc::StoreService;
 use store::{BlockStore, Config, Limits, Metrics, listing_problem, not_ready_reason};
 use tonic::service::Routes;
 
-use crate::flags::{BucketFlags, FlagValues, NodeFlags, PageCacheFlags, required_bucket};
+use crate::flags::{BucketFlags, FlagValues, MemoryFlags, NodeFlags, PageCacheFlags, Runs, required_bucket};
 use crate::node::{self, Kind, Node, RunningRole};
 use crate::status::process_routes;
 
@@ -21,6 +21,8 @@ pub(crate) struct StoreFlags {
     pub(crate) node: NodeFlags,
     #[command(flatten)]
     pub(crate) bucket: BucketFlags,
+    #[command(flatten)]
+    pub(crate) memory: MemoryFlags,
     #[command(flatten)]
     pub(crate) page_cache: PageCacheFlags,
 }
@@ -58,6 +60,14 @@ async fn start_role(node: &Node, flags: &StoreFlags, values: FlagValues) -> anyh
     node.metrics.health().add_source(move || listing_problem(age(), Timing::default().index_age_max));
     let mut services = Routes::builder();
     services.add_service(StoreService::server(node.own.clone(), Arc::new(store.clone())));
+    let memory = flags.memory.for_queries(Runs::Alone);
+    super::wiring::add_task_service(
+        node,
+        &mut services,
+        task_source(node, &store),
+        task_runner::Limits::of_store,
+        memory,
+    )?;
     Ok(RunningRole {
         router: process_routes(values, None),
         services,
@@ -67,4 +77,22 @@ async fn start_role(node: &Node, flags: &StoreFlags, values: FlagValues) -> anyh
         stop: Box::pin(async move { Ok(task.await?) }),
         ..RunningRole::idle()
     })
+}
+
+/// A task on a store also reads heads, and blocks that are placed on other stores.
+fn task_source(node: &Node, store: &BlockStore) -> task_runner::Source {
+    let (connections, store, clock) = (node.connections.clone(), store.clone(), Arc::new(server::clock::now));
+    let metrics = fanout::Metrics::default();
+    task_runner::Source::Blocks {
+        node: node.own.replica.node.clone(),
+        store: Box::new(move |bytes| Arc::new(store.counting(bytes))),
+        cluster: fanout::Cluster::new(
+            node.map.clone(),
+            connections.clone(),
+            connections,
+            Timing::default(),
+            clock,
+            metrics,
+        ),
+    }
 }

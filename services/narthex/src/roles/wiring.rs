@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use active_config::{ActiveConfig, Reloaders};
+use anyhow::Context;
 use cluster::ClusterMap;
 use deletions::{Deletions, WithoutDeleted};
 use fanout::{Cluster, Timing};
@@ -36,6 +37,23 @@ pub(crate) fn cluster_reader(
 pub(crate) fn without_deleted(cluster: Cluster, map: watch::Receiver<Arc<ClusterMap>>) -> WithoutDeleted {
     let cluster = Arc::new(cluster);
     WithoutDeleted::new(cluster.clone(), vec![cluster], Deletions::new(map))
+}
+
+/// The service by which queriers run tasks on this node.
+pub(crate) fn add_task_service(
+    node: &Node,
+    services: &mut tonic::service::RoutesBuilder,
+    source: task_runner::Source,
+    limits: fn(usize) -> task_runner::Limits,
+    memory: promql_engine::MemoryBudget,
+) -> anyhow::Result<()> {
+    let metrics = task_runner::Metrics::default();
+    node.metrics.register(|registry| metrics.register(registry));
+    let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
+    let runner =
+        task_runner::Runner::start(source, limits(cores), memory, metrics).context("start threads for tasks")?;
+    services.add_service(grpc::TasksService::server(node.own.clone(), Arc::new(runner)));
+    Ok(())
 }
 
 /// The first reloader of every role that writes samples.

@@ -1,6 +1,9 @@
 //! The endpoint `explain`, which Prometheus does not have: what each part of an expression returns, and what it costs.
 //!
 //! Each part is evaluated separately, as an instant query. So the time of a part includes that of its operands.
+//! The whole query then runs once more, to show which node does what (`execution.rs`).
+
+mod execution;
 
 use std::sync::Arc;
 
@@ -24,7 +27,10 @@ use super::{Api, params, query};
 const PARTS_MAX: usize = 100;
 
 pub(crate) async fn explain(api: &Api, form: &Form) -> ApiResult {
-    let at = params::optional_time(form, "time")?.map_or_else(server::clock::now, |t| TimestampMs(t.millis()));
+    let time = params::optional_time(form, "time")?.map(|t| TimestampMs(t.millis()));
+    let has_range = ["start", "end", "step"].into_iter().any(|name| !form.get(name).is_empty());
+    let range = has_range.then(|| query::range_params(api, form)).transpose()?;
+    let at = time.or(range.as_ref().map(|range| range.end)).unwrap_or_else(server::clock::now);
     let deadline = Instant::now() + params::timeout(form, api.options.query_timeout)?;
     let expr = query::parse_query(api, form).await?;
     let parts = parts_of(&expr);
@@ -45,7 +51,11 @@ pub(crate) async fn explain(api: &Api, form: &Form) -> ApiResult {
         }
         explained.push(part.as_json(text, &evaluated, &sources));
     }
-    Ok(Answer::with_warnings(warnings, |out| put_tree(out, &json!({ "parts": explained }))))
+    let whole = range.unwrap_or_else(|| QueryParams::instant(at));
+    let (mut data, of_whole) = execution::execution(api, form, &expr, whole, deadline).await?;
+    data["parts"] = explained.into();
+    let warnings = if has_range { of_whole } else { warnings };
+    Ok(Answer::with_warnings(warnings, |out| put_tree(out, &data)))
 }
 
 /// A store that counts the series that each node returns.

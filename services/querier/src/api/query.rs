@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use evaluator::{Evaluated, Timings};
+use evaluator::{Evaluated, Evaluator, Pushdown, Timings};
 use json::{put_labels, put_list, put_number, put_text, put_timestamp, put_tree, put_uint, put_value};
 use model::{DurationMs, ExemplarSeries, Matcher, TenantId, TimestampMs};
 use promql::ast::{Expr, ExprKind};
@@ -47,6 +47,13 @@ pub(crate) async fn instant(api: &Api, form: &Form) -> ApiResult {
 /// The endpoint `query_range`.
 pub(crate) async fn range(api: &Api, form: &Form) -> ApiResult {
     let limit = params::limit(form)?;
+    let params = range_params(api, form)?;
+    let timeout = params::timeout(form, api.options.query_timeout)?;
+    evaluate(api, form, params, limit, timeout).await
+}
+
+/// Reads `start`, `end` and `step`.
+pub(crate) fn range_params(api: &Api, form: &Form) -> Result<QueryParams, ApiError> {
     let start = params::time(form, "start")?;
     let end = params::time(form, "end")?;
     if end.order() < start.order() {
@@ -61,11 +68,20 @@ pub(crate) async fn range(api: &Api, form: &Form) -> ApiResult {
     if (nanos_between(start, end) / step_ns).cast_unsigned() > steps_max {
         return Err(ApiError::bad_data(QueryError::TooManySteps(steps_max)));
     }
-    let timeout = params::timeout(form, api.options.query_timeout)?;
     // Timestamps have a resolution of one millisecond, so a shorter step would never advance.
     let step = DurationMs((step_ns / 1_000_000).max(1));
-    let params = QueryParams::range(TimestampMs(start.millis()), TimestampMs(end.millis()), step);
-    evaluate(api, form, params, limit, timeout).await
+    Ok(QueryParams::range(TimestampMs(start.millis()), TimestampMs(end.millis()), step))
+}
+
+/// The evaluator for a request, which lets other nodes do as much as `pushdown` and `stats` allow.
+pub(crate) fn evaluator(api: &Api, form: &Form) -> Result<Evaluator, ApiError> {
+    let pushdown = match form.get("pushdown") {
+        b"false" | b"0" => Pushdown::Off,
+        b"" | b"true" | b"1" if form.get("stats").is_empty() => Pushdown::Sliced,
+        b"" | b"true" | b"1" => Pushdown::Unsliced,
+        _ => return Err(ApiError::parameter("pushdown", "expected true or false")),
+    };
+    Ok(api.evaluator.with_pushdown(pushdown))
 }
 
 /// Nanoseconds from `start` to `end`, saturating.
@@ -96,7 +112,7 @@ async fn evaluate(api: &Api, form: &Form, query: QueryParams, limit: Option<usiz
     let expr = parse_query(api, form).await?;
     let (tenant, text) = (TenantId::anonymous(), params.text.clone());
     let progress = evaluator::Progress::default();
-    let evaluator = api.evaluator.counting(progress.clone());
+    let evaluator = evaluator(api, form)?.counting(progress.clone());
     let evaluated = api.queries.run(&text, progress, evaluator.evaluate(&tenant, &expr, params, timeout)).await;
     let Evaluated { mut result, timings, missing, memory, .. } = evaluated.ok_or(QueryError::Canceled)??;
 

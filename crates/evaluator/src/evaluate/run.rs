@@ -1,0 +1,214 @@
+//! Runs a planned query: whole or in slices, and again if the engine or a store asks for that.
+
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use futures::future::try_join_all;
+use futures::{StreamExt, TryStreamExt};
+use model::{Matcher, TenantId};
+use promql::ast::Expr;
+use promql_engine::{LeafWorker, Plan, QueryError, QueryParams, QueryResult, Slices};
+use storage::{Missing, SelectError};
+use tokio::time::Instant;
+
+use super::leaf::EvaluatedLeaf;
+use super::{EvaluateError, Evaluator, Pushdown};
+use crate::feed::INLINE_EFFORT_MAX_NS;
+
+/// Selectors of one query that are read at the same time.
+const CONCURRENT_LEAVES_MAX: usize = 4;
+
+/// Slices of one query whose tasks run at the same time.
+const CONCURRENT_SLICES_MAX: usize = 4;
+
+/// How often a query runs again because the store found a damaged block and excluded it.
+const ATTEMPTS_MAX: usize = 4;
+
+/// A query while it runs.
+#[derive(Clone, Copy)]
+pub(super) struct Run<'a> {
+    pub(super) tenant: &'a TenantId,
+    pub(super) expr: &'a Expr,
+    pub(super) deadline: Instant,
+    /// Whether a leaf may end the run with [`Stop::Cut`].
+    pub(super) may_cut: bool,
+    /// A selector that is known to have many series.
+    pub(super) large: Option<&'a [Matcher]>,
+    /// For a slice: the bytes of chunks that all slices have read.
+    chunk_bytes: Option<&'a AtomicU64>,
+}
+
+/// Why a run has no result.
+pub(super) enum Stop {
+    Failed(EvaluateError),
+    /// The sources of the selector `large` change between these slices.
+    Cut {
+        slices: Vec<QueryParams>,
+        large: Vec<Matcher>,
+    },
+}
+
+impl<E: Into<EvaluateError>> From<E> for Stop {
+    fn from(error: E) -> Stop {
+        Stop::Failed(error.into())
+    }
+}
+
+impl Stop {
+    fn into_error(self) -> EvaluateError {
+        match self {
+            Stop::Failed(error) => error,
+            Stop::Cut { .. } => unreachable!("a query is cut at most once"),
+        }
+    }
+}
+
+/// A result, and what is missing from it.
+type Done = (QueryResult, Missing);
+
+impl Evaluator {
+    pub(super) async fn run_query(
+        &self,
+        tenant: &TenantId,
+        expr: &Expr,
+        plan: Arc<Plan>,
+        deadline: Instant,
+    ) -> Result<Done, EvaluateError> {
+        let (whole, may_cut) = (plan.params().clone(), self.pushdown == Pushdown::Sliced);
+        let run = Run { tenant, expr, deadline, may_cut, large: None, chunk_bytes: None };
+        let (slices, large) = match self.run_in_slices(run, plan).await {
+            Err(Stop::Cut { slices, large }) => (slices, large),
+            done => return done.map_err(Stop::into_error),
+        };
+        let run = Run { may_cut: false, large: Some(&large), ..run };
+        match self.run_cut(run, &whole, slices).await {
+            Ok(Some(done)) => return Ok(done),
+            Err(error @ EvaluateError::Query(QueryError::TooManyBytes)) => return Err(error),
+            // Which error comes first, and what warnings say, depends on all steps.
+            Ok(None) | Err(EvaluateError::Query(_)) => {}
+            Err(error) => return Err(error),
+        }
+        let plan = self.plan(expr, whole).await?;
+        self.run_in_slices(run, plan).await.map_err(Stop::into_error)
+    }
+
+    /// Runs slices at the same time, and joins their results. `None` if that would not be the result of the whole query.
+    async fn run_cut(
+        &self,
+        run: Run<'_>,
+        whole: &QueryParams,
+        slices: Vec<QueryParams>,
+    ) -> Result<Option<Done>, EvaluateError> {
+        let chunk_bytes = AtomicU64::new(0);
+        let run = Run { chunk_bytes: Some(&chunk_bytes), ..run };
+        let run_slice = |slice: QueryParams| async move {
+            // A reservation counts the most that one run has needed, so runs at the same time cannot share it.
+            let memory = self.memory.0.reservation(self.memory.1);
+            let plan = self.plan(run.expr, QueryParams { memory: memory.clone(), ..slice }).await?;
+            let done = self.run_in_slices(run, plan).await.map_err(Stop::into_error)?;
+            Ok::<_, EvaluateError>((done, memory))
+        };
+        let mut running = futures::stream::iter(slices).map(run_slice).buffered(CONCURRENT_SLICES_MAX);
+        let (mut results, all_missing) = (Vec::new(), Missing::new());
+        while let Some(((result, missing), memory)) = running.try_next().await? {
+            if !result.can_be_joined() {
+                return Ok(None);
+            }
+            all_missing.add_all(&missing);
+            results.push((result, memory));
+        }
+        let mut joined = Slices::joining(whole.clone());
+        let join = move || {
+            results.into_iter().try_for_each(|(result, _memory)| joined.add(result))?;
+            joined.finish()
+        };
+        Ok(Some((self.compute(join).await?, all_missing)))
+    }
+
+    /// Runs the plan, in slices of time one after another if the engine asks for that.
+    async fn run_in_slices(&self, run: Run<'_>, plan: Arc<Plan>) -> Result<Done, Stop> {
+        let whole = plan.params().clone();
+        let mut slices = match self.run_with_retries(run, plan).await {
+            Err(Stop::Failed(EvaluateError::Query(QueryError::Sparse))) => Slices::new(whole),
+            done => return done,
+        };
+        let (run, all_missing) = (Run { may_cut: false, ..run }, Missing::new());
+        while let Some(slice) = slices.next_slice() {
+            let plan = self.plan(run.expr, slice.clone()).await?;
+            match self.run_with_retries(run, plan).await {
+                Err(Stop::Failed(EvaluateError::Query(QueryError::Sparse))) => slices.divide(&slice),
+                done => {
+                    let (result, missing) = done?;
+                    all_missing.add_all(&missing);
+                    slices = self.compute(move || slices.add(result).map(|()| slices)).await?;
+                }
+            }
+        }
+        Ok((self.compute(move || slices.finish()).await?, all_missing))
+    }
+
+    /// Runs the plan. Repeats it with other parameters if the engine asks for that, and without damaged blocks if the
+    /// store found any.
+    async fn run_with_retries(&self, run: Run<'_>, mut plan: Arc<Plan>) -> Result<Done, Stop> {
+        let mut attempts = 1;
+        loop {
+            let params = match self.run(run, Arc::clone(&plan)).await {
+                Err(Stop::Failed(EvaluateError::Select(SelectError::Unreadable { .. }))) if attempts < ATTEMPTS_MAX => {
+                    attempts += 1;
+                    plan.params().clone()
+                }
+                Err(Stop::Failed(EvaluateError::Query(error))) => plan.replan_params(&error).ok_or(error)?,
+                done => return done,
+            };
+            plan = self.plan(run.expr, params).await?;
+        }
+    }
+
+    async fn run(&self, run: Run<'_>, plan: Arc<Plan>) -> Result<Done, Stop> {
+        let leaves = futures::stream::iter(0..plan.leaves().len()).map(|leaf| self.evaluate_leaf(run, &plan, leaf));
+        let leaves: Vec<EvaluatedLeaf> = leaves.buffered(CONCURRENT_LEAVES_MAX).try_collect().await?;
+        let (mut workers, missing, mut tasks) = (Vec::new(), Missing::new(), Vec::new());
+        for leaf in leaves {
+            workers.extend(leaf.workers);
+            missing.add_all(&leaf.missing);
+            tasks.extend(leaf.tasks);
+        }
+        if let Some(of_slices) = run.chunk_bytes
+            && of_slices.fetch_add(plan.chunk_bytes(), Ordering::Relaxed) + plan.chunk_bytes()
+                > plan.params().limits.chunk_bytes_max
+        {
+            return Err(QueryError::TooManyBytes.into());
+        }
+        if let Some(trace) = &self.trace {
+            trace.add(plan.params(), tasks);
+        }
+        let series_count = workers.iter().map(LeafWorker::series_count).sum();
+        let result = if plan.effort_ns(series_count, 0) <= INLINE_EFFORT_MAX_NS {
+            self.pool.run_here(|| plan.finish(workers)).ok_or(EvaluateError::Panicked)??
+        } else {
+            self.finish(plan, workers).await?
+        };
+        Ok((result, missing))
+    }
+
+    /// Joins the workers' results, on several threads if there are several partitions.
+    async fn finish(&self, plan: Arc<Plan>, workers: Vec<LeafWorker>) -> Result<QueryResult, EvaluateError> {
+        let gather = move || {
+            let (gathered, partitions) = plan.gather(workers)?;
+            if partitions.count() > 1 {
+                return Ok(ControlFlow::Continue((gathered, Arc::new(partitions))));
+            }
+            let joined = partitions.join()?;
+            gathered.finish([joined]).map(ControlFlow::Break)
+        };
+        let (gathered, partitions) = match self.compute(gather).await? {
+            ControlFlow::Break(result) => return Ok(result),
+            ControlFlow::Continue(shared) => shared,
+        };
+        let threads = partitions.count().min(self.pool.threads());
+        let joined = std::iter::repeat_n(partitions, threads).map(|all| self.compute(move || all.join()));
+        let joined = try_join_all(joined).await?;
+        self.compute(move || gathered.finish(joined)).await
+    }
+}

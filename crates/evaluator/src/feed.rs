@@ -1,0 +1,147 @@
+//! Pushes the series of a leaf into one worker per thread, in a querier or in the node that runs a task.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Instant;
+
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use model::TenantId;
+use promql_engine::{Leaf, LeafWorker, Plan, QueryError};
+use server::ComputePool;
+use storage::{Missing, SelectRequest, Selection, Series, SeriesBatch, Shard};
+
+use crate::{CpuTime, EvaluateError, Progress};
+
+/// Work that takes less time than this runs on the calling thread, because handing it to the pool takes as long.
+/// Threads that serve sockets may be busy for this long.
+pub(crate) const INLINE_EFFORT_MAX_NS: usize = 250_000;
+
+/// A batch of series is divided into jobs of about this estimated effort, so that queries take turns on the threads.
+/// The estimate is rather too high. One series is never divided.
+const JOB_EFFORT_MAX_NS: usize = 100_000_000;
+
+pub(crate) struct Feeder {
+    pub(crate) pool: ComputePool,
+    pub(crate) progress: Option<Progress>,
+    pub(crate) cpu: Option<CpuTime>,
+}
+
+/// Workers that have received all series of a selection.
+pub(crate) struct Fed {
+    pub(crate) workers: Vec<LeafWorker>,
+    pub(crate) missing: Missing,
+    pub(crate) chunk_bytes: u64,
+}
+
+/// The request for the series of a leaf.
+pub(crate) fn request_of(
+    leaf: &Leaf,
+    tenant: &TenantId,
+    series_max: usize,
+    deadline: Option<Instant>,
+) -> SelectRequest {
+    let Leaf { matchers, range, samples, labels } = leaf.clone();
+    SelectRequest { tenant: tenant.clone(), range, matchers, shard: Shard::ALL, samples, labels, series_max, deadline }
+}
+
+pub(crate) fn bytes_of(batch: &[Series]) -> usize {
+    batch.iter().flat_map(|series| &series.chunks).map(|chunk| chunk.data.len()).sum()
+}
+
+impl Feeder {
+    /// `work`, with its CPU time counted if somebody wants to know it.
+    pub(crate) fn timed<T, F: FnOnce() -> T>(&self, work: F) -> impl FnOnce() -> T + use<T, F> {
+        let cpu = self.cpu.clone();
+        move || match cpu {
+            Some(cpu) => cpu.count(work),
+            None => work(),
+        }
+    }
+
+    pub(crate) async fn feed(
+        &self,
+        plan: &Arc<Plan>,
+        leaf: usize,
+        mut series: Selection,
+    ) -> Result<Fed, EvaluateError> {
+        let mut idle: VecDeque<LeafWorker> = VecDeque::new();
+        let (mut started, mut chunk_bytes) = (0, 0);
+        let mut busy = FuturesUnordered::new();
+        loop {
+            let worker = match idle.pop_front() {
+                Some(worker) => worker,
+                None if started < self.pool.threads() => {
+                    started += 1;
+                    plan.worker(leaf)
+                }
+                None => match busy.next().await {
+                    Some(done) => returned(done)?,
+                    None => return Err(EvaluateError::Panicked),
+                },
+            };
+            // Work handed to the pool starts when it is first polled, so poll it before the store, which may take a
+            // while.
+            let batch = loop {
+                tokio::select! {
+                    biased;
+                    Some(done) = busy.next() => idle.push_back(returned(done)?),
+                    batch = series.next() => break batch,
+                }
+            };
+            match batch {
+                Some(batch) => {
+                    let batch: SeriesBatch = batch?;
+                    self.progress.iter().for_each(|progress| progress.add_series(batch.len()));
+                    let bytes = bytes_of(&batch);
+                    chunk_bytes += bytes as u64;
+                    let effort_ns = plan.effort_ns(batch.len(), bytes);
+                    if plan.buffers_series(leaf) || effort_ns <= INLINE_EFFORT_MAX_NS {
+                        idle.push_back(returned(self.pool.run_here(self.timed(|| push(worker, batch))))?);
+                    } else {
+                        busy.push(self.push_in_jobs(worker, batch, effort_ns.div_ceil(JOB_EFFORT_MAX_NS)));
+                    }
+                }
+                None => {
+                    idle.push_back(worker);
+                    break;
+                }
+            }
+        }
+        while let Some(done) = busy.next().await {
+            idle.push_back(returned(done)?);
+        }
+        idle.iter_mut().for_each(LeafWorker::end);
+        let missing = Missing::new();
+        series.copy_missing(&missing);
+        Ok(Fed { workers: idle.into(), missing, chunk_bytes })
+    }
+
+    /// Pushes a batch in at most `jobs` parts. Each part goes to the end of the pool's queue when the one before is
+    /// done. Returns `None` after a panic.
+    async fn push_in_jobs(
+        &self,
+        mut worker: LeafWorker,
+        batch: SeriesBatch,
+        jobs: usize,
+    ) -> Option<Result<LeafWorker, QueryError>> {
+        let (part_len, mut rest) = (batch.len().div_ceil(jobs), batch.into_iter());
+        while rest.len() > 0 {
+            let part: SeriesBatch = rest.by_ref().take(part_len).collect();
+            worker = match self.pool.run(self.timed(move || push(worker, part))).await? {
+                Ok(worker) => worker,
+                failed => return Some(failed),
+            };
+        }
+        Some(Ok(worker))
+    }
+}
+
+fn push(mut worker: LeafWorker, batch: SeriesBatch) -> Result<LeafWorker, QueryError> {
+    worker.push(batch)?;
+    Ok(worker)
+}
+
+fn returned(done: Option<Result<LeafWorker, QueryError>>) -> Result<LeafWorker, EvaluateError> {
+    Ok(done.ok_or(EvaluateError::Panicked)??)
+}

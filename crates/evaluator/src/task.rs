@@ -1,0 +1,91 @@
+//! Evaluates a task, on the node that holds its series.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use bytes::Bytes;
+use model::TenantId;
+use promql_engine::{Interrupt, Plan, QueryError, Reservation, TaskError, plan_task};
+use server::ComputePool;
+use storage::{ErrorClass, SelectRequest, Selection};
+
+use crate::evaluate::CancelOnDrop;
+use crate::feed::{Feeder, request_of};
+use crate::{CpuTime, EvaluateError, Progress};
+
+/// Why a node does not complete a task.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Declined {
+    /// The node has no thread or memory for it now.
+    Busy,
+    /// Another node may complete it.
+    Here(String),
+    /// No node would.
+    Everywhere(String),
+}
+
+impl From<TaskError> for Declined {
+    fn from(error: TaskError) -> Declined {
+        match error {
+            TaskError::Version => Declined::Here(error.to_string()),
+            _ => Declined::Everywhere(error.to_string()),
+        }
+    }
+}
+
+/// A task that waits for its series. Dropping it stops its workers.
+pub struct PlannedTask {
+    feeder: Feeder,
+    plan: Arc<Plan>,
+    leaf: usize,
+    _cancel: CancelOnDrop,
+}
+
+impl PlannedTask {
+    /// Plans the query of a task. All computing takes place on `pool`, and counts in `memory`, `progress` and `cpu`.
+    pub async fn plan(
+        query: Bytes,
+        pool: ComputePool,
+        memory: Reservation,
+        (progress, cpu): (Progress, CpuTime),
+    ) -> Result<PlannedTask, Declined> {
+        let (feeder, interrupt) = (Feeder { pool, progress: Some(progress), cpu: Some(cpu) }, Interrupt::default());
+        let cancel = CancelOnDrop(interrupt.clone());
+        let planned = feeder.pool.run(feeder.timed(move || plan_task(&query, memory, interrupt))).await;
+        let (plan, leaf) = planned.ok_or_else(panicked)??;
+        Ok(PlannedTask { feeder, plan: Arc::new(plan), leaf, _cancel: cancel })
+    }
+
+    /// The request for the series of its leaf.
+    pub fn request(&self, tenant: &TenantId, series_max: usize, deadline: Option<Instant>) -> SelectRequest {
+        request_of(&self.plan.leaves()[self.leaf], tenant, series_max, deadline)
+    }
+
+    /// Returns the encoded result, and the descriptions of data that is lost for good. A task that lacks other data is
+    /// declined, because the querier may reach what this node does not.
+    pub async fn evaluate(self, series: Selection) -> Result<(Bytes, Vec<String>), Declined> {
+        let (outcome, lost) = match self.feeder.feed(&self.plan, self.leaf, series).await {
+            Ok(fed) => match fed.missing.temporary().into_iter().next() {
+                Some(missing) => return Err(Declined::Everywhere(missing)),
+                None => (Ok(fed.workers), fed.missing.to_vec()),
+            },
+            Err(EvaluateError::Query(
+                QueryError::MemoryInUse { .. } | QueryError::MemoryExhausted | QueryError::TooMuchMemory { .. },
+            )) => return Err(Declined::Busy),
+            Err(EvaluateError::Query(error)) => (Err(error), Vec::new()),
+            Err(EvaluateError::Select(error)) if error.class() != ErrorClass::Caller => {
+                return Err(Declined::Here(error.to_string()));
+            }
+            Err(error) => return Err(Declined::Everywhere(error.to_string())),
+        };
+        let (plan, leaf) = (Arc::clone(&self.plan), self.leaf);
+        let encoded = self.feeder.pool.run(self.feeder.timed(move || plan.encode_result(leaf, outcome))).await;
+        let state = encoded.ok_or_else(panicked)??;
+        self.plan.params().memory.grow_to(state.len() as u64).map_err(|_| Declined::Busy)?;
+        Ok((state.into(), lost))
+    }
+}
+
+fn panicked() -> Declined {
+    Declined::Everywhere(EvaluateError::Panicked.to_string())
+}

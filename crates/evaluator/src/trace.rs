@@ -1,0 +1,58 @@
+//! Records which node did what for a query.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use model::{Matcher, TimestampMs};
+use promql_engine::QueryParams;
+use storage::{TaskCost, TaskSources};
+
+/// The slices whose results make up the answer. Clones share them.
+#[derive(Clone, Debug, Default)]
+pub struct Trace(Arc<Mutex<Vec<SliceTrace>>>);
+
+/// Some steps of a query, or all.
+#[derive(Clone, Debug)]
+pub struct SliceTrace {
+    pub start: TimestampMs,
+    pub end: TimestampMs,
+    pub steps: i64,
+    pub tasks: Vec<TaskTrace>,
+}
+
+/// A task, or a selector that was not divided.
+#[derive(Clone, Debug)]
+pub struct TaskTrace {
+    pub matchers: Vec<Matcher>,
+    pub place: Place,
+    /// `None` if the selector was not divided.
+    pub sources: Option<TaskSources>,
+    pub series: usize,
+    pub duration: Duration,
+    pub cost: TaskCost,
+}
+
+/// Where series were evaluated.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Place {
+    Node(String),
+    Here { reason: String },
+}
+
+impl Trace {
+    /// In the order of time.
+    pub fn slices(&self) -> Vec<SliceTrace> {
+        let mut slices = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        slices.sort_by_key(|slice| slice.start);
+        slices
+    }
+
+    /// Replaces earlier attempts at these steps.
+    pub(crate) fn add(&self, params: &QueryParams, tasks: Vec<TaskTrace>) {
+        let (start, end) = (params.start, params.end);
+        let steps = end.0.saturating_sub(start.0).checked_div(params.step.0).unwrap_or(0) + 1;
+        let mut slices = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        slices.retain(|slice| slice.end < start || end < slice.start);
+        slices.push(SliceTrace { start, end, steps, tasks });
+    }
+}

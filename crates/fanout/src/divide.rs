@@ -1,0 +1,177 @@
+//! Divides a selection into tasks.
+//!
+//! A *source* is the head of a group, or a block. Sources that share a partition belong to one task, so that one worker
+//! sees all samples of a series. Tasks go by what the sources say that they hold, never by the cluster map, which may be
+//! old.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use cluster::{ClusterMap, GroupId};
+use futures::FutureExt;
+use model::{PartitionId, TenantId, TimeRange, TimestampMs};
+use replication::Entry;
+use replication::manifest::BlockName;
+use replication::replica::ReadReply;
+use role_api::{Answer, Member, Store};
+use storage::{Cut, Divided, Missing, PartitionSet, SelectRequest, Size, Task, Tasks};
+use tokio::sync::Notify;
+
+use crate::cluster::Shared;
+use crate::few::select_if_few;
+use crate::gather::{Gathered, gather};
+use crate::placement::{Placement, day_of};
+use crate::request::{Replies, Request};
+use crate::stream::{self, ChosenSources};
+use crate::task::{ClusterTask, Dropped};
+
+/// If the sources are not known after this time, some group or store is silent. Tasks would wait for it once more.
+const TIMEOUT: Duration = Duration::from_secs(3);
+
+pub(crate) async fn divide(shared: Arc<Shared>, request: SelectRequest, size: Size) -> Divided {
+    if size == Size::Unknown
+        && let Some(series) = select_if_few(&shared, &request).await
+    {
+        return Divided::Whole { series, reason: "few series match" };
+    }
+    let survey = Survey { tenant: request.tenant.clone(), range: request.range, is_unknown: Arc::default() };
+    // Cancel-safe because the selection starts again.
+    let gathered = tokio::select! {
+        gathered = gather(&shared, &survey) => Ok(gathered),
+        () = survey.is_unknown.notified() => Err("the version of an ingester runs no tasks"),
+        () = tokio::time::sleep(TIMEOUT) => Err("a group or store is slow to answer"),
+    };
+    match gathered {
+        Ok(gathered) => Divided::Tasks(tasks_of(&shared, &request, gathered)),
+        Err(reason) => Divided::Whole { series: stream::select(shared, request, None), reason },
+    }
+}
+
+/// Finds the sources of a selection, and what is missing from it, without reading series.
+#[derive(Clone)]
+struct Survey {
+    tenant: TenantId,
+    range: TimeRange,
+    /// A member does not know the call.
+    is_unknown: Arc<Notify>,
+}
+
+/// What a replica has said about its head. `None` for stores.
+type Held = Option<(ReadReply, PartitionSet)>;
+
+impl Request for Survey {
+    type Part = Held;
+
+    fn tenant(&self) -> &TenantId {
+        &self.tenant
+    }
+
+    fn range(&self) -> TimeRange {
+        self.range
+    }
+
+    const ALONE: bool = false;
+
+    fn send_to_member(&self, member: &dyn Member, entry: Entry, _: bool) -> Answer<(Replies, Held)> {
+        let (answer, is_unknown) = (member.partitions(entry, self.tenant.clone(), self.range), self.is_unknown.clone());
+        async move {
+            let Some((reply, partitions)) = answer.await? else {
+                is_unknown.notify_one();
+                return std::future::pending().await;
+            };
+            Ok(((reply.clone(), Vec::new()), Some((reply, partitions))))
+        }
+        .boxed()
+    }
+
+    /// Each block goes to a task, which reports it if it cannot be read.
+    fn send_to_store(&self, _: &dyn Store, blocks: Vec<BlockName>) -> Answer<(Vec<BlockName>, Held)> {
+        std::future::ready(Ok((blocks, None))).boxed()
+    }
+}
+
+/// Sources that share partitions.
+#[derive(Default)]
+struct Joined {
+    partitions: PartitionSet,
+    groups: Vec<GroupId>,
+    blocks: Placement,
+}
+
+/// Adds a source. No two of `all` share a partition.
+fn join(all: &mut Vec<Joined>, mut source: Joined) {
+    if source.partitions.lowest().is_none() {
+        return;
+    }
+    let own = source.partitions.clone();
+    for mut other in all.extract_if(.., |other| other.partitions.intersects(&own)) {
+        other.partitions.add(&source.partitions);
+        other.groups.append(&mut source.groups);
+        other.blocks.extend(source.blocks);
+        source = other;
+    }
+    all.push(source);
+}
+
+fn tasks_of(shared: &Arc<Shared>, request: &SelectRequest, gathered: Gathered<Held>) -> Tasks {
+    let missing = Missing::new();
+    gathered.missing.iter().for_each(|data| data.add_to(&missing));
+    gathered.foreign.iter().for_each(|blocks| missing.add_permanent(blocks.to_string()));
+    shared.metrics.answered(!missing.to_vec().is_empty());
+    let mut heads: BTreeMap<GroupId, (PartitionSet, Dropped)> = BTreeMap::new();
+    for (group, _, held) in &gathered.members {
+        let Some((reply, partitions)) = held else { continue };
+        let (of_group, dropped) = heads.entry(*group).or_default();
+        of_group.add(partitions);
+        dropped.add(reply);
+    }
+    let mut joined = Vec::new();
+    for (group, (partitions, _)) in &heads {
+        join(&mut joined, Joined { partitions: partitions.clone(), groups: vec![*group], ..Joined::default() });
+    }
+    for (store, block) in gathered.stores.iter().flat_map(|(store, blocks, _)| blocks.iter().map(move |b| (store, b))) {
+        let partitions = gathered.outlines.get(block).map_or_else(PartitionSet::all, |known| known.partitions.clone());
+        join(&mut joined, Joined { partitions, groups: Vec::new(), blocks: [(*block, store.clone())].into() });
+    }
+    joined.sort_by_key(|task| task.partitions.lowest());
+    let turn = shared.task_turn.fetch_add(1, Ordering::Relaxed);
+    let task = |Joined { partitions, mut groups, blocks }| -> Arc<dyn Task> {
+        groups.sort_unstable();
+        let samples = |block: &BlockName| gathered.outlines.get(block).map_or(0, |outline| outline.samples);
+        let contents =
+            blocks.keys().filter_map(|block| Some((*block, gathered.contents.get(block)?.clone()))).collect();
+        Arc::new(ClusterTask {
+            shared: shared.clone(),
+            request: request.clone(),
+            partitions,
+            largest: blocks.keys().copied().max_by_key(samples),
+            dropped: groups.first().map(|group| heads[group].1.clone()).unwrap_or_default(),
+            turn,
+            sources: ChosenSources { groups, blocks, contents, index: gathered.index.clone(), own: None },
+        })
+    };
+    // Each slice would repeat a warning, and wait for the same nodes.
+    let cuts = if missing.temporary().is_empty() { cuts(&shared.map(), request.range, &gathered) } else { Vec::new() };
+    Tasks { tasks: joined.into_iter().map(task).collect(), missing, cuts }
+}
+
+/// Between the blocks of different days, where heads alone have the samples, and around moves of partitions. Cuts only
+/// change the speed, so the map may tell the moves.
+fn cuts(map: &ClusterMap, range: TimeRange, gathered: &Gathered<Held>) -> Vec<Cut> {
+    let mut days: BTreeMap<i64, TimestampMs> = BTreeMap::new();
+    for outline in gathered.outlines.values() {
+        let first = days.entry(day_of(outline)).or_insert(outline.range.mint);
+        *first = outline.range.mint.min(*first);
+    }
+    let mut cuts: BTreeSet<Cut> = days.into_values().skip(1).map(Cut::Reaching).collect();
+    let has_head =
+        gathered.members.iter().any(|(_, _, held)| held.as_ref().is_some_and(|held| held.1.lowest().is_some()));
+    let end_of_blocks = gathered.outlines.values().map(|outline| outline.range.maxt).max();
+    cuts.extend(end_of_blocks.filter(|_| has_head).map(Cut::Beyond));
+    let owners = (0..map.partition_count()).flat_map(|partition| map.ownership(PartitionId(partition)));
+    let moves = owners.map(|owner| owner.since).filter(|since| range.mint < *since && *since < range.maxt);
+    cuts.extend(moves.flat_map(|since| [Cut::Reaching(since), Cut::Beyond(since)]));
+    cuts.into_iter().collect()
+}

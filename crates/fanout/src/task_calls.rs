@@ -1,0 +1,220 @@
+//! Sends a task to one node after another, until one has completed it.
+//!
+//! A response counts whole or not at all, and only the first of two. The next node is asked when a task does not advance,
+//! not when it takes long. Otherwise every large task would run twice.
+
+use std::time::Duration;
+
+use cluster::NodeId;
+use futures::StreamExt;
+use futures::stream::{BoxStream, FuturesUnordered};
+use role_api::{TaskMessage, TaskRequest};
+use storage::TaskResult;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+use tracing::debug;
+
+use crate::Timing;
+use crate::cluster::Shared;
+use crate::task::TaskNodes;
+
+/// If a task does not advance for this long, the next node is asked, too.
+const STALL: Duration = Duration::from_secs(2);
+
+/// Nodes report several times a second. One that is silent for this long is given up.
+const SILENCE_MAX: Duration = Duration::from_secs(5);
+
+type HasRoom<'a> = &'a (dyn Fn(usize) -> bool + Send + Sync);
+
+/// Why a node has given no result.
+enum NoResult {
+    Refused(String),
+    /// No other node would give one.
+    Failed(String),
+}
+
+/// The first complete result, or the reasons of all nodes.
+pub(crate) async fn first_result(
+    shared: &Shared,
+    nodes: TaskNodes,
+    request: &TaskRequest,
+    has_room: HasRoom<'_>,
+) -> Result<TaskResult, String> {
+    let (stalled, mut reasons) = (Notify::new(), Vec::new());
+    let (mut untried, mut calls) = (nodes.into_iter(), FuturesUnordered::new());
+    loop {
+        // Each further iteration means that a node has refused or stalled.
+        match untried.next() {
+            Some((id, node)) => calls.push(call(id, node.run(request.clone()), &shared.timing, has_room, &stalled)),
+            None if !calls.is_empty() => {}
+            None if reasons.is_empty() => return Err("no node that could run it is up".to_owned()),
+            None => return Err(reasons.join("; ")),
+        }
+        // Cancel-safe because the calls stay in their set.
+        tokio::select! {
+            Some((node, outcome)) = calls.next() => match outcome {
+                Ok(result) => return Ok(result),
+                Err(NoResult::Failed(reason)) => return Err(format!("{node}: {reason}")),
+                Err(NoResult::Refused(reason)) => {
+                    debug!(%node, error = reason, "node did not run a task");
+                    reasons.push(format!("{node}: {reason}"));
+                }
+            },
+            () = stalled.notified() => {
+                shared.metrics.hedged.inc_by(u64::from(untried.len() > 0));
+            }
+        }
+    }
+}
+
+async fn call(
+    node: NodeId,
+    messages: BoxStream<'static, TaskMessage>,
+    timing: &Timing,
+    has_room: HasRoom<'_>,
+    stalled: &Notify,
+) -> (NodeId, Result<TaskResult, NoResult>) {
+    let outcome = read(&node, messages, timing, has_room, stalled).await;
+    (node, outcome)
+}
+
+/// Reads a response. Notifies `stalled` at most once.
+async fn read(
+    node: &NodeId,
+    mut messages: BoxStream<'static, TaskMessage>,
+    timing: &Timing,
+    has_room: HasRoom<'_>,
+    stalled: &Notify,
+) -> Result<TaskResult, NoResult> {
+    let (mut state, mut progress, mut has_stalled) = (Vec::new(), None, false);
+    let (mut received, mut advanced) = (Instant::now(), Instant::now());
+    loop {
+        let until = match (has_stalled, progress) {
+            (false, None) => advanced + timing.hedge_after,
+            (false, Some(_)) => advanced + STALL,
+            (true, _) => (received + SILENCE_MAX).min(advanced + timing.silence_max),
+        };
+        let Ok(message) = tokio::time::timeout_at(until, messages.next()).await else {
+            if std::mem::replace(&mut has_stalled, true) {
+                return Err(NoResult::Refused("the task does not advance".to_owned()));
+            }
+            stalled.notify_one();
+            continue;
+        };
+        received = Instant::now();
+        match message {
+            Some(TaskMessage::Progress(count)) if Some(count) > progress => {
+                (progress, advanced) = (Some(count), received)
+            }
+            Some(TaskMessage::Progress(_)) => {}
+            Some(TaskMessage::State(piece)) if has_room(state.len() + piece.len()) => {
+                state.extend_from_slice(&piece);
+                advanced = received;
+            }
+            Some(TaskMessage::State(_)) => {
+                return Err(NoResult::Failed("the querier has no room for the result".into()));
+            }
+            Some(TaskMessage::End { state_bytes, cost, lost }) if state_bytes == state.len() => {
+                return Ok(TaskResult { node: node.to_string(), state: state.into(), cost, lost });
+            }
+            Some(TaskMessage::End { .. }) | None => return Err(NoResult::Refused("the response was cut short".into())),
+            Some(TaskMessage::Refused(reason)) => return Err(NoResult::Refused(reason)),
+            Some(TaskMessage::Failed(reason)) => return Err(NoResult::Failed(reason)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use bytes::Bytes;
+    use model::{TenantId, TimestampMs};
+    use role_api::{Members, Stores, TaskInput, TaskNode};
+    use storage::{PartitionSet, TaskCost};
+
+    use super::*;
+    use crate::{Cluster, Metrics};
+
+    /// Sends a message every 100 ms. Then it ends, or is silent.
+    struct Scripted(Vec<TaskMessage>, bool);
+
+    impl TaskNode for Scripted {
+        fn run(&self, _: TaskRequest) -> BoxStream<'static, TaskMessage> {
+            let late = |message| async {
+                tokio::time::sleep(Duration::from_millis(100)).await;
+                message
+            };
+            let rest = futures::stream::pending().take(usize::from(self.1));
+            futures::stream::iter(self.0.clone()).then(late).chain(rest).boxed()
+        }
+    }
+
+    struct Nobody;
+
+    impl Members for Nobody {
+        fn member(&self, _: &cluster::Replica) -> Option<Arc<dyn role_api::Member>> {
+            None
+        }
+    }
+
+    impl Stores for Nobody {
+        fn stores(&self) -> Vec<(NodeId, Arc<dyn role_api::Store>)> {
+            Vec::new()
+        }
+    }
+
+    fn result(progress: impl Iterator<Item = u64>, state: &'static str) -> Vec<TaskMessage> {
+        let end = TaskMessage::End { state_bytes: state.len(), cost: TaskCost::default(), lost: Vec::new() };
+        progress.map(TaskMessage::Progress).chain([TaskMessage::State(state.into()), end]).collect()
+    }
+
+    /// The outcome if the second node answers at once, and how often it was asked as a hedge.
+    async fn check(first: Scripted) -> (String, u64) {
+        let (map, metrics) = (tokio::sync::watch::channel(Arc::default()).1, Metrics::default());
+        let (nobody, clock) = (Arc::new(Nobody), Arc::new(|| TimestampMs(0)));
+        let cluster = Cluster::new(map, nobody.clone(), nobody, Timing::default(), clock, metrics.clone());
+        let node = |name, node: Scripted| (NodeId::new(name).unwrap(), Arc::new(node) as Arc<dyn TaskNode>);
+        let nodes = vec![node("a", first), node("b", Scripted(result(0..1, "second"), false))];
+        let request = TaskRequest {
+            tenant: TenantId::anonymous(),
+            query: Bytes::new(),
+            partitions: PartitionSet::all(),
+            input: TaskInput::Blocks { blocks: Vec::new(), groups: Vec::new() },
+            deleted: Vec::new(),
+            series_max: 1,
+            is_rule: false,
+            deadline: None,
+        };
+        let outcome = first_result(cluster.shared(), nodes, &request, &|bytes| bytes < 10).await;
+        let text = outcome.map(|result| format!("{} {}", result.node, String::from_utf8_lossy(&result.state)));
+        (text.unwrap_or_else(|reason| reason), metrics.hedged.get())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_task_is_hedged_when_it_does_not_advance_and_not_when_it_takes_long() {
+        assert_eq!(check(Scripted(result(0..600, "first"), false)).await, ("a first".to_owned(), 0));
+        assert_eq!(
+            check(Scripted(result(std::iter::repeat_n(7, 600), "first"), false)).await,
+            ("b second".to_owned(), 1)
+        );
+        assert_eq!(check(Scripted(Vec::new(), true)).await, ("b second".to_owned(), 1));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_response_counts_whole_or_not_at_all() {
+        let whole = result(0..1, "first");
+        let (without_end, without_state) = (whole[..2].to_vec(), vec![whole[0].clone(), whole[2].clone()]);
+        let refused = [&without_end[..], &[TaskMessage::Refused("busy".to_owned())]].concat();
+        for messages in [without_end, without_state, refused] {
+            assert_eq!(check(Scripted(messages, false)).await, ("b second".to_owned(), 0));
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_task_that_would_fail_everywhere_is_left_to_the_querier() {
+        assert_eq!(check(Scripted(vec![TaskMessage::Failed("why".to_owned())], false)).await.0, "a: why");
+        let too_large = check(Scripted(result(0..1, "a large result"), false)).await.0;
+        assert_eq!(too_large, "a: the querier has no room for the result");
+    }
+}

@@ -1,0 +1,152 @@
+//! Tasks, their responses, and what queriers ask before they make them.
+
+use std::time::Duration;
+
+use cluster::codec::Encoder;
+use cluster::{DecodeError, NodeId};
+use role_api::{BlockOutline, HeadInput, TaskInput, TaskMessage, TaskRequest};
+use storage::{PARTITION_WORDS, PartitionSet, TaskCost};
+
+use super::{Record, Source, impossible};
+
+impl Record for PartitionSet {
+    const BYTES_MIN: usize = 8 * PARTITION_WORDS;
+
+    fn put(&self, out: &mut Encoder) {
+        self.0.iter().for_each(|word| out.u64(*word));
+    }
+
+    fn get(from: &mut Source<'_>) -> Result<PartitionSet, DecodeError> {
+        let mut set = PartitionSet::default();
+        for word in set.0.iter_mut() {
+            *word = from.decoder.u64()?;
+        }
+        Ok(set)
+    }
+}
+
+impl Record for NodeId {
+    const BYTES_MIN: usize = 3;
+
+    fn put(&self, out: &mut Encoder) {
+        out.text(self.as_str());
+    }
+
+    fn get(from: &mut Source<'_>) -> Result<NodeId, DecodeError> {
+        NodeId::new(from.decoder.text("node id")?).ok_or(DecodeError::Text { field: "node id" })
+    }
+}
+
+impl Record for BlockOutline {
+    const BYTES_MIN: usize = PartitionSet::BYTES_MIN + 16 + 8;
+
+    fn put(&self, out: &mut Encoder) {
+        self.partitions.put(out);
+        self.range.put(out);
+        self.samples.put(out);
+    }
+
+    fn get(from: &mut Source<'_>) -> Result<BlockOutline, DecodeError> {
+        Ok(BlockOutline { partitions: Record::get(from)?, range: Record::get(from)?, samples: Record::get(from)? })
+    }
+}
+
+impl Record for TaskInput {
+    const BYTES_MIN: usize = 9;
+
+    fn put(&self, out: &mut Encoder) {
+        match self {
+            TaskInput::Head(HeadInput { entry, dropped, watermark }) => {
+                out.u8(0);
+                entry.put(out);
+                dropped.put(out);
+                watermark.put(out);
+            }
+            TaskInput::Blocks { blocks, groups } => {
+                out.u8(1);
+                blocks.put(out);
+                groups.put(out);
+            }
+        }
+    }
+
+    fn get(from: &mut Source<'_>) -> Result<TaskInput, DecodeError> {
+        match from.decoder.u8()? {
+            0 => Record::get(from)
+                .map(|(entry, dropped, watermark)| TaskInput::Head(HeadInput { entry, dropped, watermark })),
+            1 => Record::get(from).map(|(blocks, groups)| TaskInput::Blocks { blocks, groups }),
+            found => Err(impossible("the input of a task", found)),
+        }
+    }
+}
+
+impl Record for TaskRequest {
+    const BYTES_MIN: usize = PartitionSet::BYTES_MIN;
+
+    fn put(&self, out: &mut Encoder) {
+        self.tenant.put(out);
+        self.query.put(out);
+        self.partitions.put(out);
+        self.input.put(out);
+        self.deleted.put(out);
+        self.series_max.put(out);
+        self.is_rule.put(out);
+    }
+
+    fn get(from: &mut Source<'_>) -> Result<TaskRequest, DecodeError> {
+        Ok(TaskRequest {
+            tenant: Record::get(from)?,
+            query: Record::get(from)?,
+            partitions: Record::get(from)?,
+            input: Record::get(from)?,
+            deleted: Record::get(from)?,
+            series_max: Record::get(from)?,
+            is_rule: Record::get(from)?,
+            // The call itself has a timeout.
+            deadline: None,
+        })
+    }
+}
+
+impl Record for TaskCost {
+    const BYTES_MIN: usize = 32;
+
+    fn put(&self, out: &mut Encoder) {
+        let cpu_us = u64::try_from(self.cpu.as_micros()).unwrap_or(u64::MAX);
+        [cpu_us, self.bucket_bytes, self.cache_bytes, self.network_bytes].into_iter().for_each(|n| out.u64(n));
+    }
+
+    fn get(from: &mut Source<'_>) -> Result<TaskCost, DecodeError> {
+        Ok(TaskCost {
+            cpu: Duration::from_micros(Record::get(from)?),
+            bucket_bytes: Record::get(from)?,
+            cache_bytes: Record::get(from)?,
+            network_bytes: Record::get(from)?,
+        })
+    }
+}
+
+impl Record for TaskMessage {
+    const BYTES_MIN: usize = 1;
+
+    fn put(&self, out: &mut Encoder) {
+        match self {
+            TaskMessage::Progress(count) => (0u8, *count).put(out),
+            TaskMessage::State(piece) => (1u8, piece.clone()).put(out),
+            TaskMessage::End { state_bytes, cost, lost } => (2u8, (*state_bytes, *cost, lost.clone())).put(out),
+            TaskMessage::Refused(reason) => (3u8, reason.clone()).put(out),
+            TaskMessage::Failed(reason) => (4u8, reason.clone()).put(out),
+        }
+    }
+
+    fn get(from: &mut Source<'_>) -> Result<TaskMessage, DecodeError> {
+        match from.decoder.u8()? {
+            0 => Record::get(from).map(TaskMessage::Progress),
+            1 => Record::get(from).map(TaskMessage::State),
+            2 => Record::get(from).map(|(state_bytes, cost, lost)| TaskMessage::End { state_bytes, cost, lost }),
+            3 => Record::get(from).map(TaskMessage::Refused),
+            4 => Record::get(from).map(TaskMessage::Failed),
+            found => Err(impossible("a message of a task", found)),
+        }
+    }
+}

@@ -1,0 +1,16 @@
+//! Runs the tasks of queriers, in an ingester or a store.
+//!
+//! Writes come first. Tasks compute on threads of low priority, which never take a lock of the head: other threads read
+//! the series for them. Their number and their memory are bounded. Beyond these bounds the node answers `busy`, and the
+//! querier asks another node, or fetches the chunks.
+
+mod admission;
+mod metrics;
+mod runner;
+
+pub use admission::Limits;
+pub use metrics::Metrics;
+pub use runner::{OwnStore, Runner, Source};
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,65 @@
+//! How a query runs: its slices, and for each task its node, sources and cost.
+
+use evaluator::{Place, SliceTrace, TaskTrace, Trace};
+use model::{Matcher, TenantId, TimestampMs};
+use promql::ast::Expr;
+use promql_engine::QueryParams;
+use serde_json::{Value, json};
+use tokio::time::Instant;
+use ulid::Ulid;
+
+use crate::api::error::ApiError;
+use crate::api::form::Form;
+use crate::api::{Api, query};
+
+/// Runs the query. Returns an object with the member `execution`, and the warnings of the query.
+pub(super) async fn execution(
+    api: &Api,
+    form: &Form,
+    expr: &Expr,
+    times: QueryParams,
+    deadline: Instant,
+) -> Result<(Value, Vec<String>), ApiError> {
+    let (params, trace) = (query::query_params(api, form, times)?, Trace::default());
+    let steps = params.end.0.saturating_sub(params.start.0).checked_div(params.step.0).unwrap_or(0) + 1;
+    let (evaluator, tenant) = (query::evaluator(api, form)?.tracing(trace.clone()), TenantId::anonymous());
+    let timeout = deadline.saturating_duration_since(Instant::now());
+    let evaluated = evaluator.evaluate(&tenant, expr, params, timeout).await?;
+    let seconds = (evaluated.timings.preparation + evaluated.timings.evaluation).as_secs_f64();
+    let slices: Vec<Value> = trace.slices().iter().map(slice_json).collect();
+    Ok((json!({ "execution": { "seconds": seconds, "steps": steps, "slices": slices } }), evaluated.warnings()))
+}
+
+fn slice_json(slice: &SliceTrace) -> Value {
+    let seconds = |at: TimestampMs| at.0 as f64 / 1000.0;
+    let tasks: Vec<Value> = slice.tasks.iter().map(task_json).collect();
+    json!({ "start": seconds(slice.start), "end": seconds(slice.end), "steps": slice.steps, "tasks": tasks })
+}
+
+fn task_json(task: &TaskTrace) -> Value {
+    let (node, reason) = match &task.place {
+        Place::Node(node) => (Some(node), None),
+        Place::Here { reason } => (None, Some(reason)),
+    };
+    let sources = task.sources.clone().unwrap_or_default();
+    let blocks: Vec<String> = sources.blocks.iter().map(|block| Ulid(*block).to_string()).collect();
+    json!({
+        "selector": selector(&task.matchers),
+        "node": node,
+        "reason": reason,
+        "groups": sources.groups,
+        "blocks": blocks,
+        "partitions": task.sources.as_ref().map(|sources| sources.partitions),
+        "series": task.series,
+        "seconds": task.duration.as_secs_f64(),
+        "cpuSeconds": task.cost.cpu.as_secs_f64(),
+        "bucketBytes": task.cost.bucket_bytes,
+        "cacheBytes": task.cost.cache_bytes,
+        "networkBytes": task.cost.network_bytes,
+    })
+}
+
+fn selector(matchers: &[Matcher]) -> String {
+    let text = |m: &Matcher| format!("{}{}{}", m.name(), m.op(), promql::quoted(m.value().as_bytes()));
+    format!("{{{}}}", matchers.iter().map(text).collect::<Vec<_>>().join(","))
+}
