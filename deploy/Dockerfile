@@ -19,15 +19,16 @@ COPY . .
 RUN [ "$BINARY" != build ] || { tools/setup.sh && cargo build --release --locked -p narthex && \
     cp "$HOME/.cache/narthex-target/release/narthex" /narthex && tools/licenses.sh >/narthex.licenses; }
 
-# A web application with Prometheus' instrumentation, a node_exporter and an S3 server.
+# Applications with the instrumentation of Prometheus and of OpenTelemetry, a node_exporter and an S3 server.
 FROM ${BASE} AS sample
 RUN command -v prometheus-node-exporter curl || { apt-get update && \
     apt-get install -y --no-install-recommends python3-venv prometheus-node-exporter curl && rm -rf /var/lib/apt/lists/*; }
 RUN [ -x /venv/bin/python ] || { python3 -m venv /venv && /venv/bin/pip install --no-cache-dir \
-    fastapi==0.115.14 uvicorn==0.35.0 prometheus-fastapi-instrumentator==7.1.0 'moto[server]==5.1.9'; }
+    fastapi==0.115.14 uvicorn==0.35.0 prometheus-fastapi-instrumentator==7.1.0 'moto[server]==5.1.9' \
+    opentelemetry-sdk==1.38.0 opentelemetry-exporter-otlp-proto-http==1.38.0; }
 ENV PATH=/venv/bin:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
 WORKDIR /app
-COPY deploy/sample/app.py .
+COPY deploy/sample/app.py deploy/sample/shop.py ./
 
 FROM ${BINARY} AS binary
 

@@ -15,11 +15,11 @@ if ! docker image inspect narthex-base >/dev/null 2>&1; then
   debootstrap --variant=minbase --include=ca-certificates,curl,wget,python3,prometheus-node-exporter \
     bookworm "$work/root" >"$work/log" || { tail -n 20 "$work/log"; exit 1; }
   # The applications as the tests have them: `tools/peers.sh` keeps a venv of each.
-  eval "$(tools/peers.sh --require fastapi moto)"
+  eval "$(tools/peers.sh --require fastapi moto opentelemetry)"
   mkdir -p "$work/root/venv/bin"
   ln -s /usr/bin/python3 "$work/root/venv/bin/python"
   printf 'home = /usr/bin\ninclude-system-site-packages = false\nversion = 3.11\n' >"$work/root/venv/pyvenv.cfg"
-  for program in "$NARTHEX_PEER_FASTAPI_PYTHON" "$NARTHEX_PEER_MOTO_SERVER"; do
+  for program in "$NARTHEX_PEER_FASTAPI_PYTHON" "$NARTHEX_PEER_MOTO_SERVER" "$NARTHEX_PEER_OPENTELEMETRY_PYTHON"; do
     cp -r "$(dirname "$(dirname "$program")")/lib" "$work/root/venv/"
   done
   rm -rf "$work/root/var/cache/apt/archives" "$work/root/var/lib/apt/lists"

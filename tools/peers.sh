@@ -14,7 +14,7 @@ set -u -o pipefail
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/narthex-peers
 # Part of every stamp: raise it when what a peer's folder holds changes, and each is fetched anew.
 recipe=1
-all="prometheus alertmanager node-exporter pushgateway blackbox-exporter victoria-metrics fastapi moto libfaketime"
+all="prometheus alertmanager node-exporter pushgateway blackbox-exporter victoria-metrics fastapi opentelemetry moto libfaketime"
 
 # What a peer is: "deb PACKAGE" or "pip REQUIREMENT…". Python versions are fixed so that a run next year compares the same.
 source_of() {
@@ -24,6 +24,7 @@ source_of() {
     libfaketime) echo deb libfaketime ;;
     alertmanager | node-exporter | pushgateway | blackbox-exporter) echo deb "prometheus-$1" ;;
     fastapi) echo pip prometheus-fastapi-instrumentator==7.1.0 fastapi==0.115.14 uvicorn==0.35.0 ;;
+    opentelemetry) echo pip opentelemetry-sdk==1.38.0 opentelemetry-exporter-otlp-proto-http==1.38.0 ;;
     moto) echo pip 'moto[server]==5.1.9' ;;
     *) return 1 ;;
   esac
@@ -39,6 +40,7 @@ variables_of() {
     blackbox-exporter) echo BLACKBOX_EXPORTER=usr/bin/prometheus-blackbox-exporter ;;
     victoria-metrics) echo VICTORIA_METRICS=usr/bin/victoria-metrics ;;
     fastapi) echo FASTAPI_PYTHON=bin/python ;;
+    opentelemetry) echo OPENTELEMETRY_PYTHON=bin/python ;;
     moto) echo MOTO_SERVER=bin/moto_server ;;
     libfaketime) echo "LIBFAKETIME=usr/lib/$(uname -m)-linux-gnu/faketime/libfaketimeMT.so.1" ;;
   esac

@@ -8,6 +8,8 @@ set -euo pipefail
 # The tests that CI may skip: Debian 12 has no Prometheus 3, Thanos or Azurite.
 excused='
 bucket tests::clouds::azurite_satisfies_the_contract
+e2e agent::scraped_series_with_types_and_zeros_are_those_of_prometheus
+e2e otlp::the_sdk_gives_the_same_series_as_in_prometheus
 e2e agree::prometheus_3_gives_the_same_answers_at_the_edges_of_windows
 e2e differential::starts::start_timestamps_give_the_same_results_as_in_prometheus
 e2e errors::errors_and_warnings_are_those_of_prometheus

@@ -84,6 +84,7 @@ until_ok "the first querier is ready" curl -fsS localhost:9090/-/ready
 until_ok "the second querier is ready" curl -fsS localhost:9091/-/ready
 until_ok "node_exporter is scraped" holds 'up{job="node"} == 1'
 until_ok "the sample application is scraped" holds 'up{job="sample"} == 1'
+until_ok "the shop sends by OTLP" holds 'shop_orders_total{job="shop"} > 0'
 until_ok "all nodes are scraped" holds 'count(up{job="narthex"} == 1) == 14'
 
 say "load through the front doors"

@@ -24,7 +24,7 @@ struct Aim {
     bound: Bound,
 }
 
-const AIMS: [Aim; 24] = [
+const AIMS: [Aim; 25] = [
     aim(Phase::Write1, "samples per CPU-second", Some(Kind::VictoriaMetrics), Bound::AtLeast(1.0)),
     aim(Phase::Write1, "samples per CPU-second", Some(Kind::Prometheus), Bound::AtLeast(5.0)),
     aim(Phase::Write10, "samples per CPU-second", Some(Kind::VictoriaMetrics), Bound::AtLeast(1.0)),
@@ -32,6 +32,7 @@ const AIMS: [Aim; 24] = [
     aim(Phase::Write1, "VmRSS per series at its peak", Some(Kind::Prometheus), Bound::AtMost(1.0 / 3.0)),
     aim(Phase::Restart, "until a query answers after kill -9", Some(Kind::Prometheus), Bound::AtMost(0.2)),
     aim(Phase::Scrape, "CPU per scraped sample", Some(Kind::Prometheus), Bound::AtMost(1.0 / 3.0)),
+    aim(Phase::Otlp, "CPU per sample", Some(Kind::Prometheus), Bound::AtMost(1.0 / 3.0)),
     aim(Phase::Rules, CPU_OF_RULES, Some(Kind::Prometheus), Bound::AtMost(1.0)),
     aim(Phase::Window, "VmRSS, long history to short", None, Bound::AtMost(1.3)),
     aim(Phase::Query, "answers that differ from Prometheus'", None, Bound::AtMost(0.0)),

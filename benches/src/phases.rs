@@ -21,6 +21,7 @@ mod blocks;
 mod cluster;
 mod forward;
 mod history;
+mod otlp;
 mod promql;
 mod rules;
 mod running;
@@ -55,6 +56,8 @@ pub enum Phase {
     Rules,
     /// Sending by remote write.
     Forward,
+    /// Receiving OTLP.
+    Otlp,
     /// Memory of Narthex with a long history in the head.
     Window,
     /// Query shapes over two hours in the head.
@@ -76,7 +79,7 @@ pub enum Phase {
 }
 
 impl Phase {
-    pub const ALL: [Phase; 17] = [
+    pub const ALL: [Phase; 18] = [
         Phase::Write1,
         Phase::Query,
         Phase::Restart,
@@ -85,6 +88,7 @@ impl Phase {
         Phase::Blocks,
         Phase::Rules,
         Phase::Forward,
+        Phase::Otlp,
         Phase::Window,
         Phase::Promql,
         Phase::PromqlBlocks,
@@ -114,6 +118,7 @@ impl Phase {
             Phase::Blocks => "blocks",
             Phase::Rules => "rules",
             Phase::Forward => "forward",
+            Phase::Otlp => "otlp",
             Phase::Window => "window",
             Phase::Promql => "promql",
             Phase::PromqlBlocks => "promql-blocks",
@@ -209,6 +214,9 @@ impl Bench {
         }
         if wants(Phase::Forward) {
             self.each(report, Phase::Forward, |system, report| forward::measure(self, run, system, report));
+        }
+        if wants(Phase::Otlp) {
+            self.each(report, Phase::Otlp, |system, report| otlp::measure(self, run, system, report));
         }
         if wants(Phase::Window) {
             let history = History::recent(self.scale.window_minutes.0);

@@ -84,6 +84,8 @@ pub struct Purpose {
     pub rules: Option<PathBuf>,
     /// The address to which all samples are sent by remote write.
     pub remote_write: Option<String>,
+    /// Turns the receiver for OTLP on.
+    pub otlp: bool,
 }
 
 impl System {
@@ -190,6 +192,7 @@ impl System {
             }
             Kind::Cluster3 | Kind::Cluster12 | Kind::Groups => bail!("a cluster is no single process"),
         }
+        command.args(purpose.otlp.then_some("--web.enable-otlp-receiver"));
         Ok(command)
     }
 

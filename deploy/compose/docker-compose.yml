@@ -1,4 +1,4 @@
-# A cluster of Narthex in three zones, with an S3 server, a node_exporter and a sample application to scrape.
+# A cluster of Narthex in three zones, with an S3 server, a node_exporter and two sample applications.
 #
 #   docker-compose -f deploy/compose/docker-compose.yml up -d      # or: docker compose …
 #   curl 'localhost:9090/api/v1/query?query=up'
@@ -159,6 +159,7 @@ services:
     hostname: distributor-1
     command:
     - distributor
+    - --web.enable-otlp-receiver
     - --cluster.name=compose
     - --cluster.node-id=distributor-1
     - --cluster.zone=z1
@@ -175,6 +176,7 @@ services:
     hostname: distributor-2
     command:
     - distributor
+    - --web.enable-otlp-receiver
     - --cluster.name=compose
     - --cluster.node-id=distributor-2
     - --cluster.zone=z2
@@ -226,6 +228,7 @@ services:
     hostname: querier-1
     command:
     - querier
+    - --web.enable-otlp-receiver
     - --cluster.name=compose
     - --cluster.node-id=querier-1
     - --cluster.zone=z1
@@ -244,6 +247,7 @@ services:
     hostname: querier-2
     command:
     - querier
+    - --web.enable-otlp-receiver
     - --cluster.name=compose
     - --cluster.node-id=querier-2
     - --cluster.zone=z2
@@ -316,6 +320,17 @@ services:
     healthcheck:
       <<: *sample-health
       test: ["CMD", "curl", "-fsS", "-o", "/dev/null", "http://localhost:8000/metrics"]
+
+  # Is not scraped: it sends its metrics by OTLP.
+  shop:
+    <<: *sample
+    command: ["python", "shop.py"]
+    init: true
+    environment:
+      OTEL_SERVICE_NAME: shop
+      OTEL_RESOURCE_ATTRIBUTES: service.instance.id=shop-1
+      OTEL_EXPORTER_OTLP_METRICS_ENDPOINT: http://distributor-1:9090/api/v1/otlp/v1/metrics
+      OTEL_METRIC_EXPORT_INTERVAL: "15000"
 
 volumes:
   ruler-1: {}

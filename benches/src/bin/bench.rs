@@ -20,7 +20,7 @@ struct Arguments {
     /// The size: small (some minutes, for a quick trial), medium, full (the published figures).
     #[arg(long, default_value = "full")]
     scale: Scale,
-    /// Only these phases: write1, query, restart, write10, scrape, blocks, rules, forward, window, promql,
+    /// Only these phases: write1, query, restart, write10, scrape, blocks, rules, forward, otlp, window, promql,
     /// promql-blocks, cluster, cluster500, cluster12, fill, growth, groups.
     #[arg(long, value_delimiter = ',')]
     phases: Vec<Phase>,

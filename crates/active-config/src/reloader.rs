@@ -73,6 +73,12 @@ impl Reloaders {
         self.with(block, Arc::new(Function(apply)))
     }
 
+    /// Appends a reloader that only refuses configurations.
+    #[must_use]
+    pub fn with_check(self, name: &'static str, check: fn(&Config) -> Result<(), Cause>) -> Reloaders {
+        self.with(name, Arc::new(Check(check)))
+    }
+
     /// Appends a reloader for components that read the configuration when they need it.
     #[must_use]
     pub fn with_channel(self, name: &'static str, channel: watch::Sender<Arc<Config>>) -> Reloaders {
@@ -90,5 +96,17 @@ impl<F: Fn(&Arc<Config>) -> Vec<Cause> + Send + Sync> Reloader for Function<F> {
     ) -> BoxFuture<'a, Result<Commit<'a>, Cause>> {
         let commit = async move { Report { entries: (self.0)(config), ..Report::default() } };
         ready(Ok(commit.boxed())).boxed()
+    }
+}
+
+struct Check(fn(&Config) -> Result<(), Cause>);
+
+impl Reloader for Check {
+    fn prepare<'a>(
+        &'a self,
+        config: &'a Arc<Config>,
+        _: &'a [MonitoringObject],
+    ) -> BoxFuture<'a, Result<Commit<'a>, Cause>> {
+        ready((self.0)(config).map(|()| ready(Report::default()).boxed())).boxed()
     }
 }

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use config::{ByteSize, Config, Defaults, FileAccess, LoadError};
+use config::{ByteSize, Config, Defaults, FileAccess, LoadError, ScrapeFeatures};
 use model::DurationMs;
 
 /// The configuration file, and the values of flags that the file can override.
@@ -14,6 +14,7 @@ pub struct Source {
     pub retention: DurationMs,
     /// `--storage.tsdb.retention.size`. Zero sets no limit.
     pub retention_size: ByteSize,
+    pub scrape_features: ScrapeFeatures,
     /// How often to look for changed files, if at all.
     pub auto_reload: Option<Duration>,
     /// Reads an environment variable.
@@ -24,7 +25,14 @@ impl Source {
     /// A file without defaults for the retention, without automatic reloads and without environment variables.
     pub fn new(file: &Path) -> Source {
         let (retention, retention_size) = (DurationMs::ZERO, ByteSize(0));
-        Source { file: file.to_owned(), retention, retention_size, auto_reload: None, variable: |_| None }
+        Source {
+            file: file.to_owned(),
+            retention,
+            retention_size,
+            scrape_features: ScrapeFeatures::default(),
+            auto_reload: None,
+            variable: |_| None,
+        }
     }
 
     /// The error has file, line and column.
@@ -47,7 +55,12 @@ impl Source {
             working_directory: &directory.to_string_lossy(),
         };
         let (retention_time, retention_size) = (self.retention, self.retention_size);
-        let defaults = Defaults { retention_time, retention_size, max_exemplars: Some(100_000) };
+        let defaults = Defaults {
+            retention_time,
+            retention_size,
+            max_exemplars: Some(100_000),
+            scrape_features: self.scrape_features,
+        };
         config::load(&self.file.to_string_lossy(), &defaults, &access)
     }
 }

@@ -20,6 +20,7 @@ mod go;
 pub mod http_client;
 pub mod load;
 pub mod object_store;
+mod otlp;
 mod raw;
 mod read;
 pub mod relabel_config;
@@ -47,15 +48,16 @@ pub use discovery::{
 pub use encoding::text_of;
 pub use error::{LoadError, Position, Refused, TypeError};
 pub use http_client::HttpClientConfig;
-pub use load::{Config, Defaults, FileAccess, GlobalConfig, StorageConfig, UnsupportedBlock, load, parse};
+pub use load::{Config, Defaults, FileAccess, GlobalConfig, NotForAgent, StorageConfig, UnsupportedBlock, load, parse};
 pub use object_store::{ObjectStoreConfig, parse_object_store};
+pub use otlp::{OtlpConfig, PromotedAttributes};
 pub use relabel_config::{RelabelAction, RelabelConfig};
 pub use remote_write::{MetadataConfig, QueueConfig, RemoteWriteConfig, RemoteWriteMessage};
 pub use rule_files::{
     RuleChecks, RuleFile, RuleFileError, RuleGroup, RuleKind, UnknownKeys, parse_rule_group, parse_rules,
 };
 pub use scheme::NameValidation;
-pub use scrape_config::{ScrapeConfig, ScrapeLimits};
+pub use scrape_config::{ScrapeConfig, ScrapeFeatures, ScrapeLimits};
 pub use secret::Secret;
 pub use secrets::without_secrets;
 pub use size::ByteSize;

@@ -11,6 +11,7 @@ use crate::alerting::AlertingConfig;
 use crate::error::{LoadError, Position, Refused};
 use crate::glob::Pattern;
 use crate::go;
+use crate::otlp::OtlpConfig;
 use crate::raw::discovery::BUILT;
 use crate::raw::global::RawGlobal;
 use crate::raw::scrape::RawScrapeConfig;
@@ -19,7 +20,7 @@ use crate::raw::{RawConfig, RawScrapeConfigs, scrape};
 use crate::read::read_into;
 use crate::remote_write::RemoteWriteConfig;
 use crate::scheme::NameValidation;
-use crate::scrape_config::{ScrapeConfig, ScrapeLimits, given};
+use crate::scrape_config::{ScrapeConfig, ScrapeFeatures, ScrapeLimits, given};
 use crate::size::ByteSize;
 use crate::yaml::decode::{Bytes, Int64};
 use crate::yaml::record::Paths;
@@ -34,6 +35,7 @@ pub struct Defaults {
     pub retention_size: ByteSize,
     /// Used without `storage.exemplars` in the file. `None` if exemplars are not stored.
     pub max_exemplars: Option<i64>,
+    pub scrape_features: ScrapeFeatures,
 }
 
 /// Access to the system.
@@ -63,10 +65,12 @@ pub struct Config {
     /// Patterns for imported files. Their jobs are in `scrape_configs`.
     pub scrape_config_files: Vec<String>,
     pub storage: StorageConfig,
+    pub otlp: OtlpConfig,
     /// Valid blocks that Narthex does not use, sorted by name, without duplicates.
     pub unsupported: Vec<UnsupportedBlock>,
     /// Variables in external labels that are empty or do not exist.
     pub empty_variables: Vec<String>,
+    scrape_features: ScrapeFeatures,
     raw: RawConfig,
 }
 
@@ -117,6 +121,11 @@ pub struct UnsupportedBlock {
     pub jobs: Vec<String>,
 }
 
+/// A block that an agent cannot have. The text is Prometheus'.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("field {0} is not allowed in agent mode")]
+pub struct NotForAgent(&'static str);
+
 /// Loads `file` and the files that it imports. Errors contain Prometheus' text and the position.
 pub fn load(file: &str, defaults: &Defaults, outside: &FileAccess<'_>) -> Result<Config, LoadError> {
     let text = (outside.read)(Path::new(file)).map_err(|source| LoadError::Read { file: file.to_owned(), source })?;
@@ -151,6 +160,7 @@ struct Loading {
     raw: RawConfig,
     runtime_given: bool,
     empty_variables: Vec<String>,
+    scrape_features: ScrapeFeatures,
 }
 
 impl Loading {
@@ -166,7 +176,7 @@ impl Loading {
         let empty_variables = expand_labels(&mut raw.global, outside.variable);
         raw.otlp.check_strategy(raw.global.metric_name_validation_scheme).map_err(unplaced)?;
         raw.set_directory(dir);
-        Ok(Loading { raw, runtime_given, empty_variables })
+        Ok(Loading { raw, runtime_given, empty_variables, scrape_features: defaults.scrape_features })
     }
 
     /// Loads the jobs of the files in `scrape_config_files`.
@@ -203,9 +213,10 @@ impl Loading {
     }
 
     fn finish(self, imported: Vec<RawScrapeConfig>) -> Result<Config, Refusal> {
-        let Loading { raw, runtime_given, empty_variables } = self;
+        let Loading { raw, runtime_given, empty_variables, scrape_features } = self;
         let jobs = || raw.scrape_configs.iter().flatten().chain(&imported);
-        let scrape_configs = jobs().map(ScrapeConfig::from_raw).collect::<Result<Vec<_>, _>>()?;
+        let scrape_configs =
+            jobs().map(|job| ScrapeConfig::from_raw(job, scrape_features)).collect::<Result<Vec<_>, _>>()?;
         let unsupported = unsupported(&raw, runtime_given, jobs());
         Ok(Config {
             global: GlobalConfig::from_raw(&raw.global),
@@ -215,8 +226,10 @@ impl Loading {
             rule_files: raw.rule_files.clone(),
             scrape_config_files: raw.scrape_config_files.clone(),
             storage: StorageConfig::from_raw(&raw),
+            otlp: OtlpConfig::from_raw(&raw.otlp),
             unsupported,
             empty_variables,
+            scrape_features,
             raw,
         })
     }
@@ -246,6 +259,17 @@ impl Config {
         Ok(self.read_jobs(text)?.into_iter().map(|(_, job)| job).collect())
     }
 
+    /// Refuses the blocks that an agent cannot have, because it only scrapes and sends.
+    pub fn check_for_agent(&self) -> Result<(), NotForAgent> {
+        let alerting = &self.raw.alerting;
+        let blocks = [
+            ("alerting", !alerting.alertmanagers.is_empty() || !alerting.alert_relabel_configs.is_empty()),
+            ("rule_files", !self.rule_files.is_empty()),
+            ("remote_read", !self.raw.remote_read.is_empty()),
+        ];
+        blocks.into_iter().find(|(_, is_set)| *is_set).map_or(Ok(()), |(block, _)| Err(NotForAgent(block)))
+    }
+
     fn read_jobs(&self, text: &str) -> Result<Vec<(RawScrapeConfig, ScrapeConfig)>, Refused> {
         let mut jobs = RawScrapeConfigs::default();
         read_into(text, &mut jobs)?;
@@ -254,7 +278,8 @@ impl Config {
             if let Some(mechanism) = job.discoveries.used().into_iter().find(|key| !BUILT.contains(key)) {
                 return Err(Refusal::placed(job.at, format!("{mechanism} is not supported yet")));
             }
-            Ok((job.clone(), ScrapeConfig::from_raw(job)?))
+            job.fill_protocols(self.scrape_features);
+            Ok((job.clone(), ScrapeConfig::from_raw(job, self.scrape_features)?))
         });
         jobs.collect::<Result<Vec<_>, _>>().map_err(unplaced)
     }
@@ -312,6 +337,7 @@ impl StorageConfig {
 
 /// Sets values that neither the file nor its defaults specify.
 fn fill(raw: &mut RawConfig, defaults: &Defaults, variable: &dyn Fn(&str) -> Option<String>) {
+    raw.scrape_configs.iter_mut().flatten().for_each(|job| job.fill_protocols(defaults.scrape_features));
     if raw.runtime.is_zero() {
         raw.runtime.gogc = gogc(variable);
     }
@@ -363,11 +389,9 @@ fn unsupported<'a>(
     runtime_given: bool,
     jobs: impl Iterator<Item = &'a RawScrapeConfig>,
 ) -> Vec<UnsupportedBlock> {
-    let defaults = RawConfig::defaults();
     let tsdb = raw.storage.tsdb.clone().unwrap_or_default();
     let blocks = [
         ("alerting", !raw.alerting.is_zero()),
-        ("otlp", !raw.otlp.is_zero() && raw.otlp.encode() != defaults.otlp.encode()),
         ("remote_read", !raw.remote_read.is_empty()),
         ("remote_write", !raw.remote_write.is_empty()),
         ("runtime", runtime_given),

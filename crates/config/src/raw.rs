@@ -6,7 +6,7 @@ pub(crate) mod alerting;
 pub(crate) mod discovery;
 pub(crate) mod global;
 pub(crate) mod http_client;
-mod otlp;
+pub(crate) mod otlp;
 pub(crate) mod remote;
 pub(crate) mod scrape;
 pub(crate) mod storage;

@@ -36,6 +36,15 @@ pub struct ScrapeLimits {
     pub keep_dropped_targets: u64,
 }
 
+/// The features of `--enable-feature` that change all jobs.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ScrapeFeatures {
+    /// `created-timestamp-zero-ingestion`. It also makes protobuf the preferred format, which has start times.
+    pub start_zeros: bool,
+    /// `type-and-unit-labels`
+    pub type_and_unit_labels: bool,
+}
+
 /// A job with the defaults of `global`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ScrapeConfig {
@@ -74,6 +83,7 @@ pub struct ScrapeConfig {
     pub name_escaping: Escaping,
     /// Whether to store `scrape_timeout_seconds`, `scrape_sample_limit` and `scrape_body_size_bytes`.
     pub extra_scrape_metrics: bool,
+    pub features: ScrapeFeatures,
     pub http_client: HttpClientConfig,
     /// Apply to targets.
     pub relabel_configs: Vec<RelabelConfig>,
@@ -84,7 +94,7 @@ pub struct ScrapeConfig {
 }
 
 impl ScrapeConfig {
-    pub(crate) fn from_raw(raw: &RawScrapeConfig) -> Result<ScrapeConfig, Refusal> {
+    pub(crate) fn from_raw(raw: &RawScrapeConfig, features: ScrapeFeatures) -> Result<ScrapeConfig, Refusal> {
         let scheme = raw.metric_name_validation_scheme;
         Ok(ScrapeConfig {
             job_name: raw.job_name.clone(),
@@ -94,13 +104,7 @@ impl ScrapeConfig {
             params: raw.params.clone(),
             scrape_interval: raw.scrape_interval,
             scrape_timeout: raw.scrape_timeout,
-            scrape_protocols: raw
-                .scrape_protocols
-                .0
-                .iter()
-                .flatten()
-                .filter_map(|p| ScrapeProtocol::from_name(&p.0))
-                .collect(),
+            scrape_protocols: raw.protocols(features),
             fallback_scrape_protocol: ScrapeProtocol::from_name(&raw.fallback_scrape_protocol.0),
             scrape_native_histograms: raw.scrape_native_histograms == Some(true),
             always_scrape_classic_histograms: raw.always_scrape_classic_histograms == Some(true),
@@ -123,6 +127,7 @@ impl ScrapeConfig {
             name_validation: scheme,
             name_escaping: Escaping::from_word(&raw.metric_name_escaping_scheme).unwrap_or_default(),
             extra_scrape_metrics: raw.extra_scrape_metrics == Some(true),
+            features,
             http_client: HttpClientConfig::from_raw(&raw.http_client),
             relabel_configs: RawScrapeConfig::rules(&raw.relabel_configs, scheme)?,
             metric_relabel_configs: RawScrapeConfig::rules(&raw.metric_relabel_configs, scheme)?,

@@ -30,7 +30,7 @@ pub fn fuzz_messages(bytes: &[u8]) {
     check_lines(&crate::protobuf::lines(body, choice), Format::Protobuf);
 }
 
-/// Fuzzes the conversion of classic histograms.
+/// Fuzzes the conversion of classic histograms, and then that of types, units and start times.
 pub fn fuzz_conversion(body: &[u8]) {
     for format in [Format::Text, Format::OpenMetrics] {
         let error = plain(format, body).1;
@@ -39,6 +39,10 @@ pub fn fuzz_conversion(body: &[u8]) {
             assert_eq!(lines.error.is_some(), error.is_some(), "{:?} {error:?}", lines.error);
             if error.is_none() {
                 check_lines(&lines, format);
+                let all = crate::Annotations { type_and_unit: true, starts_from: Some(model::TimestampMs(0)) };
+                let annotated = crate::annotate(format, lines, all);
+                assert!(annotated.error.is_none() && annotated.starts.is_sorted_by(|a, b| a.0 < b.0));
+                check_lines(&annotated, format);
             }
         }
     }

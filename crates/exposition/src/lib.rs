@@ -4,13 +4,14 @@
 //!   and error texts of Prometheus 3.14.
 //! - [`protobuf`] converts a body of protobuf messages to [`Lines`], and [`with_custom_buckets`] does the same for a
 //!   body whose classic histograms become native ones.
+//! - [`annotate`] adds the labels `__type__` and `__unit__` to such lines, and turns `_created` lines into start times.
 //! - [`ScrapeCache`] remembers the lines of the last scrape, so that an unchanged line only costs a comparison.
-//! - [`Encoder`] writes both formats.
+//! - [`Encoder`] writes both formats, and [`protobuf::MessageEncoder`] protobuf.
 //! - [`format_for`] and [`accept_header`] negotiate the format for the scraper, [`negotiate`] for the server.
 //!
-//! This crate does not handle HTTP, relabelling, limits, writing of protobuf, start timestamps (`_created` lines are
-//! ordinary series), or `__type__` and `__unit__` labels.
+//! This crate does not handle HTTP, relabelling or limits.
 
+mod annotate;
 mod cache;
 mod convert;
 mod custom_buckets;
@@ -32,6 +33,7 @@ pub mod protobuf;
 mod scan;
 mod text;
 
+pub use annotate::{Annotations, annotate};
 pub use cache::{CacheFull, Line, Outcome, ScrapeCache, Slot, Staleness};
 pub use convert::{ClassicLines, with_custom_buckets};
 pub use custom_buckets::CustomBucketsError;
@@ -46,6 +48,6 @@ pub use format::{
 pub use labels::{LabelsError, LabelsScratch};
 pub use lines::{HistogramChoice, LINES_BYTES_MAX, LineHistogram, Lines, LinesError};
 pub use media_type::MediaTypeError;
-pub use negotiate::{Offer, ResponseFormat, negotiate};
+pub use negotiate::{Offer, ResponseFormat, negotiate, negotiate_protobuf};
 pub use number::{format_float, format_openmetrics_float, parse_go_float, parse_value};
 pub use parser::Parser;

@@ -56,8 +56,17 @@ pub struct Lines {
     pub histograms: Vec<LineHistogram>,
     /// Exemplars that are not part of a line, with the number of their sample line, in order.
     pub exemplars: Vec<(u64, Exemplar)>,
+    /// When series began to count, with the number of their sample line, in order.
+    pub starts: Vec<(u64, TimestampMs)>,
     /// The error after the last line, if any.
     pub error: Option<LinesError>,
+}
+
+impl Lines {
+    /// A body that consists of lines already.
+    pub fn of_text(text: Vec<u8>) -> Lines {
+        Lines { text, histograms: Vec::new(), exemplars: Vec::new(), starts: Vec::new(), error: None }
+    }
 }
 
 /// Why a body could not be converted completely.
@@ -81,6 +90,7 @@ pub(crate) struct LinesWriter {
     lines: u64,
     histograms: Vec<LineHistogram>,
     exemplars: Vec<(u64, Exemplar)>,
+    starts: Vec<(u64, TimestampMs)>,
 }
 
 impl LinesWriter {
@@ -96,7 +106,28 @@ impl LinesWriter {
             lines: 0,
             histograms: Vec::new(),
             exemplars: Vec::new(),
+            starts: Vec::new(),
         }
+    }
+
+    /// The number of the next sample line.
+    pub(crate) fn next_line(&self) -> u64 {
+        self.lines
+    }
+
+    /// Sets the start time of sample lines. They must come after all that have one.
+    pub(crate) fn start(&mut self, lines: impl IntoIterator<Item = u64>, at: TimestampMs) {
+        self.starts.extend(lines.into_iter().map(|line| (line, at)));
+    }
+
+    /// Writes the beginning of a line. [`LinesWriter::copy`] writes the rest.
+    pub(crate) fn begin_line(&mut self, text: &[u8]) {
+        self.encoder.out.extend_from_slice(text);
+    }
+
+    /// The same with a name and labels.
+    pub(crate) fn begin_series<'l>(&mut self, name: &str, labels: impl IntoIterator<Item = (&'l str, &'l str)>) {
+        self.encoder.put_series(name, labels);
     }
 
     fn check_length(&self) -> Result<(), LinesError> {
@@ -195,7 +226,7 @@ impl LinesWriter {
     }
 
     pub(crate) fn finish(self, outcome: Result<(), LinesError>) -> Lines {
-        let LinesWriter { encoder, histograms, exemplars, .. } = self;
-        Lines { text: encoder.finish(), histograms, exemplars, error: outcome.err() }
+        let LinesWriter { encoder, histograms, exemplars, starts, .. } = self;
+        Lines { text: encoder.finish(), histograms, exemplars, starts, error: outcome.err() }
     }
 }

@@ -1,6 +1,5 @@
 //! Negotiates the format of a response from the `Accept` header. Source: `Negotiate` and
-//! `NegotiateIncludingOpenMetrics` of prometheus/common `expfmt`. Clauses for protobuf are skipped, because this
-//! crate does not write it.
+//! `NegotiateIncludingOpenMetrics` of prometheus/common `expfmt`.
 
 use crate::escape::Escaping;
 
@@ -52,6 +51,25 @@ pub fn negotiate(accept: &str, offer: Offer, default_escaping: Escaping) -> (Res
         }
     }
     (ResponseFormat::Text, escaping)
+}
+
+/// The escaping of names if the header prefers protobuf to the text format; otherwise `None`.
+pub fn negotiate_protobuf(accept: &str, default_escaping: Escaping) -> Option<Escaping> {
+    let mut escaping = default_escaping;
+    for clause in clauses(accept) {
+        escaping = clause.parameter("escaping").and_then(Escaping::from_word).unwrap_or(escaping);
+        let [version, message, encoding] = ["version", "proto", "encoding"].map(|name| clause.parameter(name));
+        match (clause.kind, clause.subtype) {
+            ("text", "plain") if matches!(version, None | Some("0.0.4")) => return None,
+            ("application", "vnd.google.protobuf")
+                if message == Some("io.prometheus.client.MetricFamily") && encoding == Some("delimited") =>
+            {
+                return Some(escaping);
+            }
+            _ => {}
+        }
+    }
+    None
 }
 
 struct Clause<'a> {
@@ -135,6 +153,16 @@ mod tests {
         );
         check("text/plain;version=0.0.4;escaping=nonsense", TextAndOpenMetrics, ResponseFormat::Text, Underscores);
         check("nonsense;;=,;q=x,text/plain/x", TextAndOpenMetrics, ResponseFormat::Text, Underscores);
+    }
+
+    #[test]
+    fn protobuf_is_chosen_only_if_it_comes_before_text() {
+        let chosen = |accept: &str| negotiate_protobuf(accept, Escaping::Underscores);
+        let first = crate::accept_header(&crate::PROTO_FIRST_SCRAPE_PROTOCOLS, Escaping::AllowUtf8);
+        assert!(chosen(&first).is_some());
+        assert_eq!(chosen(&format!("{first},text/plain;q=1")), None);
+        assert_eq!(chosen(&crate::accept_header(&crate::DEFAULT_SCRAPE_PROTOCOLS, Escaping::AllowUtf8)), None);
+        assert_eq!(chosen("application/vnd.google.protobuf"), None);
     }
 
     #[test]

@@ -1,8 +1,9 @@
 //! Protobuf bodies: `io.prometheus.client.MetricFamily`, each preceded by its length. Source: `metrics.proto` of
 //! prometheus/client_model, `protobufparse.go` of Prometheus 3.14.
 //!
-//! A body is converted to [`Lines`]. Start timestamps are skipped, because `_created` lines are not used either.
+//! A body is converted to [`Lines`].
 
+mod encode;
 mod message;
 
 use model::{CounterResetHint, FloatHistogram, Histogram, MetricType, SampleValue, TimestampMs};
@@ -12,6 +13,7 @@ use crate::custom_buckets::{ClassicHistogram, CustomBucketsError};
 use crate::format::Format;
 use crate::lines::{HistogramChoice, LINES_BYTES_MAX, Lines, LinesError, LinesWriter};
 use crate::number::format_openmetrics_float;
+pub use encode::{CONTENT_TYPE, MessageEncoder};
 use message::{Metric, RawHistogram};
 use model::quote::Quoted;
 
@@ -106,6 +108,7 @@ struct Head<'a> {
     kind: Kind,
 }
 
+/// In the order of their numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
     Counter,
@@ -166,7 +169,11 @@ fn family<'a>(
     while let Some((number, content)) = fields.next()? {
         if let (4, Content::Bytes(bytes)) = (number, content) {
             scratch.metric.read(bytes)?;
+            let first_line = out.next_line();
             metric(Head { name, kind }, choice, scratch, out)?;
+            if let Some(at) = scratch.metric.start.or(scratch.metric.histogram.start).filter(|at| at.0 != 0) {
+                out.start(first_line..out.next_line(), at);
+            }
         }
     }
     Ok(())

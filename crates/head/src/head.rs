@@ -437,6 +437,11 @@ impl Head {
         self.tenant(tenant).map(|t| t.metadata.lock().clone()).unwrap_or_default()
     }
 
+    /// The metadata of one metric family.
+    pub fn family(&self, tenant: &TenantId, name: &str) -> Option<Metadata> {
+        self.tenant(tenant).and_then(|t| t.metadata.lock().get(name).cloned())
+    }
+
     /// Returns exemplars of series that satisfy all matchers of any set.
     pub fn exemplars(&self, tenant: &TenantId, range: TimeRange, sets: &[Vec<Matcher>]) -> Vec<ExemplarSeries> {
         let Some(tenant) = self.tenant(tenant) else { return Vec::new() };

@@ -1,8 +1,10 @@
 //! Reads fields of protobuf messages, for decoders that are written by hand. Fields borrow from the bytes of the
 //! message.
 //!
-//! Apart from labels and spans, which all of Prometheus' formats share, this crate knows no messages. It does not
-//! allocate.
+//! Apart from labels and spans, which all of Prometheus' formats share, this crate knows no messages. Reading
+//! does not allocate.
+
+pub mod write;
 
 use std::fmt;
 

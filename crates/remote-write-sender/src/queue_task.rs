@@ -195,10 +195,11 @@ impl Entry {
     /// Encodes the samples of a request and sends them once.
     async fn send(&self, request: &Request) -> Result<Posted, PostError> {
         let (items, message) = (Arc::clone(&request.items), self.config.message);
+        let log = self.config.metadata.is_some().then(|| self.log.clone());
         let encode = move || {
             compress(&match message {
                 RemoteWriteMessage::V1 => encode_v1(&items),
-                RemoteWriteMessage::V2 => encode_v2(&items),
+                RemoteWriteMessage::V2 => encode_v2(&items, |name| log.as_ref()?.family(name)),
             })
         };
         let body = tokio::task::spawn_blocking(encode).await.map_err(|e| PostError(e.to_string()))?;

@@ -39,6 +39,9 @@ pub trait SampleLog: Send + Sync + 'static {
     /// The metadata of all metric families.
     fn metadata(&self) -> BTreeMap<String, Metadata>;
 
+    /// The metadata of one of them.
+    fn family(&self, name: &str) -> Option<Metadata>;
+
     /// The newest timestamp of all samples.
     fn newest(&self) -> Option<TimestampMs>;
 }

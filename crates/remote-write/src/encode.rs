@@ -30,9 +30,9 @@ pub fn encode_v1(items: &[SentItem]) -> Vec<u8> {
 }
 
 /// Encodes `io.prometheus.write.v2.Request`, without compression. An exemplar joins the sample in front of it if both
-/// have the same labels.
-pub fn encode_v2(items: &[SentItem]) -> Vec<u8> {
-    v2::encode(items)
+/// have the same labels. `family` returns the metadata of a family by its name.
+pub fn encode_v2(items: &[SentItem], family: impl Fn(&str) -> Option<Metadata>) -> Vec<u8> {
+    v2::encode(items, family)
 }
 
 /// Encodes a `prometheus.WriteRequest` that contains only metadata, without compression.

@@ -1,5 +1,5 @@
-//! Decodes `Histogram` of remote write 1.0 and 2.0. In 2.0 it has the same fields and a start timestamp, which is not
-//! stored. Source: `prompb/types.proto`, `prompb/codec.go`, `prompb/io/prometheus/write/v2/types.proto`.
+//! Decodes `Histogram` of remote write 1.0 and 2.0. In 2.0 it has the same fields and a start timestamp.
+//! Source: `prompb/types.proto`, `prompb/codec.go`, `prompb/io/prometheus/write/v2/types.proto`.
 
 use model::{CounterResetHint, FloatHistogram, Histogram, SampleValue, Span};
 

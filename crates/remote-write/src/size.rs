@@ -36,8 +36,8 @@ pub(crate) fn of_v1(request: &[u8]) -> usize {
     bytes
 }
 
-/// For remote write 2.0.
-pub(crate) fn of_v2(request: &[u8], symbols: &Symbols<'_>) -> usize {
+/// For remote write 2.0. With `unit_is_label`, each series has a copy of its unit.
+pub(crate) fn of_v2(request: &[u8], symbols: &Symbols<'_>, unit_is_label: bool) -> usize {
     let text = |reference: u64| symbols.get(reference & u64::from(u32::MAX)).map_or(&[][..], |symbol| symbol.bytes());
     let referenced = |reference: u64| ITEM_BYTES + TEXT_COPIES * text(reference).len();
     let (mut bytes, mut last_family) = (symbols.len() * ITEM_BYTES, None);
@@ -68,6 +68,9 @@ pub(crate) fn of_v2(request: &[u8], symbols: &Symbols<'_>) -> usize {
             }),
             _ => of_series += ITEM_BYTES,
         });
+        if unit_is_label {
+            of_series += referenced(texts[1]);
+        }
         // Metadata is written once for a family.
         if last_family.replace((name, texts)) != Some((name, texts)) {
             of_series += texts.into_iter().map(referenced).sum::<usize>();

@@ -1,8 +1,8 @@
 //! Decodes `io.prometheus.write.v2.Request` into samples. Texts are in a table of symbols, to which everything else
 //! refers.
 //!
-//! As Prometheus: an invalid series is rejected with its error text, and the others are stored. Start timestamps are
-//! skipped, because they are not stored yet. Source: `prompb/io/prometheus/write/v2/types.proto` and `codec.go`,
+//! As Prometheus: an invalid series is rejected with its error text, and the others are stored. Source:
+//! `prompb/io/prometheus/write/v2/types.proto` and `codec.go`,
 //! `appendV2` of `storage/remote/write_handler.go`.
 
 mod families;
@@ -12,8 +12,9 @@ mod symbols;
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
 
-use model::{METRIC_NAME, Metadata, MetricType, TimestampMs};
+use model::{METRIC_NAME, Metadata, MetricType, SampleValue, TimestampMs};
 use protowire::{Content, Fields, Malformed};
+use start_zeros::{StartZeros, Walk};
 use storage::{Appender, RejectReason, SampleSource};
 
 use crate::decode::{Counts, put_text};
@@ -29,6 +30,8 @@ pub struct Request<'a> {
     bytes: &'a [u8],
     symbols: Symbols<'a>,
     known: Option<&'a KnownFamilies>,
+    zeros: Option<&'a StartZeros<'a>>,
+    type_and_unit_labels: bool,
     /// Hashes of the metadata that was new when the request was last read. The lock guards a list that one pass
     /// writes and the caller takes afterwards. It is never held together with another lock.
     new_metadata: Mutex<Vec<u64>>,
@@ -40,7 +43,14 @@ type Families<'a> = HashMap<&'a str, (MetricType, u64, u64)>;
 impl<'a> Request<'a> {
     /// Creates a request from uncompressed bytes. Fails if its symbols are invalid.
     pub fn new(bytes: &'a [u8]) -> Result<Request<'a>, String> {
-        Ok(Request { bytes, symbols: Symbols::read(bytes)?, known: None, new_metadata: Mutex::default() })
+        Ok(Request {
+            bytes,
+            symbols: Symbols::read(bytes)?,
+            known: None,
+            zeros: None,
+            type_and_unit_labels: false,
+            new_metadata: Mutex::default(),
+        })
     }
 
     /// Skips metadata that is known already.
@@ -48,6 +58,16 @@ impl<'a> Request<'a> {
         known.forget_old(now);
         self.known = Some(known);
         self
+    }
+
+    /// Adds zeros at the start timestamps of series.
+    pub fn add_zeros(&mut self, zeros: &'a StartZeros<'a>) {
+        self.zeros = Some(zeros);
+    }
+
+    /// Adds the labels `__type__` and `__unit__` to series with such metadata.
+    pub fn add_type_and_unit_labels(&mut self) {
+        self.type_and_unit_labels = true;
     }
 
     /// Marks the metadata as known. Call it after the request was stored.
@@ -59,7 +79,7 @@ impl<'a> Request<'a> {
 
     /// Estimates the memory that decoding and writing the request takes, beside its own bytes.
     pub fn memory_bytes(&self) -> usize {
-        crate::size::of_v2(self.bytes, &self.symbols)
+        crate::size::of_v2(self.bytes, &self.symbols, self.type_and_unit_labels)
     }
 
     /// Decodes everything and returns the numbers of items, without rejected series.
@@ -107,6 +127,7 @@ impl<'a> Request<'a> {
         &self,
         series: &mut Series<'a>,
         families: &mut Families<'a>,
+        mut zeros: Option<&mut Walk<'_>>,
         appender: &mut impl Appender,
     ) -> Result<(), Malformed> {
         let count = series.sample_count();
@@ -117,6 +138,9 @@ impl<'a> Request<'a> {
                 return Ok(());
             }
         };
+        if self.type_and_unit_labels {
+            series.set_type_and_unit(&self.symbols);
+        }
         if let Err(why) = series.check() {
             appender.reject(RejectReason::InvalidLabels, count, || why);
             return Ok(());
@@ -131,11 +155,18 @@ impl<'a> Request<'a> {
         };
         // The labels were just checked, so it is known that their symbols are text.
         let Some(id) = appender.packed_series(pack, |_| Ok(()), count) else { return Ok(()) };
-        for (t, v) in &series.samples {
+        let [sample_starts, histogram_starts] = if zeros.is_some() { series.starts()? } else { Default::default() };
+        for (n, (t, v)) in series.samples.iter().enumerate() {
+            if let Some(zeros) = &mut zeros {
+                zeros.add(appender, id, sample_starts[n], *t, &SampleValue::Float(*v));
+            }
             appender.sample(id, *t, *v);
         }
-        for bytes in &series.histograms {
+        for (n, bytes) in series.histograms.iter().enumerate() {
             let (t, value) = histogram::read(bytes)?;
+            if let Some(zeros) = &mut zeros {
+                zeros.add(appender, id, histogram_starts[n], t, &value);
+            }
             appender.histogram(id, t, value);
         }
         for bytes in &series.exemplars {
@@ -172,13 +203,14 @@ pub fn family_of(name: &str, metric_type: MetricType) -> &str {
 
 impl SampleSource for Request<'_> {
     fn walk(&self, appender: &mut impl Appender) -> Result<(), String> {
-        let mut families = Families::new();
-        self.for_each(|series| self.give(series, &mut families, appender)).map_err(|e| e.to_string())?;
+        let (mut families, mut zeros) = (Families::new(), self.zeros.map(StartZeros::walk));
+        self.for_each(|series| self.give(series, &mut families, zeros.as_mut(), appender))
+            .map_err(|e| e.to_string())?;
         let mut new_metadata = Vec::new();
         for (name, metadata) in families {
             let metadata = self.metadata(metadata);
             if let Some(known) = self.known {
-                let hash = known.hash(name, &metadata);
+                let hash = known.hash((name, &metadata));
                 if known.has(hash) {
                     continue;
                 }

@@ -15,7 +15,8 @@ pub(crate) async fn answer(router: Router, request: Request) -> Response {
         return response;
     }
     if let Some((what, advice)) = missing_api(uri.path()) {
-        let mut response = (StatusCode::NOT_FOUND, format!("{what}. {advice}\n")).into_response();
+        let text = if advice.is_empty() { format!("{what}\n") } else { format!("{what}. {advice}\n") };
+        let mut response = (StatusCode::NOT_FOUND, text).into_response();
         // Many clients print only the status line.
         response.extensions_mut().insert(ReasonPhrase::from_static(what.as_bytes()));
         return response;
@@ -32,10 +33,16 @@ pub(crate) async fn answer(router: Router, request: Request) -> Response {
 /// What Narthex lacks, and what to do.
 fn missing_api(path: &str) -> Option<(&'static str, &'static str)> {
     Some(match path {
-        "/api/v1/otlp/v1/metrics" | "/otlp/v1/metrics" | "/v1/metrics" => (
-            "Narthex does not have OTLP yet",
-            "Send through an OpenTelemetry Collector with the exporter prometheusremotewrite to /api/v1/write.",
-        ),
+        // The text is Prometheus'.
+        "/api/v1/otlp/v1/metrics" | "/otlp/v1/metrics" => {
+            ("otlp write receiver needs to be enabled with --web.enable-otlp-receiver", "")
+        }
+        "/v1/metrics" => {
+            ("Narthex takes OTLP at /api/v1/otlp/v1/metrics", "Add /api/v1/otlp to the endpoint of the sender.")
+        }
+        "/api/v1/otlp/v1/traces" | "/api/v1/otlp/v1/logs" | "/otlp/v1/traces" | "/otlp/v1/logs" => {
+            ("Narthex stores only metrics", "Send traces and logs to another endpoint.")
+        }
         "/api/v1/push" | "/api/prom/push" | "/api/v1/receive" => {
             ("Narthex takes remote write at /api/v1/write", "Change the URL at the sender.")
         }
@@ -70,7 +77,8 @@ mod tests {
             ("GET", "/api/v1/query/", 404, ""),
             ("GET", "//other.example/", 404, ""),
             ("GET", "/", 404, ""),
-            ("POST", "/api/v1/otlp/v1/metrics", 404, "Narthex does not have OTLP yet"),
+            ("POST", "/api/v1/otlp/v1/metrics", 404, "otlp write receiver needs to be enabled with --web"),
+            ("POST", "/v1/metrics", 404, "Narthex takes OTLP at /api/v1/otlp/v1/metrics"),
             ("PUT", "/metrics/job/batch/", 404, "Narthex is no Pushgateway"),
         ] {
             let request = Request::builder().method(method).uri(path).body(Body::empty()).unwrap();

@@ -108,7 +108,7 @@ fn check(
 ) -> Result<Named, String> {
     let config = load(file, checks.syntax_only, targets.variable)?;
     if checks.for_agent {
-        check_agent(&config)?;
+        config.check_for_agent().map_err(|e| e.to_string())?;
     }
     let rule_files = if checks.syntax_only { Vec::new() } else { rule_files(&config)? };
     for job in &config.scrape_configs {
@@ -142,22 +142,6 @@ pub(crate) fn load(file: &str, syntax_only: bool, variable: &dyn Fn(&str) -> Opt
         LoadError::Read { file, source } => format!("open {file}: {}", files::reason(source)),
         _ => e.prometheus_text(),
     })
-}
-
-/// An agent only scrapes and forwards. The texts are Prometheus'.
-fn check_agent(config: &Config) -> Result<(), String> {
-    let alerting = &config.alerting;
-    let has_remote_read = config.unsupported.iter().any(|block| block.block == "remote_read");
-    for (field, is_set) in [
-        ("alerting", !alerting.alertmanagers.is_empty() || !alerting.alert_relabel_configs.is_empty()),
-        ("rule_files", !config.rule_files.is_empty()),
-        ("remote_read", has_remote_read),
-    ] {
-        if is_set {
-            return Err(format!("field {field} is not allowed in agent mode"));
-        }
-    }
-    Ok(())
 }
 
 /// The rule files that exist. A name without a pattern must exist.

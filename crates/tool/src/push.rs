@@ -100,7 +100,11 @@ impl Push {
                 let metadata = encode_metadata(metadata.iter().map(|(family, metadata)| (family.as_str(), metadata)));
                 ("application/x-protobuf", "0.1.0", [encode_v1(&items), metadata].concat())
             }
-            Message::V2 => ("application/x-protobuf;proto=io.prometheus.write.v2.Request", "2.0.0", encode_v2(&items)),
+            Message::V2 => (
+                "application/x-protobuf;proto=io.prometheus.write.v2.Request",
+                "2.0.0",
+                encode_v2(&items, |name| metadata.get(name).cloned()),
+            ),
         };
         let headers = [
             ("content-type", content_type),

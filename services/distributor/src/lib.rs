@@ -1,4 +1,4 @@
-//! The distributor accepts samples by remote write 1.0 and 2.0.
+//! The distributor accepts samples by remote write 1.0 and 2.0, and by OTLP.
 //!
 //! Status codes are those of Prometheus, with three differences. Nothing is rolled back: a 400 lists the rejected
 //! samples, and the others are stored. A sample within the out-of-order window is never rejected as out of order. If a
@@ -6,9 +6,12 @@
 
 mod budget;
 mod content;
+mod otlp_route;
 mod write;
 
-pub use write::{Distributor, Limits};
+pub use otlp::Deltas;
+pub use otlp_route::OtlpOptions;
+pub use write::{Distributor, Limits, Options};
 
 #[cfg(test)]
 mod tests;

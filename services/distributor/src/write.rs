@@ -1,4 +1,4 @@
-//! `POST /api/v1/write`.
+//! `POST /api/v1/write`, and the budgets and responses that OTLP shares with it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,12 +9,13 @@ use axum::http::{HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::post;
 use health::Problem;
-use model::{DurationMs, TenantId};
+use model::{DurationMs, TenantId, TimeRange, TimestampMs};
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use remote_write::{WriteRequest, v2};
 use server::{BodyError, BodyReader, Metrics, clock};
+use start_zeros::{NewestSamples, StartZeros};
 use storage::{AppendError, AppendOutcome, ErrorClass, RejectReason, Rejection};
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
@@ -23,6 +24,7 @@ use writer::Writer;
 
 use crate::budget::{Budget, Exhausted, Share};
 use crate::content::{self, Message};
+use crate::otlp_route::{OtlpOptions, OtlpReceiver};
 
 /// Headers of a response to 2.0, with the numbers of stored samples, histograms and exemplars.
 const WRITTEN: [&str; 3] = [
@@ -35,7 +37,7 @@ const WRITTEN: [&str; 3] = [
 const SLOW_UPLOAD: Duration = Duration::from_secs(5);
 /// The usual memory of a request, for each decompressed byte. It is reserved at once, so that requests do not hold a
 /// part of the budget while they wait for another.
-const USUAL_EXPANSION: usize = 6;
+pub(crate) const USUAL_EXPANSION: usize = 6;
 
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
@@ -77,6 +79,17 @@ impl Limits {
     }
 }
 
+/// What flags turn on.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Options {
+    /// `None` without `--web.enable-otlp-receiver`.
+    pub otlp: Option<OtlpOptions>,
+    /// `created-timestamp-zero-ingestion`
+    pub start_zeros: bool,
+    /// `type-and-unit-labels`
+    pub type_and_unit_labels: bool,
+}
+
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 struct Reason {
     reason: &'static str,
@@ -89,7 +102,7 @@ struct Code {
 
 /// Why a request is not written.
 #[derive(Debug, thiserror::Error)]
-enum Refusal {
+pub(crate) enum Refusal {
     #[error("request body is longer than {bytes_max} bytes")]
     TooLong { bytes_max: usize },
     #[error("the request takes {bytes} bytes when it is decoded, more than {bytes_max}; send fewer series at once")]
@@ -116,14 +129,17 @@ impl From<Exhausted> for Refusal {
     }
 }
 
-/// Serves remote write.
+/// Serves remote write and OTLP.
 pub struct Distributor {
-    writer: Arc<Writer>,
-    limits: Limits,
+    pub(crate) writer: Arc<Writer>,
+    pub(crate) limits: Limits,
+    pub(crate) options: Options,
     running: Arc<Semaphore>,
-    budget: Budget,
-    /// Families of remote write 2.0 whose metadata is stored already.
-    known_families: v2::KnownFamilies,
+    pub(crate) budget: Budget,
+    /// Families of remote write 2.0 and OTLP whose metadata is stored already.
+    pub(crate) known_families: v2::KnownFamilies,
+    newest_samples: NewestSamples,
+    otlp: Option<Arc<OtlpReceiver>>,
     /// Requests by the status of their response.
     requests: Family<Code, Counter>,
     samples: Counter,
@@ -132,7 +148,12 @@ pub struct Distributor {
 }
 
 impl Distributor {
+    /// A distributor with the default options.
     pub fn new(writer: Arc<Writer>, limits: Limits, metrics: &Metrics) -> Arc<Distributor> {
+        Distributor::with_options(writer, limits, Options::default(), metrics)
+    }
+
+    pub fn with_options(writer: Arc<Writer>, limits: Limits, options: Options, metrics: &Metrics) -> Arc<Distributor> {
         let (requests, samples, rejected) = (Family::default(), Counter::default(), Family::default());
         metrics.register(|r| {
             let name = "narthex_distributor_requests";
@@ -151,6 +172,9 @@ impl Distributor {
             running,
             budget,
             known_families,
+            options,
+            newest_samples: NewestSamples::default(),
+            otlp: options.otlp.map(|options| Arc::new(OtlpReceiver::new(options, &limits, metrics))),
             requests,
             samples,
             rejected,
@@ -159,29 +183,47 @@ impl Distributor {
     }
 
     pub fn router(self: &Arc<Distributor>) -> Router {
-        Router::new().route("/api/v1/write", post(write)).with_state(self.clone())
+        let router = Router::new().route("/api/v1/write", post(write)).with_state(self.clone());
+        router.merge(self.otlp.as_ref().map_or_else(Router::new, |otlp| otlp.router(self)))
+    }
+
+    /// Applies the `otlp` block to the requests that follow.
+    pub fn apply(&self, config: &config::Config) {
+        self.otlp.iter().for_each(|otlp| otlp.apply(&config.otlp));
     }
 
     async fn receive(self: Arc<Distributor>, message: Message, request: Request) -> Result<AppendOutcome, Refusal> {
         let mut share = Share::default();
-        let body = tokio::select! {
+        let body = self.upload(request, &mut share).await?;
+        let len = remote_write::decompressed_len(&body).map_err(|e| AppendError::Malformed(e.to_string()))?;
+        self.budget.grow(&mut share, body.capacity() + USUAL_EXPANSION * len).await?;
+        self.on_thread(move |this, runtime| runtime.block_on(this.decode_and_write(message, body, &mut share))).await
+    }
+
+    /// Reads the body of a request, unless it is slow while others need its memory.
+    pub(crate) async fn upload(&self, request: Request, share: &mut Share) -> Result<Vec<u8>, Refusal> {
+        tokio::select! {
             // Cancel-safe because the request is refused.
-            body = self.read_body(request, &mut share) => body?,
+            body = self.read_body(request, share) => body,
             () = async {
                 sleep(SLOW_UPLOAD).await;
                 self.budget.shortage().await;
-            } => return Err(Refusal::Slow),
-        };
-        let len = remote_write::decompressed_len(&body).map_err(|e| AppendError::Malformed(e.to_string()))?;
-        self.budget.grow(&mut share, body.capacity() + USUAL_EXPANSION * len).await?;
+            } => Err(Refusal::Slow),
+        }
+    }
+
+    /// Runs `work` on a thread that may block. It is finished even if the client has gone.
+    pub(crate) async fn on_thread<T: Send + 'static>(
+        self: Arc<Distributor>,
+        work: impl FnOnce(&Distributor, &Handle) -> Result<T, Refusal> + Send + 'static,
+    ) -> Result<T, Refusal> {
         let waited = timeout(self.limits.wait_max, self.running.clone().acquire_owned()).await;
         let permit = waited.ok().and_then(Result::ok).ok_or(Refusal::Busy)?;
         // Decoding and hashing 5,000 series takes milliseconds, too long for the threads that serve sockets.
         let (runtime, span) = (Handle::current(), tracing::Span::current());
         let done = tokio::task::spawn_blocking(move || {
-            // The permit and the share are held until the work is done, even if the client has gone.
             let (_within, _permit) = (span.enter(), permit);
-            runtime.block_on(self.decode_and_write(message, body, &mut share))
+            work(&self, &runtime)
         });
         done.await.unwrap_or_else(|e| {
             tracing::error!(error = %e, "a write request panicked");
@@ -234,17 +276,35 @@ impl Distributor {
                 Ok(self.writer.write(&tenant, &request, now).await?)
             }
             Message::V2 => {
-                let request = v2::Request::new(&decompressed).map_err(AppendError::Malformed)?;
+                let zeros = self.start_zeros(now);
+                let mut request = v2::Request::new(&decompressed).map_err(AppendError::Malformed)?;
+                if self.options.type_and_unit_labels {
+                    request.add_type_and_unit_labels();
+                }
+                if let Some(zeros) = &zeros {
+                    request.add_zeros(zeros);
+                }
                 reserve(request.memory_bytes()).await?;
                 let request = request.leaving_out(&self.known_families, now);
-                let outcome = self.writer.write(&tenant, &request, now).await?;
+                let mut outcome = self.writer.write(&tenant, &request, now).await?;
                 request.is_stored();
+                zeros.iter().for_each(|zeros| zeros.finish(&mut outcome));
                 Ok(outcome)
             }
         }
     }
 
-    fn refuse(&self, refusal: &Refusal) -> Response {
+    /// The times that the writer accepts.
+    pub(crate) fn accepted(&self, now: TimestampMs) -> TimeRange {
+        let admission = self.writer.admission(now);
+        TimeRange::new(admission.oldest, admission.newest + DurationMs(1))
+    }
+
+    pub(crate) fn start_zeros(&self, now: TimestampMs) -> Option<StartZeros<'_>> {
+        self.options.start_zeros.then(|| StartZeros::new(&self.newest_samples, self.accepted(now)))
+    }
+
+    pub(crate) fn refuse(&self, refusal: &Refusal) -> Response {
         let why = refusal.to_string();
         if matches!(refusal, Refusal::Memory | Refusal::Busy | Refusal::Slow) {
             let advice =
@@ -265,17 +325,23 @@ impl Distributor {
         }
     }
 
-    fn count(&self, outcome: &AppendOutcome) {
+    pub(crate) fn count(&self, outcome: &AppendOutcome) {
         self.samples.inc_by(outcome.stored_samples);
-        for r in &outcome.rejections {
-            self.rejected.get_or_create(&Reason { reason: r.reason.as_str() }).inc_by(r.sample_count);
-        }
+        outcome.rejections.iter().for_each(|r| self.count_rejected(r.reason.as_str(), r.sample_count));
+    }
+
+    pub(crate) fn count_rejected(&self, reason: &'static str, sample_count: u64) {
+        self.rejected.get_or_create(&Reason { reason }).inc_by(sample_count);
+    }
+
+    pub(crate) fn count_request(&self, status: StatusCode) {
+        self.requests.get_or_create(&Code { code: status.as_u16() }).inc();
     }
 }
 
 async fn write(State(distributor): State<Arc<Distributor>>, request: Request) -> Response {
     let response = answer_write(&distributor, request).await;
-    distributor.requests.get_or_create(&Code { code: response.status().as_u16() }).inc();
+    distributor.count_request(response.status());
     response
 }
 
@@ -304,6 +370,14 @@ async fn answer_write(distributor: &Arc<Distributor>, request: Request) -> Respo
 /// The response to a write. Permanently rejected samples give a 400, so that the sender does not retry; the others are
 /// stored. As in Prometheus, samples with invalid labels are only counted in 1.0, but reported in 2.0.
 fn answer(message: Message, outcome: &AppendOutcome) -> Response {
+    match rejections_text(message, outcome) {
+        None => StatusCode::NO_CONTENT.into_response(),
+        Some(why) => text(StatusCode::BAD_REQUEST, &why),
+    }
+}
+
+/// What the sender is told about rejected samples, if anything.
+pub(crate) fn rejections_text(message: Message, outcome: &AppendOutcome) -> Option<String> {
     fn text_of(r: &Rejection) -> &str {
         prometheus_text(r).unwrap_or_default()
     }
@@ -314,7 +388,7 @@ fn answer(message: Message, outcome: &AppendOutcome) -> Response {
     };
     let reported: Vec<&Rejection> = outcome.rejections.iter().filter(is_reported).collect();
     let why = match reported.as_slice() {
-        [] => return StatusCode::NO_CONTENT.into_response(),
+        [] => return None,
         // Nothing is stored, as in Prometheus. So the text is Prometheus', which tools may know.
         [first, more @ ..] if outcome.stored_samples == 0 && more.iter().all(|r| text_of(r) == text_of(first)) => {
             text_of(first).to_owned()
@@ -329,7 +403,7 @@ fn answer(message: Message, outcome: &AppendOutcome) -> Response {
         }
     };
     tracing::debug!(why, "samples refused");
-    text(StatusCode::BAD_REQUEST, &why)
+    Some(why)
 }
 
 /// Prometheus' text for a rejection. `None` if the sender gets no message.
@@ -352,7 +426,7 @@ fn unavailable(why: &str) -> Response {
     response
 }
 
-fn text(status: StatusCode, why: &str) -> Response {
+pub(crate) fn text(status: StatusCode, why: &str) -> Response {
     let headers = [(header::CONTENT_TYPE, "text/plain; charset=utf-8"), (header::X_CONTENT_TYPE_OPTIONS, "nosniff")];
     (status, headers, format!("{why}\n")).into_response()
 }

@@ -98,6 +98,8 @@ pub struct Closer {
     cluster: ClusterId,
     record_loss: RecordLoss,
     closed: Arc<Closed>,
+    /// Whether the samples of a range are deleted instead of cut into blocks.
+    discards: bool,
     /// Held during a run, so that there is one at a time. The lock is asynchronous, because a run waits for the bucket.
     state: Mutex<Closing>,
 }
@@ -125,7 +127,23 @@ impl Closer {
         let identity = closer::Identity { cluster, window: (ingester.window)() };
         let core = closer::Closer::new(identity, Rules::ALL);
         let state = Mutex::new(Closing { core, cut: BTreeMap::new(), closed: 0, unclosed_since: None });
-        Closer { ingester, members, blocks, scratch, cluster, record_loss, closed: Arc::default(), state }
+        Closer {
+            ingester,
+            members,
+            blocks,
+            scratch,
+            cluster,
+            record_loss,
+            closed: Arc::default(),
+            discards: false,
+            state,
+        }
+    }
+
+    /// Closes ranges without blocks, which deletes their samples. For an agent.
+    #[must_use]
+    pub fn discarding(self) -> Closer {
+        Closer { discards: true, ..self }
     }
 
     /// The closed ranges that are still in the head.
@@ -428,6 +446,9 @@ impl Closer {
         range: TimeRange,
         skip_damaged: bool,
     ) -> Result<(BTreeMap<BlockName, ManifestBlock>, Vec<TenantId>), CloseError> {
+        if self.discards {
+            return Ok((BTreeMap::new(), Vec::new()));
+        }
         let folder = self.scratch_of(range.mint);
         let failed = |source| CloseError::Scratch { path: folder.clone(), source };
         std::fs::create_dir_all(&folder).map_err(failed)?;

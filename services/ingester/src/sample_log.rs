@@ -67,6 +67,10 @@ impl SampleLog for LocalLog {
         self.0.head().metadata(&TenantId::anonymous())
     }
 
+    fn family(&self, name: &str) -> Option<Metadata> {
+        self.0.head().family(&TenantId::anonymous(), name)
+    }
+
     fn newest(&self) -> Option<TimestampMs> {
         self.0.head().time_bounds().map(|(_, newest)| newest)
     }

@@ -59,7 +59,7 @@ pub(crate) enum Command {
     Ruler(Box<RulerFlags>),
     /// Holds recent samples of its partitions.
     Ingester(Box<IngesterFlags>),
-    /// Takes remote write.
+    /// Takes remote write and OTLP.
     Distributor(Box<DistributorFlags>),
     /// Answers queries.
     Querier(Box<QuerierFlags>),

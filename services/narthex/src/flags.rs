@@ -12,6 +12,7 @@ mod remote_write_flags;
 mod rule_flags;
 mod storage_flags;
 mod web_flags;
+mod write_flags;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -25,13 +26,14 @@ pub(crate) use kubernetes_flags::KubernetesFlags;
 pub(crate) use log_flags::{LogFlags, LogFormat, LogLevel};
 pub(crate) use memory_flags::{MemoryFlags, Runs, SeriesFlags};
 pub(crate) use node_flags::{NodeFlags, node_id};
-pub(crate) use query_flags::{ApiFlags, QueryFlags};
+pub(crate) use query_flags::{ApiFlags, QueryFlags, features_without_effect};
 pub(crate) use remote_write_flags::RemoteWriteFlags;
 pub(crate) use rule_flags::{RULES_API_FLAG, RuleFlags};
 #[cfg(test)]
 pub(crate) use storage_flags::WalSync;
 pub(crate) use storage_flags::{BucketFlags, PageCacheFlags, RetentionFlags, StorageFlags, WalFlags, required_bucket};
 pub(crate) use web_flags::WebFlags;
+pub(crate) use write_flags::{FeatureFlags, ReceiverFlags, scrape_features, shown_features};
 
 /// The flags of a role by name, with their values as text.
 pub(crate) type FlagValues = BTreeMap<String, String>;

@@ -34,14 +34,13 @@ use tokio::net::TcpListener;
 use tokio::time::sleep;
 
 /// Cases that differ for other reasons than sending.
-const SKIPPED: [(&str, &str); 11] = [
+const SKIPPED: [(&str, &str); 10] = [
     ("created-st-storage-v1", "start timestamps are not stored"),
     ("created-st-storage-v2", "start timestamps are not stored"),
-    ("created-zero-recent-v1", "start timestamps are not stored"),
-    ("created-zero-v1", "start timestamps are not stored"),
-    ("created-zero-v2", "start timestamps are not stored"),
+    ("created-zero-recent-v1", "needs a scrape within a second of its time"),
+    ("created-zero-v1", "zeros from before the start of the entry are sent, too"),
+    ("created-zero-v2", "zeros from before the start of the entry are sent, too"),
     ("exemplars-no-feature", "exemplars are always stored"),
-    ("metadata-v2-type-and-unit", "scraping does not add types and units"),
     ("rules", "needs the rule evaluation, which writes like a scrape"),
     ("target-removed", "about scraping"),
     ("target-removed-job", "about scraping"),
@@ -160,7 +159,9 @@ async fn requests(case: &Value) -> Vec<Seen> {
     }
     let text = case["config"].as_str().unwrap().replace("{receiver}", &receiver).replace("{target}", &target);
     let directory = folder.path().to_string_lossy().into_owned();
-    let config = config::parse(&text, &directory, &config::Defaults::default(), &|_| None).unwrap();
+    let mut defaults = config::Defaults::default();
+    defaults.scrape_features.type_and_unit_labels = case["flags"].to_string().contains("type-and-unit-labels");
+    let config = config::parse(&text, &directory, &defaults, &|_| None).unwrap();
 
     let disk = SimDisk::new();
     disk.create_dir_all(Path::new("/data")).unwrap();
@@ -299,6 +300,6 @@ async fn scraped_samples_are_sent_as_by_prometheus() {
     });
     let results: Vec<Result<(), String>> = futures::stream::iter(checks).buffer_unordered(64).collect().await;
     let failed: Vec<&String> = results.iter().filter_map(|result| result.as_ref().err()).collect();
-    assert_eq!(results.len(), 51);
+    assert_eq!(results.len(), 52);
     assert!(failed.is_empty(), "{} of {} cases differ:\n{failed:#?}", failed.len(), results.len());
 }

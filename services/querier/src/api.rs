@@ -4,6 +4,7 @@
 //! notifications, self metrics, the list of blocks, and the OpenAPI description.
 
 mod admin;
+mod agent;
 mod answer;
 mod error;
 mod explain;
@@ -45,6 +46,7 @@ use crate::metrics::HttpMetrics;
 use crate::{
     Administration, ExemplarSource, Lifecycle, MetadataSource, Readiness, RuleSource, StatusSource, TargetSource,
 };
+pub use agent::refuse_queries;
 use answer::{Answer, ApiResult, Encoding};
 use error::{ApiError, ErrorType};
 use form::Form;

@@ -37,7 +37,7 @@ use tokio::net::TcpListener;
 const EXCEPTIONS: [(&str, usize, &str); 5] = [
     ("/api/v1/read", 2, "not built yet"),
     ("/api/v1/openapi.yaml", 1, "not built yet"),
-    ("/api/v1/otlp/v1/metrics", 1, "not built yet; the record names a flag that we do not have"),
+    ("/api/v1/otlp/v1/metrics", 1, "the listener names the flag, not this router"),
     ("/api/v1/status/flags", 1, "the flags are Prometheus' own"),
     ("/api/v1/features", 1, "what is on differs between systems"),
 ];

@@ -6,11 +6,13 @@ use std::hash::{Hash, Hasher};
 use std::iter::Peekable;
 
 use exposition::{
-    ClassicLines, Entry, Format, LabelsError, LabelsScratch, Line, LineHistogram, Lines, LinesError, Outcome,
-    ParseError, Parser, ScrapeCache, Series, Slot,
+    Annotations, ClassicLines, Entry, Format, LabelsError, LabelsScratch, Line, LineHistogram, Lines, LinesError,
+    Outcome, ParseError, Parser, ScrapeCache, Series, Slot,
 };
 use exposition::{Sample, Staleness};
-use model::{Exemplar, HistogramError, Labels, Metadata, MetricType, SampleValue, SeriesId, TenantId, TimestampMs};
+use model::{
+    DurationMs, Exemplar, HistogramError, Labels, Metadata, MetricType, SampleValue, SeriesId, TenantId, TimestampMs,
+};
 use writer::Admission;
 
 use crate::families::Families;
@@ -62,6 +64,9 @@ impl KnownLine {
 
 /// Maximum number of characters in the labels of an exemplar. Source: OpenMetrics, and `ExemplarMaxLabelSetLength`.
 const EXEMPLAR_CHARS_MAX: usize = 128;
+
+/// The oldest accepted time advances while a scrape is written. A zero must not be the reason for a rejection.
+const START_MARGIN: DurationMs = DurationMs::mins(1);
 
 /// Value of `Row::fresh` for a series that is known already.
 pub(crate) const REMEMBERED: u32 = u32::MAX;
@@ -152,6 +157,8 @@ pub(crate) struct Memory {
     rows_expected: usize,
     /// Counts the bodies whose samples were written. Each of them makes the cache forget all other lines.
     good_bodies: u32,
+    /// The time of the last of them.
+    last_good: TimestampMs,
 }
 
 impl Memory {
@@ -168,6 +175,7 @@ impl Memory {
             id_scratch: Vec::new(),
             rows_expected: 0,
             good_bodies: 0,
+            last_good: TimestampMs::MIN,
         }
     }
 
@@ -212,6 +220,7 @@ pub(crate) struct Context<'a> {
 struct LineExtras {
     histograms: Peekable<std::vec::IntoIter<LineHistogram>>,
     exemplars: Peekable<std::vec::IntoIter<(u64, Exemplar)>>,
+    starts: Peekable<std::vec::IntoIter<(u64, TimestampMs)>>,
     /// An error after the last line.
     error: Option<LinesError>,
     /// Index of the next sample line.
@@ -219,9 +228,16 @@ struct LineExtras {
 }
 
 impl LineExtras {
-    fn new(histograms: Vec<LineHistogram>, exemplars: Vec<(u64, Exemplar)>, error: Option<LinesError>) -> LineExtras {
+    /// Separates the text from the rest.
+    fn split(Lines { text, histograms, exemplars, starts, error }: Lines) -> (Vec<u8>, LineExtras) {
         let (histograms, exemplars) = (histograms.into_iter().peekable(), exemplars.into_iter().peekable());
-        LineExtras { histograms, exemplars, error, line: 0 }
+        (text, LineExtras { histograms, exemplars, starts: starts.into_iter().peekable(), error, line: 0 })
+    }
+
+    /// The start time of the sample line that was just read.
+    fn start(&mut self) -> Option<TimestampMs> {
+        while self.starts.next_if(|(line, _)| line + 1 < self.line).is_some() {}
+        self.starts.next_if(|(line, _)| line + 1 == self.line).map(|(_, at)| at)
     }
 
     /// The histogram of the sample line that was just read.
@@ -241,17 +257,20 @@ impl LineExtras {
 /// Converts the body to text lines, which can be remembered.
 fn as_lines(body: Vec<u8>, format: Format, context: &Context<'_>) -> (Vec<u8>, LineExtras) {
     let choice = context.histograms.choice;
-    if !choice.changes(format) {
-        return (body, LineExtras::new(Vec::new(), Vec::new(), None));
-    }
-    let Lines { text, histograms, exemplars, error } = match format {
+    let lines = match format {
+        _ if !choice.changes(format) => Lines::of_text(body),
         Format::Protobuf => exposition::protobuf::lines(&body, choice),
         Format::Text | Format::OpenMetrics => {
             let classic = if choice.classic_too { ClassicLines::Keep } else { ClassicLines::Drop };
             exposition::with_custom_buckets(format, &body, classic)
         }
     };
-    (text, LineExtras::new(histograms, exemplars, error))
+    let features = context.rules.job.config.features;
+    let starts_from = features.start_zeros.then(|| context.admission.oldest + START_MARGIN);
+    let mut lines =
+        exposition::annotate(format, lines, Annotations { type_and_unit: features.type_and_unit_labels, starts_from });
+    lines.starts.retain(|(_, at)| starts_from.is_some_and(|from| *at >= from));
+    LineExtras::split(lines)
 }
 
 /// Reads a body, which must not be empty. After an error the rows only contain staleness markers, and the counts
@@ -279,7 +298,7 @@ pub(crate) fn read(
     let Reader { families_changed, rows, undated, .. } = reader;
     let mut rows = match outcome {
         Ok(()) => {
-            memory.undated = undated;
+            (memory.undated, memory.last_good) = (undated, context.at);
             rows
         }
         Err(_) => Rows::default(),
@@ -324,6 +343,9 @@ impl Reader<'_> {
                 }
             };
             if let Some((id, timestamp)) = pushed {
+                if self.extras.starts.peek().is_some() {
+                    self.add_zero(id);
+                }
                 if let Some(text) = parser.exemplar() {
                     // As in Prometheus, an invalid exemplar is ignored, and its sample is stored.
                     let exemplar = text.to_exemplar(&mut self.memory.exemplar_labels).ok();
@@ -459,6 +481,25 @@ impl Reader<'_> {
             return Ok(Some((id, timestamp)));
         }
         Ok(None)
+    }
+
+    /// Adds a zero at the start time of the sample that was just added, unless its series may have a later sample.
+    #[cold]
+    fn add_zero(&mut self, id: SeriesId) {
+        let Some(start) = self.extras.start() else { return };
+        let Rows { samples, histograms, .. } = &mut self.rows;
+        let zero_before = |row: &Row| {
+            let is_due = start.0 < row.at && (row.fresh != REMEMBERED || start > self.memory.last_good);
+            is_due.then_some(Row { at: start.0, value: 0.0, ..*row })
+        };
+        if let Some(last) = histograms.last().filter(|last| last.row.id == id) {
+            if let Some(row) = zero_before(&last.row) {
+                let zero = HistogramRow { row, value: start_zeros::zero_like(&last.value) };
+                histograms.insert(histograms.len() - 1, zero);
+            }
+        } else if let Some(zero) = samples.last().and_then(zero_before) {
+            samples.insert(samples.len() - 1, zero);
+        }
     }
 
     /// Adds the exemplars of one sample, sorted by time.

@@ -10,8 +10,6 @@
 //! one wrote. If a series vanishes during the handover, it gets no staleness marker and ends with the lookback, as
 //! after a crash of Prometheus. Configurations are not compared. While scrapers have different ones, a target that only
 //! some of them know is only scraped if it belongs to one of these.
-//!
-//! Not implemented: start timestamps and the scrape failure log.
 
 mod body;
 mod coalesce;

@@ -37,6 +37,7 @@ fn main() -> anyhow::Result<()> {
     bodies()?;
     ingester()?;
     labels()?;
+    otlp_messages()?;
     remote_write()?;
     remote_write_2()?;
     scraped_messages()?;
@@ -57,6 +58,16 @@ fn put_with_damage(target: &str, name: &str, bytes: &[u8]) -> anyhow::Result<()>
     let mut flipped = bytes.to_vec();
     flipped[bytes.len() / 2] ^= 4;
     put(target, &format!("{name}_flipped"), &flipped)
+}
+
+/// The requests of `otlp_json` in protobuf.
+fn otlp_messages() -> anyhow::Result<()> {
+    for entry in fs::read_dir("fuzz/corpus/otlp_json")? {
+        let (name, seed) = entry.and_then(|entry| Ok((entry.file_name(), fs::read(entry.path())?)))?;
+        let message = otlp::from_json(&seed[1..], &mut otlp::Room::new(&mut Some))?;
+        put("otlp_message", &name.to_string_lossy(), &[&seed[..1], &message].concat())?;
+    }
+    Ok(())
 }
 
 fn alert_changes() -> anyhow::Result<()> {

@@ -55,6 +55,8 @@ pub const TARGETS: &[(&str, Run)] = &[
     ("membership_report", membership::fuzzing::fuzz_report),
     ("model_duration", model::fuzzing::fuzz_duration),
     ("model_labels", model::fuzzing::fuzz_labels),
+    ("otlp_json", otlp::fuzzing::fuzz_json),
+    ("otlp_message", otlp::fuzzing::fuzz_message),
     ("promql_duration", promql::fuzzing::fuzz_durations),
     ("promql_expr", promql::fuzzing::fuzz_expr),
     ("promql_number", promql::fuzzing::fuzz_numbers),

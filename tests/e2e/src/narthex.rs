@@ -162,7 +162,9 @@ impl Setup {
     pub fn launch_with_log(&self, log: &str) -> Result<Process> {
         self.write_config()?;
         let mut command = process::command(&self.program);
-        if self.is_narthex {
+        if self.flags.iter().any(|flag| flag == "--agent") {
+            command.arg(format!("--storage.agent.path={}", self.data().display()));
+        } else if self.is_narthex {
             command.arg("all").arg(format!("--storage.path={}", self.data().display()));
         } else {
             command.arg(format!("--storage.tsdb.path={}", self.data().display()));

@@ -12,6 +12,7 @@
 //! - `NARTHEX_SEED`: the seed that a failed test printed.
 
 mod active;
+mod agent;
 mod agree;
 mod alerts;
 mod bad;
@@ -37,6 +38,7 @@ mod memory;
 mod mixin;
 mod native;
 mod object_store;
+mod otlp;
 mod overload;
 mod page;
 mod problems;

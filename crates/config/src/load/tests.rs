@@ -105,7 +105,7 @@ fn blocks_that_say_what_holds_anyway_are_not_named() {
         "runtime: {gogc: 50}\notlp: {promote_scope_metadata: true}\nstorage: {tsdb: {chunk_encoding: {floats: xor2}}}",
     );
     let named: Vec<&str> = config.unsupported.iter().map(|u| u.block.as_str()).collect();
-    assert_eq!(named, ["otlp", "runtime", "storage.tsdb.chunk_encoding"]);
+    assert_eq!(named, ["runtime", "storage.tsdb.chunk_encoding"]);
 }
 
 #[test]
@@ -119,8 +119,12 @@ fn external_labels_are_expanded_from_the_environment_given() {
 
 #[test]
 fn flags_fill_in_what_the_file_does_not_say_about_storage() {
-    let defaults =
-        Defaults { retention_time: DurationMs::hours(24), retention_size: ByteSize(1 << 30), max_exemplars: Some(7) };
+    let defaults = Defaults {
+        retention_time: DurationMs::hours(24),
+        retention_size: ByteSize(1 << 30),
+        max_exemplars: Some(7),
+        ..Defaults::default()
+    };
     let storage = |text: &str| parse(text, "", &defaults, &|_| None).unwrap().storage;
     let from_flags = storage("");
     assert_eq!(from_flags.retention_time, Some(DurationMs::hours(24)));

@@ -12,6 +12,7 @@ use super::text::{MaybeList, named_string};
 use crate::go;
 use crate::relabel_config::{RawRelabelConfig, RelabelConfig};
 use crate::scheme::NameValidation;
+use crate::scrape_config::ScrapeFeatures;
 use crate::size::ByteSize;
 use crate::yaml::{Refusal, record, refuse_at};
 
@@ -104,16 +105,32 @@ impl RawScrapeConfig {
         inherit(&mut self.always_scrape_classic_histograms, &Some(global.always_scrape_classic_histograms));
     }
 
+    /// The protocols of a valid job. Their default depends on flags.
+    pub(crate) fn protocols(&self, features: ScrapeFeatures) -> Vec<ScrapeProtocol> {
+        match &self.scrape_protocols.0 {
+            Some(names) => names.iter().filter_map(|name| ScrapeProtocol::from_name(&name.0)).collect(),
+            None if self.scrape_native_histograms == Some(true) || features.start_zeros => {
+                PROTO_FIRST_SCRAPE_PROTOCOLS.to_vec()
+            }
+            None => DEFAULT_SCRAPE_PROTOCOLS.to_vec(),
+        }
+    }
+
+    /// Writes them out, so that they are printed.
+    pub(crate) fn fill_protocols(&mut self, features: ScrapeFeatures) {
+        let names = self.protocols(features).into_iter().map(|protocol| ProtocolName(protocol.name().to_owned()));
+        self.scrape_protocols.0 = Some(names.collect());
+    }
+
     fn settle_protocols(&mut self, global: &RawGlobal) -> Result<(), Refusal> {
         if self.scrape_protocols.0.is_none() {
-            let histograms = self.scrape_native_histograms == Some(true);
-            let default = if histograms { &PROTO_FIRST_SCRAPE_PROTOCOLS[..] } else { &DEFAULT_SCRAPE_PROTOCOLS[..] };
-            let default = || default.iter().map(|p| ProtocolName(p.name().to_owned())).collect();
-            self.scrape_protocols.0 = Some(global.scrape_protocols.0.clone().unwrap_or_else(default));
+            self.scrape_protocols.0.clone_from(&global.scrape_protocols.0);
         }
         let job = go::quote(&self.job_name);
-        check_protocols(self.scrape_protocols.0.as_deref().unwrap_or_default())
-            .or_else(|e| refuse_at("scrape_protocols", format!("{e} for scrape config with job name {job}")))?;
+        if let Some(protocols) = &self.scrape_protocols.0 {
+            check_protocols(protocols)
+                .or_else(|e| refuse_at("scrape_protocols", format!("{e} for scrape config with job name {job}")))?;
+        }
         if !self.fallback_scrape_protocol.0.is_empty() {
             check_protocol(&self.fallback_scrape_protocol).or_else(|e| {
                 let text = format!("invalid fallback_scrape_protocol for scrape config with job name {job}: {e}");

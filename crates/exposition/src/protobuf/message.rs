@@ -17,6 +17,8 @@ pub(super) struct Metric<'a> {
     pub(super) summary_sum: f64,
     pub(super) quantiles: Vec<(f64, f64)>,
     pub(super) histogram: RawHistogram<'a>,
+    /// Of a counter or summary.
+    pub(super) start: Option<TimestampMs>,
     timestamp_ms: i64,
 }
 
@@ -38,6 +40,7 @@ pub(super) struct RawHistogram<'a> {
     pub(super) positive_deltas: Vec<i64>,
     pub(super) positive_counts: Vec<f64>,
     pub(super) exemplars: Vec<&'a [u8]>,
+    pub(super) start: Option<TimestampMs>,
 }
 
 /// A bucket of a classic histogram.
@@ -91,6 +94,7 @@ impl<'a> Metric<'a> {
             match (number, content) {
                 (1, Content::Fixed64(bits)) => self.counter = f64::from_bits(bits),
                 (2, Content::Bytes(exemplar)) => self.counter_exemplar = Some(exemplar),
+                (3, Content::Bytes(time)) => self.start = Some(read_time(time)?),
                 (1 | 2, _) => return Err(Malformed::WrongWireType),
                 _ => {}
             }
@@ -105,6 +109,7 @@ impl<'a> Metric<'a> {
                 (1, Content::Varint(n)) => self.summary_count = n,
                 (2, Content::Fixed64(bits)) => self.summary_sum = f64::from_bits(bits),
                 (3, Content::Bytes(quantile)) => self.quantiles.push(read_quantile(quantile)?),
+                (4, Content::Bytes(time)) => self.start = Some(read_time(time)?),
                 (1..=3, _) => return Err(Malformed::WrongWireType),
                 _ => {}
             }
@@ -151,6 +156,7 @@ impl<'a> RawHistogram<'a> {
                 (12, Content::Bytes(span)) => self.positive_spans.push(span_of(span)?),
                 (13, content) => content.zigzags(|n| self.positive_deltas.push(n))?,
                 (14, content) => content.doubles(&mut self.positive_counts)?,
+                (15, Content::Bytes(time)) => self.start = Some(read_time(time)?),
                 (16, Content::Bytes(exemplar)) => self.exemplars.push(exemplar),
                 (1..=9 | 12 | 16, _) => return Err(Malformed::WrongWireType),
                 _ => {}

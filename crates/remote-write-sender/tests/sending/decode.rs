@@ -92,6 +92,8 @@ fn read_series(series: &[u8], symbols: Option<&[String]>, samples: &mut Vec<Samp
         2 => values.push(read_sample(bytes(content))),
         n if n == exemplar => values.push(read_exemplar(bytes(content), symbols)),
         n if n == histogram => values.push(read_histogram(bytes(content))),
+        // Metadata, which Prometheus 3.14 leaves out.
+        5 if symbols.is_some() => {}
         _ => panic!("unknown field {number}"),
     });
     samples.extend(values.into_iter().map(|(at, value)| Sample { series: shown(&labels), at, value }));

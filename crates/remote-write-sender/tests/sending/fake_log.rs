@@ -137,6 +137,10 @@ impl SampleLog for FakeLog {
         self.metadata.clone()
     }
 
+    fn family(&self, name: &str) -> Option<Metadata> {
+        SampleLog::metadata(self).remove(name)
+    }
+
     fn newest(&self) -> Option<TimestampMs> {
         self.content.lock().unwrap().newest.map(TimestampMs)
     }

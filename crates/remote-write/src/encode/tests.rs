@@ -52,7 +52,7 @@ fn the_receiver_reads_back_what_was_encoded_in_both_versions() {
         item("c", 4, SentValue::Sample(custom.clone())),
     ];
     let first = encode_v1(&items);
-    let second = encode_v2(&items);
+    let second = encode_v2(&items, |_| None);
     let request = v2::Request::new(&second).unwrap();
     for (version, (Stored { mut lines, histograms }, outcome)) in
         [("1.0", write(Ok(&WriteRequest::new(&first)))), ("2.0", write(Ok(&request)))]
@@ -70,7 +70,7 @@ fn the_receiver_reads_back_what_was_encoded_in_both_versions() {
 #[test]
 fn symbols_are_in_the_order_of_their_first_use() {
     let one = |name| item(name, 1, SentValue::Sample(SampleValue::Float(1.0)));
-    let encoded = encode_v2(&[one("up"), one("a")]);
+    let encoded = encode_v2(&[one("up"), one("a")], |_| None);
     let symbols = ["", "__name__", "up", "job", "a"].iter().flat_map(|text| {
         let len = u8::try_from(text.len()).unwrap();
         [&[4 << 3 | 2, len], text.as_bytes()].concat()
@@ -85,4 +85,23 @@ fn metadata_is_read_back() {
     let encoded = encode_metadata(families.iter().map(|(name, metadata)| (*name, metadata)));
     let (Stored { lines, .. }, _) = write(Ok(&WriteRequest::new(&encoded)));
     assert_eq!(lines, [r#"family a counter "Some help." """#, r#"family b unknown "" """#]);
+}
+
+#[test]
+fn series_of_the_second_version_have_the_metadata_of_their_family() {
+    let one = |name| item(name, 1, SentValue::Sample(SampleValue::Float(1.0)));
+    let typed = SentItem { labels: labels(&[("__name__", "t"), ("__type__", "gauge"), ("__unit__", "u")]), ..one("t") };
+    let family = |name: &str| {
+        let metric_type = [("c", MetricType::Counter), ("h", MetricType::Histogram)].iter().find(|f| f.0 == name)?.1;
+        Some(Metadata { metric_type, help: format!("About {name}."), unit: "seconds".into() })
+    };
+    let encoded = encode_v2(&[one("c_total"), one("c_sum"), one("h_bucket"), one("up"), typed], family);
+    let (Stored { mut lines, .. }, _) = write(Ok(&v2::Request::new(&encoded).unwrap()));
+    lines.retain(|line| line.starts_with("family"));
+    let expected = [
+        r#"family c_total counter "About c." "seconds""#,
+        r#"family h histogram "About h." "seconds""#,
+        r#"family t gauge "" "u""#,
+    ];
+    assert_eq!(lines, expected);
 }

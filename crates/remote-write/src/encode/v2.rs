@@ -3,7 +3,7 @@
 
 use std::collections::HashMap;
 
-use model::{Labels, SampleValue};
+use model::{Labels, Metadata, MetricType, SampleValue};
 
 use super::fields::{put_bytes, put_double, put_histogram, put_nonzero, put_varint};
 use super::{SentItem, SentValue, put_sample};
@@ -15,16 +15,38 @@ struct Symbols<'a> {
 }
 
 impl<'a> Symbols<'a> {
+    fn reference(&mut self, text: &'a str) -> u64 {
+        let next = self.texts.len() as u64;
+        let reference = *self.refs.entry(text).or_insert(next);
+        if reference == next {
+            self.texts.push(text);
+        }
+        reference
+    }
+
+    /// Writes the content of `Metadata`. The labels `__type__` and `__unit__` win over the family.
+    fn put_metadata(&mut self, labels: &'a Labels, family: Option<&'a Metadata>, out: &mut Vec<u8>) {
+        let (mut metric_type, help, mut unit) =
+            family.map_or((MetricType::Unknown, "", ""), |family| (family.metric_type, &family.help, &family.unit));
+        for label in labels.iter().take_while(|label| label.name <= "__unit__") {
+            if label.name == "__type__" {
+                let named = (1..=7).map(MetricType::of_code).find(|known| known.as_str() == label.value);
+                metric_type = named.unwrap_or(metric_type);
+            } else if label.name == "__unit__" {
+                unit = label.value;
+            }
+        }
+        put_nonzero(out, 1, metric_type as u64);
+        for (number, text) in [(3, help), (4, unit)].into_iter().filter(|(_, text)| !text.is_empty()) {
+            put_nonzero(out, number, self.reference(text));
+        }
+    }
+
     /// Writes the labels as packed references.
     fn put_labels(&mut self, labels: &'a Labels, packed: &mut Vec<u8>, out: &mut Vec<u8>) {
         packed.clear();
         for text in labels.iter().flat_map(|label| [label.name, label.value]) {
-            let next = self.texts.len() as u64;
-            let reference = *self.refs.entry(text).or_insert(next);
-            if reference == next {
-                self.texts.push(text);
-            }
-            put_varint(packed, reference);
+            put_varint(packed, self.reference(text));
         }
         if !packed.is_empty() {
             put_bytes(out, 1, packed);
@@ -32,7 +54,11 @@ impl<'a> Symbols<'a> {
     }
 }
 
-pub(super) fn encode(items: &[SentItem]) -> Vec<u8> {
+pub(super) fn encode(items: &[SentItem], family: impl Fn(&str) -> Option<Metadata>) -> Vec<u8> {
+    let mut families = HashMap::new();
+    for name in items.iter().filter_map(|item| item.labels.metric_name()) {
+        families.entry(name).or_insert_with(|| metadata_of(name, &family));
+    }
     let mut symbols = Symbols { texts: vec![""], refs: HashMap::from([("", 0)]) };
     let (mut all_series, mut series) = (Vec::with_capacity(items.len() * 64), Vec::new());
     let (mut value, mut packed) = (Vec::new(), Vec::new());
@@ -48,12 +74,34 @@ pub(super) fn encode(items: &[SentItem]) -> Vec<u8> {
             // Receivers refuse a series that has only exemplars.
             next = items.next_if(|next| matches!(next.value, SentValue::Exemplar { .. }) && next.labels == item.labels);
         }
+        value.clear();
+        let family = item.labels.metric_name().and_then(|name| families.get(name)?.as_ref());
+        symbols.put_metadata(&item.labels, family, &mut value);
+        if !value.is_empty() {
+            put_bytes(&mut series, 5, &value);
+        }
         put_bytes(&mut all_series, 5, &series);
     }
     let mut out = Vec::with_capacity(all_series.len() + symbols.texts.len() * 16);
     symbols.texts.iter().for_each(|text| put_bytes(&mut out, 4, text.as_bytes()));
     out.extend_from_slice(&all_series);
     out
+}
+
+/// The metadata for a metric name. The name of its family may lack a suffix that the type allows.
+fn metadata_of(name: &str, family: impl Fn(&str) -> Option<Metadata>) -> Option<Metadata> {
+    use MetricType::{Counter, GaugeHistogram, Histogram, Info, Summary};
+    family(name).or_else(|| {
+        let (stem, suffix) = name.rsplit_once('_')?;
+        let types: &[MetricType] = match suffix {
+            "total" => &[Counter],
+            "bucket" | "gcount" | "gsum" => &[Histogram, GaugeHistogram],
+            "count" | "sum" => &[Histogram, GaugeHistogram, Summary],
+            "info" => &[Info],
+            _ => return None,
+        };
+        family(stem).filter(|metadata| types.contains(&metadata.metric_type))
+    })
 }
 
 /// Writes the content of a sample, histogram or exemplar. Returns the number of its field in `TimeSeries`.

@@ -1,12 +1,12 @@
-//! Remembers which metadata was stored recently and need not be written again. Remote write 2.0 sends it with every
-//! series of every request, and it would take a considerable part of the log.
+//! Remembers which metadata was stored recently and need not be written again. Remote write 2.0 and OTLP send it
+//! with every request, and it would take a considerable part of the log.
 
 use std::collections::HashSet;
 use std::collections::hash_map::RandomState;
-use std::hash::BuildHasher;
+use std::hash::{BuildHasher, Hash};
 use std::sync::{Mutex, PoisonError};
 
-use model::{DurationMs, Metadata, TimestampMs};
+use model::{DurationMs, TimestampMs};
 
 /// Maximum number of remembered families. Protects memory. Metadata of others is written each time.
 const FAMILIES_MAX: usize = 1 << 16;
@@ -28,16 +28,17 @@ struct SeenFamilies {
 }
 
 impl KnownFamilies {
-    pub(super) fn hash(&self, name: &str, metadata: &Metadata) -> u64 {
-        self.hasher.hash_one((name, metadata))
+    /// Hashes the name and metadata of a family.
+    pub fn hash(&self, family: impl Hash) -> u64 {
+        self.hasher.hash_one(family)
     }
 
-    pub(super) fn has(&self, hash: u64) -> bool {
+    pub fn has(&self, hash: u64) -> bool {
         self.known.lock().unwrap_or_else(PoisonError::into_inner).hashes.contains(&hash)
     }
 
-    /// Forgets all families after [`REMEMBERED_FOR`].
-    pub(super) fn forget_old(&self, now: TimestampMs) {
+    /// Forgets all families after ten minutes.
+    pub fn forget_old(&self, now: TimestampMs) {
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         // Also if the clock moved back.
         let is_recent = known.since.is_some_and(|since| since <= now && now - since < REMEMBERED_FOR);
@@ -47,7 +48,7 @@ impl KnownFamilies {
         }
     }
 
-    pub(super) fn remember(&self, hashes: impl IntoIterator<Item = u64>) {
+    pub fn remember(&self, hashes: impl IntoIterator<Item = u64>) {
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         for hash in hashes {
             if known.hashes.len() < FAMILIES_MAX {

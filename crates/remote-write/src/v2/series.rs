@@ -14,6 +14,7 @@ const WORDS_BYTES_MAX: usize = 2000;
 /// A series while it is decoded. Its vectors are reused for the next one.
 #[derive(Default)]
 pub(crate) struct Series<'a> {
+    bytes: &'a [u8],
     label_refs: Vec<u64>,
     /// Sorted by name.
     labels: Vec<(Symbol<'a>, Symbol<'a>)>,
@@ -33,6 +34,7 @@ pub(crate) struct RawMetadata {
 
 impl<'a> Series<'a> {
     pub(crate) fn read(&mut self, bytes: &'a [u8]) -> Result<(), Malformed> {
+        self.bytes = bytes;
         self.label_refs.clear();
         self.samples.clear();
         self.histograms.clear();
@@ -61,6 +63,40 @@ impl<'a> Series<'a> {
     pub(crate) fn resolve(&mut self, symbols: &Symbols<'a>) -> Result<(), String> {
         resolve(&self.label_refs, symbols, &mut self.labels)
             .map_err(|why| format!("parsing labels for series {}: {why}", refs_in_words(&self.label_refs)))
+    }
+
+    /// Replaces `__type__` and `__unit__` by the metadata, if there is a type or a unit.
+    pub(crate) fn set_type_and_unit(&mut self, symbols: &Symbols<'a>) {
+        let metric_type = Some(self.metadata.metric_type).filter(|known| *known != MetricType::Unknown);
+        let unit = symbols.get(self.metadata.unit).filter(|unit| !unit.bytes().is_empty());
+        if metric_type.is_none() && unit.is_none() {
+            return;
+        }
+        for (name, value) in [("__type__", metric_type.map(|known| Symbol::Text(known.as_str()))), ("__unit__", unit)] {
+            self.labels.retain(|label| label.0.bytes() != name.as_bytes());
+            self.labels.extend(value.map(|value| (Symbol::Text(name), value)));
+        }
+        self.labels.sort_by(|a, b| a.0.bytes().cmp(b.0.bytes()));
+    }
+
+    /// The start timestamps of the samples and of the histograms. 0 is unknown.
+    pub(crate) fn starts(&self) -> Result<[Vec<i64>; 2], Malformed> {
+        let (mut starts, mut fields) = ([Vec::new(), Vec::new()], Fields::new(self.bytes));
+        while let Some(field) = fields.next()? {
+            let (list, wanted, message) = match field {
+                (2, Content::Bytes(sample)) => (0, 3, sample),
+                (3, Content::Bytes(histogram)) => (1, 17, histogram),
+                _ => continue,
+            };
+            let (mut start, mut fields) = (0, Fields::new(message));
+            while let Some((number, content)) = fields.next()? {
+                if let (true, Content::Varint(n)) = (number == wanted, content) {
+                    start = n.cast_signed();
+                }
+            }
+            starts[list].push(start);
+        }
+        Ok(starts)
     }
 
     /// Returns the metadata of the family, after checking its references.

@@ -337,6 +337,20 @@ async fn each_range_is_closed_once_and_dropped_by_all_members() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_agent_frees_ranges_without_writing_blocks() {
+    let mut closers = Closers::new().await;
+    closers.closers[0] = Arc::new(Arc::into_inner(closers.closer(0).1).unwrap().discarding());
+    closers.group.set_clock(closers.due(0));
+    closers.close_all(&[0]).await;
+    closers.group.set_clock(closers.due(0) + DurationMs::mins(31));
+    closers.closers[0].run().await.unwrap();
+    assert!(closers.group.read(0).await.is_empty());
+    let objects: Vec<_> = closers.objects.list(None).try_collect().await.unwrap();
+    assert!(objects.iter().all(|object| object.location.as_ref().starts_with("closed/")), "{objects:?}");
+    assert_eq!(*closers.losses.lock(), Some(Vec::new()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn overdue_ranges_are_closed_by_one_member_in_one_run_although_it_has_to_pull() {
     let mut closers = Closers::new().await;
     closers.group.settled().await;

@@ -32,7 +32,8 @@ const GO: &str = "it configures the Go runtime";
 const COMPACTION: &str = "compaction has its own rules";
 const OWN_STORAGE: &str = "it configures Prometheus' storage; Narthex has its own";
 const NO_CONSOLES: &str = "there are no console templates";
-const NO_AGENT: &str = "there is no agent mode";
+const AGENT_STORAGE: &str = "an agent keeps what waits for a store, up to --storage.remote.backlog-size";
+const NO_AGENT: &str = "there is no --agent";
 const NO_REMOTE_READ: &str = "there is no remote read API";
 const TIMESTAMPS: &str = "timestamps are aligned as by default";
 const OTHER_ROLE: &str = "this role does not need it";
@@ -49,17 +50,16 @@ const OF_PROMETHEUS: &[(&str, Form, &str)] = &[
     ("scrape.discovery-reload-interval", Value, "changes of targets need no throttling"),
     ("scrape.name-escaping-scheme", Value, "`metric_name_escaping_scheme` in the configuration sets it"),
     ("scrape.timestamp-tolerance", Value, TIMESTAMPS),
-    ("storage.agent.checkpoint-batch-size", Value, NO_AGENT),
-    ("storage.agent.checkpoint-from-in-memory-series", Switch, NO_AGENT),
-    ("storage.agent.no-lockfile", Switch, NO_AGENT),
-    ("storage.agent.path", Value, NO_AGENT),
-    ("storage.agent.retention.max-time", Value, NO_AGENT),
-    ("storage.agent.retention.min-time", Value, NO_AGENT),
-    ("storage.agent.use-lockfile", Switch, NO_AGENT),
-    ("storage.agent.wal-compression", Switch, NO_AGENT),
-    ("storage.agent.wal-compression-type", Value, NO_AGENT),
-    ("storage.agent.wal-segment-size", Value, NO_AGENT),
-    ("storage.agent.wal-truncate-frequency", Value, NO_AGENT),
+    ("storage.agent.checkpoint-batch-size", Value, AGENT_STORAGE),
+    ("storage.agent.checkpoint-from-in-memory-series", Switch, AGENT_STORAGE),
+    ("storage.agent.no-lockfile", Switch, "the data directory is always locked"),
+    ("storage.agent.retention.max-time", Value, AGENT_STORAGE),
+    ("storage.agent.retention.min-time", Value, AGENT_STORAGE),
+    ("storage.agent.use-lockfile", Switch, "the data directory is always locked"),
+    ("storage.agent.wal-compression", Switch, AGENT_STORAGE),
+    ("storage.agent.wal-compression-type", Value, AGENT_STORAGE),
+    ("storage.agent.wal-segment-size", Value, AGENT_STORAGE),
+    ("storage.agent.wal-truncate-frequency", Value, AGENT_STORAGE),
     ("storage.exemplars.exemplars-limit", Value, "`storage.exemplars.max_exemplars` in the configuration sets it"),
     ("storage.remote.read-concurrent-limit", Value, NO_REMOTE_READ),
     ("storage.remote.read-max-bytes-in-frame", Value, NO_REMOTE_READ),
@@ -81,7 +81,6 @@ const OF_PROMETHEUS: &[(&str, Form, &str)] = &[
     ("storage.tsdb.wal-segment-size", Value, OWN_STORAGE),
     ("web.console.libraries", Value, NO_CONSOLES),
     ("web.console.templates", Value, NO_CONSOLES),
-    ("web.enable-otlp-receiver", Switch, "OTLP is not supported"),
     ("web.local-assets", Value, "the web page is part of the program"),
     ("web.max-notifications-subscribers", Value, "live notifications are not supported"),
     ("web.remote-write-receiver.accepted-protobuf-messages", Value, "both remote write messages are always accepted"),
@@ -145,6 +144,9 @@ pub(super) fn parse(arguments: Vec<OsString>) -> Result<(CommandLine, Vec<Accept
     let mut line = CommandLine::from_arg_matches(&matches).map_err(|e| e.format(&mut command))?;
     let given = matches.subcommand().map(|(_, matches)| matches);
     without_effect.retain(|flag| given.is_some_and(|given| is_given(given, flag.name)));
+    if matches!(&line.command, super::Command::All(all) if all.agent_path.is_some() && !all.is_agent()) {
+        without_effect.push(Accepted { name: "storage.agent.path", form: Value, reason: NO_AGENT });
+    }
     if let Some((role, given)) = role.zip(given) {
         line.values = values::read(&role, flags_of(&role), given);
         line.note_given(flags_of(&role), given, &without_effect);
@@ -310,6 +312,18 @@ mod tests {
         let expected = ["storage.tsdb.min-block-duration", "storage.tsdb.wal-compression", "web.console.libraries"];
         assert_eq!(without_effect, expected);
         assert_eq!(all(&[]).1, Vec::<&str>::new());
+    }
+
+    #[test]
+    fn an_agent_refuses_the_flags_of_a_server_and_has_its_own_directory() {
+        let agent = |flags: &[&str]| all(flags).0.for_mode().map(|flags| flags.storage.path).map_err(|e| e.to_string());
+        assert_eq!(agent(&["--agent", "--storage.remote.flush-deadline=1s"]), Ok("data-agent/narthex-agent".into()));
+        assert_eq!(agent(&["--enable-feature=agent", "--storage.agent.path=/a"]), Ok("/a/narthex-agent".into()));
+        assert_eq!(agent(&["--storage.agent.path=/a", "--query.timeout=1s"]), Ok("data/".into()));
+        assert_eq!(all(&["--storage.agent.path=/a"]).1, ["storage.agent.path"]);
+        let refused = agent(&["--agent", "--storage.path=a", "--query.timeout=1s", "--storage.tsdb.no-lockfile"]);
+        let names = r#"["--query.timeout" "--storage.tsdb.no-lockfile" "--storage.tsdb.path"]"#;
+        assert_eq!(refused, Err(format!("The following flag(s) can not be used in agent mode: {names}")));
     }
 
     #[test]

@@ -5,6 +5,7 @@ use clap::{Arg, ArgMatches};
 use tracing::info;
 
 use super::{Accepted, Command, CommandLine};
+use crate::flags::features_without_effect;
 
 /// The flags that are on the command line.
 #[derive(Clone, Debug, Default)]
@@ -29,18 +30,18 @@ impl CommandLine {
             names.find(|name| self.values.contains_key(*name)).map(str::to_owned)
         };
         let names = flags.filter(is_given).filter_map(shown).collect();
-        let (web, query) = match &mut self.command {
-            Command::All(flags) => (&mut flags.web, Some(&flags.query)),
-            Command::Ruler(flags) => (&mut flags.node.web, Some(&flags.query)),
-            Command::Querier(flags) => (&mut flags.node.web, Some(&flags.query)),
+        let (web, features) = match &mut self.command {
+            Command::All(flags) => (&mut flags.web, Some(&flags.query.enable_feature)),
+            Command::Ruler(flags) => (&mut flags.node.web, Some(&flags.query.enable_feature)),
+            Command::Querier(flags) => (&mut flags.node.web, Some(&flags.query.enable_feature)),
             Command::Ingester(flags) => (&mut flags.node.web, None),
-            Command::Distributor(flags) => (&mut flags.node.web, None),
+            Command::Distributor(flags) => (&mut flags.node.web, Some(&flags.features.enable_feature)),
             Command::Store(flags) => (&mut flags.node.web, None),
             Command::Compactor(flags) => (&mut flags.node.web, None),
-            Command::Scraper(flags) => (&mut flags.node.web, None),
+            Command::Scraper(flags) => (&mut flags.node.web, Some(&flags.features.enable_feature)),
             Command::Admin(_) | Command::Tool(_) => return,
         };
-        let features = query.into_iter().flat_map(|query| query.features_without_effect());
+        let features = features.into_iter().flat_map(|features| features_without_effect(features));
         let features = features.map(|(feature, reason)| (format!("--enable-feature={feature}"), reason));
         let flags = without_effect.iter().map(|flag| (format!("--{}", flag.name), flag.reason));
         web.given = GivenFlags { names, without_effect: flags.chain(features).collect() };

@@ -16,6 +16,7 @@ use server::ComputePool;
 use storage::Queryable;
 use tracing::{info, warn};
 
+use super::write_flags::WRITE_FEATURES;
 use super::{MemoryFlags, Runs, duration, model_duration};
 
 /// Computations that wait for a thread.
@@ -113,14 +114,9 @@ impl QueryFlags {
         Ok(evaluator.with_active_queries(active))
     }
 
-    /// The features of `--enable-feature` that have no effect, each with the reason.
-    pub(crate) fn features_without_effect(&self) -> impl Iterator<Item = (&String, &'static str)> {
-        self.enable_feature.iter().filter_map(|feature| Some((feature, no_effect_reason(feature)?)))
-    }
-
     /// The options of queries. Logs which features of `--enable-feature` have no effect.
     pub(crate) fn api_options(&self, active_config: &Arc<ActiveConfig>) -> ApiOptions {
-        for (feature, reason) in self.features_without_effect() {
+        for (feature, reason) in features_without_effect(&self.enable_feature) {
             warn!(feature, "{reason}");
         }
         let (parse, engine) = features::options(|feature| self.enables(feature));
@@ -138,12 +134,13 @@ impl QueryFlags {
 }
 
 /// Features of Prometheus 2 and 3 that are always on in Narthex.
-const ALWAYS_ON: [&str; 11] = [
+const ALWAYS_ON: [&str; 12] = [
     // `--config.auto-reload` acts on it.
     "auto-reload-config",
     "exemplar-storage",
     "expand-external-labels",
     "memory-snapshot-on-shutdown",
+    "metadata-wal-records",
     "no-default-scrape-port",
     "no-scrape-default-port",
     "ooo-native-histograms",
@@ -166,10 +163,16 @@ const INTERNAL: [&str; 6] = [
     "use-uncached-io",
 ];
 
+/// The features of `--enable-feature` that have no effect, each with the reason.
+pub(crate) fn features_without_effect(features: &[String]) -> impl Iterator<Item = (&String, &'static str)> {
+    features.iter().filter_map(|feature| Some((feature, no_effect_reason(feature)?)))
+}
+
 /// Why a name in `--enable-feature` has no effect; `None` if the feature is on.
 fn no_effect_reason(feature: &str) -> Option<&'static str> {
     match feature {
-        "" | CONCURRENT_RULES => None,
+        "" | "agent" | CONCURRENT_RULES => None,
+        known if WRITE_FEATURES.contains(&known) => None,
         known if features::is_known(known) || ALWAYS_ON.contains(&known) => None,
         internal if INTERNAL.contains(&internal) => {
             Some("this feature of --enable-feature changes only internals of Prometheus and has no effect in Narthex")

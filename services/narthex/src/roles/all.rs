@@ -25,7 +25,7 @@ use server::{Metrics, clock};
 use tokio::sync::watch;
 use tracing::info;
 
-use super::wiring::{scraper_environment, scraper_limits, writer_reloader};
+use super::wiring::{receiver_reloaders, scraper_environment, scraper_limits};
 use crate::environment;
 use crate::flags::{ConfigFlags, FlagValues, Runs};
 use crate::startup::{CloseListeners, RunningProcess, block_on, listen_http, stop_signal};
@@ -40,14 +40,15 @@ use local_storage::{LocalStorage, StorageInputs};
 const BLOCKS_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) fn run(flags: &AllFlags, values: FlagValues) -> anyhow::Result<()> {
-    block_on(serve(flags, values))
+    block_on(serve(&flags.for_mode()?, values))
 }
 
 async fn serve(flags: &AllFlags, values: FlagValues) -> anyhow::Result<()> {
     // Report mistakes of the user before anything starts.
     let metrics = &Metrics::default();
     let active_config = load_config(flags, metrics)?;
-    let retention = retention_text(&active_config.config());
+    let retention =
+        if flags.is_agent() { "none: agent mode".to_owned() } else { retention_text(&active_config.config()) };
     info!(retention = if retention.is_empty() { "for ever" } else { &retention }, "configuration loaded");
     let data = DataDir::open(&flags.storage.path)?;
     let (incarnation, bucket) = (data.incarnation, flags.bucket.open(&flags.storage)?);
@@ -71,10 +72,11 @@ async fn serve(flags: &AllFlags, values: FlagValues) -> anyhow::Result<()> {
     let roles = Roles::open(flags, &storage, &active_config, metrics).await?;
     let status = Arc::new(QueryApiStatus::new(values, active_config.clone(), recent(&storage), process.stop.clone()));
     let routes = roles.routes(flags, &storage, &active_config, &status, metrics)?;
+    let routes = if flags.is_agent() { querier::refuse_queries(routes) } else { routes };
 
     // Work.
     storage.start(flags, &process.stopped);
-    active_config.start(roles.reloaders(&storage, reloaded), process.stopped.clone()).await?;
+    active_config.start(roles.reloaders(flags, &storage, reloaded), process.stopped.clone()).await?;
     let evaluating = tokio::spawn(roles.rules.clone().run(process.stopped.clone()));
     startup_router.set_routes(routes);
     // Clients send queries when `/-/ready` succeeds. Most buckets are listed by then, so that the results are complete.
@@ -97,11 +99,14 @@ async fn serve(flags: &AllFlags, values: FlagValues) -> anyhow::Result<()> {
 }
 
 fn load_config(flags: &AllFlags, metrics: &Metrics) -> anyhow::Result<Arc<ActiveConfig>> {
-    flags.check()?;
+    flags.receiver_options()?;
     let retention_by_disk = flags.block_location() == BlockLocation::Disk;
     let supported = Supported { rules: true, retention: true, retention_by_disk };
     let active_config = ConfigFlags::load_source(flags.config_source(), supported, metrics)?;
     active_config::check_clients(&active_config.config(), &environment::proxies())?;
+    if flags.is_agent() {
+        active_config.config().check_for_agent()?;
+    }
     Ok(active_config)
 }
 
@@ -113,6 +118,7 @@ fn recent(storage: &LocalStorage) -> RecentSamples {
 /// The parts that write to the storage and read from it.
 struct Roles {
     scraper: Arc<Scraper>,
+    distributor: Arc<Distributor>,
     rules: Arc<Manager>,
     evaluator: Evaluator,
     queries: ApiOptions,
@@ -149,17 +155,23 @@ impl Roles {
             metrics,
         };
         let rules = Manager::open(flags.rules.options(&flags.web, &flags.query, &queries), components);
-        Ok(Roles { scraper, rules: rules.context("open the state of alerts")?, evaluator, queries })
+        let (limits, options) = (flags.query.memory.for_writes(), flags.receiver_options()?);
+        let distributor = Distributor::with_options(storage.writer.clone(), limits, options, metrics);
+        Ok(Roles { scraper, distributor, rules: rules.context("open the state of alerts")?, evaluator, queries })
     }
 
     /// `remote_write` comes before the jobs, so that all samples of the first scrape are sent.
-    fn reloaders(&self, storage: &LocalStorage, reloaded: watch::Sender<Arc<Config>>) -> Reloaders {
+    fn reloaders(&self, flags: &AllFlags, storage: &LocalStorage, reloaded: watch::Sender<Arc<Config>>) -> Reloaders {
         let sender = storage.sender.clone();
-        writer_reloader(&storage.writer)
+        let reloaders = receiver_reloaders(&storage.writer, &self.distributor)
             .with_channel("storage", reloaded)
             .with_entries("remote_write", move |config| sender.apply(config).into_iter().map(Cause::from).collect())
-            .with("scrape_configs", self.scraper.clone())
-            .with("rules", self.rules.clone())
+            .with("scrape_configs", self.scraper.clone());
+        if flags.is_agent() {
+            reloaders.with_check("agent", |config| Ok(config.check_for_agent()?))
+        } else {
+            reloaders.with("rules", self.rules.clone())
+        }
     }
 
     fn routes(
@@ -195,12 +207,11 @@ impl Roles {
             ..self.queries.clone()
         };
         let api = Arc::new(Api::new(self.evaluator.clone(), sources, options));
-        let distributor = Distributor::new(storage.writer.clone(), flags.query.memory.for_writes(), metrics);
         let location = flags.block_location();
         let bucket = (location != BlockLocation::Disk).then(|| storage.bucket_status.clone());
         let cluster_status =
             cluster_status::routes(bucket, &storage.ingester, location.merges().then(|| storage.compaction.clone()));
-        let routes = flags.api.guard(api.router(), &flags.web)?.merge(distributor.router()).merge(cluster_status);
+        let routes = flags.api.guard(api.router(), &flags.web)?.merge(self.distributor.router()).merge(cluster_status);
         let routes = routes.merge(problem_routes(metrics, &flags.web.given));
         if !flags.rules.enable_rules_api {
             return Ok(routes);

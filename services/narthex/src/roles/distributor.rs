@@ -1,16 +1,16 @@
-//! `narthex distributor`: takes remote write.
+//! `narthex distributor`: takes remote write and OTLP.
 
 use clap::Args;
 use cluster::Role;
 use distributor::Distributor;
 
-use super::wiring::{cluster_writer, unplaced_partitions, writer_reloader};
-use crate::flags::{ConfigFlags, FlagValues, MemoryFlags, NodeFlags};
+use super::wiring::{cluster_writer, receiver_reloaders, unplaced_partitions};
+use crate::flags::{ConfigFlags, FeatureFlags, FlagValues, MemoryFlags, NodeFlags, ReceiverFlags};
 use crate::node::{self, Kind, Node, RunningRole};
 use crate::status::config_routes;
 
-const CONFIG_HELP: &str = "Configuration in the format of prometheus.yml: storage.tsdb.out_of_order_time_window is \
-    read";
+const CONFIG_HELP: &str = "Configuration in the format of prometheus.yml: otlp and \
+    storage.tsdb.out_of_order_time_window are read";
 
 #[derive(Args, Debug, Clone)]
 #[command(mut_arg("config_file", |flag| flag.help(CONFIG_HELP)))]
@@ -21,6 +21,10 @@ pub(crate) struct DistributorFlags {
     pub(crate) config: ConfigFlags,
     #[command(flatten)]
     pub(crate) memory: MemoryFlags,
+    #[command(flatten)]
+    pub(crate) receiver: ReceiverFlags,
+    #[command(flatten)]
+    pub(crate) features: FeatureFlags,
 }
 
 pub(crate) fn run(flags: &DistributorFlags, values: FlagValues) -> anyhow::Result<()> {
@@ -31,8 +35,9 @@ pub(crate) fn run(flags: &DistributorFlags, values: FlagValues) -> anyhow::Resul
 async fn start_role(node: &Node, flags: &DistributorFlags, values: FlagValues) -> anyhow::Result<RunningRole> {
     let active_config = flags.config.load(&node.metrics)?;
     let writer = cluster_writer(node, &active_config);
-    let distributor = Distributor::new(writer.clone(), flags.memory.for_writes(), &node.metrics);
-    active_config.start(writer_reloader(&writer), node.stopped.clone()).await?;
+    let options = flags.receiver.of_node(&flags.features.enable_feature, querier::ApiOptions::default().lookback)?;
+    let distributor = Distributor::with_options(writer.clone(), flags.memory.for_writes(), options, &node.metrics);
+    active_config.start(receiver_reloaders(&writer, &distributor), node.stopped.clone()).await?;
     let lifecycle = config_routes(values, active_config, node.stop.clone(), flags.config.enable_lifecycle);
     Ok(RunningRole {
         router: distributor.router().merge(lifecycle),

@@ -1,4 +1,4 @@
-//! `narthex querier`: PromQL and Prometheus' HTTP API for the whole cluster. Also accepts remote write.
+//! `narthex querier`: PromQL and Prometheus' HTTP API for the whole cluster. Also accepts remote write and OTLP.
 
 mod administration;
 mod cluster_sources;
@@ -11,15 +11,17 @@ use distributor::Distributor;
 use querier::{Administration, Api, ApiOptions, ApiSources, ClusterRules, ClusterRulesApi, ClusterScrapers};
 
 use super::wiring::{
-    cluster_reader, cluster_writer, expect_scraper, unplaced_partitions, without_deleted, writer_reloader,
+    cluster_reader, cluster_writer, expect_scraper, receiver_reloaders, unplaced_partitions, without_deleted,
 };
-use crate::flags::{ApiFlags, ConfigFlags, FlagValues, ForeignFlags, NodeFlags, PageCacheFlags, QueryFlags, Runs};
+use crate::flags::{
+    ApiFlags, ConfigFlags, FlagValues, ForeignFlags, NodeFlags, PageCacheFlags, QueryFlags, ReceiverFlags, Runs,
+};
 use crate::node::{self, Kind, Node, RunningRole};
 use crate::status::{QueryApiStatus, RecentSamples};
 use administration::ClusterAdministration;
 use cluster_sources::ClusterSources;
 
-const CONFIG_HELP: &str = "Configuration in the format of prometheus.yml: global and \
+const CONFIG_HELP: &str = "Configuration in the format of prometheus.yml: global, otlp and \
     storage.tsdb.out_of_order_time_window are read";
 
 #[derive(Args, Debug, Clone)]
@@ -37,6 +39,8 @@ pub(crate) struct QuerierFlags {
     pub(crate) foreign: ForeignFlags,
     #[command(flatten)]
     pub(crate) page_cache: PageCacheFlags,
+    #[command(flatten)]
+    pub(crate) receiver: ReceiverFlags,
 }
 
 pub(crate) fn run(flags: &QuerierFlags, values: FlagValues) -> anyhow::Result<()> {
@@ -49,7 +53,9 @@ async fn start_role(node: &Node, flags: &QuerierFlags, values: FlagValues) -> an
     let cluster = cluster_reader(node.map.clone(), node.connections.clone(), &node.metrics, &active_config);
     expect_scraper(node.map.clone(), &node.metrics, &active_config);
     let writer = cluster_writer(node, &active_config);
-    let distributor = Distributor::new(writer.clone(), flags.query.memory.for_writes(), &node.metrics);
+    let receiver = flags.receiver.of_node(&flags.query.enable_feature, flags.query.lookback_delta)?;
+    let distributor =
+        Distributor::with_options(writer.clone(), flags.query.memory.for_writes(), receiver, &node.metrics);
     let recent = RecentSamples::Cluster(cluster.clone());
     let rules_api = ClusterRulesApi::new(node.connections.clone());
     drop(tokio::spawn(rules_api.clone().announce(flags.node.web.external_url(), node.stopped.clone())));
@@ -75,7 +81,7 @@ async fn start_role(node: &Node, flags: &QuerierFlags, values: FlagValues) -> an
     let options =
         ApiOptions { cors_origin, administration, lifecycle_enabled, ..flags.query.api_options(&active_config) };
     let api = Arc::new(Api::new(evaluator, sources, options));
-    active_config.start(writer_reloader(&writer), node.stopped.clone()).await?;
+    active_config.start(receiver_reloaders(&writer, &distributor), node.stopped.clone()).await?;
     state.set_ready();
     Ok(RunningRole {
         router: flags.api.guard(api.router(), &flags.node.web)?.merge(distributor.router()).merge(rules_api.router()),

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use active_config::{Source, Supported};
 use anyhow::Context;
 use clap::Args;
 use cluster::Role;
@@ -12,7 +13,9 @@ use tonic::service::Routes;
 use tracing::warn;
 
 use super::wiring::{cluster_writer, scraper_environment, scraper_limits, unplaced_partitions, writer_reloader};
-use crate::flags::{ConfigFlags, FlagValues, KubernetesFlags, MemoryFlags, NodeFlags, Runs};
+use crate::flags::{
+    ConfigFlags, FeatureFlags, FlagValues, KubernetesFlags, MemoryFlags, NodeFlags, Runs, scrape_features,
+};
 use crate::node::{self, Kind, Node, RunningRole};
 use crate::status::config_routes;
 
@@ -32,6 +35,8 @@ pub(crate) struct ScraperFlags {
     pub(crate) kubernetes: KubernetesFlags,
     #[command(flatten)]
     pub(crate) memory: MemoryFlags,
+    #[command(flatten)]
+    pub(crate) features: FeatureFlags,
 }
 
 pub(crate) fn run(flags: &ScraperFlags, values: FlagValues) -> anyhow::Result<()> {
@@ -40,7 +45,8 @@ pub(crate) fn run(flags: &ScraperFlags, values: FlagValues) -> anyhow::Result<()
 }
 
 async fn start_role(node: &Node, flags: &ScraperFlags, values: FlagValues) -> anyhow::Result<RunningRole> {
-    let active_config = flags.config.load(&node.metrics)?;
+    let source = Source { scrape_features: scrape_features(&flags.features.enable_feature), ..flags.config.source() };
+    let active_config = ConfigFlags::load_source(source, Supported::default(), &node.metrics)?;
     let writer = cluster_writer(node, &active_config);
     let sharing = Sharing { me: node.own.replica.node.clone(), map: node.map.clone() };
     let settings = scraper_environment();

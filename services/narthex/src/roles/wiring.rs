@@ -6,6 +6,7 @@ use active_config::{ActiveConfig, Reloaders};
 use anyhow::Context;
 use cluster::ClusterMap;
 use deletions::{Deletions, WithoutDeleted};
+use distributor::Distributor;
 use fanout::{Cluster, Timing};
 use grpc::Connections;
 use model::TenantId;
@@ -60,6 +61,12 @@ pub(crate) fn add_task_service(
 pub(crate) fn writer_reloader(writer: &Arc<Writer>) -> Reloaders {
     let writer = writer.clone();
     Reloaders::default().with_fn("writer", move |config| writer.set_window(config.storage.window()))
+}
+
+/// The first reloaders of every role that receives samples.
+pub(crate) fn receiver_reloaders(writer: &Arc<Writer>, distributor: &Arc<Distributor>) -> Reloaders {
+    let distributor = distributor.clone();
+    writer_reloader(writer).with_fn("otlp", move |config| distributor.apply(config))
 }
 
 pub(crate) fn remote_write_transport() -> Arc<HttpTransport> {

@@ -56,7 +56,7 @@ const EXPERIMENTAL_AGGREGATIONS: [&str; 2] = ["limit_ratio", "limitk"];
 pub(crate) fn features(api: &Api) -> ApiResult {
     let mut all: Features = api.sources.status.features();
     for (area, name, on) in own_features(api) {
-        all.entry(area.to_owned()).or_default().insert(name.to_owned(), on);
+        all.entry(area.to_owned()).or_default().entry(name.to_owned()).or_insert(on);
     }
     let functions = FUNCTIONS.iter().map(|f| ("promql_functions", f.name, f.experimental));
     let aggregations = EXPERIMENTAL_AGGREGATIONS.map(|name| (name, true));

@@ -1,7 +1,7 @@
 //! `/federate`: the newest sample of each selected series, as a body that another Prometheus scrapes.
 //!
-//! Bodies are in the text format, which has no native histograms. As in Prometheus, histograms with custom buckets
-//! become classic ones, and exponential ones are omitted.
+//! Bodies are in protobuf or in the text format. As in Prometheus, histograms with custom buckets become classic ones,
+//! and the text format omits exponential ones.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -13,7 +13,8 @@ use axum::http::{Method, StatusCode, header};
 use axum::response::Response;
 use axum::routing::any;
 use chunkenc::HistogramSamples;
-use exposition::{Encoder, Escaping, Family, Offer, ResponseFormat, Value, escape_name, negotiate};
+use exposition::protobuf::{self, MessageEncoder};
+use exposition::{Encoder, Escaping, Family, Offer, Value, escape_name, negotiate, negotiate_protobuf};
 use futures::StreamExt;
 use model::{
     CounterResetHint, FloatHistogram, Labels, METRIC_NAME, MatchOp, Matcher, MetricType, TenantId, TimeRange,
@@ -43,8 +44,10 @@ impl Newest {
     fn bytes(&self) -> u64 {
         let of_sample = match &self.sample {
             Sample::Float(_) => 0,
-            // A bound and a count for each bucket.
-            Sample::Histogram(histogram) => size_of::<FloatHistogram>() + 2 * size_of_val(&histogram.custom_values[..]),
+            Sample::Histogram(h) => {
+                let numbers = h.custom_values.len() + h.positive_buckets.len() + h.negative_buckets.len();
+                size_of::<FloatHistogram>() + 8 * (numbers + h.positive_spans.len() + h.negative_spans.len())
+            }
         };
         held::text_bytes(&self.name) + held::labels_bytes(&self.labels) + (size_of::<Newest>() + of_sample) as u64
     }
@@ -56,11 +59,10 @@ enum Sample {
 }
 
 impl Sample {
-    /// Whether the text format can represent the sample.
-    fn is_representable(&self) -> bool {
+    fn is_stale(&self) -> bool {
         match self {
-            Sample::Float(value) => !model::is_stale(*value),
-            Sample::Histogram(histogram) => histogram.is_custom() && !histogram.is_stale(),
+            Sample::Float(value) => model::is_stale(*value),
+            Sample::Histogram(histogram) => histogram.is_stale(),
         }
     }
 
@@ -133,14 +135,25 @@ async fn respond(api: &Api, sets: Vec<Vec<Matcher>>, accept: &str, encoding: Enc
     for set in sets {
         newest.extend(select(api, set, now, &memory).await?);
     }
-    let (response_format, escaping) = negotiate(accept, Offer::Text, Escaping::Underscores);
+    let (body, escaping, content_type) = match negotiate_protobuf(accept, Escaping::Underscores) {
+        Some(escaping) => {
+            let content_type = format!("{}; escaping={}", protobuf::CONTENT_TYPE, escaping.as_str());
+            (Body::Protobuf(MessageEncoder::default()), escaping, content_type)
+        }
+        None => {
+            let (format, escaping) = negotiate(accept, Offer::Text, Escaping::Underscores);
+            newest.retain(|one: &Newest| !matches!(&one.sample, Sample::Histogram(h) if !h.is_custom()));
+            // `escaped` escapes the names.
+            (Body::Text(Encoder::new(format, Escaping::AllowUtf8)), escaping, format.content_type(escaping))
+        }
+    };
     let external = api.sources.status.external_labels();
     let write = move || {
-        let text = write_body(newest, &external, escaping, response_format, &memory)?;
+        let text = write_body(newest, &external, escaping, body, &memory)?;
         answer::compress(text, encoding).map(|text| held::body(text, memory)).map_err(ApiError::internal)
     };
     let text = api.compute(write).await??;
-    Ok(answer::compressed(response_format.content_type(escaping), encoding, text))
+    Ok(answer::compressed(content_type, encoding, text))
 }
 
 async fn select(
@@ -173,7 +186,7 @@ async fn select(
     Ok(newest)
 }
 
-/// `None` if the series has no sample or has ended, or if its newest sample is a histogram without a text format.
+/// `None` if the series has no sample or has ended.
 fn newest_of(series: Series, range: TimeRange) -> Result<Option<Newest>, chunkenc::DecodeError> {
     let mut newest: Option<(i64, Sample)> = None;
     for chunk in &series.chunks {
@@ -187,7 +200,7 @@ fn newest_of(series: Series, range: TimeRange) -> Result<Option<Newest>, chunken
             };
         }
     }
-    let Some((at, sample)) = newest.filter(|(_, sample)| sample.is_representable()) else { return Ok(None) };
+    let Some((at, sample)) = newest.filter(|(_, sample)| !sample.is_stale()) else { return Ok(None) };
     let Some(name) = series.labels.metric_name().map(str::to_owned) else { return Ok(None) };
     Ok(Some(Newest { name, labels: series.labels, at: TimestampMs(at), sample }))
 }
@@ -227,15 +240,18 @@ fn escaped(name: &str, escaping: Escaping) -> Cow<'_, str> {
     if is_legacy_metric_name(name) { Cow::Borrowed(name) } else { escape_name(name, escaping) }
 }
 
+enum Body {
+    Text(Encoder),
+    Protobuf(MessageEncoder),
+}
+
 fn write_body(
     mut all: Vec<Newest>,
     external: &Labels,
     escaping: Escaping,
-    response_format: ResponseFormat,
+    mut body: Body,
     memory: &Reservation,
 ) -> Result<Vec<u8>, QueryError> {
-    // `escaped` has already escaped the names.
-    let mut encoder = Encoder::new(response_format, Escaping::AllowUtf8);
     all.sort_by(|a, b| (&a.name, &a.labels).cmp(&(&b.name, &b.labels)));
     // Several selectors may match the same series.
     all.dedup_by(|a, b| a.labels == b.labels);
@@ -247,7 +263,9 @@ fn write_body(
     let mut family = None;
     for one in &all {
         let (name, metric_type) = (&escaped(&one.name, escaping), one.sample.metric_type());
-        if family != Some((&one.name, metric_type)) {
+        if let Body::Text(encoder) = &mut body
+            && family != Some((&one.name, metric_type))
+        {
             encoder.family(&Family { name, metric_type, help: None, unit: None });
             family = Some((&one.name, metric_type));
         }
@@ -255,13 +273,24 @@ fn write_body(
         let absent = added.iter().copied().filter(|(name, _)| one.labels.get(name).is_none());
         let labels: Vec<(Cow<'_, str>, &str)> = own.chain(absent).map(|(n, v)| (escaped(n, escaping), v)).collect();
         let labels: Vec<(&str, &str)> = labels.iter().map(|(name, value)| (name.as_ref(), *value)).collect();
-        match &one.sample {
-            Sample::Float(value) => encoder.sample(name, labels, Value::Float(*value), Some(one.at), None),
-            Sample::Histogram(histogram) => write_classic(&mut encoder, name, &labels, histogram, one.at, memory)?,
+        match (&mut body, &one.sample) {
+            (Body::Text(text), Sample::Float(value)) => {
+                text.sample(name, labels, Value::Float(*value), Some(one.at), None)
+            }
+            (Body::Text(text), Sample::Histogram(h)) => write_classic(text, name, &labels, h, one.at, memory)?,
+            (Body::Protobuf(messages), Sample::Float(value)) => messages.float(name, &labels, *value, one.at),
+            (Body::Protobuf(messages), Sample::Histogram(h)) => messages.histogram(name, &labels, h, one.at),
         }
-        memory.grow_to(encoder.len() as u64)?;
+        let bytes = match &body {
+            Body::Text(text) => text.len(),
+            Body::Protobuf(messages) => messages.byte_len(),
+        };
+        memory.grow_to(bytes as u64)?;
     }
-    Ok(encoder.finish())
+    Ok(match body {
+        Body::Text(text) => text.finish(),
+        Body::Protobuf(messages) => messages.finish(),
+    })
 }
 
 /// Writes a histogram with custom buckets as a classic one.

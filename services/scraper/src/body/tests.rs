@@ -1,6 +1,10 @@
+use config::{Defaults, ScrapeFeatures};
 use harness::Random;
+use harness::protobuf::{put_bytes, put_double, put_varint, put_whole};
 
+use super::*;
 use crate::fuzzing::fuzz_bodies;
+use crate::settings::JobSettings;
 
 /// Bodies that have much in common, as those of a target do, with some damage.
 #[test]
@@ -48,4 +52,65 @@ fn the_memory_of_earlier_bodies_does_not_change_the_samples() {
         }
         fuzz_bodies(&bytes);
     }
+}
+
+/// Reads each body at its second. Returns the samples as second and value, or count of a histogram.
+fn with_start_zeros(format: Format, bodies: &[(i64, Vec<u8>)]) -> Vec<(i64, f64)> {
+    let scrape_features = ScrapeFeatures { start_zeros: true, type_and_unit_labels: true };
+    let defaults = Defaults { scrape_features, ..Defaults::default() };
+    let config = config::parse("scrape_configs: [{job_name: j}]", "", &defaults, &|_| None).unwrap();
+    assert_eq!(config.scrape_configs[0].scrape_protocols, exposition::PROTO_FIRST_SCRAPE_PROTOCOLS);
+    let job = JobSettings::new(&config.scrape_configs[0], &crate::EnvironmentProxy::default(), "x", 1 << 20).unwrap();
+    let rules = SampleRules { job, target_labels: Labels::empty() };
+    let (mut memory, mut found) = (Memory::new(&rules), Vec::new());
+    for (second, body) in bodies {
+        let choice = exposition::HistogramChoice { native: true, ..Default::default() };
+        let context = Context {
+            rules: &rules,
+            tenant: &TenantId::anonymous(),
+            admission: Admission { oldest: TimestampMs(0), newest: TimestampMs::MAX },
+            at: TimestampMs(second * 1000),
+            histograms: HistogramRules::new(&rules.job.config, choice),
+        };
+        let (_, rows, outcome) = read(&mut memory, context, body.clone(), format, &mut Counts::default());
+        outcome.unwrap();
+        assert!(rows.fresh.iter().all(|labels| labels.get("__type__").is_some()));
+        found.extend(rows.samples.iter().map(|row| (row.at / 1000, row.value)));
+        found.extend(rows.histograms.iter().map(|HistogramRow { row, value }| match value {
+            SampleValue::Histogram(histogram) => (row.at / 1000, histogram.count as f64),
+            other => panic!("{other:?}"),
+        }));
+    }
+    found
+}
+
+#[test]
+fn a_zero_is_added_once_for_each_start_and_never_between_samples() {
+    let body = |start: i64| format!("# TYPE c counter\nc_total 3\nc_created {start}\n# EOF\n").into_bytes();
+    let bodies = [(200, 190), (210, 190), (220, 215), (230, 205), (240, 245)].map(|(at, start)| (at, body(start)));
+    let expected = [(190, 0.0), (200, 3.0), (210, 3.0), (215, 0.0), (220, 3.0), (230, 3.0), (240, 3.0)];
+    assert_eq!(with_start_zeros(Format::OpenMetrics, &bodies), expected);
+    assert_eq!(with_start_zeros(Format::OpenMetrics, &[(200, body(30))]), [(200, 3.0)], "too old");
+}
+
+#[test]
+fn counters_and_native_histograms_in_protobuf_get_a_zero() {
+    let family = |name: &str, kind: u64, (field, start_field): (u64, u64), mut value: Vec<u8>| {
+        let (mut start, mut metric, mut family, mut body) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+        put_whole(&mut start, 1, 190);
+        put_bytes(&mut value, start_field, &start);
+        put_bytes(&mut metric, field, &value);
+        put_bytes(&mut family, 1, name.as_bytes());
+        put_whole(&mut family, 3, kind);
+        put_bytes(&mut family, 4, &metric);
+        put_varint(&mut body, family.len() as u64);
+        [body, family].concat()
+    };
+    let (mut counter, mut histogram) = (Vec::new(), Vec::new());
+    put_double(&mut counter, 1, 3.0);
+    put_whole(&mut histogram, 1, 2);
+    put_whole(&mut histogram, 7, 2);
+    let body = [family("c", 0, (3, 3), counter), family("h", 4, (7, 15), histogram)].concat();
+    let expected = [(190, 0.0), (200, 3.0), (190, 0.0), (200, 2.0), (210, 3.0), (210, 2.0)];
+    assert_eq!(with_start_zeros(Format::Protobuf, &[(200, body.clone()), (210, body)]), expected);
 }

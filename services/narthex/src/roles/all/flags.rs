@@ -1,22 +1,45 @@
 //! Flags of `narthex all`, besides those that it shares with other roles.
 
+use std::path::{Path, PathBuf};
+
 use active_config::Source;
-use anyhow::bail;
+use anyhow::ensure;
 use clap::Args;
 use compactor::BlockLocation;
 
 use crate::flags::{
     ApiFlags, BucketFlags, ConfigFlags, ForeignFlags, KubernetesFlags, LogFlags, PageCacheFlags, QueryFlags,
-    RemoteWriteFlags, RetentionFlags, RuleFlags, SeriesFlags, StorageFlags, WalFlags, WebFlags,
+    ReceiverFlags, RemoteWriteFlags, RetentionFlags, RuleFlags, SeriesFlags, StorageFlags, WalFlags, WebFlags,
+    scrape_features,
 };
+
+/// An agent deletes old samples. In a folder of its own it never finds those of a server or of Prometheus.
+const AGENT_FOLDER: &str = "narthex-agent";
+
+/// The beginnings of the flags that are about queries, rules or history.
+const SERVER_ONLY: [&str; 10] = [
+    "alertmanager.",
+    "endpoint",
+    "objstore.",
+    "query.",
+    "rules.",
+    "storage.remote.read-",
+    "storage.tsdb.",
+    "thanos.",
+    "web.enable-rules-api",
+    "web.search.",
+];
 
 #[derive(Args, Debug, Clone)]
 pub(crate) struct AllFlags {
     #[command(flatten)]
     pub(crate) config: ConfigFlags,
-    /// Refused: there is no agent mode.
-    #[arg(long = "agent", hide = true)]
-    pub(crate) agent: bool,
+    /// Only scrape, receive and send by remote_write: no queries, no rules, no history.
+    #[arg(long = "agent")]
+    agent: bool,
+    /// Where the data of --agent lies [default: data-agent/].
+    #[arg(long = "storage.agent.path", value_name = "DIR")]
+    pub(crate) agent_path: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) web: WebFlags,
     #[command(flatten)]
@@ -43,6 +66,8 @@ pub(crate) struct AllFlags {
     #[command(flatten)]
     pub(crate) api: ApiFlags,
     #[command(flatten)]
+    pub(crate) receiver: ReceiverFlags,
+    #[command(flatten)]
     pub(crate) rules: RuleFlags,
     #[command(flatten)]
     pub(crate) kubernetes: KubernetesFlags,
@@ -51,14 +76,31 @@ pub(crate) struct AllFlags {
 }
 
 impl AllFlags {
-    /// Refuses what would do something else than in Prometheus.
-    pub(crate) fn check(&self) -> anyhow::Result<()> {
-        if self.agent || self.query.enable_feature.iter().any(|feature| feature == "agent") {
-            bail!(
-                "there is no agent mode, which only scrapes and forwards: leave out --agent, and Narthex also stores what it scrapes"
-            );
+    /// Prometheus 2 has a feature in the place of the flag.
+    pub(crate) fn is_agent(&self) -> bool {
+        self.agent || self.query.enables("agent")
+    }
+
+    /// These flags with the data directory of their mode. Refuses flags that an agent cannot have.
+    pub(crate) fn for_mode(&self) -> anyhow::Result<AllFlags> {
+        let mut flags = self.clone();
+        if !self.is_agent() {
+            return Ok(flags);
         }
-        Ok(())
+        let given = &self.web.given;
+        let without_effect = given.without_effect.iter().map(|(flag, _)| flag.trim_start_matches("--"));
+        let names = given.names.iter().map(String::as_str).chain(without_effect);
+        let refused = names.filter(|name| SERVER_ONLY.iter().any(|start| name.starts_with(start)));
+        let mut refused: Vec<String> = refused.map(|name| format!("\"--{name}\"")).collect();
+        refused.sort();
+        // The text is Prometheus'.
+        ensure!(refused.is_empty(), "The following flag(s) can not be used in agent mode: [{}]", refused.join(" "));
+        flags.storage.path = self.agent_path.as_deref().unwrap_or(Path::new("data-agent/")).join(AGENT_FOLDER);
+        Ok(flags)
+    }
+
+    pub(crate) fn receiver_options(&self) -> anyhow::Result<distributor::Options> {
+        self.receiver.options(&self.query.enable_feature, self.query.lookback_delta)
     }
 
     /// Prometheus' feature `auto-reload-config` means the same as `--config.auto-reload`.
@@ -66,7 +108,8 @@ impl AllFlags {
         let source = self.config.source();
         let by_feature = self.query.enables("auto-reload-config").then_some(self.config.auto_reload_interval);
         let (retention, retention_size) = (self.retention.time(), self.retention.size);
-        Source { retention, retention_size, auto_reload: source.auto_reload.or(by_feature), ..source }
+        let scrape_features = scrape_features(&self.query.enable_feature);
+        Source { retention, retention_size, scrape_features, auto_reload: source.auto_reload.or(by_feature), ..source }
     }
 
     pub(crate) fn block_location(&self) -> BlockLocation {

@@ -96,6 +96,7 @@ impl LocalStorage {
         prometheus_import::point_out_data_below(storage, metrics.health());
 
         let closer = Closer::new(ingester.clone(), member, blocks.clone(), storage.join("cut"), cluster, record_loss);
+        let closer = if flags.is_agent() { closer.discarding() } else { closer };
         let recent = Recent { ingester: ingester.clone(), blocks: blocks.clone(), closed: closer.closed() };
         let mut stores: Vec<Arc<dyn Queryable>> = vec![Arc::new(recent), blocks.clone()];
         stores.extend(uploads.iter().map(|uploads| uploads.clone() as Arc<dyn Queryable>));

@@ -1,0 +1,122 @@
+//! Adds deltas up to cumulative values (`otlp-deltatocumulative`). Source: the processor of that name in the
+//! OpenTelemetry Collector.
+
+use foldhash::HashMap;
+use model::{DurationMs, SampleValue, SeriesId, TenantId, TimeRange, TimestampMs};
+use parking_lot::Mutex;
+
+use crate::error::Invalid;
+use crate::samples::Row;
+use crate::{Samples, buckets};
+
+/// A series without a delta for this long starts again at zero.
+const IDLE_MAX: DurationMs = DurationMs::mins(5);
+const SWEEP_INTERVAL: DurationMs = DurationMs::mins(1);
+/// The memory of a total in a table that has just grown, without a histogram.
+const TOTAL_BYTES: usize = 2 * size_of::<(SeriesId, Total)>();
+
+/// The totals of all series with deltas. They are in memory only: after a restart, counters are reset.
+pub struct Totals {
+    bytes_max: usize,
+    /// Held while the deltas of one request are added.
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    totals: HashMap<SeriesId, Total>,
+    bytes: usize,
+    swept: Option<TimestampMs>,
+}
+
+struct Total {
+    /// A hash of kind and bounds of the points. If it changes, all series of a histogram start again together.
+    layout: u64,
+    start_ms: i64,
+    at_ms: i64,
+    used: TimestampMs,
+    value: SampleValue,
+}
+
+impl Totals {
+    pub fn new(bytes_max: usize) -> Totals {
+        Totals { bytes_max, state: Mutex::default() }
+    }
+
+    /// Replaces each delta by its total. Repeating a request does not change the totals, and gives its newest samples
+    /// again.
+    pub fn add(&self, samples: &mut Samples<'_>, tenant: &TenantId, accepted: TimeRange, now: TimestampMs) {
+        let Samples { text, rows, deltas, report, .. } = samples;
+        if deltas.is_empty() {
+            return;
+        }
+        let (mut state, mut key, mut first_error) = (self.state.lock(), Vec::new(), None);
+        state.sweep(now);
+        for (index, layout) in deltas.drain(..) {
+            let row = &mut rows[index];
+            // The writer rejects it. A total in the future would make all other deltas late.
+            if !accepted.contains(TimestampMs(row.at_ms)) || row.value.as_ref().is_some_and(SampleValue::is_stale) {
+                continue;
+            }
+            key.clear();
+            SeriesId::put_tenant(tenant, &mut key);
+            row.pack(text, &mut key);
+            match state.add(SeriesId::of_packed(&key), row, layout, now, self.bytes_max) {
+                Ok(()) => report.late_deltas += u64::from(row.value.is_none()),
+                Err(error) => {
+                    report.invalid_points += 1;
+                    first_error.get_or_insert(error);
+                }
+            }
+        }
+        first_error.iter().for_each(|error| report.add_error(error));
+    }
+}
+
+impl State {
+    /// Leaves the row without a value if the delta is late, and after an error.
+    fn add(&mut self, id: SeriesId, row: &mut Row, layout: u64, now: TimestampMs, max: usize) -> Result<(), Invalid> {
+        let Some(delta) = row.value.take() else { return Ok(()) };
+        let known = self.totals.get_mut(&id);
+        let bytes_before = known.as_ref().map_or(0, |total| bytes(&total.value));
+        let (start_ms, value) = match known {
+            Some(total) if row.at_ms < total.at_ms || row.start_ms < total.start_ms => return Ok(()),
+            Some(total) if row.at_ms == total.at_ms => (total.start_ms, total.value.clone()),
+            Some(total) if total.layout == layout => (total.start_ms, sum(&total.value, delta)?),
+            Some(_) | None => (row.start_ms, delta),
+        };
+        let all_bytes = self.bytes - bytes_before + bytes(&value);
+        // New series leave a quarter for the growth of histograms that have a total.
+        if all_bytes > if bytes_before == 0 { max - max / 4 } else { max } {
+            return Err(Invalid::TotalsFull(max));
+        }
+        self.bytes = all_bytes;
+        (row.start_ms, row.value) = (start_ms, Some(value.clone()));
+        self.totals.insert(id, Total { layout, start_ms, at_ms: row.at_ms, used: now, value });
+        Ok(())
+    }
+
+    fn sweep(&mut self, now: TimestampMs) {
+        if self.swept.is_some_and(|swept| swept <= now && now - swept < SWEEP_INTERVAL) {
+            return;
+        }
+        self.swept = Some(now);
+        self.totals.retain(|_, total| now - total.used <= IDLE_MAX);
+        self.bytes = self.totals.values().map(|total| bytes(&total.value)).sum();
+    }
+}
+
+fn sum(total: &SampleValue, delta: SampleValue) -> Result<SampleValue, Invalid> {
+    Ok(match (total, delta) {
+        (SampleValue::Float(total), SampleValue::Float(delta)) => SampleValue::Float(total + delta),
+        (SampleValue::Histogram(total), SampleValue::Histogram(delta)) => {
+            SampleValue::Histogram(Box::new(buckets::sum(total, &delta)?))
+        }
+        // A reload has changed how histograms are translated.
+        (_, delta) => delta,
+    })
+}
+
+fn bytes(value: &SampleValue) -> usize {
+    TOTAL_BYTES + if let SampleValue::Histogram(histogram) = value { buckets::bytes(histogram) } else { 0 }
+}
