@@ -47,11 +47,11 @@ check('counts the series of a metric that has ended', async (page, narthex) => {
 });
 
 check('names settings and flags without effect, and puts given flags first', async (page, narthex) => {
-  await reload(narthex, 'remote_read: [{ url: "http://127.0.0.1:1" }]');
+  await reload(narthex, 'runtime: { gogc: 50 }');
   await page.goto(`${narthex.url}flags`);
   await see(page, /^Running for/);
   await see(page, '--web.enable-otlp-receiver has no effect');
-  await see(page, 'remote_read is not supported');
+  await see(page, 'runtime is not supported');
   await page.getByRole('link', { name: 'Status 2 notices' }).waitFor();
   await see(page, 'The flags of the command line come first');
   assert.match((await page.locator('.body .row').allTextContents())[2], /^--web.enable-admin-api/);

@@ -38,6 +38,14 @@ pub fn fuzz_target_groups(bytes: &[u8]) {
     }
 }
 
+/// Parses the input as a file of endpoints.
+pub fn fuzz_endpoints(bytes: &[u8]) {
+    let Ok(text) = str::from_utf8(bytes) else { return };
+    if let Ok(entries) = crate::parse_endpoints(text, "/etc/narthex") {
+        assert!(entries.iter().all(|entry| entry.scheme.starts_with("http")), "an endpoint has a scheme");
+    }
+}
+
 /// Parses the input as a web configuration.
 pub fn fuzz_web(bytes: &[u8]) {
     let Ok(text) = str::from_utf8(bytes) else { return };

@@ -11,6 +11,7 @@ pub mod alerting;
 pub mod cloud_login;
 pub mod discovery;
 pub mod encoding;
+pub mod endpoints;
 pub mod error;
 pub mod foreign_buckets;
 #[doc(hidden)]
@@ -24,6 +25,7 @@ mod otlp;
 mod raw;
 mod read;
 pub mod relabel_config;
+pub mod remote_read;
 pub mod remote_write;
 pub mod rule_files;
 pub mod rule_tests;
@@ -46,12 +48,14 @@ pub use discovery::{
     ServiceDiscovery,
 };
 pub use encoding::text_of;
+pub use endpoints::{EndpointConfig, parse_endpoints};
 pub use error::{LoadError, Position, Refused, TypeError};
 pub use http_client::HttpClientConfig;
 pub use load::{Config, Defaults, FileAccess, GlobalConfig, NotForAgent, StorageConfig, UnsupportedBlock, load, parse};
 pub use object_store::{ObjectStoreConfig, parse_object_store};
 pub use otlp::{OtlpConfig, PromotedAttributes};
 pub use relabel_config::{RelabelAction, RelabelConfig};
+pub use remote_read::RemoteReadConfig;
 pub use remote_write::{MetadataConfig, QueueConfig, RemoteWriteConfig, RemoteWriteMessage};
 pub use rule_files::{
     RuleChecks, RuleFile, RuleFileError, RuleGroup, RuleKind, UnknownKeys, parse_rule_group, parse_rules,

@@ -18,6 +18,7 @@ use crate::raw::scrape::RawScrapeConfig;
 use crate::raw::storage::{RawExemplars, RawRetention};
 use crate::raw::{RawConfig, RawScrapeConfigs, scrape};
 use crate::read::read_into;
+use crate::remote_read::RemoteReadConfig;
 use crate::remote_write::RemoteWriteConfig;
 use crate::scheme::NameValidation;
 use crate::scrape_config::{ScrapeConfig, ScrapeFeatures, ScrapeLimits, given};
@@ -62,6 +63,8 @@ pub struct Config {
     pub remote_write: Vec<RemoteWriteConfig>,
     /// Patterns for rule files, with `*` only in the last part of the path.
     pub rule_files: Vec<String>,
+    /// Other servers that queries read.
+    pub remote_read: Vec<RemoteReadConfig>,
     /// Patterns for imported files. Their jobs are in `scrape_configs`.
     pub scrape_config_files: Vec<String>,
     pub storage: StorageConfig,
@@ -224,6 +227,7 @@ impl Loading {
             alerting: AlertingConfig::from_raw(&raw.alerting, raw.global.metric_name_validation_scheme)?,
             remote_write: RemoteWriteConfig::all(&raw.remote_write, raw.global.metric_name_validation_scheme)?,
             rule_files: raw.rule_files.clone(),
+            remote_read: raw.remote_read.iter().flatten().map(RemoteReadConfig::from_raw).collect(),
             scrape_config_files: raw.scrape_config_files.clone(),
             storage: StorageConfig::from_raw(&raw),
             otlp: OtlpConfig::from_raw(&raw.otlp),
@@ -392,7 +396,6 @@ fn unsupported<'a>(
     let tsdb = raw.storage.tsdb.clone().unwrap_or_default();
     let blocks = [
         ("alerting", !raw.alerting.is_zero()),
-        ("remote_read", !raw.remote_read.is_empty()),
         ("remote_write", !raw.remote_write.is_empty()),
         ("runtime", runtime_given),
         ("storage.tsdb.chunk_encoding", !tsdb.chunk_encoding.is_zero()),

@@ -142,6 +142,14 @@ pub struct Client {
     /// For `oauth2`.
     tokens: Option<Box<Tokens>>,
     user_agent: HeaderValue,
+    protocol: Protocol,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Protocol {
+    /// HTTP/1.1, unless the handshake of TLS selects HTTP/2.
+    Negotiated,
+    Http2,
 }
 
 /// A response whose body has not been read.
@@ -158,21 +166,36 @@ impl Client {
     ) -> Result<Client, UnsupportedOption> {
         refuse_unsupported(config)?;
         let proxy = ProxyRule::new(&config.proxy, environment)?;
-        let plain = hyper_client(Connector { proxy: proxy.clone(), tls: None, socket: None });
+        let plain = hyper_client(Connector { proxy: proxy.clone(), tls: None, socket: None }, Protocol::Negotiated);
         let tokens = match &config.authentication {
             Some(Authentication::OAuth2(oauth2)) => Some(Box::new(Tokens::new(oauth2, environment, user_agent)?)),
             _ => None,
         };
         let user_agent =
             HeaderValue::from_str(user_agent).map_err(|_| UnsupportedOption::Header("User-Agent".to_owned()))?;
-        Ok(Client { config: config.clone(), proxy, plain, with_tls: Mutex::new(None), tokens, user_agent })
+        Ok(Client {
+            config: config.clone(),
+            proxy,
+            plain,
+            with_tls: Mutex::new(None),
+            tokens,
+            user_agent,
+            protocol: Protocol::Negotiated,
+        })
+    }
+
+    /// The same client with HTTP/2 only, even without TLS, as gRPC needs it.
+    pub fn for_grpc(mut self) -> Client {
+        (self.config.enable_http2, self.config.follow_redirects, self.protocol) = (true, false, Protocol::Http2);
+        self.plain = hyper_client(Connector { proxy: self.proxy.clone(), tls: None, socket: None }, self.protocol);
+        self
     }
 
     /// A client whose `http` URLs all lead to a Unix socket.
     pub fn of_socket(config: &HttpClientConfig, path: &str, user_agent: &str) -> Result<Client, UnsupportedOption> {
         let client = Client::new(config, &EnvironmentProxy::default(), user_agent)?;
         let connector = Connector { proxy: ProxyRule::default(), tls: None, socket: Some(path.to_owned()) };
-        Ok(Client { plain: hyper_client(connector), proxy: ProxyRule::default(), ..client })
+        Ok(Client { plain: hyper_client(connector, client.protocol), proxy: ProxyRule::default(), ..client })
     }
 
     /// Sends a `GET` request. `headers` replace those of the configuration.
@@ -278,7 +301,7 @@ impl Client {
         }
         let tls =
             Tls::new(&self.config.tls, self.config.enable_http2).map_err(|e: TlsError| FetchError::Tls(Box::new(e)))?;
-        let client = hyper_client(Connector { proxy: self.proxy.clone(), tls: Some(tls), socket: None });
+        let client = hyper_client(Connector { proxy: self.proxy.clone(), tls: Some(tls), socket: None }, self.protocol);
         *made = Some((stamp, client.clone()));
         Ok(client)
     }
@@ -356,12 +379,13 @@ impl Response {
         self.header(&CONTENT_TYPE)
     }
 
-    /// The next piece of the body, as the server sent it; `None` at the end.
+    /// The next piece of the body, as the server sent it; `None` at the end. Trailers are added to the headers.
     pub async fn chunk(&mut self) -> Result<Option<Bytes>, BodyError> {
         // Cancel-safe because a frame that was not returned stays in the body.
         while let Some(frame) = self.inner.body_mut().frame().await {
-            if let Ok(data) = frame.map_err(BodyError::Connection)?.into_data() {
-                return Ok(Some(data));
+            match frame.map_err(BodyError::Connection)?.into_data() {
+                Ok(data) => return Ok(Some(data)),
+                Err(other) => self.inner.headers_mut().extend(other.into_trailers().unwrap_or_default()),
             }
         }
         Ok(None)
@@ -407,7 +431,7 @@ fn is_closed(error: &legacy::Error) -> bool {
     })
 }
 
-fn hyper_client(connector: Connector) -> HyperClient {
+fn hyper_client(connector: Connector, protocol: Protocol) -> HyperClient {
     let connector = Arc::new(connector);
     let service = tower::service_fn(move |uri: Uri| connector.clone().connect(uri));
     legacy::Client::builder(TokioExecutor::new())
@@ -418,6 +442,7 @@ fn hyper_client(connector: Connector) -> HyperClient {
         .http1_ignore_invalid_headers_in_responses(true)
         .http1_max_headers(HEADERS_MAX)
         .timer(TokioTimer::new())
+        .http2_only(protocol == Protocol::Http2)
         .http2_keep_alive_interval(PING_INTERVAL)
         .http2_keep_alive_timeout(PING_TIMEOUT)
         .http2_keep_alive_while_idle(true)

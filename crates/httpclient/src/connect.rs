@@ -259,6 +259,9 @@ impl AsyncRead for Cleaned {
 impl AsyncWrite for Cleaned {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
+        if bytes.starts_with(b"PRI * HTTP/2.0\r\n") {
+            this.status_line = StatusLine::Never;
+        }
         this.status_line.begin();
         Pin::new(&mut this.stream).poll_write(cx, bytes)
     }

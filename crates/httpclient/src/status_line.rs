@@ -11,6 +11,8 @@ pub(crate) enum StatusLine {
     /// After these spaces, or in bytes that are not a status line.
     #[default]
     Passed,
+    /// The connection speaks HTTP/2. It has no status lines, and its data may look like one.
+    Never,
 }
 
 /// Both digits can be others.
@@ -19,7 +21,9 @@ const VERSION: &[u8] = b"HTTP/1.1";
 impl StatusLine {
     /// Expects a response.
     pub(crate) fn begin(&mut self) {
-        *self = StatusLine::Version(0);
+        if *self != StatusLine::Never {
+            *self = StatusLine::Version(0);
+        }
     }
 
     /// Corrects bytes that were read. Returns the number of bytes that remain, at the front.
@@ -48,6 +52,7 @@ impl StatusLine {
                     }
                     return left;
                 }
+                StatusLine::Never => return read.len(),
                 _ => {
                     *self = StatusLine::Passed;
                     return read.len();

@@ -6,6 +6,7 @@ mod v2;
 
 use model::{Labels, Metadata, SampleValue};
 
+pub use fields::put_histogram;
 use fields::{put_bytes, put_double, put_nonzero};
 
 /// A sample or exemplar for a request.

@@ -15,7 +15,7 @@ struct Message {
 }
 
 /// Decodes timestamp and histogram.
-pub(crate) fn read(bytes: &[u8]) -> Result<(i64, SampleValue), Malformed> {
+pub fn read(bytes: &[u8]) -> Result<(i64, SampleValue), Malformed> {
     let mut m = Message::default();
     let mut fields = Fields::new(bytes);
     while let Some((number, content)) = fields.next()? {

@@ -116,7 +116,7 @@ fn check_config(folder: &Folder, file: &str, syntax_only: bool) -> (Outcome, Str
 fn check_config_of(folder: &Folder, file: &str, syntax_only: bool, for_agent: bool) -> (Outcome, String, String) {
     let targets = TargetChecks {
         supported: &|_| Ok(()),
-        without_effect: &|config| config.unsupported.iter().filter(|b| b.block == "remote_read").cloned().collect(),
+        without_effect: &|config| config.unsupported.iter().filter(|b| b.block == "runtime").cloned().collect(),
         scrape: &|group, source, _| match group.targets.iter().find(|target| target.starts_with("bad")) {
             Some(target) => Err(format!("{target} in group {source}")),
             None => Ok(()),
@@ -308,10 +308,10 @@ fn web_configurations_are_checked() {
 #[test]
 fn checks_warn_of_what_has_no_effect() {
     let rules = format!("{RULES}---\n{RULES}");
-    let folder = Folder::with(&[("a.yml", "rule_files: [r.yml]\nremote_read: [{url: 'http://a'}]"), ("r.yml", &rules)]);
+    let folder = Folder::with(&[("a.yml", "rule_files: [r.yml]\nruntime: {gogc: 50}"), ("r.yml", &rules)]);
     let (outcome, out, err) = check_config(&folder, "a.yml", false);
     assert_eq!(outcome, Outcome::Good);
-    assert!(out.contains("  WARNING: remote_read is not supported by Narthex and has no effect\n"), "{out}");
+    assert!(out.contains("  WARNING: runtime is not supported by Narthex and has no effect\n"), "{out}");
     assert_eq!(err, "  WARNING: only the first YAML document counts; the rules after `---` do nothing\n");
 }
 

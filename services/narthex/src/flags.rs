@@ -1,6 +1,7 @@
 //! Flags that several roles have. Each is declared once; a role changes its help or default with `mut_arg`.
 
 mod config_flags;
+mod endpoint_flags;
 mod foreign_flags;
 mod kubernetes_flags;
 mod listen_address;
@@ -21,6 +22,7 @@ use config::ByteSize;
 use model::DurationMs;
 
 pub(crate) use config_flags::ConfigFlags;
+pub(crate) use endpoint_flags::{EndpointFlags, RawReadFlags};
 pub(crate) use foreign_flags::ForeignFlags;
 pub(crate) use kubernetes_flags::KubernetesFlags;
 pub(crate) use log_flags::{LogFlags, LogFormat, LogLevel};

@@ -1,6 +1,6 @@
 //! Prometheus' HTTP API over a `Queryable`: routes, methods and headers. The modules below implement the endpoints.
 //!
-//! The distributor serves writes (`/api/v1/write`). Not implemented, and answered with `not_found`: remote read, live
+//! The distributor serves writes (`/api/v1/write`). Not implemented, and answered with `not_found`: live
 //! notifications, self metrics, the list of blocks, and the OpenAPI description.
 
 mod admin;
@@ -11,16 +11,20 @@ mod explain;
 mod features;
 mod federate;
 mod form;
+mod global;
 mod held;
 mod limits;
 mod params;
 mod queries;
 mod query;
+mod raw;
+mod read;
 mod result;
 mod rules;
 mod series;
 mod status;
 mod status_routes;
+mod store_api;
 mod targets;
 
 use std::sync::Arc;
@@ -39,6 +43,7 @@ use promql::ParseOptions;
 use promql_engine as engine;
 use regexp::Regexp;
 use server::{BodyError, ComputePool, Metrics, Priority};
+use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tracing::error;
 
@@ -51,6 +56,7 @@ use answer::{Answer, ApiResult, Encoding};
 use error::{ApiError, ErrorType};
 use form::Form;
 pub(crate) use params::fuzz as fuzz_parameters;
+pub use read::RemoteReadLimits;
 pub use status::process_routes;
 
 /// Settings of the API.
@@ -74,6 +80,9 @@ pub struct ApiOptions {
     pub lifecycle_enabled: bool,
     /// The admin API; `None` without `--web.enable-admin-api`.
     pub administration: Option<Arc<dyn Administration>>,
+    /// What queries read beside the store of the evaluator.
+    pub endpoints: Option<Arc<endpoints::Endpoints>>,
+    pub remote_read: RemoteReadLimits,
     /// Maximum size of a form in a request body, in bytes. Prometheus allows 10 MiB.
     pub body_bytes_max: usize,
 }
@@ -90,6 +99,8 @@ impl Default for ApiOptions {
             cors_origin: Regexp::matcher(".*").expect("a pattern"),
             lifecycle_enabled: false,
             administration: None,
+            endpoints: None,
+            remote_read: RemoteReadLimits::default(),
             body_bytes_max: 10 << 20,
         }
     }
@@ -115,6 +126,7 @@ pub struct Api {
     sources: ApiSources,
     options: ApiOptions,
     metrics: HttpMetrics,
+    remote_reads: Semaphore,
     queries: queries::Queries,
     /// Held while the label values of the heads are counted, which copies all of them.
     counting: Arc<tokio::sync::Mutex<()>>,
@@ -171,15 +183,27 @@ macro_rules! missing {
 impl Api {
     /// The API over the store of `evaluator`. Registers metrics, so it must be called once per process.
     pub fn new(evaluator: Evaluator, sources: ApiSources, options: ApiOptions) -> Api {
+        let slots =
+            Some(options.remote_read.concurrency_max).filter(|slots| (1..Semaphore::MAX_PERMITS).contains(slots));
+        let remote_reads = Semaphore::new(slots.unwrap_or(Semaphore::MAX_PERMITS));
         let metrics = HttpMetrics::register(&sources.metrics);
         evaluator.register(&sources.metrics);
-        Api { evaluator, sources, options, metrics, queries: queries::Queries::default(), counting: Arc::default() }
+        Api {
+            evaluator,
+            sources,
+            options,
+            metrics,
+            remote_reads,
+            queries: queries::Queries::default(),
+            counting: Arc::default(),
+        }
     }
 
     /// All routes, with a fallback for unknown paths. Routes of other services are merged in.
     pub fn router(self: &Arc<Api>) -> Router {
         status_routes::routes(self)
             .merge(federate::routes(self))
+            .merge(read::routes(self))
             .merge(self.series_routes())
             .merge(self.status_routes())
             .merge(self.admin_routes())
@@ -223,6 +247,7 @@ impl Api {
             .route("/api/v1/targets/relabel_steps", self.get(async_endpoint!(targets::relabel_steps)))
             .route("/api/v1/scrape_pools", self.get(async_endpoint!(targets::scrape_pools)))
             .route("/api/v1/metadata", self.get(async_endpoint!(targets::metadata)))
+            .route("/api/v1/stores", self.get(sync_endpoint!(|api, _form| global::stores(api))))
             .route("/api/v1/rules", self.get(async_endpoint!(rules::rules)))
             .route("/api/v1/alerts", self.get(async_endpoint!(rules::alerts)))
             .route("/api/v1/alertmanagers", self.get(async_endpoint!(rules::alertmanagers)))
@@ -245,7 +270,6 @@ impl Api {
             .route("/api/v1/search/metric_names", search())
             .route("/api/v1/search/label_names", search())
             .route("/api/v1/search/label_values", search())
-            .route("/api/v1/read", self.route(&[Method::POST], Middleware::All, missing!("remote read")))
             // Where the distributor is merged in, its route handles POST. The middleware is the same.
             .route("/api/v1/write", self.route(&[Method::POST], Middleware::All, missing!("remote write in this role")))
             .route("/api/v1/status/self_metrics", self.get(missing!("metrics of itself as JSON; see /metrics")))

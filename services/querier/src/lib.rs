@@ -10,7 +10,7 @@ mod rules_api;
 mod scrapers;
 mod sources;
 
-pub use api::{Api, ApiOptions, ApiSources, process_routes, refuse_queries};
+pub use api::{Api, ApiOptions, ApiSources, RemoteReadLimits, process_routes, refuse_queries};
 pub use rulers::ClusterRules;
 pub use rules_api::ClusterRulesApi;
 pub use scrapers::ClusterScrapers;

@@ -7,10 +7,16 @@ mod client;
 mod compare;
 #[path = "common/rules.rs"]
 mod evaluated_rules;
+#[path = "api/global_view.rs"]
+mod global_view;
+#[path = "api/remote_read.rs"]
+mod remote_read;
 #[path = "common/sources.rs"]
 mod sources;
 #[path = "common/store.rs"]
 mod store;
+#[path = "api/store_api.rs"]
+mod store_api;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -34,8 +40,7 @@ use tokio::net::TcpListener;
 
 /// Paths whose answers may differ, with the number of cases and the reason. A case that does not differ needs no entry, so
 /// an implemented feature lowers a count.
-const EXCEPTIONS: [(&str, usize, &str); 5] = [
-    ("/api/v1/read", 2, "not built yet"),
+const EXCEPTIONS: [(&str, usize, &str); 4] = [
     ("/api/v1/openapi.yaml", 1, "not built yet"),
     ("/api/v1/otlp/v1/metrics", 1, "the listener names the flag, not this router"),
     ("/api/v1/status/flags", 1, "the flags are Prometheus' own"),

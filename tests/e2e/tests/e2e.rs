@@ -5,7 +5,8 @@
 //! - `NARTHEX_PEER_*`: a program to test with. Default: the one that `tools/peers.sh` has unpacked.
 //! - `NARTHEX_PROMETHEUS`: the Prometheus to compare with. Default: Debian's 2.42. Only with a Prometheus 3, tests also compare
 //!   edges of windows, newer functions and error texts.
-//! - `NARTHEX_THANOS`: the program `thanos`, which looks for faults in merged blocks. Without it, that test is skipped.
+//! - `NARTHEX_THANOS`: the program `thanos`, which reads and serves StoreAPI, and looks for faults in merged blocks. Without it,
+//!   those tests are skipped.
 //! - `NARTHEX_RELEASED`: a folder of released versions. Without it, tests of upgrades are skipped.
 //! - `NARTHEX_FULL=1`: a million series instead of 50,000 in the test of memory, ten thousand random expressions instead of one
 //!   thousand, and the tests of overload at full size and with bounds on time.
@@ -29,6 +30,7 @@ mod documents;
 mod errors;
 mod exporters;
 mod foreign_buckets;
+mod global_view;
 mod history;
 mod install;
 mod kill;

@@ -56,11 +56,11 @@ fn the_problems_of_a_cluster_are_shown_everywhere_and_sent_without_samples() -> 
 #[test]
 fn a_single_process_names_what_it_runs_with_and_what_has_no_effect() -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let setup = Setup::narthex(folder.path())?.with_config("remote_read: [{url: 'http://127.0.0.1:1'}]");
+    let setup = Setup::narthex(folder.path())?.with_config("runtime: {gogc: 50}");
     let mut server = setup.with_flag("--web.console.templates=x").start()?;
     let page = String::from_utf8(server.client.get("/-/ready")?.body)?;
     ensure!(page.starts_with("Prometheus Server is Ready.\ninfo: NarthexFlagWithoutEffect since "), "{page}");
-    ensure!(page.contains("--web.console.templates has no effect") && page.contains("remote_read"), "{page}");
+    ensure!(page.contains("--web.console.templates has no effect") && page.contains("runtime"), "{page}");
     let given = api::get(&mut server.client, "/api/v1/status/flags/given")?.to_string();
     ensure!(given.contains("\"storage.tsdb.path\"") && !given.contains("query.timeout"), "{given}");
     let log = server.process.plain_log();

@@ -66,7 +66,7 @@ fn varint_len(n: u64) -> usize {
 }
 
 /// Writes the content of `Histogram`, which both versions encode alike. Writes nothing for a float.
-pub(super) fn put_histogram(out: &mut Vec<u8>, timestamp: i64, value: &SampleValue) {
+pub fn put_histogram(out: &mut Vec<u8>, timestamp: i64, value: &SampleValue) {
     match value {
         SampleValue::Float(_) => {}
         SampleValue::Histogram(h) => put_integers(out, timestamp, h),

@@ -34,7 +34,6 @@ const OWN_STORAGE: &str = "it configures Prometheus' storage; Narthex has its ow
 const NO_CONSOLES: &str = "there are no console templates";
 const AGENT_STORAGE: &str = "an agent keeps what waits for a store, up to --storage.remote.backlog-size";
 const NO_AGENT: &str = "there is no --agent";
-const NO_REMOTE_READ: &str = "there is no remote read API";
 const TIMESTAMPS: &str = "timestamps are aligned as by default";
 const OTHER_ROLE: &str = "this role does not need it";
 
@@ -61,9 +60,6 @@ const OF_PROMETHEUS: &[(&str, Form, &str)] = &[
     ("storage.agent.wal-segment-size", Value, AGENT_STORAGE),
     ("storage.agent.wal-truncate-frequency", Value, AGENT_STORAGE),
     ("storage.exemplars.exemplars-limit", Value, "`storage.exemplars.max_exemplars` in the configuration sets it"),
-    ("storage.remote.read-concurrent-limit", Value, NO_REMOTE_READ),
-    ("storage.remote.read-max-bytes-in-frame", Value, NO_REMOTE_READ),
-    ("storage.remote.read-sample-limit", Value, NO_REMOTE_READ),
     ("storage.tsdb.allow-overlapping-blocks", Switch, COMPACTION),
     ("storage.tsdb.allow-overlapping-compaction", Switch, COMPACTION),
     ("storage.tsdb.block-reload-interval", Value, "blocks are listed every 30 seconds"),

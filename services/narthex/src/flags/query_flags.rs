@@ -17,7 +17,7 @@ use storage::Queryable;
 use tracing::{info, warn};
 
 use super::write_flags::WRITE_FEATURES;
-use super::{MemoryFlags, Runs, duration, model_duration};
+use super::{EndpointFlags, MemoryFlags, RawReadFlags, Runs, duration, model_duration};
 
 /// Computations that wait for a thread.
 const COMPUTE_QUEUE_MAX: usize = 256;
@@ -37,6 +37,9 @@ pub(crate) struct ApiFlags {
     /// Regular expression of origins that browsers may call from.
     #[arg(long = "web.cors.origin", value_name = "REGEX", default_value = ANY_ORIGIN)]
     pub(crate) cors_origin: String,
+
+    #[command(flatten)]
+    pub(crate) raw_reads: RawReadFlags,
 }
 
 impl ApiFlags {
@@ -74,6 +77,9 @@ pub(crate) struct QueryFlags {
     pub(crate) enable_feature: Vec<String>,
     #[command(flatten)]
     pub(crate) memory: MemoryFlags,
+
+    #[command(flatten)]
+    pub(crate) endpoints: EndpointFlags,
 }
 
 impl QueryFlags {

@@ -16,8 +16,10 @@ use compactor::BlockLocation;
 use config::Config;
 use data_dir::DataDir;
 use distributor::Distributor;
+use endpoints::Endpoints;
 use evaluator::Evaluator;
 use ingester::ReplayProgress;
+use model::TimestampMs;
 use querier::{Administration, Api, ApiOptions, ApiSources};
 use rule_runner::{AlertState, Components, Manager};
 use scraper::Scraper;
@@ -71,7 +73,13 @@ async fn serve(flags: &AllFlags, values: FlagValues) -> anyhow::Result<()> {
     storage.queryable = foreign.beside(storage.queryable).await;
     let roles = Roles::open(flags, &storage, &active_config, metrics).await?;
     let status = Arc::new(QueryApiStatus::new(values, active_config.clone(), recent(&storage), process.stop.clone()));
-    let routes = roles.routes(flags, &storage, &active_config, &status, metrics)?;
+    let (routes, api) = roles.routes(flags, &storage, &active_config, &status, metrics)?;
+    let serves_store_api = flags.api.raw_reads.thanos_listen_address.is_some();
+    anyhow::ensure!(
+        !(flags.is_agent() && serves_store_api),
+        "an agent answers no queries: leave out --thanos.listen-address"
+    );
+    flags.api.raw_reads.serve_store_api(&api, &process.stopped).await?;
     let routes = if flags.is_agent() { querier::refuse_queries(routes) } else { routes };
 
     // Work.
@@ -121,6 +129,7 @@ struct Roles {
     distributor: Arc<Distributor>,
     rules: Arc<Manager>,
     evaluator: Evaluator,
+    endpoints: Arc<Endpoints>,
     queries: ApiOptions,
 }
 
@@ -143,8 +152,12 @@ impl Roles {
         let evaluator =
             flags.query.evaluator(storage.queryable.clone(), &flags.storage.path, active_config, Runs::BesideSeries)?;
         let queries = flags.query.api_options(active_config);
+        let blocks = storage.blocks.clone();
+        let oldest_block = Arc::new(move || blocks.metas().iter().map(|meta| TimestampMs(meta.min_time)).min());
+        let endpoints = flags.query.endpoints.open(&evaluator, storage.control_plane.map(), oldest_block, metrics);
+        let global_view = endpoints.view_for_rules(evaluator.store().clone());
         // Rules share the threads of other queries, but have their own queue, so that dashboards do not delay alerts.
-        let of_rules = Evaluator::new(storage.queryable.clone(), evaluator.pool().clone(), *evaluator.limits());
+        let of_rules = Evaluator::new(global_view, evaluator.pool().clone(), *evaluator.limits());
         let components = Components {
             state: AlertState::Folder(&flags.storage.path.join("alerts")),
             active_config,
@@ -157,7 +170,14 @@ impl Roles {
         let rules = Manager::open(flags.rules.options(&flags.web, &flags.query, &queries), components);
         let (limits, options) = (flags.query.memory.for_writes(), flags.receiver_options()?);
         let distributor = Distributor::with_options(storage.writer.clone(), limits, options, metrics);
-        Ok(Roles { scraper, distributor, rules: rules.context("open the state of alerts")?, evaluator, queries })
+        Ok(Roles {
+            scraper,
+            distributor,
+            rules: rules.context("open the state of alerts")?,
+            evaluator,
+            endpoints,
+            queries,
+        })
     }
 
     /// `remote_write` comes before the jobs, so that all samples of the first scrape are sent.
@@ -170,7 +190,7 @@ impl Roles {
         if flags.is_agent() {
             reloaders.with_check("agent", |config| Ok(config.check_for_agent()?))
         } else {
-            reloaders.with("rules", self.rules.clone())
+            reloaders.with("endpoints", self.endpoints.clone()).with("rules", self.rules.clone())
         }
     }
 
@@ -181,7 +201,7 @@ impl Roles {
         active_config: &Arc<ActiveConfig>,
         status: &Arc<QueryApiStatus>,
         metrics: &Metrics,
-    ) -> anyhow::Result<Router> {
+    ) -> anyhow::Result<(Router, Arc<Api>)> {
         let (scraper, rules) = (self.scraper.clone(), self.rules.clone());
         let local = Arc::new(LocalSources { scraper, ingester: storage.ingester.clone(), rules });
         let sources = ApiSources {
@@ -204,6 +224,8 @@ impl Roles {
             administration: flags.api.enable_admin_api.then(|| Arc::new(administration) as Arc<dyn Administration>),
             cors_origin: flags.api.cors_origin()?,
             lifecycle_enabled: flags.config.enable_lifecycle,
+            endpoints: Some(self.endpoints.clone()),
+            remote_read: flags.api.raw_reads.remote_read(),
             ..self.queries.clone()
         };
         let api = Arc::new(Api::new(self.evaluator.clone(), sources, options));
@@ -214,10 +236,10 @@ impl Roles {
         let routes = flags.api.guard(api.router(), &flags.web)?.merge(self.distributor.router()).merge(cluster_status);
         let routes = routes.merge(problem_routes(metrics, &flags.web.given));
         if !flags.rules.enable_rules_api {
-            return Ok(routes);
+            return Ok((routes, api));
         }
         let voter = storage.control_plane.clone();
-        Ok(routes.merge(ruler::single_rules_api(voter, self.rules.clone(), active_config.clone())))
+        Ok((routes.merge(ruler::single_rules_api(voter, self.rules.clone(), active_config.clone())), api))
     }
 }
 

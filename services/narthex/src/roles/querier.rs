@@ -11,7 +11,8 @@ use distributor::Distributor;
 use querier::{Administration, Api, ApiOptions, ApiSources, ClusterRules, ClusterRulesApi, ClusterScrapers};
 
 use super::wiring::{
-    cluster_reader, cluster_writer, expect_scraper, receiver_reloaders, unplaced_partitions, without_deleted,
+    cluster_reader, cluster_writer, expect_scraper, oldest_block, receiver_reloaders, unplaced_partitions,
+    without_deleted,
 };
 use crate::flags::{
     ApiFlags, ConfigFlags, FlagValues, ForeignFlags, NodeFlags, PageCacheFlags, QueryFlags, ReceiverFlags, Runs,
@@ -21,7 +22,7 @@ use crate::status::{QueryApiStatus, RecentSamples};
 use administration::ClusterAdministration;
 use cluster_sources::ClusterSources;
 
-const CONFIG_HELP: &str = "Configuration in the format of prometheus.yml: global, otlp and \
+const CONFIG_HELP: &str = "Configuration in the format of prometheus.yml: global, otlp, remote_read and \
     storage.tsdb.out_of_order_time_window are read";
 
 #[derive(Args, Debug, Clone)]
@@ -75,13 +76,19 @@ async fn start_role(node: &Node, flags: &QuerierFlags, values: FlagValues) -> an
     let foreign = flags.foreign.open(cache.as_ref(), &flags.query.memory, &node.metrics)?;
     let store = foreign.beside(Arc::new(without_deleted(cluster.clone(), node.map.clone()))).await;
     let evaluator = flags.query.evaluator(store, &flags.node.storage.path, &active_config, Runs::Alone)?;
+    let endpoints =
+        flags.query.endpoints.open(&evaluator, node.map.clone(), oldest_block(cluster.clone()), &node.metrics);
     let administration = ClusterAdministration { cluster, reporter: node.reporter.clone(), map: node.map.clone() };
     let administration = flags.api.enable_admin_api.then(|| Arc::new(administration) as Arc<dyn Administration>);
     let (cors_origin, lifecycle_enabled) = (flags.api.cors_origin()?, flags.config.enable_lifecycle);
     let options =
         ApiOptions { cors_origin, administration, lifecycle_enabled, ..flags.query.api_options(&active_config) };
+    let options =
+        ApiOptions { endpoints: Some(endpoints.clone()), remote_read: flags.api.raw_reads.remote_read(), ..options };
     let api = Arc::new(Api::new(evaluator, sources, options));
-    active_config.start(receiver_reloaders(&writer, &distributor), node.stopped.clone()).await?;
+    flags.api.raw_reads.serve_store_api(&api, &node.stopped).await?;
+    let reloaders = receiver_reloaders(&writer, &distributor).with("endpoints", endpoints);
+    active_config.start(reloaders, node.stopped.clone()).await?;
     state.set_ready();
     Ok(RunningRole {
         router: flags.api.guard(api.router(), &flags.node.web)?.merge(distributor.router()).merge(rules_api.router()),

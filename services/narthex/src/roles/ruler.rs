@@ -18,7 +18,7 @@ use ruler::Ruler;
 use server::Metrics;
 use tracing::info;
 
-use super::wiring::{cluster_reader, expect_scraper, without_deleted, writer_reloader, writer_to};
+use super::wiring::{cluster_reader, expect_scraper, oldest_block, without_deleted, writer_reloader, writer_to};
 use crate::environment;
 use crate::flags::{
     ConfigFlags, FlagValues, ForeignFlags, KubernetesFlags, NodeFlags, QueryFlags, RuleFlags, Runs, duration,
@@ -163,24 +163,27 @@ async fn start_rules(
     let cluster = cluster_reader(ruler.map(), connections.clone(), metrics, active_config);
     // No page cache: it could fill the disk of the Raft log.
     let foreign = flags.foreign.open(None, &flags.query.memory, metrics)?;
-    let store = foreign.beside(Arc::new(without_deleted(cluster, ruler.map()))).await;
+    let store = foreign.beside(Arc::new(without_deleted(cluster.clone(), ruler.map()))).await;
     let writer = writer_to(ruler.map(), connections, metrics, active_config);
     expect_scraper(ruler.map(), metrics, active_config);
     let discovery = environment::discovery();
     discovery.report_problems(metrics.health());
     flags.kubernetes.follow(active_config, &discovery).await?;
     let options = flags.rules.options(&flags.node.web, &flags.query, &flags.query.api_options(active_config));
+    let evaluator = flags.query.evaluator(store, &flags.node.storage.path, active_config, Runs::Alone)?;
+    let endpoints = flags.query.endpoints.open(&evaluator, ruler.map(), oldest_block(cluster), metrics);
     let components = Components {
         state: ruler.alert_state(),
         active_config,
-        evaluator: flags.query.evaluator(store, &flags.node.storage.path, active_config, Runs::Alone)?,
+        evaluator: evaluator.over(endpoints.view_for_rules(evaluator.store().clone())),
         writer: writer.clone(),
         stored: ruler.stored_rules(),
         discovery,
         metrics,
     };
     let rules = Manager::open(options, components).context("open the state of alerts")?;
-    active_config.start(writer_reloader(&writer).with("rules", rules.clone()), process.stopped.clone()).await?;
+    let reloaders = writer_reloader(&writer).with("endpoints", endpoints).with("rules", rules.clone());
+    active_config.start(reloaders, process.stopped.clone()).await?;
     if flags.node.web.external_url.as_deref().is_none_or(str::is_empty) {
         ruler.link_alerts_to_querier();
     }

@@ -40,6 +40,14 @@ pub(crate) fn without_deleted(cluster: Cluster, map: watch::Receiver<Arc<Cluster
     WithoutDeleted::new(cluster.clone(), vec![cluster], Deletions::new(map))
 }
 
+/// Where the blocks of a cluster begin.
+pub(crate) fn oldest_block(cluster: Cluster) -> endpoints::OldestBlock {
+    endpoints::follow_oldest_block(move || {
+        let cluster = cluster.clone();
+        async move { cluster.blocks(TenantId::anonymous()).await.0 }
+    })
+}
+
 /// The service by which queriers run tasks on this node.
 pub(crate) fn add_task_service(
     node: &Node,

@@ -20,6 +20,7 @@ use tokio::time::Instant;
 use super::answer::{Answer, ApiResult};
 use super::error::ApiError;
 use super::form::Form;
+use super::global::View;
 
 use super::{Api, params, query};
 
@@ -41,7 +42,7 @@ pub(crate) async fn explain(api: &Api, form: &Form) -> ApiResult {
     let (mut explained, mut warnings) = (Vec::with_capacity(parts.len()), Vec::new());
     for part in parts {
         let sources = Sources::new();
-        let store = Arc::new(Counting { store: api.evaluator.store().clone(), sources: sources.clone() });
+        let store = Arc::new(Counting { store: View::of(api, form)?.store(api), sources: sources.clone() });
         let params = query::query_params(api, form, QueryParams::instant(at))?;
         let timeout = deadline.saturating_duration_since(Instant::now());
         let evaluated =

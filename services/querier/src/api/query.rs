@@ -14,6 +14,7 @@ use super::Api;
 use super::answer::{Answer, ApiResult, put_envelope_end};
 use super::error::ApiError;
 use super::form::Form;
+use super::global::View;
 use super::params;
 use super::result::ResultJson;
 
@@ -112,10 +113,12 @@ async fn evaluate(api: &Api, form: &Form, query: QueryParams, limit: Option<usiz
     let expr = parse_query(api, form).await?;
     let (tenant, text) = (TenantId::anonymous(), params.text.clone());
     let progress = evaluator::Progress::default();
-    let evaluator = evaluator(api, form)?.counting(progress.clone());
+    let view = View::of(api, form)?;
+    let evaluator = view.evaluator(evaluator(api, form)?).counting(progress.clone());
     let evaluated = api.queries.run(&text, progress, evaluator.evaluate(&tenant, &expr, params, timeout)).await;
     let Evaluated { mut result, timings, missing, memory, .. } = evaluated.ok_or(QueryError::Canceled)??;
 
+    view.check(&missing)?;
     // Missing data comes first, so that the limit for annotations does not cut it off.
     let mut warnings = missing;
     if limit.is_some_and(|limit| truncate(&mut result.value, limit)) {
@@ -125,7 +128,7 @@ async fn evaluate(api: &Api, form: &Form, query: QueryParams, limit: Option<usiz
     warnings.extend(stats_warning(&wanted));
     let room = ANNOTATIONS_MAX.saturating_sub(warnings.len());
     warnings.extend(result.annotations.render(Severity::Warning, &text, room));
-    let infos = result.annotations.render(Severity::Info, &text, ANNOTATIONS_MAX);
+    let infos = [view.infos(), result.annotations.render(Severity::Info, &text, ANNOTATIONS_MAX)].concat();
 
     let mut tail = Vec::new();
     if !wanted.is_empty() {

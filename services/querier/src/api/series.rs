@@ -13,6 +13,7 @@ use super::Api;
 use super::answer::ApiResult;
 use super::error::ApiError;
 use super::form::{Form, Plus, unescape};
+use super::global::View;
 use super::held;
 use super::params;
 use super::query::TRUNCATED;
@@ -28,14 +29,14 @@ pub(crate) async fn series(api: &Api, form: &Form) -> ApiResult {
     let (start, end) = params::start_and_end(form)?;
     let sets = params::matcher_sets(api, form, |problem| ApiError::parameter("match[]", problem)).await?;
     let mut found = Found { series: Vec::new(), bytes: 0, memory: api.reservation() };
-    let mut missing = BTreeSet::new();
+    let (view, mut missing) = (View::of(api, form)?, BTreeSet::new());
     let range = params::range(start, end);
     // One more than the limit, to know whether there are more.
     let most = limit.map_or(usize::MAX, |limit| limit.saturating_add(1));
     let truncation = if sets.len() == 1 { Truncation::Any(most) } else { Truncation::First(most) };
     if range.mint < range.maxt {
         for matchers in sets {
-            missing.extend(select(api, matchers, range, truncation, &mut found).await?);
+            missing.extend(select(api, &view, matchers, range, truncation, &mut found).await?);
         }
     }
     let sort = move || {
@@ -79,12 +80,13 @@ enum Truncation {
 /// Adds the labels of the selected series to `found`. Returns what is missing.
 async fn select(
     api: &Api,
+    view: &View,
     matchers: Vec<Matcher>,
     range: TimeRange,
     truncation: Truncation,
     found: &mut Found,
 ) -> Result<Vec<String>, ApiError> {
-    let mut batches = api.evaluator.store().select(SelectRequest {
+    let mut batches = view.store(api).select(SelectRequest {
         tenant: TenantId::anonymous(),
         range,
         matchers,
@@ -114,6 +116,7 @@ async fn select(
             Truncation::Any(_) | Truncation::First(_) => {}
         }
     }
+    view.check(&batches.missing())?;
     Ok(batches.missing())
 }
 
@@ -121,7 +124,9 @@ async fn select(
 pub(crate) async fn names(api: &Api, form: &Form) -> ApiResult {
     let limit = params::limit(form)?;
     let query = label_query(api, form).await?;
-    let found = api.evaluator.store().label_names(query).await?;
+    let view = View::of(api, form)?;
+    let found = view.store(api).label_names(query).await?;
+    view.check(&found.warnings)?;
     texts(api, found.values, found.warnings, limit).await
 }
 
@@ -138,7 +143,9 @@ pub(crate) async fn values(api: &Api, form: &Form) -> ApiResult {
     }
     let limit = params::limit(form)?;
     let query = label_query(api, form).await?;
-    let found = api.evaluator.store().label_values(&name, query).await?;
+    let view = View::of(api, form)?;
+    let found = view.store(api).label_values(&name, query).await?;
+    view.check(&found.warnings)?;
     texts(api, found.values, found.warnings, limit).await
 }
 

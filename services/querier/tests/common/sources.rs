@@ -17,6 +17,8 @@ use rules::GroupStatus;
 #[derive(Default)]
 pub(crate) struct FakeProcess {
     pub(crate) stopping: AtomicBool,
+    /// By default those of the recorded server.
+    pub(crate) external_labels: Option<Labels>,
     pub(crate) reload_error: Mutex<Option<String>>,
     pub(crate) targets: TargetsSnapshot,
     pub(crate) target_warnings: Vec<String>,
@@ -103,7 +105,7 @@ impl ProcessSource for FakeProcess {
 
 impl StatusSource for FakeProcess {
     fn external_labels(&self) -> Labels {
-        Labels::from_pairs([("cluster", "golden")]).unwrap()
+        self.external_labels.clone().unwrap_or_else(|| Labels::from_pairs([("cluster", "golden")]).unwrap())
     }
 
     fn cardinality(&self, _tenant: &TenantId) -> BoxFuture<'static, WithWarnings<Vec<Cardinality>>> {

@@ -40,6 +40,30 @@ impl MemoryStore {
         self.series.entry(id).or_insert_with(|| (labels.clone(), Samples::new())).1.insert(at, value);
     }
 
+    /// Loads a series in the notation of test scripts.
+    pub(crate) fn load_series(&mut self, text: &str, start_ms: i64, step_ms: i64) {
+        let combine = |h: &FloatHistogram, _: &FloatHistogram, _| Ok(h.clone());
+        let series = promql::parse_series_desc(text, &combine).unwrap();
+        for (at, value) in (0..).map(|step| start_ms + step * step_ms).zip(series.values) {
+            match value {
+                promql::SequenceValue::Omitted => {}
+                promql::SequenceValue::Float(value) => self.add(&series.labels, at, Sample::Float(value)),
+                promql::SequenceValue::Histogram { histogram, .. } => {
+                    self.add(&series.labels, at, Sample::Histogram(FloatHistogram::clone(&histogram)));
+                }
+            }
+        }
+    }
+
+    pub(crate) fn all_series(&self) -> Vec<Series> {
+        let series = |(id, (labels, samples)): (&SeriesId, &(Labels, Samples))| Series {
+            id: *id,
+            labels: labels.clone(),
+            chunks: chunks(samples),
+        };
+        self.series.iter().map(series).collect()
+    }
+
     /// Loads a page in the OpenMetrics format whose samples have timestamps.
     pub(crate) fn load_openmetrics(&mut self, page: &[u8]) {
         let mut parser = Parser::new(Format::OpenMetrics, page);

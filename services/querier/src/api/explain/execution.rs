@@ -10,6 +10,7 @@ use ulid::Ulid;
 
 use crate::api::error::ApiError;
 use crate::api::form::Form;
+use crate::api::global::View;
 use crate::api::{Api, query};
 
 /// Runs the query. Returns an object with the member `execution`, and the warnings of the query.
@@ -22,7 +23,8 @@ pub(super) async fn execution(
 ) -> Result<(Value, Vec<String>), ApiError> {
     let (params, trace) = (query::query_params(api, form, times)?, Trace::default());
     let steps = params.end.0.saturating_sub(params.start.0).checked_div(params.step.0).unwrap_or(0) + 1;
-    let (evaluator, tenant) = (query::evaluator(api, form)?.tracing(trace.clone()), TenantId::anonymous());
+    let evaluator = View::of(api, form)?.evaluator(query::evaluator(api, form)?);
+    let (evaluator, tenant) = (evaluator.tracing(trace.clone()), TenantId::anonymous());
     let timeout = deadline.saturating_duration_since(Instant::now());
     let evaluated = evaluator.evaluate(&tenant, expr, params, timeout).await?;
     let seconds = (evaluated.timings.preparation + evaluated.timings.evaluation).as_secs_f64();

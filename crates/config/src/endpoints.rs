@@ -1,0 +1,133 @@
+//! The file of `--endpoint.config-file`: which servers of Thanos' StoreAPI queries read.
+
+use crate::discovery::ServiceDiscovery;
+use crate::error::Refused;
+use crate::http_client::HttpClientConfig;
+use crate::raw::discovery::{BUILT, RawDiscoveries};
+use crate::raw::http_client::RawHttpClient;
+use crate::raw::scrape::RawScrapeConfig;
+use crate::read::read_into;
+use crate::relabel_config::{RawRelabelConfig, RelabelConfig};
+use crate::scheme::NameValidation;
+use crate::yaml::record::Paths;
+use crate::yaml::{Refusal, record, refuse, refuse_at};
+
+/// Endpoints with common settings.
+#[derive(Clone, Debug, PartialEq)]
+pub struct EndpointConfig {
+    /// Endpoints of one group hold the same data.
+    pub group: Option<String>,
+    /// `http` or `https`
+    pub scheme: String,
+    pub http_client: HttpClientConfig,
+    /// In the forms of `--endpoint`. They are not checked yet.
+    pub addresses: Vec<String>,
+    pub service_discoveries: Vec<ServiceDiscovery>,
+    /// Apply to what `service_discoveries` find.
+    pub relabel_configs: Vec<RelabelConfig>,
+}
+
+impl EndpointConfig {
+    /// An address without TLS or credentials.
+    pub fn of_address(address: &str) -> EndpointConfig {
+        let raw = RawEndpoint { addresses: vec![address.to_owned()], ..RawEndpoint::defaults() };
+        raw.to_config().expect("there is no rule that could be invalid")
+    }
+}
+
+/// Parses the file. File names in it are relative to `dir`.
+pub fn parse_endpoints(text: &str, dir: &str) -> Result<Vec<EndpointConfig>, Refused> {
+    let mut raw = RawEndpoints::default();
+    read_into(text, &mut raw)?;
+    raw.set_directory(dir);
+    let entry = |raw: &RawEndpoint| {
+        raw.to_config().map_err(|e| Refused::Value { at: e.at().unwrap_or(raw.at), text: e.into_text() })
+    };
+    raw.endpoints.iter().flatten().map(entry).collect()
+}
+
+record! {
+    struct RawEndpoints as "endpoints" in "endpoints" [] {
+        endpoints: Vec<Option<RawEndpoint>> = "endpoints" [omit];
+    }
+}
+
+record! {
+    struct RawEndpoint as "endpoint" in "endpoint" [reset = RawEndpoint::defaults, check = RawEndpoint::check] {
+        addresses: Vec<String> = "addresses" [omit];
+        group: String = "group" [omit];
+        scheme: String = "scheme" [omit];
+        http_client: RawHttpClient = inline [];
+        relabel_configs: Vec<Option<RawRelabelConfig>> = "relabel_configs" [omit];
+        discoveries: RawDiscoveries = inline [];
+    }
+}
+
+impl RawEndpoint {
+    fn defaults() -> RawEndpoint {
+        RawEndpoint { http_client: RawHttpClient::defaults(), ..RawEndpoint::default() }
+    }
+
+    fn check(&mut self) -> Result<(), Refusal> {
+        self.discoveries.check()?;
+        self.http_client.check()?;
+        if !["", "http", "https"].contains(&self.scheme.as_str()) {
+            return refuse_at("scheme", "the scheme of an endpoint is http or https");
+        }
+        if self.relabel_configs.contains(&None) {
+            return refuse_at("relabel_configs", "empty or null endpoint relabeling rule");
+        }
+        if let Some(mechanism) = self.discoveries.used().into_iter().find(|key| !BUILT.contains(key)) {
+            return refuse(format!("{mechanism} is not supported yet"));
+        }
+        if self.addresses.is_empty() && ServiceDiscovery::from_raw(&self.discoveries).is_empty() {
+            return refuse("an entry of endpoints needs addresses or a discovery mechanism");
+        }
+        Ok(())
+    }
+
+    fn to_config(&self) -> Result<EndpointConfig, Refusal> {
+        let http_client = HttpClientConfig::from_raw(&self.http_client);
+        let has_tls = http_client.tls != HttpClientConfig::from_raw(&RawHttpClient::defaults()).tls;
+        let scheme = match self.scheme.as_str() {
+            "" if has_tls => "https",
+            "" => "http",
+            given => given,
+        };
+        Ok(EndpointConfig {
+            group: Some(self.group.clone()).filter(|name| !name.is_empty()),
+            scheme: scheme.to_owned(),
+            http_client,
+            addresses: self.addresses.clone(),
+            service_discoveries: ServiceDiscovery::from_raw(&self.discoveries),
+            relabel_configs: RawScrapeConfig::rules(&self.relabel_configs, NameValidation::Utf8)?,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tls_settings_select_https_and_files_are_relative_to_the_folder() {
+        let text = "endpoints:\n- {addresses: [a:1], group: g, tls_config: {ca_file: ca.pem}}\n- dns_sd_configs: [{names: [b]}]";
+        let [secure, found] = parse_endpoints(text, "/etc").unwrap().try_into().unwrap();
+        assert_eq!((secure.scheme.as_str(), secure.group.as_deref()), ("https", Some("g")));
+        assert_eq!(secure.http_client.tls.ca, Some(crate::http_client::Source::File("/etc/ca.pem".to_owned())));
+        assert_eq!((found.scheme.as_str(), found.service_discoveries.len()), ("http", 1));
+    }
+
+    #[test]
+    fn mistakes_are_refused_with_their_line() {
+        for (entry, words) in [
+            ("{address: a:1}", "needs addresses"),
+            ("{addresses: [a:1], strict: true}", "field strict not found"),
+            ("{addresses: [a:1], scheme: grpc}", "http or https"),
+            ("{eureka_sd_configs: [{server: 'http://a'}]}", "eureka_sd_configs is not supported"),
+        ] {
+            let refused = parse_endpoints(&format!("endpoints:\n- {entry}"), "").unwrap_err();
+            assert!(refused.to_string().contains(words) && refused.at().line == 2, "{refused:?}");
+        }
+    }
+}

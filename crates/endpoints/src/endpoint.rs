@@ -1,0 +1,198 @@
+//! A server of StoreAPI: what it announces, and calls to it.
+
+use std::fmt;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use httpclient::{Client, HeaderMap, HeaderName, HeaderValue, header};
+use model::{DurationMs, Labels, Matcher, TimeRange, TimestampMs, date};
+use parking_lot::Mutex;
+use read_protocol::grpc::{self, Code, Compression};
+use read_protocol::store_api::{self, Announcement, INFO_PATH, Request};
+use tokio::time::Instant;
+use tracing::{info, warn};
+
+use crate::Limits;
+use crate::budget::Budget;
+use crate::call::{CallError, Calls, Reply, clipped, within};
+
+/// An announced end that is at most this old counts as open: the endpoint has newer samples before it is asked again.
+const OPEN_END: DurationMs = DurationMs::mins(5);
+/// Limit of the response to `Info`.
+const INFO_BYTES_MAX: usize = 16 << 20;
+/// Label sets that a warning names.
+const NAMED_SETS_MAX: usize = 3;
+
+pub(crate) struct Endpoint {
+    pub(crate) address: String,
+    pub(crate) group: Option<String>,
+    /// Scheme and address.
+    pub(crate) origin: String,
+    pub(crate) client: Arc<Client>,
+    pub(crate) discovered: Instant,
+    pub(crate) limits: Limits,
+    pub(crate) calls: Calls,
+    /// Never held with another lock.
+    pub(crate) state: Mutex<State>,
+}
+
+#[derive(Clone, Default)]
+pub(crate) struct State {
+    /// The last answer to `Info`, and when it came.
+    pub(crate) announced: Option<(Arc<Announced>, TimestampMs)>,
+    /// Why the last `Info` failed.
+    pub(crate) error: Option<String>,
+    /// When discovery dropped the endpoint.
+    pub(crate) dropped: Option<Instant>,
+}
+
+#[derive(Debug, PartialEq)]
+pub(crate) struct Announced {
+    pub(crate) component: String,
+    /// Sorted, and none is empty.
+    pub(crate) label_sets: Vec<Labels>,
+    pub(crate) range: TimeRange,
+}
+
+impl State {
+    /// Why queries do not call the endpoint.
+    pub(crate) fn failure(&self) -> Option<String> {
+        self.dropped.map(|_| "discovery has dropped it".to_owned()).or_else(|| self.error.clone())
+    }
+}
+
+impl Announced {
+    /// The label sets that no matcher contradicts.
+    pub(crate) fn matching_sets<'a>(&'a self, matchers: &'a [Matcher]) -> impl Iterator<Item = &'a Labels> {
+        let allows = |labels: &Labels, matcher: &Matcher| labels.get(matcher.name()).is_none_or(|v| matcher.matches(v));
+        self.label_sets.iter().filter(move |labels| matchers.iter().all(|matcher| allows(labels, matcher)))
+    }
+}
+
+impl Endpoint {
+    pub(crate) fn state(&self) -> State {
+        self.state.lock().clone()
+    }
+
+    pub(crate) fn announced(&self) -> Option<Arc<Announced>> {
+        self.state.lock().announced.as_ref().map(|(announced, _)| announced.clone())
+    }
+
+    /// An endpoint that has never answered could match everything.
+    pub(crate) fn could_match(&self, range: TimeRange, matchers: &[Matcher]) -> bool {
+        self.announced().is_none_or(|announced| {
+            let has_labels = announced.label_sets.is_empty() || announced.matching_sets(matchers).next().is_some();
+            has_labels && announced.range.mint < announced.range.maxt && announced.range.overlaps(&range)
+        })
+    }
+
+    /// Calls `Info` until the future is dropped.
+    pub(crate) async fn follow(self: Arc<Endpoint>) {
+        loop {
+            let answer = within(self.limits.silence_max, self.ask_for_announcement()).await.and_then(|answer| answer);
+            self.note(answer);
+            tokio::time::sleep(self.limits.info_interval).await;
+        }
+    }
+
+    async fn ask_for_announcement(&self) -> Result<Announced, CallError> {
+        let mut reply = Reply::new(Budget::of(INFO_BYTES_MAX).charge());
+        let body = match self.post(&mut reply, INFO_PATH, &[]).await {
+            Err(CallError::Broken(_)) => self.post(&mut reply, INFO_PATH, &[]).await?,
+            done => done?,
+        };
+        let Announcement { component, mut label_sets, range } = Announcement::decode(&body)?;
+        let mut range = range.ok_or_else(|| CallError::Refused("it does not serve StoreAPI".to_owned()))?;
+        if range.maxt >= server::clock::now() - OPEN_END {
+            range.maxt = TimestampMs::MAX;
+        }
+        // An empty set contradicts no matcher.
+        if label_sets.iter().any(Labels::is_empty) {
+            label_sets.clear();
+        }
+        label_sets.sort();
+        Ok(Announced { component: clipped(&component), label_sets, range })
+    }
+
+    fn note(&self, answer: Result<Announced, CallError>) {
+        let mut state = self.state.lock();
+        match answer {
+            Ok(announced) => {
+                if state.error.take().is_some() || state.announced.is_none() {
+                    info!(endpoint = self.address, component = announced.component, "endpoint answers");
+                }
+                state.announced = Some((Arc::new(announced), server::clock::now()));
+            }
+            Err(error) => {
+                if state.error.replace(error.to_string()).is_none() {
+                    warn!(endpoint = self.address, %error, "endpoint does not answer");
+                }
+            }
+        }
+    }
+
+    /// An endpoint that is known to have failed gets no call, so that queries do not wait for it.
+    pub(crate) async fn call(&self, request: &Request, budget: &Budget) -> Result<Reply, CallError> {
+        if let Some(failure) = self.state().failure() {
+            return Err(CallError::Refused(failure));
+        }
+        let (method, message) = (request.method, &request.encode());
+        let attempt = || async move {
+            let mut reply = Reply::new(budget.charge());
+            let body = self.post(&mut reply, method.path(), message).await?;
+            reply.decode(move |reply| store_api::read_response(method, &body, |item| reply.add(item))).await
+        };
+        self.calls.run(attempt).await
+    }
+
+    /// Returns the body of a call that has ended with the status OK.
+    async fn post(&self, reply: &mut Reply, path: &str, message: &[u8]) -> Result<Bytes, CallError> {
+        let mut headers = HeaderMap::new();
+        headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
+        headers.insert(header::TE, HeaderValue::from_static("trailers"));
+        let (url, mut request) = (format!("{}{path}", self.origin), Vec::new());
+        grpc::put_frame(&mut request, message, Compression::Identity);
+        let (response, body) =
+            reply.post(&self.client, (&url, &headers), request.into(), self.limits.silence_max).await?;
+        if !response.status().is_success() {
+            return Err(CallError::Refused(format!("HTTP status {}", response.status_text())));
+        }
+        let Ok(code) = response.header(&HeaderName::from_static("grpc-status")).parse::<u32>() else {
+            return Err(CallError::Broken("the response ends without a gRPC status".to_owned()));
+        };
+        if code == Code::Ok as u32 {
+            return Ok(body);
+        }
+        let text = clipped(&grpc::unescape(response.header(&HeaderName::from_static("grpc-message"))));
+        let text = format!("gRPC status {code}: {text}");
+        Err(if code == Code::Unavailable as u32 { CallError::Broken(text) } else { CallError::Refused(text) })
+    }
+}
+
+/// Its address, labels and time range.
+impl fmt::Display for Endpoint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "endpoint {} (", self.address)?;
+        let Some(announced) = self.announced() else { return f.write_str("labels and time unknown)") };
+        let sets = &announced.label_sets;
+        sets.iter().take(NAMED_SETS_MAX).try_for_each(|labels| write!(f, "{labels}, "))?;
+        if sets.len() > NAMED_SETS_MAX {
+            write!(f, "{} more label sets, ", sets.len() - NAMED_SETS_MAX)?;
+        }
+        match announced.bounds().map(|bound| bound.map(date::format)) {
+            [Some(first), Some(last)] => write!(f, "from {first} to {last})"),
+            [Some(first), None] => write!(f, "from {first} on)"),
+            [None, Some(last)] => write!(f, "until {last})"),
+            [None, None] => f.write_str("all time)"),
+        }
+    }
+}
+
+impl Announced {
+    /// The first and the last timestamp; `None` for an open end, for which Thanos has several extreme values.
+    pub(crate) fn bounds(&self) -> [Option<TimestampMs>; 2] {
+        const YEAR_10000_MS: i64 = 253_402_300_800_000;
+        let bounds = [self.range.mint.0, self.range.maxt.0.saturating_sub(1)];
+        bounds.map(|at| (1..YEAR_10000_MS).contains(&at).then_some(TimestampMs(at)))
+    }
+}

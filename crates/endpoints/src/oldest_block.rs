@@ -1,0 +1,35 @@
+//! Where the cluster's own history begins. Entries of `remote_read` without `read_recent` are asked for earlier times.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::TimestampMs;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Returns the start of the oldest block; `None` if there is none, or if it is not known. It must be quick.
+pub type OldestBlock = Arc<dyn Fn() -> Option<TimestampMs> + Send + Sync>;
+
+/// For blocks that other nodes know. `list` returns them as in `/api/v1/status/tsdb/blocks`. It is called in the
+/// background, and only while the result is used.
+pub fn follow_oldest_block<F>(list: impl Fn() -> F + Send + Sync + 'static) -> OldestBlock
+where
+    F: Future<Output = Vec<String>> + Send + 'static,
+{
+    let known = Arc::new(Mutex::new((None::<TimestampMs>, None::<Instant>)));
+    Arc::new(move || {
+        let (oldest, asked) = &mut *known.lock();
+        if asked.is_none_or(|asked| asked.elapsed() >= REFRESH_INTERVAL) {
+            *asked = Some(Instant::now());
+            let (blocks, known) = (list(), known.clone());
+            drop(tokio::spawn(async move {
+                let start = |json: &String| serde_json::from_str::<serde_json::Value>(json).ok()?["minTime"].as_i64();
+                let oldest = blocks.await.iter().filter_map(start).min();
+                known.lock().0 = oldest.map(TimestampMs);
+            }));
+        }
+        *oldest
+    })
+}

@@ -1,0 +1,124 @@
+//! An entry of `remote_read`. Source of the behaviour: `storage/remote/read.go` of Prometheus.
+
+use bytes::Bytes;
+use config::RemoteReadConfig;
+use httpclient::{Client, HeaderMap, HeaderName, HeaderValue, UnsupportedOption};
+use model::{DurationMs, Labels, MatchOp, Matcher, TimeRange, TimestampMs};
+use read_protocol::RawSeries;
+use read_protocol::remote_read::{self, CHUNKS_TYPE, Query, SAMPLES_TYPE};
+use read_protocol::store_api::Item;
+
+use crate::OldestBlock;
+use crate::budget::Budget;
+use crate::call::{CallError, Calls, Reply, clipped, within};
+use crate::metrics::CallMetrics;
+
+/// Without `read_recent`, an entry is asked until this long after the start of the local storage.
+const START_MARGIN: DurationMs = DurationMs::hours(4);
+
+const HEADERS: [(&str, &str); 4] = [
+    ("accept-encoding", "snappy"),
+    ("content-encoding", "snappy"),
+    ("content-type", SAMPLES_TYPE),
+    ("x-prometheus-remote-read-version", "0.1.0"),
+];
+
+pub(crate) struct Remote {
+    pub(crate) config: RemoteReadConfig,
+    /// Empty without `filter_external_labels`.
+    pub(crate) external_labels: Labels,
+    /// The URL without its password.
+    pub(crate) name: String,
+    pub(crate) calls: Calls,
+    client: Client,
+    headers: HeaderMap,
+}
+
+impl Remote {
+    pub(crate) fn new(
+        config: RemoteReadConfig,
+        external_labels: Labels,
+        dependencies: &discovery::Dependencies,
+        metrics: CallMetrics,
+    ) -> Result<Remote, UnsupportedOption> {
+        let client = Client::new(&config.http_client, &dependencies.environment, &dependencies.user_agent)?;
+        let mut headers = HeaderMap::new();
+        for (name, value) in config.headers.iter().map(|(name, value)| (name.as_str(), value.as_str())).chain(HEADERS) {
+            let header = HeaderName::from_bytes(name.as_bytes()).ok().zip(HeaderValue::from_str(value).ok());
+            let (name, value) = header.ok_or_else(|| UnsupportedOption::Header(name.to_owned()))?;
+            headers.insert(name, value);
+        }
+        let name = httpclient::without_password(&config.url.reveal());
+        Ok(Remote { config, external_labels, name, calls: Calls::new(metrics), client, headers })
+    }
+
+    /// The part of `range` for which it is asked.
+    pub(crate) fn range(&self, range: TimeRange, oldest_block: &OldestBlock) -> Option<TimeRange> {
+        if self.config.read_recent {
+            return Some(range);
+        }
+        let last = oldest_block().unwrap_or_else(server::clock::now).0.saturating_add(START_MARGIN.0);
+        (range.mint.0 <= last).then(|| TimeRange::new(range.mint, range.maxt.min(TimestampMs(last.saturating_add(1)))))
+    }
+
+    pub(crate) fn has_required(&self, matchers: &[Matcher]) -> bool {
+        self.config.required_matchers.iter().all(|(name, value)| {
+            matchers.iter().any(|m| m.op() == MatchOp::Equal && m.name() == name && m.value() == value)
+        })
+    }
+
+    pub(crate) async fn read(&self, mut query: Query, budget: &Budget) -> Result<Reply, CallError> {
+        let mut added = Vec::new();
+        for label in &self.external_labels {
+            if query.matchers.iter().all(|matcher| matcher.name() != label.name) {
+                query.matchers.push(Matcher::equal(label.name, label.value));
+                added.push(label.name.to_owned());
+            }
+        }
+        let (request, added) = (&Bytes::from(query.to_request()), &added);
+        self.calls.run(|| self.read_once(request.clone(), added.clone(), budget)).await
+    }
+
+    async fn read_once(&self, request: Bytes, added: Vec<String>, budget: &Budget) -> Result<Reply, CallError> {
+        let (url, timeout, mut reply) =
+            (self.config.url.reveal(), self.config.timeout.to_std(), Reply::new(budget.charge()));
+        let (response, body) =
+            within(timeout, reply.post(&self.client, (&url, &self.headers), request, timeout)).await??;
+        if !response.status().is_success() {
+            let (status, text) =
+                (response.status_text(), clipped(&String::from_utf8_lossy(&body[..body.len().min(4096)])));
+            return Err(CallError::Refused(format!(
+                "remote server {} returned http status {status}: {text}",
+                self.name
+            )));
+        }
+        let (has_chunks, has_samples) =
+            (response.content_type().starts_with(CHUNKS_TYPE), response.content_type().starts_with(SAMPLES_TYPE));
+        if !has_chunks && !has_samples {
+            return Err(CallError::Refused(format!("unsupported content type: {}", clipped(response.content_type()))));
+        }
+        let frame_bytes_max = usize::try_from(self.config.frame_bytes_max).unwrap_or(usize::MAX);
+        let read = move |reply: &mut Reply| {
+            if has_samples {
+                reply.charge.add(remote_read::decompressed_len(&body)?)?;
+            }
+            let each = |_, series: RawSeries| {
+                let labels = if added.is_empty() { series.labels } else { series.labels.without(&added) };
+                reply.add(Item::Series(RawSeries { labels, chunks: series.chunks }))
+            };
+            if has_chunks {
+                remote_read::read_frames(&body, frame_bytes_max, each)
+            } else {
+                remote_read::read_samples(&body, each)
+            }
+        };
+        reply.decode(read).await
+    }
+
+    pub(crate) fn warning(&self, error: &CallError) -> String {
+        match error {
+            CallError::Refused(text) => format!("remote_read: {text}"),
+            other => format!("remote_read: remote server {}: {other}", self.name),
+        }
+    }
+}

@@ -1,0 +1,280 @@
+//! One way to find endpoints: an address, a name in the DNS, or a mechanism of discovery.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use config::{DnsDiscovery, DnsRecordType, EndpointConfig, ServiceDiscovery};
+use discovery::{Discovery, TargetGroups};
+use httpclient::Client;
+use model::{DurationMs, LabelsBuilder};
+use parking_lot::Mutex;
+use relabel::{Rule, Verdict};
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use crate::Limits;
+use crate::call::Calls;
+use crate::endpoint::Endpoint;
+use crate::metrics::CallMetrics;
+
+/// How often `dns+` and `dnssrv+` are looked up, as in Thanos.
+const DNS_INTERVAL: DurationMs = DurationMs::secs(30);
+/// How soon the failure of a mechanism, or its end, is noticed.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+#[derive(Debug, thiserror::Error)]
+#[error("{0:?} is no address of an endpoint: write HOST:PORT, dns+HOST:PORT or dnssrv+NAME, without a scheme")]
+pub struct AddressError(String);
+
+/// Checks a value of `--endpoint`.
+pub fn check_address(text: &str) -> Result<(), AddressError> {
+    Mechanism::parse(text).map(drop)
+}
+
+#[derive(Clone, PartialEq)]
+enum Mechanism {
+    Address(String),
+    /// `HOST:PORT`, looked up as the system does it.
+    Host(String),
+    Discovery(ServiceDiscovery),
+}
+
+impl Mechanism {
+    fn parse(text: &str) -> Result<Mechanism, AddressError> {
+        let is_plain = |name: &str| !name.is_empty() && !name.contains(['/', '@', '+', '?', '#', ' ']);
+        let has_port = |address: &str| {
+            address.rsplit_once(':').is_some_and(|(host, port)| is_plain(host) && port.parse::<u16>().is_ok())
+        };
+        match text.split_once('+') {
+            None if has_port(text) => Ok(Mechanism::Address(text.to_owned())),
+            Some(("dns", address)) if has_port(address) => Ok(Mechanism::Host(address.to_owned())),
+            Some(("dnssrv" | "dnssrvnoa", name)) if is_plain(name) && !name.contains(':') => {
+                let names = vec![name.to_owned()];
+                let dns = DnsDiscovery { names, record: DnsRecordType::Srv, port: 0, refresh_interval: DNS_INTERVAL };
+                Ok(Mechanism::Discovery(ServiceDiscovery::Dns(dns)))
+            }
+            _ => Err(AddressError(text.to_owned())),
+        }
+    }
+}
+
+/// A reload keeps the sources whose settings are equal.
+#[derive(Clone, PartialEq)]
+pub(crate) struct Settings {
+    mechanism: Mechanism,
+    /// Without addresses and mechanisms.
+    entry: EndpointConfig,
+}
+
+impl Settings {
+    /// The sources of an entry, each with a name for messages.
+    pub(crate) fn of_entry(mut entry: EndpointConfig, name: &str) -> Result<Vec<(String, Settings)>, AddressError> {
+        let (addresses, mechanisms) =
+            (std::mem::take(&mut entry.addresses), std::mem::take(&mut entry.service_discoveries));
+        let mut all = Vec::new();
+        for address in addresses {
+            let (mechanism, entry) =
+                (Mechanism::parse(&address)?, EndpointConfig { relabel_configs: Vec::new(), ..entry.clone() });
+            all.push((address, Settings { mechanism, entry }));
+        }
+        let settings = |mechanism| Settings { mechanism: Mechanism::Discovery(mechanism), entry: entry.clone() };
+        all.extend(mechanisms.into_iter().map(|mechanism| (name.to_owned(), settings(mechanism))));
+        Ok(all)
+    }
+}
+
+/// Dropping it ends its tasks.
+pub(crate) struct Source {
+    pub(crate) settings: Settings,
+    pub(crate) list: Arc<List>,
+    _tasks: JoinSet<()>,
+}
+
+/// What a source has found.
+pub(crate) struct List {
+    pub(crate) name: String,
+    entry: EndpointConfig,
+    client: Arc<Client>,
+    limits: Limits,
+    metrics: CallMetrics,
+    /// Taken before the lock of an endpoint.
+    found: Mutex<Found>,
+}
+
+#[derive(Default)]
+struct Found {
+    /// By address, each with the task that follows it unless it was dropped.
+    endpoints: BTreeMap<String, (Arc<Endpoint>, JoinSet<()>)>,
+    has_list: bool,
+    is_cut: bool,
+    /// Why the last lookup failed.
+    error: Option<String>,
+}
+
+impl Source {
+    /// Fixed addresses are known when this returns.
+    pub(crate) fn start(
+        (name, settings): (String, Settings),
+        dependencies: &discovery::Dependencies,
+        limits: Limits,
+        metrics: CallMetrics,
+    ) -> Result<Source, active_config::Cause> {
+        let Settings { mechanism, entry } = settings.clone();
+        let client = Client::new(&entry.http_client, &dependencies.environment, &dependencies.user_agent)?.for_grpc();
+        let rules = relabel::compile(&entry.relabel_configs)?;
+        let list = Arc::new(List { name, entry, client: Arc::new(client), limits, metrics, found: Mutex::default() });
+        let mut tasks = JoinSet::new();
+        match mechanism {
+            Mechanism::Address(address) => list.replace([address].into()),
+            Mechanism::Host(host) => drop(tasks.spawn(list.clone().follow_host(host))),
+            Mechanism::Discovery(mechanism) => {
+                // With problems of its own, a mechanism that fails is told from one that finds nothing.
+                let (shared, config) = (discovery::Shared::default(), list.name.clone());
+                let dependencies = discovery::Dependencies { shared, config, ..dependencies.clone() };
+                let problems = health::Registry::default();
+                dependencies.report_problems(&problems);
+                let reads_files = matches!(mechanism, ServiceDiscovery::File(_));
+                let discovery = Discovery::start(&[mechanism], &dependencies, None)?;
+                let mut follower = Follower { list: list.clone(), discovery, rules, problems, reads_files, seen: None };
+                follower.update();
+                tasks.spawn(follower.run());
+            }
+        }
+        Ok(Source { settings, list, _tasks: tasks })
+    }
+}
+
+impl List {
+    /// With those that were dropped not long ago.
+    pub(crate) fn endpoints(&self) -> Vec<Arc<Endpoint>> {
+        let mut found = self.found.lock();
+        let is_expired = |dropped: Instant| dropped.elapsed() >= self.limits.dropped_for;
+        found.endpoints.retain(|_, (endpoint, _)| !endpoint.state.lock().dropped.is_some_and(is_expired));
+        found.endpoints.values().map(|(endpoint, _)| endpoint.clone()).collect()
+    }
+
+    pub(crate) fn forget_dropped(&self, address: &str) {
+        let mut found = self.found.lock();
+        if found.endpoints.get(address).is_some_and(|(endpoint, _)| endpoint.state().dropped.is_some()) {
+            found.endpoints.remove(address);
+        }
+    }
+
+    pub(crate) fn error(&self) -> Option<String> {
+        self.found.lock().error.clone()
+    }
+
+    /// The warning of every query while there may be endpoints that are not listed.
+    pub(crate) fn warning(&self) -> Option<String> {
+        let (found, name) = (self.found.lock(), &self.name);
+        if found.is_cut {
+            return Some(format!("{name} has more than {} endpoints; the others are not read", self.limits.listed_max));
+        }
+        let cause = found.error.as_deref().unwrap_or("it has not finished yet");
+        (!found.has_list)
+            .then(|| format!("discovery of {name} has no list of endpoints, their samples are missing: {cause}"))
+    }
+
+    fn replace(&self, addresses: BTreeSet<String>) {
+        let mut found = self.found.lock();
+        (found.has_list, found.is_cut) = (true, addresses.len() > self.limits.listed_max);
+        let addresses: BTreeSet<String> = addresses.into_iter().take(self.limits.listed_max).collect();
+        let mut dropped = Vec::new();
+        for (address, (endpoint, task)) in found.endpoints.iter_mut().filter(|(known, _)| !addresses.contains(*known)) {
+            *task = JoinSet::new();
+            dropped.push((*endpoint.state.lock().dropped.get_or_insert_with(Instant::now), address.clone()));
+        }
+        // Those that were dropped last keep the warnings up.
+        dropped.sort();
+        for (_, address) in dropped.iter().rev().skip(self.limits.listed_max) {
+            found.endpoints.remove(address);
+        }
+        for address in addresses {
+            let new = || (self.endpoint(address.clone()), JoinSet::new());
+            let (endpoint, task) = found.endpoints.entry(address.clone()).or_insert_with(new);
+            if task.is_empty() {
+                endpoint.state.lock().dropped = None;
+                task.spawn(endpoint.clone().follow());
+            }
+        }
+    }
+
+    fn endpoint(&self, address: String) -> Arc<Endpoint> {
+        Arc::new(Endpoint {
+            origin: format!("{}://{address}", self.entry.scheme),
+            address,
+            group: self.entry.group.clone(),
+            client: self.client.clone(),
+            discovered: Instant::now(),
+            limits: self.limits,
+            calls: Calls::new(self.metrics.clone()),
+            state: Mutex::default(),
+        })
+    }
+
+    async fn follow_host(self: Arc<List>, host: String) {
+        loop {
+            let addresses = tokio::net::lookup_host(&host).await;
+            let error = addresses.map(|all| self.replace(all.map(|address| address.to_string()).collect())).err();
+            let pause = if error.is_some() { self.limits.info_interval } else { DNS_INTERVAL.to_std() };
+            self.found.lock().error = error.map(|e| format!("look up {host}: {e}"));
+            tokio::time::sleep(pause).await;
+        }
+    }
+}
+
+/// Keeps a list equal to what a mechanism finds.
+struct Follower {
+    list: Arc<List>,
+    discovery: Discovery,
+    rules: Vec<Rule>,
+    problems: health::Registry,
+    reads_files: bool,
+    /// What the list was made of.
+    seen: Option<TargetGroups>,
+}
+
+impl Follower {
+    async fn run(mut self) {
+        let mut known = self.discovery.known();
+        // The first change may have come before this subscription.
+        known.mark_changed();
+        while !matches!(tokio::time::timeout(CHECK_INTERVAL, known.changed()).await, Ok(Err(_))) {
+            self.update();
+        }
+    }
+
+    fn update(&mut self) {
+        let known = self.discovery.known().borrow().clone();
+        let mut error = self.problems.own(server::clock::now()).pop().map(|listed| listed.problem.description);
+        let is_empty = known.groups.iter().all(|group| group.targets.is_empty());
+        // Files that are missing or invalid are only logged.
+        if self.reads_files && known.is_complete && is_empty && self.seen.is_none() {
+            error = Some("no file has listed an endpoint".to_owned());
+        }
+        let is_list = self.seen.is_some() || !is_empty || known.is_complete && error.is_none();
+        if is_list && self.seen.as_ref().is_none_or(|seen| !Arc::ptr_eq(&seen.groups, &known.groups)) {
+            self.list.replace(self.addresses(&known));
+            self.seen = Some(known);
+        }
+        self.list.found.lock().error = error;
+    }
+
+    fn addresses(&self, known: &TargetGroups) -> BTreeSet<String> {
+        let mut addresses = BTreeSet::new();
+        for group in known.groups.iter() {
+            for target in &group.targets {
+                let mut labels = LabelsBuilder::default();
+                let of_group = group.labels.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+                for (name, value) in of_group.chain(target.iter().map(|label| (label.name, label.value))) {
+                    labels.set(name, value);
+                }
+                if relabel::process(&self.rules, &mut labels) != Verdict::Drop {
+                    addresses.insert(labels.get("__address__").to_owned());
+                }
+            }
+        }
+        addresses
+    }
+}

@@ -1,0 +1,98 @@
+//! Messages in the body of a gRPC call, and its status. Source: "gRPC over HTTP2".
+
+use std::io::{Read, Write};
+
+use protowire::Malformed;
+
+use crate::error::{DecodeError, at_most};
+
+/// Limit of a request, before and after decompression. It is gRPC's default.
+pub const REQUEST_BYTES_MAX: usize = 4 << 20;
+const HEADER_BYTES: usize = 5;
+
+/// The `grpc-encoding` of a call.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Compression {
+    Identity,
+    /// Snappy's framing format, which Thanos registers.
+    Snappy,
+}
+
+/// The codes of `grpc-status` that Narthex sends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Code {
+    Ok = 0,
+    InvalidArgument = 3,
+    DeadlineExceeded = 4,
+    ResourceExhausted = 8,
+    Aborted = 10,
+    Unimplemented = 12,
+    Internal = 13,
+    Unavailable = 14,
+}
+
+/// Appends a message with its header.
+pub fn put_frame(out: &mut Vec<u8>, message: &[u8], compression: Compression) {
+    let start = out.len();
+    out.extend_from_slice(&[u8::from(compression == Compression::Snappy), 0, 0, 0, 0]);
+    match compression {
+        Compression::Identity => out.extend_from_slice(message),
+        Compression::Snappy => {
+            let mut encoder = snap::write::FrameEncoder::new(&mut *out);
+            encoder.write_all(message).and_then(|()| encoder.flush()).expect("a vector takes all bytes");
+        }
+    }
+    let length = u32::try_from(out.len() - start - HEADER_BYTES).expect("messages are shorter than 4 GiB");
+    out[start + 1..start + HEADER_BYTES].copy_from_slice(&length.to_be_bytes());
+}
+
+/// The only message of a request.
+pub fn read_request(mut body: &[u8], compression: Compression) -> Result<Vec<u8>, DecodeError> {
+    let (is_compressed, message) = take_frame(&mut body)?;
+    let mut plain = Vec::new();
+    match (is_compressed, compression) {
+        (false, _) => plain.extend_from_slice(message),
+        (true, Compression::Identity) => return Err(DecodeError::Compressed),
+        (true, Compression::Snappy) => {
+            let mut decoder = snap::read::FrameDecoder::new(message).take(REQUEST_BYTES_MAX as u64 + 1);
+            decoder.read_to_end(&mut plain).map_err(|_| DecodeError::Snappy)?;
+        }
+    }
+    at_most(plain.len(), REQUEST_BYTES_MAX, "bytes in a request")?;
+    Ok(plain)
+}
+
+/// Takes the next message of a response to a request without compression.
+pub fn take_message<'a>(body: &mut &'a [u8]) -> Result<&'a [u8], DecodeError> {
+    match take_frame(body)? {
+        (false, message) => Ok(message),
+        (true, _) => Err(DecodeError::Compressed),
+    }
+}
+
+fn take_frame<'a>(body: &mut &'a [u8]) -> Result<(bool, &'a [u8]), DecodeError> {
+    let ([flag, length @ ..], rest) = body.split_first_chunk::<HEADER_BYTES>().ok_or(Malformed::EndsEarly)?;
+    let (message, rest) = rest.split_at_checked(u32::from_be_bytes(*length) as usize).ok_or(Malformed::EndsEarly)?;
+    *body = rest;
+    Ok((*flag != 0, message))
+}
+
+/// A text as `grpc-message` has it: all but printable ASCII is percent-encoded.
+pub fn escape(text: &str) -> String {
+    let is_plain = |byte: u8| (b' '..=b'~').contains(&byte) && byte != b'%';
+    text.bytes()
+        .map(|byte| if is_plain(byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") })
+        .collect()
+}
+
+/// Keeps what is not a valid escape.
+pub fn unescape(header: &str) -> String {
+    let (mut bytes, mut at) = (Vec::new(), 0);
+    while let Some(byte) = header.as_bytes().get(at) {
+        let digits = header.get(at + 1..at + 3).filter(|_| *byte == b'%');
+        let escaped = digits.and_then(|digits| u8::from_str_radix(digits, 16).ok());
+        bytes.push(escaped.unwrap_or(*byte));
+        at += if escaped.is_some() { 3 } else { 1 };
+    }
+    String::from_utf8_lossy(&bytes).into_owned()
+}

@@ -1,0 +1,136 @@
+//! Flags of the global view: the endpoints that queries read, and what other systems may read.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use anyhow::{Context, ensure};
+use clap::Args;
+use cluster::ClusterMap;
+use deletions::Deletions;
+use endpoints::{Dependencies, Endpoints, OldestBlock, Options};
+use evaluator::Evaluator;
+use model::Labels;
+use querier::{Api, RemoteReadLimits};
+use server::{Metrics, Server, Web};
+use tokio::sync::watch;
+use tracing::info;
+
+use super::listen_address::listen_address;
+use crate::environment;
+
+/// The default of `--web.read-timeout`. It also limits how long a client may stop reading.
+const READ_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(300);
+
+#[derive(Args, Debug, Clone)]
+pub(crate) struct EndpointFlags {
+    /// A server of Thanos' StoreAPI that queries read: HOST:PORT, dns+HOST:PORT or dnssrv+NAME. Repeatable.
+    #[arg(long = "endpoint", value_name = "ADDRESS", value_parser = endpoint_address)]
+    pub(crate) endpoints: Vec<String>,
+
+    /// Like --endpoint, but all servers behind the address hold the same data, and one of them is asked. Repeatable.
+    #[arg(long = "endpoint-group", value_name = "ADDRESS", value_parser = endpoint_address)]
+    pub(crate) endpoint_groups: Vec<String>,
+
+    /// Endpoints with TLS, credentials or service discovery. It is reloaded with the configuration.
+    #[arg(long = "endpoint.config-file", value_name = "FILE")]
+    pub(crate) endpoint_config_file: Option<PathBuf>,
+
+    /// A label that tells the replicas of an HA pair apart. Queries remove it, and merge the replicas. Repeatable.
+    #[arg(long = "query.replica-label", value_name = "NAME", value_delimiter = ',')]
+    pub(crate) replica_labels: Vec<String>,
+}
+
+fn endpoint_address(text: &str) -> Result<String, endpoints::AddressError> {
+    endpoints::check_address(text).map(|()| text.to_owned())
+}
+
+impl EndpointFlags {
+    /// They are read once they have got the configuration, as a reloader.
+    pub(crate) fn open(
+        &self,
+        evaluator: &Evaluator,
+        map: watch::Receiver<Arc<ClusterMap>>,
+        oldest_block: OldestBlock,
+        metrics: &Metrics,
+    ) -> Arc<Endpoints> {
+        let options = Options {
+            addresses: self.endpoints.clone(),
+            groups: self.endpoint_groups.clone(),
+            file: self.endpoint_config_file.clone(),
+            replica_labels: self.replica_labels.clone(),
+            limits: endpoints::Limits::default(),
+        };
+        let (deletions, memory) = (Some(Deletions::new(map)), evaluator.memory().clone());
+        Endpoints::new(
+            options,
+            Dependencies { discovery: environment::discovery(), deletions, memory, oldest_block },
+            metrics,
+        )
+    }
+}
+
+/// How other systems read raw series.
+#[derive(Args, Debug, Clone)]
+pub(crate) struct RawReadFlags {
+    /// Samples of one query in a response of remote read without chunks; 0 is no limit.
+    #[arg(long = "storage.remote.read-sample-limit", value_name = "N", default_value_t = 50_000_000)]
+    pub(crate) read_sample_limit: u64,
+
+    /// Requests of remote read at once; 0 is no limit.
+    #[arg(long = "storage.remote.read-concurrent-limit", value_name = "N", default_value_t = 10)]
+    pub(crate) read_concurrent_limit: usize,
+
+    /// Bytes at which a frame of streamed remote read ends.
+    #[arg(long = "storage.remote.read-max-bytes-in-frame", value_name = "N", default_value_t = 1_048_576)]
+    pub(crate) read_max_bytes_in_frame: usize,
+
+    /// Serve Thanos' StoreAPI on this address.
+    #[arg(long = "thanos.listen-address", value_name = "ADDRESS", value_parser = listen_address)]
+    pub(crate) thanos_listen_address: Option<String>,
+
+    /// A label that StoreAPI announces and gives to all series. Repeatable.
+    #[arg(long = "thanos.label", value_name = "NAME=VALUE", value_parser = label, requires = "thanos_listen_address")]
+    pub(crate) thanos_labels: Vec<String>,
+
+    /// TLS and passwords of StoreAPI, in the format of --web.config.file.
+    #[arg(long = "thanos.tls-config-file", value_name = "FILE", requires = "thanos_listen_address")]
+    pub(crate) thanos_tls_config_file: Option<PathBuf>,
+}
+
+fn label(text: &str) -> anyhow::Result<String> {
+    let (name, value) = name_and_value(text);
+    ensure!(!name.is_empty() && !value.is_empty(), "write NAME=VALUE");
+    Ok(text.to_owned())
+}
+
+/// Thanos wants the value in quotes.
+fn name_and_value(label: &str) -> (&str, &str) {
+    let (name, value) = label.split_once('=').unwrap_or_default();
+    (name, value.strip_prefix('"').and_then(|value| value.strip_suffix('"')).unwrap_or(value))
+}
+
+impl RawReadFlags {
+    pub(crate) fn remote_read(&self) -> RemoteReadLimits {
+        let (concurrency_max, frame_bytes_max) = (self.read_concurrent_limit, self.read_max_bytes_in_frame);
+        RemoteReadLimits { samples_max: self.read_sample_limit, concurrency_max, frame_bytes_max }
+    }
+
+    /// Serves StoreAPI until `stopped` is true, if it has an address.
+    pub(crate) async fn serve_store_api(&self, api: &Arc<Api>, stopped: &watch::Receiver<bool>) -> anyhow::Result<()> {
+        let Some(address) = &self.thanos_listen_address else { return Ok(()) };
+        let labels = Labels::from_pairs(self.thanos_labels.iter().map(|label| name_and_value(label)));
+        let labels = labels.context("--thanos.label names a label twice")?;
+        let web = self
+            .thanos_tls_config_file
+            .as_deref()
+            .map(Web::open)
+            .transpose()
+            .context("use --thanos.tls-config-file")?;
+        let limits = server::Limits { read_timeout: READ_TIMEOUT, ..server::Limits::default() };
+        let listener = Server::bind(address, None, limits).await.context("use --thanos.listen-address")?;
+        info!(address = %listener.address()?, tls = web.as_ref().is_some_and(Web::has_tls), "serving StoreAPI");
+        let listener = web.into_iter().fold(listener, Server::with_web);
+        drop(tokio::spawn(listener.serve(api.store_api(labels), stopped.clone())));
+        Ok(())
+    }
+}

@@ -1,0 +1,74 @@
+//! Endpoints in the query API: the parameters `dedup` and `partial_response`, and `/api/v1/stores`.
+
+use std::sync::Arc;
+
+use endpoints::{GlobalView, Replicas};
+use evaluator::Evaluator;
+use json::put_tree;
+use storage::Queryable;
+
+use super::Api;
+use super::answer::{Answer, ApiResult};
+use super::error::{ApiError, ErrorType};
+use super::form::Form;
+
+/// What one request reads: the cluster, and its endpoints if it has some.
+pub(crate) struct View {
+    global: Option<GlobalView>,
+    allows_missing: bool,
+}
+
+impl View {
+    pub(crate) fn of(api: &Api, form: &Form) -> Result<View, ApiError> {
+        let replicas = if is_on(form, "dedup")? { Replicas::Merged } else { Replicas::Separate };
+        let endpoints = api.options.endpoints.as_ref();
+        let global = endpoints.and_then(|endpoints| endpoints.view(api.evaluator.store().clone(), replicas));
+        Ok(View { global, allows_missing: is_on(form, "partial_response")? })
+    }
+
+    pub(crate) fn store(&self, api: &Api) -> Arc<dyn Queryable> {
+        match &self.global {
+            Some(global) => Arc::new(global.clone()),
+            None => api.evaluator.store().clone(),
+        }
+    }
+
+    pub(crate) fn evaluator(&self, own: Evaluator) -> Evaluator {
+        match &self.global {
+            Some(global) => own.over(Arc::new(global.clone())),
+            None => own,
+        }
+    }
+
+    /// With `partial_response=false`, missing data is an error.
+    pub(crate) fn check(&self, missing: &[String]) -> Result<(), ApiError> {
+        if self.allows_missing || missing.is_empty() { Ok(()) } else { Err(incomplete(missing)) }
+    }
+
+    pub(crate) fn infos(&self) -> Vec<String> {
+        self.global.as_ref().map(GlobalView::infos).unwrap_or_default()
+    }
+}
+
+/// The error for a client that cannot take warnings.
+pub(crate) fn incomplete(missing: &[String]) -> ApiError {
+    const NAMED_MAX: usize = 5;
+    let named = missing[..missing.len().min(NAMED_MAX)].join("; ");
+    ApiError::new(ErrorType::Overloaded, format!("the answer would be incomplete: {named}"))
+}
+
+/// A switch in the syntax of Go's `ParseBool` that is on by default.
+fn is_on(form: &Form, name: &str) -> Result<bool, ApiError> {
+    match form.get(name) {
+        b"" | b"1" | b"t" | b"T" | b"true" | b"True" | b"TRUE" => Ok(true),
+        b"0" | b"f" | b"F" | b"false" | b"False" | b"FALSE" => Ok(false),
+        other => Err(ApiError::parameter(name, format!("{} is neither true nor false", promql::quoted(other)))),
+    }
+}
+
+/// The endpoint `stores`.
+pub(crate) fn stores(api: &Api) -> ApiResult {
+    let status = api.options.endpoints.as_ref().map(|endpoints| endpoints.status());
+    let (data, warnings) = status.unwrap_or_else(|| (serde_json::json!({}), Vec::new()));
+    Ok(Answer::with_warnings(warnings, |out| put_tree(out, &data)))
+}

@@ -1,0 +1,142 @@
+//! Raw series for remote read and StoreAPI. Both need the order of labels, so series are collected before they are
+//! sent. Only the cluster's own are served: two clusters can read each other without a loop.
+
+use std::vec::IntoIter;
+
+use bytes::Bytes;
+use chunkenc::DecodeError;
+use futures::{Stream, StreamExt, stream};
+use model::{Labels, METRIC_NAME, MatchOp, Matcher, TenantId, TimeRange};
+use promql_engine::Reservation;
+use read_protocol::RawSeries;
+use storage::{Missing, SelectError, SelectRequest, Shard, WantedLabels, WantedSamples};
+use tokio::sync::Semaphore;
+
+use super::Api;
+use super::error::{ApiError, ErrorType};
+
+/// A piece of a response is complete with this many bytes.
+const PIECE_BYTES: usize = 256 << 10;
+/// How often a selection is made, if the store finds damaged blocks and excludes them.
+const ATTEMPTS_MAX: usize = 4;
+
+/// Collects the series for one request.
+pub(crate) struct RawReader<'a> {
+    api: &'a Api,
+    pub(crate) memory: Reservation,
+    pub(crate) missing: Missing,
+    bytes: u64,
+}
+
+impl RawReader<'_> {
+    pub(crate) fn new(api: &Api) -> RawReader<'_> {
+        RawReader { api, memory: api.reservation(), missing: Missing::new(), bytes: 0 }
+    }
+
+    /// The series in no order. Unlike a selector of PromQL, all `matchers` may match the empty text.
+    pub(crate) async fn select(
+        &mut self,
+        range: TimeRange,
+        matchers: Vec<Matcher>,
+        samples: WantedSamples,
+    ) -> Result<Vec<RawSeries>, ApiError> {
+        if range.mint >= range.maxt {
+            return Ok(Vec::new());
+        }
+        let request = SelectRequest {
+            tenant: TenantId::anonymous(),
+            range,
+            matchers: with_name(matchers),
+            shard: Shard::ALL,
+            samples,
+            labels: WantedLabels::All,
+            series_max: self.api.evaluator.limits().series_max,
+            deadline: None,
+        };
+        let mut attempts = 1;
+        'attempts: loop {
+            let (mut found, mut selection) = (Vec::new(), self.api.evaluator.store().select(request.clone()));
+            while let Some(batch) = selection.next().await {
+                if matches!(batch, Err(SelectError::Unreadable { .. })) && attempts < ATTEMPTS_MAX {
+                    attempts += 1;
+                    continue 'attempts;
+                }
+                let first = found.len();
+                found.extend(
+                    batch?.into_iter().map(|series| RawSeries { labels: series.labels, chunks: series.chunks }),
+                );
+                self.keep(found[first..].iter().map(RawSeries::memory_bytes).sum::<usize>() as u64)?;
+            }
+            selection.copy_missing(&self.missing);
+            return Ok(found);
+        }
+    }
+
+    fn keep(&mut self, bytes: u64) -> Result<(), ApiError> {
+        self.bytes += bytes;
+        let bytes_max = self.api.options.query_limits.chunk_bytes_max;
+        if self.bytes > bytes_max {
+            return Err(ApiError::new(
+                ErrorType::Execution,
+                format!("the series of the request exceed {bytes_max} bytes"),
+            ));
+        }
+        Ok(self.memory.keep(bytes)?)
+    }
+}
+
+/// Stores need a matcher that rejects the empty text. Every series has a name.
+pub(crate) fn with_name(mut matchers: Vec<Matcher>) -> Vec<Matcher> {
+    if matchers.iter().all(Matcher::matches_empty) {
+        matchers.push(Matcher::new(METRIC_NAME, MatchOp::NotEqual, "").expect("it has no pattern"));
+    }
+    matchers
+}
+
+/// Waits for one of `slots`, and then for `work`, both within `--query.timeout`.
+pub(crate) async fn in_turn<T>(
+    api: &Api,
+    slots: &Semaphore,
+    work: impl Future<Output = Result<T, ApiError>>,
+) -> Result<T, ApiError> {
+    let in_slot = async {
+        let _slot = slots.acquire().await;
+        work.await
+    };
+    let late = |_| ApiError::new(ErrorType::Timeout, "the request took longer than --query.timeout");
+    tokio::time::timeout(api.options.query_timeout, in_slot).await.map_err(late)?
+}
+
+pub(crate) fn undecodable(labels: &Labels) -> impl Fn(DecodeError) -> ApiError {
+    move |error| ApiError::internal(format!("a chunk of {labels}: {error}"))
+}
+
+/// A body whose pieces are encoded on the pool, each when the one before was sent. `put` takes at least one item.
+pub(crate) fn pieces<T, F>(
+    api: &Api,
+    items: Vec<T>,
+    memory: Reservation,
+    put: F,
+) -> impl Stream<Item = std::io::Result<Bytes>> + use<T, F>
+where
+    T: Send + 'static,
+    F: Fn(&mut Vec<u8>, &mut IntoIter<T>) + Send + 'static,
+{
+    let pool = api.evaluator.pool().clone();
+    stream::try_unfold((items.into_iter(), put, memory), move |(mut items, put, memory)| {
+        let pool = pool.clone();
+        async move {
+            if items.len() == 0 {
+                return Ok(None);
+            }
+            let encode = move || {
+                let mut piece = Vec::new();
+                while piece.len() < PIECE_BYTES && items.len() > 0 {
+                    put(&mut piece, &mut items);
+                }
+                (Bytes::from(piece), (items, put, memory))
+            };
+            pool.run(encode).await.map(Some).ok_or_else(|| std::io::Error::other("encoding series panicked"))
+        }
+    })
+}

@@ -1,0 +1,205 @@
+//! `/api/v1/read`: remote read, with samples or streamed chunks. Source of the behaviour:
+//! `storage/remote/read_handler.go` of Prometheus.
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::body::Body;
+use axum::extract::Request;
+use axum::http::{HeaderValue, Method, StatusCode, header};
+use axum::response::Response;
+use axum::routing::any;
+use model::{Labels, LabelsBuilder, MatchOp, Matcher, TimeRange, TimestampMs};
+use promql_engine::Reservation;
+use read_protocol::RawSeries;
+use read_protocol::remote_read::{self, CHUNKS_TYPE, Query, REQUEST_BYTES_MAX, ResponseType, SAMPLES_TYPE};
+use storage::{Chunk, WantedSamples};
+use tokio::time::Instant;
+
+use super::error::ApiError;
+use super::global::incomplete;
+use super::raw::{RawReader, in_turn, pieces, undecodable};
+use super::{Api, answer, held, method_not_allowed};
+
+const PATH: &str = "/api/v1/read";
+/// Names data that is lost for good. The protocol has no warnings.
+const WARNING_HEADER: &str = "narthex-warning";
+const WARNINGS_MAX: usize = 5;
+
+/// The flags `--storage.remote.read-…`.
+#[derive(Clone, Copy, Debug)]
+pub struct RemoteReadLimits {
+    /// Samples of one query in a response without chunks; 0 is no limit.
+    pub samples_max: u64,
+    /// Requests whose series are collected at the same time; 0 is no limit.
+    pub concurrency_max: usize,
+    /// A frame of a stream ends with the chunk that reaches this size.
+    pub frame_bytes_max: usize,
+}
+
+impl Default for RemoteReadLimits {
+    fn default() -> RemoteReadLimits {
+        RemoteReadLimits { samples_max: 50_000_000, concurrency_max: 10, frame_bytes_max: 1 << 20 }
+    }
+}
+
+pub(crate) fn routes(api: &Arc<Api>) -> Router {
+    let api = api.clone();
+    let handler = move |request: Request| async move {
+        match *request.method() {
+            Method::POST => {}
+            Method::OPTIONS => return api.options_answer(&[Method::POST], &request),
+            _ => return method_not_allowed(&[Method::POST]),
+        }
+        let received = Instant::now();
+        let response = match api.not_ready() {
+            Some(response) => response,
+            None => respond(&api, request).await,
+        };
+        let bytes = axum::body::HttpBody::size_hint(response.body()).exact();
+        api.metrics.answered(PATH, response.status().as_u16(), received.elapsed().as_secs_f64(), bytes);
+        response
+    };
+    Router::new().route(PATH, any(handler))
+}
+
+async fn respond(api: &Api, request: Request) -> Response {
+    let failed = |error: ApiError| answer::error_text(error.status(), format!("{error}\n"));
+    let remote_read::Request { queries, response_type } = match decode(api, request).await {
+        Ok(request) => request,
+        Err(error) => return failed(error),
+    };
+    let answered = match queries {
+        Ok(queries) => in_turn(api, &api.remote_reads, answer_queries(api, queries, response_type)).await,
+        Err(error) => Err(ApiError::internal(error)),
+    };
+    let mut response = answered.unwrap_or_else(failed);
+    // As in Prometheus, even if the body is the plain text of an error.
+    if response_type == ResponseType::Samples {
+        response.headers_mut().insert(header::CONTENT_ENCODING, HeaderValue::from_static("snappy"));
+    }
+    response
+}
+
+async fn decode(api: &Api, request: Request) -> Result<remote_read::Request, ApiError> {
+    let (parts, body) = request.into_parts();
+    let body = server::read_body(&parts.extensions, body, REQUEST_BYTES_MAX).await;
+    let body = body.map_err(|e| ApiError::bad_data(format!("the body of the request: {e}")))?;
+    api.parse(move || remote_read::Request::decode(&body)).await?.map_err(ApiError::bad_data)
+}
+
+async fn answer_queries(api: &Api, queries: Vec<Query>, response_type: ResponseType) -> Result<Response, ApiError> {
+    let (external, limits) = (api.sources.status.external_labels(), api.options.remote_read);
+    let (mut reader, mut results) = (RawReader::new(api), Vec::new());
+    for Query { range, matchers, is_labels_only } in queries {
+        // A series without chunks has no frame.
+        let skips_samples = is_labels_only && response_type == ResponseType::Samples;
+        let samples = if skips_samples { WantedSamples::None } else { WantedSamples::All };
+        let found = if matchers.is_empty() {
+            Vec::new()
+        } else {
+            reader.select(range, stored(matchers, &external), samples).await?
+        };
+        let external = external.clone();
+        results.push(api.compute(move || prepare(found, (range, samples), &external)).await??);
+    }
+    let (memory, missing) = (reader.memory, reader.missing);
+    if !missing.temporary().is_empty() {
+        return Err(incomplete(&missing.temporary()));
+    }
+    let mut response = match response_type {
+        ResponseType::Samples => {
+            let body = api.compute(move || samples_body(results, limits.samples_max, memory)).await??;
+            answer::with_type(StatusCode::OK, SAMPLES_TYPE, body)
+        }
+        ResponseType::Chunks => {
+            let numbered =
+                |(query, found): (usize, Vec<RawSeries>)| found.into_iter().map(move |series| (query, series));
+            let all = results.into_iter().enumerate().flat_map(numbered).collect();
+            let body = pieces(api, all, memory, move |out, rest| {
+                rest.next()
+                    .into_iter()
+                    .for_each(|(query, series)| remote_read::put_frames(out, query, &series, limits.frame_bytes_max));
+            });
+            answer::with_type(StatusCode::OK, CHUNKS_TYPE, Body::from_stream(body))
+        }
+    };
+    for text in missing.to_vec().iter().take(WARNINGS_MAX).filter_map(|text| HeaderValue::from_str(text).ok()) {
+        response.headers_mut().append(WARNING_HEADER, text);
+    }
+    Ok(response)
+}
+
+/// A matcher that names an external label finds the series that would get it.
+fn stored(matchers: Vec<Matcher>, external: &Labels) -> Vec<Matcher> {
+    let is_external = |m: &Matcher| m.op() == MatchOp::Equal && external.get(m.name()) == Some(m.value());
+    matchers.into_iter().map(|m| if is_external(&m) { Matcher::equal(m.name(), "") } else { m }).collect()
+}
+
+/// Sorts series by their stored labels, cuts them to the range, and adds the external labels that they lack.
+fn prepare(
+    mut found: Vec<RawSeries>,
+    (range, samples): (TimeRange, WantedSamples),
+    external: &Labels,
+) -> Result<Vec<RawSeries>, ApiError> {
+    model::sort_by_labels(&mut found, |series| &series.labels);
+    for RawSeries { labels, chunks } in &mut found {
+        let all = std::mem::take(chunks);
+        if samples != WantedSamples::None {
+            *chunks = within(all, range).map_err(undecodable(labels))?;
+        }
+        if !external.is_empty() {
+            let mut with_external = LabelsBuilder::from_labels(labels);
+            for label in external.iter().filter(|label| labels.get(label.name).is_none()) {
+                with_external.set(label.name, label.value);
+            }
+            *labels = with_external.build();
+        }
+    }
+    Ok(found)
+}
+
+fn within(chunks: Vec<Chunk>, range: TimeRange) -> Result<Vec<Chunk>, chunkenc::DecodeError> {
+    let mut cut = Vec::with_capacity(chunks.len());
+    for chunk in replicas::disjoint(chunks)? {
+        if range.contains(chunk.mint)
+            && range.contains(chunk.maxt)
+            && read_protocol::store_api::ENCODINGS.contains(&chunk.encoding)
+        {
+            cut.push(chunk);
+        } else {
+            // Most clients do not know the encodings with start timestamps.
+            let mut samples = replicas::decode(&chunk)?;
+            samples.retain(|(at, _)| range.contains(TimestampMs(*at)));
+            cut.extend(replicas::encode(samples));
+        }
+    }
+    Ok(cut)
+}
+
+fn samples_body(results: Vec<Vec<RawSeries>>, samples_max: u64, memory: Reservation) -> Result<bytes::Bytes, ApiError> {
+    let mut out = Vec::new();
+    for found in results {
+        let count: u64 =
+            found.iter().flat_map(|series| &series.chunks).map(|chunk| u64::from(chunk.sample_count())).sum();
+        if samples_max > 0 && count > samples_max {
+            return Err(ApiError::bad_data(format!("exceeded sample limit ({samples_max})")));
+        }
+        remote_read::put_result(&mut out, |out| found.iter().try_for_each(|series| put_samples(out, series, &memory)))?;
+    }
+    let compressed = remote_read::compress(&out)
+        .ok_or_else(|| ApiError::bad_data("the response is too long; accept streamed chunks"))?;
+    Ok(held::body(compressed, memory))
+}
+
+fn put_samples(out: &mut Vec<u8>, series: &RawSeries, memory: &Reservation) -> Result<(), ApiError> {
+    remote_read::put_time_series(out, &series.labels, |out| {
+        for chunk in &series.chunks {
+            let samples = replicas::decode(chunk).map_err(undecodable(&series.labels))?;
+            samples.iter().for_each(|(at, value)| remote_read::put_sample(out, *at, value));
+            // The message and its compressed copy.
+            memory.grow_to(2 * out.len() as u64)?;
+        }
+        Ok(())
+    })
+}

@@ -1,0 +1,304 @@
+//! Thanos' gRPC services `Info` and `Store`, for a listener of their own.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use axum::Router;
+use axum::body::Body;
+use axum::extract::Request as HttpRequest;
+use axum::http::{HeaderMap, HeaderValue, StatusCode};
+use axum::response::Response;
+use bytes::Bytes;
+use futures::stream::BoxStream;
+use futures::{StreamExt, TryStreamExt, stream};
+use http_body_util::StreamBody;
+use hyper::body::Frame;
+use model::{Labels, LabelsBuilder, Matcher, TenantId, TimeRange, TimestampMs};
+use read_protocol::RawSeries;
+use read_protocol::grpc::{self, Code, Compression};
+use read_protocol::store_api::{self, Announcement, ENCODINGS, INFO_PATH, Method, Request};
+use storage::{LabelQuery, LabelQueryAnswer, WantedSamples};
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+
+use super::error::{ApiError, ErrorType};
+use super::global::incomplete;
+use super::raw::{RawReader, in_turn, pieces, undecodable, with_name};
+use super::{Api, answer, held};
+
+/// With the suffix, the listener closes the connections of clients that stop reading.
+const CONTENT_TYPE: &str = "application/grpc+proto";
+/// Of Thanos' components, the one that takes remote write and has recent samples.
+const COMPONENT: &str = "receive";
+/// A batch of series ends at this size, even if the client allows more series.
+const BATCH_BYTES_MAX: usize = 1 << 20;
+
+type Messages = BoxStream<'static, std::io::Result<Bytes>>;
+
+struct StoreApi {
+    api: Arc<Api>,
+    /// They are announced, and each series gets them.
+    labels: Labels,
+    slots: Semaphore,
+}
+
+/// A call has failed. It has the status that an HTTP request would have, for metrics.
+struct Failure(Code, ApiError);
+
+impl From<ApiError> for Failure {
+    fn from(error: ApiError) -> Failure {
+        let code = match error.error_type {
+            ErrorType::BadData | ErrorType::Forbidden => Code::InvalidArgument,
+            ErrorType::Execution => Code::ResourceExhausted,
+            ErrorType::Canceled | ErrorType::Timeout => Code::DeadlineExceeded,
+            ErrorType::Unavailable | ErrorType::Overloaded => Code::Unavailable,
+            ErrorType::NotFound => Code::Unimplemented,
+            ErrorType::Internal => Code::Internal,
+        };
+        Failure(code, error)
+    }
+}
+
+impl Api {
+    /// The routes of `--thanos.listen-address`.
+    pub fn store_api(self: &Arc<Api>, labels: Labels) -> Router {
+        let slots = Semaphore::new(self.evaluator.limits().concurrency_max);
+        let service = Arc::new(StoreApi { api: self.clone(), labels, slots });
+        Router::new().fallback(move |request: HttpRequest| async move { service.respond(request).await })
+    }
+}
+
+impl StoreApi {
+    async fn respond(&self, request: HttpRequest) -> Response {
+        let method = Method::ALL.into_iter().find(|method| method.path() == request.uri().path());
+        if method.is_none() && request.uri().path() != INFO_PATH {
+            return failed(
+                Code::Unimplemented,
+                "this port serves only the gRPC services thanos.info.Info and thanos.Store",
+            );
+        }
+        let compression = match request.headers().get("grpc-encoding").map(HeaderValue::as_bytes) {
+            None | Some(b"identity") => Compression::Identity,
+            Some(b"snappy") => Compression::Snappy,
+            Some(_) => return failed(Code::Unimplemented, "the only compression is snappy"),
+        };
+        let received = Instant::now();
+        let result = self.call(method, request, compression).await;
+        let status = result.as_ref().map_or_else(|Failure(_, error)| error.status(), |_| StatusCode::OK);
+        self.api.metrics.answered(
+            method.map_or(INFO_PATH, Method::path),
+            status.as_u16(),
+            received.elapsed().as_secs_f64(),
+            None,
+        );
+        match result {
+            Ok(messages) => succeeded(messages, compression),
+            Err(Failure(code, error)) => failed(code, &error.text),
+        }
+    }
+
+    async fn call(
+        &self,
+        method: Option<Method>,
+        request: HttpRequest,
+        compression: Compression,
+    ) -> Result<Messages, Failure> {
+        let (api, (parts, body)) = (&*self.api, request.into_parts());
+        let body = server::read_body(&parts.extensions, body, grpc::REQUEST_BYTES_MAX).await;
+        let body = body.map_err(|e| ApiError::bad_data(format!("the body of the request: {e}")))?;
+        if api.not_ready().is_some() {
+            return Err(ApiError::new(ErrorType::Overloaded, "the server is starting or stopping").into());
+        }
+        let Some(method) = method else { return Ok(only(framed(&self.announcement().encode(), compression).into())) };
+        let decode = move || Request::decode(method, &grpc::read_request(&body, compression)?);
+        let request = api.parse(decode).await?.map_err(ApiError::bad_data)?;
+        let aborts = request.aborts;
+        let (messages, missing) = match method {
+            Method::Series => in_turn(api, &self.slots, self.series(request, compression)).await?,
+            Method::LabelNames | Method::LabelValues => {
+                in_turn(api, &self.slots, self.texts(request, compression)).await?
+            }
+        };
+        if aborts && !missing.is_empty() { Err(Failure(Code::Aborted, incomplete(&missing))) } else { Ok(messages) }
+    }
+
+    /// All time: imports, late samples and other buckets can be older than any block that is known now.
+    fn announcement(&self) -> Announcement {
+        let label_sets = Vec::from_iter((!self.labels.is_empty()).then(|| self.labels.clone()));
+        Announcement {
+            component: COMPONENT.to_owned(),
+            label_sets,
+            range: Some(TimeRange::new(TimestampMs::MIN, TimestampMs::MAX)),
+        }
+    }
+
+    /// The matchers on stored labels. `None` if another one contradicts an announced label.
+    fn stored(&self, matchers: &[Matcher]) -> Option<Vec<Matcher>> {
+        let fits = matchers.iter().all(|m| self.labels.get(m.name()).is_none_or(|value| m.matches(value)));
+        fits.then(|| matchers.iter().filter(|m| self.labels.get(m.name()).is_none()).cloned().collect())
+    }
+
+    /// Returns the response, and what is missing from it.
+    async fn series(&self, request: Request, compression: Compression) -> Result<(Messages, Vec<String>), ApiError> {
+        let (api, mut reader) = (&*self.api, RawReader::new(&self.api));
+        let samples = if request.skip_chunks { WantedSamples::None } else { WantedSamples::All };
+        let found = match self.stored(&request.matchers) {
+            Some(matchers) => reader.select(request.range, matchers, samples).await?,
+            None => Vec::new(),
+        };
+        let (labels, batch_size, missing) = (self.labels.clone(), request.batch_size as usize, reader.missing.to_vec());
+        let found = api.compute(move || prepare(found, &labels, &request)).await??;
+        let mut warnings = Vec::new();
+        for warning in &missing {
+            let mut message = Vec::new();
+            store_api::put_warning(&mut message, warning);
+            grpc::put_frame(&mut warnings, &message, compression);
+        }
+        let series = pieces(api, found, reader.memory, move |out, rest| {
+            let mut message = Vec::new();
+            if batch_size > 1 {
+                store_api::put_batch(&mut message, &take_batch(rest, batch_size));
+            } else {
+                rest.next().into_iter().for_each(|series| store_api::put_series(&mut message, &series));
+            }
+            grpc::put_frame(out, &message, compression);
+        });
+        // Warnings come first, because a client may stop reading at its limit.
+        Ok((only(warnings.into()).chain(series).boxed(), missing))
+    }
+
+    /// Like [`StoreApi::series`], for label names or values.
+    async fn texts(&self, request: Request, compression: Compression) -> Result<(Messages, Vec<String>), ApiError> {
+        let LabelQueryAnswer { mut values, warnings } = self.find_texts(&request).await?;
+        if request.limit > 0 {
+            values.truncate(request.limit as usize);
+        }
+        let (memory, missing) = (self.api.reservation(), warnings.clone());
+        memory.keep(values.iter().map(|value| 2 * held::text_bytes(value)).sum())?;
+        let encode = move || {
+            let mut message = Vec::new();
+            values.iter().for_each(|value| store_api::put_text(&mut message, value));
+            warnings.iter().for_each(|warning| store_api::put_warning(&mut message, warning));
+            held::body(framed(&message, compression), memory)
+        };
+        Ok((only(self.api.compute(encode).await?), missing))
+    }
+
+    async fn find_texts(&self, request: &Request) -> Result<LabelQueryAnswer, ApiError> {
+        let is_removed = |name: &str| request.without_labels.iter().any(|removed| removed == name);
+        let is_names = request.method == Method::LabelNames;
+        let is_wanted = request.range.mint < request.range.maxt && (is_names || !is_removed(&request.label));
+        let Some(matchers) = self.stored(&request.matchers).filter(|_| is_wanted) else {
+            return Ok(LabelQueryAnswer::default());
+        };
+        let matcher_sets = if matchers.is_empty() { Vec::new() } else { vec![with_name(matchers)] };
+        let (query, store) = (
+            LabelQuery { tenant: TenantId::anonymous(), range: request.range, matcher_sets },
+            self.api.evaluator.store(),
+        );
+        let announced = self.labels.get(&request.label);
+        if !is_names && announced.is_none() {
+            return Ok(store.label_values(&request.label, query).await?);
+        }
+        // The announced labels exist if any series matches.
+        let LabelQueryAnswer { values: names, warnings } = store.label_names(query).await?;
+        let values = match announced {
+            _ if names.is_empty() => Vec::new(),
+            Some(value) => vec![value.to_owned()],
+            None => {
+                let all: BTreeSet<String> =
+                    names.into_iter().chain(self.labels.iter().map(|label| label.name.to_owned())).collect();
+                all.into_iter().filter(|name| !is_removed(name)).collect()
+            }
+        };
+        Ok(LabelQueryAnswer { values, warnings })
+    }
+}
+
+/// Gives series the labels, the order and the chunks that Thanos expects.
+fn prepare(mut found: Vec<RawSeries>, announced: &Labels, request: &Request) -> Result<Vec<RawSeries>, ApiError> {
+    if !announced.is_empty() {
+        for series in &mut found {
+            let mut labels = LabelsBuilder::from_labels(&series.labels);
+            for label in announced {
+                labels.set(label.name, label.value);
+            }
+            series.labels = labels.build();
+        }
+    }
+    model::sort_by_labels(&mut found, |series| &series.labels);
+    found.dedup_by(|next, kept| {
+        let is_same = next.labels == kept.labels;
+        if is_same {
+            kept.chunks.append(&mut next.chunks);
+        }
+        is_same
+    });
+    // Replicas stay separate series with equal labels, so that Thanos can choose between them.
+    if !request.without_labels.is_empty() {
+        found.iter_mut().for_each(|series| series.labels = replicas::split(&series.labels, &request.without_labels).0);
+        model::sort_by_labels(&mut found, |series| &series.labels);
+    }
+    if request.limit > 0 {
+        let same_labels = found.chunk_by(|a, b| a.labels == b.labels);
+        let count = same_labels.take(request.limit as usize).map(<[RawSeries]>::len).sum();
+        found.truncate(count);
+    }
+    for RawSeries { labels, chunks } in &mut found {
+        let all = if request.skip_chunks { Vec::new() } else { std::mem::take(chunks) };
+        chunks.clear();
+        // Thanos takes chunks that overlap for replicas.
+        for chunk in replicas::disjoint(all).map_err(undecodable(labels))? {
+            if ENCODINGS.contains(&chunk.encoding) {
+                chunks.push(chunk);
+            } else {
+                chunks.extend(replicas::encode(replicas::decode(&chunk).map_err(undecodable(labels))?));
+            }
+        }
+    }
+    Ok(found)
+}
+
+fn take_batch(rest: &mut impl Iterator<Item = RawSeries>, series_max: usize) -> Vec<RawSeries> {
+    let (mut batch, mut bytes) = (Vec::new(), 0);
+    for series in rest.take(series_max) {
+        bytes += series.memory_bytes();
+        batch.push(series);
+        if bytes >= BATCH_BYTES_MAX {
+            break;
+        }
+    }
+    batch
+}
+
+fn framed(message: &[u8], compression: Compression) -> Vec<u8> {
+    let mut out = Vec::new();
+    grpc::put_frame(&mut out, message, compression);
+    out
+}
+
+fn only(messages: Bytes) -> Messages {
+    stream::iter((!messages.is_empty()).then_some(Ok(messages))).boxed()
+}
+
+fn succeeded(messages: Messages, compression: Compression) -> Response {
+    let mut trailers = HeaderMap::new();
+    trailers.insert("grpc-status", HeaderValue::from(Code::Ok as u16));
+    let frames = messages.map_ok(Frame::data).chain(stream::iter([Ok(Frame::trailers(trailers))]));
+    let mut response = answer::with_type(StatusCode::OK, CONTENT_TYPE, Body::new(StreamBody::new(frames)));
+    if compression == Compression::Snappy {
+        response.headers_mut().insert("grpc-encoding", HeaderValue::from_static("snappy"));
+    }
+    response
+}
+
+/// A response that has only its status.
+fn failed(code: Code, text: &str) -> Response {
+    /// Clients limit the size of headers.
+    const CHARS_MAX: usize = 1500;
+    let text = grpc::escape(&text.chars().take(CHARS_MAX).collect::<String>());
+    let mut response = answer::with_type(StatusCode::OK, CONTENT_TYPE, Body::empty());
+    response.headers_mut().insert("grpc-status", HeaderValue::from(code as u16));
+    response.headers_mut().insert("grpc-message", HeaderValue::from_str(&text).expect("it is printable ASCII"));
+    response
+}

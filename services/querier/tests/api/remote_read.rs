@@ -1,0 +1,253 @@
+//! Remote read in both directions, against what Prometheus 3.14 has answered and asked.
+
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex};
+
+use axum::Router;
+use axum::http::{HeaderMap, StatusCode, Uri};
+use bytes::Bytes;
+use model::{Labels, SampleValue, TimestampMs};
+use querier::{ApiOptions, RemoteReadLimits};
+use read_protocol::remote_read::{self, Request, ResponseType};
+use read_protocol::{DecodeError, RawSeries};
+use serde_json::{Value, json};
+
+use crate::client::{self, HttpAnswer};
+use crate::sources::FakeProcess;
+use crate::store::MemoryStore;
+use crate::{global_view, start_process, start_with};
+
+fn list(value: &Value) -> impl Iterator<Item = &Value> {
+    value.as_array().into_iter().flatten()
+}
+
+fn load<'a>(store: &mut MemoryStore, lines: impl IntoIterator<Item = &'a Value>) {
+    for line in lines {
+        let number = |name: &str| line[name].as_i64().unwrap();
+        store.load_series(line["series"].as_str().unwrap(), number("start_ms"), number("step_ms"));
+    }
+}
+
+fn labels(series: &Value) -> Labels {
+    let combine = |_: &_, _: &_, _| Err(String::new());
+    promql::parse_series_desc(series["series"].as_str().unwrap(), &combine).unwrap().labels
+}
+
+/// A timestamp and a value in the notation of the cases, without hints about counter resets, which depend on chunks.
+type Point = (i64, String);
+/// The number of a query, and a series.
+type Found = (u64, Labels, Vec<Point>);
+
+fn recorded_points(of: &Value) -> Vec<Point> {
+    let text = |value: &Value| value.as_str().unwrap().replace(" counter_reset_hint:not_reset", "");
+    list(&of["samples"])
+        .chain(list(&of["histograms"]))
+        .map(|pair| (pair[0].as_i64().unwrap(), text(&pair[1])))
+        .collect()
+}
+
+fn points(series: &RawSeries) -> Vec<Point> {
+    let text = |value: SampleValue| match value {
+        _ if value.is_stale() => "stale".to_owned(),
+        SampleValue::Float(value) => value.to_string().replace("inf", "Inf"),
+        SampleValue::FloatHistogram(h) => format!("float {}", promql::test_expression(&h)),
+        SampleValue::Histogram(h) => promql::test_expression(&h.to_float()),
+    };
+    let samples = series.chunks.iter().flat_map(|chunk| replicas::decode(chunk).unwrap());
+    samples.map(|(at, value)| (at, text(value).replace(" counter_reset_hint:not_reset", ""))).collect()
+}
+
+/// How series are cut into frames is free.
+fn joined(mut parts: Vec<Found>) -> Vec<Found> {
+    parts.dedup_by(|next, kept| {
+        let is_same = (next.0, &next.1) == (kept.0, &kept.1);
+        if is_same {
+            kept.2.append(&mut next.2);
+        }
+        is_same
+    });
+    parts
+}
+
+fn received(answer: &HttpAnswer) -> Vec<Found> {
+    let mut found = Vec::new();
+    let each = |query, series: RawSeries| {
+        found.push((query, series.labels.clone(), points(&series)));
+        Ok::<(), DecodeError>(())
+    };
+    match answer.header("content-type") {
+        Some(remote_read::SAMPLES_TYPE) => remote_read::read_samples(&answer.body, each).unwrap(),
+        _ => remote_read::read_frames(&Bytes::from(answer.body.clone()), 1 << 20, each).unwrap(),
+    }
+    found
+}
+
+fn check_samples(case: &Value, answer: &HttpAnswer) {
+    let mut expected = Vec::new();
+    for (query, result) in (0..).zip(list(&case["results"])) {
+        expected.extend(list(result).map(|series| (query, labels(series), recorded_points(series))));
+    }
+    // A series without samples may be missing, unless only labels are requested.
+    let wants_labels = case["request"]["queries"][0]["hints"]["func"] == "series";
+    let [found, expected] = [received(answer), expected].map(|mut all| {
+        all.retain(|series| wants_labels || !series.2.is_empty());
+        all.iter_mut().for_each(|series| series.2.sort());
+        all.sort();
+        all
+    });
+    assert_eq!(found, expected, "{}", case["id"]);
+}
+
+fn check_chunks(case: &Value, answer: &HttpAnswer) {
+    let (mut expected, mut counts) = (Vec::new(), 0);
+    for frame in list(&case["frames"]) {
+        for series in list(&frame["series"]) {
+            counts += list(&series["chunks"]).map(|chunk| chunk["count"].as_u64().unwrap() as usize).sum::<usize>();
+            let points = list(&series["chunks"]).flat_map(recorded_points).collect();
+            expected.push((frame["query_index"].as_u64().unwrap(), labels(series), points));
+        }
+    }
+    let (parts, expected) = (received(answer), joined(expected));
+    assert!(case["id"] != "frames-small-long" || parts.len() > 1, "the series fills several frames");
+    let mut found = joined(parts);
+    assert_eq!(found.iter().map(|series| series.2.len()).sum::<usize>(), counts, "{}", case["id"]);
+    // Of long chunks, the cases have the first and the last sample.
+    found.iter_mut().zip(&expected).for_each(|(found, expected)| found.2.retain(|point| expected.2.contains(point)));
+    assert_eq!(found, expected, "{}", case["id"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_recorded_answers_of_remote_read_hold() {
+    let Some(mut cases) = harness::conformance::cases("remote-read/requests.jsonl") else { return };
+    let mut store = MemoryStore::default();
+    load(&mut store, &harness::conformance::cases("remote-read/data.jsonl").unwrap());
+    assert!(cases.len() > 50);
+    for case in &mut cases {
+        let mut limits = RemoteReadLimits::default();
+        for flag in list(&case["flags"]) {
+            match flag.as_str().unwrap().split_once('=').unwrap() {
+                ("--storage.remote.read-sample-limit", n) => limits.samples_max = n.parse().unwrap(),
+                ("--storage.remote.read-max-bytes-in-frame", n) => limits.frame_bytes_max = n.parse().unwrap(),
+                other => panic!("{other:?}"),
+            }
+        }
+        let external_labels = Labels::from_pairs([("cluster", "eu"), ("replica", "0")]);
+        let options = ApiOptions { remote_read: limits, ..ApiOptions::default() };
+        let (address, _) =
+            start_process(store.clone(), options, FakeProcess { external_labels, ..FakeProcess::default() }).await;
+        (case["path"], case["method"]) = (json!("/api/v1/read"), json!(case["method"].as_str().unwrap_or("POST")));
+        let (answer, id) = (client::send_case(address, case).await, &case["id"]);
+        assert_eq!(case["status"], answer.status, "{id}: {}", answer.text());
+        for name in ["Content-Type", "Content-Encoding", "X-Content-Type-Options"] {
+            let expected = list(&case["answer_headers"]).find(|pair| pair[0] == name).and_then(|pair| pair[1].as_str());
+            assert_eq!(answer.header(&name.to_lowercase()), expected, "{id}: {name}");
+        }
+        match answer.header("content-type") {
+            Some(remote_read::SAMPLES_TYPE) => check_samples(case, &answer),
+            Some(remote_read::CHUNKS_TYPE) => check_chunks(case, &answer),
+            _ => assert_eq!(case["error"], answer.text(), "{id}"),
+        }
+    }
+}
+
+type Asked = Arc<Mutex<Vec<(Uri, HeaderMap, Bytes)>>>;
+
+/// A server that answers as the case says, whatever it is asked.
+async fn start_remote(case: &Value) -> (SocketAddr, Asked) {
+    let (mut store, mut body) = (MemoryStore::default(), Vec::new());
+    load(&mut store, list(&case["remote_series"]));
+    remote_read::put_result(&mut body, |out| {
+        for series in store.all_series() {
+            let samples = series.chunks.iter().flat_map(|chunk| replicas::decode(chunk).unwrap());
+            remote_read::put_time_series(out, &series.labels, |out| {
+                samples.for_each(|(at, value)| remote_read::put_sample(out, at, &value))
+            });
+        }
+    });
+    let status = StatusCode::from_u16(case["remote_status"].as_u64().unwrap_or(200) as u16).unwrap();
+    let response = match case["remote_body"].as_str() {
+        Some(text) => (status, [("content-type", "text/plain; charset=utf-8")], text.as_bytes().to_vec()),
+        None => (status, [("content-type", remote_read::SAMPLES_TYPE)], remote_read::compress(&body).unwrap()),
+    };
+    let asked = Asked::default();
+    let noted = asked.clone();
+    let router = Router::new().fallback(move |uri: Uri, headers: HeaderMap, body: Bytes| async move {
+        noted.lock().unwrap().push((uri, headers, body));
+        response
+    });
+    (global_view::serve(router).await, asked)
+}
+
+/// Of the hints, only the times and the function `series` are sent. Matchers have no order.
+fn check_requests(case: &Value, asked: &Asked) {
+    let of_record = |request: &Value| {
+        let (query, hints) = (&request["request"]["queries"][0], &request["request"]["queries"][0]["hints"]);
+        let end = hints["end_ms"].as_i64().min(query["end_ms"].as_i64());
+        let matchers = harness::conformance::sorted(list(&query["matchers"]).cloned().collect());
+        json!([request["path"], hints["start_ms"], end, matchers, hints["func"] == "series"])
+    };
+    let of_ours = |(uri, _, body): &(Uri, HeaderMap, Bytes)| {
+        let Request { queries, response_type } = Request::decode(body).unwrap();
+        assert_eq!(response_type, ResponseType::Chunks);
+        let [query] = queries.unwrap().try_into().unwrap();
+        let matchers = query.matchers.iter().map(|m| json!([m.op().as_str(), m.name(), m.value()])).collect();
+        json!([
+            uri.path(),
+            query.range.mint.0,
+            query.range.maxt.0 - 1,
+            harness::conformance::sorted(matchers),
+            query.is_labels_only
+        ])
+    };
+    let asked = asked.lock().unwrap();
+    let [found, expected] = [asked.iter().map(of_ours).collect(), list(&case["asked"]).map(of_record).collect()]
+        .map(harness::conformance::sorted);
+    assert_eq!(found, expected, "{}", case["id"]);
+    for pair in list(&case["asked"][0]["headers"]).filter(|pair| pair[0] != "User-Agent") {
+        assert_eq!(asked[0].1[pair[0].as_str().unwrap()], pair[1].as_str().unwrap());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn entries_of_remote_read_are_asked_as_prometheus_asks_them() {
+    let Some(mut cases) = harness::conformance::cases("remote-read/reader.jsonl") else { return };
+    assert!(cases.len() > 15);
+    for case in &mut cases {
+        let (remote, asked) = start_remote(case).await;
+        let (mut store, blocks) = (MemoryStore::default(), case["blocks"].as_str().unwrap_or("# EOF\n"));
+        store.load_openmetrics(blocks.as_bytes());
+        let oldest_block: Option<TimestampMs> = store.all_series().iter().map(|series| series.chunks[0].mint).min();
+        load(&mut store, list(&case["write"]));
+        let config = case["config"].as_str().unwrap().replace("{remote}", &remote.to_string());
+        let endpoints = global_view::open(Default::default(), oldest_block, &Default::default());
+        global_view::configure(&endpoints, &config).await.unwrap();
+        let (address, _) = start_with(store, ApiOptions { endpoints: Some(endpoints), ..ApiOptions::default() }).await;
+
+        case["method"] = json!("GET");
+        let answer = client::send_case(address, case).await;
+        let mut found: Value = serde_json::from_str(&answer.text().replace(&remote.to_string(), "{remote}")).unwrap();
+        if let Some(Value::Array(result)) = found.pointer_mut("/data/result") {
+            result.sort_by_key(|series| series["metric"].to_string());
+        }
+        if case["id"] == "same-series" {
+            // Of two values with one timestamp Prometheus takes either, and Narthex always the greater.
+            case["answer"]["data"]["result"][0]["values"][0][1] = json!("10");
+        }
+        assert_eq!((&json!(answer.status), &found), (&case["status"], &case["answer"]), "{}", case["id"]);
+        check_requests(case, &asked);
+    }
+}
+
+#[test]
+fn the_recorded_verdicts_on_entries_of_remote_read_hold() {
+    let Some(cases) = harness::conformance::cases("remote-read/configurations.jsonl") else { return };
+    assert!(!cases.is_empty());
+    for case in cases {
+        let parsed = config::parse(case["config"].as_str().unwrap(), "", &Default::default(), &|_| None);
+        match (parsed, case["error"].as_str()) {
+            (Ok(config), None) => assert!(config.remote_read.len() == 1 && config.unsupported.is_empty(), "{case}"),
+            (Err(error), Some(expected)) => assert!(error.to_string().starts_with(expected), "{error}: {case}"),
+            (parsed, _) => panic!("{case}: {parsed:?}"),
+        }
+    }
+}
