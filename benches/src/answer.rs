@@ -70,7 +70,7 @@ pub fn ask(client: &mut Client, query: &str, (start_ms, end_ms): (i64, i64), ste
             vec![("query", query), ("start", &start), ("end", &end), ("step", &step), ("nocache", "1")],
         ),
     };
-    let response = client.post_form(path, &form).with_context(|| format!("query {query}"))?;
+    let response = post_uncached(client, path, &form).with_context(|| format!("query {query}"))?;
     match response.status {
         200..=299 => Ok(Reply::Answer(response.body)),
         400..=499 => Ok(Reply::Refusal(response.excerpt())),
@@ -90,8 +90,15 @@ pub fn ask_instant(client: &mut Client, query: &str, at_ms: i64) -> Result<Vec<u
 pub fn ask_range(client: &mut Client, query: &str, start_ms: i64, end_ms: i64, step_ms: i64) -> Result<Vec<u8>> {
     let (start, end, step) = (seconds(start_ms), seconds(end_ms), seconds(step_ms));
     let form = [("query", query), ("start", &start), ("end", &end), ("step", &step), ("nocache", "1")];
-    let response = client.post_form("/api/v1/query_range", &form).and_then(|response| response.success("query"));
+    let response = post_uncached(client, "/api/v1/query_range", &form).and_then(|response| response.success("query"));
     Ok(response.with_context(|| format!("query {query}"))?.body)
+}
+
+/// Sends a form with the header that keeps Narthex from using its result cache.
+fn post_uncached(client: &mut Client, path: &str, form: &[(&str, &str)]) -> Result<harness::Response> {
+    let pairs: Vec<String> = form.iter().map(|(name, value)| format!("{name}={}", harness::percent(value))).collect();
+    let headers = [("Content-Type", "application/x-www-form-urlencoded"), ("Cache-Control", "no-store")];
+    client.request("POST", path, &headers, pairs.join("&").as_bytes())
 }
 
 /// Formats milliseconds as the API expects times.

@@ -15,6 +15,7 @@ use storage::{
     ImportedBlock, ImportedBlocks, LabelQuery, LabelQueryAnswer, Missing, Queryable, SelectError, SelectRequest,
     Selection, SeriesBatch, chain,
 };
+use storage::{Revision, RevisionRequest, SeenBlocks};
 use tokio::sync::watch;
 use tracing::warn;
 use ulid::Ulid;
@@ -56,6 +57,7 @@ struct Inner {
     open: Mutex<Open>,
     /// Held until the thread that opens a block has ended.
     opening: Vec<Arc<tokio::sync::Mutex<()>>>,
+    seen: SeenBlocks,
     matches: Arc<MatchCache>,
     readers: Arc<Readers>,
     /// Held by a refresh, so that two at the same time do not both read each `meta.json`.
@@ -92,6 +94,7 @@ impl Blocks {
             known: RwLock::default(),
             open: Mutex::new(open),
             opening: (0..OPENING_LOCKS).map(|_| Arc::default()).collect(),
+            seen: SeenBlocks::default(),
             matches: Arc::default(),
             readers: Arc::new(Readers::new(THREADS_MAX)),
             refreshing: tokio::sync::Mutex::default(),
@@ -228,6 +231,13 @@ impl Blocks {
     /// Warnings about blocks of other systems in the range.
     fn foreign(&self, tenant: &TenantId, range: TimeRange) -> Vec<String> {
         self.0.known.read().foreign.of(tenant, range).iter().map(ToString::to_string).collect()
+    }
+
+    /// The blocks that a query reads.
+    fn to_read(&self, tenant: &TenantId, range: TimeRange) -> Vec<Arc<BlockMeta>> {
+        let wanted = self.0.known.read().wanted(tenant, range);
+        self.0.seen.note(tenant, range, wanted.iter().map(|meta| (meta.ulid.0, meta.range())));
+        wanted
     }
 
     fn opened(&self, ulid: Ulid) -> Option<Arc<Block>> {
@@ -381,9 +391,17 @@ impl Queryable for Blocks {
         // missing.
         let missing = self.0.known.read().missing(request.range, self.0.bucket.is_remote());
         self.foreign(&request.tenant, request.range).into_iter().for_each(|warning| missing.add_permanent(warning));
-        let wanted = self.0.known.read().wanted(&request.tenant, request.range);
+        let wanted = self.to_read(&request.tenant, request.range);
         let streams = wanted.into_iter().map(|meta| self.stream(meta, request.clone(), &missing)).collect();
         Selection::new(merged(streams), missing)
+    }
+
+    fn revision(&self, request: &RevisionRequest) -> BoxFuture<'static, Option<Revision>> {
+        let RevisionRequest { tenant, range, .. } = request;
+        let is_complete = self.missing(*range).is_empty() && self.foreign(tenant, *range).is_empty();
+        self.to_read(tenant, *range);
+        let revision = Revision { parts: self.0.seen.parts(tenant, *range), ..Revision::default() };
+        futures::future::ready(is_complete.then_some(revision)).boxed()
     }
 
     fn label_names(&self, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {

@@ -12,6 +12,7 @@ use storage::{
     ImportedBlocks, LabelQuery, LabelQueryAnswer, Missing, Queryable, SelectError, SelectRequest, Selection,
     SeriesBatch, Sources, WantedLabels, WantedSamples,
 };
+use storage::{Part, Revision, RevisionRequest};
 
 use crate::tasks::without_deleted_tasks;
 use crate::{Deleted, DeletedSeries, Deletions};
@@ -158,6 +159,22 @@ impl Queryable for WithoutDeleted {
 
     fn select_counted(&self, request: SelectRequest, sources: Sources) -> Selection {
         self.filtered(request, |request| self.store.select_counted(request, sources))
+    }
+
+    fn revision(&self, request: &RevisionRequest) -> BoxFuture<'static, Option<Revision>> {
+        let may_match = |deleted: &&Deleted| {
+            request.selectors.iter().any(|matchers| deleted.may_match(&request.tenant, request.range, matchers))
+        };
+        let part =
+            |deleted: &Deleted| Part { kind: "deletion", id: deleted.id.into(), version: 0, range: deleted.range };
+        let parts: Vec<Part> = self.deletions.current().iter().filter(may_match).map(part).collect();
+        let of_store = self.store.revision(request);
+        async move {
+            let mut revision = of_store.await?;
+            revision.parts.extend(parts);
+            Some(revision)
+        }
+        .boxed()
     }
 
     fn label_names(&self, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {

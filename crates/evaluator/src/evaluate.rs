@@ -239,6 +239,15 @@ impl Evaluator {
         Evaluator { log: Some(Arc::new(log)), ..self }
     }
 
+    /// For parts of a query, which is logged as a whole with [`Evaluator::log_query`].
+    pub fn without_query_log(&self) -> Evaluator {
+        Evaluator { log: None, ..self.clone() }
+    }
+
+    pub fn log_query(&self, params: &QueryParams, outcome: &Result<Evaluated, EvaluateError>) {
+        self.log.iter().for_each(|log| log.record(params, outcome));
+    }
+
     pub fn memory(&self) -> &MemoryBudget {
         &self.memory.0
     }

@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use replication::live_members;
 use role_api::{LabelRequest, Members, Stores};
 use storage::{LabelQuery, LabelQueryAnswer, Queryable, SelectError, SelectRequest, Selection, Sources};
+use storage::{Revision, RevisionRequest, SeenBlocks};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -92,6 +93,10 @@ pub(crate) struct Shared {
     /// Counts divided selections, to spread their tasks evenly over the replicas of a group.
     pub(crate) task_turn: AtomicUsize,
     pub(crate) recent_blocks: RecentBlocks,
+    /// Blocks that groups have written. Reads without a listing get them from manifests.
+    pub(crate) seen_written: SeenBlocks,
+    /// The others. Reads without a listing do without them.
+    pub(crate) seen_imported: SeenBlocks,
 }
 
 impl Cluster {
@@ -121,6 +126,8 @@ impl Cluster {
             outlines: KnownOutlines::default(),
             task_turn: AtomicUsize::new(0),
             recent_blocks,
+            seen_written: SeenBlocks::default(),
+            seen_imported: SeenBlocks::default(),
         };
         Cluster { shared: Arc::new(shared) }
     }
@@ -162,6 +169,10 @@ impl Queryable for Cluster {
 
     fn select_counted(&self, request: SelectRequest, sources: Sources) -> Selection {
         stream::select(self.shared.clone(), request, Some(sources))
+    }
+
+    fn revision(&self, request: &RevisionRequest) -> BoxFuture<'static, Option<Revision>> {
+        crate::revision::revision(self.shared.clone(), request.clone()).boxed()
     }
 
     fn label_names(&self, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {

@@ -88,6 +88,7 @@ pub(crate) async fn list_blocks(
         open_since = imported_until.map_or(open_since, |until| until.max(open_since));
         if open_since <= range.mint {
             foreign.retain(|blocks| blocks.range.overlaps(&range));
+            shared.seen_imported.note(tenant, range, []);
             return Listed { index: BlockList::NotNeeded, open_since, foreign };
         }
     }

@@ -26,6 +26,7 @@ mod metrics;
 mod missing;
 mod placement;
 mod request;
+mod revision;
 mod stores;
 mod stream;
 mod task;

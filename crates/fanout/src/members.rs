@@ -81,7 +81,8 @@ pub(crate) async fn query_group<Q: Request>(
     let mut reader = Reader::new(entry.clone(), request.range(), timing, TimestampMs(0), Rules::ALL);
     let mut parts: Vec<(ReplicaId, Q::Part)> = Vec::new();
     let mut requests = Requests { shared, request, calls: FuturesUnordered::new() };
-    let preferred = shared.preferred(&entry, avoid);
+    let mut preferred = shared.preferred(&entry, avoid);
+    preferred.sort_by_key(|replica| !request.prefers(replica));
     requests.send(if Q::ALONE { reader.begin_alone(&preferred) } else { reader.begin(&preferred) });
     let mut hedge_timer: Pin<Box<tokio::time::Sleep>> =
         Box::pin(tokio::time::sleep_until(began + shared.timing.hedge_after));

@@ -25,6 +25,11 @@ pub(crate) trait Request: Clone + Send + Sync + 'static {
     /// Whether one replica may answer for its group, which costs it a request to a peer. Worth it if answers are large.
     const ALONE: bool;
 
+    /// Whether to ask this replica before the others.
+    fn prefers(&self, _replica: &ReplicaId) -> bool {
+        false
+    }
+
     fn send_to_member(&self, member: &dyn Member, entry: Entry, alone: bool) -> Answer<(Replies, Self::Part)>;
 
     /// Returns which of the blocks the store serves, and their data.

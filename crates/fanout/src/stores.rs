@@ -119,7 +119,13 @@ impl StoreClients {
     pub(crate) async fn index(&self, shared: &Shared, tenant: &TenantId, range: TimeRange) -> Option<Index> {
         let call = |store: &dyn Store| store.index(tenant.clone(), range);
         let is_recent = |index: &Index| index.age <= shared.timing.index_age_max;
-        self.first(shared, tenant.as_str().as_bytes(), call, is_recent).await.map_or_else(|old| old, Some)
+        let index =
+            self.first(shared, tenant.as_str().as_bytes(), call, is_recent).await.map_or_else(|old| old, Some)?;
+        for (seen, is_written) in [(&shared.seen_written, true), (&shared.seen_imported, false)] {
+            let entries = index.entries.iter().filter(|entry| entry.origin.is_some() == is_written);
+            seen.note(tenant, range, entries.map(|entry| (entry.block, entry.range)));
+        }
+        Some(index)
     }
 }
 

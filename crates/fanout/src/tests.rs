@@ -3,6 +3,7 @@
 
 mod fake_cluster;
 mod outdated_map;
+mod revision;
 mod spread;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -37,6 +37,7 @@ pub fn fuzz_questions(bytes: &[u8]) {
     one_encoding::<Entry>(bytes);
     one_encoding::<(Entry, SelectRequest)>(bytes);
     one_encoding::<(Entry, TimeRange, Position)>(bytes);
+    one_encoding::<(Entry, role_api::ChangesRequest)>(bytes);
     one_encoding::<(Entry, LabelRequest)>(bytes);
     one_encoding::<(TenantId, TimeRange, Vec<Vec<Matcher>>)>(bytes);
     one_encoding::<TenantId>(bytes);
@@ -56,6 +57,7 @@ pub fn fuzz_answers(bytes: &[u8]) {
     one_encoding::<SealReply>(bytes);
     one_encoding::<ReadReply>(bytes);
     one_encoding::<Voucher>(bytes);
+    one_encoding::<role_api::ChangesReply>(bytes);
     one_encoding::<SnapshotReply>(bytes);
     one_encoding::<ManifestReply>(bytes);
     one_encoding::<SelectError>(bytes);

@@ -23,6 +23,7 @@ pub use member::{
     Cardinality, Definitions, FetchReply, FetchRequest, LabelReply, LabelRequest, MapSummary, Member, Members,
     SelectReply, SnapshotReply, groups_to_read, new_groups,
 };
+pub use member::{ChangesReply, ChangesRequest};
 pub use scraping::{ScrapingNode, ScrapingNodes};
 pub use sending::{SendingStatus, SentProgress};
 pub use store::{BlockOutline, Index, IndexEntry, ManifestReply, Store, StoreLabels, StoreSeries, Stores};

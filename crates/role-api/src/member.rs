@@ -10,7 +10,7 @@ use model::{ExemplarSeries, Matcher, Metadata, SeriesId, TenantId, TimeRange, Ti
 use replication::alone::Voucher;
 use replication::replica::{ListReply, PushReply, ReadReply, SealReply, SnapshotHead};
 use replication::{Entry, Position};
-use storage::{LabelQuery, PartitionSet, SelectError, SelectRequest, SeriesBatch};
+use storage::{HeadChanges, LabelQuery, LogMark, PartitionSet, SelectError, SelectRequest, SeriesBatch};
 
 use crate::{Answer, SendingStatus, TaskNode, Unanswered};
 
@@ -56,6 +56,28 @@ pub struct SelectReply {
     /// The series, sorted by id; empty unless `reply` is [`ReadReply::Held`]. They include every sample that was
     /// acknowledged before the request arrived.
     pub series: BoxStream<'static, Result<SeriesBatch, SelectError>>,
+}
+
+/// Asks what a head has got since an earlier reply.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ChangesRequest {
+    /// Owner of the samples.
+    pub tenant: TenantId,
+    /// The time range of the query.
+    pub range: TimeRange,
+    /// Marks of earlier replies, of any replicas.
+    pub since: Vec<LogMark>,
+}
+
+/// The reply to a [`ChangesRequest`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ChangesReply {
+    /// As in [`SelectReply`].
+    pub reply: ReadReply,
+    /// As in [`SelectReply`].
+    pub vouched: Vec<(ReplicaId, ReadReply)>,
+    /// It counts every batch that [`Member::select_alone`] would return.
+    pub head: HeadChanges,
 }
 
 /// Asks for label names or label values.
@@ -122,6 +144,11 @@ pub trait Member: Send + Sync + 'static {
 
     /// Vouches for a peer that holds this replica's log up to the position `after`.
     fn vouch(&self, entry: Entry, range: TimeRange, after: Position) -> Answer<Voucher>;
+
+    /// Says what has changed, for the result cache. `None` if the member's version cannot.
+    fn changes(&self, _entry: Entry, _request: ChangesRequest) -> Answer<Option<ChangesReply>> {
+        Box::pin(std::future::ready(Ok(None)))
+    }
 
     /// Exchanges how far `remote_write` has come. `None` if the member's version does not report that.
     fn sending(&self, _status: SendingStatus) -> Answer<Option<SendingStatus>> {

@@ -164,6 +164,7 @@ impl Ingester {
             bodies: Bodies::new(lookup, config.newest_bytes_max, rand::random()),
             head: Arc::new(opened.head),
             group: Mutex::new(Group::new(opened.core, opened.effects, limits.waiting_max)),
+            changes: crate::changes::Changes::new(),
             wake: Condvar::new(),
             in_flight_bytes: Arc::new(AtomicUsize::new(0)),
             logged_bytes: AtomicUsize::new(0),

@@ -7,6 +7,7 @@
 
 mod alone;
 mod bodies;
+mod changes;
 mod close;
 mod config;
 mod copy;

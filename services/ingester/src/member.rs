@@ -14,10 +14,12 @@ use role_api::{
     Answer, Cardinality, FetchReply, FetchRequest, LabelReply, LabelRequest, Member, SelectReply, SnapshotReply,
     Unanswered,
 };
+use role_api::{ChangesReply, ChangesRequest};
 use storage::{PartitionSet, SelectRequest};
 
 use crate::Ingester;
 use crate::alone::vouched;
+use crate::changes::head_changes;
 use crate::group::Waiter;
 use crate::ingester::{TIME_MAX, log_failed};
 use crate::queryable;
@@ -154,6 +156,20 @@ impl Member for Ingester {
         }
         let reply = self.submit(Waiter::Vouch, |core, token| core.vouch(token, &entry, range.mint, range.maxt, after));
         self.response(reply)
+    }
+
+    fn changes(&self, entry: Entry, request: ChangesRequest) -> Answer<Option<ChangesReply>> {
+        let (shared, pulls, replica) = (self.shared.clone(), self.pulls.clone(), self.replica.incarnation);
+        let (checked, ChangesRequest { tenant, range, since }) = (self.check_complete(), request);
+        async move {
+            checked?;
+            let (until, vouched) = vouched(shared.clone(), pulls, entry.clone(), range).await;
+            let reply =
+                shared.submit(Waiter::Read, |core, token| core.read(token, &entry, range.mint, range.maxt, until));
+            let reply = reply.await.map_err(|_| Unanswered(log_failed(&shared).0))?;
+            Ok(Some(ChangesReply { reply, vouched, head: head_changes(&shared, replica, &tenant, &since) }))
+        }
+        .boxed()
     }
 
     fn labels(&self, entry: Entry, question: LabelRequest) -> Answer<LabelReply> {

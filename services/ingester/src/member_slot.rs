@@ -14,8 +14,8 @@ use replication::alone::Voucher;
 use replication::replica::{ListReply, NotNow, PushReply, ReadReply, SealReply};
 use replication::{Entry, Position, takes_part};
 use role_api::{
-    Answer, Cardinality, FetchReply, FetchRequest, LabelReply, LabelRequest, Member, SelectReply, SendingStatus,
-    SnapshotReply, Unanswered,
+    Answer, Cardinality, ChangesReply, ChangesRequest, FetchReply, FetchRequest, LabelReply, LabelRequest, Member,
+    SelectReply, SendingStatus, SnapshotReply, Unanswered,
 };
 use storage::{PartitionSet, SelectRequest};
 
@@ -113,6 +113,13 @@ impl Member for MemberSlot {
 
     fn vouch(&self, entry: Entry, range: TimeRange, after: Position) -> Answer<Voucher> {
         self.ingester().map_or_else(not_a_member, |ingester| ingester.vouch(entry, range, after))
+    }
+
+    fn changes(&self, entry: Entry, request: ChangesRequest) -> Answer<Option<ChangesReply>> {
+        match self.reader(request.range) {
+            Ok(ingester) => ingester.changes(entry, request),
+            Err(answer) => answer,
+        }
     }
 
     fn sending(&self, status: SendingStatus) -> Answer<Option<SendingStatus>> {

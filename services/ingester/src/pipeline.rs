@@ -19,6 +19,7 @@ use tracing::{error, warn};
 use wal::Log;
 
 use crate::bodies::Bodies;
+use crate::changes::Changes;
 use crate::config::Sync;
 use crate::group::{Completions, Core, Group, LogEntry, Waiter};
 use crate::records;
@@ -49,6 +50,7 @@ pub(crate) struct Shared {
     pub(crate) group: Mutex<Group>,
     /// Batches that peers fetch.
     pub(crate) bodies: Bodies,
+    pub(crate) changes: Changes,
     /// Wakes the log thread.
     pub(crate) wake: Condvar,
     pub(crate) in_flight_bytes: Arc<AtomicUsize>,
@@ -192,6 +194,7 @@ impl Commit {
                         shared.head.apply_kept(entry.position, batch, &entry.refs, Some(&keep))?
                     }
                 };
+                shared.changes.note(entry.position, batch);
                 if applied != Applied::default() {
                     error!(?applied, position = entry.position, "BUG: a checked batch did not apply whole");
                 }

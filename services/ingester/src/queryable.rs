@@ -8,9 +8,11 @@ use futures::{FutureExt, StreamExt};
 use head::{Head, Order};
 use model::{TimeRange, TimestampMs};
 use storage::{LabelQuery, LabelQueryAnswer, Missing, Queryable, SelectError, SelectRequest, Selection, SeriesBatch};
+use storage::{Revision, RevisionRequest};
 use tokio::sync::mpsc;
 
 use crate::Ingester;
+use crate::changes::head_changes;
 
 /// Number of batches that are read before the caller requests them.
 const READ_AHEAD: usize = 2;
@@ -65,6 +67,12 @@ fn read(
 impl Queryable for Ingester {
     fn select(&self, request: SelectRequest) -> Selection {
         self.select_since(request, TimestampMs::MIN)
+    }
+
+    fn revision(&self, request: &RevisionRequest) -> BoxFuture<'static, Option<Revision>> {
+        let mut revision = Revision::default();
+        revision.add_head(head_changes(&self.shared, self.replica.incarnation, &request.tenant, &request.since), 0);
+        futures::future::ready(self.lost(request.range).is_empty().then_some(revision)).boxed()
     }
 
     fn label_names(&self, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {

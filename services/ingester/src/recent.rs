@@ -11,7 +11,9 @@ use futures::future::BoxFuture;
 use model::TimestampMs;
 use parking_lot::Mutex;
 use replication::range::end_of;
-use storage::{LabelQuery, LabelQueryAnswer, Queryable, SelectError, SelectRequest, Selection};
+use storage::{
+    LabelQuery, LabelQueryAnswer, Queryable, Revision, RevisionRequest, SelectError, SelectRequest, Selection,
+};
 use ulid::Ulid;
 
 use crate::Ingester;
@@ -51,6 +53,10 @@ pub struct Recent {
 impl Queryable for Recent {
     fn select(&self, request: SelectRequest) -> Selection {
         self.ingester.select_since(request, self.closed.until(&self.blocks))
+    }
+
+    fn revision(&self, request: &RevisionRequest) -> BoxFuture<'static, Option<Revision>> {
+        self.ingester.revision(request)
     }
 
     fn label_names(&self, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {

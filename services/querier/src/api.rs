@@ -6,6 +6,7 @@
 mod admin;
 mod agent;
 mod answer;
+mod cached;
 mod error;
 mod explain;
 mod features;
@@ -42,6 +43,7 @@ use model::DurationMs;
 use promql::ParseOptions;
 use promql_engine as engine;
 use regexp::Regexp;
+use result_cache::ResultCache;
 use server::{BodyError, ComputePool, Metrics, Priority};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
@@ -70,6 +72,8 @@ pub struct ApiOptions {
     pub subquery_step: Arc<dyn Fn() -> DurationMs + Send + Sync>,
     /// Limits of one query, such as `--query.max-samples`.
     pub query_limits: engine::Limits,
+    /// The cache for results of range queries.
+    pub cache: result_cache::Options,
     /// Optional behaviour of the engine.
     pub engine: engine::Options,
     /// Optional parts of the language.
@@ -94,6 +98,7 @@ impl Default for ApiOptions {
             lookback: DurationMs::mins(5),
             subquery_step: Arc::new(|| DurationMs::mins(1)),
             query_limits: engine::Limits::default(),
+            cache: result_cache::Options::default(),
             engine: engine::Options::default(),
             parse: ParseOptions::default(),
             cors_origin: Regexp::matcher(".*").expect("a pattern"),
@@ -123,6 +128,7 @@ pub struct ApiSources {
 /// The HTTP API.
 pub struct Api {
     evaluator: Evaluator,
+    cache: ResultCache,
     sources: ApiSources,
     options: ApiOptions,
     metrics: HttpMetrics,
@@ -188,8 +194,11 @@ impl Api {
         let remote_reads = Semaphore::new(slots.unwrap_or(Semaphore::MAX_PERMITS));
         let metrics = HttpMetrics::register(&sources.metrics);
         evaluator.register(&sources.metrics);
+        let cache = ResultCache::new(options.cache);
+        sources.metrics.register(|registry| cache.register(registry));
         Api {
             evaluator,
+            cache,
             sources,
             options,
             metrics,
@@ -317,6 +326,7 @@ impl Api {
             Ok(body) => {
                 let pairs = (form_encoding == Some(form::Encoding::Url)).then_some(&body[..]);
                 let mut form = Form::parse(parts.uri.path(), parts.uri.query().unwrap_or(""), pairs);
+                form.no_store = cached::says_no_store(&parts.headers);
                 if let Some(form::Encoding::Multipart { boundary }) = form_encoding {
                     form.add_parts(body, boundary).await;
                 }

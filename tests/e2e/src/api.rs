@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context, Result, bail, ensure};
-use harness::{Client, Response};
+use harness::{Client, Response, percent};
 use serde_json::Value;
 
 pub type Labels = BTreeMap<String, String>;
@@ -86,6 +86,14 @@ pub fn query_range(client: &mut Client, expr: &str, range: &Range) -> Result<Ann
     answer(client, "/api/v1/query_range", &[("query", expr), ("start", &start), ("end", &end), ("step", &step)])
 }
 
+/// Runs a range query without tasks and without the result cache.
+pub fn plain_query_range(client: &mut Client, expr: &str, range: &Range) -> Result<Annotated> {
+    let [start, end, step] = [range.start_ms, range.end_ms, range.step_ms].map(seconds);
+    let path =
+        format!("/api/v1/query_range?query={}&start={start}&end={end}&step={step}&pushdown=false", percent(expr));
+    annotated(&parse(&path, &client.request("GET", &path, &[("Cache-Control", "no-store")], &[])?)?)
+}
+
 /// Sends a GET request and returns `data` of the answer, for endpoints that take no form.
 pub fn get(client: &mut Client, path: &str) -> Result<Value> {
     let response = client.get(path)?;
@@ -119,7 +127,10 @@ fn parse(request: &str, response: &Response) -> Result<Value> {
 }
 
 fn answer(client: &mut Client, path: &str, fields: &[(&str, &str)]) -> Result<Annotated> {
-    let body = body(client, path, fields)?;
+    annotated(&body(client, path, fields)?)
+}
+
+fn annotated(body: &Value) -> Result<Annotated> {
     let data = &body["data"];
     let result = &data["result"];
     let answer = match data["resultType"].as_str().context("no resultType")? {
@@ -135,7 +146,7 @@ fn answer(client: &mut Client, path: &str, fields: &[(&str, &str)]) -> Result<An
         }
         other => bail!("an answer of type {other}"),
     };
-    Ok(Annotated { answer, annotations: annotations(&body) })
+    Ok(Annotated { answer, annotations: annotations(body) })
 }
 
 fn all_points(result: &Value) -> Result<Vec<Points>> {

@@ -46,6 +46,7 @@ mod page;
 mod problems;
 mod remote_write;
 mod restart;
+mod result_cache;
 mod rules;
 mod rules_api;
 mod scrape;

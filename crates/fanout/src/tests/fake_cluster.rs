@@ -28,7 +28,8 @@ use role_api::{
     Answer, Cardinality, FetchReply, FetchRequest, Index, IndexEntry, LabelReply, LabelRequest, ManifestReply,
     MapSummary, Member, Members, SelectReply, Store, StoreLabels, StoreSeries, Stores, Unanswered,
 };
-use storage::{Chunk, ChunkEncoding, SelectError, SelectRequest, Series, SeriesBatch};
+use role_api::{ChangesReply, ChangesRequest};
+use storage::{Chunk, ChunkEncoding, HeadChanges, LogMark, SelectError, SelectRequest, Series, SeriesBatch};
 
 pub(crate) const HOUR: i64 = 3_600_000;
 /// Start of the first range.
@@ -77,6 +78,10 @@ pub(crate) struct MemberState {
     pub(crate) dropped: i64,
     /// The member no longer lists the ranges before this one individually.
     pub(crate) watermark: i64,
+    /// The oldest timestamp of each batch that it reports as applied.
+    pub(crate) applied: Vec<i64>,
+    /// It cannot say what has changed.
+    pub(crate) is_released: bool,
     pub(crate) fault: Fault,
 }
 
@@ -155,7 +160,7 @@ fn number_of(at: i64) -> i64 {
 }
 
 pub(crate) fn replica(group: u32, number: usize) -> ReplicaId {
-    ReplicaId { node: NodeId::new(&format!("g{group}m{number}")).unwrap(), incarnation: Incarnation(1) }
+    ReplicaId { node: NodeId::new(&format!("g{group}m{number}")).unwrap(), incarnation: Incarnation(1 + number as u64) }
 }
 
 impl FakeCluster {
@@ -363,7 +368,15 @@ impl FakeCluster {
 
 impl MemberState {
     fn new(filled: bool) -> MemberState {
-        MemberState { held: Held::new(), filled, dropped: 0, watermark: 0, fault: Fault::None }
+        MemberState {
+            held: Held::new(),
+            filled,
+            dropped: 0,
+            watermark: 0,
+            applied: Vec::new(),
+            is_released: false,
+            fault: Fault::None,
+        }
     }
 }
 
@@ -530,6 +543,24 @@ impl Member for FakeMember {
             let vouched = vouched(&fake, group, &id, &entry, request.range);
             let (reply, batches) = current_reply(&fake, group, &id, &entry, request.range);
             SelectReply { reply, vouched, series: streamed(batches, fault, false, Live::new(&fake.live)) }
+        })
+    }
+
+    fn changes(&self, entry: Entry, request: ChangesRequest) -> Answer<Option<ChangesReply>> {
+        let (fake, group, id) = (self.fake.clone(), self.group, self.id.clone());
+        answered(self.fault("changes"), Live::new(&self.fake.live), move || {
+            let vouched = vouched(&fake, group, &id, &entry, request.range);
+            let (reply, _) = current_reply(&fake, group, &id, &entry, request.range);
+            let fake_cluster = fake.fake_cluster.lock();
+            let (member, run) = (&fake_cluster.groups[&group].members[&id], id.incarnation.0);
+            let since = request.since.iter().find(|mark| mark.run == run);
+            let appended_from = since.and_then(|mark| member.applied[mark.position as usize..].iter().min());
+            let head = HeadChanges {
+                mark: LogMark { replica: run, run, position: member.applied.len() as u64 },
+                held_from: start_of(member.dropped),
+                appended_from: appended_from.copied().map(TimestampMs),
+            };
+            (!member.is_released).then_some(ChangesReply { reply, vouched, head })
         })
     }
 

@@ -16,6 +16,7 @@ use role_api::{
     Answer, Cardinality, FetchReply, FetchRequest, LabelReply, LabelRequest, LimitStatus, Member, SelectReply,
     SendingStatus, SnapshotReply, Unanswered,
 };
+use role_api::{ChangesReply, ChangesRequest};
 use storage::{PartitionSet, SelectRequest};
 
 use super::Link;
@@ -163,6 +164,26 @@ impl Member for RemoteMember {
             let timeout = link.limits.short_timeout;
             let request = link.framed(&(entry, range, after), timeout);
             link.unary(timeout, client(&link).vouch(request)).await
+        })
+    }
+
+    fn changes(&self, entry: Entry, request: ChangesRequest) -> Answer<Option<ChangesReply>> {
+        let link = self.link();
+        Box::pin(async move {
+            let timeout = link.limits.short_timeout;
+            let request = link.framed(&(entry, request), timeout);
+            let (mut client, mut is_unknown) = (client(&link), false);
+            let call = async {
+                let response = client.changes(request).await;
+                is_unknown = response.as_ref().is_err_and(|status| status.code() == tonic::Code::Unimplemented);
+                response
+            };
+            let opened = link.stream::<Option<ChangesReply>>(timeout, call).await;
+            if is_unknown {
+                return Ok(None);
+            }
+            let (reply, reading) = opened?;
+            reading.collect::<bool>().await.map(|_| reply)
         })
     }
 

@@ -8,8 +8,8 @@ use replication::alone::Voucher;
 use replication::quorum::Flags;
 use replication::replica::{ListReply, NotNow, PushReply, ReadReply, SealReply, SnapshotHead};
 use replication::{BatchKey, Entry, Listed};
-use role_api::{IndexEntry, ManifestReply, SnapshotReply};
-use storage::{ForeignBlocks, ForeignCause, ImportedBlock, SelectError};
+use role_api::{ChangesReply, ChangesRequest, IndexEntry, ManifestReply, SnapshotReply};
+use storage::{ForeignBlocks, ForeignCause, HeadChanges, ImportedBlock, LogMark, SelectError};
 
 use super::{Record, Source, impossible};
 
@@ -136,6 +136,10 @@ parts!(Flags, 9, generation, filled);
 parts!(SnapshotHead, 52, of, flags, position, covers, sealed_before, dropped, watermark);
 parts!(SnapshotReply, 5, reply, tenants);
 parts!(Voucher, 2, reply, holds);
+parts!(LogMark, 24, replica, run, position);
+parts!(HeadChanges, 33, mark, held_from, appended_from);
+parts!(ChangesRequest, 25, tenant, range, since);
+parts!(ChangesReply, 38, reply, vouched, head);
 parts!(BatchKey, 16, writer, seq);
 parts!(Metadata, 9, metric_type, help, unit);
 parts!(ExemplarSeries, 8, labels, exemplars);

@@ -10,7 +10,7 @@ use proto::v1::ingester_server::{Ingester, IngesterServer};
 use proto::v1::{PeerReply, PeerRequest, PushRequest};
 use replication::replica::PushReply;
 use replication::{Entry, Position};
-use role_api::{FetchRequest, LabelRequest, Member, SelectReply, SendingStatus};
+use role_api::{ChangesRequest, FetchRequest, LabelRequest, Member, SelectReply, SendingStatus};
 use storage::SelectRequest;
 use tokio::sync::{Semaphore, watch};
 use tonic::{Request, Response, Status};
@@ -110,6 +110,7 @@ impl Ingester for IngesterService {
     type FetchStream = ReplyStream;
     type SelectStream = ReplyStream;
     type SelectAloneStream = ReplyStream;
+    type ChangesStream = ReplyStream;
     type LabelsStream = ReplyStream;
     type PartitionsStream = ReplyStream;
     type ExemplarsStream = ReplyStream;
@@ -164,6 +165,12 @@ impl Ingester for IngesterService {
     async fn vouch(&self, request: Request<PeerRequest>) -> Result<Response<PeerReply>, Status> {
         let (call, (entry, range, after)) = self.gate.admit::<(Entry, TimeRange, Position)>(request)?;
         call.unary(self.member.vouch(entry, range, after)).await
+    }
+
+    async fn changes(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {
+        let (call, (entry, request)) = self.gate.admit::<(Entry, ChangesRequest)>(request)?;
+        let reply = call.wait(self.member.changes(entry, request)).await?;
+        Ok(self.with_map(call.stream(messages(&reply, Vec::<bool>::new()))))
     }
 
     async fn sending(&self, request: Request<PeerRequest>) -> Result<Response<PeerReply>, Status> {

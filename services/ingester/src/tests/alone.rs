@@ -50,3 +50,25 @@ async fn a_peer_that_does_not_answer_is_asked_last_next_time() {
     let (by, found) = read_alone(&group, 0).await;
     assert_eq!((by.len(), found.len()), (0, 1), "without vouchers, it returns its own samples");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn changes_that_are_vouched_for_include_a_late_sample_that_only_others_acknowledged() {
+    let mut group = TestGroup::new();
+    (0..3).for_each(|n| group.pull(n));
+    let changes = async |group: &TestGroup, since: Vec<storage::LogMark>| loop {
+        let storage::SelectRequest { tenant, range, .. } = everything();
+        let request = role_api::ChangesRequest { tenant, range, since: since.clone() };
+        let reply = group.node(0).changes(group.entry.clone(), request).await.unwrap().unwrap();
+        if !reply.vouched.is_empty() {
+            break reply.head;
+        }
+    };
+    let second = NOW / 1000 * 1000;
+    assert!(group.write(&[0, 1], &[(1, second - 9000, 1.0)]).await);
+    let first = changes(&group, Vec::new()).await;
+    assert!(group.write(&[1, 2], &[(1, second - 5000, 1.0)]).await);
+    assert!(group.write(&[0, 1], &[(1, second, 1.0)]).await);
+    let later = changes(&group, vec![first.mark]).await;
+    assert_eq!(later.appended_from, Some(model::TimestampMs(second - 5000)));
+    assert_eq!(changes(&group, vec![later.mark]).await.appended_from, None);
+}

@@ -43,6 +43,14 @@ impl MemoryFlags {
         self.bytes().and_then(|bytes| usize::try_from(bytes / parts).ok()).unwrap_or(usize::MAX)
     }
 
+    pub(crate) fn for_cached_results(&self, runs: Runs) -> u64 {
+        let parts = match runs {
+            Runs::BesideSeries => 32,
+            Runs::Alone => 16,
+        };
+        self.bytes().map_or(u64::MAX, |bytes| bytes / parts)
+    }
+
     pub(crate) fn for_writes(&self) -> distributor::Limits {
         distributor::Limits::within(self.bytes())
     }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use active_config::ActiveConfig;
 use anyhow::Context;
 use clap::Args;
+use config::ByteSize;
 use evaluator::{ActiveQueries, Evaluator, QueryLog};
 use model::DurationMs;
 use promql_engine::{self as engine, features};
@@ -17,7 +18,7 @@ use storage::Queryable;
 use tracing::{info, warn};
 
 use super::write_flags::WRITE_FEATURES;
-use super::{EndpointFlags, MemoryFlags, RawReadFlags, Runs, duration, model_duration};
+use super::{EndpointFlags, MemoryFlags, RawReadFlags, Runs, byte_size, duration, model_duration};
 
 /// Computations that wait for a thread.
 const COMPUTE_QUEUE_MAX: usize = 256;
@@ -37,12 +38,24 @@ pub(crate) struct ApiFlags {
     /// Regular expression of origins that browsers may call from.
     #[arg(long = "web.cors.origin", value_name = "REGEX", default_value = ANY_ORIGIN)]
     pub(crate) cors_origin: String,
+    /// Memory for results of range queries; 0 switches the cache off. By default 256MiB, or less if memory is small.
+    #[arg(long = "query.cache-size", value_name = "SIZE", value_parser = byte_size)]
+    pub(crate) cache_size: Option<ByteSize>,
+    /// A range query that reads fewer samples is not cached.
+    #[arg(long = "query.cache-min-samples", value_name = "N", default_value_t = result_cache::Options::default().samples_min)]
+    pub(crate) cache_min_samples: u64,
 
     #[command(flatten)]
     pub(crate) raw_reads: RawReadFlags,
 }
 
 impl ApiFlags {
+    pub(crate) fn cache(&self, memory: &MemoryFlags, runs: Runs) -> result_cache::Options {
+        let usual = result_cache::Options::default().bytes_max.min(memory.for_cached_results(runs));
+        let bytes_max = self.cache_size.map_or(usual, |size| size.as_limit().unwrap_or(0));
+        result_cache::Options { bytes_max, samples_min: self.cache_min_samples }
+    }
+
     pub(crate) fn cors_origin(&self) -> anyhow::Result<Regexp> {
         Regexp::matcher(&self.cors_origin).context("parse --web.cors.origin")
     }

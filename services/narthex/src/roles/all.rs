@@ -222,6 +222,7 @@ impl Roles {
         };
         let options = ApiOptions {
             administration: flags.api.enable_admin_api.then(|| Arc::new(administration) as Arc<dyn Administration>),
+            cache: flags.api.cache(&flags.query.memory, Runs::BesideSeries),
             cors_origin: flags.api.cors_origin()?,
             lifecycle_enabled: flags.config.enable_lifecycle,
             endpoints: Some(self.endpoints.clone()),

@@ -81,8 +81,9 @@ async fn start_role(node: &Node, flags: &QuerierFlags, values: FlagValues) -> an
     let administration = ClusterAdministration { cluster, reporter: node.reporter.clone(), map: node.map.clone() };
     let administration = flags.api.enable_admin_api.then(|| Arc::new(administration) as Arc<dyn Administration>);
     let (cors_origin, lifecycle_enabled) = (flags.api.cors_origin()?, flags.config.enable_lifecycle);
+    let cache = flags.api.cache(&flags.query.memory, Runs::Alone);
     let options =
-        ApiOptions { cors_origin, administration, lifecycle_enabled, ..flags.query.api_options(&active_config) };
+        ApiOptions { cache, cors_origin, administration, lifecycle_enabled, ..flags.query.api_options(&active_config) };
     let options =
         ApiOptions { endpoints: Some(endpoints.clone()), remote_read: flags.api.raw_reads.remote_read(), ..options };
     let api = Arc::new(Api::new(evaluator, sources, options));

@@ -39,6 +39,8 @@ pub(crate) struct Form {
     url: Range<usize>,
     problem: Option<String>,
     path: String,
+    /// The request has `Cache-Control: no-store`.
+    pub(crate) no_store: bool,
 }
 
 impl Form {

@@ -115,8 +115,9 @@ async fn evaluate(api: &Api, form: &Form, query: QueryParams, limit: Option<usiz
     let progress = evaluator::Progress::default();
     let view = View::of(api, form)?;
     let evaluator = view.evaluator(evaluator(api, form)?).counting(progress.clone());
-    let evaluated = api.queries.run(&text, progress, evaluator.evaluate(&tenant, &expr, params, timeout)).await;
-    let Evaluated { mut result, timings, missing, memory, .. } = evaluated.ok_or(QueryError::Canceled)??;
+    let query = result_cache::Query { tenant: &tenant, expr: &expr, params, timeout };
+    let evaluated = api.queries.run(&text, progress, super::cached::evaluate(api, form, &evaluator, query)).await;
+    let (Evaluated { mut result, timings, missing, memory, .. }, _) = evaluated.ok_or(QueryError::Canceled)??;
 
     view.check(&missing)?;
     // Missing data comes first, so that the limit for annotations does not cut it off.

@@ -11,7 +11,7 @@ use ulid::Ulid;
 use crate::api::error::ApiError;
 use crate::api::form::Form;
 use crate::api::global::View;
-use crate::api::{Api, query};
+use crate::api::{Api, cached, query};
 
 /// Runs the query. Returns an object with the member `execution`, and the warnings of the query.
 pub(super) async fn execution(
@@ -26,10 +26,18 @@ pub(super) async fn execution(
     let evaluator = View::of(api, form)?.evaluator(query::evaluator(api, form)?);
     let (evaluator, tenant) = (evaluator.tracing(trace.clone()), TenantId::anonymous());
     let timeout = deadline.saturating_duration_since(Instant::now());
-    let evaluated = evaluator.evaluate(&tenant, expr, params, timeout).await?;
+    let query = result_cache::Query { tenant: &tenant, expr, params, timeout };
+    let (evaluated, reuse) = cached::evaluate(api, form, &evaluator, query).await?;
     let seconds = (evaluated.timings.preparation + evaluated.timings.evaluation).as_secs_f64();
     let slices: Vec<Value> = trace.slices().iter().map(slice_json).collect();
-    Ok((json!({ "execution": { "seconds": seconds, "steps": steps, "slices": slices } }), evaluated.warnings()))
+    let execution = json!({
+        "seconds": seconds,
+        "steps": steps,
+        "reusedSteps": reuse.steps(),
+        "cacheReason": reuse.reason().filter(|_| steps > 1),
+        "slices": slices,
+    });
+    Ok((json!({ "execution": execution }), evaluated.warnings()))
 }
 
 fn slice_json(slice: &SliceTrace) -> Value {

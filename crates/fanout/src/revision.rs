@@ -1,0 +1,132 @@
+//! The revision of a cluster, by which cached results are validated.
+//!
+//! A read may go to any replica, so the marks of one replica would not do: it may have applied a batch before its mark
+//! that the read missed elsewhere. But a batch that a majority has applied is in every read. So marks are taken from a
+//! majority, and one of them precedes each batch that the read missed. Peers vouch for each of these replicas, so that
+//! it has applied all that is acknowledged when it is asked again.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster::{GroupId, Replica as ReplicaId};
+use futures::FutureExt;
+use model::{DurationMs, TenantId, TimeRange, TimestampMs};
+use replication::manifest::BlockName;
+use replication::reader::{Reader, Timing};
+use replication::{Entry, Rules};
+use role_api::{Answer, ChangesReply, ChangesRequest, Member, Store};
+use storage::{Revision, RevisionRequest};
+use tokio::sync::Notify;
+
+use crate::cluster::Shared;
+use crate::gather::{BlockList, gather};
+use crate::request::{Replies, Request};
+use crate::stores::StoreClients;
+
+/// If validation takes longer, the query runs without the cache. It is less than a read waits for a missing source.
+const VALIDATION_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// `None` if data is missing, or a replica cannot say what has changed.
+pub(crate) async fn revision(shared: Arc<Shared>, request: RevisionRequest) -> Option<Revision> {
+    let RevisionRequest { tenant, range, since, .. } = request;
+    let changes = Changes { request: ChangesRequest { tenant, range, since }, unsupported: Arc::default() };
+    // Cancel-safe because they only read.
+    tokio::select! {
+        revision = of_all_groups(&shared, &changes) => revision,
+        () = changes.unsupported.notified() => None,
+        () = tokio::time::sleep(VALIDATION_TIMEOUT) => None,
+    }
+}
+
+async fn of_all_groups(shared: &Shared, changes: &Changes) -> Option<Revision> {
+    let gathered = gather(shared, changes).await;
+    if !gathered.missing.is_empty() || !gathered.foreign.is_empty() {
+        return None;
+    }
+    let ChangesRequest { tenant, range, .. } = &changes.request;
+    if matches!(gathered.index, BlockList::NotNeeded) && !gathered.contents.is_empty() {
+        // A manifest keeps naming a block that was rewritten without deleted samples.
+        StoreClients::live(shared).index(shared, tenant, *range).await?;
+    }
+    let mut revision = Revision { parts: shared.seen_written.parts(tenant, *range), ..Revision::default() };
+    revision.parts.extend(shared.seen_imported.parts(tenant, *range));
+    let mut replies: Vec<(GroupId, ReplicaId, (Entry, ChangesReply))> =
+        gathered.members.into_iter().filter_map(|(group, from, part)| Some((group, from, part?))).collect();
+    replies.sort_by_key(|(group, ..)| *group);
+    for of_group in replies.chunk_by(|a, b| a.0 == b.0) {
+        let (_, _, (entry, _)) = &of_group[0];
+        let members = &entry.newest().members;
+        let mut count = 0;
+        for member in members.iter().map(|member| &member.replica) {
+            let reply = match of_group.iter().find(|(_, from, _)| from == member) {
+                Some((_, _, (_, reply))) => reply.clone(),
+                // In a group of two, one replica is enough for a read, but is no majority.
+                None if members.len() == 2 => {
+                    shared.members.member(member)?.changes(entry.clone(), changes.request.clone()).await.ok()??
+                }
+                None => continue,
+            };
+            if is_vouched_for(entry, *range, member, &reply) {
+                revision.add_head(reply.head, entry.newest().number.0);
+                count += 1;
+            }
+        }
+        if count * 2 <= members.len() {
+            return None;
+        }
+    }
+    Some(revision)
+}
+
+/// Whether the replica could answer a read for its group.
+fn is_vouched_for(entry: &Entry, range: TimeRange, replica: &ReplicaId, reply: &ChangesReply) -> bool {
+    let timing = Timing { hedge_after: DurationMs::ZERO, give_up_after: DurationMs::ZERO };
+    let mut reader = Reader::new(entry.clone(), range, timing, TimestampMs(0), Rules::ALL);
+    reader.begin_alone(std::slice::from_ref(replica));
+    reader.on_reply(replica, &reply.reply, &reply.vouched) && reader.replicas_done()
+}
+
+/// Asks a quorum of each group for its changes.
+#[derive(Clone)]
+struct Changes {
+    request: ChangesRequest,
+    /// Notified if a replica does not know the call. It works, so it must not count as unresponsive.
+    unsupported: Arc<Notify>,
+}
+
+impl Request for Changes {
+    /// Stores have no part.
+    type Part = Option<(Entry, ChangesReply)>;
+
+    fn tenant(&self) -> &TenantId {
+        &self.request.tenant
+    }
+
+    fn range(&self) -> TimeRange {
+        self.request.range
+    }
+
+    const ALONE: bool = false;
+
+    fn prefers(&self, replica: &ReplicaId) -> bool {
+        self.request.since.iter().any(|mark| mark.replica == replica.incarnation.0)
+    }
+
+    fn send_to_member(&self, member: &dyn Member, entry: Entry, _: bool) -> Answer<(Replies, Self::Part)> {
+        let (answer, unsupported) = (member.changes(entry.clone(), self.request.clone()), self.unsupported.clone());
+        async move {
+            let Some(reply) = answer.await? else {
+                unsupported.notify_one();
+                return futures::future::pending().await;
+            };
+            // Those who vouch do not count for the quorum here: they give no mark.
+            Ok(((reply.reply.clone(), Vec::new()), Some((entry, reply))))
+        }
+        .boxed()
+    }
+
+    /// Blocks do not change. Those that a store has found damaged are in its list.
+    fn send_to_store(&self, _: &dyn Store, blocks: Vec<BlockName>) -> Answer<(Vec<BlockName>, Self::Part)> {
+        futures::future::ready(Ok((blocks, None))).boxed()
+    }
+}

@@ -1,0 +1,16 @@
+//! Keeps results of range queries, so that a dashboard that refreshes computes only its new steps.
+//!
+//! Nothing expires by age. Before each evaluation the store is asked for its `storage::Revision`. Compared with that of
+//! the entry, it tells from which time on samples may differ. Steps that read only earlier samples are reused. Whenever
+//! the parts might not add up to the answer of the whole query, the whole query is evaluated.
+
+mod admission;
+mod cache;
+mod entry;
+mod metrics;
+mod reads;
+
+pub use cache::{Options, Query, ResultCache, Reuse};
+
+#[cfg(test)]
+mod tests;

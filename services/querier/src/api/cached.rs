@@ -1,0 +1,30 @@
+//! Decides which requests go through the result cache.
+
+use axum::http::{HeaderMap, header};
+use evaluator::{EvaluateError, Evaluated, Evaluator};
+use result_cache::{Query, Reuse};
+
+use super::Api;
+use super::form::Form;
+
+/// Whether a request has `Cache-Control: no-store`.
+pub(crate) fn says_no_store(headers: &HeaderMap) -> bool {
+    let values = headers.get_all(header::CACHE_CONTROL).iter().filter_map(|value| value.to_str().ok());
+    values.flat_map(|value| value.split(',')).any(|directive| directive.trim().eq_ignore_ascii_case("no-store"))
+}
+
+/// Evaluates a query, with cached steps if the request allows that.
+pub(crate) async fn evaluate(
+    api: &Api,
+    form: &Form,
+    evaluator: &Evaluator,
+    query: Query<'_>,
+) -> Result<(Evaluated, Reuse), EvaluateError> {
+    // Statistics count all steps, and the other two change how series are read.
+    let is_switched_off = |name| !matches!(form.get(name), b"" | b"true" | b"1");
+    if form.no_store || !form.get("stats").is_empty() || is_switched_off("pushdown") || is_switched_off("dedup") {
+        let Query { tenant, expr, params, timeout } = query;
+        return Ok((evaluator.evaluate(tenant, expr, params, timeout).await?, Reuse::Bypassed));
+    }
+    api.cache.evaluate(evaluator, query).await
+}
