@@ -12,6 +12,12 @@ set_flag() {
   arguments=("${kept[@]}" "$1")
 }
 
+# An earlier version may lack some flags of queries.
+if [[ $role == querier ]]; then
+  help=$("$PROGRAM" querier --help) arguments=()
+  for argument in "$@"; do [[ $argument == --query.* && $help != *"${argument%%=*}"* ]] || arguments+=("$argument"); done
+fi
+
 for fault in $BREAK; do
   case $fault:$role in
     short-retention:compactor) set_flag --storage.tsdb.retention.time=2d ;;

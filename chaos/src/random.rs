@@ -11,6 +11,7 @@ mod end;
 pub mod history;
 mod nemesis;
 mod nodes;
+mod refresh;
 pub mod schedule;
 mod surroundings;
 mod workload;

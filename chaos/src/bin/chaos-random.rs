@@ -119,10 +119,11 @@ fn run_seed(arguments: &Arguments, programs: &Programs, work: &Path, seed: u64) 
 fn summarize(history: &History) -> String {
     let warned = history.reads.iter().filter(|read| !read.warnings.is_empty()).count();
     format!(
-        "{} faults, {} samples, {} answers ({warned} warned), {} deletions, {} notifications",
+        "{} faults, {} samples, {} answers ({warned} warned), {} refreshes, {} deletions, {} notifications",
         history.faults.len(),
         history.acknowledged(i64::MAX).count(),
         history.reads.len(),
+        history.refreshes.len(),
         history.deletions.len(),
         history.notifications.len(),
     )

@@ -4,7 +4,7 @@
 //! [pending](Violation::is_pending), and the run waits for it.
 
 pub mod alerts;
-mod answers;
+pub mod answers;
 mod bucket;
 pub mod control_plane;
 mod deletions;

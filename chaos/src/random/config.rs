@@ -31,7 +31,9 @@ pub(super) fn flags(role: Role) -> Vec<String> {
         Role::Compactor => {
             format!("{bucket} --compactor.delete-delay=5s --storage.tsdb.retention.time={RETENTION_DAYS}d")
         }
-        Role::Querier => format!("{configured} --web.enable-admin-api --query.max-samples={QUERY_SAMPLES_MAX}"),
+        Role::Querier => format!(
+            "{configured} --web.enable-admin-api --query.max-samples={QUERY_SAMPLES_MAX} --query.cache-min-samples=0"
+        ),
         Role::Distributor | Role::Scraper => configured.to_owned(),
     };
     flags.split(' ').map(str::to_owned).collect()

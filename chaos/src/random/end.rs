@@ -10,6 +10,7 @@ use harness::{Client, now_ms};
 use super::check::overload::REJECTED_SAMPLES;
 use super::history::{Comparison, End, HOUR_MS, Read, Recorder, Stream};
 use super::nodes::Nodes;
+use super::refresh::{PANELS, refresh};
 use super::schedule::Role;
 use super::surroundings::{Surroundings, start_prometheus};
 use super::workload::{self, EVERYTHING_MS};
@@ -51,6 +52,11 @@ pub(super) fn observe_until_settled(
     loop {
         if std::mem::take(&mut is_first_look) || recorder.lock().counter(REJECTED_SAMPLES) == 0.0 {
             workload::send_excesses(&fronts, recorder);
+        }
+        // Twice, because a querier that was restarted has an empty cache.
+        for panel in PANELS.into_iter().flat_map(|panel| [panel; 2]) {
+            let refreshed = refresh(&fronts.queriers[0], panel, run.patience);
+            recorder.lock().refreshes.extend(refreshed);
         }
         let mut reads = Vec::new();
         nodes

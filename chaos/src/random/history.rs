@@ -235,6 +235,32 @@ pub struct Comparison {
     pub prometheus: BTreeMap<String, Vec<(i64, f64)>>,
 }
 
+/// A range query with tasks and the result cache, between two without. Those that fail or warn are not recorded.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Refresh {
+    pub querier: String,
+    pub stream: Stream,
+    pub expression: String,
+    /// Each step reads the samples of this time before it.
+    pub window_ms: i64,
+    /// When the first of the three was sent.
+    pub sent_ms: i64,
+    /// When the last was answered.
+    pub answered_ms: i64,
+    /// The number of points.
+    pub compared: usize,
+    pub differences: Vec<Difference>,
+}
+
+/// A point at which the two plain answers agree, and the answer between them does not.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Difference {
+    pub labels: String,
+    pub at_ms: i64,
+    pub plain: Option<f64>,
+    pub found: Option<f64>,
+}
+
 /// The blocks of the cluster that are complete and not marked for deletion.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Bucket {
@@ -267,6 +293,7 @@ pub struct History {
     pub writes: Vec<Write>,
     /// For each querier in the order of time.
     pub reads: Vec<Read>,
+    pub refreshes: Vec<Refresh>,
     pub deletions: Vec<Deletion>,
     pub notifications: Vec<Notification>,
     pub pages: Vec<Page>,

@@ -13,12 +13,14 @@ use harness::{Client, Random, Response, now_ms};
 use super::config::QUERY_SAMPLES_MAX;
 use super::history::{DAY_MS, Deletion, Excess, HOUR_MS, History, Read, Recorder, SERIES, SampleId, Stream, Write};
 use super::nodes::Nodes;
+use super::refresh::{PANELS, refresh};
 use crate::wire::{self, Series};
 
 /// After this time a client tries another node.
 const TIMEOUT: Duration = Duration::from_secs(8);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 const READ_PAUSE: Duration = Duration::from_millis(500);
+const REFRESH_PAUSE: Duration = Duration::from_secs(1);
 /// Longer than any overlap with which a new sender of `remote_write` may start.
 const LATE_BY_MS: i64 = 160_000;
 /// A query of this length reads all samples of a run.
@@ -63,6 +65,8 @@ impl Workload {
             spawn(Box::new(Shared::operate)),
         ];
         for querier in fronts.queriers.clone() {
+            let same = querier.clone();
+            threads.push(spawn(Box::new(move |shared, random| shared.refresh_randomly(random, &same))));
             threads.push(spawn(Box::new(move |shared, random| shared.read_randomly(random, &querier))));
         }
         Workload { shared, threads }
@@ -151,6 +155,13 @@ impl Shared {
             // A query may fail during a fault.
             let read = read(querier, stream, length_ms, TIMEOUT);
             self.recorder.lock().reads.extend(read);
+        }
+    }
+
+    fn refresh_randomly(&self, mut random: Random, querier: &(String, String)) {
+        while self.pause(REFRESH_PAUSE) {
+            let refreshed = refresh(querier, random.pick(&PANELS), TIMEOUT);
+            self.recorder.lock().refreshes.extend(refreshed);
         }
     }
 

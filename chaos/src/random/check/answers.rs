@@ -1,16 +1,47 @@
 //! "The same answers".
 
 use super::Violation;
-use crate::random::history::{Comparison, History};
+use crate::random::history::{Comparison, Difference, History, Refresh, Write, time_of_day};
+
+pub const CACHE_HITS: &str = "narthex_querier_cache_hits_total";
 
 /// Sums are rounded differently, depending on their order.
 const RELATIVE_ERROR_MAX: f64 = 1e-9;
 
-/// Expressions over the samples that went through the faults have the results that Prometheus computes.
+/// Expressions over the samples that went through the faults have the results that Prometheus computes. Tasks and
+/// the result cache take part, and change no answer.
 pub(super) fn check(history: &History) -> Vec<Violation> {
     let comparisons = history.end.iter().flat_map(|end| &end.comparisons);
     let check = |one: &Comparison| Some(Violation::broken(format!("{}: {}", one.expression, difference(one)?)));
-    comparisons.filter_map(check).collect()
+    let mut violations: Vec<Violation> = comparisons.filter_map(check).collect();
+    violations.extend(history.refreshes.iter().filter_map(|refresh| stale(history, refresh)).map(Violation::broken));
+    if history.end.is_some() {
+        if history.refreshes.iter().all(|refresh| refresh.compared == 0) {
+            violations.push(Violation::pending("no answer was compared with a plain one".to_owned()));
+        }
+        let unused = [CACHE_HITS].into_iter().filter(|name| history.counter(name) == 0.0);
+        violations.extend(unused.map(|name| Violation::pending(format!("{name} is 0 on every node"))));
+    }
+    violations
+}
+
+/// Until a write is acknowledged, any answer may have its samples or lack them. No other difference is allowed.
+fn stale(history: &History, refresh: &Refresh) -> Option<String> {
+    let is_under_way = |write: &&Write| {
+        write.stream == refresh.stream
+            && write.sent_ms <= refresh.answered_ms
+            && write.acknowledged_ms.is_none_or(|at_ms| at_ms >= refresh.sent_ms)
+    };
+    let is_settled = |difference: &&Difference| {
+        let window = difference.at_ms - refresh.window_ms + 1..=difference.at_ms;
+        !history.writes.iter().filter(is_under_way).flat_map(|write| &write.times_ms).any(|t| window.contains(t))
+    };
+    let Difference { labels, at_ms, plain, found } = refresh.differences.iter().find(is_settled)?;
+    let Refresh { querier, expression, sent_ms, .. } = refresh;
+    Some(format!(
+        "{querier}, asked for {expression} at {}: {labels} @{at_ms} is {found:?}, without tasks and cache {plain:?}",
+        time_of_day(*sent_ms)
+    ))
 }
 
 fn difference(Comparison { narthex, prometheus, .. }: &Comparison) -> Option<String> {

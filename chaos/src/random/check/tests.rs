@@ -1,6 +1,7 @@
 //! Each test puts one fault into the history of a correct run. Exactly the checkers of its promises must fail.
 
 use super::alerts::{NEVER, PERIODIC, STEADY};
+use super::answers::CACHE_HITS;
 use super::overload::REJECTED_SAMPLES;
 use super::sending::FAILED_SAMPLES;
 use crate::random::history::*;
@@ -86,6 +87,17 @@ fn correct() -> History {
             old_read("querier-2", at(53)),
             Read { warnings: vec!["no quorum".to_owned()], ..read("querier-1", Stream::Live, at(210), &[]) },
         ],
+        refreshes: vec![Refresh {
+            querier: "querier-1".to_owned(),
+            stream: Stream::Live,
+            expression: "sum(x)".to_owned(),
+            window_ms: 5000,
+            sent_ms: at(30) + 5,
+            answered_ms: at(31),
+            compared: 2,
+            // The write of this time is not acknowledged yet.
+            differences: vec![Difference { labels: "{}".to_owned(), at_ms: at(30), plain: None, found: Some(1.0) }],
+        }],
         deletions: vec![Deletion {
             stream: Stream::Old,
             series: 0,
@@ -111,7 +123,8 @@ fn correct() -> History {
             readiness("ingester-1", 220, "ready\n"),
             readiness("querier-1", 220, "ingester-2 and ingester-3 are down"),
         ],
-        counters: [(FAILED_SAMPLES.to_owned(), 12.0), (REJECTED_SAMPLES.to_owned(), 1.0)].into(),
+        counters: [(FAILED_SAMPLES.to_owned(), 12.0), (REJECTED_SAMPLES.to_owned(), 1.0), (CACHE_HITS.to_owned(), 1.0)]
+            .into(),
         end: Some(End {
             calm_ms: CALM,
             reads: vec![
@@ -174,6 +187,14 @@ fn another_result_than_prometheus_has_is_found() {
     check("same answers", "1.6", |h| end(h).comparisons[0].narthex = answer(vec![(at(30), 1.6)]));
     check("same answers", "0 points", |h| end(h).comparisons[0].narthex = answer(Vec::new()));
     check("same answers", "series", |h| end(h).comparisons[0].narthex.clear());
+}
+
+#[test]
+fn an_answer_that_tasks_or_the_cache_change_is_found() {
+    check("same answers", "without tasks and cache None", |h| h.refreshes[0].sent_ms += 10);
+    check("same answers", "without tasks and cache", |h| h.refreshes[0].differences[0].at_ms = at(35));
+    check("same answers", "no answer was compared", |h| h.refreshes.clear());
+    check("same answers", CACHE_HITS, |h| _ = h.counters.remove(CACHE_HITS));
 }
 
 #[test]
