@@ -26,7 +26,7 @@ async function start() {
   const { port } = exporter.address();
   const narthex = await Narthex.start({
     files: { 'rules.yml': RULES },
-    flags: ['--web.enable-admin-api'],
+    flags: ['--web.enable-admin-api', '--query.cache-min-samples=0'],
     configuration: (own) => `
 global: { scrape_interval: 1s, scrape_timeout: 1s, evaluation_interval: 1s }
 rule_files: [rules.yml]
@@ -312,6 +312,18 @@ check('explains what each part of an expression returned', async (page, { url })
   await page.goto(url + queryPath('sum(rate(node_cpu_seconds_total[1m]))', { show_tree: '1' }));
   await page.getByRole('treeitem', { name: /^rate.*16 series/ }).waitFor();
   await page.getByRole('treeitem', { name: /^sum.*1 series/ }).waitFor();
+});
+
+check('explains which steps came from the result cache', async (page, { url }) => {
+  await until(async () =>
+    (await (await fetch(`${url}api/v1/query?query=node_cpu_seconds_total`)).text()).includes('mode'),
+  );
+  await page.goto(url + queryPath('sum(node_cpu_seconds_total)', { show_tree: '1', tab: 'graph', range_input: '1h' }));
+  await page.getByRole('row', { name: /^this querier .*node_cpu_seconds_total/ }).waitFor();
+  await page.getByRole('button', { name: 'Run again' }).click();
+  await see(page, /\d+ of \d+ steps came from the result cache/);
+  await page.getByRole('radio', { name: 'Without the cache' }).click();
+  await see(page, 'steps were computed: the request bypasses the cache.');
 });
 
 check('works below any path', async (page, narthex) => {

@@ -30,7 +30,12 @@ export type Params = Record<string, string | number | undefined>;
 /** Long expressions do not fit into an address. */
 const SENT_AS_FORM = /^(query|query_range|query_exemplars|series|labels|explain|format_query)$/;
 
-export async function request<T>(path: string, params: Params = {}, signal?: AbortSignal): Promise<ApiResponse<T>> {
+export async function request<T>(
+  path: string,
+  params: Params = {},
+  signal?: AbortSignal,
+  headers?: HeadersInit,
+): Promise<ApiResponse<T>> {
   const began = performance.now();
   const form = new URLSearchParams();
   for (const [name, value] of Object.entries(params)) {
@@ -38,8 +43,8 @@ export async function request<T>(path: string, params: Params = {}, signal?: Abo
   }
   const address = `api/v1/${path}`;
   const response = SENT_AS_FORM.test(path)
-    ? await send(address, { method: 'POST', body: form, signal })
-    : await send(form.size ? `${address}?${form}` : address, { signal });
+    ? await send(address, { method: 'POST', body: form, signal, headers })
+    : await send(form.size ? `${address}?${form}` : address, { signal, headers });
   return { ...(await readEnvelope<T>(response)), durationMs: performance.now() - began };
 }
 

@@ -55,6 +55,8 @@ export function PanelView(props: PanelViewProps) {
         : { joined: panel.joined.map((one) => (one === failed ? next : one)) },
     );
 
+  const awaitsGraph = panel.view === 'graph' && running && !answer?.table?.range;
+
   const submit = (next: string) => {
     if (next) addToHistory(next);
     if (next === expression) props.onRunAgain();
@@ -117,12 +119,8 @@ export function PanelView(props: PanelViewProps) {
           )}
           {error?.passes && answer && <Note tone="wait">Last result: {formatClock(answer.end * 1000)}.</Note>}
           {answer && <Warnings answer={answer} />}
-          {panel.showsExplanation && answer && (
-            <Explanation
-              expression={expression}
-              timeMs={answer.end * 1000}
-              onAsk={(next) => onPanel({ expression: next })}
-            />
+          {panel.showsExplanation && answer && !awaitsGraph && (
+            <Explanation key={answer.expression} answer={answer} onAsk={(next) => onPanel({ expression: next })} />
           )}
           {answer && <AnswerView {...props} answer={answer} isWhole={!running && !error} />}
         </>

@@ -2,7 +2,7 @@ import { address, link, pageOf, replaceAddress, useSearch } from '../app/address
 import { useObservable } from '../app/observable';
 import { serverHealth } from '../app/server-health';
 import { useApi } from '../api/use-api';
-import { Choice } from '../components/choice';
+import { Choice, type Option } from '../components/choice';
 import { Failure } from '../components/failure';
 import { FilterField } from '../components/filter-field';
 import { Note } from '../components/note';
@@ -11,14 +11,23 @@ import { ProblemReport } from '../problems/problem-views';
 import { problems } from '../problems/problems';
 import { ConfigurationView } from './configuration-view';
 import { DeviceSettings } from './device-settings';
+import { EndpointsView, isFailing, listEndpoints, type Stores } from './endpoints-view';
 import { FlagsView } from './flags-view';
 import { Licenses } from './licenses';
 import { QueriesView } from './queries-view';
 import { ServerFacts, type BuildInfo, type RuntimeInfo } from './server-facts';
 
-type View = 'status' | 'queries' | 'config' | 'flags';
+type View = 'status' | 'queries' | 'endpoints' | 'config' | 'flags';
 
-const FILTERS = { queries: 'Filter queries', config: 'Find in the configuration', flags: 'Filter flags' };
+/** The views without an address in Prometheus. */
+const SHOWN: View[] = ['queries', 'endpoints'];
+
+const FILTERS = {
+  queries: 'Filter queries',
+  endpoints: 'Filter endpoints',
+  config: 'Find in the configuration',
+  flags: 'Filter flags',
+};
 
 const REFRESH_MS = 15e3;
 
@@ -27,19 +36,27 @@ export function StatusPage() {
   const page = pageOf(useObservable(address));
   const search = useSearch();
   const view: View =
-    page === 'config' || page === 'flags' ? page : search.get('show') === 'queries' ? 'queries' : 'status';
+    page === 'config' || page === 'flags' ? page : (SHOWN.find((one) => one === search.get('show')) ?? 'status');
   const filter = search.get('search') ?? '';
   const { answersQueries } = useObservable(serverHealth);
   const build = useApi<BuildInfo>('status/buildinfo');
   const runtime = useApi<RuntimeInfo>('status/runtimeinfo', { everyMs: REFRESH_MS });
+  const stores = useApi<Stores>('stores', { everyMs: answersQueries ? REFRESH_MS : undefined });
   const list = useObservable(problems);
   if (!runtime.response) {
     return runtime.error ? <Failure error={runtime.error} subject="status" /> : <div class="blank" />;
   }
 
   const { serverTime, startTime } = runtime.response.data;
+  const endpoints = listEndpoints(stores.response?.data ?? {});
+  const endpointsOption: Option<View> = {
+    id: 'endpoints',
+    label: 'Endpoints',
+    count: endpoints.length,
+    tone: endpoints.some(isFailing) ? 'bad' : undefined,
+  };
   const show = (next: View, search = '') =>
-    replaceAddress(next === 'queries' ? link('status', { show: next, search }) : link(next, { search }));
+    replaceAddress(SHOWN.includes(next) ? link('status', { show: next, search }) : link(next, { search }));
   return (
     <>
       <ProblemReport list={list}>
@@ -53,6 +70,7 @@ export function StatusPage() {
           options={[
             { id: 'status', label: 'Server' },
             ...(answersQueries ? [{ id: 'queries' as const, label: 'Queries' }] : []),
+            ...(endpoints.length || view === 'endpoints' ? [endpointsOption] : []),
             { id: 'config', label: 'Configuration' },
             { id: 'flags', label: 'Flags' },
           ]}
@@ -61,6 +79,8 @@ export function StatusPage() {
         {view !== 'status' && <FilterField name={FILTERS[view]} value={filter} onChange={(text) => show(view, text)} />}
       </div>
       {view === 'queries' && <QueriesView filter={filter} />}
+      {view === 'endpoints' && stores.error && <Failure error={stores.error} subject="list of endpoints" />}
+      {view === 'endpoints' && stores.response && <EndpointsView endpoints={endpoints} filter={filter} />}
       {view === 'config' && <ConfigurationView filter={filter} />}
       {view === 'flags' && <FlagsView filter={filter} />}
       {view === 'status' && (

@@ -151,3 +151,60 @@ export function manySeries(count) {
     },
   };
 }
+
+/** `explain` of a selector in a cluster: two slices, of which the querier had to run a part. */
+export function explainedInCluster(parameters) {
+  const [query, end] = [parameters.get('query'), Number(parameters.get('time'))];
+  const task = (node, more) => ({
+    selector: `{__name__="${query}"}`,
+    node,
+    reason: null,
+    groups: [],
+    blocks: [],
+    partitions: 16,
+    series: 4350,
+    seconds: 0.12,
+    cpuSeconds: 0.08,
+    bucketBytes: 0,
+    cacheBytes: 0,
+    networkBytes: 144_000,
+    ...more,
+  });
+  const ofBlock = { blocks: ['01HZ0000000000000000000000'], bucketBytes: 2 << 20, cacheBytes: 32 << 20 };
+  const refused = { groups: [1], reason: 'ingester-2: busy', networkBytes: 6_800_000 };
+  const slices = [
+    { start: end - 4800, end: end - 1260, steps: 60, tasks: [task('store-1', ofBlock)] },
+    { start: end - 1200, end, steps: 21, tasks: [task('ingester-1', { groups: [0] }), task(null, refused)] },
+  ];
+  return {
+    parts: [{ from: 0, to: query.length, depth: 0, kind: 'selector', series: 3, samples: 3, seconds: 0.002 }],
+    execution: { seconds: 0.31, steps: 481, reusedSteps: 400, cacheReason: null, slices },
+  };
+}
+
+/** `stores`: one has never answered, and one has no samples. */
+export function someEndpoints() {
+  const endpoint = (name, more) => ({
+    name,
+    health: 'up',
+    group: null,
+    lastCheck: new Date(Date.now() - 3000).toISOString(),
+    lastError: null,
+    labelSets: [],
+    minTime: null,
+    maxTime: null,
+    calls: 12,
+    failures: 0,
+    series: 3400,
+    bytes: 91_234,
+    ...more,
+  });
+  const regions = [{ cluster: 'eu' }, { cluster: 'us' }];
+  const failed = { health: 'down', lastCheck: '0001-01-01T00:00:00Z', lastError: '<b>connection refused' };
+  return {
+    sidecar: [endpoint('10.0.0.1:10901', { labelSets: [{ cluster: 'eu', replica: '0' }], minTime: 1.7e12 })],
+    store: [endpoint('10.0.0.3:10901', { labelSets: regions, minTime: 2 ** 63, maxTime: -(2 ** 63) })],
+    unknown: [endpoint('10.0.0.2:10901', failed)],
+    remote_read: [endpoint('http://prometheus.example:9090/api/v1/read')],
+  };
+}

@@ -1,18 +1,44 @@
 import { useEffect, useState } from 'preact/hooks';
+import { ApiError } from '../../api/request';
+import { Failure } from '../../components/failure';
 import { formatElapsed } from '../../format/duration';
 import { formatCount } from '../../format/number';
+import type { Answer } from '../answer/answer';
 import { loadAnalysis } from '../load-analysis';
-import type { NodeCost, PartCost } from './part-costs';
+import type { Execution } from './execution';
+import { ExecutionView } from './execution-view';
+import type { ExplainRequest, NodeCost, PartCost } from './part-costs';
 
 interface ExplanationProps {
-  expression: string;
-  timeMs: number;
+  answer: Answer;
   onAsk: (expression: string) => void;
 }
 
-/** The expression as a tree, with what each part returned. */
-export function Explanation({ expression, timeMs, onAsk }: ExplanationProps) {
-  const costs = usePartCosts(expression, timeMs);
+/** What each part of the expression returned, and who did the work. */
+export function Explanation({ answer, onAsk }: ExplanationProps) {
+  const [usesCache, setUsesCache] = useState(true);
+  const [run, setRun] = useState(0);
+  const range = alignedRange(answer);
+  const request = { expression: answer.expression, timeMs: answer.end * 1000, range, usesCache };
+  const { costs, execution, error, isRunning } = useExplained(request, run);
+  if (error) return <Failure error={error} subject="the explanation" />;
+  return (
+    <>
+      <PartTree costs={costs} onAsk={onAsk} />
+      {execution && (
+        <ExecutionView
+          execution={execution}
+          usesCache={range && usesCache}
+          isRunning={isRunning}
+          onUsesCache={setUsesCache}
+          onRunAgain={() => setRun(run + 1)}
+        />
+      )}
+    </>
+  );
+}
+
+function PartTree({ costs, onAsk }: { costs: PartCost[]; onAsk: (expression: string) => void }) {
   const most = Math.max(1, ...costs.map(({ series }) => series ?? 0));
   return (
     <div class="explanation" role="tree" aria-label="What each part returned">
@@ -48,19 +74,40 @@ export function Explanation({ expression, timeMs, onAsk }: ExplanationProps) {
   );
 }
 
-function usePartCosts(expression: string, timeMs: number): PartCost[] {
-  const [costs, setCosts] = useState<PartCost[]>([]);
+interface Explained {
+  costs: PartCost[];
+  execution?: Execution;
+  error?: ApiError;
+  isRunning: boolean;
+}
+
+/** Asks again when `run` changes. The last explanation stays until the next has come. */
+function useExplained(request: ExplainRequest, run: number): Explained {
+  const [explained, setExplained] = useState<Explained>({ costs: [], isRunning: true });
   useEffect(() => {
     const abort = new AbortController();
-    setCosts([]);
+    const update = (changes: Partial<Explained>) => {
+      if (!abort.signal.aborted) setExplained((old) => ({ ...old, ...changes }));
+    };
+    update({ isRunning: true });
     loadAnalysis()
-      .then(({ readPartCosts }) => readPartCosts(expression, timeMs, abort.signal, setCosts))
-      .catch(() => {
-        // The answer below says what is wrong with the expression.
-      });
+      .then(({ readPartCosts }) => readPartCosts(request, abort.signal, (costs) => update({ costs })))
+      .then(
+        (execution) => update({ execution, error: undefined, isRunning: false }),
+        (error) =>
+          update({ execution: undefined, error: error instanceof ApiError ? error : undefined, isRunning: false }),
+      );
     return () => abort.abort();
-  }, [expression, timeMs]);
-  return costs;
+  }, [JSON.stringify(request), run]);
+  return explained;
+}
+
+/** The steps of a graph at multiples of the step, as a dashboard asks for them, so that the next run can reuse them. */
+function alignedRange({ start, end, table }: Answer): ExplainRequest['range'] {
+  const step = table?.range?.data.stepSeconds;
+  if (!step) return undefined;
+  const last = Math.floor(end / step) * step;
+  return { start: last - Math.floor((end - start) / step) * step, end: last, step };
 }
 
 function indentation(depth: number): string {

@@ -2,6 +2,7 @@
 import { countSeries } from '../../api/instant';
 import { ApiError, request } from '../../api/request';
 import { isLiteral, isRange, parseParts, type Part } from '../../promql/syntax';
+import type { Execution } from './execution';
 
 interface Cost {
   /** Undefined while it is not known, and for a part that is no series. */
@@ -35,22 +36,34 @@ interface ExplainedPart extends ExplainedCost {
   nodes?: (ExplainedCost & { name: string })[];
 }
 
+export interface ExplainRequest {
+  expression: string;
+  /** The parts are evaluated at this time. */
+  timeMs: number;
+  /** The steps of a graph, in seconds. */
+  range?: { start: number; end: number; step: number };
+  usesCache: boolean;
+}
+
+/** Returns how the whole query was executed, if the server tells. */
 export async function readPartCosts(
-  expression: string,
-  timeMs: number,
+  { expression, timeMs, range, usesCache }: ExplainRequest,
   signal: AbortSignal,
   onCosts: (costs: PartCost[]) => void,
-): Promise<void> {
+): Promise<Execution | undefined> {
   try {
-    const { data } = await request<{ parts: ExplainedPart[] }>(
+    const { data } = await request<{ parts: ExplainedPart[]; execution?: Execution }>(
       'explain',
-      { query: expression, time: timeMs / 1000 },
+      { query: expression, time: timeMs / 1000, ...range },
       signal,
+      usesCache ? undefined : { 'Cache-Control': 'no-store' },
     );
     onCosts(data.parts.map((part) => readPart(expression, part)));
+    return data.execution;
   } catch (error) {
     if (!(error instanceof ApiError) || error.kind !== 'missing') throw error;
     await countEach(expression, timeMs, signal, onCosts);
+    return undefined;
   }
 }
 
