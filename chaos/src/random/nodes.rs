@@ -12,7 +12,7 @@ use e2e::process::{self, Process, Signal};
 use harness::{Client, now_ms};
 use serde_json::Value;
 
-use super::check::answers::CACHE_HITS;
+use super::check::answers::{CACHE_HITS, REMOTE_TASKS};
 use super::check::overload::REJECTED_SAMPLES;
 use super::check::sending::FAILED_SAMPLES;
 use super::history::{Exit, Readiness, Recorder};
@@ -23,7 +23,7 @@ use crate::owner::Owners;
 use crate::proxy::{Mode, TcpProxy};
 
 /// The counters that checkers read.
-const COUNTERS: [&str; 3] = [FAILED_SAMPLES, REJECTED_SAMPLES, CACHE_HITS];
+const COUNTERS: [&str; 4] = [FAILED_SAMPLES, REJECTED_SAMPLES, CACHE_HITS, REMOTE_TASKS];
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 const RESTART_DELAY_MS: i64 = 1000;

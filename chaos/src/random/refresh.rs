@@ -35,7 +35,7 @@ pub(super) fn refresh(querier: &(String, String), panel: (Stream, &str), timeout
     let expression = panel.1.replace('W', &format!("{window_ms}ms")).replace('M', stream.metric());
     let mut client = Client::new(&querier.1, timeout);
     let before = points(api::plain_query_range(&mut client, &expression, &range)?)?;
-    let found = points(api::query_range(&mut client, &expression, &range)?)?;
+    let found = points(api::query_range_with_tasks(&mut client, &expression, &range)?)?;
     let after = points(api::plain_query_range(&mut client, &expression, &range)?)?;
 
     // Where the plain answers disagree, a deletion or a write has arrived in between.

@@ -25,6 +25,8 @@ pub enum Pushdown {
     /// Tasks, and slices with tasks of their own.
     #[default]
     Sliced,
+    /// The same, even if few series match.
+    Always,
     /// Tasks only, so that the statistics are those of Prometheus.
     Unsliced,
     /// Nothing: this process fetches all chunks.

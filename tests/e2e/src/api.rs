@@ -86,6 +86,13 @@ pub fn query_range(client: &mut Client, expr: &str, range: &Range) -> Result<Ann
     answer(client, "/api/v1/query_range", &[("query", expr), ("start", &start), ("end", &end), ("step", &step)])
 }
 
+/// Runs a range query with tasks, even if few series match.
+pub fn query_range_with_tasks(client: &mut Client, expr: &str, range: &Range) -> Result<Annotated> {
+    let [start, end, step] = [range.start_ms, range.end_ms, range.step_ms].map(seconds);
+    let fields = [("query", expr), ("start", &start), ("end", &end), ("step", &step), ("pushdown", "always")];
+    answer(client, "/api/v1/query_range", &fields)
+}
+
 /// Runs a range query without tasks and without the result cache.
 pub fn plain_query_range(client: &mut Client, expr: &str, range: &Range) -> Result<Annotated> {
     let [start, end, step] = [range.start_ms, range.end_ms, range.step_ms].map(seconds);

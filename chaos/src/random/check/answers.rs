@@ -4,6 +4,7 @@ use super::Violation;
 use crate::random::history::{Comparison, Difference, History, Refresh, Write, time_of_day};
 
 pub const CACHE_HITS: &str = "narthex_querier_cache_hits_total";
+pub const REMOTE_TASKS: &str = "narthex_querier_fanout_remote_tasks_total";
 
 /// Sums are rounded differently, depending on their order.
 const RELATIVE_ERROR_MAX: f64 = 1e-9;
@@ -19,7 +20,7 @@ pub(super) fn check(history: &History) -> Vec<Violation> {
         if history.refreshes.iter().all(|refresh| refresh.compared == 0) {
             violations.push(Violation::pending("no answer was compared with a plain one".to_owned()));
         }
-        let unused = [CACHE_HITS].into_iter().filter(|name| history.counter(name) == 0.0);
+        let unused = [CACHE_HITS, REMOTE_TASKS].into_iter().filter(|name| history.counter(name) == 0.0);
         violations.extend(unused.map(|name| Violation::pending(format!("{name} is 0 on every node"))));
     }
     violations

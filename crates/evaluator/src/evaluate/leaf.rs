@@ -50,7 +50,8 @@ impl Evaluator {
         let (wanted, began) = (&plan.leaves()[leaf], Instant::now());
         let deadline = Some((run.deadline + SELECT_GRACE).into_std());
         let request = request_of(wanted, run.tenant, self.limits.series_max, deadline);
-        let size = if run.large == Some(&wanted.matchers[..]) { Size::Large } else { Size::Unknown };
+        let is_large = self.pushdown == Pushdown::Always || run.large == Some(&wanted.matchers[..]);
+        let size = if is_large { Size::Large } else { Size::Unknown };
         let divided = match self.why_no_tasks(plan, leaf) {
             Some(reason) => Divided::Whole { series: self.store.select(request), reason },
             None => self.store.divide(request, size).await,
@@ -83,7 +84,7 @@ impl Evaluator {
         match self.pushdown {
             _ if !self.store.has_tasks() => Some("no other node has the series"),
             Pushdown::Off => Some("the request has pushdown=false"),
-            Pushdown::Sliced | Pushdown::Unsliced => plan.why_no_tasks(leaf),
+            Pushdown::Sliced | Pushdown::Always | Pushdown::Unsliced => plan.why_no_tasks(leaf),
         }
     }
 

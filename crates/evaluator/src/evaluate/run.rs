@@ -75,7 +75,7 @@ impl Evaluator {
         plan: Arc<Plan>,
         deadline: Instant,
     ) -> Result<Done, EvaluateError> {
-        let (whole, may_cut) = (plan.params().clone(), self.pushdown == Pushdown::Sliced);
+        let (whole, may_cut) = (plan.params().clone(), matches!(self.pushdown, Pushdown::Sliced | Pushdown::Always));
         let run = Run { tenant, expr, deadline, may_cut, large: None, chunk_bytes: None };
         let (slices, large) = match self.run_in_slices(run, plan).await {
             Err(Stop::Cut { slices, large }) => (slices, large),

@@ -79,8 +79,9 @@ pub(crate) fn evaluator(api: &Api, form: &Form) -> Result<Evaluator, ApiError> {
     let pushdown = match form.get("pushdown") {
         b"false" | b"0" => Pushdown::Off,
         b"" | b"true" | b"1" if form.get("stats").is_empty() => Pushdown::Sliced,
-        b"" | b"true" | b"1" => Pushdown::Unsliced,
-        _ => return Err(ApiError::parameter("pushdown", "expected true or false")),
+        b"always" if form.get("stats").is_empty() => Pushdown::Always,
+        b"" | b"true" | b"1" | b"always" => Pushdown::Unsliced,
+        _ => return Err(ApiError::parameter("pushdown", "expected true, false or always")),
     };
     Ok(api.evaluator.with_pushdown(pushdown))
 }
