@@ -1,6 +1,8 @@
 //! The aims that `--check` checks: ratios to a peer in the same run, and bounds for figures of Narthex alone.
 
-use crate::phases::{CANCELLED, CPU_OF_RULES, FILLED, Phase, WRITER, WRITER_OF_TWO};
+use crate::phases::{
+    CANCELLED, CPU_GROWTH, CPU_OF_RULES, FAILED_WRITES, FILL_RATE, FILLED, MEMORY_GROWTH, Phase, WRITER, WRITER_OF_TWO,
+};
 use crate::report::Report;
 use crate::system::{Kind, System};
 
@@ -24,7 +26,7 @@ struct Aim {
     bound: Bound,
 }
 
-const AIMS: [Aim; 25] = [
+const AIMS: [Aim; 33] = [
     aim(Phase::Write1, "samples per CPU-second", Some(Kind::VictoriaMetrics), Bound::AtLeast(1.0)),
     aim(Phase::Write1, "samples per CPU-second", Some(Kind::Prometheus), Bound::AtLeast(5.0)),
     aim(Phase::Write10, "samples per CPU-second", Some(Kind::VictoriaMetrics), Bound::AtLeast(1.0)),
@@ -36,6 +38,14 @@ const AIMS: [Aim; 25] = [
     aim(Phase::Rules, CPU_OF_RULES, Some(Kind::Prometheus), Bound::AtMost(1.0)),
     aim(Phase::Window, "VmRSS, long history to short", None, Bound::AtMost(1.3)),
     aim(Phase::Query, "answers that differ from Prometheus'", None, Bound::AtMost(0.0)),
+    aim(Phase::Sizes, CPU_GROWTH, None, Bound::AtMost(1.3)),
+    aim(Phase::Sizes, "10 million series: written to disk per sample", None, Bound::AtMost(80.0)),
+    aim(Phase::Sizes, "10 million series: RssAnon per series", None, Bound::AtMost(450.0)),
+    aim(Phase::Sizes, "1 million series: until a query answers after kill -9", None, Bound::AtMost(1.0)),
+    aim(Phase::Sizes, "10 million series: until a query answers after kill -9", None, Bound::AtMost(8.0)),
+    aim(Phase::Churn, MEMORY_GROWTH, None, Bound::AtMost(1.15)),
+    three(Phase::Away, FAILED_WRITES, None, Bound::AtMost(0.0)),
+    three(Phase::Fill, FILL_RATE, None, Bound::AtLeast(10e6)),
     cancelled(Phase::Promql),
     cancelled(Phase::PromqlBlocks),
     three(Phase::Cluster, "CPU per sample", Some(Kind::Narthex), Bound::AtMost(2.5)),

@@ -27,14 +27,18 @@ pub fn describe() -> String {
     let cpuinfo = read("/proc/cpuinfo");
     let model = cpuinfo.lines().find_map(|line| line.strip_prefix("model name")?.split_once(": ")).map_or("?", |m| m.1);
     let cores = std::thread::available_parallelism().map_or(0, usize::from);
-    let memory_kb = field_kb(&read("/proc/meminfo"), "MemTotal").unwrap_or_default();
     let load = read("/proc/loadavg").split(' ').next().unwrap_or_default().to_string();
     let kernel = read("/proc/sys/kernel/osrelease");
-    format!("{model}, {cores} cores, {} GiB, Linux {}, load {load} at the start", memory_kb >> 20, kernel.trim())
+    format!("{model}, {cores} cores, {} GiB, Linux {}, load {load} at the start", memory_bytes() >> 30, kernel.trim())
 }
 
-/// Reads a line such as `Name:   123 kB`.
-pub(crate) fn field_kb(text: &str, name: &str) -> Option<u64> {
+/// 0 if it is not known.
+pub fn memory_bytes() -> u64 {
+    field(&std::fs::read_to_string("/proc/meminfo").unwrap_or_default(), "MemTotal").unwrap_or_default() << 10
+}
+
+/// Reads the number in a line such as `Name:   123 kB`.
+pub(crate) fn field(text: &str, name: &str) -> Option<u64> {
     let line = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))?;
     line.split_whitespace().next()?.parse().ok()
 }

@@ -14,10 +14,11 @@ use crate::process::tied_to_parent;
 use crate::report::Report;
 use crate::scale::Scale;
 use crate::system::System;
-use crate::verify::Verdict;
+use crate::verify::{Verdict, Written};
 use crate::writer::Sent;
 
 mod blocks;
+mod churn;
 mod cluster;
 mod forward;
 mod history;
@@ -26,12 +27,15 @@ mod promql;
 mod rules;
 mod running;
 mod scrape;
+mod sizes;
 mod window;
 
+pub(crate) use churn::MEMORY_GROWTH;
 pub use cluster::groups;
-pub(crate) use cluster::{FILLED, WRITER, WRITER_OF_TWO};
+pub(crate) use cluster::{FAILED_WRITES, FILL_RATE, FILLED, WRITER, WRITER_OF_TWO};
 pub(crate) use promql::CANCELLED;
 pub(crate) use rules::{CPU as CPU_OF_RULES, INTERVAL_S as RULES_INTERVAL_S};
+pub(crate) use sizes::CPU_GROWTH;
 
 /// The time between two samples of a series in all phases except scraping.
 pub const STEP_MS: i64 = 15_000;
@@ -60,6 +64,10 @@ pub enum Phase {
     Otlp,
     /// Memory of Narthex with a long history in the head.
     Window,
+    /// Remote write and a restart with more and more series.
+    Sizes,
+    /// Memory of Narthex over a day in which series are replaced.
+    Churn,
     /// Query shapes over two hours in the head.
     Promql,
     /// The same over two hours in blocks.
@@ -72,6 +80,8 @@ pub enum Phase {
     Cluster12,
     /// An ingester that has lost its disk copies all samples from the others.
     Fill,
+    /// An ingester is away until its peers have cut their logs.
+    Away,
     /// Remote write and queries while a cluster grows from three to twelve ingesters.
     Growth,
     /// One aggregation over more and more groups, in heads and in blocks, and beside Thanos.
@@ -79,7 +89,7 @@ pub enum Phase {
 }
 
 impl Phase {
-    pub const ALL: [Phase; 18] = [
+    pub const ALL: [Phase; 21] = [
         Phase::Write1,
         Phase::Query,
         Phase::Restart,
@@ -90,12 +100,15 @@ impl Phase {
         Phase::Forward,
         Phase::Otlp,
         Phase::Window,
+        Phase::Sizes,
+        Phase::Churn,
         Phase::Promql,
         Phase::PromqlBlocks,
         Phase::Cluster,
         Phase::Cluster500,
         Phase::Cluster12,
         Phase::Fill,
+        Phase::Away,
         Phase::Growth,
         Phase::Groups,
     ];
@@ -103,7 +116,13 @@ impl Phase {
     pub fn is_cluster(self) -> bool {
         matches!(
             self,
-            Phase::Cluster | Phase::Cluster500 | Phase::Cluster12 | Phase::Fill | Phase::Growth | Phase::Groups
+            Phase::Cluster
+                | Phase::Cluster500
+                | Phase::Cluster12
+                | Phase::Fill
+                | Phase::Away
+                | Phase::Growth
+                | Phase::Groups
         )
     }
 
@@ -120,6 +139,9 @@ impl Phase {
             Phase::Forward => "forward",
             Phase::Otlp => "otlp",
             Phase::Window => "window",
+            Phase::Sizes => "sizes",
+            Phase::Churn => "churn",
+            Phase::Away => "away",
             Phase::Promql => "promql",
             Phase::PromqlBlocks => "promql-blocks",
             Phase::Cluster => "cluster",
@@ -173,7 +195,10 @@ impl History {
 
     /// The first `minutes` minutes, and the rest.
     fn split(self, minutes: u64) -> (History, History) {
-        let steps = minutes * 60_000 / STEP_MS as u64;
+        self.split_steps(minutes * 60_000 / STEP_MS as u64)
+    }
+
+    fn split_steps(self, steps: u64) -> (History, History) {
         let rest = History { start_ms: self.start_ms + steps as i64 * STEP_MS, steps: self.steps - steps };
         (History { steps, ..self }, rest)
     }
@@ -184,6 +209,17 @@ impl History {
         let range_ms = 2 * 3_600_000;
         let start_ms = (harness::now_ms() - AGE_MS - 2 * range_ms).div_euclid(range_ms) * range_ms;
         History { start_ms, steps: (minutes * 60_000 / STEP_MS as u64) }
+    }
+
+    /// This history in the system at `address`, to be checked.
+    fn written(self, address: &str, raw_targets: usize) -> Written {
+        Written {
+            address: address.to_owned(),
+            start_ms: self.start_ms,
+            step_ms: STEP_MS,
+            steps: self.steps,
+            raw_targets,
+        }
     }
 
     fn end_ms(self) -> i64 {
@@ -222,6 +258,12 @@ impl Bench {
             let history = History::recent(self.scale.window_minutes.0);
             self.each(report, Phase::Window, |system, report| window::measure(self, run, system, history, report));
         }
+        if wants(Phase::Sizes) {
+            sizes::measure(self, run, report);
+        }
+        if wants(Phase::Churn) {
+            self.each(report, Phase::Churn, |system, report| churn::measure(self, run, system, report));
+        }
         for phase in [Phase::Promql, Phase::PromqlBlocks].into_iter().filter(|&phase| wants(phase)) {
             promql::measure(self, run, phase, report)?;
         }
@@ -253,8 +295,12 @@ impl Bench {
 
     /// The generator's command line for a fleet.
     fn generator(&self, targets: usize, mode: &str) -> Command {
+        self.generator_with_churn(targets, mode, self.churn)
+    }
+
+    fn generator_with_churn(&self, targets: usize, mode: &str, churn: f64) -> Command {
         let mut command = Command::new(&self.loadgen);
-        let (seed, targets, churn) = (self.seed.to_string(), targets.to_string(), self.churn.to_string());
+        let (seed, targets, churn) = (self.seed.to_string(), targets.to_string(), churn.to_string());
         command.args([mode, "--seed", &seed, "--targets", &targets, "--churn", &churn]);
         command
     }

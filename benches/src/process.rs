@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 
-use crate::machine::field_kb;
+use crate::machine::field;
 
 /// Ticks per second in `/proc/PID/stat`: USER_HZ, 100 on every Linux that this runs on.
 const TICKS_PER_SECOND: f64 = 100.0;
@@ -64,9 +64,13 @@ impl Process {
 
     pub fn memory(&self) -> Result<Memory> {
         let status = read(&self.child.id().to_string(), "status")?;
-        let bytes =
-            |name: &str| field_kb(&status, name).map(|kb| kb << 10).with_context(|| format!("{name} in status"));
+        let bytes = |name: &str| field(&status, name).map(|kb| kb << 10).with_context(|| format!("{name} in status"));
         Ok(Memory { rss: bytes("VmRSS")?, rss_peak: bytes("VmHWM")?, rss_anon: bytes("RssAnon")? })
+    }
+
+    /// The bytes that the process has caused to be written to disks.
+    pub fn written_bytes(&self) -> Result<u64> {
+        field(&read(&self.child.id().to_string(), "io")?, "write_bytes").context("write_bytes in io")
     }
 
     /// Waits until the process uses less than 2 % of a core for a second, but not longer than `most`.
@@ -99,6 +103,10 @@ impl Process {
     pub fn kill(&mut self) -> Result<()> {
         self.child.kill().context("kill a child")?;
         self.child.wait().context("wait for a child")?;
+        // libfaketime leaves these behind, and a later process with the same ID would not start. Most have none.
+        for prefix in ["faketime_shm", "sem.faketime_sem"] {
+            std::fs::remove_file(format!("/dev/shm/{prefix}_{}", self.child.id())).ok();
+        }
         Ok(())
     }
 }

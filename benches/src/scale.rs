@@ -23,10 +23,14 @@ pub struct Scale {
     pub blocks_targets: usize,
     /// Minutes of history for the phase `blocks`. Prometheus writes its first block after three hours.
     pub blocks_minutes: u64,
-    /// Targets of the phase `window`.
+    /// Targets of the phases `window` and `churn`.
     pub window_targets: usize,
     /// Minutes of history for the phase `window`, and the minutes after which memory is measured first.
     pub window_minutes: (u64, u64),
+    /// Numbers of targets of the phase `sizes`, ascending.
+    pub sizes: Vec<usize>,
+    /// Targets of the phase `away`.
+    pub away_targets: usize,
     /// Repeats of each query, of which the median counts.
     pub query_repeats: usize,
     /// Minutes of history that a cluster gets as fast as possible (a multiple of five, of which the first five are a warm-up), and
@@ -58,6 +62,8 @@ impl std::str::FromStr for Scale {
                 blocks_minutes: 7 * 60,
                 window_targets: 2,
                 window_minutes: (60, 20),
+                sizes: vec![20, 200],
+                away_targets: 1_200,
                 query_repeats: 3,
                 cluster_minutes: (10, 5),
                 raw_targets: 4,
@@ -76,6 +82,8 @@ impl std::str::FromStr for Scale {
                 blocks_minutes: 8 * 60,
                 window_targets: 10,
                 window_minutes: (360, 120),
+                sizes: vec![300, 1_000, 3_000],
+                away_targets: 1_200,
                 query_repeats: 5,
                 cluster_minutes: (20, 10),
                 raw_targets: 8,
@@ -94,6 +102,8 @@ impl std::str::FromStr for Scale {
                 blocks_minutes: 10 * 60,
                 window_targets: 50,
                 window_minutes: (360, 120),
+                sizes: vec![300, 1_000, 3_000, 10_000],
+                away_targets: 3_000,
                 query_repeats: 7,
                 cluster_minutes: (40, 10),
                 raw_targets: 10,

@@ -86,6 +86,8 @@ pub struct Purpose {
     pub remote_write: Option<String>,
     /// Turns the receiver for OTLP on.
     pub otlp: bool,
+    /// The path of libfaketime, and of the file that says how far the clocks of the system are ahead.
+    pub shifted_clock: Option<(PathBuf, PathBuf)>,
 }
 
 impl System {
@@ -99,7 +101,10 @@ impl System {
                 Some(path) => (PathBuf::from(path), String::new()),
                 None => peer("prometheus", "NARTHEX_PEER_PROMETHEUS")?,
             },
-            Kind::VictoriaMetrics => peer("victoria-metrics", "NARTHEX_PEER_VICTORIA_METRICS")?,
+            Kind::VictoriaMetrics => match harness::variable("NARTHEX_VICTORIA_METRICS") {
+                Some(path) => (PathBuf::from(path), String::new()),
+                None => peer("victoria-metrics", "NARTHEX_PEER_VICTORIA_METRICS")?,
+            },
         };
         ensure!(binary.is_file(), "{} is not at {}", kind.id(), binary.display());
         let output = Command::new(&binary).arg("--version").output();
@@ -158,6 +163,12 @@ impl System {
         std::fs::create_dir_all(&storage).with_context(|| format!("create {}", storage.display()))?;
         std::fs::write(&config, self.configuration(fleet, purpose)).context("write the configuration")?;
         let (config, storage, mut command) = (config.display(), storage.display(), Command::new(&self.binary));
+        if let Some((library, file)) = &purpose.shifted_clock {
+            command = Command::new("env");
+            command.arg(format!("LD_PRELOAD={}", library.display()));
+            command.arg(format!("FAKETIME_TIMESTAMP_FILE={}", file.display()));
+            command.arg("FAKETIME_NO_CACHE=1").arg(&self.binary);
+        }
         match self.kind {
             Kind::Narthex | Kind::NarthexInterval => {
                 command.arg("all");
@@ -229,6 +240,11 @@ impl System {
     }
 }
 
+/// The library that shifts the clocks of a process.
+pub(crate) fn libfaketime() -> Result<PathBuf> {
+    Ok(peer("libfaketime", "NARTHEX_PEER_LIBFAKETIME")?.0)
+}
+
 /// The program of a peer and the version of its package, from the environment or from `tools/peers.sh`.
 fn peer(name: &str, variable: &str) -> Result<(PathBuf, String)> {
     if let Some(path) = harness::variable(variable) {
@@ -254,6 +270,7 @@ fn packaged_version(name: &str) -> String {
 /// The first word that looks like a version, without the suffix of a distribution.
 fn first_version(text: &str) -> Option<String> {
     let words = text.split(|c: char| c.is_whitespace() || c == ',');
+    let words = words.map(|word| word.split_once("-tags-").map_or(word, |(_, tag)| tag));
     let versions = words.map(|word| word.trim_start_matches('v').split(['+', '-']).next().unwrap_or_default());
     let is_version =
         |word: &&str| word.split('.').count() >= 2 && word.split('.').all(|part| part.parse::<u32>().is_ok());
@@ -266,6 +283,7 @@ fn release_year(kind: Kind, version: &str) -> Option<String> {
     let year = match (kind, minor.as_str()) {
         (Kind::Prometheus, "2.42") => "2023",
         (Kind::Prometheus, "2.53") => "2024",
+        (Kind::Prometheus, "3.14") | (Kind::VictoriaMetrics, "1.150") => "2026",
         (Kind::VictoriaMetrics, "1.79") => "2022",
         _ => return None,
     };
@@ -289,7 +307,7 @@ mod tests {
         assert_eq!(first_version(text).as_deref(), Some("3.14.0"));
         assert_eq!(build_year(text).as_deref(), Some("built 2026"));
         assert_eq!(first_version("1.79.5+ds1-2+b5").as_deref(), Some("1.79.5"));
-        assert_eq!(first_version("victoria-metrics-20221122-tags-v1.79.5-0-gabc"), None);
+        assert_eq!(first_version("victoria-metrics-20221122-tags-v1.79.5-0-gabc").as_deref(), Some("1.79.5"));
         assert_eq!(first_version("narthex v0.1.0 (abc)").as_deref(), Some("0.1.0"));
         assert_eq!(release_year(Kind::Prometheus, "2.42.0").as_deref(), Some("2023"));
     }

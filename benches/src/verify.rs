@@ -137,6 +137,34 @@ pub fn written(fleet: &Fleet, written: &Written) -> Result<Verdict> {
 }
 
 /// Compares the counts and sums of all series of a metric.
+/// Checks each sample of some targets, for fleets that are too large for [`written`].
+pub fn some_targets(fleet: &Fleet, written: &Written) -> Result<Verdict> {
+    let (mut client, mut verdict) = (Client::new(&written.address, ANSWER_TIME_MAX), Verdict::default());
+    for target in spread(fleet, written.raw_targets) {
+        target_samples(fleet, written, &mut client, target, &mut verdict)?;
+        verdict.series += fleet.templates().len() as u64;
+    }
+    Ok(verdict)
+}
+
+/// Checks the number of samples of each metric.
+pub fn totals(fleet: &Fleet, written: &Written) -> Result<Verdict> {
+    let (mut client, mut verdict) = (Client::new(&written.address, ANSWER_TIME_MAX), Verdict::default());
+    let mut series_by_name = BTreeMap::<&str, u64>::new();
+    fleet.templates().iter().for_each(|t| *series_by_name.entry(&t.name).or_default() += fleet.targets() as u64);
+    for (name, series) in series_by_name {
+        let query = format!("sum(count_over_time({name}[{}]))", written.span());
+        let body = ask_instant(&mut client, &query, written.end_ms())?;
+        let got = parse(&body)?.first().map(|sum| sum.samples()).transpose()?.and_then(|sum| Some(sum.first()?.1));
+        if got != Some((series * written.steps) as f64) {
+            verdict.mismatch(|| format!("{query}: {got:?}, expected {}", series * written.steps));
+        }
+        verdict.series += series;
+        verdict.samples += series * written.steps;
+    }
+    Ok(verdict)
+}
+
 fn metric(fleet: &Fleet, written: &Written, client: &mut Client, name: &str, verdict: &mut Verdict) -> Result<()> {
     let mut expected = HashMap::new();
     for target in 0..fleet.targets() {

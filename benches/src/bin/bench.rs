@@ -20,8 +20,8 @@ struct Arguments {
     /// The size: small (some minutes, for a quick trial), medium, full (the published figures).
     #[arg(long, default_value = "full")]
     scale: Scale,
-    /// Only these phases: write1, query, restart, write10, scrape, blocks, rules, forward, otlp, window, promql,
-    /// promql-blocks, cluster, cluster500, cluster12, fill, growth, groups.
+    /// Only these phases: write1, query, restart, write10, scrape, blocks, rules, forward, otlp, window, sizes,
+    /// churn, promql, promql-blocks, cluster, cluster500, cluster12, fill, away, growth, groups.
     #[arg(long, value_delimiter = ',')]
     phases: Vec<Phase>,
     /// Only these systems: narthex, narthex-interval, prometheus, victoriametrics. Default: all that are installed.
@@ -60,12 +60,16 @@ struct Arguments {
     /// Minutes of history, a multiple of 5. Default: depends on the scale.
     #[arg(long)]
     minutes: Option<u64>,
+    /// Numbers of targets for the phase `sizes`, ascending. Default: depends on the scale.
+    #[arg(long, value_delimiter = ',')]
+    sizes: Option<Vec<usize>>,
 }
 
 fn main() -> Result<ExitCode> {
     let arguments = Arguments::parse();
     let mut scale = arguments.scale;
     scale.targets = arguments.targets.unwrap_or(scale.targets);
+    scale.sizes = arguments.sizes.unwrap_or(scale.sizes);
     scale.minutes = arguments.minutes.unwrap_or(scale.minutes);
     scale.groups = arguments.groups.unwrap_or(scale.groups);
     scale.groups_sizes = arguments.groups_sizes.unwrap_or(scale.groups_sizes);

@@ -15,13 +15,15 @@ use crate::report::{Report, Unit};
 use crate::system::{Kind, System};
 use crate::writer::Sent;
 
+mod away;
 mod fill;
 pub mod groups;
 mod growth;
 mod processes;
 mod traffic;
 
-pub(crate) use fill::FILLED;
+pub(crate) use away::FAILED_WRITES;
+pub(crate) use fill::{FILL_RATE, FILLED};
 
 /// Minutes of history in a turn, after which the other system gets its turn. All series are new in the first turn only.
 const TURN_MINUTES: u64 = 5;
@@ -49,6 +51,9 @@ const SENDERS_OF_MANY: usize = 20;
 pub(super) fn measure(bench: &Bench, run: usize, phase: Phase, report: &mut Report) -> Result<()> {
     if phase == Phase::Fill {
         return fill::measure(bench, run, report);
+    }
+    if phase == Phase::Away {
+        return away::measure(bench, run, report);
     }
     if phase == Phase::Growth {
         return growth::measure(bench, run, report);

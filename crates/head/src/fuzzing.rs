@@ -44,7 +44,7 @@ fn load(bytes: &[u8]) {
     }
     let appended = everything(&head);
     assert_eq!(appended.len(), results.len());
-    head.write_snapshot(Vec::new).expect("the disk works");
+    head.write_snapshot(0, Vec::new).expect("the disk works");
     let (again, recovered) = open(&disk, folder);
     assert_eq!(recovered.damaged.iter().filter(|d| !d.contains("00000007")).count(), 0, "{:?}", recovered.damaged);
     assert_eq!(everything(&again), appended, "a snapshot has the same content as the head");

@@ -103,9 +103,7 @@ impl Head {
     /// Opens the head in `folder`, which contains `chunks/`, from its newest valid snapshot.
     pub fn open(disk: Arc<dyn Disk>, folder: &Path, limits: Limits) -> Result<(Head, Recovered), Error> {
         assert!(limits.partition_count.is_power_of_two());
-        let (head, recovered) = snapshot::open(disk, folder, limits)?;
-        head.count_usage();
-        Ok((head, recovered))
+        snapshot::open(disk, folder, limits)
     }
 
     pub(crate) fn tenant(&self, id: &TenantId) -> Option<Arc<Tenant>> {
@@ -231,7 +229,7 @@ impl Head {
                 let Some(partition) = tenant.partitions.get(place.0 as usize) else { continue };
                 let partition = partition.lock();
                 if let Some(r) = partition.find(*id) {
-                    found.push((name.clone(), place, *id, partition.get(r).labels.clone()));
+                    found.push((name.clone(), place, *id, partition.postings().labels(r)));
                 }
             }
         }
@@ -248,8 +246,7 @@ impl Head {
             for column in section.columns() {
                 if let Column::Definitions(definitions) = column {
                     for d in definitions {
-                        let held = partition.find(d.id).map(|r| &partition.get(r).labels);
-                        if held.is_some_and(|l| l.as_packed() != d.labels.as_bytes()) {
+                        if partition.find(d.id).is_some_and(|r| !partition.postings().has_labels(r, d.labels)) {
                             return Some(d.id);
                         }
                     }
@@ -276,7 +273,7 @@ impl Head {
         let mut gate = self.gate.lock();
         assert!(position > *gate, "batch {position} after {}", *gate);
         let mut applied = Applied::default();
-        let mut refs = refs.0.iter().copied();
+        let mut refs = &refs.0[..];
         let tenant = self.tenant_or_new(batch.tenant());
         for section in batch.sections() {
             applied.add(self.apply_section(position, &tenant, section, &mut refs, keep)?);
@@ -295,7 +292,7 @@ impl Head {
         keep: Option<Keep<'_>>,
     ) -> Result<Applied, Error> {
         let tenant = self.tenant_or_new(section.tenant);
-        self.apply_section(position, &tenant, section, &mut std::iter::empty(), keep)
+        self.apply_section(position, &tenant, section, &mut &[][..], keep)
     }
 
     /// Ends a replay. All batches up to `position` are applied.
@@ -318,7 +315,7 @@ impl Head {
         position: u64,
         tenant: &Tenant,
         section: Section<'_>,
-        refs: &mut dyn Iterator<Item = u32>,
+        refs: &mut &[u32],
         keep: Option<Keep<'_>>,
     ) -> Result<Applied, Error> {
         let mut applied = Applied::default();
@@ -333,19 +330,26 @@ impl Head {
         for column in section.columns() {
             match column {
                 Column::Definitions(definitions) => {
-                    let before = partition.series().len();
+                    let mut new = Vec::new();
                     for d in definitions {
-                        if !partition.define(d.id, || d.labels.to_labels()) {
-                            applied.conflicting_definitions += 1;
-                        }
+                        let before = partition.series().len();
+                        applied.conflicting_definitions += u64::from(!partition.define(d.id, d.labels));
+                        new.extend((partition.series().len() > before).then_some(d.labels));
                     }
-                    let (mut usage, number) = (self.usage.lock(), section.partition.0 as usize);
-                    partition.series()[before..].iter().for_each(|series| usage.add(number, &series.labels));
+                    let mut usage = self.usage.lock();
+                    new.into_iter().for_each(|labels| usage.add(section.partition.0 as usize, labels));
                 }
                 Column::Floats(floats) => {
-                    let mut failed = None;
+                    // Batches from the log or from a peer come without positions.
+                    let mut found = Vec::new();
+                    let hints = refs.split_off(..floats.run_count()).unwrap_or_else(|| {
+                        partition.find_all(&floats, &mut found, drop);
+                        &found
+                    });
+                    partition.fetch_open(hints);
+                    let (mut hints, mut failed) = (hints.iter().copied(), None);
                     floats.for_each_run(|id, samples| {
-                        let hint = refs.next().unwrap_or(u32::MAX);
+                        let hint = hints.next().unwrap_or(u32::MAX);
                         let appended = match keep {
                             None => partition.append(hint, id, samples, &self.files),
                             Some(keep) => {
@@ -368,7 +372,7 @@ impl Head {
                 }
                 Column::Histograms(histograms) => {
                     for entry in histograms {
-                        let hint = refs.next().unwrap_or(u32::MAX);
+                        let hint = refs.split_off_first().copied().unwrap_or(u32::MAX);
                         if keep.is_some_and(|keep| !keep(TimestampMs(entry.timestamp))) {
                             continue;
                         }
@@ -382,7 +386,7 @@ impl Head {
                     let mut ring = tenant.exemplars.lock();
                     for e in exemplars {
                         if let Some(r) = partition.find(e.id) {
-                            let labels = &partition.get(r).labels;
+                            let labels = &partition.postings().labels(r);
                             let exemplar = Exemplar {
                                 labels: e.labels.to_labels(),
                                 value: e.value,

@@ -1,7 +1,7 @@
 //! The head: recent samples of all tenants of a node, in memory and in memory-mapped chunk files.
 //!
 //! A batch is applied and seen as a whole ([`Head::apply`]). A reader sees all of a scrape or nothing of it, although
-//! the sixteen partitions have separate locks. Snapshots make restarts short.
+//! partitions have separate locks. Snapshots make restarts short.
 //!
 //! The head never reads the clock, starts no thread that outlives a call, does not know logs, sealing or replicas,
 //! and does not decide which samples are admitted.
@@ -11,6 +11,7 @@ mod exemplars;
 #[doc(hidden)]
 pub mod fuzzing;
 mod head;
+mod label_order;
 mod partition;
 mod postings;
 mod removal;
@@ -19,6 +20,7 @@ mod series;
 mod snapshot;
 mod snapshot_files;
 mod stats;
+mod symbols;
 mod usage;
 mod values;
 

@@ -2,12 +2,13 @@
 
 use batch::FloatColumn;
 use hashbrown::HashTable;
-use model::{Labels, Matcher, SampleValue, SeriesId, TimeRange};
+use model::{Matcher, PackedLabels, SampleValue, SeriesId, TimeRange};
 
 use crate::Error;
 use crate::chunk_files::ChunkFiles;
 use crate::postings::{Postings, SeriesRef};
 use crate::series::{MemSeries, Visible};
+use crate::symbols::reserve_eighth;
 
 /// The series of one partition of a tenant. The caller holds its lock.
 #[derive(Default)]
@@ -119,39 +120,40 @@ impl Partition {
     }
 
     /// Adds a series. Returns false if its id has other labels already.
-    pub(crate) fn define(&mut self, id: SeriesId, labels: impl FnOnce() -> Labels) -> bool {
+    pub(crate) fn define(&mut self, id: SeriesId, labels: PackedLabels<'_>) -> bool {
         match self.find(id) {
             Some(r) => {
                 let series = &mut self.series[r as usize];
                 self.retiring_count -= usize::from(series.retiring);
                 series.retiring = false;
-                series.labels == labels()
+                self.postings.has_labels(r, labels)
             }
             None => {
-                self.insert(id, MemSeries::new(labels()));
+                self.insert(id, labels, MemSeries::default());
                 true
             }
         }
     }
 
-    pub(crate) fn insert(&mut self, id: SeriesId, series: MemSeries) {
-        let r = SeriesRef::try_from(self.series.len()).expect("fewer than 2^32 series in a partition");
-        self.postings.add(r, &series.labels);
-        if self.ids.len() == self.ids.capacity() {
-            self.ids.reserve_exact((self.ids.len() / 8).max(16));
-        }
-        if self.next.len() == self.next.capacity() {
-            self.next.reserve_exact((self.next.len() / 8).max(16));
-        }
+    /// Makes room for exactly this many more series.
+    pub(crate) fn reserve(&mut self, count: usize) {
+        self.ids.reserve_exact(count);
+        self.next.reserve_exact(count);
+        self.series.reserve_exact(count);
+        let ids = &self.ids;
+        self.by_id.reserve(count, |r| hash(ids[*r as usize]));
+    }
+
+    pub(crate) fn insert(&mut self, id: SeriesId, labels: PackedLabels<'_>, series: MemSeries) {
+        let r = self.postings.add(labels);
+        reserve_eighth(&mut self.ids, 1);
+        reserve_eighth(&mut self.next, 1);
+        reserve_eighth(&mut self.series, 1);
         // Series are usually defined in the order in which they are sent.
         self.next.push(r.saturating_add(1));
         self.ids.push(id);
         let ids = &self.ids;
         self.by_id.insert_unique(hash(id), r, |r| hash(ids[*r as usize]));
-        if self.series.len() == self.series.capacity() {
-            // Grow by an eighth. Doubling would leave a quarter of the memory unused on average.
-            self.series.reserve_exact((self.series.len() / 8).max(16));
-        }
         self.series.push(series);
     }
 
@@ -203,7 +205,7 @@ impl Partition {
             return None;
         }
         let all = 0..bounds.series_count;
-        let mut refs = self.postings.select(matchers, |r| &self.series[r as usize].labels, all);
+        let mut refs = self.postings.select(matchers, all);
         refs.truncate(refs.partition_point(|r| *r < bounds.series_count));
         Some(refs)
     }
@@ -221,10 +223,19 @@ impl Partition {
     }
 
     /// Finds a selected series, which may have moved. `None` if it was removed.
-    pub(crate) fn selected(&self, s: &Selected) -> Option<&MemSeries> {
+    pub(crate) fn position(&self, s: &Selected) -> Option<SeriesRef> {
         let here = self.ids.get(s.r as usize) == Some(&s.id);
-        let r = if here { Some(s.r) } else { self.find(s.id) };
-        r.map(|r| &self.series[r as usize])
+        if here { Some(s.r) } else { self.find(s.id) }
+    }
+
+    pub(crate) fn selected(&self, s: &Selected) -> Option<&MemSeries> {
+        self.position(s).map(|r| self.get(r))
+    }
+
+    /// Prefetches the ends of the open chunks of these series, before samples are appended.
+    pub(crate) fn fetch_open(&self, refs: &[SeriesRef]) {
+        let series = refs.iter().filter_map(|r| self.series.get(*r as usize));
+        std::hint::black_box(series.fold(0, |all, s| all ^ s.open.last_byte()));
     }
 
     /// Prefetches these series with their labels and, if `samples` is set, their open chunks. They are scattered in
@@ -232,23 +243,23 @@ impl Partition {
     pub(crate) fn fetch<'a>(&self, selected: impl Iterator<Item = &'a Selected> + Clone, samples: bool) {
         let series = || selected.clone().filter_map(|s| self.selected(s));
         let counts: usize = series().map(|s| usize::from(s.open.sample_count())).sum();
-        let labels: usize =
-            series().map(|s| usize::from(s.labels.as_packed().first().copied().unwrap_or_default())).sum();
+        let refs = selected.clone().filter_map(|s| self.position(s));
+        let labels = refs.filter_map(|r| self.postings.symbols_of(r).last()).fold(0, |a, b| a ^ b);
         let times = if samples { series().filter_map(|s| s.open.first_timestamp()).fold(0, |a, b| a ^ b) } else { 0 };
-        std::hint::black_box((counts + labels, times));
+        std::hint::black_box((counts, labels, times));
     }
 
     /// Drops chunks that end before `t`. An empty series is only marked and removed by the next call, if no sample
     /// has come by then. A batch without its definition may still be on its way to the log.
-    pub(crate) fn collect_garbage(&mut self, t: i64, mut on_removed: impl FnMut(&Labels)) -> usize {
-        let mut gone = 0;
-        for s in &mut self.series {
+    pub(crate) fn collect_garbage(&mut self, t: i64, mut on_removed: impl FnMut(PackedLabels<'_>)) -> usize {
+        let (mut gone, mut buffer) = (0, Vec::new());
+        for (r, s) in (0..).zip(&mut self.series) {
             let left = s.drop_before(t);
             if left {
                 s.retiring = false;
             } else if s.retiring {
                 gone += 1;
-                on_removed(&s.labels);
+                on_removed(self.postings.pack(r, &mut buffer));
             }
         }
         if gone > 0 {
@@ -285,20 +296,19 @@ impl Partition {
             removed.series += 1;
             removed.chunks += u64::from(s.dropped);
         }
+        let (old_postings, mut buffer) = (std::mem::take(&mut self.postings), Vec::new());
         *self = Partition { epoch: self.epoch + 1, removed, applied: self.applied, ..Partition::default() };
-        for (id, s) in old_ids.into_iter().zip(old).filter(|(_, s)| !s.retiring) {
-            self.insert(id, s);
+        self.reserve(old.iter().filter(|s| !s.retiring).count());
+        for ((r, id), s) in (0..).zip(old_ids).zip(old).filter(|(_, s)| !s.retiring) {
+            self.insert(id, old_postings.pack(r, &mut buffer), s);
         }
-        self.ids.shrink_to_fit();
-        self.next.shrink_to_fit();
-        self.series.shrink_to_fit();
     }
 }
 
 #[cfg(test)]
 mod tests {
     use batch::{Batch, BatchBuilder, BatchHeader, Column};
-    use model::{PartitionId, TenantId};
+    use model::{Labels, PartitionId, TenantId};
 
     use super::*;
 
@@ -326,7 +336,7 @@ mod tests {
     #[test]
     fn series_are_found_in_any_order() {
         let mut partition = Partition::default();
-        (0..10).for_each(|n| partition.insert(id(n), MemSeries::new(Labels::default())));
+        (0..10).for_each(|n| partition.insert(id(n), Labels::default().packed(), MemSeries::default()));
         for numbers in [&[0, 1, 2, 3][..], &[3, 2, 1, 0], &[3, 2, 1, 0], &[5], &[9, 0, 9, 4], &[1, 3, 5, 7], &[9]] {
             assert_eq!(find(&mut partition, numbers), numbers);
         }
@@ -336,7 +346,7 @@ mod tests {
     #[test]
     fn the_order_of_a_sender_is_remembered_across_its_requests() {
         let mut partition = Partition::default();
-        (0..6).for_each(|n| partition.insert(id(n), MemSeries::new(Labels::default())));
+        (0..6).for_each(|n| partition.insert(id(n), Labels::default().packed(), MemSeries::default()));
         find(&mut partition, &[0, 2, 4, 1, 3, 5]);
         assert_eq!([0, 2, 4, 1, 3].map(|r: usize| partition.next[r]), [2, 4, 1, 3, 5]);
         // Divided differently.

@@ -1,9 +1,10 @@
-//! The inverted index of one partition: the series of each label pair.
+//! The index of one partition: the series of each label, and the labels of each series.
 
 use std::collections::BTreeMap;
 
-use hashbrown::HashMap;
-use model::{Labels, MatchOp, Matcher};
+use model::{Label, Labels, MatchOp, Matcher, PackedLabels};
+
+use crate::symbols::{Symbol, Symbols, part, reserve_eighth};
 
 /// Number of a series within its partition. Numbers increase until the partition is compacted.
 pub(crate) type SeriesRef = u32;
@@ -36,29 +37,82 @@ impl List {
     }
 }
 
-type Values = HashMap<Box<str>, List, foldhash::fast::FixedState>;
-
 /// The index. Only `add` changes it. To remove series, it is built anew (see `Partition::compact`).
 #[derive(Debug, Default)]
 pub(crate) struct Postings {
-    names: BTreeMap<Box<str>, Values>,
+    symbols: Symbols,
+    /// The series of each symbol.
+    lists: Vec<List>,
+    /// The symbols of each label name.
+    names: BTreeMap<Box<str>, Vec<Symbol>>,
+    /// The labels of all series, one series after the other.
+    series_symbols: Vec<Symbol>,
+    /// The end of each series in `series_symbols`.
+    series_ends: Vec<usize>,
 }
 
 impl Postings {
-    /// Adds a series. Its number must be greater than all existing ones.
-    pub(crate) fn add(&mut self, r: SeriesRef, labels: &Labels) {
-        for l in labels {
-            let values = match self.names.get_mut(l.name) {
-                Some(values) => values,
-                None => self.names.entry(l.name.into()).or_default(),
-            };
-            match values.get_mut(l.value) {
+    /// Adds a series, which gets the next number.
+    pub(crate) fn add(&mut self, labels: PackedLabels<'_>) -> SeriesRef {
+        let r = SeriesRef::try_from(self.series_ends.len()).expect("fewer than 2^32 series in a partition");
+        for label in labels.split() {
+            let symbol = self.symbols.intern(label);
+            match self.lists.get_mut(symbol as usize) {
                 Some(list) => list.push(r),
-                None => {
-                    values.insert(l.value.into(), List::One([r]));
-                }
+                None => self.add_symbol(symbol, r),
             }
+            reserve_eighth(&mut self.series_symbols, 1);
+            self.series_symbols.push(symbol);
         }
+        reserve_eighth(&mut self.series_ends, 1);
+        self.series_ends.push(self.series_symbols.len());
+        r
+    }
+
+    fn add_symbol(&mut self, symbol: Symbol, first: SeriesRef) {
+        reserve_eighth(&mut self.lists, 1);
+        self.lists.push(List::One([first]));
+        let name = self.symbols.label(symbol).name;
+        match self.names.get_mut(name) {
+            Some(symbols) => symbols.push(symbol),
+            None => drop(self.names.insert(name.into(), vec![symbol])),
+        }
+    }
+
+    pub(crate) fn symbols(&self) -> &Symbols {
+        &self.symbols
+    }
+
+    /// The labels of a series, in the order of their names.
+    pub(crate) fn symbols_of(&self, r: SeriesRef) -> &[Symbol] {
+        part(&self.series_symbols, &self.series_ends, r)
+    }
+
+    pub(crate) fn labels_of(&self, r: SeriesRef) -> impl Iterator<Item = Label<'_>> {
+        self.symbols_of(r).iter().map(|symbol| self.symbols.label(*symbol))
+    }
+
+    /// The value of a label of a series.
+    pub(crate) fn value_of(&self, r: SeriesRef, name: &str) -> Option<&str> {
+        self.labels_of(r).find(|label| label.name == name).map(|label| label.value)
+    }
+
+    /// Replaces `buffer` by the labels of a series.
+    pub(crate) fn pack<'a>(&self, r: SeriesRef, buffer: &'a mut Vec<u8>) -> PackedLabels<'a> {
+        buffer.clear();
+        self.symbols_of(r).iter().for_each(|symbol| buffer.extend_from_slice(self.symbols.bytes(*symbol)));
+        PackedLabels::trusted(buffer)
+    }
+
+    /// A copy of the labels of a series.
+    pub(crate) fn labels(&self, r: SeriesRef) -> Labels {
+        self.pack(r, &mut Vec::with_capacity(256)).to_labels()
+    }
+
+    /// Whether a series has exactly these labels.
+    pub(crate) fn has_labels(&self, r: SeriesRef, labels: PackedLabels<'_>) -> bool {
+        let own = self.symbols_of(r).iter().map(|symbol| self.symbols.bytes(*symbol));
+        own.eq(labels.split().map(PackedLabels::as_bytes))
     }
 
     /// Label names, sorted.
@@ -68,17 +122,17 @@ impl Postings {
 
     /// Values of a label with their number of series, unordered.
     pub(crate) fn values(&self, name: &str) -> impl Iterator<Item = (&str, usize)> {
-        self.names.get(name).into_iter().flatten().map(|(v, list)| (&**v, list.as_slice().len()))
+        self.lists_of(name).map(|(value, list)| (value, list.len()))
     }
 
-    /// Returns the series that satisfy all matchers, ascending. `labels_of` returns the labels of a series, `all`
-    /// iterates over all series.
-    pub(crate) fn select<'a>(
-        &self,
-        matchers: &[Matcher],
-        labels_of: impl Fn(SeriesRef) -> &'a Labels,
-        all: impl Iterator<Item = SeriesRef>,
-    ) -> Vec<SeriesRef> {
+    /// Values of a label with their series, unordered.
+    fn lists_of(&self, name: &str) -> impl Iterator<Item = (&str, &[SeriesRef])> {
+        let symbols = self.names.get(name).into_iter().flatten();
+        symbols.map(|symbol| (self.symbols.label(*symbol).value, self.lists[*symbol as usize].as_slice()))
+    }
+
+    /// Returns the series that satisfy all matchers, ascending. `all` iterates over all series.
+    pub(crate) fn select(&self, matchers: &[Matcher], all: impl Iterator<Item = SeriesRef>) -> Vec<SeriesRef> {
         let (mut result, rest) = match self.smallest(matchers) {
             Smallest::Nothing => return Vec::new(),
             Smallest::List(i, list) => (list.to_vec(), without(matchers, i)),
@@ -88,7 +142,7 @@ impl Postings {
             if result.is_empty() {
                 return result;
             }
-            self.narrow(&mut result, m, &labels_of);
+            self.narrow(&mut result, m);
         }
         result
     }
@@ -119,7 +173,7 @@ impl Postings {
     }
 
     fn list(&self, name: &str, value: &str) -> Option<&[SeriesRef]> {
-        Some(self.names.get(name)?.get(value)?.as_slice())
+        Some(self.lists[self.symbols.find(name, value)? as usize].as_slice())
     }
 
     /// For selections without an equality matcher: the series whose value a regular expression accepts, if it does
@@ -137,18 +191,17 @@ impl Postings {
 
     /// Series whose value of the matcher's label is accepted by `wanted`, ascending.
     fn union(&self, m: &Matcher, wanted: impl Fn(&Matcher, &str) -> bool) -> Vec<SeriesRef> {
-        let Some(values) = self.names.get(m.name()) else { return Vec::new() };
         let literals = m.regexp().and_then(|re| re.literals()).filter(|_| m.op() == MatchOp::Regex);
         let mut out = Vec::new();
         match literals {
             Some(literals) => {
-                for list in literals.iter().filter_map(|l| values.get(l.as_str())) {
-                    out.extend_from_slice(list.as_slice());
+                for list in literals.iter().filter_map(|value| self.list(m.name(), value)) {
+                    out.extend_from_slice(list);
                 }
             }
             None => {
-                for (_, list) in values.iter().filter(|(v, _)| wanted(m, v)) {
-                    out.extend_from_slice(list.as_slice());
+                for (_, list) in self.lists_of(m.name()).filter(|(v, _)| wanted(m, v)) {
+                    out.extend_from_slice(list);
                 }
             }
         }
@@ -158,7 +211,7 @@ impl Postings {
     }
 
     /// Removes series that do not satisfy `m`. Checks their labels if that is less work than reading lists.
-    fn narrow<'a>(&self, result: &mut Vec<SeriesRef>, m: &Matcher, labels_of: &impl Fn(SeriesRef) -> &'a Labels) {
+    fn narrow(&self, result: &mut Vec<SeriesRef>, m: &Matcher) {
         if m.op() == MatchOp::Equal && !m.value().is_empty() {
             match self.list(m.name(), m.value()) {
                 None => result.clear(),
@@ -167,9 +220,9 @@ impl Postings {
             }
             return;
         }
-        let value_count = self.names.get(m.name()).map_or(0, HashMap::len);
+        let value_count = self.names.get(m.name()).map_or(0, Vec::len);
         if result.len() <= value_count {
-            result.retain(|r| m.matches_labels(labels_of(*r)));
+            result.retain(|r| m.matches(self.value_of(*r, m.name()).unwrap_or_default()));
         } else if m.matches_empty() {
             let bad = self.union_excluded(m);
             result.retain(|r| bad.binary_search(r).is_err());
@@ -179,10 +232,9 @@ impl Postings {
     }
 
     fn union_excluded(&self, m: &Matcher) -> Vec<SeriesRef> {
-        let Some(values) = self.names.get(m.name()) else { return Vec::new() };
         let mut out = Vec::new();
-        for (_, list) in values.iter().filter(|(v, _)| !m.matches(v)) {
-            out.extend_from_slice(list.as_slice());
+        for (_, list) in self.lists_of(m.name()).filter(|(v, _)| !m.matches(v)) {
+            out.extend_from_slice(list);
         }
         out.sort_unstable();
         out
@@ -238,13 +290,17 @@ mod tests {
                 .map(|m| Labels::from_pairs(m.iter().map(|(n, v)| (n.as_str(), v.as_str()))).unwrap())
                 .collect();
             let mut index = Postings::default();
-            for (i, l) in series.iter().enumerate() {
-                index.add(i as u32, l);
+            for labels in &series {
+                index.add(labels.packed());
+            }
+            for (r, labels) in (0..).zip(&series) {
+                prop_assert_eq!(&index.labels(r), labels);
+                prop_assert_eq!(index.has_labels(r, series[0].packed()), *labels == series[0]);
             }
             let all = 0..series.len() as u32;
             let expected: Vec<u32> =
                 all.clone().filter(|i| matchers.iter().all(|m| m.matches_labels(&series[*i as usize]))).collect();
-            prop_assert_eq!(index.select(&matchers, |r| &series[r as usize], all), expected);
+            prop_assert_eq!(index.select(&matchers, all), expected);
         }
     }
 }

@@ -15,6 +15,7 @@ use storage::{
 use crate::Error;
 use crate::chunk_files::{ChunkData, ChunkFiles, SealedChunk};
 use crate::head::{Head, Tenant};
+use crate::label_order::sorted_by_labels;
 use crate::partition::{Bounds, Partition, Selected};
 use crate::series::{MemSeries, Visible, encode_sorted};
 
@@ -45,6 +46,8 @@ pub(crate) type HasRoom = Box<dyn Fn(usize) -> bool + Send + Sync>;
 pub enum Order {
     /// By id, for queries.
     Id,
+    /// Unspecified, for collecting the labels of a block.
+    Any,
     /// By labels, for writing blocks.
     Labels,
 }
@@ -139,13 +142,8 @@ impl Head {
                     found.sort_unstable_by_key(|(_, s)| s.id);
                 }
             }
-            Order::Labels => {
-                let labels = |(p, s): &(u32, Selected)| {
-                    let partition = tenant.partitions[*p as usize].lock();
-                    partition.selected(s).map(|s| s.labels.clone()).unwrap_or_default()
-                };
-                found.sort_by_cached_key(labels);
-            }
+            Order::Any => {}
+            Order::Labels => found = sorted_by_labels(tenant, &found),
         }
         Ok(found.into())
     }
@@ -197,7 +195,9 @@ impl Head {
     pub fn label_names(&self, query: &LabelQuery) -> Result<Vec<String>, SelectError> {
         self.collect_texts(query, |partition, refs, names| match refs {
             None => partition.postings().names().try_for_each(|name| names.add(name)),
-            Some(refs) => refs.into_iter().flat_map(|r| &partition.get(r).labels).try_for_each(|l| names.add(l.name)),
+            Some(refs) => {
+                refs.into_iter().flat_map(|r| partition.postings().labels_of(r)).try_for_each(|l| names.add(l.name))
+            }
         })
     }
 
@@ -206,7 +206,7 @@ impl Head {
         self.collect_texts(query, |partition, refs, values| match refs {
             None => partition.postings().values(name).try_for_each(|(value, _)| values.add(value)),
             Some(refs) => {
-                refs.into_iter().filter_map(|r| partition.get(r).labels.get(name)).try_for_each(|v| values.add(v))
+                refs.into_iter().filter_map(|r| partition.postings().value_of(r, name)).try_for_each(|v| values.add(v))
             }
         })
     }
@@ -361,7 +361,7 @@ impl Selection {
             let mut gathered = Gathered::default();
             gathered.series.reserve_exact(n);
             gathered.data.reserve(self.batch_bytes);
-            let mut at = 0;
+            let (mut at, mut packed) = (0, Vec::new());
             while at < n && gathered.sealed.len() < BATCH_CHUNKS {
                 let p = self.series[at].0;
                 let partition = tenant.partitions[p as usize].lock();
@@ -369,8 +369,11 @@ impl Selection {
                 partition.fetch(run, self.samples == WantedSamples::All);
                 while at < n && self.series[at].0 == p && gathered.sealed.len() < BATCH_CHUNKS {
                     let selected = self.series[at].1;
-                    if let Some(s) = partition.selected(&selected) {
-                        self.gather(s, &selected, &mut gathered);
+                    if let Some(r) = partition.position(&selected)
+                        && self.gather(partition.get(r), selected.visible, &mut gathered)
+                    {
+                        let labels = partition.postings().pack(r, &mut packed).to_labels();
+                        gathered.series.push(Series { id: selected.id, labels, chunks: Vec::new() });
                     }
                     at += 1;
                 }
@@ -397,9 +400,9 @@ impl Selection {
         newest_in_open_chunk(s, visible).filter(|newest| *newest < self.range.maxt.0)
     }
 
-    /// Adds a series if it has samples in the range.
-    fn gather(&self, s: &MemSeries, selected: &Selected, gathered: &mut Gathered) {
-        let (v, range) = (selected.visible, self.range);
+    /// Adds the chunks of the next series. Returns whether it has samples in the range.
+    fn gather(&self, s: &MemSeries, v: Visible, gathered: &mut Gathered) -> bool {
+        let range = self.range;
         let Gathered { series, parts, sealed, data } = gathered;
         let (number, before) = (series.len(), parts.len());
         if let Some(newest) = self.newest(s, v) {
@@ -408,9 +411,8 @@ impl Selection {
                 s.open.copy_last(data);
                 let place = Place::Copied(start..data.len());
                 parts.push((number, Part { encoding: ChunkEncoding::Xor, mint: newest, maxt: newest, place }));
-                series.push(Series { id: selected.id, labels: s.labels.clone(), chunks: Vec::new() });
             }
-            return;
+            return newest >= range.mint.0;
         }
         let mut seal = |c: &SealedChunk, first: Option<u16>| {
             if overlaps(c.mint(), c.maxt(), range) {
@@ -465,13 +467,13 @@ impl Selection {
             }
         }
         if parts.len() == before {
-            return;
+            return false;
         }
         if self.samples == WantedSamples::None {
             parts.clear();
             sealed.clear();
         }
-        series.push(Series { id: selected.id, labels: s.labels.clone(), chunks: Vec::new() });
+        true
     }
 }
 

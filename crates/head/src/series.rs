@@ -1,7 +1,7 @@
 //! A series in memory: the open chunk, references to sealed ones, and late samples.
 
 use chunkenc::{CounterReset, XorEncoder};
-use model::{Labels, SampleValue, join_values};
+use model::{SampleValue, join_values};
 use storage::ChunkEncoding;
 
 use crate::Error;
@@ -16,9 +16,9 @@ pub(crate) const CHUNK_ALIGN_MS: i64 = 30 * 60 * 1000;
 /// Maximum number of late samples that are kept unsorted. Then they are encoded.
 const LATE_SAMPLES_MAX: usize = 64;
 
-/// A series of a partition.
+/// The samples of a series. Its labels are in the index of its partition.
+#[derive(Default)]
 pub(crate) struct MemSeries {
-    pub(crate) labels: Labels,
     pub(crate) open: XorEncoder,
     /// Sealed chunks, ordered by time.
     pub(crate) sealed: Vec<SealedChunk>,
@@ -31,7 +31,7 @@ pub(crate) struct MemSeries {
 }
 
 // There are millions of series, so fields that few of them need are behind the pointer.
-const _: () = assert!(size_of::<MemSeries>() <= 144);
+const _: () = assert!(size_of::<MemSeries>() <= 96);
 
 /// Data that few series have: histograms, samples older than the newest one, and further values for an existing
 /// timestamp.
@@ -58,10 +58,6 @@ pub(crate) struct Visible {
 }
 
 impl MemSeries {
-    pub(crate) fn new(labels: Labels) -> MemSeries {
-        MemSeries { labels, open: XorEncoder::new(), sealed: Vec::new(), dropped: 0, retiring: false, rare: None }
-    }
-
     /// Appends a sample in any order. A repeat of the newest sample has no effect.
     pub(crate) fn append(&mut self, t: i64, v: f64, files: &ChunkFiles) -> Result<(), Error> {
         match self.newest() {

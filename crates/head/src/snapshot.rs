@@ -4,7 +4,7 @@
 //! file      = "NTXSNAP1" · frame*                     `chunks/snapshots/<position, 20 digits>`; two are kept
 //! frame     = len u32 · crc32c u32 · kind u8 · body     (the checksum covers kind and body)
 //!   0 begin     = position u64 · partition_count u32 · extra_len u32 · extra · mint i64 · maxt i64
-//!                 · file_count u32 · (chunk file u32 · maxt i64)*
+//!                 · file_count u32 · (chunk file u32 · maxt i64)* · covered u64   (not in older snapshots)
 //!   1 partition = tenant · partition u32 · applied u64 · series_count u32 · series* · open histograms
 //!   2 metadata  = tenant · count u32 · (type u8 · name · help · unit)*
 //!   3 exemplars = tenant · count u32 · (id u128 · labels · timestamp i64 · value f64 · labels)*
@@ -18,15 +18,13 @@
 //!
 //! Partitions are written one after the other, each with its own position. A replay skips what each contains. Sealed
 //! chunks are referred to, not copied. Files created while the snapshot is written are listed at its end. `extra` is
-//! the state of the snapshot's owner at `position`.
+//! the state of the snapshot's owner at `position`, and its peers had the log up to `covered`.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
-use std::sync::mpsc;
+use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
 
-use bytes::Bytes;
 use chunkenc::XorEncoder;
 use disk::{Disk, File};
 use model::{Exemplar, Labels, Metadata, MetricType, PackedLabels, SeriesId, TenantId, TimestampMs};
@@ -37,6 +35,7 @@ use crate::chunk_files::{ChunkFiles, FILES_MAX, SealedChunk};
 use crate::head::{Head, Limits, Tenant};
 use crate::series::{CHUNK_ALIGN_MS, MemSeries, Rare};
 use crate::snapshot_files::SnapshotFiles;
+use crate::usage::Usage;
 use crate::values::OpenHistograms;
 use crate::{Error, partition::Partition};
 
@@ -44,6 +43,10 @@ const MAGIC: &[u8; 8] = b"NTXSNAP1";
 /// The part of the magic that all versions share. A digit follows.
 const MAGIC_NAME: &[u8] = MAGIC.split_at(7).0;
 const FRAME_HEADER_BYTES: usize = 9;
+/// The id and the six lengths and counts of a series.
+const SERIES_BYTES_MIN: usize = 16 + 6 * 4;
+/// Threads that load a snapshot. Each holds the frame of one partition.
+const LOADERS_MAX: usize = 8;
 
 mod kind {
     pub(super) const BEGIN: u8 = 0;
@@ -60,6 +63,8 @@ pub struct Recovered {
     pub position: u64,
     /// The owner's state at `position`; empty without a snapshot.
     pub extra: Vec<u8>,
+    /// The owner's peers need no record of the log up to this position; 0 if that is not known.
+    pub covered: u64,
     /// Damaged snapshots that were skipped, with the reason.
     pub damaged: Vec<String>,
 }
@@ -98,8 +103,8 @@ impl Writer {
 impl Head {
     /// Writes a snapshot of everything applied so far, and deletes all but the newest two. Calls `extra` while no
     /// batch is applied. Returns the position from which the log is needed, whichever of the kept snapshots a restart
-    /// can use.
-    pub fn write_snapshot(&self, extra: impl FnOnce() -> Vec<u8>) -> Result<u64, Error> {
+    /// can use. `covered` is returned in [`Recovered`].
+    pub fn write_snapshot(&self, covered: u64, extra: impl FnOnce() -> Vec<u8>) -> Result<u64, Error> {
         let (position, extra) = {
             let gate = self.gate.lock();
             (*gate, extra())
@@ -117,7 +122,7 @@ impl Head {
         let file = self.disk.create(&unfinished).map_err(Error::io("create", &unfinished))?;
         let mut w = Writer { file, path: unfinished.clone(), at: 0, frames: 0 };
         let mut finish = || {
-            self.write_frames(&mut w, position, &extra)?;
+            self.write_frames(&mut w, position, covered, &extra)?;
             self.files.sync()?;
             w.file.sync().map_err(Error::io("sync", &unfinished))?;
             self.disk.rename(&unfinished, &path).map_err(Error::io("rename", &unfinished))
@@ -134,7 +139,7 @@ impl Head {
         self.snapshot_bytes.load(Ordering::Relaxed)
     }
 
-    fn write_frames(&self, w: &mut Writer, position: u64, extra: &[u8]) -> Result<(), Error> {
+    fn write_frames(&self, w: &mut Writer, position: u64, covered: u64, extra: &[u8]) -> Result<(), Error> {
         w.file.write_at(MAGIC, 0).map_err(Error::io("write", &w.path))?;
         w.at = MAGIC.len() as u64;
         let mut body = Vec::new();
@@ -144,6 +149,7 @@ impl Head {
         body.extend_from_slice(&self.mint.load(Ordering::Relaxed).to_le_bytes());
         body.extend_from_slice(&self.maxt.load(Ordering::Relaxed).to_le_bytes());
         put_files(&mut body, &self.files.files());
+        body.extend_from_slice(&covered.to_le_bytes());
         w.frame(kind::BEGIN, &body)?;
         let tenants: Vec<_> = self.tenants.read().iter().map(|(id, t)| (id.clone(), t.clone())).collect();
         for (id, tenant) in tenants {
@@ -190,9 +196,10 @@ fn put_files(out: &mut Vec<u8>, files: &BTreeMap<u32, i64>) {
 fn put_partition(out: &mut Vec<u8>, partition: &Partition) {
     out.extend_from_slice(&partition.applied.to_le_bytes());
     put_count(out, partition.series().len());
-    for (id, s) in partition.ids().iter().zip(partition.series()) {
+    let mut packed = Vec::new();
+    for ((r, id), s) in (0..).zip(partition.ids()).zip(partition.series()) {
         out.extend_from_slice(&id.0.to_le_bytes());
-        put_bytes(out, s.labels.as_packed());
+        put_bytes(out, partition.postings().pack(r, &mut packed).as_bytes());
         out.extend_from_slice(&s.dropped.to_le_bytes());
         put_count(out, s.sealed.len());
         s.sealed.iter().for_each(|c| out.extend_from_slice(&c.to_bytes()));
@@ -276,9 +283,9 @@ pub(crate) fn open(disk: Arc<dyn Disk>, folder: &Path, limits: Limits) -> Result
     snapshots.prepare()?;
     for (position, path) in snapshots.list()?.into_iter().rev() {
         match load(&disk, &path, position, &chunks, &snapshots, limits)? {
-            Ok((head, extra)) => {
+            Ok((head, recovered)) => {
                 *head.damaged_snapshots.lock() = damaged_paths;
-                return Ok((head, Recovered { position, extra, damaged }));
+                return Ok((head, Recovered { damaged, ..recovered }));
             }
             Err(what) => {
                 damaged.push(format!("{}: {what}", path.display()));
@@ -289,7 +296,7 @@ pub(crate) fn open(disk: Arc<dyn Disk>, folder: &Path, limits: Limits) -> Result
     let files = ChunkFiles::open(disk.clone(), &chunks, &BTreeMap::new())?;
     let head = empty_head(disk, snapshots, limits, files, 0);
     *head.damaged_snapshots.lock() = damaged_paths;
-    Ok((head, Recovered { position: 0, extra: Vec::new(), damaged }))
+    Ok((head, Recovered { damaged, ..Recovered::default() }))
 }
 
 /// Whether a file starts like a snapshot of another version.
@@ -350,10 +357,11 @@ impl<'a> Fields<'a> {
     fn tenant(&mut self) -> Option<TenantId> {
         TenantId::new(self.text()?)
     }
+    fn packed(&mut self) -> Option<PackedLabels<'a>> {
+        PackedLabels::check(self.bytes()?)
+    }
     fn labels(&mut self) -> Option<Labels> {
-        // The labels were valid when the frame was written, and its checksum is correct. Checking them again would
-        // double the time of a restart.
-        Some(PackedLabels::check(self.bytes()?)?.to_labels())
+        self.packed().map(PackedLabels::to_labels)
     }
 }
 
@@ -367,19 +375,19 @@ fn load(
     chunks: &Path,
     snapshots: &SnapshotFiles,
     limits: Limits,
-) -> Result<Result<(Head, Vec<u8>), Damage>, Error> {
+) -> Result<Result<(Head, Recovered), Damage>, Error> {
     let file = disk.open(path).map_err(Error::io("open", path))?;
     // The read also fails if the file is shorter than the magic.
     if !file.bytes(0, MAGIC.len()).is_ok_and(|start| start[..] == MAGIC[..]) {
         return Ok(Err("it is not a snapshot of this version"));
     }
-    let mut reader = FrameReader { file, at: MAGIC.len() as u64, count: 0 };
-    let begin = match reader.next() {
+    let mut buffer = Vec::new();
+    let begin = match frame_at(&*file, MAGIC.len() as u64, &mut buffer) {
         Ok((kind::BEGIN, body)) => body,
         Ok(_) => return Ok(Err("its first frame is missing")),
         Err(what) => return Ok(Err(what)),
     };
-    let Some(begin) = read_begin(&begin) else { return Ok(Err("its first frame is malformed")) };
+    let Some(begin) = read_begin(begin) else { return Ok(Err("its first frame is malformed")) };
     if begin.position != position {
         return Ok(Err("its position differs from its name"));
     }
@@ -388,105 +396,89 @@ fn load(
     }
     // The whole file is checked first, because opening chunk files deletes those that the snapshot does not refer to.
     let mut referred = begin.files;
-    match reader.verify() {
-        Ok(more) => more.into_iter().for_each(|(n, maxt)| {
-            referred.entry(n).and_modify(|known| *known = maxt.max(*known)).or_insert(maxt);
-        }),
+    let contents = match list_frames(&*file) {
+        Ok(contents) => contents,
         Err(what) => return Ok(Err(what)),
+    };
+    for (n, maxt) in contents.files {
+        referred.entry(n).and_modify(|known| *known = maxt.max(*known)).or_insert(maxt);
     }
     let files = ChunkFiles::open(disk.clone(), chunks, &referred)?;
     let head = empty_head(disk.clone(), snapshots.clone(), limits, files, begin.position);
-    head.snapshot_bytes.store(reader.file.len().map_err(Error::io("read", path))?, Ordering::Relaxed);
+    head.snapshot_bytes.store(file.len().map_err(Error::io("read", path))?, Ordering::Relaxed);
     head.mint.store(begin.mint, Ordering::Relaxed);
     head.maxt.store(begin.maxt, Ordering::Relaxed);
-    Ok(load_frames(&head, &mut reader).map(|()| (head, begin.extra)))
+    let recovered = Recovered { position, extra: begin.extra, covered: begin.covered, damaged: Vec::new() };
+    Ok(load_frames(&head, &*file, &contents.starts[1..]).map(|()| (head, recovered)))
 }
 
-/// Decodes frames on two threads while this one reads. At most four frames are queued.
-fn load_frames(head: &Head, reader: &mut FrameReader) -> Result<(), Damage> {
-    const WORKERS: usize = 2;
+/// Reads and decodes the frames at `starts`, on one thread per core.
+fn load_frames(head: &Head, file: &dyn File, starts: &[u64]) -> Result<(), Damage> {
+    let next = AtomicUsize::new(0);
+    let load = || {
+        let mut buffer = Vec::new();
+        while let Some(start) = starts.get(next.fetch_add(1, Ordering::Relaxed)) {
+            let (kind, body) = frame_at(file, *start, &mut buffer)?;
+            read_frame(head, kind, body).ok_or("a frame is malformed")?;
+        }
+        Ok(())
+    };
+    let threads = std::thread::available_parallelism().map_or(1, usize::from).min(LOADERS_MAX);
     std::thread::scope(|scope| {
-        let (mut senders, mut workers) = (Vec::new(), Vec::new());
-        for _ in 0..WORKERS {
-            let (sender, frames) = mpsc::sync_channel::<(u8, Bytes)>(2);
-            senders.push(sender);
-            workers.push(scope.spawn(move || {
-                frames.iter().try_for_each(|(k, body)| read_frame(head, k, &body).ok_or("a frame is malformed"))
-            }));
-        }
-        let mut read = Ok(());
-        let mut turn = 0;
-        loop {
-            match reader.next() {
-                Ok((kind::END, _)) => break,
-                Ok((k, body)) => {
-                    turn += 1;
-                    if senders[turn % WORKERS].send((k, body)).is_err() {
-                        break;
-                    }
-                }
-                Err(what) => {
-                    read = Err(what);
-                    break;
-                }
-            }
-        }
-        drop(senders);
-        for w in workers {
-            w.join().expect("decoding does not panic")?;
-        }
-        read
+        let loaders: Vec<_> = (0..threads).map(|_| scope.spawn(load)).collect();
+        loaders.into_iter().try_for_each(|loader| loader.join().expect("decoding does not panic"))
     })
 }
 
-struct FrameReader {
-    file: Arc<dyn File>,
-    at: u64,
-    count: u32,
+/// The length of the frame at `start` without length and checksum, its checksum, and its kind.
+fn header_at(file: &dyn File, start: u64) -> Result<(u32, u32, u8), Damage> {
+    let header = file.bytes(start, FRAME_HEADER_BYTES).map_err(|_| "it ends too early")?;
+    let mut fields = Fields(&header);
+    Ok((fields.u32().unwrap_or(0), fields.u32().unwrap_or(0), header[8]))
 }
 
-impl FrameReader {
-    fn next(&mut self) -> Result<(u8, Bytes), Damage> {
-        let header = self.file.bytes(self.at, FRAME_HEADER_BYTES).map_err(|_| "it ends too early")?;
-        let mut fields = Fields(&header);
-        let (len, crc) = (fields.u32().unwrap_or(0), fields.u32().unwrap_or(0));
-        let len = usize::try_from(len).expect("32 bits fit");
-        let end = self.file.len().map_err(|_| "its length cannot be read")?;
-        if len == 0 || self.at + 8 + len as u64 > end {
-            return Err("it ends too early");
-        }
-        let body = self.file.bytes(self.at + 8, len).map_err(|_| "it cannot be read")?;
-        if crc32c::crc32c(&body) != crc {
-            return Err("a checksum is wrong");
-        }
-        self.at += 8 + len as u64;
-        self.count += 1;
-        Ok((body[0], body.slice(1..)))
+/// Reads the frame at `start` into `buffer`, and checks it. Returns its kind and body.
+fn frame_at<'a>(file: &dyn File, start: u64, buffer: &'a mut Vec<u8>) -> Result<(u8, &'a [u8]), Damage> {
+    let (len, crc, kind) = header_at(file, start)?;
+    let end = file.len().map_err(|_| "its length cannot be read")?;
+    if len == 0 || start + 8 + u64::from(len) > end {
+        return Err("it ends too early");
     }
+    buffer.reserve_exact((len as usize).saturating_sub(buffer.len()));
+    buffer.resize(len as usize, 0);
+    file.read_at(buffer, start + 8).map_err(|_| "it cannot be read")?;
+    if crc32c::crc32c(buffer) != crc {
+        return Err("a checksum is wrong");
+    }
+    Ok((kind, &buffer[1..]))
+}
 
-    /// Checks that the last frame exists and has the correct count. Reads only headers before it. Returns the files
-    /// that it lists.
-    fn verify(&self) -> Result<BTreeMap<u32, i64>, Damage> {
-        let end = self.file.len().map_err(|_| "its length cannot be read")?;
-        let (mut at, mut count) = (self.at, self.count);
-        while at < end {
-            let header = self.file.bytes(at, FRAME_HEADER_BYTES).map_err(|_| "it ends too early")?;
-            let len = u64::from(u32::from_le_bytes(header[..4].try_into().expect("4 bytes")));
-            if header[8] == kind::END {
-                let mut last = FrameReader { file: self.file.clone(), at, count };
-                let (_, body) = last.next()?;
-                let mut fields = Fields(&body);
-                if fields.u32() != Some(count) {
-                    return Err("frames are missing");
-                }
-                let files = if fields.0.is_empty() { Some(BTreeMap::new()) } else { read_files(&mut fields) };
-                return files.ok_or("its last frame is malformed");
+struct Contents {
+    /// The start of each frame but the last.
+    starts: Vec<u64>,
+    /// The chunk files that the last frame lists.
+    files: BTreeMap<u32, i64>,
+}
+
+/// Checks that the last frame exists and has the correct count. Reads only headers before it.
+fn list_frames(file: &dyn File) -> Result<Contents, Damage> {
+    let end = file.len().map_err(|_| "its length cannot be read")?;
+    let (mut at, mut starts) = (MAGIC.len() as u64, Vec::new());
+    while at < end {
+        let (len, _, kind) = header_at(file, at)?;
+        if kind == kind::END {
+            let mut buffer = Vec::new();
+            let mut fields = Fields(frame_at(file, at, &mut buffer)?.1);
+            if fields.u32().map(|count| count as usize) != Some(starts.len()) {
+                return Err("frames are missing");
             }
-            at += 8 + len;
-            count += 1;
+            let files = if fields.0.is_empty() { Some(BTreeMap::new()) } else { read_files(&mut fields) };
+            return Ok(Contents { starts, files: files.ok_or("its last frame is malformed")? });
         }
-        Err("its last frame is missing")
+        starts.push(at);
+        at += 8 + u64::from(len);
     }
+    Err("its last frame is missing")
 }
 
 struct Begin {
@@ -496,6 +488,7 @@ struct Begin {
     mint: i64,
     maxt: i64,
     files: BTreeMap<u32, i64>,
+    covered: u64,
 }
 
 fn read_begin(body: &[u8]) -> Option<Begin> {
@@ -504,7 +497,8 @@ fn read_begin(body: &[u8]) -> Option<Begin> {
     let extra = f.bytes()?.to_vec();
     let (mint, maxt) = (f.i64()?, f.i64()?);
     let files = read_files(&mut f)?;
-    Some(Begin { position, partition_count, extra, mint, maxt, files })
+    let covered = f.u64().unwrap_or(0);
+    Some(Begin { position, partition_count, extra, mint, maxt, files, covered })
 }
 
 fn read_files(f: &mut Fields<'_>) -> Option<BTreeMap<u32, i64>> {
@@ -526,7 +520,8 @@ fn read_frame(head: &Head, kind: u8, body: &[u8]) -> Option<()> {
         kind::PARTITION => {
             let p = usize::try_from(f.u32()?).ok()?;
             let mut partition = tenant.partitions.get(p)?.lock();
-            read_partition(&mut f, &mut partition)?;
+            let usage = read_partition(&mut f, &mut partition)?;
+            head.usage.lock().merge(p, usage);
             let chunks = |s: &MemSeries| {
                 let late = s.rare.iter().flat_map(|late| &late.chunks).map(|c| c.file()).max();
                 s.sealed.iter().map(|c| c.file()).max().max(late)
@@ -560,13 +555,14 @@ fn read_frame(head: &Head, kind: u8, body: &[u8]) -> Option<()> {
     }
 }
 
-fn read_partition(f: &mut Fields<'_>, partition: &mut Partition) -> Option<()> {
+fn read_partition(f: &mut Fields<'_>, partition: &mut Partition) -> Option<Usage> {
     partition.applied = f.u64()?;
-    for _ in 0..f.u32()? {
-        let id = f.id()?;
-        let mut s = MemSeries::new(f.labels()?);
-        s.dropped = f.u32()?;
-        s.sealed = read_sealed(f)?;
+    let (count, mut usage) = (f.u32()? as usize, Usage::default());
+    // The frame contains them, so its length limits the allocation.
+    partition.reserve(count.min(f.0.len() / SERIES_BYTES_MIN));
+    for _ in 0..count {
+        let (id, labels) = (f.id()?, f.packed()?);
+        let mut s = MemSeries { dropped: f.u32()?, sealed: read_sealed(f)?, ..MemSeries::default() };
         s.open = XorEncoder::from_bytes(f.bytes()?).ok()?;
         // Appending and sealing rely on this.
         let open = s.open.first_timestamp().zip(s.open.last());
@@ -584,12 +580,13 @@ fn read_partition(f: &mut Fields<'_>, partition: &mut Partition) -> Option<()> {
         if !(chunks.is_empty() && samples.is_empty()) {
             s.rare = Some(Box::new(Rare { open: None, chunks, samples }));
         }
-        partition.insert(id, s);
+        usage.add(0, labels);
+        partition.insert(id, labels, s);
     }
     if !f.0.is_empty() {
         read_open_histograms(f, partition)?;
     }
-    Some(())
+    Some(usage)
 }
 
 fn read_open_histograms(f: &mut Fields<'_>, partition: &mut Partition) -> Option<()> {

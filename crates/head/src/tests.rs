@@ -212,9 +212,9 @@ fn damaged_snapshots_are_skipped() {
     let (head, _) = open(&disk);
     let l = labels("up", 1);
     apply(&head, 1, &batch_of(&[(&l, 1000, 1.0)]));
-    head.write_snapshot(|| b"one".to_vec()).unwrap();
+    head.write_snapshot(0, || b"one".to_vec()).unwrap();
     apply(&head, 2, &batch_of(&[(&l, 2000, 2.0)]));
-    assert_eq!(head.write_snapshot(|| b"two".to_vec()).unwrap(), 1, "the log is needed from the older one on");
+    assert_eq!(head.write_snapshot(0, || b"two".to_vec()).unwrap(), 1, "the log is needed from the older one on");
     let newest = Path::new("/data/chunks/snapshots").join(format!("{:020}", 2));
     use disk::Disk;
     let file = disk.open(&newest).unwrap();
@@ -295,7 +295,7 @@ proptest! {
                     }
                 }
                 Step::Snapshot => {
-                    head.write_snapshot(Vec::new).unwrap();
+                    head.write_snapshot(0, Vec::new).unwrap();
                 }
                 Step::Restart => {
                     now = now.after_power_loss();
@@ -345,4 +345,50 @@ fn only_long_lists_are_refused_when_the_process_has_no_room() {
     has_room.store(false, Ordering::Relaxed);
     assert!(!selects(up()) && head.label_values("instance", &query).is_err());
     assert!(selects(vec![Matcher::equal("instance", "1")]) && head.label_names(&query).is_ok());
+}
+
+#[test]
+fn series_share_their_labels_also_after_a_restart_and_a_collection() {
+    let disk = SimDisk::new();
+    let (head, _) = open(&disk);
+    let series: Vec<Labels> = (0..10_000).map(|n| labels(&format!("m{}", n / 100), n % 100)).collect();
+    let stored_labels = |head: &Head| -> usize {
+        let tenant = head.tenant(&tenant()).unwrap();
+        tenant.partitions.iter().map(|partition| partition.lock().postings().symbols().len()).sum()
+    };
+    let samples: Vec<_> = (0..).zip(&series).map(|(n, labels)| (labels, if n < 1000 { 2 } else { 1 }, 1.0)).collect();
+    apply(&head, 1, &batch_of(&samples));
+    assert!(stored_labels(&head) <= 16 * 200, "{}", stored_labels(&head));
+    head.write_snapshot(7, Vec::new).unwrap();
+    let (after, recovered) = Head::open(Arc::new(disk.clone()), Path::new("/data"), Limits::default()).unwrap();
+    assert_eq!((stored_labels(&after), after.size(), recovered.covered), (stored_labels(&head), head.size(), 7));
+    assert_eq!([(); 2].map(|()| after.collect_garbage(TimestampMs(2))), [0, 9000]);
+    assert!(stored_labels(&after) <= 16 * 110, "{}", stored_labels(&after));
+    assert_eq!(after.size_of(crate::UsageKey::of_metric(&series[0])).series, 100);
+}
+
+proptest! {
+    #[test]
+    fn series_are_selected_in_the_order_of_their_labels(
+        pairs in proptest::collection::btree_set(proptest::collection::btree_map("[ab]{1,2}", "[aé]{1,2}", 1..4), 1..60),
+    ) {
+        let labels = |pairs: &BTreeMap<String, String>| Labels::from_pairs(pairs.iter().map(|(n, v)| (&**n, &**v)));
+        let mut series: Vec<Labels> = pairs.iter().filter_map(labels).collect();
+        let (head, _) = open(&SimDisk::new());
+        apply(&head, 1, &batch_of(&series.iter().rev().map(|labels| (labels, 1, 1.0)).collect::<Vec<_>>()));
+        let request = SelectRequest {
+            tenant: tenant(),
+            range: TimeRange::new(TimestampMs(0), TimestampMs(2)),
+            matchers: Vec::new(),
+            shard: Shard::ALL,
+            samples: WantedSamples::None,
+            labels: WantedLabels::All,
+            series_max: usize::MAX,
+            deadline: None,
+        };
+        let mut selection = head.select(&request, Order::Labels).unwrap();
+        let selected = std::iter::from_fn(|| selection.next_batch().unwrap()).flatten().map(|s| s.labels);
+        series.sort();
+        prop_assert_eq!(selected.collect::<Vec<_>>(), series);
+    }
 }

@@ -9,7 +9,7 @@ use std::ops::{Add, AddAssign, SubAssign};
 use batch::{Batch, Column, Section};
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
-use model::{Labels, Matcher, PackedLabels, PartitionId, SeriesId, TenantId};
+use model::{Labels, METRIC_NAME, Matcher, PackedLabels, PartitionId, SeriesId, TenantId};
 
 use crate::Head;
 
@@ -25,7 +25,7 @@ pub struct Size {
 }
 
 impl Size {
-    /// Labels count twice: the index has another copy of rare values.
+    /// Labels count twice, which covers a series that shares none of them: each has its entries in the index.
     pub fn of_series(packed_labels: &[u8]) -> Size {
         Size { series: 1, bytes: SERIES_BYTES + 2 * packed_labels.len() as u64 }
     }
@@ -57,11 +57,17 @@ pub struct UsageKey(u64);
 
 impl UsageKey {
     pub fn of_job(labels: &Labels) -> UsageKey {
-        UsageKey(FixedState::default().hash_one(labels.get("job")))
+        UsageKey::of_job_and_metric(labels.packed())[0]
     }
 
     pub fn of_metric(labels: &Labels) -> UsageKey {
-        UsageKey(FixedState::default().hash_one((labels.get("job"), labels.metric_name().unwrap_or_default())))
+        UsageKey::of_job_and_metric(labels.packed())[1]
+    }
+
+    fn of_job_and_metric(labels: PackedLabels<'_>) -> [UsageKey; 2] {
+        let [job, metric] = ["job", METRIC_NAME].map(|name| labels.iter().find(|l| l.name == name).map(|l| l.value));
+        [FixedState::default().hash_one(job), FixedState::default().hash_one((job, metric.unwrap_or_default()))]
+            .map(UsageKey)
     }
 }
 
@@ -74,23 +80,35 @@ pub(crate) struct Usage {
 }
 
 impl Usage {
-    pub(crate) fn add(&mut self, partition: usize, labels: &Labels) {
-        let size = Size::of_series(labels.as_packed());
-        self.total += size;
-        if self.series_by_partition.len() <= partition {
-            self.series_by_partition.resize(partition + 1, 0);
-        }
-        self.series_by_partition[partition] += 1;
-        for key in [UsageKey::of_job(labels), UsageKey::of_metric(labels)] {
+    pub(crate) fn add(&mut self, partition: usize, labels: PackedLabels<'_>) {
+        let size = Size::of_series(labels.as_bytes());
+        self.count(partition, size);
+        for key in UsageKey::of_job_and_metric(labels) {
             *self.by_key.entry(key).or_default() += size;
         }
     }
 
-    pub(crate) fn remove(&mut self, partition: usize, labels: &Labels) {
-        let size = Size::of_series(labels.as_packed());
+    /// Adds the series of `other`, which are all in this partition.
+    pub(crate) fn merge(&mut self, partition: usize, other: Usage) {
+        self.count(partition, other.total);
+        for (key, size) in other.by_key {
+            *self.by_key.entry(key).or_default() += size;
+        }
+    }
+
+    fn count(&mut self, partition: usize, size: Size) {
+        self.total += size;
+        if self.series_by_partition.len() <= partition {
+            self.series_by_partition.resize(partition + 1, 0);
+        }
+        self.series_by_partition[partition] += size.series;
+    }
+
+    pub(crate) fn remove(&mut self, partition: usize, labels: PackedLabels<'_>) {
+        let size = Size::of_series(labels.as_bytes());
         self.total -= size;
         self.series_by_partition[partition] -= 1;
-        for key in [UsageKey::of_job(labels), UsageKey::of_metric(labels)] {
+        for key in UsageKey::of_job_and_metric(labels) {
             let left = self.by_key.get_mut(&key).expect("the series was added");
             *left -= size;
             if left.series == 0 {
@@ -142,19 +160,8 @@ impl Head {
             }
             let partition = partition.lock();
             let refs = partition.select(matchers, partition.bounds()).unwrap_or_default();
-            found.extend(refs.into_iter().take(count - found.len()).map(|r| partition.get(r).labels.clone()));
+            found.extend(refs.into_iter().take(count - found.len()).map(|r| partition.postings().labels(r)));
         }
         found
-    }
-
-    /// Counts the series of a snapshot that was just loaded.
-    pub(crate) fn count_usage(&self) {
-        for tenant in self.tenants.read().values() {
-            for (number, partition) in tenant.partitions.iter().enumerate() {
-                let partition = partition.lock();
-                let mut usage = self.usage.lock();
-                partition.series().iter().for_each(|series| usage.add(number, &series.labels));
-            }
-        }
     }
 }

@@ -105,6 +105,22 @@ impl<'a> PackedLabels<'a> {
         self.0
     }
 
+    /// Iterates over labels in the order of names.
+    pub fn iter(self) -> LabelsIter<'a> {
+        LabelsIter(self.0)
+    }
+
+    /// Returns each label as a set of its own. Their bytes, joined, are those of the whole set.
+    pub fn split(self) -> impl Iterator<Item = PackedLabels<'a>> {
+        let mut rest = self.0;
+        std::iter::from_fn(move || {
+            let (_, after) = take_text(take_text(rest)?.1)?;
+            let (label, after) = rest.split_at(rest.len() - after.len());
+            rest = after;
+            Some(PackedLabels(label))
+        })
+    }
+
     /// Copies them into an owned set.
     pub fn to_labels(self) -> Labels {
         Labels(self.0.into())
@@ -139,6 +155,11 @@ impl Labels {
     /// The packed bytes, in the layout described at the top of this module.
     pub fn as_packed(&self) -> &[u8] {
         &self.0
+    }
+
+    /// Borrows the set.
+    pub fn packed(&self) -> PackedLabels<'_> {
+        PackedLabels(&self.0)
     }
 
     /// Iterates over labels in the order of names.

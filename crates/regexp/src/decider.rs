@@ -1,6 +1,7 @@
 //! Tests texts by comparison if that is sufficient, otherwise with an automaton.
 
 use std::collections::HashSet;
+use std::sync::LazyLock;
 
 use regex_automata::{Anchored, Input, meta};
 
@@ -53,7 +54,8 @@ pub(crate) enum Decider {
 pub(crate) struct Automaton {
     pub(crate) prefix: String,
     pub(crate) suffix: String,
-    pub(crate) engine: meta::Regex,
+    /// Built on first use if that cannot fail. A configuration may have thousands, of which few are ever run.
+    pub(crate) engine: LazyLock<meta::Regex, Box<dyn FnOnce() -> meta::Regex + Send>>,
 }
 
 impl Automaton {

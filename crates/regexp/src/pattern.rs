@@ -1,8 +1,10 @@
 //! Compiles a pattern: parses it, adds anchors, looks for shortcuts, and builds an automaton only if necessary.
 
+use std::sync::LazyLock;
+
 use regex_automata::meta;
 use regex_automata::nfa::thompson::WhichCaptures;
-use regex_syntax::hir::{Hir, HirKind, Look};
+use regex_syntax::hir::{Class, Hir, HirKind, Look};
 
 use crate::LazyEngine;
 use crate::decider::{Automaton, Decider, Literals};
@@ -18,6 +20,11 @@ const NFA_BYTES_MAX: usize = 10 << 20;
 
 /// Memory limit for a search with groups, which needs states times groups in the worst case.
 const GROUPS_BYTES_MAX: usize = 128 << 20;
+
+/// An expression whose NFA is certainly below this size, and that has few groups, is within both limits.
+const SMALL_NFA_BYTES: usize = 1 << 20;
+const SMALL_GROUPS: usize = 64;
+const _: () = assert!(SMALL_NFA_BYTES < NFA_BYTES_MAX && SMALL_NFA_BYTES < GROUPS_BYTES_MAX / SMALL_GROUPS);
 
 /// Expressions with more nesting levels are compiled on a separate stack.
 const LEVELS_ON_STACK: usize = 200;
@@ -42,13 +49,13 @@ pub(crate) struct Compiled {
     pub(crate) names: Vec<Option<Box<str>>>,
     /// The whole expression, if groups may be requested.
     hir: Option<Hir>,
-    engine: LazyEngine,
+    pub(crate) engine: LazyEngine,
 }
 
 /// The purpose of an expression.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Use {
-    /// Mainly testing. The automaton with groups is built on first use.
+    /// Mainly testing. The automaton with groups may turn out to be too large on first use.
     Testing,
     /// Replacing. Compilation fails if that automaton would be too large.
     Replacing,
@@ -106,6 +113,10 @@ impl Compiled {
             HirKind::Capture(_) => names.len() <= 2,
             _ => names.len() == 1,
         };
+        let is_small = names.len() <= SMALL_GROUPS
+            && levels_at_most(&body, LEVELS_ON_STACK / 2)
+            && nfa_bytes_at_most(&body) <= SMALL_NFA_BYTES;
+        let known_empty = matches_empty(&body);
         let whole = (!groups_are_whole).then(|| between(true, body.clone(), true));
         let decider = if let Some(texts) = shape::texts(&body) {
             Decider::Literals(Literals::new(texts))
@@ -115,15 +126,21 @@ impl Compiled {
             let (prefix, suffix) = (prefix.clone(), shape::suffix(&body));
             let open = shape::open_ends(body);
             let hir = between(!open.start, open.hir, !open.end);
-            let engine = build(&hir, WhichCaptures::None, NFA_BYTES_MAX).ok_or_else(|| too_large(source))?;
-            Decider::Engine(Automaton { prefix, suffix, engine })
+            let build = move || build(&hir, WhichCaptures::None, NFA_BYTES_MAX);
+            let engine: Box<dyn FnOnce() -> meta::Regex + Send> = if is_small {
+                Box::new(move || build().expect("it is below the limit"))
+            } else {
+                let engine = build().ok_or_else(|| too_large(source))?;
+                Box::new(move || engine)
+            };
+            Decider::Engine(Automaton { prefix, suffix, engine: LazyLock::new(engine) })
         };
-        let matches_empty = decider.is_match("");
+        let matches_empty = known_empty.unwrap_or_else(|| decider.is_match(""));
         let engine = LazyEngine::new();
         let anchored = true;
         let compiled =
             Compiled { pattern, decider, prefix, matches_empty, anchored, groups_are_whole, names, hir: whole, engine };
-        if purpose == Use::Replacing && compiled.hir.is_some() && compiled.engine().is_none() {
+        if purpose == Use::Replacing && !is_small && compiled.hir.is_some() && compiled.engine().is_none() {
             return Err(too_large(source));
         }
         Ok(compiled)
@@ -132,7 +149,9 @@ impl Compiled {
     /// `hir` can match anywhere.
     fn floating(pattern: String, source: &[u8], hir: Hir, names: Vec<Option<Box<str>>>) -> Result<Compiled, Error> {
         let engine = build_with_groups(&hir, names.len()).ok_or_else(|| too_large(source))?;
-        let anywhere = Automaton { prefix: String::new(), suffix: String::new(), engine: engine.clone() };
+        let same = engine.clone();
+        let anywhere =
+            Automaton { prefix: String::new(), suffix: String::new(), engine: LazyLock::new(Box::new(|| same)) };
         let decider = Decider::Engine(anywhere);
         let matches_empty = decider.is_match("");
         let prefix = String::new();
@@ -192,6 +211,30 @@ fn build(hir: &Hir, captures: WhichCaptures, nfa_bytes_max: usize) -> Option<met
     // The compiler of the NFA is recursive, with frames of about a kilobyte per level.
     let deep = std::thread::Builder::new().stack_size(DEEP_STACK_BYTES);
     std::thread::scope(|scope| deep.spawn_scoped(scope, build).ok()?.join().ok().flatten())
+}
+
+/// Whether the empty text matches; `None` if only an automaton can tell.
+fn matches_empty(hir: &Hir) -> Option<bool> {
+    match hir.properties().minimum_len()? {
+        0 => hir.properties().look_set().is_empty().then_some(true),
+        _ => Some(false),
+    }
+}
+
+/// A generous upper bound for the size of the NFA. A range of characters becomes up to 21 sequences of UTF-8.
+fn nfa_bytes_at_most(hir: &Hir) -> usize {
+    const STATE_BYTES: usize = 64;
+    const RANGE_STATES: usize = 64;
+    let subs = hir.kind().subs().iter().map(nfa_bytes_at_most).fold(2 * STATE_BYTES, usize::saturating_add);
+    match hir.kind() {
+        HirKind::Literal(literal) => literal.0.len().saturating_add(2).saturating_mul(2 * STATE_BYTES),
+        HirKind::Class(Class::Unicode(class)) => (class.ranges().len() + 1) * RANGE_STATES * STATE_BYTES,
+        HirKind::Class(Class::Bytes(class)) => (class.ranges().len() + 1) * STATE_BYTES,
+        HirKind::Repetition(repeat) => {
+            subs.saturating_mul((repeat.max.unwrap_or(repeat.min) as usize).saturating_add(1))
+        }
+        HirKind::Empty | HirKind::Look(_) | HirKind::Capture(_) | HirKind::Concat(_) | HirKind::Alternation(_) => subs,
+    }
 }
 
 fn levels_at_most(hir: &Hir, levels: usize) -> bool {

@@ -229,3 +229,14 @@ apiA",
         fuzzing::fuzz_regexp(&bytes);
     }
 }
+
+/// A reload checks thousands of these.
+#[test]
+fn automata_of_usual_relabelling_rules_are_built_on_first_use() {
+    let regexp = Regexp::wrapped(r"([^:]+)(?::\d+)?;(\d+)").unwrap();
+    let crate::decider::Decider::Engine(automaton) = &regexp.0.decider else { panic!("no automaton") };
+    let built = || (std::sync::LazyLock::get(&automaton.engine).is_some(), regexp.0.engine.get().is_some());
+    assert_eq!((built(), regexp.matches_empty()), ((false, false), false));
+    assert_eq!(regexp.captures("a:1;2").unwrap().group(2), Some("2"));
+    assert_eq!(built(), (true, true));
+}

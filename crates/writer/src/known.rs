@@ -6,15 +6,14 @@ use hashbrown::{HashSet, HashTable};
 use model::SeriesId;
 use parking_lot::Mutex;
 
-/// A bounded set of series ids, by 64 of their bits. After a collision the writer omits a definition, and the replica
+/// A bounded set of series ids, by 63 of their bits. After a collision the writer omits a definition, and the replica
 /// asks for it.
 ///
 /// Each partition has a part with its own lock. A request looks up all its series of a partition under one lock.
 /// Locking for each series would move the lock between cores each time, and cost more than everything else in the
 /// writer.
 ///
-/// Each part has two generations. When the young one is full it becomes the old one, and ids of the previous old one
-/// that were not used since are forgotten.
+/// [`KnownSeries::forget_unused`] removes the series that have ended. A full part takes no more series.
 pub(crate) struct KnownSeries {
     parts: Box<[Mutex<Part>]>,
     per_part_max: usize,
@@ -22,15 +21,24 @@ pub(crate) struct KnownSeries {
     epoch: AtomicU64,
 }
 
-#[derive(Default)]
-struct Part {
-    young: HashTable<u64>,
-    old: HashTable<u64>,
+/// Keys, each with the bit [`USED`].
+type Part = HashTable<u64>;
+
+/// Set if the series was used since the last call of [`KnownSeries::forget_unused`].
+const USED: u64 = 1 << 32;
+
+/// The bits of an id that are stored. The top bits of an id are the partition.
+fn key(id: SeriesId) -> u64 {
+    id.0 as u64 | USED
 }
 
-/// The bits of an id that are stored. The top bits are the partition.
-fn key(id: SeriesId) -> u64 {
-    id.0 as u64
+/// How a full part treats a series that it does not have.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum WhenFull {
+    /// Most such series are old ones that found no room. Replicas ask for the definitions of the others.
+    AssumeKnown,
+    /// The series is checked and defined.
+    AssumeUnknown,
 }
 
 /// The unknown series of a request, by their keys.
@@ -67,7 +75,6 @@ impl SeenSeries {
 }
 
 impl KnownSeries {
-    /// At most `max` series in each of two generations; nine bytes each.
     pub(crate) fn new(partition_count: u32, max: usize) -> KnownSeries {
         let per_part_max = (max / partition_count as usize).max(1);
         KnownSeries {
@@ -83,12 +90,13 @@ impl KnownSeries {
     }
 
     /// Returns the series that are not known.
-    pub(crate) fn unknown(&self, seen: &SeenSeries) -> UnknownSeries {
+    pub(crate) fn unknown(&self, seen: &SeenSeries, when_full: WhenFull) -> UnknownSeries {
         let mut unknown = UnknownSeries::default();
         for (part, keys) in self.parts.iter().zip(&seen.keys).filter(|(_, keys)| !keys.is_empty()) {
             let mut part = part.lock();
+            let assumes_known = when_full == WhenFull::AssumeKnown && part.len() >= self.per_part_max;
             for key in keys {
-                if !part.contains(*key, self.per_part_max, &self.epoch) {
+                if !mark_used(&mut part, *key) && !assumes_known {
                     unknown.0.insert(*key);
                 }
             }
@@ -102,43 +110,40 @@ impl KnownSeries {
     }
 
     pub(crate) fn insert(&self, id: SeriesId) {
-        self.part(id).lock().insert(key(id), self.per_part_max, &self.epoch);
+        let (key, mut part) = (key(id), self.part(id).lock());
+        if !mark_used(&mut part, key) && part.len() < self.per_part_max {
+            part.insert_unique(key, key, |k| *k | USED);
+        }
     }
 
     pub(crate) fn remove(&self, id: SeriesId) {
         let (key, mut part) = (key(id), self.part(id).lock());
         self.epoch.fetch_add(1, Ordering::AcqRel);
-        let Part { young, old } = &mut *part;
-        for table in [young, old] {
-            if let Ok(entry) = table.find_entry(key, |k| *k == key) {
-                entry.remove();
-            }
+        if let Ok(entry) = part.find_entry(key, |k| *k | USED == key) {
+            entry.remove();
         }
+    }
+
+    /// Forgets the series that were not used since the last call.
+    pub(crate) fn forget_unused(&self) {
+        for part in &self.parts {
+            let mut part = part.lock();
+            part.retain(|key| std::mem::replace(key, *key & !USED) & USED != 0);
+            part.shrink_to_fit(|k| *k | USED);
+        }
+        // Scrapers look their series up again, which marks them as used.
+        self.epoch.fetch_add(1, Ordering::AcqRel);
     }
 }
 
-impl Part {
-    fn contains(&mut self, key: u64, max: usize, epoch: &AtomicU64) -> bool {
-        if self.young.find(key, |k| *k == key).is_some() {
-            return true;
-        }
-        let in_old = self.old.find(key, |k| *k == key).is_some();
-        if in_old {
-            self.insert(key, max, epoch);
-        }
-        in_old
+/// Returns whether the part has the key.
+fn mark_used(part: &mut Part, key: u64) -> bool {
+    let Some(found) = part.find_mut(key, |k| *k | USED == key) else { return false };
+    // A needless write would make the processor store the cache line again.
+    if *found != key {
+        *found = key;
     }
-
-    fn insert(&mut self, key: u64, max: usize, epoch: &AtomicU64) {
-        if self.young.find(key, |k| *k == key).is_some() {
-            return;
-        }
-        if self.young.len() >= max {
-            self.old = std::mem::take(&mut self.young);
-            epoch.fetch_add(1, Ordering::AcqRel);
-        }
-        self.young.insert_unique(key, key, |k| *k);
-    }
+    true
 }
 
 #[cfg(test)]
@@ -149,7 +154,7 @@ mod tests {
         let mut seen = SeenSeries::default();
         seen.clear(16);
         seen.push(id);
-        !known.unknown(&seen).contains(id)
+        !known.unknown(&seen, WhenFull::AssumeUnknown).contains(id)
     }
 
     #[test]
@@ -161,8 +166,9 @@ mod tests {
             known.insert(id(n));
             assert!(is_known(&known, id(0)), "{n}");
             assert!(is_known(&known, id(n)), "{n}");
+            known.forget_unused();
         }
-        assert!(!is_known(&known, id(1)));
+        assert!(!is_known(&known, id(38)));
         known.remove(id(0));
         assert!(!is_known(&known, id(0)));
     }
@@ -175,7 +181,7 @@ mod tests {
         let mut seen = SeenSeries::default();
         seen.clear(4);
         ids.iter().for_each(|id| seen.push(*id));
-        let unknown = known.unknown(&seen);
+        let unknown = known.unknown(&seen, WhenFull::AssumeKnown);
         for (n, id) in ids.iter().enumerate() {
             assert_eq!(unknown.contains(*id), n % 3 != 0, "{n}");
         }

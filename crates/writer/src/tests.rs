@@ -87,6 +87,24 @@ async fn write(writer: &Writer, series: Series) -> Result<storage::AppendOutcome
 }
 
 #[tokio::test]
+async fn labels_are_sent_once_also_for_more_series_than_the_writer_remembers() {
+    let replica = SharedReplica::default();
+    let member = replica.clone();
+    let limits = Limits { known_series_max: 64, ..Limits::default() };
+    let writer = replying(move |batch| member.lock().unwrap().push(batch), limits);
+    let series = |count, round| (0..count).map(|n| (labels(n), vec![(NOW.0 + round, 1.0)])).collect::<Vec<_>>();
+    for (round, count) in [(0, 1000), (1, 1000), (2, 1010), (3, 1010)] {
+        assert_eq!(write(&writer, Series(series(count, round))).await.unwrap().stored_samples, u64::from(count));
+        assert_eq!(replica.lock().unwrap().definitions, count as usize);
+    }
+    // An invalid series is rejected although it was taken for a known one.
+    let long = Labels::from_pairs([("n", "x".repeat(300 << 10).as_str())]).unwrap();
+    let outcome = write(&writer, Series([series(10, 4), vec![(long, vec![(NOW.0, 1.0)])]].concat())).await.unwrap();
+    assert_eq!((outcome.stored_samples, outcome.rejections[0].reason), (10, RejectReason::InvalidLabels));
+    assert!(Limits::within(Some(4 << 30)).known_series_max > 20_000_000);
+}
+
+#[tokio::test]
 async fn labels_are_sent_once_and_again_on_request() {
     let (replica, writer) = writer();
     for round in 0..3 {

@@ -18,6 +18,7 @@ use tokio::time::MissedTickBehavior;
 
 use crate::delivery::{Delivery, NotDelivered, parse};
 use crate::encode::{Admission, Buffers, Encoded, EncodedBatch, Pass, SampleSink};
+use crate::known::WhenFull;
 use crate::outgoing::{Coalesce, LimitedSeries, Outgoing, Stats};
 use crate::routing::Routing;
 
@@ -28,6 +29,12 @@ const ATTEMPTS_MAX: usize = 4;
 /// Buffers kept for later requests; each is as large as the largest request that used it.
 const BUFFERS_MAX: usize = 8;
 
+/// Series that were not written for one to two of these periods are forgotten, and defined again if they return.
+const FORGET_PERIOD: Duration = Duration::from_secs(30 * 60);
+
+/// The memory of a remembered series, if its table has just grown.
+const KNOWN_SERIES_BYTES: u64 = 21;
+
 /// How often deadlines and resends are checked.
 const TICK: Duration = Duration::from_millis(250);
 
@@ -37,7 +44,7 @@ pub struct Limits {
     pub window: DurationMs,
     /// How far ahead of the clock samples may be.
     pub ahead: DurationMs,
-    /// Series whose definitions are remembered as sent, at 18 bytes each.
+    /// Series whose definitions are remembered as sent. Beyond these, a new series costs another call.
     pub known_series_max: usize,
     /// Limits and timeouts of batches in flight.
     pub in_flight: replication::writer::Limits,
@@ -64,7 +71,7 @@ impl Default for Limits {
         Limits {
             window: DurationMs::hours(3),
             ahead: DurationMs::mins(10),
-            known_series_max: 4_000_000,
+            known_series_max: 256_000_000,
             in_flight: replication::writer::Limits::default(),
             definition_bytes_max: 64 << 20,
             coalesce: CoalesceLimits {
@@ -78,6 +85,13 @@ impl Default for Limits {
 }
 
 impl Limits {
+    /// The limits for a process with this much memory. Remembered series take at most a tenth of it.
+    pub fn within(memory_bytes: Option<u64>) -> Limits {
+        let usual = Limits::default();
+        let fitting = memory_bytes.and_then(|bytes| usize::try_from(bytes / 10 / KNOWN_SERIES_BYTES).ok());
+        Limits { known_series_max: fitting.unwrap_or(usual.known_series_max), ..usual }
+    }
+
     /// Panics if limits contradict each other.
     fn validate(&self) {
         let in_flight = &self.in_flight;
@@ -198,12 +212,12 @@ impl Writer {
         source: &(impl SampleSource + Sync + ?Sized),
         admission: Admission,
     ) -> Result<AppendOutcome, AppendError> {
-        let mut coalesce = Coalesce::Yes;
+        let (mut coalesce, mut when_full) = (Coalesce::Yes, WhenFull::AssumeKnown);
         let mut failure = "a replica keeps asking for definitions of series that the request no longer has";
         for _ in 0..ATTEMPTS_MAX {
             let routing = self.outgoing.routing().map_err(|e| AppendError::Unavailable(e.to_string()))?;
             let mut encoding = Some(self.outgoing.encoding_started(tenant));
-            let encoded = self.encode(&routing, tenant, source, admission)?;
+            let encoded = self.encode(&routing, tenant, source, admission, when_full)?;
             let mut outcome = AppendOutcome {
                 stored_samples: 0,
                 stored_histograms: 0,
@@ -229,7 +243,10 @@ impl Writer {
                         add_limited(&mut outcome, delivered.limited);
                     }
                     Err(NotDelivered::Failed(e)) => return Err(e),
-                    Err(NotDelivered::Undefined) => break,
+                    Err(NotDelivered::Undefined) => {
+                        when_full = WhenFull::AssumeUnknown;
+                        break;
+                    }
                     Err(NotDelivered::SendAlone) => {
                         coalesce = Coalesce::No;
                         break;
@@ -263,10 +280,11 @@ impl Writer {
         tenant: &TenantId,
         source: &(impl SampleSource + ?Sized),
         admission: Admission,
+        when_full: WhenFull,
     ) -> Result<Encoded, AppendError> {
         let buffers = self.buffers.lock().pop().unwrap_or_default();
         let (encoded, buffers) = self.walk(routing, tenant, source, admission, Pass::AssumeKnown, buffers)?;
-        let unknown = routing.known.unknown(&buffers.seen);
+        let unknown = routing.known.unknown(&buffers.seen, when_full);
         let (encoded, buffers) = if unknown.is_empty() {
             (encoded, buffers)
         } else {
@@ -336,7 +354,7 @@ fn add_limited(outcome: &mut AppendOutcome, (limited, sample_count): (LimitedSer
 async fn run_timer(outgoing: Weak<Outgoing>, mut map: watch::Receiver<Arc<ClusterMap>>) {
     let mut ticks = tokio::time::interval(TICK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut is_followed = true;
+    let (mut is_followed, mut forgotten_at) = (true, tokio::time::Instant::now());
     loop {
         let newer = tokio::select! {
             // Cancel-safe because both futures keep their state when dropped.
@@ -350,6 +368,12 @@ async fn run_timer(outgoing: Weak<Outgoing>, mut map: watch::Receiver<Arc<Cluste
         match newer {
             Some(map) => outgoing.follow(&map),
             None => outgoing.tick(),
+        }
+        if forgotten_at.elapsed() >= FORGET_PERIOD
+            && let Ok(routing) = outgoing.routing()
+        {
+            forgotten_at = tokio::time::Instant::now();
+            drop(tokio::task::spawn_blocking(move || routing.known.forget_unused()));
         }
     }
 }

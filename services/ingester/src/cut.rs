@@ -76,12 +76,12 @@ impl Ingester {
 }
 
 impl Cut<'_> {
-    /// Writes the block `ulid` into `folder`. Memory holds the labels and references of all series, and the chunks of a
+    /// Writes the block `ulid` into `folder`. Memory holds the distinct labels, the references of all series, and the chunks of a
     /// few hundred.
     pub(crate) fn write(&self, folder: &Path, ulid: Ulid) -> Result<Written, CutError> {
         let mut symbols = SymbolsBuilder::default();
         let mut known = Vec::new();
-        self.for_each_series(WantedSamples::None, |s| {
+        self.for_each_series(WantedSamples::None, Order::Any, |s| {
             known.push(s.id);
             symbols.add_labels(&s.labels)?;
             Ok(())
@@ -95,7 +95,7 @@ impl Cut<'_> {
         let mut writer = block::Writer::create(disk, folder, ulid, self.range, symbols.finish(), limits)?;
         let mut written = 0;
         let mut undecodable = 0;
-        let added = self.for_each_series(WantedSamples::All, |s| {
+        let added = self.for_each_series(WantedSamples::All, Order::Labels, |s| {
             // A range that is not sealed may get new series meanwhile. The block lacks their symbols.
             if known.binary_search(&s.id).is_err() {
                 return Ok(());
@@ -141,6 +141,7 @@ impl Cut<'_> {
     fn for_each_series(
         &self,
         samples: WantedSamples,
+        order: Order,
         mut f: impl FnMut(Series) -> Result<(), CutError>,
     ) -> Result<usize, CutError> {
         let request = SelectRequest {
@@ -153,7 +154,7 @@ impl Cut<'_> {
             series_max: usize::MAX,
             deadline: None,
         };
-        let mut selection = self.head.select(&request, Order::Labels)?;
+        let mut selection = self.head.select(&request, order)?;
         if self.skip_damaged {
             selection = selection.without_damaged();
         }

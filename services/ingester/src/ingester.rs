@@ -33,9 +33,6 @@ pub(crate) const TIME_MAX: i64 = 1 << 46;
 /// How often the ingester checks whether a snapshot is due.
 const SNAPSHOT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A snapshot is due when the log has grown by this many times its size, so that snapshots cost less than the log.
-const LOG_PER_SNAPSHOT: u64 = 2;
-
 /// A snapshot that is written because of the time is at most this many times the log since the last one.
 const TIMED_SNAPSHOT_PER_LOG: u64 = 4;
 
@@ -345,12 +342,12 @@ impl Ingester {
         self.pipeline.write().stop();
     }
 
-    /// Whether the log has grown enough since the last snapshot.
+    /// Whether the log has grown by the size of the last snapshot. So snapshots cost no more than the log, and a
+    /// restart reads no more log than snapshot.
     pub fn snapshot_is_due(&self) -> bool {
         let logged = self.shared.logged_bytes.load(Ordering::Relaxed);
         // The log has to hold two intervals, and what arrives while a snapshot is written.
-        let proportional =
-            self.shared.head.snapshot_bytes().saturating_mul(LOG_PER_SNAPSHOT).min(self.log_bytes_max / 4);
+        let proportional = self.shared.head.snapshot_bytes().min(self.log_bytes_max / 4);
         logged >= self.snapshot_after_bytes && logged as u64 >= proportional
     }
 
@@ -370,9 +367,14 @@ impl Ingester {
         let mut state = self.snapshot.lock();
         let logged = self.shared.logged_bytes.load(Ordering::Relaxed);
         let freed = *self.freed_before.lock();
+        let covered = {
+            let group = self.shared.lock();
+            group.core.covered().min(group.core.durable().data_position)
+        };
         // The state may be newer than the samples. A restart replays the log from the samples' position, and an older
         // record never sets the state back.
-        let older = self.shared.head.write_snapshot(|| records::encode_state(self.shared.lock().core.durable()))?;
+        let durable = || records::encode_state(self.shared.lock().core.durable());
+        let older = self.shared.head.write_snapshot(covered, durable)?;
         self.shared.logged_bytes.fetch_sub(logged, Ordering::Relaxed);
         *self.shared.snapshot_position.lock() = older;
         self.shared.request_truncation();

@@ -428,7 +428,8 @@ impl LogThread {
         let expired = self.log.first_within(self.shared.kept_for_peers_bytes.load(Ordering::Relaxed)) - 1;
         let (to, covered) = {
             let group = self.shared.lock();
-            (group.core.truncatable(snapshot, expired), group.core.covered())
+            // After a start, the core's floor can be later than the position that the older snapshot needs.
+            (group.core.truncatable(snapshot, expired).min(snapshot), group.core.covered())
         };
         let cuts_off_peer = to > covered && expired >= self.log.first();
         if cuts_off_peer && !self.has_cut_off_peer {

@@ -2,8 +2,8 @@
 //! threads.
 //!
 //! A group of one replays only the log after the snapshot, and continues with the readable part if something is
-//! damaged. A member of a larger group reads the whole log, because its peers request batches by name. If something is
-//! damaged, opening fails.
+//! damaged. A member of a larger group also reads the batches that a peer lacked when the snapshot was written, because
+//! peers request them by name. If something is damaged, opening fails.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -21,8 +21,8 @@ use crate::group::Core;
 use crate::ingester::OpenError;
 use crate::records::{self, RecordError};
 
-/// Number of threads that apply batches. Each partition belongs to one of them.
-const WORKERS: usize = 2;
+/// Maximum number of threads that apply batches, one per core. Each partition belongs to one of them.
+const WORKERS_MAX: usize = 8;
 /// Maximum number of queued batches per thread. They take at most 64 MiB, and usually 8 MiB.
 const QUEUE_MAX: usize = 32;
 
@@ -101,17 +101,18 @@ pub(crate) fn open(config: &Config, limits: Limits) -> Result<Opened, OpenError>
     let alone = is_alone(&config.entry) && base.as_ref().is_none_or(|base| is_alone(&base.state.entry));
     let mut core = CoreRecovery::begin(config.replica.clone(), base.as_ref(), limits, Rules::ALL);
     // Includes the record at the snapshot's position, which shows whether the log still reaches that far.
-    let read_from = if alone { from.position.max(1) } else { 1 };
+    let read_from = if alone { from.position } else { from.position.min(from.covered) }.max(1);
+    let worker_count = std::thread::available_parallelism().map_or(1, usize::from).min(WORKERS_MAX);
     let mut failure = None;
     config.progress.begin(wal::bytes_from(&*config.disk, &folder.join("log"), read_from)?);
     let mut log = std::thread::scope(|scope| -> Result<Log, OpenError> {
         let mut workers = Vec::new();
         let mut senders: Vec<SyncSender<Replayed>> = Vec::new();
-        for worker in 0..WORKERS {
+        for worker in 0..worker_count {
             let (sender, batches) = sync_channel(QUEUE_MAX);
             senders.push(sender);
             let head = &head;
-            workers.push(scope.spawn(move || replay(head, worker, batches)));
+            workers.push(scope.spawn(move || replay(head, |partition| partition % worker_count == worker, batches)));
         }
         let mut replayer = Replayer {
             head: &head,
@@ -277,13 +278,17 @@ impl Replayer<'_> {
     }
 }
 
-fn replay(head: &Head, worker: usize, batches: std::sync::mpsc::Receiver<Replayed>) -> Result<Applied, head::Error> {
+fn replay(
+    head: &Head,
+    is_own: impl Fn(usize) -> bool,
+    batches: std::sync::mpsc::Receiver<Replayed>,
+) -> Result<Applied, head::Error> {
     let mut applied = Applied::default();
     for (position, batch, state) in batches {
         let keep = |at: TimestampMs| state.as_ref().is_none_or(|state| !state.discards(at));
         let keep: Option<head::Keep<'_>> = if state.is_some() { Some(&keep) } else { None };
         for section in batch.sections() {
-            if section.partition.0 as usize % WORKERS == worker {
+            if is_own(section.partition.0 as usize) {
                 applied.add(head.replay_section(position, section, keep)?);
             }
         }

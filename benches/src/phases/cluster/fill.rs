@@ -9,6 +9,7 @@ use crate::system::Kind;
 
 /// Seconds from the start with an empty disk until the ingester holds everything and acknowledges writes.
 pub(crate) const FILLED: &str = "seconds until an empty ingester holds everything";
+pub(crate) const FILL_RATE: &str = "samples that it copies per second";
 /// The ingester that loses its disk.
 const LOST: &str = "ingester-2";
 
@@ -17,11 +18,12 @@ pub(super) fn measure(bench: &Bench, run: usize, report: &mut Report) -> Result<
     eprintln!("{}: {}", Phase::Fill.id(), system.title());
     let (fleet, history) = (bench.fleet(bench.scale.targets), History::recent(bench.scale.minutes));
     let mut processes = Processes::start(bench, &system, &fleet)?;
-    let sent = bench.send(processes.write_address(), fleet.targets(), history, 1)?;
+    let sent = bench.send(processes.write_address(), fleet.targets(), history, 10)?;
     processes.finish_writing()?;
     let seconds = processes.replace_disk(LOST)?;
     let mut note = |metric, value, unit| report.note(run, &system, (Phase::Fill.id(), metric), value, unit);
     note(FILLED, seconds, Unit::Seconds)?;
+    note(FILL_RATE, sent.samples as f64 / seconds, Unit::SamplesPerSecond)?;
     note("samples", sent.samples as f64, Unit::Number)?;
     // The new member and one other answer for the group.
     processes.signal("ingester-1", "STOP")?;

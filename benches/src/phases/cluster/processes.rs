@@ -41,18 +41,35 @@ pub(super) struct Processes {
     /// gRPC addresses; empty without a cluster.
     rulers: Vec<String>,
     folder: PathBuf,
+    /// Further flags of ingesters.
+    ingester_flags: Vec<String>,
 }
 
 impl Processes {
     /// Starts a system without data, and waits until each process is ready.
     pub(super) fn start(bench: &Bench, system: &System, fleet: &Fleet) -> Result<Processes> {
+        Processes::start_with(bench, system, fleet, Vec::new())
+    }
+
+    pub(super) fn start_with(
+        bench: &Bench,
+        system: &System,
+        fleet: &Fleet,
+        ingester_flags: Vec<String>,
+    ) -> Result<Processes> {
         let folder = bench.work.join(system.kind.id());
         if folder.exists() {
             std::fs::remove_dir_all(&folder).with_context(|| format!("empty {}", folder.display()))?;
         }
         std::fs::create_dir_all(&folder).with_context(|| format!("create {}", folder.display()))?;
-        let mut processes =
-            Processes { nodes: Vec::new(), write: String::new(), query: String::new(), rulers: Vec::new(), folder };
+        let mut processes = Processes {
+            nodes: Vec::new(),
+            write: String::new(),
+            query: String::new(),
+            rulers: Vec::new(),
+            folder,
+            ingester_flags,
+        };
         match system.kind {
             Kind::Cluster3 => processes.start_cluster(system, 3)?,
             Kind::Cluster12 => processes.start_cluster(system, 12)?,
@@ -105,7 +122,8 @@ impl Processes {
         self.wait_until_ready()
     }
 
-    fn add(&mut self, role: &'static str, name: String, ports: [u16; 2], command: Command) -> Result<()> {
+    fn add(&mut self, role: &'static str, name: String, ports: [u16; 2], mut command: Command) -> Result<()> {
+        command.args(self.ingester_flags.iter().filter(|_| role == "ingester"));
         let process = Process::start(&command, &self.log(&name))?;
         self.nodes.push(Node { role, name, ports, command, process });
         Ok(())
@@ -190,12 +208,49 @@ impl Processes {
         node.with_context(|| format!("no node {name}"))?.process.signal(signal)
     }
 
+    fn node(&mut self, name: &str) -> Result<&mut Node> {
+        self.nodes.iter_mut().find(|node| node.name == name).with_context(|| format!("no node {name}"))
+    }
+
+    pub(super) fn kill(&mut self, name: &str) -> Result<()> {
+        self.node(name)?.process.kill()
+    }
+
+    /// Starts a killed node again, and waits until all are ready.
+    pub(super) fn restart(&mut self, name: &str) -> Result<()> {
+        let log = self.log(name);
+        let node = self.node(name)?;
+        node.process = Process::start(&node.command, &log)?;
+        self.wait_until_ready()
+    }
+
+    pub(super) fn has_logged(&self, name: &str, text: &str) -> bool {
+        std::fs::read_to_string(self.log(name)).is_ok_and(|log| log.contains(text))
+    }
+
+    fn get(&self, name: &str, path: &str) -> Result<String> {
+        let node = self.nodes.iter().find(|node| node.name == name).with_context(|| format!("no node {name}"))?;
+        let response = Client::new(&format!("127.0.0.1:{}", node.ports[0]), Duration::from_secs(60)).get(path)?;
+        Ok(String::from_utf8_lossy(&response.body).into_owned())
+    }
+
+    /// The value of a metric without labels.
+    pub(super) fn metric(&self, name: &str, metric: &str) -> Result<f64> {
+        let text = self.get(name, "/metrics")?;
+        let value = text.lines().find_map(|line| line.strip_prefix(metric)?.strip_prefix(' ')?.parse().ok());
+        value.with_context(|| format!("{name} has no {metric}"))
+    }
+
+    pub(super) fn is_copying(&self, name: &str) -> Result<bool> {
+        Ok(self.get(name, "/-/ready")?.contains("copying"))
+    }
+
     /// Kills an ingester and starts it with an empty disk. Returns the seconds until its group is complete again.
     pub(super) fn replace_disk(&mut self, name: &str) -> Result<f64> {
         let log = self.log(name);
-        let node = self.nodes.iter_mut().find(|node| node.name == name).with_context(|| format!("no node {name}"))?;
-        node.process.kill()?;
+        self.kill(name)?;
         std::fs::remove_dir_all(self.folder.join(name)).context("lose a disk")?;
+        let node = self.node(name)?;
         let start = Instant::now();
         node.process = Process::start(&node.command, &log)?;
         let address = format!("127.0.0.1:{}", node.ports[0]);

@@ -165,6 +165,11 @@ impl XorEncoder {
         })
     }
 
+    /// The byte at which the next sample starts. Reading it loads the memory that appending writes to.
+    pub fn last_byte(&self) -> u8 {
+        self.bytes.last().copied().unwrap_or_default()
+    }
+
     /// Number of allocated bytes, without the encoder itself.
     pub fn capacity_bytes(&self) -> usize {
         self.bytes.capacity()

@@ -116,7 +116,7 @@ proptest! {
         let (mut log, mut map, mut newest) = (Vec::new(), Values::new(), 0i64);
         for (i, step) in steps.iter().enumerate() {
             let Some(samples) = step else {
-                head.write_snapshot(Vec::new).unwrap();
+                head.write_snapshot(0, Vec::new).unwrap();
                 disk = disk.after_power_loss();
                 let (again, position) = open(&disk);
                 for (i, batch) in log.iter().enumerate().skip(usize::try_from(position).unwrap()) {

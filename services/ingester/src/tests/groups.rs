@@ -218,6 +218,36 @@ async fn the_log_is_kept_until_peers_have_it_and_rejects_batches_when_full() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_member_restarts_from_its_snapshot_and_keeps_what_a_peer_lacks() {
+    let mut group = TestGroup::new();
+    for i in 0..100 {
+        assert!(group.write(&[0, 1, 2], &[(1, NOW + i, 1.0)]).await);
+    }
+    (0..3).for_each(|n| group.pull(n));
+    group.settled().await;
+    let cover = group.node(0).state().data_position;
+    let covered = async {
+        while group.node(0).shared.lock().core.covered() < cover {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), covered).await.expect("the peers report their covers");
+    group.crash(1);
+    group.crash(2);
+    for i in 100..110 {
+        let batch = group.batch(false, &[(1, NOW + i, 1.0)]);
+        assert_eq!(group.push(&[0], &batch).await, [OK]);
+    }
+    group.node(0).write_snapshot().unwrap();
+    group.crash(0);
+    group.start(0);
+    let read = group.node(0).recovery().records;
+    assert!((11..100).contains(&read), "{read} records were read");
+    let listed = group.node(0).list(id(2), group.entry.clone(), cover).await.unwrap();
+    assert!(matches!(&listed, ListReply::Listed { items, .. } if items.len() == 10), "{listed:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn damaged_directories_of_larger_groups_are_rejected() {
     // Damage in the middle of the log, and in its last record.
     for place in [|len: u64| len / 2, |len: u64| len - 10] {

@@ -34,7 +34,7 @@ pub(crate) fn run(flags: &DistributorFlags, values: FlagValues) -> anyhow::Resul
 
 async fn start_role(node: &Node, flags: &DistributorFlags, values: FlagValues) -> anyhow::Result<RunningRole> {
     let active_config = flags.config.load(&node.metrics)?;
-    let writer = cluster_writer(node, &active_config);
+    let writer = cluster_writer(node, &active_config, &flags.memory);
     let options = flags.receiver.of_node(&flags.features.enable_feature, querier::ApiOptions::default().lookback)?;
     let distributor = Distributor::with_options(writer.clone(), flags.memory.for_writes(), options, &node.metrics);
     active_config.start(receiver_reloaders(&writer, &distributor), node.stopped.clone()).await?;

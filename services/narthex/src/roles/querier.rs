@@ -53,7 +53,7 @@ async fn start_role(node: &Node, flags: &QuerierFlags, values: FlagValues) -> an
     let active_config = flags.config.load(&node.metrics)?;
     let cluster = cluster_reader(node.map.clone(), node.connections.clone(), &node.metrics, &active_config);
     expect_scraper(node.map.clone(), &node.metrics, &active_config);
-    let writer = cluster_writer(node, &active_config);
+    let writer = cluster_writer(node, &active_config, &flags.query.memory);
     let receiver = flags.receiver.of_node(&flags.query.enable_feature, flags.query.lookback_delta)?;
     let distributor =
         Distributor::with_options(writer.clone(), flags.query.memory.for_writes(), receiver, &node.metrics);

@@ -164,7 +164,7 @@ async fn start_rules(
     // No page cache: it could fill the disk of the Raft log.
     let foreign = flags.foreign.open(None, &flags.query.memory, metrics)?;
     let store = foreign.beside(Arc::new(without_deleted(cluster.clone(), ruler.map()))).await;
-    let writer = writer_to(ruler.map(), connections, metrics, active_config);
+    let writer = writer_to(ruler.map(), connections, metrics, active_config, &flags.query.memory);
     expect_scraper(ruler.map(), metrics, active_config);
     let discovery = environment::discovery();
     discovery.report_problems(metrics.health());

@@ -47,7 +47,7 @@ pub(crate) fn run(flags: &ScraperFlags, values: FlagValues) -> anyhow::Result<()
 async fn start_role(node: &Node, flags: &ScraperFlags, values: FlagValues) -> anyhow::Result<RunningRole> {
     let source = Source { scrape_features: scrape_features(&flags.features.enable_feature), ..flags.config.source() };
     let active_config = ConfigFlags::load_source(source, Supported::default(), &node.metrics)?;
-    let writer = cluster_writer(node, &active_config);
+    let writer = cluster_writer(node, &active_config, &flags.memory);
     let sharing = Sharing { me: node.own.replica.node.clone(), map: node.map.clone() };
     let settings = scraper_environment();
     flags.kubernetes.follow(&active_config, &settings.discovery).await?;

@@ -83,8 +83,8 @@ pub(crate) fn remote_write_transport() -> Arc<HttpTransport> {
 }
 
 /// A writer that sends samples to the ingesters of the cluster.
-pub(crate) fn cluster_writer(node: &Node, active_config: &ActiveConfig) -> Arc<Writer> {
-    writer_to(node.map.clone(), node.connections.clone(), &node.metrics, active_config)
+pub(crate) fn cluster_writer(node: &Node, active_config: &ActiveConfig, memory: &MemoryFlags) -> Arc<Writer> {
+    writer_to(node.map.clone(), node.connections.clone(), &node.metrics, active_config, memory)
 }
 
 /// A writer that sends samples to the ingesters of a map.
@@ -93,8 +93,9 @@ pub(crate) fn writer_to(
     connections: Arc<Connections>,
     metrics: &Metrics,
     active_config: &ActiveConfig,
+    memory: &MemoryFlags,
 ) -> Arc<Writer> {
-    let limits = writer::Limits { window: active_config.window(), ..writer::Limits::default() };
+    let limits = writer::Limits { window: active_config.window(), ..writer::Limits::within(memory.bytes()) };
     let writer = Writer::new(rand::random(), map, connections, limits);
     let clock = SettledClock::new(None);
     let writer = Arc::new(writer.with_settled_clock(Arc::new(move || clock.now())).with_health(metrics.health()));

@@ -84,7 +84,7 @@ impl LocalStorage {
         let record_loss = member.record_losses(control_plane.map(), propose, inputs.now).await;
         let record_loss = record_loss.context("record a loss of samples")?;
 
-        let limits = writer_limits(inputs.config.borrow().storage.window());
+        let limits = writer_limits(inputs.config.borrow().storage.window(), inputs.flags.query.memory.bytes());
         let writer = Writer::new(rand::random(), control_plane.map(), member.clone(), limits);
         let writer = Arc::new(writer.with_settled_clock(time.clock()).with_health(metrics.health()));
         metrics.register(|registry| writer.register(registry));
@@ -225,10 +225,10 @@ async fn start_ingester(
 
 /// The only replica may use the whole limit for batches in flight: there are no other replicas that could need a part
 /// of it.
-fn writer_limits(window: DurationMs) -> writer::Limits {
+fn writer_limits(window: DurationMs, memory_bytes: Option<u64>) -> writer::Limits {
     let mut in_flight = replication::writer::Limits::default();
     in_flight.replica_bytes_max = in_flight.in_flight_bytes_max;
-    writer::Limits { window, in_flight, ..writer::Limits::default() }
+    writer::Limits { window, in_flight, ..writer::Limits::within(memory_bytes) }
 }
 
 /// Lists the damaged blocks that queries have met. They fail no rule, so nothing else would show them.

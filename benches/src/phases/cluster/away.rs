@@ -1,0 +1,55 @@
+//! Writes go on while an ingester is away until its peers have cut their logs. It then copies what it has missed.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+
+use super::processes::Processes;
+use crate::phases::{Bench, History, Phase};
+use crate::report::{Report, Unit};
+use crate::system::Kind;
+use crate::verify;
+
+pub(crate) const FAILED_WRITES: &str = "writes that failed while an ingester was away";
+
+const AWAY: &str = "ingester-2";
+/// The limit of the log for each target. Three quarters of it take six minutes of samples.
+const LOG_BYTES_PER_TARGET: usize = 800_000;
+const AWAY_MINUTES: u64 = 8;
+const COPY_TIME_MAX: Duration = Duration::from_secs(900);
+
+pub(super) fn measure(bench: &Bench, run: usize, report: &mut Report) -> Result<()> {
+    let (system, targets) = (bench.narthex.of_kind(Kind::Cluster3), bench.scale.away_targets);
+    eprintln!("{}: {}", Phase::Away.id(), system.title());
+    let fleet = bench.fleet(targets);
+    let limit = format!("--wal.retention-bytes={}", (targets * LOG_BYTES_PER_TARGET).max(1 << 30));
+    let mut processes = Processes::start_with(bench, &system, &fleet, vec![limit])?;
+    // The generator starts at multiples of ten steps.
+    let all = History::recent(AWAY_MINUTES + 7).split(AWAY_MINUTES + 3).0;
+    let (before, meanwhile) = all.split_steps(10);
+    bench.send(processes.write_address(), targets, before, 10)?;
+    processes.finish_writing()?;
+    processes.kill(AWAY)?;
+    let sent = bench.send(processes.write_address(), targets, meanwhile, 1)?;
+    let began = Instant::now();
+    while !processes.has_logged("ingester-1", "the log is too long to keep") {
+        ensure!(began.elapsed() < Duration::from_secs(60), "the log was not cut; it needs more series");
+        std::thread::sleep(Duration::from_millis(100));
+    }
+    let began = Instant::now();
+    processes.restart(AWAY)?;
+    let appended = |processes: &Processes| processes.metric(AWAY, "prometheus_tsdb_head_samples_appended_total");
+    while appended(&processes)? < sent.samples as f64 || processes.is_copying(AWAY)? {
+        ensure!(began.elapsed() < COPY_TIME_MAX, "{AWAY} has appended {} samples", appended(&processes)?);
+        std::thread::sleep(Duration::from_secs(1));
+    }
+    let mut note = |metric, value, unit| report.note(run, &system, (Phase::Away.id(), metric), value, unit);
+    note(FAILED_WRITES, sent.repeats as f64, Unit::Number)?;
+    note("samples that it missed", sent.samples as f64, Unit::Number)?;
+    note("from its start until it has copied them", began.elapsed().as_secs_f64(), Unit::Seconds)?;
+    // The member that was away and one other answer for the group.
+    processes.kill("ingester-1")?;
+    let written = all.written(processes.query_address(), bench.scale.raw_targets);
+    verify::totals(&fleet, &written)?.ensure_equal()?;
+    verify::some_targets(&fleet, &written)?.ensure_equal()
+}
