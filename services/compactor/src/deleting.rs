@@ -287,7 +287,10 @@ impl Compactor {
     async fn keep(&mut self, ulid: Ulid) {
         warn!(block_ulid = %ulid, "block is kept: the merged block that has its samples is gone or damaged");
         match self.bucket().remove_deletion_mark(ulid).await {
-            Ok(()) => drop(self.marks.remove(&ulid)),
+            Ok(()) => {
+                self.marks.remove(&ulid);
+                self.bucket().write_change_notice().await;
+            }
             Err(e) => warn!(block_ulid = %ulid, error = chain(&e), "remove deletion mark failed"),
         }
     }

@@ -349,6 +349,7 @@ async fn a_block_is_kept_if_the_merged_one_is_gone() {
     place.compact(policy()).await;
     assert_eq!(place.names().await, [ulid]);
     assert_eq!(place.bucket().deletion_mark(ulid).await.unwrap(), None);
+    assert!(place.keys().await.contains(&"closed/changed.json".to_owned()), "stores must read it again");
 }
 
 #[tokio::test(flavor = "multi_thread")]

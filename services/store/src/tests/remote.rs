@@ -1,6 +1,7 @@
 //! A store over S3 with a page cache.
 
 use bucket::{BytesRead, PageCache, Readers, stream_block};
+use cluster::{ClusterId, Command, Deletion, Feature, State};
 use s3mock::MockS3;
 
 use super::*;
@@ -22,6 +23,15 @@ impl Remote {
         let cache = PageCache::open(&place.folder.path().join("cache"), 1 << 30);
         let bucket = Bucket::from_file(&file, &|_| None).unwrap().with_cache(&cache);
         Remote { place, mock, bucket }
+    }
+
+    /// A bucket that is not listed whole at each refresh, with one old block.
+    fn large() -> (Remote, Ulid) {
+        let (remote, old) = (Remote::new(), Ulid(1));
+        (0..5000).for_each(|n| remote.mock.put(&format!("closed/{n}.json"), *b"{}"));
+        let meta = format!(r#"{{"ulid":"{old}","minTime":0,"maxTime":1,"version":1}}"#);
+        remote.mock.put(&format!("{old}/meta.json"), meta.into_bytes());
+        (remote, old)
     }
 
     async fn cut(&self, count: i64) -> Ulid {
@@ -116,11 +126,8 @@ async fn a_block_is_served_although_its_index_header_cannot_be_stored() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_listed_block_that_is_not_found_makes_the_store_list_a_large_bucket_whole() {
-    let remote = Remote::new();
-    (0..5000).for_each(|n| remote.mock.put(&format!("closed/{n}.json"), *b"{}"));
-    let (old, (store, metrics)) = (Ulid(1), remote.store());
-    let meta = format!(r#"{{"ulid":"{old}","minTime":0,"maxTime":1,"version":1}}"#);
-    remote.mock.put(&format!("{old}/meta.json"), meta.into_bytes());
+    let (remote, old) = Remote::large();
+    let (store, metrics) = remote.store();
     store.refresh().await.unwrap();
     remote.mock.remove(&format!("{old}/meta.json"));
     store.refresh().await.unwrap();
@@ -128,4 +135,34 @@ async fn a_listed_block_that_is_not_found_makes_the_store_list_a_large_bucket_wh
     assert_eq!(ask(&store, &[old], all()).await.0, [], "the answer names it as missing");
     store.refresh().await.unwrap();
     assert_eq!(metrics.blocks.get(), 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn while_a_deletion_is_in_force_a_mark_without_a_change_notice_is_found() {
+    let mut state = State::default();
+    let (partition_count, replication_factor, bootstrap_ingesters) = (1, 1, 1);
+    state.apply(
+        1,
+        &Command::CreateCluster { cluster: ClusterId(7), partition_count, replication_factor, bootstrap_ingesters },
+    );
+    state.apply(2, &Command::EnableFeature { feature: Feature::Compaction, seen: state.map().version() });
+    let (tenant, selector) = (TenantId::anonymous(), "m".to_owned());
+    state.apply(3, &Command::DeleteSeries(Deletion { id: 5, tenant, selector, range: all().range, requested: None }));
+    let map = tokio::sync::watch::Sender::new(Arc::new(state.map().clone()));
+    let (remote, old) = Remote::large();
+    // Only the first refresh of `run` happens.
+    let limits = Limits { refresh_every: 100 * TIMEOUT, ..Limits::default() };
+    let (store, metrics) = remote.place.store_of(remote.bucket.clone(), limits);
+    store.refresh().await.unwrap();
+    assert_eq!(metrics.blocks.get(), 1);
+    remote.bucket.mark_for_deletion(old, String::new(), 0).await.unwrap();
+    let unlisted = async {
+        while metrics.blocks.get() == 1 {
+            tokio::time::sleep(std::time::Duration::from_millis(5)).await;
+        }
+    };
+    tokio::select! {
+        () = store.run(map.subscribe()) => panic!("it runs for ever"),
+        unlisted = tokio::time::timeout(4 * TIMEOUT, unlisted) => unlisted.expect("the mark is found"),
+    }
 }
