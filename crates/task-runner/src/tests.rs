@@ -153,6 +153,15 @@ async fn the_querier_runs_what_nodes_refuse_or_do_not_know() {
 }
 
 #[tokio::test]
+async fn the_querier_runs_a_task_whose_store_cannot_reach_a_head() {
+    let fake = Fake::start(1);
+    close_hours(&mut fake.world(), 4);
+    fake.world().stores_are_cut_off = true;
+    let places = check(&evaluator(&fake).with_pushdown(Pushdown::Unsliced)).await;
+    assert_eq!(places, [["no quorum of its replicas answered"; 2]]);
+}
+
+#[tokio::test]
 async fn limits_count_the_sum_of_all_tasks() {
     let fake = Fake::start(1);
     let (evaluator, mut limited) = (evaluator(&fake), params(QUERY));

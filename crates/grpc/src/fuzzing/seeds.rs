@@ -22,6 +22,8 @@ use storage::{
 
 use crate::message_stream::{messages, series_messages};
 use crate::record::{PushResponse, encode};
+use role_api::{TaskInput, TaskMessage, TaskRequest};
+use storage::{PartitionSet, TaskCost};
 
 /// A message with its name.
 type Seed = (&'static str, Bytes);
@@ -99,6 +101,19 @@ fn batch(seq: u64, samples: i64) -> Batch {
     Batch::parse(Bytes::from(bytes)).expect("we built it")
 }
 
+fn task() -> TaskRequest {
+    TaskRequest {
+        tenant: tenant(),
+        query: Bytes::from_static(b"query"),
+        partitions: PartitionSet::of(64, [PartitionId(1)]),
+        input: TaskInput::Blocks { blocks: vec![(7, replica("s", 1).node)], groups: vec![GroupId(2)] },
+        deleted: vec![(vec![Matcher::equal("job", "a")], range())],
+        series_max: 1000,
+        is_rule: true,
+        deadline: None,
+    }
+}
+
 /// Requests of every type.
 pub fn questions() -> Vec<Seed> {
     let entry = entry();
@@ -119,6 +134,7 @@ pub fn questions() -> Vec<Seed> {
         ("metadata", encode(&tenant())),
         ("store_select", encode(&(vec![1u128, u128::MAX], select()))),
         ("manifest", encode(&(tenant(), "closed/c/0/7200000.json".to_owned()))),
+        ("task", encode(&task())),
         ("snapshot", encode(&entry)),
         ("group", Bytes::from(entry.encode())),
     ]
@@ -163,6 +179,7 @@ pub fn answers() -> Vec<Seed> {
         ("read_held", encode(&held())),
         ("read_stale", encode(&ReadReply::Stale(entry()))),
         ("manifest", encode(&ManifestReply { start: TimestampMs(1), blocks: vec![1, 2], hole: true })),
+        ("task_end", encode(&TaskMessage::End { state_bytes: 5, cost: TaskCost::default(), lost: vec!["why".into()] })),
         ("select_too_many", encode(&SelectError::TooManySeries { limit: 7 })),
         ("select_unreadable", encode(&unreadable)),
     ]

@@ -150,3 +150,24 @@ impl Record for TaskMessage {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+    use crate::fuzzing::{answers, questions};
+    use crate::record::{decode, encode};
+
+    fn check<R: Record>(seeds: Vec<(&str, Bytes)>, name: &str, expected: &'static [u8]) {
+        let expected = Bytes::from_static(expected);
+        assert!(seeds.contains(&(name, expected.clone())), "{name}");
+        assert_eq!(encode(&decode::<R>(&expected).unwrap()), expected, "{name}");
+    }
+
+    #[test]
+    fn tasks_and_their_ends_keep_their_layout() {
+        check::<TaskRequest>(questions(), "task", include_bytes!("../../../../fuzz/corpus/grpc_questions/task"));
+        check::<TaskMessage>(answers(), "task_end", include_bytes!("../../../../fuzz/corpus/grpc_answers/task_end"));
+    }
+}

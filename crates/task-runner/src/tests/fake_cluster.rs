@@ -74,6 +74,8 @@ pub(super) struct World {
     pub(super) is_released: bool,
     /// The first replica of each group has no samples, and no peer vouches for it.
     pub(super) first_lags: bool,
+    /// Stores reach no ingester.
+    pub(super) stores_are_cut_off: bool,
 }
 
 fn replica(group: usize, number: usize) -> Replica {
@@ -104,6 +106,7 @@ impl World {
             refusal: None,
             is_released: false,
             first_lags: false,
+            stores_are_cut_off: false,
         };
         let (cluster, partition_count) = (ClusterId(7), PARTITIONS);
         world.decide(&Command::CreateCluster {
@@ -231,18 +234,22 @@ impl World {
 pub(super) struct Fake {
     world: Arc<Mutex<World>>,
     runners: Arc<OnceLock<BTreeMap<NodeId, Runner>>>,
+    is_in_store: bool,
 }
 
 impl Fake {
     pub(super) fn start(seed: u64) -> Fake {
-        let fake = Fake { world: Arc::new(Mutex::new(World::new(seed))), runners: Arc::default() };
+        let fake = Fake { world: Arc::new(Mutex::new(World::new(seed))), runners: Arc::default(), is_in_store: false };
         let heads = (0..6)
             .map(|n| replica(n / 3, n % 3))
             .map(|replica| (replica.node.clone(), Source::Head { member: fake.member(&replica).unwrap(), replica }));
         let blocks = stores().map(|node| {
             let own = fake.clone();
             let store: crate::OwnStore = Box::new(move |_| Arc::new(own.clone()));
-            (node.clone(), Source::Blocks { node, store, cluster: fake.cluster() })
+            (
+                node.clone(),
+                Source::Blocks { node, store, cluster: Fake { is_in_store: true, ..fake.clone() }.cluster() },
+            )
         });
         let start = |source| Runner::start(source, Limits::of_ingester(1), MemoryBudget::default(), Metrics::default());
         fake.runners.get_or_init(|| heads.chain(blocks).map(|(node, source)| (node, start(source).unwrap())).collect());
@@ -384,6 +391,9 @@ impl Member for FakeMember {
 
 impl Members for Fake {
     fn member(&self, wanted: &Replica) -> Option<Arc<dyn Member>> {
+        if self.is_in_store && self.world().stores_are_cut_off {
+            return None;
+        }
         let n = (0..6).find(|n| replica(n / 3, n % 3) == *wanted)?;
         Some(Arc::new(FakeMember { fake: self.clone(), group: n / 3, number: n % 3 }))
     }

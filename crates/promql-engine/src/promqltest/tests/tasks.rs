@@ -126,6 +126,8 @@ impl Check<'_> {
 fn shown(outcome: &Result<QueryResult, QueryError>, text: &str) -> (String, String) {
     let result = match outcome {
         Ok(result) => result,
+        // Which of several duplicates it names depends on the order of rows, also among threads.
+        Err(QueryError::ManyToMany { side, .. }) => return (format!("many to many, {side}"), String::new()),
         Err(error) => return (error.to_string(), String::new()),
     };
     let value = match &result.value {
@@ -148,7 +150,7 @@ fn shown(outcome: &Result<QueryResult, QueryError>, text: &str) -> (String, Stri
 #[test]
 fn scripts_have_the_same_results_in_tasks_and_slices() {
     let Some(folder) = conformance::path("promqltest") else { return };
-    let (mut random, mut covered) = (Random::new(harness::seed("scripts in tasks")), Covered::default());
+    let (mut random, mut covered) = (Random::new(1), Covered::default());
     let of_scripts = Options { delayed_name_removal: true, start_timestamps: true, ..Options::default() };
     for name in FILES {
         let mut store = Store::default();
@@ -182,8 +184,8 @@ fn scripts_have_the_same_results_in_tasks_and_slices() {
 
 #[test]
 fn random_expressions_have_the_same_results_in_tasks_and_slices() {
-    let (first, mut covered) = (harness::seed("random expressions in tasks"), Covered::default());
-    for seed in first..first + 500 {
+    let mut covered = Covered::default();
+    for seed in 0..1000 {
         let mut random = Random::new(seed);
         let is_instant = random.one_in(3);
         let mut grammar = Grammar { random: &mut random, several_names: is_instant, in_subquery: false };
