@@ -1,6 +1,6 @@
 """A shop that takes made-up orders, and sends its metrics by OTLP with the OpenTelemetry SDK.
 
-The usual OTEL_* variables configure it. `shop.py N` takes N orders at once and ends; without N it takes one per second.
+The usual OTEL_* variables configure it. `shop.py N` takes N orders quickly and ends; without N it takes one per second.
 """
 
 import itertools
@@ -28,6 +28,5 @@ for n in itertools.islice(itertools.count(), count):
     payment = {"payment.method": "invoice" if n % 4 == 0 else "card"}
     orders.add(1, payment)
     duration.record((n % 10 + 1) / 8, payment)
-    if count is None:
-        time.sleep(1)
+    time.sleep(1 if count is None else 0.001)
 provider.shutdown()

@@ -73,6 +73,11 @@ impl Names {
         Ok(())
     }
 
+    /// The value of `__unit__`. As Prometheus: the unit is translated a second time, so `_s` becomes `seconds`.
+    pub(crate) fn unit_label(&self) -> &str {
+        split_unit(&self.unit).0
+    }
+
     fn translate_unit(&mut self, unit: &str) {
         let (main, per) = split_unit(unit);
         set_escaped(&mut self.main, "", main);

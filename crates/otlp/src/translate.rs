@@ -140,7 +140,7 @@ impl<'a> Translation<'a, '_, '_> {
         let metric_type = self.metric_type(metric);
         if self.settings.type_and_unit_labels {
             let type_name = if metric_type == MetricType::Unknown { "" } else { metric_type.as_str() };
-            for (name, value) in [(b"__type__", type_name), (b"__unit__", self.names.unit.as_str())] {
+            for (name, value) in [(b"__type__", type_name), (b"__unit__", self.names.unit_label())] {
                 shared.set(name, value.into(), if value.is_empty() { Winner::Attribute } else { Winner::Shared });
             }
         }
@@ -313,10 +313,15 @@ impl<'a> Translation<'a, '_, '_> {
         let mut exemplars = exemplars.into_iter().peekable();
         for (index, (upper, count)) in finite.chain([(f64::INFINITY, values.count)]).enumerate() {
             let row = self.samples.rows.len();
-            // As Prometheus: an exemplar that is not in the order of values stays in the bucket of the one before.
+            // As Prometheus: an exemplar that is not in the order of values stays in the bucket of the one before, and
+            // is dropped unless it is newer.
             while let Some(exemplar) = exemplars.next_if(|exemplar| exemplar.value <= upper || exemplar.value.is_nan())
             {
-                self.samples.exemplars.push((row, exemplar));
+                let order = |exemplar: &Exemplar| (exemplar.timestamp, exemplar.value);
+                let before = self.samples.exemplars.last().filter(|(of, _)| *of == row);
+                if before.is_none_or(|(_, before)| order(before) <= order(&exemplar)) {
+                    self.samples.exemplars.push((row, exemplar));
+                }
             }
             let bound = self.bound_label(Kind::Histogram, index, upper);
             self.row(point, labels, (bucket, bound), float(point, count as f64))?;

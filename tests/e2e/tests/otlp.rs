@@ -5,7 +5,9 @@ use std::path::Path;
 use anyhow::{Result, ensure};
 use e2e::cluster::{Cluster, PATIENCE};
 use e2e::compare::{self, Order};
+use e2e::histogram::{Buckets, Hint, Histogram};
 use e2e::narthex::Setup;
+use e2e::write::{self, Series};
 use e2e::{api, peer, process, wait};
 use harness::now_ms;
 
@@ -49,6 +51,20 @@ fn the_sdk_writes_to_one_process_whose_translation_is_reloaded_and_histograms_ar
     let metadata = api::get(&mut server.client, "/api/v1/metadata?metric=shop_orders_total")?.to_string();
     ensure!(metadata.contains("Orders that were taken.") && metadata.contains("counter"), "{metadata}");
 
+    // A histogram with only empty buckets must not fail the scrape.
+    let empty = Histogram {
+        at_ms: now_ms(),
+        schema: 0,
+        floats: false,
+        hint: Hint::Unknown,
+        sum: 0.0,
+        zero_threshold: 0.0,
+        zero_count: 0.0,
+        positive: Buckets { first: 1, counts: vec![0.0] },
+        negative: Buckets::default(),
+        bounds: Vec::new(),
+    };
+    write::push(&mut server.client, &[Series { histograms: vec![empty], ..Series::new("empty", &[("job", "shop")]) }])?;
     let mut global = Setup::narthex(&folder.path().join("b"))?
         .with_config(&format!(
             "scrape_configs: [{{job_name: f, scrape_interval: 1s, honor_labels: true, scrape_native_histograms: true, \

@@ -166,6 +166,24 @@ async fn metadata_is_written_once_and_floats_of_json_are_exact() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_unit_label_is_translated_twice_as_in_prometheus() {
+    let server = Server::with("type-and-unit-labels");
+    let metrics = json!([{"name": "m", "unit": "µs", "gauge": {"dataPoints": [point(0, 0, json!({}))]}}]);
+    let request = json!({"resourceMetrics": [{"scopeMetrics": [{"metrics": metrics}]}]});
+    assert_eq!(server.post(JSON, "", request.to_string().into_bytes()).await.0, 200);
+    assert_eq!(server.lines(), [r#"{__name__="m_s", __type__="gauge", __unit__="seconds"} 0 0"#]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn counts_stay_in_their_range_when_the_scale_is_reduced() {
+    let server = Server::with("");
+    let fields = json!({"count": 1, "scale": 9, "positive": {"offset": 1, "bucketCounts": [0, 1, 0]}});
+    let data = json!({"aggregationTemporality": 2, "dataPoints": [point(0, 0, fields)]});
+    assert_eq!(server.metric("exponentialHistogram", data).await.0, 200);
+    assert_eq!(server.lines(), [r#"{__name__="m"} 0 {{schema:8 count:1 z_bucket_w:1e-128 offset:2 buckets:[1]}}"#]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_repeated_delta_counts_once_and_a_late_one_is_counted_as_rejected() {
     let server = Server::with("otlp-deltatocumulative");
     for (start, at, value) in [(0, 10, 5), (10, 20, 2), (10, 20, 2), (5, 15, 100), (20, 30, 1)] {

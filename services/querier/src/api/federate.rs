@@ -200,7 +200,13 @@ fn newest_of(series: Series, range: TimeRange) -> Result<Option<Newest>, chunken
             };
         }
     }
-    let Some((at, sample)) = newest.filter(|(_, sample)| !sample.is_stale()) else { return Ok(None) };
+    let Some((at, mut sample)) = newest.filter(|(_, sample)| !sample.is_stale()) else { return Ok(None) };
+    if let Sample::Histogram(histogram) = &mut sample
+        && histogram.count == 0.0
+    {
+        // Without a count, scrapers expect integer buckets. They would fail the whole scrape if spans had none.
+        histogram.compact(0);
+    }
     let Some(name) = series.labels.metric_name().map(str::to_owned) else { return Ok(None) };
     Ok(Some(Newest { name, labels: series.labels, at: TimestampMs(at), sample }))
 }

@@ -10,12 +10,13 @@ use super::*;
 const OTHER_SYNTAX_ERROR: [&str; 5] = ["body-json-1", "body-json-3", "body-json-10", "body-protobuf-2", "headers-8"];
 
 /// Prometheus stores nothing of a request with an error. Narthex stores this many valid samples.
-const NO_ROLLBACK: [(&str, usize); 12] = [
+const NO_ROLLBACK: [(&str, usize); 13] = [
     ("delta", 1),
     ("exemplars-no-value", 1),
     ("exponential-coarse", 2),
+    ("gauge-future", 1),
     ("labels-empty-name", 1),
-    ("mixed", 3),
+    ("mixed", 4),
     ("names-UnderscoreEscapingWithSuffixes", 25),
     ("names-UnderscoreEscapingWithoutSuffixes", 25),
     ("nhcb-bad-bounds", 1),
@@ -106,6 +107,8 @@ async fn check(case: &Value) -> Result<(), String> {
         let text = without_count.rsplit_once('(').map_or(text.as_str(), |(errors, _)| errors);
         let is_equal = match id {
             _ if ANY_ORDER.iter().any(|(differs, _)| *differs == id) => status == 200,
+            // The text goes on with the time of the sample.
+            "gauge-future" => status == 400 && text.starts_with(recorded["answer"].as_str().unwrap().trim_end()),
             _ if OTHER_SYNTAX_ERROR.contains(&id) => recorded["status"] == status && !text.is_empty(),
             _ => recorded["status"] == status && recorded["answer"] == text,
         };
