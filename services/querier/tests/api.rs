@@ -314,7 +314,7 @@ async fn each_part_of_an_expression_is_explained() {
     let (slice, task) = (&execution["slices"][0], &execution["slices"][0]["tasks"][0]);
     let found = format!("{} {} {} {} {}", slice["end"], slice["steps"], task["selector"], task["series"], task["node"]);
     assert_eq!(found, r#"2.5 4 "{__name__=\"a\"}" 3 null"#, "{execution}");
-    assert!(get(address, "/api/v1/query?query=a&pushdown=no").await.text().contains("expected true or false"));
+    assert!(get(address, "/api/v1/query?query=a&pushdown=no").await.text().contains("expected true, false or always"));
     let many = format!("/api/v1/explain?query={}1&time=2", "time()%2B".repeat(100));
     assert!(get(address, &many).await.text().contains("more than 100 parts"));
     assert_eq!(get(address, "/api/v1/explain?query=sum(").await.status, 400);
