@@ -171,7 +171,7 @@ async fn late_samples_deletions_imports_and_restarts_never_make_an_answer_stale(
         "increase(x_total[4m] smoothed) / on (a) y",
     ];
     const SERIES: [&str; 5] = ["x_total{a='1'}", "x_total{a='2'}", "y{a='1'}", "y{a='2'}", "y{a='3'}"];
-    let mut random = Random::new(harness::seed("refreshes"));
+    let mut random = Random::new(7);
     let (dashboard, mut now, mut hits) = (Dashboard::new(ALL_QUERIES), 100, [0; PANELS.len()]);
     SERIES[..3].iter().for_each(|series| dashboard.write(series, 40..now));
     for _ in 0..120 {

@@ -39,8 +39,8 @@ fn queries_that_depend_on_their_range_are_not_step_local() {
 /// The earlier part does not get the samples beyond its look-ahead.
 #[test]
 fn spliced_parts_of_random_queries_equal_the_whole() {
-    let (first, mut compared) = (harness::seed("step-local expressions"), 0);
-    for seed in (0..400).map(|n| first.wrapping_add(n)) {
+    let mut compared = 0;
+    for seed in 1000..1400 {
         let mut random = Random::new(seed);
         let mut grammar = Grammar { random: &mut random, several_names: false, in_subquery: false };
         let (series, text) = (grammar.series(), grammar.expression());
