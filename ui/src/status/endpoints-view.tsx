@@ -137,7 +137,7 @@ const HEALTH: Column<Endpoint> = {
   cell: ({ health }) => <State tone={TONES[health]}>{health}</State>,
 };
 const NAME: Column<Endpoint> = { id: 'name', head: 'endpoint', width: 'minmax(100px, 2fr)', cell: ({ name }) => name };
-const KIND: Column<Endpoint> = { id: 'kind', head: 'kind', width: '84px', cell: ({ kind }) => kind };
+const KIND: Column<Endpoint> = { id: 'kind', head: 'kind', width: '100px', cell: ({ kind }) => kind };
 const LABELS: Column<Endpoint> = {
   id: 'labels',
   head: 'labels',
@@ -149,7 +149,7 @@ const LABELS: Column<Endpoint> = {
     </>
   ),
 };
-const TIME: Column<Endpoint> = { id: 'time', head: 'time range', width: 'minmax(0, 260px)', cell: describeTime };
+const TIME: Column<Endpoint> = { id: 'time', head: 'time range', width: 'minmax(0, 290px)', cell: describeTime };
 const ERROR: Column<Endpoint> = {
   id: 'error',
   head: 'last error',

@@ -138,7 +138,7 @@ const FROM: Column<Row> = {
   id: 'from',
   head: 'from',
   width: 'minmax(0, 140px)',
-  cell: ({ slice }) => formatDateTime(slice.start * 1000),
+  cell: ({ slice }) => formatDateTime(slice.start * 1000).slice(0, -3),
 };
 const STEPS = numberColumn('steps', '50px', ({ slice }) => formatInteger(slice.steps));
 const SERIES = numberColumn('series', '70px', ({ series }) => formatInteger(series));
