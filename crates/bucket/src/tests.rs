@@ -619,15 +619,15 @@ async fn s3_satisfies_the_contract() {
         let config::object_store::Bucket::S3(s3) = parsed.bucket else { panic!("S3") };
         let bucket = Bucket::s3(&s3, &parsed.prefix, &|_| None).unwrap();
         check_bucket(&bucket).await;
-        check_upload_in_parts(&bucket).await;
+        check_upload_in_parts(&bucket, 64 << 20).await;
     }
 }
 
-/// Uploads a file that is longer than the largest part.
-async fn check_upload_in_parts(bucket: &Bucket) {
+/// Uploads a file that is longer than a part.
+async fn check_upload_in_parts(bucket: &Bucket, part_bytes: u64) {
     let folder = tempfile::tempdir().unwrap();
     let ulid = Ulid::new();
-    let long = vec![7; (64 << 20) + 5];
+    let long = vec![7; part_bytes as usize + 5];
     std::fs::write(folder.path().join("index"), &long).unwrap();
     assert_eq!(bucket.upload(folder.path(), ulid).await.unwrap(), long.len() as u64);
     let source = bucket.source(ulid);

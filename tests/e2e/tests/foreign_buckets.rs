@@ -102,6 +102,12 @@ fn one_process_and_a_cluster_read_buckets_of_thanos_and_mimir_beside_their_own_s
     let mut server = Setup::narthex(&folder.join("all"))?.with_flag(&flag).start()?;
     let mut cluster = Cluster::of_factor(&folder.join("cluster"), 1)?;
     cluster.add("store", "z1")?;
+    let (config, rules) = (folder.join("ruler.yml"), folder.join("rules.yml"));
+    let rule = r#"{record: history, expr: 'count_over_time(steady{site="eu"}[100y])'}"#;
+    std::fs::write(&rules, format!("groups: [{{name: g, interval: 1s, rules: [{rule}]}}]"))?;
+    std::fs::write(&config, format!("rule_files: [{rules:?}]"))?;
+    cluster.flag("ruler-1", format!("--config.file={}", config.display()));
+    cluster.flag("ruler-1", flag.clone());
     cluster.flag("querier-1", flag);
     cluster.start_all()?;
     let own = [Series { samples: vec![(now_ms(), 1.0)], ..Series::new("patchy", &[("job", "j"), ("site", "eu")]) }];
@@ -112,7 +118,7 @@ fn one_process_and_a_cluster_read_buckets_of_thanos_and_mimir_beside_their_own_s
         for (expr, at_ms, expected) in [
             (r#"count_over_time(patchy{site="eu"}[5h])"#, end_ms, 240.0),
             (r#"count_over_time(patchy{site="us"}[5h])"#, end_ms, 180.0),
-            (r#"round(rate(patchy{site="eu"}[3h]), 0.001)"#, end_ms - 60_000, 1.0),
+            (r#"delta(patchy{site="eu"}[3h]) + resets(patchy{site="eu"}[3h])"#, end_ms - 60_000, 10_800.0),
             (r#"count({job="j"})"#, end_ms, 4.0),
             (r#"sum(count_over_time(patchy[100y]))"#, now_ms(), 421.0),
         ] {
@@ -121,6 +127,7 @@ fn one_process_and_a_cluster_read_buckets_of_thanos_and_mimir_beside_their_own_s
         }
         ensure!(api::get(&mut client, "/api/v1/labels")? == json!(["__name__", "job", "site"]));
     }
+    cluster.until_number("querier-1", "history", 240.0)?;
     cluster.until_metric("querier-1", "narthex_foreign_selects_refused_total", 0.0)?;
     server.stop()
 }
@@ -206,7 +213,7 @@ fn answers_over_a_bucket_that_thanos_compacts_equal_those_of_its_store_gateway()
         ("true", "query", "query", "steady[3d]"),
         ("true", "query", "query", r#"rate(steady{site="eu"}[1d])"#),
         ("true", "series", "match[]", "patchy"),
-        ("true", "labels", "match[]", "steady"),
+        ("false", "labels", "match[]", "steady"),
     ] {
         let (start, path) = (START_S.to_string(), format!("/api/v1/{path}"));
         let fields = [(field, value), ("dedup", dedup), ("time", &at), ("start", &start), ("end", &at)];

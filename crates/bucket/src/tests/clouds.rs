@@ -11,6 +11,7 @@ use s3mock::{MockS3, Trouble};
 
 use super::{check_bucket, check_upload_in_parts, put};
 use crate::Bucket;
+use crate::client::USUAL_PART_BYTES;
 
 /// The key of the account in tests, in base64.
 const KEY: &str = "bm90IGEgc2VjcmV0";
@@ -38,9 +39,11 @@ async fn gcs_satisfies_the_contract() {
     let bucket = open("type: GCS\nprefix: a/b\nconfig: {bucket: blocks}", &variables).unwrap();
     mock.doom(Trouble::SlowDown, 1, |request| request.method == "PUT");
     check_bucket(&bucket).await;
-    check_upload_in_parts(&bucket).await;
+    check_upload_in_parts(&bucket, USUAL_PART_BYTES).await;
     assert!(mock.keys().iter().all(|key| key.starts_with("a/b/")));
-    assert!(mock.take_requests().iter().any(|request| request.header("x-goog-if-generation-match") == "0"));
+    let requests = mock.take_requests();
+    assert!(requests.iter().any(|request| request.header("x-goog-if-generation-match") == "0"));
+    assert!(requests.iter().any(|request| request.query.contains_key("partNumber")));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -50,10 +53,11 @@ async fn azure_satisfies_the_contract() {
     let bucket = open(&azure(&url, &format!("AccountKey={KEY}"), "a/b"), &[]).unwrap();
     mock.doom(Trouble::SlowDown, 1, |request| request.method == "PUT");
     check_bucket(&bucket).await;
-    check_upload_in_parts(&bucket).await;
+    check_upload_in_parts(&bucket, USUAL_PART_BYTES).await;
     assert!(mock.keys().iter().all(|key| key.starts_with("a/b/")));
     let requests = mock.take_requests();
     assert!(requests.iter().all(|request| request.header("authorization").starts_with("SharedKey account:")));
+    assert!(requests.iter().any(|request| request.query.contains_key("blockid")));
 
     put(&open(&azure(&url, "SharedAccessSignature=sv=1&sig=a%2Bb", ""), &[]).unwrap(), 0, "a").await;
     let signatures: Vec<_> = mock.take_requests().iter().map(|request| request.query["sig"].clone()).collect();
@@ -121,6 +125,6 @@ async fn azurite_satisfies_the_contract() {
     for prefix in ["", "a/b"] {
         let bucket = open(&azure(&url, &format!("AccountKey={KEY}"), prefix), &[]).unwrap();
         check_bucket(&bucket).await;
-        check_upload_in_parts(&bucket).await;
+        check_upload_in_parts(&bucket, USUAL_PART_BYTES).await;
     }
 }
