@@ -45,6 +45,10 @@ fn endpoint_address(text: &str) -> Result<String, endpoints::AddressError> {
 }
 
 impl EndpointFlags {
+    pub(crate) fn name_endpoints(&self) -> bool {
+        !self.endpoints.is_empty() || !self.endpoint_groups.is_empty() || self.endpoint_config_file.is_some()
+    }
+
     /// They are read once they have got the configuration, as a reloader.
     pub(crate) fn open(
         &self,

@@ -36,6 +36,9 @@ pub(crate) struct CompactorFlags {
     /// Size of a window of time up to which the blocks of different groups are merged into one.
     #[arg(long = "compactor.small-window-size", value_name = "SIZE", default_value = "1GiB", value_parser = byte_size)]
     pub(crate) small_window: ByteSize,
+    /// Keep deletions in force after their samples have left the blocks. Needed if queries read endpoints.
+    #[arg(long = "compactor.keep-deletions")]
+    pub(crate) keep_deletions: bool,
 }
 
 /// Without Prometheus' old name of the flag, which has no effect in a cluster.
@@ -69,6 +72,7 @@ async fn start_role(node: &Node, flags: &CompactorFlags, values: FlagValues) -> 
     let progress = Progress::default();
     progress.report_to(node.metrics.health());
     let shown = progress.clone();
+    let keeps_deletions = flags.keep_deletions;
     let compact = async move {
         let cluster = tokio::select! {
             // Cancel-safe because both only wait.
@@ -87,6 +91,9 @@ async fn start_role(node: &Node, flags: &CompactorFlags, values: FlagValues) -> 
             policy: Arc::new(move || policy),
             deletions: Deletions::new(map.clone()),
             forget_deletions: Arc::new(move |ids| {
+                if keeps_deletions {
+                    return futures::future::ready(Ok(())).boxed();
+                }
                 let reporter = reporter.clone();
                 let forget = async move { reporter.report(&Command::ForgetDeletions { ids }).await };
                 forget.map_err(|e| storage::chain(&e)).boxed()

@@ -145,6 +145,7 @@ impl LocalStorage {
             (inputs.config.clone(), self.control_plane.clone(), compactor::Metrics::default());
         inputs.metrics.register(|registry| metrics.register(registry));
         let (ingester, uploads, folder) = (self.ingester.clone(), self.uploads.clone(), storage.clone());
+        let (has_endpoints, reloaded) = (inputs.flags.query.endpoints.name_endpoints(), config.clone());
         Compactor::new(compactor::Config {
             blocks: self.blocks.clone(),
             scratch: storage.join("merging"),
@@ -161,7 +162,9 @@ impl LocalStorage {
                 let ids = voter.map().borrow().deletions_not_held(&ids, &|_| ingester.closed_ranges());
                 // The compactor sees neither blocks that wait for their upload, nor the files of a Prometheus.
                 let is_uploading = uploads.as_ref().is_some_and(|uploads| !uploads.metas().is_empty());
-                if ids.is_empty() || is_uploading || prometheus_import::may_return(&folder) {
+                // Endpoints keep their samples, so only the deletion hides them.
+                let has_endpoints = has_endpoints || !reloaded.borrow().remote_read.is_empty();
+                if ids.is_empty() || is_uploading || has_endpoints || prometheus_import::may_return(&folder) {
                     return futures::future::ready(Ok(())).boxed();
                 }
                 let (voter, forget) = (voter.clone(), Command::ForgetDeletions { ids });
