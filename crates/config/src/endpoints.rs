@@ -121,7 +121,7 @@ mod tests {
     #[test]
     fn mistakes_are_refused_with_their_line() {
         for (entry, words) in [
-            ("{address: a:1}", "needs addresses"),
+            ("{group: g}", "needs addresses"),
             ("{addresses: [a:1], strict: true}", "field strict not found"),
             ("{addresses: [a:1], scheme: grpc}", "http or https"),
             ("{eureka_sd_configs: [{server: 'http://a'}]}", "eureka_sd_configs is not supported"),

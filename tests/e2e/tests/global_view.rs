@@ -119,6 +119,28 @@ fn a_single_process_reads_a_pair_by_store_api_with_tls_and_a_third_by_remote_rea
 }
 
 #[test]
+fn a_deletion_stays_in_force_for_the_old_samples_of_an_endpoint() -> Result<()> {
+    let (folder, address, then) = (tempfile::tempdir()?, free_address()?, now_ms() - 72 * 3_600_000);
+    let served = Setup::narthex(&folder.path().join("served"))?.with_config(crate::object_store::LONG_WINDOW);
+    let _served = start(served.with_flag(&format!("--thanos.listen-address={address}")), &scraped(&[], then, 0..9))?;
+    let global = Setup::narthex(&folder.path().join("global"))?.with_flag(&format!("--endpoint={address}"));
+    let mut global = global.with_flag("--web.enable-admin-api").start()?;
+    let deletion = [("match[]", "latency"), ("end", &api::seconds(then))];
+    ensure!(global.client.post_form("/api/v1/admin/tsdb/delete_series", &deletion)?.status == 204);
+    // No block has these samples, so a compactor without endpoints would forget the deletion.
+    let deleted_at = now_ms() / 1000;
+    wait::until_ok("the compactor has seen the deletion", PATIENCE, || {
+        global.client.post_form("/api/v1/admin/tsdb/clean_tombstones", &[])?;
+        let page = String::from_utf8(global.client.get("/metrics")?.body)?;
+        let ended = page.lines().find_map(|line| line.strip_prefix("narthex_compactor_last_round_timestamp_seconds "));
+        ensure!(ended.and_then(|seconds| seconds.parse::<i64>().ok()) > Some(deleted_at + 1), "{ended:?}");
+        Ok(())
+    })?;
+    ensure!(result(&mut global.client, RAW, then, &[])?.len() == 1, "only the counter is left");
+    Ok(())
+}
+
+#[test]
 fn a_cluster_and_a_single_process_read_each_other_and_rules_read_endpoints() -> Result<()> {
     let (folder, now) = (tempfile::tempdir()?, now_ms());
     let (of_cluster, of_single) = (free_address()?, free_address()?);
@@ -135,6 +157,7 @@ fn a_cluster_and_a_single_process_read_each_other_and_rules_read_endpoints() -> 
     let mut cluster = Cluster::of_factor(folder.path(), 1)?;
     cluster.config = format!("rule_files: ['{}']\n", rules.display());
     cluster.flag("querier-1", format!("--thanos.listen-address={of_cluster}"));
+    cluster.flag("ruler-1", format!("--config.file={}", cluster.config_file("ruler-1").display()));
     for name in ["querier-1", "ruler-1"] {
         cluster.flag(name, format!("--endpoint={of_single}"));
     }
@@ -145,7 +168,21 @@ fn a_cluster_and_a_single_process_read_each_other_and_rules_read_endpoints() -> 
         ensure!(result(&mut single.client, RAW, now, &[])?.len() == 4);
         Ok(())
     })?;
-    until_same(&mut Client::new(cluster.http("querier-1"), PATIENCE), &mut single, now)
+    let mut querier = Client::new(cluster.http("querier-1"), PATIENCE);
+    until_same(&mut querier, &mut single, now)?;
+
+    // Tasks run as usual for a selector of which endpoints have no series.
+    for (site, node) in [("eu", json!("ingester-1")), ("eu|us", Value::Null)] {
+        let (query, time) = (format!("sum(requests_total{{site=~'{site}'}})"), api::seconds(now));
+        wait::until_ok("the selector runs on its node", PATIENCE, || {
+            let fields = [("query", query.as_str()), ("time", &time), ("pushdown", "always")];
+            let explained = api::data(&mut querier, "/api/v1/explain", &fields)?;
+            let task = &explained["execution"]["slices"][0]["tasks"][0];
+            ensure!(task["node"] == node && (site == "eu" || task["series"] == 2), "{task}");
+            Ok(())
+        })?;
+    }
+    Ok(())
 }
 
 #[test]
@@ -226,8 +263,9 @@ fn a_thanos_querier_reads_narthex_by_store_api_and_through_a_sidecar() -> Result
             ensure!(result(&mut querier.client, RAW, now, &more)?.len() == 4, "{endpoint}");
         }
         ensure!(api::get(&mut querier.client, "/api/v1/label/site/values")? == json!(["eu"]), "{endpoint}");
-        let series = api::data(&mut querier.client, "/api/v1/series", &[("match[]", "latency")])?;
-        ensure!(series == json!([{ "__name__": "latency", "site": "eu" }]), "{endpoint}: {series}");
+        let series = api::data(&mut querier.client, "/api/v1/series", &[("match[]", "latency"), ("dedup", "false")])?;
+        let replica = |name: &str| json!({ "__name__": "latency", "replica": name, "site": "eu" });
+        ensure!(series == json!([replica("a"), replica("b")]), "{endpoint}: {series}");
     }
     Ok(())
 }

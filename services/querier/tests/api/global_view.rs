@@ -409,8 +409,9 @@ impl Discovery {
 
     fn list(&self, fakes: &[&Fake]) {
         let targets: Vec<&str> = fakes.iter().map(|fake| fake.address.as_str()).collect();
-        *self.listed.lock().unwrap() =
-            Some(json!([{ "targets": targets }, { "targets": ["127.0.0.1:1"], "labels": { "skip": "1" } }]));
+        *self.listed.lock().unwrap() = Some(
+            json!([{ "targets": targets }, { "targets": [self.url.trim_start_matches("http://")], "labels": { "skip": "1" } }]),
+        );
     }
 
     fn write(&self, text: &str) -> Options {

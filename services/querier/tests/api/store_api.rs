@@ -166,3 +166,39 @@ async fn a_querier_reads_another_which_does_not_pass_on_its_own_endpoints() {
         [&json!([{ "site": "near" }]), &json!(1), &json!(null)]
     );
 }
+
+/// Counts selections, and ends none.
+struct Endless(tokio::sync::watch::Sender<usize>);
+
+impl Queryable for Endless {
+    fn select(&self, _: SelectRequest) -> Selection {
+        self.0.send_modify(|count| *count += 1);
+        stream::pending().boxed().into()
+    }
+
+    fn label_names(&self, _: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
+        Box::pin(std::future::pending())
+    }
+
+    fn label_values(&self, _: &str, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
+        self.label_names(query)
+    }
+}
+
+#[tokio::test]
+async fn remote_reads_beyond_the_concurrency_limit_wait() {
+    let (counter, mut selections) = tokio::sync::watch::channel(0);
+    let limits = querier::RemoteReadLimits { concurrency_max: 1, ..Default::default() };
+    let router = api(Endless(counter), ApiOptions { remote_read: limits, ..ApiOptions::default() }).router();
+    let query = remote_read::Query { range: ALL_TIME, matchers: vec![Matcher::equal("a", "b")], is_labels_only: false };
+    let read = || {
+        let sent = axum::http::Request::post("/api/v1/read").body(Body::from(query.to_request())).unwrap();
+        tokio::spawn(router.clone().oneshot(sent))
+    };
+    let first = read();
+    selections.changed().await.unwrap();
+    let _second = read();
+    assert!(tokio::time::timeout(std::time::Duration::from_millis(100), selections.changed()).await.is_err());
+    first.abort();
+    selections.changed().await.unwrap();
+}
