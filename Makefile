@@ -141,9 +141,10 @@ sim: setup ## the replication protocol under random faults: FIRST=… COUNT=…
 	@echo "seeds $(FIRST) and on"
 	$(TARGET)/debug/simulation $(FIRST) $(COUNT)
 
-# Beside Debian's Prometheus and VictoriaMetrics, in one run; about an hour. benches/README.md says what is measured.
-bench: setup ## compare its speed with Prometheus and VictoriaMetrics; an hour
-	tools/peers.sh prometheus victoria-metrics >/dev/null
+# Beside Prometheus and VictoriaMetrics, in one run: Debian's, or those that NARTHEX_PROMETHEUS and NARTHEX_VICTORIA_METRICS name.
+# benches/README.md says what is measured.
+bench: setup ## compare its speed with Prometheus and VictoriaMetrics; two hours
+	tools/peers.sh prometheus victoria-metrics libfaketime >/dev/null
 	cargo build --release --quiet -p narthex -p benches
 	$(TARGET)/release/bench --scale full
 

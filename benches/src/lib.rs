@@ -9,6 +9,7 @@ pub mod fleet;
 pub mod machine;
 pub mod native;
 pub mod phases;
+pub mod plot;
 pub mod process;
 pub mod queries;
 pub mod report;

@@ -259,7 +259,7 @@ impl Bench {
             self.each(report, Phase::Window, |system, report| window::measure(self, run, system, history, report));
         }
         if wants(Phase::Sizes) {
-            sizes::measure(self, run, report);
+            sizes::measure(self, run, report)?;
         }
         if wants(Phase::Churn) {
             self.each(report, Phase::Churn, |system, report| churn::measure(self, run, system, report));

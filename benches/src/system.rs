@@ -44,6 +44,15 @@ impl Kind {
         }
     }
 
+    /// The name of the program.
+    pub fn name(self) -> &'static str {
+        match self {
+            Kind::Narthex | Kind::NarthexInterval | Kind::Cluster3 | Kind::Cluster12 | Kind::Groups => "Narthex",
+            Kind::Prometheus => "Prometheus",
+            Kind::VictoriaMetrics => "VictoriaMetrics",
+        }
+    }
+
     /// Whether it is Narthex as a single process.
     pub fn is_narthex(self) -> bool {
         matches!(self, Kind::Narthex | Kind::NarthexInterval)
@@ -123,16 +132,14 @@ impl System {
     }
 
     pub fn title(&self) -> String {
-        let (name, mode) = match self.kind {
-            Kind::Narthex => ("Narthex", ""),
-            Kind::NarthexInterval => ("Narthex", ", --wal.sync=interval"),
-            Kind::Prometheus => ("Prometheus", ""),
-            Kind::VictoriaMetrics => ("VictoriaMetrics", ""),
-            Kind::Cluster3 => ("Narthex", ", cluster of 3 ingesters"),
-            Kind::Cluster12 => ("Narthex", ", cluster of 12 ingesters"),
-            Kind::Groups => ("Narthex", ", groups of one ingester"),
+        let mode = match self.kind {
+            Kind::Narthex | Kind::Prometheus | Kind::VictoriaMetrics => "",
+            Kind::NarthexInterval => ", --wal.sync=interval",
+            Kind::Cluster3 => ", cluster of 3 ingesters",
+            Kind::Cluster12 => ", cluster of 12 ingesters",
+            Kind::Groups => ", groups of one ingester",
         };
-        format!("{name} {} ({}){mode}", self.version, self.year)
+        format!("{} {} ({}){mode}", self.kind.name(), self.version, self.year)
     }
 
     pub fn ready_path(&self) -> &'static str {

@@ -1,11 +1,12 @@
 //! How the cost of a sample, the memory of a series and the time of a restart depend on the number of series.
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 
 use super::running::Running;
 use super::{Bench, History, Phase};
 use crate::fleet::{GENERATION_GRID_MS, SERIES_PER_TARGET};
 use crate::machine;
+use crate::plot::{self, Line};
 use crate::report::{Report, Unit};
 use crate::system::{Kind, Purpose, System};
 use crate::verify;
@@ -19,7 +20,7 @@ const PEER_STEPS: u64 = 10;
 /// The memory that Prometheus and the generator need for a series. Larger sizes than the machine holds are left out.
 const PROMETHEUS_SERIES_BYTES: u64 = 5_000;
 
-pub(super) fn measure(bench: &Bench, run: usize, report: &mut Report) {
+pub(super) fn measure(bench: &Bench, run: usize, report: &mut Report) -> Result<()> {
     let mut costs = Vec::new();
     for &targets in &bench.scale.sizes {
         bench.each(report, Phase::Sizes, |system, report| {
@@ -29,14 +30,23 @@ pub(super) fn measure(bench: &Bench, run: usize, report: &mut Report) {
                 return Ok(());
             }
             let cost = measure_size(bench, run, system, targets, report)?;
-            costs.push((system.kind, cost));
-            let first = costs.iter().find(|(kind, _)| *kind == system.kind).map_or(cost, |(_, first)| *first);
+            costs.push((system.kind, (series as f64 / 1e6, cost)));
+            let first = costs.iter().find(|(kind, _)| *kind == system.kind).map_or(cost, |(_, first)| first.1);
             if bench.scale.sizes.last() == Some(&targets) {
                 report.note(run, system, (Phase::Sizes.id(), CPU_GROWTH), cost / first, Unit::Number)?;
             }
             Ok(())
         });
     }
+    let line = |system: &System| Line {
+        name: format!("{} {}", system.kind.name(), system.version),
+        points: costs.iter().filter(|(kind, _)| *kind == system.kind).map(|(_, point)| *point).collect(),
+    };
+    let lines: Vec<Line> =
+        bench.systems.iter().filter(|system| system.kind != Kind::NarthexInterval).map(line).collect();
+    let path = bench.work.join("cost.svg");
+    eprintln!("the plot is {}", path.display());
+    std::fs::write(&path, plot::cost_over_series(&lines)?).with_context(|| format!("write {}", path.display()))
 }
 
 /// Returns the CPU per sample in microseconds.

@@ -55,8 +55,12 @@ impl Postings {
     /// Adds a series, which gets the next number.
     pub(crate) fn add(&mut self, labels: PackedLabels<'_>) -> SeriesRef {
         let r = SeriesRef::try_from(self.series_ends.len()).expect("fewer than 2^32 series in a partition");
+        // The series before is mostly of the same target, and comparing is quicker than a lookup.
+        let mut before = r.checked_sub(2).map_or(0, |r| self.series_ends[r as usize])..self.series_symbols.len();
         for label in labels.split() {
-            let symbol = self.symbols.intern(label);
+            let expected = before.next().map(|at| self.series_symbols[at]);
+            let same = expected.filter(|symbol| self.symbols.bytes(*symbol) == label.as_bytes());
+            let symbol = same.unwrap_or_else(|| self.symbols.intern(label));
             match self.lists.get_mut(symbol as usize) {
                 Some(list) => list.push(r),
                 None => self.add_symbol(symbol, r),

@@ -17,7 +17,7 @@ use crate::chunk_files::{ChunkData, ChunkFiles, SealedChunk};
 use crate::head::{Head, Tenant};
 use crate::label_order::sorted_by_labels;
 use crate::partition::{Bounds, Partition, Selected};
-use crate::series::{MemSeries, Visible, encode_sorted};
+use crate::series::{CHUNK_ALIGN_MS, MemSeries, Visible, encode_sorted};
 
 /// Maximum number of series per batch. A batch copies some hundred KiB of open chunks and holds a lock for less than
 /// a millisecond.
@@ -236,15 +236,20 @@ impl Head {
     }
 
     /// Returns the start of each time range of `length` in which a chunk of any tenant may have samples. Ranges are
-    /// aligned and not before `from`.
+    /// aligned and not before `from`. `length` is a multiple of half an hour.
     pub fn range_starts(&self, from: TimestampMs, length: DurationMs) -> BTreeSet<TimestampMs> {
+        assert!(length.0 % CHUNK_ALIGN_MS == 0, "an open chunk must be within one range");
         let tenants: Vec<_> = self.tenants.read().values().cloned().collect();
-        let mut starts = BTreeSet::new();
+        let (mut starts, mut last) = (BTreeSet::new(), 0..0);
         let align = |t: i64| t.div_euclid(length.0).saturating_mul(length.0);
         for partition in tenants.iter().flat_map(|t| &t.partitions) {
             for s in partition.lock().series() {
                 for (mint, maxt) in spans(s).filter(|(_, maxt)| *maxt >= from.0) {
+                    if last.contains(&mint) && last.contains(&maxt) {
+                        continue;
+                    }
                     let first = align(mint.max(from.0));
+                    last = first..first.saturating_add(length.0);
                     let within = (0..RANGES_MAX).map(|n| first.saturating_add(n * length.0)).take_while(|t| *t <= maxt);
                     starts.extend(within.map(TimestampMs));
                 }
@@ -284,9 +289,10 @@ fn overlaps(mint: i64, maxt: i64, range: TimeRange) -> bool {
     mint < range.maxt.0 && maxt >= range.mint.0
 }
 
-/// The first and last timestamp of each chunk and late sample.
+/// The first and last timestamp of each chunk and late sample. The open chunk of floats counts by its last timestamp,
+/// because reading its first one would cost a cache miss.
 fn spans(s: &MemSeries) -> impl Iterator<Item = (i64, i64)> {
-    let open = s.open.first_timestamp().zip(s.open.last()).map(|(a, (b, _))| (a, b));
+    let open = s.open.last().map(|(t, _)| (t, t));
     let histograms = s.open_histograms().map(|open| open.bounds());
     let late = s
         .rare

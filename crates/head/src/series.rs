@@ -21,7 +21,7 @@ const LATE_SAMPLES_MAX: usize = 64;
 pub(crate) struct MemSeries {
     pub(crate) open: XorEncoder,
     /// Sealed chunks, ordered by time.
-    pub(crate) sealed: Vec<SealedChunk>,
+    pub(crate) sealed: Box<[SealedChunk]>,
     /// Number of sealed chunks removed from the front. `dropped + sealed.len()` never decreases.
     pub(crate) dropped: u32,
     /// Set by the garbage collector. The next sample must come with the definition again, otherwise the series is
@@ -31,7 +31,7 @@ pub(crate) struct MemSeries {
 }
 
 // There are millions of series, so fields that few of them need are behind the pointer.
-const _: () = assert!(size_of::<MemSeries>() <= 96);
+const _: () = assert!(size_of::<MemSeries>() <= 88);
 
 /// Data that few series have: histograms, samples older than the newest one, and further values for an existing
 /// timestamp.
@@ -141,8 +141,7 @@ impl MemSeries {
         if let Some(open) = &rare.open {
             let (mint, maxt) = open.bounds();
             let chunk = files.append(mint, maxt, open.encoding(), open.bytes())?;
-            self.sealed.reserve_exact(1);
-            self.sealed.push(chunk);
+            self.sealed = [&self.sealed[..], &[chunk]].concat().into();
             rare.open = None;
         }
         if rare.is_empty() {
@@ -154,8 +153,7 @@ impl MemSeries {
     fn seal(&mut self, files: &ChunkFiles) -> Result<(), Error> {
         if let (Some(mint), Some((maxt, _))) = (self.open.first_timestamp(), self.open.last()) {
             let chunk = files.append(mint, maxt, ChunkEncoding::Xor, self.open.bytes())?;
-            self.sealed.reserve_exact(1);
-            self.sealed.push(chunk);
+            self.sealed = [&self.sealed[..], &[chunk]].concat().into();
             self.open = XorEncoder::new();
         }
         Ok(())
@@ -187,8 +185,7 @@ impl MemSeries {
     pub(crate) fn drop_before(&mut self, t: i64) -> bool {
         let old = self.sealed.partition_point(|c| c.maxt() < t);
         if old > 0 {
-            self.sealed.drain(..old);
-            self.sealed.shrink_to_fit();
+            self.sealed = self.sealed[old..].into();
             self.dropped = self.dropped.saturating_add(u32::try_from(old).unwrap_or(u32::MAX));
         }
         let mut open_ends_before = self.open.last().is_some_and(|(last, _)| last < t);

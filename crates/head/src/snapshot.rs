@@ -562,7 +562,7 @@ fn read_partition(f: &mut Fields<'_>, partition: &mut Partition) -> Option<Usage
     partition.reserve(count.min(f.0.len() / SERIES_BYTES_MIN));
     for _ in 0..count {
         let (id, labels) = (f.id()?, f.packed()?);
-        let mut s = MemSeries { dropped: f.u32()?, sealed: read_sealed(f)?, ..MemSeries::default() };
+        let mut s = MemSeries { dropped: f.u32()?, sealed: read_sealed(f)?.into(), ..MemSeries::default() };
         s.open = XorEncoder::from_bytes(f.bytes()?).ok()?;
         // Appending and sealing rely on this.
         let open = s.open.first_timestamp().zip(s.open.last());

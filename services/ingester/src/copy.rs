@@ -145,24 +145,40 @@ impl Ingester {
             rest: queryable::select(self.head().clone(), request).fuse(),
             next: Vec::new().into_iter().peekable(),
         };
+        let mut parts = Vec::new();
         loop {
-            // Cancel-safe because a copy starts again after an error.
-            let next = tokio::time::timeout(SILENCE_MAX, theirs.next()).await.map_err(|_| PullError::Timeout)?;
-            let Some(batch) = next else { return Ok(true) };
-            let mut pairs = Vec::new();
-            for series in batch? {
-                let held = own.find(series.id).await?;
-                pairs.push((series, held));
-            }
-            let (group, tenant, dropped) = (self.group, tenant.clone(), head.clone());
-            let partitions = self.partition_count;
-            let compare = move || {
-                let keep = |at: TimestampMs| at >= dropped.watermark && !dropped.dropped.contains_key(&range_of(at));
-                missing_parts(group, &tenant, partitions, &pairs, &keep)
-            };
-            let parts = tokio::task::spawn_blocking(compare).await.map_err(|e| PullError::Log(e.to_string()))?;
-            self.log_parts(parts?).await?;
+            // The next series are compared while those before are logged and applied.
+            let (next, logged) =
+                futures::join!(self.next_parts(&mut theirs, &mut own, tenant, head), self.log_parts(parts));
+            logged?;
+            let Some(next) = next? else { return Ok(true) };
+            parts = next;
         }
+    }
+
+    /// The samples that this replica lacks of the peer's next series. `None` after the last series.
+    async fn next_parts(
+        &self,
+        theirs: &mut BoxStream<'static, Result<SeriesBatch, SelectError>>,
+        own: &mut SortedSeries,
+        tenant: &TenantId,
+        head: &SnapshotHead,
+    ) -> Result<Option<Vec<Batch>>, PullError> {
+        // Cancel-safe because a copy starts again after an error.
+        let next = tokio::time::timeout(SILENCE_MAX, theirs.next()).await.map_err(|_| PullError::Timeout)?;
+        let Some(batch) = next else { return Ok(None) };
+        let mut pairs = Vec::new();
+        for series in batch? {
+            let held = own.find(series.id).await?;
+            pairs.push((series, held));
+        }
+        let (group, tenant, dropped) = (self.group, tenant.clone(), head.clone());
+        let partitions = self.partition_count;
+        let compare = move || {
+            let keep = |at: TimestampMs| at >= dropped.watermark && !dropped.dropped.contains_key(&range_of(at));
+            missing_parts(group, &tenant, partitions, &pairs, &keep)
+        };
+        tokio::task::spawn_blocking(compare).await.map_err(|e| PullError::Log(e.to_string()))?.map(Some)
     }
 
     async fn log_parts(&self, parts: Vec<Batch>) -> Result<(), PullError> {

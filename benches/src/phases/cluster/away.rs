@@ -48,7 +48,7 @@ pub(super) fn measure(bench: &Bench, run: usize, report: &mut Report) -> Result<
     note("samples that it missed", sent.samples as f64, Unit::Number)?;
     note("from its start until it has copied them", began.elapsed().as_secs_f64(), Unit::Seconds)?;
     // The member that was away and one other answer for the group.
-    processes.kill("ingester-1")?;
+    processes.remove("ingester-1");
     let written = all.written(processes.query_address(), bench.scale.raw_targets);
     verify::totals(&fleet, &written)?.ensure_equal()?;
     verify::some_targets(&fleet, &written)?.ensure_equal()

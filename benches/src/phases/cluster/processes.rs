@@ -216,6 +216,11 @@ impl Processes {
         self.node(name)?.process.kill()
     }
 
+    /// Ends a node for good.
+    pub(super) fn remove(&mut self, name: &str) {
+        self.nodes.retain(|node| node.name != name);
+    }
+
     /// Starts a killed node again, and waits until all are ready.
     pub(super) fn restart(&mut self, name: &str) -> Result<()> {
         let log = self.log(name);
