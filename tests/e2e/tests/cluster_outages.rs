@@ -153,8 +153,12 @@ impl PartialRequest {
         let mut stream = TcpStream::connect(address)?;
         stream.set_read_timeout(Some(PATIENCE))?;
         let length = body.len();
-        let head = format!("POST {path} HTTP/1.1\r\nHost: {address}\r\nContent-Length: {length}\r\n{headers}\r\n");
-        stream.write_all(head.as_bytes())?;
+        let head = format!("POST {path} HTTP/1.1\r\nHost: {address}\r\nContent-Length: {length}\r\n{headers}");
+        stream.write_all(format!("{head}Expect: 100-continue\r\n\r\n").as_bytes())?;
+        // This shows that the server has begun the request.
+        let mut interim = *b"HTTP/1.1 100 Continue\r\n\r\n";
+        stream.read_exact(&mut interim)?;
+        ensure!(interim.starts_with(b"HTTP/1.1 100"), "{}", String::from_utf8_lossy(&interim));
         let (half, rest) = body.split_at(length / 2);
         stream.write_all(half)?;
         Ok(PartialRequest { stream, rest: rest.to_vec() })
