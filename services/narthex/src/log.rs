@@ -49,6 +49,7 @@ const OWN_CRATES: &[&str] = &[
     "distributor",
     "evaluator",
     "fanout",
+    "foreign_buckets",
     "grpc",
     "ingester",
     "membership",
