@@ -323,7 +323,7 @@ async fn the_cache_stays_within_its_size() {
     let (mut registry, mut page) = (Registry::default(), String::new());
     dashboard.cache.register(&mut registry);
     prometheus_client::encoding::text::encode(&mut page, &registry).unwrap();
-    let value = |name: &str| page.lines().find_map(|line| line.strip_prefix(name)?.trim().parse::<u64>().ok()).unwrap();
-    assert!((8000..=16_000).contains(&value("narthex_querier_cache_bytes")), "{page}");
-    assert!(value("narthex_querier_cache_evictions_total") > 20, "{page}");
+    let value = |name: &str| page.lines().find_map(|line| line.split_once(name)?.1.trim().parse::<u64>().ok()).unwrap();
+    assert!((8000..=16_000).contains(&value("_cache_bytes")), "{page}");
+    assert!(value("_cache_evictions_total") > 20, "{page}");
 }
