@@ -47,6 +47,7 @@ const OWN_CRATES: &[&str] = &[
     "deletions",
     "discovery",
     "distributor",
+    "endpoints",
     "evaluator",
     "fanout",
     "foreign_buckets",
