@@ -51,9 +51,9 @@ struct Query {
 }
 
 impl Endpoints {
-    /// A view for one query. `None` if no endpoint is configured.
+    /// A view for one query. `None` if there is no endpoint to read and no replica label to remove.
     pub fn view(self: &Arc<Self>, own: Arc<dyn Queryable>, replicas: Replicas) -> Option<GlobalView> {
-        if self.is_empty() {
+        if self.is_empty() && (replicas == Replicas::Separate || self.options.replica_labels.is_empty()) {
             return None;
         }
         let responses = Pool::new(self.options.limits.query_bytes_max);
@@ -84,8 +84,8 @@ impl GlobalView {
     /// `None` if the cluster's own series are the answer as they are. Otherwise they may have replica labels, which are
     /// removed whether or not an endpoint has the same series.
     fn targets(&self, range: TimeRange, matchers: &[Matcher]) -> Option<Targets> {
-        if self.endpoints.is_empty() || self.query.as_ref().is_some_and(|query| query.is_local.load(Ordering::Relaxed))
-        {
+        let is_plain = self.endpoints.is_empty() && self.replica_labels().is_empty();
+        if is_plain || self.query.as_ref().is_some_and(|query| query.is_local.load(Ordering::Relaxed)) {
             return None;
         }
         let targets = self.endpoints.targets(self.read_range(range), matchers);

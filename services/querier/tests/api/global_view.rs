@@ -368,6 +368,14 @@ async fn replicas_are_merged_after_the_own_series_unless_dedup_is_off() {
 }
 
 #[tokio::test]
+async fn own_replicas_are_merged_without_any_endpoint() {
+    let querier = Querier::start(&[r#"x{replica="a"} 1 1"#, r#"x{replica="b"} 2 2 2"#], with_replicas(&[])).await;
+    assert_eq!(querier.samples("x", &[]).await, [": 0=1 10=1 20=2"]);
+    let separate = querier.samples("x", &[("dedup", "false")]).await;
+    assert_eq!(separate, ["replica=a: 0=1 10=1", "replica=b: 0=2 10=2 20=2"]);
+}
+
+#[tokio::test]
 async fn a_failed_endpoint_is_an_info_if_its_replica_answers_and_covers_the_time() {
     let late = TimeRange::new(TimestampMs(1000), TimestampMs::MAX);
     for (other, range, dedup, expected) in [
