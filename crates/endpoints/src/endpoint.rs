@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use httpclient::{Client, HeaderMap, HeaderName, HeaderValue, header};
-use model::{DurationMs, Labels, Matcher, TimeRange, TimestampMs, date};
+use model::{DurationMs, Labels, METRIC_NAME, MatchOp, Matcher, TimeRange, TimestampMs, date};
 use parking_lot::Mutex;
 use read_protocol::grpc::{self, Code, Compression};
-use read_protocol::store_api::{self, Announcement, INFO_PATH, Request};
+use read_protocol::store_api::{self, Announcement, INFO_PATH, Method, Request};
 use tokio::time::Instant;
 use tracing::{info, warn};
 
@@ -66,6 +66,18 @@ impl Announced {
     pub(crate) fn matching_sets<'a>(&'a self, matchers: &'a [Matcher]) -> impl Iterator<Item = &'a Labels> {
         let allows = |labels: &Labels, matcher: &Matcher| labels.get(matcher.name()).is_none_or(|v| matcher.matches(v));
         self.label_sets.iter().filter(move |labels| matchers.iter().all(|matcher| allows(labels, matcher)))
+    }
+
+    /// A sidecar refuses to select series by its external labels alone. It gets a further matcher that all series pass.
+    fn adapted(&self, request: &Request) -> Option<Request> {
+        let is_external = |matcher: &Matcher| self.label_sets.iter().any(|labels| labels.get(matcher.name()).is_some());
+        if self.component != "sidecar" || request.method != Method::Series || !request.matchers.iter().all(is_external)
+        {
+            return None;
+        }
+        let mut request = request.clone();
+        request.matchers.push(Matcher::new(METRIC_NAME, MatchOp::NotEqual, "").expect("it has no pattern"));
+        Some(request)
     }
 }
 
@@ -136,7 +148,8 @@ impl Endpoint {
         if let Some(failure) = self.state().failure() {
             return Err(CallError::Refused(failure));
         }
-        let (method, message) = (request.method, &request.encode());
+        let adapted = self.announced().and_then(|announced| announced.adapted(request));
+        let (method, message) = (request.method, &adapted.as_ref().unwrap_or(request).encode());
         let attempt = || async move {
             let mut reply = Reply::new(budget.charge());
             let body = self.post(&mut reply, method.path(), message).await?;
@@ -194,5 +207,23 @@ impl Announced {
         const YEAR_10000_MS: i64 = 253_402_300_800_000;
         let bounds = [self.range.mint.0, self.range.maxt.0.saturating_sub(1)];
         bounds.map(|at| (1..YEAR_10000_MS).contains(&at).then_some(TimestampMs(at)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_sidecar_gets_a_matcher_besides_those_of_its_external_labels() {
+        let range = TimeRange::new(TimestampMs(0), TimestampMs(1));
+        let label_sets = vec![Labels::from_pairs([("region", "eu")]).unwrap()];
+        let sidecar = Announced { component: "sidecar".to_owned(), label_sets, range };
+        let mut request = Request::new(Method::Series, range, vec![Matcher::equal("region", "eu")]);
+        let has_name = Matcher::new(METRIC_NAME, MatchOp::NotEqual, "").unwrap();
+        assert_eq!(sidecar.adapted(&request).unwrap().matchers, [Matcher::equal("region", "eu"), has_name]);
+
+        request.matchers.push(Matcher::equal("job", "node"));
+        assert_eq!(sidecar.adapted(&request), None);
     }
 }
