@@ -8,3 +8,4 @@ mod ruler;
 mod rules_api;
 
 pub use ruler::{Ruler, single_rules_api};
+pub use rules_api::rules_api_off;

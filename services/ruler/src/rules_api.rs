@@ -10,7 +10,7 @@ use axum::body::Body;
 use axum::extract::{Path, Request, State};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::Response;
-use axum::routing::{MethodRouter, get};
+use axum::routing::{MethodRouter, any, get};
 use cluster::StoredRules;
 use server::BodyError;
 
@@ -32,6 +32,16 @@ pub(crate) fn routes(store: Store) -> Router {
             .route(&format!("{prefix}/{{namespace}}/{{group}}"), group.clone());
     }
     router.with_state(store)
+}
+
+/// The routes of the API while it is switched off. They name the flag.
+pub fn rules_api_off() -> Router {
+    let paths = PREFIXES.into_iter().flat_map(|prefix| [prefix.to_owned(), format!("{prefix}/{{*rest}}")]);
+    paths.fold(Router::new(), |router, path| router.route(&path, any(name_flag)))
+}
+
+async fn name_flag() -> Response {
+    text(StatusCode::NOT_FOUND, "the rules API is off: start this process with --web.enable-rules-api")
 }
 
 async fn list(State(store): State<Store>) -> Response {

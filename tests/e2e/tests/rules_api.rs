@@ -104,6 +104,7 @@ fn mimirtool_and_grafana_change_rules_and_a_restart_keeps_them() -> Result<()> {
     ensure!(evaluated(&mut server)? == ["a/b/first group", "node rules/loads"]);
     let off = send(&mut server, &MIMIRTOOL, "POST /prometheus/config/v1/rules/x", OF_MIMIRTOOL)?;
     ensure!(off.status == 404, "without the flag: {} {}", off.status, off.text);
+    ensure!(off.text.contains("--web.enable-rules-api"), "{}", off.text);
     let build = send(&mut server, &GRAFANA, "GET /api/v1/status/buildinfo", "")?;
     ensure!(!build.text.contains("ruler_config_api"), "{}", build.text);
     server.stop()?;

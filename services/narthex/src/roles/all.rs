@@ -237,7 +237,7 @@ impl Roles {
         let routes = flags.api.guard(api.router(), &flags.web)?.merge(self.distributor.router()).merge(cluster_status);
         let routes = routes.merge(problem_routes(metrics, &flags.web.given));
         if !flags.rules.enable_rules_api {
-            return Ok((routes, api));
+            return Ok((routes.merge(ruler::rules_api_off()), api));
         }
         let voter = storage.control_plane.clone();
         Ok((routes.merge(ruler::single_rules_api(voter, self.rules.clone(), active_config.clone())), api))

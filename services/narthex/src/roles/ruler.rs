@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use active_config::{ActiveConfig, Supported};
 use anyhow::{Context, bail};
-use axum::Router;
 use clap::Args;
 use cluster::{ClusterMap, Incarnation, LeaseTimes};
 use control_plane::Config;
@@ -102,7 +101,11 @@ async fn serve(flags: &RulerFlags, values: FlagValues) -> anyhow::Result<()> {
         }
         Some(config) => {
             let rules = start_rules(flags, &mut ruler, dialer, &config, &process, &metrics).await?;
-            let api = if flags.rules.enable_rules_api { ruler.rules_api(rules, config.clone()) } else { Router::new() };
+            let api = if flags.rules.enable_rules_api {
+                ruler.rules_api(rules, config.clone())
+            } else {
+                ruler::rules_api_off()
+            };
             config_routes(values, config, process.stop.clone(), flags.config.enable_lifecycle).merge(api)
         }
     };
