@@ -102,7 +102,6 @@ pub struct Ingester {
     pub(crate) pulls: Arc<Pulls>,
     recovery: Recovery,
     in_flight_bytes_max: usize,
-    log_bytes_max: u64,
     snapshot_after_bytes: usize,
     conflicts: AtomicU64,
     pub(crate) failed_snapshots: AtomicU64,
@@ -156,6 +155,7 @@ impl Ingester {
         };
         let opened = recover::open(&config, limits)?;
         let (log_bytes, last) = (opened.log.bytes(), opened.log.last());
+        let first_within_limit = opened.log.first_within(config.log_bytes_max);
         let lookup = wal::Lookup::new(config.disk.clone(), &config.folder.join("log"));
         let shared = Arc::new(Shared {
             bodies: Bodies::new(lookup, config.newest_bytes_max, rand::random()),
@@ -176,6 +176,8 @@ impl Ingester {
             refuses: AtomicBool::new(false),
             may_truncate: AtomicBool::new(false),
             log_bytes: AtomicU64::new(log_bytes),
+            log_bytes_max: config.log_bytes_max,
+            first_within_limit: AtomicU64::new(first_within_limit),
             kept_for_peers_bytes: AtomicU64::new(u64::MAX),
         });
         let pipeline = Pipeline::start(opened.log, shared.clone(), config.sync)?;
@@ -190,7 +192,6 @@ impl Ingester {
             pulls: Arc::default(),
             recovery: opened.recovery,
             in_flight_bytes_max: config.in_flight_bytes_max,
-            log_bytes_max: config.log_bytes_max,
             snapshot_after_bytes: config.snapshot_after_bytes,
             conflicts: AtomicU64::new(0),
             failed_snapshots: AtomicU64::new(0),
@@ -241,7 +242,7 @@ impl Ingester {
     /// From now on, keeps at most three quarters of the log's limit for peers, so that one that stays away stops no
     /// writes. To be called once all peers can copy a snapshot.
     pub fn limit_log_for_peers(&self) {
-        self.shared.kept_for_peers_bytes.store(self.log_bytes_max / 4 * 3, Ordering::Relaxed);
+        self.shared.kept_for_peers_bytes.store(self.shared.log_bytes_max / 4 * 3, Ordering::Relaxed);
         self.shared.request_truncation();
     }
 
@@ -343,12 +344,30 @@ impl Ingester {
     }
 
     /// Whether the log has grown by the size of the last snapshot. So snapshots cost no more than the log, and a
-    /// restart reads no more log than snapshot.
+    /// restart reads no more log than snapshot. Any growth is enough while a full log waits for snapshots.
     pub fn snapshot_is_due(&self) -> bool {
         let logged = self.shared.logged_bytes.load(Ordering::Relaxed);
         // The log has to hold two intervals, and what arrives while a snapshot is written.
-        let proportional = self.shared.head.snapshot_bytes().min(self.log_bytes_max / 4);
-        logged >= self.snapshot_after_bytes && logged as u64 >= proportional
+        let proportional = self.shared.head.snapshot_bytes().min(self.shared.log_bytes_max / 4);
+        let has_grown = logged >= self.snapshot_after_bytes && logged as u64 >= proportional;
+        has_grown || (logged > 0 && self.log_waits_for_snapshots())
+    }
+
+    fn is_log_full(&self) -> bool {
+        self.shared.log_bytes.load(Ordering::Relaxed) > self.shared.log_bytes_max
+    }
+
+    /// Whether the log is full, and the older snapshot needs more of it than its limit allows. That happens after
+    /// snapshots were slow or have failed, and after the limit was lowered.
+    fn log_waits_for_snapshots(&self) -> bool {
+        let first_within_limit = self.shared.first_within_limit.load(Ordering::Relaxed);
+        self.is_log_full() && *self.shared.snapshot_position.lock() + 1 < first_within_limit
+    }
+
+    /// A snapshot only displaces the older one if it has a new position. So a full log that waits for snapshots takes
+    /// one more commit for each of them.
+    fn log_takes_batches(&self) -> bool {
+        !self.is_log_full() || (self.shared.logged_bytes.load(Ordering::Relaxed) == 0 && self.log_waits_for_snapshots())
     }
 
     /// Whether a snapshot that is not due is worth its cost: it is not far larger than the log that it replaces, or it
@@ -459,8 +478,8 @@ impl Ingester {
         else {
             return PushResponse::Ready(PushReply::Full { limit_bytes: self.in_flight_bytes_max });
         };
-        if self.shared.log_bytes.load(Ordering::Relaxed) > self.log_bytes_max {
-            let limit_bytes = usize::try_from(self.log_bytes_max).unwrap_or(usize::MAX);
+        if !self.log_takes_batches() {
+            let limit_bytes = usize::try_from(self.shared.log_bytes_max).unwrap_or(usize::MAX);
             return PushResponse::Ready(PushReply::Full { limit_bytes });
         }
         // Held until the core has accepted the batch.

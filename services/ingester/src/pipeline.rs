@@ -78,6 +78,9 @@ pub(crate) struct Shared {
     pub(crate) may_truncate: AtomicBool,
     /// Size of the log's files.
     pub(crate) log_bytes: AtomicU64,
+    pub(crate) log_bytes_max: u64,
+    /// The log is within its limit once it starts at this position.
+    pub(crate) first_within_limit: AtomicU64,
     /// Bytes of log that are kept for peers. A peer that lacks older records copies a snapshot.
     pub(crate) kept_for_peers_bytes: AtomicU64,
 }
@@ -264,10 +267,13 @@ impl LogThread {
                 Work::Sync => self.sync_log(),
                 Work::Stop => break,
             }
-            self.shared.log_bytes.store(self.log.bytes(), Ordering::Relaxed);
             if self.shared.may_truncate.swap(false, Ordering::AcqRel) {
                 self.truncate();
             }
+            // Measured after the truncation, because no batch wakes this thread while the log counts as full.
+            let first_within_limit = self.log.first_within(self.shared.log_bytes_max);
+            self.shared.first_within_limit.store(first_within_limit, Ordering::Relaxed);
+            self.shared.log_bytes.store(self.log.bytes(), Ordering::Relaxed);
         }
         self.sync_log();
         let left = self.shared.lock().take_waiters();

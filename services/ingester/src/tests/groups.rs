@@ -218,6 +218,47 @@ async fn the_log_is_kept_until_peers_have_it_and_rejects_batches_when_full() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_log_that_fills_up_between_two_snapshots_is_truncated() {
+    for restarts in [false, true] {
+        let mut group = TestGroup::configured(|config| Config {
+            log: wal::Limits { segment_bytes: 4096 },
+            log_bytes_max: 40_000,
+            ..config
+        });
+        let samples = |round: i64| (0..20).map(|n| (n, NOW + round, 1.0)).collect::<Vec<(u32, i64, f64)>>();
+        let batch = group.batch(true, &samples(0));
+        assert_eq!(group.push(&[0], &batch).await, [OK]);
+        group.node(0).write_snapshot().unwrap();
+        for round in 1.. {
+            let batch = group.batch(false, &samples(round));
+            if group.push(&[0], &batch).await == [PushReply::Full { limit_bytes: 40_000 }] {
+                break;
+            }
+            assert!(round < 1000, "the log never gets full");
+        }
+        if restarts {
+            group.crash(0);
+            group.start(0);
+        }
+        let node = group.node(0);
+        node.limit_log_for_peers();
+        let truncated = async {
+            while node.status().log_bytes > 40_000 {
+                let batch = group.batch(false, &samples(1000));
+                group.push(&[0], &batch).await;
+                if node.snapshot_is_due() {
+                    node.write_snapshot().unwrap();
+                }
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(60), truncated).await.expect("the log is truncated");
+        let batch = group.batch(false, &samples(1001));
+        assert_eq!(group.push(&[0], &batch).await, [OK]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_member_restarts_from_its_snapshot_and_keeps_what_a_peer_lacks() {
     let mut group = TestGroup::new();
     for i in 0..100 {
