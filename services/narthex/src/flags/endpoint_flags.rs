@@ -36,7 +36,7 @@ pub(crate) struct EndpointFlags {
     pub(crate) endpoint_config_file: Option<PathBuf>,
 
     /// A label that tells the replicas of an HA pair apart. Queries remove it, and merge the replicas. Repeatable.
-    #[arg(long = "query.replica-label", value_name = "NAME", value_delimiter = ',')]
+    #[arg(long = "query.replica-label", value_name = "NAME", value_delimiter = ',', value_parser = label_name)]
     pub(crate) replica_labels: Vec<String>,
 }
 
@@ -104,7 +104,12 @@ pub(crate) struct RawReadFlags {
 fn label(text: &str) -> anyhow::Result<String> {
     let (name, value) = name_and_value(text);
     ensure!(!name.is_empty() && !value.is_empty(), "write NAME=VALUE");
-    Ok(text.to_owned())
+    label_name(name).map(|_| text.to_owned())
+}
+
+fn label_name(name: &str) -> anyhow::Result<String> {
+    ensure!(name != model::METRIC_NAME, "all metrics would get the same name, or none; choose another label");
+    Ok(name.to_owned())
 }
 
 /// Thanos wants the value in quotes.
@@ -136,5 +141,16 @@ impl RawReadFlags {
         let listener = web.into_iter().fold(listener, Server::with_web);
         drop(tokio::spawn(listener.serve(api.store_api(labels), stopped.clone())));
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_metric_name_is_neither_announced_nor_removed() {
+        assert!(label("region=\"eu\"").is_ok() && label_name("replica").is_ok());
+        assert!(label("__name__=x").is_err() && label_name("__name__").is_err());
     }
 }
