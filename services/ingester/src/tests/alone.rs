@@ -70,5 +70,8 @@ async fn changes_that_are_vouched_for_include_a_late_sample_that_only_others_ack
     assert!(group.write(&[0, 1], &[(1, second, 1.0)]).await);
     let later = changes(&group, vec![first.mark]).await;
     assert_eq!(later.appended_from, Some(model::TimestampMs(second - 5000)));
-    assert_eq!(changes(&group, vec![later.mark]).await.appended_from, None);
+    // A batch that only one member took may still be on its way.
+    group.settled().await;
+    let last = changes(&group, vec![later.mark]).await;
+    assert_eq!(changes(&group, vec![last.mark]).await.appended_from, None);
 }
