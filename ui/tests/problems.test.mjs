@@ -16,7 +16,7 @@ const configuration = (more = '') =>
 
 async function start() {
   exporter = await startExporter();
-  const flags = ['--web.enable-lifecycle', '--web.enable-admin-api', '--web.enable-otlp-receiver'];
+  const flags = ['--web.enable-lifecycle', '--web.enable-admin-api', '--web.max-notifications-subscribers=5'];
   return Narthex.start({ configuration: () => configuration(job()), flags });
 }
 
@@ -50,7 +50,7 @@ check('names settings and flags without effect, and puts given flags first', asy
   await reload(narthex, 'runtime: { gogc: 50 }');
   await page.goto(`${narthex.url}flags`);
   await see(page, /^Running for/);
-  await see(page, '--web.enable-otlp-receiver has no effect');
+  await see(page, '--web.max-notifications-subscribers has no effect');
   await see(page, 'runtime is not supported');
   await page.getByRole('link', { name: 'Status 2 notices' }).waitFor();
   await see(page, 'The flags of the command line come first');
