@@ -50,7 +50,7 @@ pub(crate) fn bytes_of(batch: &[Series]) -> usize {
 }
 
 impl Feeder {
-    /// `work`, with its CPU time counted if somebody wants to know it.
+    /// Runs `work`, and counts its CPU time if that was requested.
     pub(crate) fn timed<T, F: FnOnce() -> T>(&self, work: F) -> impl FnOnce() -> T + use<T, F> {
         let cpu = self.cpu.clone();
         move || match cpu {

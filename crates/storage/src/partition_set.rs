@@ -5,7 +5,7 @@ use model::{PartitionId, SeriesId};
 /// Words of 64 bits in a [`PartitionSet`].
 pub const PARTITION_WORDS: usize = 64;
 
-/// The most partitions that a set tells apart.
+/// The maximum number of partitions in a set.
 const FINEST: u32 = 64 * PARTITION_WORDS as u32;
 
 /// A part of all series ids. Partitions are prefixes of ids, so sets can be compared even if their sources divide the

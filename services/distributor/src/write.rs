@@ -376,7 +376,7 @@ fn answer(message: Message, outcome: &AppendOutcome) -> Response {
     }
 }
 
-/// What the sender is told about rejected samples, if anything.
+/// The message for the sender about rejected samples, if there are any.
 pub(crate) fn rejections_text(message: Message, outcome: &AppendOutcome) -> Option<String> {
     fn text_of(r: &Rejection) -> &str {
         prometheus_text(r).unwrap_or_default()

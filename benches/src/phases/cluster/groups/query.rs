@@ -1,4 +1,4 @@
-//! A range query whose answers must all be complete and equal, whoever gives them.
+//! A range query whose answer must be complete and equal on every path and from every system.
 
 use std::time::{Duration, Instant};
 
