@@ -31,10 +31,14 @@ pub enum Feature {
     Learners = 6,
     /// Ingesters refuse new series at their limits, with a reply that writers must read.
     SeriesLimits = 8,
+    /// The map records that tenants are on. Stored rules and the state of alerts have a tenant.
+    Tenants = 9,
+    /// The map records which replica owns each HA pair.
+    HaPairs = 10,
 }
 
 impl Feature {
-    pub const ALL: [Feature; 8] = [
+    pub const ALL: [Feature; 10] = [
         Feature::NodeVersions,
         Feature::Rules,
         Feature::Compaction,
@@ -43,6 +47,8 @@ impl Feature {
         Feature::DatedDeletions,
         Feature::Learners,
         Feature::SeriesLimits,
+        Feature::Tenants,
+        Feature::HaPairs,
     ];
 
     /// The name in API responses and messages.
@@ -56,6 +62,8 @@ impl Feature {
             Feature::DatedDeletions => "dated-deletions",
             Feature::SeriesLimits => "series-limits",
             Feature::Learners => "learners",
+            Feature::Tenants => "tenants",
+            Feature::HaPairs => "ha-pairs",
         }
     }
 

@@ -70,6 +70,8 @@ impl ClusterMap {
                 part().for_each(|deletion| put_deletion(e, deletion));
             }
             Feature::MemberReplacement | Feature::SeriesLimits => {}
+            Feature::Tenants => {}
+            Feature::HaPairs => {}
             Feature::PartitionMoves => {
                 e.count(self.drains.len());
                 for (group, drain) in &self.drains {
@@ -107,6 +109,8 @@ impl ClusterMap {
                 }
             }
             Feature::MemberReplacement | Feature::SeriesLimits => {}
+            Feature::Tenants => {}
+            Feature::HaPairs => {}
             Feature::PartitionMoves => self.drains = get_drains(d)?,
             Feature::Learners => {
                 for group in &mut self.groups {

@@ -36,6 +36,7 @@ mod secrets;
 pub mod size;
 mod storage;
 pub mod target_groups;
+pub mod tenants;
 pub mod url;
 pub mod web;
 mod yaml;

@@ -32,6 +32,10 @@ impl TenantId {
         TenantId(TenantId::ANONYMOUS.into())
     }
 
+    pub fn is_anonymous(&self) -> bool {
+        self.as_str() == TenantId::ANONYMOUS
+    }
+
     /// The name, as in paths of object stores.
     pub fn as_str(&self) -> &str {
         &self.0

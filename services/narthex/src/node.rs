@@ -24,6 +24,7 @@ use membership::{
 };
 use proto::Dialer;
 use server::{Metrics, Server, clock};
+use tenant_access::Access;
 use tokio::sync::watch;
 use tonic::service::{Routes, RoutesBuilder};
 use tracing::{error, info, warn};
@@ -68,6 +69,7 @@ pub(crate) struct Node {
     /// Reports lost samples to the control plane.
     pub(crate) reporter: Reporter,
     pub(crate) metrics: Metrics,
+    pub(crate) access: Access,
     /// Send `true` to stop the node as a signal would.
     pub(crate) stop: watch::Sender<bool>,
     /// True once the node stops. The loops of a role end then, unless `wind_down` needs them.
@@ -180,6 +182,7 @@ async fn run_until(
         connections: Connections::new(name, dialer, held.map(), grpc::Limits::default()),
         reporter: Reporter::new(identity.clone(), caller.clone()),
         metrics,
+        access: Access::default(),
         stop: process.stop.clone(),
         stopped: process.stopped.clone(),
         replay,

@@ -24,6 +24,7 @@ use querier::{Administration, Api, ApiOptions, ApiSources};
 use rule_runner::{AlertState, Components, Manager};
 use scraper::Scraper;
 use server::{Metrics, clock};
+use tenant_access::Access;
 use tokio::sync::watch;
 use tracing::info;
 
@@ -49,6 +50,7 @@ async fn serve(flags: &AllFlags, values: FlagValues) -> anyhow::Result<()> {
     // Report mistakes of the user before anything starts.
     let metrics = &Metrics::default();
     let active_config = load_config(flags, metrics)?;
+    let access = &Access::default();
     let retention =
         if flags.is_agent() { "none: agent mode".to_owned() } else { retention_text(&active_config.config()) };
     info!(retention = if retention.is_empty() { "for ever" } else { &retention }, "configuration loaded");
@@ -68,10 +70,10 @@ async fn serve(flags: &AllFlags, values: FlagValues) -> anyhow::Result<()> {
 
     // Open the storage, and connect the roles to it.
     let (reloaded, config) = watch::channel(active_config.config());
-    let inputs = StorageInputs { flags, incarnation, bucket, config, replay, metrics, now: clock::now() };
+    let inputs = StorageInputs { flags, incarnation, bucket, config, replay, metrics, access, now: clock::now() };
     let mut storage = LocalStorage::open(inputs).await?;
     storage.queryable = foreign.beside(storage.queryable).await;
-    let roles = Roles::open(flags, &storage, &active_config, metrics).await?;
+    let roles = Roles::open(flags, &storage, &active_config, access, metrics).await?;
     let status = Arc::new(QueryApiStatus::new(values, active_config.clone(), recent(&storage), process.stop.clone()));
     let (routes, api) = roles.routes(flags, &storage, &active_config, &status, metrics)?;
     let serves_store_api = flags.api.raw_reads.thanos_listen_address.is_some();
@@ -131,6 +133,7 @@ struct Roles {
     evaluator: Evaluator,
     endpoints: Arc<Endpoints>,
     queries: ApiOptions,
+    access: Access,
 }
 
 impl Roles {
@@ -138,6 +141,7 @@ impl Roles {
         flags: &AllFlags,
         storage: &LocalStorage,
         active_config: &Arc<ActiveConfig>,
+        access: &Access,
         metrics: &Metrics,
     ) -> anyhow::Result<Roles> {
         let settings = scraper_environment();
@@ -177,6 +181,7 @@ impl Roles {
             evaluator,
             endpoints,
             queries,
+            access: access.clone(),
         })
     }
 

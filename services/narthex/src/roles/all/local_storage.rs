@@ -21,6 +21,7 @@ use remote_write_sender::Sender;
 use role_api::Unanswered;
 use server::Metrics;
 use storage::{ImportedBlocks, Queryable, Union};
+use tenant_access::Access;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
 use writer::Writer;
@@ -40,6 +41,7 @@ pub(super) struct StorageInputs<'a> {
     /// Updated while logs are replayed.
     pub(super) replay: ReplayProgress,
     pub(super) metrics: &'a Metrics,
+    pub(super) access: &'a Access,
     /// The end of a loss that the start finds.
     pub(super) now: TimestampMs,
 }

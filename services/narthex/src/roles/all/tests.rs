@@ -17,6 +17,7 @@ fn flags(storage: &Path, more: &[String]) -> AllFlags {
 async fn open(flags: &AllFlags, now: TimestampMs) -> LocalStorage {
     let config = config::parse("global: {}", "", &config::Defaults::default(), &|_| None).unwrap();
     let inputs = StorageInputs {
+        access: &tenant_access::Access::default(),
         flags,
         incarnation: DataDir::open(&flags.storage.path).unwrap().incarnation,
         bucket: flags.bucket.open(&flags.storage).unwrap(),

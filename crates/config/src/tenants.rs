@@ -1,0 +1,90 @@
+//! The file of `--tenants.file`: tenants with their tokens, limits, scrape jobs and rule files.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use model::{DurationMs, TenantId};
+
+use crate::AlertmanagerConfig;
+
+/// The checked file. The default is that of a process without the flag.
+#[derive(Clone, Debug, Default)]
+pub struct TenantsFile {
+    /// If false, `X-Scope-OrgID` and tokens are ignored, and only `ha_pairs` of the default tenant has an effect.
+    pub enabled: bool,
+    /// Whether `X-Scope-OrgID` names a tenant without a token.
+    pub trust_header: bool,
+    /// Whether requests without header and token are refused. Otherwise they belong to the default tenant.
+    pub require_tenant: bool,
+    /// What requests call the default tenant, if not `anonymous`.
+    pub default_tenant: Option<TenantId>,
+    /// By the name under which their data is stored, and with `defaults` applied. A parsed file always has `anonymous`.
+    pub tenants: BTreeMap<TenantId, Tenant>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Tenant {
+    pub tokens: Vec<Token>,
+    pub limits: TenantLimits,
+    /// `None` if samples of pairs are stored as they come.
+    pub ha_pairs: Option<PairLabels>,
+    /// Names of jobs. A job belongs to at most one tenant, and otherwise to the default tenant.
+    pub scrape_jobs: Vec<String>,
+    /// Patterns as in `rule_files` of `prometheus.yml`, relative to the folder of this file.
+    pub rule_files: Vec<String>,
+    /// If empty, the tenant's alerts go to the Alertmanagers of `prometheus.yml`.
+    pub alertmanagers: Vec<AlertmanagerConfig>,
+}
+
+/// `None` means that the tenant has no limit of its own.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct TenantLimits {
+    /// Series in the heads of the cluster, not counting replicas.
+    pub max_series: Option<u64>,
+    pub max_samples_per_second: Option<u64>,
+    pub max_exemplars: Option<u64>,
+    /// Metric families with metadata.
+    pub max_metadata: Option<u64>,
+    pub max_rule_groups: Option<u64>,
+    pub max_samples_per_query: Option<u64>,
+    /// Replaces the retention of the cluster.
+    pub retention: Option<DurationMs>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Token {
+    /// For people and logs.
+    pub name: String,
+    pub sha256: [u8; 32],
+    pub rights: BTreeSet<Right>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Right {
+    Read,
+    Write,
+    /// Create and delete rule groups.
+    Rules,
+    /// Delete series and cancel queries.
+    Admin,
+}
+
+/// The labels by which the samples of an HA pair are recognised.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PairLabels {
+    /// Names the pair.
+    pub cluster_label: String,
+    /// Names one server of the pair. It is not stored.
+    pub replica_label: String,
+}
+
+impl TenantsFile {
+    /// The limits in force. There are none while tenants are off, or for a tenant that the file does not list.
+    pub fn limits(&self, tenant: &TenantId) -> TenantLimits {
+        self.tenants.get(tenant).filter(|_| self.enabled).map(|tenant| tenant.limits).unwrap_or_default()
+    }
+
+    /// What requests, responses and messages call a stored tenant.
+    pub fn name<'a>(&'a self, tenant: &'a TenantId) -> &'a str {
+        self.default_tenant.as_ref().filter(|_| tenant.is_anonymous()).unwrap_or(tenant).as_str()
+    }
+}

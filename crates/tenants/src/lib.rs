@@ -1,0 +1,52 @@
+//! The tenants of a process: the settings in force, and permits that tenants get in turn.
+//!
+//! It reads no file and knows no request: `tenant-access` does both.
+
+mod turns;
+
+use std::sync::Arc;
+
+pub use config::tenants::{PairLabels, Right, Tenant, TenantLimits, TenantsFile, Token};
+use model::TenantId;
+use tokio::sync::watch;
+pub use turns::{Turn, Turns};
+
+/// A handle to the settings in force. The default has tenants off.
+///
+/// In a cluster, the settings are `enabled` only after the cluster map has recorded that tenants are on.
+#[derive(Clone, Debug)]
+pub struct Tenants(watch::Sender<Arc<TenantsFile>>);
+
+impl Default for Tenants {
+    fn default() -> Tenants {
+        Tenants::new(TenantsFile::default())
+    }
+}
+
+impl Tenants {
+    pub fn new(file: TenantsFile) -> Tenants {
+        Tenants(watch::Sender::new(Arc::new(file)))
+    }
+
+    pub fn current(&self) -> Arc<TenantsFile> {
+        self.0.borrow().clone()
+    }
+
+    pub fn are_enabled(&self) -> bool {
+        self.0.borrow().enabled
+    }
+
+    pub fn limits(&self, tenant: &TenantId) -> TenantLimits {
+        self.0.borrow().limits(tenant)
+    }
+
+    /// Notifies of each later [`Tenants::set`].
+    pub fn changes(&self) -> watch::Receiver<Arc<TenantsFile>> {
+        self.0.subscribe()
+    }
+
+    /// Replaces the settings for all clones of this handle.
+    pub fn set(&self, file: Arc<TenantsFile>) {
+        self.0.send_replace(file);
+    }
+}
