@@ -325,8 +325,7 @@ impl Api {
         let result = match body {
             Ok(body) => {
                 let pairs = (form_encoding == Some(form::Encoding::Url)).then_some(&body[..]);
-                let mut form = Form::parse(parts.uri.path(), parts.uri.query().unwrap_or(""), pairs);
-                form.no_store = cached::says_no_store(&parts.headers);
+                let mut form = Form::of_request(&parts, pairs);
                 if let Some(form::Encoding::Multipart { boundary }) = form_encoding {
                     form.add_parts(body, boundary).await;
                 }

@@ -5,6 +5,7 @@ use evaluator::EvaluateError;
 use promql::numbers;
 use promql_engine::QueryError;
 use storage::SelectError;
+use tenant_access::Denied;
 
 /// The `errorType` of a response, which determines the status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -132,6 +133,13 @@ impl From<SelectError> for ApiError {
             SelectError::Unreadable { .. } => ApiError::internal(error),
             SelectError::Unavailable(_) => ApiError::new(ErrorType::Overloaded, error),
         }
+    }
+}
+
+impl From<Denied> for ApiError {
+    fn from(denied: Denied) -> ApiError {
+        let is_malformed = denied.status() == StatusCode::BAD_REQUEST;
+        ApiError::new(if is_malformed { ErrorType::BadData } else { ErrorType::Forbidden }, denied)
     }
 }
 

@@ -91,7 +91,7 @@ pub(crate) fn routes(api: &Arc<Api>) -> Router {
 }
 
 async fn federate(api: &Api, request: &Parts) -> Response {
-    let form = Form::parse(request.uri.path(), request.uri.query().unwrap_or(""), None);
+    let form = Form::of_request(request, None);
     let accept = request.headers.get(header::ACCEPT).and_then(|v| v.to_str().ok()).unwrap_or("");
     let encoding = Encoding::of_request(&request.headers);
     let response = match selectors(api, &form).await {

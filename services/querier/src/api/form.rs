@@ -6,9 +6,11 @@
 use std::convert::Infallible;
 use std::ops::Range;
 
-use axum::http::HeaderValue;
+use axum::http::request::Parts;
+use axum::http::{Extensions, HeaderValue};
 use bytes::Bytes;
 use futures::stream;
+use tenant_access::Caller;
 
 /// The encoding of a body.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,7 +34,7 @@ impl Encoding {
 }
 
 /// All parameters of a request.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Form {
     pairs: Vec<(Vec<u8>, Vec<u8>)>,
     /// The range of `pairs` that came from the URL.
@@ -41,12 +43,24 @@ pub(crate) struct Form {
     path: String,
     /// The request has `Cache-Control: no-store`.
     pub(crate) no_store: bool,
+    pub(crate) caller: Caller,
 }
 
 impl Form {
-    /// Parses the query string and the body of a form. `path` is the raw path.
+    /// The parameters and the caller of a request. `body` is encoded like a query string.
+    pub(crate) fn of_request(request: &Parts, body: Option<&[u8]>) -> Form {
+        let form = Form::parse(request.uri.path(), request.uri.query().unwrap_or(""), body);
+        Form {
+            no_store: super::cached::says_no_store(&request.headers),
+            caller: Caller::of(&request.extensions),
+            ..form
+        }
+    }
+
+    /// Parses the query string and the body of a form. `path` is the raw path. Handlers use [`Form::of_request`].
     pub(crate) fn parse(path: &str, query: &str, body: Option<&[u8]>) -> Form {
-        let mut form = Form { path: path.to_owned(), ..Form::default() };
+        let (path, caller) = (path.to_owned(), Caller::of(&Extensions::new()));
+        let mut form = Form { pairs: Vec::new(), url: 0..0, problem: None, path, no_store: false, caller };
         if let Some(body) = body {
             form.add(body);
         }
