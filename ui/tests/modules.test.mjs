@@ -17,6 +17,7 @@ const { formatValue } = await loadModule('src/format/number.ts');
 const { formatReadable } = await loadModule('src/format/unit.ts');
 const { mendExpression } = await loadModule('src/promql/mends.ts');
 const { mergeWarnings } = await loadModule('src/api/warnings.ts');
+const { chooseTenants, parseTenants, tenantHeaderOf } = await loadModule('src/tenants/tenant-choice.ts');
 const { tableAsCsv } = await loadModule('src/query/copies.ts');
 const { tableOfInstant } = await loadModule('src/query/answer/series-table.ts');
 const { textFilter } = await loadModule('src/components/text-filter.ts');
@@ -220,4 +221,25 @@ test('errors of scrapes are grouped by cause', () => {
   check('expected equal, got "<" ("INVALID") while parsing: "<"', 'No metrics');
   check('sample limit exceeded', 'Limit exceeded');
   check('something new', 'something new');
+});
+
+test('the address chooses the tenants, and the header names them unless the credentials do', () => {
+  const listed = (name) => ({ name, rights: name === 'sender' ? ['write'] : ['read'] });
+  for (const [operator, names, inAddress, chosen, header] of [
+    [true, ['a', 'main'], '', ['main'], undefined],
+    [true, ['a', 'b', 'main'], 'b|a||b', ['a', 'b'], 'a|b'],
+    [false, ['a'], '', ['a'], undefined],
+    [false, ['a'], 'b', ['b'], 'b'],
+    [false, ['sender', 't10', 't9'], '', ['t9'], 't9'],
+    [false, ['sender'], '', [], undefined],
+    [false, [], 'é\n', ['é\n'], '%C3%A9%0A'],
+  ]) {
+    const status = { enabled: true, operator, default: 'main', tenants: names.map(listed) };
+    assert.deepEqual(chooseTenants(status, parseTenants(inAddress)), chosen);
+    assert.equal(tenantHeaderOf(status, chosen), header);
+  }
+});
+
+test('the link of an alert opens its graph also with a tenant', () => {
+  assert.equal(readQueryState('g0.expr=up&g0.tab=1&tenant=a').panels[0].view, 'graph');
 });

@@ -7,6 +7,7 @@ import { FilterField } from '../components/filter-field';
 import { Headline } from '../components/headline';
 import { Note } from '../components/note';
 import { useMayBeBlind } from '../problems/problems';
+import { session } from '../tenants/session';
 import { AlertsHeadline } from './alerts-headline';
 import { GroupRows } from './group-rows';
 import { matchingRules, sortByState, sortByUrgency } from './rule-order';
@@ -34,8 +35,13 @@ export function AlertsPage() {
   const show = (next: View) => writeAddress(next, filter);
   if (!rules.length && mayBeBlind) return <Headline tone="warn">No rule is known.</Headline>;
   if (!rules.length) {
+    const { isOperator, isDefault } = session.value!;
+    const advice =
+      isOperator && isDefault
+        ? 'Add rule files under rule_files in the configuration, and reload.'
+        : 'A tenant gets rules from rule_files in the tenants file, or through the rules API.';
     return (
-      <Headline tone="none" more="Add rule files under rule_files in the configuration, and reload.">
+      <Headline tone="none" more={advice}>
         There are no rules.
       </Headline>
     );

@@ -1,7 +1,8 @@
 // Requests to the API. All pages lie one level deep, so relative addresses work behind every path prefix.
+import { headersFor } from './credentials';
 
 /** Decides which words the page uses for a failure. */
-export type FailureKind = 'unreachable' | 'starting' | 'rejected' | 'missing' | 'timeout' | 'failed';
+export type FailureKind = 'unreachable' | 'starting' | 'rejected' | 'denied' | 'missing' | 'timeout' | 'failed';
 
 export class ApiError extends Error {
   constructor(
@@ -15,6 +16,11 @@ export class ApiError extends Error {
   /** The page asks again by itself until the server answers. */
   get passes(): boolean {
     return this.kind === 'unreachable' || this.kind === 'starting';
+  }
+
+  /** The server refuses the credentials, the tenant or the request. Asking again does not help. */
+  get isFinal(): boolean {
+    return this.kind === 'denied' || this.status === 400;
   }
 }
 
@@ -34,7 +40,7 @@ export async function request<T>(
   path: string,
   params: Params = {},
   signal?: AbortSignal,
-  headers?: HeadersInit,
+  moreHeaders?: Record<string, string>,
 ): Promise<ApiResponse<T>> {
   const began = performance.now();
   const form = new URLSearchParams();
@@ -42,9 +48,11 @@ export async function request<T>(
     if (value !== undefined && value !== '') form.set(name, String(value));
   }
   const address = `api/v1/${path}`;
+  const headers = { ...headersFor(path), ...moreHeaders };
+  // The browser's cache knows a response by its address, which is the same for all tenants.
   const response = SENT_AS_FORM.test(path)
     ? await send(address, { method: 'POST', body: form, signal, headers })
-    : await send(form.size ? `${address}?${form}` : address, { signal, headers });
+    : await send(form.size ? `${address}?${form}` : address, { signal, headers, cache: 'no-store' });
   return { ...(await readEnvelope<T>(response)), durationMs: performance.now() - began };
 }
 
@@ -90,6 +98,7 @@ function failureOf(status: number, envelope: Envelope<unknown> | undefined, text
   if (status === 502 || status === 504) return new ApiError('unreachable', 'Narthex does not answer.', status);
   if (status === 404) return new ApiError('missing', message, status);
   if (envelope?.errorType === 'timeout') return new ApiError('timeout', message, status);
-  const kind = status === 400 || status === 422 ? 'rejected' : 'failed';
+  const isDenied = status === 401 || status === 403;
+  const kind = isDenied ? 'denied' : status === 400 || status === 422 ? 'rejected' : 'failed';
   return new ApiError(kind, message || `The server answered with status ${status}.`, status);
 }

@@ -6,7 +6,7 @@ import { showWarnings } from './warnings';
 const RETRY_MS = 2000;
 
 export interface Loaded<T> {
-  /** The last response; it stays while a newer request fails. */
+  /** The last response; it stays while a newer request fails, unless the server refuses it. */
   response?: ApiResponse<T>;
   receivedMs?: number;
   /** Why the last request failed. */
@@ -37,6 +37,7 @@ export function useApi<T>(path: string, { params, everyMs }: Options = {}): Load
       } catch (error) {
         if (abort.signal.aborted) return;
         if (!(error instanceof ApiError)) throw error;
+        if (error.isFinal) return setLoaded({ error });
         setLoaded((old) => ({ ...old, error }));
         if (error.passes) checkServerHealth();
         if (error.passes || everyMs) askLater(Math.max(everyMs ?? 0, RETRY_MS));

@@ -9,15 +9,49 @@ function readAddress(): string {
 export const address = new Observable(readAddress());
 addEventListener('popstate', () => address.set(readAddress()));
 
+/** The tenants of this page, as `a` or `a|b`. Empty while tenants are off. */
+let tenants = '';
+
+/** From now on, the address and all links name these tenants. */
+export function keepTenantsInAddress(chosen: string): void {
+  tenants = chosen;
+  replaceAddress(address.value);
+}
+
+/** The tenants that a query string names. */
+export function tenantsOf(search: string): string {
+  return new URLSearchParams(search).get('tenant') ?? '';
+}
+
+/** Whether a link with this query string needs a page of its own. */
+export function namesOtherTenants(search: string): boolean {
+  return ![tenants, ''].includes(tenantsOf(search));
+}
+
+/** The address `to` for other tenants, or for none. */
+export function withTenants(to: string, others: string): string {
+  const page = pageOf(to);
+  const search = new URLSearchParams(to.slice(page.length));
+  if (others) search.set('tenant', others);
+  else search.delete('tenant');
+  return search.size ? `${page}?${search}` : page;
+}
+
+function withOwnTenants(to: string): string {
+  return tenants ? withTenants(to, tenants) : to;
+}
+
 /** Adds an entry to the browser's history. */
-export function navigate(to: string): void {
+export function navigate(target: string): void {
+  const to = withOwnTenants(target);
   if (to === address.value) return;
   history.pushState(null, '', to || './');
   address.set(readAddress());
 }
 
 /** Changes the address without an entry in the history. */
-export function replaceAddress(to: string): void {
+export function replaceAddress(target: string): void {
+  const to = withOwnTenants(target);
   if (to === address.value) return;
   history.replaceState(null, '', to || './');
   address.set(readAddress());
@@ -36,12 +70,12 @@ export function useSearch(): URLSearchParams {
 export function link(page: string, parameters: Record<string, string | undefined> = {}): string {
   const search = new URLSearchParams();
   for (const [name, value] of Object.entries(parameters)) if (value) search.set(name, value);
-  return search.size ? `${page}?${search}` : page;
+  return withOwnTenants(search.size ? `${page}?${search}` : page);
 }
 
 /** The Query page with an expression. */
 export function queryLink(expression: string, parameters: { range_input?: string; tab?: string } = {}): string {
   const search = new URLSearchParams({ 'g0.expr': expression });
   for (const [name, value] of Object.entries(parameters)) if (value) search.set(`g0.${name}`, value);
-  return `query?${search}`;
+  return withOwnTenants(`query?${search}`);
 }

@@ -1,11 +1,15 @@
 import type { ComponentType } from 'preact';
 import { useCallback, useEffect, useState } from 'preact/hooks';
 import { apiWarnings } from '../api/warnings';
+import { Failure } from '../components/failure';
 import { Note } from '../components/note';
 import { formatPercent } from '../format/number';
 import { WorstProblem } from '../problems/problem-views';
 import { problems, watchProblems } from '../problems/problems';
-import { address, navigate, pageOf } from './address';
+import { session, sessionError, watchSession, type Session } from '../tenants/session';
+import { TenantBar } from '../tenants/tenant-bar';
+import { TenantGate } from '../tenants/tenant-gate';
+import { address, namesOtherTenants, navigate, pageOf } from './address';
 import { areaOf, AREAS, type AreaId } from './areas';
 import { KeyboardHelp, useShortcuts } from './keyboard';
 import { Navigation } from './navigation';
@@ -16,8 +20,18 @@ import { serverHealth, watchServerHealth, type ServerHealth } from './server-hea
 /** The title that the server wrote into the page. */
 const siteTitle = document.title;
 
+type Pages = Record<AreaId, ComponentType>;
+
+export function App({ pages }: { pages: Pages }) {
+  const current = useObservable(session);
+  const error = useObservable(sessionError);
+  useEffect(() => void watchSession(), []);
+  if (current) return <Frame pages={pages} session={current} />;
+  return <main>{error && <Failure error={error} subject="list of tenants" />}</main>;
+}
+
 /** The frame of all pages. */
-export function App({ pages }: { pages: Record<AreaId, ComponentType> }) {
+function Frame({ pages, session }: { pages: Pages; session: Session }) {
   const [showsHelp, setShowsHelp] = useState(false);
   const toggleHelp = useCallback(() => setShowsHelp((shown) => !shown), []);
   const health = useObservable(serverHealth);
@@ -26,19 +40,22 @@ export function App({ pages }: { pages: Record<AreaId, ComponentType> }) {
   // Every time on the page is rendered again.
   useObservable(inUtc);
   useShortcuts(toggleHelp);
-  useEffect(() => void watchServerHealth(), []);
-  useEffect(() => void watchProblems(), []);
+  useEffect(() => void watchServerHealth(session), []);
+  useEffect(() => void (session.isOperator && watchProblems()), []);
   useEffect(() => {
     document.addEventListener('click', followLink);
     return () => document.removeEventListener('click', followLink);
   }, []);
 
   const named = areaOf(page) ?? AREAS[0];
-  const area = health.answersQueries || named.onEveryNode ? named : areaOf('cluster')!;
+  // What Status shows to tenants comes from queriers.
+  const isOnEveryNode = session.isOperator ? named.onEveryNode : named.scope === 'operators';
+  const area = health.answersQueries || isOnEveryNode ? named : areaOf('cluster')!;
   const Page = pages[area.id];
   useEffect(() => {
     const firing = health.alertsFiring ? `(${health.alertsFiring}) ` : '';
-    document.title = `${firing}${area.title} · ${siteTitle}`;
+    const tenants = session.chosen.length ? ` · ${session.chosen.join(', ')}` : '';
+    document.title = `${firing}${area.title}${tenants} · ${siteTitle}`;
   }, [area.title, health.alertsFiring]);
 
   return (
@@ -46,7 +63,14 @@ export function App({ pages }: { pages: Record<AreaId, ComponentType> }) {
       <a class="skip" href="#main">
         Skip to the page
       </a>
-      <Navigation current={area.id} health={health} problems={problemList} onHelp={toggleHelp} />
+      <Navigation
+        current={area.id}
+        health={health}
+        problems={problemList}
+        isOperator={session.isOperator}
+        onHelp={toggleHelp}
+      />
+      {session.hasTenants && <TenantBar session={session} />}
       <ServerBanner health={health} />
       <main id="main">
         {area !== named && page !== '' && (
@@ -56,7 +80,9 @@ export function App({ pages }: { pages: Record<AreaId, ComponentType> }) {
         {!area.onEveryNode && <WorstProblem list={problemList} />}
         {/* Each expression has its own. */}
         {area.id !== 'query' && <ApiWarnings />}
-        <Page />
+        <TenantGate area={area} session={session}>
+          <Page />
+        </TenantGate>
       </main>
       {showsHelp && <KeyboardHelp onClose={() => setShowsHelp(false)} />}
     </>
@@ -88,13 +114,13 @@ function ServerBanner({ health }: { health: ServerHealth }) {
   );
 }
 
-/** Links between the pages change the address without loading anything. */
+/** Links between the pages change the address without loading anything, unless they lead to other tenants. */
 function followLink(event: MouseEvent): void {
   const anchor = (event.target as Element).closest('a');
   if (!anchor || anchor.origin !== location.origin || anchor.target || anchor.hash) return;
   if (event.button !== 0 || event.ctrlKey || event.metaKey || event.shiftKey || event.altKey) return;
   const page = anchor.pathname.split('/').pop()!;
-  if (!areaOf(page)) return;
+  if (!areaOf(page) || namesOtherTenants(anchor.search)) return;
   event.preventDefault();
   navigate(page + anchor.search);
   scrollTo(0, 0);

@@ -13,10 +13,20 @@ export interface Area {
   shortcut: string;
   /** Whether nodes that answer no queries have it. */
   onEveryNode: boolean;
+  /** Whose data it shows while tenants are on: that of one tenant, of several, or only what operators may see. */
+  scope: 'tenant' | 'tenants' | 'operators';
 }
 
 export const AREAS: Area[] = [
-  { id: 'query', title: 'Query', icon: 'query', aliases: ['', 'graph'], shortcut: 'q', onEveryNode: false },
+  {
+    id: 'query',
+    title: 'Query',
+    icon: 'query',
+    aliases: ['', 'graph'],
+    shortcut: 'q',
+    onEveryNode: false,
+    scope: 'tenants',
+  },
   {
     id: 'targets',
     title: 'Targets',
@@ -24,6 +34,7 @@ export const AREAS: Area[] = [
     aliases: ['service-discovery'],
     shortcut: 't',
     onEveryNode: false,
+    scope: 'tenant',
   },
   {
     id: 'alerts',
@@ -32,8 +43,17 @@ export const AREAS: Area[] = [
     aliases: ['rules', 'alertmanager-discovery'],
     shortcut: 'a',
     onEveryNode: false,
+    scope: 'tenant',
   },
-  { id: 'cluster', title: 'Cluster', icon: 'cluster', aliases: [], shortcut: 'c', onEveryNode: true },
+  {
+    id: 'cluster',
+    title: 'Cluster',
+    icon: 'cluster',
+    aliases: [],
+    shortcut: 'c',
+    onEveryNode: true,
+    scope: 'operators',
+  },
   {
     id: 'series',
     title: 'Series',
@@ -41,6 +61,7 @@ export const AREAS: Area[] = [
     aliases: ['tsdb-status', 'cardinality'],
     shortcut: 's',
     onEveryNode: false,
+    scope: 'tenant',
   },
   {
     id: 'status',
@@ -49,6 +70,7 @@ export const AREAS: Area[] = [
     aliases: ['config', 'flags', 'runtimeinfo'],
     shortcut: 'i',
     onEveryNode: true,
+    scope: 'tenants',
   },
 ];
 

@@ -1,6 +1,7 @@
 import { Icon } from '../components/icon';
 import type { Tone } from '../components/state';
 import { seriousOf, TONES, type Problem } from '../problems/problems';
+import { link } from './address';
 import { AREAS, type AreaId } from './areas';
 import type { ServerHealth } from './server-health';
 
@@ -29,23 +30,27 @@ interface NavigationProps {
   current: AreaId;
   health: ServerHealth;
   problems: Problem[] | undefined;
+  isOperator: boolean;
   onHelp: () => void;
 }
 
 /** At the top; on phones at the bottom, within reach of a thumb. */
-export function Navigation({ current, health, problems, onHelp }: NavigationProps) {
+export function Navigation({ current, health, problems, isOperator, onHelp }: NavigationProps) {
   const badges = badgesOf(health, problems);
+  const areas = AREAS.filter(({ onEveryNode, scope }) =>
+    isOperator ? onEveryNode || health.answersQueries : scope !== 'operators' && health.answersQueries,
+  );
   return (
     <nav class="navigation" aria-label="Pages">
-      <a class="brand" href={health.answersQueries ? 'query' : 'cluster'}>
+      <a class="brand" href={link(health.answersQueries ? 'query' : 'cluster')}>
         <svg viewBox="0 0 16 16" aria-hidden="true">
           <path d="M8 15V7M5 15l1-5M11 15l-1-5" />
           <circle cx="8" cy="4" r="2.6" />
         </svg>
         Narthex
       </a>
-      {AREAS.filter((area) => area.onEveryNode || health.answersQueries).map(({ id, icon, title }) => (
-        <a key={id} href={id} aria-current={id === current ? 'page' : undefined}>
+      {areas.map(({ id, icon, title }) => (
+        <a key={id} href={link(id)} aria-current={id === current ? 'page' : undefined}>
           <Icon name={icon} />
           <span>{title}</span>
           <BadgeMark badge={badges[id]} />

@@ -2,6 +2,7 @@
 import { countSeries } from '../api/instant';
 import { ApiError, request } from '../api/request';
 import type { ClusterStatus } from '../cluster/cluster-status';
+import type { Session } from '../tenants/session';
 import { Observable } from './observable';
 
 const ASK_EVERY_MS = 15e3;
@@ -32,10 +33,11 @@ export const serverHealth = new Observable<ServerHealth>(READY);
 export const serverReturns = new Observable(0);
 
 /** Asks for as long as the page is open. */
-export async function watchServerHealth(): Promise<never> {
+export async function watchServerHealth(session: Session): Promise<void> {
+  if (session.refusal && !session.isOperator) return;
   for (;;) {
     const before = serverHealth.value.state;
-    const health = await readHealth();
+    const health = await readHealth(session);
     // Equal news render nothing.
     if (JSON.stringify(health) !== JSON.stringify(serverHealth.value)) serverHealth.set(health);
     if (health.state === 'ready' && before !== 'ready') serverReturns.set(serverReturns.value + 1);
@@ -43,15 +45,16 @@ export async function watchServerHealth(): Promise<never> {
   }
 }
 
-async function readHealth(): Promise<ServerHealth> {
+async function readHealth({ isOperator, refusal }: Session): Promise<ServerHealth> {
   try {
+    if (!isOperator) return { ...READY, ...(await countTrouble()) };
     const cluster = await orWithout(request<ClusterStatus>('status/cluster'));
     const answersQueries = cluster?.data.self?.queries ?? true;
     return {
       state: 'ready',
       answersQueries,
       isCluster: cluster?.data.mode === 'cluster',
-      ...(answersQueries ? await countTrouble() : { targetsDown: 0, alertsFiring: 0 }),
+      ...(answersQueries && !refusal ? await countTrouble() : { targetsDown: 0, alertsFiring: 0 }),
     };
   } catch (error) {
     const previous = serverHealth.value;
@@ -59,6 +62,9 @@ async function readHealth(): Promise<ServerHealth> {
       return { ...previous, state: 'starting', replayed: await readReplay() };
     }
     if (error instanceof ApiError && error.kind === 'unreachable') return { ...previous, state: 'unreachable' };
+    // Tenants cannot ask a node for its roles.
+    if (error instanceof ApiError && error.kind === 'missing' && !isOperator)
+      return { ...READY, answersQueries: false };
     return previous;
   }
 }

@@ -1,4 +1,5 @@
 import type { ComponentChildren } from 'preact';
+import { link } from '../app/address';
 import { Ago } from '../components/ago';
 import { Headline } from '../components/headline';
 import { Note } from '../components/note';
@@ -66,7 +67,7 @@ export function WorstProblem({ list }: { list: Problem[] | undefined }) {
     <Note tone={TONES[worst.severity]}>
       {worst.node && `${worst.node}: `}
       {worst.description}{' '}
-      <a href="status">{others.length ? formatCount(others.length, 'more problem') : 'What to do'}</a>
+      <a href={link('status')}>{others.length ? formatCount(others.length, 'more problem') : 'What to do'}</a>
     </Note>
   );
 }

@@ -1,12 +1,17 @@
 // A query in the forms in which people take it elsewhere.
+import { headersFor } from '../api/credentials';
 import { formatExact } from '../format/number';
 import type { SeriesTable } from './answer/series-table';
 
+/** A token is not copied: the command takes it from `$TOKEN`. */
 export function curlCommand(expression: string, timeSeconds: number | undefined): string {
   const address = new URL('api/v1/query', location.href);
-  const quoted = expression.replaceAll("'", `'\\''`);
+  const quote = (text: string) => `'${text.replaceAll("'", `'\\''`)}'`;
+  const { Authorization, 'X-Scope-OrgID': tenants } = headersFor('query');
+  const token = Authorization ? ' -H "Authorization: Bearer $TOKEN"' : '';
+  const tenant = tenants ? ` -H ${quote(`X-Scope-OrgID: ${tenants}`)}` : '';
   const time = timeSeconds === undefined ? '' : ` -d time=${timeSeconds}`;
-  return `curl '${address}' --data-urlencode 'query=${quoted}'${time}`;
+  return `curl '${address}'${token}${tenant} --data-urlencode ${quote(`query=${expression}`)}${time}`;
 }
 
 export function tableAsCsv({ metrics, last, commonLabels, differingLabels }: SeriesTable): string {

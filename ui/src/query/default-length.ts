@@ -2,6 +2,7 @@
 import { useEffect, useState } from 'preact/hooks';
 import { countSeries } from '../api/instant';
 import { request } from '../api/request';
+import { session } from '../tenants/session';
 import { DEFAULT_LENGTH_MS } from './time-range';
 
 const SHORT_LENGTHS_MS = [2, 5, 15, 30].map((minutes) => minutes * 60e3);
@@ -14,6 +15,7 @@ export function useDefaultLength(): number {
 }
 
 async function findLength(): Promise<number> {
+  if (!session.value?.isOperator) return DEFAULT_LENGTH_MS;
   const { data } = await request<{ startTime: string; serverTime: string }>('status/runtimeinfo');
   const startMs = Date.parse(data.startTime);
   const fitting = SHORT_LENGTHS_MS.find((length) => length >= 2 * (Date.parse(data.serverTime) - startMs));

@@ -53,6 +53,7 @@ export function newPanel(expression = ''): Panel {
 
 export function readQueryState(search: string, defaultLengthMs = DEFAULT_LENGTH_MS): QueryState {
   const parameters = new URLSearchParams(search);
+  parameters.delete('tenant');
   const panels: Panel[] = [];
   for (let index = 0; parameters.has(`g${index}.expr`); index++) {
     const panel = readPanel(parameters, `g${index}.`);

@@ -1,5 +1,5 @@
 import { useEffect, useState } from 'preact/hooks';
-import { queryLink } from '../app/address';
+import { link, queryLink } from '../app/address';
 import { useNarrowScreen } from '../components/narrow-screen';
 import { Rows, type Column } from '../components/rows';
 import { ShareBar } from '../components/share-bar';
@@ -103,11 +103,7 @@ const SOURCE_COLUMNS: Column<Source>[] = [
     head: 'instance',
     width: 'minmax(80px, 4fr)',
     cell: ({ instance }) =>
-      instance ? (
-        <a href={`targets?search=${encodeURIComponent(instance)}`}>{instance}</a>
-      ) : (
-        <span class="quiet">none</span>
-      ),
+      instance ? <a href={link('targets', { search: instance })}>{instance}</a> : <span class="quiet">none</span>,
   },
   {
     id: 'series',

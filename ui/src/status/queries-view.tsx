@@ -1,4 +1,5 @@
 import { useState } from 'preact/hooks';
+import { headersFor } from '../api/credentials';
 import { ApiError, readEnvelope, send } from '../api/request';
 import { useApi } from '../api/use-api';
 import { queryLink } from '../app/address';
@@ -94,7 +95,8 @@ export function QueriesView({ filter }: { filter: string }) {
 /** Returns why the server has refused, or an empty text. */
 async function cancelQuery(id: string): Promise<string> {
   try {
-    const response = await send(`api/v1/status/queries/${encodeURIComponent(id)}/cancel`, { method: 'POST' });
+    const path = `status/queries/${encodeURIComponent(id)}/cancel`;
+    const response = await send(`api/v1/${path}`, { method: 'POST', headers: headersFor(path) });
     if (!response.ok) await readEnvelope(response);
     return '';
   } catch (error) {

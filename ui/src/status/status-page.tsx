@@ -1,47 +1,40 @@
-import { address, link, pageOf, replaceAddress, useSearch } from '../app/address';
 import { useObservable } from '../app/observable';
 import { serverHealth } from '../app/server-health';
 import { useApi } from '../api/use-api';
-import { Choice, type Option } from '../components/choice';
+import type { Option } from '../components/choice';
 import { Failure } from '../components/failure';
-import { FilterField } from '../components/filter-field';
 import { Note } from '../components/note';
 import { formatElapsed } from '../format/duration';
 import { ProblemReport } from '../problems/problem-views';
 import { problems } from '../problems/problems';
+import { session } from '../tenants/session';
 import { ConfigurationView } from './configuration-view';
 import { DeviceSettings } from './device-settings';
 import { EndpointsView, isFailing, listEndpoints, type Stores } from './endpoints-view';
 import { FlagsView } from './flags-view';
 import { Licenses } from './licenses';
+import { LimitsView } from './limits-view';
+import { pairsOption, PairsView, type Pairs } from './pairs-view';
 import { QueriesView } from './queries-view';
 import { ServerFacts, type BuildInfo, type RuntimeInfo } from './server-facts';
-
-type View = 'status' | 'queries' | 'endpoints' | 'config' | 'flags';
-
-/** The views without an address in Prometheus. */
-const SHOWN: View[] = ['queries', 'endpoints'];
-
-const FILTERS = {
-  queries: 'Filter queries',
-  endpoints: 'Filter endpoints',
-  config: 'Find in the configuration',
-  flags: 'Filter flags',
-};
+import { useView, ViewTools, type View } from './status-views';
+import { TenantStatus } from './tenant-status';
 
 const REFRESH_MS = 15e3;
 
-/** The server itself. What does not work comes first. */
 export function StatusPage() {
-  const page = pageOf(useObservable(address));
-  const search = useSearch();
-  const view: View =
-    page === 'config' || page === 'flags' ? page : (SHOWN.find((one) => one === search.get('show')) ?? 'status');
-  const filter = search.get('search') ?? '';
+  const { isOperator, hasTenants, chosen } = session.value!;
+  return isOperator ? <ServerStatus hasTenants={hasTenants} /> : <TenantStatus chosen={chosen} />;
+}
+
+/** The server itself. What does not work comes first. */
+function ServerStatus({ hasTenants }: { hasTenants: boolean }) {
+  const { view, filter } = useView();
   const { answersQueries } = useObservable(serverHealth);
   const build = useApi<BuildInfo>('status/buildinfo');
   const runtime = useApi<RuntimeInfo>('status/runtimeinfo', { everyMs: REFRESH_MS });
   const stores = useApi<Stores>('stores', { everyMs: answersQueries ? REFRESH_MS : undefined });
+  const pairs = useApi<Pairs>('status/pairs', { everyMs: answersQueries ? REFRESH_MS : undefined });
   const list = useObservable(problems);
   if (!runtime.response) {
     return runtime.error ? <Failure error={runtime.error} subject="status" /> : <div class="blank" />;
@@ -55,29 +48,24 @@ export function StatusPage() {
     count: endpoints.length,
     tone: endpoints.some(isFailing) ? 'bad' : undefined,
   };
-  const show = (next: View, search = '') =>
-    replaceAddress(SHOWN.includes(next) ? link('status', { show: next, search }) : link(next, { search }));
+  const options: Option<View>[] = [
+    { id: 'status', label: 'Server' },
+    ...(answersQueries ? [{ id: 'queries' as const, label: 'Queries' }] : []),
+    ...((answersQueries && hasTenants) || view === 'limits' ? [{ id: 'limits' as const, label: 'Limits' }] : []),
+    ...pairsOption(pairs, view),
+    ...(endpoints.length || view === 'endpoints' ? [endpointsOption] : []),
+    { id: 'config', label: 'Configuration' },
+    { id: 'flags', label: 'Flags' },
+  ];
   return (
     <>
       <ProblemReport list={list}>
         Running for {formatElapsed(Date.parse(serverTime) - Date.parse(startTime))}.
       </ProblemReport>
       <ClockDifference serverTime={serverTime} receivedMs={runtime.receivedMs!} />
-      <div class="tools">
-        <Choice<View>
-          name="Part"
-          value={view}
-          options={[
-            { id: 'status', label: 'Server' },
-            ...(answersQueries ? [{ id: 'queries' as const, label: 'Queries' }] : []),
-            ...(endpoints.length || view === 'endpoints' ? [endpointsOption] : []),
-            { id: 'config', label: 'Configuration' },
-            { id: 'flags', label: 'Flags' },
-          ]}
-          onChange={show}
-        />
-        {view !== 'status' && <FilterField name={FILTERS[view]} value={filter} onChange={(text) => show(view, text)} />}
-      </div>
+      <ViewTools view={view} options={options} filter={filter} />
+      {view === 'limits' && <LimitsView filter={filter} />}
+      {view === 'pairs' && <PairsView pairs={pairs} filter={filter} />}
       {view === 'queries' && <QueriesView filter={filter} />}
       {view === 'endpoints' && stores.error && <Failure error={stores.error} subject="list of endpoints" />}
       {view === 'endpoints' && stores.response && <EndpointsView endpoints={endpoints} filter={filter} />}

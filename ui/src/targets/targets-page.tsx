@@ -9,6 +9,7 @@ import { Note } from '../components/note';
 import { searchableLabels, textFilter } from '../components/text-filter';
 import { formatCount, formatInteger } from '../format/number';
 import { useMayBeBlind } from '../problems/problems';
+import { session } from '../tenants/session';
 import { DroppedTargets } from './dropped-targets';
 import { causesOf, JobsView } from './jobs-view';
 import { TargetRows } from './target-rows';
@@ -134,6 +135,9 @@ const EXAMPLE = `scrape_configs:
       - targets: ["localhost:9100"]`;
 
 function FirstTarget() {
+  const { isOperator, isDefault } = session.value!;
+  if (!isOperator || !isDefault)
+    return <p class="hint">Operators give a tenant its jobs, under scrape_jobs in the tenants file.</p>;
   return (
     <div class="hint">
       Add one to the configuration, for example node_exporter on this machine, and reload:

@@ -17,19 +17,20 @@ export function findBinary() {
 }
 
 export class Narthex {
-  /** `configuration(port)` gives the text of prometheus.yml; `files` are written beside it. */
-  static async start({ configuration, files = {}, flags = [] }) {
+  /** `configuration(port)` gives the text of prometheus.yml; `files` are written beside it; `headers` are an operator's. */
+  static async start({ configuration, files = {}, flags = [], headers }) {
     const [port] = await freePorts(1);
     const folder = mkdtempSync(join(tmpdir(), 'narthex-page-'));
     for (const [name, text] of Object.entries(files)) writeFileSync(join(folder, name), text);
     writeFileSync(join(folder, 'prometheus.yml'), configuration(port));
-    const narthex = new Narthex(port, folder, flags);
+    const narthex = new Narthex(port, folder, flags, headers);
     await narthex.launch();
     await narthex.servePage();
     return narthex;
   }
 
-  constructor(port, folder, flags) {
+  constructor(port, folder, flags, headers) {
+    this.headers = headers;
     this.flags = flags;
     this.port = port;
     this.folder = folder;
@@ -56,7 +57,7 @@ export class Narthex {
   }
 
   async isReady() {
-    return fetch(`${this.api}/-/ready`).then(
+    return fetch(`${this.api}/-/ready`, { headers: this.headers }).then(
       (response) => response.ok,
       () => false,
     );

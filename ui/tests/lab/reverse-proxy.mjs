@@ -13,9 +13,10 @@ export function forward(target, request, response, path) {
   request.pipe(forwarded);
 }
 
-/** The server at `target` below a path, as behind a proxy that takes the path away. */
-export async function startReverseProxy(target, prefix) {
+/** The server at `target` below a path, as behind a proxy that takes the path away and sets `headers`. */
+export async function startReverseProxy(target, prefix, headers = {}) {
   const server = http.createServer((request, response) => {
+    Object.assign(request.headers, headers);
     if (request.url.startsWith(`${prefix}/`)) forward(target, request, response, request.url.slice(prefix.length));
     else response.writeHead(404).end();
   });

@@ -1,3 +1,4 @@
+import { headersFor } from '../../api/credentials';
 import { ApiError } from '../../api/request';
 import type { RangeData, RangeRequest } from './range-data';
 import type { WorkerMessage } from './range-worker';
@@ -23,6 +24,7 @@ export function queryRange(
   const steps = Math.floor((end - start) / stepSeconds);
   const request: RangeRequest = {
     base: new URL('./', location.href).href,
+    headers: headersFor('query_range'),
     query: expression,
     // The last point is the end of the time, as in the table.
     start: end - steps * stepSeconds,

@@ -22,6 +22,7 @@ export interface RangeData {
 export interface RangeRequest {
   /** The address under which `api/v1/` lies. */
   base: string;
+  headers: Record<string, string>;
   query: string;
   start: number;
   end: number;

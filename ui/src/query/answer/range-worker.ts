@@ -27,7 +27,7 @@ onmessage = async ({ data: request }: MessageEvent<RangeRequest>) => {
   }
 };
 
-async function queryRange({ base, query, start, end, stepSeconds }: RangeRequest): Promise<RangeData> {
+async function queryRange({ base, headers, query, start, end, stepSeconds }: RangeRequest): Promise<RangeData> {
   const body = new URLSearchParams({
     query,
     start: String(start),
@@ -35,7 +35,7 @@ async function queryRange({ base, query, start, end, stepSeconds }: RangeRequest
     step: String(stepSeconds),
     stats: 'true',
   });
-  const response = await send(`${base}api/v1/query_range`, { method: 'POST', body });
+  const response = await send(`${base}api/v1/query_range`, { method: 'POST', body, headers });
   if (!response.ok || !response.body) {
     await readEnvelope(response);
     throw new ApiError('failed', 'The response was empty.', response.status);

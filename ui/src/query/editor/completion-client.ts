@@ -5,6 +5,7 @@ import { loadMetadata, loadMetricNames } from '../../api/metric-names';
 import { request } from '../../api/request';
 import type { Labels } from '../../api/types';
 import { seriesSelector } from '../../format/labels';
+import { session } from '../../tenants/session';
 
 type CompleteConfiguration = NonNullable<Parameters<PromQLExtension['setComplete']>[0]>;
 
@@ -29,7 +30,7 @@ export const completionClient = {
     const { data } = await request<Labels[]>('series', { 'match[]': selectorOf(metric), limit: VALUES_MAX });
     return data.map((labels) => new Map(Object.entries(labels)));
   },
-  flags: async () => (await request<Record<string, string>>('status/flags')).data,
+  flags: async () => (session.value?.isOperator ? (await request<Record<string, string>>('status/flags')).data : {}),
 } satisfies CompleteConfiguration['remote'];
 
 /** Names with dots, which the grammar knows only in quotes. */

@@ -1,14 +1,17 @@
 import { useEffect, useMemo, useState } from 'preact/hooks';
+import { link } from '../../app/address';
 import { useObservable } from '../../app/observable';
 import { serverReturns } from '../../app/server-health';
-import type { ApiResponse } from '../../api/request';
+import { ApiError, type ApiResponse } from '../../api/request';
 import { loadMetadata, loadMetricList, type MetadataByMetric } from '../../api/metric-names';
+import { Failure } from '../../components/failure';
 import { FilterField } from '../../components/filter-field';
 import { useNarrowScreen } from '../../components/narrow-screen';
 import { Note } from '../../components/note';
 import { Rows, type Column } from '../../components/rows';
 import { textFilter } from '../../components/text-filter';
 import { formatCount } from '../../format/number';
+import { session } from '../../tenants/session';
 import { readHistory } from '../editor/expression-history';
 import { describeFirstQuery, firstQuery, listMetrics, type Metric } from './metric-list';
 import { suggestQuestions } from './questions';
@@ -21,7 +24,8 @@ const HISTORY_SHOWN = 6;
 
 /** Before the first question: questions that this server can answer, earlier expressions, and all metrics. */
 export function Start({ onAsk }: StartProps) {
-  const { list, metadata } = useMetrics();
+  const { list, metadata, refusal } = useMetrics();
+  if (refusal) return <Failure error={refusal} subject="metrics" />;
   if (!list) return <div class="blank" />;
   const { data: names, warnings } = list;
   const notes = warnings.map((warning) => (
@@ -35,8 +39,10 @@ export function Start({ onAsk }: StartProps) {
       <div class="empty">
         <h2>No samples yet</h2>
         <p>
-          Narthex scrapes the targets in its configuration; the first samples arrive within one scrape interval.{' '}
-          <a href="targets">Show targets</a>
+          {session.value?.isDefault
+            ? 'Narthex scrapes the targets in its configuration; the first samples arrive within one scrape interval.'
+            : 'A tenant gets samples by remote write or OTLP, and from the scrape jobs that belong to it.'}{' '}
+          <a href={link('targets')}>Show targets</a>
         </p>
       </div>
     );
@@ -81,13 +87,14 @@ export function Start({ onAsk }: StartProps) {
 function useMetrics() {
   const [list, setList] = useState<ApiResponse<string[]>>();
   const [metadata, setMetadata] = useState<MetadataByMetric>({});
+  const [refusal, setRefusal] = useState<ApiError>();
   const returns = useObservable(serverReturns);
   useEffect(() => {
     const ignore = () => {}; // the banner of the page says what is wrong
-    loadMetricList().then(setList, ignore);
+    loadMetricList().then(setList, (error) => error instanceof ApiError && error.isFinal && setRefusal(error));
     loadMetadata().then(setMetadata, ignore);
   }, [returns]);
-  return { list, metadata };
+  return { list, metadata, refusal };
 }
 
 interface MetricTableProps extends StartProps {

@@ -1,0 +1,101 @@
+// Who uses the page, and for which tenants. Both hold until the page is loaded again: another tenant or token loads it,
+// so that no cache, pending request or component can keep data of the previous one.
+import { headersFor, setCredentials, type Credentials } from '../api/credentials';
+import { ApiError, readEnvelope, send } from '../api/request';
+import { keepTenantsInAddress, tenantsOf } from '../app/address';
+import { Observable } from '../app/observable';
+import { chooseTenants, parseTenants, readableTenants, tenantHeaderOf, type TenantsStatus } from './tenant-choice';
+import { readToken } from './token';
+
+export interface Session extends Credentials {
+  hasTenants: boolean;
+  /** The tenants that can be chosen. */
+  readable: string[];
+  chosen: string[];
+  /** Whether only the default tenant is chosen, or tenants are off. */
+  isDefault: boolean;
+  /** Why no data of tenants can be shown. */
+  refusal?: string;
+}
+
+const ASK_EVERY_MS = 15e3;
+const ASK_AGAIN_MS = 1e3;
+
+const WITHOUT_TENANTS: Session = { hasTenants: false, isOperator: true, readable: [], chosen: [], isDefault: true };
+
+/** Undefined until the server has answered. No other request is sent before. */
+export const session = new Observable<Session | undefined>(undefined);
+
+/** Why there is no session yet. */
+export const sessionError = new Observable<ApiError | undefined>(undefined);
+
+/** Asks until the server refuses, so that the page notices new tenants and a revoked token. */
+export async function watchSession(): Promise<void> {
+  const token = readToken();
+  // The browser's Back button can restore a page that had another token.
+  addEventListener('pageshow', () => readToken() !== token && location.reload());
+  for (;;) {
+    const named = parseTenants(tenantsOf(location.search));
+    let pauseMs = ASK_EVERY_MS;
+    try {
+      const next = await readSession(token, named);
+      adopt(next);
+      if (next.refusal) return;
+    } catch (error) {
+      const failure = error instanceof ApiError ? error : new ApiError('unreachable', 'Narthex does not answer.');
+      if (failure.passes) pauseMs = ASK_AGAIN_MS;
+      // The pages show what works of a server that is starting or broken, unless they might show the wrong tenant.
+      if (!session.value && !token && !named.length) adopt(WITHOUT_TENANTS);
+      sessionError.set(failure);
+    }
+    await new Promise((resolve) => setTimeout(resolve, pauseMs));
+  }
+}
+
+export async function readTenantsStatus(token?: string, tenantHeader?: string): Promise<TenantsStatus> {
+  const headers = headersFor('status/tenants', { token, tenantHeader, isOperator: false });
+  const response = await send('api/v1/status/tenants', { headers, cache: 'no-store' });
+  return (await readEnvelope<TenantsStatus>(response)).data;
+}
+
+async function readSession(token: string | undefined, named: string[]): Promise<Session> {
+  let known: Session = { hasTenants: true, isOperator: false, token, readable: [], chosen: named, isDefault: false };
+  try {
+    const status = await readTenantsStatus(token);
+    if (!status.enabled) return WITHOUT_TENANTS;
+    const readable = readableTenants(status);
+    const chosen = chooseTenants(status, named);
+    const tenantHeader = tenantHeaderOf(status, chosen);
+    const isDefault = chosen.length === 1 && chosen[0] === status.default;
+    known = { ...known, isOperator: status.operator, readable, chosen, isDefault, tenantHeader };
+    if (!chosen.length) return { ...known, refusal: withoutTenant(status) };
+    if (chosen.every((name) => readable.includes(name))) return known;
+
+    // The server may trust the header, or it says why not. A gateway may have replaced it with another tenant.
+    const granted = readableTenants(await readTenantsStatus(token, tenantHeader));
+    const refused = chosen.filter((name) => !granted.includes(name));
+    return refused.length ? { ...known, refusal: `These credentials may not read ${refused.join(', ')}.` } : known;
+  } catch (error) {
+    if (error instanceof ApiError && error.kind === 'missing') return WITHOUT_TENANTS;
+    if (error instanceof ApiError && error.isFinal) return { ...known, refusal: error.message };
+    throw error;
+  }
+}
+
+function withoutTenant({ tenants }: TenantsStatus): string {
+  return tenants.length ? 'These credentials lack the right “read”.' : 'This server requires a token.';
+}
+
+function adopt(next: Session): void {
+  const before = session.value;
+  if (before && identityOf(before) !== identityOf(next)) return location.reload();
+  // Equal news render nothing.
+  if (JSON.stringify(before) === JSON.stringify(next)) return;
+  setCredentials(next);
+  keepTenantsInAddress(next.chosen.join('|'));
+  session.set(next);
+}
+
+function identityOf({ hasTenants, isOperator, chosen, refusal }: Session): string {
+  return JSON.stringify([hasTenants, isOperator, chosen, refusal]);
+}

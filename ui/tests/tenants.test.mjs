@@ -1,0 +1,249 @@
+// Tenants and HA pairs, before real servers.
+import assert from 'node:assert/strict';
+import { readFileSync, writeFileSync } from 'node:fs';
+import { createRequire } from 'node:module';
+import { join } from 'node:path';
+import { DESKTOP, describePage, isWiderThanScreen, PHONE, queryPath, see, seeGraph, until } from './lab/page-test.mjs';
+import { startReverseProxy } from './lab/reverse-proxy.mjs';
+import { ODD_TENANT, ODD_TEXT, OPERATOR, startTenantServers, TOKENS, writeSamples } from './lab/tenant-servers.mjs';
+
+const check = describePage(
+  async () => {
+    const servers = await startTenantServers();
+    await writeSamples(servers);
+    return servers;
+  },
+  (servers) => Promise.all(Object.values(servers).map((server) => server.remove())),
+);
+
+const tenantButton = (page) => page.locator('.tenant-bar > button');
+const tenantInAddress = (page) => new URL(page.url()).searchParams.get('tenant');
+const row = (page, name) => page.getByRole('row', { name }).first();
+const part = (page, name) => page.getByRole('radio', { name });
+const area = (page, name) => page.getByRole('navigation').getByRole('link', { name });
+
+async function seeNo(page, text) {
+  assert.equal(await page.getByText(text).count(), 0, `${text} is on the page`);
+}
+
+/** Collects the requests that the server refuses. */
+function watchRefusals(page) {
+  const refused = [];
+  page.on('response', (response) => response.status() >= 400 && refused.push(new URL(response.url()).pathname));
+  return refused;
+}
+
+async function enterToken(page, token) {
+  await page.getByLabel('Token').fill(token);
+  await page.keyboard.press('Enter');
+}
+
+check('finds one of 1,000 tenants, and keeps nothing of the previous one', async (page, { trusting: { url } }) => {
+  await page.goto(url);
+  await see(page, 'sold_dates');
+  assert.equal(tenantInAddress(page), 'anonymous');
+  await tenantButton(page).click();
+  await see(page, '900 more');
+  await page.keyboard.type('team-a');
+  await page.keyboard.press('Enter');
+  await see(page, 'sold_apples');
+  await page.waitForSelector('.cm-content:focus');
+  await page.keyboard.insertText('stock{fruit="apples"}');
+  await page.keyboard.press('Enter');
+  await seeGraph(page);
+  await area(page, 'Query').click();
+  await see(page, 'stock{fruit="apples"}');
+  assert.equal(await area(page, 'Series').getAttribute('href'), 'series?tenant=team-a');
+
+  await tenantButton(page).click();
+  await page.getByLabel('Find a tenant').fill('neil');
+  await page.getByRole('link', { name: ODD_TENANT }).click();
+  await see(page, 'sold_olives');
+  await page.waitForSelector('.cm-content:focus');
+  await page.keyboard.type('sold_');
+  await page.getByRole('option', { name: 'sold_olives' }).waitFor();
+  await seeNo(page, 'apples');
+  await page.goBack();
+  await see(page, 'sold_apples');
+  await seeNo(page, 'olives');
+});
+
+check('queries across tenants, and asks for one where a page needs one', async (page, { trusting: { url } }) => {
+  const refused = watchRefusals(page);
+  await page.goto(`${url}${queryPath('stock')}&tenant=team-a`);
+  await tenantButton(page).click();
+  await page.getByLabel('Find a tenant').fill('team');
+  await page.getByRole('checkbox', { name: 'team-b' }).check();
+  await page.getByRole('button', { name: 'Show 2 tenants' }).click();
+  await row(page, /team-b.*bananas|bananas.*team-b/).waitFor();
+  await seeGraph(page);
+  assert.equal(tenantInAddress(page), 'team-a|team-b');
+  await area(page, 'Series').click();
+  await see(page, 'Series shows one tenant at a time.');
+  await page.getByRole('link', { name: 'team-a' }).click();
+  await see(page, '3 series in memory.');
+  assert.deepEqual(refused, []);
+});
+
+check('shows an operator the server, and the limits and pairs of all', async (page, { trusting: { url } }) => {
+  const withTenant = new Set();
+  page.on('request', (request) => request.headers()['x-scope-orgid'] && withTenant.add(request.url().split('/v1/')[1]));
+  await page.goto(`${url}status?tenant=team-a`);
+  await part(page, 'Limits').click();
+  await row(page, /team-a 3 of 100 .*30d/).waitFor();
+  await page.locator('.body .row').first().click();
+  await see(page, 'New series of requests are refused.');
+  await see(page, `job ${ODD_TEXT}`);
+  await part(page, 'HA pairs').click();
+  await row(page, `team-a ${ODD_TEXT} prom-0`).waitFor();
+  await part(page, 'Flags').click();
+  await see(page, 'tenants.yml');
+  await area(page, 'Cluster').click();
+  await see(page, 'Data directory');
+  assert.deepEqual([...withTenant].sort(), ['query', 'status/buildinfo']);
+});
+
+check('says why a tenant of a link is refused', async (page, { trusting: { url } }) => {
+  const refused = watchRefusals(page);
+  for (const name of ['nobody', `${ODD_TEXT}é`]) {
+    const answer = await fetch(`${url}api/v1/labels`, { headers: { 'x-scope-orgid': encodeURIComponent(name) } });
+    await page.goto(`${url}${queryPath('stock')}&${new URLSearchParams({ tenant: name })}`);
+    await see(page, (await answer.json()).error);
+    await seeNo(page, 'dates');
+  }
+  assert.deepEqual(refused, ['/api/v1/status/tenants', '/api/v1/status/tenants']);
+});
+
+check('takes a token for this tab, and shows only what its tenant may see', async (page, { closed: { url } }) => {
+  await page.goto(url + queryPath('stock'));
+  await see(page, 'Sign in to see data.');
+  const wrong = await fetch(`${url}api/v1/labels`, { headers: { authorization: 'Bearer wrong' } });
+  await enterToken(page, 'wrong');
+  await see(page, (await wrong.json()).error);
+  await enterToken(page, TOKENS.sender);
+  await see(page, 'lacks the right “read”');
+
+  const refused = watchRefusals(page);
+  await enterToken(page, TOKENS.a);
+  await seeGraph(page);
+  await see(page, 'apples');
+  assert.ok(!(await page.evaluate(() => location.href + JSON.stringify(localStorage))).includes(TOKENS.a));
+  assert.equal(await area(page, 'Cluster').count(), 0);
+  const texts = {
+    Targets: 'There are no targets.',
+    Alerts: 'There are no rules.',
+    Series: '3 series',
+    Status: '3 of 100',
+  };
+  for (const [name, text] of Object.entries(texts)) {
+    await area(page, name).click();
+    await see(page, text);
+  }
+  await part(page, 'HA pairs').click();
+  await see(page, 'prom-0');
+  await part(page, 'Queries').click();
+  await row(page, 'stock').waitFor();
+  await page.goto(`${url}cluster`);
+  await see(page, 'Cluster is for operators.');
+  await page.goto(`${url}flags`);
+  await see(page, 'Flags are for operators.');
+
+  await tenantButton(page).click();
+  await enterToken(page, TOKENS.b);
+  await see(page, '2 of 10 ');
+  await seeNo(page, 'team-a');
+  await tenantButton(page).click();
+  await page.getByRole('button', { name: 'Forget the token' }).click();
+  await see(page, 'Sign in to see data.');
+  assert.deepEqual(refused, []);
+});
+
+check(
+  'works with the password that the browser sends',
+  async (page, { closed: { url } }) => {
+    await page.goto(url + queryPath('stock'));
+    await page.getByRole('button', { name: 'Sign in as operator' }).click();
+    await area(page, 'Cluster').waitFor();
+    await tenantButton(page).click();
+    await page.getByRole('link', { name: 'team-b' }).click();
+    await seeGraph(page);
+    await see(page, 'bananas');
+    await area(page, 'Status').click();
+    await see(page, 'Running for');
+  },
+  { ...DESKTOP, httpCredentials: OPERATOR },
+);
+
+check('follows a gateway that sets the tenant, whatever a link names', async (page, { trusting }) => {
+  const gateway = await startReverseProxy(trusting.url, '/team', { 'x-scope-orgid': 'team-b' });
+  const url = `http://127.0.0.1:${gateway.address().port}/team/`;
+  try {
+    const refused = watchRefusals(page);
+    await page.goto(url + queryPath('stock'));
+    await seeGraph(page);
+    await see(page, 'bananas');
+    assert.equal(tenantInAddress(page), 'team-b');
+    await page.goto(`${url}${queryPath('stock')}&tenant=team-a`);
+    await see(page, 'These credentials may not read team-a.');
+    assert.deepEqual(refused, []);
+  } finally {
+    gateway.close();
+    gateway.closeAllConnections();
+  }
+});
+
+check('shows pairs, and nothing of tenants, while these are off', async (page, { pairsOnly: { url } }) => {
+  await page.goto(`${url}status`);
+  await part(page, 'HA pairs').click();
+  await row(page, `${ODD_TEXT} prom-0`).waitFor();
+  await seeNo(page, /tenant|Limits/i);
+  assert.equal(page.url(), `${url}status?show=pairs`);
+});
+
+check(
+  'fits a phone, and has no faults of accessibility',
+  async (page, { trusting: { url } }) => {
+    const axe = readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8');
+    const inspect = async () => {
+      assert.equal(await isWiderThanScreen(page), false);
+      const { violations } = await page.evaluate(() => window.axe.run());
+      assert.deepEqual(
+        violations.map(({ id, nodes }) => `${id}: ${nodes[0].html}`),
+        [],
+      );
+    };
+    const many = Array.from({ length: 30 }, (_, i) => `shop-${i}`).join('|');
+    await page.goto(`${url}status?show=limits&search=team&tenant=${many}`);
+    await row(page, 'team-b').click();
+    await page.evaluate(axe);
+    await inspect();
+    await tenantButton(page).click();
+    await page.getByLabel('Find a tenant').fill('team');
+    await inspect();
+  },
+  PHONE,
+);
+
+// The last test: it changes the file of its server.
+check('clears the page when its token is revoked, and stops asking', async (page, { closed }) => {
+  await page.clock.install();
+  await page.goto(closed.url);
+  await enterToken(page, TOKENS.b);
+  await see(page, 'sold_bananas');
+  const path = join(closed.folder, 'tenants.yml');
+  const file = JSON.parse(readFileSync(path, 'utf8'));
+  file.tenants['team-b'].tokens = [];
+  writeFileSync(path, JSON.stringify(file));
+  closed.process.kill('SIGHUP');
+  const headers = { authorization: `Bearer ${TOKENS.b}` };
+  await until(async () => (await fetch(`${closed.api}/api/v1/labels`, { headers })).status === 401);
+  await page.clock.fastForward(16_000);
+  await see(page, 'Sign in to see data.');
+  await seeNo(page, 'bananas');
+
+  const refused = watchRefusals(page);
+  await page.clock.runFor(60_000);
+  await enterToken(page, TOKENS.a);
+  await see(page, 'sold_apples');
+  assert.deepEqual(refused, []);
+});
