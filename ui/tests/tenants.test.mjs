@@ -79,7 +79,7 @@ check('queries across tenants, and asks for one where a page needs one', async (
   await seeGraph(page);
   assert.equal(tenantInAddress(page), 'team-a|team-b');
   await area(page, 'Series').click();
-  await see(page, 'Series shows one tenant at a time.');
+  await see(page, 'This page shows one tenant at a time.');
   await page.getByRole('link', { name: 'team-a' }).click();
   await see(page, '3 series in memory.');
   assert.deepEqual(refused, []);
@@ -96,11 +96,16 @@ check('shows an operator the server, and the limits and pairs of all', async (pa
   await see(page, `job ${ODD_TEXT}`);
   await part(page, 'HA pairs').click();
   await row(page, `team-a ${ODD_TEXT} prom-0`).waitFor();
+  await fetch(`${url}api/v1/query?query=sold_bananas`, { headers: { 'x-scope-orgid': 'team-b' } });
+  await part(page, 'Queries').click();
+  await page.getByLabel('Filter queries').fill('team-b');
+  await row(page, 'team-b sold_bananas').click();
+  assert.match(await page.getByRole('link', { name: 'Run it' }).getAttribute('href'), /&tenant=team-b$/);
   await part(page, 'Flags').click();
   await see(page, 'tenants.yml');
   await area(page, 'Cluster').click();
   await see(page, 'Data directory');
-  assert.deepEqual([...withTenant].sort(), ['query', 'status/buildinfo']);
+  assert.deepEqual([...withTenant], ['query']);
 });
 
 check('says why a tenant of a link is refused', async (page, { trusting: { url } }) => {

@@ -8,7 +8,8 @@ export interface Credentials {
 }
 
 /** Routes that tell an operator about the whole server. With a tenant in the header, they might refuse. */
-const OF_OPERATORS = /^(stores|status\/(cluster|config|flags|limits|pairs|problems|queries|runtimeinfo|walreplay))\b/;
+const OF_OPERATORS =
+  /^(stores|status\/(buildinfo|cluster|config|flags|limits|pairs|problems|queries|runtimeinfo|walreplay))\b/;
 
 let current: Credentials = { isOperator: true };
 

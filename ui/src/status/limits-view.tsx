@@ -100,8 +100,10 @@ function LimitDetails({ limits }: { limits: TenantLimits }) {
         <Note key={index} tone="bad">
           <b>
             New series of <code>{metric}</code> are refused.
-          </b>{' '}
-          <bdi>{message}</bdi>
+          </b>
+          <p>
+            <bdi>{message}</bdi>
+          </p>
           <p class="quiet small">
             {job && (
               <>

@@ -55,7 +55,16 @@ export function PairsView({ pairs: { response, error }, filter }: { pairs: Loade
 }
 
 function nameColumn(id: 'tenant' | 'cluster' | 'replica', head: string): Column<Pair> {
-  return { id, head, width: 'minmax(80px, 1fr)', cell: (pair) => <bdi title={pair[id]}>{pair[id]}</bdi> };
+  return {
+    id,
+    head,
+    width: 'minmax(80px, 1fr)',
+    cell: (pair) => (
+      <bdi class="wraps" title={pair[id]}>
+        {pair[id]}
+      </bdi>
+    ),
+  };
 }
 
 const TENANT = nameColumn('tenant', 'tenant');
@@ -73,7 +82,7 @@ const REPLICA = nameColumn('replica', 'replica in use');
 const AGO: Column<Pair> = {
   id: 'since',
   head: 'since',
-  width: '96px',
+  width: '84px',
   cell: ({ since }) => <Ago ms={Date.parse(since)} />,
 };
 const SINCE: Column<Pair> = {

@@ -2,7 +2,7 @@ import { useState } from 'preact/hooks';
 import { headersFor } from '../api/credentials';
 import { ApiError, readEnvelope, send } from '../api/request';
 import { useApi } from '../api/use-api';
-import { queryLink } from '../app/address';
+import { queryLink, withTenants } from '../app/address';
 import { Failure } from '../components/failure';
 import { useNarrowScreen } from '../components/narrow-screen';
 import { Note } from '../components/note';
@@ -10,16 +10,21 @@ import { Rows, type Column } from '../components/rows';
 import { textFilter } from '../components/text-filter';
 import { formatElapsed } from '../format/duration';
 import { formatInteger } from '../format/number';
+import { session } from '../tenants/session';
 
-interface Running {
-  id: string;
+interface Query {
   query: string;
+  /** `a` or `a|b`, while tenants are on. */
+  tenant?: string;
+}
+
+interface Running extends Query {
+  id: string;
   seconds: number;
   seriesRead: number;
 }
 
-interface Totals {
-  query: string;
+interface Totals extends Query {
   count: number;
   maxSeconds: number;
   totalSeconds: number;
@@ -41,7 +46,9 @@ export function QueriesView({ filter }: { filter: string }) {
   if (!response) return error ? <Failure error={error} subject="list of queries" /> : null;
 
   const matches = textFilter(filter);
-  const shown = <T extends { query: string }>(list: T[]) => list.filter(({ query }) => matches(query));
+  const shown = <T extends Query>(list: T[]) => list.filter(({ query, tenant = '' }) => matches(`${tenant} ${query}`));
+  const { hasTenants, isOperator, chosen } = session.value!;
+  const names = hasTenants && (isOperator || chosen.length > 1) ? [TENANT, QUERY] : [QUERY];
   const running = shown(response.data.running);
   const cancel: Column<Running> = {
     id: 'cancel',
@@ -59,8 +66,8 @@ export function QueriesView({ filter }: { filter: string }) {
       <Rows
         name={name}
         rows={shown(list)}
-        columns={isNarrow ? [COUNT, LONGEST, QUERY] : [COUNT, LONGEST, TOTAL, QUERY]}
-        keyOf={({ query }) => query}
+        columns={isNarrow ? [COUNT, LONGEST, QUERY] : [COUNT, LONGEST, TOTAL, ...names]}
+        keyOf={({ query, tenant }) => `${tenant} ${query}`}
         initialCount={10}
         detail={details}
       />
@@ -78,7 +85,7 @@ export function QueriesView({ filter }: { filter: string }) {
         <Rows
           name="Running"
           rows={running}
-          columns={isNarrow ? [cancel, ELAPSED, QUERY] : [cancel, ELAPSED, SERIES_READ, QUERY]}
+          columns={isNarrow ? [cancel, ELAPSED, QUERY] : [cancel, ELAPSED, SERIES_READ, ...names]}
           keyOf={({ id }) => id}
           detail={details}
         />
@@ -105,14 +112,16 @@ async function cancelQuery(id: string): Promise<string> {
   }
 }
 
-function details({ query }: { query: string }) {
+function details({ query, tenant }: Query) {
+  const run = queryLink(query, { tab: 'table' });
   return (
     <>
       <pre class="rule-expression">{query}</pre>
       <p>
-        <a class="chip" href={queryLink(query, { tab: 'table' })}>
+        <a class="chip" href={tenant ? withTenants(run, tenant) : run}>
           Run it
         </a>
+        {tenant && <bdi class="quiet">for {tenant}</bdi>}
       </p>
     </>
   );
@@ -122,7 +131,13 @@ function timeColumn<T>(head: string, secondsOf: (row: T) => number): Column<T> {
   return { id: head, head, width: '70px', alignRight: true, cell: (row) => formatElapsed(secondsOf(row) * 1000) };
 }
 
-const QUERY: Column<{ query: string }> = {
+const TENANT: Column<Query> = {
+  id: 'tenant',
+  head: 'tenant',
+  width: '160px',
+  cell: ({ tenant }) => <bdi title={tenant}>{tenant}</bdi>,
+};
+const QUERY: Column<Query> = {
   id: 'query',
   head: 'query',
   width: 'minmax(100px, 1fr)',

@@ -36,7 +36,7 @@ export function TenantGate({ area, session, children }: TenantGateProps) {
   if (area.scope === 'tenant' && chosen.length > 1) {
     return (
       <>
-        <Headline tone="none">{area.title} shows one tenant at a time.</Headline>
+        <Headline tone="none">This page shows one tenant at a time.</Headline>
         <p>
           {chosen.map((name) => (
             <a key={name} class="chip" href={withTenants(address.value, name)}>
