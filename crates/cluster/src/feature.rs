@@ -4,7 +4,7 @@
 //! the map that it has. So everything new belongs to a [`Feature`]. Each node reports with its heartbeats which
 //! features it can read. When all nodes can read one, the leader enables it ([`crate::Command::EnableFeature`]). From
 //! that command on, the log and the map may contain parts of the feature. A map without features has the same bytes as
-//! in the oldest program.
+//! in the oldest program. Some features also wait until a node asks for them ([`Features::ON_DEMAND`]).
 
 use std::fmt;
 
@@ -97,6 +97,12 @@ impl Features {
         all
     };
 
+    /// Features that are enabled only when the tenants file of a node asks for them.
+    pub const ON_DEMAND: Features = Features(0).with(Feature::Tenants).with(Feature::HaPairs);
+
+    /// Features that are enabled as soon as all nodes can read them.
+    pub const AUTOMATIC: Features = Features::ALL.except(Features::ON_DEMAND);
+
     pub const fn from_bits(bits: u64) -> Features {
         Features(bits)
     }
@@ -169,6 +175,15 @@ impl Program {
     pub fn this() -> Program {
         Program { version: ProgramVersion::new(env!("CARGO_PKG_VERSION")), reads: Features::ALL }
     }
+}
+
+/// What a node reports about its tenants file. The default is that of a node without one.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct TenantsReport {
+    /// The features that the file needs.
+    pub wanted: Features,
+    /// Of the text in force. Zero without a file.
+    pub checksum: u64,
 }
 
 #[cfg(test)]

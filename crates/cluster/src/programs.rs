@@ -26,6 +26,8 @@ pub struct Programs {
     reported: BTreeMap<NodeId, (Incarnation, Program)>,
     /// When all nodes became able to read a feature.
     read_since: BTreeMap<Feature, Duration>,
+    /// The features that nodes have asked for with their last heartbeats.
+    wanted: BTreeMap<NodeId, Features>,
 }
 
 impl Programs {
@@ -34,6 +36,15 @@ impl Programs {
         let known = self.reported.get(&node.node);
         if known.is_none_or(|(incarnation, known)| *incarnation != node.incarnation || known != program) {
             self.reported.insert(node.node.clone(), (node.incarnation, program.clone()));
+        }
+    }
+
+    /// Records which of [`Features::ON_DEMAND`] a node asks for.
+    pub fn on_demand(&mut self, node: &NodeId, wanted: Features) {
+        if wanted.is_empty() {
+            self.wanted.remove(node);
+        } else {
+            self.wanted.insert(node.clone(), wanted);
         }
     }
 
@@ -48,7 +59,8 @@ impl Programs {
     }
 
     /// The features that are not enabled yet, and what they wait for. A feature is due when all nodes have been able to
-    /// read it for `downgrade_window`. Until then, a node can go back to an older program.
+    /// read it for `downgrade_window`. Until then, a node can go back to an older program. A feature on demand is
+    /// listed only while a running node asks for it, and has no window: the operator has decided.
     pub fn pending(
         &mut self,
         map: &ClusterMap,
@@ -57,10 +69,15 @@ impl Programs {
         now: Duration,
     ) -> Vec<PendingFeature> {
         self.reported.retain(|id, _| map.node(id).is_some() || voters.contains(id));
+        self.wanted.retain(|id, _| map.node(id).is_some_and(|node| node.state == NodeState::Up));
         let mut pending = Vec::new();
         for feature in Features::ALL.except(map.features()).iter() {
+            let is_on_demand = Features::ON_DEMAND.contains(feature);
+            if is_on_demand && !self.wanted.values().any(|wanted| wanted.contains(feature)) {
+                continue;
+            }
             let missing = self.missing(map, voters, feature);
-            let mut downgrade_left = downgrade_window;
+            let mut downgrade_left = if is_on_demand { Duration::ZERO } else { downgrade_window };
             if missing.is_empty() {
                 let since = *self.read_since.entry(feature).or_insert(now);
                 downgrade_left = downgrade_left.saturating_sub(now.saturating_sub(since));

@@ -19,6 +19,19 @@ pub struct TenantsFile {
     pub default_tenant: Option<TenantId>,
     /// By the name under which their data is stored, and with `defaults` applied. A parsed file always has `anonymous`.
     pub tenants: BTreeMap<TenantId, Tenant>,
+    /// The operator wants tenants off although the cluster has had them on. Never together with `enabled`.
+    pub switched_off: bool,
+    /// Not a key of the file: a process sets it, and clears `enabled`, while its file and the cluster map disagree.
+    pub pause: Option<Pause>,
+}
+
+/// Why a process must not treat anything of a named tenant as the default tenant's, although tenants are not enabled.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Pause {
+    /// The file enables tenants, and the cluster map has not recorded that yet.
+    Waiting,
+    /// The cluster map has tenants on, and the process has no file that enables them.
+    FileMissing,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -81,6 +94,17 @@ impl TenantsFile {
     /// The limits in force. There are none while tenants are off, or for a tenant that the file does not list.
     pub fn limits(&self, tenant: &TenantId) -> TenantLimits {
         self.tenants.get(tenant).filter(|_| self.enabled).map(|tenant| tenant.limits).unwrap_or_default()
+    }
+
+    /// Whether these settings may not be the cluster's. Then nothing may be deleted by them. `map_has_tenants` says
+    /// whether the caller's cluster map has the feature, which a handle learns a moment later.
+    pub fn is_behind(&self, map_has_tenants: bool) -> bool {
+        self.pause.is_some() || (map_has_tenants && !self.enabled && !self.switched_off)
+    }
+
+    /// Whether `ha_pairs` has an effect for some tenant.
+    pub fn has_pairs(&self) -> bool {
+        self.tenants.iter().any(|(id, tenant)| tenant.ha_pairs.is_some() && (self.enabled || id.is_anonymous()))
     }
 
     /// What requests, responses and messages call a stored tenant.

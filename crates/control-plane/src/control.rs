@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use cluster::{
-    Address, COMMAND_BYTES_MAX, Command, Drain, GroupId, HeartbeatOutcome, MapVersion, NodeId, NodeState, Program,
-    Recovery, Replica, Role,
+    Address, COMMAND_BYTES_MAX, Command, Drain, Features, GroupId, HeartbeatOutcome, MapVersion, NodeId, NodeState,
+    Program, Recovery, Replica, Role,
 };
 use health::Registry;
 use membership::wire::{self, Sender};
@@ -23,6 +23,7 @@ use tonic::{Request, Response, Status};
 
 use crate::clocks::NodeClocks;
 use crate::leader::{DecisionError, Leader, joining_replica};
+use crate::tenants_files::TenantsFiles;
 
 /// Limit of concurrent requests. More are refused, and their senders try again.
 const REQUESTS_MAX: usize = 512;
@@ -37,6 +38,7 @@ pub(crate) struct Control {
     clocks: NodeClocks,
     health: Registry,
     problems: ProblemReports,
+    tenants_files: Arc<TenantsFiles>,
 }
 
 impl Control {
@@ -55,6 +57,7 @@ impl Control {
             listed,
             permits,
             clocks: NodeClocks::new(),
+            tenants_files: TenantsFiles::reporting_to(&health),
             health,
             problems: ProblemReports::default(),
         })
@@ -175,6 +178,8 @@ impl ControlPlane for Control {
         }
         if outcome == HeartbeatOutcome::Counted {
             self.problems.record(&sender.replica.node, request.problems, clock::now());
+            self.leader.on_demand(&sender.replica.node, Features::from_bits(request.wanted_features));
+            self.tenants_files.record(&sender.replica.node, request.tenants_checksum);
         }
         let upgrade = Some(membership::upgrade(&self.leader.pending()));
         let map = self.node.map().borrow().clone();

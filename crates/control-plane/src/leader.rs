@@ -401,6 +401,13 @@ impl Leader {
         }
     }
 
+    /// Records which features the tenants file of a node needs.
+    pub(crate) fn on_demand(&self, node: &NodeId, wanted: Features) {
+        if let Some(state) = self.state.lock().as_mut() {
+            state.programs.on_demand(node, wanted);
+        }
+    }
+
     /// The report about the replication of samples for all nodes.
     pub(crate) fn replication_news(&self) -> Option<v1::Replication> {
         let map = self.map();

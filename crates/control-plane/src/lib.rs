@@ -17,6 +17,7 @@ mod problems;
 mod replication;
 pub mod single;
 mod status_routes;
+mod tenants_files;
 
 pub use node::{Config, ControlPlaneNode, StartError};
 pub use problems::report_problems;

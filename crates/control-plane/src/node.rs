@@ -198,6 +198,11 @@ impl ControlPlaneNode {
         self.reporter.clone()
     }
 
+    /// Reports on the ruler's tenants file with each heartbeat.
+    pub fn report_tenants(&self, source: membership::TenantsSource) {
+        self.presence.report_tenants(source);
+    }
+
     /// The time of the cluster.
     pub fn clock(&self) -> membership::ClusterClock {
         self.presence.clock()

@@ -84,13 +84,18 @@ pub async fn propose(node: &Node, command: Command) -> Result<(), Error> {
     }
 }
 
-/// Applies a command that needs features. Enables them first, after which a version without them cannot read the
-/// directory.
+/// Applies a command that needs features. Enables them first.
 pub async fn propose_with(node: &Node, features: &[Feature], command: Command) -> Result<(), Error> {
+    enable(node, features).await?;
+    propose(node, command).await
+}
+
+/// Enables features, after which a version without them cannot read the directory.
+pub async fn enable(node: &Node, features: &[Feature]) -> Result<(), Error> {
     for _ in 0..ATTEMPTS_MAX {
         let map = node.map().borrow().clone();
         let Some(feature) = features.iter().copied().find(|feature| !map.features().contains(*feature)) else {
-            return propose(node, command).await;
+            return Ok(());
         };
         match propose(node, Command::EnableFeature { feature, seen: map.version() }).await {
             Ok(()) | Err(Error::Refused(Refusal::MapChanged { .. })) => {}

@@ -26,7 +26,7 @@ pub use clock::{CLOCK_OFFSET_MAX, ClusterClock};
 pub use follow::{Follower, ReadMapError, read_map};
 pub use held::{AdoptError, HeldMap, MapSource};
 pub use map_file::{MapFile, MapFileError};
-pub use presence::{Identity, JoinState, Presence, Reporter, RoleStatus, StatusSource};
+pub use presence::{Identity, JoinState, Presence, Reporter, RoleStatus, StatusSource, TenantsSource};
 pub use problems::{
     NO_LEADER, ProblemReports, decode_problems, encode_problems, lacks_quorum, problems_as_json, promise_in_force,
     scraper_missing,

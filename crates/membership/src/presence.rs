@@ -4,7 +4,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster::{Command, Joining, Replica, RuleGroupId};
+use cluster::{Command, Joining, Replica, RuleGroupId, TenantsReport};
 use proto::v1::{
     CompactorReport, CompactorStatus, HeartbeatRequest, IngesterStatus, JoinRequest, LeaveRequest, Replication,
     ReportReply, ReportRequest, Upgrade,
@@ -114,6 +114,8 @@ pub struct RoleStatus {
 
 pub type StatusSource = Arc<dyn Fn() -> RoleStatus + Send + Sync>;
 
+pub type TenantsSource = Arc<dyn Fn() -> TenantsReport + Send + Sync>;
+
 /// Publishes what the leader sends to all nodes with its replies to heartbeats.
 struct News {
     upgrade: watch::Sender<Option<Upgrade>>,
@@ -121,6 +123,7 @@ struct News {
     compactors: watch::Sender<Vec<CompactorReport>>,
     clock: ClusterClock,
     problems: Arc<OnceLock<ClusterProblems>>,
+    tenants: Arc<OnceLock<TenantsSource>>,
 }
 
 /// Keeps a node in the cluster. Dropping it stops the heartbeats.
@@ -132,6 +135,7 @@ pub struct Presence {
     compactors: watch::Receiver<Vec<CompactorReport>>,
     clock: ClusterClock,
     problems: Arc<OnceLock<ClusterProblems>>,
+    tenants: Arc<OnceLock<TenantsSource>>,
     task: JoinHandle<()>,
 }
 
@@ -149,7 +153,9 @@ impl Presence {
         let (publish_compactors, compactors) = watch::channel(Vec::new());
         let clock = ClusterClock::new(server::clock::now);
         let problems = Arc::new(OnceLock::new());
+        let tenants = Arc::new(OnceLock::new());
         let news = News {
+            tenants: tenants.clone(),
             problems: problems.clone(),
             clock: clock.clone(),
             upgrade: publish_upgrade,
@@ -165,6 +171,7 @@ impl Presence {
             compactors,
             clock,
             problems,
+            tenants,
             task,
         }
     }
@@ -173,6 +180,11 @@ impl Presence {
     pub fn share(&self, health: &health::Registry, map: watch::Receiver<Arc<cluster::ClusterMap>>) {
         let own = &self.reporter.identity.joining.node;
         self.problems.get_or_init(|| ClusterProblems::new(health, own, map, self.clock.clone()));
+    }
+
+    /// Reports on the node's tenants file with each heartbeat. Later calls have no effect.
+    pub fn report_tenants(&self, source: TenantsSource) {
+        self.tenants.get_or_init(|| source);
     }
 
     /// The node's state, with a notification of each change.
@@ -287,8 +299,19 @@ async fn heartbeat(
         let held_map = caller.held_map();
         let problems = news.problems.get().map(ClusterProblems::report).unwrap_or_default();
         let (clock_ms, sent) = (news.clock.wall().0, tokio::time::Instant::now());
-        let request =
-            HeartbeatRequest { cluster, node, map_version, ingester, compactor, held_map, clock_ms, problems };
+        let tenants = news.tenants.get().map(|report| report()).unwrap_or_default();
+        let request = HeartbeatRequest {
+            cluster,
+            node,
+            map_version,
+            ingester,
+            compactor,
+            held_map,
+            clock_ms,
+            problems,
+            wanted_features: tenants.wanted.bits(),
+            tenants_checksum: tenants.checksum,
+        };
         let reply = caller.call_within(ANSWER_TIMEOUT, SlowLeader::Skip, |mut client| {
             let request = request.clone();
             async move { client.heartbeat(request).await }

@@ -28,7 +28,7 @@ pub(crate) fn features_as_json(map: &ClusterMap, upgrade: Option<&v1::Upgrade>) 
             upgrade.pending.iter().filter(|one| !is_enabled(map, &one.name)).map(pending_as_json).collect()
         }
         None => {
-            let unknown = Features::ALL.except(map.features());
+            let unknown = Features::AUTOMATIC.except(map.features());
             unknown.iter().map(|f| json!({ "name": f.as_str(), "enabled": false, "missing": null })).collect()
         }
     };
@@ -70,6 +70,6 @@ mod tests {
         assert_eq!((&shown[0]["missingCount"], &shown[0]["downgradeSeconds"]), (&json!(30), &json!(3600)));
         let unknown = features_as_json(&map, None);
         let unreported = |feature: Feature| json!({ "name": feature.as_str(), "enabled": false, "missing": null });
-        assert_eq!(unknown, json!(Feature::ALL.map(unreported)));
+        assert_eq!(unknown, Features::AUTOMATIC.iter().map(unreported).collect::<Value>());
     }
 }

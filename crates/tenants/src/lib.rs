@@ -6,7 +6,7 @@ mod turns;
 
 use std::sync::Arc;
 
-pub use config::tenants::{PairLabels, Right, Tenant, TenantLimits, TenantsFile, Token};
+pub use config::tenants::{PairLabels, Pause, Right, Tenant, TenantLimits, TenantsFile, Token};
 use model::TenantId;
 use tokio::sync::watch;
 pub use turns::{Turn, Turns};

@@ -49,6 +49,11 @@ impl Ruler {
         self.control_plane.node().map()
     }
 
+    /// Reports on the ruler's tenants file with each heartbeat.
+    pub fn report_tenants(&self, source: Arc<dyn Fn() -> cluster::TenantsReport + Send + Sync>) {
+        self.control_plane.report_tenants(source);
+    }
+
     /// The groups that users have created over the API.
     pub fn stored_rules(&self) -> watch::Receiver<Arc<StoredRules>> {
         self.control_plane.node().stored_rules()

@@ -22,7 +22,7 @@ fn report(programs: &mut Programs, cluster: &TestCluster, name: &str, program: &
 /// The missing nodes, and for how many seconds nodes can still be downgraded.
 fn pending(programs: &mut Programs, cluster: &TestCluster, voters: &str, now: u64) -> (String, u64) {
     let pending = programs.pending(cluster.map(), &names(voters), WINDOW, at(now));
-    assert_eq!(pending.len(), Feature::ALL.len(), "{pending:?}");
+    assert_eq!(pending.len(), Features::AUTOMATIC.iter().count(), "{pending:?}");
     assert!(pending.iter().all(|one| one.missing == pending[0].missing), "{pending:?}");
     let missing: Vec<&str> = pending[0].missing.iter().map(NodeId::as_str).collect();
     (missing.join(" "), pending[0].downgrade_left.as_secs())
@@ -59,6 +59,27 @@ fn a_feature_waits_for_all_nodes_and_then_for_the_downgrade_window() {
     assert_eq!(programs.pending(cluster.map(), &names("r"), WINDOW, at(6699))[0].command(cluster.map()), None);
     let due = programs.pending(cluster.map(), &names("r"), WINDOW, at(6700))[0].command(cluster.map());
     assert_eq!(due, Some(Command::EnableFeature { feature: Feature::NodeVersions, seen: cluster.map().version() }));
+}
+
+#[test]
+fn a_feature_on_demand_waits_for_a_running_node_that_asks_and_for_no_window() {
+    let mut cluster = cluster();
+    let mut programs = Programs::default();
+    let due = |programs: &mut Programs, cluster: &TestCluster| -> Vec<Feature> {
+        let pending = programs.pending(cluster.map(), &names("r"), WINDOW, at(0));
+        pending.iter().filter(|one| one.command(cluster.map()).is_some()).map(|one| one.feature).collect()
+    };
+    ["i", "q"].into_iter().for_each(|name| report(&mut programs, &cluster, name, &Program::this()));
+    programs.on_demand(&node("q"), Features::default().with(Feature::HaPairs));
+    assert_eq!(due(&mut programs, &cluster), [], "r may run an older program");
+    report(&mut programs, &cluster, "r", &Program::this());
+    assert_eq!(due(&mut programs, &cluster), [Feature::HaPairs]);
+    programs.on_demand(&node("q"), Features::default());
+    assert_eq!(due(&mut programs, &cluster), []);
+    programs.on_demand(&node("q"), Features::ALL);
+    assert_eq!(due(&mut programs, &cluster), [Feature::Tenants, Feature::HaPairs]);
+    cluster.set("q", NodeState::Left);
+    assert_eq!(due(&mut programs, &cluster), []);
 }
 
 #[test]

@@ -200,8 +200,9 @@ async fn a_feature_waits_for_the_last_old_node_and_stays_enabled_under_each_lead
     check_cluster(&first).await;
     assert!(first.map().features().is_empty());
     drop(admitting);
-    let has_all =
-        |map: &ClusterMap| map.version_of(&NodeId::new("y").unwrap()).is_some() && map.features() == Features::ALL;
+    let has_all = |map: &ClusterMap| {
+        map.version_of(&NodeId::new("y").unwrap()).is_some() && map.features() == Features::AUTOMATIC
+    };
     while !has_all(&first.map()) {
         check_cluster(&first).await;
     }
@@ -213,7 +214,7 @@ async fn a_feature_waits_for_the_last_old_node_and_stays_enabled_under_each_lead
     let second = wait_for_leader(&rest).await;
     assert_eq!(missing(&second).await, [""; 0]);
     let refused = join(&second, "z", Program::default()).await.unwrap_err().to_string();
-    let used = Feature::ALL.map(Feature::as_str).join(", ");
+    let used = Features::AUTOMATIC;
     let expected =
         format!("this cluster uses {used}, which the program of z does not read: run a newer version of Narthex there");
     assert_eq!(refused, expected);
