@@ -7,6 +7,7 @@ use arc_swap::ArcSwap;
 use config::{Config, LoadError};
 use discovery::Monitors;
 use futures::FutureExt;
+use futures::future::BoxFuture;
 use health::Severity;
 use model::{DurationMs, TimestampMs};
 use parking_lot::Mutex;
@@ -55,6 +56,8 @@ pub struct LastReload {
     pub notices: Vec<Notice>,
 }
 
+type Reload = Box<dyn Fn() -> BoxFuture<'static, Result<(), Cause>> + Send + Sync>;
+
 /// The configuration of a process, with its last reload.
 pub struct ActiveConfig {
     pub(crate) source: Source,
@@ -71,6 +74,7 @@ pub struct ActiveConfig {
     pub(crate) first_seen: Option<Fingerprint>,
     pub(crate) monitors: OnceLock<Monitors>,
     pub(crate) refusals: Refusals,
+    reload_tenants: OnceLock<Reload>,
     metrics: ReloadMetrics,
 }
 
@@ -91,6 +95,7 @@ impl ActiveConfig {
             hang_ups: Mutex::new(Some(hang_ups)),
             monitors: OnceLock::new(),
             first_seen,
+            reload_tenants: OnceLock::new(),
             refusals: Refusals::default(),
             metrics: ReloadMetrics::new(metrics),
         });
@@ -143,10 +148,24 @@ impl ActiveConfig {
         Ok(())
     }
 
+    /// Makes each reload begin with the tenants file, and fail with it. Otherwise a new job could start before it has
+    /// its tenant.
+    pub fn reload_tenants_first(
+        &self,
+        reload: impl Fn() -> BoxFuture<'static, Result<(), Cause>> + Send + Sync + 'static,
+    ) {
+        self.reload_tenants.get_or_init(|| Box::new(reload));
+    }
+
     /// Reads the file again and applies it. If it is invalid, the previous configuration stays active.
     pub async fn reload(&self) -> Result<(), ReloadError> {
         let reloaders = self.reloaders.lock().await;
-        let apply = async { self.apply(&reloaders, Arc::new(self.source.load()?)).await };
+        let apply = async {
+            if let Some(reload) = self.reload_tenants.get() {
+                reload().await.map_err(|cause| ReloadError::Refused { reloader: "tenants", cause })?;
+            }
+            self.apply(&reloaders, Arc::new(self.source.load()?)).await
+        };
         // A panic must not end the task that follows SIGHUP, or leave the last reload marked as successful.
         let result = AssertUnwindSafe(apply).catch_unwind().await.unwrap_or(Err(ReloadError::Panicked));
         match &result {

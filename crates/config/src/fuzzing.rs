@@ -46,6 +46,15 @@ pub fn fuzz_endpoints(bytes: &[u8]) {
     }
 }
 
+/// Parses the input as a tenants file, and as its own successor.
+pub fn fuzz_tenants(bytes: &[u8]) {
+    let Ok(text) = str::from_utf8(bytes) else { return };
+    if let Ok(file) = crate::tenants::parse_tenants(text, "/etc/narthex") {
+        assert!(file.tenants.contains_key(&model::TenantId::anonymous()), "a file has the default tenant");
+        assert!(crate::tenants::parse_next_tenants(text, "/etc/narthex", &file).is_ok(), "a file may follow itself");
+    }
+}
+
 /// Parses the input as a web configuration.
 pub fn fuzz_web(bytes: &[u8]) {
     let Ok(text) = str::from_utf8(bytes) else { return };

@@ -7,8 +7,13 @@ use crate::yaml::{Decode, Decoder, Document};
 /// collected, but an invalid value ends decoding.
 pub(crate) fn read_into<T: Decode>(text: &str, out: &mut T) -> Result<(), Refused> {
     let doc = Document::parse(text).map_err(|e| Refused::Syntax { at: e.at, text: e.text })?;
+    read_document(&doc, out)
+}
+
+/// The same for a parsed document.
+pub(crate) fn read_document<T: Decode>(doc: &Document, out: &mut T) -> Result<(), Refused> {
     let Some(root) = doc.root() else { return Ok(()) };
-    let mut decoder = Decoder::new(&doc);
+    let mut decoder = Decoder::new(doc);
     decoder.fill(root, out).map_err(|fail| Refused::Value { at: fail.at, text: fail.text })?;
     match decoder.into_errors() {
         errors if errors.is_empty() => Ok(()),

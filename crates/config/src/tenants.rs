@@ -1,10 +1,16 @@
 //! The file of `--tenants.file`: tenants with their tokens, limits, scrape jobs and rule files.
 
+mod read;
+#[cfg(test)]
+mod tests;
+mod values;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::{DurationMs, TenantId};
 
 use crate::AlertmanagerConfig;
+pub use read::{parse_next_tenants, parse_tenants};
 
 /// The checked file. The default is that of a process without the flag.
 #[derive(Clone, Debug, Default)]
@@ -42,7 +48,7 @@ pub struct Tenant {
     pub ha_pairs: Option<PairLabels>,
     /// Names of jobs. A job belongs to at most one tenant, and otherwise to the default tenant.
     pub scrape_jobs: Vec<String>,
-    /// Patterns as in `rule_files` of `prometheus.yml`, relative to the folder of this file.
+    /// Patterns as in `rule_files` of `prometheus.yml`, joined with the folder of this file.
     pub rule_files: Vec<String>,
     /// If empty, the tenant's alerts go to the Alertmanagers of `prometheus.yml`.
     pub alertmanagers: Vec<AlertmanagerConfig>,
@@ -79,6 +85,24 @@ pub enum Right {
     Rules,
     /// Delete series and cancel queries.
     Admin,
+}
+
+impl Right {
+    pub const ALL: [Right; 4] = [Right::Read, Right::Write, Right::Rules, Right::Admin];
+
+    /// Its name in the file.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Right::Read => "read",
+            Right::Write => "write",
+            Right::Rules => "rules",
+            Right::Admin => "admin",
+        }
+    }
+
+    pub fn from_name(name: &str) -> Option<Right> {
+        Right::ALL.into_iter().find(|right| right.as_str() == name)
+    }
 }
 
 /// The labels by which the samples of an HA pair are recognised.

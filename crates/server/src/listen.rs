@@ -30,7 +30,7 @@ use crate::body::ReadTimeout;
 use crate::connections::{Connections, ListenerMetrics, Slot};
 use crate::raw_target::Escaped;
 use crate::stall::Stall;
-use crate::{Web, bind};
+use crate::{Login, Tokens, Web, bind};
 
 /// Largest accepted HTTP/2 frame. A batch of samples takes one or two of them, instead of a dozen of the default 16
 /// KiB.
@@ -95,7 +95,8 @@ pub struct Server {
 /// What all connections of a listener share.
 struct Settings {
     tls: Option<TlsAcceptor>,
-    web: Option<Web>,
+    web: Option<Arc<Web>>,
+    tokens: Option<Arc<dyn Tokens>>,
     limits: Limits,
     probes: Probes,
     metrics: ListenerMetrics,
@@ -115,13 +116,19 @@ impl Server {
         let (probes, metrics) = (Probes::default(), ListenerMetrics::default());
         Ok(Server {
             listener,
-            settings: Settings { tls: tls.map(TlsAcceptor::from), web: None, limits, probes, metrics },
+            settings: Settings { tls: tls.map(TlsAcceptor::from), web: None, tokens: None, limits, probes, metrics },
         })
     }
 
     /// Adds the TLS, passwords and headers of a web configuration.
-    pub fn with_web(mut self, web: Web) -> Server {
-        self.settings.web = Some(web);
+    pub fn with_web(mut self, web: impl Into<Arc<Web>>) -> Server {
+        self.settings.web = Some(web.into());
+        self
+    }
+
+    /// Leaves requests without a password to the router, while it checks tokens.
+    pub fn with_tokens(mut self, tokens: Arc<dyn Tokens>) -> Server {
+        self.settings.tokens = Some(tokens);
         self
     }
 
@@ -211,7 +218,7 @@ impl Connection {
             debug!(error = %e, "set nodelay failed");
         }
         let stream = self.stall.watch_socket(stream);
-        let tls = match web.as_ref().map(Web::acceptor).transpose() {
+        let tls = match web.as_deref().map(Web::acceptor).transpose() {
             Ok(of_web) => of_web.unwrap_or_else(|| tls.clone()),
             Err(e) => return error!(%peer, error = storage::chain(&e), "web configuration cannot be used"),
         };
@@ -274,20 +281,24 @@ impl Connection {
         Ok(if is_complete { response } else { response.map(|body| Body::new(Spanned { body, span })) })
     }
 
-    async fn admit(&self, request: hyper::Request<Incoming>) -> Result<Response, Infallible> {
-        let (router, Settings { web, probes, .. }) = (self.router.clone(), &*self.settings);
+    async fn admit(&self, mut request: hyper::Request<Incoming>) -> Result<Response, Infallible> {
+        let (router, Settings { web, tokens, probes, .. }) = (self.router.clone(), &*self.settings);
         let is_probe = probes.contains(&request);
         if !is_probe && !self.slot.make_regular().await {
             let text = "all connections are taken (--web.max-connections)\n";
             return Ok((StatusCode::SERVICE_UNAVAILABLE, [(header::RETRY_AFTER, "1")], text).into_response());
         }
+        request.extensions_mut().insert(Login::NotNeeded);
         let Some(web) = web else { return router.oneshot(request).await };
-        let headers = match web.admit(request.headers()).await {
-            Ok(headers) => headers,
+        let (login, headers) = match web.admit(request.headers(), tokens.as_deref()).await {
             // The text names nodes and their problems.
-            Err(_) if is_probe && probes.are_public => return router.oneshot(request).await.map(status_only),
+            Ok((Login::Missing, _)) | Err(_) if is_probe && probes.are_public => {
+                return router.oneshot(request).await.map(status_only);
+            }
+            Ok(admitted) => admitted,
             Err(refusal) => return Ok(*refusal),
         };
+        request.extensions_mut().insert(login);
         let mut response = router.oneshot(request).await?;
         for (name, value) in &headers {
             // Headers that the response sets itself take precedence.
@@ -297,7 +308,8 @@ impl Connection {
     }
 }
 
-fn status_only(mut response: Response) -> Response {
+/// A response without its text.
+pub fn status_only(mut response: Response) -> Response {
     let status = response.status();
     let mut bare = (status, format!("{}\n", status.canonical_reason().unwrap_or(""))).into_response();
     bare.headers_mut().extend(response.headers_mut().remove(header::LOCATION).map(|to| (header::LOCATION, to)));

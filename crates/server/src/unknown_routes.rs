@@ -43,7 +43,7 @@ fn missing_api(path: &str) -> Option<(&'static str, &'static str)> {
         "/api/v1/otlp/v1/traces" | "/api/v1/otlp/v1/logs" | "/otlp/v1/traces" | "/otlp/v1/logs" => {
             ("Narthex stores only metrics", "Send traces and logs to another endpoint.")
         }
-        "/api/v1/push" | "/api/prom/push" | "/api/v1/receive" => {
+        "/api/prom/push" | "/api/v1/receive" => {
             ("Narthex takes remote write at /api/v1/write", "Change the URL at the sender.")
         }
         "/api/v2/alerts" => ("Narthex is no Alertmanager", "Send alerts to an Alertmanager."),

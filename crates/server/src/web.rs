@@ -21,6 +21,7 @@ use parking_lot::Mutex;
 use tokio_rustls::TlsAcceptor;
 use tracing::{error, warn};
 
+use crate::{Login, Tokens};
 use auth::Passwords;
 
 mod auth;
@@ -107,6 +108,11 @@ impl Web {
         self.has_tls
     }
 
+    /// Whether the file had users when it was last read.
+    pub fn has_users(&self) -> bool {
+        !self.current.lock().users.is_empty()
+    }
+
     /// The current settings; reads the files again if they have changed.
     fn current(&self) -> Result<Arc<Current>, WebError> {
         let mut current = self.current.lock();
@@ -133,8 +139,13 @@ impl Web {
         }
     }
 
-    /// Returns the headers to add to the response, or an error response if the request is not allowed.
-    pub(crate) async fn admit(&self, headers: &HeaderMap) -> Result<HeaderMap, Box<Response>> {
+    /// Returns who has logged in and the headers to add to the response, or an error response if the request is not
+    /// allowed.
+    pub(crate) async fn admit(
+        &self,
+        headers: &HeaderMap,
+        tokens: Option<&dyn Tokens>,
+    ) -> Result<(Login, HeaderMap), Box<Response>> {
         let current = match self.current() {
             Ok(current) => current,
             Err(e) => {
@@ -142,8 +153,17 @@ impl Web {
                 return Err(Box::new(error_response(StatusCode::INTERNAL_SERVER_ERROR, HeaderMap::new())));
             }
         };
-        if current.users.is_empty() || self.passwords.allow(&current.users, headers).await {
-            return Ok(current.headers.clone());
+        let login = if current.users.is_empty() {
+            Login::NotNeeded
+        } else if !tokens.is_some_and(|tokens| tokens.is_token(headers))
+            && self.passwords.allow(&current.users, headers).await
+        {
+            Login::User
+        } else {
+            Login::Missing
+        };
+        if login != Login::Missing || tokens.is_some_and(Tokens::are_checked) {
+            return Ok((login, current.headers.clone()));
         }
         let mut more = current.headers.clone();
         more.insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Basic"));

@@ -1,8 +1,19 @@
-//! Turns the headers of a request into its caller.
+//! The settings in force: the file of this process, as far as the cluster map allows it.
+
+use std::sync::{Arc, OnceLock};
 
 use axum::http::HeaderMap;
-use tenants::{Right, Tenants};
+use cluster::{ClusterMap, Feature, Features, TenantsReport};
+use parking_lot::RwLock;
+use server::Login;
+use tenants::{Pause, Right, Tenants, TenantsFile};
+use tokio::sync::watch;
+use tracing::{error, info};
 
+use crate::file::Loaded;
+use crate::identity::{self, Identity};
+use crate::metrics::AccessMetrics;
+use crate::reload::Source;
 use crate::{Caller, Denied};
 
 /// What a route requires of its callers.
@@ -17,17 +28,129 @@ pub enum Need {
 
 /// Identifies callers. The default has tenants off.
 #[derive(Clone, Default)]
-pub struct Access {
+pub struct Access(pub(crate) Arc<Shared>);
+
+#[derive(Default)]
+pub(crate) struct Shared {
     tenants: Tenants,
+    /// Locked for writing while `tenants` is set, so that services know a tenant before its first request. Taken
+    /// before the map is borrowed.
+    in_force: RwLock<InForce>,
+    pub(crate) map: OnceLock<watch::Receiver<Arc<ClusterMap>>>,
+    pub(crate) source: Option<Source>,
+    pub(crate) metrics: AccessMetrics,
+}
+
+#[derive(Clone, Default)]
+pub(crate) struct InForce {
+    pub(crate) loaded: Arc<Loaded>,
+    pub(crate) mode: Mode,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Mode {
+    #[default]
+    Off,
+    /// The file does not enable tenants, and the node has no map that says whether the cluster does.
+    NoMap,
+    Paused(Pause),
+    On,
+}
+
+impl Mode {
+    fn of(file: &TenantsFile, map: Option<&ClusterMap>) -> Mode {
+        match (file.enabled, map.is_some_and(|map| map.features().contains(Feature::Tenants))) {
+            (true, true) => Mode::On,
+            (true, false) => Mode::Paused(Pause::Waiting),
+            (false, _) if file.switched_off => Mode::Off,
+            (false, true) => Mode::Paused(Pause::FileMissing),
+            (false, false) if map.is_some_and(|map| map.cluster().is_none()) => Mode::NoMap,
+            (false, false) => Mode::Off,
+        }
+    }
 }
 
 impl Access {
-    pub fn tenants(&self) -> &Tenants {
-        &self.tenants
+    pub(crate) fn new(source: Source, loaded: Loaded, metrics: AccessMetrics) -> Access {
+        let access = Access(Arc::new(Shared { source: Some(source), metrics, ..Shared::default() }));
+        access.publish(Some(loaded));
+        access
     }
 
-    /// For listeners that are not behind the guard.
-    pub fn identify(&self, _headers: &HeaderMap, _need: Need) -> Result<Caller, Denied> {
-        Ok(Caller::without_tenants())
+    pub fn tenants(&self) -> &Tenants {
+        &self.0.tenants
     }
+
+    /// For listeners that are not behind the guard. They know no operators, so a header needs a token or
+    /// `trust_header`.
+    pub fn identify(&self, headers: &HeaderMap, need: Need) -> Result<Caller, Denied> {
+        let in_force = self.in_force();
+        let caller = Identity::of(&in_force, headers, Login::NotNeeded).and_then(|identity| identity.admit(need));
+        caller.inspect_err(|denied| self.0.metrics.count(denied))
+    }
+
+    /// What this node tells the leader.
+    pub fn report(&self) -> TenantsReport {
+        let loaded = self.in_force().loaded;
+        TenantsReport { wanted: wanted_features(&loaded.file), checksum: loaded.checksum }
+    }
+
+    /// Why this process refuses all reads and writes, if it does.
+    pub fn refusal(&self) -> Option<Denied> {
+        (self.in_force().mode == Mode::Paused(Pause::FileMissing)).then_some(Denied::FileMissing)
+    }
+
+    /// The settings by the newest map. A request does not wait for the task that follows the map.
+    pub(crate) fn in_force(&self) -> InForce {
+        let in_force = self.0.in_force.read().clone();
+        if in_force.mode == self.mode_of(&in_force.loaded.file) { in_force } else { self.publish(None) }
+    }
+
+    /// Applies a new file, or the current one to a new map.
+    pub(crate) fn publish(&self, new: Option<Loaded>) -> InForce {
+        let mut in_force = self.0.in_force.write();
+        let (before, is_new) = (in_force.mode, new.is_some());
+        if let Some(loaded) = new {
+            in_force.loaded = Arc::new(loaded);
+        }
+        in_force.mode = self.mode_of(&in_force.loaded.file);
+        let (file, mode) = (&in_force.loaded.file, in_force.mode);
+        let pause = if let Mode::Paused(pause) = mode { Some(pause) } else { None };
+        if is_new || pause != self.0.tenants.current().pause {
+            self.0.tenants.set(match pause {
+                None => file.clone(),
+                Some(Pause::Waiting) => Arc::new(TenantsFile { enabled: false, pause, ..TenantsFile::clone(file) }),
+                Some(Pause::FileMissing) => Arc::new(TenantsFile { pause, ..TenantsFile::default() }),
+            });
+        }
+        match mode {
+            _ if mode == before => {}
+            Mode::On => info!("tenants are on"),
+            Mode::Off if file.switched_off => info!("tenants are switched off"),
+            Mode::Paused(Pause::FileMissing) => error!("{}: it refuses reads and writes", Denied::FileMissing),
+            Mode::Off | Mode::NoMap | Mode::Paused(Pause::Waiting) => {}
+        }
+        in_force.clone()
+    }
+
+    fn mode_of(&self, file: &TenantsFile) -> Mode {
+        let map = self.0.map.get().map(watch::Receiver::borrow);
+        Mode::of(file, map.as_deref().map(|map| &**map))
+    }
+}
+
+impl server::Tokens for Access {
+    fn are_checked(&self) -> bool {
+        matches!(self.in_force().mode, Mode::On | Mode::Paused(_))
+    }
+
+    fn is_token(&self, headers: &HeaderMap) -> bool {
+        let loaded = self.in_force().loaded;
+        loaded.file.enabled && matches!(identity::token(&loaded, headers), Ok(Some(_)))
+    }
+}
+
+pub(crate) fn wanted_features(file: &TenantsFile) -> Features {
+    let asked = [(file.enabled, Feature::Tenants), (file.has_pairs(), Feature::HaPairs)];
+    asked.into_iter().filter(|(asks, _)| *asks).fold(Features::default(), |all, (_, feature)| all.with(feature))
 }

@@ -4,9 +4,11 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use axum::extract::FromRequestParts;
+use axum::http::Extensions;
 use axum::http::request::Parts;
-use axum::http::{Extensions, StatusCode};
 use model::TenantId;
+
+use crate::Denied;
 
 /// The tenants of a request whose rights were checked. Also an extractor.
 #[derive(Clone, Debug)]
@@ -16,25 +18,10 @@ pub struct Caller {
     is_operator: bool,
 }
 
-/// Why a request is refused.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Denied {
-    #[error("X-Scope-OrgID names several tenants, but this request is for one: only queries read across tenants")]
-    SeveralTenants,
-}
-
-impl Denied {
-    pub fn status(&self) -> StatusCode {
-        match self {
-            Denied::SeveralTenants => StatusCode::BAD_REQUEST,
-        }
-    }
-}
-
 impl Caller {
     /// The caller that the guard has added to a request. A router without the guard has no tenants.
     pub fn of(extensions: &Extensions) -> Caller {
-        extensions.get().cloned().unwrap_or_else(Caller::without_tenants)
+        extensions.get().cloned().unwrap_or_else(|| Caller::new(Vec::new(), true))
     }
 
     /// For tests of handlers: add it to the extensions of a request.
@@ -45,8 +32,10 @@ impl Caller {
         Caller { tenants: tenants.into(), is_operator }
     }
 
-    pub(crate) fn without_tenants() -> Caller {
-        Caller { tenants: [TenantId::anonymous()].into(), is_operator: true }
+    /// A request that names no tenant belongs to the default tenant.
+    pub(crate) fn new(named: Vec<TenantId>, is_operator: bool) -> Caller {
+        let tenants = if named.is_empty() { [TenantId::anonymous()].into() } else { named.into() };
+        Caller { tenants, is_operator }
     }
 
     /// Several only for the right `read`.

@@ -1,9 +1,26 @@
 //! Decides whose a request is and what it may do, by `--tenants.file`.
 //!
 //! One guard stands in front of all routes. Handlers take their tenant from the [`Caller`] that it adds to a request.
+//!
+//! `access` holds the settings in force, `reload` replaces them, `identity` reads credentials, `routes` says what each
+//! route needs, and `guard` puts these together.
 
 mod access;
 mod caller;
+mod denied;
+mod file;
+mod guard;
+mod identity;
+mod metrics;
+mod problems;
+mod reload;
+mod routes;
+#[cfg(test)]
+mod tests;
 
 pub use access::{Access, Need};
-pub use caller::{Caller, Denied};
+pub use caller::Caller;
+pub use denied::Denied;
+pub use file::{FileError, check_file};
+pub use identity::{TENANT_HEADER, token_hash};
+pub use reload::{EnableFeatures, ReloadError};

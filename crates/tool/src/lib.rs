@@ -8,6 +8,7 @@ pub mod check_discovery;
 pub mod check_metrics;
 pub mod check_rules;
 pub mod check_server;
+pub mod check_tenants;
 pub mod check_web_config;
 mod console;
 pub mod edit_promql;
@@ -19,6 +20,7 @@ pub mod push;
 pub mod query;
 pub mod test_rules;
 mod text;
+pub mod token;
 pub mod tsdb;
 
 pub use console::{Console, Outcome};

@@ -53,6 +53,15 @@ pub fn in_front_of(others: Router, title: &str) -> Router {
     router.route("/cluster", index_for_browsers(page, others.clone())).fallback_service(others)
 }
 
+/// Whether [`in_front_of`] answers this request itself.
+pub fn is_page(request: &Request) -> bool {
+    let path = request.uri().path();
+    let is_asset = path.strip_prefix("/assets/").is_some_and(|name| !name.is_empty() && !name.contains('/'));
+    is_asset
+        || ADDRESSES.contains(&path)
+        || (path == "/cluster" && accepts(request.headers(), &header::ACCEPT, "text/html"))
+}
+
 /// The page reads its title from this file.
 fn with_title(title: &str) -> Bytes {
     if title == TITLE {

@@ -65,6 +65,7 @@ const OWN_CRATES: &[&str] = &[
     "scraper",
     "server",
     "store",
+    "tenant_access",
     "writer",
 ];
 

@@ -142,7 +142,8 @@ async fn run_until(
     let data = if kind.has_disk { Some(DataDir::open(&flags.storage.path)?) } else { None };
     let incarnation = data.as_ref().map_or_else(|| Incarnation(rand::random()), |data| data.incarnation);
     let metrics = Metrics::default();
-    let http = listen_http(&flags.web, &metrics).await?;
+    let access = flags.tenants.open(&metrics)?;
+    let http = listen_http(&flags.web, &access, &metrics).await?;
     let grpc = listen_grpc(&grpc_listen, server_tls).await?;
     let replay = ReplayProgress::default();
     let startup_router = StartupRouter::new(replay.clone(), &flags.web.page_title);
@@ -155,6 +156,7 @@ async fn run_until(
     let (name, own) = (&flags.cluster_name, flags.node_id.clone());
     let follower = Follower::start(name, own, &flags.control_plane, dialer.clone(), file, clock::now).await;
     let held = follower.held();
+    access.follow_map(held.map());
     let known = held.map().borrow().node(&flags.node_id).map(|node| node.zone.clone());
     let zone = match known.filter(|_| flags.zone_of_node.is_some()) {
         // A node keeps its zone. So it restarts without the API server of Kubernetes.
@@ -182,7 +184,7 @@ async fn run_until(
         connections: Connections::new(name, dialer, held.map(), grpc::Limits::default()),
         reporter: Reporter::new(identity.clone(), caller.clone()),
         metrics,
-        access: Access::default(),
+        access: access.clone(),
         stop: process.stop.clone(),
         stopped: process.stopped.clone(),
         replay,
@@ -200,6 +202,8 @@ async fn run_until(
     process.serve(grpc, services.routes().into_axum_router());
     let presence = Presence::start_with_status(identity, caller, status);
     presence.share(node.metrics.health(), held.map());
+    let reported = access.clone();
+    presence.report_tenants(Arc::new(move || reported.report()));
     let storage = kind.has_disk.then_some(flags.storage.path.as_path());
     metrics::register(&node.metrics, held.clone(), presence.join_state(), storage);
     let status_routes = StatusRoutes {
@@ -212,6 +216,7 @@ async fn run_until(
         replication: presence.replication(),
         compactors: presence.compactors(),
         metrics: node.metrics.clone(),
+        access,
         not_ready_reasons,
         notes,
         stopped: process.stopped.clone(),

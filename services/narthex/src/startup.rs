@@ -9,12 +9,14 @@
 //!
 //! A role of a cluster gets all of this, and its membership, from [`node::run`](crate::node::run).
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
 use axum::Router;
 use data_dir::DataDir;
 use server::{ListenerMetrics, Metrics, Probes, RoutePrefix, Server, Web, stopped};
+use tenant_access::Access;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -45,10 +47,11 @@ pub(crate) fn block_on(work: impl Future<Output = anyhow::Result<()>>) -> anyhow
 pub(crate) struct HttpListeners {
     listeners: Vec<Server>,
     prefix: RoutePrefix,
+    access: Access,
 }
 
 /// Binds the addresses.
-pub(crate) async fn listen_http(flags: &WebFlags, metrics: &Metrics) -> anyhow::Result<HttpListeners> {
+pub(crate) async fn listen_http(flags: &WebFlags, access: &Access, metrics: &Metrics) -> anyhow::Result<HttpListeners> {
     let prefix = RoutePrefix::new(flags.route_prefix.as_deref(), flags.external_url.as_deref());
     let prefix = prefix.context("use --web.external-url")?;
     let limits = server::Limits {
@@ -57,22 +60,22 @@ pub(crate) async fn listen_http(flags: &WebFlags, metrics: &Metrics) -> anyhow::
         ..server::Limits::default()
     };
     let probes = Probes { paths: prefix.probe_paths(), are_public: flags.public_probes };
+    let file = flags.web_config_file.as_ref().filter(|file| !file.as_os_str().is_empty());
+    let web = file.map(|file| Web::open(file)).transpose().context("use --web.config.file")?.map(Arc::new);
+    let users = web.clone();
+    access.warn_of_open_routes(metrics.health(), move || users.as_deref().is_some_and(Web::has_users));
     let (metrics, mut listeners) = (ListenerMetrics::register(metrics), Vec::new());
     for address in &flags.listen_addresses {
-        let web = match flags.web_config_file.as_ref().filter(|file| !file.as_os_str().is_empty()) {
-            None => None,
-            Some(file) => Some(Web::open(file).context("use --web.config.file")?),
-        };
-        let tls = web.as_ref().is_some_and(Web::has_tls);
+        let tls = web.as_deref().is_some_and(Web::has_tls);
         let mut listener =
             Server::bind(address, None, limits).await?.with_probes(probes.clone()).with_metrics(metrics.clone());
-        if let Some(web) = web {
-            listener = listener.with_web(web);
+        if let Some(web) = &web {
+            listener = listener.with_web(web.clone()).with_tokens(Arc::new(access.clone()));
         }
         info!(address = %listener.address()?, tls, "listening");
         listeners.push(listener);
     }
-    Ok(HttpListeners { listeners, prefix })
+    Ok(HttpListeners { listeners, prefix, access: access.clone() })
 }
 
 /// When a process that stops closes its listeners.
@@ -107,9 +110,9 @@ impl RunningProcess {
         RunningProcess { stop, stopped, close_listeners, listeners_closed, listeners: Vec::new(), data }
     }
 
-    /// Answers HTTP requests with `router`.
+    /// Answers HTTP requests with `router`, behind the guard of tenants.
     pub(crate) fn serve_http(&mut self, http: HttpListeners, router: Router) {
-        let router = http.prefix.in_front_of(router);
+        let router = http.prefix.in_front_of(http.access.guard(router, web_ui::is_page));
         for listener in http.listeners {
             self.serve(listener, router.clone());
         }

@@ -7,6 +7,7 @@ mod manual;
 mod probes;
 mod push;
 mod query;
+mod token;
 mod tsdb;
 
 use std::fs;
@@ -25,9 +26,9 @@ use tool::check_config::{self, ConfigChecks, TargetChecks};
 use tool::check_metrics::{self, MetricChecks};
 use tool::check_rules::{self, RuleLint};
 use tool::check_server::Probe;
-use tool::check_web_config;
 use tool::test_rules::{self, TestOptions};
 use tool::{Console, Outcome};
+use tool::{check_tenants, check_web_config};
 
 use crate::environment;
 use crate::flags::model_duration;
@@ -64,6 +65,8 @@ enum Task {
     Query(query::Query),
     /// Tests rules.
     Test(Test),
+    /// Makes a token, and prints its entry for the tenants file.
+    Token(token::NewToken),
     /// Reads and makes blocks.
     #[command(subcommand)]
     Tsdb(tsdb::Tsdb),
@@ -77,6 +80,8 @@ enum Check {
     Rules(CheckRules),
     /// Whether web configurations (TLS, passwords, headers) are valid.
     WebConfig(CheckWebConfig),
+    /// Whether tenants files are valid.
+    Tenants(CheckTenants),
     /// Whether metrics on standard input keep to the conventions.
     Metrics(CheckMetrics),
     /// Whether a server runs.
@@ -130,6 +135,13 @@ struct CheckRules {
 #[derive(Args, Debug, Clone)]
 struct CheckWebConfig {
     /// The web configurations.
+    #[arg(value_name = "FILE", required = true)]
+    files: Vec<String>,
+}
+
+#[derive(Args, Debug, Clone)]
+struct CheckTenants {
+    /// The tenants files.
     #[arg(value_name = "FILE", required = true)]
     files: Vec<String>,
 }
@@ -212,6 +224,7 @@ impl Tool {
                 check_rules::run(&check.files, stdin, &lint, console)
             }
             Task::Check(Check::WebConfig(check)) => check_web_config::run(&check.files, &load_web, console),
+            Task::Check(Check::Tenants(check)) => check_tenants::run(&check.files, tenant_access::check_file, console),
             Task::Check(Check::Metrics(check)) => {
                 let checks = MetricChecks { lint: check.lint == MetricLint::All, extended: check.extended };
                 check_metrics::run(stdin, checks, console)
@@ -225,6 +238,7 @@ impl Tool {
             Task::Push(push) => push.run(stdin, console),
             Task::Query(query) => query.run(console),
             Task::Test(test) => test.run(promql, console),
+            Task::Token(token) => token.run(console),
             Task::Tsdb(tsdb) => tsdb.run(promql, console),
         }
     }

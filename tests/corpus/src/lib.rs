@@ -28,6 +28,7 @@ pub const TARGETS: &[(&str, Run)] = &[
     ("config_prometheus", config::fuzzing::fuzz_prometheus_yml),
     ("config_rules", config::fuzzing::fuzz_rules),
     ("config_target_groups", config::fuzzing::fuzz_target_groups),
+    ("config_tenants", config::fuzzing::fuzz_tenants),
     ("config_values", config::fuzzing::fuzz_values),
     ("config_web", config::fuzzing::fuzz_web),
     ("discovery_dns", discovery::fuzzing::fuzz_dns),

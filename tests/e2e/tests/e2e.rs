@@ -55,5 +55,6 @@ mod sighup;
 mod slow_bucket;
 mod takeover;
 mod tasks;
+mod tenant_access;
 mod upgrade;
 mod web;

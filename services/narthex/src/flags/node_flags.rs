@@ -11,7 +11,7 @@ use discovery::zone_of_node;
 use proto::ClientTls;
 use rustls::ServerConfig;
 
-use super::{LogFlags, StorageFlags, WebFlags};
+use super::{LogFlags, StorageFlags, TenantFlags, WebFlags};
 use crate::environment;
 
 /// The port of the default `--grpc.listen-address`.
@@ -52,6 +52,8 @@ pub(crate) struct NodeFlags {
     pub(crate) zone_of_node: Option<String>,
     #[command(flatten)]
     pub(crate) storage: StorageFlags,
+    #[command(flatten)]
+    pub(crate) tenants: TenantFlags,
     #[command(flatten)]
     pub(crate) log: LogFlags,
 }

@@ -15,6 +15,7 @@ use membership::{
 use proto::v1::{CompactorReport, Replication, Upgrade};
 use serde_json::json;
 use server::{Metrics, clock};
+use tenant_access::Access;
 use tokio::sync::watch;
 
 use super::StatusLines;
@@ -29,6 +30,7 @@ pub(super) struct StatusRoutes {
     pub(super) replication: watch::Receiver<Option<Replication>>,
     pub(super) compactors: watch::Receiver<Vec<CompactorReport>>,
     pub(super) metrics: Metrics,
+    pub(super) access: Access,
     pub(super) not_ready_reasons: StatusLines,
     pub(super) notes: StatusLines,
     pub(super) stopped: watch::Receiver<bool>,
@@ -72,6 +74,9 @@ impl StatusRoutes {
         }
         if self.held.map().borrow().cluster().is_none() {
             reasons.push("no address of --cluster.control-plane has sent the cluster map yet".to_owned());
+        }
+        if matches!(self.role, Role::Distributor | Role::Querier) {
+            reasons.extend(self.access.refusal().map(|denied| denied.to_string()));
         }
         reasons.extend((self.not_ready_reasons)());
         reasons

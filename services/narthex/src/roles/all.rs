@@ -30,7 +30,7 @@ use tracing::info;
 
 use super::wiring::{receiver_reloaders, scraper_environment, scraper_limits};
 use crate::environment;
-use crate::flags::{ConfigFlags, FlagValues, Runs};
+use crate::flags::{ConfigFlags, FlagValues, Runs, reload_together};
 use crate::startup::{CloseListeners, RunningProcess, block_on, listen_http, stop_signal};
 use crate::startup_router::StartupRouter;
 use crate::status::{QueryApiStatus, RecentSamples, problem_routes, register_process, retention_text};
@@ -50,7 +50,8 @@ async fn serve(flags: &AllFlags, values: FlagValues) -> anyhow::Result<()> {
     // Report mistakes of the user before anything starts.
     let metrics = &Metrics::default();
     let active_config = load_config(flags, metrics)?;
-    let access = &Access::default();
+    let access = &flags.tenants.open(metrics)?;
+    reload_together(&active_config, access);
     let retention =
         if flags.is_agent() { "none: agent mode".to_owned() } else { retention_text(&active_config.config()) };
     info!(retention = if retention.is_empty() { "for ever" } else { &retention }, "configuration loaded");
@@ -64,7 +65,7 @@ async fn serve(flags: &AllFlags, values: FlagValues) -> anyhow::Result<()> {
     let replay = ReplayProgress::default();
     let startup_router = StartupRouter::new(replay.clone(), &flags.web.page_title);
     let mut process = RunningProcess::new(Some(data), CloseListeners::First);
-    process.serve_http(listen_http(&flags.web, metrics).await?, startup_router.router());
+    process.serve_http(listen_http(&flags.web, access, metrics).await?, startup_router.router());
     metrics.register_process();
     register_process(metrics, Some(&flags.storage.path));
 
@@ -118,6 +119,18 @@ fn load_config(flags: &AllFlags, metrics: &Metrics) -> anyhow::Result<Arc<Active
         active_config.config().check_for_agent()?;
     }
     Ok(active_config)
+}
+
+/// Lets the tenants file enable features in the data directory. Holds no reference that would delay the stop.
+fn enable_features(voter: &Arc<raft::Node>) -> tenant_access::EnableFeatures {
+    let voter = Arc::downgrade(voter);
+    Box::new(move |features| {
+        let voter = voter.upgrade();
+        Box::pin(async move {
+            let voter = voter.ok_or("the process stops")?;
+            Ok(control_plane::single::enable(&voter, &features).await?)
+        })
+    })
 }
 
 fn recent(storage: &LocalStorage) -> RecentSamples {

@@ -5,7 +5,7 @@ use cluster::Role;
 use distributor::Distributor;
 
 use super::wiring::{cluster_writer, receiver_reloaders, unplaced_partitions};
-use crate::flags::{ConfigFlags, FeatureFlags, FlagValues, MemoryFlags, NodeFlags, ReceiverFlags};
+use crate::flags::{ConfigFlags, FeatureFlags, FlagValues, MemoryFlags, NodeFlags, ReceiverFlags, reload_together};
 use crate::node::{self, Kind, Node, RunningRole};
 use crate::status::config_routes;
 
@@ -34,6 +34,7 @@ pub(crate) fn run(flags: &DistributorFlags, values: FlagValues) -> anyhow::Resul
 
 async fn start_role(node: &Node, flags: &DistributorFlags, values: FlagValues) -> anyhow::Result<RunningRole> {
     let active_config = flags.config.load(&node.metrics)?;
+    reload_together(&active_config, &node.access);
     let writer = cluster_writer(node, &active_config, &flags.memory);
     let options = flags.receiver.of_node(&flags.features.enable_feature, querier::ApiOptions::default().lookback)?;
     let distributor = Distributor::with_options(writer.clone(), flags.memory.for_writes(), options, &node.metrics);

@@ -16,7 +16,8 @@ use tonic::service::Routes;
 
 use super::wiring::remote_write_transport;
 use crate::flags::{
-    BucketFlags, ConfigFlags, FlagValues, MemoryFlags, NodeFlags, SeriesFlags, WalFlags, required_bucket,
+    BucketFlags, ConfigFlags, FlagValues, MemoryFlags, NodeFlags, SeriesFlags, WalFlags, reload_together,
+    required_bucket,
 };
 use crate::node::{self, Kind, Node, RunningRole};
 use crate::status::config_routes;
@@ -59,6 +60,7 @@ pub(crate) fn run(flags: &IngesterFlags, values: FlagValues) -> anyhow::Result<(
 
 async fn start_role(node: &Node, flags: &IngesterFlags, values: FlagValues) -> anyhow::Result<RunningRole> {
     let active_config = flags.config.load(&node.metrics)?;
+    reload_together(&active_config, &node.access);
     let (reloaded, config) = watch::channel(active_config.config());
     let ingester = Arc::new(ingester::Node::start(node_config(node, flags, config)).await?);
     active_config.start(Reloaders::default().with_channel("storage", reloaded), node.stopped.clone()).await?;

@@ -16,6 +16,7 @@ use super::wiring::{
 };
 use crate::flags::{
     ApiFlags, ConfigFlags, FlagValues, ForeignFlags, NodeFlags, PageCacheFlags, QueryFlags, ReceiverFlags, Runs,
+    reload_together,
 };
 use crate::node::{self, Kind, Node, RunningRole};
 use crate::status::{QueryApiStatus, RecentSamples};
@@ -51,6 +52,7 @@ pub(crate) fn run(flags: &QuerierFlags, values: FlagValues) -> anyhow::Result<()
 
 async fn start_role(node: &Node, flags: &QuerierFlags, values: FlagValues) -> anyhow::Result<RunningRole> {
     let active_config = flags.config.load(&node.metrics)?;
+    reload_together(&active_config, &node.access);
     let cluster = cluster_reader(node.map.clone(), node.connections.clone(), &node.metrics, &active_config);
     expect_scraper(node.map.clone(), &node.metrics, &active_config);
     let writer = cluster_writer(node, &active_config, &flags.query.memory);

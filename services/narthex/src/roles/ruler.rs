@@ -21,7 +21,7 @@ use super::wiring::{cluster_reader, expect_scraper, oldest_block, without_delete
 use crate::environment;
 use crate::flags::{
     ConfigFlags, FlagValues, ForeignFlags, KubernetesFlags, NodeFlags, QueryFlags, RuleFlags, Runs, duration,
-    duration_text,
+    duration_text, reload_together,
 };
 use crate::startup::{self, CloseListeners, RunningProcess};
 use crate::status::{config_routes, problem_routes, process_routes, register_process};
@@ -87,12 +87,16 @@ async fn serve(flags: &RulerFlags, values: FlagValues) -> anyhow::Result<()> {
     let supported = Supported { rules: true, ..Supported::default() };
     let load = |_| ConfigFlags::load_source(flags.config.source(), supported, &metrics);
     let active_config = flags.config.config_file.as_ref().map(load).transpose()?;
+    let access = flags.node.tenants.open(&metrics)?;
     let data = DataDir::open(&flags.node.storage.path)?;
     let config = control_plane_config(flags, data.incarnation).await?;
     register_process(&metrics, Some(&flags.node.storage.path));
-    let http = startup::listen_http(&flags.node.web, &metrics).await?;
+    let http = startup::listen_http(&flags.node.web, &access, &metrics).await?;
     let dialer = Dialer::new(config.client_tls.clone());
     let mut ruler = Ruler::start(config, &metrics).await?;
+    access.follow_map(ruler.map());
+    let reported = access.clone();
+    ruler.report_tenants(Arc::new(move || reported.report()));
     let mut process = RunningProcess::new(Some(data), CloseListeners::AfterWindDown);
     let routes = match active_config {
         None => {
@@ -100,6 +104,7 @@ async fn serve(flags: &RulerFlags, values: FlagValues) -> anyhow::Result<()> {
             process_routes(values, None)
         }
         Some(config) => {
+            reload_together(&config, &access);
             let rules = start_rules(flags, &mut ruler, dialer, &config, &process, &metrics).await?;
             let api = if flags.rules.enable_rules_api {
                 ruler.rules_api(rules, config.clone())

@@ -14,7 +14,8 @@ use tracing::warn;
 
 use super::wiring::{cluster_writer, scraper_environment, scraper_limits, unplaced_partitions, writer_reloader};
 use crate::flags::{
-    ConfigFlags, FeatureFlags, FlagValues, KubernetesFlags, MemoryFlags, NodeFlags, Runs, scrape_features,
+    ConfigFlags, FeatureFlags, FlagValues, KubernetesFlags, MemoryFlags, NodeFlags, Runs, reload_together,
+    scrape_features,
 };
 use crate::node::{self, Kind, Node, RunningRole};
 use crate::status::config_routes;
@@ -47,6 +48,7 @@ pub(crate) fn run(flags: &ScraperFlags, values: FlagValues) -> anyhow::Result<()
 async fn start_role(node: &Node, flags: &ScraperFlags, values: FlagValues) -> anyhow::Result<RunningRole> {
     let source = Source { scrape_features: scrape_features(&flags.features.enable_feature), ..flags.config.source() };
     let active_config = ConfigFlags::load_source(source, Supported::default(), &node.metrics)?;
+    reload_together(&active_config, &node.access);
     let writer = cluster_writer(node, &active_config, &flags.memory);
     let sharing = Sharing { me: node.own.replica.node.clone(), map: node.map.clone() };
     let settings = scraper_environment();

@@ -5,10 +5,11 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use anyhow::{Context, bail};
 use axum::http::Method;
 use clap::Args;
 use config::HttpClientConfig;
-use httpclient::header::CONTENT_TYPE;
+use httpclient::header::{AUTHORIZATION, CONTENT_TYPE};
 use httpclient::{Client, HeaderMap, HeaderName, HeaderValue};
 use tokio::runtime::Runtime;
 use tool::push::Post;
@@ -27,6 +28,12 @@ pub(super) struct ConnectionFlags {
     /// How to connect: `http_config` in a file of its own.
     #[arg(long = "http.config.file", value_name = "FILE", global = true)]
     http_config_file: Option<PathBuf>,
+    /// The tenant, sent as X-Scope-OrgID. Queries may name several: a|b.
+    #[arg(long = "tenant", value_name = "NAME", global = true)]
+    tenant: Option<String>,
+    /// A file with a token of the tenant.
+    #[arg(long = "token-file", value_name = "FILE", global = true)]
+    token_file: Option<PathBuf>,
 }
 
 pub(super) struct Connection {
@@ -56,8 +63,28 @@ impl ConnectionFlags {
             Ok(client) => client,
             Err(problem) => return console.fail(format!("Failed to load HTTP config file: {problem}")),
         };
+        let headers = match self.tenant_headers() {
+            Ok(of_tenant) => [headers, &of_tenant].concat(),
+            Err(problem) => return console.fail(format!("{problem:#}")),
+        };
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        command(&Connection { client, headers: headers.to_vec(), timeout, runtime }, console)
+        command(&Connection { client, headers, timeout, runtime }, console)
+    }
+
+    fn tenant_headers(&self) -> anyhow::Result<Vec<Header>> {
+        let mut headers = Vec::new();
+        if let Some(tenant) = &self.tenant {
+            let value = HeaderValue::try_from(tenant).context("use --tenant")?;
+            headers.push((HeaderName::try_from(tenant_access::TENANT_HEADER)?, value));
+        }
+        if let Some(file) = &self.token_file {
+            let text = fs::read(file).and_then(config::text_of).with_context(|| format!("read {}", file.display()))?;
+            let words: Vec<&str> = text.split_whitespace().collect();
+            let [token] = words[..] else { bail!("{} must contain a token and nothing else", file.display()) };
+            headers
+                .push((AUTHORIZATION, HeaderValue::try_from(format!("Bearer {token}")).context("use --token-file")?));
+        }
+        Ok(headers)
     }
 
     fn client(&self) -> anyhow::Result<Client> {

@@ -9,8 +9,8 @@ use compactor::BlockLocation;
 
 use crate::flags::{
     ApiFlags, BucketFlags, ConfigFlags, ForeignFlags, KubernetesFlags, LogFlags, PageCacheFlags, QueryFlags,
-    ReceiverFlags, RemoteWriteFlags, RetentionFlags, RuleFlags, SeriesFlags, StorageFlags, WalFlags, WebFlags,
-    scrape_features,
+    ReceiverFlags, RemoteWriteFlags, RetentionFlags, RuleFlags, SeriesFlags, StorageFlags, TenantFlags, WalFlags,
+    WebFlags, scrape_features,
 };
 
 /// An agent deletes old samples. In a folder of its own it never finds those of a server or of Prometheus.
@@ -44,6 +44,8 @@ pub(crate) struct AllFlags {
     pub(crate) web: WebFlags,
     #[command(flatten)]
     pub(crate) storage: StorageFlags,
+    #[command(flatten)]
+    pub(crate) tenants: TenantFlags,
     #[command(flatten)]
     pub(crate) retention: RetentionFlags,
     #[command(flatten)]

@@ -27,6 +27,7 @@ use tokio::task::JoinHandle;
 use writer::Writer;
 
 use super::AllFlags;
+use super::enable_features;
 use crate::roles::wiring::remote_write_transport;
 
 /// Maximum size of the log without what waits for `remote_write`.
@@ -74,6 +75,7 @@ impl LocalStorage {
         let features = Features::default();
         let features = if flags.rules.enable_rules_api { features.with(Feature::Rules) } else { features };
         let control_plane = single::open(storage, inputs.incarnation, features).await?;
+        inputs.access.follow_own_map(control_plane.map(), enable_features(&control_plane)).await?;
         let cluster = control_plane.map().borrow().cluster().context("the cluster map has no cluster id")?;
         let ingester = start_ingester(&inputs, &control_plane, &time).await?;
         let (options, transport) = (flags.remote_write.options(), remote_write_transport());

@@ -1,0 +1,308 @@
+//! Reads and checks the tenants file.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+
+use model::{DurationMs, METRIC_NAME, TenantId};
+
+use super::values::{Count, Text};
+use super::{PairLabels, Right, Tenant, TenantLimits, TenantsFile, Token};
+use crate::error::{Position, Refused};
+use crate::glob::Pattern;
+use crate::raw::alerting::{RawAlerting, RawAlertmanager};
+use crate::raw::discovery::BUILT;
+use crate::read::read_document;
+use crate::yaml::record::Paths;
+use crate::yaml::{Document, Encode, Out, Refusal, record};
+use crate::{AlertingConfig, AlertmanagerConfig, NameValidation, go};
+
+const START: Position = Position { line: 1, column: 1 };
+
+/// Parses the text of the file. File names in it are relative to `dir`.
+pub fn parse_tenants(text: &str, dir: &str) -> Result<TenantsFile, Refused> {
+    read(text)?.check(dir)
+}
+
+/// The same for a text that replaces `in_force`, with which tenants are on. It also refuses omissions that would show
+/// data to others: a file that is cut off is often valid YAML.
+pub fn parse_next_tenants(text: &str, dir: &str, in_force: &TenantsFile) -> Result<TenantsFile, Refused> {
+    let raw = read(text)?;
+    let file = raw.check(dir)?;
+    if in_force.enabled && !file.switched_off {
+        raw.check_change(in_force, &file)?;
+    }
+    Ok(file)
+}
+
+record! {
+    struct RawFile as "the tenants file" in "the tenants file" [] {
+        enabled: bool = "enabled" [];
+        switched_off: bool = "switched_off" [];
+        trust_header: bool = "trust_header" [];
+        require_tenant: Option<bool> = "require_tenant" [];
+        default_tenant: Option<Text> = "default_tenant" [];
+        defaults: RawSettings = "defaults" [];
+        tenants: BTreeMap<Text, RawTenant> = "tenants" [];
+    }
+}
+
+record! {
+    struct RawTenant as "tenant" in "tenant" [] {
+        tokens: Vec<Option<RawToken>> = "tokens" [];
+        settings: RawSettings = inline [];
+        scrape_jobs: Vec<Text> = "scrape_jobs" [];
+        rule_files: Vec<Text> = "rule_files" [];
+        alertmanagers: Vec<Option<RawAlertmanager>> = "alertmanagers" [];
+    }
+}
+
+record! {
+    /// What a tenant inherits from `defaults`, key by key.
+    struct RawSettings as "defaults" in "defaults" [] {
+        max_series: Option<Count> = "max_series" [];
+        max_samples_per_second: Option<Count> = "max_samples_per_second" [];
+        max_exemplars: Option<Count> = "max_exemplars" [];
+        max_metadata: Option<Count> = "max_metadata" [];
+        max_rule_groups: Option<Count> = "max_rule_groups" [];
+        max_samples_per_query: Option<Count> = "max_samples_per_query" [];
+        retention: Option<DurationMs> = "retention" [];
+        ha_pairs: RawPairs = "ha_pairs" [];
+    }
+}
+
+record! {
+    struct RawPairs as "ha_pairs" in "ha_pairs" [] {
+        enabled: Option<bool> = "enabled" [];
+        cluster_label: Option<Text> = "cluster_label" [];
+        replica_label: Option<Text> = "replica_label" [];
+    }
+}
+
+record! {
+    struct RawToken as "token" in "token" [] {
+        name: String = "name" [];
+        sha256: Text = "sha256" [];
+        rights: Vec<Text> = "rights" [];
+    }
+}
+
+/// The file is never printed.
+impl Encode for BTreeMap<Text, RawTenant> {
+    fn is_zero(&self) -> bool {
+        self.is_empty()
+    }
+    fn encode(&self) -> Out {
+        Out::Map(self.iter().map(|(name, tenant)| (name.text.clone(), tenant.encode())).collect())
+    }
+}
+
+impl Paths for BTreeMap<Text, RawTenant> {}
+
+/// A null has no position, so errors name the first of `places` that has one.
+fn refuse<T>(places: &[Position], text: impl Into<String>) -> Result<T, Refused> {
+    Err(Refused::Value { at: places.iter().copied().find(|at| at.line > 0).unwrap_or(START), text: text.into() })
+}
+
+fn read(text: &str) -> Result<RawFile, Refused> {
+    let doc = Document::parse(text).map_err(|e| Refused::Syntax { at: e.at, text: e.text })?;
+    let mut raw: Option<RawFile> = None;
+    read_document(&doc, &mut raw)?;
+    if doc.has_more() {
+        let separators =
+            text.lines().enumerate().filter(|(_, line)| line.starts_with("---") || line.starts_with("..."));
+        let first = raw.map_or(0, |raw| raw.at.line);
+        let line = separators.map(|(before, _)| before + 1).find(|line| *line > first).unwrap_or(1);
+        return refuse(&[Position { line, column: 1 }], "a second YAML document would be ignored: make it one");
+    }
+    raw.map_or_else(|| refuse(&[], "the file is empty: it needs at least `enabled: true` or `enabled: false`"), Ok)
+}
+
+impl RawFile {
+    fn check(&self, dir: &str) -> Result<TenantsFile, Refused> {
+        let default_tenant = self.default_tenant.as_ref().map(|name| self.tenant_id(name)).transpose()?;
+        let default_tenant = default_tenant.filter(|name| !name.is_anonymous());
+        let unlisted = RawTenant::default().check(self.at, &self.defaults, dir)?;
+        let mut tenants = BTreeMap::from([(TenantId::anonymous(), unlisted)]);
+        for (name, raw) in &self.tenants {
+            let id = match (self.tenant_id(name)?, &default_tenant) {
+                (id, Some(default)) if id.is_anonymous() => {
+                    return refuse(&[name.at], format!("default_tenant has renamed anonymous: list it as {default}"));
+                }
+                (id, Some(default)) if id == *default => TenantId::anonymous(),
+                (id, _) => id,
+            };
+            if self.switched_off && !id.is_anonymous() {
+                return refuse(&[name.at], format!("switched_off: true allows no other tenants: remove {id}"));
+            }
+            tenants.insert(id, raw.check(name.at, &self.defaults, dir)?);
+        }
+        if self.switched_off && (self.enabled || self.require_tenant == Some(true)) {
+            return refuse(&[self.at], "switched_off: true contradicts enabled: true and require_tenant: true");
+        }
+        self.check_unique()?;
+        Ok(TenantsFile {
+            enabled: self.enabled,
+            trust_header: self.trust_header,
+            require_tenant: self.require_tenant == Some(true),
+            default_tenant,
+            tenants,
+            switched_off: self.switched_off,
+            pause: None,
+        })
+    }
+
+    fn tenant_id(&self, name: &Text) -> Result<TenantId, Refused> {
+        let (text, max) = (&name.text, TenantId::BYTES_MAX);
+        let problem = || format!("{text:?} is not the name of a tenant: use 1 to {max} of a-z A-Z 0-9 ! - _ . * ' ( )");
+        TenantId::new(text).map_or_else(|| refuse(&[name.at, self.at], problem()), Ok)
+    }
+
+    /// A token and a job each name one tenant.
+    fn check_unique(&self) -> Result<(), Refused> {
+        let (mut hashes, mut jobs) = (HashMap::new(), HashMap::new());
+        for (name, tenant) in &self.tenants {
+            for Text { text, at } in tenant.tokens.iter().flatten().map(|token| &token.sha256) {
+                if let Some(first) = hashes.insert(text.to_ascii_lowercase(), at.line) {
+                    return refuse(
+                        &[*at],
+                        format!("this token is also in line {first}: make a new one for each entry"),
+                    );
+                }
+            }
+            for Text { text, at } in &tenant.scrape_jobs {
+                if let Some(first) = jobs.insert(text, &name.text).filter(|first| **first != name.text) {
+                    return refuse(&[*at], format!("the job {text:?} belongs to {first} and to {}", name.text));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn check_change(&self, old: &TenantsFile, new: &TenantsFile) -> Result<(), Refused> {
+        if !new.enabled {
+            let text = "tenants are on, and the file lacks `enabled: true`. To switch them off, remove all tenants \
+                        and write `switched_off: true`";
+            return refuse(&[self.at], text);
+        }
+        if old.require_tenant && self.require_tenant.is_none() {
+            let text = "require_tenant is true, and the file no longer has the key. To open the default tenant to \
+                        requests without a tenant, write `require_tenant: false`";
+            return refuse(&[self.at], text);
+        }
+        for (one, other) in [(old, new), (new, old)] {
+            if let Some(name) = one.default_tenant.as_ref().filter(|name| other.tenants.contains_key(name)) {
+                let at = self.default_tenant.as_ref().map_or(self.at, |name| name.at);
+                let text = format!("this change of default_tenant would give {name} the data of another tenant");
+                return refuse(&[at], text);
+            }
+        }
+        let listed: HashSet<_> = new.tenants.values().flat_map(|one| &one.scrape_jobs).collect();
+        for (id, tenant) in old.tenants.iter().filter(|(id, _)| !id.is_anonymous()) {
+            if let Some(job) = tenant.scrape_jobs.iter().find(|job| !listed.contains(job)) {
+                let at = self.tenants.keys().find(|name| name.text == id.as_str()).map_or(self.at, |name| name.at);
+                let default = TenantId::anonymous();
+                let text = format!(
+                    "the job {job:?} of {id} is no longer listed, and would write to the default tenant. If that is \
+                     meant, or the job is gone, list it in scrape_jobs of {} for one reload",
+                    new.name(&default)
+                );
+                return refuse(&[at], text);
+            }
+        }
+        Ok(())
+    }
+}
+
+impl RawTenant {
+    /// `at` is the position of its name.
+    fn check(&self, at: Position, defaults: &RawSettings, dir: &str) -> Result<Tenant, Refused> {
+        if self.scrape_jobs.iter().chain(&self.rule_files).any(|entry| entry.text.is_empty()) {
+            return refuse(&[at], "scrape_jobs and rule_files cannot have an empty entry");
+        }
+        if let Some(bad) = self.rule_files.iter().find(|pattern| Pattern::parse(&pattern.text).is_err()) {
+            return refuse(&[bad.at], format!("{:?} is not a valid pattern of file names", bad.text));
+        }
+        let token = |token: &Option<RawToken>| match token {
+            Some(token) => token.check(),
+            None => refuse(&[at], "tokens has an empty entry"),
+        };
+        Ok(Tenant {
+            tokens: self.tokens.iter().map(token).collect::<Result<_, _>>()?,
+            limits: self.settings.limits(defaults),
+            ha_pairs: self.settings.ha_pairs.check(&defaults.ha_pairs)?,
+            scrape_jobs: self.scrape_jobs.iter().map(|job| job.text.clone()).collect(),
+            rule_files: self.rule_files.iter().map(|pattern| go::join_dir(dir, &pattern.text)).collect(),
+            alertmanagers: self.alertmanagers(at, dir)?,
+        })
+    }
+
+    fn alertmanagers(&self, at: Position, dir: &str) -> Result<Vec<AlertmanagerConfig>, Refused> {
+        for entry in self.alertmanagers.iter().flatten() {
+            if let Some(mechanism) = entry.discoveries.used().into_iter().find(|key| !BUILT.contains(key)) {
+                return refuse(&[entry.at], format!("{mechanism} is not supported yet"));
+            }
+        }
+        let mut raw = RawAlerting { alertmanagers: self.alertmanagers.clone(), at, ..RawAlerting::default() };
+        raw.set_directory(dir);
+        let checked =
+            raw.validate(NameValidation::Utf8).and_then(|()| AlertingConfig::from_raw(&raw, NameValidation::Utf8));
+        checked
+            .map(|config| config.alertmanagers)
+            .or_else(|e: Refusal| refuse(&[e.at().unwrap_or(at), at], e.into_text()))
+    }
+}
+
+impl RawSettings {
+    fn limits(&self, defaults: &RawSettings) -> TenantLimits {
+        let limit = |of: fn(&RawSettings) -> Option<Count>| of(self).or(of(defaults)).map(|n| n.0).filter(|n| *n > 0);
+        TenantLimits {
+            max_series: limit(|raw| raw.max_series),
+            max_samples_per_second: limit(|raw| raw.max_samples_per_second),
+            max_exemplars: limit(|raw| raw.max_exemplars),
+            max_metadata: limit(|raw| raw.max_metadata),
+            max_rule_groups: limit(|raw| raw.max_rule_groups),
+            max_samples_per_query: limit(|raw| raw.max_samples_per_query),
+            retention: self.retention.or(defaults.retention),
+        }
+    }
+}
+
+impl RawPairs {
+    fn check(&self, defaults: &RawPairs) -> Result<Option<PairLabels>, Refused> {
+        let label = |own: &Option<Text>, default: &Option<Text>, usual: &str| match own.as_ref().or(default.as_ref()) {
+            Some(Text { text, at }) if text.is_empty() || text == METRIC_NAME => {
+                refuse(&[*at], "a label of ha_pairs cannot be empty or the name of the metric")
+            }
+            given => Ok(given.map_or(usual, |name| &name.text).to_owned()),
+        };
+        let cluster_label = label(&self.cluster_label, &defaults.cluster_label, "cluster")?;
+        let replica_label = label(&self.replica_label, &defaults.replica_label, "__replica__")?;
+        if cluster_label == replica_label {
+            return refuse(&[self.at, defaults.at], "cluster_label and replica_label must differ");
+        }
+        Ok((self.enabled.or(defaults.enabled) == Some(true)).then_some(PairLabels { cluster_label, replica_label }))
+    }
+}
+
+impl RawToken {
+    fn check(&self) -> Result<Token, Refused> {
+        // The message does not show the value, which may be the token itself.
+        let Some(sha256) = from_hex(&self.sha256.text) else {
+            let text = "sha256 must be the hash of a token, as 64 hexadecimal digits: `narthex tool token` makes both";
+            return refuse(&[self.sha256.at, self.at], text);
+        };
+        if self.rights.is_empty() {
+            return refuse(&[self.at], "a token needs rights: some of read, write, rules and admin");
+        }
+        let right = |Text { text, at }: &Text| match Right::from_name(text) {
+            Some(right) => Ok(right),
+            None => refuse(&[*at, self.at], format!("{text:?} is not a right: use read, write, rules or admin")),
+        };
+        Ok(Token { name: self.name.clone(), sha256, rights: self.rights.iter().map(right).collect::<Result<_, _>>()? })
+    }
+}
+
+fn from_hex(text: &str) -> Option<[u8; 32]> {
+    let digits: Vec<u8> = text.chars().map(|c| u8::try_from(c.to_digit(16)?).ok()).collect::<Option<_>>()?;
+    let (pairs, []) = digits.as_chunks::<2>() else { return None };
+    pairs.iter().map(|[high, low]| high << 4 | low).collect::<Vec<_>>().try_into().ok()
+}

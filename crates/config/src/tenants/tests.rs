@@ -1,0 +1,122 @@
+use super::*;
+use crate::http_client::Source;
+
+const FULL: &str = include_str!("../../../../fuzz/corpus/config_tenants/full");
+const HASH: &str = "2bb80d537b1da3e38bd30361aa855686bde0eacd7162fef6a25fe97bf527a25b";
+
+fn id(name: &str) -> TenantId {
+    TenantId::new(name).unwrap()
+}
+
+#[test]
+fn tenants_inherit_the_defaults_key_by_key() {
+    for text in [FULL.to_owned(), format!("\u{feff}---\n{}", FULL.replace('\n', " \r\n"))] {
+        let file = parse_tenants(&text, "/etc").unwrap();
+        assert!(file.enabled && file.trust_header && file.require_tenant && file.has_pairs());
+        assert_eq!(Vec::from_iter(file.tenants.keys().map(|id| file.name(id))), ["main", "team-a", "team-b"]);
+        let inherited = TenantLimits { retention: Some(DurationMs::hours(720)), ..TenantLimits::default() };
+        assert_eq!(file.limits(&TenantId::anonymous()), inherited);
+        assert_eq!(file.limits(&id("team-b")), TenantLimits { max_series: Some(1_000_000), ..inherited });
+        let own = TenantLimits {
+            max_series: Some(1000),
+            max_samples_per_second: Some(2),
+            max_exemplars: Some(3),
+            max_metadata: Some(4),
+            max_rule_groups: Some(5),
+            max_samples_per_query: Some(6),
+            retention: Some(DurationMs(0)),
+        };
+        let a = &file.tenants[&id("team-a")];
+        assert_eq!(a.limits, own);
+        assert_eq!(a.ha_pairs, Some(PairLabels { cluster_label: "site".into(), replica_label: "replica".into() }));
+        assert_eq!((&a.tokens[0].sha256[..2], a.tokens[0].sha256[31]), (&[0x2b, 0xb8][..], 0x5b));
+        assert_eq!(a.tokens[0].rights, [Right::Read, Right::Admin].into());
+        assert_eq!(a.rule_files, ["/etc/team-a/*.yml"]);
+        assert_eq!(a.alertmanagers[0].http_client.tls.ca, Some(Source::File("/etc/ca.pem".to_owned())));
+    }
+}
+
+#[test]
+fn without_enabled_only_pairs_of_the_default_tenant_count() {
+    let has_pairs = |text| parse_tenants(text, "").unwrap().has_pairs();
+    assert!(has_pairs("defaults: {ha_pairs: {enabled: true}}"));
+    assert!(!has_pairs("tenants: {a: {ha_pairs: {enabled: true}}}") && !has_pairs("enabled: true"));
+}
+
+#[test]
+fn mistakes_are_refused_with_their_line() {
+    let token = |hash: &str, rights: &str| format!("{{tokens: [{{sha256: {hash}, rights: [{rights}]}}]}}");
+    let twice = format!("tenants:\n  a: {}\n  b: {}", token(HASH, "read"), token(&HASH.to_uppercase(), "read"));
+    for (text, line, words) in [
+        ("", 1, "the file is empty"),
+        ("# nothing\n---\n", 1, "the file is empty"),
+        ("---\nenabled: true\n---\nrequire_tenant: true", 3, "a second YAML document"),
+        ("enabled: true\nrequire_tenants: true", 2, "did you mean require_tenant?"),
+        ("enabled: true\nenabled: false", 2, "already set"),
+        ("defaults:\n  scrape_jobs: [a]", 2, "field scrape_jobs not found in type defaults"),
+        ("tenants:\n  a:\n  max_series: 5", 3, "into tenant"),
+        ("tenants:\n  a: {}\n  a: {}", 3, "key \"a\" already set"),
+        ("tenants:\n  a: {}\n  a|b:", 3, "\"a|b\" is not the name of a tenant"),
+        ("\ndefault_tenant: ..", 2, "not the name of a tenant"),
+        ("default_tenant: main\ntenants:\n  anonymous:", 3, "list it as main"),
+        ("tenants:\n  a: {scrape_jobs: [j]}\n  b: {scrape_jobs: [j]}", 3, "belongs to a and to b"),
+        ("tenants:\n  a: {scrape_jobs: [~]}", 2, "an empty entry"),
+        ("tenants:\n  a: {rule_files: ['[']}", 2, "not a valid pattern"),
+        ("tenants:\n  a: {alertmanagers: [~]}", 2, "empty or null section"),
+        ("tenants:\n  a: {alertmanagers: [{eureka_sd_configs: [{server: 'http://a'}]}]}", 2, "not supported"),
+        (&twice, 3, "also in line 2"),
+        (&format!("tenants:\n  a: {}", token("secret", "read")), 2, "64 hexadecimal digits"),
+        (&format!("tenants:\n  a: {}", token(&format!("{HASH}0"), "read")), 2, "64 hexadecimal digits"),
+        (&format!("tenants:\n  a: {}", token(HASH, "")), 2, "needs rights"),
+        (&format!("tenants:\n  a: {}", token(HASH, "all")), 2, "\"all\" is not a right"),
+        ("defaults:\n  max_series: 1.000", 2, "\"1.000\" is not a limit"),
+        ("defaults:\n  max_series: 1,000", 2, "is not a limit"),
+        ("defaults:\n  max_series: 0100", 2, "is not a limit"),
+        ("defaults:\n  max_series: -1", 2, "is not a limit"),
+        ("defaults:\n  max_series: 5e-1", 2, "is not a limit"),
+        ("defaults:\n  retention: 30", 2, "duration"),
+        ("defaults:\n  ha_pairs: {replica_label: cluster}", 2, "must differ"),
+        ("defaults:\n  ha_pairs: {replica_label: __name__}", 2, "name of the metric"),
+        ("enabled: true\nswitched_off: true", 1, "contradicts"),
+        ("switched_off: true\ntenants:\n  a:", 3, "remove a"),
+    ] {
+        let refused = parse_tenants(text, "").unwrap_err();
+        let message = refused.to_string();
+        assert!(message.contains(words) && refused.at().line == line, "{text}: {refused:?}");
+        assert!(!message.contains("secret"), "{message}");
+    }
+}
+
+#[test]
+fn a_file_that_is_cut_off_opens_nothing() {
+    for whole in [FULL, FULL.strip_suffix("require_tenant: true\n").unwrap()] {
+        let old = parse_tenants(whole, "").unwrap();
+        for length in 0..whole.len() {
+            let Ok(new) = parse_next_tenants(&whole[..length], "", &old) else { continue };
+            assert!(new.enabled && new.require_tenant == old.require_tenant, "{length}");
+            assert_eq!(new.tenants[&id("team-a")].scrape_jobs, ["node"], "{length}");
+        }
+    }
+}
+
+#[test]
+fn what_opens_data_must_be_written_out() {
+    let old = "{enabled: true, require_tenant: true, default_tenant: main, tenants: {a: {scrape_jobs: [j]}}}";
+    let old = parse_tenants(old, "").unwrap();
+    let on = "enabled: true, require_tenant: false";
+    for (keys, refusal) in [
+        ("enabled: false".to_owned(), Some("switched_off: true")),
+        ("switched_off: true".to_owned(), None),
+        ("enabled: true".to_owned(), Some("write `require_tenant: false`")),
+        (format!("{on}, tenants: {{a: }}"), Some("list it in scrape_jobs of anonymous")),
+        (format!("{on}, tenants: {{anonymous: {{scrape_jobs: [j]}}}}"), None),
+        (format!("{on}, default_tenant: a, tenants: {{a: {{scrape_jobs: [j]}}}}"), Some("would give a the data")),
+        (format!("{on}, tenants: {{main: {{scrape_jobs: [j]}}}}"), Some("would give main the data")),
+    ] {
+        match (parse_next_tenants(&format!("{{{keys}}}"), "", &old), refusal) {
+            (Ok(_), None) => {}
+            (Err(refused), Some(words)) if refused.to_string().contains(words) => {}
+            (other, _) => panic!("{keys}: {other:?}"),
+        }
+    }
+}

@@ -1,0 +1,91 @@
+//! Scalars of the tenants file.
+
+use std::cmp::Ordering;
+
+use crate::error::Position;
+use crate::yaml::record::no_paths;
+use crate::yaml::scalar::Scalar;
+use crate::yaml::{Decode, Decoder, Encode, Fail, NodeId, Out, Refusal};
+
+/// A text with its position, which comparisons ignore.
+#[derive(Clone, Debug, Default, Eq)]
+pub(crate) struct Text {
+    pub(crate) text: String,
+    pub(crate) at: Position,
+}
+
+/// The value of a limit. Go's YAML would read `1.000` as 1, `0.5` as 0 and `0100` as 64; these are refused.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Count(pub(crate) u64);
+
+no_paths!(Text, Count);
+
+impl Decode for Text {
+    fn type_name() -> String {
+        "string".to_owned()
+    }
+    fn scalar(&mut self, d: &mut Decoder<'_>, id: NodeId, scalar: &Scalar) -> Result<bool, Fail> {
+        self.at = d.doc().node(id).at;
+        self.text.scalar(d, id, scalar)
+    }
+}
+
+impl Encode for Text {
+    fn is_zero(&self) -> bool {
+        self.text.is_empty()
+    }
+    fn encode(&self) -> Out {
+        self.text.encode()
+    }
+}
+
+impl AsRef<[u8]> for Text {
+    fn as_ref(&self) -> &[u8] {
+        self.text.as_bytes()
+    }
+}
+
+impl PartialEq for Text {
+    fn eq(&self, other: &Text) -> bool {
+        self.text == other.text
+    }
+}
+
+impl Ord for Text {
+    fn cmp(&self, other: &Text) -> Ordering {
+        self.text.cmp(&other.text)
+    }
+}
+
+impl PartialOrd for Text {
+    fn partial_cmp(&self, other: &Text) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl Decode for Count {
+    fn type_name() -> String {
+        "a whole number".to_owned()
+    }
+    fn scalar(&mut self, d: &mut Decoder<'_>, id: NodeId, scalar: &Scalar) -> Result<bool, Fail> {
+        let written = d.source_text(id);
+        let number = match scalar {
+            // Helm writes a million as 1e+06.
+            Scalar::Float(value) if written.contains(['e', 'E']) => value.to_string().parse().ok(),
+            _ if written.len() > 1 && written.starts_with('0') => None,
+            _ => written.replace('_', "").parse().ok(),
+        };
+        let advice = || format!("{written:?} is not a limit: write a whole number such as 1500000, or 0 for none");
+        self.0 = number.ok_or_else(|| d.refused(id, Refusal::from(advice())))?;
+        Ok(true)
+    }
+}
+
+impl Encode for Count {
+    fn is_zero(&self) -> bool {
+        self.0 == 0
+    }
+    fn encode(&self) -> Out {
+        self.0.encode()
+    }
+}

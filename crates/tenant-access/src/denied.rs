@@ -1,0 +1,68 @@
+//! Why a request is refused.
+
+use axum::http::StatusCode;
+use model::TenantId;
+use tenants::Right;
+
+use crate::identity::TENANTS_MAX;
+
+/// Why a request is refused. Only callers who may name any tenant learn whether one exists.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Denied {
+    #[error("X-Scope-OrgID names several tenants, but this request is for one: only queries read across tenants")]
+    SeveralTenants,
+    #[error("X-Scope-OrgID names more than {TENANTS_MAX} tenants")]
+    TooManyTenants,
+    #[error(
+        "X-Scope-OrgID is malformed: a tenant has 1 to {} of a-z A-Z 0-9 ! - _ . * ' ( ), and | separates tenants",
+        TenantId::BYTES_MAX
+    )]
+    MalformedName,
+    #[error("the header {0} is repeated with different values")]
+    RepeatedHeader(&'static str),
+    #[error("the token or password is wrong")]
+    WrongCredentials,
+    #[error("this server needs a token or a password")]
+    NoCredentials,
+    #[error("X-Scope-OrgID alone is not trusted: send a token of the tenant")]
+    UntrustedHeader,
+    #[error("the request names no tenant: send a token or X-Scope-OrgID")]
+    NoTenant,
+    #[error("X-Scope-OrgID names another tenant than that of the token")]
+    OtherTenant,
+    #[error("the tenant {0} is not in the tenants file")]
+    UnknownTenant(TenantId),
+    #[error("the token lacks the right {}", .0.as_str())]
+    MissingRight(Right),
+    #[error("this route is for operators, if it exists")]
+    NotOperator,
+    #[error("tenants are not on yet: this node waits until the cluster map records it")]
+    NotOnYet,
+    #[error("this node has no cluster map yet, and does not know whether tenants are on")]
+    NoMap,
+    #[error("tenants are on, but this process has no --tenants.file that enables them")]
+    FileMissing,
+}
+
+impl Denied {
+    /// 503 is for what ends without the caller's doing, so that senders keep their samples.
+    pub fn status(&self) -> StatusCode {
+        use Denied::*;
+        match self {
+            SeveralTenants | TooManyTenants | MalformedName | RepeatedHeader(_) => StatusCode::BAD_REQUEST,
+            WrongCredentials | NoCredentials | UntrustedHeader | NoTenant => StatusCode::UNAUTHORIZED,
+            OtherTenant | UnknownTenant(_) | MissingRight(_) | NotOperator => StatusCode::FORBIDDEN,
+            NotOnYet | NoMap | FileMissing => StatusCode::SERVICE_UNAVAILABLE,
+        }
+    }
+
+    /// `errorType` of the response.
+    pub(crate) fn error_type(&self) -> &'static str {
+        match self.status() {
+            StatusCode::BAD_REQUEST => "bad_data",
+            StatusCode::UNAUTHORIZED => "unauthorized",
+            StatusCode::FORBIDDEN => "forbidden",
+            _ => "unavailable",
+        }
+    }
+}

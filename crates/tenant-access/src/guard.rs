@@ -1,0 +1,187 @@
+//! The guard in front of all HTTP routes of a process.
+
+use axum::Router;
+use axum::body::Body;
+use axum::extract::Request;
+use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, Uri, header};
+use axum::response::{IntoResponse, Response};
+use model::TenantId;
+use serde_json::{Value, json};
+use server::Login;
+use tenants::{Pause, Right};
+use tower::ServiceExt;
+use tracing::debug;
+
+use crate::access::{InForce, Mode};
+use crate::identity::{Identity, TENANT_HEADER};
+use crate::routes::{self, Route};
+use crate::{Access, Caller, Denied, Need};
+
+/// A path without a handler, for which the query API answers preflight requests as for any other.
+const PREFLIGHT_PATH: &str = "/api/v1/preflight";
+
+#[derive(Clone)]
+struct Guard {
+    access: Access,
+    routes: Router,
+    is_page: fn(&Request) -> bool,
+}
+
+impl Access {
+    /// Checks each request before `routes` get it. Also serves Mimir's paths and `/api/v1/status/tenants`. `is_page`
+    /// recognises requests for the files of the web page, which are public so that users can enter a token.
+    pub fn guard(&self, routes: Router, is_page: fn(&Request) -> bool) -> Router {
+        let guard = Guard { access: self.clone(), routes, is_page };
+        Router::new().fallback(move |request: Request| guard.clone().answer(request))
+    }
+}
+
+impl Guard {
+    async fn answer(self, mut request: Request) -> Response {
+        if let Some(uri) = routes::from_mimir(request.uri().path()).and_then(|path| with_path(request.uri(), path)) {
+            *request.uri_mut() = uri;
+        }
+        let in_force = self.access.in_force();
+        // Without a listener's verdict, nobody has logged in.
+        let login = request.extensions().get().copied().unwrap_or(Login::Missing);
+        let (method, path) = (request.method(), request.uri().path());
+        let route = routes::route(method, path);
+        let origin = request.headers().get(header::ORIGIN).cloned();
+        if route == Some(Route::Tenants) && matches!(*method, Method::GET | Method::HEAD) {
+            let response = match list_tenants(&in_force, request.headers(), login) {
+                Ok(data) => as_json(StatusCode::OK, &json!({ "status": "success", "data": data })),
+                Err(denied) => self.refusal(&denied, request.headers(), login),
+            };
+            return self.with_cors(response, origin).await;
+        }
+        if in_force.mode == Mode::Off && login != Login::Missing {
+            return self.pass(request).await;
+        }
+        if *method == Method::OPTIONS && path.starts_with("/api/v1/") {
+            return self.preflight(origin).await;
+        }
+        if (self.is_page)(&request) {
+            return self.pass(request).await;
+        }
+        match admit(&in_force, route, request.headers(), login) {
+            Ok(caller) => {
+                let hides_text = route == Some(Route::Probe) && !caller.is_operator();
+                request.extensions_mut().insert(caller);
+                let response = self.pass(request).await;
+                if hides_text { server::status_only(response) } else { response }
+            }
+            Err(denied) => {
+                if let Some(to) = routes::meant(method, path).filter(|_| route.is_none()) {
+                    let query = request.uri().query().map_or_else(String::new, |query| format!("?{query}"));
+                    return (StatusCode::TEMPORARY_REDIRECT, [(header::LOCATION, to + &query)]).into_response();
+                }
+                let response = self.refusal(&denied, request.headers(), login);
+                self.with_cors(response, origin).await
+            }
+        }
+    }
+
+    async fn pass(&self, request: Request) -> Response {
+        self.routes.clone().oneshot(request).await.into_response()
+    }
+
+    /// Browsers send no credentials with a preflight request. So it reaches no handler.
+    async fn preflight(&self, origin: Option<HeaderValue>) -> Response {
+        let mut request = Request::new(Body::empty());
+        (*request.method_mut(), *request.uri_mut()) = (Method::OPTIONS, Uri::from_static(PREFLIGHT_PATH));
+        request.headers_mut().extend(origin.map(|origin| (header::ORIGIN, origin)));
+        let mut response = self.pass(request).await;
+        let allowed =
+            response.headers().get(header::ACCESS_CONTROL_ALLOW_HEADERS).and_then(|names| names.to_str().ok());
+        if let Some(Ok(names)) = allowed.map(|names| HeaderValue::try_from(format!("{names}, {TENANT_HEADER}"))) {
+            response.headers_mut().insert(header::ACCESS_CONTROL_ALLOW_HEADERS, names);
+        }
+        response
+    }
+
+    /// Lets the pages that may read the API read an answer of the guard, too.
+    async fn with_cors(&self, mut response: Response, origin: Option<HeaderValue>) -> Response {
+        if origin.is_some() {
+            let allowed = self.preflight(origin).await.headers_mut().remove(header::ACCESS_CONTROL_ALLOW_ORIGIN);
+            response.headers_mut().extend(allowed.map(|origin| (header::ACCESS_CONTROL_ALLOW_ORIGIN, origin)));
+        }
+        response
+    }
+
+    fn refusal(&self, denied: &Denied, headers: &HeaderMap, login: Login) -> Response {
+        debug!(reason = %denied, "request denied");
+        self.access.0.metrics.count(denied);
+        let body = json!({ "status": "error", "errorType": denied.error_type(), "error": denied.to_string() });
+        let mut response = as_json(denied.status(), &body);
+        let mut add = |name, value| response.headers_mut().append(name, HeaderValue::from_static(value));
+        if denied.status() == StatusCode::SERVICE_UNAVAILABLE {
+            add(header::RETRY_AFTER, "1");
+        } else if denied.status() == StatusCode::UNAUTHORIZED {
+            let scheme = headers.get(header::AUTHORIZATION).and_then(|value| value.as_bytes().get(..6));
+            // `Basic` makes a browser ask for a password, which helps neither a page with a token nor a known user.
+            if login != Login::User && !scheme.is_some_and(|scheme| scheme.eq_ignore_ascii_case(b"bearer")) {
+                add(header::WWW_AUTHENTICATE, "Basic realm=\"Narthex\"");
+            }
+            add(header::WWW_AUTHENTICATE, "Bearer realm=\"Narthex\"");
+        }
+        response
+    }
+}
+
+fn admit(in_force: &InForce, route: Option<Route>, headers: &HeaderMap, login: Login) -> Result<Caller, Denied> {
+    let identity = match Identity::of(in_force, headers, login) {
+        Err(_) if route == Some(Route::Probe) && login == Login::NotNeeded => {
+            return Ok(Caller::new(Vec::new(), false));
+        }
+        identity => identity?,
+    };
+    let need = match route {
+        Some(Route::Probe | Route::Tenants) => Need::Nothing,
+        Some(Route::Overview) if identity.is_operator && identity.named.is_empty() => Need::Operator,
+        Some(Route::Overview) => Need::Right(Right::Read),
+        Some(Route::Needs(need)) => need,
+        None => Need::Operator,
+    };
+    identity.admit(need)
+}
+
+/// The tenants that the credentials of a request may use.
+fn list_tenants(in_force: &InForce, headers: &HeaderMap, login: Login) -> Result<Value, Denied> {
+    let (file, default) = (&*in_force.loaded.file, TenantId::anonymous());
+    if in_force.mode == Mode::Paused(Pause::FileMissing) {
+        return Err(Denied::FileMissing);
+    }
+    let enabled = in_force.mode == Mode::On;
+    let identity = match Identity::of(in_force, headers, login) {
+        Err(Denied::NoCredentials) => {
+            return Ok(json!({ "enabled": enabled, "operator": false, "default": TenantId::ANONYMOUS, "tenants": [] }));
+        }
+        identity => identity?,
+    };
+    let name = |id| if file.enabled { file.name(id) } else { TenantId::ANONYMOUS };
+    let entry = |id| {
+        let is_open = !file.enabled || (TenantId::is_anonymous(id) && !file.require_tenant);
+        let is_usable = !identity.is_operator || login == Login::User || file.trust_header || is_open;
+        let rights = Right::ALL.into_iter().filter(|right| is_usable && identity.has(*right)).map(Right::as_str);
+        json!({ "name": name(id), "rights": rights.collect::<Vec<_>>() })
+    };
+    let mut tenants: Vec<Value> = match identity.is_operator {
+        true if enabled => file.tenants.keys().map(entry).collect(),
+        true => vec![entry(&default)],
+        false => identity.named.iter().map(entry).collect(),
+    };
+    tenants.sort_by(|a, b| a["name"].as_str().cmp(&b["name"].as_str()));
+    Ok(json!({ "enabled": enabled, "operator": identity.is_operator, "default": name(&default), "tenants": tenants }))
+}
+
+fn as_json(status: StatusCode, body: &Value) -> Response {
+    let headers = [(header::CONTENT_TYPE, "application/json"), (header::CACHE_CONTROL, "no-store")];
+    (status, headers, body.to_string()).into_response()
+}
+
+fn with_path(uri: &Uri, path: &str) -> Option<Uri> {
+    let mut parts = uri.clone().into_parts();
+    let target = uri.query().map_or_else(|| path.to_owned(), |query| format!("{path}?{query}"));
+    parts.path_and_query = Some(target.try_into().ok()?);
+    Uri::from_parts(parts).ok()
+}

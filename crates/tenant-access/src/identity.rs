@@ -1,0 +1,147 @@
+//! Turns the headers of a request into its caller.
+
+use axum::http::{HeaderMap, HeaderValue};
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use model::TenantId;
+use server::Login;
+use sha2::{Digest, Sha256};
+use tenants::{Pause, Right, TenantsFile, Token};
+
+use crate::access::{InForce, Mode};
+use crate::file::Loaded;
+use crate::{Caller, Denied, Need};
+
+/// Names the tenants of a request, as in Mimir.
+pub const TENANT_HEADER: &str = "X-Scope-OrgID";
+/// Limit of tenants in one request. A query selects from each.
+pub(crate) const TENANTS_MAX: usize = 100;
+const AUTHORIZATION: &str = "Authorization";
+
+/// What the tenants file has in place of a token. Tokens are random, so a slow hash would add nothing.
+pub fn token_hash(token: &[u8]) -> [u8; 32] {
+    Sha256::digest(token).into()
+}
+
+/// Who has sent a request, whatever its route.
+pub(crate) struct Identity<'a> {
+    file: &'a TenantsFile,
+    mode: Mode,
+    /// Stored names, sorted and unique. Empty if the request has neither header nor token.
+    pub(crate) named: Vec<TenantId>,
+    token: Option<&'a Token>,
+    pub(crate) is_operator: bool,
+    /// The request has a header that this node cannot judge.
+    is_undecided: bool,
+}
+
+impl<'a> Identity<'a> {
+    pub(crate) fn of(in_force: &'a InForce, headers: &HeaderMap, login: Login) -> Result<Identity<'a>, Denied> {
+        let (file, mode) = (&*in_force.loaded.file, in_force.mode);
+        let operator = Identity { file, mode, named: Vec::new(), token: None, is_operator: true, is_undecided: false };
+        if !file.enabled {
+            let has_token = login != Login::User && headers.contains_key(AUTHORIZATION);
+            let is_undecided = mode != Mode::Off && (has_token || headers.contains_key(TENANT_HEADER));
+            let is_missing = mode == Mode::Paused(Pause::FileMissing);
+            return match login {
+                Login::Missing if is_missing && has_token => Err(Denied::FileMissing),
+                Login::Missing => Err(Denied::NoCredentials),
+                Login::User => Ok(Identity { is_undecided, ..operator }),
+                Login::NotNeeded => {
+                    Ok(Identity { is_undecided, is_operator: !(is_missing && is_undecided), ..operator })
+                }
+            };
+        }
+        let names = names(headers)?;
+        if login == Login::User {
+            return Ok(Identity { named: stored(file, names)?, ..operator });
+        }
+        let tenant = Identity { is_operator: false, ..operator };
+        let only = |id: &TenantId| names.iter().all(|name| name.as_str() == file.name(id));
+        match token(&in_force.loaded, headers)? {
+            Some((id, token)) if only(id) => Ok(Identity { named: vec![id.clone()], token: Some(token), ..tenant }),
+            Some(_) => Err(Denied::OtherTenant),
+            // `trust_header` does not replace the passwords of the listener.
+            None if login == Login::Missing => Err(Denied::NoCredentials),
+            None if names.is_empty() => Ok(Identity { is_operator: true, ..tenant }),
+            // To name the default tenant gives no more than to name none.
+            None if file.trust_header || (only(&TenantId::anonymous()) && !file.require_tenant) => {
+                Ok(Identity { named: stored(file, names)?, ..tenant })
+            }
+            None => Err(Denied::UntrustedHeader),
+        }
+    }
+
+    pub(crate) fn has(&self, right: Right) -> bool {
+        self.token.is_none_or(|token| token.rights.contains(&right))
+    }
+
+    /// The caller, if it may use a route.
+    pub(crate) fn admit(self, need: Need) -> Result<Caller, Denied> {
+        match need {
+            Need::Nothing => {}
+            Need::Operator if self.is_operator => {}
+            Need::Operator => return Err(Denied::NotOperator),
+            Need::Right(right) => self.check(right)?,
+        }
+        Ok(Caller::new(self.named, self.is_operator))
+    }
+
+    fn check(&self, right: Right) -> Result<(), Denied> {
+        match self.mode {
+            Mode::Off => Ok(()),
+            Mode::NoMap if self.is_undecided => Err(Denied::NoMap),
+            Mode::NoMap => Ok(()),
+            Mode::Paused(Pause::FileMissing) => Err(Denied::FileMissing),
+            _ if self.named.is_empty() && self.file.require_tenant => Err(Denied::NoTenant),
+            _ if !self.has(right) => Err(Denied::MissingRight(right)),
+            _ if self.named.len() > 1 && right != Right::Read => Err(Denied::SeveralTenants),
+            Mode::Paused(Pause::Waiting) if !self.named.iter().all(TenantId::is_anonymous) => Err(Denied::NotOnYet),
+            Mode::Paused(Pause::Waiting) | Mode::On => Ok(()),
+        }
+    }
+}
+
+/// The token of a request, sent as bearer token or as password. The user name does not matter.
+pub(crate) fn token<'a>(loaded: &'a Loaded, headers: &HeaderMap) -> Result<Option<&'a (TenantId, Token)>, Denied> {
+    let Some(value) = one_value(headers, AUTHORIZATION)? else { return Ok(None) };
+    let find = |token: &[u8]| loaded.tokens.get(&token_hash(token)).filter(|_| !token.is_empty());
+    let found = value.to_str().ok().and_then(|value| value.split_once(' ')).and_then(|(scheme, rest)| {
+        if scheme.eq_ignore_ascii_case("bearer") {
+            return find(rest.trim().as_bytes());
+        }
+        let pair = BASE64_STANDARD.decode(rest.trim()).ok().filter(|_| scheme.eq_ignore_ascii_case("basic"))?;
+        find(pair.splitn(2, |byte| *byte == b':').nth(1)?)
+    });
+    found.map(Some).ok_or(Denied::WrongCredentials)
+}
+
+/// The tenants in the header, as the request calls them.
+fn names(headers: &HeaderMap) -> Result<Vec<TenantId>, Denied> {
+    let Some(value) = one_value(headers, TENANT_HEADER)? else { return Ok(Vec::new()) };
+    let names = value.to_str().map_err(|_| Denied::MalformedName)?.split('|');
+    if names.clone().count() > TENANTS_MAX {
+        return Err(Denied::TooManyTenants);
+    }
+    names.map(|name| TenantId::new(name.trim()).ok_or(Denied::MalformedName)).collect()
+}
+
+/// A proxy that appends its header to the client's must not leave the choice to the client.
+fn one_value<'a>(headers: &'a HeaderMap, name: &'static str) -> Result<Option<&'a HeaderValue>, Denied> {
+    let mut values = headers.get_all(name).iter();
+    let first = values.next();
+    if values.all(|value| Some(value) == first) { Ok(first) } else { Err(Denied::RepeatedHeader(name)) }
+}
+
+/// The names under which the data of these tenants is stored.
+fn stored(file: &TenantsFile, names: Vec<TenantId>) -> Result<Vec<TenantId>, Denied> {
+    let stored = |name: TenantId| match &file.default_tenant {
+        Some(default) if *default == name => Ok(TenantId::anonymous()),
+        _ if file.tenants.contains_key(&name) && file.name(&name) == name.as_str() => Ok(name),
+        _ => Err(Denied::UnknownTenant(name)),
+    };
+    let mut ids = names.into_iter().map(stored).collect::<Result<Vec<_>, _>>()?;
+    ids.sort();
+    ids.dedup();
+    Ok(ids)
+}

@@ -1,0 +1,163 @@
+//! Keeps the settings current: reloads the file, and follows the cluster map.
+
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use cluster::{ClusterMap, Feature};
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use server::Metrics;
+use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::sync::watch;
+use tracing::{error, info};
+
+use crate::access::{Mode, wanted_features};
+use crate::file::{self, Loaded};
+use crate::metrics::AccessMetrics;
+use crate::{Access, FileError, problems};
+
+/// How often the file is read. A change counts when two reads in a row agree, so that a file is not used while it is
+/// being written.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+type Cause = Box<dyn std::error::Error + Send + Sync>;
+
+/// Enables features in a process that is its own control plane. In a cluster, the leader does that.
+pub type EnableFeatures = Box<dyn Fn(Vec<Feature>) -> BoxFuture<'static, Result<(), Cause>> + Send + Sync>;
+
+/// Why a tenants file is not in force.
+#[derive(Debug, thiserror::Error)]
+pub enum ReloadError {
+    #[error("--tenants.file: {0}")]
+    File(FileError),
+    #[error("--tenants.file: record its features in the data directory: {0}")]
+    Enable(Cause),
+    #[error("listen for SIGHUP")]
+    Signal(#[source] std::io::Error),
+    #[error("internal error: loading --tenants.file panicked, see the log")]
+    Panicked,
+}
+
+/// The file of a process.
+pub(crate) struct Source {
+    path: PathBuf,
+    /// Held during a reload, so that there is one at a time.
+    reloading: tokio::sync::Mutex<()>,
+    enable: OnceLock<EnableFeatures>,
+    /// Why the last reload failed.
+    pub(crate) error: Mutex<Option<String>>,
+}
+
+impl Access {
+    /// Loads the file, if there is one, and reloads it at SIGHUP and when it changes. Tenants stay off until
+    /// [`Access::follow_map`].
+    pub fn open(path: Option<&Path>, metrics: &Metrics) -> Result<Access, ReloadError> {
+        let access = match path {
+            None => Access::default(),
+            Some(path) => {
+                let hang_ups = signal(SignalKind::hangup()).map_err(ReloadError::Signal)?;
+                let loaded = file::read(path).and_then(|text| Loaded::parse(path, &text, None));
+                let loaded = loaded.map_err(ReloadError::File)?;
+                let (reloading, enable, error) = Default::default();
+                let (source, checksum) = (Source { path: path.to_owned(), reloading, enable, error }, loaded.checksum);
+                let access = Access::new(source, loaded, AccessMetrics::register(metrics));
+                drop(tokio::spawn(access.clone().follow_file(path.to_owned(), checksum, hang_ups)));
+                access
+            }
+        };
+        problems::report(&access, metrics.health());
+        Ok(access)
+    }
+
+    /// Lets the cluster map decide whether tenants are on. Later calls have no effect.
+    pub fn follow_map(&self, mut map: watch::Receiver<Arc<ClusterMap>>) {
+        if self.0.map.set(map.clone()).is_err() {
+            return;
+        }
+        self.publish(None);
+        let access = self.clone();
+        drop(tokio::spawn(async move {
+            while map.changed().await.is_ok() {
+                access.in_force();
+            }
+        }));
+    }
+
+    /// The same for a process that is its own control plane. What the file needs is enabled now, and by each reload.
+    pub async fn follow_own_map(
+        &self,
+        map: watch::Receiver<Arc<ClusterMap>>,
+        enable: EnableFeatures,
+    ) -> Result<(), ReloadError> {
+        self.follow_map(map);
+        let Some(source) = &self.0.source else { return Ok(()) };
+        let _alone = source.reloading.lock().await;
+        source.enable.get_or_init(|| enable);
+        source.enable_for(&self.in_force().loaded).await?;
+        self.publish(None);
+        Ok(())
+    }
+
+    /// Reads the file again. If it is refused, the previous one stays in force.
+    pub async fn reload(&self) -> Result<(), ReloadError> {
+        let Some(source) = &self.0.source else { return Ok(()) };
+        let _alone = source.reloading.lock().await;
+        let result = self.load(source).await;
+        let error = result.as_ref().err().map(ToString::to_string);
+        if std::mem::replace(&mut *source.error.lock(), error.clone()) != error && error.is_some() {
+            error!(error, "reload tenants file failed, the old one stays in force");
+        }
+        self.0.metrics.reload_successful.set(result.is_ok().into());
+        result
+    }
+
+    async fn load(&self, source: &Source) -> Result<(), ReloadError> {
+        let (in_force, path) = (self.in_force(), source.path.clone());
+        let has_map = self.0.map.get().is_some_and(|map| map.borrow().cluster().is_some());
+        // While the map is known to lack the feature, the operator may still take the request back.
+        let may_be_on = in_force.mode == Mode::On || !has_map;
+        let parse = move || {
+            let text = file::read(&path)?;
+            let is_new = file::checksum(&text) != in_force.loaded.checksum;
+            is_new.then(|| Loaded::parse(&path, &text, may_be_on.then_some(&in_force.loaded.file))).transpose()
+        };
+        let parsed = tokio::task::spawn_blocking(parse).await.map_err(|_| ReloadError::Panicked)?;
+        let Some(loaded) = parsed.map_err(ReloadError::File)? else { return Ok(()) };
+        source.enable_for(&loaded).await?;
+        info!(file = %source.path.display(), tenants = loaded.file.tenants.len(), "tenants file reloaded");
+        self.publish(Some(loaded));
+        Ok(())
+    }
+
+    /// Compares contents, not times, because Kubernetes replaces a link above the file.
+    async fn follow_file(self, path: PathBuf, first: u64, mut hang_ups: Signal) {
+        let (mut tried, mut seen) = (Some(first), Some(first));
+        loop {
+            // Cancel-safe because a signal that was not received stays pending.
+            if tokio::time::timeout(POLL_INTERVAL, hang_ups.recv()).await.is_err() {
+                let path = path.clone();
+                let read =
+                    tokio::task::spawn_blocking(move || file::read(&path).ok().map(|text| file::checksum(&text)));
+                let now = read.await.ok().flatten();
+                let has_failed = self.0.source.as_ref().is_some_and(|source| source.error.lock().is_some());
+                // Another trigger may have loaded or refused a text that was there only between two reads.
+                let is_settled =
+                    if now == Some(self.in_force().loaded.checksum) { !has_failed } else { has_failed && now == tried };
+                if std::mem::replace(&mut seen, now) != now || is_settled {
+                    continue;
+                }
+                tried = now;
+            }
+            // `reload` logs its errors.
+            drop(self.reload().await);
+        }
+    }
+}
+
+impl Source {
+    async fn enable_for(&self, loaded: &Loaded) -> Result<(), ReloadError> {
+        let Some(enable) = self.enable.get() else { return Ok(()) };
+        enable(wanted_features(&loaded.file).iter().collect()).await.map_err(ReloadError::Enable)
+    }
+}

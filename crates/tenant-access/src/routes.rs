@@ -1,0 +1,75 @@
+//! What each route needs. A route that is not listed is for operators.
+
+use axum::http::Method;
+use tenants::Right::{Admin, Read, Rules, Write};
+
+use crate::Need;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Route {
+    /// Everybody who passes the listener gets its status code, and operators get its text.
+    Probe,
+    /// `/api/v1/status/tenants`, which the guard answers.
+    Tenants,
+    /// Shows all tenants to an operator, who therefore need not name one. Others need the right `read`.
+    Overview,
+    Needs(Need),
+}
+
+/// `None` if the path is not listed. Paths are compared as the router does it: as sent, without decoding.
+pub(crate) fn route(method: &Method, path: &str) -> Option<Route> {
+    if let Some(rest) = path.strip_prefix("/api/v1/") {
+        return below_api(rest);
+    }
+    let rules = path.strip_prefix("/prometheus").unwrap_or(path).strip_prefix("/config/v1/rules");
+    let need = match path {
+        "/-/healthy" | "/-/ready" => return Some(Route::Probe),
+        "/version" => Need::Nothing,
+        "/federate" => Need::Right(Read),
+        "/otlp/v1/metrics" => Need::Right(Write),
+        _ if rules.is_some_and(|rest| rest.is_empty() || rest.starts_with('/')) => {
+            Need::Right(if matches!(*method, Method::GET | Method::HEAD) { Read } else { Rules })
+        }
+        _ => return None,
+    };
+    Some(Route::Needs(need))
+}
+
+fn below_api(path: &str) -> Option<Route> {
+    let has_form = |before: &str, after: &str| {
+        let parameter = path.strip_prefix(before).and_then(|rest| rest.strip_suffix(after));
+        parameter.is_some_and(|parameter| !parameter.is_empty() && !parameter.contains('/'))
+    };
+    let right = match path {
+        "status/tenants" => return Some(Route::Tenants),
+        "status/limits" | "status/pairs" | "status/queries" => return Some(Route::Overview),
+        "status/buildinfo" | "status/walreplay" | "features" => return Some(Route::Needs(Need::Nothing)),
+        "write" | "otlp/v1/metrics" => Write,
+        "query" | "query_range" | "query_exemplars" | "explain" | "format_query" | "parse_query" => Read,
+        "series" | "labels" | "metadata" | "read" | "status/tsdb" | "status/tsdb/blocks" => Read,
+        "search/metric_names" | "search/label_names" | "search/label_values" => Read,
+        "targets" | "targets/metadata" | "targets/relabel_steps" | "scrape_pools" => Read,
+        "rules" | "alerts" | "alertmanagers" => Read,
+        "admin/tsdb/delete_series" | "admin/tsdb/clean_tombstones" => Admin,
+        _ if has_form("label/", "/values") => Read,
+        _ if has_form("status/queries/", "/cancel") => Admin,
+        _ => return None,
+    };
+    Some(Route::Needs(Need::Right(right)))
+}
+
+/// The route that a path of Mimir stands for.
+pub(crate) fn from_mimir(path: &str) -> Option<&str> {
+    if path == "/api/v1/push" {
+        return Some("/api/v1/write");
+    }
+    path.strip_prefix("/prometheus").filter(|rest| rest.starts_with("/api/v1/") || *rest == "/federate")
+}
+
+/// The listed route that `path` is without its empty segments. Clients with a slash at the end of their configured
+/// address send such paths.
+pub(crate) fn meant(method: &Method, path: &str) -> Option<String> {
+    let cleaned: String = path.split('/').filter(|part| !part.is_empty()).flat_map(|part| ["/", part]).collect();
+    let is_listed = route(method, from_mimir(&cleaned).unwrap_or(&cleaned)).is_some();
+    (is_listed && cleaned != path).then_some(cleaned)
+}

@@ -1,0 +1,314 @@
+//! Requests through the guard, and changes of the file and of the cluster map.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use axum::body::{Body, to_bytes};
+use axum::extract::Request;
+use axum::http::{HeaderMap, Uri, header};
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use cluster::{ClusterId, ClusterMap, Command, Feature, State};
+use model::TimestampMs;
+use serde_json::{Value, json};
+use server::Login::{self, Missing, NotNeeded, User};
+use server::Metrics;
+use tenants::{Pause, Right};
+use tokio::sync::watch;
+use tower::ServiceExt;
+
+use crate::{Access, Caller, Denied, FileError, Need, check_file, token_hash};
+
+const ORG: &str = "x-scope-orgid";
+const AUTH: &str = "authorization";
+const READER: (&str, &str) = (AUTH, "Bearer reads-a");
+const WRITER: (&str, &str) = (AUTH, "bearer writes-a");
+const QUERY: &str = "GET /api/v1/query";
+
+type Headers<'a> = &'a [(&'a str, &'a str)];
+
+struct Process {
+    access: Access,
+    metrics: Metrics,
+    map: watch::Sender<Arc<ClusterMap>>,
+    file: PathBuf,
+    _folder: tempfile::TempDir,
+}
+
+fn file(keys: &str) -> String {
+    let hash = |token: &str| token_hash(token.as_bytes()).map(|byte| format!("{byte:02x}")).concat();
+    let (reader, writer) = (hash("reads-a"), hash("writes-a"));
+    let tokens = format!("[{{sha256: {reader}, rights: [read]}}, {{sha256: {writer}, rights: [write, rules]}}]");
+    format!("enabled: true\n{keys}\ntenants:\n  a: {{tokens: {tokens}}}\n  b:\n")
+}
+
+fn map(features: &[Feature]) -> Arc<ClusterMap> {
+    let mut state = State::default();
+    let cluster = ClusterId(1);
+    state.apply(
+        1,
+        &Command::CreateCluster { cluster, partition_count: 4, replication_factor: 1, bootstrap_ingesters: 1 },
+    );
+    for (index, &feature) in (2..).zip(features) {
+        state.apply(index, &Command::EnableFeature { feature, seen: state.map().version() });
+    }
+    Arc::new(state.map().clone())
+}
+
+impl Process {
+    fn new(text: Option<&str>, map: Arc<ClusterMap>) -> Process {
+        let (folder, metrics, map) = (tempfile::tempdir().unwrap(), Metrics::default(), watch::Sender::new(map));
+        let file = folder.path().join("tenants.yml");
+        std::fs::write(&file, text.unwrap_or_default()).unwrap();
+        let access = Access::open(text.map(|_| &*file), &metrics).unwrap();
+        access.follow_map(map.subscribe());
+        Process { access, metrics, map, file, _folder: folder }
+    }
+
+    fn on(keys: &str) -> Process {
+        Process::new(Some(&file(keys)), map(&[Feature::Tenants]))
+    }
+
+    /// Every route answers with its caller and its address.
+    async fn send(&self, login: Login, line: &str, headers: Headers<'_>) -> (u16, HeaderMap, String) {
+        let routes = Router::new().fallback(|caller: Caller, uri: Uri| async move {
+            let names: Vec<_> = caller.tenants().iter().map(model::TenantId::as_str).collect();
+            let cors = [(header::ACCESS_CONTROL_ALLOW_HEADERS, "Accept"), (header::ACCESS_CONTROL_ALLOW_ORIGIN, "o")];
+            (cors, format!("{} {} {uri}", if caller.is_operator() { "operator" } else { "tenant" }, names.join("|")))
+        });
+        let (method, uri) = line.split_once(' ').unwrap();
+        let request = Request::builder().method(method).uri(uri).extension(login);
+        let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
+        let guard = self.access.guard(routes, |request| request.uri().path() == "/");
+        let (head, body) = guard.oneshot(request.body(Body::empty()).unwrap()).await.unwrap().into_parts();
+        (head.status.as_u16(), head.headers, String::from_utf8(to_bytes(body, 4096).await.unwrap().into()).unwrap())
+    }
+
+    async fn check(&self, login: Login, cases: &[(&str, Headers<'_>, u16, &str)]) {
+        for (line, headers, status, words) in cases {
+            let (found, _, text) = self.send(login, line, headers).await;
+            assert!(found == *status && text.contains(words), "{login:?} {line} {headers:?}: {found} {text}");
+        }
+    }
+
+    async fn listed(&self, login: Login, headers: Headers<'_>) -> Value {
+        let (_, _, text) = self.send(login, "GET /api/v1/status/tenants", headers).await;
+        serde_json::from_str::<Value>(&text).unwrap()["data"].take()
+    }
+
+    fn problems(&self) -> Vec<String> {
+        self.metrics.health().own(TimestampMs(0)).into_iter().map(|listed| listed.problem.name).collect()
+    }
+
+    async fn reload(&self, text: &str) -> Result<(), String> {
+        std::fs::write(&self.file, text).unwrap();
+        self.access.reload().await.map_err(|e| e.to_string())
+    }
+}
+
+#[tokio::test]
+async fn while_tenants_are_off_only_the_paths_of_mimir_change() {
+    let process = Process::new(None, map(&[]));
+    let odd: Headers<'_> = &[(ORG, "a b"), (ORG, "c"), READER];
+    let cases = [
+        ("POST /api/v1/push", odd, 200, "operator anonymous /api/v1/write"),
+        ("GET /prometheus/api/v1/query?query=up", odd, 200, "operator anonymous /api/v1/query?query=up"),
+        ("GET /prometheus/metrics", odd, 200, " /prometheus/metrics"),
+        ("OPTIONS /api/v1/query", odd, 200, " /api/v1/query"),
+    ];
+    process.check(NotNeeded, &cases).await;
+    process.check(Missing, &[(QUERY, odd, 401, "")]).await;
+    let all = json!([{ "name": "anonymous", "rights": ["read", "write", "rules", "admin"] }]);
+    let expected = json!({ "enabled": false, "operator": true, "default": "anonymous", "tenants": all });
+    assert_eq!((process.listed(NotNeeded, odd).await, process.problems()), (expected, Vec::new()));
+}
+
+#[tokio::test]
+async fn a_token_gives_its_rights_at_its_tenant() {
+    let process = Process::on("");
+    let password = format!("Basic {}", BASE64_STANDARD.encode("anyone:reads-a"));
+    for login in [NotNeeded, Missing] {
+        let cases: &[(&str, Headers<'_>, u16, &str)] = &[
+            (QUERY, &[READER], 200, "tenant a "),
+            (QUERY, &[(AUTH, &password), (ORG, "a|a")], 200, "tenant a "),
+            ("GET /prometheus/api/v1/label/job/values", &[READER], 200, "tenant a "),
+            ("GET /api/v1/status/pairs", &[READER], 200, "tenant a "),
+            ("GET /prometheus/config/v1/rules", &[READER], 200, "tenant a "),
+            ("POST /config/v1/rules/n", &[WRITER], 200, "tenant a "),
+            ("POST /api/v1/push", &[WRITER], 200, "tenant a "),
+            ("POST /api/v1/push", &[READER], 403, "lacks the right write"),
+            ("POST /otlp/v1/metrics", &[READER], 403, "lacks the right write"),
+            ("DELETE /prometheus/config/v1/rules/n", &[READER], 403, "lacks the right rules"),
+            ("POST /api/v1/admin/tsdb/delete_series", &[WRITER], 403, "lacks the right admin"),
+            ("GET /api/v1/status/limits", &[WRITER], 403, "lacks the right read"),
+            (QUERY, &[READER, (ORG, "b")], 403, "another tenant"),
+            (QUERY, &[READER, (ORG, "a|b")], 403, "another tenant"),
+            (QUERY, &[READER, (ORG, "unknown")], 403, "another tenant"),
+            (QUERY, &[(AUTH, "Bearer reads-b")], 401, r#""errorType":"unauthorized""#),
+            (QUERY, &[(AUTH, "Bearer ")], 401, "is wrong"),
+            (QUERY, &[(AUTH, "Digest reads-a")], 401, "is wrong"),
+            (QUERY, &[READER, WRITER], 400, "repeated"),
+            ("GET /-/ready", &[READER], 200, "OK\n"),
+        ];
+        process.check(login, cases).await;
+        let tenants = json!([{ "name": "a", "rights": ["write", "rules"] }]);
+        let expected = json!({ "enabled": true, "operator": false, "default": "anonymous", "tenants": tenants });
+        assert_eq!(process.listed(login, &[WRITER]).await, expected);
+    }
+}
+
+#[tokio::test]
+async fn paths_that_are_not_listed_are_for_operators() {
+    let process = Process::on("");
+    for path in [
+        "/metrics",
+        "//metrics",
+        "/metrics/",
+        "/-/reload",
+        "/cluster",
+        "/api/v1/status/config",
+        "/prometheus/api/v1/status/config",
+        "/api/v1/admin/tsdb/snapshot",
+        "/api/v1/query/../status/config",
+        "/api/v1/query/%2e%2e/status/config",
+        "/api/v1/label/../status/config/values",
+        "/api/v1/%71uery",
+        "/config/v1/rulesx",
+        "/api/v1/later",
+    ] {
+        let line = format!("GET {path}");
+        process.check(NotNeeded, &[(&line, &[READER], 403, "for operators"), (&line, &[], 200, "operator")]).await;
+        process.check(Missing, &[(&line, &[], 401, "needs a token")]).await;
+        process.check(User, &[(&line, &[], 200, "operator")]).await;
+    }
+    let (status, headers, _) = process.send(Missing, "POST //api/v1/query/?a=b", &[READER]).await;
+    assert_eq!((status, headers[header::LOCATION].to_str().unwrap()), (307, "/api/v1/query?a=b"));
+}
+
+#[tokio::test]
+async fn a_header_alone_counts_only_if_it_is_trusted() {
+    let untrusted = Process::on("");
+    let cases: &[(&str, Headers<'_>, u16, &str)] = &[
+        (QUERY, &[(ORG, "a")], 401, "not trusted"),
+        (QUERY, &[(ORG, "unknown")], 401, "not trusted"),
+        (QUERY, &[(ORG, "anonymous")], 200, "tenant anonymous"),
+        ("GET /-/healthy", &[(ORG, "a")], 200, "OK\n"),
+    ];
+    untrusted.check(NotNeeded, cases).await;
+    untrusted.check(User, &[(QUERY, &[(ORG, "b|a")], 200, "operator a|b "), (QUERY, &[(ORG, "c")], 403, "c is")]).await;
+    assert_eq!(untrusted.listed(NotNeeded, &[]).await["tenants"][0], json!({ "name": "a", "rights": [] }));
+
+    let trusted = Process::on("trust_header: true\ndefault_tenant: main\nrequire_tenant: true");
+    let (most, too_many) = (["a"; 100].join("|"), ["a"; 101].join("|"));
+    let cases: &[(&str, Headers<'_>, u16, &str)] = &[
+        (QUERY, &[(ORG, "main|b")], 200, "tenant anonymous|b "),
+        (QUERY, &[(ORG, &most), (ORG, &most)], 200, "tenant a "),
+        (QUERY, &[(ORG, &too_many)], 400, "more than 100"),
+        (QUERY, &[(ORG, "a"), (ORG, "b")], 400, "repeated"),
+        (QUERY, &[(ORG, "a,b")], 400, "malformed"),
+        (QUERY, &[(ORG, "a|")], 400, "malformed"),
+        (QUERY, &[(ORG, "")], 400, "malformed"),
+        (QUERY, &[(ORG, "anonymous")], 403, "not in the tenants file"),
+        (QUERY, &[], 401, "names no tenant"),
+        ("POST /api/v1/write", &[(ORG, "a|b")], 400, "several tenants"),
+        ("GET /metrics", &[(ORG, "a")], 403, "for operators"),
+        ("GET /api/v1/status/limits", &[], 200, "operator"),
+    ];
+    trusted.check(NotNeeded, cases).await;
+    trusted.check(Missing, &[(QUERY, &[(ORG, "main")], 401, "needs a token"), ("GET /", &[], 200, "")]).await;
+    let nothing = json!({ "enabled": true, "operator": false, "default": "anonymous", "tenants": [] });
+    assert_eq!(trusted.listed(Missing, &[(ORG, "a")]).await, nothing);
+    assert_eq!(trusted.access.identify(&HeaderMap::new(), Need::Right(Right::Read)).err(), Some(Denied::NoTenant));
+}
+
+#[tokio::test]
+async fn browsers_get_preflights_challenges_and_reasons() {
+    let process = Process::on("");
+    let (status, headers, text) = process.send(Missing, "OPTIONS /api/v1/status/config", &[("origin", "o")]).await;
+    assert!(status == 200 && text.ends_with("/api/v1/preflight"), "{text}");
+    assert_eq!(headers[header::ACCESS_CONTROL_ALLOW_HEADERS], "Accept, X-Scope-OrgID");
+    let (_, headers, _) = process.send(Missing, QUERY, &[]).await;
+    assert_eq!(headers[header::WWW_AUTHENTICATE], "Basic realm=\"Narthex\"");
+    let (_, headers, _) = process.send(Missing, QUERY, &[(AUTH, "Bearer x"), ("origin", "o")]).await;
+    assert_eq!(headers[header::WWW_AUTHENTICATE], "Bearer realm=\"Narthex\"");
+    assert_eq!(headers[header::ACCESS_CONTROL_ALLOW_ORIGIN], "o");
+}
+
+#[tokio::test]
+async fn named_tenants_wait_for_the_cluster_map() {
+    let process = Process::new(Some(&file("defaults: {ha_pairs: {enabled: true}}")), map(&[]));
+    assert_eq!(process.access.report().wanted, cluster::Features::ON_DEMAND);
+    process.check(NotNeeded, &[(QUERY, &[READER], 503, "not on yet"), (QUERY, &[], 200, "anonymous")]).await;
+    let waiting = process.access.tenants().current();
+    assert_eq!((waiting.enabled, waiting.pause, waiting.tenants.len()), (false, Some(Pause::Waiting), 3));
+    assert_eq!(process.problems(), ["NarthexTenantsFileWaiting"]);
+    process.map.send_replace(map(&[Feature::Tenants, Feature::HaPairs]));
+    process.check(NotNeeded, &[(QUERY, &[READER], 200, "tenant a")]).await;
+    assert!(process.access.tenants().are_enabled() && process.problems().is_empty());
+}
+
+#[tokio::test]
+async fn a_node_without_the_file_never_takes_a_named_tenant_for_the_default() {
+    for text in [None, Some("enabled: false")] {
+        let process = Process::new(text, Arc::default());
+        process.check(NotNeeded, &[(QUERY, &[(ORG, "a")], 503, "no cluster map"), (QUERY, &[], 200, "")]).await;
+        process.map.send_replace(map(&[Feature::Tenants]));
+        let cases: &[(&str, Headers<'_>, u16, &str)] = &[
+            ("POST /api/v1/write", &[WRITER], 503, "no --tenants.file"),
+            (QUERY, &[], 503, "no --tenants.file"),
+            ("GET /metrics", &[(ORG, "a")], 403, ""),
+            ("POST /-/reload", &[], 200, ""),
+        ];
+        process.check(NotNeeded, cases).await;
+        process.check(Missing, &cases[..1]).await;
+        assert_eq!(process.access.tenants().current().pause, Some(Pause::FileMissing));
+        assert_eq!(process.problems(), ["NarthexTenantsFileMissing"]);
+    }
+}
+
+#[tokio::test]
+async fn a_refused_file_leaves_the_old_one_in_force() {
+    let process = Process::on("");
+    for (text, words) in
+        [("", "tenants.yml:1:1: the file is empty"), ("\nenabled: false", "tenants.yml:2:1: tenants are on")]
+    {
+        let error = process.reload(text).await.unwrap_err();
+        assert!(error.contains(words), "{error}");
+        process.check(NotNeeded, &[(QUERY, &[READER], 200, "tenant a")]).await;
+        assert_eq!(process.problems(), ["NarthexTenantsFileRejected"]);
+    }
+    process.reload("enabled: true").await.unwrap();
+    process.check(NotNeeded, &[(QUERY, &[READER], 401, "is wrong")]).await;
+    process.reload("switched_off: true").await.unwrap();
+    process.check(NotNeeded, &[(QUERY, &[READER], 200, "operator anonymous")]).await;
+    assert!(process.problems().is_empty() && !process.access.tenants().current().is_behind(true));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_link_that_is_swapped_is_followed() {
+    let process = Process::on("");
+    let (target, link) = (process.file.with_file_name("new.yml"), process.file.with_file_name("link"));
+    std::fs::write(&target, file("trust_header: true")).unwrap();
+    std::os::unix::fs::symlink(&target, &link).unwrap();
+    let mut changes = process.access.tenants().changes();
+    std::fs::rename(&link, &process.file).unwrap();
+    tokio::time::timeout(Duration::from_secs(10), changes.wait_for(|file| file.trust_header)).await.unwrap().unwrap();
+}
+
+#[tokio::test]
+async fn tokens_beside_open_operator_routes_are_a_problem() {
+    let process = Process::on("");
+    process.access.warn_of_open_routes(process.metrics.health(), || true);
+    assert!(process.problems().is_empty());
+    process.access.warn_of_open_routes(process.metrics.health(), || false);
+    assert_eq!(process.problems(), ["NarthexOperatorRoutesOpen"]);
+}
+
+#[test]
+fn a_tenants_file_has_at_most_16_mib() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    file.as_file().set_len(crate::file::FILE_BYTES_MAX + 1).unwrap();
+    assert!(matches!(check_file(file.path()), Err(FileError::TooLarge { .. })));
+}

@@ -1,0 +1,50 @@
+//! `check tenants`: checks tenants files.
+
+use std::fmt::Display;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use config::tenants::TenantsFile;
+
+use crate::console::{Console, Outcome};
+use crate::files;
+
+/// Checks tenants files. `load` reads one as a server does.
+pub fn run<E: Display>(
+    paths: &[String],
+    load: fn(&Path) -> Result<Arc<TenantsFile>, E>,
+    console: &mut Console<'_>,
+) -> io::Result<Outcome> {
+    let mut outcome = Outcome::Good;
+    for path in paths {
+        match load(Path::new(path)) {
+            Ok(file) => {
+                let tokens: usize = file.tenants.values().map(|tenant| tenant.tokens.len()).sum();
+                writeln!(console.out, "{path} SUCCESS: tenants: {}, tokens: {tokens}", file.tenants.len())?;
+                warnings(&file).iter().try_for_each(|warning| writeln!(console.err, "  WARNING: {warning}"))?;
+            }
+            Err(error) => outcome = console.fail(format!("{path} FAILED: {error}"))?,
+        }
+    }
+    Ok(outcome)
+}
+
+/// What is valid, but hardly meant.
+fn warnings(file: &TenantsFile) -> Vec<String> {
+    let mut warnings = Vec::new();
+    let has_access_rules = file.require_tenant || file.tenants.values().any(|tenant| !tenant.tokens.is_empty());
+    if !file.enabled && (file.tenants.len() > 1 || has_access_rules) {
+        warnings.push("without `enabled: true`, tenants, tokens and limits have no effect".to_owned());
+    }
+    if file.trust_header && file.tenants.values().any(|tenant| !tenant.tokens.is_empty()) {
+        warnings.push("with `trust_header: true`, X-Scope-OrgID gives all rights without a token".to_owned());
+    }
+    for (id, tenant) in &file.tenants {
+        let unmatched =
+            tenant.rule_files.iter().filter(|pattern| files::matching(pattern).is_ok_and(|all| all.is_empty()));
+        warnings
+            .extend(unmatched.map(|pattern| format!("no file matches {pattern} in rule_files of {}", file.name(id))));
+    }
+    warnings
+}

@@ -1,0 +1,32 @@
+//! `token`: prints a new token, and its entry for the tenants file.
+
+use std::io;
+
+use config::tenants::Right;
+
+use crate::console::{Console, Outcome};
+
+/// Lets scanners of secrets recognise a token.
+const PREFIX: &str = "narthex_";
+
+/// Prints the token in the first line of the output, and the entry in the second. `hash` is that of the server.
+pub fn run(
+    name: &str,
+    rights: &[Right],
+    random: [u8; 32],
+    hash: fn(&[u8]) -> [u8; 32],
+    console: &mut Console<'_>,
+) -> io::Result<Outcome> {
+    let token = format!("{PREFIX}{}", hex(random));
+    let rights: Vec<&str> = Right::ALL.into_iter().filter(|right| rights.contains(right)).map(Right::as_str).collect();
+    writeln!(console.err, "The token, which is stored nowhere:")?;
+    writeln!(console.out, "{token}")?;
+    writeln!(console.err, "Its entry under `tokens:` of the tenant:")?;
+    let (name, sha256) = (serde_json::Value::from(name), hex(hash(token.as_bytes())));
+    writeln!(console.out, "- {{name: {name}, sha256: {sha256}, rights: [{}]}}", rights.join(", "))?;
+    Ok(Outcome::Good)
+}
+
+fn hex(bytes: [u8; 32]) -> String {
+    bytes.map(|byte| format!("{byte:02x}")).concat()
+}

@@ -1,0 +1,30 @@
+//! The flag of the tenants file, of every role.
+
+use std::path::PathBuf;
+
+use active_config::ActiveConfig;
+use clap::Args;
+use server::Metrics;
+use tenant_access::Access;
+
+#[derive(Args, Debug, Clone)]
+pub(crate) struct TenantFlags {
+    /// Tenants with their tokens and limits, and HA pairs; the same for all nodes. Reloaded when it changes.
+    #[arg(long = "tenants.file", value_name = "FILE")]
+    tenants_file: Option<PathBuf>,
+}
+
+impl TenantFlags {
+    pub(crate) fn open(&self, metrics: &Metrics) -> anyhow::Result<Access> {
+        Ok(Access::open(self.tenants_file.as_deref(), metrics)?)
+    }
+}
+
+/// Makes each reload of the configuration, also that of `/-/reload`, include the tenants file.
+pub(crate) fn reload_together(config: &ActiveConfig, access: &Access) {
+    let access = access.clone();
+    config.reload_tenants_first(move || {
+        let access = access.clone();
+        Box::pin(async move { Ok(access.reload().await?) })
+    });
+}

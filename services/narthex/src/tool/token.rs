@@ -1,0 +1,28 @@
+//! `narthex tool token`: the command line.
+
+use std::io;
+
+use clap::Args;
+use config::tenants::Right;
+use tool::{Console, Outcome};
+
+#[derive(Args, Debug, Clone)]
+pub(super) struct NewToken {
+    /// Who uses the token.
+    #[arg(long = "name", value_name = "NAME", default_value = "client")]
+    name: String,
+    /// What it allows: read, write, rules, admin.
+    #[arg(long = "rights", value_name = "RIGHT,…", value_delimiter = ',', default_value = "read", value_parser = right)]
+    rights: Vec<Right>,
+}
+
+impl NewToken {
+    pub(super) fn run(&self, console: &mut Console<'_>) -> io::Result<Outcome> {
+        // This generator is a cryptographic one, seeded by the operating system.
+        tool::token::run(&self.name, &self.rights, rand::random(), tenant_access::token_hash, console)
+    }
+}
+
+fn right(name: &str) -> Result<Right, &'static str> {
+    Right::from_name(name).ok_or("expected read, write, rules or admin")
+}
