@@ -17,7 +17,7 @@ const { formatValue } = await loadModule('src/format/number.ts');
 const { formatReadable } = await loadModule('src/format/unit.ts');
 const { mendExpression } = await loadModule('src/promql/mends.ts');
 const { mergeWarnings } = await loadModule('src/api/warnings.ts');
-const { chooseTenants, parseTenants, tenantHeaderOf } = await loadModule('src/tenants/tenant-choice.ts');
+const { chooseTenants, parseTenants, refusalOf } = await loadModule('src/tenants/tenant-choice.ts');
 const { tableAsCsv } = await loadModule('src/query/copies.ts');
 const { tableOfInstant } = await loadModule('src/query/answer/series-table.ts');
 const { textFilter } = await loadModule('src/components/text-filter.ts');
@@ -223,20 +223,23 @@ test('errors of scrapes are grouped by cause', () => {
   check('something new', 'something new');
 });
 
-test('the address chooses the tenants, and the header names them unless the credentials do', () => {
-  const listed = (name) => ({ name, rights: name === 'sender' ? ['write'] : ['read'] });
-  for (const [operator, names, inAddress, chosen, header] of [
-    [true, ['a', 'main'], '', ['main'], undefined],
-    [true, ['a', 'b', 'main'], 'b|a||b', ['a', 'b'], 'a|b'],
-    [false, ['a'], '', ['a'], undefined],
-    [false, ['a'], 'b', ['b'], 'b'],
-    [false, ['sender', 't10', 't9'], '', ['t9'], 't9'],
-    [false, ['sender'], '', [], undefined],
-    [false, [], 'é\n', ['é\n'], '%C3%A9%0A'],
+test('the address chooses the tenants, as far as the server allows', () => {
+  const listed = (name) => ({ name, rights: name === 'closed' ? [] : ['read'] });
+  for (const [operator, names, inAddress, chosen, refusal] of [
+    [true, ['a', 'main'], '', ['main']],
+    [true, ['closed', 't10', 't9'], '', ['t9']],
+    [true, ['a', 'b', 'main'], 'b|a||b', ['a', 'b']],
+    [true, ['closed'], '', [], 'This server needs a token.'],
+    [true, ['closed', 'main'], 'closed', ['closed'], 'The tenant closed needs a token.'],
+    [true, ['main'], 'main|x', ['main', 'x'], 'The tenant x is not in the tenants file.'],
+    [false, ['b', 'a'], '', ['a', 'b']],
+    [false, ['a', 'b'], 'b', ['b'], 'A gateway sets the tenants of all requests: a, b.'],
+    [false, ['closed'], '', [], 'This token lacks the right “read”.'],
+    [false, [], 'a', ['a'], 'This server needs a token or a password.'],
   ]) {
     const status = { enabled: true, operator, default: 'main', tenants: names.map(listed) };
     assert.deepEqual(chooseTenants(status, parseTenants(inAddress)), chosen);
-    assert.equal(tenantHeaderOf(status, chosen), header);
+    assert.equal(refusalOf(status, chosen), refusal);
   }
 });
 

@@ -108,23 +108,25 @@ check('shows an operator the server, and the limits and pairs of all', async (pa
   assert.deepEqual([...withTenant], ['query']);
 });
 
-check('says why a tenant of a link is refused', async (page, { trusting: { url } }) => {
+check('says why the tenant of a link is refused', async (page, { trusting: { url } }) => {
   const refused = watchRefusals(page);
-  for (const name of ['nobody', `${ODD_TEXT}é`]) {
-    const answer = await fetch(`${url}api/v1/labels`, { headers: { 'x-scope-orgid': encodeURIComponent(name) } });
-    await page.goto(`${url}${queryPath('stock')}&${new URLSearchParams({ tenant: name })}`);
-    await see(page, (await answer.json()).error);
-    await seeNo(page, 'dates');
-  }
+  const open = (tenant) => page.goto(`${url}${queryPath('stock')}&${new URLSearchParams({ tenant })}`);
+  await open(ODD_TEXT);
+  await see(page, `The tenant ${ODD_TEXT} is not in the tenants file.`);
+  await enterToken(page, TOKENS.a);
+  await see(page, 'apples');
+  await open('team-b');
+  await see(page, 'X-Scope-OrgID names another tenant than that of the token');
+  await open('사과');
+  await see(page, 'X-Scope-OrgID is malformed');
   assert.deepEqual(refused, ['/api/v1/status/tenants', '/api/v1/status/tenants']);
 });
 
 check('takes a token for this tab, and shows only what its tenant may see', async (page, { closed: { url } }) => {
   await page.goto(url + queryPath('stock'));
   await see(page, 'Sign in to see data.');
-  const wrong = await fetch(`${url}api/v1/labels`, { headers: { authorization: 'Bearer wrong' } });
   await enterToken(page, 'wrong');
-  await see(page, (await wrong.json()).error);
+  await see(page, 'the token or password is wrong');
   await enterToken(page, TOKENS.sender);
   await see(page, 'lacks the right “read”');
 
@@ -169,6 +171,7 @@ check(
     await page.goto(url + queryPath('stock'));
     await page.getByRole('button', { name: 'Sign in as operator' }).click();
     await area(page, 'Cluster').waitFor();
+    await see(page, /no metric/i);
     await tenantButton(page).click();
     await page.getByRole('link', { name: 'team-b' }).click();
     await seeGraph(page);
@@ -189,7 +192,7 @@ check('follows a gateway that sets the tenant, whatever a link names', async (pa
     await see(page, 'bananas');
     assert.equal(tenantInAddress(page), 'team-b');
     await page.goto(`${url}${queryPath('stock')}&tenant=team-a`);
-    await see(page, 'These credentials may not read team-a.');
+    await see(page, 'A gateway sets the tenants of all requests: team-b.');
     assert.deepEqual(refused, []);
   } finally {
     gateway.close();

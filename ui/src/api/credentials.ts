@@ -2,7 +2,7 @@
 
 export interface Credentials {
   token?: string;
-  /** `a` or `a|b`. Undefined where the server takes the right tenant without it. */
+  /** `a` or `a|b`. Sent also with a token: if credentials go missing, the server refuses, and shows no other tenant. */
   tenantHeader?: string;
   isOperator: boolean;
 }

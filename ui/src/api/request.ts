@@ -98,7 +98,7 @@ function failureOf(status: number, envelope: Envelope<unknown> | undefined, text
   if (status === 502 || status === 504) return new ApiError('unreachable', 'Narthex does not answer.', status);
   if (status === 404) return new ApiError('missing', message, status);
   if (envelope?.errorType === 'timeout') return new ApiError('timeout', message, status);
-  const isDenied = status === 401 || status === 403;
-  const kind = isDenied ? 'denied' : status === 400 || status === 422 ? 'rejected' : 'failed';
+  if (envelope?.error && (status === 401 || status === 403)) return new ApiError('denied', message, status);
+  const kind = status === 400 || status === 422 ? 'rejected' : 'failed';
   return new ApiError(kind, message || `The server answered with status ${status}.`, status);
 }

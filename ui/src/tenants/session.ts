@@ -4,7 +4,14 @@ import { headersFor, setCredentials, type Credentials } from '../api/credentials
 import { ApiError, readEnvelope, send } from '../api/request';
 import { keepTenantsInAddress, tenantsOf } from '../app/address';
 import { Observable } from '../app/observable';
-import { chooseTenants, parseTenants, readableTenants, tenantHeaderOf, type TenantsStatus } from './tenant-choice';
+import {
+  chooseTenants,
+  parseTenants,
+  readableTenants,
+  refusalOf,
+  tenantHeaderOf,
+  type TenantsStatus,
+} from './tenant-choice';
 import { readToken } from './token';
 
 export interface Session extends Credentials {
@@ -65,25 +72,18 @@ async function readSession(token: string | undefined, named: string[]): Promise<
     if (!status.enabled) return WITHOUT_TENANTS;
     const readable = readableTenants(status);
     const chosen = chooseTenants(status, named);
-    const tenantHeader = tenantHeaderOf(status, chosen);
+    const tenantHeader = tenantHeaderOf(chosen);
     const isDefault = chosen.length === 1 && chosen[0] === status.default;
     known = { ...known, isOperator: status.operator, readable, chosen, isDefault, tenantHeader };
-    if (!chosen.length) return { ...known, refusal: withoutTenant(status) };
-    if (chosen.every((name) => readable.includes(name))) return known;
-
-    // The server may trust the header, or it says why not. A gateway may have replaced it with another tenant.
-    const granted = readableTenants(await readTenantsStatus(token, tenantHeader));
-    const refused = chosen.filter((name) => !granted.includes(name));
-    return refused.length ? { ...known, refusal: `These credentials may not read ${refused.join(', ')}.` } : known;
+    // An operator's list is complete. For others, the server may refuse the header, or a gateway may replace it.
+    const isDecided = status.operator || chosen.join('|') === readable.join('|');
+    return { ...known, refusal: refusalOf(isDecided ? status : await readTenantsStatus(token, tenantHeader), chosen) };
   } catch (error) {
-    if (error instanceof ApiError && error.kind === 'missing') return WITHOUT_TENANTS;
-    if (error instanceof ApiError && error.isFinal) return { ...known, refusal: error.message };
+    if (!(error instanceof ApiError)) throw error;
+    if (error.kind === 'missing') return WITHOUT_TENANTS;
+    if (error.isFinal || (token && error.status === 401)) return { ...known, refusal: error.message };
     throw error;
   }
-}
-
-function withoutTenant({ tenants }: TenantsStatus): string {
-  return tenants.length ? 'These credentials lack the right “read”.' : 'This server requires a token.';
 }
 
 function adopt(next: Session): void {

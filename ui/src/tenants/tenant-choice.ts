@@ -22,17 +22,33 @@ export function readableTenants({ tenants }: TenantsStatus): string[] {
   return tenants.flatMap(({ name, rights }) => (rights.includes('read') ? name : [])).sort(byName);
 }
 
-/** The tenants that the address names, else the default tenant, else the first that may be read. */
+/** The tenants that the address names. Without any, an operator gets one tenant, and others get all of theirs. */
 export function chooseTenants(status: TenantsStatus, named: string[]): string[] {
   if (named.length) return named;
   const readable = readableTenants(status);
+  if (!status.operator) return readable;
   return readable.includes(status.default) ? [status.default] : readable.slice(0, 1);
 }
 
-/** Undefined for the tenant that the credentials have without a header. A gateway that adds one then finds no other. */
-export function tenantHeaderOf(status: TenantsStatus, chosen: string[]): string | undefined {
-  const implied = status.operator ? [status.default] : status.tenants.map(({ name }) => name);
-  const isImplied = implied.length === 1 && chosen.length === 1 && implied[0] === chosen[0];
-  // Valid names stay as they are. Others must fit into a header, so that the server can say what is wrong with them.
-  return isImplied ? undefined : chosen.map(encodeURIComponent).join('|') || undefined;
+/** Valid names stay as they are. Others must fit into a header, so that the server can say what is wrong with them. */
+export function tenantHeaderOf(chosen: string[]): string | undefined {
+  return chosen.map(encodeURIComponent).join('|') || undefined;
+}
+
+/** Why the chosen tenants cannot be shown, if `status` is the answer to a request that names them. */
+export function refusalOf(status: TenantsStatus, chosen: string[]): string | undefined {
+  const readable = readableTenants(status);
+  if (!readable.length && !status.operator) {
+    return status.tenants.length ? 'This token lacks the right “read”.' : 'This server needs a token or a password.';
+  }
+  if (!chosen.length) return 'This server needs a token.';
+  if (chosen.length > CHOSEN_MAX) return `A query reads at most ${CHOSEN_MAX} tenants.`;
+  if (!status.operator) {
+    const isReplaced = readable.join('|') !== chosen.join('|');
+    return isReplaced ? `A gateway sets the tenants of all requests: ${readable.join(', ')}.` : undefined;
+  }
+  const refused = chosen.find((name) => !readable.includes(name));
+  if (refused === undefined) return undefined;
+  const exists = status.tenants.some(({ name }) => name === refused);
+  return exists ? `The tenant ${refused} needs a token.` : `The tenant ${refused} is not in the tenants file.`;
 }
