@@ -59,14 +59,19 @@ impl fmt::Display for TimestampMs {
     }
 }
 
+/// A range that reaches beyond these years is shown as open. Prometheus' API has its own bounds for requests without
+/// `start` or `end`, which are not the limits of the type.
+const YEAR_0: TimestampMs = TimestampMs(-62_167_219_200_000);
+const YEAR_10000: TimestampMs = TimestampMs(253_402_300_800_000);
+
 /// For people: `between 2026-01-02T03:00:00Z and 2026-01-02T05:00:00Z`.
 impl fmt::Display for TimeRange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match (self.mint, self.maxt) {
-            (TimestampMs::MIN, TimestampMs::MAX) => f.write_str("at any time"),
-            (TimestampMs::MIN, maxt) => write!(f, "before {}", date::format(maxt)),
-            (mint, TimestampMs::MAX) => write!(f, "since {}", date::format(mint)),
-            (mint, maxt) => write!(f, "between {} and {}", date::format(mint), date::format(maxt)),
+        match (self.mint < YEAR_0, self.maxt >= YEAR_10000) {
+            (true, true) => f.write_str("at any time"),
+            (true, false) => write!(f, "before {}", date::format(self.maxt)),
+            (false, true) => write!(f, "since {}", date::format(self.mint)),
+            (false, false) => write!(f, "between {} and {}", date::format(self.mint), date::format(self.maxt)),
         }
     }
 }
@@ -230,6 +235,20 @@ mod tests {
         ] {
             assert_eq!(DurationMs::parse(text), Ok(DurationMs(ms)), "{text}");
             assert_eq!(DurationMs(ms).to_string(), printed, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_range_with_the_bounds_of_the_api_is_shown_as_open() {
+        let (min, max) = (i64::MIN + 62_135_596_801_000, i64::MAX - 62_135_596_801_000);
+        for (mint, maxt, expected) in [
+            (min, max, "at any time"),
+            (i64::MIN, i64::MAX, "at any time"),
+            (min, 0, "before 1970-01-01T00:00:00Z"),
+            (0, max, "since 1970-01-01T00:00:00Z"),
+            (-1000, 0, "between 1969-12-31T23:59:59Z and 1970-01-01T00:00:00Z"),
+        ] {
+            assert_eq!(TimeRange::new(TimestampMs(mint), TimestampMs(maxt)).to_string(), expected);
         }
     }
 
