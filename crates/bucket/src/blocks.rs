@@ -130,6 +130,9 @@ impl Blocks {
             known.write().add_meta(ulid, meta_read);
         }
         known.write().finish(&listed);
+        while known.write().update_next_tenant() {
+            tokio::task::yield_now().await;
+        }
         open.lock().retain(|ulid, _| known.read().contains(*ulid));
         let folders: Vec<_> =
             top.into_iter().filter(|name| ForeignFolders::is_candidate(name)).take(FOLDERS_MAX).collect();
@@ -139,7 +142,8 @@ impl Blocks {
             known.write().folders = found;
             *searched = Searched { folders, refreshes: 0 };
         }
-        known.write().find_foreign();
+        let tenancy = bucket.tenancy();
+        known.write().find_foreign(tenancy);
         self.0.is_refreshed.send_replace(true);
         Ok(())
     }
@@ -191,12 +195,12 @@ impl Blocks {
 
     /// The blocks that answers do without, because a merged block has their samples; each with that block.
     pub fn superseded(&self) -> BTreeMap<Ulid, Ulid> {
-        self.0.known.read().superseded().clone()
+        self.0.known.read().superseded()
     }
 
-    /// Whether the bucket has a block, or one that was merged from it.
-    pub async fn has(&self, ulid: Ulid) -> Result<bool, Error> {
-        Ok(self.0.bucket.has(ulid).await? || self.0.known.read().is_merged(ulid))
+    /// Whether the last refresh has found a block of the tenant that was merged from this one.
+    pub fn is_merged(&self, tenant: &str, ulid: Ulid) -> bool {
+        self.0.known.read().is_merged(tenant, ulid)
     }
 
     /// Whether some block may have any samples, because its `meta.json` could not be read.
@@ -223,14 +227,23 @@ impl Blocks {
         self.0.bucket.delete(ulid).await
     }
 
-    /// Warnings about samples of the range that may be missing, because blocks cannot be read at the moment.
-    pub fn missing(&self, range: TimeRange) -> Vec<String> {
-        self.0.known.read().missing(range, self.0.bucket.is_remote()).to_vec()
+    /// Warnings about samples of the tenant and range that may be missing, because blocks cannot be read at the moment.
+    pub fn missing(&self, tenant: &TenantId, range: TimeRange) -> Vec<String> {
+        self.unread_samples(tenant, range).to_vec()
+    }
+
+    fn unread_samples(&self, tenant: &TenantId, range: TimeRange) -> Missing {
+        let (tenancy, known) = (self.0.bucket.tenancy(), self.0.known.read());
+        if !known.is_listed() && self.0.bucket.is_remote() {
+            return Missing::from_iter(["the bucket could not be listed yet, the samples of its blocks are missing"]);
+        }
+        known.missing(tenant, range, tenancy)
     }
 
     /// Warnings about blocks of other systems in the range.
     fn foreign(&self, tenant: &TenantId, range: TimeRange) -> Vec<String> {
-        self.0.known.read().foreign.of(tenant, range).iter().map(ToString::to_string).collect()
+        let tenancy = self.0.bucket.tenancy();
+        self.0.known.read().foreign.of(tenant, range, tenancy).iter().map(ToString::to_string).collect()
     }
 
     /// The blocks that a query reads.
@@ -329,7 +342,7 @@ impl Blocks {
     fn labels(&self, query: LabelQuery, read: LabelRead) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
         let this = self.clone();
         async move {
-            let mut warnings: BTreeSet<String> = this.missing(query.range).into_iter().collect();
+            let mut warnings: BTreeSet<String> = this.missing(&query.tenant, query.range).into_iter().collect();
             warnings.extend(this.foreign(&query.tenant, query.range));
             let wanted = this.0.known.read().wanted(&query.tenant, query.range);
             let (query, mut values) = (Arc::new(query), BTreeSet::new());
@@ -389,7 +402,7 @@ impl Queryable for Blocks {
     fn select(&self, request: SelectRequest) -> Selection {
         // If a block turns out to be damaged while it is read, this query fails; the next one lists the block as
         // missing.
-        let missing = self.0.known.read().missing(request.range, self.0.bucket.is_remote());
+        let missing = self.unread_samples(&request.tenant, request.range);
         self.foreign(&request.tenant, request.range).into_iter().for_each(|warning| missing.add_permanent(warning));
         let wanted = self.to_read(&request.tenant, request.range);
         let streams = wanted.into_iter().map(|meta| self.stream(meta, request.clone(), &missing)).collect();
@@ -398,7 +411,7 @@ impl Queryable for Blocks {
 
     fn revision(&self, request: &RevisionRequest) -> BoxFuture<'static, Option<Revision>> {
         let RevisionRequest { tenant, range, .. } = request;
-        let is_complete = self.missing(*range).is_empty() && self.foreign(tenant, *range).is_empty();
+        let is_complete = self.missing(tenant, *range).is_empty() && self.foreign(tenant, *range).is_empty();
         self.to_read(tenant, *range);
         let revision = Revision { parts: self.0.seen.parts(tenant, *range), ..Revision::default() };
         futures::future::ready(is_complete.then_some(revision)).boxed()

@@ -1,14 +1,13 @@
 //! Blocks of other systems that are in the bucket and are not read.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use block::BlockMeta;
 use model::{TenantId, TimeRange, TimestampMs};
 use storage::{ForeignBlocks, ForeignCause};
 use ulid::Ulid;
 
-use crate::known::tenant_of;
-use crate::{foreign_labels, is_downsampled, sources};
+use crate::{Tenancy, foreign_labels, is_downsampled, sources, tenant_of};
 
 /// Folders that Narthex or Thanos keep beside blocks.
 const OWN_FOLDERS: [&str; 6] = ["closed", "cut", "debug", "merging", "snapshots", "uploads"];
@@ -50,42 +49,62 @@ pub(crate) fn created(ulid: Ulid) -> TimestampMs {
     TimestampMs(i64::try_from(ulid.timestamp_ms()).expect("it has 48 bits"))
 }
 
-/// The foreign blocks of a bucket, each with the tenant whose answers lack it.
+/// The foreign blocks of a bucket.
 #[derive(Debug, Default)]
-pub struct Foreign(Vec<(String, ForeignBlocks)>);
+pub struct Foreign {
+    by_tenant: HashMap<String, Vec<ForeignBlocks>>,
+    folders: ForeignFolders,
+    /// The blocks of other tenants than the default one, if tenants were off.
+    of_named_tenants: Vec<ForeignBlocks>,
+}
 
 impl Foreign {
     /// Finds them among all blocks of a bucket.
-    pub fn find<'a>(metas: impl Iterator<Item = &'a BlockMeta> + Clone, folders: &ForeignFolders) -> Foreign {
-        let anonymous = || TenantId::ANONYMOUS.to_owned();
-        let mut found: Vec<_> = folders.0.values().map(|blocks| (anonymous(), blocks.clone())).collect();
-        let raw = metas.clone().filter(|meta| !is_downsampled(meta));
-        let has_copies = metas.clone().any(is_downsampled);
-        let raw_sources: HashSet<&Ulid> = raw.clone().filter(|_| has_copies).flat_map(sources).collect();
+    pub fn find<'a>(
+        metas: impl Iterator<Item = &'a BlockMeta> + Clone,
+        folders: &ForeignFolders,
+        tenancy: Tenancy,
+    ) -> Foreign {
+        let mut found = Foreign { folders: folders.clone(), ..Foreign::default() };
+        let with_copies: HashSet<&str> = metas.clone().filter(|meta| is_downsampled(meta)).map(tenant_of).collect();
+        let raw = metas.clone().filter(|meta| !is_downsampled(meta) && with_copies.contains(tenant_of(meta)));
+        let raw: Vec<&BlockMeta> = raw.collect();
+        let raw_sources: HashSet<&Ulid> = raw.iter().flat_map(|meta| sources(meta)).collect();
         let has_raw = |copy: &BlockMeta| {
-            let spans = |meta: &BlockMeta| meta.min_time <= copy.min_time && copy.max_time <= meta.max_time;
-            sources(copy).iter().all(|source| raw_sources.contains(source)) || raw.clone().any(spans)
+            let spans = |meta: &&BlockMeta| {
+                meta.min_time <= copy.min_time && copy.max_time <= meta.max_time && tenant_of(meta) == tenant_of(copy)
+            };
+            sources(copy).iter().all(|source| raw_sources.contains(source)) || raw.iter().any(spans)
         };
         for meta in metas {
             let of =
                 |cause| ForeignBlocks { cause, range: meta.range(), block: meta.ulid.0, path: meta.ulid.to_string() };
             let tenant = tenant_of(meta);
-            if tenant != TenantId::ANONYMOUS {
-                found.push((anonymous(), of(ForeignCause::Tenant)));
+            if tenancy == Tenancy::Off && tenant != TenantId::ANONYMOUS {
+                found.of_named_tenants.push(of(ForeignCause::Tenant));
             }
-            if foreign_labels(meta) {
-                found.push((tenant.to_owned(), of(ForeignCause::ExternalLabels)));
+            let cause = if foreign_labels(meta) {
+                ForeignCause::ExternalLabels
             } else if is_downsampled(meta) && !has_raw(meta) {
-                found.push((tenant.to_owned(), of(ForeignCause::Downsampled)));
-            }
+                ForeignCause::Downsampled
+            } else {
+                continue;
+            };
+            found.by_tenant.entry(tenant.to_owned()).or_default().push(of(cause));
         }
-        Foreign(found)
+        found
     }
 
     /// What an answer about a range lacks: one entry for each cause.
-    pub fn of(&self, tenant: &TenantId, range: TimeRange) -> Vec<ForeignBlocks> {
+    pub fn of(&self, tenant: &TenantId, range: TimeRange, tenancy: Tenancy) -> Vec<ForeignBlocks> {
+        let sees_all = tenancy == Tenancy::Off && tenant.is_anonymous();
+        // Mimir names a folder after its tenant.
+        let folders = self.folders.0.iter().filter(|(name, _)| sees_all || *name == tenant.as_str());
+        let named = self.of_named_tenants.iter().take_while(|_| sees_all);
+        let own = self.by_tenant.get(tenant.as_str()).into_iter().flatten();
+        let lacking = folders.map(|(_, blocks)| blocks).chain(named).chain(own);
         let mut by_cause: BTreeMap<ForeignCause, ForeignBlocks> = BTreeMap::new();
-        for (_, blocks) in self.0.iter().filter(|(of, blocks)| of == tenant.as_str() && blocks.range.overlaps(&range)) {
+        for blocks in lacking.filter(|blocks| blocks.range.overlaps(&range)) {
             let all = &mut by_cause.entry(blocks.cause).or_insert_with(|| blocks.clone()).range;
             *all = TimeRange::new(all.mint.min(blocks.range.mint), all.maxt.max(blocks.range.maxt));
         }
@@ -127,7 +146,7 @@ mod tests {
         for key in [format!("team/{old}/meta.json"), format!("{new}/meta.json"), format!("merging/{new}/meta.json")] {
             folders.add(&key);
         }
-        let foreign = Foreign::find(metas.iter(), &folders);
+        let foreign = Foreign::find(metas.iter(), &folders, Tenancy::Off);
         for (mint, expected) in [
             (40, vec![ForeignCause::Folder]),
             (100, vec![]),
@@ -135,10 +154,20 @@ mod tests {
             (120, vec![ForeignCause::Tenant]),
             (130, vec![ForeignCause::ExternalLabels]),
         ] {
-            let found = foreign.of(&TenantId::anonymous(), TimeRange::new(TimestampMs(mint), TimestampMs(mint + 10)));
+            let found = foreign.of(
+                &TenantId::anonymous(),
+                TimeRange::new(TimestampMs(mint), TimestampMs(mint + 10)),
+                Tenancy::Off,
+            );
             assert_eq!(found.iter().map(|blocks| blocks.cause).collect::<Vec<_>>(), expected, "{mint}");
         }
         let always = TimeRange::new(TimestampMs::MIN, TimestampMs::MAX);
-        assert_eq!(foreign.of(&TenantId::new("other").unwrap(), always), []);
+        assert_eq!(foreign.of(&TenantId::new("other").unwrap(), always, Tenancy::Off), []);
+        let with_tenants = |tenant| {
+            let found = foreign.of(&TenantId::new(tenant).unwrap(), always, Tenancy::On);
+            found.iter().map(|blocks| blocks.cause).collect::<Vec<_>>()
+        };
+        assert_eq!(with_tenants("anonymous"), [ForeignCause::ExternalLabels, ForeignCause::Downsampled]);
+        assert_eq!((with_tenants("team"), with_tenants("default-tenant")), (vec![ForeignCause::Folder], vec![]));
     }
 }

@@ -10,7 +10,7 @@ use ulid::Ulid;
 
 use crate::foreign::{Foreign, ForeignFolders};
 use crate::imports::SPARED_BY;
-use crate::superseded::{sources, superseded};
+use crate::{BlockState, BlocksByTenant, Tenancy, sources};
 
 /// The label in which Thanos and Narthex store the tenant of a block.
 const TENANT_LABEL: &str = "tenant_id";
@@ -22,6 +22,9 @@ const MERGED: &str = "merged";
 const DELETIONS: &str = "deletions";
 /// Blocks that an answer names individually; of the others it gives the number.
 const NAMED_MAX: usize = 20;
+/// Warnings for tenants about blocks without a `meta.json` in memory. They name no block, which may be another tenant's.
+const NOT_READ_YET: &str = "the list of blocks is still being read, samples may be missing";
+const OF_UNKNOWN_TENANT: &str = "a block of an unknown tenant cannot be read, samples may be missing";
 
 /// Whether another program's block has external labels, which would have to be added to every series.
 pub fn foreign_labels(meta: &BlockMeta) -> bool {
@@ -32,7 +35,8 @@ pub fn belongs(meta: &BlockMeta, tenant: &TenantId) -> bool {
     tenant_of(meta) == tenant.as_str()
 }
 
-pub(crate) fn tenant_of(meta: &BlockMeta) -> &str {
+/// The stored name of the tenant. Other programs may have written one that is no valid [`TenantId`].
+pub fn tenant_of(meta: &BlockMeta) -> &str {
     let named = meta.thanos.as_ref().and_then(|t| t.labels.get(TENANT_LABEL));
     named.map_or(TenantId::ANONYMOUS, String::as_str)
 }
@@ -91,6 +95,12 @@ pub(crate) struct Unreadable {
     pub(crate) retry: Retry,
 }
 
+impl Unreadable {
+    fn is_foreign(&self) -> bool {
+        self.meta.as_deref().is_some_and(foreign_labels)
+    }
+}
+
 /// What the next listing does with an unreadable block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Retry {
@@ -105,8 +115,8 @@ pub(crate) enum Retry {
 #[derive(Default)]
 pub(crate) struct BlockList {
     blocks: BTreeMap<Ulid, Arc<BlockMeta>>,
-    /// `blocks` by the end of their range, because most queries are about the newest ones.
-    by_end: BTreeSet<(i64, Ulid)>,
+    /// `blocks` and `unreadable`. [`BlockList::index`] follows each change of these.
+    by_tenant: BlocksByTenant,
     /// Downsampled copies; queries do not use them.
     copies: BTreeMap<Ulid, Arc<BlockMeta>>,
     /// Listed, but `meta.json` was not read yet. Such a block may have samples of any time. Only until a refresh has
@@ -118,8 +128,6 @@ pub(crate) struct BlockList {
     unreadable: BTreeMap<Ulid, Unreadable>,
     /// Uploaded by this process; no listing has shown them yet.
     uploaded: BTreeMap<Ulid, Arc<BlockMeta>>,
-    /// Blocks that are not read, because a merged block has their samples; each with that block.
-    superseded: BTreeMap<Ulid, Ulid>,
     pub(crate) folders: ForeignFolders,
     pub(crate) foreign: Foreign,
     /// Whether a listing has succeeded.
@@ -146,7 +154,6 @@ impl BlockList {
         for (ulid, block) in back {
             self.add(ulid, block.meta.expect("filtered above"));
         }
-        self.find_superseded();
         let is_settled = |ulid: &Ulid| {
             let is_read = self.blocks.contains_key(ulid) || self.copies.contains_key(ulid);
             is_read || self.unreadable.get(ulid).is_some_and(|block| block.retry == Retry::Never)
@@ -162,11 +169,11 @@ impl BlockList {
     /// Forgets the blocks that a listing lacks. Not before the new ones are read, which may have their samples.
     pub(crate) fn finish(&mut self, listed: &BTreeSet<Ulid>) {
         self.is_read = true;
-        let gone: Vec<Ulid> = self.blocks.keys().filter(|ulid| !listed.contains(ulid)).copied().collect();
-        gone.into_iter().for_each(|ulid| self.forget(ulid));
-        self.copies.retain(|ulid, _| listed.contains(ulid));
-        self.unreadable.retain(|ulid, _| listed.contains(ulid));
-        self.find_superseded();
+        let known = self.blocks.keys().chain(self.copies.keys()).chain(self.unreadable.keys());
+        for ulid in known.filter(|ulid| !listed.contains(ulid)).copied().collect::<Vec<_>>() {
+            self.unreadable.remove(&ulid);
+            self.remove(ulid);
+        }
     }
 
     /// Updates the state with the result of reading a `meta.json`.
@@ -185,14 +192,25 @@ impl BlockList {
                 let reason = "it has external labels, which this version does not add on reading".to_owned();
                 self.unreadable.insert(ulid, Unreadable { meta: Some(meta), reason, retry: Retry::Never });
             }
-            (MetaRead::Meta(meta), _) => self.add(ulid, meta),
+            (MetaRead::Meta(meta), _) => drop(self.blocks.insert(ulid, meta)),
             (MetaRead::Failed(unreadable), _) => drop(self.unreadable.insert(ulid, unreadable)),
         }
+        self.index(ulid);
     }
 
     fn add(&mut self, ulid: Ulid, meta: Arc<BlockMeta>) {
-        self.by_end.insert((meta.max_time, ulid));
         self.blocks.insert(ulid, meta);
+        self.index(ulid);
+    }
+
+    fn index(&mut self, ulid: Ulid) {
+        match (self.blocks.get(&ulid), self.unreadable.get(&ulid)) {
+            (Some(meta), _) => self.by_tenant.insert(ulid, BlockState::Readable(meta.clone())),
+            (None, Some(block)) => {
+                self.by_tenant.insert(ulid, block.meta.clone().map_or(BlockState::Unknown, BlockState::Unreadable));
+            }
+            (None, None) => self.by_tenant.remove(ulid),
+        }
     }
 
     /// Adds a block that this process uploaded, so that its `meta.json` need not be read.
@@ -200,23 +218,21 @@ impl BlockList {
         self.uploaded.insert(ulid, meta);
     }
 
-    /// Selects the blocks to read.
-    fn find_superseded(&mut self) {
-        let readable = || self.blocks.values().map(|meta| &**meta);
-        let unreadable = self.unreadable.values().filter_map(|block| block.meta.as_deref());
-        self.superseded = superseded(readable(), readable().chain(unreadable));
+    /// See [`BlocksByTenant::update_next`]. Returns false if nothing was left to do.
+    pub(crate) fn update_next_tenant(&mut self) -> bool {
+        self.by_tenant.update_next().is_some()
     }
 
     /// Finds the blocks of other systems. To be called after `meta.json` files were read.
-    pub(crate) fn find_foreign(&mut self) {
+    pub(crate) fn find_foreign(&mut self, tenancy: Tenancy) {
         let unreadable = self.unreadable.values().filter_map(|block| block.meta.as_ref());
         let all = self.blocks.values().chain(self.copies.values()).chain(unreadable);
-        self.foreign = Foreign::find(all.map(|meta| &**meta), &self.folders);
+        self.foreign = Foreign::find(all.map(|meta| &**meta), &self.folders, tenancy);
     }
 
     /// Whether some block may have any samples, because its `meta.json` is not known.
     pub(crate) fn has_unknown(&self) -> bool {
-        !self.unread.is_empty() || self.unreadable.values().any(|block| block.meta.is_none())
+        !self.unread.is_empty() || !self.by_tenant.unknown().is_empty()
     }
 
     /// Whether a block was deleted, if it was there before.
@@ -230,47 +246,29 @@ impl BlockList {
     }
 
     /// The blocks that are not read, each with the one that has their samples.
-    pub(crate) fn superseded(&self) -> &BTreeMap<Ulid, Ulid> {
-        &self.superseded
+    pub(crate) fn superseded(&self) -> BTreeMap<Ulid, Ulid> {
+        self.by_tenant.superseded().collect()
     }
 
-    /// Whether there is a block that was merged from this one.
-    pub(crate) fn is_merged(&self, ulid: Ulid) -> bool {
-        self.blocks.values().any(|meta| meta.ulid != ulid && sources(meta).contains(&ulid))
+    /// Whether the tenant has a block that was merged from this one.
+    pub(crate) fn is_merged(&self, tenant: &str, ulid: Ulid) -> bool {
+        self.by_tenant.readable(tenant).any(|meta| meta.ulid != ulid && sources(meta).contains(&ulid))
     }
 
     /// Forgets a block. Those that it superseded are read again.
     pub(crate) fn remove(&mut self, ulid: Ulid) {
-        let is_used = self.supersedes(ulid);
-        self.forget(ulid);
-        if is_used {
-            self.find_superseded();
-        }
-    }
-
-    /// Whether a block is read instead of others.
-    fn supersedes(&self, ulid: Ulid) -> bool {
-        self.superseded.values().any(|by| *by == ulid)
-    }
-
-    fn forget(&mut self, ulid: Ulid) {
         self.uploaded.remove(&ulid);
         self.copies.remove(&ulid);
-        if let Some(meta) = self.blocks.remove(&ulid) {
-            self.by_end.remove(&(meta.max_time, ulid));
-        }
+        self.blocks.remove(&ulid);
+        self.index(ulid);
     }
 
     /// Stops reading a block and lists it as missing instead.
     pub(crate) fn mark_unreadable(&mut self, ulid: Ulid, unreadable: Unreadable) {
         // If it was deleted in the meantime, nothing is missing.
         if self.contains(ulid) {
-            let is_used = self.supersedes(ulid);
-            self.forget(ulid);
             self.unreadable.insert(ulid, unreadable);
-            if is_used {
-                self.find_superseded();
-            }
+            self.remove(ulid);
         }
     }
 
@@ -285,41 +283,54 @@ impl BlockList {
 
     /// The blocks with samples of the tenant in the range, the newest first.
     pub(crate) fn wanted(&self, tenant: &TenantId, range: TimeRange) -> Vec<Arc<BlockMeta>> {
-        let ends = self.by_end.range((range.mint.0, Ulid::nil())..).rev();
-        let metas = ends.map(|(_, ulid)| &self.blocks[ulid]);
-        let is_read = |meta: &&Arc<BlockMeta>| !self.superseded.contains_key(&meta.ulid);
-        let is_wanted = |meta: &&Arc<BlockMeta>| meta.range().overlaps(&range) && belongs(meta, tenant);
-        metas.filter(is_wanted).filter(is_read).cloned().collect()
+        self.by_tenant.wanted(tenant.as_str(), range).cloned().collect()
     }
 
     pub(crate) fn unreadable(&self) -> impl Iterator<Item = (&Ulid, &Unreadable)> {
         self.unreadable.iter()
     }
 
-    /// Warnings about samples of the range that may be missing. Those about damaged blocks are permanent. With
-    /// `may_be_away`, a bucket that was never listed counts as missing, because it may have blocks.
-    pub(crate) fn missing(&self, range: TimeRange, may_be_away: bool) -> Missing {
-        if !self.is_listed && may_be_away {
-            return Missing::from_iter(["the bucket could not be listed yet, the samples of its blocks are missing"]);
-        }
+    /// Whether a listing has succeeded.
+    pub(crate) fn is_listed(&self) -> bool {
+        self.is_listed
+    }
+
+    /// Warnings about samples of the tenant and range that may be missing. Those about damaged blocks are permanent.
+    pub(crate) fn missing(&self, tenant: &TenantId, range: TimeRange, tenancy: Tenancy) -> Missing {
         let (mut temporary, mut permanent) = (Warnings::default(), Warnings::default());
-        for ulid in self.unread.iter().rev() {
-            temporary.add(|| not_open_warning(*ulid));
+        let mut lacking: BTreeSet<Ulid> = self.by_tenant.lacking(tenant.as_str(), range).collect();
+        match tenancy {
+            Tenancy::Off => {
+                self.unread.iter().rev().for_each(|ulid| temporary.add(|| not_open_warning(*ulid)));
+                lacking.extend(self.by_tenant.unknown());
+            }
+            Tenancy::On => {
+                if !self.unread.is_empty() {
+                    temporary.add(|| NOT_READ_YET.to_owned());
+                }
+                let mut unknown = self.by_tenant.unknown().iter().map(|ulid| &self.unreadable[ulid]);
+                if unknown.len() > 0 {
+                    let are_damaged = unknown.all(|block| block.retry == Retry::Never);
+                    let warnings = if are_damaged { &mut permanent } else { &mut temporary };
+                    warnings.add(|| OF_UNKNOWN_TENANT.to_owned());
+                }
+            }
         }
-        let may_be_in = |block: &Unreadable| block.meta.as_ref().is_none_or(|meta| meta.range().overlaps(&range));
-        for (ulid, block) in self.lacking().filter(|(_, block)| may_be_in(block)) {
+        let lacking = lacking.into_iter().map(|ulid| (ulid, &self.unreadable[&ulid]));
+        for (ulid, block) in lacking.filter(|(_, block)| !block.is_foreign()) {
             let warnings = if block.retry == Retry::Never { &mut permanent } else { &mut temporary };
-            warnings.add(|| unreadable_warning(*ulid, &block.reason));
+            warnings.add(|| unreadable_warning(ulid, &block.reason));
         }
         let missing = Missing::from_iter(temporary.finish());
         permanent.finish().into_iter().for_each(|warning| missing.add_permanent(warning));
         missing
     }
 
-    /// The unreadable blocks that answers would use.
+    /// The unreadable blocks that answers of any tenant would use.
     pub(crate) fn lacking(&self) -> impl Iterator<Item = (&Ulid, &Unreadable)> {
-        let is_foreign = |block: &Unreadable| block.meta.as_deref().is_some_and(foreign_labels);
-        self.unreadable.iter().filter(move |(ulid, block)| !self.superseded.contains_key(ulid) && !is_foreign(block))
+        self.unreadable
+            .iter()
+            .filter(|(ulid, block)| self.by_tenant.superseded_by(**ulid).is_none() && !block.is_foreign())
     }
 }
 

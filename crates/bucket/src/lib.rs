@@ -7,6 +7,7 @@
 //! closed/<cluster>/<group>/<start of the range in ms>.json  the manifest of a closed range, created once
 //! closed/changed.json                                      written anew after a change of old blocks
 //! closed/<cluster>/expired.json                            how far history was deleted by its age
+//! closed/<cluster>/retention.json                          the retention of each tenant
 //! closed/<cluster>/emptied/<ULID>.json                     all samples of a block were deleted
 //! merging/<cluster>/<ULID>.json                            a merged block is being uploaded
 //! ```
@@ -16,6 +17,7 @@
 
 mod azure;
 mod blocks;
+mod by_tenant;
 mod bytes_read;
 mod cache;
 mod client;
@@ -35,6 +37,7 @@ mod open;
 mod partitions;
 mod read_only;
 mod remote;
+mod retention;
 mod s3;
 mod store;
 mod stream;
@@ -43,20 +46,22 @@ mod survey;
 mod threads;
 
 pub use blocks::Blocks;
+pub use by_tenant::{BlockState, BlocksByTenant};
 pub use bytes_read::BytesRead;
 pub use cache::PageCache;
 pub use client::ClientError;
 pub use follow::Follower;
 pub use foreign::{Foreign, ForeignFolders};
 pub use imports::{Owner, import_owner, imported_again, imported_block, imported_for};
-pub use known::{applied_deletions, belongs, foreign_labels, is_downsampled, merged_by, written_by};
+pub use known::{applied_deletions, belongs, foreign_labels, is_downsampled, merged_by, tenant_of, written_by};
 pub use manifest::{Created, Manifest, ManifestBlock};
 pub use marks::{BegunUpload, DeletionMark};
 pub use open::OpenError;
 pub use partitions::{Partitions, partitions, without_partitions};
 pub use read_only::ReadOnlyBucket;
 pub use remote::may_pass;
-pub use store::{Bucket, Error};
+pub use retention::{Expired, PendingRetention, Retentions, TenantRetention};
+pub use store::{Bucket, Error, Tenancy};
 pub use stream::{OnFailure, Readers, merged, stream_block};
 pub use superseded::{sources, substitutes, superseded};
 pub use survey::{Listed, ListedBlock};

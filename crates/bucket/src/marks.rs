@@ -1,5 +1,4 @@
-//! What a compactor writes beside blocks: marks on blocks that are going to be deleted, names of uploads under way, and
-//! how far history has expired.
+//! What a compactor writes beside blocks: marks on blocks that are going to be deleted, and names of uploads under way.
 
 use std::path::Path;
 
@@ -43,17 +42,6 @@ pub struct BegunUpload {
     pub begun: i64,
 }
 
-/// How far the history of a cluster has expired.
-#[derive(Serialize, Deserialize)]
-struct Expired {
-    /// Blocks that end by this time may have been deleted, in milliseconds since 1970.
-    before: i64,
-}
-
-fn expired_key(cluster: &str) -> Key {
-    Key::from(format!("closed/{cluster}/expired.json"))
-}
-
 fn emptied_key(cluster: &str, ulid: Ulid) -> Key {
     Key::from(format!("closed/{cluster}/emptied/{ulid}.json"))
 }
@@ -78,7 +66,7 @@ fn upload_key(cluster: &str, ulid: Ulid) -> Key {
 }
 
 impl Bucket {
-    async fn read_json<T: DeserializeOwned>(&self, key: &Key) -> Result<Option<T>, Error> {
+    pub(crate) async fn read_json<T: DeserializeOwned>(&self, key: &Key) -> Result<Option<T>, Error> {
         let got = match self.objects().get(key).await {
             Ok(got) => got,
             Err(object_store::Error::NotFound { .. }) => return Ok(None),
@@ -88,7 +76,7 @@ impl Bucket {
         serde_json::from_slice(&bytes).map(Some).map_err(|source| Error::Json { key: key.to_string(), source })
     }
 
-    async fn write_json(&self, key: &Key, value: &impl Serialize) -> Result<(), Error> {
+    pub(crate) async fn write_json(&self, key: &Key, value: &impl Serialize) -> Result<(), Error> {
         let json = serde_json::to_vec_pretty(value).map_err(|source| Error::Json { key: key.to_string(), source })?;
         self.objects().put(key, PutPayload::from(json)).await.map(drop).map_err(fail("put", key))
     }
@@ -189,24 +177,5 @@ impl Bucket {
     pub async fn is_emptied(&self, cluster: &str, ulid: Ulid) -> Result<bool, Error> {
         let noted: Option<serde_json::Value> = self.read_json(&emptied_key(cluster, ulid)).await?;
         Ok(noted.is_some())
-    }
-
-    /// Whether a block that ends at `maxt` is gone because it has expired, or all of its samples were deleted.
-    pub async fn is_deleted_on_purpose(&self, cluster: &str, ulid: Ulid, maxt: i64) -> Result<bool, Error> {
-        if self.has(ulid).await? {
-            return Ok(false);
-        }
-        Ok(self.expired_before(cluster).await? >= Some(maxt) || self.is_emptied(cluster, ulid).await?)
-    }
-
-    /// The time before which blocks of a cluster may have been deleted because of their age.
-    pub async fn expired_before(&self, cluster: &str) -> Result<Option<i64>, Error> {
-        let expired: Option<Expired> = self.read_json(&expired_key(cluster)).await?;
-        Ok(expired.map(|expired| expired.before))
-    }
-
-    /// To be called before such blocks are deleted.
-    pub async fn set_expired_before(&self, cluster: &str, before: i64) -> Result<(), Error> {
-        self.write_json(&expired_key(cluster), &Expired { before }).await
     }
 }

@@ -70,6 +70,16 @@ pub struct Bucket {
     store: Arc<dyn ObjectStore>,
     reads: Reads,
     part_bytes: usize,
+    tenancy: Arc<dyn Fn() -> Tenancy + Send + Sync>,
+}
+
+/// Whether tenants share a bucket.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Tenancy {
+    /// Only the default tenant is read. Its answers name the blocks of all others as foreign.
+    Off,
+    /// No answer names a block that may belong to another tenant.
+    On,
 }
 
 /// How blocks are read.
@@ -97,7 +107,7 @@ impl Bucket {
         std::fs::create_dir_all(folder).map_err(local)?;
         let folder = folder.canonicalize().map_err(local)?;
         let store = LocalFileSystem::new_with_prefix(&folder).map_err(fail("open", &Key::default()))?.with_fsync(true);
-        Ok(Bucket { store: Arc::new(store), reads: Reads::Folder(folder), part_bytes: PART_BYTES })
+        Ok(Bucket::new(Arc::new(store), Reads::Folder(folder), PART_BYTES))
     }
 
     /// The bucket of an S3 store, below `prefix`. Sends no request yet. `variable` reads environment variables, which
@@ -109,13 +119,26 @@ impl Bucket {
 
     pub(crate) fn of_stores(stores: Stores) -> Bucket {
         let Stores { store, reads, part_bytes } = stores;
-        Bucket { store, reads: Reads::Store(RemoteReads::new(reads, Handle::current())), part_bytes }
+        Bucket::new(store, Reads::Store(RemoteReads::new(reads, Handle::current())), part_bytes)
     }
 
     /// A bucket in any store, treated as remote. Must be called within a runtime, which then runs the requests.
     pub fn of_store(store: Arc<dyn ObjectStore>) -> Bucket {
         let reads = RemoteReads::new(store.clone(), Handle::current());
-        Bucket { store, reads: Reads::Store(reads), part_bytes: PART_BYTES }
+        Bucket::new(store, Reads::Store(reads), PART_BYTES)
+    }
+
+    fn new(store: Arc<dyn ObjectStore>, reads: Reads, part_bytes: usize) -> Bucket {
+        Bucket { store, reads, part_bytes, tenancy: Arc::new(|| Tenancy::Off) }
+    }
+
+    /// `tenancy` is asked for each query, because tenants are switched on while a process runs.
+    pub fn with_tenancy(self, tenancy: impl Fn() -> Tenancy + Send + Sync + 'static) -> Bucket {
+        Bucket { tenancy: Arc::new(tenancy), ..self }
+    }
+
+    pub fn tenancy(&self) -> Tenancy {
+        (self.tenancy)()
     }
 
     /// Whether another machine holds the bucket, so that it may be unreachable for a while.

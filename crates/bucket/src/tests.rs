@@ -37,6 +37,7 @@ use crate::{Blocks, Bucket, Created, Manifest, ManifestBlock};
 mod clouds;
 mod following;
 mod s3_faults;
+mod tenants;
 
 const HOURS_2: i64 = 7_200_000;
 
@@ -197,7 +198,7 @@ fn missing_for_now(blocks: &Blocks) -> usize {
 }
 
 fn missing(blocks: &Blocks) -> Vec<String> {
-    blocks.missing(TimeRange::new(TimestampMs(0), TimestampMs(i64::MAX)))
+    blocks.missing(&TenantId::anonymous(), TimeRange::new(TimestampMs(0), TimestampMs(i64::MAX)))
 }
 
 fn names(ns: &[&str]) -> Vec<String> {
@@ -351,7 +352,7 @@ async fn a_damaged_block_stays_unreadable_while_others_answer() {
     assert_eq!(blocks.metas().iter().map(|m| m.ulid).collect::<Vec<_>>(), [good]);
     // Queries about other times do not miss them.
     let later = TimeRange::new(TimestampMs(HOURS_2), TimestampMs(2 * HOURS_2));
-    let of_unknown_range = blocks.missing(later).len();
+    let of_unknown_range = blocks.missing(&TenantId::anonymous(), later).len();
     assert_eq!(of_unknown_range, 0);
 }
 
@@ -435,8 +436,11 @@ async fn a_listed_block_that_is_not_open_is_reported_as_missing() {
     });
     let named = [format!("block {ulid} is not open yet, its samples are missing")];
     let later = TimeRange::new(TimestampMs(1000 * HOURS_2), TimestampMs(1001 * HOURS_2));
-    while blocks.missing(later) != named {
-        assert!(!refresh.is_finished() && !blocks.missing(later).is_empty(), "there is no moment without a word");
+    while blocks.missing(&TenantId::anonymous(), later) != named {
+        assert!(
+            !refresh.is_finished() && !blocks.missing(&TenantId::anonymous(), later).is_empty(),
+            "there is no moment without a word"
+        );
         tokio::task::yield_now().await;
     }
     assert_eq!(blocks.label_names(every_label()).await.unwrap().warnings, named);

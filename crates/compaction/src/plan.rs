@@ -4,7 +4,7 @@
 //! the shortest windows first. In a large window, blocks with different partitions stay apart, so that several stores can
 //! work on a query.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use block::BlockMeta;
@@ -28,6 +28,8 @@ pub struct Candidate {
     pub bytes: u64,
     /// The partitions of its series; `None` for all.
     pub partitions: Option<Vec<PartitionId>>,
+    /// Length of the longest window of its tenant.
+    pub length_max: DurationMs,
 }
 
 /// Limits of a plan.
@@ -35,8 +37,6 @@ pub struct Candidate {
 pub struct Limits {
     /// Windows that end later are left alone, because blocks may still be added to them.
     pub settled: TimestampMs,
-    /// Length of the longest window.
-    pub length_max: DurationMs,
     /// Bytes of the blocks that are merged at once. They limit the free space that a merge needs.
     pub bytes_max: u64,
     /// Number of blocks that are merged at once. They are all open.
@@ -60,14 +60,25 @@ pub fn length_max(retention: Option<DurationMs>) -> DurationMs {
     LENGTHS.into_iter().rfind(|length| *length <= allowed).unwrap_or_default()
 }
 
-/// The next merges, newest window first. They do not depend on each other. When they are done, there may be more.
+/// The next merges: for each tenant those of its shortest windows, the newest first. They do not depend on each other.
+/// When they are done, there may be more.
 pub fn plan(candidates: &[Candidate], limits: &Limits) -> Vec<Job> {
-    let lengths = LENGTHS.into_iter().filter(|length| *length <= limits.length_max);
-    let jobs = lengths.map(|length| jobs(candidates, length, limits));
-    jobs.into_iter().find(|jobs| !jobs.is_empty()).unwrap_or_default()
+    let mut planned: Vec<Job> = Vec::new();
+    for length in LENGTHS {
+        let busy: BTreeSet<_> = planned.iter().map(|job| labels(&job.blocks[0])).collect();
+        let is_due = |block: &&Candidate| length <= block.length_max && !busy.contains(&labels(&block.meta));
+        let found = jobs(candidates.iter().filter(is_due), length, limits);
+        planned.extend(found);
+    }
+    planned
 }
 
-fn jobs(candidates: &[Candidate], length: DurationMs, limits: &Limits) -> Vec<Job> {
+/// The external labels, which name the tenant.
+fn labels(meta: &BlockMeta) -> Option<&BTreeMap<String, String>> {
+    meta.thanos.as_ref().map(|thanos| &thanos.labels)
+}
+
+fn jobs<'a>(candidates: impl Iterator<Item = &'a Candidate>, length: DurationMs, limits: &Limits) -> Vec<Job> {
     // By start and labels, because only blocks of one tenant are merged.
     let mut windows: BTreeMap<_, Vec<&Candidate>> = BTreeMap::new();
     for candidate in candidates {
@@ -75,8 +86,7 @@ fn jobs(candidates: &[Candidate], length: DurationMs, limits: &Limits) -> Vec<Jo
         let start = meta.min_time.div_euclid(length.0) * length.0;
         let end = start.saturating_add(length.0);
         if meta.max_time <= end && end <= limits.settled.0 {
-            let labels = meta.thanos.as_ref().map(|thanos| &thanos.labels);
-            windows.entry((start, labels)).or_default().push(candidate);
+            windows.entry((start, labels(meta))).or_default().push(candidate);
         }
     }
     let job = |((start, _), blocks): (_, Vec<&Candidate>)| {
@@ -130,12 +140,12 @@ mod tests {
             version: 1,
             thanos: Some(ThanosMeta { labels, ..ThanosMeta::default() }),
         };
-        Candidate { meta: Arc::new(meta), bytes: 10, partitions: None }
+        Candidate { meta: Arc::new(meta), bytes: 10, partitions: None, length_max: LENGTH_MAX }
     }
 
     fn limits(settled: i64) -> Limits {
         let settled = TimestampMs(settled * HOUR);
-        Limits { settled, length_max: LENGTH_MAX, bytes_max: 1000, blocks_max: 100, small_window_bytes: 0 }
+        Limits { settled, bytes_max: 1000, blocks_max: 100, small_window_bytes: 0 }
     }
 
     /// The jobs as hours of their windows and names of their blocks.
@@ -159,8 +169,23 @@ mod tests {
         // Blocks of 2 days that are not aligned to anything longer than they are.
         blocks = (0..4).map(|n| candidate(n as u128, 48 * n, 48 * n + 48, "a")).collect();
         assert_eq!(planned(&blocks, &limits(192)), [(0, 192, (0..4).collect())]);
-        let short = Limits { length_max: LENGTHS[1], ..limits(192) };
-        assert_eq!(planned(&blocks, &short), []);
+        blocks.iter_mut().for_each(|block| block.length_max = LENGTHS[1]);
+        assert_eq!(planned(&blocks, &limits(192)), []);
+    }
+
+    #[test]
+    fn each_tenant_has_its_own_longest_window_and_waits_for_no_other() {
+        let short = |name, from| Candidate { length_max: LENGTHS[0], ..candidate(name, from, from + 8, "c") };
+        let [a, b] = [[1, 2], [3, 4]];
+        let blocks = [
+            candidate(a[0], 0, 2, "a"),
+            candidate(a[1], 2, 4, "a"),
+            candidate(b[0], 0, 8, "b"),
+            candidate(b[1], 8, 16, "b"),
+            short(5, 0),
+            short(6, 8),
+        ];
+        assert_eq!(planned(&blocks, &limits(48)), [(0, 8, a.to_vec()), (0, 48, b.to_vec())]);
     }
 
     #[test]

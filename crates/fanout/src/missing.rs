@@ -6,6 +6,7 @@ use cluster::GroupId;
 use model::TimeRange;
 use replication::manifest::BlockName;
 use replication::reader::{Cause, Missing};
+use role_api::IndexEntry;
 use ulid::Ulid;
 
 /// A group and time range whose samples may be missing from an answer.
@@ -45,6 +46,7 @@ impl fmt::Display for Reason {
         match self {
             Reason::Replicas => f.write_str("no quorum of its replicas answered"),
             Reason::Manifest => f.write_str("the manifest of a closed range could not be read"),
+            Reason::Block(IndexEntry::UNNAMED) => f.write_str("a block of an unknown tenant could not be read"),
             Reason::Block(name) => write!(f, "block {} could not be read", Ulid(*name)),
             Reason::Index => f.write_str("no store has a recent list of the blocks"),
             Reason::Hole => f.write_str("acknowledged samples were lost"),

@@ -1,13 +1,13 @@
 //! The blocks in a data directory of Prometheus.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use block::{Block, BlockMeta, CREATION_SUFFIX, Downsample, LocalBlock, ReadError, ThanosFile, ThanosMeta};
-use model::TimestampMs;
+use model::{TenantId, TimestampMs};
 use ulid::Ulid;
 
 use crate::{Error, Import, Links};
@@ -99,7 +99,7 @@ pub(crate) fn link(folder: &Path, meta: &BlockMeta, import: &Import) -> Result<(
     }
     let thanos = ThanosMeta {
         version: 1,
-        labels: origin.labels.clone(),
+        labels: named_tenant(meta).unwrap_or(&origin.labels).clone(),
         downsample: Downsample::default(),
         source: origin.source.clone(),
         files,
@@ -121,6 +121,13 @@ pub(crate) fn link(folder: &Path, meta: &BlockMeta, import: &Import) -> Result<(
     remove(&block)?;
     fs::rename(&new, &block).map_err(Error::write(&block))?;
     Ok((block, meta))
+}
+
+/// The labels of a block that Narthex wrote for another tenant than the default one. It keeps them: a snapshot has the
+/// blocks of all tenants.
+fn named_tenant(meta: &BlockMeta) -> Option<&BTreeMap<String, String>> {
+    let thanos = meta.thanos.as_ref().filter(|thanos| thanos.source == "narthex")?;
+    (bucket::tenant_of(meta) != TenantId::ANONYMOUS).then_some(&thanos.labels)
 }
 
 /// Returns the size of the file.

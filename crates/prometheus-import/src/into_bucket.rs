@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use block::{BlockMeta, Origin};
-use bucket::{Blocks, Bucket, Owner};
+use bucket::{Blocks, Bucket, Owner, tenant_of};
 use cluster::{ClusterId, ClusterMap};
 use data_dir::{Error as DirError, write_durably};
 use model::{Exemplar, Labels, Metadata, TenantId, TimestampMs};
@@ -56,6 +56,10 @@ pub enum ImportError {
     Task(#[from] tokio::task::JoinError),
 }
 
+#[derive(Debug, thiserror::Error)]
+#[error("the bucket has these samples for the tenant {0}, and they can be imported only once")]
+struct OtherTenant(String);
+
 /// Imports what was not imported before. If blocks have to be uploaded to an object store, returns them: until
 /// [`upload`] has moved them, queries must read them as well. `on_log_read` gets the bytes of the
 /// write-ahead log that are read, and their total.
@@ -76,7 +80,8 @@ pub async fn at_start(
     let is_finished = names.is_subset(&finished);
     let uploads = storage.join(UPLOADS);
     let waiting = if uploads.exists() || !is_finished && blocks.bucket().is_remote() {
-        Some(Blocks::load(Bucket::local(&uploads)?).await?)
+        let target = blocks.bucket().clone();
+        Some(Blocks::load(Bucket::local(&uploads)?.with_tenancy(move || target.tenancy())).await?)
     } else {
         None
     };
@@ -222,12 +227,13 @@ pub async fn into_bucket(
     let blocks = Arc::new(Blocks::new(bucket));
     blocks.refresh().await?;
     let owner = owner(&blocks, cluster);
+    let of_tenant = blocks.metas().into_iter().filter(|meta| bucket::belongs(meta, tenant));
     let scratch = std::env::temp_dir().join(format!("narthex-import-{}", std::process::id()));
     let import = Import {
         from: from.to_owned(),
         scratch: scratch.clone(),
         finished: BTreeSet::new(),
-        held: held(&blocks),
+        held: of_tenant.flat_map(|meta| sources(&meta)).collect(),
         origin: origin(tenant, owner.as_ref().unwrap_or(&Owner::Nobody), server::clock::now()),
         links: Links::Symbolic,
     };
@@ -282,10 +288,21 @@ pub(crate) async fn import_into(
     mut report: impl FnMut(Progress) + Send + 'static,
 ) -> Result<Imported, ImportError> {
     let (bucket, links) = (blocks.bucket().clone(), import.links);
+    let metas = blocks.metas();
     let importing = tokio::task::spawn_blocking(move || {
         let runtime = Handle::current();
+        let tenants: BTreeMap<ulid::Ulid, &str> =
+            metas.iter().flat_map(|meta| sources(meta).into_iter().map(|name| (name, tenant_of(meta)))).collect();
         import.run(
             &mut |folder, meta| {
+                // A block keeps its name, so a second import would overwrite the first.
+                let holders: Vec<Option<&&str>> = sources(&meta).iter().map(|source| tenants.get(source)).collect();
+                if let Some(other) = holders.iter().flatten().find(|holder| ***holder != tenant_of(&meta)) {
+                    return Err(OtherTenant((**other).to_owned()).into());
+                }
+                if holders.iter().all(Option::is_some) {
+                    return Ok(());
+                }
                 runtime.block_on(async {
                     match links {
                         Links::Hard => bucket.adopt(folder, meta.ulid).await,

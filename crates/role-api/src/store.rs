@@ -54,6 +54,11 @@ pub struct IndexEntry {
     pub unreadable: Option<String>,
 }
 
+impl IndexEntry {
+    /// Stands for unreadable blocks whose tenant is not known. A tenant must not learn the names of others' blocks.
+    pub const UNNAMED: BlockName = 0;
+}
+
 /// The blocks of a tenant in a time range.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Index {

@@ -1,10 +1,10 @@
 //! Writing blocks anew without the samples that were deleted from them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use block::{Block, BlockMeta};
-use bucket::{applied_deletions, may_pass};
+use bucket::{applied_deletions, may_pass, tenant_of};
 use compaction::Job;
 use deletions::Deleted;
 use model::{DurationMs, TimeRange, TimestampMs};
@@ -20,9 +20,9 @@ use crate::{Compactor, Error};
 const IN_FORCE_AFTER: DurationMs = DurationMs::hours(48);
 
 impl Compactor {
-    /// Writes the next block anew that has deleted samples. Returns false if there is none. Deletions that no block
-    /// needs any more are removed from the cluster map.
-    pub(crate) async fn apply_next_deletion(&mut self, view: &View) -> Result<bool, Error> {
+    /// Writes the next block of each tenant anew that has deleted samples, and begins no further one after `until`.
+    /// Returns false if there is none. Then deletions that no block needs any more are removed from the cluster map.
+    pub(crate) async fn apply_next_deletions(&mut self, view: &View, until: TimestampMs) -> Result<bool, Error> {
         let deletions = self.config.deletions.current();
         if deletions.is_empty() {
             self.unaffected.clear();
@@ -30,8 +30,11 @@ impl Compactor {
         }
         let young = deletions.iter().filter(|deleted| view.now < deleted.range.maxt + IN_FORCE_AFTER);
         let mut in_force: BTreeSet<u64> = young.map(|deleted| deleted.id).collect();
+        let (mut waiting, mut has_rewritten) = (HashMap::<&str, Vec<Deleted>>::new(), false);
+        deletions.iter().for_each(|deleted| waiting.entry(deleted.tenant.as_str()).or_default().push(deleted.clone()));
         for meta in view.metas.values().filter(|meta| !bucket::is_downsampled(meta)) {
-            let affected = self.affected(view, meta, &deletions).await;
+            let Some(of_tenant) = waiting.get(tenant_of(meta)) else { continue };
+            let affected = self.affected(view, meta, of_tenant).await;
             in_force.extend(affected.iter().map(|deleted| deleted.id));
             let is_settled = meta.max_time <= (view.now - view.policy.rewrites_after).0;
             if affected.is_empty() || !is_settled || !self.can_rewrite(view, meta) {
@@ -39,8 +42,15 @@ impl Compactor {
             }
             let window = TimeRange::new(TimestampMs(meta.min_time), TimestampMs(meta.max_time));
             if self.run_job(view, Job { window, blocks: vec![meta.clone()] }).await? {
-                return Ok(true);
+                has_rewritten = true;
+                waiting.remove(tenant_of(meta));
             }
+            if has_rewritten && (self.config.clock)() >= until {
+                break;
+            }
+        }
+        if has_rewritten || view.policy.keeps_deletions {
+            return Ok(has_rewritten);
         }
         self.forget_deletions(view, deletions.iter().filter(|deleted| !in_force.contains(&deleted.id)).collect())
             .await?;

@@ -6,17 +6,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use block::BlockMeta;
-use bucket::{Bucket, DeletionMark, Listed, Owner};
+use bucket::{Bucket, DeletionMark, Expired, Listed, Owner};
 use compaction::MergeError;
-use model::TimestampMs;
+use model::{DurationMs, TimestampMs};
+use tenants::TenantsFile;
 use tokio::sync::watch;
 use tracing::{info, warn};
 use ulid::Ulid;
 
+use crate::tenancy::TenancyState;
 use crate::{Config, Expiring, Policy};
 
 /// Time between rounds if nothing is due.
 const INTERVAL: Duration = Duration::from_secs(60);
+
+/// A round begins no further merge after this time, because its list of blocks gets old.
+const MERGING_TIME: DurationMs = DurationMs::mins(5);
 
 /// The hash of marking and deleting. One compactor does both for the whole bucket, because they are little work.
 const CHORES: u64 = 0;
@@ -68,16 +73,18 @@ pub struct Compactor {
     pub(crate) postponed: BTreeMap<Ulid, TimestampMs>,
     /// Old blocks of others that the log has named.
     pub(crate) kept: BTreeSet<Ulid>,
-    /// End of the newest block that has expired, also before this process started.
-    pub(crate) expired_before: i64,
+    /// How far history has expired, also before this process started.
+    pub(crate) expired: Expired,
     /// What the bucket says of it; `None` before it was read.
-    pub(crate) expired_before_written: Option<i64>,
+    pub(crate) expired_written: Option<Expired>,
+    pub(crate) tenancy: TenancyState,
 }
 
 /// The bucket at the beginning of a round.
 pub(crate) struct View {
     pub(crate) now: TimestampMs,
     pub(crate) policy: Policy,
+    pub(crate) tenants: Arc<TenantsFile>,
     pub(crate) listed: BTreeMap<Ulid, Listed>,
     pub(crate) metas: BTreeMap<Ulid, Arc<BlockMeta>>,
     /// Blocks that are not read any more, each with the merged block that has their samples.
@@ -98,8 +105,9 @@ impl Compactor {
             unaffected: BTreeSet::new(),
             postponed: BTreeMap::new(),
             kept: BTreeSet::new(),
-            expired_before: i64::MIN,
-            expired_before_written: None,
+            expired: Expired::default(),
+            expired_written: None,
+            tenancy: TenancyState::default(),
         }
     }
 
@@ -113,7 +121,7 @@ impl Compactor {
     }
 
     async fn run_rounds(&mut self) {
-        let mut was_failing = false;
+        let (mut was_failing, mut reloaded) = (false, self.config.tenants.changes());
         self.finish_noted_deletions().await;
         loop {
             let round = self.run_round().await;
@@ -128,15 +136,16 @@ impl Compactor {
                 continue;
             }
             tokio::select! {
-                // Cancel-safe because only time and a signal are awaited.
+                // Cancel-safe because only time and signals are awaited.
                 () = tokio::time::sleep(INTERVAL) => {}
                 () = self.config.wake.notified() => {}
+                _ = reloaded.changed() => {}
             }
         }
     }
 
-    /// Does what is due: removes what is left of earlier work, marks and deletes blocks, and merges once. Returns
-    /// whether it merged.
+    /// Does what is due: removes what is left of earlier work, marks and deletes blocks, and merges once for each
+    /// tenant. Returns whether it merged.
     pub async fn run_round(&mut self) -> Result<bool, Error> {
         let does_chores = (self.config.is_own_task)(CHORES);
         if does_chores {
@@ -144,14 +153,18 @@ impl Compactor {
         }
         let mut view = self.look().await?;
         if does_chores {
+            let ages = self.follow_tenants(&view).await?;
             self.mark_merged(&view).await;
-            self.expire(&view).await;
-            self.delete_marked(&view).await;
+            self.expire(&view, &ages).await;
+            self.delete_marked(&view, &ages).await;
             let left = self.metas();
             view.deleted = view.metas.keys().filter(|ulid| !left.contains_key(ulid)).copied().collect();
+        } else {
+            self.leave_tenants();
         }
+        let until = (self.config.clock)() + MERGING_TIME;
         let has_merged = view.policy.merges
-            && (self.merge_next(&view).await? || does_chores && self.apply_next_deletion(&view).await?);
+            && (self.merge_next(&view, until).await? || does_chores && self.apply_next_deletions(&view, until).await?);
         let ended = (self.config.clock)();
         self.config.metrics.last_round_seconds.set(ended.0 / 1000);
         self.config.progress.end_round(ended);
@@ -179,7 +192,7 @@ impl Compactor {
         self.show_skipped();
         let (now, policy) = ((self.config.clock)(), (self.config.policy)());
         let (superseded, deleted) = (self.config.blocks.superseded(), BTreeSet::new());
-        Ok(View { now, policy, listed, metas, superseded, deleted })
+        Ok(View { now, policy, tenants: self.config.tenants.current(), listed, metas, superseded, deleted })
     }
 
     fn metas(&self) -> BTreeMap<Ulid, Arc<BlockMeta>> {

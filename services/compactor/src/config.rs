@@ -7,6 +7,7 @@ use bucket::Blocks;
 use deletions::Deletions;
 use futures::future::BoxFuture;
 use model::{DurationMs, TimestampMs};
+use tenants::Tenants;
 use tokio::sync::Notify;
 
 use crate::{Metrics, Progress};
@@ -33,13 +34,13 @@ pub struct Policy {
     pub merges: bool,
     /// Size of a window up to which blocks with different partitions are merged.
     pub small_window_bytes: u64,
-    /// How long blocks are kept; `None`: for ever.
+    /// How long blocks are kept, unless their tenant has a retention of its own; `None`: for ever.
     pub retention: Option<DurationMs>,
     /// Most bytes of blocks, and of what [`Policy::other_bytes`] counts; `None`: no limit.
     pub retention_bytes: Option<u64>,
     /// Bytes that count for the limit beside blocks.
     pub other_bytes: u64,
-    /// Younger blocks are kept, however large they are.
+    /// Younger blocks are kept, whatever their size and the retention of their tenant.
     pub kept_at_least: DurationMs,
     /// Age from which blocks are written anew without deleted samples. Ingesters of a cluster name younger ones.
     pub rewrites_after: DurationMs,
@@ -49,6 +50,8 @@ pub struct Policy {
     pub merged_delay: DurationMs,
     /// The same for a block that has expired.
     pub expired_delay: DurationMs,
+    /// Whether deletions stay in force after their samples have left the blocks.
+    pub keeps_deletions: bool,
 }
 
 /// What a compactor needs.
@@ -65,6 +68,10 @@ pub struct Config {
     pub holder: String,
     /// The time.
     pub clock: Clock,
+    /// The time by the wall clock, which may be ahead of [`Config::clock`].
+    pub wall_clock: Clock,
+    /// Has the retention of each tenant.
+    pub tenants: Tenants,
     /// Asked at each round.
     pub policy: Arc<dyn Fn() -> Policy + Send + Sync>,
     /// Whether a task is this compactor's, by a hash. Several compactors share the work by it.

@@ -7,13 +7,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use block::{Block, BlockMeta};
-use bucket::{DeletionMark, may_pass};
-use model::{DurationMs, TimestampMs};
+use bucket::{DeletionMark, may_pass, tenant_of};
+use model::{DurationMs, TenantId, TimestampMs};
 use storage::chain;
 use tracing::{error, info, warn};
 use ulid::Ulid;
 
 use crate::compactor::View;
+use crate::retention::Ages;
 use crate::{Compactor, Error};
 
 /// Time after which an upload of another compactor counts as given up.
@@ -135,16 +136,19 @@ impl Compactor {
         true
     }
 
-    /// Marks the blocks that are older than the retention, or do not fit into its size.
+    /// Marks the blocks that are older than their tenant's retention, or do not fit into its size.
     ///
-    /// Age counts back from the newest block, as in Prometheus. By the clock alone, one that is wrong for a moment would delete
+    /// Age counts back from the newest block of any tenant, as in Prometheus. By the clock alone, one that is wrong for a moment would delete
     /// everything.
-    pub(crate) async fn expire(&mut self, view: &View) {
+    pub(crate) async fn expire(&mut self, view: &View, ages: &Ages) {
         self.name_kept(view);
-        let expired = self.expired(view);
-        let own = expired.keys().filter_map(|ulid| view.metas.get(ulid)).filter(|meta| self.is_own(meta));
-        self.expired_before = own.map(|meta| meta.max_time).fold(self.expired_before, i64::max);
-        if let Err(e) = self.share_expired_before().await {
+        let expired = self.expired(view, ages);
+        for meta in expired.keys().filter_map(|ulid| view.metas.get(ulid)) {
+            if self.is_own(meta) {
+                self.expired.add(noted_tenant(meta, ages), meta.max_time);
+            }
+        }
+        if let Err(e) = self.share_expired().await {
             warn!(error = chain(&e), "note how far history has expired failed, and is tried again");
         }
         let mut is_changed = false;
@@ -170,13 +174,19 @@ impl Compactor {
         }
     }
 
-    fn expired(&self, view: &View) -> BTreeMap<Ulid, Expiry> {
+    fn expired(&self, view: &View, ages: &Ages) -> BTreeMap<Ulid, Expiry> {
         let mut blocks: Vec<&Arc<BlockMeta>> = view.metas.values().filter(|meta| self.expires(view, meta)).collect();
         blocks.sort_by_key(|meta| (std::cmp::Reverse(meta.max_time), meta.ulid));
-        let mut expired = BTreeMap::new();
+        let newest = blocks.first().map_or(i64::MIN, |meta| meta.max_time.min(view.now.0));
+        let is_old = |meta: &BlockMeta| {
+            let retention = ages.retention(tenant_of(meta), &view.policy);
+            retention.is_some_and(|retention| meta.max_time <= newest.saturating_sub(retention.0))
+        };
+        let mut expired: BTreeMap<Ulid, Expiry> =
+            blocks.iter().filter(|meta| is_old(meta)).map(|meta| (meta.ulid, Expiry::Age)).collect();
         if let Some(limit) = view.policy.retention_bytes {
             let (mut bytes, settled) = (view.policy.other_bytes, view.now - view.policy.kept_at_least);
-            let is_counted = |meta: &&&Arc<BlockMeta>| !view.superseded.contains_key(&meta.ulid);
+            let is_counted = |meta: &&&Arc<BlockMeta>| !view.superseded.contains_key(&meta.ulid) && !is_old(meta);
             for meta in blocks.iter().filter(is_counted) {
                 bytes = bytes.saturating_add(view.listed.get(&meta.ulid).map_or(0, |listed| listed.bytes));
                 if bytes > limit && meta.max_time <= settled.0 {
@@ -184,27 +194,22 @@ impl Compactor {
                 }
             }
         }
-        if let (Some(retention), Some(newest)) = (view.policy.retention, blocks.first()) {
-            let kept_since = newest.max_time.min(view.now.0).saturating_sub(retention.0);
-            let old = blocks.iter().filter(|meta| meta.max_time <= kept_since);
-            expired.extend(old.map(|meta| (meta.ulid, Expiry::Age)));
-        }
         expired
     }
 
     /// Says in the bucket how far history has expired. An ingester that was away looks for the blocks of its old ranges, and must know
     /// that they are gone on purpose.
-    async fn share_expired_before(&mut self) -> Result<(), bucket::Error> {
-        let cluster = &self.config.cluster;
-        let written = match self.expired_before_written {
-            Some(written) => written,
-            None => self.bucket().expired_before(cluster).await?.unwrap_or(i64::MIN),
-        };
-        let before = self.expired_before.max(written);
-        if before > written {
-            self.bucket().set_expired_before(cluster, before).await?;
+    async fn share_expired(&mut self) -> Result<(), bucket::Error> {
+        if self.expired_written.as_ref() == Some(&self.expired) {
+            return Ok(());
         }
-        (self.expired_before, self.expired_before_written) = (before, Some(before));
+        // Another compactor may have written it meanwhile.
+        let written = self.bucket().expired(&self.config.cluster).await?;
+        self.expired.merge(&written);
+        if self.expired != written {
+            self.bucket().set_expired(&self.config.cluster, &self.expired).await?;
+        }
+        self.expired_written = Some(self.expired.clone());
         Ok(())
     }
 
@@ -228,7 +233,7 @@ impl Compactor {
     }
 
     /// Deletes the blocks that were marked long enough ago.
-    pub(crate) async fn delete_marked(&mut self, view: &View) {
+    pub(crate) async fn delete_marked(&mut self, view: &View, ages: &Ages) {
         let mut marked: Vec<Ulid> = view.listed.keys().filter(|ulid| view.has_mark(**ulid)).copied().collect();
         marked.extend(self.marks.keys().filter(|ulid| !view.has_mark(**ulid)));
         for ulid in marked {
@@ -249,7 +254,7 @@ impl Compactor {
             // The merged block may have expired with it.
             let is_merged = is_signed
                 && mark.details[self.signature().len()..].starts_with(MERGED)
-                && meta.max_time > self.expired_before;
+                && !self.expired.covers(noted_tenant(meta, ages), meta.max_time);
             if is_merged && !view.superseded.contains_key(&ulid) {
                 self.keep(ulid).await;
                 continue;
@@ -303,6 +308,14 @@ impl Compactor {
             }
             Err(e) => warn!(block_ulid = %ulid, error = chain(&e), "delete block failed, and is tried again"),
         }
+    }
+}
+
+/// The tenant under which `expired.json` notes a block. While tenants are off, it has one time for all blocks.
+fn noted_tenant<'a>(meta: &'a BlockMeta, ages: &Ages) -> &'a str {
+    match ages {
+        Ages::OfCluster => TenantId::ANONYMOUS,
+        Ages::ByTenant(_) | Ages::Unknown => tenant_of(meta),
     }
 }
 

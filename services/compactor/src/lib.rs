@@ -16,9 +16,11 @@ mod merging;
 mod metrics;
 mod policy;
 mod progress;
+mod retention;
 mod sharing;
 mod sparing;
 mod status;
+mod tenancy;
 
 pub use compactor::{Compactor, Error};
 pub use config::{Clock, Config, Expiring, ForgetDeletions, Policy};

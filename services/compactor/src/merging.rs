@@ -7,14 +7,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use block::{Block, BlockMeta};
-use bucket::{BegunUpload, may_pass};
+use bucket::{BegunUpload, may_pass, tenant_of};
 use compaction::{Candidate, Job, Limits, Merge, MergeError, length_max, plan};
-use model::{DurationMs, Labels};
+use model::{DurationMs, Labels, TenantId, TimestampMs};
 use tracing::{info, warn};
 use ulid::Ulid;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::compactor::View;
+use crate::retention::stored_value;
 use crate::sparing::Applied;
 use crate::{Compactor, Error};
 
@@ -40,23 +41,37 @@ impl Drop for StopOnDrop {
 }
 
 impl Compactor {
-    /// Merges the blocks of the next job of this compactor. Returns false if there is none.
-    pub(crate) async fn merge_next(&mut self, view: &View) -> Result<bool, Error> {
+    /// Runs the next job of this compactor for each tenant, so that one listing of the bucket serves all tenants. Begins
+    /// no further job after `until`. Returns false if there is none.
+    pub(crate) async fn merge_next(&mut self, view: &View, until: TimestampMs) -> Result<bool, Error> {
         self.postponed.retain(|_, until| view.now < *until);
         let candidates: Vec<Candidate> = view.metas.values().filter_map(|meta| self.candidate(view, meta)).collect();
         let limits = Limits {
             settled: view.now - SETTLED_AFTER,
-            length_max: length_max(view.policy.retention),
             bytes_max: BYTES_MAX,
             blocks_max: BLOCKS_MAX,
             small_window_bytes: view.policy.small_window_bytes,
         };
-        let mut jobs = plan(&candidates, &limits);
-        self.config.metrics.pending_merges.set(i64::try_from(jobs.len()).unwrap_or(i64::MAX));
-        self.config.progress.set_pending(jobs.len());
-        jobs.retain(|job| !self.postponed.contains_key(&job.blocks[0].ulid) && (self.config.is_own_task)(hash(job)));
-        let Some(job) = jobs.into_iter().next() else { return Ok(false) };
-        self.run_job(view, job).await
+        let jobs = plan(&candidates, &limits);
+        let (planned, mut served) = (jobs.len(), BTreeSet::new());
+        self.show_pending(planned);
+        for job in jobs {
+            let tenant = tenant_of(&job.blocks[0]).to_owned();
+            if served.contains(&tenant) || !(self.config.is_own_task)(hash(&job)) || !self.run_job(view, job).await? {
+                continue;
+            }
+            served.insert(tenant);
+            self.show_pending(planned - served.len());
+            if (self.config.clock)() >= until {
+                break;
+            }
+        }
+        Ok(!served.is_empty())
+    }
+
+    fn show_pending(&self, merges: usize) {
+        self.config.metrics.pending_merges.set(i64::try_from(merges).unwrap_or(i64::MAX));
+        self.config.progress.set_pending(merges);
     }
 
     /// Runs a job unless it failed lately. Returns false if there was nothing to do.
@@ -90,7 +105,10 @@ impl Compactor {
         let is_raw = !bucket::is_downsampled(meta) && !bucket::foreign_labels(meta);
         let is_merged = !is_excluded && is_readable && is_raw && self.is_own(meta);
         let partitions = || bucket::partitions(meta).filter(|list| !list.is_all()).map(|list| list.ids().to_vec());
-        is_merged.then(|| Candidate { meta: meta.clone(), bytes: listed.bytes, partitions: partitions() })
+        // A merge deletes nothing, so a shorter retention counts at once.
+        let own = TenantId::new(tenant_of(meta)).and_then(|tenant| view.tenants.limits(&tenant).retention);
+        let length_max = length_max(view.policy.retention_of(stored_value(own)));
+        is_merged.then(|| Candidate { meta: meta.clone(), bytes: listed.bytes, partitions: partitions(), length_max })
     }
 
     async fn merge(&mut self, view: &View, job: Job) -> Result<(), Error> {

@@ -64,6 +64,7 @@ impl Policy {
             expiring: Expiring::OwnCluster,
             merged_delay: delete_delay,
             expired_delay: delete_delay,
+            keeps_deletions: false,
         })
     }
 
@@ -86,6 +87,7 @@ impl Policy {
             expiring: if is_shared { Expiring::OwnCluster } else { Expiring::All },
             merged_delay: if is_shared { DELETE_DELAY } else { LOCAL_DELETE_DELAY },
             expired_delay: DurationMs::ZERO,
+            keeps_deletions: false,
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use health::Problem;
 use model::{TimeRange, TimestampMs};
 use parking_lot::Mutex;
 use ulid::Ulid;
@@ -42,29 +43,33 @@ pub struct ProgressReport {
 
 /// Clones share the state.
 #[derive(Clone, Debug, Default)]
-pub struct Progress(Arc<Mutex<ProgressReport>>);
+pub struct Progress {
+    report: Arc<Mutex<ProgressReport>>,
+    /// Retentions that are about to get shorter, or are not applied.
+    retention_problems: Arc<Mutex<Vec<Problem>>>,
+}
 
 impl Progress {
     pub fn report(&self) -> ProgressReport {
-        self.0.lock().clone()
+        self.report.lock().clone()
     }
 
     pub(crate) fn begin_merge(&self, window: TimeRange, blocks: usize) {
-        self.0.lock().merge = Some(CurrentMerge { window, blocks, series: 0 });
+        self.report.lock().merge = Some(CurrentMerge { window, blocks, series: 0 });
     }
 
     pub(crate) fn add_series(&self, written: u64) {
-        if let Some(merge) = &mut self.0.lock().merge {
+        if let Some(merge) = &mut self.report.lock().merge {
             merge.series += written;
         }
     }
 
     pub(crate) fn end_merge(&self) {
-        self.0.lock().merge = None;
+        self.report.lock().merge = None;
     }
 
     pub(crate) fn set_pending(&self, merges: usize) {
-        self.0.lock().pending_merges = merges;
+        self.report.lock().pending_merges = merges;
     }
 
     pub(crate) fn set_damaged<'a>(&self, blocks: impl Iterator<Item = (&'a Ulid, &'a String)>) {
@@ -73,10 +78,18 @@ impl Progress {
             ulid: *ulid,
             problem: problem.chars().take(PROBLEM_CHARS_MAX).collect(),
         });
-        self.0.lock().damaged = damaged.collect();
+        self.report.lock().damaged = damaged.collect();
+    }
+
+    pub(crate) fn retention_problems(&self) -> Vec<Problem> {
+        self.retention_problems.lock().clone()
+    }
+
+    pub(crate) fn set_retention_problems(&self, problems: Vec<Problem>) {
+        *self.retention_problems.lock() = problems;
     }
 
     pub(crate) fn end_round(&self, at: TimestampMs) {
-        self.0.lock().last_round = Some(at);
+        self.report.lock().last_round = Some(at);
     }
 }

@@ -5,8 +5,10 @@ use proto::v1;
 use crate::{Progress, ProgressReport};
 
 impl Progress {
-    /// Lists blocks that are not merged because they are damaged.
+    /// Lists blocks that are not merged because they are damaged, and retentions that get shorter or are not applied.
     pub fn report_to(&self, health: &health::Registry) {
+        let progress = self.clone();
+        health.add_source(move || progress.retention_problems());
         let progress = self.clone();
         health.add_source(move || {
             progress.report().damaged.into_iter().map(|block| {

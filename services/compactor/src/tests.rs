@@ -2,6 +2,7 @@
 
 mod imports;
 mod store;
+mod tenants;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -44,6 +45,7 @@ fn policy() -> Policy {
         expiring: Expiring::OwnCluster,
         merged_delay: DELAY,
         expired_delay: DELAY,
+        keeps_deletions: false,
     }
 }
 
@@ -56,6 +58,9 @@ struct Place {
     map: watch::Sender<Arc<ClusterMap>>,
     /// Those that no block needs any more.
     forgotten: Arc<Mutex<Vec<u64>>>,
+    tenants: ::tenants::Tenants,
+    /// Of the next blocks.
+    tenant: String,
 }
 
 /// What a block says of itself.
@@ -80,6 +85,8 @@ impl Place {
             written,
             map: watch::Sender::default(),
             forgotten: Arc::default(),
+            tenants: ::tenants::Tenants::default(),
+            tenant: TenantId::ANONYMOUS.to_owned(),
         }
     }
 
@@ -126,7 +133,7 @@ impl Place {
             writer.add_series(labels, &[Chunk { encoding: ChunkEncoding::Xor, mint, maxt, data }]).unwrap();
             self.written.entry((*n).to_owned()).or_default().extend(samples);
         }
-        let labels = [("tenant_id".to_owned(), "anonymous".to_owned())].into();
+        let labels = [("tenant_id".to_owned(), self.tenant.clone())].into();
         let origin = Origin { labels, source: "narthex".to_owned(), extensions: Some(extensions), ..Origin::default() };
         writer.finish(origin).unwrap();
         bucket.upload(&folder.join(ulid.to_string()), ulid).await.unwrap();
@@ -142,6 +149,8 @@ impl Place {
             cluster: CLUSTER.to_owned(),
             holder: name.to_owned(),
             clock: Arc::new(move || TimestampMs(now.load(Ordering::SeqCst))),
+            wall_clock: Arc::new(|| TimestampMs::MIN),
+            tenants: self.tenants.clone(),
             policy: Arc::new(move || policy),
             is_own_task: Arc::new(|_| true),
             deletions: Deletions::new(self.map.subscribe()),
@@ -240,7 +249,9 @@ async fn a_compactor_that_is_killed_at_any_step_leaves_each_sample_readable_once
         let blocks = place.blocks().await;
         let (found, read_samples) = read(&blocks).await;
         assert_eq!(found, place.written, "killed at step {stop_at}");
-        assert!(blocks.missing(TimeRange::new(TimestampMs(0), TimestampMs(i64::MAX))).is_empty());
+        assert!(
+            blocks.missing(&TenantId::anonymous(), TimeRange::new(TimestampMs(0), TimestampMs(i64::MAX))).is_empty()
+        );
         assert_eq!(read_samples, count(&found), "killed at step {stop_at}: a merged block is read beside its sources");
 
         place.compact(policy()).await;
@@ -364,7 +375,9 @@ async fn blocks_expire_by_the_newest_and_not_by_a_clock_that_is_ahead() {
     let metrics = place.compact(with(30)).await;
     assert_eq!((place.names().await, metrics.expired_by_time.get()), (newest.to_vec(), 1));
     assert!(!place.keys().await.iter().any(|key| key.starts_with(&old.to_string())), "nothing of it is left");
-    assert_eq!(place.bucket().expired_before(CLUSTER).await.unwrap(), Some(2 * HOUR));
+    let expired = place.objects.get(&Key::from(format!("closed/{CLUSTER}/expired.json"))).await.unwrap();
+    assert_eq!(expired.bytes().await.unwrap(), "{\n  \"before\": 7200000\n}", "as released versions write it");
+    assert_eq!(place.bucket().retentions(CLUSTER).await.unwrap(), None);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -483,6 +496,17 @@ async fn deleted_samples_are_gone_from_all_blocks_and_the_deletion_is_forgotten(
         assert_eq!((read(&blocks).await.0, blocks.metas().len()), (place.written.clone(), 2), "{is_merged_before}");
         assert_eq!(*place.forgotten.lock(), [5], "{is_merged_before}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_compactor_that_keeps_deletions_applies_them_and_forgets_none() {
+    let mut place = Place::with_blocks().await;
+    place.map.send_replace(map_with(r#"{n="of group 1"}"#, 0, 8));
+    place.compact(Policy { keeps_deletions: true, ..policy() }).await;
+    place.written.remove("of group 1");
+    assert_eq!((read(&place.blocks().await).await.0, place.forgotten.lock().len()), (place.written.clone(), 0));
+    place.compact(policy()).await;
+    assert!(place.forgotten.lock().contains(&5));
 }
 
 #[tokio::test(flavor = "multi_thread")]

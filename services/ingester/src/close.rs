@@ -7,6 +7,8 @@
 //! deleted only after the manifest was read, because until then a manifest that lists them might still have been
 //! created.
 
+mod uploads;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -14,6 +16,7 @@ use std::time::Duration;
 
 use bucket::{Blocks, Created, Manifest as Stored, ManifestBlock};
 use cluster::{ClusterId, GenerationNumber, GroupId, Incarnation, Member, NodeId, Replica as ReplicaId};
+use futures::{StreamExt, TryStreamExt};
 use model::{DurationMs, TenantId, TimeRange, TimestampMs};
 use replication::closer::{self, Ask};
 use replication::manifest::{BlockName, Manifest};
@@ -21,14 +24,14 @@ use replication::range::end_of;
 use replication::replica::{Effects, SealReply};
 use replication::{Entry, Rules};
 use role_api::{Answer, Members, Unanswered};
-use storage::chain;
 use tokio::sync::Mutex;
-use tracing::{debug, error, info, warn};
+use tracing::{debug, info, warn};
 use ulid::Ulid;
 
-use crate::cut::{Cut, CutError};
+use crate::cut::CutError;
 use crate::group::Core;
 use crate::ingester::{LogFailed, log_failed};
+use crate::recent::ClosedBlocks;
 use crate::{Closed, Ingester};
 
 /// Timeout for a seal on another member.
@@ -37,6 +40,9 @@ const SEAL_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a member waits for each running member before it, while those close no range. After a pause or with a smaller
 /// window it is the turn of all members at once, and each would cut and upload every range.
 const OVERDUE_DELAY: DurationMs = DurationMs::mins(2);
+
+/// Blocks that are uploaded, looked for or deleted at the same time. An upload holds up to one part of a file in memory.
+const BLOCKS_AT_ONCE: usize = 8;
 
 type Step = closer::Step<Arc<batch::Batch>>;
 
@@ -183,11 +189,8 @@ impl Closer {
         for start in dropped.into_iter().filter(|(_, drop)| !drop.freed).map(|(start, _)| start) {
             let mut blocks = self.closed.get(start);
             if blocks.is_none() {
-                // If no block could be cut, only the head has the samples. Otherwise the blocks hold everything that is
-                // readable.
-                let is_cut = |manifest: &Manifest| manifest.holes.is_empty() || !manifest.blocks.is_empty();
-                let whole = self.read_manifest(start).await?.filter(is_cut);
-                blocks = whole.map(|manifest| manifest.blocks.into_iter().map(Ulid).collect());
+                let stored = self.read_stored(start).await?;
+                blocks = stored.as_ref().map(closed_blocks).transpose()?.map(Arc::new);
             }
             ranges.insert(start, blocks);
         }
@@ -279,7 +282,7 @@ impl Closer {
                 if matches!(&cut, Err(CloseError::Cut { source, .. }) if source.is_damage()) {
                     closing.core.damaged(start, self.now());
                 }
-                let (blocks, holes) = cut?;
+                let uploads::Uploaded { blocks, holes } = cut?;
                 let names = blocks.keys().copied().collect();
                 closing.cut = blocks;
                 let now = self.now();
@@ -300,13 +303,7 @@ impl Closer {
             }
             Ask::FindMetas(blocks) => {
                 let Some(start) = closing.core.range() else { return Ok((Vec::new(), attempt)) };
-                self.blocks.refresh().await?;
-                for block in blocks.iter().map(|block| Ulid(*block)) {
-                    // After a long absence it may have been merged with others, or be gone on purpose.
-                    if !self.blocks.has(block).await? && !self.is_deleted(start, block).await? {
-                        return Err(CloseError::MissingBlock { start, block });
-                    }
-                }
+                self.find_blocks(start, &blocks).await?;
                 self.remove_left_overs(start, &blocks).await?;
                 let now = self.now();
                 let next = self.step(|replica| closing.core.metas_found(replica, attempt, true, now)).await?;
@@ -315,12 +312,7 @@ impl Closer {
                 Ok(next)
             }
             Ask::Delete(blocks) => {
-                for block in blocks {
-                    // After a failure the block is a left-over, which is deleted once the manifest was read.
-                    if let Err(e) = self.blocks.delete(Ulid(block)).await {
-                        warn!(block_ulid = %Ulid(block), error = %chain(&e), "delete unused block failed");
-                    }
-                }
+                self.delete_unlisted(blocks.into_iter().map(Ulid).collect()).await;
                 Ok((Vec::new(), attempt))
             }
         }
@@ -356,16 +348,36 @@ impl Closer {
     }
 
     async fn read_manifest(&self, start: TimestampMs) -> Result<Option<Manifest>, CloseError> {
-        let stored = self.blocks.bucket().manifest(&cluster_text(self.cluster), self.ingester.group.0, start.0).await?;
-        stored.as_ref().map(from_stored).transpose()
+        self.read_stored(start).await?.as_ref().map(from_stored).transpose()
     }
 
-    /// Whether the compactor deleted a block, because of its age or because all of its samples were deleted.
-    async fn is_deleted(&self, start: TimestampMs, block: Ulid) -> Result<bool, CloseError> {
+    async fn read_stored(&self, start: TimestampMs) -> Result<Option<Stored>, CloseError> {
+        Ok(self.blocks.bucket().manifest(&cluster_text(self.cluster), self.ingester.group.0, start.0).await?)
+    }
+
+    /// Checks that the bucket has these blocks of a manifest. After a long absence they may have been merged with
+    /// others, or be gone because of their age or because all of their samples were deleted.
+    async fn find_blocks(&self, start: TimestampMs, blocks: &[BlockName]) -> Result<(), CloseError> {
         let (bucket, cluster) = (self.blocks.bucket(), cluster_text(self.cluster));
-        let before = bucket.expired_before(&cluster).await?;
-        let has_expired = before.is_some_and(|before| end_of(start).0 <= before);
-        Ok(has_expired || bucket.is_emptied(&cluster, block).await?)
+        let look = |block| async move { bucket.has(Ulid(block)).await.map(|has| (!has).then_some(Ulid(block))) };
+        let looking = futures::stream::iter(blocks.to_vec()).map(look).buffered(BLOCKS_AT_ONCE);
+        let absent: Vec<Option<Ulid>> = looking.try_collect().await?;
+        // Afterwards, so that it has the merged blocks of those that are gone.
+        self.blocks.refresh().await?;
+        if absent.iter().all(Option::is_none) {
+            return Ok(());
+        }
+        let listed = self.read_stored(start).await?.into_iter().flat_map(|stored| stored.blocks);
+        let tenants: BTreeMap<Ulid, String> = listed.filter_map(|b| Some((b.ulid.parse().ok()?, b.tenant))).collect();
+        let expired = bucket.expired(&cluster).await?;
+        for block in absent.into_iter().flatten() {
+            let is_replaced =
+                |tenant: &String| self.blocks.is_merged(tenant, block) || expired.covers(tenant, end_of(start).0);
+            if !tenants.get(&block).is_some_and(is_replaced) && !bucket.is_emptied(&cluster, block).await? {
+                return Err(CloseError::MissingBlock { start, block });
+            }
+        }
+        Ok(())
     }
 
     /// Records the holes that a manifest lists in the cluster map. This must succeed before the range is dropped,
@@ -410,6 +422,7 @@ impl Closer {
         let whole = self.blocks.metas().into_iter().filter(is_ours).map(|meta| meta.ulid);
         let scratch = self.scratch_of(start);
         let marked = marked_blocks(&scratch).map_err(|source| CloseError::Scratch { path: scratch.clone(), source })?;
+        let listed: BTreeSet<&BlockName> = listed.iter().collect();
         let left: BTreeSet<Ulid> = whole.chain(marked).filter(|ulid| !listed.contains(&ulid.0)).collect();
         for ulid in left {
             warn!(block_ulid = %ulid, "block of an unfinished attempt removed");
@@ -439,73 +452,6 @@ impl Closer {
         }})
     }
 
-    /// Cuts and uploads a block for each tenant that has samples. Also returns the tenants with damaged chunks that
-    /// were skipped.
-    async fn cut_all(
-        &self,
-        range: TimeRange,
-        skip_damaged: bool,
-    ) -> Result<(BTreeMap<BlockName, ManifestBlock>, Vec<TenantId>), CloseError> {
-        if self.discards {
-            return Ok((BTreeMap::new(), Vec::new()));
-        }
-        let folder = self.scratch_of(range.mint);
-        let failed = |source| CloseError::Scratch { path: folder.clone(), source };
-        std::fs::create_dir_all(&folder).map_err(failed)?;
-        clean_folder(&folder).map_err(failed)?;
-        let mut uploads = Vec::new();
-        let cut = self.cut_each(range, skip_damaged, &folder, &mut uploads).await;
-        if cut.is_err() {
-            // The files could keep a disk full that had no room for them, and the next attempt uses other names. No
-            // manifest lists these blocks yet. Their markers stay, because an upload may still be in progress.
-            if let Err(e) = clean_folder(&folder) {
-                warn!(folder = %folder.display(), error = %e, "clean scratch folder failed");
-            }
-            for ulid in uploads {
-                if let Err(e) = self.blocks.delete(ulid).await {
-                    warn!(block_ulid = %ulid, error = %chain(&e), "delete block of a failed attempt failed");
-                }
-            }
-        }
-        cut
-    }
-
-    /// Adds the blocks whose upload was started to `uploads`, also if it fails.
-    async fn cut_each(
-        &self,
-        range: TimeRange,
-        skip_damaged: bool,
-        folder: &Path,
-        uploads: &mut Vec<Ulid>,
-    ) -> Result<(BTreeMap<BlockName, ManifestBlock>, Vec<TenantId>), CloseError> {
-        let failed = |source| CloseError::Scratch { path: folder.to_owned(), source };
-        let mut blocks = BTreeMap::new();
-        let mut holes = Vec::new();
-        for tenant in self.ingester.head().tenants() {
-            let ulid = Ulid::new();
-            let (head, owner, scratch) = (self.ingester.head().clone(), tenant.clone(), folder.to_owned());
-            let (partition_count, extensions) = (self.ingester.partition_count, self.extensions(range.mint));
-            let cut = tokio::task::spawn_blocking(move || {
-                Cut { head: &head, tenant: &owner, range, skip_damaged, partition_count, extensions }
-                    .write(&scratch, ulid)
-            });
-            let written = cut.await?.map_err(|source| CloseError::Cut { tenant: tenant.clone(), source })?;
-            if let Some(meta) = written.block {
-                uploads.push(ulid);
-                let bytes = self.blocks.upload(&folder.join(ulid.to_string()), meta).await?;
-                clean_folder(folder).map_err(failed)?;
-                let block = ManifestBlock { ulid: ulid.to_string(), tenant: tenant.to_string(), bytes };
-                blocks.insert(ulid.0, block);
-            }
-            if written.skipped_chunks > 0 {
-                let (start, chunks) = (range.mint.0, written.skipped_chunks);
-                error!(%tenant, start, chunks, "chunks cannot be read on any member; the range has a hole");
-                holes.push(tenant);
-            }
-        }
-        Ok((blocks, holes))
-    }
-
     /// Frees closed ranges that the head has kept long enough for running queries.
     async fn free(&self, core: &closer::Closer, held: BTreeSet<TimestampMs>) -> Result<(), CloseError> {
         let now = self.now();
@@ -533,12 +479,12 @@ impl Closer {
 }
 
 /// The blocks that have a marker, or files, in `folder`.
-fn marked_blocks(folder: &Path) -> std::io::Result<Vec<Ulid>> {
+fn marked_blocks(folder: &Path) -> std::io::Result<BTreeSet<Ulid>> {
     let entries = match std::fs::read_dir(folder) {
-        Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(Vec::new()),
+        Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(BTreeSet::new()),
         entries => entries?,
     };
-    let mut found = Vec::new();
+    let mut found = BTreeSet::new();
     for entry in entries {
         found.extend(ulid_of(&entry?));
     }
@@ -553,9 +499,7 @@ fn ulid_of(entry: &std::fs::DirEntry) -> Option<Ulid> {
 /// Deletes everything in a scratch folder except markers. Block folders become empty, which makes them markers.
 fn clean_folder(folder: &Path) -> std::io::Result<()> {
     for ulid in marked_blocks(folder)? {
-        for entry in std::fs::read_dir(folder.join(ulid.to_string()))? {
-            remove(&entry?)?;
-        }
+        empty_folder(&folder.join(ulid.to_string()))?;
     }
     for entry in std::fs::read_dir(folder)? {
         let entry = entry?;
@@ -564,6 +508,10 @@ fn clean_folder(folder: &Path) -> std::io::Result<()> {
         }
     }
     Ok(())
+}
+
+fn empty_folder(folder: &Path) -> std::io::Result<()> {
+    std::fs::read_dir(folder)?.try_for_each(|entry| remove(&entry?))
 }
 
 fn remove(entry: &std::fs::DirEntry) -> std::io::Result<()> {
@@ -595,6 +543,17 @@ fn to_stored(manifest: &Manifest, cut: &BTreeMap<BlockName, ManifestBlock>) -> S
         blocks: manifest.blocks.iter().map(block).collect(),
         holes: manifest.holes.iter().map(TenantId::to_string).collect(),
     }
+}
+
+fn closed_blocks(stored: &Stored) -> Result<ClosedBlocks, CloseError> {
+    let malformed = |_| CloseError::MalformedManifest { start: TimestampMs(stored.start), what: "a block's name" };
+    // If no block could be cut, only the head has the samples. Otherwise the blocks hold everything that is readable.
+    let mut by_tenant: ClosedBlocks = stored.holes.iter().map(|tenant| (tenant.clone(), None)).collect();
+    for block in &stored.blocks {
+        let blocks = by_tenant.entry(block.tenant.clone()).or_default().get_or_insert_default();
+        blocks.push(block.ulid.parse().map_err(malformed)?);
+    }
+    Ok(by_tenant)
 }
 
 fn from_stored(stored: &Stored) -> Result<Manifest, CloseError> {

@@ -3,12 +3,12 @@
 //! A closed range stays in the head for half an hour, because queriers in other processes may not know its blocks yet.
 //! A querier in the same process knows them, and need not read the range twice.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use bucket::Blocks;
 use futures::future::BoxFuture;
-use model::TimestampMs;
+use model::{TenantId, TimestampMs};
 use parking_lot::Mutex;
 use replication::range::end_of;
 use storage::{
@@ -18,25 +18,30 @@ use ulid::Ulid;
 
 use crate::Ingester;
 
-/// The closed ranges that are still in the head, by start, with the blocks that hold all samples of the range. `None`
-/// if there are no such blocks, or they are unknown. [`crate::Closer`] updates this.
+/// The blocks that hold all samples of a range, by tenant. `None` if a tenant has samples that could not be cut.
+pub(crate) type ClosedBlocks = HashMap<String, Option<Vec<Ulid>>>;
+
+/// The closed ranges that are still in the head, by start, with their blocks. `None` if these are unknown.
+/// [`crate::Closer`] updates this.
 #[derive(Default)]
-pub struct Closed(Mutex<BTreeMap<TimestampMs, Option<Vec<Ulid>>>>);
+pub struct Closed(Mutex<BTreeMap<TimestampMs, Option<Arc<ClosedBlocks>>>>);
 
 impl Closed {
-    pub(crate) fn get(&self, start: TimestampMs) -> Option<Vec<Ulid>> {
+    pub(crate) fn get(&self, start: TimestampMs) -> Option<Arc<ClosedBlocks>> {
         self.0.lock().get(&start).cloned().flatten()
     }
 
-    pub(crate) fn set(&self, ranges: BTreeMap<TimestampMs, Option<Vec<Ulid>>>) {
+    pub(crate) fn set(&self, ranges: BTreeMap<TimestampMs, Option<Arc<ClosedBlocks>>>) {
         *self.0.lock() = ranges;
     }
 
-    /// Returns the time before which `blocks` have all samples of the head. Ranges are closed in order, so this is a
-    /// single time.
-    fn until(&self, blocks: &Blocks) -> TimestampMs {
+    /// Returns the time before which `blocks` have all of the tenant's samples of the head. Ranges are closed in order,
+    /// so this is a single time.
+    fn until(&self, tenant: &TenantId, blocks: &Blocks) -> TimestampMs {
+        let are_open = |own: &Option<Vec<Ulid>>| own.as_ref().is_some_and(|own| blocks.are_open(own));
+        let is_in_blocks = |of: &Arc<ClosedBlocks>| of.get(tenant.as_str()).is_none_or(are_open);
         let ranges = self.0.lock();
-        let in_blocks = ranges.iter().take_while(|(_, of)| of.as_ref().is_some_and(|of| blocks.are_open(of)));
+        let in_blocks = ranges.iter().take_while(|(_, of)| of.as_ref().is_some_and(is_in_blocks));
         in_blocks.last().map_or(TimestampMs::MIN, |(start, _)| end_of(*start))
     }
 }
@@ -52,7 +57,8 @@ pub struct Recent {
 
 impl Queryable for Recent {
     fn select(&self, request: SelectRequest) -> Selection {
-        self.ingester.select_since(request, self.closed.until(&self.blocks))
+        let since = self.closed.until(&request.tenant, &self.blocks);
+        self.ingester.select_since(request, since)
     }
 
     fn revision(&self, request: &RevisionRequest) -> BoxFuture<'static, Option<Revision>> {

@@ -1,25 +1,27 @@
 //! The blocks of the bucket: which exist, which are open, and which cannot be read.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
-use block::{Block, BlockMeta, BlockSource, HeaderError, IndexHeader, MatchCache, ReadError};
+use block::{Block, BlockMeta, BlockSource, MatchCache, ReadError};
 use bucket::{
-    Bucket, Follower, Foreign, ManifestBlock, Readers, belongs, foreign_labels, imported_block, is_downsampled,
-    may_pass, substitutes, superseded,
+    Bucket, Follower, ManifestBlock, Readers, Tenancy, belongs, foreign_labels, imported_block, is_downsampled,
+    may_pass,
 };
 use cluster::GroupId;
 use futures::StreamExt;
 use model::{TenantId, TimeRange, TimestampMs};
 use parking_lot::Mutex;
-use prometheus_client::metrics::counter::Counter;
 use role_api::{Index, IndexEntry};
 use tokio::time::Instant;
 use tracing::warn;
 use ulid::Ulid;
 
 use crate::Metrics;
+use crate::headers::Headers;
+use crate::listing::{Listing, Open, Unreadable};
 use crate::reads::CountedBlock;
 
 /// Names of deleted blocks that are remembered. Ingesters name a block for a day.
@@ -38,8 +40,7 @@ pub(crate) type ClusterName = Arc<dyn Fn() -> Option<String> + Send + Sync>;
 pub(crate) struct Catalog {
     bucket: Bucket,
     follower: Follower,
-    /// The folder of the index headers.
-    headers: PathBuf,
+    headers: Arc<Headers>,
     cluster: ClusterName,
     open_max: usize,
     metrics: Metrics,
@@ -49,60 +50,6 @@ pub(crate) struct Catalog {
     /// Held until the thread that opens a block has ended, so that only one writes its header.
     opening: Vec<Arc<tokio::sync::Mutex<()>>>,
     readers: Arc<Readers>,
-}
-
-#[derive(Default)]
-struct Listing {
-    /// Blocks that are not marked for deletion.
-    listed: BTreeMap<Ulid, Arc<BlockMeta>>,
-    /// Downsampled copies that Thanos made. They do not replace the original blocks, and no query reads them.
-    copies: BTreeMap<Ulid, Arc<BlockMeta>>,
-    foreign: Foreign,
-    /// Blocks that are gone because they have expired, or their samples were deleted.
-    deleted: BTreeSet<Ulid>,
-    /// Blocks that are not read, because a merged block has their samples; each with that block.
-    superseded: BTreeMap<Ulid, Ulid>,
-    /// For each block that was merged, also if it is deleted: a block that contains it.
-    substitutes: BTreeMap<Ulid, Ulid>,
-    unreadable: BTreeMap<Ulid, Unreadable>,
-    /// How often reading each block has failed because of its content.
-    failures: BTreeMap<Ulid, u32>,
-    /// Listed blocks of which a file was not found.
-    absent: BTreeSet<Ulid>,
-    open: BTreeMap<Ulid, Open>,
-    /// Number of uses of open blocks so far.
-    uses: u64,
-    /// Start time of the last successful listing.
-    listed_at: Option<Instant>,
-}
-
-struct Open {
-    block: Arc<Block>,
-    last_use: u64,
-}
-
-#[derive(Clone)]
-struct Unreadable {
-    meta: Option<Arc<BlockMeta>>,
-    reason: String,
-    /// The next refresh tries again.
-    retry: bool,
-}
-
-impl Listing {
-    fn counts(&self) -> [usize; 2] {
-        [self.listed.len(), self.unreadable.len()]
-    }
-
-    /// Selects the blocks to read.
-    fn find_superseded(&mut self) {
-        let is_readable = |meta: &&BlockMeta| !self.unreadable.contains_key(&meta.ulid);
-        let readable = || self.listed.values().map(|meta| &**meta).filter(is_readable);
-        let unreadable = self.unreadable.values().filter_map(|block| block.meta.as_deref());
-        let superseded = superseded(readable(), readable().chain(unreadable));
-        let substitutes = substitutes(readable());
-        (self.superseded, self.substitutes) = (superseded, substitutes);
-    }
 }
 
 /// An open block, and the requested blocks whose data it holds.
@@ -129,7 +76,8 @@ impl Catalog {
     ) -> Catalog {
         let opening = (0..OPENING_LOCKS).map(|_| Arc::default()).collect();
         let (matches, known) = (Arc::default(), Mutex::default());
-        let follower = Follower::new(bucket.clone());
+        let (follower, headers) =
+            (Follower::new(bucket.clone()), Arc::new(Headers::new(headers, metrics.headers.clone())));
         Catalog { bucket, follower, headers, cluster, open_max, metrics, matches, known, opening, readers }
     }
 
@@ -145,26 +93,7 @@ impl Catalog {
         })?;
         let there: BTreeSet<Ulid> = survey.iter().map(|block| block.ulid).collect();
         let listed: BTreeSet<Ulid> = survey.iter().filter(|b| !b.marked_for_deletion).map(|b| b.ulid).collect();
-        let (new, gone): (Vec<Ulid>, Vec<Ulid>) = {
-            let mut known = self.known.lock();
-            let gone = known.open.keys().filter(|ulid| !there.contains(ulid)).copied().collect();
-            let before = known.counts();
-            known.absent.retain(|ulid| there.contains(ulid));
-            known.listed.retain(|ulid, _| listed.contains(ulid));
-            known.copies.retain(|ulid, _| listed.contains(ulid));
-            known.open.retain(|ulid, _| there.contains(ulid));
-            known.deleted.retain(|ulid| !there.contains(ulid));
-            known.failures.retain(|ulid, _| there.contains(ulid));
-            known.unreadable.retain(|ulid, block| there.contains(ulid) && !block.retry);
-            if known.counts() != before {
-                known.find_superseded();
-            }
-            let is_listed = |ulid: &Ulid| known.listed.contains_key(ulid) || known.copies.contains_key(ulid);
-            let seen = |ulid: &Ulid| is_listed(ulid) || known.unreadable.contains_key(ulid);
-            (listed.into_iter().filter(|ulid| !seen(ulid)).collect(), gone)
-        };
-        gone.into_iter().for_each(|ulid| self.remove_header(ulid));
-        let has_new = !new.is_empty();
+        let new = self.known.lock().begin(&listed);
         let mut reading = futures::stream::iter(new)
             .map(|ulid| async move { (ulid, self.bucket.meta(ulid).await) })
             .buffer_unordered(self.bucket.meta_reads_max());
@@ -178,30 +107,47 @@ impl Catalog {
                     let reason = "it has external labels, which this version does not add on reading".to_owned();
                     self.mark_unreadable(ulid, Unreadable { meta: Some(Arc::new(meta)), reason, retry: false });
                 }
-                Ok(Some(meta)) => drop(self.known.lock().listed.insert(ulid, Arc::new(meta))),
+                Ok(Some(meta)) => self.known.lock().add(ulid, Arc::new(meta)),
                 Err(e) => {
                     let unreadable = Unreadable { meta: None, reason: storage::chain(&e), retry: may_pass(&e) };
                     self.mark_unreadable(ulid, unreadable);
                 }
             }
         }
+        self.update_tenants().await;
+        let (is_first, gone) = {
+            let mut known = self.known.lock();
+            (known.listed_at.is_none(), known.finish(there.clone(), &listed))
+        };
+        self.update_tenants().await;
+        // Blocks may have been deleted while the store was stopped.
+        let stored = if is_first { self.headers.stored() } else { Vec::new() };
+        gone.into_iter().chain(stored).filter(|ulid| !there.contains(ulid)).for_each(|ulid| self.headers.remove(ulid));
+        let tenancy = self.bucket.tenancy();
         let mut known = self.known.lock();
-        if has_new {
-            known.find_superseded();
-        }
-        let unreadable = known.unreadable.values().filter_map(|block| block.meta.as_ref());
-        let all = known.listed.values().chain(known.copies.values()).chain(unreadable);
-        known.foreign = Foreign::find(all.map(|meta| &**meta), &folders);
+        known.find_foreign(&folders, tenancy);
         known.listed_at = Some(began);
         self.update_metrics(&known);
         Ok(())
     }
 
+    /// Requests get the lock between two tenants.
+    async fn update_tenants(&self) {
+        while self.known.lock().update_next_tenant() {
+            tokio::task::yield_now().await;
+        }
+    }
+
+    /// Age of the listing; `None` before the first one.
+    pub(crate) fn age(&self) -> Option<Duration> {
+        self.known.lock().listed_at.map(|at| at.elapsed())
+    }
+
     fn update_metrics(&self, known: &Listing) {
         let count = |n: usize| i64::try_from(n).unwrap_or(i64::MAX);
-        self.metrics.blocks.set(count(known.listed.len()));
+        self.metrics.blocks.set(count(known.listed().len()));
         self.metrics.blocks_open.set(count(known.open.len()));
-        self.metrics.blocks_unreadable.set(count(known.unreadable.len()));
+        self.metrics.blocks_unreadable.set(count(known.unreadable().len()));
     }
 
     /// Makes the next refresh list the whole bucket.
@@ -212,7 +158,7 @@ impl Catalog {
     /// A listed block that is not found shows that the listing is out of date. A damaged block counts once.
     fn on_absent(&self, ulid: Ulid) {
         let mut known = self.known.lock();
-        if known.listed.contains_key(&ulid) && known.absent.insert(ulid) {
+        if known.listed().contains_key(&ulid) && known.absent.insert(ulid) {
             self.list_whole_next();
         }
     }
@@ -224,35 +170,35 @@ impl Catalog {
 
     /// The blocks of a tenant in a range; `None` before the first listing.
     pub(crate) fn index(&self, tenant: &TenantId, range: TimeRange) -> Option<Index> {
+        let (cluster, tenancy) = ((self.cluster)(), self.bucket.tenancy());
         let known = self.known.lock();
         let age = known.listed_at?.elapsed();
-        let cluster = (self.cluster)();
-        let entry = |ulid: &Ulid, meta: Option<&BlockMeta>, unreadable: Option<String>| IndexEntry {
+        let entry = |ulid: Ulid, meta: Option<&BlockMeta>, unreadable: Option<String>| IndexEntry {
             block: ulid.0,
             origin: meta.and_then(|meta| origin(meta, cluster.as_deref()?)),
             // An unreadable block may have samples of any time.
             range: meta.map_or(TimeRange::new(TimestampMs::MIN, TimestampMs::MAX), BlockMeta::range),
             unreadable,
         };
-        let is_read = |meta: &BlockMeta| {
-            !known.superseded.contains_key(&meta.ulid) && !known.deleted.contains(&meta.ulid) && !foreign_labels(meta)
-        };
-        let is_theirs = |meta: &BlockMeta| belongs(meta, tenant) && meta.range().overlaps(&range) && is_read(meta);
-        let failed = known.unreadable.iter().filter(|(_, block)| block.meta.as_deref().is_none_or(is_theirs));
-        let mut entries: BTreeMap<Ulid, IndexEntry> = failed
-            .map(|(ulid, block)| (*ulid, entry(ulid, block.meta.as_deref(), Some(block.reason.clone()))))
-            .collect();
-        let mut imported = Vec::new();
-        for (ulid, meta) in known.listed.iter().filter(|(_, meta)| is_theirs(meta)) {
-            imported.extend(imported_block(meta).filter(|_| !entries.contains_key(ulid)));
-            entries.entry(*ulid).or_insert_with(|| entry(ulid, Some(meta), None));
+        let is_read = |meta: &BlockMeta| !known.deleted.contains(&meta.ulid) && !foreign_labels(meta);
+        let (blocks, mut entries, mut imported) = (known.by_tenant(), Vec::new(), Vec::new());
+        let unknown = blocks.unknown().iter().copied().take_while(|_| tenancy == Tenancy::Off);
+        for ulid in blocks.lacking(tenant.as_str(), range).chain(unknown) {
+            let Unreadable { meta, reason, .. } = &known.unreadable()[&ulid];
+            if meta.as_deref().is_none_or(is_read) {
+                entries.push(entry(ulid, meta.as_deref(), Some(reason.clone())));
+            }
         }
-        Some(Index {
-            entries: entries.into_values().collect(),
-            age,
-            imported,
-            foreign: known.foreign.of(tenant, range),
-        })
+        if tenancy == Tenancy::On && !blocks.unknown().is_empty() {
+            entries.push(entry(Ulid(IndexEntry::UNNAMED), None, Some("its tenant is not known".to_owned())));
+        }
+        for meta in blocks.wanted(tenant.as_str(), range).filter(|meta| is_read(meta)) {
+            imported.extend(imported_block(meta));
+            entries.push(entry(meta.ulid, Some(meta), None));
+        }
+        entries.sort_unstable_by_key(|entry| entry.block);
+        imported.sort_unstable_by_key(|imported| imported.block);
+        Some(Index { entries, age, imported, foreign: known.foreign.of(tenant, range, tenancy) })
     }
 
     /// Whether the last listing had each of these blocks, or a compacted block that contains it.
@@ -263,25 +209,22 @@ impl Catalog {
     /// The listed block that is read for this name.
     pub(crate) fn served_for(&self, name: Ulid) -> Option<Arc<BlockMeta>> {
         let known = self.known.lock();
-        let substitute = known.superseded.get(&name).or_else(|| known.substitutes.get(&name));
-        known.listed.get(substitute.unwrap_or(&name)).cloned()
+        known.listed().get(&known.substitute(name).unwrap_or(name)).cloned()
     }
 
     pub(crate) fn has(&self, ulid: Ulid) -> bool {
         let known = self.known.lock();
-        known.listed.contains_key(&ulid)
-            || known.substitutes.contains_key(&ulid)
-            || known.unreadable.contains_key(&ulid)
+        known.listed().contains_key(&ulid) || known.substitute(ulid).is_some() || known.unreadable().contains_key(&ulid)
     }
 
     /// Whether a block that ends at `maxt` is gone because it has expired, or its samples were deleted. If the bucket
     /// cannot say, the block counts as missing.
-    pub(crate) async fn is_deleted(&self, ulid: Ulid, maxt: i64) -> bool {
+    pub(crate) async fn is_deleted(&self, tenant: &TenantId, ulid: Ulid, maxt: i64) -> bool {
         if self.known.lock().deleted.contains(&ulid) {
             return true;
         }
         let Some(cluster) = (self.cluster)() else { return false };
-        if !self.bucket.is_deleted_on_purpose(&cluster, ulid, maxt).await.unwrap_or(false) {
+        if !self.bucket.is_deleted_on_purpose(&cluster, tenant.as_str(), ulid, maxt).await.unwrap_or(false) {
             return false;
         }
         let mut known = self.known.lock();
@@ -293,14 +236,14 @@ impl Catalog {
     }
 
     /// Whether a block that cannot be opened was deleted on purpose since the last listing.
-    async fn was_just_deleted(&self, name: Ulid) -> bool {
+    async fn was_just_deleted(&self, tenant: &TenantId, name: Ulid) -> bool {
         let listed = {
             let known = self.known.lock();
-            let ulid = known.substitutes.get(&name).unwrap_or(&name);
-            known.listed.get(ulid).or_else(|| known.unreadable.get(ulid)?.meta.as_ref()).cloned()
+            let ulid = known.substitute(name).unwrap_or(name);
+            known.listed().get(&ulid).or_else(|| known.unreadable().get(&ulid)?.meta.as_ref()).cloned()
         };
         match listed {
-            Some(meta) => self.is_deleted(meta.ulid, meta.max_time).await,
+            Some(meta) => belongs(&meta, tenant) && self.is_deleted(tenant, meta.ulid, meta.max_time).await,
             None => self.known.lock().deleted.contains(&name),
         }
     }
@@ -309,7 +252,7 @@ impl Catalog {
     pub(crate) async fn open_all(&self, tenant: &TenantId, names: Vec<Ulid>) -> Opened {
         let open = |name| async move {
             let block = self.open_or_substitute(tenant, name).await;
-            (name, block.is_none() && self.was_just_deleted(name).await, block)
+            (name, block.is_none() && self.was_just_deleted(tenant, name).await, block)
         };
         let mut opening = futures::stream::iter(names).map(open).buffer_unordered(OPENING_MAX);
         let (mut opened, mut deleted) = (BTreeMap::<Ulid, Serving>::new(), Vec::new());
@@ -323,10 +266,7 @@ impl Catalog {
     }
 
     async fn open_or_substitute(&self, tenant: &TenantId, name: Ulid) -> Option<Arc<Block>> {
-        let substitute = {
-            let known = self.known.lock();
-            known.superseded.get(&name).or_else(|| known.substitutes.get(&name)).copied()
-        };
+        let substitute = self.known.lock().substitute(name);
         let candidates = [substitute, Some(name)];
         for ulid in candidates.into_iter().flatten() {
             let block = self.open(ulid).await.filter(|block| belongs(block.meta(), tenant));
@@ -345,7 +285,7 @@ impl Catalog {
             let mut known = self.known.lock();
             known.uses += 1;
             let use_number = known.uses;
-            if known.unreadable.contains_key(&ulid) {
+            if known.unreadable().contains_key(&ulid) {
                 return None;
             }
             if let Some(open) = known.open.get_mut(&ulid) {
@@ -353,10 +293,9 @@ impl Catalog {
                 return Some(open.block.clone());
             }
         }
-        let (source, path) = (self.source(ulid), self.header_path(ulid));
-        let headers = self.metrics.headers.clone();
+        let (source, headers) = (self.source(ulid), self.headers.clone());
         // The thread has the lock, because it goes on if the query gives up.
-        let opened = self.readers.run(move || (open_block(source, &path, &headers), lock)).await;
+        let opened = self.readers.run(move || (headers.open_block(ulid, source), lock)).await;
         let Ok((opened, _lock)) = opened else {
             warn!(block_ulid = %ulid, "opening a block panicked");
             return None;
@@ -408,63 +347,22 @@ impl Catalog {
             let failures = known.failures.entry(ulid).or_default();
             *failures += u32::from(!may_pass(e));
             let is_first = *failures <= 1;
-            (known.listed.get(&ulid).cloned(), is_first)
+            let open = || known.open.get(&ulid).map(|open| Arc::new(open.block.meta().clone()));
+            let before = || known.unreadable().get(&ulid)?.meta.clone();
+            (known.listed().get(&ulid).cloned().or_else(open).or_else(before), is_first)
         };
         // The header may be at fault, and not the block. So the header is removed, and the next refresh gives the block
         // a second chance.
         self.mark_unreadable(ulid, Unreadable { meta, reason: storage::chain(e), retry: is_first });
-        self.remove_header(ulid);
+        self.headers.remove(ulid);
     }
 
     fn mark_unreadable(&self, ulid: Ulid, unreadable: Unreadable) {
         warn!(block_ulid = %ulid, error = %unreadable.reason, retry = unreadable.retry, "block cannot be read");
         let mut known = self.known.lock();
-        known.open.remove(&ulid);
-        known.unreadable.insert(ulid, unreadable);
-        if known.substitutes.values().any(|by| *by == ulid) {
-            // The blocks that were merged into it are read again, if they still exist.
-            known.find_superseded();
-        }
+        known.mark_unreadable(ulid, unreadable);
         self.update_metrics(&known);
     }
-
-    fn header_path(&self, ulid: Ulid) -> PathBuf {
-        self.headers.join(ulid.to_string())
-    }
-
-    fn remove_header(&self, ulid: Ulid) {
-        match std::fs::remove_file(self.header_path(ulid)) {
-            Err(e) if e.kind() != std::io::ErrorKind::NotFound => {
-                warn!(block_ulid = %ulid, error = %e, "index header could not be removed");
-            }
-            _ => {}
-        }
-    }
-}
-
-fn open_block(source: Arc<dyn BlockSource>, path: &Path, created: &Counter) -> Result<Block, ReadError> {
-    match open_with_header(source.clone(), path, created) {
-        Ok(block) => return Ok(block),
-        // The cache may have got damaged bytes, and passed them on to the header.
-        Err(HeaderError::Block(e)) if source.has_cache() && e.class() == storage::ErrorClass::Corrupt => {
-            source.discard_cached();
-            drop(std::fs::remove_file(path));
-        }
-        Err(HeaderError::Block(e)) => return Err(e),
-        Err(e) => warn!(error = storage::chain(&e), "index header could not be stored; the block is read without it"),
-    }
-    let meta = Arc::new(Block::read_meta(&*source)?);
-    Block::open_known(source, meta)
-}
-
-/// Opens a block with its index header, which is created if it is missing or damaged.
-fn open_with_header(source: Arc<dyn BlockSource>, path: &Path, created: &Counter) -> Result<Block, HeaderError> {
-    if let Ok(header) = IndexHeader::open(path, source.clone()) {
-        return Ok(header.into_block()?);
-    }
-    IndexHeader::write(&*source, path)?;
-    created.inc();
-    Ok(IndexHeader::open(path, source)?.into_block()?)
 }
 
 fn is_absent(e: &ReadError) -> bool {

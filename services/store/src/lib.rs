@@ -5,6 +5,9 @@
 //! block. A block that cannot be read is reported with the reason. Memory and concurrent requests are limited.
 
 mod catalog;
+mod headers;
+mod listing;
+mod manifests;
 mod metrics;
 mod readiness;
 mod reads;

@@ -1,6 +1,6 @@
 //! Answers the requests of queriers.
 
-use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,6 +21,7 @@ use ulid::Ulid;
 
 use crate::Metrics;
 use crate::catalog::{Catalog, ClusterName, Opened};
+use crate::manifests::{ManifestCache, blocks_of};
 
 /// Blocks that are read at the same time: enough to keep the bucket busy.
 const THREADS_MAX: usize = 64;
@@ -28,9 +29,6 @@ const THREADS_MAX: usize = 64;
 /// While a deletion is in force, the whole bucket is listed after this many refreshes. The deletion ends when its blocks are
 /// gone, and an earlier version of the compactor removes them without a change notice.
 const DELETION_REFRESHES: u64 = 10;
-
-/// Manifests in memory.
-const MANIFESTS_MAX: usize = 4096;
 
 /// Maximum number of blocks in a request.
 const BLOCKS_PER_REQUEST_MAX: usize = 100_000;
@@ -83,12 +81,6 @@ struct Inner {
     requests: Arc<Semaphore>,
     /// Never held across I/O.
     manifests: Mutex<ManifestCache>,
-}
-
-#[derive(Default)]
-struct ManifestCache {
-    by_name: HashMap<String, Arc<Manifest>>,
-    order: VecDeque<String>,
 }
 
 impl BlockStore {
@@ -147,8 +139,7 @@ impl BlockStore {
 
     /// Age of the listing; `None` before the first one.
     pub fn age(&self) -> Option<Duration> {
-        let nothing = TimeRange::new(TimestampMs::MIN, TimestampMs::MIN);
-        self.0.catalog.index(&TenantId::anonymous(), nothing).map(|index| index.age)
+        self.0.catalog.age()
     }
 
     /// Opens blocks. The caller holds the permit while it works on the request, but not while it waits for the reader
@@ -182,22 +173,14 @@ impl BlockStore {
 
     /// Manifests do not change. But if blocks of a manifest were deleted, the manifest may have been deleted as well,
     /// and the range closed again under the same name. So it is read again.
-    async fn manifest_of(&self, name: String) -> Result<Arc<Manifest>, Unanswered> {
-        let cached = self.0.manifests.lock().by_name.get(&name).cloned();
-        if let Some(cached) = cached.filter(|cached| self.0.catalog.has_all(&cached.blocks)) {
+    async fn manifest_of(&self, tenant: &TenantId, name: String) -> Result<Arc<Manifest>, Unanswered> {
+        let cached = self.0.manifests.lock().get(&name);
+        if let Some(cached) = cached.filter(|cached| self.0.catalog.has_all(blocks_of(cached, tenant))) {
             return Ok(cached);
         }
         let read = self.0.catalog.bucket().manifest_named(&name).await.map_err(|e| Unanswered(storage::chain(&e)))?;
-        let manifest = Arc::new(read.ok_or_else(|| Unanswered(format!("there is no manifest {name}")))?);
-        let mut cache = self.0.manifests.lock();
-        if cache.by_name.insert(name.clone(), manifest.clone()).is_none() {
-            cache.order.push_back(name);
-        }
-        while cache.order.len() > MANIFESTS_MAX {
-            let Some(oldest) = cache.order.pop_front() else { break };
-            cache.by_name.remove(&oldest);
-        }
-        Ok(manifest)
+        let manifest = read.ok_or_else(|| Unanswered(format!("there is no manifest {name}")))?;
+        Ok(self.0.manifests.lock().insert(name, manifest))
     }
 }
 
@@ -249,12 +232,12 @@ impl Store for BlockStore {
     fn manifest(&self, tenant: TenantId, name: String) -> Answer<ManifestReply> {
         let this = self.clone();
         async move {
-            let manifest = this.manifest_of(name).await?;
+            let manifest = this.manifest_of(&tenant, name).await?;
             let mut blocks = Vec::new();
-            for block in manifest.blocks.iter().filter(|block| block.tenant == tenant.as_str()) {
+            for block in blocks_of(&manifest, &tenant) {
                 let ulid: Ulid = block.ulid.parse().map_err(|_| Unanswered(format!("block {:?}", block.ulid)))?;
                 // Ingesters name a range for a day after they closed it, whatever has become of its blocks.
-                if this.0.catalog.has(ulid) || !this.0.catalog.is_deleted(ulid, manifest.end).await {
+                if this.0.catalog.has(ulid) || !this.0.catalog.is_deleted(&tenant, ulid, manifest.end).await {
                     blocks.push(ulid.0);
                 }
             }

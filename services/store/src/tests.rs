@@ -19,6 +19,7 @@ use ulid::Ulid;
 use crate::{BlockStore, Config, Limits, Metrics};
 
 mod remote;
+mod tenants;
 
 const HOURS_2: i64 = 7_200_000;
 const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(30);
@@ -398,7 +399,9 @@ async fn blocks_that_expired_or_were_emptied_are_not_missing_and_lost_ones_are()
         blocks.push(ulid);
     }
     store.refresh().await.unwrap();
-    place.bucket.set_expired_before(CLUSTER, HOURS_2).await.unwrap();
+    let mut expired = bucket::Expired::default();
+    expired.add(TenantId::ANONYMOUS, HOURS_2);
+    place.bucket.set_expired(CLUSTER, &expired).await.unwrap();
     place.bucket.note_emptied(CLUSTER, blocks[1]).await.unwrap();
     for ulid in &blocks {
         place.bucket.delete(*ulid).await.unwrap();

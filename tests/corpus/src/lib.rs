@@ -17,6 +17,7 @@ pub const TARGETS: &[(&str, Run)] = &[
     ("block_meta", block::fuzzing::fuzz_meta),
     ("bucket_manifest", bucket::fuzzing::fuzz_manifest),
     ("bucket_partitions", bucket::fuzzing::fuzz_partitions),
+    ("bucket_retention", bucket::fuzzing::fuzz_retention),
     ("chunkenc_histograms", chunkenc::fuzzing::fuzz_histograms),
     ("chunkenc_xor", chunkenc::fuzzing::fuzz_xor),
     ("chunkenc_xor2", chunkenc::fuzzing::fuzz_xor2),

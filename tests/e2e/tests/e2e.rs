@@ -56,5 +56,6 @@ mod slow_bucket;
 mod takeover;
 mod tasks;
 mod tenant_access;
+mod tenant_retention;
 mod upgrade;
 mod web;

@@ -1,6 +1,8 @@
 //! Closes ranges with three ingesters and one bucket. Its store can be down, lose responses, and stop a process at any
 //! step.
 
+mod tenants;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
@@ -48,6 +50,11 @@ pub(super) struct FaultyStore {
     refuses_index: AtomicBool,
     /// This many attempts to create a manifest fail, because another operation on the key is in progress.
     conflicts: AtomicU64,
+    /// How long writing an object takes.
+    put_delay_ms: AtomicU64,
+    /// Objects that are being written, and the maximum of that number.
+    puts: AtomicU64,
+    puts_max: AtomicU64,
 }
 
 fn error() -> object_store::Error {
@@ -58,6 +65,9 @@ impl FaultyStore {
     pub(super) fn new(inner: Arc<InMemory>) -> Arc<FaultyStore> {
         Arc::new(FaultyStore {
             inner,
+            put_delay_ms: AtomicU64::new(0),
+            puts: AtomicU64::new(0),
+            puts_max: AtomicU64::new(0),
             done: AtomicU64::new(0),
             stop_at: AtomicU64::new(NEVER),
             stopped: tokio::sync::Notify::new(),
@@ -109,6 +119,12 @@ impl ObjectStore for FaultyStore {
         {
             // The S3 client reports status 409 like this.
             return Err(object_store::Error::AlreadyExists { path: key.to_string(), source: "409 Conflict".into() });
+        }
+        let delay_ms = self.put_delay_ms.load(Ordering::SeqCst);
+        if delay_ms > 0 {
+            self.puts_max.fetch_max(self.puts.fetch_add(1, Ordering::SeqCst) + 1, Ordering::SeqCst);
+            tokio::time::sleep(std::time::Duration::from_millis(delay_ms)).await;
+            self.puts.fetch_sub(1, Ordering::SeqCst);
         }
         self.with(self.inner.put_opts(key, payload, o)).await
     }
@@ -541,7 +557,9 @@ async fn a_range_whose_blocks_were_merged_or_have_expired_is_dropped() {
                 if is_merged {
                     put_merged(&closers.objects, ulid).await;
                 } else {
-                    bucket.set_expired_before(&format!("{:032x}", 7), start.0 + RANGE.0).await.unwrap();
+                    let mut expired = bucket::Expired::default();
+                    expired.add(&block.tenant, start.0 + RANGE.0);
+                    bucket.set_expired(&format!("{:032x}", 7), &expired).await.unwrap();
                 }
                 bucket.delete(ulid).await.unwrap();
             }

@@ -15,6 +15,7 @@ use model::DurationMs;
 use tokio::sync::Notify;
 use tracing::info;
 
+use super::wiring::tenancy;
 use crate::flags::{BucketFlags, FlagValues, NodeFlags, RetentionFlags, byte_size, model_duration, required_bucket};
 use crate::node::{self, Kind, Node, RunningRole};
 use crate::status::process_routes;
@@ -48,7 +49,9 @@ fn kept_for_ever(flag: Arg) -> Arg {
 
 impl CompactorFlags {
     fn policy(&self) -> anyhow::Result<Policy> {
-        Ok(Policy::of_cluster(self.retention.time(), self.retention.size, self.delete_delay, self.small_window)?)
+        let policy =
+            Policy::of_cluster(self.retention.time(), self.retention.size, self.delete_delay, self.small_window)?;
+        Ok(Policy { keeps_deletions: self.keep_deletions, ..policy })
     }
 }
 
@@ -60,7 +63,8 @@ pub(crate) fn run(flags: &CompactorFlags, values: FlagValues) -> anyhow::Result<
 async fn start_role(node: &Node, flags: &CompactorFlags, values: FlagValues) -> anyhow::Result<RunningRole> {
     let policy = flags.policy()?;
     let storage = &flags.node.storage.path;
-    let bucket = flags.bucket.open(&flags.node.storage)?;
+    let tenants = node.access.tenants().clone();
+    let bucket = flags.bucket.open(&flags.node.storage)?.with_tenancy(tenancy(tenants.clone(), node.map.clone()));
     let time = SettledTime::open(storage)?;
     time.report_to(node.metrics.health());
     let metrics = Metrics::default();
@@ -72,7 +76,6 @@ async fn start_role(node: &Node, flags: &CompactorFlags, values: FlagValues) -> 
     let progress = Progress::default();
     progress.report_to(node.metrics.health());
     let shown = progress.clone();
-    let keeps_deletions = flags.keep_deletions;
     let compact = async move {
         let cluster = tokio::select! {
             // Cancel-safe because both only wait.
@@ -88,12 +91,11 @@ async fn start_role(node: &Node, flags: &CompactorFlags, values: FlagValues) -> 
             cluster: cluster.to_string(),
             holder: own.incarnation.to_string(),
             clock: Arc::new(move || clock.now()),
+            wall_clock: Arc::new(server::clock::now),
+            tenants,
             policy: Arc::new(move || policy),
             deletions: Deletions::new(map.clone()),
             forget_deletions: Arc::new(move |ids| {
-                if keeps_deletions {
-                    return futures::future::ready(Ok(())).boxed();
-                }
                 let reporter = reporter.clone();
                 let forget = async move { reporter.report(&Command::ForgetDeletions { ids }).await };
                 forget.map_err(|e| storage::chain(&e)).boxed()
@@ -129,6 +131,12 @@ mod tests {
         let line = base.into_iter().chain(["--objstore.config-file=b.yml", flag]);
         let Command::Compactor(flags) = CommandLine::try_parse_from(line)?.command else { panic!("a compactor") };
         flags.policy()
+    }
+
+    #[test]
+    fn deletions_are_kept_only_with_the_flag() {
+        assert!(policy("--compactor.keep-deletions").unwrap().keeps_deletions);
+        assert!(!policy("--log.level=info").unwrap().keeps_deletions);
     }
 
     #[test]

@@ -40,6 +40,18 @@ pub(crate) fn without_deleted(cluster: Cluster, map: watch::Receiver<Arc<Cluster
     WithoutDeleted::new(cluster.clone(), vec![cluster], Deletions::new(map))
 }
 
+/// Whether tenants share the bucket. They do as soon as the file or the map says so: their blocks stay when they are
+/// switched off, and the handle follows the map a moment later.
+pub(crate) fn tenancy(
+    tenants: tenants::Tenants,
+    map: watch::Receiver<Arc<ClusterMap>>,
+) -> impl Fn() -> bucket::Tenancy + Send + Sync + 'static {
+    move || {
+        let (file, is_recorded) = (tenants.current(), map.borrow().features().contains(cluster::Feature::Tenants));
+        if is_recorded || file.enabled || file.pause.is_some() { bucket::Tenancy::On } else { bucket::Tenancy::Off }
+    }
+}
+
 /// Where the blocks of a cluster begin.
 pub(crate) fn oldest_block(cluster: Cluster) -> endpoints::OldestBlock {
     endpoints::follow_oldest_block(move || {

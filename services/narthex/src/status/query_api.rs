@@ -132,7 +132,7 @@ impl StatusSource for QueryApiStatus {
     fn blocks(&self, tenant: &TenantId) -> BoxFuture<'static, WithWarnings<Vec<String>>> {
         match &self.recent {
             RecentSamples::Local { blocks, .. } => {
-                let warnings = blocks.missing(TimeRange::new(TimestampMs::MIN, TimestampMs::MAX));
+                let warnings = blocks.missing(tenant, TimeRange::new(TimestampMs::MIN, TimestampMs::MAX));
                 futures::future::ready(WithWarnings { value: blocks.described(tenant), warnings }).boxed()
             }
             RecentSamples::Cluster(cluster) => {

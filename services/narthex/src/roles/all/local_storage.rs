@@ -28,7 +28,7 @@ use writer::Writer;
 
 use super::AllFlags;
 use super::enable_features;
-use crate::roles::wiring::remote_write_transport;
+use crate::roles::wiring::{remote_write_transport, tenancy};
 
 /// Maximum size of the log without what waits for `remote_write`.
 const LOG_BYTES_MAX: u64 = 4 << 30;
@@ -92,7 +92,8 @@ impl LocalStorage {
         let writer = Writer::new(rand::random(), control_plane.map(), member.clone(), limits);
         let writer = Arc::new(writer.with_settled_clock(time.clock()).with_health(metrics.health()));
         metrics.register(|registry| writer.register(registry));
-        let (blocks, replay) = (Blocks::load(inputs.bucket.clone()).await?, inputs.replay.clone());
+        let bucket = inputs.bucket.clone().with_tenancy(tenancy(inputs.access.tenants().clone(), control_plane.map()));
+        let (blocks, replay) = (Blocks::load(bucket).await?, inputs.replay.clone());
         let on_log_read = move |done, total| replay.set(done, total);
         let map = control_plane.map().borrow().clone();
         let uploads = prometheus_import::at_start(storage, &blocks, &writer, cluster, &map, on_log_read).await?;
@@ -157,6 +158,8 @@ impl LocalStorage {
             cluster: cluster.to_string(),
             holder: inputs.incarnation.to_string(),
             clock: self.time.clock(),
+            wall_clock: Arc::new(server::clock::now),
+            tenants: inputs.access.tenants().clone(),
             policy: Arc::new(move || {
                 let config = config.borrow().clone();
                 Policy::of_single_process(&config.storage, location, &storage)

@@ -1,0 +1,85 @@
+//! The retention by age of each tenant. Pure: [`crate::tenancy`] keeps it in the bucket.
+//!
+//! A longer retention takes effect at once and a shorter one after a day, so that a mistake in `--tenants.file` can be
+//! corrected. A tenant that the file does not list keeps its blocks.
+
+use bucket::{PendingRetention, Retentions, TenantRetention};
+use model::{DurationMs, TimestampMs};
+use tenants::TenantsFile;
+
+use crate::Policy;
+
+/// Time until a shorter retention takes effect.
+pub(crate) const SHORTENING_DELAY: DurationMs = DurationMs::hours(24);
+
+/// The value of a retention that keeps all blocks.
+const FOR_EVER: Option<u64> = Some(0);
+
+/// How blocks expire by age in a round.
+#[derive(Debug)]
+pub(crate) enum Ages {
+    /// Tenants are off, so all blocks have the retention of the cluster.
+    OfCluster,
+    ByTenant(Retentions),
+    /// The bucket has tenants, and this process does not know their retention. Nothing expires.
+    Unknown,
+}
+
+/// The times of a round.
+#[derive(Clone, Copy)]
+pub(crate) struct Times {
+    /// A shorter retention takes effect by this clock.
+    pub(crate) settled: TimestampMs,
+    /// Its delay starts by this one. After a long stop, the settled clock is behind for a while and then jumps.
+    pub(crate) latest: TimestampMs,
+}
+
+impl Ages {
+    /// How long the blocks of a tenant are kept; `None` is for ever.
+    pub(crate) fn retention(&self, tenant: &str, policy: &Policy) -> Option<DurationMs> {
+        match self {
+            Ages::OfCluster => policy.retention,
+            Ages::ByTenant(retentions) => policy.retention_of(retentions.tenants.get(tenant)?.in_force_ms),
+            Ages::Unknown => None,
+        }
+    }
+}
+
+impl Policy {
+    /// How long blocks are kept with a value of [`TenantRetention`]; `None` is for ever.
+    pub(crate) fn retention_of(&self, retention_ms: Option<u64>) -> Option<DurationMs> {
+        match retention_ms {
+            None => self.retention,
+            FOR_EVER => None,
+            Some(ms) => Some(DurationMs(i64::try_from(ms).unwrap_or(i64::MAX)).max(self.kept_at_least)),
+        }
+    }
+}
+
+/// A retention of the file as a value of [`TenantRetention`].
+pub(crate) fn stored_value(retention: Option<DurationMs>) -> Option<u64> {
+    retention.map(|retention| u64::try_from(retention.0).unwrap_or(0))
+}
+
+/// What follows `before` if `file` is in force. `before` is `None` when tenants are switched on.
+pub(crate) fn follow(before: Option<&Retentions>, file: &TenantsFile, policy: &Policy, times: Times) -> Retentions {
+    let tenants = file.tenants.keys().map(|tenant| {
+        let stored = before.and_then(|before| before.tenants.get(tenant.as_str())).copied();
+        let had_that_of_cluster = before.is_none() && tenant.is_anonymous();
+        let first = TenantRetention { in_force_ms: if had_that_of_cluster { None } else { FOR_EVER }, pending: None };
+        (tenant.to_string(), next(stored.unwrap_or(first), stored_value(file.limits(tenant).retention), policy, times))
+    });
+    Retentions { tenants: tenants.collect() }
+}
+
+fn next(before: TenantRetention, wanted_ms: Option<u64>, policy: &Policy, times: Times) -> TenantRetention {
+    let length = |retention_ms| policy.retention_of(retention_ms).unwrap_or(DurationMs(i64::MAX));
+    let announced = before.pending.filter(|pending| pending.retention_ms == wanted_ms).map(|pending| pending.from);
+    let if_announced_now = times.latest + SHORTENING_DELAY;
+    // A time that is much later was written by a clock that was ahead.
+    let from = announced.filter(|from| *from <= (if_announced_now + SHORTENING_DELAY).0).unwrap_or(if_announced_now.0);
+    if length(wanted_ms) >= length(before.in_force_ms) || from <= times.settled.0 {
+        return TenantRetention { in_force_ms: wanted_ms, pending: None };
+    }
+    TenantRetention { pending: Some(PendingRetention { retention_ms: wanted_ms, from }), ..before }
+}

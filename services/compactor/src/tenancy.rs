@@ -1,0 +1,169 @@
+//! Follows `--tenants.file`: keeps the retention of tenants in the bucket, and announces what is going to be deleted.
+
+use std::collections::BTreeMap;
+
+use bucket::{PendingRetention, Retentions, Tenancy, tenant_of};
+use health::Problem;
+use model::{DurationMs, TenantId, TimestampMs, date};
+use storage::chain;
+use tenants::Pause;
+use tracing::{info, warn};
+
+use crate::compactor::View;
+use crate::retention::{Ages, Times, follow};
+use crate::{Compactor, Error};
+
+/// Pending retentions are cancelled if tenants stay off for this long. After a start they are off for a moment.
+const CANCEL_AFTER: DurationMs = DurationMs::mins(10);
+
+/// What a compactor remembers of tenants between rounds.
+#[derive(Default)]
+pub(crate) struct TenancyState {
+    /// Whether the bucket has retentions of tenants; `None` before it was read.
+    is_stored: Option<bool>,
+    /// What could not be written. A full disk must not stop the deletions that make room.
+    unwritten: Option<Retentions>,
+    /// Since when the bucket has tenants and the file does not enable them.
+    unknown_since: Option<TimestampMs>,
+    /// The pending retentions that the log has named.
+    announced: BTreeMap<String, PendingRetention>,
+}
+
+impl Compactor {
+    /// Determines the retention in force. Only the compactor that deletes blocks calls it.
+    pub(crate) async fn follow_tenants(&mut self, view: &View) -> Result<Ages, Error> {
+        let is_off = !view.tenants.enabled && self.bucket().tenancy() == Tenancy::Off;
+        let stored =
+            if is_off && self.tenancy.is_stored == Some(false) { None } else { self.read_retentions().await? };
+        self.tenancy.is_stored = Some(stored.is_some());
+        if is_off && stored.is_none() {
+            self.leave_tenants();
+            return Ok(Ages::OfCluster);
+        }
+        if !view.tenants.enabled && !view.tenants.switched_off {
+            self.suspend(view, stored).await;
+            return Ok(Ages::Unknown);
+        }
+        self.tenancy.unknown_since = None;
+        let times = Times { settled: view.now, latest: view.now.max((self.config.wall_clock)()) };
+        let retentions = follow(stored.as_ref(), &view.tenants, &view.policy, times);
+        self.write_retentions(stored.as_ref(), &retentions).await;
+        self.log_pending(view, &retentions);
+        self.config.progress.set_retention_problems(self.problems(view, &retentions));
+        Ok(Ages::ByTenant(retentions))
+    }
+
+    /// Tenants are off, or another compactor deletes blocks and announces it.
+    pub(crate) fn leave_tenants(&mut self) {
+        self.tenancy = TenancyState { is_stored: self.tenancy.is_stored, ..TenancyState::default() };
+        self.config.progress.set_retention_problems(Vec::new());
+    }
+
+    async fn read_retentions(&self) -> Result<Option<Retentions>, Error> {
+        if self.tenancy.unwritten.is_some() {
+            return Ok(self.tenancy.unwritten.clone());
+        }
+        match self.bucket().retentions(&self.config.cluster).await {
+            Err(e @ bucket::Error::Json { .. }) => {
+                warn!(error = chain(&e), "the retention of each tenant takes effect anew after a day");
+                Ok(Some(Retentions::default()))
+            }
+            read => Ok(read?),
+        }
+    }
+
+    async fn write_retentions(&mut self, stored: Option<&Retentions>, retentions: &Retentions) {
+        if stored == Some(retentions) && self.tenancy.unwritten.is_none() {
+            return;
+        }
+        let written = self.bucket().set_retentions(&self.config.cluster, retentions).await;
+        if let (Err(e), None) = (&written, &self.tenancy.unwritten) {
+            warn!(error = chain(e), "note the retention of tenants failed, and is tried again");
+        }
+        (self.tenancy.is_stored, self.tenancy.unwritten) = (Some(true), written.err().map(|_| retentions.clone()));
+    }
+
+    async fn suspend(&mut self, view: &View, stored: Option<Retentions>) {
+        if self.tenancy.unknown_since.is_none() {
+            info!("no block expires by age until --tenants.file is in force with `enabled: true`");
+        }
+        let is_lasting = *self.tenancy.unknown_since.get_or_insert(view.now) + CANCEL_AFTER <= view.now;
+        // Without a file, the default tenant may have kept more than the cluster's retention, so that must be noted.
+        // With a file that waits for the cluster, nothing is noted, and tenants can still be left off.
+        if is_lasting && (stored.is_some() || view.tenants.pause != Some(Pause::Waiting)) {
+            let mut retentions = stored.clone().unwrap_or_default();
+            retentions.tenants.values_mut().for_each(|retention| retention.pending = None);
+            self.write_retentions(stored.as_ref(), &retentions).await;
+        }
+        let description = "No block expires by age: the bucket has tenants, and this process has not enabled them.";
+        let advice = "Give it the --tenants.file of the cluster, with `enabled: true`.";
+        let problem = Problem::warning("NarthexRetentionSuspended", "", description, advice);
+        self.config.progress.set_retention_problems(vec![problem]);
+    }
+
+    fn log_pending(&mut self, view: &View, retentions: &Retentions) {
+        let pending = retentions.tenants.iter().filter_map(|(tenant, of)| Some((tenant.clone(), of.pending?)));
+        let before = std::mem::replace(&mut self.tenancy.announced, pending.collect());
+        for (tenant, of) in &retentions.tenants {
+            let in_force = || length_text(view.policy.retention_of(of.in_force_ms));
+            match (of.pending, before.get(tenant)) {
+                (Some(pending), before) if before != Some(&pending) => {
+                    let (retention, from) =
+                        (length_text(view.policy.retention_of(pending.retention_ms)), time_text(pending));
+                    let (tenant, in_force) = (shown_name(view, tenant), in_force());
+                    warn!(tenant, retention, in_force, from, "a shorter retention takes effect after a day");
+                }
+                (None, Some(_)) => {
+                    info!(tenant = shown_name(view, tenant), retention = in_force(), "retention is in force")
+                }
+                (Some(_) | None, _) => {}
+            }
+        }
+    }
+
+    fn problems(&self, view: &View, retentions: &Retentions) -> Vec<Problem> {
+        let mut ends: BTreeMap<&str, Vec<i64>> = BTreeMap::new();
+        let is_used = |ulid| !view.superseded.contains_key(ulid);
+        for (_, meta) in view.metas.iter().filter(|(ulid, meta)| is_used(*ulid) && self.expires(view, meta)) {
+            ends.entry(tenant_of(meta)).or_default().push(meta.max_time);
+        }
+        let mut problems = Vec::new();
+        for (tenant, of) in &retentions.tenants {
+            let Some(pending) = of.pending else { continue };
+            let [old, new] = [of.in_force_ms, pending.retention_ms].map(|ms| view.policy.retention_of(ms));
+            let is_older = |end: i64, length: Option<DurationMs>| {
+                length.is_some_and(|length| end <= pending.from.saturating_sub(length.0))
+            };
+            let ends = ends.get(tenant.as_str()).into_iter().flatten();
+            let blocks = ends.filter(|end| is_older(**end, new) && !is_older(**end, old)).count();
+            let (name, old, new, from) =
+                (shown_name(view, tenant), length_text(old), length_text(new), time_text(pending));
+            let description = format!(
+                "The retention of tenant {name} changes from {old} to {new} at {from}. Blocks that this deletes: {blocks}."
+            );
+            let advice = "If that is a mistake, correct --tenants.file before then.";
+            let problem = if blocks == 0 { Problem::info } else { Problem::warning };
+            problems.push(problem("NarthexRetentionShortened", name, description, advice));
+        }
+        for tenant in ends.keys().filter(|tenant| !retentions.tenants.contains_key(**tenant)) {
+            let description =
+                format!("The blocks of tenant {tenant} do not expire by age: --tenants.file does not list it.");
+            let advice = "List the tenant again. To delete its blocks, list it with a short retention.";
+            problems.push(Problem::info("NarthexRetentionSuspended", *tenant, description, advice));
+        }
+        problems
+    }
+}
+
+/// What the file calls a tenant.
+fn shown_name<'a>(view: &'a View, tenant: &'a str) -> &'a str {
+    view.tenants.default_tenant.as_ref().filter(|_| tenant == TenantId::ANONYMOUS).map_or(tenant, TenantId::as_str)
+}
+
+fn length_text(retention: Option<DurationMs>) -> String {
+    retention.map_or_else(|| "unlimited".to_owned(), |retention| retention.to_string())
+}
+
+fn time_text(pending: PendingRetention) -> String {
+    date::format(TimestampMs(pending.from - pending.from % 1000))
+}

@@ -1,0 +1,127 @@
+//! Cuts a range into a block for each tenant, and uploads these blocks.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use bucket::ManifestBlock;
+use futures::StreamExt;
+use model::{TenantId, TimeRange};
+use replication::manifest::BlockName;
+use storage::chain;
+use tokio::sync::Semaphore;
+use tracing::{error, warn};
+use ulid::Ulid;
+
+use super::{BLOCKS_AT_ONCE, CloseError, Closer, clean_folder, empty_folder, marked_blocks};
+use crate::cut::Cut;
+
+/// Blocks that are written at the same time. Each takes a core from ingestion, and memory for the labels of its tenant.
+const CUTS_AT_ONCE: usize = 2;
+
+/// The result of cutting a range.
+#[derive(Default)]
+pub(super) struct Uploaded {
+    pub(super) blocks: BTreeMap<BlockName, ManifestBlock>,
+    /// Tenants with damaged chunks that were skipped.
+    pub(super) holes: Vec<TenantId>,
+}
+
+/// One attempt to cut a range.
+struct Attempt<'a> {
+    closer: &'a Closer,
+    range: TimeRange,
+    skip_damaged: bool,
+    folder: &'a Path,
+    cuts: Semaphore,
+}
+
+impl Closer {
+    /// Cuts and uploads a block for each tenant that has samples.
+    pub(super) async fn cut_all(&self, range: TimeRange, skip_damaged: bool) -> Result<Uploaded, CloseError> {
+        if self.discards {
+            return Ok(Uploaded::default());
+        }
+        let folder = self.scratch_of(range.mint);
+        let failed = |source| CloseError::Scratch { path: folder.clone(), source };
+        std::fs::create_dir_all(&folder).map_err(failed)?;
+        clean_folder(&folder).map_err(failed)?;
+        let earlier = marked_blocks(&folder).map_err(failed)?;
+        let attempt =
+            Attempt { closer: self, range, skip_damaged, folder: &folder, cuts: Semaphore::new(CUTS_AT_ONCE) };
+        let cut = attempt.run().await;
+        if cut.is_err() {
+            // The files could keep a disk full that had no room for them, and the next attempt uses other names. No
+            // manifest lists these blocks yet. Their markers stay, because an upload may still be in progress.
+            if let Err(e) = clean_folder(&folder) {
+                warn!(folder = %folder.display(), error = %e, "clean scratch folder failed");
+            }
+            let marked = marked_blocks(&folder).unwrap_or_default();
+            self.delete_unlisted(marked.difference(&earlier).copied().collect()).await;
+        }
+        cut
+    }
+
+    /// Deletes blocks that no manifest lists. After a failure a block is a left-over, which is deleted once the
+    /// manifest was read.
+    pub(super) async fn delete_unlisted(&self, blocks: Vec<Ulid>) {
+        let delete = |ulid| async move {
+            if let Err(e) = self.blocks.delete(ulid).await {
+                warn!(block_ulid = %ulid, error = %chain(&e), "delete unused block failed");
+            }
+        };
+        futures::stream::iter(blocks).for_each_concurrent(BLOCKS_AT_ONCE, delete).await;
+    }
+}
+
+impl Attempt<'_> {
+    /// After an error it starts no further tenant, but waits for those under way: their threads write into the folder.
+    async fn run(&self) -> Result<Uploaded, CloseError> {
+        let has_failed = AtomicBool::new(false);
+        let tenants = self.closer.ingester.head().tenants().into_iter();
+        let tenants = tenants.take_while(|_| !has_failed.load(Ordering::Relaxed));
+        let mut running =
+            futures::stream::iter(tenants).map(|tenant| self.cut(tenant)).buffer_unordered(BLOCKS_AT_ONCE);
+        let (mut all, mut first_error) = (Uploaded::default(), None);
+        while let Some(cut) = running.next().await {
+            match cut {
+                Ok(Uploaded { blocks, holes }) => {
+                    all.blocks.extend(blocks);
+                    all.holes.extend(holes);
+                }
+                Err(e) => {
+                    has_failed.store(true, Ordering::Relaxed);
+                    first_error.get_or_insert(e);
+                }
+            }
+        }
+        all.holes.sort_unstable();
+        first_error.map_or(Ok(all), Err)
+    }
+
+    async fn cut(&self, tenant: TenantId) -> Result<Uploaded, CloseError> {
+        let Attempt { closer, range, skip_damaged, .. } = *self;
+        let permit = self.cuts.acquire().await.expect("it is never closed");
+        let ulid = Ulid::new();
+        let (head, owner, scratch) = (closer.ingester.head().clone(), tenant.clone(), self.folder.to_owned());
+        let (partition_count, extensions) = (closer.ingester.partition_count, closer.extensions(range.mint));
+        let cut = tokio::task::spawn_blocking(move || {
+            Cut { head: &head, tenant: &owner, range, skip_damaged, partition_count, extensions }.write(&scratch, ulid)
+        });
+        let written = cut.await?.map_err(|source| CloseError::Cut { tenant: tenant.clone(), source })?;
+        drop(permit);
+        let mut uploaded = Uploaded::default();
+        if let Some(meta) = written.block {
+            let path = self.folder.join(ulid.to_string());
+            let bytes = closer.blocks.upload(&path, meta).await?;
+            empty_folder(&path).map_err(|source| CloseError::Scratch { path, source })?;
+            uploaded.blocks.insert(ulid.0, ManifestBlock { ulid: ulid.to_string(), tenant: tenant.to_string(), bytes });
+        }
+        if written.skipped_chunks > 0 {
+            let (start, chunks) = (range.mint.0, written.skipped_chunks);
+            error!(%tenant, start, chunks, "chunks cannot be read on any member; the range has a hole");
+            uploaded.holes.push(tenant);
+        }
+        Ok(uploaded)
+    }
+}
