@@ -12,6 +12,7 @@ mod flags;
 mod log;
 mod node;
 mod roles;
+mod route_log;
 mod startup;
 mod startup_router;
 mod status;

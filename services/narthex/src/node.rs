@@ -30,6 +30,7 @@ use tonic::service::{Routes, RoutesBuilder};
 use tracing::{error, info, warn};
 
 use crate::flags::NodeFlags;
+use crate::route_log::log_routes;
 use crate::startup::{CloseListeners, RunningProcess, block_on, listen_http, stop_signal};
 use crate::startup_router::StartupRouter;
 use crate::status::problem_routes;
@@ -222,6 +223,7 @@ async fn run_until(
         stopped: process.stopped.clone(),
     };
     let problems = problem_routes(&node.metrics, &flags.web.given);
+    log_routes(&router);
     startup_router.set_routes(status_routes.router().merge(problems).fallback_service(router));
 
     let refusal = tokio::select! {

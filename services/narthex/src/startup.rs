@@ -23,6 +23,7 @@ use tokio::task::JoinHandle;
 use tracing::info;
 
 use crate::flags::WebFlags;
+use crate::route_log::log_routes;
 
 /// For tasks that still run when a role has stopped.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -112,6 +113,7 @@ impl RunningProcess {
 
     /// Answers HTTP requests with `router`, behind the guard of tenants.
     pub(crate) fn serve_http(&mut self, http: HttpListeners, router: Router) {
+        log_routes(&router);
         let router = http.prefix.in_front_of(http.access.guard(router, web_ui::is_page));
         for listener in http.listeners {
             self.serve(listener, router.clone());

@@ -11,6 +11,8 @@ use ingester::ReplayProgress;
 use serde_json::json;
 use tower::ServiceExt;
 
+use crate::route_log::log_routes;
+
 #[derive(Clone)]
 pub(crate) struct StartupRouter {
     /// Empty until the role has started.
@@ -26,6 +28,7 @@ impl StartupRouter {
 
     /// Passes all requests to `router` from now on. Later calls have no effect.
     pub(crate) fn set_routes(&self, router: Router) {
+        log_routes(&router);
         drop(self.routes.set(router));
     }
 

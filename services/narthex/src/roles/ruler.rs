@@ -23,6 +23,7 @@ use crate::flags::{
     ConfigFlags, FlagValues, ForeignFlags, KubernetesFlags, NodeFlags, QueryFlags, RuleFlags, Runs, duration,
     duration_text, reload_together,
 };
+use crate::route_log::log_routes;
 use crate::startup::{self, CloseListeners, RunningProcess};
 use crate::status::{config_routes, problem_routes, process_routes, register_process};
 
@@ -115,7 +116,9 @@ async fn serve(flags: &RulerFlags, values: FlagValues) -> anyhow::Result<()> {
         }
     };
     let routes = routes.merge(problem_routes(&metrics, &flags.node.web.given));
-    let routes = web_ui::in_front_of(ruler.router().merge(routes), &flags.node.web.page_title);
+    let routes = ruler.router().merge(routes);
+    log_routes(&routes);
+    let routes = web_ui::in_front_of(routes, &flags.node.web.page_title);
     process.serve_http(http, ruler.with_links_to_querier(routes));
     process.wait(startup::stop_signal()).await?;
     process.stop(ruler.stop(), async { Ok(()) }).await
