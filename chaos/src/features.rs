@@ -24,7 +24,7 @@ pub enum Condition {
     OnlyReleased,
     /// No feature waits for a node.
     Supported,
-    /// All features are enabled.
+    /// All features are enabled, and none of those that a file must ask for.
     Enabled,
 }
 
@@ -49,7 +49,7 @@ impl ReleasedFeatures {
             Condition::Supported => {
                 !features.is_empty() && features.iter().all(|one| is_enabled(one) || one["missingCount"] == 0)
             }
-            Condition::Enabled => !features.is_empty() && features.iter().all(is_enabled),
+            Condition::Enabled => e2e::features::are_defaults(&status["data"]),
         };
         ensure!(holds, "the released version knows {:?}; the cluster has {}", self.0, status["data"]["features"]);
         Ok(())

@@ -7,6 +7,7 @@ pub mod blocks;
 pub mod cluster;
 pub mod compare;
 pub mod fake_server;
+pub mod features;
 pub mod histogram;
 pub mod narthex;
 pub mod process;

@@ -10,8 +10,8 @@ use e2e::cluster::{Cluster, PATIENCE};
 use e2e::compare::equal;
 use e2e::narthex::{Server, Setup, binary};
 use e2e::released::{self, Answered, Released};
-use e2e::wait;
 use e2e::write::{self, Series};
+use e2e::{features, wait};
 use harness::now_ms;
 use serde_json::Value;
 
@@ -19,7 +19,7 @@ use serde_json::Value;
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(240);
 
 /// Whether two answers are equal except for rounding and the order of series.
-fn same(ours: &Value, theirs: &Value) -> bool {
+pub(crate) fn same(ours: &Value, theirs: &Value) -> bool {
     match (ours, theirs) {
         (Value::Array(ours), Value::Array(theirs)) => {
             let (ours, theirs) = (in_order(ours), in_order(theirs));
@@ -42,7 +42,7 @@ fn in_order(values: &[Value]) -> Vec<&Value> {
     values
 }
 
-fn check_answers(server: &mut Server, answers: &[Answered]) -> Result<()> {
+pub(crate) fn check_answers(server: &mut Server, answers: &[Answered]) -> Result<()> {
     for Answered { request, answer } in answers {
         let response = server.client.get(request)?.success(request)?;
         let found: Value = serde_json::from_slice(&response.body).with_context(|| request.clone())?;
@@ -84,7 +84,7 @@ fn blocks_end(bucket: &Path) -> Result<Option<i64>> {
 }
 
 /// Checks that the rules API lists the stored groups as the released version did, and that their rules are loaded.
-fn check_stored_rules(server: &mut Server, released: &Released) -> Result<()> {
+pub(crate) fn check_stored_rules(server: &mut Server, released: &Released) -> Result<()> {
     let Some(expected) = released.stored_rules()? else { return Ok(()) };
     let listed = server.client.get("/config/v1/rules")?.success("list the stored rules")?;
     let listed = String::from_utf8_lossy(&listed.body);
@@ -98,7 +98,7 @@ fn check_stored_rules(server: &mut Server, released: &Released) -> Result<()> {
 }
 
 /// Unpacks the data of a released version, for today's program.
-fn setup_on_data(released: &Released, folder: &Path) -> Result<Setup> {
+pub(crate) fn setup_on_data(released: &Released, folder: &Path) -> Result<Setup> {
     released.unpack_data(folder)?;
     let config = std::fs::read_to_string(folder.join("prometheus.yml")).context("read the configuration")?;
     Ok(Setup::narthex(folder)?.with_config(&config).with_flag("--web.enable-rules-api"))
@@ -172,12 +172,6 @@ fn series_that_a_released_version_deleted_stay_deleted() -> Result<()> {
     Ok(())
 }
 
-/// The names of the features that a node lists, enabled or not.
-fn features(status: &Value) -> BTreeSet<String> {
-    let features = status["features"].as_array().into_iter().flatten();
-    features.filter_map(|feature| feature["name"].as_str()).map(str::to_owned).collect()
-}
-
 /// The features that a program knows, as a cluster of that program lists them.
 fn features_of(program: &Path) -> Result<BTreeSet<String>> {
     let folder = tempfile::tempdir()?;
@@ -186,7 +180,7 @@ fn features_of(program: &Path) -> Result<BTreeSet<String>> {
         cluster.run_by(&name, program.to_path_buf());
     }
     cluster.start_all()?;
-    Ok(features(&cluster.data_of("querier-1", "/api/v1/status/cluster")?))
+    Ok(features::listed(&cluster.data_of("querier-1", "/api/v1/status/cluster")?))
 }
 
 #[test]
@@ -232,13 +226,12 @@ fn a_released_node_joins_only_if_it_can_read_messages_of_the_others() -> Result<
         let known = features_of(&program)?;
         let mut cluster = Cluster::of_factor(folder.path(), 1)?;
         cluster.start_all()?;
-        let enabled = wait::until_ok("a new cluster uses every feature", PATIENCE, || {
+        let enabled = wait::until_ok("a new cluster uses its features", PATIENCE, || {
             let map = cluster.data_of("querier-1", "/api/v1/status/cluster")?;
-            let listed = map["features"].as_array().context("features")?;
-            ensure!(!listed.is_empty() && listed.iter().all(|feature| feature["enabled"] == true), "{map}");
+            ensure!(features::are_defaults(&map), "{map}");
             let nodes = map["nodes"].as_array().context("nodes")?;
             ensure!(nodes.iter().all(|node| node["version"].is_string()), "{map}");
-            Ok(features(&map))
+            Ok(features::enabled(&map))
         })?;
         if enabled.is_subset(&known) {
             let late = cluster.add("distributor", "z1")?;

@@ -1,0 +1,28 @@
+//! The features in `data` of `/api/v1/status/cluster`.
+
+use std::collections::BTreeSet;
+
+use serde_json::Value;
+
+/// A cluster enables these only if `--tenants.file` asks for them.
+pub const ON_REQUEST: [&str; 2] = ["tenants", "ha-pairs"];
+
+/// The features that the node knows.
+pub fn listed(status: &Value) -> BTreeSet<String> {
+    names(status, |_| true)
+}
+
+pub fn enabled(status: &Value) -> BTreeSet<String> {
+    names(status, |feature| feature["enabled"] == true)
+}
+
+/// Whether exactly the features are enabled that a new cluster without `--tenants.file` uses.
+pub fn are_defaults(status: &Value) -> bool {
+    let defaults = names(status, |feature| !ON_REQUEST.iter().any(|name| feature["name"] == *name));
+    !defaults.is_empty() && enabled(status) == defaults
+}
+
+fn names(status: &Value, is_wanted: impl Fn(&Value) -> bool) -> BTreeSet<String> {
+    let features = status["features"].as_array().into_iter().flatten().filter(|feature| is_wanted(feature));
+    features.filter_map(|feature| feature["name"].as_str()).map(str::to_owned).collect()
+}
