@@ -1,0 +1,129 @@
+//! Bad credentials get a status and the reason. Nothing is shown or stored.
+
+use anyhow::{Result, ensure};
+
+use super::changes::stored_group;
+use super::{Node, Request, Walk, path_of};
+use crate::isolation::routes::{Changes, Check};
+use crate::isolation::store_api;
+use crate::isolation::tenant::{Headers, bearer, contains};
+
+/// Bad credentials, and what they get.
+struct Refusal {
+    headers: Headers,
+    status: u16,
+    /// Words of the reason.
+    reason: String,
+}
+
+impl Walk {
+    pub(super) fn check_refusals(&self, node: &Node, route: &str, check: &Check) -> Result<()> {
+        let tenant = &self.tenants[0];
+        let refuses = |right, request: Request| self.check_refused(node, right, &request);
+        match check {
+            Check::NoData => Ok(()),
+            Check::Operator(method) => self.check_for_operators(node, &Request::new(method, route)),
+            // It tells any token what its rights are.
+            Check::Reads(reads) if route.ends_with("/status/tenants") => {
+                refuses(None, self.request_of(route, &reads[0], tenant.word))
+            }
+            Check::Reads(reads) => refuses(Some("read"), self.request_of(route, &reads[0], tenant.word)),
+            Check::Writes(protocols) => protocols
+                .iter()
+                .try_for_each(|one| refuses(Some("write"), Request::post(route, one.write(tenant, "refused")))),
+            Check::StoredRules(read, changes) => {
+                let request = self.request_of(route, read, tenant.word);
+                refuses(None, request.clone())?;
+                if *changes == Changes::Groups {
+                    let namespace = format!("{}refused", route.split('{').next().unwrap_or_default());
+                    refuses(Some("rules"), Request::post(&namespace, stored_group(tenant)))?;
+                    refuses(Some("rules"), Request { method: "DELETE", ..request })?;
+                }
+                Ok(())
+            }
+            Check::DeletesSeries | Check::Admin | Check::CancelsQuery => {
+                refuses(Some("admin"), Request::new("POST", &format!("{}?match[]=equal", path_of(route, "1"))))
+            }
+        }
+    }
+
+    pub(super) fn check_store_api_refusals(&self) -> Result<()> {
+        for call in store_api::calls().iter().filter(|call| !call.shows.is_empty()) {
+            for Refusal { headers, .. } in self.refusals(Some("read")) {
+                let response = call.send(&self.store_api, &headers)?;
+                let text = String::from_utf8_lossy(&response);
+                let is_refused = text.contains("grpc-message: ") && !text.contains("grpc-status: 0");
+                ensure!(is_refused, "{} with {headers:?}: {text}", call.path);
+                self.ensure_no_data(call.path, &response)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// That no refused deletion was done shows when the tenants find their data.
+    pub(super) fn check_nothing_refused_is_stored(&self) -> Result<()> {
+        for tenant in &self.tenants {
+            for target in ["/api/v1/label/__name__/values", "/api/v1/metadata", "/config/v1/rules"] {
+                let body = self.until_shown(self.querier(), tenant, &Request::new("GET", target), &[])?;
+                ensure!(!contains(&body, b"refused"), "{} has {}", tenant.name, String::from_utf8_lossy(&body));
+            }
+        }
+        Ok(())
+    }
+
+    /// All are about the first tenant. With `right`, one has a token that lacks it.
+    fn refusals(&self, right: Option<&str>) -> Vec<Refusal> {
+        let [first, second, _] = &self.tenants;
+        let naming = |mut headers: Headers, name: &str| {
+            headers.push(("X-Scope-OrgID", name.to_owned()));
+            headers
+        };
+        let refusal = |headers, status, reason: &str| Refusal { headers, status, reason: reason.to_owned() };
+        let of_second = || vec![bearer(&second.token("all"))];
+        let mut all = vec![
+            refusal(naming(self.operator.clone(), "nobody"), 403, "nobody"),
+            refusal(naming(self.operator.clone(), "../a"), 400, "X-Scope-OrgID"),
+            refusal(naming(vec![bearer("wrong")], &first.name), 401, "token"),
+            refusal(vec![bearer("wrong")], 401, "token"),
+            refusal(naming(of_second(), &first.name), 403, "token"),
+        ];
+        if right == Some("read") {
+            all.push(refusal(naming(of_second(), &format!("{}|{}", second.name, first.name)), 403, "token"));
+        }
+        // With users in the web file, the header is not trusted and requests need credentials.
+        if !self.operator.is_empty() {
+            all.push(refusal(naming(Vec::new(), &first.name), 401, ""));
+        }
+        all.extend(right.map(|right| refusal(vec![bearer(&first.token(&format!("no-{right}")))], 403, right)));
+        all
+    }
+
+    fn check_refused(&self, node: &Node, right: Option<&str>, request: &Request) -> Result<()> {
+        for Refusal { headers, status, reason } in self.refusals(right) {
+            let response = node.send(&headers, request)?;
+            let (method, text) = (request.method, response.excerpt());
+            let is_refused = response.status == status && text.contains(&reason);
+            ensure!(is_refused, "{method} with {headers:?}: not {status} with {reason:?}: {} {text}", response.status);
+            self.ensure_no_data(&request.target, &response.body)?;
+        }
+        Ok(())
+    }
+
+    /// A reason may repeat the names of tenants that the request has.
+    fn ensure_no_data(&self, what: &str, response: &[u8]) -> Result<()> {
+        let text = String::from_utf8_lossy(response).replace("team-amber", "").replace("team-birch", "");
+        self.ensure_no_leak(None, what, text.as_bytes())
+    }
+
+    fn check_for_operators(&self, node: &Node, request: &Request) -> Result<()> {
+        for tenant in &self.tenants {
+            let response = self.send(node, tenant, request)?;
+            let is_refused = response.status == 403 && response.excerpt().contains("operator");
+            ensure!(is_refused, "{} gets {}: {}", tenant.name, response.status, response.excerpt());
+        }
+        if request.method == "GET" {
+            node.send(&self.operator, request)?.success("an operator")?;
+        }
+        Ok(())
+    }
+}

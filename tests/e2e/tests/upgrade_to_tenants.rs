@@ -1,0 +1,151 @@
+//! Tenants and released versions: existing data, a cluster that is upgraded node by node, and the way back.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use anyhow::{Context, Result, ensure};
+use e2e::cluster::{Cluster, PATIENCE};
+use e2e::narthex::{REQUEST_TIMEOUT, Setup};
+use e2e::released::{self, Answered, Released};
+use e2e::write::{self, Series};
+use e2e::{features, wait};
+use harness::{Client, Response, now_ms};
+use serde_json::{Value, json};
+
+use crate::upgrade::{check_answers, check_stored_rules, same, setup_on_data};
+
+const TENANTS: &str = "trust_header: true\ndefault_tenant: main\ntenants: {team-a: {}}\n";
+
+/// Writes the file, and returns the flag that names it.
+fn tenants_flag(folder: &Path, enabled: bool) -> Result<String> {
+    let file = folder.join("tenants.yml");
+    std::fs::write(&file, format!("enabled: {enabled}\n{TENANTS}"))?;
+    Ok(format!("--tenants.file={}", file.display()))
+}
+
+fn send(address: &str, tenant: Option<&str>, method: &str, path: &str, body: &[u8]) -> Result<Response> {
+    let headers = Vec::from_iter(tenant.map(|tenant| ("X-Scope-OrgID", tenant)));
+    Client::new(address, REQUEST_TIMEOUT).request(method, path, &headers, body)
+}
+
+fn get(address: &str, tenant: Option<&str>, path: &str) -> Result<Value> {
+    let response = send(address, tenant, "GET", path, &[])?.success(path)?;
+    serde_json::from_slice(&response.body).with_context(|| path.to_owned())
+}
+
+fn push(address: &str, tenant: Option<&str>, metric: &str) -> Result<Response> {
+    let series = Series { samples: vec![(now_ms(), 1.0)], ..Series::new(metric, &[]) };
+    send(address, tenant, "POST", "/api/v1/write", &write::compress(&write::encode(&[series]))?)
+}
+
+fn until_pushed(address: &str, tenant: Option<&str>, metric: &str) -> Result<()> {
+    wait::until_ok("the write is acknowledged", PATIENCE, || push(address, tenant, metric)?.success(metric).map(drop))
+}
+
+/// Waits for a complete answer, which must have exactly these metrics.
+fn check_metrics(address: &str, tenant: Option<&str>, expected: &[&str]) -> Result<()> {
+    let found = wait::until_ok("a complete answer", PATIENCE, || {
+        let found = get(address, tenant, "/api/v1/label/__name__/values")?;
+        ensure!(found["warnings"].is_null(), "{found}");
+        Ok(found)
+    })?;
+    ensure!(found["data"] == json!(expected), "{tenant:?} has {found}, not {expected:?}");
+    Ok(())
+}
+
+fn check_default_tenant(released: &Released) -> Result<()> {
+    let (folder, answers) = (tempfile::tempdir()?, released.answers()?);
+    let setup = setup_on_data(released, folder.path())?.with_flag(&tenants_flag(folder.path(), true)?);
+    let (mut server, address) = (setup.start()?, setup.address());
+    check_answers(&mut server, &answers).context("without a header")?;
+    check_stored_rules(&mut server, released)?;
+    check_metrics(&address, Some("team-a"), &[])?;
+    for Answered { request, answer } in &answers {
+        let found = get(&address, Some("main"), request)?;
+        ensure!(same(&found, answer), "{request}\n  main:     {found}\n  released: {answer}");
+    }
+    let rules = get(&address, Some("team-a"), "/api/v1/rules")?;
+    ensure!(rules["data"]["groups"] == json!([]), "team-a has {rules}");
+    let blocks = |tenant| -> Result<usize> {
+        let listed = get(&address, Some(tenant), "/api/v1/status/tsdb/blocks")?;
+        Ok(listed["data"]["blocks"].as_array().context("no list of blocks")?.len())
+    };
+    ensure!(blocks("main")? > 0 && blocks("team-a")? == 0, "the blocks are not those of the default tenant alone");
+    server.stop()
+}
+
+#[test]
+fn the_data_of_a_released_version_is_the_default_tenant() -> Result<()> {
+    released::all()?.iter().try_for_each(|one| check_default_tenant(one).with_context(|| one.version.clone()))
+}
+
+#[test]
+fn while_tenants_are_off_the_header_is_ignored_and_a_released_version_takes_the_directory_back() -> Result<()> {
+    let Some(released) = released::all()?.pop() else { return Ok(()) };
+    let folder = tempfile::tempdir()?;
+    let setup = Setup::narthex(folder.path())?.with_flag("--web.enable-rules-api");
+    let (address, tenant) = (setup.address(), Some("team-a"));
+    let server = setup.clone().with_flag(&tenants_flag(folder.path(), false)?).start()?;
+    until_pushed(&address, tenant, "orders")?;
+    let group = b"name: kept\nrules: [{alert: Never, expr: vector(0) > 1}]\n";
+    send(&address, tenant, "POST", "/config/v1/rules/shop", group)?.success("store a rule group")?;
+    server.stop()?;
+
+    let server = setup.run_by(&released.unpack_program(folder.path())?).start()?;
+    check_metrics(&address, None, &["orders"])?;
+    send(&address, None, "GET", "/config/v1/rules/shop/kept", &[])?.success("read the rule group")?;
+    server.stop()
+}
+
+#[test]
+fn a_cluster_enables_tenants_when_its_last_released_node_is_upgraded() -> Result<()> {
+    let Some(released) = released::all()?.pop() else { return Ok(()) };
+    let folder = tempfile::tempdir()?;
+    let mut cluster = Cluster::of_factor(folder.path(), 1)?;
+    let flag = tenants_flag(folder.path(), true)?;
+    cluster.names().iter().for_each(|name| cluster.flag(name, flag.clone()));
+    let last = cluster.add("distributor", "z1")?;
+
+    // The released node must be in the cluster before the ruler reads the file.
+    tenants_flag(folder.path(), false)?;
+    cluster.run_by(&last, released.unpack_program(folder.path())?);
+    cluster.start_all()?;
+    let address =
+        BTreeMap::from_iter(cluster.names().into_iter().map(|name| (name.clone(), cluster.http(&name).to_owned())));
+    let (querier, distributor) = (&address["querier-1"], &address[&last]);
+    until_pushed(distributor, Some("team-a"), "before")?;
+    tenants_flag(folder.path(), true)?;
+    let refusal = wait::until("the querier has read the file", PATIENCE, || {
+        let response = send(querier, Some("team-a"), "GET", "/api/v1/labels", &[])?;
+        Ok((response.status != 200).then_some(response))
+    })?;
+    ensure!(
+        refusal.status == 503 && refusal.excerpt().contains("tenants"),
+        "{}: {}",
+        refusal.status,
+        refusal.excerpt()
+    );
+    let response = push(querier, Some("team-a"), "refused")?;
+    ensure!(response.status == 503, "a named tenant got {}: {}", response.status, response.excerpt());
+    until_pushed(querier, None, "during")?;
+    wait::until_ok("the ruler says what it waits for", PATIENCE, || {
+        let problems = cluster.data_of("ruler-1", "/api/v1/status/problems")?.to_string();
+        let status = cluster.data_of("ruler-1", "/api/v1/status/cluster")?["features"].to_string();
+        ensure!(problems.contains("NarthexTenantsFileWaiting") && status.contains(&last), "{problems} {status}");
+        Ok(())
+    })?;
+    let enabled =
+        |cluster: &Cluster| cluster.data_of("ruler-1", "/api/v1/status/cluster").map(|s| features::enabled(&s));
+    ensure!(!enabled(&cluster)?.contains("tenants"), "tenants are enabled beside a released node");
+
+    cluster.stop(&last)?;
+    cluster.run_by(&last, e2e::narthex::binary()?);
+    cluster.flag(&last, flag);
+    cluster.start(&last)?;
+    until_pushed(distributor, Some("team-a"), "after")?;
+    check_metrics(querier, Some("team-a"), &["after"])?;
+    check_metrics(querier, Some("main"), &["before", "during"])?;
+    let enabled = enabled(&cluster)?;
+    ensure!(enabled.contains("tenants") && !enabled.contains("ha-pairs"), "{enabled:?}");
+    Ok(())
+}
