@@ -1,7 +1,8 @@
 //! The aims that `--check` checks: ratios to a peer in the same run, and bounds for figures of Narthex alone.
 
 use crate::phases::{
-    CANCELLED, CPU_GROWTH, CPU_OF_RULES, FAILED_WRITES, FILL_RATE, FILLED, MEMORY_GROWTH, Phase, WRITER, WRITER_OF_TWO,
+    CANCELLED, CPU_GROWTH, CPU_OF_MANY, CPU_OF_RULES, CPU_WITH_TENANTS, FAILED_WRITES, FILL_RATE, FILLED,
+    MEMORY_GROWTH, MEMORY_OF_MANY, Phase, WRITER, WRITER_OF_TWO,
 };
 use crate::report::Report;
 use crate::system::{Kind, System};
@@ -26,7 +27,7 @@ struct Aim {
     bound: Bound,
 }
 
-const AIMS: [Aim; 33] = [
+const AIMS: [Aim; 36] = [
     aim(Phase::Write1, "samples per CPU-second", Some(Kind::VictoriaMetrics), Bound::AtLeast(1.0)),
     aim(Phase::Write1, "samples per CPU-second", Some(Kind::Prometheus), Bound::AtLeast(5.0)),
     aim(Phase::Write10, "samples per CPU-second", Some(Kind::VictoriaMetrics), Bound::AtLeast(1.0)),
@@ -44,6 +45,9 @@ const AIMS: [Aim; 33] = [
     aim(Phase::Sizes, "1 million series: until a query answers after kill -9", None, Bound::AtMost(1.0)),
     aim(Phase::Sizes, "10 million series: until a query answers after kill -9", None, Bound::AtMost(8.0)),
     aim(Phase::Churn, MEMORY_GROWTH, None, Bound::AtMost(1.15)),
+    tenants(CPU_WITH_TENANTS, 1.03),
+    tenants(CPU_OF_MANY, 1.3),
+    tenants(MEMORY_OF_MANY, 1.3),
     three(Phase::Away, FAILED_WRITES, None, Bound::AtMost(0.0)),
     three(Phase::Fill, FILL_RATE, None, Bound::AtLeast(10e6)),
     cancelled(Phase::Promql),
@@ -73,6 +77,10 @@ const fn aim(phase: Phase, metric: &'static str, peer: Option<Kind>, bound: Boun
 
 const fn cancelled(phase: Phase) -> Aim {
     Aim { of: Some(Kind::Narthex), ..aim(phase, CANCELLED, None, Bound::AtMost(50.0)) }
+}
+
+const fn tenants(metric: &'static str, ratio_max: f64) -> Aim {
+    Aim { of: Some(Kind::Narthex), ..aim(Phase::Tenants, metric, None, Bound::AtMost(ratio_max)) }
 }
 
 const fn three(phase: Phase, metric: &'static str, peer: Option<Kind>, bound: Bound) -> Aim {

@@ -28,6 +28,7 @@ mod rules;
 mod running;
 mod scrape;
 mod sizes;
+mod tenants;
 mod window;
 
 pub(crate) use churn::MEMORY_GROWTH;
@@ -36,6 +37,7 @@ pub(crate) use cluster::{FAILED_WRITES, FILL_RATE, FILLED, WRITER, WRITER_OF_TWO
 pub(crate) use promql::CANCELLED;
 pub(crate) use rules::{CPU as CPU_OF_RULES, INTERVAL_S as RULES_INTERVAL_S};
 pub(crate) use sizes::CPU_GROWTH;
+pub(crate) use tenants::{CPU_OF_MANY, CPU_WITH_TENANTS, MEMORY_OF_MANY};
 
 /// The time between two samples of a series in all phases except scraping.
 pub const STEP_MS: i64 = 15_000;
@@ -68,6 +70,8 @@ pub enum Phase {
     Sizes,
     /// Memory of Narthex over a day in which series are replaced.
     Churn,
+    /// Remote write to Narthex without tenants, with one, with an HA pair, and with many tenants.
+    Tenants,
     /// Query shapes over two hours in the head.
     Promql,
     /// The same over two hours in blocks.
@@ -89,7 +93,7 @@ pub enum Phase {
 }
 
 impl Phase {
-    pub const ALL: [Phase; 21] = [
+    pub const ALL: [Phase; 22] = [
         Phase::Write1,
         Phase::Query,
         Phase::Restart,
@@ -102,6 +106,7 @@ impl Phase {
         Phase::Window,
         Phase::Sizes,
         Phase::Churn,
+        Phase::Tenants,
         Phase::Promql,
         Phase::PromqlBlocks,
         Phase::Cluster,
@@ -141,6 +146,7 @@ impl Phase {
             Phase::Window => "window",
             Phase::Sizes => "sizes",
             Phase::Churn => "churn",
+            Phase::Tenants => "tenants",
             Phase::Away => "away",
             Phase::Promql => "promql",
             Phase::PromqlBlocks => "promql-blocks",
@@ -263,6 +269,9 @@ impl Bench {
         }
         if wants(Phase::Churn) {
             self.each(report, Phase::Churn, |system, report| churn::measure(self, run, system, report));
+        }
+        if wants(Phase::Tenants) {
+            self.each(report, Phase::Tenants, |system, report| tenants::measure(self, run, system, report));
         }
         for phase in [Phase::Promql, Phase::PromqlBlocks].into_iter().filter(|&phase| wants(phase)) {
             promql::measure(self, run, phase, report)?;

@@ -29,6 +29,10 @@ pub struct Scale {
     pub window_minutes: (u64, u64),
     /// Numbers of targets of the phase `sizes`, ascending.
     pub sizes: Vec<usize>,
+    /// Tenants of the phase `tenants`, each with one target.
+    pub tenants: usize,
+    /// The samples of each series that it measures.
+    pub tenants_steps: u64,
     /// Targets of the phase `away`.
     pub away_targets: usize,
     /// Repeats of each query, of which the median counts.
@@ -63,6 +67,8 @@ impl std::str::FromStr for Scale {
                 window_targets: 2,
                 window_minutes: (60, 20),
                 sizes: vec![20, 200],
+                tenants: 20,
+                tenants_steps: 10,
                 away_targets: 1_200,
                 query_repeats: 3,
                 cluster_minutes: (10, 5),
@@ -83,6 +89,8 @@ impl std::str::FromStr for Scale {
                 window_targets: 10,
                 window_minutes: (360, 120),
                 sizes: vec![300, 1_000, 3_000],
+                tenants: 1_000,
+                tenants_steps: 20,
                 away_targets: 1_200,
                 query_repeats: 5,
                 cluster_minutes: (20, 10),
@@ -103,6 +111,8 @@ impl std::str::FromStr for Scale {
                 window_targets: 50,
                 window_minutes: (360, 120),
                 sizes: vec![300, 1_000, 3_000, 10_000],
+                tenants: 1_000,
+                tenants_steps: 50,
                 away_targets: 3_000,
                 query_repeats: 7,
                 cluster_minutes: (40, 10),

@@ -95,6 +95,8 @@ pub struct Purpose {
     pub remote_write: Option<String>,
     /// Turns the receiver for OTLP on.
     pub otlp: bool,
+    /// The content of `--tenants.file`.
+    pub tenants: Option<String>,
     /// The path of libfaketime, and of the file that says how far the clocks of the system are ahead.
     pub shifted_clock: Option<(PathBuf, PathBuf)>,
 }
@@ -209,6 +211,11 @@ impl System {
                 }
             }
             Kind::Cluster3 | Kind::Cluster12 | Kind::Groups => bail!("a cluster is no single process"),
+        }
+        if let Some(tenants) = &purpose.tenants {
+            let file = folder.join("tenants.yml");
+            std::fs::write(&file, tenants).context("write the tenants")?;
+            command.arg(format!("--tenants.file={}", file.display()));
         }
         command.args(purpose.otlp.then_some("--web.enable-otlp-receiver"));
         Ok(command)

@@ -34,9 +34,20 @@ struct BatchSeries {
 impl Batch {
     /// `members` are targets and indices of templates.
     pub fn new(fleet: &Fleet, members: &[(usize, usize)], samples_per_series: usize, at_ms: i64) -> Batch {
+        Batch::with_labels(fleet, members, &[], samples_per_series, at_ms)
+    }
+
+    /// As [`Batch::new`], and each series also has `labels`.
+    pub fn with_labels(
+        fleet: &Fleet,
+        members: &[(usize, usize)],
+        labels: &[(&'static str, &str)],
+        samples_per_series: usize,
+        at_ms: i64,
+    ) -> Batch {
         let mut batch = Batch { body: Vec::new(), series: Vec::with_capacity(members.len()), samples_per_series };
         for &(target, template) in members {
-            batch.push_series(fleet, target, template, at_ms);
+            batch.push_series(fleet, target, template, labels, at_ms);
         }
         batch
     }
@@ -77,11 +88,21 @@ impl Batch {
         Ok(())
     }
 
-    fn push_series(&mut self, fleet: &Fleet, target: usize, template_index: usize, at_ms: i64) {
+    fn push_series(
+        &mut self,
+        fleet: &Fleet,
+        target: usize,
+        template_index: usize,
+        more: &[(&'static str, &str)],
+        at_ms: i64,
+    ) {
         let template = &fleet.templates()[template_index];
         let generation = fleet.generation(target, template.pod, at_ms);
         let (mut labels, mut suffix_within) = (Vec::new(), 0);
-        for (name, value) in fleet.labels(target, template, generation) {
+        let mut all = fleet.labels(target, template, generation);
+        all.extend(more.iter().map(|(name, value)| (*name, (*value).to_owned())));
+        all.sort_unstable();
+        for (name, value) in all {
             put_label(&mut labels, name, &value);
             if name == "pod" {
                 suffix_within = labels.len() - POD_SUFFIX_BYTES;

@@ -30,7 +30,16 @@ pub(super) struct Running<'a> {
 impl<'a> Running<'a> {
     /// Starts a system without data and waits until it is ready.
     pub(super) fn start(bench: &Bench, system: &'a System, fleet: &'a Fleet, purpose: &Purpose) -> Result<Running<'a>> {
-        let folder = bench.work.join(system.kind.id());
+        Running::start_in(bench.work.join(system.kind.id()), system, fleet, purpose)
+    }
+
+    /// As [`Running::start`], for several processes of one system.
+    pub(super) fn start_in(
+        folder: PathBuf,
+        system: &'a System,
+        fleet: &'a Fleet,
+        purpose: &Purpose,
+    ) -> Result<Running<'a>> {
         if folder.exists() {
             std::fs::remove_dir_all(&folder).with_context(|| format!("empty {}", folder.display()))?;
         }
