@@ -14,6 +14,7 @@ mod nodes;
 mod refresh;
 pub mod schedule;
 mod surroundings;
+mod tenants;
 mod workload;
 
 use std::net::Ipv4Addr;
@@ -74,7 +75,7 @@ impl Run {
         recorder.lock().began_ms = now_ms();
         let result = self.record(&recorder);
         let mut history = std::mem::take(&mut *recorder.lock());
-        history.panics = nodes::panics(&self.folder);
+        history.panics = nodes::logged(&self.folder, "panicked");
         (history, result)
     }
 
@@ -93,10 +94,12 @@ impl Run {
         let mut nemesis = Nemesis::new(self, &mut nodes, &surroundings, recorder);
         for (number, steps) in self.rounds.iter().enumerate() {
             config::narrow_window(&self.folder, &surroundings, number)?;
+            nemesis.reload_tenants(number)?;
             nemesis.perform(steps).with_context(|| format!("round {}", number + 1))?;
         }
         config::narrow_window(&self.folder, &surroundings, usize::MAX)?;
         nodes.switch_off_drained()?;
+        nodes.wait_for("a takeover in the HA pair", |_| Ok(recorder.lock().pair.owners.len() > 1))?;
         workload.finish(&mut nodes)?;
         end::observe_until_settled(self, &mut nodes, &surroundings, recorder)
     }

@@ -119,13 +119,16 @@ fn run_seed(arguments: &Arguments, programs: &Programs, work: &Path, seed: u64) 
 fn summarize(history: &History) -> String {
     let warned = history.reads.iter().filter(|read| !read.warnings.is_empty()).count();
     format!(
-        "{} faults, {} samples, {} answers ({warned} warned), {} refreshes, {} deletions, {} notifications",
+        "{} faults, {} samples, {} answers ({warned} warned), {} refreshes, {} deletions, {} notifications, \
+         {} samples of named tenants, {} owners of the pair",
         history.faults.len(),
         history.acknowledged(i64::MAX).count(),
         history.reads.len(),
         history.refreshes.len(),
         history.deletions.len(),
         history.notifications.len(),
+        history.tenants.values().map(|tenant| tenant.acknowledged(i64::MAX).count()).sum::<usize>(),
+        history.pair.owners.len(),
     )
 }
 

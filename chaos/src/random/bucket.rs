@@ -47,7 +47,7 @@ impl ForeignBlock {
     }
 }
 
-/// Copies the cluster's blocks that are in use to `blocks/`, and lets promtool read them.
+/// Copies the default tenant's blocks that are in use to `blocks/`, and lets promtool read them.
 pub(super) fn observe(run: &Run, s3: &MockS3, foreign: &ForeignBlock) -> Result<Bucket> {
     let folder = run.folder.join("blocks");
     if folder.exists() {
@@ -68,6 +68,9 @@ pub(super) fn observe(run: &Run, s3: &MockS3, foreign: &ForeignBlock) -> Result<
         let meta: Value = serde_json::from_slice(&meta).unwrap_or_default();
         if meta["thanos"]["labels"].as_object().is_none_or(serde_json::Map::is_empty) {
             bucket.defects.push(format!("block {ulid} has no labels for Thanos"));
+        }
+        if meta["thanos"]["labels"]["tenant_id"].as_str().is_some_and(|tenant| tenant != "anonymous") {
+            continue;
         }
         bucket.merged_blocks += usize::from(meta["compaction"]["sources"].as_array().is_some_and(|all| all.len() > 1));
         std::fs::create_dir_all(folder.join(ulid).join("chunks"))?;

@@ -9,15 +9,17 @@ mod bucket;
 pub mod control_plane;
 mod deletions;
 pub mod overload;
+mod pair;
 mod samples;
 pub mod sending;
 pub mod status;
+pub mod tenants;
 
 use super::history::History;
 
 pub type Checker = fn(&History) -> Vec<Violation>;
 
-pub const CHECKERS: [(&str, Checker); 10] = [
+pub const CHECKERS: [(&str, Checker); 12] = [
     ("durable", samples::check_durable),
     ("complete", samples::check_complete),
     ("same answers", answers::check),
@@ -28,6 +30,8 @@ pub const CHECKERS: [(&str, Checker); 10] = [
     ("sent on", sending::check),
     ("overload", overload::check),
     ("status", status::check),
+    ("tenants", tenants::check),
+    ("pair", pair::check),
 ];
 
 #[derive(Clone, Debug, PartialEq, Eq)]

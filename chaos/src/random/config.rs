@@ -1,9 +1,10 @@
 //! The files and flags of the cluster: every feature, with short timers.
 
+use std::fmt::Display;
 use std::path::Path;
 
 use anyhow::{Context, Result};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::check::alerts::{NEVER, PERIODIC, STEADY};
 use super::history::{History, RETENTION_DAYS, SERIES, Stream};
@@ -95,7 +96,7 @@ pub(super) fn are_rules_firing(history: &History) -> bool {
 }
 
 /// Nodes read their files at any time, so a file is replaced at once. JSON is YAML.
-fn replace(file: &Path, content: &Value) -> Result<()> {
+pub(super) fn replace(file: &Path, content: &(impl Display + ?Sized)) -> Result<()> {
     let unfinished = file.with_extension("new");
     std::fs::write(&unfinished, format!("{content:#}\n")).with_context(|| format!("write {}", unfinished.display()))?;
     std::fs::rename(unfinished, file).with_context(|| format!("replace {}", file.display()))

@@ -14,7 +14,7 @@ use super::refresh::{PANELS, refresh};
 use super::schedule::Role;
 use super::surroundings::{Surroundings, start_prometheus};
 use super::workload::{self, EVERYTHING_MS};
-use super::{Run, bucket, check};
+use super::{Run, bucket, check, tenants};
 
 const OBSERVE_INTERVAL: Duration = Duration::from_secs(4);
 /// A compactor has a round every minute, and one when it starts. The interval doubles with each restart, so that a slow
@@ -61,6 +61,11 @@ pub(super) fn observe_until_settled(
         let mut reads = Vec::new();
         nodes
             .wait_for("the last answers", |_| read_all(run, &fronts.queriers).map(|all| reads = all).map(|()| true))?;
+        nodes.wait_for("the last answers to tenants", |_| {
+            workload::named::read_all(&fronts, run.patience, recorder, calm_ms)?;
+            workload::pair::read_all(&fronts, run.patience, recorder).map(|()| true)
+        })?;
+        recorder.lock().refused_reloads = super::nodes::logged(&run.folder, tenants::MISTAKE).len();
         let prometheus = read_all(run, &[("prometheus".to_owned(), surroundings.prometheus.clone())])?;
         let received: Vec<_> = prometheus.into_iter().flat_map(|read| read.samples).map(|(id, _)| id).collect();
         // The backlog of `remote_write` may take any time while it shrinks.

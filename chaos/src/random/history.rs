@@ -273,6 +273,28 @@ pub struct Bucket {
     pub foreign_changes: Vec<String>,
 }
 
+/// A write of a named tenant that got 4xx.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Refusal {
+    pub tenant: String,
+    pub status: u16,
+    pub message: String,
+}
+
+/// The interval at which each replica of the HA pair has a sample.
+pub const PAIR_STEP_MS: i64 = 1000;
+
+/// Two replicas send one counter, and the owner stops again and again.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Pair {
+    /// The times of the samples that were acknowledged, and not with 202.
+    pub stored_ms: Vec<i64>,
+    /// The owners that the status has shown, one after the other.
+    pub owners: Vec<String>,
+    /// The samples in the end, by labels. `None` without a complete answer.
+    pub end: Option<BTreeMap<String, Vec<(i64, f64)>>>,
+}
+
 /// The state after all faults and writes have ended.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct End {
@@ -306,6 +328,13 @@ pub struct History {
     pub readiness: Vec<Readiness>,
     /// The highest value of some counters on any node, by name.
     pub counters: BTreeMap<String, f64>,
+    /// The writes, reads and last reads of each named tenant. A value is recorded without the tenant's offset.
+    pub tenants: BTreeMap<String, History>,
+    pub refusals: Vec<Refusal>,
+    /// How often the nodes got a broken file of tenants, and how many lines of their logs name its mistake.
+    pub broken_reloads: usize,
+    pub refused_reloads: usize,
+    pub pair: Pair,
     /// `None` if the run did not get that far.
     pub end: Option<End>,
 }
@@ -325,6 +354,11 @@ impl History {
     pub fn may_be_gone(&self, sample: SampleId, at_ms: i64) -> bool {
         let is_deleted = self.deletions.iter().any(|deletion| deletion.sent_ms <= at_ms && deletion.covers(sample));
         is_deleted || self.is_beyond_retention(sample)
+    }
+
+    pub fn tenant(&mut self, name: &str) -> &mut History {
+        let began_ms = self.began_ms;
+        self.tenants.entry(name.to_owned()).or_insert_with(|| History { began_ms, ..History::default() })
     }
 
     pub fn counter(&self, name: &str) -> f64 {

@@ -9,12 +9,12 @@ use e2e::process::{Process, Signal};
 use harness::now_ms;
 use s3mock::Trouble;
 
-use super::Run;
 use super::check::{alerts, control_plane, status};
 use super::history::{Fault, Recorder, time_of_day};
 use super::nodes::Nodes;
 use super::schedule::{Kind, Role, Step};
 use super::surroundings::Surroundings;
+use super::{Run, tenants};
 use crate::proxy::Mode;
 
 const TICK: Duration = Duration::from_millis(100);
@@ -47,6 +47,14 @@ impl<'a, 'run> Nemesis<'a, 'run> {
         recorder: &'a Recorder,
     ) -> Self {
         Nemesis { run, nodes, surroundings, recorder, groups: Vec::new(), admin: None }
+    }
+
+    /// Every second round runs with a broken file of tenants.
+    pub(super) fn reload_tenants(&mut self, round: usize) -> Result<()> {
+        let is_broken = round % 2 == 1;
+        self.log(if is_broken { "reload a broken file of tenants" } else { "reload the file of tenants" })?;
+        self.recorder.lock().broken_reloads += usize::from(is_broken);
+        self.nodes.reload_tenants(&if is_broken { tenants::broken_file() } else { tenants::file() })
     }
 
     pub(super) fn perform(&mut self, steps: &[Step]) -> Result<()> {

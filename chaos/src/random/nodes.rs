@@ -18,7 +18,7 @@ use super::check::sending::FAILED_SAMPLES;
 use super::history::{Exit, Readiness, Recorder};
 use super::schedule::{Kind, Role};
 use super::workload::Fronts;
-use super::{Run, config};
+use super::{Run, config, tenants};
 use crate::owner::Owners;
 use crate::proxy::{Mode, TcpProxy};
 
@@ -87,6 +87,7 @@ impl<'a> Nodes<'a> {
             format!("--cluster.node-id={name}"),
             format!("--cluster.zone=z{}", zone + 1),
             format!("--storage.path={name}"),
+            format!("--tenants.file={name}.tenants"),
             format!("--web.listen-address={http}"),
             format!("--grpc.listen-address={grpc}"),
             format!("--grpc.advertise-address={}", proxy.address()),
@@ -141,6 +142,8 @@ impl<'a> Nodes<'a> {
     }
 
     fn launch(&mut self, name: &str) -> Result<()> {
+        // A node does not start with a broken file.
+        self.write_tenants(name, &tenants::file())?;
         let node = &self.nodes[name];
         let mut command = process::command(Path::new("bash"));
         command.current_dir(&self.run.folder).args(["-c", WRAPPER, "-", "AWS_EC2_METADATA_DISABLED=true"]);
@@ -158,6 +161,10 @@ impl<'a> Nodes<'a> {
         let node = self.node(name);
         (node.process, node.state) = (Some(process), State::On);
         Ok(())
+    }
+
+    fn write_tenants(&self, name: &str, text: &str) -> Result<()> {
+        config::replace(&self.run.folder.join(format!("{name}.tenants")), text)
     }
 
     fn control_plane(&self, roles: &[Role]) -> String {
@@ -245,6 +252,15 @@ impl Nodes<'_> {
         let unfinished = file.with_extension("new");
         std::fs::write(&unfinished, format!("{seconds:+}"))?;
         Ok(std::fs::rename(unfinished, file)?)
+    }
+
+    /// Replaces the file of tenants of the nodes that are ready, and sends them SIGHUP.
+    pub(super) fn reload_tenants(&self, text: &str) -> Result<()> {
+        for name in self.nodes.keys().filter(|name| self.readiness(name).is_ok_and(|(status, _)| status == 200)) {
+            self.write_tenants(name, text)?;
+            self.signal(name, Signal::Hup)?;
+        }
+        Ok(())
     }
 
     /// Notes that `admin drain` has allowed to switch the machine off. It runs on until the end of the faults.
@@ -349,15 +365,13 @@ fn forget_clock(process: &Process) {
     }
 }
 
-/// The lines in the logs of the nodes that report a panic.
-pub(super) fn panics(folder: &Path) -> Vec<String> {
+/// The lines in the logs of the nodes that contain `words`.
+pub(super) fn logged(folder: &Path, words: &str) -> Vec<String> {
     let files = std::fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
     let mut found = Vec::new();
     for file in files.filter(|file| file.extension().is_some_and(|extension| extension == "log")) {
         let log = String::from_utf8_lossy(&std::fs::read(&file).unwrap_or_default()).into_owned();
-        found.extend(
-            log.lines().filter(|line| line.contains("panicked")).map(|line| format!("{}: {line}", file.display())),
-        );
+        found.extend(log.lines().filter(|line| line.contains(words)).map(|line| format!("{}: {line}", file.display())));
     }
     found
 }

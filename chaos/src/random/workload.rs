@@ -1,8 +1,11 @@
 //! The clients of the cluster, each on a thread: writers, readers, and an operator who deletes series and sends requests
-//! beyond limits.
+//! beyond limits. They belong to the default tenant; `named` and `pair` have the clients of the others.
 
-use std::sync::Arc;
+pub(super) mod named;
+pub(super) mod pair;
+
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -14,6 +17,7 @@ use super::config::QUERY_SAMPLES_MAX;
 use super::history::{DAY_MS, Deletion, Excess, HOUR_MS, History, Read, Recorder, SERIES, SampleId, Stream, Write};
 use super::nodes::Nodes;
 use super::refresh::{PANELS, refresh};
+use super::tenants;
 use crate::wire::{self, Series};
 
 /// After this time a client tries another node.
@@ -46,12 +50,20 @@ struct Shared {
     is_finishing: AtomicBool,
     /// Clients also give up their retries.
     is_aborted: AtomicBool,
+    /// The replica of the HA pair that sends nothing.
+    stopped_replica: Mutex<Option<String>>,
 }
 
 impl Workload {
     pub(super) fn start(seed: u64, fronts: &Fronts, recorder: &Arc<Recorder>) -> Workload {
-        let (is_finishing, is_aborted) = Default::default();
-        let shared = Arc::new(Shared { fronts: fronts.clone(), recorder: recorder.clone(), is_finishing, is_aborted });
+        let (is_finishing, is_aborted, stopped_replica) = Default::default();
+        let shared = Arc::new(Shared {
+            fronts: fronts.clone(),
+            recorder: recorder.clone(),
+            is_finishing,
+            is_aborted,
+            stopped_replica,
+        });
         let mut seeds = Random::new(!seed);
         let mut spawn = |client: Box<dyn FnOnce(&Shared, Random) + Send>| {
             let (shared, random) = (shared.clone(), Random::new(seeds.bits()));
@@ -64,6 +76,14 @@ impl Workload {
             spawn(Box::new(Shared::write_old_and_unordered)),
             spawn(Box::new(Shared::operate)),
         ];
+        for tenant in tenants::WITH_LEDGER {
+            threads.push(spawn(Box::new(move |shared, random| shared.write_as(random, tenant))));
+        }
+        threads.push(spawn(Box::new(Shared::read_as_tenants)));
+        threads.push(spawn(Box::new(Shared::stop_owners)));
+        for replica in pair::REPLICAS {
+            threads.push(spawn(Box::new(move |shared, random| shared.write_as_replica(random, replica))));
+        }
         for querier in fronts.queriers.clone() {
             let same = querier.clone();
             threads.push(spawn(Box::new(move |shared, random| shared.refresh_randomly(random, &same))));
@@ -92,7 +112,9 @@ impl Drop for Workload {
 /// Whether the old samples are stored, and the rules have samples to read at any time that they may evaluate.
 pub(super) fn has_begun(history: &History) -> bool {
     let has = |stream| history.acknowledged(i64::MAX).any(|id| id.stream == stream);
-    has(Stream::Old) && has(Stream::Live)
+    let has_old = |tenant: &History| tenant.writes.first().is_some_and(|write| write.acknowledged_ms.is_some());
+    let tenants = history.tenants.values().filter(|tenant| has_old(tenant)).count();
+    has(Stream::Old) && has(Stream::Live) && tenants == tenants::WITH_LEDGER.len()
 }
 
 impl Shared {
@@ -229,8 +251,12 @@ pub(super) fn post_samples(address: &str, body: &[u8]) -> Result<Response> {
 
 /// Asks a server, given by name and address, for the latest raw samples of a stream.
 pub(super) fn read(server: &(String, String), stream: Stream, length_ms: i64, timeout: Duration) -> Result<Read> {
+    read_with(Client::new(&server.1, timeout), &server.0, stream, length_ms)
+}
+
+fn read_with(mut client: Client, querier: &str, stream: Stream, length_ms: i64) -> Result<Read> {
     let (sent_ms, metric) = (now_ms(), stream.metric());
-    let answer = api::query(&mut Client::new(&server.1, timeout), &format!("{metric}[{length_ms}ms]"), sent_ms)?;
+    let answer = api::query(&mut client, &format!("{metric}[{length_ms}ms]"), sent_ms)?;
     let mut samples = Vec::new();
     for series in answer.answer.series() {
         for (at_ms, value) in &series.samples {
@@ -238,7 +264,7 @@ pub(super) fn read(server: &(String, String), stream: Stream, length_ms: i64, ti
             samples.push((id.with_context(|| format!("unknown series {:?}", series.labels))?, *value));
         }
     }
-    let (querier, after_ms, warnings) = (server.0.clone(), sent_ms - length_ms, answer.annotations);
+    let (querier, after_ms, warnings) = (querier.to_owned(), sent_ms - length_ms, answer.annotations);
     Ok(Read { querier, stream, after_ms, until_ms: sent_ms, sent_ms, answered_ms: now_ms(), samples, warnings })
 }
 

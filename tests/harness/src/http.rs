@@ -17,6 +17,8 @@ const LINE_BYTES_MAX: u64 = 64 << 10;
 pub struct Client {
     address: String,
     timeout: Duration,
+    /// Lines that each request has.
+    headers: String,
     stream: Option<BufReader<TcpStream>>,
 }
 
@@ -45,7 +47,13 @@ impl Response {
 impl Client {
     /// A client of `address` (host:port). `timeout` limits each read and write, not the whole request.
     pub fn new(address: &str, timeout: Duration) -> Client {
-        Client { address: address.to_string(), timeout, stream: None }
+        Client { address: address.to_string(), timeout, headers: String::new(), stream: None }
+    }
+
+    /// Adds a header to all requests.
+    pub fn with_header(mut self, name: &str, value: &str) -> Client {
+        self.headers.push_str(&format!("{name}: {value}\r\n"));
+        self
     }
 
     /// Sends a GET request.
@@ -64,6 +72,7 @@ impl Client {
     pub fn request(&mut self, method: &str, path: &str, headers: &[(&str, &str)], body: &[u8]) -> Result<Response> {
         let mut head =
             format!("{method} {path} HTTP/1.1\r\nHost: {}\r\nContent-Length: {}\r\n", self.address, body.len());
+        head.push_str(&self.headers);
         for (name, value) in headers {
             head.push_str(&format!("{name}: {value}\r\n"));
         }

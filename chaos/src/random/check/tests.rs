@@ -4,6 +4,7 @@ use super::alerts::{NEVER, PERIODIC, STEADY};
 use super::answers::{CACHE_HITS, REMOTE_TASKS};
 use super::overload::REJECTED_SAMPLES;
 use super::sending::FAILED_SAMPLES;
+use super::tenants::LIMITED;
 use crate::random::history::*;
 use crate::random::schedule::Kind;
 
@@ -126,6 +127,15 @@ fn correct() -> History {
         counters: [(FAILED_SAMPLES, 12.0), (REJECTED_SAMPLES, 1.0), (CACHE_HITS, 1.0), (REMOTE_TASKS, 1.0)]
             .map(|(name, count)| (name.to_owned(), count))
             .into(),
+        tenants: [("red".to_owned(), correct_tenant())].into(),
+        refusals: vec![Refusal { tenant: LIMITED.to_owned(), status: 400, message: "max_series is 100".to_owned() }],
+        broken_reloads: 1,
+        refused_reloads: 14,
+        pair: Pair {
+            stored_ms: vec![at(60), at(61)],
+            owners: vec!["a".to_owned(), "b".to_owned()],
+            end: Some([("{}".to_owned(), vec![(at(60), 1.0), (at(61), 2.0), (at(62) + 500, 3.0)])].into()),
+        },
         end: Some(End {
             calm_ms: CALM,
             reads: vec![
@@ -142,6 +152,21 @@ fn correct() -> History {
             bucket: Bucket { samples: old_read("", 0).samples, merged_blocks: 1, ..Bucket::default() },
         }),
     }
+}
+
+fn correct_tenant() -> History {
+    let reads = vec![read("querier-1", Stream::Old, at(510), &[MERGED])];
+    History {
+        began_ms: BEGAN,
+        writes: vec![Write { stream: Stream::Old, times_ms: vec![MERGED], sent_ms: 0, acknowledged_ms: Some(at(0)) }],
+        reads: reads.clone(),
+        end: Some(End { calm_ms: CALM, reads, ..End::default() }),
+        ..History::default()
+    }
+}
+
+fn pair_samples(history: &mut History) -> &mut Vec<(i64, f64)> {
+    history.pair.end.as_mut().unwrap().values_mut().next().unwrap()
 }
 
 fn end(history: &mut History) -> &mut End {
@@ -274,4 +299,31 @@ fn crashes_and_excesses_that_are_not_refused_are_found() {
 fn a_status_that_hides_a_full_disk_is_found() {
     check("status", "ingester-1 says `repaired`", |h| h.readiness[1].text.push_str("repaired\n"));
     check("status", "no querier names ingester-3", |h| h.readiness[2].text = "ready".to_owned());
+}
+
+#[test]
+fn samples_of_other_tenants_and_their_deletions_limits_and_mistakes_are_found() {
+    check("tenants", "red: querier-1", |h| h.tenant("red").reads[0].samples[0].1 += 1e6);
+    check("tenants", "never sent", |h| h.tenant("red").reads[0].samples.extend(samples(Stream::Old, &[at(1)])));
+    check("tenants", "1 samples are lost", |h| end(h.tenant("red")).reads[0] = old_read("querier-1", at(510)));
+    let refusal = |status, message: &str| Refusal { tenant: "red".to_owned(), status, message: message.to_owned() };
+    check("tenants", "red got 400", |h| h.refusals.push(refusal(400, "max_series is 100")));
+    check("tenants", "red got 401", |h| h.refusals.push(refusal(401, "unknown token")));
+    check("", "", |h| h.refusals.push(refusal(400, "too far in the future")));
+    check("tenants", "at its limit", |h| h.refusals.clear());
+    check("tenants", "broken file", |h| h.refused_reloads = 0);
+}
+
+#[test]
+fn a_second_copy_a_reset_and_a_lost_sample_of_the_pair_are_found() {
+    let second_copy = |h: &mut History| pair_samples(h).insert(1, (at(60) + 500, 1.5));
+    check("pair", "1 samples are a second copy", second_copy);
+    check("", "", |h| {
+        second_copy(h);
+        h.faults.push(fault(Kind::Kill, &["distributor-1"], &[], (61, 62)));
+    });
+    check("pair", "1 samples are a counter reset", |h| pair_samples(h)[2].1 = 0.0);
+    check("pair", "1 samples are lost", |h| pair_samples(h).retain(|sample| sample.0 != at(61)));
+    check("pair", "2 series", |h| h.pair.end.as_mut().unwrap().extend([("{__replica__}".to_owned(), Vec::new())]));
+    check("pair", "only one replica", |h| pair_samples(h).truncate(2));
 }
