@@ -18,7 +18,7 @@ use tokio::sync::watch;
 use tracing::error;
 
 pub use filter::WithoutDeleted;
-pub use request::{SelectorTooLong, cover_imports, new_deletion};
+pub use request::{SelectorTooLong, ShareExceeded, check_share, cover_imports, new_deletion};
 pub use tasks::select_without;
 
 /// Samples of some series that were deleted.

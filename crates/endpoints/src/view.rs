@@ -7,9 +7,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures::future::{BoxFuture, try_join, try_join3};
 use futures::{FutureExt, StreamExt, TryFutureExt, stream};
-use model::{Matcher, TimeRange};
+use model::{Matcher, TenantId, TimeRange};
 use parking_lot::Mutex;
-use promql_engine::Precedence;
+use promql_engine::{MemoryBudget, Precedence};
 use read_protocol::store_api::{Method, Request};
 use storage::{
     Divided, Division, LabelQuery, LabelQueryAnswer, Missing, Queryable, Revision, RevisionRequest, SelectError,
@@ -32,12 +32,13 @@ pub enum Replicas {
     Separate,
 }
 
-/// Passes on every call that no endpoint could match.
+/// Passes on every call that no endpoint could match. Endpoints belong to the default tenant; replicas are merged for all.
 #[derive(Clone)]
 pub struct GlobalView {
     own: Arc<dyn Queryable>,
     endpoints: Arc<Endpoints>,
     replicas: Replicas,
+    memory: MemoryBudget,
     /// `None` for the view of rules, which outlives its queries.
     query: Option<Arc<Query>>,
 }
@@ -58,16 +59,33 @@ impl Endpoints {
         }
         let responses = Pool::new(self.options.limits.query_bytes_max);
         let query = Arc::new(Query { responses, infos: Arc::default(), is_local: AtomicBool::new(false) });
-        Some(GlobalView { own, endpoints: self.clone(), replicas, query: Some(query) })
+        Some(GlobalView {
+            own,
+            endpoints: self.clone(),
+            replicas,
+            memory: self.dependencies.memory.clone(),
+            query: Some(query),
+        })
     }
 
     /// A view for all evaluations of rules. The responses for other queries refuse none of them.
     pub fn view_for_rules(self: &Arc<Self>, own: Arc<dyn Queryable>) -> Arc<dyn Queryable> {
-        Arc::new(GlobalView { own, endpoints: self.clone(), replicas: Replicas::Merged, query: None })
+        Arc::new(GlobalView {
+            own,
+            endpoints: self.clone(),
+            replicas: Replicas::Merged,
+            memory: self.dependencies.memory.clone(),
+            query: None,
+        })
     }
 }
 
 impl GlobalView {
+    /// Counts what it collects in this part of the memory of queries.
+    pub fn with_memory(self, memory: MemoryBudget) -> GlobalView {
+        GlobalView { memory, ..self }
+    }
+
     /// The endpoints that have failed without a loss, because their replicas have answered.
     pub fn infos(&self) -> Vec<String> {
         self.query.iter().flat_map(|query| query.infos.lock().clone()).collect()
@@ -83,12 +101,16 @@ impl GlobalView {
 
     /// `None` if the cluster's own series are the answer as they are. Otherwise they may have replica labels, which are
     /// removed whether or not an endpoint has the same series.
-    fn targets(&self, range: TimeRange, matchers: &[Matcher]) -> Option<Targets> {
+    fn targets(&self, tenant: &TenantId, range: TimeRange, matchers: &[Matcher]) -> Option<Targets> {
         let is_plain = self.endpoints.is_empty() && self.replica_labels().is_empty();
         if is_plain || self.query.as_ref().is_some_and(|query| query.is_local.load(Ordering::Relaxed)) {
             return None;
         }
-        let targets = self.endpoints.targets(self.read_range(range), matchers);
+        let targets = if tenant.is_anonymous() {
+            self.endpoints.targets(self.read_range(range), matchers)
+        } else {
+            Targets::default()
+        };
         (!targets.is_empty() || !self.replica_labels().is_empty()).then_some(targets)
     }
 
@@ -98,7 +120,7 @@ impl GlobalView {
             Some(query) => (query.responses.clone(), query.infos.clone(), Precedence::Normal),
             None => (Pool::new(endpoints.options.limits.query_bytes_max), Arc::default(), Precedence::First),
         };
-        let (all, memory) = (endpoints.all_responses.clone(), endpoints.dependencies.memory.clone());
+        let (all, memory) = (endpoints.all_responses.clone(), self.memory.clone());
         let (budget, replica_labels) = (Budget { query, all, memory, precedence }, self.replica_labels().to_vec());
         Collector { budget, replica_labels, missing: Missing::new(), infos, sources }
     }
@@ -165,7 +187,7 @@ impl GlobalView {
     }
 
     fn select_all(&self, request: SelectRequest, sources: Option<Sources>) -> Selection {
-        let Some(targets) = self.targets(request.range, &request.matchers) else {
+        let Some(targets) = self.targets(&request.tenant, request.range, &request.matchers) else {
             return self.select_own(request, sources);
         };
         let (view, collector) = (self.clone(), self.collector(sources));
@@ -184,6 +206,9 @@ impl GlobalView {
         query: &LabelQuery,
         own: BoxFuture<'static, Result<LabelQueryAnswer, SelectError>>,
     ) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
+        if !query.tenant.is_anonymous() {
+            return own;
+        }
         let sets = if query.matcher_sets.is_empty() { vec![Vec::new()] } else { query.matcher_sets.clone() };
         let (endpoints, collector, range, label) =
             (self.endpoints.clone(), self.collector(None), query.range, label.to_owned());
@@ -223,7 +248,7 @@ impl Queryable for GlobalView {
 
     /// An endpoint cannot say what has changed.
     fn revision(&self, request: &RevisionRequest) -> BoxFuture<'static, Option<Revision>> {
-        if request.selectors.iter().any(|matchers| self.targets(request.range, matchers).is_some()) {
+        if request.selectors.iter().any(|matchers| self.targets(&request.tenant, request.range, matchers).is_some()) {
             return ready(None).boxed();
         }
         self.query.iter().for_each(|query| query.is_local.store(true, Ordering::Relaxed));
@@ -236,7 +261,7 @@ impl Queryable for GlobalView {
 
     /// Endpoints are read first. Tasks know nothing of their series, so there are tasks only if they have none.
     fn divide(&self, request: SelectRequest, size: Size) -> Division {
-        let Some(targets) = self.targets(request.range, &request.matchers) else {
+        let Some(targets) = self.targets(&request.tenant, request.range, &request.matchers) else {
             return self.own.divide(request, size);
         };
         let (view, collector) = (self.clone(), self.collector(None));

@@ -2,6 +2,7 @@
 
 mod leaf;
 mod run;
+mod tenancy;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +14,7 @@ use promql_engine::{self as engine, Interrupt, Plan, QueryError, QueryParams, Qu
 use promql_engine::{MemoryBudget, Precedence, Reservation};
 use server::{ComputePool, Metrics, Priority};
 use storage::{Queryable, SelectError};
-use tokio::sync::Semaphore;
+use tenants::{Tenants, Turns};
 use tokio::time::Instant;
 
 use crate::metrics::QueryMetrics;
@@ -75,7 +76,10 @@ pub struct Evaluator {
     store: Arc<dyn Queryable>,
     pool: ComputePool,
     limits: Limits,
-    running: Arc<Semaphore>,
+    tenants: Tenants,
+    /// The tenants of a query across several; `None` for other queries.
+    across: Option<Arc<[TenantId]>>,
+    running: Turns,
     metrics: QueryMetrics,
     active: Option<ActiveQueries>,
     memory: (MemoryBudget, Precedence),
@@ -164,12 +168,14 @@ impl Drop for Counted<'_> {
 impl Evaluator {
     /// Evaluates over `store` on the threads of `pool`.
     pub fn new(store: Arc<dyn Queryable>, pool: ComputePool, limits: Limits) -> Evaluator {
-        let running = Arc::new(Semaphore::new(limits.concurrency_max));
+        let tenants = Tenants::default();
         Evaluator {
             store,
             pool,
             limits,
-            running,
+            running: Turns::new(limits.concurrency_max, tenants.clone()),
+            tenants,
+            across: None,
             metrics: QueryMetrics::default(),
             active: None,
             memory: Default::default(),
@@ -246,8 +252,8 @@ impl Evaluator {
         Evaluator { log: None, ..self.clone() }
     }
 
-    pub fn log_query(&self, params: &QueryParams, outcome: &Result<Evaluated, EvaluateError>) {
-        self.log.iter().for_each(|log| log.record(params, outcome));
+    pub fn log_query(&self, tenant: &TenantId, params: &QueryParams, outcome: &Result<Evaluated, EvaluateError>) {
+        self.log.iter().for_each(|log| log.record(|| self.tenant_names(tenant), params, outcome));
     }
 
     pub fn memory(&self) -> &MemoryBudget {
@@ -277,11 +283,12 @@ impl Evaluator {
         params: QueryParams,
         timeout: Duration,
     ) -> Result<Evaluated, EvaluateError> {
-        let (budget, precedence) = &self.memory;
-        let is_divisible = engine::can_slice(expr, &params);
-        let params = QueryParams { is_divisible, memory: budget.reservation(*precedence), ..params };
+        let (is_divisible, memory) =
+            (engine::can_slice(expr, &params), self.memory_of(tenant).reservation(self.memory.1));
+        let params = self.within_tenant_limits(tenant, QueryParams { is_divisible, memory, ..params });
         let outcome = self.evaluate_in_turn(tenant, expr, params.clone(), timeout).await;
-        self.log.iter().for_each(|log| log.record(&params, &outcome));
+        let outcome = outcome.map_err(|error| self.naming_tenant_limit(tenant, &params, error));
+        self.log_query(tenant, &params, &outcome);
         outcome
     }
 
@@ -299,7 +306,7 @@ impl Evaluator {
         let text = Arc::clone(&params.text);
         let received = Instant::now();
         let deadline = received + timeout;
-        let queued = tokio::time::timeout_at(deadline, self.running.acquire()).await;
+        let queued = tokio::time::timeout_at(deadline, self.running.acquire(tenant, 1)).await;
         let _permit = queued.map_err(|_| EvaluateError::TimedOut { stage: "query execution" })?;
         let _entry = self.active.as_ref().and_then(|active| active.begin(&params.text, server::clock::now()));
         let started = Instant::now();

@@ -5,6 +5,7 @@
 //!
 //! If the store has tasks, other nodes evaluate the series of large selectors, each with a [`PlannedTask`].
 
+mod across;
 mod active;
 mod evaluate;
 mod feed;
@@ -15,6 +16,7 @@ mod shared_reads;
 mod task;
 mod trace;
 
+pub use across::{AcrossTenants, NamedTenant};
 pub use active::{ActiveQueries, ActiveQuery};
 pub use evaluate::{EvaluateError, Evaluated, Evaluator, Limits, Pushdown, Timings};
 pub use progress::{CpuTime, Progress};

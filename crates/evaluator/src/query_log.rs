@@ -24,7 +24,13 @@ impl QueryLog {
         self.lines.report_to(metrics.health());
     }
 
-    pub(crate) fn record(&self, params: &QueryParams, outcome: &Result<Evaluated, EvaluateError>) {
+    /// `tenant` returns `None` while tenants are off.
+    pub(crate) fn record(
+        &self,
+        tenant: impl FnOnce() -> Option<String>,
+        params: &QueryParams,
+        outcome: &Result<Evaluated, EvaluateError>,
+    ) {
         let Some(file) = (self.file)() else { return };
         let mut out = Vec::new();
         let text = |out: &mut Vec<u8>, before: &str, text: &str| {
@@ -32,6 +38,9 @@ impl QueryLog {
             put_text(out, text);
         };
         text(&mut out, "{\"time\":", &date::format(server::clock::now()));
+        if let Some(tenant) = tenant() {
+            text(&mut out, ",\"tenant\":", &tenant);
+        }
         text(
             &mut out,
             ",\"level\":\"INFO\",\"msg\":\"promql query logged\",\"params\":{\"end\":",

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream};
 use futures::{FutureExt, StreamExt};
-use model::{Matcher, TimeRange};
+use model::{Matcher, TenantId, TimeRange};
 use storage::{
     Divided, Division, LabelQuery, LabelQueryAnswer, Missing, Queryable, SelectError, SelectRequest, Selection,
     SeriesBatch, Size, Sources, WantedLabels, WantedSamples,
@@ -27,7 +27,7 @@ pub struct SharedReads {
 }
 
 /// Queries can read different ranges of a selector.
-type Reads = Mutex<Vec<(TimeRange, WantedSamples, Arc<tokio::sync::Mutex<Read>>)>>;
+type Reads = Mutex<Vec<((TenantId, TimeRange, WantedSamples), Arc<tokio::sync::Mutex<Read>>)>>;
 
 /// The series of a selector. Queries wait for the lock while the first one reads them.
 #[derive(Debug, Default)]
@@ -74,12 +74,12 @@ impl SharedReads {
     fn read(&self, request: &SelectRequest) -> Option<Arc<tokio::sync::Mutex<Read>>> {
         let reads = self.selectors.get(&request.matchers)?;
         let mut reads = reads.lock().unwrap_or_else(PoisonError::into_inner);
-        let known = reads.iter().find(|(range, samples, _)| (*range, *samples) == (request.range, request.samples));
-        if let Some((_, _, read)) = known {
+        let key = (request.tenant.clone(), request.range, request.samples);
+        if let Some((_, read)) = reads.iter().find(|(known, _)| *known == key) {
             return Some(Arc::clone(read));
         }
         let read = Arc::default();
-        reads.push((request.range, request.samples, Arc::clone(&read)));
+        reads.push((key, Arc::clone(&read)));
         Some(read)
     }
 

@@ -28,7 +28,7 @@ const VALID_FOR: Duration = Duration::from_secs(10);
 /// How long queries wait for that answer. Without it, the last one counts on.
 const TIMEOUT: Duration = Duration::from_secs(1);
 /// Tenants whose recent blocks are remembered.
-const TENANTS_MAX: usize = 1024;
+const TENANTS_MAX: usize = 16_384;
 
 /// What stores have last said about the recent blocks of each tenant.
 #[derive(Default)]
@@ -46,7 +46,7 @@ impl RecentBlocks {
     async fn get(&self, shared: &Shared, clients: &StoreClients, tenant: &TenantId, since: TimestampMs) -> Recent {
         let of_tenant = {
             let mut all = self.0.lock();
-            if all.len() >= TENANTS_MAX {
+            if all.len() >= TENANTS_MAX && !all.contains_key(tenant) {
                 all.pop_first();
             }
             all.entry(tenant.clone()).or_default().clone()

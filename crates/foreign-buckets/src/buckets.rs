@@ -113,7 +113,7 @@ impl ForeignBuckets {
     /// includes the blocks that decide which samples of a replica are used.
     pub(crate) fn plan(&self, tenant: &TenantId, range: TimeRange, sets: &[Vec<Matcher>], margin: Margin) -> Plan {
         let mut plan = Plan::default();
-        for source in self.sources.iter().filter(|_| tenant.as_str() == TenantId::ANONYMOUS) {
+        for source in self.sources.iter().filter(|_| tenant.is_anonymous()) {
             let has_margin = margin == Margin::Replicas && !source.replica_labels.is_empty();
             let range = if has_margin { replicas::widened(range) } else { range };
             let is_wanted = |block: &ForeignBlock| {

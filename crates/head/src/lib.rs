@@ -30,7 +30,7 @@ pub use head::{Applied, Head, Keep, Limits, Refs};
 pub use select::{Order, Selection};
 pub use snapshot::Recovered;
 pub use snapshot_files::{SNAPSHOTS_FOLDER, inherit_directory};
-pub use stats::{HeadStats, ValueCounts};
+pub use stats::{HeadStats, TenantStats, ValueCounts};
 pub use usage::{Size, UsageKey};
 pub use values::{EncodedChunk, decode as decode_values, encode as encode_values};
 

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
-use model::TenantId;
+use model::{TenantId, TimestampMs};
 
 use crate::head::Head;
+use crate::series::MemSeries;
 
 /// Size of a head.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -19,6 +20,15 @@ pub struct HeadStats {
     pub removed_series: u64,
     /// Chunks that were removed, those of removed series included.
     pub removed_chunks: u64,
+}
+
+/// A tenant's part of a head.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct TenantStats {
+    pub series_count: u64,
+    pub chunk_count: u64,
+    /// The times of the oldest and the newest sample.
+    pub bounds: Option<(TimestampMs, TimestampMs)>,
 }
 
 /// The values of a label with their number of series.
@@ -38,9 +48,22 @@ impl Head {
                 for s in partition.series() {
                     stats.removed_chunks += u64::from(s.dropped);
                     stats.series_count += 1;
-                    let late = s.rare.as_ref().map_or(0, |l| l.chunks.len() + 1);
-                    stats.chunk_count += (s.sealed.len() + late) as u64 + u64::from(s.open.sample_count() > 0);
+                    stats.chunk_count += chunk_count(s);
                 }
+            }
+        }
+        stats
+    }
+
+    pub fn stats_of(&self, tenant: &TenantId) -> TenantStats {
+        let mut stats = TenantStats::default();
+        let Some(tenant) = self.tenant(tenant) else { return stats };
+        for partition in &tenant.partitions {
+            for series in partition.lock().series() {
+                stats.series_count += 1;
+                stats.chunk_count += chunk_count(series);
+                let bounds = series.time_bounds().map(|(mint, maxt)| (TimestampMs(mint), TimestampMs(maxt)));
+                stats.bounds = stats.bounds.into_iter().chain(bounds).reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)));
             }
         }
         stats
@@ -66,4 +89,9 @@ impl Head {
         }
         pairs.into_iter().map(|(name, values)| (name, values.into_iter().collect())).collect()
     }
+}
+
+fn chunk_count(series: &MemSeries) -> u64 {
+    let late = series.rare.as_ref().map_or(0, |rare| rare.chunks.len() + 1);
+    (series.sealed.len() + late) as u64 + u64::from(series.open.sample_count() > 0)
 }

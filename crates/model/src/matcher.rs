@@ -62,6 +62,11 @@ impl Matcher {
         Matcher { name: name.to_owned(), value: value.to_owned(), op: MatchOp::Equal, regexp: None }
     }
 
+    /// The same condition on another label. It compiles nothing.
+    pub fn renamed(&self, name: &str) -> Matcher {
+        Matcher { name: name.to_owned(), ..self.clone() }
+    }
+
     /// The label name.
     pub fn name(&self) -> &str {
         &self.name

@@ -46,6 +46,12 @@ pub enum QueryError {
     /// The query exceeds [`Limits::samples_max`](super::Limits).
     #[error("query processing would load too many samples into memory in query execution")]
     TooManySamples,
+    /// Replaces [`QueryError::TooManySamples`] if that limit was a tenant's.
+    #[error(
+        "query processing would load too many samples into memory in query execution: max_samples_per_query of tenant \
+         {tenant} is {limit}"
+    )]
+    TooManySamplesOfTenant { tenant: String, limit: u64 },
     /// The query exceeds [`Limits::series_max`](super::Limits).
     #[error("query processing would load too many series into memory in query execution")]
     TooManySeries,

@@ -133,6 +133,8 @@ impl ResultCache {
             let reuse = if self.options.bytes_max > 0 { Reuse::Small } else { Reuse::Off };
             return Ok((evaluator.evaluate(tenant, expr, params, timeout).await?, reuse));
         };
+        // Cached steps count against them, too.
+        let params = evaluator.within_tenant_limits(tenant, params);
         let (unlogged, deadline) = (evaluator.without_query_log(), Instant::now() + timeout);
         let run = Run { cache: self, evaluator: unlogged, key, expr, params, deadline };
         let mut reuse = Reuse::Bypassed;
@@ -140,7 +142,7 @@ impl ResultCache {
             reuse = found;
             evaluated
         });
-        evaluator.log_query(&run.params, &outcome);
+        evaluator.log_query(tenant, &run.params, &outcome);
         self.metrics.count(reuse);
         Ok((outcome?, reuse))
     }

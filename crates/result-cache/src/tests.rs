@@ -275,6 +275,25 @@ async fn infos_come_and_go_with_their_steps() {
 }
 
 #[tokio::test]
+async fn a_result_is_reused_only_for_its_tenant_and_within_the_limit_that_it_has_now() {
+    let (mut dashboard, tenants) = (Dashboard::new(ALL_QUERIES), tenants::Tenants::default());
+    dashboard.evaluator = dashboard.evaluator.with_tenants(tenants.clone());
+    dashboard.write("x", 0..200);
+    dashboard.refresh("x", 100).await;
+    let (expr, other) = (parse_expr("x", &ParseOptions::ALL).unwrap(), TenantId::new("other").unwrap());
+    let query =
+        Query { tenant: &other, expr: &expr, params: dashboard.params("x", 100), timeout: Duration::from_secs(600) };
+    assert_eq!(dashboard.cache.evaluate(&dashboard.evaluator, query).await.unwrap().1, Reuse::NotStored);
+    assert_eq!(dashboard.refresh("x", 101).await, Some(Reuse::Steps(39)));
+
+    let mut limited = tenants::Tenant::default();
+    limited.limits.max_samples_per_query = Some(30);
+    let listed = [(TenantId::anonymous(), limited)].into();
+    tenants.set(Arc::new(tenants::TenantsFile { enabled: true, tenants: listed, ..Default::default() }));
+    assert_eq!(dashboard.refresh("x", 102).await, None);
+}
+
+#[tokio::test]
 async fn a_query_fails_with_the_cache_if_it_fails_without() {
     let mut dashboard = Dashboard::new(ALL_QUERIES);
     dashboard.limits.samples_max = 600;

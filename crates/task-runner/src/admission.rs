@@ -1,9 +1,9 @@
 //! Bounds the tasks that run and wait.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use model::TenantId;
+use tenants::{Tenants, Turn, Turns};
 
 /// How long a task waits for its turn. A rule has a short time, and must not spend it here.
 const QUERY_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -39,47 +39,66 @@ pub(crate) struct Admission {
 }
 
 struct Queue {
-    running: Arc<Semaphore>,
-    waiting: Semaphore,
+    running: Turns,
+    /// Nobody waits for these places, but one tenant cannot take all.
+    waiting: Turns,
     wait_max: Duration,
 }
 
 impl Admission {
-    pub(crate) fn new(limits: Limits) -> Admission {
+    pub(crate) fn new(limits: Limits, tenants: &Tenants) -> Admission {
         let queue = |wait_max| Queue {
-            running: Arc::new(Semaphore::new(limits.running_max)),
-            waiting: Semaphore::new(limits.waiting_max),
+            running: Turns::new(limits.running_max, tenants.clone()),
+            waiting: Turns::new(limits.waiting_max, tenants.clone()),
             wait_max,
         };
         Admission { queries: queue(QUERY_WAIT_MAX), rules: queue(RULE_WAIT_MAX) }
     }
 
     /// Waits for the turn of a task. `None` if the node is busy.
-    pub(crate) async fn admit(&self, is_rule: bool) -> Option<OwnedSemaphorePermit> {
+    pub(crate) async fn admit(&self, tenant: &TenantId, is_rule: bool) -> Option<Turn> {
         let queue = if is_rule { &self.rules } else { &self.queries };
-        if let Ok(permit) = queue.running.clone().try_acquire_owned() {
+        if let Some(permit) = queue.running.try_acquire(tenant, 1) {
             return Some(permit);
         }
-        let _place = queue.waiting.try_acquire().ok()?;
-        tokio::time::timeout(queue.wait_max, queue.running.clone().acquire_owned()).await.ok()?.ok()
+        let _place = queue.waiting.try_acquire(tenant, 1)?;
+        tokio::time::timeout(queue.wait_max, queue.running.acquire(tenant, 1)).await.ok()
     }
 }
 
 #[cfg(test)]
 mod tests {
     use futures::FutureExt;
+    use tenants::TenantsFile;
 
     use super::*;
 
     #[tokio::test]
     async fn tasks_beyond_the_queue_are_refused_and_rules_do_not_wait_for_queries() {
-        let admission = Admission::new(Limits { threads: 1, running_max: 1, waiting_max: 1 });
-        let running = admission.admit(false).await;
-        let mut waiting = Box::pin(admission.admit(false));
+        let admission = Admission::new(Limits { threads: 1, running_max: 1, waiting_max: 1 }, &Tenants::default());
+        let tenant = &TenantId::anonymous();
+        let running = admission.admit(tenant, false).await;
+        let mut waiting = Box::pin(admission.admit(tenant, false));
         assert!(running.is_some() && (&mut waiting).now_or_never().is_none());
-        assert!(matches!(admission.admit(false).now_or_never(), Some(None)));
-        assert!(matches!(admission.admit(true).now_or_never(), Some(Some(_))));
+        assert!(matches!(admission.admit(tenant, false).now_or_never(), Some(None)));
+        assert!(matches!(admission.admit(tenant, true).now_or_never(), Some(Some(_))));
         drop(running);
         assert!(waiting.await.is_some());
+    }
+
+    #[tokio::test]
+    async fn the_tasks_of_one_tenant_neither_fill_the_queue_nor_all_come_first() {
+        let tenants = Tenants::new(TenantsFile { enabled: true, ..TenantsFile::default() });
+        let admission = Admission::new(Limits { threads: 1, running_max: 1, waiting_max: 4 }, &tenants);
+        let [a, b] = &["a", "b"].map(|name| TenantId::new(name).unwrap());
+        let running = admission.admit(a, false).await;
+        let mut waiting = [a, a, a].map(|tenant| Box::pin(admission.admit(tenant, false)));
+        assert!(waiting.iter_mut().all(|task| task.now_or_never().is_none()));
+        assert!(matches!(admission.admit(a, false).now_or_never(), Some(None)));
+        let mut other = Box::pin(admission.admit(b, false));
+        assert!((&mut other).now_or_never().is_none());
+        drop(running);
+        assert!((&mut waiting[0]).await.is_some());
+        assert!(matches!(other.now_or_never(), Some(Some(_))));
     }
 }

@@ -16,6 +16,7 @@ use promql_engine::{MemoryBudget, Precedence, Reservation};
 use role_api::{Member, Store, TaskInput, TaskMessage, TaskNode, TaskRequest};
 use server::ComputePool;
 use storage::{PartitionSet, SelectRequest, Selection, Sources, TaskCost};
+use tenants::Tenants;
 
 use crate::admission::Admission;
 use crate::{Limits, Metrics};
@@ -48,6 +49,7 @@ struct Shared {
     source: Source,
     pool: ComputePool,
     memory: MemoryBudget,
+    tenants: Tenants,
     admission: Admission,
     metrics: Metrics,
 }
@@ -75,9 +77,16 @@ impl Usage {
 
 impl Runner {
     /// Starts the threads. Tasks share `memory`.
-    pub fn start(source: Source, limits: Limits, memory: MemoryBudget, metrics: Metrics) -> std::io::Result<Runner> {
-        let (pool, admission) = (ComputePool::start(limits.threads, COMPUTE_QUEUE_MAX)?, Admission::new(limits));
-        Ok(Runner(Arc::new(Shared { source, pool, memory, admission, metrics })))
+    pub fn start(
+        source: Source,
+        limits: Limits,
+        memory: MemoryBudget,
+        tenants: Tenants,
+        metrics: Metrics,
+    ) -> std::io::Result<Runner> {
+        let (pool, admission) =
+            (ComputePool::start(limits.threads, COMPUTE_QUEUE_MAX)?, Admission::new(limits, &tenants));
+        Ok(Runner(Arc::new(Shared { source, pool, memory, tenants, admission, metrics })))
     }
 }
 
@@ -105,8 +114,10 @@ impl TaskNode for Runner {
 
 impl Shared {
     async fn outcome(self: Arc<Shared>, request: TaskRequest, usage: Arc<Usage>) -> Outcome {
+        let budget =
+            if self.tenants.are_enabled() { self.memory.of_tenant(&request.tenant) } else { self.memory.clone() };
         // Even rules leave the memory of a full process to writes.
-        let memory = self.memory.reservation(Precedence::Normal);
+        let memory = budget.reservation(Precedence::Normal);
         let evaluated = self.evaluate(request, memory.clone(), &usage).await;
         self.metrics.cpu_seconds.inc_by(usage.cpu.get().as_secs_f64());
         let (counter, message) = match evaluated {
@@ -136,7 +147,7 @@ impl Shared {
         usage: &Usage,
     ) -> Result<(Bytes, Vec<String>), Declined> {
         let TaskRequest { tenant, query, partitions, input, deleted, series_max, is_rule, deadline } = request;
-        let _permit = self.admission.admit(is_rule).await.ok_or(Declined::Busy)?;
+        let _permit = self.admission.admit(&tenant, is_rule).await.ok_or(Declined::Busy)?;
         usage.is_admitted.store(true, Ordering::Relaxed);
         let task =
             PlannedTask::plan(query, self.pool.clone(), memory, (usage.series.clone(), usage.cpu.clone())).await?;

@@ -84,8 +84,13 @@ impl Access {
     /// For listeners that are not behind the guard. They know no operators, so a header needs a token or
     /// `trust_header`.
     pub fn identify(&self, headers: &HeaderMap, need: Need) -> Result<Caller, Denied> {
+        self.identify_after(Login::NotNeeded, headers, need)
+    }
+
+    /// The same for a listener with users, who may name any tenant.
+    pub fn identify_after(&self, login: Login, headers: &HeaderMap, need: Need) -> Result<Caller, Denied> {
         let in_force = self.in_force();
-        let caller = Identity::of(&in_force, headers, Login::NotNeeded).and_then(|identity| identity.admit(need));
+        let caller = Identity::of(&in_force, headers, login).and_then(|identity| identity.admit(need));
         caller.inspect_err(|denied| self.0.metrics.count(denied))
     }
 

@@ -225,8 +225,8 @@ impl Member for Ingester {
     fn cardinality(&self, tenant: TenantId) -> Answer<Cardinality> {
         let head = self.head().clone();
         blocking(move || {
-            let (stats, bounds, labels) = (head.stats(), head.time_bounds(), head.label_values_counted(&tenant));
-            Cardinality { series_count: stats.series_count, chunk_count: stats.chunk_count, bounds, labels }
+            let head::TenantStats { series_count, chunk_count, bounds } = head.stats_of(&tenant);
+            Cardinality { series_count, chunk_count, bounds, labels: head.label_values_counted(&tenant) }
         })
         .boxed()
     }

@@ -3,7 +3,9 @@
 //! The distributor serves writes (`/api/v1/write`). Not implemented, and answered with `not_found`: live
 //! notifications, self metrics, the list of blocks, and the OpenAPI description.
 
+mod across;
 mod admin;
+mod admission;
 mod agent;
 mod answer;
 mod cached;
@@ -45,7 +47,8 @@ use promql_engine as engine;
 use regexp::Regexp;
 use result_cache::ResultCache;
 use server::{BodyError, ComputePool, Metrics, Priority};
-use tokio::sync::Semaphore;
+use tenant_access::Caller;
+use tenants::Turns;
 use tokio::time::Instant;
 use tracing::error;
 
@@ -53,6 +56,7 @@ use crate::metrics::HttpMetrics;
 use crate::{
     Administration, ExemplarSource, Lifecycle, MetadataSource, Readiness, RuleSource, StatusSource, TargetSource,
 };
+use admission::{Admission, account};
 pub use agent::refuse_queries;
 use answer::{Answer, ApiResult, Encoding};
 use error::{ApiError, ErrorType};
@@ -132,10 +136,11 @@ pub struct Api {
     sources: ApiSources,
     options: ApiOptions,
     metrics: HttpMetrics,
-    remote_reads: Semaphore,
+    admission: Admission,
+    remote_reads: Turns,
     queries: queries::Queries,
     /// Held while the label values of the heads are counted, which copies all of them.
-    counting: Arc<tokio::sync::Mutex<()>>,
+    counting: Turns,
 }
 
 type Endpoint = for<'a> fn(&'a Api, &'a Form) -> BoxFuture<'a, ApiResult>;
@@ -159,6 +164,20 @@ const POST_PUT: &[Method] = &[Method::POST, Method::PUT];
 macro_rules! async_endpoint {
     ($f:path) => {
         |api, form| Box::pin($f(api, form))
+    };
+}
+
+/// An endpoint that evaluates PromQL, or that waits for something else than a turn of the API.
+macro_rules! query_endpoint {
+    ($f:path) => {
+        |api, form| Box::pin(api.admitted(&form.caller, $f(api, form)))
+    };
+}
+
+/// An endpoint that reads the data of tenants without PromQL.
+macro_rules! lookup_endpoint {
+    ($f:path) => {
+        |api, form| Box::pin(api.lookup(&form.caller, $f(api, form)))
     };
 }
 
@@ -189,9 +208,10 @@ macro_rules! missing {
 impl Api {
     /// The API over the store of `evaluator`. Registers metrics, so it must be called once per process.
     pub fn new(evaluator: Evaluator, sources: ApiSources, options: ApiOptions) -> Api {
-        let slots =
-            Some(options.remote_read.concurrency_max).filter(|slots| (1..Semaphore::MAX_PERMITS).contains(slots));
-        let remote_reads = Semaphore::new(slots.unwrap_or(Semaphore::MAX_PERMITS));
+        let tenants = evaluator.tenants().clone();
+        let slots = Some(options.remote_read.concurrency_max).filter(|slots| *slots > 0);
+        let remote_reads = Turns::new(slots.unwrap_or(usize::MAX), tenants.clone());
+        let admission = Admission::new(&tenants, evaluator.limits().concurrency_max, evaluator.pool().threads());
         let metrics = HttpMetrics::register(&sources.metrics);
         evaluator.register(&sources.metrics);
         let cache = ResultCache::new(options.cache);
@@ -202,9 +222,10 @@ impl Api {
             sources,
             options,
             metrics,
+            admission,
             remote_reads,
-            queries: queries::Queries::default(),
-            counting: Arc::default(),
+            queries: queries::Queries::new(tenants.clone()),
+            counting: Turns::new(1, tenants),
         }
     }
 
@@ -226,23 +247,23 @@ impl Api {
     fn series_routes(self: &Arc<Api>) -> Router {
         let both = |endpoint| self.route(GET_POST, Middleware::All, endpoint);
         Router::new()
-            .route("/api/v1/query", both(async_endpoint!(query::instant)))
-            .route("/api/v1/query_range", both(async_endpoint!(query::range)))
-            .route("/api/v1/query_exemplars", both(async_endpoint!(query::exemplars)))
-            .route("/api/v1/explain", both(async_endpoint!(explain::explain)))
-            .route("/api/v1/format_query", both(async_endpoint!(query::format)))
-            .route("/api/v1/parse_query", both(async_endpoint!(query::parse)))
+            .route("/api/v1/query", both(query_endpoint!(query::instant)))
+            .route("/api/v1/query_range", both(query_endpoint!(query::range)))
+            .route("/api/v1/query_exemplars", both(lookup_endpoint!(query::exemplars)))
+            .route("/api/v1/explain", both(query_endpoint!(explain::explain)))
+            .route("/api/v1/format_query", both(query_endpoint!(query::format)))
+            .route("/api/v1/parse_query", both(query_endpoint!(query::parse)))
             .route("/api/v1/status/limits", self.get(async_endpoint!(limits::limits)))
-            .route("/api/v1/status/queries", self.get(sync_endpoint!(|api, _form| queries::list(api))))
-            .route("/api/v1/labels", both(async_endpoint!(series::names)))
-            .route("/api/v1/series", both(async_endpoint!(series::series)))
-            .route("/api/v1/label/{name}/values", self.get(async_endpoint!(series::values)))
+            .route("/api/v1/status/queries", self.get(sync_endpoint!(|api, form| queries::list(api, form))))
+            .route("/api/v1/labels", both(lookup_endpoint!(series::names)))
+            .route("/api/v1/series", both(lookup_endpoint!(series::series)))
+            .route("/api/v1/label/{name}/values", self.get(lookup_endpoint!(series::values)))
     }
 
     fn admin_routes(self: &Arc<Api>) -> Router {
         let admin = |endpoint| self.route(POST_PUT, Middleware::All, endpoint);
         Router::new()
-            .route("/api/v1/admin/tsdb/delete_series", admin(async_endpoint!(admin::delete_series)))
+            .route("/api/v1/admin/tsdb/delete_series", admin(query_endpoint!(admin::delete_series)))
             .route("/api/v1/admin/tsdb/clean_tombstones", admin(async_endpoint!(admin::clean_tombstones)))
             .route("/api/v1/admin/tsdb/snapshot", admin(async_endpoint!(admin::snapshot)))
             .route("/api/v1/status/queries/{id}/cancel", admin(sync_endpoint!(|api, form| queries::cancel(api, form))))
@@ -255,7 +276,7 @@ impl Api {
             .route("/api/v1/targets/metadata", self.get(async_endpoint!(targets::target_metadata)))
             .route("/api/v1/targets/relabel_steps", self.get(async_endpoint!(targets::relabel_steps)))
             .route("/api/v1/scrape_pools", self.get(async_endpoint!(targets::scrape_pools)))
-            .route("/api/v1/metadata", self.get(async_endpoint!(targets::metadata)))
+            .route("/api/v1/metadata", self.get(lookup_endpoint!(targets::metadata)))
             .route("/api/v1/stores", self.get(sync_endpoint!(|api, _form| global::stores(api))))
             .route("/api/v1/rules", self.get(async_endpoint!(rules::rules)))
             .route("/api/v1/alerts", self.get(async_endpoint!(rules::alerts)))
@@ -264,8 +285,8 @@ impl Api {
             .route("/api/v1/status/flags", self.get(process_endpoint!(status::flags)))
             .route("/api/v1/status/runtimeinfo", self.get(process_endpoint!(status::runtime_info)))
             .route("/api/v1/status/buildinfo", self.get(process_endpoint!(status::build_info)))
-            .route("/api/v1/status/tsdb", self.get(async_endpoint!(status::tsdb)))
-            .route("/api/v1/status/tsdb/blocks", self.get(async_endpoint!(status::blocks)))
+            .route("/api/v1/status/tsdb", self.get(query_endpoint!(status::tsdb)))
+            .route("/api/v1/status/tsdb/blocks", self.get(lookup_endpoint!(status::blocks)))
             .route("/api/v1/status/walreplay", early(sync_endpoint!(|api, _form| status::wal_replay(api))))
             .route("/api/v1/notifications", early(process_endpoint!(status::notifications)))
             .route("/api/v1/features", self.get(sync_endpoint!(|api, _form| features::features(api))))
@@ -347,8 +368,8 @@ impl Api {
     }
 
     /// For an answer that the evaluator does not make.
-    fn reservation(&self) -> engine::Reservation {
-        self.evaluator.memory().reservation(engine::Precedence::Normal)
+    fn reservation(&self, caller: &Caller) -> engine::Reservation {
+        self.evaluator.memory_of(account(caller)).reservation(engine::Precedence::Normal)
     }
 
     async fn compute<T: Send + 'static>(&self, f: impl FnOnce() -> T + Send + 'static) -> Result<T, ApiError> {
@@ -356,8 +377,18 @@ impl Api {
     }
 
     /// Runs a parser or a printer. A few bytes of a regular expression can take a second to compile.
-    async fn parse<T: Send + 'static>(&self, f: impl FnOnce() -> T + Send + 'static) -> Result<T, ApiError> {
-        run_on(&self.evaluator.pool().with_priority(Priority::Parsing), f).await
+    async fn parse<T: Send + 'static>(
+        &self,
+        caller: &Caller,
+        f: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, ApiError> {
+        let turn = self.admission.parser(caller).await;
+        // The job keeps the turn if the client leaves.
+        let parse = move || {
+            let _turn = turn;
+            f()
+        };
+        run_on(&self.evaluator.pool().with_priority(Priority::Parsing), parse).await
     }
 
     fn set_cors(&self, response: &mut Response, origin: Option<&HeaderValue>) {

@@ -17,6 +17,8 @@ mod sources;
 mod store;
 #[path = "api/store_api.rs"]
 mod store_api;
+#[path = "api/tenants.rs"]
+mod tenancy;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -126,7 +126,7 @@ impl Evaluator {
         tasks: &[Arc<dyn Task>],
         evaluated: &mut EvaluatedLeaf,
     ) -> Result<Vec<(Arc<dyn Task>, String)>, EvaluateError> {
-        let responses = futures::stream::iter(0..tasks.len()).map(|at| self.send(&*tasks[at], query.clone()));
+        let responses = futures::stream::iter(0..tasks.len()).map(|at| self.send(plan, &*tasks[at], query.clone()));
         let mut responses = responses.buffered(CONCURRENT_TASKS_MAX).enumerate();
         let (mut merged, mut declined) = (None, Vec::new());
         while let Some((at, Response { result, duration, _memory })) = responses.next().await {
@@ -158,13 +158,13 @@ impl Evaluator {
         Ok(declined)
     }
 
-    fn send(&self, task: &dyn Task, query: Bytes) -> impl Future<Output = Response> + Send + use<> {
-        let (budget, precedence) = &self.memory;
-        let (memory, began) = (budget.reservation(*precedence), Instant::now());
+    fn send(&self, plan: &Plan, task: &dyn Task, query: Bytes) -> impl Future<Output = Response> + Send + use<> {
+        let (memory, began) = (plan.params().memory.sibling(), Instant::now());
         let for_result = memory.clone();
         let has_room =
             Arc::new(move |bytes: usize| bytes <= RESULT_BYTES_MAX && for_result.grow_to(bytes as u64).is_ok());
-        let result = task.run(Work { query, deleted: Vec::new(), is_rule: *precedence == Precedence::First, has_room });
+        let result =
+            task.run(Work { query, deleted: Vec::new(), is_rule: self.memory.1 == Precedence::First, has_room });
         async move { Response { result: result.await, duration: began.elapsed(), _memory: memory } }
     }
 

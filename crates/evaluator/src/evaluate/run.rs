@@ -104,7 +104,7 @@ impl Evaluator {
         let run = Run { chunk_bytes: Some(&chunk_bytes), ..run };
         let run_slice = |slice: QueryParams| async move {
             // A reservation counts the most that one run has needed, so runs at the same time cannot share it.
-            let memory = self.memory.0.reservation(self.memory.1);
+            let memory = whole.memory.sibling();
             let plan = self.plan(run.expr, QueryParams { memory: memory.clone(), ..slice }).await?;
             let done = self.run_in_slices(run, plan).await.map_err(Stop::into_error)?;
             Ok::<_, EvaluateError>((done, memory))

@@ -84,6 +84,17 @@ fn evaluator(store: &Arc<CountingStore>, reads: &Arc<SharedReads>) -> Evaluator 
 }
 
 #[tokio::test]
+async fn tenants_share_no_reads() {
+    let (store, reads) = (CountingStore::of(1), Arc::new(SharedReads::new([x()])));
+    let (evaluator, expr) = (evaluator(&store, &reads), parse_expr("x", &ParseOptions::STABLE).unwrap());
+    for name in ["a", "b", "a"] {
+        let (tenant, params) = (TenantId::new(name).unwrap(), QueryParams::instant(TimestampMs(2000)));
+        evaluator.evaluate(&tenant, &expr, params, Duration::from_secs(60)).await.unwrap();
+    }
+    assert_eq!(store.selections(), 2);
+}
+
+#[tokio::test]
 async fn a_selector_is_read_once_for_each_range_until_it_is_forgotten() {
     let (store, reads) = (CountingStore::of(2500), Arc::new(SharedReads::new([x()])));
     let evaluator = evaluator(&store, &reads);

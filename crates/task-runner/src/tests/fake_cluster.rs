@@ -251,7 +251,15 @@ impl Fake {
                 Source::Blocks { node, store, cluster: Fake { is_in_store: true, ..fake.clone() }.cluster() },
             )
         });
-        let start = |source| Runner::start(source, Limits::of_ingester(1), MemoryBudget::default(), Metrics::default());
+        let start = |source| {
+            Runner::start(
+                source,
+                Limits::of_ingester(1),
+                MemoryBudget::default(),
+                tenants::Tenants::default(),
+                Metrics::default(),
+            )
+        };
         fake.runners.get_or_init(|| heads.chain(blocks).map(|(node, source)| (node, start(source).unwrap())).collect());
         fake
     }

@@ -12,6 +12,7 @@ use evaluator::Evaluator;
 use model::Labels;
 use querier::{Api, RemoteReadLimits};
 use server::{Metrics, Server, Web};
+use tenant_access::Access;
 use tokio::sync::watch;
 use tracing::info;
 
@@ -125,7 +126,12 @@ impl RawReadFlags {
     }
 
     /// Serves StoreAPI until `stopped` is true, if it has an address.
-    pub(crate) async fn serve_store_api(&self, api: &Arc<Api>, stopped: &watch::Receiver<bool>) -> anyhow::Result<()> {
+    pub(crate) async fn serve_store_api(
+        &self,
+        api: &Arc<Api>,
+        access: &Access,
+        stopped: &watch::Receiver<bool>,
+    ) -> anyhow::Result<()> {
         let Some(address) = &self.thanos_listen_address else { return Ok(()) };
         let labels = Labels::from_pairs(self.thanos_labels.iter().map(|label| name_and_value(label)));
         let labels = labels.context("--thanos.label names a label twice")?;
@@ -138,8 +144,8 @@ impl RawReadFlags {
         let limits = server::Limits { read_timeout: READ_TIMEOUT, ..server::Limits::default() };
         let listener = Server::bind(address, None, limits).await.context("use --thanos.listen-address")?;
         info!(address = %listener.address()?, tls = web.as_ref().is_some_and(Web::has_tls), "serving StoreAPI");
-        let listener = web.into_iter().fold(listener, Server::with_web);
-        drop(tokio::spawn(listener.serve(api.store_api(labels), stopped.clone())));
+        let listener = web.into_iter().fold(listener.with_tokens(Arc::new(access.clone())), Server::with_web);
+        drop(tokio::spawn(listener.serve(api.store_api(labels, access.clone()), stopped.clone())));
         Ok(())
     }
 }

@@ -82,7 +82,7 @@ async fn serve(flags: &AllFlags, values: FlagValues) -> anyhow::Result<()> {
         !(flags.is_agent() && serves_store_api),
         "an agent answers no queries: leave out --thanos.listen-address"
     );
-    flags.api.raw_reads.serve_store_api(&api, &process.stopped).await?;
+    flags.api.raw_reads.serve_store_api(&api, access, &process.stopped).await?;
     let routes = if flags.is_agent() { querier::refuse_queries(routes) } else { routes };
 
     // Work.
@@ -168,13 +168,15 @@ impl Roles {
         let scraper = Arc::new(scraper.context("start the scraper")?);
         let evaluator =
             flags.query.evaluator(storage.queryable.clone(), &flags.storage.path, active_config, Runs::BesideSeries)?;
+        let evaluator = evaluator.with_tenants(access.tenants().clone());
         let queries = flags.query.api_options(active_config);
         let blocks = storage.blocks.clone();
         let oldest_block = Arc::new(move || blocks.metas().iter().map(|meta| TimestampMs(meta.min_time)).min());
         let endpoints = flags.query.endpoints.open(&evaluator, storage.control_plane.map(), oldest_block, metrics);
         let global_view = endpoints.view_for_rules(evaluator.store().clone());
         // Rules share the threads of other queries, but have their own queue, so that dashboards do not delay alerts.
-        let of_rules = Evaluator::new(global_view, evaluator.pool().clone(), *evaluator.limits());
+        let of_rules = Evaluator::new(global_view, evaluator.pool().clone(), *evaluator.limits())
+            .with_tenants(access.tenants().clone());
         let components = Components {
             state: AlertState::Folder(&flags.storage.path.join("alerts")),
             active_config,
@@ -237,6 +239,7 @@ impl Roles {
             blocks: storage.blocks.clone(),
             snapshots: flags.storage.path.join("snapshots"),
             compact: storage.compact.clone(),
+            tenants: self.access.tenants().clone(),
         };
         let options = ApiOptions {
             administration: flags.api.enable_admin_api.then(|| Arc::new(administration) as Arc<dyn Administration>),

@@ -78,9 +78,15 @@ async fn start_role(node: &Node, flags: &QuerierFlags, values: FlagValues) -> an
     let foreign = flags.foreign.open(cache.as_ref(), &flags.query.memory, &node.metrics)?;
     let store = foreign.beside(Arc::new(without_deleted(cluster.clone(), node.map.clone()))).await;
     let evaluator = flags.query.evaluator(store, &flags.node.storage.path, &active_config, Runs::Alone)?;
+    let evaluator = evaluator.with_tenants(node.access.tenants().clone());
     let endpoints =
         flags.query.endpoints.open(&evaluator, node.map.clone(), oldest_block(cluster.clone()), &node.metrics);
-    let administration = ClusterAdministration { cluster, reporter: node.reporter.clone(), map: node.map.clone() };
+    let administration = ClusterAdministration {
+        cluster,
+        reporter: node.reporter.clone(),
+        map: node.map.clone(),
+        tenants: node.access.tenants().clone(),
+    };
     let administration = flags.api.enable_admin_api.then(|| Arc::new(administration) as Arc<dyn Administration>);
     let (cors_origin, lifecycle_enabled) = (flags.api.cors_origin()?, flags.config.enable_lifecycle);
     let cache = flags.api.cache(&flags.query.memory, Runs::Alone);
@@ -89,7 +95,7 @@ async fn start_role(node: &Node, flags: &QuerierFlags, values: FlagValues) -> an
     let options =
         ApiOptions { endpoints: Some(endpoints.clone()), remote_read: flags.api.raw_reads.remote_read(), ..options };
     let api = Arc::new(Api::new(evaluator, sources, options));
-    flags.api.raw_reads.serve_store_api(&api, &node.stopped).await?;
+    flags.api.raw_reads.serve_store_api(&api, &node.access, &node.stopped).await?;
     let reloaders = receiver_reloaders(&writer, &distributor).with("endpoints", endpoints);
     active_config.start(reloaders, node.stopped.clone()).await?;
     state.set_ready();

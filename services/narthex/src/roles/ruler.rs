@@ -15,6 +15,7 @@ use proto::Dialer;
 use rule_runner::{Components, Manager};
 use ruler::Ruler;
 use server::Metrics;
+use tenant_access::Access;
 use tracing::info;
 
 use super::wiring::{cluster_reader, expect_scraper, oldest_block, without_deleted, writer_reloader, writer_to};
@@ -106,7 +107,7 @@ async fn serve(flags: &RulerFlags, values: FlagValues) -> anyhow::Result<()> {
         }
         Some(config) => {
             reload_together(&config, &access);
-            let rules = start_rules(flags, &mut ruler, dialer, &config, &process, &metrics).await?;
+            let rules = start_rules(flags, &mut ruler, dialer, &config, &access, &process, &metrics).await?;
             let api = if flags.rules.enable_rules_api {
                 ruler.rules_api(rules, config.clone())
             } else {
@@ -167,6 +168,7 @@ async fn start_rules(
     ruler: &mut Ruler,
     dialer: Dialer,
     active_config: &Arc<ActiveConfig>,
+    access: &Access,
     process: &RunningProcess,
     metrics: &Metrics,
 ) -> anyhow::Result<Arc<Manager>> {
@@ -182,6 +184,7 @@ async fn start_rules(
     flags.kubernetes.follow(active_config, &discovery).await?;
     let options = flags.rules.options(&flags.node.web, &flags.query, &flags.query.api_options(active_config));
     let evaluator = flags.query.evaluator(store, &flags.node.storage.path, active_config, Runs::Alone)?;
+    let evaluator = evaluator.with_tenants(access.tenants().clone());
     let endpoints = flags.query.endpoints.open(&evaluator, ruler.map(), oldest_block(cluster), metrics);
     let components = Components {
         state: ruler.alert_state(),

@@ -71,8 +71,8 @@ pub(crate) fn add_task_service(
     let metrics = task_runner::Metrics::default();
     node.metrics.register(|registry| metrics.register(registry));
     let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-    let runner =
-        task_runner::Runner::start(source, limits(cores), memory, metrics).context("start threads for tasks")?;
+    let runner = task_runner::Runner::start(source, limits(cores), memory, node.access.tenants().clone(), metrics)
+        .context("start threads for tasks")?;
     services.add_service(grpc::TasksService::server(node.own.clone(), Arc::new(runner)));
     Ok(())
 }

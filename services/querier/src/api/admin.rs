@@ -1,7 +1,6 @@
 //! `admin/tsdb/…`: deleting series, and copying blocks.
 
 use json::put_text;
-use model::TenantId;
 
 use super::Api;
 use super::answer::{Answer, ApiResult};
@@ -21,7 +20,7 @@ fn check(form: &Form) -> Result<(), ApiError> {
 
 /// `admin/tsdb/delete_series`
 pub(crate) async fn delete_series(api: &Api, form: &Form) -> ApiResult {
-    let administration = enabled(api)?;
+    let (administration, tenant) = (enabled(api)?, form.caller.tenant()?);
     check(form)?;
     if form.all("match[]").next().is_none() {
         return Err(ApiError::bad_data("no match[] parameter provided"));
@@ -30,7 +29,8 @@ pub(crate) async fn delete_series(api: &Api, form: &Form) -> ApiResult {
     let range = params::range(start, end);
     // Unlike queries, a deletion may select all series.
     for matchers in params::selectors(api, form, |problem| ApiError::parameter("match[]", problem)).await? {
-        let deleted = administration.delete_series(TenantId::anonymous(), matchers, range).await;
+        let _turn = api.admission.deletion(&form.caller).await;
+        let deleted = administration.delete_series(tenant.clone(), matchers, range).await;
         deleted.map_err(ApiError::unavailable)?;
     }
     Ok(Answer::Nothing)

@@ -22,7 +22,9 @@ pub(crate) async fn evaluate(
 ) -> Result<(Evaluated, Reuse), EvaluateError> {
     // Statistics count all steps, and the other two change how series are read.
     let is_switched_off = |name| matches!(form.get(name).first(), Some(b'0' | b'f' | b'F'));
-    if form.no_store || !form.get("stats").is_empty() || is_switched_off("pushdown") || is_switched_off("dedup") {
+    // A cached result belongs to one tenant.
+    let is_unwanted = form.no_store || form.caller.tenants().len() > 1;
+    if is_unwanted || !form.get("stats").is_empty() || is_switched_off("pushdown") || is_switched_off("dedup") {
         let Query { tenant, expr, params, timeout } = query;
         return Ok((evaluator.evaluate(tenant, expr, params, timeout).await?, Reuse::Bypassed));
     }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use evaluator::Evaluated;
 use futures::future::BoxFuture;
 use json::put_tree;
-use model::{TenantId, TimestampMs};
+use model::TimestampMs;
 use promql::ast::{Call, Edges, Expr, ExprKind, Pos};
 use promql_engine::{QueryParams, Value};
 use serde_json::json;
@@ -41,12 +41,12 @@ pub(crate) async fn explain(api: &Api, form: &Form) -> ApiResult {
     let text = form.get("query");
     let (mut explained, mut warnings) = (Vec::with_capacity(parts.len()), Vec::new());
     for part in parts {
-        let sources = Sources::new();
-        let store = Arc::new(Counting { store: View::of(api, form)?.store(api), sources: sources.clone() });
+        let (view, sources) = (View::of(api, form)?, Sources::new());
+        let store = Arc::new(Counting { store: view.store().clone(), sources: sources.clone() });
         let params = query::query_params(api, form, QueryParams::instant(at))?;
         let timeout = deadline.saturating_duration_since(Instant::now());
         let evaluated =
-            api.evaluator.over(store).evaluate(&TenantId::anonymous(), &part.query(), params, timeout).await?;
+            view.evaluator(&api.evaluator).over(store).evaluate(view.tenant(), &part.query(), params, timeout).await?;
         if explained.is_empty() {
             warnings = evaluated.warnings();
         }

@@ -17,17 +17,19 @@ use exposition::protobuf::{self, MessageEncoder};
 use exposition::{Encoder, Escaping, Family, Offer, Value, escape_name, negotiate, negotiate_protobuf};
 use futures::StreamExt;
 use model::{
-    CounterResetHint, FloatHistogram, Labels, METRIC_NAME, MatchOp, Matcher, MetricType, TenantId, TimeRange,
-    TimestampMs, is_legacy_metric_name,
+    CounterResetHint, FloatHistogram, Labels, METRIC_NAME, MatchOp, Matcher, MetricType, TimeRange, TimestampMs,
+    is_legacy_metric_name,
 };
 use promql_engine::{QueryError, Reservation};
 use server::clock;
 use storage::{Chunk, ChunkEncoding, SelectRequest, Series, Shard, WantedLabels, WantedSamples};
+use tenant_access::Caller;
 
+use super::admission::account;
 use super::answer::{self, Encoding};
 use super::error::{ApiError, ErrorType};
 use super::form::Form;
-use super::{Api, held, method_not_allowed};
+use super::{Api, across, held, method_not_allowed};
 
 /// The label that names a target. If a series lacks it, the body has it with an empty value, so that the scraping
 /// server does not add its own.
@@ -94,18 +96,12 @@ async fn federate(api: &Api, request: &Parts) -> Response {
     let form = Form::of_request(request, None);
     let accept = request.headers.get(header::ACCEPT).and_then(|v| v.to_str().ok()).unwrap_or("");
     let encoding = Encoding::of_request(&request.headers);
-    let response = match selectors(api, &form).await {
-        Ok(sets) => tokio::time::timeout(api.options.query_timeout, respond(api, sets, accept, encoding)).await,
-        Err(error) => return error_response(StatusCode::BAD_REQUEST, &error.text),
+    let response = async {
+        let response = respond(api, &form.caller, selectors(api, &form).await?, accept, encoding);
+        let late = |_| ApiError::new(ErrorType::Timeout, "federation timed out");
+        tokio::time::timeout(api.options.query_timeout, response).await.map_err(late)?
     };
-    match response {
-        Ok(Ok(response)) => response,
-        Ok(Err(error)) if matches!(error.error_type, ErrorType::Execution | ErrorType::Overloaded) => {
-            error_response(error.status(), &error.text)
-        }
-        Ok(Err(error)) => error_response(StatusCode::INTERNAL_SERVER_ERROR, &error.text),
-        Err(_) => error_response(StatusCode::SERVICE_UNAVAILABLE, "federation timed out"),
-    }
+    api.lookup(&form.caller, response).await.unwrap_or_else(|error| error_response(error.status(), &error.text))
 }
 
 fn error_response(status: StatusCode, problem: &str) -> Response {
@@ -129,11 +125,17 @@ async fn selectors(api: &Api, form: &Form) -> Result<Vec<Vec<Matcher>>, ApiError
     Ok(sets)
 }
 
-async fn respond(api: &Api, sets: Vec<Vec<Matcher>>, accept: &str, encoding: Encoding) -> Result<Response, ApiError> {
+async fn respond(
+    api: &Api,
+    caller: &Caller,
+    sets: Vec<Vec<Matcher>>,
+    accept: &str,
+    encoding: Encoding,
+) -> Result<Response, ApiError> {
     let now = clock::now();
-    let (mut newest, memory) = (Vec::new(), api.reservation());
+    let (mut newest, memory) = (Vec::new(), api.reservation(caller));
     for set in sets {
-        newest.extend(select(api, set, now, &memory).await?);
+        newest.extend(select(api, caller, set, now, &memory).await?);
     }
     let (body, escaping, content_type) = match negotiate_protobuf(accept, Escaping::Underscores) {
         Some(escaping) => {
@@ -158,14 +160,15 @@ async fn respond(api: &Api, sets: Vec<Vec<Matcher>>, accept: &str, encoding: Enc
 
 async fn select(
     api: &Api,
+    caller: &Caller,
     matchers: Vec<Matcher>,
     now: TimestampMs,
     memory: &Reservation,
 ) -> Result<Vec<Newest>, ApiError> {
     let mut newest = Vec::new();
     let range = TimeRange::new(TimestampMs(now.0 - api.options.lookback.0), TimestampMs(now.0 + 1));
-    let mut batches = api.evaluator.store().select(SelectRequest {
-        tenant: TenantId::anonymous(),
+    let mut batches = across::store(api, caller, api.evaluator.store().clone()).select(SelectRequest {
+        tenant: account(caller).clone(),
         range,
         matchers,
         shard: Shard::ALL,

@@ -5,15 +5,20 @@ use std::sync::Arc;
 use endpoints::{GlobalView, Replicas};
 use evaluator::Evaluator;
 use json::put_tree;
+use model::TenantId;
 use storage::Queryable;
+use tenant_access::Caller;
 
-use super::Api;
+use super::admission::account;
 use super::answer::{Answer, ApiResult};
 use super::error::{ApiError, ErrorType};
 use super::form::Form;
+use super::{Api, across};
 
-/// What one request reads: the cluster, and its endpoints if it has some.
+/// What one request reads: its tenants in the cluster, and the endpoints if it has some.
 pub(crate) struct View {
+    store: Arc<dyn Queryable>,
+    caller: Caller,
     global: Option<GlobalView>,
     allows_missing: bool,
 }
@@ -23,21 +28,26 @@ impl View {
         let replicas = if is_on(form, "dedup")? { Replicas::Merged } else { Replicas::Separate };
         let endpoints = api.options.endpoints.as_ref();
         let global = endpoints.and_then(|endpoints| endpoints.view(api.evaluator.store().clone(), replicas));
-        Ok(View { global, allows_missing: is_on(form, "partial_response")? })
-    }
-
-    pub(crate) fn store(&self, api: &Api) -> Arc<dyn Queryable> {
-        match &self.global {
+        let global = global.map(|global| global.with_memory(api.evaluator.memory_of(account(&form.caller))));
+        let store: Arc<dyn Queryable> = match &global {
             Some(global) => Arc::new(global.clone()),
             None => api.evaluator.store().clone(),
-        }
+        };
+        let (store, caller) = (across::store(api, &form.caller, store), form.caller.clone());
+        Ok(View { store, caller, global, allows_missing: is_on(form, "partial_response")? })
     }
 
-    pub(crate) fn evaluator(&self, own: Evaluator) -> Evaluator {
-        match &self.global {
-            Some(global) => own.over(Arc::new(global.clone())),
-            None => own,
-        }
+    pub(crate) fn store(&self) -> &Arc<dyn Queryable> {
+        &self.store
+    }
+
+    /// The tenant for requests to [`View::store`].
+    pub(crate) fn tenant(&self) -> &TenantId {
+        account(&self.caller)
+    }
+
+    pub(crate) fn evaluator(&self, own: &Evaluator) -> Evaluator {
+        across::evaluator(&self.caller, own.over(self.store.clone()))
     }
 
     /// With `partial_response=false`, missing data is an error.

@@ -121,7 +121,7 @@ pub(crate) async fn selectors(
     if texts.is_empty() {
         return Ok(Vec::new());
     }
-    api.parse(move || promql::parse_selectors(texts).map_err(|e| refused(e.to_string()))).await?
+    api.parse(&form.caller, move || promql::parse_selectors(texts).map_err(|e| refused(e.to_string()))).await?
 }
 
 /// Like [`selectors`], but each must have a matcher that rejects the empty value.

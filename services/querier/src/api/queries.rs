@@ -1,13 +1,18 @@
 //! `/api/v1/status/queries`: the queries of the API that run now, and the slowest and most frequent since the start.
+//!
+//! Operators see all. Others see the queries that read none but their tenants.
 
 use std::collections::{BTreeMap, HashMap};
+use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
 
 use evaluator::Progress;
 use json::{put_list, put_number, put_text, put_uint};
-use model::{TimestampMs, date};
+use model::{TenantId, TimestampMs, date};
 use parking_lot::Mutex;
+use tenant_access::Caller;
+use tenants::{Tenants, TenantsFile};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -21,18 +26,30 @@ const TEXTS_MAX: usize = 2000;
 const TEXT_BYTES_MAX: usize = 2048;
 const LISTED_MAX: usize = 20;
 
-#[derive(Default)]
-pub(crate) struct Queries(Mutex<Lists>);
+pub(crate) struct Queries {
+    tenants: Tenants,
+    /// Consecutive ids would tell a tenant how many queries others have.
+    ids: RandomState,
+    lists: Mutex<Lists>,
+}
 
 #[derive(Default)]
 struct Lists {
-    last_id: u64,
+    last_number: u64,
+    /// By number.
     running: BTreeMap<u64, RunningQuery>,
-    totals: HashMap<Arc<str>, Totals>,
+    totals: HashMap<Query, Totals>,
+}
+
+#[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
+struct Query {
+    text: Arc<str>,
+    tenants: Arc<[TenantId]>,
 }
 
 struct RunningQuery {
-    text: Arc<str>,
+    id: u64,
+    query: Query,
     started_at: TimestampMs,
     started: Instant,
     progress: Progress,
@@ -50,22 +67,30 @@ struct Totals {
 struct Entry<'a>(&'a Queries, u64);
 
 impl Queries {
+    pub(crate) fn new(tenants: Tenants) -> Queries {
+        Queries { tenants, ids: RandomState::new(), lists: Mutex::default() }
+    }
+
     /// Lists the query while `evaluation` runs. `None` if it was cancelled.
     pub(crate) async fn run<T>(
         &self,
+        caller: &Caller,
         text: &str,
         progress: Progress,
         evaluation: impl Future<Output = T>,
     ) -> Option<T> {
         let (text, cancel) = (text[..text.floor_char_boundary(TEXT_BYTES_MAX)].into(), Arc::new(Notify::new()));
-        let started_at = server::clock::now();
-        let query = RunningQuery { text, started_at, started: Instant::now(), progress, cancel: cancel.clone() };
+        let query = Query { text, tenants: caller.tenants().into() };
+        let (started_at, started) = (server::clock::now(), Instant::now());
         let _entry = {
-            let mut lists = self.0.lock();
-            lists.last_id += 1;
-            let id = lists.last_id;
-            lists.running.insert(id, query);
-            Entry(self, id)
+            let mut lists = self.lists.lock();
+            lists.last_number += 1;
+            let number = lists.last_number;
+            let id = if self.tenants.are_enabled() { self.ids.hash_one(number) } else { number };
+            lists
+                .running
+                .insert(number, RunningQuery { id, query, started_at, started, progress, cancel: cancel.clone() });
+            Entry(self, number)
         };
         tokio::select! {
             // Cancel-safe because dropping an evaluation stops it.
@@ -75,31 +100,35 @@ impl Queries {
     }
 
     /// Whether the query was running.
-    fn cancel(&self, id: u64) -> bool {
-        self.0.lock().running.get(&id).map(|query| query.cancel.notify_one()).is_some()
+    fn cancel(&self, caller: &Caller, id: u64) -> bool {
+        let lists = self.lists.lock();
+        let found = lists.running.values().find(|running| running.id == id && running.query.is_shown_to(caller));
+        found.map(|running| running.cancel.notify_one()).is_some()
     }
 
-    fn put(&self, out: &mut Vec<u8>) {
-        let lists = self.0.lock();
+    fn put(&self, out: &mut Vec<u8>, caller: &Caller) {
+        let (file, lists) = (self.tenants.current(), self.lists.lock());
+        let running = lists.running.values().filter(|running| running.query.is_shown_to(caller));
+        let rankings = lists.rankings(LISTED_MAX, |query| query.is_shown_to(caller));
         out.extend_from_slice(b"{\"running\":");
-        put_list(out, b"[]", &lists.running, |out, (id, query)| {
+        put_list(out, b"[]", running, |out, running| {
             out.extend_from_slice(b"{\"id\":");
-            put_text(out, &id.to_string());
-            out.extend_from_slice(b",\"query\":");
-            put_text(out, &query.text);
+            put_text(out, &running.id.to_string());
+            out.push(b',');
+            running.query.put_members(out, &file);
             out.extend_from_slice(b",\"startedAt\":");
-            put_text(out, &date::format(query.started_at));
+            put_text(out, &date::format(running.started_at));
             out.extend_from_slice(b",\"seconds\":");
-            put_number(out, query.started.elapsed().as_secs_f64());
+            put_number(out, running.started.elapsed().as_secs_f64());
             out.extend_from_slice(b",\"seriesRead\":");
-            put_uint(out, query.progress.series_read());
+            put_uint(out, running.progress.series_read());
             out.push(b'}');
         });
-        for (name, ranking) in [",\"slowest\":", ",\"frequent\":"].into_iter().zip(lists.rankings(LISTED_MAX)) {
+        for (name, ranking) in [",\"slowest\":", ",\"frequent\":"].into_iter().zip(rankings) {
             out.extend_from_slice(name.as_bytes());
-            put_list(out, b"[]", ranking, |out, (text, totals)| {
-                out.extend_from_slice(b"{\"query\":");
-                put_text(out, &text);
+            put_list(out, b"[]", ranking, |out, (query, totals)| {
+                out.push(b'{');
+                query.put_members(out, &file);
                 out.extend_from_slice(b",\"count\":");
                 put_uint(out, totals.count);
                 out.extend_from_slice(b",\"maxSeconds\":");
@@ -113,12 +142,28 @@ impl Queries {
     }
 }
 
+impl Query {
+    fn is_shown_to(&self, caller: &Caller) -> bool {
+        caller.is_operator() || self.tenants.iter().all(|tenant| caller.tenants().binary_search(tenant).is_ok())
+    }
+
+    fn put_members(&self, out: &mut Vec<u8>, file: &TenantsFile) {
+        out.extend_from_slice(b"\"query\":");
+        put_text(out, &self.text);
+        if file.enabled {
+            out.extend_from_slice(b",\"tenant\":");
+            put_text(out, &self.tenants.iter().map(|tenant| file.name(tenant)).collect::<Vec<_>>().join("|"));
+        }
+    }
+}
+
 impl Lists {
     /// The `count` slowest, and the `count` most frequent.
-    fn rankings(&self, count: usize) -> [Vec<(Arc<str>, Totals)>; 2] {
+    fn rankings(&self, count: usize, is_wanted: impl Fn(&Query) -> bool) -> [Vec<(Query, Totals)>; 2] {
         let keys: [fn(&Totals) -> u128; 2] = [|totals| totals.longest.as_nanos(), |totals| totals.count.into()];
         keys.map(|key| {
-            let mut all: Vec<_> = self.totals.iter().map(|(text, totals)| (text.clone(), *totals)).collect();
+            let wanted = self.totals.iter().filter(|(query, _)| is_wanted(query));
+            let mut all: Vec<_> = wanted.map(|(query, totals)| (query.clone(), *totals)).collect();
             all.sort_by(|a, b| key(&b.1).cmp(&key(&a.1)).then_with(|| a.0.cmp(&b.0)));
             all.truncate(count);
             all
@@ -128,19 +173,19 @@ impl Lists {
 
 impl Drop for Entry<'_> {
     fn drop(&mut self) {
-        let mut lists = self.0.0.lock();
-        let Some(query) = lists.running.remove(&self.1) else { return };
+        let mut lists = self.0.lists.lock();
+        let Some(RunningQuery { query, started, .. }) = lists.running.remove(&self.1) else { return };
         if lists.totals.len() >= TEXTS_MAX {
-            lists.totals = lists.rankings(TEXTS_MAX / 4).into_iter().flatten().collect();
+            lists.totals = lists.rankings(TEXTS_MAX / 4, |_| true).into_iter().flatten().collect();
         }
-        let (elapsed, totals) = (query.started.elapsed(), lists.totals.entry(query.text).or_default());
+        let (elapsed, totals) = (started.elapsed(), lists.totals.entry(query).or_default());
         *totals =
             Totals { count: totals.count + 1, longest: totals.longest.max(elapsed), total: totals.total + elapsed };
     }
 }
 
-pub(crate) fn list(api: &Api) -> ApiResult {
-    Ok(Answer::data(|out| api.queries.put(out)))
+pub(crate) fn list(api: &Api, form: &Form) -> ApiResult {
+    Ok(Answer::data(|out| api.queries.put(out, &form.caller)))
 }
 
 /// The endpoint `status/queries/{id}/cancel`.
@@ -149,42 +194,66 @@ pub(crate) fn cancel(api: &Api, form: &Form) -> ApiResult {
         return Err(ApiError::new(ErrorType::Forbidden, "cancelling queries needs --web.enable-admin-api"));
     }
     match form.path().rsplit('/').nth(1).and_then(|id| id.parse().ok()) {
-        Some(id) if api.queries.cancel(id) => Ok(Answer::Nothing),
+        Some(id) if api.queries.cancel(&form.caller, id) => Ok(Answer::Nothing),
         _ => Err(ApiError::new(ErrorType::NotFound, "no such query is running")),
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt;
     use serde_json::{Value, json};
 
     use super::*;
 
-    fn listed(queries: &Queries) -> Value {
+    fn listed(queries: &Queries, caller: &Caller) -> Value {
         let mut out = Vec::new();
-        queries.put(&mut out);
+        queries.put(&mut out, caller);
         serde_json::from_slice(&out).unwrap()
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_running_query_is_listed_can_be_cancelled_and_counts_afterwards() {
-        let queries = Queries::default();
+        let (queries, caller) = (Queries::new(Tenants::default()), &Caller::for_tests(&["anonymous"], true));
         let cancel = async {
             tokio::time::sleep(Duration::from_secs(3)).await;
-            assert_eq!(listed(&queries)["running"][0]["query"], "slow");
-            assert!(queries.cancel(1) && !queries.cancel(2));
+            assert_eq!(listed(&queries, caller)["running"][0]["query"], "slow");
+            assert!(queries.cancel(caller, 1) && !queries.cancel(caller, 2));
         };
         assert_eq!(
-            tokio::join!(queries.run("slow", Progress::default(), std::future::pending::<()>()), cancel).0,
+            tokio::join!(queries.run(caller, "slow", Progress::default(), std::future::pending::<()>()), cancel).0,
             None
         );
         for n in 0..3 * TEXTS_MAX {
             let text = if n % 2 == 0 { "often".to_owned() } else { format!("q{n}") };
-            assert_eq!(queries.run(&text, Progress::default(), async {}).await, Some(()));
+            assert_eq!(queries.run(caller, &text, Progress::default(), async {}).await, Some(()));
         }
-        let found = listed(&queries);
+        let found = listed(&queries, caller);
         assert_eq!((&found["running"], &found["frequent"][0]["count"]), (&json!([]), &json!(3 * TEXTS_MAX / 2)));
         assert_eq!(found["slowest"][0], json!({"query": "slow", "count": 1, "maxSeconds": 3, "totalSeconds": 3}));
-        assert!(queries.0.lock().totals.len() <= TEXTS_MAX);
+        assert!(queries.lists.lock().totals.len() <= TEXTS_MAX);
+    }
+
+    #[test]
+    fn a_tenant_sees_and_cancels_only_its_own_queries() {
+        let queries = Queries::new(Tenants::new(TenantsFile { enabled: true, ..TenantsFile::default() }));
+        let [a, b, both] = &[&["a"][..], &["b"], &["a", "b"]].map(|names| Caller::for_tests(names, false));
+        let operator = &Caller::for_tests(&["anonymous"], true);
+        let mut running = [a, both]
+            .map(|caller| Box::pin(queries.run(caller, "q", Progress::default(), std::future::pending::<()>())));
+        assert!(running.iter_mut().all(|query| query.now_or_never().is_none()));
+        let check = |list: &str| {
+            for (caller, expected) in [(a, &["a"][..]), (b, &[]), (both, &["a", "a|b"]), (operator, &["a", "a|b"])] {
+                let found = listed(&queries, caller);
+                let tenants: Vec<_> =
+                    found[list].as_array().unwrap().iter().map(|row| row["tenant"].as_str().unwrap()).collect();
+                assert_eq!(tenants, expected, "{list}");
+            }
+        };
+        check("running");
+        let id = listed(&queries, a)["running"][0]["id"].as_str().unwrap().parse().unwrap();
+        assert!(!queries.cancel(b, id) && queries.cancel(a, id));
+        drop(running);
+        check("frequent");
     }
 }

@@ -4,19 +4,19 @@ use std::time::Duration;
 
 use evaluator::{Evaluated, Evaluator, Pushdown, Timings};
 use json::{put_labels, put_list, put_number, put_text, put_timestamp, put_tree, put_uint, put_value};
-use model::{DurationMs, ExemplarSeries, Matcher, TenantId, TimestampMs};
+use model::{DurationMs, ExemplarSeries, Matcher, TimestampMs};
 use promql::ast::{Expr, ExprKind};
 use promql::numbers::ApiTime;
 use promql::{ParseErrors, tree_json};
 use promql_engine::{Limits, QueryError, QueryParams, QueryStats, Severity, StepStats, Value};
 
-use super::Api;
+use super::admission::account;
 use super::answer::{Answer, ApiResult, put_envelope_end};
 use super::error::ApiError;
 use super::form::Form;
 use super::global::View;
-use super::params;
 use super::result::ResultJson;
+use super::{Api, across, params};
 
 /// Maximum number of warnings, and of infos, in a response.
 const ANNOTATIONS_MAX: usize = 10;
@@ -34,7 +34,7 @@ async fn with_query<T: Send + 'static>(
     then: fn(Expr) -> T,
 ) -> Result<Result<T, ParseErrors>, ApiError> {
     let (text, options) = (form.get("query").to_vec(), api.options.parse);
-    api.parse(move || promql::parse_expr(text, &options).map(then)).await
+    api.parse(&form.caller, move || promql::parse_expr(text, &options).map(then)).await
 }
 
 /// The endpoint `query`.
@@ -112,12 +112,13 @@ async fn evaluate(api: &Api, form: &Form, query: QueryParams, limit: Option<usiz
     let params = query_params(api, form, query)?;
     let times = (params.start.0, params.step.0);
     let expr = parse_query(api, form).await?;
-    let (tenant, text) = (TenantId::anonymous(), params.text.clone());
+    let (tenant, text) = (account(&form.caller), params.text.clone());
     let progress = evaluator::Progress::default();
     let view = View::of(api, form)?;
-    let evaluator = view.evaluator(evaluator(api, form)?).counting(progress.clone());
-    let query = result_cache::Query { tenant: &tenant, expr: &expr, params, timeout };
-    let evaluated = api.queries.run(&text, progress, super::cached::evaluate(api, form, &evaluator, query)).await;
+    let evaluator = view.evaluator(&evaluator(api, form)?).counting(progress.clone());
+    let query = result_cache::Query { tenant, expr: &expr, params, timeout };
+    let evaluated =
+        api.queries.run(&form.caller, &text, progress, super::cached::evaluate(api, form, &evaluator, query)).await;
     let (Evaluated { mut result, timings, missing, memory, .. }, _) = evaluated.ok_or(QueryError::Canceled)??;
 
     view.check(&missing)?;
@@ -253,7 +254,7 @@ pub(crate) async fn exemplars(api: &Api, form: &Form) -> ApiResult {
         return Ok(Answer::Nothing);
     }
     let Some(source) = &api.sources.exemplars else { return Err(ApiError::missing("exemplars in this role")) };
-    let found = source.exemplars(&TenantId::anonymous(), params::range(start, end), matcher_sets).await?;
+    let found = across::exemplars(api, &form.caller, &**source, params::range(start, end), matcher_sets).await?;
     Ok(Answer::data(|out| put_list(out, b"[]", &found, put_exemplars)))
 }
 

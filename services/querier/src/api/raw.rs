@@ -6,14 +6,15 @@ use std::vec::IntoIter;
 use bytes::Bytes;
 use chunkenc::DecodeError;
 use futures::{Stream, StreamExt, stream};
-use model::{Labels, METRIC_NAME, MatchOp, Matcher, TenantId, TimeRange};
+use model::{Labels, METRIC_NAME, MatchOp, Matcher, TimeRange};
 use promql_engine::Reservation;
 use read_protocol::RawSeries;
 use storage::{Missing, SelectError, SelectRequest, Shard, WantedLabels, WantedSamples};
-use tokio::sync::Semaphore;
+use tenant_access::Caller;
 
-use super::Api;
+use super::admission::account;
 use super::error::{ApiError, ErrorType};
+use super::{Api, across};
 
 /// A piece of a response is complete with this many bytes.
 const PIECE_BYTES: usize = 256 << 10;
@@ -23,14 +24,15 @@ const ATTEMPTS_MAX: usize = 4;
 /// Collects the series for one request.
 pub(crate) struct RawReader<'a> {
     api: &'a Api,
+    caller: &'a Caller,
     pub(crate) memory: Reservation,
     pub(crate) missing: Missing,
     bytes: u64,
 }
 
-impl RawReader<'_> {
-    pub(crate) fn new(api: &Api) -> RawReader<'_> {
-        RawReader { api, memory: api.reservation(), missing: Missing::new(), bytes: 0 }
+impl<'a> RawReader<'a> {
+    pub(crate) fn new(api: &'a Api, caller: &'a Caller) -> RawReader<'a> {
+        RawReader { api, caller, memory: api.reservation(caller), missing: Missing::new(), bytes: 0 }
     }
 
     /// The series in no order. Unlike a selector of PromQL, all `matchers` may match the empty text.
@@ -44,7 +46,7 @@ impl RawReader<'_> {
             return Ok(Vec::new());
         }
         let request = SelectRequest {
-            tenant: TenantId::anonymous(),
+            tenant: account(self.caller).clone(),
             range,
             matchers: with_name(matchers),
             shard: Shard::ALL,
@@ -53,9 +55,9 @@ impl RawReader<'_> {
             series_max: self.api.evaluator.limits().series_max,
             deadline: None,
         };
-        let mut attempts = 1;
+        let (store, mut attempts) = (across::store(self.api, self.caller, self.api.evaluator.store().clone()), 1);
         'attempts: loop {
-            let (mut found, mut selection) = (Vec::new(), self.api.evaluator.store().select(request.clone()));
+            let (mut found, mut selection) = (Vec::new(), store.select(request.clone()));
             while let Some(batch) = selection.next().await {
                 if matches!(batch, Err(SelectError::Unreadable { .. })) && attempts < ATTEMPTS_MAX {
                     attempts += 1;
@@ -91,20 +93,6 @@ pub(crate) fn with_name(mut matchers: Vec<Matcher>) -> Vec<Matcher> {
         matchers.push(Matcher::new(METRIC_NAME, MatchOp::NotEqual, "").expect("it has no pattern"));
     }
     matchers
-}
-
-/// Waits for one of `slots`, and then for `work`, both within `--query.timeout`.
-pub(crate) async fn in_turn<T>(
-    api: &Api,
-    slots: &Semaphore,
-    work: impl Future<Output = Result<T, ApiError>>,
-) -> Result<T, ApiError> {
-    let in_slot = async {
-        let _slot = slots.acquire().await;
-        work.await
-    };
-    let late = |_| ApiError::new(ErrorType::Timeout, "the request took longer than --query.timeout");
-    tokio::time::timeout(api.options.query_timeout, in_slot).await.map_err(late)?
 }
 
 pub(crate) fn undecodable(labels: &Labels) -> impl Fn(DecodeError) -> ApiError {

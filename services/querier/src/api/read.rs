@@ -14,12 +14,14 @@ use promql_engine::Reservation;
 use read_protocol::RawSeries;
 use read_protocol::remote_read::{self, CHUNKS_TYPE, Query, REQUEST_BYTES_MAX, ResponseType, SAMPLES_TYPE};
 use storage::{Chunk, WantedSamples};
+use tenant_access::Caller;
 use tokio::time::Instant;
 
+use super::admission::account;
 use super::error::ApiError;
 use super::global::incomplete;
-use super::raw::{RawReader, in_turn, pieces, undecodable};
-use super::{Api, answer, held, method_not_allowed};
+use super::raw::{RawReader, pieces, undecodable};
+use super::{Api, across, answer, held, method_not_allowed};
 
 const PATH: &str = "/api/v1/read";
 /// Names data that is lost for good. The protocol has no warnings.
@@ -65,12 +67,19 @@ pub(crate) fn routes(api: &Arc<Api>) -> Router {
 
 async fn respond(api: &Api, request: Request) -> Response {
     let failed = |error: ApiError| answer::error_text(error.status(), format!("{error}\n"));
-    let remote_read::Request { queries, response_type } = match decode(api, request).await {
+    let caller = &Caller::of(request.extensions());
+    let _admitted = match api.admission.admit(caller) {
+        Ok(admitted) => admitted,
+        Err(error) => return failed(error),
+    };
+    let remote_read::Request { queries, response_type } = match decode(api, caller, request).await {
         Ok(request) => request,
         Err(error) => return failed(error),
     };
     let answered = match queries {
-        Ok(queries) => in_turn(api, &api.remote_reads, answer_queries(api, queries, response_type)).await,
+        Ok(queries) => {
+            api.in_turn(&api.remote_reads, caller, answer_queries(api, caller, queries, response_type)).await
+        }
         Err(error) => Err(ApiError::internal(error)),
     };
     let mut response = answered.unwrap_or_else(failed);
@@ -81,16 +90,21 @@ async fn respond(api: &Api, request: Request) -> Response {
     response
 }
 
-async fn decode(api: &Api, request: Request) -> Result<remote_read::Request, ApiError> {
+async fn decode(api: &Api, caller: &Caller, request: Request) -> Result<remote_read::Request, ApiError> {
     let (parts, body) = request.into_parts();
     let body = server::read_body(&parts.extensions, body, REQUEST_BYTES_MAX).await;
     let body = body.map_err(|e| ApiError::bad_data(format!("the body of the request: {e}")))?;
-    api.parse(move || remote_read::Request::decode(&body)).await?.map_err(ApiError::bad_data)
+    api.parse(caller, move || remote_read::Request::decode(&body)).await?.map_err(ApiError::bad_data)
 }
 
-async fn answer_queries(api: &Api, queries: Vec<Query>, response_type: ResponseType) -> Result<Response, ApiError> {
+async fn answer_queries(
+    api: &Api,
+    caller: &Caller,
+    queries: Vec<Query>,
+    response_type: ResponseType,
+) -> Result<Response, ApiError> {
     let (external, limits) = (api.sources.status.external_labels(), api.options.remote_read);
-    let (mut reader, mut results) = (RawReader::new(api), Vec::new());
+    let (mut reader, mut results) = (RawReader::new(api, caller), Vec::new());
     for Query { range, matchers, is_labels_only } in queries {
         // A series without chunks has no frame.
         let skips_samples = is_labels_only && response_type == ResponseType::Samples;
@@ -109,7 +123,8 @@ async fn answer_queries(api: &Api, queries: Vec<Query>, response_type: ResponseT
     }
     let mut response = match response_type {
         ResponseType::Samples => {
-            let body = api.compute(move || samples_body(results, limits.samples_max, memory)).await??;
+            let samples_max = samples_max(api, caller);
+            let body = api.compute(move || samples_body(results, samples_max, memory)).await??;
             answer::with_type(StatusCode::OK, SAMPLES_TYPE, body)
         }
         ResponseType::Chunks => {
@@ -128,6 +143,13 @@ async fn answer_queries(api: &Api, queries: Vec<Query>, response_type: ResponseT
         response.headers_mut().append(WARNING_HEADER, text);
     }
     Ok(response)
+}
+
+/// The lowest of the flag and of the limits of the tenants; `None` without any.
+fn samples_max(api: &Api, caller: &Caller) -> Option<u64> {
+    let of_tenants =
+        across::evaluator(caller, api.evaluator.clone()).samples_limit(account(caller)).map(|(max, _)| max);
+    of_tenants.into_iter().chain([api.options.remote_read.samples_max]).filter(|max| *max > 0).min()
 }
 
 /// A matcher that names an external label finds the series that would get it.
@@ -177,12 +199,16 @@ fn within(chunks: Vec<Chunk>, range: TimeRange) -> Result<Vec<Chunk>, chunkenc::
     Ok(cut)
 }
 
-fn samples_body(results: Vec<Vec<RawSeries>>, samples_max: u64, memory: Reservation) -> Result<bytes::Bytes, ApiError> {
+fn samples_body(
+    results: Vec<Vec<RawSeries>>,
+    samples_max: Option<u64>,
+    memory: Reservation,
+) -> Result<bytes::Bytes, ApiError> {
     let mut out = Vec::new();
     for found in results {
         let count: u64 =
             found.iter().flat_map(|series| &series.chunks).map(|chunk| u64::from(chunk.sample_count())).sum();
-        if samples_max > 0 && count > samples_max {
+        if let Some(samples_max) = samples_max.filter(|max| count > *max) {
             return Err(ApiError::bad_data(format!("exceeded sample limit ({samples_max})")));
         }
         remote_read::put_result(&mut out, |out| found.iter().try_for_each(|series| put_samples(out, series, &memory)))?;

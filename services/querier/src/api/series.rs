@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 
 use futures::StreamExt;
 use json::{put_labels, put_text};
-use model::{Labels, Matcher, TenantId, TimeRange};
+use model::{Labels, Matcher, TimeRange};
 use promql::numbers::ApiTime;
 use promql_engine::Reservation;
 use storage::{LabelQuery, SelectRequest, Shard, WantedLabels, WantedSamples};
 
 use super::Api;
+use super::admission::account;
 use super::answer::ApiResult;
 use super::error::ApiError;
 use super::form::{Form, Plus, unescape};
@@ -28,7 +29,7 @@ pub(crate) async fn series(api: &Api, form: &Form) -> ApiResult {
     let limit = params::limit(form)?;
     let (start, end) = params::start_and_end(form)?;
     let sets = params::matcher_sets(api, form, |problem| ApiError::parameter("match[]", problem)).await?;
-    let mut found = Found { series: Vec::new(), bytes: 0, memory: api.reservation() };
+    let mut found = Found { series: Vec::new(), bytes: 0, memory: api.reservation(&form.caller) };
     let (view, mut missing) = (View::of(api, form)?, BTreeSet::new());
     let range = params::range(start, end);
     // One more than the limit, to know whether there are more.
@@ -86,8 +87,8 @@ async fn select(
     truncation: Truncation,
     found: &mut Found,
 ) -> Result<Vec<String>, ApiError> {
-    let mut batches = view.store(api).select(SelectRequest {
-        tenant: TenantId::anonymous(),
+    let mut batches = view.store().select(SelectRequest {
+        tenant: view.tenant().clone(),
         range,
         matchers,
         shard: Shard::ALL,
@@ -125,9 +126,9 @@ pub(crate) async fn names(api: &Api, form: &Form) -> ApiResult {
     let limit = params::limit(form)?;
     let query = label_query(api, form).await?;
     let view = View::of(api, form)?;
-    let found = view.store(api).label_names(query).await?;
+    let found = view.store().label_names(query).await?;
     view.check(&found.warnings)?;
-    texts(api, found.values, found.warnings, limit).await
+    texts(api, form, found.values, found.warnings, limit).await
 }
 
 /// The endpoint `label/<name>/values`.
@@ -144,15 +145,15 @@ pub(crate) async fn values(api: &Api, form: &Form) -> ApiResult {
     let limit = params::limit(form)?;
     let query = label_query(api, form).await?;
     let view = View::of(api, form)?;
-    let found = view.store(api).label_values(&name, query).await?;
+    let found = view.store().label_values(&name, query).await?;
     view.check(&found.warnings)?;
-    texts(api, found.values, found.warnings, limit).await
+    texts(api, form, found.values, found.warnings, limit).await
 }
 
 async fn label_query(api: &Api, form: &Form) -> Result<LabelQuery, ApiError> {
     let (start, end) = params::start_and_end(form)?;
     let matcher_sets = params::matcher_sets(api, form, ApiError::bad_data).await?;
-    Ok(LabelQuery { tenant: TenantId::anonymous(), range: normalized_range(start, end), matcher_sets })
+    Ok(LabelQuery { tenant: account(&form.caller).clone(), range: normalized_range(start, end), matcher_sets })
 }
 
 /// Prometheus only checks whether two ranges overlap here. So a range that ends before it starts counts as its reverse.
@@ -160,12 +161,18 @@ fn normalized_range(start: ApiTime, end: ApiTime) -> TimeRange {
     if end.millis() < start.millis() { params::range(end, start) } else { params::range(start, end) }
 }
 
-async fn texts(api: &Api, mut values: Vec<String>, mut warnings: Vec<String>, limit: Option<usize>) -> ApiResult {
+async fn texts(
+    api: &Api,
+    form: &Form,
+    mut values: Vec<String>,
+    mut warnings: Vec<String>,
+    limit: Option<usize>,
+) -> ApiResult {
     if let Some(limit) = limit.filter(|limit| values.len() > *limit) {
         values.truncate(limit);
         warnings.push(TRUNCATED.to_owned());
     }
-    let memory = api.reservation();
+    let memory = api.reservation(&form.caller);
     memory.keep(values.iter().map(|value| held::text_bytes(value)).sum())?;
     api.compute(move || held::list(values.iter().map(String::as_str), &warnings, memory, put_text)).await?
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::Router;
 use axum::routing::get;
 use json::{put_date, put_int, put_list, put_text, put_uint};
-use model::{TenantId, TimestampMs};
+use model::TimestampMs;
 
 use super::Api;
 use super::answer::{Answer, ApiResult, enveloped, respond_short};
@@ -138,8 +138,9 @@ pub(crate) async fn tsdb(api: &Api, form: &Form) -> ApiResult {
     if limit > LIMIT_MAX {
         return Err(ApiError::bad_data(format!("limit must not exceed {LIMIT_MAX}")));
     }
-    let turn = api.counting.clone().lock_owned().await;
-    let counting = api.sources.status.cardinality(&TenantId::anonymous());
+    let tenant = form.caller.tenant()?;
+    let turn = api.counting.acquire(tenant, 1).await;
+    let counting = api.sources.status.cardinality(tenant);
     // A task of its own keeps the turn if the client leaves: the heads go on counting.
     let counted = tokio::spawn(async move { (counting.await, turn) }).await.map_err(ApiError::internal)?;
     let (WithWarnings { value: groups, warnings }, turn) = counted;
@@ -165,8 +166,8 @@ pub(crate) async fn tsdb(api: &Api, form: &Form) -> ApiResult {
 }
 
 /// The endpoint `status/tsdb/blocks`.
-pub(crate) async fn blocks(api: &Api, _form: &Form) -> ApiResult {
-    let WithWarnings { value: blocks, warnings } = api.sources.status.blocks(&TenantId::anonymous()).await;
+pub(crate) async fn blocks(api: &Api, form: &Form) -> ApiResult {
+    let WithWarnings { value: blocks, warnings } = api.sources.status.blocks(form.caller.tenant()?).await;
     Ok(Answer::with_warnings(warnings, |out| {
         out.extend_from_slice(b"{\"blocks\":");
         put_list(out, b"[]", &blocks, |out, block| out.extend_from_slice(block.as_bytes()));

@@ -6,25 +6,28 @@ use std::sync::Arc;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::Request as HttpRequest;
-use axum::http::{HeaderMap, HeaderValue, StatusCode};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use axum::response::Response;
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt, stream};
 use http_body_util::StreamBody;
 use hyper::body::Frame;
-use model::{Labels, LabelsBuilder, Matcher, TenantId, TimeRange, TimestampMs};
+use model::{Labels, LabelsBuilder, Matcher, TimeRange, TimestampMs};
 use read_protocol::RawSeries;
 use read_protocol::grpc::{self, Code, Compression};
 use read_protocol::store_api::{self, Announcement, ENCODINGS, INFO_PATH, Method, Request};
+use server::Login;
 use storage::{LabelQuery, LabelQueryAnswer, WantedSamples};
-use tokio::sync::Semaphore;
+use tenant_access::{Access, Caller, Denied, Need, TENANT_HEADER};
+use tenants::{Right, Turns};
 use tokio::time::Instant;
 
+use super::admission::account;
 use super::error::{ApiError, ErrorType};
 use super::global::incomplete;
-use super::raw::{RawReader, in_turn, pieces, undecodable, with_name};
-use super::{Api, answer, held};
+use super::raw::{RawReader, pieces, undecodable, with_name};
+use super::{Api, across, answer, held};
 
 /// With the suffix, the listener closes the connections of clients that stop reading.
 const CONTENT_TYPE: &str = "application/grpc+proto";
@@ -32,6 +35,9 @@ const CONTENT_TYPE: &str = "application/grpc+proto";
 const COMPONENT: &str = "receive";
 /// A batch of series ends at this size, even if the client allows more series.
 const BATCH_BYTES_MAX: usize = 1 << 20;
+const THANOS_TENANT_HEADER: &str = "thanos-tenant";
+/// What a Thanos querier sends if its client has named no tenant.
+const THANOS_DEFAULT_TENANT: &str = "default-tenant";
 
 type Messages = BoxStream<'static, std::io::Result<Bytes>>;
 
@@ -39,7 +45,8 @@ struct StoreApi {
     api: Arc<Api>,
     /// They are announced, and each series gets them.
     labels: Labels,
-    slots: Semaphore,
+    access: Access,
+    slots: Turns,
 }
 
 /// A call has failed. It has the status that an HTTP request would have, for metrics.
@@ -59,11 +66,23 @@ impl From<ApiError> for Failure {
     }
 }
 
+impl From<Denied> for Failure {
+    fn from(denied: Denied) -> Failure {
+        let code = match denied.status() {
+            StatusCode::BAD_REQUEST => Code::InvalidArgument,
+            StatusCode::UNAUTHORIZED => Code::Unauthenticated,
+            StatusCode::FORBIDDEN => Code::PermissionDenied,
+            _ => Code::Unavailable,
+        };
+        Failure(code, denied.into())
+    }
+}
+
 impl Api {
-    /// The routes of `--thanos.listen-address`.
-    pub fn store_api(self: &Arc<Api>, labels: Labels) -> Router {
-        let slots = Semaphore::new(self.evaluator.limits().concurrency_max);
-        let service = Arc::new(StoreApi { api: self.clone(), labels, slots });
+    /// The routes of `--thanos.listen-address`. They are not behind the guard.
+    pub fn store_api(self: &Arc<Api>, labels: Labels, access: Access) -> Router {
+        let slots = Turns::new(self.evaluator.limits().concurrency_max, self.evaluator.tenants().clone());
+        let service = Arc::new(StoreApi { api: self.clone(), labels, access, slots });
         Router::new().fallback(move |request: HttpRequest| async move { service.respond(request).await })
     }
 }
@@ -104,22 +123,44 @@ impl StoreApi {
         compression: Compression,
     ) -> Result<Messages, Failure> {
         let (api, (parts, body)) = (&*self.api, request.into_parts());
+        // The announcement is the same for all tenants, and Thanos asks for it without one.
+        let need = if method.is_some() { Need::Right(Right::Read) } else { Need::Nothing };
+        let caller =
+            &self.identify(parts.extensions.get().copied().unwrap_or(Login::NotNeeded), parts.headers, need)?;
         let body = server::read_body(&parts.extensions, body, grpc::REQUEST_BYTES_MAX).await;
         let body = body.map_err(|e| ApiError::bad_data(format!("the body of the request: {e}")))?;
         if api.not_ready().is_some() {
             return Err(ApiError::new(ErrorType::Overloaded, "the server is starting or stopping").into());
         }
         let Some(method) = method else { return Ok(only(framed(&self.announcement().encode(), compression).into())) };
+        let _admitted = api.admission.admit(caller)?;
         let decode = move || Request::decode(method, &grpc::read_request(&body, compression)?);
-        let request = api.parse(decode).await?.map_err(ApiError::bad_data)?;
+        let request = api.parse(caller, decode).await?.map_err(ApiError::bad_data)?;
         let aborts = request.aborts;
         let (messages, missing) = match method {
-            Method::Series => in_turn(api, &self.slots, self.series(request, compression)).await?,
+            Method::Series => api.in_turn(&self.slots, caller, self.series(caller, request, compression)).await?,
             Method::LabelNames | Method::LabelValues => {
-                in_turn(api, &self.slots, self.texts(request, compression)).await?
+                api.in_turn(&self.slots, caller, self.texts(caller, request, compression)).await?
             }
         };
         if aborts && !missing.is_empty() { Err(Failure(Code::Aborted, incomplete(&missing))) } else { Ok(messages) }
+    }
+
+    /// Thanos' header stands for `X-Scope-OrgID` if a call lacks that. Its default names no tenant, unless the file has it.
+    fn identify(&self, login: Login, mut headers: HeaderMap, need: Need) -> Result<Caller, Denied> {
+        let file = self.access.tenants().current();
+        let is_default_listed = || {
+            model::TenantId::new(THANOS_DEFAULT_TENANT)
+                .is_some_and(|name| file.tenants.contains_key(&name) || file.default_tenant == Some(name))
+        };
+        if !headers.contains_key(TENANT_HEADER) {
+            let header = HeaderName::try_from(TENANT_HEADER).expect("a valid name");
+            let named: Vec<_> = headers.get_all(THANOS_TENANT_HEADER).iter().cloned().collect();
+            for name in named.into_iter().filter(|name| name != THANOS_DEFAULT_TENANT || is_default_listed()) {
+                headers.append(&header, name);
+            }
+        }
+        self.access.identify_after(login, &headers, need)
     }
 
     /// All time: imports, late samples and other buckets can be older than any block that is known now.
@@ -139,8 +180,13 @@ impl StoreApi {
     }
 
     /// Returns the response, and what is missing from it.
-    async fn series(&self, request: Request, compression: Compression) -> Result<(Messages, Vec<String>), ApiError> {
-        let (api, mut reader) = (&*self.api, RawReader::new(&self.api));
+    async fn series(
+        &self,
+        caller: &Caller,
+        request: Request,
+        compression: Compression,
+    ) -> Result<(Messages, Vec<String>), ApiError> {
+        let (api, mut reader) = (&*self.api, RawReader::new(&self.api, caller));
         let samples = if request.skip_chunks { WantedSamples::None } else { WantedSamples::All };
         let found = match self.stored(&request.matchers) {
             Some(matchers) => reader.select(request.range, matchers, samples).await?,
@@ -168,12 +214,17 @@ impl StoreApi {
     }
 
     /// Like [`StoreApi::series`], for label names or values.
-    async fn texts(&self, request: Request, compression: Compression) -> Result<(Messages, Vec<String>), ApiError> {
-        let LabelQueryAnswer { mut values, warnings } = self.find_texts(&request).await?;
+    async fn texts(
+        &self,
+        caller: &Caller,
+        request: Request,
+        compression: Compression,
+    ) -> Result<(Messages, Vec<String>), ApiError> {
+        let LabelQueryAnswer { mut values, warnings } = self.find_texts(caller, &request).await?;
         if request.limit > 0 {
             values.truncate(request.limit as usize);
         }
-        let (memory, missing) = (self.api.reservation(), warnings.clone());
+        let (memory, missing) = (self.api.reservation(caller), warnings.clone());
         memory.keep(values.iter().map(|value| 2 * held::text_bytes(value)).sum())?;
         let encode = move || {
             let mut message = Vec::new();
@@ -184,7 +235,7 @@ impl StoreApi {
         Ok((only(self.api.compute(encode).await?), missing))
     }
 
-    async fn find_texts(&self, request: &Request) -> Result<LabelQueryAnswer, ApiError> {
+    async fn find_texts(&self, caller: &Caller, request: &Request) -> Result<LabelQueryAnswer, ApiError> {
         let is_removed = |name: &str| request.without_labels.iter().any(|removed| removed == name);
         let is_names = request.method == Method::LabelNames;
         let is_wanted = request.range.mint < request.range.maxt && (is_names || !is_removed(&request.label));
@@ -193,8 +244,8 @@ impl StoreApi {
         };
         let matcher_sets = if matchers.is_empty() { Vec::new() } else { vec![with_name(matchers)] };
         let (query, store) = (
-            LabelQuery { tenant: TenantId::anonymous(), range: request.range, matcher_sets },
-            self.api.evaluator.store(),
+            LabelQuery { tenant: account(caller).clone(), range: request.range, matcher_sets },
+            across::store(&self.api, caller, self.api.evaluator.store().clone()),
         );
         let announced = self.labels.get(&request.label);
         if !is_names && announced.is_none() {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use json::{NO_DATE, put_date, put_labels, put_list, put_number, put_text, put_texts, put_uint};
-use model::{Labels, LabelsBuilder, Metadata, TenantId};
+use model::{Labels, LabelsBuilder, Metadata};
 use relabel::{Rule, Verdict};
 use serde_json::Value;
 
@@ -129,7 +129,7 @@ pub(crate) async fn target_metadata(api: &Api, form: &Form) -> ApiResult {
         b"" => Vec::new(),
         selector => {
             let selector = selector.to_vec();
-            api.parse(move || promql::parse_selector(selector))
+            api.parse(&form.caller, move || promql::parse_selector(selector))
                 .await?
                 .map_err(|e| ApiError::parameter("match_target", e))?
         }
@@ -184,7 +184,7 @@ pub(crate) async fn metadata(api: &Api, form: &Form) -> ApiResult {
     let family = text(form.get("metric"));
     let named = (!family.is_empty()).then_some(family.as_str());
     let Some(source) = &api.sources.metadata else { return Err(ApiError::missing("metadata in this role")) };
-    let found: BTreeMap<String, Vec<Metadata>> = source.metadata(&TenantId::anonymous(), named).await;
+    let found = super::across::metadata(&form.caller, &**source, named).await;
     let bound = |n: Option<i64>| n.and_then(|n| usize::try_from(n).ok());
     let families_max = bound(limit).unwrap_or(usize::MAX);
     let per_family_max = bound(per_family).filter(|n| *n > 0).unwrap_or(usize::MAX);

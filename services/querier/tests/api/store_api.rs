@@ -19,6 +19,7 @@ use server::{ComputePool, Metrics};
 use storage::{
     Chunk, ChunkEncoding, LabelQuery, LabelQueryAnswer, Queryable, SelectError, SelectRequest, Selection, Series,
 };
+use tenant_access::Access;
 use tower::ServiceExt;
 
 use crate::global_view::{ALL_TIME, Querier, labels, options, serve, store};
@@ -70,7 +71,7 @@ const SERIES: [&str; 4] =
 
 #[tokio::test]
 async fn series_get_the_announced_labels_lose_the_replica_labels_and_are_then_sorted() {
-    let router = api(store(&SERIES), ApiOptions::default()).store_api(labels("site=eu"));
+    let router = api(store(&SERIES), ApiOptions::default()).store_api(labels("site=eu"), Access::default());
     let all = request(Method::Series, &[("site", "eu")]);
     let expected = ["a=1 site=eu z=b 0-10", "a=2 site=eu z=aa 0-0", "a=3 site=eu z=b 0-0 20-20"];
     assert_eq!(call(&router, &all).await, expected);
@@ -85,7 +86,7 @@ async fn series_get_the_announced_labels_lose_the_replica_labels_and_are_then_so
 
 #[tokio::test]
 async fn names_and_values_include_the_announced_labels() {
-    let router = api(store(&SERIES), ApiOptions::default()).store_api(labels("site=eu tier=1"));
+    let router = api(store(&SERIES), ApiOptions::default()).store_api(labels("site=eu tier=1"), Access::default());
     let values = |label: &str, matchers| Request { label: label.to_owned(), ..request(Method::LabelValues, matchers) };
     let names = Request { without_labels: vec!["a".to_owned()], ..request(Method::LabelNames, &[]) };
     assert_eq!(call(&router, &names).await, ["__name__", "site", "tier", "z"]);
@@ -123,7 +124,8 @@ impl Queryable for Incomplete {
 #[tokio::test]
 async fn missing_data_is_a_warning_or_an_error_and_chunks_are_plain_and_do_not_overlap() {
     let api = api(Incomplete, ApiOptions::default());
-    let (router, incomplete) = (api.store_api(labels("")), "the answer would be incomplete: group 1 is down");
+    let (router, incomplete) =
+        (api.store_api(labels(""), Access::default()), "the answer would be incomplete: group 1 is down");
     assert_eq!(call(&router, &request(Method::Series, &[])).await, ["warning: group 1 is down", "10-30 50-50"]);
     assert_eq!(call(&router, &request(Method::LabelNames, &[])).await, ["warning: group 1 is down"]);
     for method in Method::ALL {
@@ -145,17 +147,18 @@ async fn missing_data_is_a_warning_or_an_error_and_chunks_are_plain_and_do_not_o
 #[tokio::test]
 async fn served_series_count_against_the_limits_of_a_query() {
     let query_limits = promql_engine::Limits { chunk_bytes_max: 300, ..Default::default() };
-    let router = api(store(&SERIES), ApiOptions { query_limits, ..ApiOptions::default() }).store_api(labels(""));
+    let router = api(store(&SERIES), ApiOptions { query_limits, ..ApiOptions::default() })
+        .store_api(labels(""), Access::default());
     assert_eq!(call(&router, &request(Method::Series, &[])).await, ["8: the series of the request exceed 300 bytes"]);
 }
 
 #[tokio::test]
 async fn a_querier_reads_another_which_does_not_pass_on_its_own_endpoints() {
-    let far = serve(api(store(&["x 9"]), ApiOptions::default()).store_api(labels("site=far"))).await;
+    let far = serve(api(store(&["x 9"]), ApiOptions::default()).store_api(labels("site=far"), Access::default())).await;
     let endpoints = crate::global_view::open(options(&[&far.to_string()]), None, &Metrics::default());
     crate::global_view::configure(&endpoints, "").await.unwrap();
     let near = api(store(&["x 1 2"]), ApiOptions { endpoints: Some(endpoints), ..ApiOptions::default() });
-    let near = serve(near.store_api(labels("site=near"))).await;
+    let near = serve(near.store_api(labels("site=near"), Access::default())).await;
 
     let querier = Querier::start(&[r#"x{site="own"} 5"#], options(&[&near.to_string()])).await;
     assert_eq!(querier.samples("x", &[]).await, ["site=near: 0=1 10=2", "site=own: 0=5"]);

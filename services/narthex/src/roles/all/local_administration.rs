@@ -7,7 +7,7 @@ use anyhow::Context;
 use bucket::Blocks;
 use cluster::{Command, Feature};
 use control_plane::single;
-use deletions::{Deletions, cover_imports, new_deletion};
+use deletions::{Deletions, check_share, cover_imports, new_deletion};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use ingester::Ingester;
@@ -15,6 +15,7 @@ use model::{Matcher, TenantId, TimeRange, TimestampMs, date};
 use querier::{Administration, SnapshotHead};
 use raft::Node;
 use server::clock;
+use tenants::Tenants;
 use tokio::sync::Notify;
 
 const SNAPSHOT_ATTEMPTS_MAX: usize = 10;
@@ -28,6 +29,7 @@ pub(super) struct LocalAdministration {
     pub(super) snapshots: PathBuf,
     /// Starts a round of the compactor.
     pub(super) compact: Arc<Notify>,
+    pub(super) tenants: Tenants,
 }
 
 /// As Prometheus names them: `20171210T211224Z-2be650b6d019eb54`.
@@ -81,6 +83,9 @@ impl Administration for LocalAdministration {
         async move {
             let deletion = new_deletion(tenant, &matchers, range, clock::now()).map_err(|e| e.to_string())?;
             let Some(mut deletion) = deletion else { return Ok(()) };
+            if self.tenants.are_enabled() {
+                check_share(self.control_plane.map().borrow().deletions(), &deletion).map_err(|e| e.to_string())?;
+            }
             cover_imports(&mut deletion, &*self.blocks).await;
             let features = [Feature::Compaction, Feature::DatedDeletions];
             let proposed = single::propose_with(&self.control_plane, &features, Command::DeleteSeries(deletion));

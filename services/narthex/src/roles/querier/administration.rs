@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use cluster::{ClusterMap, Command, Feature};
-use deletions::{cover_imports, new_deletion};
+use deletions::{check_share, cover_imports, new_deletion};
 use fanout::Cluster;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -11,6 +11,7 @@ use membership::Reporter;
 use model::{Matcher, TenantId, TimeRange};
 use querier::{Administration, SnapshotHead};
 use server::clock;
+use tenants::Tenants;
 use tokio::sync::watch;
 
 /// The admin API of a querier.
@@ -18,6 +19,7 @@ pub(crate) struct ClusterAdministration {
     pub(crate) cluster: Cluster,
     pub(crate) reporter: Reporter,
     pub(crate) map: watch::Receiver<Arc<ClusterMap>>,
+    pub(crate) tenants: Tenants,
 }
 
 impl Administration for ClusterAdministration {
@@ -30,6 +32,9 @@ impl Administration for ClusterAdministration {
         async move {
             let deletion = new_deletion(tenant, &matchers, range, clock::now()).map_err(|e| e.to_string())?;
             let Some(mut deletion) = deletion else { return Ok(()) };
+            if self.tenants.are_enabled() {
+                check_share(self.map.borrow().deletions(), &deletion).map_err(|e| e.to_string())?;
+            }
             if !self.map.borrow().features().contains(Feature::Compaction) {
                 return Err(
                     "some node runs a version that shows deleted series; /-/ready of a ruler says which".to_owned()

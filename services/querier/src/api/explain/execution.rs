@@ -1,7 +1,7 @@
 //! How a query runs: its slices, and for each task its node, sources and cost.
 
 use evaluator::{Place, SliceTrace, TaskTrace, Trace};
-use model::{Matcher, TenantId, TimestampMs};
+use model::{Matcher, TimestampMs};
 use promql::ast::Expr;
 use promql_engine::QueryParams;
 use serde_json::{Value, json};
@@ -23,10 +23,10 @@ pub(super) async fn execution(
 ) -> Result<(Value, Vec<String>), ApiError> {
     let (params, trace) = (query::query_params(api, form, times)?, Trace::default());
     let steps = params.end.0.saturating_sub(params.start.0).checked_div(params.step.0).unwrap_or(0) + 1;
-    let evaluator = View::of(api, form)?.evaluator(query::evaluator(api, form)?);
-    let (evaluator, tenant) = (evaluator.tracing(trace.clone()), TenantId::anonymous());
+    let view = View::of(api, form)?;
+    let evaluator = view.evaluator(&query::evaluator(api, form)?).tracing(trace.clone());
     let timeout = deadline.saturating_duration_since(Instant::now());
-    let query = result_cache::Query { tenant: &tenant, expr, params, timeout };
+    let query = result_cache::Query { tenant: view.tenant(), expr, params, timeout };
     let (evaluated, reuse) = cached::evaluate(api, form, &evaluator, query).await?;
     let seconds = (evaluated.timings.preparation + evaluated.timings.evaluation).as_secs_f64();
     let slices: Vec<Value> = trace.slices().iter().map(slice_json).collect();

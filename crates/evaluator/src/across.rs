@@ -1,0 +1,226 @@
+//! Several tenants as one store. Each series gets the label `__tenant_id__`.
+//!
+//! A stored label of that name becomes `original___tenant_id__`, as in Mimir. A stored label of that name gets the prefix
+//! once more, and so on, so that different series stay different.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::future::ready;
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use futures::{FutureExt, StreamExt, TryStreamExt, stream};
+use model::{Labels, METRIC_NAME, MatchOp, Matcher, SeriesId, TenantId};
+use storage::{
+    Divided, Division, LabelQuery, LabelQueryAnswer, Missing, Queryable, SelectError, SelectRequest, Selection,
+    SeriesBatch, Shard, Size, Sources, WantedLabels,
+};
+use tenants::TenantsFile;
+
+const TENANT_LABEL: &str = "__tenant_id__";
+const STORED_PREFIX: &str = "original_";
+
+/// Tenants that are read at the same time. Each takes a call to every group and store, and those admit few calls.
+const ROUND_TENANTS: usize = 8;
+/// The highest bits of an id are replaced by the number of its round, so that all series are sorted by id.
+const ROUND_BITS: u32 = 16;
+
+/// A tenant of a request that reads several.
+#[derive(Clone, Debug)]
+pub struct NamedTenant {
+    pub id: TenantId,
+    name: Arc<str>,
+}
+
+impl NamedTenant {
+    pub fn all(tenants: &[TenantId], file: &TenantsFile) -> Vec<NamedTenant> {
+        tenants.iter().map(|id| NamedTenant { id: id.clone(), name: file.name(id).into() }).collect()
+    }
+
+    /// The matchers on its stored series. `None` if `matchers` exclude this tenant.
+    pub fn stored_matchers(&self, matchers: &[Matcher]) -> Option<Vec<Matcher>> {
+        if matchers.iter().any(|m| m.name() == TENANT_LABEL && !m.matches(&self.name)) {
+            return None;
+        }
+        let mut stored: Vec<_> = matchers.iter().filter_map(|m| Some(m.renamed(stored_name(m.name())?))).collect();
+        // Stores need a matcher that rejects the empty text.
+        if stored.iter().all(Matcher::matches_empty) {
+            stored.push(Matcher::new(METRIC_NAME, MatchOp::NotEqual, "").expect("it has no pattern"));
+        }
+        Some(stored)
+    }
+
+    /// The same for alternatives. No sets select all series.
+    pub fn stored_sets(&self, sets: &[Vec<Matcher>]) -> Option<Vec<Vec<Matcher>>> {
+        let stored: Vec<_> = sets.iter().filter_map(|set| self.stored_matchers(set)).collect();
+        (sets.is_empty() || !stored.is_empty()).then_some(stored)
+    }
+
+    /// The labels that a response shows for a stored series.
+    pub fn shown_labels(&self, stored: &Labels) -> Labels {
+        let renamed: Vec<_> = stored.iter().filter_map(|label| Some((prefixed(label.name)?, label.value))).collect();
+        let kept = stored.iter().filter(|label| !is_reserved(label.name)).map(|label| (label.name, label.value));
+        let added = renamed.iter().map(|(name, value)| (name.as_str(), *value)).chain([(TENANT_LABEL, &*self.name)]);
+        Labels::from_pairs(kept.chain(added)).expect("different names stay different")
+    }
+}
+
+/// It ignores the tenant of a request, and has no revision and no tasks. Its series have other ids than the stored ones,
+/// so they must not be merged with those of another store.
+#[derive(Clone)]
+pub struct AcrossTenants {
+    store: Arc<dyn Queryable>,
+    tenants: Arc<[NamedTenant]>,
+}
+
+type Answer = BoxFuture<'static, Result<LabelQueryAnswer, SelectError>>;
+
+impl AcrossTenants {
+    pub fn new(store: Arc<dyn Queryable>, tenants: Vec<NamedTenant>) -> AcrossTenants {
+        AcrossTenants { store, tenants: tenants.into() }
+    }
+
+    fn select_all(&self, mut request: SelectRequest, sources: Option<Sources>) -> Selection {
+        debug_assert_eq!(request.shard, Shard::ALL, "ids change");
+        if matches!(&request.labels, WantedLabels::Named { names, .. } if names.iter().any(|n| n != TENANT_LABEL && is_reserved(n)))
+        {
+            request.labels = WantedLabels::All;
+        }
+        let selected = |tenant: &NamedTenant| Some((tenant.clone(), tenant.stored_matchers(&request.matchers)?));
+        let (waiting, missing) = (self.tenants.iter().filter_map(selected).collect(), Missing::new());
+        let (store, current) = (self.store.clone(), Selection::merged([]));
+        let rounds =
+            Rounds { store, request, sources, waiting, current, round: 0, returned: 0, missing: missing.clone() };
+        let next = |mut rounds: Rounds| async move { Ok(rounds.next_batch().await?.map(|batch| (batch, rounds))) };
+        Selection::new(stream::try_unfold(rounds, next).boxed(), missing)
+    }
+
+    /// Unites what `ask` returns for each selected tenant, after `shown` has changed it.
+    fn texts(
+        &self,
+        query: LabelQuery,
+        ask: impl Fn(&dyn Queryable, LabelQuery) -> Answer + Send + Sync + 'static,
+        shown: fn(&NamedTenant, Vec<String>) -> Vec<String>,
+    ) -> Answer {
+        let store = self.store.clone();
+        let of_tenant = move |tenant: NamedTenant| {
+            let matcher_sets = tenant.stored_sets(&query.matcher_sets)?;
+            let answer = ask(&*store, LabelQuery { tenant: tenant.id.clone(), range: query.range, matcher_sets });
+            Some(async move { Ok::<_, SelectError>((tenant, answer.await?)) }.boxed())
+        };
+        let tenants = self.tenants.to_vec();
+        let mut answers = stream::iter(tenants.into_iter().filter_map(of_tenant)).buffered(ROUND_TENANTS).boxed();
+        async move {
+            let (mut values, mut warnings) = (BTreeSet::new(), BTreeSet::new());
+            while let Some((tenant, answer)) = answers.try_next().await? {
+                values.extend(shown(&tenant, answer.values));
+                warnings.extend(answer.warnings);
+            }
+            Ok(LabelQueryAnswer { values: values.into_iter().collect(), warnings: warnings.into_iter().collect() })
+        }
+        .boxed()
+    }
+}
+
+impl Queryable for AcrossTenants {
+    fn select(&self, request: SelectRequest) -> Selection {
+        self.select_all(request, None)
+    }
+
+    fn select_counted(&self, request: SelectRequest, sources: Sources) -> Selection {
+        self.select_all(request, Some(sources))
+    }
+
+    fn has_tasks(&self) -> bool {
+        self.store.has_tasks()
+    }
+
+    fn divide(&self, request: SelectRequest, _: Size) -> Division {
+        ready(Divided::Whole { series: self.select(request), reason: "the query reads several tenants" }).boxed()
+    }
+
+    fn label_names(&self, query: LabelQuery) -> Answer {
+        let shown = |_: &NamedTenant, names: Vec<String>| {
+            let added = (!names.is_empty()).then(|| TENANT_LABEL.to_owned());
+            names.into_iter().map(|name| prefixed(&name).unwrap_or(name)).chain(added).collect()
+        };
+        self.texts(query, |store, query| store.label_names(query), shown)
+    }
+
+    fn label_values(&self, name: &str, query: LabelQuery) -> Answer {
+        match stored_name(name).map(str::to_owned) {
+            Some(name) => self.texts(query, move |store, query| store.label_values(&name, query), |_, values| values),
+            // The tenants that have a matching series.
+            None => self.texts(
+                query,
+                |store, query| store.label_names(query),
+                |tenant, names| names.first().map(|_| tenant.name.to_string()).into_iter().collect(),
+            ),
+        }
+    }
+}
+
+/// A selection while it is read.
+struct Rounds {
+    store: Arc<dyn Queryable>,
+    request: SelectRequest,
+    sources: Option<Sources>,
+    /// The tenants of later rounds, with their matchers.
+    waiting: VecDeque<(NamedTenant, Vec<Matcher>)>,
+    current: Selection,
+    round: u128,
+    returned: usize,
+    missing: Missing,
+}
+
+impl Rounds {
+    async fn next_batch(&mut self) -> Result<Option<SeriesBatch>, SelectError> {
+        let mut batch = loop {
+            let batch = self.current.try_next().await?;
+            self.current.copy_missing(&self.missing);
+            match batch {
+                Some(batch) => break batch,
+                None if self.waiting.is_empty() => return Ok(None),
+                None => self.begin_round(),
+            }
+        };
+        self.returned += batch.len();
+        if self.returned > self.request.series_max {
+            return Err(SelectError::TooManySeries { limit: self.request.series_max });
+        }
+        for series in &mut batch {
+            series.id = SeriesId(self.round << (128 - ROUND_BITS) | series.id.0 >> ROUND_BITS);
+        }
+        Ok(Some(batch))
+    }
+
+    fn begin_round(&mut self) {
+        let select = |(tenant, matchers): (NamedTenant, Vec<Matcher>)| {
+            let request = SelectRequest { tenant: tenant.id.clone(), matchers, ..self.request.clone() };
+            let series = match &self.sources {
+                Some(sources) => self.store.select_counted(request, sources.clone()),
+                None => self.store.select(request),
+            };
+            series.map_batches(move |mut batch| {
+                batch.iter_mut().for_each(|series| series.labels = tenant.shown_labels(&series.labels));
+                Ok(batch)
+            })
+        };
+        // Ids hash the tenant, so the merge joins no series.
+        self.current = Selection::merged(self.waiting.drain(..self.waiting.len().min(ROUND_TENANTS)).map(select));
+        self.round += 1;
+    }
+}
+
+fn is_reserved(name: &str) -> bool {
+    name.trim_start_matches(STORED_PREFIX) == TENANT_LABEL
+}
+
+/// The name that a response shows for a stored one, if it differs.
+fn prefixed(stored: &str) -> Option<String> {
+    is_reserved(stored).then(|| format!("{STORED_PREFIX}{stored}"))
+}
+
+/// `None` for the label that is added.
+fn stored_name(shown: &str) -> Option<&str> {
+    if is_reserved(shown) { shown.strip_prefix(STORED_PREFIX) } else { Some(shown) }
+}

@@ -1,0 +1,73 @@
+//! What the tenant of a query decides: its turn, its memory, and how many samples it may hold.
+
+use std::sync::Arc;
+
+use model::TenantId;
+use promql_engine::{MemoryBudget, QueryError, QueryParams};
+use tenants::{Tenants, Turns};
+
+use super::{EvaluateError, Evaluator};
+
+impl Evaluator {
+    /// Serves tenants in turn and applies their limits. The queue is a new one, which earlier clones do not share.
+    pub fn with_tenants(self, tenants: Tenants) -> Evaluator {
+        Evaluator { running: Turns::new(self.limits.concurrency_max, tenants.clone()), tenants, ..self }
+    }
+
+    pub fn tenants(&self) -> &Tenants {
+        &self.tenants
+    }
+
+    /// For a store that reads all these tenants ([`crate::AcrossTenants`]): the strictest of their limits applies. A query
+    /// takes the turn and the memory of the tenant that is given to [`Evaluator::evaluate`].
+    pub fn across(self, tenants: &[TenantId]) -> Evaluator {
+        Evaluator { across: Some(Arc::from(tenants)), ..self }
+    }
+
+    /// The memory of queries, as far as this tenant may use it.
+    pub fn memory_of(&self, tenant: &TenantId) -> MemoryBudget {
+        if self.tenants.are_enabled() { self.memory().of_tenant(tenant) } else { self.memory().clone() }
+    }
+
+    /// Lowers the limits to those of the tenant. [`Evaluator::evaluate`] does this itself.
+    pub fn within_tenant_limits(&self, tenant: &TenantId, mut params: QueryParams) -> QueryParams {
+        if let Some((limit, _)) = self.samples_limit(tenant) {
+            params.limits.samples_max = params.limits.samples_max.min(limit);
+        }
+        params
+    }
+
+    /// The lowest `max_samples_per_query` of the tenants that a query reads, and whose it is.
+    pub fn samples_limit<'a>(&'a self, tenant: &'a TenantId) -> Option<(u64, &'a TenantId)> {
+        let limit = |tenant| Some((self.tenants.limits(tenant).max_samples_per_query?, tenant));
+        self.read_tenants(tenant).iter().filter_map(limit).min()
+    }
+
+    pub(super) fn naming_tenant_limit(
+        &self,
+        tenant: &TenantId,
+        params: &QueryParams,
+        error: EvaluateError,
+    ) -> EvaluateError {
+        match (error, self.samples_limit(tenant)) {
+            (EvaluateError::Query(QueryError::TooManySamples), Some((limit, tenant)))
+                if limit == params.limits.samples_max =>
+            {
+                QueryError::TooManySamplesOfTenant { tenant: self.tenants.current().name(tenant).to_owned(), limit }
+                    .into()
+            }
+            (error, _) => error,
+        }
+    }
+
+    /// As in `X-Scope-OrgID`. `None` while tenants are off.
+    pub(super) fn tenant_names(&self, tenant: &TenantId) -> Option<String> {
+        let file = self.tenants.current();
+        file.enabled
+            .then(|| self.read_tenants(tenant).iter().map(|tenant| file.name(tenant)).collect::<Vec<_>>().join("|"))
+    }
+
+    fn read_tenants<'a>(&'a self, tenant: &'a TenantId) -> &'a [TenantId] {
+        self.across.as_deref().unwrap_or(std::slice::from_ref(tenant))
+    }
+}

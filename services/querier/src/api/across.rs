@@ -1,0 +1,82 @@
+//! What a request reads: its tenant, or several as one.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use evaluator::{AcrossTenants, Evaluator, NamedTenant};
+use futures::{FutureExt, StreamExt, TryFutureExt, TryStreamExt, stream};
+use model::{ExemplarSeries, Matcher, Metadata, TimeRange};
+use storage::Queryable;
+use tenant_access::Caller;
+
+use super::error::ApiError;
+use super::{Api, held};
+use crate::{ExemplarSource, MetadataSource};
+
+/// Tenants whose exemplars or metadata are requested at the same time.
+const CONCURRENT_TENANTS_MAX: usize = 8;
+
+/// `store` as the caller reads it.
+pub(crate) fn store(api: &Api, caller: &Caller, store: Arc<dyn Queryable>) -> Arc<dyn Queryable> {
+    match several(api, caller) {
+        Some(tenants) => Arc::new(AcrossTenants::new(store, tenants)),
+        None => store,
+    }
+}
+
+/// `evaluator` with the limits of all tenants of the caller.
+pub(crate) fn evaluator(caller: &Caller, evaluator: Evaluator) -> Evaluator {
+    if caller.tenants().len() > 1 { evaluator.across(caller.tenants()) } else { evaluator }
+}
+
+/// Sorted by the labels of the series. `sets` is not empty.
+pub(crate) async fn exemplars(
+    api: &Api,
+    caller: &Caller,
+    source: &dyn ExemplarSource,
+    range: TimeRange,
+    sets: Vec<Vec<Matcher>>,
+) -> Result<Vec<ExemplarSeries>, ApiError> {
+    let Some(tenants) = several(api, caller) else { return Ok(source.exemplars(caller.tenant()?, range, sets).await?) };
+    let (mut all, memory) = (Vec::new(), api.reservation(caller));
+    let ask = |tenant: NamedTenant| {
+        let answer = source.exemplars(&tenant.id, range, tenant.stored_sets(&sets)?);
+        Some(answer.map_ok(move |found| (tenant, found)).boxed())
+    };
+    let mut answers = stream::iter(tenants.into_iter().filter_map(ask)).buffered(CONCURRENT_TENANTS_MAX).boxed();
+    while let Some((tenant, found)) = answers.try_next().await? {
+        for ExemplarSeries { labels, exemplars } in found {
+            let of_exemplars: u64 = exemplars.iter().map(|exemplar| held::labels_bytes(&exemplar.labels)).sum();
+            memory.keep(held::labels_bytes(&labels) + of_exemplars)?;
+            all.push(ExemplarSeries { labels: tenant.shown_labels(&labels), exemplars });
+        }
+    }
+    all.sort_by(|a, b| a.labels.cmp(&b.labels));
+    Ok(all)
+}
+
+/// What several tenants agree on is listed once.
+pub(crate) async fn metadata(
+    caller: &Caller,
+    source: &dyn MetadataSource,
+    family: Option<&str>,
+) -> BTreeMap<String, Vec<Metadata>> {
+    if let [tenant] = caller.tenants() {
+        return source.metadata(tenant, family).await;
+    }
+    let mut all: BTreeMap<String, Vec<Metadata>> = BTreeMap::new();
+    let ask = |tenant| source.metadata(tenant, family);
+    let mut answers = stream::iter(caller.tenants()).map(ask).buffered(CONCURRENT_TENANTS_MAX).boxed();
+    while let Some(families) = answers.next().await {
+        for (family, mut found) in families {
+            let known = all.entry(family).or_default();
+            found.retain(|metadata| !known.contains(metadata));
+            known.append(&mut found);
+        }
+    }
+    all
+}
+
+fn several(api: &Api, caller: &Caller) -> Option<Vec<NamedTenant>> {
+    (caller.tenants().len() > 1).then(|| NamedTenant::all(caller.tenants(), &api.evaluator.tenants().current()))
+}

@@ -1,0 +1,124 @@
+//! Keeps the requests of one tenant from delaying those of others. The evaluator has the turns of PromQL queries.
+//!
+//! A request across tenants counts as one of the first of them.
+
+use std::collections::HashMap;
+
+use model::TenantId;
+use parking_lot::Mutex;
+use tenant_access::Caller;
+use tenants::{Tenants, Turn, Turns};
+
+use super::Api;
+use super::error::{ApiError, ErrorType};
+
+/// Requests of one tenant beyond `--query.max-concurrency`. Each holds one of the connections that all tenants share.
+const WAITING_MAX: usize = 100;
+
+/// While tenants are off, it admits everything at once.
+pub(crate) struct Admission {
+    tenants: Tenants,
+    /// Requests that run or wait, of the tenants that have some. Held for one look-up.
+    requests: Mutex<HashMap<TenantId, usize>>,
+    requests_max: usize,
+    /// For series, labels, exemplars, metadata and federation.
+    lookups: Turns,
+    parsers: Turns,
+    /// One at a time, so that each sees the earlier ones in the share of its tenant.
+    deletions: Turns,
+}
+
+/// Counts a request until it is dropped.
+pub(crate) struct Admitted<'a>(&'a Admission, &'a TenantId);
+
+/// The tenant whose turns and memory a request takes.
+pub(crate) fn account(caller: &Caller) -> &TenantId {
+    &caller.tenants()[0]
+}
+
+impl Admission {
+    pub(crate) fn new(tenants: &Tenants, concurrency_max: usize, threads: usize) -> Admission {
+        let [lookups, parsers, deletions] =
+            [concurrency_max, threads, 1].map(|count| Turns::new(count, tenants.clone()));
+        let (requests, requests_max) = (Mutex::default(), concurrency_max.saturating_add(WAITING_MAX));
+        Admission { tenants: tenants.clone(), requests, requests_max, lookups, parsers, deletions }
+    }
+
+    pub(crate) fn admit<'a>(&'a self, caller: &'a Caller) -> Result<Option<Admitted<'a>>, ApiError> {
+        if !self.tenants.are_enabled() {
+            return Ok(None);
+        }
+        let (tenant, mut requests) = (account(caller), self.requests.lock());
+        let count = requests.entry(tenant.clone()).or_default();
+        if *count >= self.requests_max {
+            let text = format!(
+                "tenant {} has {count} queries that run or wait: try again",
+                self.tenants.current().name(tenant)
+            );
+            return Err(ApiError::new(ErrorType::Overloaded, text));
+        }
+        *count += 1;
+        Ok(Some(Admitted(self, tenant)))
+    }
+
+    pub(crate) async fn parser(&self, caller: &Caller) -> Option<Turn> {
+        self.turn(&self.parsers, caller).await
+    }
+
+    pub(crate) async fn deletion(&self, caller: &Caller) -> Option<Turn> {
+        self.turn(&self.deletions, caller).await
+    }
+
+    async fn turn(&self, turns: &Turns, caller: &Caller) -> Option<Turn> {
+        if self.tenants.are_enabled() { Some(turns.acquire(account(caller), 1).await) } else { None }
+    }
+}
+
+impl Drop for Admitted<'_> {
+    fn drop(&mut self) {
+        let mut requests = self.0.requests.lock();
+        match requests.get_mut(self.1) {
+            Some(count) if *count > 1 => *count -= 1,
+            _ => drop(requests.remove(self.1)),
+        }
+    }
+}
+
+impl Api {
+    /// Runs `work` unless the tenant has too many requests.
+    pub(crate) async fn admitted<T>(
+        &self,
+        caller: &Caller,
+        work: impl Future<Output = Result<T, ApiError>>,
+    ) -> Result<T, ApiError> {
+        let _admitted = self.admission.admit(caller)?;
+        work.await
+    }
+
+    /// The same for a read that is no PromQL query. While tenants are on, it waits for its turn.
+    pub(crate) async fn lookup<T>(
+        &self,
+        caller: &Caller,
+        work: impl Future<Output = Result<T, ApiError>>,
+    ) -> Result<T, ApiError> {
+        match self.admission.admit(caller)? {
+            Some(_admitted) => self.in_turn(&self.admission.lookups, caller, work).await,
+            None => work.await,
+        }
+    }
+
+    /// Waits for a turn, and then for `work`, both within `--query.timeout`.
+    pub(crate) async fn in_turn<T>(
+        &self,
+        turns: &Turns,
+        caller: &Caller,
+        work: impl Future<Output = Result<T, ApiError>>,
+    ) -> Result<T, ApiError> {
+        let in_turn = async {
+            let _turn = turns.acquire(account(caller), 1).await;
+            work.await
+        };
+        let late = |_| ApiError::new(ErrorType::Timeout, "the request took longer than --query.timeout");
+        tokio::time::timeout(self.options.query_timeout, in_turn).await.map_err(late)?
+    }
+}

@@ -1,0 +1,395 @@
+//! Each tenant reads its own data, within its limits and in its turn. Some requests read several.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::http::Request;
+use axum::{Extension, Router};
+use evaluator::{AcrossTenants, Evaluator, Limits, NamedTenant, QueryLog};
+use futures::future::BoxFuture;
+use futures::{FutureExt, StreamExt, TryStreamExt};
+use http_body_util::BodyExt;
+use model::{ExemplarSeries, Matcher, Metadata, MetricType, SeriesId, TenantId, TimeRange};
+use parking_lot::Mutex;
+use querier::{Api, ApiOptions, ApiSources, ExemplarSource, MetadataSource};
+use read_protocol::{DecodeError, remote_read};
+use serde_json::{Value, json};
+use server::{ComputePool, Metrics};
+use storage::{
+    LabelQuery, LabelQueryAnswer, Missing, Queryable, SelectError, SelectRequest, Selection, Shard, WantedLabels,
+    WantedSamples,
+};
+use tenant_access::{Access, Caller};
+use tenants::{Tenant, TenantLimits, Tenants, TenantsFile};
+use tokio::sync::Semaphore;
+use tower::ServiceExt;
+
+use crate::global_view::{ALL_TIME, labels, open, options, serve, store};
+use crate::sources::FakeProcess;
+use crate::store::MemoryStore;
+
+fn id(name: &str) -> TenantId {
+    TenantId::new(name).unwrap()
+}
+
+/// A store for each tenant.
+#[derive(Default)]
+struct Stores {
+    by_tenant: BTreeMap<TenantId, MemoryStore>,
+    /// If set, each selection takes a permit before it answers.
+    gate: Option<Arc<Semaphore>>,
+    /// The tenants of all selections so far.
+    selected: Mutex<Vec<String>>,
+}
+
+impl Stores {
+    fn of(tenants: &[(&str, &[&str])]) -> Stores {
+        Stores {
+            by_tenant: tenants.iter().map(|(name, series)| (id(name), store(series))).collect(),
+            ..Stores::default()
+        }
+    }
+
+    fn get(&self, tenant: &TenantId) -> MemoryStore {
+        self.by_tenant.get(tenant).cloned().unwrap_or_default()
+    }
+}
+
+impl Queryable for Stores {
+    fn select(&self, request: SelectRequest) -> Selection {
+        assert!(!request.matchers.iter().all(Matcher::matches_empty));
+        self.selected.lock().push(request.tenant.to_string());
+        let (tenant, gate) = (request.tenant.clone(), self.gate.clone());
+        let missing = Missing::from_iter((tenant.as_str() == "lossy").then_some("a block of lossy"));
+        let found = self.get(&tenant).select(request);
+        let batch = async move {
+            if let Some(gate) = gate {
+                gate.acquire().await.unwrap().forget();
+            }
+            let mut all = found.try_concat().await?;
+            all.iter_mut().for_each(|series| series.id = SeriesId::compute(&tenant, &series.labels, &mut Vec::new()));
+            all.sort_by_key(|series| series.id);
+            Ok(all)
+        };
+        Selection::new(batch.into_stream().boxed(), missing)
+    }
+
+    fn label_names(&self, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
+        self.get(&query.tenant).label_names(query)
+    }
+
+    fn label_values(&self, name: &str, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
+        self.get(&query.tenant).label_values(name, query)
+    }
+}
+
+impl ExemplarSource for Stores {
+    /// Each series, without exemplars.
+    fn exemplars(
+        &self,
+        tenant: &TenantId,
+        _: TimeRange,
+        sets: Vec<Vec<Matcher>>,
+    ) -> BoxFuture<'static, Result<Vec<ExemplarSeries>, SelectError>> {
+        let all = self.get(tenant).all_series().into_iter().map(|series| series.labels);
+        let found = all.filter(|labels| sets.iter().any(|set| set.iter().all(|m| m.matches_labels(labels))));
+        std::future::ready(Ok(found.map(|labels| ExemplarSeries { labels, exemplars: Vec::new() }).collect())).boxed()
+    }
+}
+
+impl MetadataSource for Stores {
+    fn metadata(&self, tenant: &TenantId, _: Option<&str>) -> BoxFuture<'_, BTreeMap<String, Vec<Metadata>>> {
+        let of =
+            |help: &str| vec![Metadata { metric_type: MetricType::Gauge, help: help.to_owned(), unit: String::new() }];
+        std::future::ready([("own".to_owned(), of(tenant.as_str())), ("same".to_owned(), of("same"))].into()).boxed()
+    }
+}
+
+/// The default tenant is called `main`, and `small` may hold 20 samples.
+fn tenants() -> Tenants {
+    let small = Tenant {
+        limits: TenantLimits { max_samples_per_query: Some(20), ..TenantLimits::default() },
+        ..Tenant::default()
+    };
+    let (default_tenant, tenants) = (Some(id("main")), [(id("small"), small)].into());
+    Tenants::new(TenantsFile { enabled: true, default_tenant, tenants, ..TenantsFile::default() })
+}
+
+fn evaluator(stores: &Arc<Stores>, concurrency_max: usize) -> Evaluator {
+    let limits = Limits { concurrency_max, ..Limits::default() };
+    Evaluator::new(stores.clone(), ComputePool::start(1, 64).unwrap(), limits).with_tenants(tenants())
+}
+
+fn api(stores: &Arc<Stores>, evaluator: Evaluator, options: ApiOptions) -> Arc<Api> {
+    let process = Arc::new(FakeProcess { external_labels: Some(labels("")), ..FakeProcess::default() });
+    let sources = ApiSources {
+        status: process.clone(),
+        lifecycle: process,
+        targets: None,
+        metadata: Some(stores.clone()),
+        exemplars: Some(stores.clone()),
+        rules: None,
+        metrics: Metrics::default(),
+    };
+    Arc::new(Api::new(evaluator, sources, options))
+}
+
+fn router(stores: Stores) -> Router {
+    let stores = Arc::new(stores);
+    api(&stores, evaluator(&stores, 4), ApiOptions::default()).router()
+}
+
+async fn send(router: &Router, tenants: &str, request: Request<Body>) -> (u16, Vec<u8>) {
+    let caller = Caller::for_tests(&tenants.split('|').collect::<Vec<_>>(), false);
+    let response = router.clone().layer(Extension(caller)).oneshot(request).await.unwrap();
+    (response.status().as_u16(), response.into_body().collect().await.unwrap().to_bytes().into())
+}
+
+/// `route` is below `/api/v1/`, and its parameters are not encoded.
+async fn get(router: &Router, tenants: &str, route: &str) -> Value {
+    let target: String = route
+        .bytes()
+        .map(|b| if b"\"{}| +".contains(&b) { format!("%{b:02X}") } else { char::from(b).into() })
+        .collect();
+    serde_json::from_slice(
+        &send(router, tenants, Request::get(format!("/api/v1/{target}")).body(Body::empty()).unwrap()).await.1,
+    )
+    .unwrap()
+}
+
+/// The series of an instant query, sorted, each as `name=value … number`. Or the error.
+async fn query(router: &Router, tenants: &str, expr: &str) -> Vec<String> {
+    let answer = get(router, tenants, &format!("query?time=0&query={expr}")).await;
+    let Some(result) = answer["data"]["result"].as_array() else {
+        return vec![answer["error"].as_str().unwrap().into()];
+    };
+    let mut lines: Vec<_> =
+        result.iter().map(|one| format!("{} {}", shown(&one["metric"]), one["value"][1].as_str().unwrap())).collect();
+    lines.sort();
+    lines
+}
+
+fn shown(labels: &Value) -> String {
+    let named = labels.as_object().unwrap().iter().filter(|(name, _)| *name != "__name__");
+    named.map(|(name, value)| format!("{name}={}", value.as_str().unwrap())).collect::<Vec<_>>().join(" ")
+}
+
+fn three() -> Stores {
+    Stores::of(&[
+        ("anonymous", &[r#"x{n="1"} 1"#]),
+        ("a", &[r#"x{n="1"} 10"#, r#"x{n="2"} 20"#]),
+        ("b", &[r#"x{n="1"} 100"#, r#"y{__tenant_id__="a"} 5"#, r#"y{original___tenant_id__="a"} 6"#]),
+    ])
+}
+
+#[tokio::test]
+async fn a_query_reads_its_tenants_and_tells_several_apart_by_a_label() {
+    let router = router(three());
+    for (tenants, expr, expected) in [
+        ("a", "x", &["n=1 10", "n=2 20"][..]),
+        ("b", "x", &["n=1 100"]),
+        ("c", "x", &[]),
+        ("b", r#"x{__tenant_id__="a"}"#, &[]),
+        ("a|b", "x", &["__tenant_id__=a n=1 10", "__tenant_id__=a n=2 20", "__tenant_id__=b n=1 100"]),
+        ("a|anonymous", "sum by (__tenant_id__) (x)", &["__tenant_id__=a 30", "__tenant_id__=main 1"]),
+        ("a|anonymous", r#"{__tenant_id__="main"}"#, &["__tenant_id__=main n=1 1"]),
+        ("a|anonymous", r#"{__tenant_id__="anonymous"}"#, &[]),
+        ("a|anonymous", r#"x{__tenant_id__="b"}"#, &[]),
+        ("a|b", r#"x{__tenant_id__!~"a|c"}"#, &["__tenant_id__=b n=1 100"]),
+        ("a|b", r#"y{__tenant_id__="a"}"#, &[]),
+        ("a|b", r#"{original___tenant_id__=~"a.*"}"#, &["__tenant_id__=b original___tenant_id__=a 5"]),
+        ("a|b", r#"y{original___tenant_id__=""}"#, &["__tenant_id__=b original_original___tenant_id__=a 6"]),
+    ] {
+        assert_eq!(query(&router, tenants, expr).await, expected, "{tenants}: {expr}");
+    }
+    assert_eq!(get(&router, "a|lossy", "query?query=x").await["warnings"], json!(["a block of lossy"]));
+    assert_eq!(get(&router, "a|b", "explain?time=0&query=x").await["data"]["parts"][0]["series"], 3);
+}
+
+#[tokio::test]
+async fn lists_have_the_tenants_of_the_request() {
+    let router = router(three());
+    let described = |help| json!({"type": "gauge", "help": help, "unit": ""});
+    let of = |tenant| json!({"__name__": "x", "__tenant_id__": tenant, "n": "1"});
+    for (tenants, route, expected) in [
+        ("a", "labels", json!(["__name__", "n"])),
+        (
+            "a|b",
+            "labels",
+            json!(["__name__", "__tenant_id__", "n", "original___tenant_id__", "original_original___tenant_id__"]),
+        ),
+        ("a|b", r#"labels?match[]={__tenant_id__="a"}"#, json!(["__name__", "__tenant_id__", "n"])),
+        ("a|b", r#"labels?match[]={__tenant_id__="c"}"#, json!([])),
+        ("a", "label/__name__/values", json!(["x"])),
+        ("a|b", "label/__name__/values", json!(["x", "y"])),
+        ("a|anonymous|b|c", "label/__tenant_id__/values", json!(["a", "b", "main"])),
+        ("a|b", "label/__tenant_id__/values?match[]=y", json!(["b"])),
+        ("a|b", "label/original___tenant_id__/values", json!(["a"])),
+        ("b", "series?match[]=x", json!([{"__name__": "x", "n": "1"}])),
+        ("a|b", r#"series?match[]=x{n="1"}"#, json!([of("a"), of("b")])),
+        ("b", "query_exemplars?query=x", json!([{"seriesLabels": {"__name__": "x", "n": "1"}, "exemplars": []}])),
+        ("a|b", r#"query_exemplars?query=x{__tenant_id__="b"}"#, json!([{"seriesLabels": of("b"), "exemplars": []}])),
+        ("b", "metadata", json!({"own": [described("b")], "same": [described("same")]})),
+        ("a|b", "metadata", json!({"own": [described("a"), described("b")], "same": [described("same")]})),
+    ] {
+        assert_eq!(get(&router, tenants, route).await["data"], expected, "{tenants}: {route}");
+    }
+    for route in ["status/tsdb", "status/tsdb/blocks"] {
+        assert_eq!(get(&router, "a|b", route).await["errorType"], "bad_data");
+    }
+}
+
+async fn remote_read(router: &Router, tenants: &str) -> Vec<String> {
+    let query =
+        remote_read::Query { range: ALL_TIME, matchers: vec![Matcher::equal("__name__", "x")], is_labels_only: false };
+    let (_, body) = send(router, tenants, Request::post("/api/v1/read").body(query.to_request().into()).unwrap()).await;
+    let mut found = Vec::new();
+    let each = |_, series: read_protocol::RawSeries| {
+        found.push(series.labels.iter().map(|label| label.value).collect::<Vec<_>>().join(" "));
+        Ok::<_, DecodeError>(())
+    };
+    remote_read::read_frames(&body.into(), 1 << 20, each).unwrap();
+    found
+}
+
+#[tokio::test]
+async fn remote_read_and_federation_have_the_tenants_of_the_request() {
+    let mut stores = three();
+    let now = server::clock::now().0;
+    stores.by_tenant.values_mut().zip(1..).for_each(|(store, n)| store.load_series(&format!("now {n}"), now, 1));
+    let router = router(stores);
+    assert_eq!(remote_read(&router, "b").await, ["x 1"]);
+    assert_eq!(remote_read(&router, "anonymous|b|a").await, ["x a 1", "x a 2", "x b 1", "x main 1"]);
+    for (tenants, expected) in [
+        ("b", format!("now{{instance=\"\"}} 3 {now}\n")),
+        (
+            "a|b",
+            format!(
+                "now{{__tenant_id__=\"a\",instance=\"\"}} 1 {now}\nnow{{__tenant_id__=\"b\",instance=\"\"}} 3 {now}\n"
+            ),
+        ),
+    ] {
+        let (_, body) =
+            send(&router, tenants, Request::get("/federate?match[]=now").body(Body::empty()).unwrap()).await;
+        assert_eq!(String::from_utf8(body).unwrap(), format!("# TYPE now untyped\n{expected}"));
+    }
+}
+
+#[tokio::test]
+async fn many_tenants_are_read_in_rounds_with_sorted_ids_and_one_limit_for_series() {
+    let ids: Vec<_> = (0..100).map(|n| id(&format!("t{n}"))).collect();
+    let by_tenant = ids.iter().map(|id| (id.clone(), store(&["x 1", r#"x{n="1"} 1"#]))).collect();
+    let stores = Arc::new(Stores { by_tenant, ..Stores::default() });
+    let across = AcrossTenants::new(stores.clone(), NamedTenant::all(&ids, &TenantsFile::default()));
+    let select = |series_max| {
+        let (matchers, samples, labels) =
+            (vec![Matcher::equal("__name__", "x")], WantedSamples::All, WantedLabels::All);
+        across.select(SelectRequest {
+            tenant: id("t0"),
+            range: ALL_TIME,
+            matchers,
+            shard: Shard::ALL,
+            samples,
+            labels,
+            series_max,
+            deadline: None,
+        })
+    };
+    select(200).next().await.unwrap().unwrap();
+    assert_eq!(stores.selected.lock().len(), 8);
+    let all = select(200).try_concat().await.unwrap();
+    assert!(all.len() == 200 && all.is_sorted_by(|a, b| a.id < b.id));
+    assert!(matches!(select(199).try_concat().await, Err(SelectError::TooManySeries { limit: 199 })));
+}
+
+#[tokio::test]
+async fn the_strictest_limit_for_samples_applies_and_the_query_log_names_the_tenants() {
+    let (stores, folder) =
+        (Arc::new(Stores::of(&[("a", &["x 1+1x30"]), ("small", &["y 1+1x30"])])), tempfile::tempdir().unwrap());
+    let (file, logged) = (folder.path().join("log"), folder.path().join("log"));
+    let evaluator = evaluator(&stores, 4).with_query_log(QueryLog::new(move || Some(logged.clone())));
+    let router = api(&stores, evaluator, ApiOptions::default()).router();
+    let refused = "query processing would load too many samples into memory in query execution: max_samples_per_query of tenant small is 20";
+    for (tenants, expr, error) in [("a", "x", None), ("small", "y", Some(refused)), ("a|small", "x", Some(refused))] {
+        let answer = get(&router, tenants, &format!("query_range?start=0&end=300&step=10&query={expr}")).await;
+        assert_eq!(answer["error"].as_str(), error, "{tenants}");
+    }
+    let lines = || std::fs::read_to_string(&file).unwrap_or_default();
+    until(|| lines().matches('\n').count() == 3).await;
+    let tenants: Vec<_> =
+        lines().lines().map(|line| serde_json::from_str::<Value>(line).unwrap()["tenant"].clone()).collect();
+    assert_eq!(tenants, ["a", "small", "a|small"]);
+}
+
+async fn until(holds: impl Fn() -> bool) {
+    let wait = async {
+        while !holds() {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), wait).await.unwrap();
+}
+
+#[tokio::test]
+async fn while_one_tenant_floods_queries_another_waits_for_at_most_one_permit() {
+    // With four permits the flood leaves one free. With one, it gets the next and then the other tenant does.
+    for (route, permits, before) in [("query?query=x", 4, 3), ("query?query=x", 1, 2), ("series?match[]=x", 4, 3)] {
+        let gate = Arc::new(Semaphore::new(0));
+        let stores = Arc::new(Stores { gate: Some(gate.clone()), ..three() });
+        let router = api(&stores, evaluator(&stores, permits), ApiOptions::default()).router();
+        let ask = |tenant: &'static str| {
+            let router = router.clone();
+            tokio::spawn(async move { get(&router, tenant, route).await })
+        };
+        let (first, _, running) = futures::future::select_all((0..=permits + 100).map(|_| ask("a"))).await;
+        assert_eq!(
+            first.unwrap()["error"],
+            format!("tenant a has {} queries that run or wait: try again", permits + 100)
+        );
+        // A query is listed when it is about to wait for its permit.
+        let until_listed = async |tenant, count| {
+            while route.starts_with("query")
+                && get(&router, tenant, "status/queries").await["data"]["running"][count - 1].is_null()
+            {
+                tokio::task::yield_now().await;
+            }
+        };
+        until_listed("a", permits + 100).await;
+        until(|| stores.selected.lock().len() == permits.min(3)).await;
+        let other = ask("b");
+        until_listed("b", 1).await;
+        gate.add_permits(if permits == 1 { 2 } else { 0 });
+        until(|| stores.selected.lock().len() > before).await;
+        assert_eq!(stores.selected.lock().iter().position(|tenant| tenant == "b"), Some(before), "{route}");
+        gate.add_permits(1000);
+        for request in running.into_iter().chain([other]) {
+            assert_eq!(request.await.unwrap()["status"], "success");
+        }
+        assert_eq!(get(&router, "a", route).await["status"], "success");
+    }
+}
+
+#[tokio::test]
+async fn endpoints_belong_to_the_default_tenant_also_for_rules() {
+    let far = Arc::new(Stores::of(&[("anonymous", &["x 7"])]));
+    let far =
+        serve(api(&far, evaluator(&far, 4), ApiOptions::default()).store_api(labels("site=far"), Access::default()))
+            .await;
+    let endpoints = open(options(&[&far.to_string()]), None, &Metrics::default());
+    crate::global_view::configure(&endpoints, "").await.unwrap();
+    let stores = Arc::new(three());
+    let of_queries =
+        api(&stores, evaluator(&stores, 4), ApiOptions { endpoints: Some(endpoints.clone()), ..ApiOptions::default() });
+    let of_rules =
+        api(&stores, evaluator(&stores, 4).over(endpoints.view_for_rules(stores.clone())), ApiOptions::default());
+    for router in [of_queries.router(), of_rules.router()] {
+        while query(&router, "anonymous", "x").await != ["n=1 1", "site=far 7"] {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+        assert_eq!(query(&router, "b", "x").await, ["n=1 100"]);
+        assert_eq!(get(&router, "b", "label/site/values").await["data"], json!([]));
+        assert_eq!(query(&router, "anonymous|b", r#"x{site="far"}"#).await, ["__tenant_id__=main site=far 7"]);
+    }
+}

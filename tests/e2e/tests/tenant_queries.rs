@@ -1,0 +1,95 @@
+//! Queries of tenants in a cluster: tasks, limits, status, deletions, StoreAPI, and queries across tenants.
+
+use anyhow::{Result, ensure};
+use e2e::cluster::{Cluster, PATIENCE};
+use e2e::narthex::Setup;
+use e2e::wait;
+use e2e::write::{Series, compress, encode};
+use harness::{Client, percent};
+use harness::{free_address, now_ms};
+use serde_json::{Value, json};
+
+const TEAMS: usize = 97;
+
+fn call(client: &mut Client, method: &str, tenants: &str, route: &str) -> Result<Value> {
+    let response = client.request(method, &format!("/api/v1/{route}"), &[("X-Scope-OrgID", tenants)], b"")?;
+    Ok(serde_json::from_slice(&response.body).unwrap_or_else(|_| json!(response.status)))
+}
+
+/// `count` series with the value `count`.
+fn write(client: &mut Client, tenant: &str, count: usize, at_ms: i64) -> Result<()> {
+    let one = |n: usize| Series { samples: vec![(at_ms, count as f64)], ..Series::new("x", &[("n", &n.to_string())]) };
+    let body = compress(&encode(&(0..count).map(one).collect::<Vec<_>>()))?;
+    let headers =
+        [("Content-Type", "application/x-protobuf"), ("Content-Encoding", "snappy"), ("X-Scope-OrgID", tenant)];
+    wait::until_ok("a write is stored", PATIENCE, || {
+        client.request("POST", "/api/v1/write", &headers, &body)?.success("write")
+    })
+    .map(drop)
+}
+
+#[test]
+fn tenants_read_their_own_series_in_a_cluster_and_several_together() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let (file, store_api) = (folder.path().join("tenants.yml"), free_address()?);
+    let teams: Vec<_> = (0..TEAMS).map(|n| format!("t{n}")).collect();
+    let listed: String = teams.iter().map(|team| format!("  {team}: {{}}\n")).collect();
+    let tenants = "  a: {}\n  b: {}\n  small: {max_samples_per_query: 50}\n";
+    std::fs::write(&file, format!("enabled: true\ntrust_header: true\ntenants:\n{tenants}{listed}"))?;
+    let mut cluster = Cluster::of_factor(folder.path(), 1)?;
+    cluster.add("store", "z1")?;
+    cluster.names().iter().for_each(|node| cluster.flag(node, format!("--tenants.file={}", file.display())));
+    cluster.flag("querier-1", "--web.enable-admin-api".to_owned());
+    cluster.flag("querier-1", format!("--thanos.listen-address={store_api}"));
+    cluster.start_all()?;
+    let (client, at_ms) = (&mut Client::new(cluster.http("querier-1"), PATIENCE), now_ms() - 60_000);
+    for (tenant, count, at_ms) in [("a", 3, at_ms), ("b", 5, at_ms + 1), ("small", 100, at_ms), ("t96", 1, at_ms)] {
+        write(client, tenant, count, at_ms)?;
+    }
+
+    let value = |client: &mut Client, tenants: &str, expr: &str| -> Result<Value> {
+        let answer = call(client, "GET", tenants, &format!("query?pushdown=always&query={}", percent(expr)))?;
+        ensure!(answer["warnings"].is_null(), "{answer}");
+        Ok(answer.get("error").unwrap_or(&answer["data"]["result"][0]["value"][1]).clone())
+    };
+    let all = format!("a|b|{}", teams.join("|"));
+    for (tenants, expr, expected) in [
+        ("a", "sum(x)", "9"),
+        ("b", "sum(x)", "25"),
+        (&all, "sum(x)", "35"),
+        ("a|b", r#"sum(x{__tenant_id__="b"})"#, "25"),
+    ] {
+        let found = value(client, tenants, expr)?;
+        ensure!(found == expected, "{tenants}: {expr}: {found}");
+    }
+    ensure!(cluster.metric("ingester-1", "narthex_tasks_completed_total")?[0] > 0.0);
+    for tenants in ["small", "a|small"] {
+        let found = value(client, tenants, "x + 1")?.to_string();
+        ensure!(found.contains("max_samples_per_query of tenant small is 50"), "{found}");
+    }
+    let stats = call(client, "GET", "b", "status/tsdb")?["data"]["headStats"].take();
+    let expected =
+        json!({"numSeries": 5, "numLabelPairs": 6, "chunkCount": 5, "minTime": at_ms + 1, "maxTime": at_ms + 1});
+    ensure!(stats == expected, "{stats}");
+
+    // Another Narthex reads StoreAPI with the headers that Thanos would send.
+    let (reader_folder, endpoints) = (tempfile::tempdir()?, folder.path().join("endpoints.yml"));
+    std::fs::write(&endpoints, "endpoints: []\n")?;
+    let reader = Setup::narthex(reader_folder.path())?.with_flag("--web.enable-lifecycle");
+    let mut reader = reader.with_flag(&format!("--endpoint.config-file={}", endpoints.display())).start()?;
+    for (tenant, expected) in [("a", r#""9""#), ("default-tenant", "null"), ("a|b", r#""34""#), ("nobody", "nobody")] {
+        let header = format!("http_headers: {{THANOS-TENANT: {{values: ['{tenant}']}}}}");
+        std::fs::write(&endpoints, format!("endpoints: [{{addresses: ['{store_api}'], {header}}}]\n"))?;
+        reader.client.post_form("/-/reload", &[])?.success("reload")?;
+        wait::until_ok("StoreAPI answers for the tenant", PATIENCE, || {
+            let answer = call(&mut reader.client, "GET", "", "query?query=sum(x)")?;
+            let found = answer.get("warnings").unwrap_or(&answer["data"]["result"][0]["value"][1]);
+            ensure!(found.to_string().contains(expected), "{tenant}: {answer}");
+            Ok(())
+        })?;
+    }
+
+    ensure!(call(client, "POST", "a", "admin/tsdb/delete_series?match[]=x")? == 204);
+    ensure!(value(client, "a", "sum(x)")?.is_null() && value(client, "a|b", "sum(x)")? == "25");
+    Ok(())
+}
