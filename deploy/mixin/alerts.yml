@@ -120,6 +120,30 @@ groups:
           description: "{{ $value | humanize }} samples a second are lost for the reason {{ $labels.reason }}."
           runbook: docs/runbooks.md#narthexsamplesrejected
 
+      - alert: NarthexTenantNearLimit
+        expr: |
+          max by (cluster, namespace, job, tenant) (narthex_ingester_tenant_series / (narthex_ingester_tenant_series_limit > 0))
+          > 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Tenant {{ $labels.tenant }} is near its limit of series"
+          description: "Tenant {{ $labels.tenant }} uses {{ $value | humanizePercentage }} of its max_series."
+          runbook: docs/runbooks.md#narthextenantnearlimit
+
+      - alert: NarthexTenantRateLimited
+        expr: |
+          sum by (cluster, namespace, job, tenant) (
+            rate(narthex_distributor_tenant_refused_requests_total{reason="max_samples_per_second"}[5m])
+          ) > 0
+        # A sender that catches up after an outage is slowed down for a while.
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Tenant {{ $labels.tenant }} sends more samples than it may"
+          description: "Requests of tenant {{ $labels.tenant }} are refused at its max_samples_per_second. Its senders fall behind."
+          runbook: docs/runbooks.md#narthextenantratelimited
+
       - alert: NarthexScrapesLost
         expr: |
           increase(narthex_scraper_dropped_scrapes_total[5m]) + increase(narthex_scraper_missed_ticks_total[5m]) > 0

@@ -174,6 +174,24 @@ tests:
           - {labels: 'ALERTS{alertname="NarthexWritesFailing", alertstate="firing", job="any", severity="critical"}', value: 1}
           - {labels: 'ALERTS{alertname="NarthexSamplesRejected", alertstate="firing", job="any", reason="too_old", severity="warning"}', value: 1}
 
+  - name: tenants at their limits
+    interval: 1m
+    input_series:
+      - {series: 'narthex_ingester_tenant_series{job="any", instance="a", tenant="full"}', values: '81x30'}
+      - {series: 'narthex_ingester_tenant_series_limit{job="any", instance="a", tenant="full"}', values: '100x30'}
+      - {series: 'narthex_ingester_tenant_series{job="any", instance="a", tenant="good"}', values: '79x30'}
+      - {series: 'narthex_ingester_tenant_series_limit{job="any", instance="a", tenant="good"}', values: '100x30'}
+      - {series: 'narthex_ingester_tenant_series{job="any", instance="a", tenant="unlimited"}', values: '500x30'}
+      - {series: 'narthex_ingester_tenant_series_limit{job="any", instance="a", tenant="unlimited"}', values: '0x30'}
+      - {series: 'narthex_distributor_tenant_refused_requests_total{job="any", instance="a", tenant="fast", reason="max_samples_per_second"}', values: '0+1x30'}
+      - {series: 'narthex_distributor_tenant_refused_requests_total{job="any", instance="a", tenant="good", reason="max_samples_per_second"}', values: '0x5 9x30'}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 20m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="NarthexTenantNearLimit", alertstate="firing", job="any", tenant="full", severity="warning"}', value: 1}
+          - {labels: 'ALERTS{alertname="NarthexTenantRateLimited", alertstate="firing", job="any", tenant="fast", severity="warning"}', value: 1}
+
   - name: scrapes that are lost
     interval: 1m
     input_series:

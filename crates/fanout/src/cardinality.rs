@@ -5,7 +5,7 @@ use std::time::Duration;
 use cluster::{Group, GroupId};
 use futures::{StreamExt, stream};
 use model::TenantId;
-use role_api::{Answer, Cardinality, LimitStatus, Member};
+use role_api::{Answer, Cardinality, LimitStatus, Member, TenantStatus};
 
 use crate::Cluster;
 
@@ -26,6 +26,12 @@ impl Cluster {
     /// The same for the limits of series.
     pub async fn limits(&self) -> (Vec<(GroupId, LimitStatus)>, Vec<String>) {
         self.of_each_group(|member| member.limits()).await
+    }
+
+    /// The same for these tenants, or for all if the list is empty: a tenant is listed once for each group.
+    pub async fn tenant_limits(&self, tenants: Vec<TenantId>) -> (Vec<TenantStatus>, Vec<String>) {
+        let (found, warnings) = self.of_each_group(|member| member.tenant_limits(tenants.clone())).await;
+        (found.into_iter().flat_map(|(_, tenants)| tenants).collect(), warnings)
     }
 
     async fn of_each_group<T>(&self, call: impl Fn(&dyn Member) -> Answer<T>) -> (Vec<(GroupId, T)>, Vec<String>) {

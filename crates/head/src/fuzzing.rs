@@ -139,9 +139,8 @@ impl Head {
     fn all_series(&self) -> Vec<(TenantId, PartitionId, SeriesId)> {
         let mut all = Vec::new();
         for (id, tenant) in self.tenants.read().iter() {
-            for (p, partition) in tenant.partitions.iter().enumerate() {
-                let p = PartitionId(u32::try_from(p).expect("four partitions"));
-                all.extend(partition.lock().ids().iter().map(|s| (id.clone(), p, *s)));
+            for index in tenant.indexes() {
+                all.extend(index.ids().iter().map(|s| (id.clone(), index.scope.partition_of(*s), *s)));
             }
         }
         all

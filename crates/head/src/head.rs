@@ -7,15 +7,13 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
 use batch::{Batch, Column, Section};
 use disk::Disk;
-use model::{
-    Exemplar, ExemplarSeries, Labels, Matcher, Metadata, PartitionId, SeriesId, TenantId, TimeRange, TimestampMs,
-};
+use model::{Exemplar, ExemplarSeries, Matcher, Metadata, SeriesId, TenantId, TimeRange, TimestampMs};
 use parking_lot::{Mutex, RwLock};
 
 use crate::chunk_files::ChunkFiles;
-use crate::exemplars::ExemplarRing;
-use crate::partition::Partition;
+use crate::partition::Removed;
 use crate::snapshot_files::SnapshotFiles;
+use crate::tenant::{SHARED_SERIES_MAX, Tenant};
 use crate::usage::Usage;
 use crate::{Error, Recovered, snapshot};
 
@@ -35,6 +33,15 @@ impl Default for Limits {
     }
 }
 
+/// Limits of one tenant. They only lower those of [`Limits`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct TenantLimits {
+    pub exemplars_max: Option<usize>,
+    pub metadata_families_max: Option<usize>,
+}
+
+pub(crate) type LimitsOf = Box<dyn Fn(&TenantId) -> TenantLimits + Send + Sync>;
+
 /// Recent samples of all tenants.
 pub struct Head {
     pub(crate) limits: Limits,
@@ -52,27 +59,14 @@ pub struct Head {
     pub(crate) mint: AtomicI64,
     pub(crate) maxt: AtomicI64,
     pub(crate) appended: AtomicU64,
+    /// Of all tenants together.
     pub(crate) usage: Mutex<Usage>,
-    /// Metadata that was not stored because of [`Limits::metadata_families_max`].
+    /// What was removed of tenants that are forgotten.
+    pub(crate) forgotten: Mutex<Removed>,
+    pub(crate) limits_of: std::sync::OnceLock<LimitsOf>,
+    /// Metadata that was not stored because its tenant has too many metric families.
     pub(crate) dropped_metadata: AtomicU64,
     pub(crate) has_room: std::sync::OnceLock<crate::select::HasRoom>,
-}
-
-/// The partitions of one tenant.
-pub(crate) struct Tenant {
-    pub(crate) partitions: Vec<Mutex<Partition>>,
-    pub(crate) exemplars: Mutex<ExemplarRing>,
-    pub(crate) metadata: Mutex<BTreeMap<String, Metadata>>,
-}
-
-impl Tenant {
-    pub(crate) fn new(partition_count: u32) -> Tenant {
-        Tenant {
-            partitions: (0..partition_count).map(|_| Mutex::default()).collect(),
-            exemplars: Mutex::default(),
-            metadata: Mutex::default(),
-        }
-    }
 }
 
 /// Positions of a batch's series, found by [`Head::check`], so that applying the batch does not search again.
@@ -115,10 +109,29 @@ impl Head {
             return tenant;
         }
         let mut tenants = self.tenants.write();
-        tenants.entry(id.clone()).or_insert_with(|| Arc::new(Tenant::new(self.limits.partition_count))).clone()
+        tenants.entry(id.clone()).or_insert_with(|| Arc::new(Tenant::new(id, self.limits.partition_count))).clone()
     }
 
-    /// Tenants that have or had data.
+    pub(crate) fn all_tenants(&self) -> Vec<(TenantId, Arc<Tenant>)> {
+        self.tenants.read().iter().map(|(id, tenant)| (id.clone(), tenant.clone())).collect()
+    }
+
+    /// Asks `limits_of` whenever exemplars or metadata are applied. Only the first call has an effect.
+    pub fn limit_tenants(&self, limits_of: impl Fn(&TenantId) -> TenantLimits + Send + Sync + 'static) {
+        self.limits_of.get_or_init(|| Box::new(limits_of));
+    }
+
+    fn limits_of(&self, tenant: &TenantId) -> Limits {
+        let own = self.limits_of.get().map(|limits_of| limits_of(tenant)).unwrap_or_default();
+        let lower = |max: usize, own: Option<usize>| own.map_or(max, |own| own.min(max));
+        Limits {
+            exemplars_max: lower(self.limits.exemplars_max, own.exemplars_max),
+            metadata_families_max: lower(self.limits.metadata_families_max, own.metadata_families_max),
+            ..self.limits
+        }
+    }
+
+    /// Tenants that have data, or had some lately.
     pub fn tenants(&self) -> Vec<TenantId> {
         self.tenants.read().keys().cloned().collect()
     }
@@ -131,9 +144,7 @@ impl Head {
     /// The greatest position of any batch in a partition. If a batch was applied while a snapshot was written, this
     /// is greater than the position of the snapshot.
     pub fn newest_held(&self) -> u64 {
-        let tenants = self.tenants.read();
-        let partitions = tenants.values().flat_map(|tenant| &tenant.partitions);
-        partitions.map(|partition| partition.lock().applied).max().unwrap_or(0)
+        self.tenants.read().values().map(|tenant| tenant.newest_applied()).max().unwrap_or(0)
     }
 
     /// Finds the series of a batch. The error lists series that neither the head nor the batch defines.
@@ -143,8 +154,7 @@ impl Head {
         let mut defined = BTreeSet::new();
         let tenant = self.tenant(batch.tenant());
         for section in batch.sections() {
-            let partition = tenant.as_ref().and_then(|t| t.partitions.get(section.partition.0 as usize));
-            let mut partition = partition.map(|p| p.lock());
+            let mut partition = tenant.as_ref().and_then(|tenant| tenant.get(section.partition));
             for column in section.columns() {
                 match column {
                     Column::Definitions(definitions) => defined.extend(definitions.map(|d| d.id)),
@@ -193,8 +203,7 @@ impl Head {
         let mut defined = BTreeSet::new();
         for section in batches.into_iter().flat_map(Batch::sections) {
             let tenant = self.tenant(section.tenant);
-            let partition = tenant.as_ref().and_then(|t| t.partitions.get(section.partition.0 as usize));
-            let partition = partition.map(|p| p.lock());
+            let partition = tenant.as_ref().and_then(|tenant| tenant.get(section.partition));
             let mut want = |id| {
                 if partition.as_ref().is_none_or(|p| p.find_live(id).is_none()) {
                     unknown.insert(id);
@@ -219,30 +228,12 @@ impl Head {
         unknown
     }
 
-    /// Returns tenant, partition and labels of these series. Unknown series are left out.
-    pub fn definitions(&self, ids: &[SeriesId]) -> Vec<(TenantId, PartitionId, SeriesId, Labels)> {
-        let tenants: Vec<_> = self.tenants.read().iter().map(|(id, t)| (id.clone(), t.clone())).collect();
-        let mut found = Vec::new();
-        for id in ids {
-            let place = id.partition(self.limits.partition_count);
-            for (name, tenant) in &tenants {
-                let Some(partition) = tenant.partitions.get(place.0 as usize) else { continue };
-                let partition = partition.lock();
-                if let Some(r) = partition.find(*id) {
-                    found.push((name.clone(), place, *id, partition.postings().labels(r)));
-                }
-            }
-        }
-        found
-    }
-
     /// Returns a series whose definition in the batch differs from the known labels.
     pub fn conflicting_definition(&self, batch: &Batch) -> Option<SeriesId> {
         let tenant = self.tenant(batch.tenant())?;
         // Usually a batch has no definitions, and no lock is taken.
         for section in batch.sections().filter(Section::has_definitions) {
-            let Some(partition) = tenant.partitions.get(section.partition.0 as usize) else { continue };
-            let partition = partition.lock();
+            let Some(partition) = tenant.get(section.partition) else { continue };
             for column in section.columns() {
                 if let Column::Definitions(definitions) = column {
                     for d in definitions {
@@ -319,12 +310,11 @@ impl Head {
         keep: Option<Keep<'_>>,
     ) -> Result<Applied, Error> {
         let mut applied = Applied::default();
-        let Some(partition) = tenant.partitions.get(section.partition.0 as usize) else {
+        let Some(mut partition) = tenant.get(section.partition) else {
             // Only possible in a log with another partition count.
             return Ok(applied);
         };
-        let mut partition = partition.lock();
-        if partition.applied >= position {
+        if tenant.applied(section.partition) >= position {
             return Ok(applied);
         }
         for column in section.columns() {
@@ -334,10 +324,12 @@ impl Head {
                     for d in definitions {
                         let before = partition.series().len();
                         applied.conflicting_definitions += u64::from(!partition.define(d.id, d.labels));
-                        new.extend((partition.series().len() > before).then_some(d.labels));
+                        new.extend((partition.series().len() > before).then_some(d));
                     }
-                    let mut usage = self.usage.lock();
-                    new.into_iter().for_each(|labels| usage.add(section.partition.0 as usize, labels));
+                    for usage in [&tenant.usage, &self.usage] {
+                        let mut usage = usage.lock();
+                        new.iter().for_each(|d| usage.add(partition.scope.partition_of(d.id), d.labels));
+                    }
                 }
                 Column::Floats(floats) => {
                     // Batches from the log or from a peer come without positions.
@@ -383,6 +375,7 @@ impl Head {
                     }
                 }
                 Column::Exemplars(exemplars) => {
+                    let max = self.limits_of(section.tenant).exemplars_max;
                     let mut ring = tenant.exemplars.lock();
                     for e in exemplars {
                         if let Some(r) = partition.find(e.id) {
@@ -392,37 +385,63 @@ impl Head {
                                 value: e.value,
                                 timestamp: Some(TimestampMs(e.timestamp)),
                             };
-                            ring.add(e.id, labels, exemplar, self.limits.exemplars_max);
+                            ring.add(e.id, labels, exemplar, max);
                         }
                     }
                 }
                 Column::Metadata(entries) => {
+                    let max = self.limits_of(section.tenant).metadata_families_max;
                     let mut metadata = tenant.metadata.lock();
                     for e in entries {
-                        if metadata.len() < self.limits.metadata_families_max || metadata.contains_key(&e.name) {
+                        if metadata.len() < max || metadata.contains_key(&e.name) {
                             metadata.insert(e.name, e.metadata);
                         } else {
                             self.dropped_metadata.fetch_add(1, Ordering::Relaxed);
+                            tenant.dropped_metadata.fetch_add(1, Ordering::Relaxed);
                         }
                     }
                 }
             }
         }
-        partition.applied = position;
+        tenant.set_applied(section.partition, position);
+        if partition.scope.is_shared() && partition.ids().len() > SHARED_SERIES_MAX {
+            drop(partition);
+            tenant.split_for(0);
+        }
         Ok(applied)
     }
 
     /// Drops samples that end before `t`. A series without samples is removed by the next call, unless it gets new
-    /// ones before.
+    /// ones before. A named tenant is forgotten with its last series.
     pub fn collect_garbage(&self, t: TimestampMs) -> usize {
-        let tenants: Vec<_> = self.tenants.read().values().cloned().collect();
-        let mut gone = 0;
-        for tenant in tenants {
-            for (number, partition) in tenant.partitions.iter().enumerate() {
-                gone += partition.lock().collect_garbage(t.0, |labels| self.usage.lock().remove(number, labels));
+        let gone = self.drop_before(t);
+        self.mint.fetch_max(t.0.min(self.maxt.load(Ordering::Relaxed)), Ordering::Relaxed);
+        for (id, tenant) in self.all_tenants().iter().filter(|(id, tenant)| !id.is_anonymous() && tenant.has_ended()) {
+            // Without the gate, a batch could be applied to a tenant that the head no longer has.
+            let _gate = self.gate.lock();
+            let mut forgotten = self.forgotten.lock();
+            if tenant.has_ended() && self.tenant(id).is_some_and(|held| Arc::ptr_eq(&held, tenant)) {
+                self.tenants.write().remove(id);
+                for index in tenant.indexes() {
+                    forgotten.series += index.removed().series;
+                    forgotten.chunks += index.removed().chunks;
+                }
             }
         }
-        self.mint.fetch_max(t.0.min(self.maxt.load(Ordering::Relaxed)), Ordering::Relaxed);
+        gone
+    }
+
+    pub(crate) fn drop_before(&self, t: TimestampMs) -> usize {
+        let mut gone = 0;
+        for (_, tenant) in self.all_tenants() {
+            for mut index in tenant.indexes() {
+                let scope = index.scope;
+                gone += index.collect_garbage(t.0, |id, labels| {
+                    tenant.usage.lock().remove(scope.partition_of(id), labels);
+                    self.usage.lock().remove(scope.partition_of(id), labels);
+                });
+            }
+        }
         gone
     }
 

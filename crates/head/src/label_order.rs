@@ -1,8 +1,8 @@
 //! Sorts selected series by their labels, without a copy of the labels of each.
 
-use crate::head::Tenant;
 use crate::partition::Selected;
 use crate::symbols::{Symbol, Symbols, part};
+use crate::tenant::Tenant;
 
 /// Sorts series, each with its partition, like [`model::Labels`]. Series that were removed meanwhile come first.
 pub(crate) fn sorted_by_labels(tenant: &Tenant, series: &[(u32, Selected)]) -> Vec<(u32, Selected)> {
@@ -10,7 +10,7 @@ pub(crate) fn sorted_by_labels(tenant: &Tenant, series: &[(u32, Selected)]) -> V
     let mut common = Symbols::default();
     let (mut keys, mut ends) = (Vec::new(), Vec::with_capacity(series.len()));
     for of_partition in series.chunk_by(|a, b| a.0 == b.0) {
-        let partition = tenant.partitions[of_partition[0].0 as usize].lock();
+        let partition = tenant.lock(of_partition[0].0);
         let symbols = partition.postings().symbols();
         let mut translated: Vec<Option<Symbol>> = vec![None; symbols.len()];
         for (_, selected) in of_partition {

@@ -7,6 +7,7 @@
 //! and does not decide which samples are admitted.
 
 mod chunk_files;
+mod definitions;
 mod exemplars;
 #[doc(hidden)]
 pub mod fuzzing;
@@ -21,17 +22,18 @@ mod snapshot;
 mod snapshot_files;
 mod stats;
 mod symbols;
+mod tenant;
 mod usage;
 mod values;
 
 use std::path::{Path, PathBuf};
 
-pub use head::{Applied, Head, Keep, Limits, Refs};
+pub use head::{Applied, Head, Keep, Limits, Refs, TenantLimits};
 pub use select::{Order, Selection};
 pub use snapshot::Recovered;
 pub use snapshot_files::{SNAPSHOTS_FOLDER, inherit_directory};
 pub use stats::{HeadStats, TenantStats, ValueCounts};
-pub use usage::{Size, UsageKey};
+pub use usage::{Size, TenantUsage, UsageKey};
 pub use values::{EncodedChunk, decode as decode_values, encode as encode_values};
 
 #[derive(Debug, thiserror::Error)]

@@ -10,7 +10,7 @@ use crate::postings::{Postings, SeriesRef};
 use crate::series::{MemSeries, Visible};
 use crate::symbols::reserve_eighth;
 
-/// The series of one partition of a tenant. The caller holds its lock.
+/// The series of one partition of a tenant, or of all partitions of a small tenant. The caller holds its lock.
 #[derive(Default)]
 pub(crate) struct Partition {
     /// Maps ids to positions in `ids` and `series`. Ids are hashes, so they are not hashed again.
@@ -28,8 +28,6 @@ pub(crate) struct Partition {
     /// Incremented when series get new numbers.
     epoch: u64,
     removed: Removed,
-    /// Position of the last batch applied to this partition.
-    pub(crate) applied: u64,
 }
 
 /// What was removed since the process started.
@@ -56,7 +54,7 @@ pub(crate) struct Selected {
 }
 
 fn hash(id: SeriesId) -> u64 {
-    // The highest bits contain the partition and are equal for all series here.
+    // The highest bits contain the partition, and are usually equal for all series here.
     id.0 as u64
 }
 
@@ -251,7 +249,7 @@ impl Partition {
 
     /// Drops chunks that end before `t`. An empty series is only marked and removed by the next call, if no sample
     /// has come by then. A batch without its definition may still be on its way to the log.
-    pub(crate) fn collect_garbage(&mut self, t: i64, mut on_removed: impl FnMut(PackedLabels<'_>)) -> usize {
+    pub(crate) fn collect_garbage(&mut self, t: i64, mut on_removed: impl FnMut(SeriesId, PackedLabels<'_>)) -> usize {
         let (mut gone, mut buffer) = (0, Vec::new());
         for (r, s) in (0..).zip(&mut self.series) {
             let left = s.drop_before(t);
@@ -259,7 +257,7 @@ impl Partition {
                 s.retiring = false;
             } else if s.retiring {
                 gone += 1;
-                on_removed(self.postings.pack(r, &mut buffer));
+                on_removed(self.ids[r as usize], self.postings.pack(r, &mut buffer));
             }
         }
         if gone > 0 {
@@ -288,6 +286,19 @@ impl Partition {
         emptied
     }
 
+    /// Divides the series by their partitions, and gives them new numbers.
+    pub(crate) fn split(self, partition_count: u32) -> Vec<Partition> {
+        let empty = |_| Partition { epoch: self.epoch + 1, ..Partition::default() };
+        let (mut parts, mut buffer): (Vec<Partition>, _) = ((0..partition_count).map(empty).collect(), Vec::new());
+        parts[0].removed = self.removed;
+        for ((r, id), s) in (0..).zip(self.ids).zip(self.series) {
+            let part = &mut parts[id.partition(partition_count).0 as usize];
+            part.retiring_count += usize::from(s.retiring);
+            part.insert(id, self.postings.pack(r, &mut buffer), s);
+        }
+        parts
+    }
+
     /// Removes empty series that are marked, and gives the others new numbers.
     fn compact(&mut self) {
         let (old_ids, old) = (std::mem::take(&mut self.ids), std::mem::take(&mut self.series));
@@ -297,7 +308,7 @@ impl Partition {
             removed.chunks += u64::from(s.dropped);
         }
         let (old_postings, mut buffer) = (std::mem::take(&mut self.postings), Vec::new());
-        *self = Partition { epoch: self.epoch + 1, removed, applied: self.applied, ..Partition::default() };
+        *self = Partition { epoch: self.epoch + 1, removed, ..Partition::default() };
         self.reserve(old.iter().filter(|s| !s.retiring).count());
         for ((r, id), s) in (0..).zip(old_ids).zip(old).filter(|(_, s)| !s.retiring) {
             self.insert(id, old_postings.pack(r, &mut buffer), s);

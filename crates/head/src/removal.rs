@@ -9,12 +9,12 @@ impl Head {
     /// definition. Returns the number of these series.
     pub fn empty_series(&self, tenant: &TenantId, matchers: &[Matcher], range: TimeRange) -> usize {
         let Some(tenant) = self.tenant(tenant) else { return 0 };
-        tenant.partitions.iter().map(|partition| partition.lock().empty_within(matchers, range)).sum()
+        tenant.indexes().map(|mut index| index.empty_within(matchers, range)).sum()
     }
 
     /// Removes emptied series that got no sample since. Every batch that was checked before they were emptied must be
     /// applied. Returns the number of removed series.
     pub fn remove_empty_series(&self) -> usize {
-        self.collect_garbage(model::TimestampMs::MIN)
+        self.drop_before(model::TimestampMs::MIN)
     }
 }

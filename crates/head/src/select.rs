@@ -6,18 +6,18 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use model::{DurationMs, Matcher, TimeRange, TimestampMs};
-use parking_lot::Mutex;
+use model::{DurationMs, TimeRange, TimestampMs};
 use storage::{
     Chunk, ChunkEncoding, LabelQuery, SelectError, SelectRequest, Series, SeriesBatch, WantedSamples, chain,
 };
 
 use crate::Error;
 use crate::chunk_files::{ChunkData, ChunkFiles, SealedChunk};
-use crate::head::{Head, Tenant};
+use crate::head::Head;
 use crate::label_order::sorted_by_labels;
 use crate::partition::{Bounds, Partition, Selected};
 use crate::series::{CHUNK_ALIGN_MS, MemSeries, Visible, encode_sorted};
+use crate::tenant::Tenant;
 
 /// Maximum number of series per batch. A batch copies some hundred KiB of open chunks and holds a lock for less than
 /// a millisecond.
@@ -99,10 +99,10 @@ impl Head {
     /// Whether at most `few` series can match, estimated from the index only.
     pub fn selects_few(&self, request: &SelectRequest, few: usize) -> bool {
         let Some(tenant) = self.tenant(&request.tenant) else { return true };
-        let at_most = |p: &Mutex<Partition>| p.lock().postings().at_most(&request.matchers);
         let mut left = Some(few);
-        tenant.partitions.iter().all(|p| {
-            left = left.zip(at_most(p)).and_then(|(left, count)| left.checked_sub(count));
+        tenant.indexes().all(|index| {
+            let at_most = index.postings().at_most(&request.matchers);
+            left = left.zip(at_most).and_then(|(left, count)| left.checked_sub(count));
             left.is_some()
         })
     }
@@ -111,9 +111,13 @@ impl Head {
     pub fn partitions(&self, tenant: &model::TenantId, range: TimeRange) -> storage::PartitionSet {
         let tenant = self.tenant(tenant).filter(|_| self.overlaps(range));
         let is_within = |s: &MemSeries| s.time_bounds().is_some_and(|(mint, maxt)| overlaps(mint, maxt, range));
-        let all = (0..).map(model::PartitionId).zip(tenant.iter().flat_map(|tenant| &tenant.partitions));
-        let held = all.filter(|(_, partition)| partition.lock().series().iter().any(is_within));
-        storage::PartitionSet::of(self.limits.partition_count, held.map(|(id, _)| id))
+        let mut held = BTreeSet::new();
+        for index in tenant.iter().flat_map(|tenant| tenant.indexes()) {
+            let within = index.ids().iter().zip(index.series()).filter(|(_, s)| is_within(s));
+            let enough = if index.scope.is_shared() { usize::MAX } else { 1 };
+            held.extend(within.take(enough).map(|(id, _)| index.scope.partition_of(*id)));
+        }
+        storage::PartitionSet::of(self.limits.partition_count, held)
     }
 
     fn resolve(
@@ -128,7 +132,7 @@ impl Head {
         };
         let partitions: Vec<u32> = (0..self.limits.partition_count).filter(in_shard).collect();
         let mut found = loop {
-            if let Some(found) = self.try_resolve(tenant, &partitions, &request.matchers, request.series_max, order)? {
+            if let Some(found) = self.try_resolve(tenant, &partitions, request, order)? {
                 break found;
             }
         };
@@ -148,33 +152,37 @@ impl Head {
         Ok(found.into())
     }
 
-    /// Returns `None` if the garbage collector has given series new numbers meanwhile.
+    /// Returns `None` if series got new numbers meanwhile.
     fn try_resolve(
         &self,
         tenant: &Tenant,
         partitions: &[u32],
-        matchers: &[Matcher],
-        series_max: usize,
+        request: &SelectRequest,
         order: Order,
     ) -> Result<Option<Vec<(u32, Selected)>>, SelectError> {
-        let partition = |p: &u32| tenant.partitions[*p as usize].lock();
+        let partition = |p: &u32| tenant.lock(*p);
         // Series created later are invisible. Otherwise a part of a target's first scrape could be seen.
-        let bounds: Vec<Bounds> = {
-            let _gate = self.gate.lock();
-            partitions.iter().map(|p| partition(p).bounds()).collect()
-        };
+        let gate = self.gate.lock();
+        let is_shared = !tenant.is_split();
+        let partitions = if is_shared { &[0] } else { partitions };
+        let bounds: Vec<Bounds> = partitions.iter().map(|p| partition(p).bounds()).collect();
+        drop(gate);
         let mut refs = Vec::with_capacity(partitions.len());
         let mut count = 0;
         for (p, bounds) in partitions.iter().zip(&bounds) {
-            let Some(matched) = partition(p).select(matchers, *bounds) else { return Ok(None) };
+            let index = partition(p);
+            let Some(mut matched) = index.select(&request.matchers, *bounds) else { return Ok(None) };
+            if is_shared {
+                matched.retain(|r| request.shard.contains(index.ids()[*r as usize]));
+            }
             count += matched.len();
-            if count > series_max {
-                return Err(SelectError::TooManySeries { limit: series_max });
+            if count > request.series_max {
+                return Err(SelectError::TooManySeries { limit: request.series_max });
             }
             refs.push(matched);
         }
         let mut found = Vec::with_capacity(count);
-        let _gate = self.gate.lock();
+        let gate = self.gate.lock();
         let bytes = count * size_of::<(u32, Selected)>();
         if order == Order::Id && bytes > LIST_BYTES_FREE && self.has_room.get().is_some_and(|has| !has(bytes)) {
             return Err(SelectError::Unavailable(format!("memory for {count} series (--memory.limit)")));
@@ -182,6 +190,12 @@ impl Head {
         for ((p, bounds), refs) in partitions.iter().zip(&bounds).zip(&refs) {
             let Some(visible) = partition(p).visible(refs, *bounds) else { return Ok(None) };
             found.extend(visible.into_iter().map(|s| (*p, s)));
+        }
+        drop(gate);
+        if is_shared {
+            // The selection finds each series by its partition, also if the index is split before it is read.
+            found.iter_mut().for_each(|(p, s)| *p = s.id.partition(self.limits.partition_count).0);
+            found.sort_by_key(|(p, _)| *p);
         }
         Ok(Some(found))
     }
@@ -222,8 +236,7 @@ impl Head {
             return Ok(Vec::new());
         };
         let mut texts = Texts { found: BTreeSet::new(), unchecked_bytes: 0, has_room: self.has_room.get() };
-        for partition in &tenant.partitions {
-            let partition = partition.lock();
+        for partition in tenant.indexes() {
             if query.matcher_sets.is_empty() {
                 f(&partition, None, &mut texts)?;
             }
@@ -242,8 +255,8 @@ impl Head {
         let tenants: Vec<_> = self.tenants.read().values().cloned().collect();
         let (mut starts, mut last) = (BTreeSet::new(), 0..0);
         let align = |t: i64| t.div_euclid(length.0).saturating_mul(length.0);
-        for partition in tenants.iter().flat_map(|t| &t.partitions) {
-            for s in partition.lock().series() {
+        for partition in tenants.iter().flat_map(|t| t.indexes()) {
+            for s in partition.series() {
                 for (mint, maxt) in spans(s).filter(|(_, maxt)| *maxt >= from.0) {
                     if last.contains(&mint) && last.contains(&maxt) {
                         continue;
@@ -348,7 +361,7 @@ impl Selection {
     pub fn reads_files(&self) -> bool {
         let Some(tenant) = self.tenant.as_ref().filter(|_| self.samples != WantedSamples::None) else { return false };
         self.series.iter().any(|(p, selected)| {
-            let partition = tenant.partitions[*p as usize].lock();
+            let partition = tenant.lock(*p);
             let is_sealed = |s: &MemSeries| s.sealed.last().is_some_and(|c| c.maxt() >= self.range.mint.0);
             let reads =
                 |s: &MemSeries| self.newest(s, selected.visible).is_none() && (s.rare.is_some() || is_sealed(s));
@@ -370,7 +383,7 @@ impl Selection {
             let (mut at, mut packed) = (0, Vec::new());
             while at < n && gathered.sealed.len() < BATCH_CHUNKS {
                 let p = self.series[at].0;
-                let partition = tenant.partitions[p as usize].lock();
+                let partition = tenant.lock(p);
                 let run = self.series.range(at..n).take_while(|s| s.0 == p).map(|(_, selected)| selected);
                 partition.fetch(run, self.samples == WantedSamples::All);
                 while at < n && self.series[at].0 == p && gathered.sealed.len() < BATCH_CHUNKS {

@@ -27,14 +27,15 @@ use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
 
 use chunkenc::XorEncoder;
 use disk::{Disk, File};
-use model::{Exemplar, Labels, Metadata, MetricType, PackedLabels, SeriesId, TenantId, TimestampMs};
+use model::{Exemplar, Labels, Metadata, MetricType, PackedLabels, PartitionId, SeriesId, TenantId, TimestampMs};
 use parking_lot::{Mutex, RwLock};
 use storage::ChunkEncoding;
 
 use crate::chunk_files::{ChunkFiles, FILES_MAX, SealedChunk};
-use crate::head::{Head, Limits, Tenant};
+use crate::head::{Head, Limits};
 use crate::series::{CHUNK_ALIGN_MS, MemSeries, Rare};
 use crate::snapshot_files::SnapshotFiles;
+use crate::tenant::{Index, Tenant};
 use crate::usage::Usage;
 use crate::values::OpenHistograms;
 use crate::{Error, partition::Partition};
@@ -78,6 +79,12 @@ fn put_count(out: &mut Vec<u8>, n: usize) {
     out.extend_from_slice(&u32::try_from(n).expect("far below 2^32").to_le_bytes());
 }
 
+fn put_frame_header(out: &mut Vec<u8>, kind: u8, body: &[u8]) {
+    put_count(out, body.len() + 1);
+    out.extend_from_slice(&crc32c::crc32c_append(crc32c::crc32c(&[kind]), body).to_le_bytes());
+    out.push(kind);
+}
+
 struct Writer {
     file: Arc<dyn File>,
     path: PathBuf,
@@ -88,15 +95,51 @@ struct Writer {
 impl Writer {
     fn frame(&mut self, kind: u8, body: &[u8]) -> Result<(), Error> {
         let mut header = Vec::with_capacity(FRAME_HEADER_BYTES);
-        put_count(&mut header, body.len() + 1);
-        header.extend_from_slice(&crc32c::crc32c_append(crc32c::crc32c(&[kind]), body).to_le_bytes());
-        header.push(kind);
-        for part in [&header[..], body] {
-            self.file.write_at(part, self.at).map_err(Error::io("write", &self.path))?;
-            self.at += part.len() as u64;
-        }
+        put_frame_header(&mut header, kind, body);
         self.frames += 1;
+        self.write(&header)?;
+        self.write(body)
+    }
+
+    fn write(&mut self, bytes: &[u8]) -> Result<(), Error> {
+        self.file.write_at(bytes, self.at).map_err(Error::io("write", &self.path))?;
+        self.at += bytes.len() as u64;
         Ok(())
+    }
+
+    /// Writes the frames of a tenant's partitions.
+    fn partitions(&mut self, id: &TenantId, tenant: &Tenant, count: u32, body: &mut Vec<u8>) -> Result<(), Error> {
+        let begin = |body: &mut Vec<u8>, partition: PartitionId| {
+            body.clear();
+            put_bytes(body, id.as_str().as_bytes());
+            body.extend_from_slice(&partition.0.to_le_bytes());
+            body.extend_from_slice(&tenant.applied(partition).to_le_bytes());
+        };
+        let Some(all) = tenant.lock_shared() else {
+            for partition in 0..count {
+                let index = tenant.lock(partition);
+                begin(body, PartitionId(partition));
+                put_series(body, &index, (0..).take(index.ids().len()));
+                drop(index);
+                self.frame(kind::PARTITION, body)?;
+            }
+            return Ok(());
+        };
+        let mut refs = vec![Vec::new(); count as usize];
+        (0..).zip(all.ids()).for_each(|(r, id)| refs[id.partition(count).0 as usize].push(r));
+        // These frames are small, so they are written together.
+        let mut frames = Vec::new();
+        for (partition, refs) in (0..).map(PartitionId).zip(refs) {
+            if !refs.is_empty() || tenant.applied(partition) > 0 {
+                begin(body, partition);
+                put_series(body, &all, refs.iter().copied());
+                put_frame_header(&mut frames, kind::PARTITION, body);
+                frames.extend_from_slice(body);
+                self.frames += 1;
+            }
+        }
+        drop(all);
+        self.write(&frames)
     }
 }
 
@@ -151,15 +194,8 @@ impl Head {
         put_files(&mut body, &self.files.files());
         body.extend_from_slice(&covered.to_le_bytes());
         w.frame(kind::BEGIN, &body)?;
-        let tenants: Vec<_> = self.tenants.read().iter().map(|(id, t)| (id.clone(), t.clone())).collect();
-        for (id, tenant) in tenants {
-            for (p, partition) in tenant.partitions.iter().enumerate() {
-                body.clear();
-                put_bytes(&mut body, id.as_str().as_bytes());
-                put_count(&mut body, p);
-                put_partition(&mut body, &partition.lock());
-                w.frame(kind::PARTITION, &body)?;
-            }
+        for (id, tenant) in self.all_tenants() {
+            w.partitions(&id, &tenant, self.limits.partition_count, &mut body)?;
             body.clear();
             put_metadata(&mut body, &id, &tenant.metadata.lock());
             w.frame(kind::METADATA, &body)?;
@@ -193,11 +229,11 @@ fn put_files(out: &mut Vec<u8>, files: &BTreeMap<u32, i64>) {
     }
 }
 
-fn put_partition(out: &mut Vec<u8>, partition: &Partition) {
-    out.extend_from_slice(&partition.applied.to_le_bytes());
-    put_count(out, partition.series().len());
+fn put_series(out: &mut Vec<u8>, partition: &Partition, refs: impl Iterator<Item = u32> + Clone) {
+    put_count(out, refs.clone().count());
     let mut packed = Vec::new();
-    for ((r, id), s) in (0..).zip(partition.ids()).zip(partition.series()) {
+    for r in refs.clone() {
+        let (id, s) = (partition.ids()[r as usize], partition.get(r));
         out.extend_from_slice(&id.0.to_le_bytes());
         put_bytes(out, partition.postings().pack(r, &mut packed).as_bytes());
         out.extend_from_slice(&s.dropped.to_le_bytes());
@@ -215,11 +251,11 @@ fn put_partition(out: &mut Vec<u8>, partition: &Partition) {
             out.extend_from_slice(&v.to_bits().to_le_bytes());
         }
     }
-    put_open_histograms(out, partition);
+    put_open_histograms(out, partition, refs);
 }
 
-fn put_open_histograms(out: &mut Vec<u8>, partition: &Partition) {
-    let all = || partition.series().iter().enumerate().filter_map(|(place, s)| Some((place, s.open_histograms()?)));
+fn put_open_histograms(out: &mut Vec<u8>, partition: &Partition, refs: impl Iterator<Item = u32> + Clone) {
+    let all = || refs.clone().enumerate().filter_map(|(place, r)| Some((place, partition.get(r).open_histograms()?)));
     let count = all().count();
     if count == 0 {
         return;
@@ -319,6 +355,8 @@ fn empty_head(disk: Arc<dyn Disk>, snapshots: SnapshotFiles, limits: Limits, fil
         maxt: AtomicI64::new(i64::MIN),
         appended: AtomicU64::new(0),
         usage: Mutex::default(),
+        forgotten: Mutex::default(),
+        limits_of: std::sync::OnceLock::new(),
         dropped_metadata: AtomicU64::new(0),
         has_room: std::sync::OnceLock::new(),
     }
@@ -518,15 +556,19 @@ fn read_frame(head: &Head, kind: u8, body: &[u8]) -> Option<()> {
     let tenant = head.tenant_or_new(&f.tenant()?);
     match kind {
         kind::PARTITION => {
-            let p = usize::try_from(f.u32()?).ok()?;
-            let mut partition = tenant.partitions.get(p)?.lock();
-            let usage = read_partition(&mut f, &mut partition)?;
-            head.usage.lock().merge(p, usage);
+            let (p, applied, count) = (PartitionId(f.u32()?), f.u64()?, f.u32()? as usize);
+            tenant.split_for(count);
+            let mut partition = tenant.get(p)?;
+            tenant.set_applied(p, applied);
+            let (first, mut usage) = (partition.series().len(), tenant.usage.lock().empty_like());
+            read_series(&mut f, count, &mut partition, &mut usage)?;
+            tenant.usage.lock().merge(&usage);
+            head.usage.lock().merge(&usage);
             let chunks = |s: &MemSeries| {
                 let late = s.rare.iter().flat_map(|late| &late.chunks).map(|c| c.file()).max();
                 s.sealed.iter().map(|c| c.file()).max().max(late)
             };
-            if let Some(file) = partition.series().iter().filter_map(chunks).max() {
+            if let Some(file) = partition.series()[first..].iter().filter_map(chunks).max() {
                 head.files.number_files_after(file);
             }
             Some(())
@@ -555,11 +597,13 @@ fn read_frame(head: &Head, kind: u8, body: &[u8]) -> Option<()> {
     }
 }
 
-fn read_partition(f: &mut Fields<'_>, partition: &mut Partition) -> Option<Usage> {
-    partition.applied = f.u64()?;
-    let (count, mut usage) = (f.u32()? as usize, Usage::default());
-    // The frame contains them, so its length limits the allocation.
-    partition.reserve(count.min(f.0.len() / SERIES_BYTES_MIN));
+/// Adds the series of a frame to an index, which may have those of other partitions.
+fn read_series(f: &mut Fields<'_>, count: usize, partition: &mut Index<'_>, usage: &mut Usage) -> Option<()> {
+    let first = u32::try_from(partition.series().len()).ok()?;
+    if first == 0 {
+        // The frame contains them, so its length limits the allocation.
+        partition.reserve(count.min(f.0.len() / SERIES_BYTES_MIN));
+    }
     for _ in 0..count {
         let (id, labels) = (f.id()?, f.packed()?);
         let mut s = MemSeries { dropped: f.u32()?, sealed: read_sealed(f)?.into(), ..MemSeries::default() };
@@ -580,18 +624,18 @@ fn read_partition(f: &mut Fields<'_>, partition: &mut Partition) -> Option<Usage
         if !(chunks.is_empty() && samples.is_empty()) {
             s.rare = Some(Box::new(Rare { open: None, chunks, samples }));
         }
-        usage.add(0, labels);
+        usage.add(partition.scope.partition_of(id), labels);
         partition.insert(id, labels, s);
     }
     if !f.0.is_empty() {
-        read_open_histograms(f, partition)?;
+        read_open_histograms(f, partition, first)?;
     }
-    Some(usage)
+    Some(())
 }
 
-fn read_open_histograms(f: &mut Fields<'_>, partition: &mut Partition) -> Option<()> {
+fn read_open_histograms(f: &mut Fields<'_>, partition: &mut Partition, first: u32) -> Option<()> {
     for _ in 0..f.u32()? {
-        let place = f.u32()?;
+        let place = first.checked_add(f.u32()?)?;
         let [code] = f.array()?;
         let encoding = match code {
             2 => ChunkEncoding::Histogram,

@@ -38,10 +38,13 @@ impl Head {
     /// Returns the size over all tenants.
     pub fn stats(&self) -> HeadStats {
         let mut stats = HeadStats { appended_samples: self.appended.load(Ordering::Relaxed), ..HeadStats::default() };
+        // Both are read at one moment, so that a tenant that is being forgotten counts once.
+        let forgotten = self.forgotten.lock();
         let tenants: Vec<_> = self.tenants.read().values().cloned().collect();
+        (stats.removed_series, stats.removed_chunks) = (forgotten.series, forgotten.chunks);
+        drop(forgotten);
         for tenant in tenants {
-            for partition in &tenant.partitions {
-                let partition = partition.lock();
+            for partition in tenant.indexes() {
                 let removed = partition.removed();
                 stats.removed_series += removed.series;
                 stats.removed_chunks += removed.chunks;
@@ -58,8 +61,8 @@ impl Head {
     pub fn stats_of(&self, tenant: &TenantId) -> TenantStats {
         let mut stats = TenantStats::default();
         let Some(tenant) = self.tenant(tenant) else { return stats };
-        for partition in &tenant.partitions {
-            for series in partition.lock().series() {
+        for partition in tenant.indexes() {
+            for series in partition.series() {
                 stats.series_count += 1;
                 stats.chunk_count += chunk_count(series);
                 let bounds = series.time_bounds().map(|(mint, maxt)| (TimestampMs(mint), TimestampMs(maxt)));
@@ -73,8 +76,7 @@ impl Head {
     pub fn label_values_counted(&self, tenant: &TenantId) -> Vec<(String, ValueCounts)> {
         let Some(tenant) = self.tenant(tenant) else { return Vec::new() };
         let mut pairs: BTreeMap<String, BTreeMap<String, u64>> = BTreeMap::new();
-        for partition in &tenant.partitions {
-            let partition = partition.lock();
+        for partition in tenant.indexes() {
             for name in partition.postings().names() {
                 let values = pairs.entry(name.to_owned()).or_default();
                 for (value, count) in partition.postings().values(name) {

@@ -1,5 +1,6 @@
 mod histograms;
 mod snapshots;
+mod tenants;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -354,7 +355,7 @@ fn series_share_their_labels_also_after_a_restart_and_a_collection() {
     let series: Vec<Labels> = (0..10_000).map(|n| labels(&format!("m{}", n / 100), n % 100)).collect();
     let stored_labels = |head: &Head| -> usize {
         let tenant = head.tenant(&tenant()).unwrap();
-        tenant.partitions.iter().map(|partition| partition.lock().postings().symbols().len()).sum()
+        tenant.indexes().map(|index| index.postings().symbols().len()).sum()
     };
     let samples: Vec<_> = (0..).zip(&series).map(|(n, labels)| (labels, if n < 1000 { 2 } else { 1 }, 1.0)).collect();
     apply(&head, 1, &batch_of(&samples));
@@ -364,7 +365,7 @@ fn series_share_their_labels_also_after_a_restart_and_a_collection() {
     assert_eq!((stored_labels(&after), after.size(), recovered.covered), (stored_labels(&head), head.size(), 7));
     assert_eq!([(); 2].map(|()| after.collect_garbage(TimestampMs(2))), [0, 9000]);
     assert!(stored_labels(&after) <= 16 * 110, "{}", stored_labels(&after));
-    assert_eq!(after.size_of(crate::UsageKey::of_metric(&series[0])).series, 100);
+    assert_eq!(after.size_of(&tenant(), crate::UsageKey::of_metric(&series[0])).series, 100);
 }
 
 proptest! {

@@ -1,10 +1,12 @@
-//! How many series the head has, and an estimate of their memory: in all, by job, and by metric within its job.
+//! How many series the head has, and an estimate of their memory: in all, by tenant, by job, and by metric
+//! within its job.
 //!
 //! The estimate depends only on labels, so that replicas with the same series agree.
 
 use std::collections::HashSet;
 use std::hash::BuildHasher;
 use std::ops::{Add, AddAssign, SubAssign};
+use std::sync::atomic::Ordering;
 
 use batch::{Batch, Column, Section};
 use foldhash::fast::FixedState;
@@ -12,6 +14,7 @@ use hashbrown::HashMap;
 use model::{Labels, METRIC_NAME, Matcher, PackedLabels, PartitionId, SeriesId, TenantId};
 
 use crate::Head;
+use crate::partition::Partition;
 
 /// A series without its labels: its entries in the partition, a full open chunk, references to six hours of sealed
 /// chunks, and its id in a writer.
@@ -51,7 +54,19 @@ impl SubAssign for Size {
     }
 }
 
-/// Identifies a job, or a metric within a job.
+/// What the head holds of one tenant.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct TenantUsage {
+    pub size: Size,
+    /// Series in the partitions that were asked for.
+    pub series_in_partitions: u64,
+    pub exemplars: u64,
+    pub metadata_families: u64,
+    /// How often metadata was not stored because there are too many families.
+    pub dropped_metadata: u64,
+}
+
+/// Identifies a job of a tenant, or a metric within a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct UsageKey(u64);
 
@@ -71,50 +86,75 @@ impl UsageKey {
     }
 }
 
-/// Its lock is taken after that of a partition.
+/// Its lock is taken after that of an index.
 #[derive(Debug, Default)]
 pub(crate) struct Usage {
     total: Size,
     series_by_partition: Vec<u64>,
-    by_key: HashMap<UsageKey, Size, FixedState>,
+    /// A small tenant has nearly as many metrics as series. So they are counted only once it is near a limit, or large.
+    by_key: Option<HashMap<UsageKey, Size, FixedState>>,
 }
 
 impl Usage {
-    pub(crate) fn add(&mut self, partition: usize, labels: PackedLabels<'_>) {
+    /// An empty usage that can be merged into this one.
+    pub(crate) fn empty_like(&self) -> Usage {
+        Usage { by_key: self.by_key.as_ref().map(|_| HashMap::default()), ..Usage::default() }
+    }
+
+    pub(crate) fn add(&mut self, partition: PartitionId, labels: PackedLabels<'_>) {
         let size = Size::of_series(labels.as_bytes());
-        self.count(partition, size);
-        for key in UsageKey::of_job_and_metric(labels) {
-            *self.by_key.entry(key).or_default() += size;
-        }
-    }
-
-    /// Adds the series of `other`, which are all in this partition.
-    pub(crate) fn merge(&mut self, partition: usize, other: Usage) {
-        self.count(partition, other.total);
-        for (key, size) in other.by_key {
-            *self.by_key.entry(key).or_default() += size;
-        }
-    }
-
-    fn count(&mut self, partition: usize, size: Size) {
         self.total += size;
+        self.count(partition.0 as usize, 1);
+        self.add_by_key(labels);
+    }
+
+    fn add_by_key(&mut self, labels: PackedLabels<'_>) {
+        let Some(by_key) = &mut self.by_key else { return };
+        for key in UsageKey::of_job_and_metric(labels) {
+            *by_key.entry(key).or_default() += Size::of_series(labels.as_bytes());
+        }
+    }
+
+    /// Begins to count jobs and metrics. `all` has all series of the tenant.
+    pub(crate) fn count_by_key(&mut self, all: &Partition) {
+        if self.by_key.is_none() {
+            self.by_key = Some(HashMap::default());
+            let mut buffer = Vec::new();
+            (0..).zip(all.ids()).for_each(|(r, _)| self.add_by_key(all.postings().pack(r, &mut buffer)));
+        }
+    }
+
+    pub(crate) fn merge(&mut self, other: &Usage) {
+        self.total += other.total;
+        other.series_by_partition.iter().enumerate().for_each(|(partition, series)| self.count(partition, *series));
+        if let Some((by_key, other)) = self.by_key.as_mut().zip(other.by_key.as_ref()) {
+            other.iter().for_each(|(key, size)| *by_key.entry(*key).or_default() += *size);
+        }
+    }
+
+    fn count(&mut self, partition: usize, series: u64) {
         if self.series_by_partition.len() <= partition {
             self.series_by_partition.resize(partition + 1, 0);
         }
-        self.series_by_partition[partition] += size.series;
+        self.series_by_partition[partition] += series;
     }
 
-    pub(crate) fn remove(&mut self, partition: usize, labels: PackedLabels<'_>) {
+    pub(crate) fn remove(&mut self, partition: PartitionId, labels: PackedLabels<'_>) {
         let size = Size::of_series(labels.as_bytes());
         self.total -= size;
-        self.series_by_partition[partition] -= 1;
+        self.series_by_partition[partition.0 as usize] -= 1;
+        let Some(by_key) = &mut self.by_key else { return };
         for key in UsageKey::of_job_and_metric(labels) {
-            let left = self.by_key.get_mut(&key).expect("the series was added");
+            let left = by_key.get_mut(&key).expect("the series was added");
             *left -= size;
             if left.series == 0 {
-                self.by_key.remove(&key);
+                by_key.remove(&key);
             }
         }
+    }
+
+    fn series_in(&self, partitions: &[PartitionId]) -> u64 {
+        partitions.iter().filter_map(|partition| self.series_by_partition.get(partition.0 as usize)).sum()
     }
 }
 
@@ -124,14 +164,28 @@ impl Head {
         self.usage.lock().total
     }
 
-    pub fn size_of(&self, key: UsageKey) -> Size {
-        self.usage.lock().by_key.get(&key).copied().unwrap_or_default()
+    pub fn size_of(&self, tenant: &TenantId, key: UsageKey) -> Size {
+        let Some(tenant) = self.tenant(tenant) else { return Size::default() };
+        let is_counted = tenant.usage.lock().by_key.is_some();
+        if !is_counted && let Some(all) = tenant.lock_shared() {
+            tenant.usage.lock().count_by_key(&all);
+        }
+        let usage = tenant.usage.lock();
+        usage.by_key.as_ref().and_then(|by_key| by_key.get(&key)).copied().unwrap_or_default()
     }
 
-    /// The number of series in these partitions.
+    /// The number of series of all tenants in these partitions.
     pub fn series_in(&self, partitions: &[PartitionId]) -> u64 {
-        let usage = self.usage.lock();
-        partitions.iter().filter_map(|partition| usage.series_by_partition.get(partition.0 as usize)).sum()
+        self.usage.lock().series_in(partitions)
+    }
+
+    pub fn usage_of(&self, tenant: &TenantId, partitions: &[PartitionId]) -> TenantUsage {
+        let Some(tenant) = self.tenant(tenant) else { return TenantUsage::default() };
+        let exemplars = tenant.exemplars.lock().len() as u64;
+        let metadata_families = tenant.metadata.lock().len() as u64;
+        let (usage, dropped_metadata) = (tenant.usage.lock(), tenant.dropped_metadata.load(Ordering::Relaxed));
+        let series_in_partitions = usage.series_in(partitions);
+        TenantUsage { size: usage.total, series_in_partitions, exemplars, metadata_families, dropped_metadata }
     }
 
     /// The series that a batch defines and the head does not hold, each once.
@@ -140,8 +194,7 @@ impl Head {
         // Usually a batch has no definitions, and no lock is taken.
         for section in batch.sections().filter(Section::has_definitions) {
             let tenant = self.tenant(section.tenant);
-            let partition = tenant.as_ref().and_then(|tenant| tenant.partitions.get(section.partition.0 as usize));
-            let partition = partition.map(|partition| partition.lock());
+            let partition = tenant.as_ref().and_then(|tenant| tenant.get(section.partition));
             for column in section.columns() {
                 let Column::Definitions(definitions) = column else { continue };
                 let is_new = |id| partition.as_ref().is_none_or(|partition| partition.find(id).is_none());
@@ -154,11 +207,10 @@ impl Head {
     /// The labels of up to `count` series that satisfy all matchers.
     pub fn some_series(&self, tenant: &TenantId, matchers: &[Matcher], count: usize) -> Vec<Labels> {
         let mut found = Vec::new();
-        for partition in self.tenant(tenant).iter().flat_map(|tenant| &tenant.partitions) {
+        for partition in self.tenant(tenant).iter().flat_map(|tenant| tenant.indexes()) {
             if found.len() == count {
                 break;
             }
-            let partition = partition.lock();
             let refs = partition.select(matchers, partition.bounds()).unwrap_or_default();
             found.extend(refs.into_iter().take(count - found.len()).map(|r| partition.postings().labels(r)));
         }

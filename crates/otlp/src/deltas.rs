@@ -15,6 +15,16 @@ const SWEEP_INTERVAL: DurationMs = DurationMs::mins(1);
 /// The memory of a total in a table that has just grown, without a histogram.
 const TOTAL_BYTES: usize = 2 * size_of::<(SeriesId, Total)>();
 
+/// The totals of a tenant grow only while they are smaller than this many times the room that is left.
+const TENANT_FACTOR: usize = 4;
+
+/// Whether a tenant has to leave room for the totals of others.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Sharing {
+    Alone,
+    WithOthers,
+}
+
 /// The totals of all series with deltas. They are in memory only: after a restart, counters are reset.
 pub struct Totals {
     bytes_max: usize,
@@ -24,9 +34,31 @@ pub struct Totals {
 
 #[derive(Default)]
 struct State {
-    totals: HashMap<SeriesId, Total>,
+    by_tenant: HashMap<TenantId, OfTenant>,
     bytes: usize,
     swept: Option<TimestampMs>,
+}
+
+#[derive(Default)]
+struct OfTenant {
+    totals: HashMap<SeriesId, Total>,
+    bytes: usize,
+}
+
+/// The memory for the totals of one tenant.
+#[derive(Clone, Copy)]
+struct Room {
+    bytes_max: usize,
+    used_by_others: usize,
+    sharing: Sharing,
+}
+
+impl Room {
+    /// Whether the tenant may have `bytes` while all together stay within `max`.
+    fn fits(self, bytes: usize, max: usize) -> bool {
+        let free = max.checked_sub(self.used_by_others + bytes);
+        free.is_some_and(|free| self.sharing == Sharing::Alone || bytes <= free.saturating_mul(TENANT_FACTOR))
+    }
 }
 
 struct Total {
@@ -45,13 +77,23 @@ impl Totals {
 
     /// Replaces each delta by its total. Repeating a request does not change the totals, and gives its newest samples
     /// again.
-    pub fn add(&self, samples: &mut Samples<'_>, tenant: &TenantId, accepted: TimeRange, now: TimestampMs) {
+    pub fn add(
+        &self,
+        samples: &mut Samples<'_>,
+        tenant: &TenantId,
+        sharing: Sharing,
+        accepted: TimeRange,
+        now: TimestampMs,
+    ) {
         let Samples { text, rows, deltas, report, .. } = samples;
         if deltas.is_empty() {
             return;
         }
         let (mut state, mut key, mut first_error) = (self.state.lock(), Vec::new(), None);
         state.sweep(now);
+        let State { by_tenant, bytes, .. } = &mut *state;
+        let own = by_tenant.entry(tenant.clone()).or_default();
+        let room = Room { bytes_max: self.bytes_max, used_by_others: *bytes - own.bytes, sharing };
         for (index, layout) in deltas.drain(..) {
             let row = &mut rows[index];
             // The writer rejects it. A total in the future would make all other deltas late.
@@ -61,7 +103,7 @@ impl Totals {
             key.clear();
             SeriesId::put_tenant(tenant, &mut key);
             row.pack(text, &mut key);
-            match state.add(SeriesId::of_packed(&key), row, layout, now, self.bytes_max) {
+            match own.add(SeriesId::of_packed(&key), row, layout, now, room) {
                 Ok(()) => report.late_deltas += u64::from(row.value.is_none()),
                 Err(error) => {
                     report.invalid_points += 1;
@@ -69,13 +111,14 @@ impl Totals {
                 }
             }
         }
+        *bytes = room.used_by_others + own.bytes;
         first_error.iter().for_each(|error| report.add_error(error));
     }
 }
 
-impl State {
+impl OfTenant {
     /// Leaves the row without a value if the delta is late, and after an error.
-    fn add(&mut self, id: SeriesId, row: &mut Row, layout: u64, now: TimestampMs, max: usize) -> Result<(), Invalid> {
+    fn add(&mut self, id: SeriesId, row: &mut Row, layout: u64, now: TimestampMs, room: Room) -> Result<(), Invalid> {
         let Some(delta) = row.value.take() else { return Ok(()) };
         let known = self.totals.get_mut(&id);
         let bytes_before = known.as_ref().map_or(0, |total| bytes(&total.value));
@@ -85,24 +128,32 @@ impl State {
             Some(total) if total.layout == layout => (total.start_ms, sum(&total.value, delta)?),
             Some(_) | None => (row.start_ms, delta),
         };
-        let all_bytes = self.bytes - bytes_before + bytes(&value);
+        let (own_bytes, max) = (self.bytes - bytes_before + bytes(&value), room.bytes_max);
         // New series leave a quarter for the growth of histograms that have a total.
-        if all_bytes > if bytes_before == 0 { max - max / 4 } else { max } {
+        if own_bytes > self.bytes && !room.fits(own_bytes, if bytes_before == 0 { max - max / 4 } else { max }) {
             return Err(Invalid::TotalsFull(max));
         }
-        self.bytes = all_bytes;
+        self.bytes = own_bytes;
         (row.start_ms, row.value) = (start_ms, Some(value.clone()));
         self.totals.insert(id, Total { layout, start_ms, at_ms: row.at_ms, used: now, value });
         Ok(())
     }
+}
 
+impl State {
     fn sweep(&mut self, now: TimestampMs) {
         if self.swept.is_some_and(|swept| swept <= now && now - swept < SWEEP_INTERVAL) {
             return;
         }
         self.swept = Some(now);
-        self.totals.retain(|_, total| now - total.used <= IDLE_MAX);
-        self.bytes = self.totals.values().map(|total| bytes(&total.value)).sum();
+        self.by_tenant.retain(|_, own| {
+            own.totals.retain(|_, total| now - total.used <= IDLE_MAX);
+            own.bytes = own.totals.values().map(|total| bytes(&total.value)).sum();
+            // The table of a tenant must not keep memory that others may now fill again.
+            own.totals.shrink_to(2 * own.totals.len());
+            !own.totals.is_empty()
+        });
+        self.bytes = self.by_tenant.values().map(|own| own.bytes).sum();
     }
 }
 

@@ -18,7 +18,7 @@ mod task;
 pub use evaluating::{
     AlertmanagerUrls, EvaluatingNode, EvaluatingNodes, RulerStatus, RulesApiRequest, RulesApiResponse,
 };
-pub use limits::{LimitStatus, RefusedMetric};
+pub use limits::{LimitStatus, RefusedMetric, TenantStatus};
 pub use member::{
     Cardinality, Definitions, FetchReply, FetchRequest, LabelReply, LabelRequest, MapSummary, Member, Members,
     SelectReply, SnapshotReply, groups_to_read, new_groups,

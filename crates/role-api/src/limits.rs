@@ -1,6 +1,6 @@
 //! How much of its limits for series an ingester uses.
 
-use model::TimestampMs;
+use model::{TenantId, TimestampMs};
 
 /// The series of an ingester and their limits. A limit of 0 is none.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -13,6 +13,21 @@ pub struct LimitStatus {
     pub bytes: u64,
     /// The memory that its series may take.
     pub bytes_max: u64,
+    /// The most refused first.
+    pub refused: Vec<RefusedMetric>,
+}
+
+/// What an ingester holds of one tenant.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TenantStatus {
+    /// The name under which its data is stored.
+    pub tenant: TenantId,
+    /// Series in the partitions that the group owns.
+    pub series: u64,
+    /// Exemplars in its memory.
+    pub exemplars: u64,
+    /// Metric families with metadata.
+    pub metadata: u64,
     /// The most refused first.
     pub refused: Vec<RefusedMetric>,
 }

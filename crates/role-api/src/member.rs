@@ -182,6 +182,11 @@ pub trait Member: Send + Sync + 'static {
     fn limits(&self) -> Answer<crate::LimitStatus> {
         Box::pin(std::future::ready(Ok(crate::LimitStatus::default())))
     }
+
+    /// What it holds of these tenants, or of all if the list is empty. A tenant of which it has nothing may be missing.
+    fn tenant_limits(&self, _tenants: Vec<TenantId>) -> Answer<Vec<crate::TenantStatus>> {
+        Box::pin(std::future::ready(Ok(Vec::new())))
+    }
 }
 
 /// Finds members.

@@ -9,18 +9,42 @@
 use std::mem;
 
 use foldhash::HashMap;
-use model::{CounterResetHint, DurationMs, FloatHistogram, Histogram, SampleValue, SeriesId, TimeRange, TimestampMs};
+use model::{
+    CounterResetHint, DurationMs, FloatHistogram, Histogram, SampleValue, SeriesId, TenantId, TimeRange, TimestampMs,
+};
 use parking_lot::Mutex;
 use storage::{AppendOutcome, Appender};
 
-/// Series in each of two generations, at 17 to 34 bytes each.
+/// Series in each of two generations, at 17 to 34 bytes each. All tenants together have no more than twice as many.
 const SERIES_MAX: usize = 900_000;
 /// The oldest accepted time advances while a request is written. A zero must not be the reason for a rejection.
 const MARGIN: DurationMs = DurationMs::mins(1);
 
 /// The time of the newest stored sample of each series, by 64 bits of its id.
 #[derive(Default)]
-pub struct NewestSamples(Mutex<Generations>);
+pub struct NewestSamples(Mutex<ByTenant>);
+
+#[derive(Default)]
+struct ByTenant {
+    tenants: HashMap<TenantId, Generations>,
+    series: usize,
+}
+
+impl ByTenant {
+    /// Beyond the limit, the tenant with the most series forgets its oldest.
+    fn raise(&mut self, tenant: &TenantId, newest: HashMap<u64, i64>, generation_max: usize) {
+        let own = self.tenants.entry(tenant.clone()).or_default();
+        self.series -= own.len();
+        newest.into_iter().for_each(|(key, at)| own.raise(key, at, generation_max));
+        self.series += own.len();
+        while self.series > 2 * generation_max
+            && let Some(largest) = self.tenants.values_mut().max_by_key(|generations| generations.len())
+        {
+            self.series -= largest.old.len();
+            largest.old = mem::take(&mut largest.young);
+        }
+    }
+}
 
 /// When the young one is full it becomes the old one.
 #[derive(Default)]
@@ -30,13 +54,17 @@ struct Generations {
 }
 
 impl Generations {
+    fn len(&self) -> usize {
+        self.young.len() + self.old.len()
+    }
+
     fn get(&self, key: u64) -> Option<i64> {
         self.young.get(&key).or_else(|| self.old.get(&key)).copied()
     }
 
-    fn raise(&mut self, key: u64, at: i64) {
+    fn raise(&mut self, key: u64, at: i64, generation_max: usize) {
         let at = self.get(key).map_or(at, |known| known.max(at));
-        if self.young.len() >= SERIES_MAX && !self.young.contains_key(&key) {
+        if self.young.len() >= generation_max && !self.young.contains_key(&key) {
             self.old = mem::take(&mut self.young);
         }
         self.young.insert(key, at);
@@ -46,6 +74,7 @@ impl Generations {
 /// The zeros of one request.
 pub struct StartZeros<'a> {
     stored: &'a NewestSamples,
+    tenant: TenantId,
     accepted: TimeRange,
     /// What the last walk with samples found. Never locked while `stored` is.
     found: Mutex<Found>,
@@ -61,8 +90,8 @@ struct Found {
 
 impl<'a> StartZeros<'a> {
     /// `accepted` is the time range in which the writer accepts samples.
-    pub fn new(stored: &'a NewestSamples, accepted: TimeRange) -> StartZeros<'a> {
-        StartZeros { stored, accepted, found: Mutex::default() }
+    pub fn new(stored: &'a NewestSamples, tenant: &TenantId, accepted: TimeRange) -> StartZeros<'a> {
+        StartZeros { stored, tenant: tenant.clone(), accepted, found: Mutex::default() }
     }
 
     /// Begins a walk over the samples of the request.
@@ -78,8 +107,7 @@ impl<'a> StartZeros<'a> {
         for id in &outcome.limited_series {
             found.newest.remove(&key(*id));
         }
-        let mut stored = self.stored.0.lock();
-        found.newest.into_iter().for_each(|(key, at)| stored.raise(key, at));
+        self.stored.0.lock().raise(&self.tenant, found.newest, SERIES_MAX);
     }
 }
 
@@ -92,7 +120,7 @@ pub struct Walk<'a> {
 impl Walk<'_> {
     /// Adds the zero of a sample if it is due. Call it before each sample is added. A `start` of 0 is unknown.
     pub fn add(&mut self, appender: &mut impl Appender, id: SeriesId, start: i64, at: i64, value: &SampleValue) {
-        let StartZeros { stored, accepted, .. } = self.request;
+        let StartZeros { stored, tenant, accepted, .. } = self.request;
         if !accepted.contains(TimestampMs(at)) {
             return;
         }
@@ -100,7 +128,8 @@ impl Walk<'_> {
         self.found.newest.insert(key(id), in_request.map_or(at, |newest| newest.max(at)));
         let is_candidate = start != 0 && start < at && TimestampMs(start) >= accepted.mint + MARGIN;
         let is_before = |newest: Option<i64>| newest.is_none_or(|newest| newest < start);
-        if is_candidate && !value.is_stale() && is_before(in_request) && is_before(stored.0.lock().get(key(id))) {
+        let newest_stored = || stored.0.lock().tenants.get(tenant)?.get(key(id));
+        if is_candidate && !value.is_stale() && is_before(in_request) && is_before(newest_stored()) {
             self.found.zeros += 1;
             self.found.histograms += u64::from(!matches!(value, SampleValue::Float(_)));
             appender.histogram(id, start, zero_like(value));
@@ -141,4 +170,22 @@ pub fn zero_like(value: &SampleValue) -> SampleValue {
 
 fn key(id: SeriesId) -> u64 {
     id.0 as u64
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_churn_of_one_tenant_does_not_displace_the_series_of_another() {
+        let (mut stored, [steady, churning]) =
+            (ByTenant::default(), ["a", "b"].map(|name| TenantId::new(name).unwrap()));
+        stored.raise(&steady, (0..30).map(|key| (key, 7)).collect(), 100);
+        for first in (100..2000).step_by(10) {
+            stored.raise(&churning, (first..first + 10).map(|key| (key, 7)).collect(), 100);
+            assert!(stored.tenants.values().map(Generations::len).sum::<usize>() <= 200);
+        }
+        assert!((0..30).all(|key| stored.tenants[&steady].get(key) == Some(7)));
+        assert_eq!(stored.tenants[&churning].get(1999), Some(7));
+    }
 }

@@ -1,50 +1,62 @@
-//! The memory that all write requests share.
+//! The memory that all write requests share. Tenants that wait for it are served in turn.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
+use model::TenantId;
+use tenants::{Tenants, Turn, Turns};
+use tokio::sync::Notify;
 
 pub(crate) struct Budget {
     bytes_max: usize,
     /// One permit for each byte.
-    free: Arc<Semaphore>,
+    free: Turns,
+    tenants: Tenants,
     wait_max: Duration,
     /// Notified when a request has to wait.
     shortage: Notify,
 }
 
 /// The part of the budget that a request holds. Dropping it gives it back.
-#[derive(Default)]
-pub(crate) struct Share(Option<OwnedSemaphorePermit>);
+pub(crate) struct Share {
+    tenant: TenantId,
+    bytes: usize,
+    turns: Vec<Turn>,
+}
+
+impl Share {
+    pub(crate) fn of(tenant: &TenantId) -> Share {
+        Share { tenant: tenant.clone(), bytes: 0, turns: Vec::new() }
+    }
+}
 
 /// Other requests held the budget for the whole wait.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Exhausted;
 
 impl Budget {
-    pub(crate) fn new(bytes_max: usize, wait_max: Duration) -> Budget {
-        Budget { bytes_max, free: Arc::new(Semaphore::new(bytes_max)), wait_max, shortage: Notify::new() }
+    pub(crate) fn new(bytes_max: usize, wait_max: Duration, tenants: Tenants) -> Budget {
+        Budget { bytes_max, free: Turns::new(bytes_max, tenants.clone()), tenants, wait_max, shortage: Notify::new() }
     }
 
-    /// Raises a share to `bytes`, or to the whole budget if that is less.
+    /// Raises a share to `bytes`, or to all that its tenant may hold if that is less.
     pub(crate) async fn grow(&self, share: &mut Share, bytes: usize) -> Result<(), Exhausted> {
-        let held = share.0.as_ref().map_or(0, OwnedSemaphorePermit::num_permits);
-        let more = u32::try_from(bytes.min(self.bytes_max).saturating_sub(held)).map_err(|_| Exhausted)?;
+        if bytes <= share.bytes {
+            return Ok(());
+        }
+        let reserved_for_others = if self.tenants.are_enabled() { self.bytes_max.div_ceil(4) } else { 0 };
+        let more = bytes.min(self.bytes_max - reserved_for_others).saturating_sub(share.bytes);
         if more == 0 {
             return Ok(());
         }
-        let permit = if let Ok(permit) = self.free.clone().try_acquire_many_owned(more) {
-            permit
+        let turn = if let Some(turn) = self.free.try_acquire(&share.tenant, more) {
+            turn
         } else {
             self.shortage.notify_waiters();
-            let waited = tokio::time::timeout(self.wait_max, self.free.clone().acquire_many_owned(more)).await;
-            waited.ok().and_then(Result::ok).ok_or(Exhausted)?
+            let waited = tokio::time::timeout(self.wait_max, self.free.acquire(&share.tenant, more)).await;
+            waited.map_err(|_| Exhausted)?
         };
-        match &mut share.0 {
-            Some(held) => held.merge(permit),
-            None => share.0 = Some(permit),
-        }
+        share.bytes += more;
+        share.turns.push(turn);
         Ok(())
     }
 

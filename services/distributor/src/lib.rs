@@ -7,10 +7,13 @@
 mod budget;
 mod content;
 mod otlp_route;
+mod rate;
+mod tenancy;
 mod write;
 
 pub use otlp::Deltas;
 pub use otlp_route::OtlpOptions;
+pub use tenancy::Tenancy;
 pub use write::{Distributor, Limits, Options};
 
 #[cfg(test)]

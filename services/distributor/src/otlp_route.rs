@@ -12,7 +12,7 @@ use axum::routing::post;
 use config::OtlpConfig;
 use flate2::bufread::MultiGzDecoder;
 use model::{DurationMs, TenantId};
-use otlp::{Deltas, Report, RequestError, Room, Settings, Totals};
+use otlp::{Deltas, Report, RequestError, Room, Settings, Sharing, Totals};
 use parking_lot::Mutex;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
@@ -24,6 +24,7 @@ use tokio::runtime::Handle;
 
 use crate::budget::Share;
 use crate::content::Message;
+use crate::tenancy::TenantState;
 use crate::write::{Refusal, USUAL_EXPANSION, rejections_text, text};
 use crate::{Distributor, Limits};
 
@@ -84,15 +85,22 @@ impl OtlpReceiver {
     }
 
     async fn answer(self: Arc<OtlpReceiver>, distributor: Arc<Distributor>, request: Request) -> Response {
-        let (outcome, report) = match self.clone().receive(distributor.clone(), request).await {
+        let tenant = match distributor.tenant_of(&request) {
+            Ok(tenant) => tenant,
+            Err(response) => {
+                distributor.count_response(&response);
+                return *response;
+            }
+        };
+        let (outcome, report) = match self.clone().receive(distributor.clone(), tenant.clone(), request).await {
             Ok(written) => written,
             Err(refusal) => {
-                let response = distributor.refuse(&refusal);
-                distributor.count_request(response.status());
+                let response = distributor.refuse(&tenant.id, &refusal);
+                distributor.count_response(&response);
                 return response;
             }
         };
-        self.count(&distributor, &outcome, &report);
+        self.count(&distributor, &tenant.id, &outcome, &report);
         let mut lines = report.errors;
         let status = match rejections_text(Message::V2, &outcome) {
             Some(rejections) => {
@@ -119,31 +127,34 @@ impl OtlpReceiver {
     async fn receive(
         self: Arc<OtlpReceiver>,
         distributor: Arc<Distributor>,
+        tenant: Arc<TenantState>,
         request: Request,
     ) -> Result<(AppendOutcome, Report), Refusal> {
         let encoding = Encoding::of(request.headers()).map_err(AppendError::Malformed)?;
-        let mut share = Share::default();
+        let mut share = Share::of(&tenant.id);
         let body = distributor.upload(request, &mut share).await?;
+        distributor.states.check_rate(&tenant)?;
         let len = if encoding.is_gzip { announced_len(&body) } else { body.len() };
         distributor.budget.grow(&mut share, body.capacity() + USUAL_EXPANSION * len).await?;
-        let work = move |distributor: &Distributor, runtime: &Handle| {
+        let work = move |distributor: &Distributor, tenant: &TenantState, runtime: &Handle| {
             let mut reserve = |bytes| Ok(runtime.block_on(distributor.budget.grow(&mut share, bytes))?);
             let body = if encoding.is_gzip { gunzip(body, &mut reserve)? } else { body };
-            self.write(distributor, runtime, (&body, encoding), &mut reserve)
+            self.write(distributor, tenant, runtime, (&body, encoding), &mut reserve)
         };
-        distributor.on_thread(work).await
+        distributor.on_thread(tenant, work).await
     }
 
     /// Blocks the thread. `reserve` raises the request's share of the budget.
     fn write(
         &self,
         distributor: &Distributor,
+        tenant: &TenantState,
         runtime: &Handle,
         (body, encoding): (&[u8], Encoding),
         reserve: &mut dyn FnMut(usize) -> Result<(), Refusal>,
     ) -> Result<(AppendOutcome, Report), Refusal> {
-        let (tenant, now, config) = (TenantId::anonymous(), clock::now(), self.config.lock().clone());
-        let (accepted, zeros) = (distributor.accepted(now), distributor.start_zeros(now));
+        let (now, config) = (clock::now(), self.config.lock().clone());
+        let (accepted, zeros) = (distributor.accepted(now), distributor.start_zeros(&tenant.id, now));
         let OtlpOptions { deltas, lookback } = self.options;
         let type_and_unit_labels = distributor.options.type_and_unit_labels;
         let settings = Settings { config: &config, deltas, type_and_unit_labels, lookback, accepted };
@@ -163,27 +174,31 @@ impl OtlpReceiver {
         let malformed = |error: RequestError| AppendError::Malformed(error.to_string()).into();
         let mut samples = translated.map_err(|error| refusal.unwrap_or_else(|| malformed(error)))?;
 
-        self.totals.add(&mut samples, &tenant, accepted, now);
+        let sharing = if distributor.tenancy.tenants.are_enabled() { Sharing::WithOthers } else { Sharing::Alone };
+        self.totals.add(&mut samples, &tenant.id, sharing, accepted, now);
         if let Some(zeros) = &zeros {
             samples.add_zeros(zeros);
         }
-        let (known, mut new_families) = (&distributor.known_families, HashSet::new());
+        let (known, mut new_families) = (&tenant.known_families, HashSet::new());
         known.forget_old(now);
         samples.retain_families(|family| {
             let hash = known.hash(family);
             !known.has(hash) && new_families.insert(hash)
         });
-        let mut outcome = runtime.block_on(distributor.writer.write(&tenant, &samples, now))?;
+        let mut outcome = runtime.block_on(distributor.store(tenant, &samples, now))?;
         known.remember(new_families);
         zeros.iter().for_each(|zeros| zeros.finish(&mut outcome));
         Ok((outcome, samples.report))
     }
 
-    fn count(&self, distributor: &Distributor, outcome: &AppendOutcome, report: &Report) {
-        distributor.count(outcome);
+    fn count(&self, distributor: &Distributor, tenant: &TenantId, outcome: &AppendOutcome, report: &Report) {
+        distributor.count(tenant, outcome);
         let is_any = |(_, count): &(&str, u64)| *count > 0;
         let rejected = [("untranslatable", report.invalid_points), ("late_delta", report.late_deltas)];
-        rejected.into_iter().filter(is_any).for_each(|(reason, count)| distributor.count_rejected(reason, count));
+        rejected
+            .into_iter()
+            .filter(is_any)
+            .for_each(|(reason, count)| distributor.count_rejected(tenant, reason, count));
         let warnings = [
             ("label_name_collision", report.name_collisions),
             ("histogram_zero_count_non_zero_sum", report.sums_without_count),

@@ -1,3 +1,5 @@
+pub(crate) mod tenants;
+
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -16,15 +16,17 @@ use prometheus_client::metrics::family::Family;
 use remote_write::{WriteRequest, v2};
 use server::{BodyError, BodyReader, Metrics, clock};
 use start_zeros::{NewestSamples, StartZeros};
-use storage::{AppendError, AppendOutcome, ErrorClass, RejectReason, Rejection};
+use storage::{AppendError, AppendOutcome, ErrorClass, RejectReason, Rejection, SampleSource};
+use tenant_access::Caller;
+use tenants::Turns;
 use tokio::runtime::Handle;
-use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 use writer::Writer;
 
 use crate::budget::{Budget, Exhausted, Share};
 use crate::content::{self, Message};
 use crate::otlp_route::{OtlpOptions, OtlpReceiver};
+use crate::tenancy::{Tenancy, TenantState, TenantStates};
 
 /// Headers of a response to 2.0, with the numbers of stored samples, histograms and exemplars.
 const WRITTEN: [&str; 3] = [
@@ -35,6 +37,8 @@ const WRITTEN: [&str; 3] = [
 
 /// An upload that takes longer gives its memory up when another request needs some.
 const SLOW_UPLOAD: Duration = Duration::from_secs(5);
+/// The longest pause that a sender is asked for. A higher limit may admit it earlier than was known.
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
 /// The usual memory of a request, for each decompressed byte. It is reserved at once, so that requests do not hold a
 /// part of the budget while they wait for another.
 pub(crate) const USUAL_EXPANSION: usize = 6;
@@ -100,6 +104,10 @@ struct Code {
     code: u16,
 }
 
+/// The status under which a response is counted, if the fault is the sender's although it has to retry.
+#[derive(Clone, Copy)]
+struct CountedAs(StatusCode);
+
 /// Why a request is not written.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Refusal {
@@ -117,10 +125,16 @@ pub(crate) enum Refusal {
     Memory,
     #[error("too many write requests at once")]
     Busy,
+    #[error("tenant {tenant:?} is above its max_samples_per_second of {max}{}", share_text(*max, *share))]
+    Rate { tenant: String, max: u64, share: f64, wait: Duration },
     #[error(transparent)]
     Append(#[from] AppendError),
     #[error("internal error")]
     Panicked,
+}
+
+fn share_text(max: u64, share: f64) -> String {
+    if share < max as f64 { format!(", of which this node admits {share:.1}") } else { String::new() }
 }
 
 impl From<Exhausted> for Refusal {
@@ -134,10 +148,10 @@ pub struct Distributor {
     pub(crate) writer: Arc<Writer>,
     pub(crate) limits: Limits,
     pub(crate) options: Options,
-    running: Arc<Semaphore>,
+    running: Turns,
     pub(crate) budget: Budget,
-    /// Families of remote write 2.0 and OTLP whose metadata is stored already.
-    pub(crate) known_families: v2::KnownFamilies,
+    pub(crate) tenancy: Tenancy,
+    pub(crate) states: TenantStates,
     newest_samples: NewestSamples,
     otlp: Option<Arc<OtlpReceiver>>,
     /// Requests by the status of their response.
@@ -150,10 +164,16 @@ pub struct Distributor {
 impl Distributor {
     /// A distributor with the default options.
     pub fn new(writer: Arc<Writer>, limits: Limits, metrics: &Metrics) -> Arc<Distributor> {
-        Distributor::with_options(writer, limits, Options::default(), metrics)
+        Distributor::with_options(writer, limits, Options::default(), Tenancy::default(), metrics)
     }
 
-    pub fn with_options(writer: Arc<Writer>, limits: Limits, options: Options, metrics: &Metrics) -> Arc<Distributor> {
+    pub fn with_options(
+        writer: Arc<Writer>,
+        limits: Limits,
+        options: Options,
+        tenancy: Tenancy,
+        metrics: &Metrics,
+    ) -> Arc<Distributor> {
         let (requests, samples, rejected) = (Family::default(), Counter::default(), Family::default());
         metrics.register(|r| {
             let name = "narthex_distributor_requests";
@@ -163,15 +183,15 @@ impl Distributor {
             let name = "narthex_distributor_rejected_samples";
             r.register(name, "Samples that were refused for good, by reason", rejected.clone());
         });
-        let running = Arc::new(Semaphore::new(limits.requests_max));
-        let budget = Budget::new(limits.memory_bytes_max, limits.wait_max);
-        let known_families = v2::KnownFamilies::default();
+        let running = Turns::new(limits.requests_max, tenancy.tenants.clone());
+        let budget = Budget::new(limits.memory_bytes_max, limits.wait_max, tenancy.tenants.clone());
         Arc::new(Distributor {
             writer,
             limits,
             running,
             budget,
-            known_families,
+            states: TenantStates::new(tenancy.clone(), metrics),
+            tenancy,
             options,
             newest_samples: NewestSamples::default(),
             otlp: options.otlp.map(|options| Arc::new(OtlpReceiver::new(options, &limits, metrics))),
@@ -192,12 +212,29 @@ impl Distributor {
         self.otlp.iter().for_each(|otlp| otlp.apply(&config.otlp));
     }
 
-    async fn receive(self: Arc<Distributor>, message: Message, request: Request) -> Result<AppendOutcome, Refusal> {
-        let mut share = Share::default();
+    /// The tenant of a request, or the response that refuses it.
+    pub(crate) fn tenant_of(&self, request: &Request) -> Result<Arc<TenantState>, Box<Response>> {
+        match Caller::of(request.extensions()).tenant() {
+            Ok(tenant) => Ok(self.states.get(tenant)),
+            Err(denied) => Err(Box::new(text(denied.status(), &denied.to_string()))),
+        }
+    }
+
+    async fn receive(
+        self: Arc<Distributor>,
+        tenant: Arc<TenantState>,
+        message: Message,
+        request: Request,
+    ) -> Result<AppendOutcome, Refusal> {
+        let mut share = Share::of(&tenant.id);
         let body = self.upload(request, &mut share).await?;
+        self.states.check_rate(&tenant)?;
         let len = remote_write::decompressed_len(&body).map_err(|e| AppendError::Malformed(e.to_string()))?;
         self.budget.grow(&mut share, body.capacity() + USUAL_EXPANSION * len).await?;
-        self.on_thread(move |this, runtime| runtime.block_on(this.decode_and_write(message, body, &mut share))).await
+        self.on_thread(tenant, move |this, tenant, runtime| {
+            runtime.block_on(this.decode_and_write(tenant, message, body, &mut share))
+        })
+        .await
     }
 
     /// Reads the body of a request, unless it is slow while others need its memory.
@@ -215,15 +252,18 @@ impl Distributor {
     /// Runs `work` on a thread that may block. It is finished even if the client has gone.
     pub(crate) async fn on_thread<T: Send + 'static>(
         self: Arc<Distributor>,
-        work: impl FnOnce(&Distributor, &Handle) -> Result<T, Refusal> + Send + 'static,
+        tenant: Arc<TenantState>,
+        work: impl FnOnce(&Distributor, &TenantState, &Handle) -> Result<T, Refusal> + Send + 'static,
     ) -> Result<T, Refusal> {
-        let waited = timeout(self.limits.wait_max, self.running.clone().acquire_owned()).await;
-        let permit = waited.ok().and_then(Result::ok).ok_or(Refusal::Busy)?;
+        let waited = timeout(self.limits.wait_max, self.running.acquire(&tenant.id, 1)).await;
+        let permit = waited.map_err(|_| Refusal::Busy)?;
+        // Requests that were stored during the wait may have used the rate up.
+        self.states.check_rate(&tenant)?;
         // Decoding and hashing 5,000 series takes milliseconds, too long for the threads that serve sockets.
         let (runtime, span) = (Handle::current(), tracing::Span::current());
         let done = tokio::task::spawn_blocking(move || {
             let (_within, _permit) = (span.enter(), permit);
-            work(&self, &runtime)
+            work(&self, &tenant, &runtime)
         });
         done.await.unwrap_or_else(|e| {
             tracing::error!(error = %e, "a write request panicked");
@@ -255,6 +295,7 @@ impl Distributor {
     /// Blocks the thread.
     async fn decode_and_write(
         &self,
+        tenant: &TenantState,
         message: Message,
         body: Vec<u8>,
         share: &mut Share,
@@ -268,15 +309,15 @@ impl Distributor {
             }
             Ok(self.budget.grow(share, decompressed.len() + bytes).await?)
         };
-        let (tenant, now) = (TenantId::anonymous(), clock::now());
+        let now = clock::now();
         match message {
             Message::V1 => {
                 let request = WriteRequest::new(&decompressed);
                 reserve(request.memory_bytes()).await?;
-                Ok(self.writer.write(&tenant, &request, now).await?)
+                self.store(tenant, &request, now).await
             }
             Message::V2 => {
-                let zeros = self.start_zeros(now);
+                let zeros = self.start_zeros(&tenant.id, now);
                 let mut request = v2::Request::new(&decompressed).map_err(AppendError::Malformed)?;
                 if self.options.type_and_unit_labels {
                     request.add_type_and_unit_labels();
@@ -285,13 +326,25 @@ impl Distributor {
                     request.add_zeros(zeros);
                 }
                 reserve(request.memory_bytes()).await?;
-                let request = request.leaving_out(&self.known_families, now);
-                let mut outcome = self.writer.write(&tenant, &request, now).await?;
+                let request = request.leaving_out(&tenant.known_families, now);
+                let mut outcome = self.store(tenant, &request, now).await?;
                 request.is_stored();
                 zeros.iter().for_each(|zeros| zeros.finish(&mut outcome));
                 Ok(outcome)
             }
         }
+    }
+
+    /// Writes samples, and counts those that are stored for the tenant's rate.
+    pub(crate) async fn store(
+        &self,
+        tenant: &TenantState,
+        samples: &(impl SampleSource + Sync),
+        now: TimestampMs,
+    ) -> Result<AppendOutcome, Refusal> {
+        let outcome = self.writer.write(&tenant.id, samples, now).await?;
+        self.states.charge(tenant, outcome.stored_samples);
+        Ok(outcome)
     }
 
     /// The times that the writer accepts.
@@ -300,12 +353,18 @@ impl Distributor {
         TimeRange::new(admission.oldest, admission.newest + DurationMs(1))
     }
 
-    pub(crate) fn start_zeros(&self, now: TimestampMs) -> Option<StartZeros<'_>> {
-        self.options.start_zeros.then(|| StartZeros::new(&self.newest_samples, self.accepted(now)))
+    pub(crate) fn start_zeros(&self, tenant: &TenantId, now: TimestampMs) -> Option<StartZeros<'_>> {
+        self.options.start_zeros.then(|| StartZeros::new(&self.newest_samples, tenant, self.accepted(now)))
     }
 
-    pub(crate) fn refuse(&self, refusal: &Refusal) -> Response {
+    pub(crate) fn refuse(&self, tenant: &TenantId, refusal: &Refusal) -> Response {
         let why = refusal.to_string();
+        match refusal {
+            Refusal::Rate { .. } => self.states.count_refused(tenant, "max_samples_per_second"),
+            Refusal::Memory | Refusal::Slow => self.states.count_refused(tenant, "memory"),
+            Refusal::Busy => self.states.count_refused(tenant, "requests"),
+            _ => {}
+        }
         if matches!(refusal, Refusal::Memory | Refusal::Busy | Refusal::Slow) {
             let advice =
                 "Senders retry. If it lasts, add distributors, or let senders use fewer shards or smaller requests.";
@@ -317,6 +376,13 @@ impl Distributor {
             Refusal::TooLong { .. } | Refusal::TooLarge { .. } => text(StatusCode::PAYLOAD_TOO_LARGE, &why),
             // Prometheus retries after a 5xx and drops the samples after any other error.
             Refusal::Late | Refusal::CutOff | Refusal::Slow | Refusal::Memory | Refusal::Busy => unavailable(&why),
+            Refusal::Rate { wait, .. } => {
+                let seconds = (*wait).min(RETRY_AFTER_MAX).as_millis().div_ceil(1000).max(1) as u64;
+                let mut response = unavailable(&why);
+                response.headers_mut().insert(header::RETRY_AFTER, seconds.into());
+                response.extensions_mut().insert(CountedAs(StatusCode::TOO_MANY_REQUESTS));
+                response
+            }
             Refusal::Append(e) => match e.class() {
                 ErrorClass::Caller => text(StatusCode::BAD_REQUEST, &why),
                 ErrorClass::Overload | ErrorClass::Unavailable | ErrorClass::Corrupt => unavailable(&why),
@@ -325,13 +391,19 @@ impl Distributor {
         }
     }
 
-    pub(crate) fn count(&self, outcome: &AppendOutcome) {
+    pub(crate) fn count(&self, tenant: &TenantId, outcome: &AppendOutcome) {
+        self.states.count(tenant, outcome);
         self.samples.inc_by(outcome.stored_samples);
-        outcome.rejections.iter().for_each(|r| self.count_rejected(r.reason.as_str(), r.sample_count));
+        outcome.rejections.iter().for_each(|r| self.count_rejected(tenant, r.reason.as_str(), r.sample_count));
     }
 
-    pub(crate) fn count_rejected(&self, reason: &'static str, sample_count: u64) {
+    pub(crate) fn count_rejected(&self, tenant: &TenantId, reason: &'static str, sample_count: u64) {
+        self.states.count_rejected(tenant, reason, sample_count);
         self.rejected.get_or_create(&Reason { reason }).inc_by(sample_count);
+    }
+
+    pub(crate) fn count_response(&self, response: &Response) {
+        self.count_request(response.extensions().get().map_or(response.status(), |CountedAs(status)| *status));
     }
 
     pub(crate) fn count_request(&self, status: StatusCode) {
@@ -341,7 +413,7 @@ impl Distributor {
 
 async fn write(State(distributor): State<Arc<Distributor>>, request: Request) -> Response {
     let response = answer_write(&distributor, request).await;
-    distributor.count_request(response.status());
+    distributor.count_response(&response);
     response
 }
 
@@ -350,15 +422,19 @@ async fn answer_write(distributor: &Arc<Distributor>, request: Request) -> Respo
         Ok(message) => message,
         Err(why) => return text(StatusCode::UNSUPPORTED_MEDIA_TYPE, &why),
     };
+    let tenant = match distributor.tenant_of(&request) {
+        Ok(tenant) => tenant,
+        Err(response) => return *response,
+    };
     let mut written = [0; WRITTEN.len()];
-    let mut response = match distributor.clone().receive(message, request).await {
+    let mut response = match distributor.clone().receive(tenant.clone(), message, request).await {
         Ok(outcome) => {
-            distributor.count(&outcome);
+            distributor.count(&tenant.id, &outcome);
             let floats = outcome.stored_samples.saturating_sub(outcome.stored_histograms);
             written = [floats, outcome.stored_histograms, outcome.stored_exemplars];
             answer(message, &outcome)
         }
-        Err(refusal) => distributor.refuse(&refusal),
+        Err(refusal) => distributor.refuse(&tenant.id, &refusal),
     };
     if message == Message::V2 {
         let names = WRITTEN.map(HeaderName::from_static);

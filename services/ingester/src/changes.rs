@@ -48,11 +48,12 @@ impl Oldest {
     fn note(&mut self, position: Position, mint: i64) {
         let mint = mint.saturating_sub(mint.rem_euclid(RESOLUTION_MS));
         self.0.truncate(self.0.partition_point(|(_, earlier)| *earlier < mint));
-        self.0.push((position, mint));
-        if self.0.len() > ENTRIES_MAX {
+        // Before the push, so that the list of each tenant does not double its capacity once more.
+        if self.0.len() == ENTRIES_MAX {
             let joined: Vec<_> = self.0[..ENTRIES_MAX / 2].chunks_exact(2).map(|two| (two[1].0, two[0].1)).collect();
             self.0.splice(..ENTRIES_MAX / 2, joined);
         }
+        self.0.push((position, mint));
     }
 
     /// No batch after `position` has an older sample. `None` if there is no such batch.

@@ -8,6 +8,7 @@ use cluster::{Address, ClusterId, GroupId, Incarnation, NodeId, Replica as Repli
 use disk::Disk;
 use model::{DurationMs, TimestampMs};
 use replication::Entry;
+use tenants::Tenants;
 
 use crate::{ReplayProgress, SeriesLimits};
 
@@ -54,6 +55,7 @@ pub struct Config {
     pub newest_bytes_max: usize,
     pub log: wal::Limits,
     pub series_limits: SeriesLimits,
+    pub tenants: Tenants,
     /// Updated while the log is replayed.
     pub progress: ReplayProgress,
 }
@@ -79,6 +81,7 @@ impl Config {
             newest_bytes_max: 32 << 20,
             log: wal::Limits::default(),
             series_limits: SeriesLimits::default(),
+            tenants: Tenants::default(),
             progress: ReplayProgress::default(),
         }
     }

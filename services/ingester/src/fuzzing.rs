@@ -43,7 +43,8 @@ pub fn fuzz_replay(bytes: &[u8]) {
     }
     log.write().and_then(|()| log.sync()).expect("the disk works");
     drop(log);
-    let open = || match recover::open(&config, replication::replica::Limits::default()) {
+    let shares = crate::series_limits::Shares::new(config.tenants.clone(), config.partition_count);
+    let open = || match recover::open(&config, replication::replica::Limits::default(), &shares) {
         Ok(opened) => Some(opened),
         // Records of other versions and groups, and damaged logs in groups of several members.
         Err(OpenError::Version(_) | OpenError::OtherGroup { .. } | OpenError::Damaged(_)) => None,

@@ -25,7 +25,7 @@ use crate::pipeline::{Failures, Pipeline, Shared};
 use crate::pull::{PeerStatus, Pulls};
 use crate::records::{self, RecordError};
 use crate::recover::{self, Damage, Recovery};
-use crate::series_limits::Admission;
+use crate::series_limits::{Admission, Shares};
 
 /// Maximum distance of a timestamp from 1970, in ms. Chunk references store timestamps in 48 bits.
 pub(crate) const TIME_MAX: i64 = 1 << 46;
@@ -153,7 +153,8 @@ impl Ingester {
             pending_bytes_max: config.in_flight_bytes_max,
             ..replication::replica::Limits::default()
         };
-        let opened = recover::open(&config, limits)?;
+        let shares = Shares::new(config.tenants.clone(), config.partition_count);
+        let opened = recover::open(&config, limits, &shares)?;
         let (log_bytes, last) = (opened.log.bytes(), opened.log.last());
         let first_within_limit = opened.log.first_within(config.log_bytes_max);
         let lookup = wal::Lookup::new(config.disk.clone(), &config.folder.join("log"));
@@ -198,7 +199,7 @@ impl Ingester {
             snapshot: Mutex::default(),
             freed_before: Mutex::new(opened.freed_before),
             owners: RwLock::default(),
-            admission: Admission::new(config.series_limits),
+            admission: Admission::new(config.series_limits, shares),
             closed: Mutex::default(),
         }))
     }
@@ -236,7 +237,9 @@ impl Ingester {
 
     /// From now on, refuses samples that belong to another group by this cluster map.
     pub fn follow_owners(&self, map: Arc<ClusterMap>) {
-        *self.owners.write() = Some(Owners::new(self.group, map));
+        let (new, mut owners) = (Owners::new(self.group, map), self.owners.write());
+        self.admission.shares.set_owned(new.partitions());
+        *owners = Some(new);
     }
 
     /// From now on, keeps at most three quarters of the log's limit for peers, so that one that stays away stops no

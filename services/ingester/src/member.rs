@@ -222,6 +222,10 @@ impl Member for Ingester {
         futures::future::ready(Ok(self.limit_status())).boxed()
     }
 
+    fn tenant_limits(&self, tenants: Vec<TenantId>) -> Answer<Vec<role_api::TenantStatus>> {
+        futures::future::ready(Ok(self.tenant_status(tenants))).boxed()
+    }
+
     fn cardinality(&self, tenant: TenantId) -> Answer<Cardinality> {
         let head = self.head().clone();
         blocking(move || {

@@ -157,6 +157,10 @@ impl Member for MemberSlot {
         self.ingester().map_or_else(not_a_member, |ingester| ingester.limits())
     }
 
+    fn tenant_limits(&self, tenants: Vec<TenantId>) -> Answer<Vec<role_api::TenantStatus>> {
+        self.ingester().map_or_else(not_a_member, |ingester| ingester.tenant_limits(tenants))
+    }
+
     fn cardinality(&self, tenant: TenantId) -> Answer<Cardinality> {
         self.ingester().map_or_else(not_a_member, |ingester| ingester.cardinality(tenant))
     }

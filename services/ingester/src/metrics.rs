@@ -1,9 +1,12 @@
 //! Metrics of an ingester. Their values are read at each request to `/metrics`.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use head::TenantUsage;
+use model::TenantId;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
@@ -113,6 +116,40 @@ impl Collector for IngesterMetrics {
         let help = "Times that metadata was not stored because there are too many metric families";
         counter("narthex_ingester_dropped_metadata", help, self.ingester.head().dropped_metadata())?;
         let corruptions = self.ingester.recovery().lost.len() as u64;
-        counter("prometheus_tsdb_wal_corruptions", "Damaged places of the log at the start", corruptions)
+        counter("prometheus_tsdb_wal_corruptions", "Damaged places of the log at the start", corruptions)?;
+        encode_tenants(&self.ingester, &mut encoder)
     }
+}
+
+/// Nothing while tenants are off.
+fn encode_tenants(ingester: &Ingester, encoder: &mut DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
+    let (shares, file) = (&ingester.admission.shares, ingester.admission.shares.tenants.current());
+    if !file.enabled {
+        return Ok(());
+    }
+    let tenants: BTreeSet<TenantId> = file.tenants.keys().cloned().chain(ingester.head().tenants()).collect();
+    let usage: Vec<_> = tenants.iter().map(|tenant| (tenant, shares.usage_of(ingester.head(), tenant))).collect();
+    let mut gauge = |name: &str, help: &str, value: &dyn Fn(&TenantId, &TenantUsage) -> u64| {
+        let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+        usage.iter().try_for_each(|(tenant, usage)| {
+            let metric = ConstGauge::new(i64::try_from(value(tenant, usage)).unwrap_or(i64::MAX));
+            metric.encode(family.encode_family(&[("tenant", file.name(tenant))])?)
+        })
+    };
+    let help = "Series of a tenant in the partitions that the group owns";
+    gauge("narthex_ingester_tenant_series", help, &|_, usage| usage.series_in_partitions)?;
+    let share = |tenant: &TenantId, _: &TenantUsage| file.limits(tenant).max_series.map_or(0, |max| shares.of(max));
+    gauge("narthex_ingester_tenant_series_limit", "The group's share of a tenant's max_series; 0 is none", &share)?;
+    let (name, help) = ("narthex_ingester_tenant_dropped_metadata", "Times that metadata of a tenant was not stored");
+    let mut family = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
+    for (tenant, usage) in usage.iter().filter(|(_, usage)| usage.dropped_metadata > 0) {
+        ConstCounter::new(usage.dropped_metadata).encode(family.encode_family(&[("tenant", file.name(tenant))])?)?;
+    }
+    let (name, help) = ("narthex_ingester_tenant_refused_series", "Times that a new series was refused, by limit");
+    let mut family = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
+    for (tenant, reason, count) in ingester.admission.refusals() {
+        ConstCounter::new(count)
+            .encode(family.encode_family(&[("tenant", file.name(&tenant)), ("reason", reason)])?)?;
+    }
+    Ok(())
 }

@@ -38,6 +38,7 @@ pub struct NodeConfig {
     pub replica: Replica,
     pub wal_sync: WalSync,
     pub series_limits: crate::SeriesLimits,
+    pub tenants: tenants::Tenants,
     /// Bytes of log that are kept for members that do not answer.
     pub log_bytes_max: u64,
     pub config: watch::Receiver<Arc<config::Config>>,

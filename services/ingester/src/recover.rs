@@ -20,6 +20,7 @@ use crate::config::Config;
 use crate::group::Core;
 use crate::ingester::OpenError;
 use crate::records::{self, RecordError};
+use crate::series_limits::Shares;
 
 /// Maximum number of threads that apply batches, one per core. Each partition belongs to one of them.
 const WORKERS_MAX: usize = 8;
@@ -84,7 +85,7 @@ pub(crate) struct Opened {
     pub(crate) recovery: Recovery,
 }
 
-pub(crate) fn open(config: &Config, limits: Limits) -> Result<Opened, OpenError> {
+pub(crate) fn open(config: &Config, limits: Limits, shares: &Shares) -> Result<Opened, OpenError> {
     let head_limits = head::Limits {
         partition_count: config.partition_count,
         exemplars_max: config.exemplars_max,
@@ -92,6 +93,7 @@ pub(crate) fn open(config: &Config, limits: Limits) -> Result<Opened, OpenError>
     };
     let folder: &Path = &config.folder;
     let (head, from) = Head::open(config.disk.clone(), folder, head_limits)?;
+    shares.limit(&head);
     let mut recovery = Recovery { snapshot: from.position, damaged_snapshots: from.damaged, ..Recovery::default() };
     let base = match &from.extra[..] {
         [] => None,

@@ -60,7 +60,7 @@ impl SampleLog for LocalLog {
     }
 
     fn definitions(&self, ids: &[SeriesId]) -> Vec<(SeriesId, Labels)> {
-        self.0.head().definitions(ids).into_iter().map(|(_, _, id, labels)| (id, labels)).collect()
+        self.0.head().definitions_of(&TenantId::anonymous(), ids)
     }
 
     fn metadata(&self) -> BTreeMap<String, Metadata> {

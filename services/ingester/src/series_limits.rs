@@ -2,30 +2,35 @@
 //! acknowledged, never what is applied. A member that has no memory for the series of its peers stays behind as a whole.
 //!
 //! The largest is refused first. A new series is admitted if its metric holds less than four times what is free, and its
-//! job less than 32 times. So a metric that explodes stops at four fifths of the room that it found.
+//! job less than 32 times. So a metric that explodes stops at four fifths of the room that it found. Of a budget that
+//! tenants share, its tenant must also hold less than eight times what is free.
 
 mod culprits;
 mod problems;
+mod shares;
 mod watch;
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use batch::Batch;
 use head::{Head, Size, UsageKey};
-use model::{Labels, PartitionId, SeriesId};
+use model::{Labels, SeriesId, TenantId};
 use parking_lot::Mutex;
 use replication::replica::{NotNow, PushReply};
-use role_api::LimitStatus;
+use role_api::{LimitStatus, TenantStatus};
 
 use crate::Ingester;
 use crate::owners::Owners;
-use culprits::{Culprits, Limit};
+use culprits::{Culprits, Limit, Refusal};
+pub(crate) use shares::Shares;
 pub(crate) use watch::warn_while_replaying;
 
 const METRIC_FACTOR: u64 = 4;
 const JOB_FACTOR: u64 = 32;
+/// Above that of a metric, so that a tenant has room left when one of its metrics has exploded.
+const TENANT_FACTOR: u64 = 8;
 
 /// The part of the memory of the process that series may take, in per cent.
 const SERIES_PERCENT: u64 = 60;
@@ -46,11 +51,11 @@ impl SeriesLimits {
 }
 
 /// The state of an ingester's limits.
-#[derive(Default)]
 pub(crate) struct Admission {
     limits: SeriesLimits,
+    pub(crate) shares: Shares,
     /// Series that are admitted and not applied yet. Locked while a batch with new series is decided.
-    pending: Arc<Mutex<Size>>,
+    pending: Arc<Mutex<Pending>>,
     culprits: Mutex<Culprits>,
     /// Whether this replica has pulled from a peer since its start, or has none that answers.
     has_caught_up: AtomicBool,
@@ -64,17 +69,48 @@ pub(crate) struct Admission {
 }
 
 impl Admission {
-    pub(crate) fn new(limits: SeriesLimits) -> Admission {
-        Admission { limits, ..Admission::default() }
+    pub(crate) fn new(limits: SeriesLimits, shares: Shares) -> Admission {
+        Admission {
+            limits,
+            shares,
+            pending: Arc::default(),
+            culprits: Mutex::default(),
+            has_caught_up: AtomicBool::new(false),
+            is_exhausted: AtomicBool::new(false),
+            stopped_pulls: AtomicU64::new(0),
+            is_deletion_waiting: AtomicBool::new(false),
+            refused_series: AtomicU64::new(0),
+        }
+    }
+
+    /// How often a series was refused since the start, by tenant and limit.
+    pub(crate) fn refusals(&self) -> Vec<(TenantId, &'static str, u64)> {
+        self.culprits.lock().counts()
     }
 }
 
+#[derive(Default)]
+struct Pending {
+    all: Size,
+    by_tenant: HashMap<TenantId, Size>,
+}
+
 /// Counts new series until their batch is applied or refused.
-pub(crate) struct PendingSeries(Arc<Mutex<Size>>, Size);
+pub(crate) struct PendingSeries {
+    pending: Arc<Mutex<Pending>>,
+    tenant: TenantId,
+    size: Size,
+}
 
 impl Drop for PendingSeries {
     fn drop(&mut self) {
-        *self.0.lock() -= self.1;
+        let mut pending = self.pending.lock();
+        pending.all -= self.size;
+        let left = pending.by_tenant.get_mut(&self.tenant).expect("the series were added");
+        *left -= self.size;
+        if left.series == 0 {
+            pending.by_tenant.remove(&self.tenant);
+        }
     }
 }
 
@@ -84,17 +120,38 @@ struct Budget {
     max: u64,
     /// With pending series.
     used: u64,
+    /// How much of that is of the batch's tenant, if other tenants share the budget.
+    used_by_tenant: Option<u64>,
     unit: fn(Size) -> u64,
 }
 
+/// What the metric and the job of a new series hold.
+#[derive(Clone, Copy)]
+struct Held {
+    metric: Size,
+    job: Size,
+    /// A job or tenant that has filled its part must still show whether its targets are up, and which alerts fire.
+    is_vital: bool,
+}
+
 impl Budget {
+    /// A budget that refuses nothing below `max`.
+    fn of_series(limit: Limit, max: u64, used: u64, used_by_tenant: Option<u64>) -> Budget {
+        let max = max.saturating_add(max.div_ceil(METRIC_FACTOR));
+        Budget { limit, max, used, used_by_tenant, unit: |size| size.series }
+    }
+
     /// `added` are the series of the same batch that were admitted before.
-    fn admits(&self, added: Size, metric: Size, job: Size) -> bool {
-        let used = self.used + (self.unit)(added);
+    fn admits(&self, added: Size, held: Held) -> bool {
+        let (unit, added) = (self.unit, (self.unit)(added));
+        let used = self.used + added;
         let free = self.max.saturating_sub(used);
         // A metric also has series in partitions that have moved away.
-        let fits = |size, factor| (self.unit)(size).min(used) < free.saturating_mul(factor);
-        fits(metric, METRIC_FACTOR) && fits(job, JOB_FACTOR)
+        let fits = |size: u64, factor| size.min(used) < free.saturating_mul(factor);
+        let tenant_factor = if held.is_vital { JOB_FACTOR } else { TENANT_FACTOR };
+        fits(unit(held.metric), METRIC_FACTOR)
+            && (held.is_vital || fits(unit(held.job), JOB_FACTOR))
+            && self.used_by_tenant.is_none_or(|own| fits(own + added, tenant_factor))
     }
 }
 
@@ -105,11 +162,14 @@ impl Ingester {
         if admission.is_exhausted.load(Ordering::Relaxed) {
             return Err(PushReply::Full { limit_bytes: 0 });
         }
-        if admission.limits == SeriesLimits::default() || owners.is_some_and(|owners| !owners.allow_series_limits()) {
+        if owners.is_some_and(|owners| !owners.allow_series_limits()) {
             return Ok(None);
         }
-        let new = head.new_series(batch);
-        if new.is_empty() {
+        let (tenant, new) = (batch.tenant(), head.new_series(batch));
+        let is_unlimited = || {
+            admission.limits == SeriesLimits::default() && admission.shares.tenants.limits(tenant).max_series.is_none()
+        };
+        if new.is_empty() || is_unlimited() {
             return Ok(None);
         }
         // The most permissive replica sets the limit, and one that is behind seems to have room.
@@ -118,17 +178,19 @@ impl Ingester {
         }
         let size = new.iter().fold(Size::default(), |all, (_, labels)| all + Size::of_series(labels.as_bytes()));
         let mut pending = admission.pending.lock();
-        let budgets = self.budgets(owners, *pending);
-        let everything = head.size() + *pending + size;
-        if !budgets.iter().all(|budget| budget.admits(size, everything, everything)) {
+        let own_pending = pending.by_tenant.get(tenant).copied().unwrap_or_default();
+        let (budgets, held) = self.budgets(tenant, pending.all, own_pending);
+        let everything = Held { metric: held + size, job: held + size, is_vital: false };
+        if !budgets.iter().all(|budget| budget.admits(size, everything)) {
             let labels = new.iter().map(|(id, labels)| (*id, labels.to_labels()));
-            if let Some((limit, refused)) = refused(head, &budgets, *pending, labels) {
+            if let Some((limit, refused)) = refused(head, tenant, &budgets, own_pending, labels) {
                 drop(pending);
-                return Err(self.refuse(batch, limit, &refused));
+                return Err(self.refuse(tenant, limit, &refused));
             }
         }
-        *pending += size;
-        Ok(Some(PendingSeries(admission.pending.clone(), size)))
+        pending.all += size;
+        *pending.by_tenant.entry(tenant.clone()).or_default() += size;
+        Ok(Some(PendingSeries { pending: admission.pending.clone(), tenant: tenant.clone(), size }))
     }
 
     fn has_caught_up(&self) -> bool {
@@ -141,58 +203,84 @@ impl Ingester {
         self.admission.has_caught_up.load(Ordering::Relaxed)
     }
 
-    fn budgets(&self, owners: Option<&Owners>, pending: Size) -> Vec<Budget> {
-        let LimitStatus { series, series_max, bytes, bytes_max, .. } = self.usage(owners);
-        let limits = &self.admission.limits;
-        let of_series = limits.series_max.filter(|_| series_max > 0).map(|max| Budget {
-            limit: Limit::Series(max),
-            max: series_max + series_max.div_ceil(METRIC_FACTOR),
-            used: series + pending.series,
-            unit: |size| size.series,
+    /// The budgets for new series of a tenant, and the size of all its series.
+    fn budgets(&self, tenant: &TenantId, pending: Size, own_pending: Size) -> (Vec<Budget>, Size) {
+        let LimitStatus { series, series_max, bytes, bytes_max, .. } = self.usage();
+        let Admission { limits, shares, .. } = &self.admission;
+        let (own, is_shared) = (shares.usage_of(self.head(), tenant), shares.tenants.are_enabled());
+        let (own_size, own_series) = (own.size + own_pending, own.series_in_partitions + own_pending.series);
+        let of_tenant = shares.tenants.limits(tenant).max_series.map(|max| (max, shares.of(max)));
+        let of_tenant = of_tenant
+            .filter(|(_, share)| *share > 0)
+            .map(|(max, share)| Budget::of_series(Limit::TenantSeries(max), share, own_series, None));
+        let of_series = limits.series_max.filter(|_| series_max > 0).map(|max| {
+            Budget::of_series(Limit::Series(max), series_max, series + pending.series, is_shared.then_some(own_series))
         });
         let of_bytes = limits.memory_bytes.map(|_| Budget {
             limit: Limit::Bytes(bytes_max),
             max: bytes_max,
             used: bytes + pending.bytes,
+            used_by_tenant: is_shared.then_some(own_size.bytes),
             unit: |size| size.bytes,
         });
-        of_series.into_iter().chain(of_bytes).collect()
+        (of_tenant.into_iter().chain(of_series).chain(of_bytes).collect(), own_size)
     }
 
-    /// A group has the share of the series of the partitions that it owns now, and counts only these. Otherwise a
-    /// growing cluster would refuse series below the limit.
-    fn usage(&self, owners: Option<&Owners>) -> LimitStatus {
-        let (limits, head) = (&self.admission.limits, &self.shared.head);
-        let owned = owners.map_or_else(|| (0..self.partition_count).map(PartitionId).collect(), Owners::partitions);
-        let share = |max: u64| max.saturating_mul(owned.len() as u64).div_ceil(self.partition_count.into());
+    fn usage(&self) -> LimitStatus {
+        let (Admission { limits, shares, .. }, head) = (&self.admission, &self.shared.head);
         LimitStatus {
-            series: head.series_in(&owned),
-            series_max: limits.series_max.map_or(0, share),
+            series: head.series_in(&shares.owned()),
+            series_max: limits.series_max.map_or(0, |max| shares.of(max)),
             bytes: head.size().bytes,
             bytes_max: limits.bytes_max().unwrap_or(0),
             refused: Vec::new(),
         }
     }
 
-    fn refuse(&self, batch: &Batch, limit: Limit, refused: &[(SeriesId, Labels)]) -> PushReply {
+    fn refuse(&self, tenant: &TenantId, limit: Limit, refused: &[(SeriesId, Labels)]) -> PushReply {
         // A member that is being filled lacks old series, so it must not count as one that agrees.
         if self.is_filling() {
             return PushReply::NotNow(NotNow::Unfilled);
         }
         self.admission.refused_series.fetch_add(refused.len() as u64, Ordering::Relaxed);
-        let why = self.admission.culprits.lock().record(&self.shared.head, batch.tenant(), limit, refused, self.now());
+        let file = self.admission.shares.tenants.current();
+        let refusal = Refusal { tenant, name: file.enabled.then(|| file.name(tenant)), limit, series: refused };
+        let why = self.admission.culprits.lock().record(&self.shared.head, &refusal, self.now());
         PushReply::Limited { ids: refused.iter().map(|(id, _)| *id).collect(), why }
     }
 
     pub fn limit_status(&self) -> LimitStatus {
         let refused = self.admission.culprits.lock().most_refused(self.head(), self.now());
-        LimitStatus { refused, ..self.usage(self.owners.read().as_ref()) }
+        LimitStatus { refused, ..self.usage() }
+    }
+
+    /// What this ingester holds of these tenants, or of all if the list is empty.
+    pub fn tenant_status(&self, tenants: Vec<TenantId>) -> Vec<TenantStatus> {
+        let mut tenants = BTreeSet::from_iter(tenants);
+        if tenants.is_empty() {
+            tenants.extend(self.head().tenants());
+            tenants.extend(self.admission.refusals().into_iter().map(|(tenant, ..)| tenant));
+        }
+        let now = self.now();
+        let status = |tenant: TenantId| {
+            let usage = self.admission.shares.usage_of(self.head(), &tenant);
+            TenantStatus {
+                series: usage.series_in_partitions,
+                exemplars: usage.exemplars,
+                metadata: usage.metadata_families,
+                refused: self.admission.culprits.lock().most_refused_of(self.head(), &tenant, now),
+                tenant,
+            }
+        };
+        tenants.into_iter().map(status).collect()
     }
 }
 
-/// The series that do not fit, and the limit that refuses the last of them. Pending series may be of any metric.
+/// The series that do not fit, and the limit that refuses the last of them. The `pending` series of the tenant may
+/// be of any metric.
 fn refused(
     head: &Head,
+    tenant: &TenantId,
     budgets: &[Budget],
     pending: Size,
     new: impl Iterator<Item = (SeriesId, Labels)>,
@@ -201,11 +289,9 @@ fn refused(
     let (mut limit, mut refused) = (None, Vec::new());
     for (id, labels) in new {
         let keys = [UsageKey::of_metric(&labels), UsageKey::of_job(&labels)];
-        let [metric, job] = keys.map(|key| *sizes.entry(key).or_insert_with(|| head.size_of(key) + pending));
-        // A job that has filled its part must still show whether its targets are up, and which alerts fire.
+        let [metric, job] = keys.map(|key| *sizes.entry(key).or_insert_with(|| head.size_of(tenant, key) + pending));
         let is_vital = matches!(labels.metric_name(), Some("up" | "ALERTS" | "ALERTS_FOR_STATE"));
-        let counted_job = if is_vital { metric } else { job };
-        match budgets.iter().find(|budget| !budget.admits(added, metric, counted_job)) {
+        match budgets.iter().find(|budget| !budget.admits(added, Held { metric, job, is_vital })) {
             Some(budget) => {
                 limit = Some(budget.limit);
                 refused.push((id, labels));

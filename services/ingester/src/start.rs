@@ -26,6 +26,7 @@ pub struct StartOptions<'a> {
     pub partition_count: u32,
     pub wal_sync: Sync,
     pub series_limits: SeriesLimits,
+    pub tenants: tenants::Tenants,
     /// Largest size of the log; `None` is the ingester's default.
     pub log_bytes_max: Option<u64>,
     /// Updated while the log is replayed.
@@ -67,6 +68,7 @@ pub async fn start(options: StartOptions<'_>) -> Result<Arc<Ingester>, OpenError
         window: Arc::new(move || window.borrow().storage.window()),
         sync: options.wal_sync,
         series_limits: options.series_limits,
+        tenants: options.tenants,
         partition_count: options.partition_count,
         progress: options.progress,
         ..defaults

@@ -7,6 +7,7 @@ mod histograms;
 mod log_reader;
 mod owners;
 mod series_limits;
+mod tenant_limits;
 mod test_group;
 
 use std::collections::BTreeMap;

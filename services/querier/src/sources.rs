@@ -171,6 +171,10 @@ pub trait StatusSource: ProcessSource {
     fn limits(&self) -> BoxFuture<'static, WithWarnings<Vec<(u32, role_api::LimitStatus)>>> {
         Box::pin(std::future::ready(Vec::new().into()))
     }
+    /// What each group holds of these tenants, or of all if the list is empty. By default nothing.
+    fn tenant_limits(&self, _tenants: Vec<TenantId>) -> BoxFuture<'static, WithWarnings<Vec<role_api::TenantStatus>>> {
+        Box::pin(std::future::ready(Vec::new().into()))
+    }
     /// Progress of recovery at the start.
     fn wal_replay(&self) -> WalReplay;
     /// Which features are enabled, by area. The API adds its own.

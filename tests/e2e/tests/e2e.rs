@@ -57,6 +57,7 @@ mod slow_bucket;
 mod takeover;
 mod tasks;
 mod tenant_access;
+mod tenant_limits;
 mod tenant_queries;
 mod tenant_retention;
 mod upgrade;

@@ -14,7 +14,7 @@ use replication::replica::{ListReply, PushReply, ReadReply, SealReply};
 use replication::{Entry, Position};
 use role_api::{
     Answer, Cardinality, FetchReply, FetchRequest, LabelReply, LabelRequest, LimitStatus, Member, SelectReply,
-    SendingStatus, SnapshotReply, Unanswered,
+    SendingStatus, SnapshotReply, TenantStatus, Unanswered,
 };
 use role_api::{ChangesReply, ChangesRequest};
 use storage::{PartitionSet, SelectRequest};
@@ -265,6 +265,19 @@ impl Member for RemoteMember {
             let (((series, series_max), (bytes, bytes_max)), reading) =
                 link.stream::<((u64, u64), (u64, u64))>(timeout, client.limits(request)).await?;
             Ok(LimitStatus { series, series_max, bytes, bytes_max, refused: reading.collect().await? })
+        })
+    }
+
+    fn tenant_limits(&self, tenants: Vec<TenantId>) -> Answer<Vec<TenantStatus>> {
+        let link = self.link();
+        Box::pin(async move {
+            let timeout = link.limits.stream_timeout;
+            let request = link.framed(&tenants, timeout);
+            let mut client = client(&link);
+            match link.stream_if_known::<bool>(timeout, client.tenant_limits(request)).await? {
+                Some((_, reading)) => reading.collect().await,
+                None => Ok(Vec::new()),
+            }
         })
     }
 

@@ -117,6 +117,7 @@ impl Ingester for IngesterService {
     type MetadataStream = ReplyStream;
     type CardinalityStream = ReplyStream;
     type LimitsStream = ReplyStream;
+    type TenantLimitsStream = ReplyStream;
 
     async fn push(&self, request: Request<PushRequest>) -> Result<Response<PeerReply>, Status> {
         let response = encode(&self.receive(request).await?);
@@ -208,6 +209,12 @@ impl Ingester for IngesterService {
         let (call, _tenant) = self.gate.admit::<TenantId>(request)?;
         let found = call.wait(self.member.limits()).await?;
         Ok(call.stream(messages(&((found.series, found.series_max), (found.bytes, found.bytes_max)), found.refused)))
+    }
+
+    async fn tenant_limits(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {
+        let (call, tenants) = self.gate.admit::<Vec<TenantId>>(request)?;
+        let found = call.wait(self.member.tenant_limits(tenants)).await?;
+        Ok(call.stream(messages(&true, found)))
     }
 
     async fn cardinality(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {

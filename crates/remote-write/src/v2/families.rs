@@ -13,7 +13,7 @@ const FAMILIES_MAX: usize = 1 << 16;
 /// Metadata is written again after this time, because the stored copy may have been deleted.
 const REMEMBERED_FOR: DurationMs = DurationMs::mins(10);
 
-/// Hashes of stored metadata, shared by all requests of a distributor.
+/// Hashes of stored metadata, shared by the requests of one tenant to a distributor.
 #[derive(Debug, Default)]
 pub struct KnownFamilies {
     hasher: RandomState,

@@ -232,7 +232,11 @@ fn features_add_type_unit_and_one_zero_at_the_start() {
     let newest = start_zeros::NewestSamples::default();
     let line = |value, at| format!(r#"{{__name__="a", __type__="counter", __unit__="seconds"}} {value} @{at}"#);
     for expected in [vec![line(0, 1), line(2, 5), line(3, 6)], vec![line(2, 5), line(3, 6)]] {
-        let zeros = StartZeros::new(&newest, model::TimeRange::new(TimestampMs(-100_000), TimestampMs(1000)));
+        let zeros = StartZeros::new(
+            &newest,
+            &model::TenantId::anonymous(),
+            model::TimeRange::new(TimestampMs(-100_000), TimestampMs(1000)),
+        );
         let mut request = Request::new(&bytes).unwrap();
         request.add_zeros(&zeros);
         request.add_type_and_unit_labels();

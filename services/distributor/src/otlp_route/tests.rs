@@ -97,7 +97,9 @@ impl Server {
             start_zeros: flags.contains("created-timestamp-zero-ingestion"),
             type_and_unit_labels: flags.contains("type-and-unit-labels"),
         };
-        let distributor = Distributor::with_options(writer, limits, options, &metrics);
+        let tenants =
+            if flags.contains("tenants") { crate::tests::tenants::two_tenants(None) } else { Default::default() };
+        let distributor = Distributor::with_options(writer, limits, options, crate::Tenancy::alone(tenants), &metrics);
         distributor.apply(&config::parse(config, "", &config::Defaults::default(), &|_| None).unwrap());
         Server { distributor, stored, metrics }
     }
@@ -217,6 +219,23 @@ async fn totals_of_deltas_are_limited_and_known_series_go_on() {
     assert!(status == 500 && text.starts_with("the totals of delta metrics use all their 1000 bytes"), "{text}");
     assert_eq!(server.metric("sum", deltas(&[of(0, 2)])).await.0, 200);
     assert_eq!(server.lines()[1], r#"{__name__="m", n="0"} 2 2"#);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_tenant_has_its_own_metadata_and_zeros_and_room_for_totals() {
+    let limits = Limits { memory_bytes_max: 20_000, ..Limits::default() };
+    let server = Server::new("tenants otlp-deltatocumulative created-timestamp-zero-ingestion", "", limits);
+    let send = async |tenant: &str, series: i32| {
+        let of = |n: i32| point(0, 1, json!({"asInt": 1, "attributes": [attribute("n", &n.to_string())]}));
+        let metric = json!({"name": "m", "sum": deltas(&Vec::from_iter((0..series).map(of)))});
+        let body = json!({"resourceMetrics": [{"scopeMetrics": [{"metrics": [metric]}]}]}).to_string();
+        let request = Request::post("/otlp/v1/metrics").extension(tenant_access::Caller::for_tests(&[tenant], false));
+        server.send(request.header(header::CONTENT_TYPE, JSON).body(Body::from(body)).unwrap()).await.0
+    };
+    assert_eq!([send("a", 500).await, send("b", 10).await], [500, 200]);
+    let first = [r#"{__name__="m", n="0"} 0 0"#, r#"{__name__="m", n="0"} 1 1"#];
+    assert_eq!(server.lines()[..4], [first[0], first[0], first[1], first[1]]);
+    assert_eq!(server.stored.lock().families.len(), 2);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -84,6 +84,7 @@ impl Context {
             partition_count: map.partition_count(),
             wal_sync: self.config.wal_sync,
             series_limits: self.config.series_limits,
+            tenants: self.config.tenants.clone(),
             log_bytes_max: Some(self.config.log_bytes_max),
             progress: self.config.replay.clone(),
             time: self.time.clone(),

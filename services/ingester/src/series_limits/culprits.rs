@@ -11,7 +11,7 @@ use tracing::warn;
 const LISTED_FOR: DurationMs = DurationMs::mins(10);
 /// How often a metric is examined and logged again.
 const EXAMINE_INTERVAL: DurationMs = DurationMs::mins(1);
-/// Metrics that are remembered. Names can explode, too.
+/// Metrics that are remembered for a tenant. Names can explode, too.
 const REMEMBERED_MAX: usize = 100;
 const LISTED_MAX: usize = 10;
 /// Series from which the label with the most values is found.
@@ -24,32 +24,100 @@ const NAME_CHARS_MAX: usize = 200;
 /// The limit that refuses.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Limit {
+    /// `max_series` of the tenant.
+    TenantSeries(u64),
     Series(u64),
     Bytes(u64),
 }
 
+impl Limit {
+    /// The label value in metrics.
+    fn as_str(self) -> &'static str {
+        match self {
+            Limit::TenantSeries(_) => "max_series",
+            Limit::Series(_) => "storage_max_series",
+            Limit::Bytes(_) => "memory",
+        }
+    }
+}
+
+/// The refused series of a batch.
+pub(super) struct Refusal<'a> {
+    pub(super) tenant: &'a TenantId,
+    /// What messages call the tenant. `None` while tenants are off.
+    pub(super) name: Option<&'a str>,
+    pub(super) limit: Limit,
+    pub(super) series: &'a [(SeriesId, Labels)],
+}
+
 struct Culprit {
     status: RefusedMetric,
+    limit: Limit,
     examined: TimestampMs,
 }
 
+/// Each tenant has its own list, so that it sees only its own metrics, and no other tenant displaces them.
 #[derive(Default)]
-pub(super) struct Culprits {
+pub(super) struct Culprits(BTreeMap<TenantId, OfTenant>);
+
+#[derive(Default)]
+struct OfTenant {
     by_metric: HashMap<UsageKey, Culprit>,
     /// When a metric was last logged that had only a few refusals.
     logged: Option<TimestampMs>,
+    /// Refused series since the start, by limit.
+    counts: BTreeMap<&'static str, u64>,
 }
 
 impl Culprits {
     /// Counts the refused series of a batch for the metric that has most of them. Returns the message for the sender.
-    pub(super) fn record(
-        &mut self,
-        head: &Head,
-        tenant: &TenantId,
-        limit: Limit,
-        refused: &[(SeriesId, Labels)],
-        now: TimestampMs,
-    ) -> String {
+    pub(super) fn record(&mut self, head: &Head, refusal: &Refusal<'_>, now: TimestampMs) -> String {
+        self.0.entry(refusal.tenant.clone()).or_default().record(head, refusal, now)
+    }
+
+    /// After a deletion has made room. What is still refused is listed again at once.
+    pub(super) fn clear(&mut self) {
+        self.0.values_mut().for_each(|tenant| tenant.by_metric.clear());
+    }
+
+    pub(super) fn counts(&self) -> Vec<(TenantId, &'static str, u64)> {
+        self.0.iter().flat_map(|(id, of)| of.counts.iter().map(|(limit, count)| (id.clone(), *limit, *count))).collect()
+    }
+
+    pub(super) fn most_refused(&self, head: &Head, now: TimestampMs) -> Vec<RefusedMetric> {
+        listed(head, self.0.iter(), now, |_| true)
+    }
+
+    pub(super) fn most_refused_of(&self, head: &Head, tenant: &TenantId, now: TimestampMs) -> Vec<RefusedMetric> {
+        listed(head, self.0.get_key_value(tenant).into_iter(), now, |_| true)
+    }
+
+    /// Without the metrics that only the limit of their own tenant refuses.
+    pub(super) fn most_refused_for_lack_of_room(&self, head: &Head, now: TimestampMs) -> Vec<RefusedMetric> {
+        listed(head, self.0.iter(), now, |limit| !matches!(limit, Limit::TenantSeries(_)))
+    }
+}
+
+fn listed<'a>(
+    head: &Head,
+    tenants: impl Iterator<Item = (&'a TenantId, &'a OfTenant)>,
+    now: TimestampMs,
+    is_wanted: impl Fn(Limit) -> bool,
+) -> Vec<RefusedMetric> {
+    let all = tenants.flat_map(|(id, of)| of.by_metric.iter().map(move |(key, culprit)| (id, key, culprit)));
+    let mut recent: Vec<_> = all
+        .filter(|(_, _, culprit)| now - culprit.status.last_refused < LISTED_FOR && is_wanted(culprit.limit))
+        .map(|(id, key, culprit)| (id, key, &culprit.status))
+        .collect();
+    recent.sort_by(|(_, _, a), (_, _, b)| (b.refusals, &a.job, &a.metric).cmp(&(a.refusals, &b.job, &b.metric)));
+    let most = recent.into_iter().take(LISTED_MAX);
+    most.map(|(id, key, status)| RefusedMetric { series: head.size_of(id, *key).series, ..status.clone() }).collect()
+}
+
+impl OfTenant {
+    fn record(&mut self, head: &Head, refusal: &Refusal<'_>, now: TimestampMs) -> String {
+        let Refusal { tenant, name, limit, series: refused } = *refusal;
+        *self.counts.entry(limit.as_str()).or_default() += refused.len() as u64;
         let mut by_metric: HashMap<UsageKey, Vec<&Labels>> = HashMap::new();
         refused.iter().for_each(|(_, labels)| by_metric.entry(UsageKey::of_metric(labels)).or_default().push(labels));
         let Some((key, series)) = by_metric.iter().max_by_key(|(_, series)| (series.len(), series[0])) else {
@@ -61,10 +129,10 @@ impl Culprits {
             // If no metric has two series, the names differ.
             let like =
                 if series.len() == 1 { refused.iter().map(|(_, labels)| labels).collect() } else { series.clone() };
-            Culprit { status: examine(head, tenant, series[0], &like), examined: now }
+            Culprit { status: examine(head, tenant, series[0], &like), limit, examined: now }
         });
-        culprit.status.series = head.size_of(*key).series;
-        culprit.status.why = message(&culprit.status, limit);
+        culprit.status.series = head.size_of(tenant, *key).series;
+        (culprit.status.why, culprit.limit) = (message(&culprit.status, name, limit), limit);
         if self.logged.is_none_or(|logged| now - logged >= EXAMINE_INTERVAL) {
             warn!(why = culprit.status.why, "new series refused");
             self.logged = Some(now);
@@ -78,21 +146,6 @@ impl Culprits {
         let why = culprit.status.why.clone();
         self.by_metric.insert(*key, culprit);
         why
-    }
-
-    /// After a deletion has made room. What is still refused is listed again at once.
-    pub(super) fn clear(&mut self) {
-        self.by_metric.clear();
-    }
-
-    pub(super) fn most_refused(&self, head: &Head, now: TimestampMs) -> Vec<RefusedMetric> {
-        let recent = self.by_metric.iter().filter(|(_, culprit)| now - culprit.status.last_refused < LISTED_FOR);
-        let mut listed: Vec<RefusedMetric> = recent
-            .map(|(key, culprit)| RefusedMetric { series: head.size_of(*key).series, ..culprit.status.clone() })
-            .collect();
-        listed.sort_by(|a, b| (b.refusals, &a.job, &a.metric).cmp(&(a.refusals, &b.job, &b.metric)));
-        listed.truncate(LISTED_MAX);
-        listed
     }
 }
 
@@ -111,8 +164,14 @@ fn examine(head: &Head, tenant: &TenantId, first: &Labels, like: &[&Labels]) -> 
     RefusedMetric { job, metric, label, ..RefusedMetric::default() }
 }
 
-fn message(RefusedMetric { job, metric, label, series, .. }: &RefusedMetric, limit: Limit) -> String {
+fn message(
+    RefusedMetric { job, metric, label, series, .. }: &RefusedMetric,
+    tenant: Option<&str>,
+    limit: Limit,
+) -> String {
+    let tenant = tenant.map(|name| format!(" of tenant {name:?}")).unwrap_or_default();
     let limit = match limit {
+        Limit::TenantSeries(max) => format!("its max_series of {max}"),
         Limit::Series(max) => format!("--storage.max-series={max}"),
         Limit::Bytes(max) => format!("the {} MiB that series may take of --memory.limit", max >> 20),
     };
@@ -120,5 +179,5 @@ fn message(RefusedMetric { job, metric, label, series, .. }: &RefusedMetric, lim
         "" => "Other metrics have taken the room".to_owned(),
         _ => format!("It has {series} series in this ingester, and its label {label:?} has the most values"),
     };
-    format!("too many series: new ones of metric {metric:?} of job {job:?} are refused at {limit}. {cause}")
+    format!("too many series: new ones of metric {metric:?} of job {job:?}{tenant} are refused at {limit}. {cause}")
 }

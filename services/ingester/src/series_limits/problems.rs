@@ -12,11 +12,14 @@ use crate::Ingester;
 const REFUSAL_LASTS: DurationMs = DurationMs::mins(5);
 /// A metric that explodes is stopped at 80 % of a budget, so the warning must come earlier.
 const NEAR_PERCENT: u64 = 70;
+/// Nothing is refused below the limit of a tenant.
+const TENANT_NEAR_PERCENT: u64 = 80;
 
 impl Ingester {
     pub(crate) fn limit_problems(&self) -> Vec<Problem> {
-        let LimitStatus { series, series_max, bytes, bytes_max, refused } = self.limit_status();
+        let LimitStatus { series, series_max, bytes, bytes_max, .. } = self.usage();
         let now = self.now();
+        let refused = self.admission.culprits.lock().most_refused_for_lack_of_room(self.head(), now);
         let refused: Vec<_> = refused.iter().filter(|metric| now - metric.last_refused < REFUSAL_LASTS).collect();
         let mut problems = Vec::from_iter(of_refused(&refused));
         if self.is_out_of_memory() {
@@ -38,6 +41,7 @@ impl Ingester {
                 problems.push(Problem::warning("NarthexSeriesNearLimit", what, description, advice));
             }
         }
+        problems.extend(self.tenants_near_limit());
         // A deletion that waits matters only while memory is short.
         if !problems.is_empty() {
             problems.extend(self.waiting_deletion());
@@ -51,6 +55,20 @@ impl Ingester {
             ));
         }
         problems
+    }
+
+    fn tenants_near_limit(&self) -> Vec<Problem> {
+        let (shares, file) = (&self.admission.shares, self.admission.shares.tenants.current());
+        let problem = |tenant| {
+            let max = file.limits(tenant).max_series?;
+            let used = shares.usage_of(self.head(), tenant).series_in_partitions;
+            let percent = (used * 100).checked_div(shares.of(max)).filter(|percent| *percent >= TENANT_NEAR_PERCENT)?;
+            let name = file.name(tenant);
+            let description = format!("Tenant {name:?} uses {percent} % of its max_series of {max}.");
+            let advice = "Raise the limit in --tenants.file, or let the tenant drop series.";
+            Some(Problem::warning("NarthexTenantNearLimit", name, description, advice))
+        };
+        file.tenants.keys().filter_map(problem).collect()
     }
 
     fn waiting_deletion(&self) -> Option<Problem> {

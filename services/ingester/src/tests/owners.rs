@@ -13,7 +13,7 @@ use super::test_group::*;
 const SINCE: i64 = NOW + 60_000;
 
 /// Group 0 owns everything until `SINCE`, and then group 1 so many partitions, first that of series 1.
-fn moved(count: u32) -> std::sync::Arc<cluster::ClusterMap> {
+pub(super) fn moved(count: u32) -> std::sync::Arc<cluster::ClusterMap> {
     let mut state = State::default();
     let mut decide = |command: Command| {
         let outcome = state.apply(state.applied() + 1, &command);

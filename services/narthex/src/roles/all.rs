@@ -188,7 +188,8 @@ impl Roles {
         };
         let rules = Manager::open(flags.rules.options(&flags.web, &flags.query, &queries), components);
         let (limits, options) = (flags.query.memory.for_writes(), flags.receiver_options()?);
-        let distributor = Distributor::with_options(storage.writer.clone(), limits, options, metrics);
+        let tenancy = distributor::Tenancy::alone(access.tenants().clone());
+        let distributor = Distributor::with_options(storage.writer.clone(), limits, options, tenancy, metrics);
         Ok(Roles {
             scraper,
             distributor,

@@ -4,7 +4,7 @@ use clap::Args;
 use cluster::Role;
 use distributor::Distributor;
 
-use super::wiring::{cluster_writer, receiver_reloaders, unplaced_partitions};
+use super::wiring::{cluster_writer, receiver_reloaders, receiver_tenancy, unplaced_partitions};
 use crate::flags::{ConfigFlags, FeatureFlags, FlagValues, MemoryFlags, NodeFlags, ReceiverFlags, reload_together};
 use crate::node::{self, Kind, Node, RunningRole};
 use crate::status::config_routes;
@@ -37,7 +37,8 @@ async fn start_role(node: &Node, flags: &DistributorFlags, values: FlagValues) -
     reload_together(&active_config, &node.access);
     let writer = cluster_writer(node, &active_config, &flags.memory);
     let options = flags.receiver.of_node(&flags.features.enable_feature, querier::ApiOptions::default().lookback)?;
-    let distributor = Distributor::with_options(writer.clone(), flags.memory.for_writes(), options, &node.metrics);
+    let (limits, tenancy) = (flags.memory.for_writes(), receiver_tenancy(node, Role::Distributor));
+    let distributor = Distributor::with_options(writer.clone(), limits, options, tenancy, &node.metrics);
     active_config.start(receiver_reloaders(&writer, &distributor), node.stopped.clone()).await?;
     let lifecycle = config_routes(values, active_config, node.stop.clone(), flags.config.enable_lifecycle);
     Ok(RunningRole {

@@ -95,6 +95,7 @@ fn node_config(node: &Node, flags: &IngesterFlags, config: watch::Receiver<Arc<c
         replica: node.own.replica.clone(),
         wal_sync: flags.wal.sync(),
         series_limits: flags.series.limits(&flags.memory),
+        tenants: node.access.tenants().clone(),
         log_bytes_max: flags.wal_retention_bytes,
         config,
         open_bucket: Box::new(move || bucket.open(&storage)),

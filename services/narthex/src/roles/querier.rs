@@ -11,8 +11,8 @@ use distributor::Distributor;
 use querier::{Administration, Api, ApiOptions, ApiSources, ClusterRules, ClusterRulesApi, ClusterScrapers};
 
 use super::wiring::{
-    cluster_reader, cluster_writer, expect_scraper, oldest_block, receiver_reloaders, unplaced_partitions,
-    without_deleted,
+    cluster_reader, cluster_writer, expect_scraper, oldest_block, receiver_reloaders, receiver_tenancy,
+    unplaced_partitions, without_deleted,
 };
 use crate::flags::{
     ApiFlags, ConfigFlags, FlagValues, ForeignFlags, NodeFlags, PageCacheFlags, QueryFlags, ReceiverFlags, Runs,
@@ -57,8 +57,8 @@ async fn start_role(node: &Node, flags: &QuerierFlags, values: FlagValues) -> an
     expect_scraper(node.map.clone(), &node.metrics, &active_config);
     let writer = cluster_writer(node, &active_config, &flags.query.memory);
     let receiver = flags.receiver.of_node(&flags.query.enable_feature, flags.query.lookback_delta)?;
-    let distributor =
-        Distributor::with_options(writer.clone(), flags.query.memory.for_writes(), receiver, &node.metrics);
+    let (limits, tenancy) = (flags.query.memory.for_writes(), receiver_tenancy(node, Role::Querier));
+    let distributor = Distributor::with_options(writer.clone(), limits, receiver, tenancy, &node.metrics);
     let recent = RecentSamples::Cluster(cluster.clone());
     let rules_api = ClusterRulesApi::new(node.connections.clone());
     drop(tokio::spawn(rules_api.clone().announce(flags.node.web.external_url(), node.stopped.clone())));

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use active_config::{ActiveConfig, Reloaders};
 use anyhow::Context;
-use cluster::ClusterMap;
+use cluster::{ClusterMap, NodeState, Role};
 use deletions::{Deletions, WithoutDeleted};
-use distributor::Distributor;
+use distributor::{Distributor, Tenancy};
 use fanout::{Cluster, Timing};
 use grpc::Connections;
 use model::TenantId;
@@ -87,6 +87,14 @@ pub(crate) fn writer_reloader(writer: &Arc<Writer>) -> Reloaders {
 pub(crate) fn receiver_reloaders(writer: &Arc<Writer>, distributor: &Arc<Distributor>) -> Reloaders {
     let distributor = distributor.clone();
     writer_reloader(writer).with_fn("otlp", move |config| distributor.apply(config))
+}
+
+/// Senders write to distributors or to queriers, so the nodes of one role share the rate of a tenant.
+pub(crate) fn receiver_tenancy(node: &Node, role: Role) -> Tenancy {
+    let map = node.map.clone();
+    let receives = move |node: &cluster::Node| node.state == NodeState::Up && node.roles.contains(role);
+    let receivers = move || map.borrow().nodes().filter(|(_, node)| receives(node)).count();
+    Tenancy { tenants: node.access.tenants().clone(), receivers: Arc::new(receivers) }
 }
 
 pub(crate) fn remote_write_transport() -> Arc<HttpTransport> {

@@ -163,6 +163,20 @@ impl StatusSource for QueryApiStatus {
         }
     }
 
+    fn tenant_limits(&self, tenants: Vec<TenantId>) -> BoxFuture<'static, WithWarnings<Vec<role_api::TenantStatus>>> {
+        match &self.recent {
+            RecentSamples::Local { ingester, .. } => {
+                futures::future::ready(ingester.tenant_status(tenants).into()).boxed()
+            }
+            RecentSamples::Cluster(cluster) => {
+                let cluster = cluster.clone();
+                async move { cluster.tenant_limits(tenants).await }
+                    .map(|(value, warnings)| WithWarnings { value, warnings })
+                    .boxed()
+            }
+        }
+    }
+
     fn wal_replay(&self) -> WalReplay {
         let Some(ingester) = self.ingester() else { return WalReplay::default() };
         let r = ingester.recovery();

@@ -1,19 +1,32 @@
-//! `/api/v1/status/limits`: how much of their limits series and queries use, and which metrics are refused.
+//! `/api/v1/status/limits`: how much of their limits series, queries and tenants use, and which metrics are refused.
+
+use std::collections::BTreeMap;
 
 use json::{put_list, put_text, put_uint};
-use model::date;
-use role_api::RefusedMetric;
+use model::{TenantId, date};
+use role_api::{RefusedMetric, TenantStatus};
+use tenants::TenantsFile;
 
 use super::Api;
 use super::answer::{Answer, ApiResult};
 use super::form::Form;
 
-pub(crate) async fn limits(api: &Api, _form: &Form) -> ApiResult {
-    let (groups, memory) = (api.sources.status.limits().await, api.evaluator.memory());
-    let number = |out: &mut Vec<u8>, before: &str, number: u64| {
-        out.extend_from_slice(before.as_bytes());
-        put_uint(out, number);
-    };
+/// Refused metrics that are listed for a tenant.
+const REFUSED_MAX: usize = 10;
+
+pub(crate) async fn limits(api: &Api, form: &Form) -> ApiResult {
+    let (file, is_operator) = (api.evaluator.tenants().current(), form.caller.is_operator());
+    let groups = if is_operator { api.sources.status.limits().await } else { Vec::new().into() };
+    let memory = Some(api.evaluator.memory()).filter(|_| is_operator);
+    let (mut warnings, mut tenants) = (groups.warnings, Vec::new());
+    if file.enabled {
+        let own = if is_operator { Vec::new() } else { form.caller.tenants().to_vec() };
+        let held = api.sources.status.tenant_limits(own.clone()).await;
+        tenants = sum_of_groups(if is_operator { file.tenants.keys().cloned().collect() } else { own }, held.value);
+        warnings.extend(held.warnings);
+        warnings.sort();
+        warnings.dedup();
+    }
     let put = |out: &mut Vec<u8>| {
         out.extend_from_slice(b"{\"groups\":");
         put_list(out, b"[]", &groups.value, |out, (group, status)| {
@@ -26,11 +39,72 @@ pub(crate) async fn limits(api: &Api, _form: &Form) -> ApiResult {
             put_list(out, b"[]", &status.refused, put_refused);
             out.push(b'}');
         });
-        number(out, ",\"queries\":{\"bytes\":", memory.used_bytes());
-        number(out, ",\"bytesLimit\":", memory.bytes_max().unwrap_or(0));
-        out.extend_from_slice(b"}}");
+        number(out, ",\"queries\":{\"bytes\":", memory.as_ref().map_or(0, |memory| memory.used_bytes()));
+        number(out, ",\"bytesLimit\":", memory.as_ref().and_then(|memory| memory.bytes_max()).unwrap_or(0));
+        out.push(b'}');
+        if file.enabled {
+            out.extend_from_slice(b",\"tenants\":");
+            put_list(out, b"[]", &tenants, |out, status| put_tenant(out, status, &file));
+        }
+        out.push(b'}');
     };
-    Ok(Answer::with_warnings(groups.warnings.clone(), put))
+    Ok(Answer::with_warnings(warnings, put))
+}
+
+/// One status for each tenant that is `listed` or `held`.
+fn sum_of_groups(listed: Vec<TenantId>, held: Vec<TenantStatus>) -> Vec<TenantStatus> {
+    let empty = |tenant| TenantStatus { tenant, series: 0, exemplars: 0, metadata: 0, refused: Vec::new() };
+    let mut sums = BTreeMap::new();
+    for part in listed.into_iter().map(empty).chain(held) {
+        let sum = sums.entry(part.tenant.clone()).or_insert_with(|| empty(part.tenant));
+        sum.series += part.series;
+        sum.exemplars += part.exemplars;
+        sum.metadata += part.metadata;
+        for refused in part.refused {
+            match sum.refused.iter_mut().find(|known| known.job == refused.job && known.metric == refused.metric) {
+                Some(known) => {
+                    known.series += refused.series;
+                    known.refusals += refused.refusals;
+                    known.last_refused = known.last_refused.max(refused.last_refused);
+                }
+                None => sum.refused.push(refused),
+            }
+        }
+    }
+    for sum in sums.values_mut() {
+        sum.refused.sort_by_key(|refused| std::cmp::Reverse(refused.refusals));
+        sum.refused.truncate(REFUSED_MAX);
+    }
+    sums.into_values().collect()
+}
+
+fn put_tenant(out: &mut Vec<u8>, status: &TenantStatus, file: &TenantsFile) {
+    let limits = file.limits(&status.tenant);
+    out.extend_from_slice(b"{\"tenant\":");
+    put_text(out, file.name(&status.tenant));
+    for (before, value) in [
+        (",\"series\":", Some(status.series)),
+        (",\"seriesLimit\":", limits.max_series),
+        (",\"samplesPerSecondLimit\":", limits.max_samples_per_second),
+        (",\"exemplars\":", Some(status.exemplars)),
+        (",\"exemplarsLimit\":", limits.max_exemplars),
+        (",\"metadata\":", Some(status.metadata)),
+        (",\"metadataLimit\":", limits.max_metadata),
+        (",\"ruleGroupsLimit\":", limits.max_rule_groups),
+        (",\"samplesPerQueryLimit\":", limits.max_samples_per_query),
+    ] {
+        number(out, before, value.unwrap_or(0));
+    }
+    out.extend_from_slice(b",\"retention\":");
+    put_text(out, &limits.retention.map(|retention| retention.to_string()).unwrap_or_default());
+    out.extend_from_slice(b",\"refused\":");
+    put_list(out, b"[]", &status.refused, put_refused);
+    out.push(b'}');
+}
+
+fn number(out: &mut Vec<u8>, before: &str, number: u64) {
+    out.extend_from_slice(before.as_bytes());
+    put_uint(out, number);
 }
 
 fn put_refused(out: &mut Vec<u8>, refused: &RefusedMetric) {
@@ -45,9 +119,33 @@ fn put_refused(out: &mut Vec<u8>, refused: &RefusedMetric) {
         out.extend_from_slice(before.as_bytes());
         put_text(out, text);
     }
-    for (before, number) in [(",\"series\":", series), (",\"refusals\":", refusals)] {
-        out.extend_from_slice(before.as_bytes());
-        put_uint(out, *number);
-    }
+    number(out, ",\"series\":", *series);
+    number(out, ",\"refusals\":", *refusals);
     out.push(b'}');
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_use_and_the_refusals_of_a_tenant_are_summed_over_groups() {
+        let [a, idle] = ["a", "idle"].map(|name| TenantId::new(name).unwrap());
+        let refused = |(metric, n): &(&str, u64)| RefusedMetric {
+            metric: (*metric).to_owned(),
+            series: *n,
+            refusals: *n,
+            ..RefusedMetric::default()
+        };
+        let status = |tenant: &TenantId, n: u64, metrics: &[(&str, u64)]| TenantStatus {
+            tenant: tenant.clone(),
+            series: n,
+            exemplars: 2 * n,
+            metadata: 3 * n,
+            refused: metrics.iter().map(refused).collect(),
+        };
+        let held = vec![status(&a, 1, &[("x", 4), ("y", 3)]), status(&a, 2, &[("y", 2)])];
+        let expected = [status(&a, 3, &[("y", 5), ("x", 4)]), status(&idle, 0, &[])];
+        assert_eq!(sum_of_groups(vec![idle], held), expected);
+    }
 }

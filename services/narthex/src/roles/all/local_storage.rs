@@ -224,6 +224,7 @@ async fn start_ingester(
         partition_count: single::PARTITION_COUNT,
         wal_sync: inputs.flags.wal.sync(),
         series_limits: inputs.flags.series.limits(&inputs.flags.query.memory),
+        tenants: inputs.access.tenants().clone(),
         log_bytes_max: Some(LOG_BYTES_MAX.saturating_add(inputs.flags.remote_write.backlog_bytes())),
         progress: inputs.replay.clone(),
         time: time.clone(),

@@ -1,0 +1,159 @@
+//! The data of one tenant, and which index holds each of its partitions.
+//!
+//! Series share labels only within an index. With an index for each partition, a tenant of a thousand series would
+//! store most of its labels once for each series. So a small tenant has one index for all its partitions.
+
+use std::collections::BTreeMap;
+use std::ops::{Deref, DerefMut};
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use model::{Metadata, PartitionId, SeriesId, TenantId};
+use parking_lot::{Mutex, MutexGuard};
+
+use crate::exemplars::ExemplarRing;
+use crate::partition::Partition;
+use crate::usage::Usage;
+
+/// Beyond this many series, each partition gets its own index. A query or a snapshot holds the lock of an index while
+/// it reads, and no batch is applied during the split.
+pub(crate) const SHARED_SERIES_MAX: usize = 32_768;
+
+pub(crate) struct Tenant {
+    partition_count: u32,
+    /// The index of all partitions. Empty once `split` is set, which happens under this lock.
+    shared: Mutex<Partition>,
+    /// An index for each partition.
+    split: OnceLock<Box<[Mutex<Partition>]>>,
+    /// Position of the last batch applied to each partition. It changes under the lock of that partition's index.
+    applied: Box<[AtomicU64]>,
+    pub(crate) usage: Mutex<Usage>,
+    pub(crate) exemplars: Mutex<ExemplarRing>,
+    pub(crate) metadata: Mutex<BTreeMap<String, Metadata>>,
+    pub(crate) dropped_metadata: AtomicU64,
+}
+
+/// A locked index.
+pub(crate) struct Index<'a> {
+    series: MutexGuard<'a, Partition>,
+    pub(crate) scope: Scope,
+}
+
+/// The partitions of an index.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Scope {
+    One(PartitionId),
+    All { partition_count: u32 },
+}
+
+impl Scope {
+    /// The partition of a series of this index.
+    pub(crate) fn partition_of(self, id: SeriesId) -> PartitionId {
+        match self {
+            Scope::One(partition) => partition,
+            Scope::All { partition_count } => id.partition(partition_count),
+        }
+    }
+
+    pub(crate) fn is_shared(self) -> bool {
+        matches!(self, Scope::All { .. })
+    }
+}
+
+impl Deref for Index<'_> {
+    type Target = Partition;
+
+    fn deref(&self) -> &Partition {
+        &self.series
+    }
+}
+
+impl DerefMut for Index<'_> {
+    fn deref_mut(&mut self) -> &mut Partition {
+        &mut self.series
+    }
+}
+
+impl Tenant {
+    pub(crate) fn new(id: &TenantId, partition_count: u32) -> Tenant {
+        let tenant = Tenant {
+            partition_count,
+            shared: Mutex::default(),
+            split: OnceLock::new(),
+            applied: (0..partition_count).map(|_| AtomicU64::new(0)).collect(),
+            usage: Mutex::default(),
+            exemplars: Mutex::default(),
+            metadata: Mutex::default(),
+            dropped_metadata: AtomicU64::new(0),
+        };
+        // There is only one default tenant, and it is usually large.
+        if id.is_anonymous() {
+            tenant.split_for(SHARED_SERIES_MAX + 1);
+        }
+        tenant
+    }
+
+    /// Locks the index of a partition. `None` if there are fewer partitions.
+    pub(crate) fn get(&self, partition: PartitionId) -> Option<Index<'_>> {
+        (partition.0 < self.partition_count).then(|| self.lock(partition.0))
+    }
+
+    /// Locks the index of a partition that exists.
+    pub(crate) fn lock(&self, partition: u32) -> Index<'_> {
+        self.lock_shared().unwrap_or_else(|| {
+            let split = self.split.get().expect("there is no shared index");
+            Index { series: split[partition as usize].lock(), scope: Scope::One(PartitionId(partition)) }
+        })
+    }
+
+    /// Locks the index of all partitions. `None` after the split.
+    pub(crate) fn lock_shared(&self) -> Option<Index<'_>> {
+        if self.is_split() {
+            return None;
+        }
+        let series = self.shared.lock();
+        (!self.is_split()).then_some(Index { series, scope: Scope::All { partition_count: self.partition_count } })
+    }
+
+    /// Locks one index after the other.
+    pub(crate) fn indexes(&self) -> impl Iterator<Item = Index<'_>> {
+        let shared = self.lock_shared();
+        let own = if shared.is_some() { 0 } else { self.partition_count };
+        shared.into_iter().chain((0..own).map(|partition| self.lock(partition)))
+    }
+
+    pub(crate) fn is_split(&self) -> bool {
+        self.split.get().is_some()
+    }
+
+    /// Gives each partition its own index, if `more` series do not fit into the shared one. The caller holds no index.
+    /// If there are readers, it holds the gate.
+    pub(crate) fn split_for(&self, more: usize) {
+        let Some(mut shared) = self.lock_shared().filter(|index| index.ids().len() + more > SHARED_SERIES_MAX) else {
+            return;
+        };
+        self.usage.lock().count_by_key(&shared);
+        let parts = std::mem::take(&mut *shared).split(self.partition_count);
+        self.split.get_or_init(|| parts.into_iter().map(Mutex::new).collect());
+    }
+
+    pub(crate) fn applied(&self, partition: PartitionId) -> u64 {
+        self.applied[partition.0 as usize].load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_applied(&self, partition: PartitionId, position: u64) {
+        self.applied[partition.0 as usize].store(position, Ordering::Relaxed);
+    }
+
+    /// The greatest position of any partition.
+    pub(crate) fn newest_applied(&self) -> u64 {
+        self.applied.iter().map(|position| position.load(Ordering::Relaxed)).max().unwrap_or(0)
+    }
+
+    /// Whether the tenant has stopped writing. A group can have metadata of a small tenant without ever having one of
+    /// its series, and scrapers send metadata only once.
+    pub(crate) fn has_ended(&self) -> bool {
+        self.indexes().all(|index| index.ids().is_empty())
+            && (self.indexes().any(|index| index.removed().series > 0) || self.metadata.lock().is_empty())
+    }
+}

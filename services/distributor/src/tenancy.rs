@@ -1,0 +1,138 @@
+//! What the distributor keeps for each tenant: its rate, its known metadata and its metrics.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use model::TenantId;
+use parking_lot::{Mutex, RwLock};
+use prometheus_client::encoding::EncodeLabelSet;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use remote_write::v2::KnownFamilies;
+use server::Metrics;
+use storage::AppendOutcome;
+use tenants::Tenants;
+use tokio::time::Instant;
+
+use crate::rate::TokenBucket;
+use crate::write::Refusal;
+
+/// What the distributor needs to know about tenants. The default has them off.
+#[derive(Clone)]
+pub struct Tenancy {
+    pub tenants: Tenants,
+    /// The number of nodes that share each tenant's rate, this one included.
+    pub receivers: Arc<dyn Fn() -> usize + Send + Sync>,
+}
+
+impl Tenancy {
+    /// For a process that receives all writes.
+    pub fn alone(tenants: Tenants) -> Tenancy {
+        Tenancy { tenants, receivers: Arc::new(|| 1) }
+    }
+}
+
+impl Default for Tenancy {
+    fn default() -> Tenancy {
+        Tenancy::alone(Tenants::default())
+    }
+}
+
+pub(crate) struct TenantState {
+    pub(crate) id: TenantId,
+    /// Families of remote write 2.0 and OTLP whose metadata is stored already.
+    pub(crate) known_families: KnownFamilies,
+    bucket: Mutex<TokenBucket>,
+}
+
+#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
+struct Tenant {
+    tenant: String,
+}
+
+#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
+struct TenantReason {
+    tenant: String,
+    reason: &'static str,
+}
+
+pub(crate) struct TenantStates {
+    tenancy: Tenancy,
+    by_id: RwLock<HashMap<TenantId, Arc<TenantState>>>,
+    received: Family<Tenant, Counter>,
+    rejected: Family<TenantReason, Counter>,
+    refused: Family<TenantReason, Counter>,
+}
+
+impl TenantStates {
+    pub(crate) fn new(tenancy: Tenancy, metrics: &Metrics) -> TenantStates {
+        let (received, rejected, refused) = (Family::default(), Family::default(), Family::default());
+        metrics.register(|r| {
+            let name = "narthex_distributor_tenant_received_samples";
+            r.register(name, "Samples of a tenant that were acknowledged", received.clone());
+            let name = "narthex_distributor_tenant_rejected_samples";
+            r.register(name, "Samples of a tenant that were refused for good, by reason", rejected.clone());
+            let name = "narthex_distributor_tenant_refused_requests";
+            r.register(name, "Write requests of a tenant that it has to repeat, by the limit", refused.clone());
+        });
+        TenantStates { tenancy, by_id: RwLock::default(), received, rejected, refused }
+    }
+
+    pub(crate) fn get(&self, id: &TenantId) -> Arc<TenantState> {
+        if let Some(state) = self.by_id.read().get(id) {
+            return state.clone();
+        }
+        let (file, mut by_id) = (self.tenancy.tenants.current(), self.by_id.write());
+        // Only a new tenant makes the map grow, so this is when those go that the file no longer has.
+        by_id.retain(|known, _| known.is_anonymous() || file.tenants.contains_key(known));
+        let new = || TenantState { id: id.clone(), known_families: KnownFamilies::default(), bucket: Mutex::default() };
+        by_id.entry(id.clone()).or_insert_with(|| Arc::new(new())).clone()
+    }
+
+    /// Fails while the tenant is above its rate.
+    pub(crate) fn check_rate(&self, tenant: &TenantState) -> Result<(), Refusal> {
+        let Some((max, share)) = self.rate(tenant) else { return Ok(()) };
+        let checked = tenant.bucket.lock().check(share, Instant::now());
+        checked.map_err(|wait| {
+            let tenant = self.tenancy.tenants.current().name(&tenant.id).to_owned();
+            Refusal::Rate { tenant, max, share, wait }
+        })
+    }
+
+    /// Takes stored samples out of the tenant's bucket.
+    pub(crate) fn charge(&self, tenant: &TenantState, samples: u64) {
+        if let Some((_, share)) = self.rate(tenant) {
+            tenant.bucket.lock().take(samples, share, Instant::now());
+        }
+    }
+
+    /// The tenant's limit in samples per second, and this node's share of it.
+    fn rate(&self, tenant: &TenantState) -> Option<(u64, f64)> {
+        let max = self.tenancy.tenants.limits(&tenant.id).max_samples_per_second?;
+        Some((max, max as f64 / (self.tenancy.receivers)().max(1) as f64))
+    }
+
+    pub(crate) fn count(&self, tenant: &TenantId, outcome: &AppendOutcome) {
+        if let Some(tenant) = self.label(tenant) {
+            self.received.get_or_create(&Tenant { tenant }).inc_by(outcome.stored_samples);
+        }
+    }
+
+    pub(crate) fn count_rejected(&self, tenant: &TenantId, reason: &'static str, sample_count: u64) {
+        if let Some(tenant) = self.label(tenant) {
+            self.rejected.get_or_create(&TenantReason { tenant, reason }).inc_by(sample_count);
+        }
+    }
+
+    pub(crate) fn count_refused(&self, tenant: &TenantId, reason: &'static str) {
+        if let Some(tenant) = self.label(tenant) {
+            self.refused.get_or_create(&TenantReason { tenant, reason }).inc();
+        }
+    }
+
+    /// `None` while tenants are off.
+    fn label(&self, tenant: &TenantId) -> Option<String> {
+        let file = self.tenancy.tenants.current();
+        file.enabled.then(|| file.name(tenant).to_owned())
+    }
+}

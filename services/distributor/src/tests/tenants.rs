@@ -1,0 +1,84 @@
+//! Rate, permits and memory of tenants.
+
+use ::tenants::{Tenant, TenantLimits, Tenants, TenantsFile};
+use model::TenantId;
+use tenant_access::Caller;
+
+use super::*;
+use crate::budget::{Budget, Share};
+use crate::{Options, Tenancy};
+
+/// The tenants `a` with this rate, and `b` without a limit.
+pub(crate) fn two_tenants(max_samples_per_second: Option<u64>) -> Tenants {
+    let limited = Tenant { limits: TenantLimits { max_samples_per_second, ..Default::default() }, ..Tenant::default() };
+    let tenants = [("a", limited), ("b", Tenant::default())].map(|(name, t)| (TenantId::new(name).unwrap(), t));
+    Tenants::new(TenantsFile { enabled: true, tenants: tenants.into(), ..TenantsFile::default() })
+}
+
+/// A distributor whose replica records the tenant of each batch, and replies after a permit of `may`.
+fn recording(tenancy: Tenancy, may: usize) -> (Arc<Distributor>, Arc<parking_lot::Mutex<Vec<String>>>, Arc<Semaphore>) {
+    let (seen, may) = (Arc::<parking_lot::Mutex<Vec<String>>>::default(), Arc::new(Semaphore::new(may)));
+    let (record, gate) = (seen.clone(), may.clone());
+    let push = move |_: Entry, batch: Batch| -> Answer<PushReply> {
+        record.lock().push(batch.tenant().to_string());
+        gate.clone().acquire_owned().map(|_| Ok(ACCEPTED)).boxed()
+    };
+    let writer = Arc::new(alone(Arc::new(PushOnly(push)), writer::Limits::default()));
+    let limits = Limits { requests_max: 4, wait_max: LIMITS.wait_max, ..Limits::default() };
+    (Distributor::with_options(writer, limits, Options::default(), tenancy, &Metrics::default()), seen, may)
+}
+
+async fn post_as(distributor: Arc<Distributor>, tenants: &[&str], samples: i64) -> (u16, Option<String>, String) {
+    let body = Body::from(request(&Vec::from_iter(0..samples)));
+    let request = Request::post("/api/v1/write").extension(Caller::for_tests(tenants, false)).body(body).unwrap();
+    let answer = distributor.router().oneshot(request).await.unwrap();
+    let retry = answer.headers().get(header::RETRY_AFTER).map(|v| v.to_str().unwrap().to_owned());
+    let status = answer.status().as_u16();
+    (status, retry, String::from_utf8(to_bytes(answer.into_body(), 10_000).await.unwrap().to_vec()).unwrap())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_tenant_above_its_share_of_the_rate_is_refused_until_the_limit_is_raised() {
+    let tenants = two_tenants(Some(1));
+    let (distributor, seen, _) = recording(Tenancy { tenants: tenants.clone(), receivers: Arc::new(|| 10) }, 1);
+    for _ in 0..2 {
+        assert_eq!(post_as(distributor.clone(), &["a"], 5).await.0, 204);
+    }
+    let (status, retry, text) = post_as(distributor.clone(), &["a"], 1).await;
+    let expected = "tenant \"a\" is above its max_samples_per_second of 1, of which this node admits 0.1\n";
+    assert_eq!((status, text.as_str()), (503, expected));
+    assert!((40..=50).contains(&retry.unwrap().parse::<u32>().unwrap()));
+    assert_eq!(post_as(distributor.clone(), &["b"], 5).await.0, 204);
+    assert_eq!(post_as(distributor.clone(), &["a", "b"], 5).await.0, 400);
+    tenants.set(two_tenants(Some(100)).current());
+    assert_eq!(post_as(distributor, &["a"], 5).await.0, 204);
+    assert_eq!(*seen.lock(), ["a", "a", "b", "a"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_tenant_that_floods_leaves_a_permit_to_others() {
+    let (distributor, seen, may) = recording(Tenancy::alone(two_tenants(None)), 0);
+    let arrived = async |count| {
+        while seen.lock().len() < count {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    };
+    let mut running = Vec::from([(); 3].map(|()| tokio::spawn(post_as(distributor.clone(), &["a"], 1))));
+    arrived(3).await;
+    assert_eq!(post_as(distributor.clone(), &["a"], 1).await.2, "too many write requests at once\n");
+    running.push(tokio::spawn(post_as(distributor, &["b"], 1)));
+    arrived(4).await;
+    may.add_permits(1);
+    for request in running {
+        assert_eq!(request.await.unwrap().0, 204);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_tenant_leaves_a_quarter_of_the_memory_to_others_and_may_send_any_request() {
+    let budget = Budget::new(1000, LIMITS.wait_max, two_tenants(None));
+    let [mut large, mut second, mut other] = ["a", "a", "b"].map(|name| Share::of(&TenantId::new(name).unwrap()));
+    assert!(budget.grow(&mut large, 100).await.is_ok() && budget.grow(&mut large, 5000).await.is_ok());
+    assert!(budget.grow(&mut second, 1).await.is_err());
+    assert!(budget.grow(&mut other, 250).await.is_ok());
+}

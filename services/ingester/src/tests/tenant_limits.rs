@@ -1,0 +1,125 @@
+//! Limits of tenants, and how tenants share the limits of an ingester.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use batch::{Batch, BatchBuilder, BatchHeader};
+use disk::SimDisk;
+use model::{Labels, Metadata, MetricType, SeriesId, TenantId};
+use replication::replica::PushReply;
+use tenants::{Tenant, TenantLimits, Tenants, TenantsFile};
+
+use super::test_group::NOW;
+use crate::{Config, Ingester, SeriesLimits};
+
+fn named(name: &str) -> TenantId {
+    TenantId::new(name).unwrap()
+}
+
+/// The default tenant is called `main`, and has this limit.
+fn file(max_series: Option<u64>) -> TenantsFile {
+    let limited = Tenant { limits: TenantLimits { max_series, ..TenantLimits::default() }, ..Tenant::default() };
+    let tenants = [(TenantId::anonymous(), limited), (named("other"), Tenant::default())].into();
+    TenantsFile { enabled: true, default_tenant: Some(named("main")), tenants, ..TenantsFile::default() }
+}
+
+fn open(tenants: &Tenants, series_limits: SeriesLimits) -> Arc<Ingester> {
+    let (disk, tenants) = (Arc::new(SimDisk::new()), tenants.clone());
+    Ingester::open(Config { disk, tenants, series_limits, ..Config::new("/data".into()) }).unwrap()
+}
+
+/// Writes series of a job, again without those that are refused. Returns how many are stored, and why not all.
+async fn write(ingester: &Ingester, tenant: &str, job: &str, numbers: Range<u32>) -> (usize, String) {
+    let tenant = named(tenant);
+    let labels = |n: u32| Labels::from_pairs([("__name__", "m"), ("job", job), ("n", &format!("{n:04}"))]).unwrap();
+    let mut series: Vec<_> =
+        numbers.map(labels).map(|l| (SeriesId::compute(&tenant, &l, &mut Vec::new()), l)).collect();
+    let mut refusal = String::new();
+    while !series.is_empty() {
+        let (mut builder, mut bytes) = (BatchBuilder::new(), Vec::new());
+        for (id, labels) in &series {
+            builder.define(id.partition(16), *id, labels.as_packed());
+            builder.push(id.partition(16), *id, NOW, 1.0);
+        }
+        builder.finish(BatchHeader { group: 0, generation: 1, writer: rand::random(), seq: 1 }, &tenant, &mut bytes);
+        match ingester.submit_batch(&ingester.entry(), Batch::parse(bytes.into()).unwrap()).wait().await {
+            PushReply::Ok(_) => break,
+            PushReply::Limited { ids, why } => {
+                series.retain(|(id, _)| !ids.contains(id));
+                refusal = why;
+            }
+            other => panic!("{other:?}"),
+        }
+    }
+    // Series count as pending until the apply thread has dropped the reply's reservation.
+    ingester.change(|_| Default::default()).await.unwrap();
+    (series.len(), refusal)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn max_series_stops_the_largest_metric_of_its_tenant_and_follows_reloads() {
+    let tenants = Tenants::new(file(Some(100)));
+    let ingester = open(&tenants, SeriesLimits::default());
+    assert_eq!(write(&ingester, "other", "api", 0..1000).await, (1000, String::new()));
+    let why = "too many series: new ones of metric \"m\" of job \"api\" of tenant \"main\" are refused at its \
+               max_series of 100. It has 0 series in this ingester, and its label \"n\" has the most values";
+    assert_eq!(write(&ingester, "anonymous", "api", 0..1000).await, (100, why.to_owned()));
+    assert_eq!(write(&ingester, "anonymous", "node", 0..10).await.0, 10);
+    let status = ingester.tenant_status(Vec::new());
+    let shown: Vec<_> = status.iter().map(|of| (of.tenant.as_str(), of.series, of.refused.len())).collect();
+    assert_eq!((shown, status[0].refused[0].series), (vec![("anonymous", 110, 1), ("other", 1000, 0)], 100));
+    assert_eq!(ingester.admission.refusals(), [(TenantId::anonymous(), "max_series", 900)]);
+    let problems: Vec<_> = ingester.limit_problems().into_iter().map(|problem| problem.description).collect();
+    assert_eq!(problems, ["Tenant \"main\" uses 110 % of its max_series of 100."]);
+    tenants.set(Arc::new(file(Some(2000))));
+    assert_eq!(write(&ingester, "anonymous", "api", 0..1000).await.0, 1000);
+    tenants.set(Arc::new(file(Some(10))));
+    assert_eq!(write(&ingester, "anonymous", "api", 0..1001).await.0, 1000);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_largest_tenant_leaves_memory_to_others_however_many_jobs_it_has() {
+    let memory = SeriesLimits { memory_bytes: Some(1_000_000), series_max: None };
+    let ingester = open(&Tenants::new(file(None)), memory);
+    for job in 0..100 {
+        write(&ingester, "anonymous", &format!("j{job:02}"), 0..10).await;
+    }
+    let status = ingester.limit_status();
+    assert_eq!(status.bytes * 100 / status.bytes_max, 88);
+    assert_eq!(write(&ingester, "other", "new", 0..50).await.0, 50);
+    let (_, why) = write(&ingester, "other", "ids", 0..500).await;
+    assert!(why.contains("job \"ids\" of tenant \"other\"") && why.contains("--memory.limit"), "{why}");
+    let refused = ingester.tenant_status(vec![named("other")]).remove(0).refused;
+    assert_eq!(refused.iter().map(|metric| metric.job.as_str()).collect::<Vec<_>>(), ["ids"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_group_has_the_share_of_its_partitions_and_counts_only_these() {
+    let ingester = open(&Tenants::new(file(Some(1000))), SeriesLimits::default());
+    assert_eq!(write(&ingester, "anonymous", "api", 0..800).await.0, 800);
+    ingester.follow_owners(super::owners::moved(12));
+    let series = ingester.tenant_status(Vec::new())[0].series;
+    assert!((170..230).contains(&series) && ingester.admission.shares.of(1000) == 250, "{series}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn exemplars_and_metadata_follow_the_share_of_their_tenant() {
+    let (tenant, mut file) = (named("other"), file(None));
+    let limits = TenantLimits { max_exemplars: Some(8), max_metadata: Some(12), ..TenantLimits::default() };
+    file.tenants.insert(tenant.clone(), Tenant { limits, ..Tenant::default() });
+    let ingester = open(&Tenants::new(file), SeriesLimits::default());
+    ingester.follow_owners(super::owners::moved(12));
+    let (labels, mut builder, mut bytes) =
+        (Labels::from_pairs([("__name__", "m")]).unwrap(), BatchBuilder::new(), vec![]);
+    let id = SeriesId::compute(&tenant, &labels, &mut Vec::new());
+    builder.define(id.partition(16), id, labels.as_packed());
+    for n in 0..20 {
+        let metadata = Metadata { metric_type: MetricType::Gauge, help: String::new(), unit: String::new() };
+        builder.exemplar(id.partition(16), id, NOW + n, 1.0, &Labels::empty());
+        builder.metadata(id.partition(16), &format!("m{n}"), &metadata);
+    }
+    builder.finish(BatchHeader { group: 0, generation: 1, writer: 1, seq: 1 }, &tenant, &mut bytes);
+    ingester.submit_batch(&ingester.entry(), Batch::parse(bytes.into()).unwrap()).wait().await;
+    let status = ingester.tenant_status(vec![tenant]).remove(0);
+    assert_eq!((status.exemplars, status.metadata), (2, 3));
+}
