@@ -282,7 +282,7 @@ groups:
     rules:
       - alert: NarthexRulesFailing
         expr: |
-          sum by (cluster, namespace, job, rule_group) (
+          sum by (cluster, namespace, job, tenant, rule_group) (
             increase(prometheus_rule_evaluation_failures_total[5m])
             and on (job, instance) prometheus_build_info{revision=~"narthex-.+"}
           ) > 0
@@ -296,7 +296,7 @@ groups:
 
       - alert: NarthexRulesMissed
         expr: |
-          sum by (cluster, namespace, job, rule_group) (
+          sum by (cluster, namespace, job, tenant, rule_group) (
             increase(prometheus_rule_group_iterations_missed_total[5m])
             and on (job, instance) prometheus_build_info{revision=~"narthex-.+"}
           ) > 0

@@ -2,18 +2,20 @@
 
 use std::fmt;
 
-use model::{PartitionId, TimeRange, TimestampMs};
+use model::{PartitionId, TenantId, TimeRange, TimestampMs};
 
 use crate::codec::{DecodeError, Decoder, Encoder};
 use crate::map_codec::{
-    get_address, get_deletion, get_incarnation, get_learner, get_node_id, get_node_state, get_program_version,
-    get_replica, get_roles, get_zone, more_than_one_group, put_deletion, put_learner, put_replica,
+    get_address, get_deletion, get_incarnation, get_learner, get_named_tenant, get_node_id, get_node_state,
+    get_program_version, get_replica, get_roles, get_tenant, get_zone, more_than_one_group, put_deletion, put_learner,
+    put_replica,
 };
 use crate::rule_groups::{get_commit, get_report, put_commit, put_report};
 use crate::stored_rules::{get_definition, get_name};
 use crate::{
     Address, ClusterId, ClusterMap, Deletion, Feature, GenerationNumber, Group, GroupId, Hole, Incarnation, Learner,
-    MapVersion, NodeId, NodeState, ProgramVersion, Replica, Roles, RuleGroupCommit, RuleGroups, RulerReport, Zone,
+    MapVersion, NewRuleGroup, NodeId, NodeState, ProgramVersion, Replica, Roles, RuleGroupCommit, RuleGroups,
+    RulerReport, Zone,
 };
 
 /// A decision to replicate. It contains all random ids and times, so that applying it is deterministic.
@@ -99,15 +101,12 @@ pub enum Command {
         incarnation: Incarnation,
         version: ProgramVersion,
     },
-    /// A user creates or replaces a rule group. Belongs to [`Feature::Rules`].
-    SetRuleGroup {
-        namespace: String,
-        name: String,
-        /// As YAML.
-        definition: String,
-    },
+    /// A user creates or replaces a rule group. Belongs to [`Feature::Rules`]. With a named tenant or a limit it also needs
+    /// [`Feature::Tenants`], as the other commands about rules do with a named tenant.
+    SetRuleGroup(NewRuleGroup),
     /// A user deletes rule groups. Belongs to [`Feature::Rules`].
     DeleteRuleGroups {
+        tenant: TenantId,
         namespace: String,
         /// `None` deletes all groups of the namespace.
         name: Option<String>,
@@ -119,6 +118,8 @@ pub enum Command {
         ruler: Replica,
         /// Increases with each commit of the ruler's process.
         sequence: u64,
+        /// The tenant of all groups whose alerts change. Groups without changes may belong to any tenant.
+        tenant: TenantId,
         commits: Vec<RuleGroupCommit>,
     },
     /// Samples of series are deleted. Belongs to [`Feature::Compaction`], as the next one.
@@ -180,7 +181,13 @@ impl Command {
             Command::EnableFeature { .. } => None,
             Command::RecordVersion { .. } => Some(Feature::NodeVersions),
             Command::RecoverGroup { .. } | Command::RestoreMap(_) => Some(Feature::MemberReplacement),
-            Command::SetRuleGroup { .. }
+            Command::SetRuleGroup(group) if group.needs_tenants() => Some(Feature::Tenants),
+            Command::DeleteRuleGroups { tenant, .. } | Command::CommitRuleGroups { tenant, .. }
+                if !tenant.is_anonymous() =>
+            {
+                Some(Feature::Tenants)
+            }
+            Command::SetRuleGroup(_)
             | Command::DeleteRuleGroups { .. }
             | Command::ReportRuleGroups { .. }
             | Command::CommitRuleGroups { .. } => Some(Feature::Rules),
@@ -280,14 +287,19 @@ impl Command {
                 e.u64(incarnation.0);
                 e.text(version.as_str());
             }
-            Command::SetRuleGroup { namespace, name, definition } => {
-                e.u8(13);
-                e.text(namespace);
-                e.text(name);
-                e.text(definition);
+            Command::SetRuleGroup(group) => {
+                e.u8(if group.needs_tenants() { 55 } else { 13 });
+                if group.needs_tenants() {
+                    e.text(group.tenant.as_str());
+                    e.bool(group.groups_max.is_some());
+                    group.groups_max.iter().for_each(|max| e.u64(*max));
+                }
+                e.text(&group.namespace);
+                e.text(&group.name);
+                e.text(&group.definition);
             }
-            Command::DeleteRuleGroups { namespace, name } => {
-                e.u8(14);
+            Command::DeleteRuleGroups { tenant, namespace, name } => {
+                put_kind_of_tenant(&mut e, tenant, 14, 56);
                 e.text(namespace);
                 e.bool(name.is_some());
                 name.iter().for_each(|name| e.text(name));
@@ -297,8 +309,8 @@ impl Command {
                 put_replica(&mut e, ruler);
                 put_report(&mut e, report);
             }
-            Command::CommitRuleGroups { ruler, sequence, commits } => {
-                e.u8(12);
+            Command::CommitRuleGroups { ruler, sequence, tenant, commits } => {
+                put_kind_of_tenant(&mut e, tenant, 12, 57);
                 put_replica(&mut e, ruler);
                 e.u64(*sequence);
                 e.count(commits.len());
@@ -391,17 +403,26 @@ impl Command {
                 version: get_program_version(&mut d)?,
             },
             11 => Command::ReportRuleGroups { ruler: get_replica(&mut d)?, report: get_report(&mut d)? },
-            12 => {
+            kind @ (12 | 57) => {
+                let tenant = if kind == 12 { TenantId::anonymous() } else { get_named_tenant(&mut d)? };
                 let (ruler, sequence, count) = (get_replica(&mut d)?, d.u64()?, d.count(28)?);
                 let commits = (0..count).map(|_| get_commit(&mut d)).collect::<Result<_, _>>()?;
-                Command::CommitRuleGroups { ruler, sequence, commits }
+                Command::CommitRuleGroups { ruler, sequence, tenant, commits }
             }
-            13 => Command::SetRuleGroup {
-                namespace: get_name(&mut d)?,
-                name: get_name(&mut d)?,
-                definition: get_definition(&mut d)?,
-            },
-            14 => Command::DeleteRuleGroups {
+            13 => Command::SetRuleGroup(get_new_rule_group(&mut d, TenantId::anonymous(), None)?),
+            55 => {
+                let tenant = get_tenant(&mut d)?;
+                let groups_max = if d.bool("limit")? { Some(d.u64()?) } else { None };
+                let group = get_new_rule_group(&mut d, tenant, groups_max)?;
+                if !group.needs_tenants() {
+                    return Err(DecodeError::Rule {
+                        rule: "a group of the default tenant without a limit has kind 13",
+                    });
+                }
+                Command::SetRuleGroup(group)
+            }
+            kind @ (14 | 56) => Command::DeleteRuleGroups {
+                tenant: if kind == 14 { TenantId::anonymous() } else { get_named_tenant(&mut d)? },
                 namespace: get_name(&mut d)?,
                 name: if d.bool("name")? { Some(get_name(&mut d)?) } else { None },
             },
@@ -434,6 +455,29 @@ impl Command {
         d.finish()?;
         Ok(command)
     }
+}
+
+/// The default tenant keeps the kind that programs without tenants read.
+fn put_kind_of_tenant(e: &mut Encoder, tenant: &TenantId, of_default: u8, of_named: u8) {
+    if tenant.is_anonymous() {
+        e.u8(of_default);
+    } else {
+        e.u8(of_named);
+        e.text(tenant.as_str());
+    }
+}
+
+fn get_new_rule_group(
+    d: &mut Decoder<'_>,
+    tenant: TenantId,
+    groups_max: Option<u64>,
+) -> Result<NewRuleGroup, DecodeError> {
+    Ok(NewRuleGroup { tenant, namespace: get_name(d)?, name: get_name(d)?, definition: get_definition(d)?, groups_max })
+}
+
+/// Names a tenant in a line for logs, unless it is the default tenant.
+fn in_tenant(tenant: &TenantId) -> String {
+    if tenant.is_anonymous() { String::new() } else { format!(" in tenant {tenant}") }
 }
 
 fn get_feature(d: &mut Decoder<'_>) -> Result<Feature, DecodeError> {
@@ -501,11 +545,15 @@ impl fmt::Display for Command {
             Command::RecordVersion { node, incarnation, version } => {
                 write!(f, "{node}/{incarnation} runs version {version}")
             }
-            Command::SetRuleGroup { namespace, name, .. } => write!(f, "set rule group {name:?} of {namespace:?}"),
-            Command::DeleteRuleGroups { namespace, name: Some(name) } => {
-                write!(f, "delete rule group {name:?} of {namespace:?}")
+            Command::SetRuleGroup(NewRuleGroup { tenant, namespace, name, .. }) => {
+                write!(f, "set rule group {name:?} of {namespace:?}{}", in_tenant(tenant))
             }
-            Command::DeleteRuleGroups { namespace, name: None } => write!(f, "delete rule groups of {namespace:?}"),
+            Command::DeleteRuleGroups { tenant, namespace, name: Some(name) } => {
+                write!(f, "delete rule group {name:?} of {namespace:?}{}", in_tenant(tenant))
+            }
+            Command::DeleteRuleGroups { tenant, namespace, name: None } => {
+                write!(f, "delete rule groups of {namespace:?}{}", in_tenant(tenant))
+            }
             Command::ReportRuleGroups { ruler, report } => {
                 write!(f, "{ruler} can evaluate {} rule groups", report.groups.len())
             }

@@ -34,6 +34,7 @@ mod ring;
 mod rule_groups;
 mod state;
 mod stored_rules;
+mod tenant_share;
 #[cfg(test)]
 mod test_cluster;
 
@@ -57,4 +58,4 @@ pub use replacement::{Blocked, Drain, RecentJoins, Replacements, drain, members_
 pub use ring::{PointOwner, Ring, SCRAPER_POINTS, live_scrapers, scraper_ring};
 pub use rule_groups::{RuleGroup, RuleGroupCommit, RuleGroupId, RuleGroups, RulerReport};
 pub use state::{Event, Outcome, Refusal, State};
-pub use stored_rules::StoredRules;
+pub use stored_rules::{NewRuleGroup, StoredRules};

@@ -165,14 +165,22 @@ pub(crate) fn put_deletion(e: &mut Encoder, deletion: &Deletion) {
 
 /// `feature` says whether it has a date.
 pub(crate) fn get_deletion(d: &mut Decoder<'_>, feature: Feature) -> Result<Deletion, DecodeError> {
-    let (id, tenant) = (d.u64()?, d.text("tenant")?);
-    let tenant = TenantId::new(tenant).ok_or(DecodeError::Text { field: "tenant" })?;
+    let (id, tenant) = (d.u64()?, get_tenant(d)?);
     let selector = d.text("selector")?.to_owned();
     let range = TimeRange::new(TimestampMs(d.i64()?), TimestampMs(d.i64()?));
     let requested = if feature == Feature::DatedDeletions { Some(TimestampMs(d.i64()?)) } else { None };
     let deletion = Deletion { id, tenant, selector, range, requested };
     deletion.check().map_err(|rule| DecodeError::Rule { rule })?;
     Ok(deletion)
+}
+
+pub(crate) fn get_tenant(d: &mut Decoder<'_>) -> Result<TenantId, DecodeError> {
+    TenantId::new(d.text("tenant")?).ok_or(DecodeError::Text { field: "tenant" })
+}
+
+/// Reads a tenant in a layout that the default tenant does not use.
+pub(crate) fn get_named_tenant(d: &mut Decoder<'_>) -> Result<TenantId, DecodeError> {
+    Some(get_tenant(d)?).filter(|tenant| !tenant.is_anonymous()).ok_or(DecodeError::Text { field: "named tenant" })
 }
 
 /// Layout of a group on its own.

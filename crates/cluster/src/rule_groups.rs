@@ -9,13 +9,15 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
+use model::TenantId;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::codec::{DecodeError, Decoder, Encoder};
-use crate::map_codec::get_node_id;
-use crate::{ClusterMap, NodeId, NodeState, Role};
+use crate::map_codec::{get_named_tenant, get_node_id};
+use crate::tenant_share::{Shares, is_within_share};
+use crate::{ClusterMap, NodeId, NodeState, Refusal, Role};
 
-/// Identifies a rule group on all rulers: a hash of its file and name.
+/// Identifies a rule group on all rulers: a hash of its tenant, file and name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct RuleGroupId(pub u64);
 
@@ -79,6 +81,8 @@ pub struct RuleGroups {
     groups: BTreeMap<RuleGroupId, Arc<RuleGroup>>,
     /// Total length of keys and alerts.
     alert_bytes: usize,
+    /// The groups that have alerts of a named tenant, each with the length of its keys and alerts.
+    of_tenants: BTreeMap<RuleGroupId, (TenantId, usize)>,
 }
 
 impl RuleGroups {
@@ -144,6 +148,7 @@ impl RuleGroups {
         self.groups.retain(|id, _| owners.contains_key(id));
         if self.groups.len() != groups {
             has_changed = true;
+            self.of_tenants.retain(|id, _| owners.contains_key(id));
             self.alert_bytes = self.groups.values().map(|group| bytes_of(&group.alerts)).sum();
         }
         for (id, owner) in owners {
@@ -165,13 +170,25 @@ impl RuleGroups {
     }
 
     /// Applies the commits of a ruler, and returns the groups that it does not evaluate any more. A commit that arrives
-    /// twice, or after a later one, has no effect. `None` if the alerts would take too much memory: nothing has changed
-    /// then.
-    pub(crate) fn commit(&mut self, sequence: u64, commits: &[RuleGroupCommit]) -> Option<Vec<RuleGroupId>> {
+    /// twice, or after a later one, has no effect. If the alerts of `tenant` would take too much memory, nothing changes.
+    pub(crate) fn commit(
+        &mut self,
+        sequence: u64,
+        tenant: &TenantId,
+        commits: &[RuleGroupCommit],
+        shares: Shares,
+    ) -> Result<Vec<RuleGroupId>, Refusal> {
         let new = commits.iter().flat_map(|commit| &commit.changes);
         let new_bytes: usize = new.filter_map(|(key, alert)| Some(key.len() + alert.as_ref()?.len())).sum();
-        if new_bytes > 0 && self.alert_bytes + new_bytes > RuleGroups::ALERT_BYTES_MAX {
-            return None;
+        let (what, total, max) = ("bytes of alerts", self.alert_bytes + new_bytes, RuleGroups::ALERT_BYTES_MAX);
+        if new_bytes > 0 && total > max {
+            return Err(Refusal::Limit { what, max });
+        }
+        if new_bytes > 0
+            && shares == Shares::On
+            && !is_within_share(self.alert_bytes_of(tenant) + new_bytes, total, max)
+        {
+            return Err(Refusal::TenantShare { what });
         }
         let mut refused = Vec::new();
         for RuleGroupCommit { group: id, term, evaluated_at, changes } in commits {
@@ -184,6 +201,7 @@ impl RuleGroups {
             }
             let group = Arc::make_mut(group);
             (group.sequence, group.evaluated_at) = (sequence, *evaluated_at);
+            let bytes_before = self.alert_bytes;
             for (key, alert) in changes {
                 let old = match alert {
                     Some(alert) => {
@@ -194,8 +212,44 @@ impl RuleGroups {
                 };
                 self.alert_bytes -= old.map_or(0, |old| key.len() + old.len());
             }
+            if !changes.is_empty() {
+                let known = self.of_tenants.remove(id);
+                if !tenant.is_anonymous() && !group.alerts.is_empty() {
+                    let changed = |(_, bytes)| bytes + self.alert_bytes - bytes_before;
+                    let bytes = known.map_or_else(|| bytes_of(&group.alerts), changed);
+                    self.of_tenants.insert(*id, (tenant.clone(), bytes));
+                }
+            }
         }
-        Some(refused)
+        Ok(refused)
+    }
+
+    fn alert_bytes_of(&self, tenant: &TenantId) -> usize {
+        let named = self.of_tenants.values().filter(|(of, _)| tenant.is_anonymous() || of == tenant);
+        let bytes = named.map(|(_, bytes)| bytes).sum();
+        if tenant.is_anonymous() { self.alert_bytes - bytes } else { bytes }
+    }
+
+    pub(crate) fn has_named_tenants(&self) -> bool {
+        !self.of_tenants.is_empty()
+    }
+
+    /// Encodes whose alerts the groups have.
+    pub(crate) fn encode_tenants(&self, e: &mut Encoder) {
+        e.count(self.of_tenants.len());
+        for (id, (tenant, _)) in &self.of_tenants {
+            e.u64(id.0);
+            e.text(tenant.as_str());
+        }
+    }
+
+    pub(crate) fn decode_tenants(&mut self, d: &mut Decoder<'_>) -> Result<(), DecodeError> {
+        for _ in 0..d.count(11)? {
+            let (id, tenant) = (RuleGroupId(d.u64()?), get_named_tenant(d)?);
+            let group = self.groups.get(&id).ok_or(DecodeError::Rule { rule: "a group with a tenant exists" })?;
+            insert_last(&mut self.of_tenants, id, (tenant, bytes_of(&group.alerts)))?;
+        }
+        Ok(())
     }
 
     pub(crate) fn encode(&self, e: &mut Encoder) {

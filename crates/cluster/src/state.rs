@@ -10,6 +10,7 @@ use model::{PartitionId, TimeRange, TimestampMs};
 
 use crate::codec::{DecodeError, Decoder, Encoder};
 use crate::map::FixedSettings;
+use crate::tenant_share::Shares;
 use crate::{
     ChangeError, ClusterId, ClusterMap, Command, Deletion, Feature, GenerationNumber, Group, GroupId, Hole,
     Incarnation, MapVersion, Node, NodeId, NodeState, Ownership, ProgramVersion, Replica, Role, RuleGroupId,
@@ -89,6 +90,11 @@ pub enum Refusal {
     /// A limit is reached.
     #[error("no more than {max} {what}")]
     Limit { what: &'static str, max: usize },
+    /// The tenant has much more than others can still get.
+    #[error("the tenant has used its share of the {what} that all tenants can have")]
+    TenantShare { what: &'static str },
+    #[error("the tenant may have {max} rule groups (max_rule_groups): delete or join some")]
+    TenantRuleGroups { max: u64 },
     #[error("node {0} is unknown")]
     UnknownNode(NodeId),
     #[error("group {0} is unknown")]
@@ -226,6 +232,11 @@ impl State {
         if has_rules {
             self.rule_groups.encode(&mut e);
             self.stored_rules.encode(&mut e);
+            // No new layout: programs that cannot read this part have refused the map already.
+            if self.map.features.contains(Feature::Tenants) {
+                self.rule_groups.encode_tenants(&mut e);
+                self.stored_rules.encode_tenants(&mut e);
+            }
         }
         e.finish()
     }
@@ -244,8 +255,12 @@ impl State {
         } else if has_rules != (layout == SNAPSHOT_VERSION_WITH_RULES) {
             return Err(DecodeError::Rule { rule: "a snapshot has rules if their feature is enabled" });
         }
-        let rule_groups = if has_rules { RuleGroups::decode(&mut d)? } else { RuleGroups::default() };
-        let stored_rules = if has_rules { StoredRules::decode(&mut d)? } else { StoredRules::default() };
+        let mut rule_groups = if has_rules { RuleGroups::decode(&mut d)? } else { RuleGroups::default() };
+        let mut stored_rules = if has_rules { StoredRules::decode(&mut d)? } else { StoredRules::default() };
+        if has_rules && map.features.contains(Feature::Tenants) {
+            rule_groups.decode_tenants(&mut d)?;
+            stored_rules.decode_tenants(&mut d)?;
+        }
         d.finish()?;
         let state = State { applied, version_offset, map, stored_rules, rule_groups };
         if state.map.version.0 > state.applied.saturating_add(version_offset) {
@@ -295,7 +310,13 @@ impl State {
                 let meant = Replica { node: node.clone(), incarnation: *incarnation };
                 self.record_version(&meant, version)
             }
-            Command::SetRuleGroup { .. } | Command::DeleteRuleGroups { .. } => Ok(None),
+            // Commands of named tenants need both features.
+            Command::SetRuleGroup(_) | Command::DeleteRuleGroups { .. } | Command::CommitRuleGroups { .. }
+                if !self.map.features.contains(Feature::Rules) =>
+            {
+                Err(Refusal::NotEnabled(Feature::Rules))
+            }
+            Command::SetRuleGroup(_) | Command::DeleteRuleGroups { .. } => Ok(None),
             Command::ReportRuleGroups { ruler, .. } | Command::CommitRuleGroups { ruler, .. } => {
                 self.find_node(ruler).map(|_| None)
             }
@@ -315,23 +336,24 @@ impl State {
 
     /// The second part of a legal command that does not change the map.
     fn change_rules(&mut self, index: u64, command: &Command) -> Outcome {
+        let shares = if self.map.features.contains(Feature::Tenants) { Shares::On } else { Shares::Off };
         match command {
-            Command::SetRuleGroup { namespace, name, definition } => {
-                let set = self.stored_rules.set(index, namespace, name, definition);
+            Command::SetRuleGroup(group) => {
+                let set = self.stored_rules.set(index, group, shares);
                 set.map_or_else(Outcome::Refused, |()| Outcome::Unchanged)
             }
-            Command::DeleteRuleGroups { namespace, name } => {
-                self.stored_rules.delete(index, namespace, name.as_deref());
+            Command::DeleteRuleGroups { tenant, namespace, name } => {
+                self.stored_rules.delete(index, tenant, namespace, name.as_deref());
                 Outcome::Unchanged
             }
             Command::ReportRuleGroups { ruler, report } => {
                 self.rule_groups.report(index, &self.map, &ruler.node, report);
                 Outcome::Unchanged
             }
-            Command::CommitRuleGroups { sequence, commits, .. } => match self.rule_groups.commit(*sequence, commits) {
-                Some(refused) => Outcome::Committed { refused },
-                None => Outcome::Refused(Refusal::Limit { what: "bytes of alerts", max: RuleGroups::ALERT_BYTES_MAX }),
-            },
+            Command::CommitRuleGroups { sequence, tenant, commits, .. } => {
+                let committed = self.rule_groups.commit(*sequence, tenant, commits, shares);
+                committed.map_or_else(Outcome::Refused, |refused| Outcome::Committed { refused })
+            }
             _ => Outcome::Unchanged,
         }
     }
@@ -360,6 +382,10 @@ impl State {
         self.map = map.clone();
         self.map.features = map.features.with(Feature::MemberReplacement);
         self.map.groups.iter_mut().for_each(|group| group.renumber(GENERATIONS_SKIPPED));
+        // The new rulers may have rules of tenants already, which snapshots must keep.
+        if self.stored_rules.has_named_tenants() || self.rule_groups.has_named_tenants() {
+            self.map.features = self.map.features.with(Feature::Tenants);
+        }
         if !self.map.features.contains(Feature::Rules) {
             (self.stored_rules, self.rule_groups) = Default::default();
         }

@@ -4,18 +4,45 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use model::TenantId;
+
 use crate::codec::{DecodeError, Decoder, Encoder};
+use crate::map_codec::get_named_tenant;
+use crate::tenant_share::{Shares, is_within_share};
 use crate::{COMMAND_BYTES_MAX, Refusal};
 
 /// A namespace, and the name of a group in it.
 type Key = (String, String);
+
+/// The definitions of one tenant.
+type Groups = BTreeMap<Key, Arc<str>>;
+
+/// A group that a user creates or replaces.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NewRuleGroup {
+    pub tenant: TenantId,
+    pub namespace: String,
+    pub name: String,
+    /// As YAML.
+    pub definition: String,
+    /// `max_rule_groups` of the tenant. It is part of the command, so that concurrent requests cannot exceed it.
+    pub groups_max: Option<u64>,
+}
+
+impl NewRuleGroup {
+    /// Whether programs without tenants cannot read the command.
+    pub(crate) fn needs_tenants(&self) -> bool {
+        !self.tenant.is_anonymous() || self.groups_max.is_some()
+    }
+}
 
 /// All rule groups that users have created. Clones share the definitions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StoredRules {
     /// The index of the command that last changed a group.
     version: u64,
-    groups: BTreeMap<Key, Arc<str>>,
+    /// Only tenants that have groups.
+    tenants: BTreeMap<TenantId, Groups>,
 }
 
 impl StoredRules {
@@ -32,69 +59,132 @@ impl StoredRules {
         self.version
     }
 
-    /// The groups by namespace and name: each with its definition, which is YAML.
-    pub fn groups(&self) -> impl ExactSizeIterator<Item = (&str, &str, &str)> {
-        self.groups.iter().map(|((namespace, name), definition)| (&**namespace, &**name, &**definition))
+    /// The tenants that have groups, in ascending order.
+    pub fn tenants(&self) -> impl Iterator<Item = &TenantId> {
+        self.tenants.keys()
+    }
+
+    /// The groups of a tenant by namespace and name: each with its definition, which is YAML.
+    pub fn groups(&self, tenant: &TenantId) -> impl Iterator<Item = (&str, &str, &str)> + use<'_> {
+        let groups = self.tenants.get(tenant).into_iter().flatten();
+        groups.map(|((namespace, name), definition)| (&**namespace, &**name, &**definition))
     }
 
     /// The definition of a group.
-    pub fn group(&self, namespace: &str, name: &str) -> Option<&str> {
-        self.groups.get(&(namespace.to_owned(), name.to_owned())).map(|definition| &**definition)
+    pub fn group(&self, tenant: &TenantId, namespace: &str, name: &str) -> Option<&str> {
+        self.tenants.get(tenant)?.get(&(namespace.to_owned(), name.to_owned())).map(|definition| &**definition)
     }
 
     /// Creates or replaces a group. `index` is that of the command.
-    pub(crate) fn set(&mut self, index: u64, namespace: &str, name: &str, definition: &str) -> Result<(), Refusal> {
-        let old = self.group(namespace, name);
+    pub(crate) fn set(&mut self, index: u64, group: &NewRuleGroup, shares: Shares) -> Result<(), Refusal> {
+        let NewRuleGroup { tenant, namespace, name, definition, groups_max } = group;
+        let (old, own) = (self.group(tenant, namespace, name), self.tenants.get(tenant));
         if old == Some(definition) {
             return Ok(());
         }
-        if old.is_none() && self.groups.len() >= StoredRules::GROUPS_MAX {
-            return Err(Refusal::Limit { what: "stored rule groups", max: StoredRules::GROUPS_MAX });
+        let check = |what, own, total, max| {
+            if total > max {
+                return Err(Refusal::Limit { what, max });
+            }
+            let is_allowed = shares == Shares::Off || is_within_share(own, total, max);
+            if is_allowed { Ok(()) } else { Err(Refusal::TenantShare { what }) }
+        };
+        if old.is_none() {
+            let (own, total) = (own.map_or(0, Groups::len), self.tenants.values().map(Groups::len).sum::<usize>());
+            if let Some(max) = groups_max.filter(|max| own as u64 >= *max) {
+                return Err(Refusal::TenantRuleGroups { max });
+            }
+            check("stored rule groups", own + 1, total + 1, StoredRules::GROUPS_MAX)?;
         }
-        let others = self.groups.values().map(|definition| definition.len()).sum::<usize>() - old.map_or(0, str::len);
-        if others + definition.len() > StoredRules::BYTES_MAX {
-            return Err(Refusal::Limit { what: "bytes of stored rule groups", max: StoredRules::BYTES_MAX });
+        let growth = definition.len().saturating_sub(old.map_or(0, str::len));
+        if growth > 0 {
+            let bytes = |groups: &Groups| groups.values().map(|definition| definition.len()).sum::<usize>();
+            let (own, total) = (own.map_or(0, bytes), self.tenants.values().map(bytes).sum::<usize>());
+            check("bytes of stored rule groups", own + growth, total + growth, StoredRules::BYTES_MAX)?;
         }
-        self.groups.insert((namespace.to_owned(), name.to_owned()), definition.into());
+        let key = (namespace.clone(), name.clone());
+        self.tenants.entry(tenant.clone()).or_default().insert(key, definition.as_str().into());
         self.version = index;
         Ok(())
     }
 
     /// Deletes a group, or all groups of a namespace.
-    pub(crate) fn delete(&mut self, index: u64, namespace: &str, name: Option<&str>) {
-        let count = self.groups.len();
-        self.groups.retain(|(of, own), _| of != namespace || name.is_some_and(|name| name != own));
-        if self.groups.len() != count {
+    pub(crate) fn delete(&mut self, index: u64, tenant: &TenantId, namespace: &str, name: Option<&str>) {
+        let Some(groups) = self.tenants.get_mut(tenant) else { return };
+        let count = groups.len();
+        groups.retain(|(of, own), _| of != namespace || name.is_some_and(|name| name != own));
+        if groups.len() != count {
             self.version = index;
+        }
+        if groups.is_empty() {
+            self.tenants.remove(tenant);
         }
     }
 
+    pub(crate) fn has_named_tenants(&self) -> bool {
+        self.tenants().any(|tenant| !tenant.is_anonymous())
+    }
+
+    /// Encodes the groups of the default tenant.
     pub(crate) fn encode(&self, e: &mut Encoder) {
         e.u64(self.version);
-        e.count(self.groups.len());
-        for ((namespace, name), definition) in &self.groups {
-            e.text(namespace);
-            e.text(name);
-            e.text(definition);
-        }
+        put_groups(e, self.tenants.get(&TenantId::anonymous()).unwrap_or(&Groups::new()));
     }
 
     pub(crate) fn decode(d: &mut Decoder<'_>) -> Result<StoredRules, DecodeError> {
-        let (version, count) = (d.u64()?, d.count(6)?);
-        let mut groups: BTreeMap<Key, Arc<str>> = BTreeMap::new();
-        for _ in 0..count {
-            let key = (get_name(d)?, get_name(d)?);
-            if groups.last_key_value().is_some_and(|(last, _)| *last >= key) {
-                return Err(DecodeError::Rule { rule: "stored rule groups are in ascending order" });
-            }
-            groups.insert(key, get_definition(d)?.into());
+        let (version, groups) = (d.u64()?, get_groups(d)?);
+        let tenants = (!groups.is_empty()).then(|| (TenantId::anonymous(), groups));
+        Ok(StoredRules { version, tenants: tenants.into_iter().collect() })
+    }
+
+    /// Encodes the groups of all other tenants.
+    pub(crate) fn encode_tenants(&self, e: &mut Encoder) {
+        let named = || self.tenants.iter().filter(|(tenant, _)| !tenant.is_anonymous());
+        e.count(named().count());
+        for (tenant, groups) in named() {
+            e.text(tenant.as_str());
+            put_groups(e, groups);
         }
-        Ok(StoredRules { version, groups })
+    }
+
+    pub(crate) fn decode_tenants(&mut self, d: &mut Decoder<'_>) -> Result<(), DecodeError> {
+        let mut last = None;
+        for _ in 0..d.count(7)? {
+            let (tenant, groups) = (get_named_tenant(d)?, get_groups(d)?);
+            if groups.is_empty() || last.replace(tenant.clone()).is_some_and(|last| last >= tenant) {
+                return Err(DecodeError::Rule { rule: "tenants have stored rule groups, and are in ascending order" });
+            }
+            self.tenants.insert(tenant, groups);
+        }
+        Ok(())
     }
 }
 
-/// A command has a namespace, a name and a definition, each after its length.
-const _: () = assert!(2 * StoredRules::NAME_BYTES_MAX + StoredRules::GROUP_BYTES_MAX + 64 < COMMAND_BYTES_MAX);
+fn put_groups(e: &mut Encoder, groups: &Groups) {
+    e.count(groups.len());
+    for ((namespace, name), definition) in groups {
+        e.text(namespace);
+        e.text(name);
+        e.text(definition);
+    }
+}
+
+fn get_groups(d: &mut Decoder<'_>) -> Result<Groups, DecodeError> {
+    let mut groups = Groups::new();
+    for _ in 0..d.count(6)? {
+        let key = (get_name(d)?, get_name(d)?);
+        if groups.last_key_value().is_some_and(|(last, _)| *last >= key) {
+            return Err(DecodeError::Rule { rule: "stored rule groups are in ascending order" });
+        }
+        groups.insert(key, get_definition(d)?.into());
+    }
+    Ok(groups)
+}
+
+/// A command has a tenant, a namespace, a name and a definition, each after its length.
+const _: () = assert!(
+    TenantId::BYTES_MAX + 2 * StoredRules::NAME_BYTES_MAX + StoredRules::GROUP_BYTES_MAX + 64 < COMMAND_BYTES_MAX
+);
 
 /// Reads a namespace or the name of a group.
 pub(crate) fn get_name(d: &mut Decoder<'_>) -> Result<String, DecodeError> {
@@ -114,28 +204,65 @@ fn get_text(d: &mut Decoder<'_>, field: &'static str, bytes_max: usize) -> Resul
 mod tests {
     use super::*;
 
+    fn group(tenant: &str, namespace: &str, name: &str, definition: &str) -> NewRuleGroup {
+        let [namespace, name, definition] = [namespace, name, definition].map(str::to_owned);
+        NewRuleGroup { tenant: TenantId::new(tenant).unwrap(), namespace, name, definition, groups_max: None }
+    }
+
+    #[test]
+    fn tenants_have_their_own_groups_and_a_limit() {
+        let (mut rules, [a, b]) = (StoredRules::default(), ["a", "b"].map(|name| TenantId::new(name).unwrap()));
+        let of_a = |name, definition| NewRuleGroup { groups_max: Some(1), ..group("a", "n", name, definition) };
+        rules.set(1, &group("b", "n", "x", "of b"), Shares::On).unwrap();
+        rules.set(2, &of_a("x", "first"), Shares::On).unwrap();
+        rules.set(3, &of_a("x", "of a"), Shares::On).unwrap();
+        assert_eq!(rules.set(4, &of_a("y", "more"), Shares::On), Err(Refusal::TenantRuleGroups { max: 1 }));
+        assert_eq!((rules.group(&a, "n", "x"), rules.group(&b, "n", "x")), (Some("of a"), Some("of b")));
+        rules.delete(5, &a, "n", None);
+        assert_eq!(Vec::from_iter(rules.tenants()), [&b]);
+    }
+
+    #[test]
+    fn a_tenant_leaves_room_for_the_stored_groups_of_others() {
+        let fill = |definition: &str| {
+            let mut rules = StoredRules::default();
+            ["a", "anonymous", "c"].map(|tenant| {
+                (0..).find(|n| rules.set(1, &group(tenant, "n", &n.to_string(), definition), Shares::On).is_err())
+            })
+        };
+        assert_eq!(fill("s"), [1500, 375, 93].map(Some));
+        assert_eq!(fill(&"l".repeat(StoredRules::GROUP_BYTES_MAX)), [104, 26, 7].map(Some));
+    }
+
     #[test]
     fn groups_are_replaced_deleted_and_limited() {
-        let mut rules = StoredRules::default();
+        let (mut rules, tenant) = (StoredRules::default(), &TenantId::anonymous());
         for (index, namespace, name) in [(1, "a", "x"), (2, "a", "y"), (3, "b", "x")] {
-            rules.set(index, namespace, name, "first").unwrap();
+            rules.set(index, &group("anonymous", namespace, name, "first"), Shares::Off).unwrap();
         }
-        rules.set(4, "a", "x", "first").unwrap();
+        rules.set(4, &group("anonymous", "a", "x", "first"), Shares::Off).unwrap();
         assert_eq!(rules.version(), 3, "nothing has changed");
-        rules.set(5, "a", "x", "second").unwrap();
-        assert_eq!((rules.version(), rules.group("a", "x"), rules.group("a", "z")), (5, Some("second"), None));
-        rules.delete(6, "a", Some("y"));
-        rules.delete(7, "c", None);
-        assert_eq!((rules.version(), rules.groups().len()), (6, 2));
-        rules.delete(8, "a", None);
-        assert_eq!(rules.groups().collect::<Vec<_>>(), [("b", "x", "first")]);
+        rules.set(5, &group("anonymous", "a", "x", "second"), Shares::Off).unwrap();
+        assert_eq!(
+            (rules.version(), rules.group(tenant, "a", "x"), rules.group(tenant, "a", "z")),
+            (5, Some("second"), None)
+        );
+        rules.delete(6, tenant, "a", Some("y"));
+        rules.delete(7, tenant, "c", None);
+        assert_eq!((rules.version(), rules.groups(tenant).count()), (6, 2));
+        rules.delete(8, tenant, "a", None);
+        assert_eq!(rules.groups(tenant).collect::<Vec<_>>(), [("b", "x", "first")]);
 
         let long = "l".repeat(StoredRules::GROUP_BYTES_MAX);
-        let full = (0..).find(|n| rules.set(9, "many", &n.to_string(), &long).is_err()).unwrap();
+        let full = (0..)
+            .find(|n| rules.set(9, &group("anonymous", "many", &n.to_string(), &long), Shares::Off).is_err())
+            .unwrap();
         assert_eq!(full, (StoredRules::BYTES_MAX - 5) / StoredRules::GROUP_BYTES_MAX);
-        rules.set(9, "many", "0", &long[1..]).unwrap();
-        rules.delete(9, "many", None);
-        let full = (0..).find(|n| rules.set(9, "many", &n.to_string(), "s").is_err()).unwrap();
+        rules.set(9, &group("anonymous", "many", "0", &long[1..]), Shares::Off).unwrap();
+        rules.delete(9, tenant, "many", None);
+        let full = (0..)
+            .find(|n| rules.set(9, &group("anonymous", "many", &n.to_string(), "s"), Shares::Off).is_err())
+            .unwrap();
         assert_eq!(full + 1, StoredRules::GROUPS_MAX);
     }
 }

@@ -135,4 +135,17 @@ impl TenantsFile {
     pub fn name<'a>(&'a self, tenant: &'a TenantId) -> &'a str {
         self.default_tenant.as_ref().filter(|_| tenant.is_anonymous()).unwrap_or(tenant).as_str()
     }
+
+    /// Whether the rules of a tenant are evaluated, and their alerts sent.
+    pub fn runs(&self, tenant: &TenantId) -> bool {
+        match tenant.is_anonymous() {
+            true => self.pause != Some(Pause::FileMissing),
+            false => self.enabled && self.tenants.contains_key(tenant),
+        }
+    }
+
+    /// The tenants whose scrape jobs and rule files are not the default tenant's, although they may not run yet.
+    pub fn owners(&self) -> impl Iterator<Item = (&TenantId, &Tenant)> {
+        self.tenants.iter().filter(|_| self.enabled || self.pause.is_some())
+    }
 }

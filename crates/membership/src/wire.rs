@@ -92,7 +92,7 @@ pub fn decode_report(node: &Replica, bytes: &[u8]) -> Result<Command, Status> {
         Command::ReportFilled { replica, .. } if replica == node => Ok(command),
         Command::RecordHole(_) | Command::DeleteSeries(_) | Command::ForgetDeletions { .. } => Ok(command),
         // Users of a ruler's API change rules.
-        Command::SetRuleGroup { .. } | Command::DeleteRuleGroups { .. } => Ok(command),
+        Command::SetRuleGroup(_) | Command::DeleteRuleGroups { .. } => Ok(command),
         Command::ReportRuleGroups { ruler, .. } | Command::CommitRuleGroups { ruler, .. } if ruler == node => {
             Ok(command)
         }
@@ -144,8 +144,12 @@ mod tests {
         };
         assert!(decode_report(&own, &filled(&own).encode()).is_ok());
         assert_eq!(decode_report(&own, &filled(&other).encode()).unwrap_err().code(), tonic::Code::PermissionDenied);
-        let evaluated =
-            |ruler: &Replica| Command::CommitRuleGroups { ruler: ruler.clone(), sequence: 1, commits: Vec::new() };
+        let evaluated = |ruler: &Replica| Command::CommitRuleGroups {
+            ruler: ruler.clone(),
+            sequence: 1,
+            tenant: model::TenantId::anonymous(),
+            commits: Vec::new(),
+        };
         assert!(decode_report(&own, &evaluated(&own).encode()).is_ok());
         assert_eq!(decode_report(&own, &evaluated(&other).encode()).unwrap_err().code(), tonic::Code::PermissionDenied);
         assert_eq!(decode_report(&own, b"\x01nonsense").unwrap_err().code(), tonic::Code::InvalidArgument);

@@ -11,7 +11,7 @@ use tracing::{debug, error, warn};
 
 use crate::message::{Message, body};
 use crate::metrics::AlertmanagerMetrics;
-use crate::queue::Queue;
+use crate::tenant_queues::{BurstBudget, Sender, TenantQueues};
 use crate::transport::Post;
 
 /// Maximum time for sending queued alerts after an Alertmanager was removed or the process was stopped.
@@ -30,7 +30,7 @@ pub struct Failure {
 
 /// The queue, and what went wrong with it. The lock is held only briefly, and never across an await.
 struct Outbox {
-    queue: Queue<Message>,
+    queue: TenantQueues<Message>,
     last_error: Option<String>,
     overflowed_at: Option<Instant>,
 }
@@ -42,6 +42,7 @@ pub(crate) struct Settings {
     pub(crate) timeout: Duration,
     pub(crate) queue_capacity: usize,
     pub(crate) burst_max: usize,
+    pub(crate) burst_budget: BurstBudget,
     pub(crate) batch_size: usize,
     pub(crate) metrics: Arc<AlertmanagerMetrics>,
 }
@@ -59,7 +60,7 @@ pub(crate) struct Alertmanager {
 impl Alertmanager {
     /// Starts the task. Must be called within a Tokio runtime.
     pub(crate) fn start(settings: Settings) -> Alertmanager {
-        let queue = Queue::new(settings.queue_capacity, settings.burst_max);
+        let queue = TenantQueues::new(settings.queue_capacity, settings.burst_max, settings.burst_budget.clone());
         let outbox = Arc::new(Mutex::new(Outbox { queue, last_error: None, overflowed_at: None }));
         let (url, metrics) = (settings.url.clone(), Arc::clone(&settings.metrics));
         let (changes, changed) = watch::channel(0);
@@ -73,10 +74,10 @@ impl Alertmanager {
     }
 
     /// Adds alerts to the queue, without waiting.
-    pub(crate) fn send(&self, messages: Vec<Message>) {
+    pub(crate) fn send(&self, sender: Sender, messages: Vec<Message>) {
         let (length, dropped) = {
             let (mut outbox, now) = (self.outbox.lock(), Instant::now());
-            let dropped = outbox.queue.push(messages.into_iter(), now);
+            let dropped = outbox.queue.push(sender, messages, now);
             if dropped > 0 {
                 outbox.overflowed_at = Some(now);
             }
@@ -98,7 +99,7 @@ impl Alertmanager {
 
     /// Drops all queued alerts.
     pub(crate) fn clear(&self) {
-        self.outbox.lock().queue.take(usize::MAX);
+        self.outbox.lock().queue.clear();
     }
 
     /// Sends queued alerts for at most [`DRAIN_TIME_MAX`] and ends the task.
@@ -141,11 +142,9 @@ impl Sending {
             metrics.queued(queue.len(), 0);
             batch
         };
-        if batch.is_empty() {
-            return false;
-        }
+        let Some((sender, batch)) = batch else { return false };
         let started = Instant::now();
-        let sent = tokio::time::timeout(*timeout, post.post(url.clone(), Bytes::from(body(&batch)))).await;
+        let sent = tokio::time::timeout(*timeout, post.post(url.clone(), sender, Bytes::from(body(&batch)))).await;
         let took = started.elapsed();
         let sent = sent.unwrap_or_else(|_| Err(format!("no answer within {timeout:?}")));
         self.outbox.lock().last_error = sent.clone().err();

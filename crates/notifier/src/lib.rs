@@ -4,6 +4,8 @@
 //! Each Alertmanager has a task that sends the alerts in its queue ([`alertmanager`]), so a slow one does not delay the
 //! others. The mechanisms that discover targets for scraping also discover Alertmanagers ([`target`]).
 //!
+//! A tenant may have Alertmanagers of its own. At those that tenants share, they take turns ([`tenant_queues`]).
+//!
 //! Failed requests are not retried, because rules send an alert repeatedly while it fires and for some time afterwards.
 
 mod alertmanager;
@@ -12,6 +14,7 @@ mod metrics;
 mod notifier;
 mod queue;
 mod target;
+mod tenant_queues;
 mod transport;
 
 pub use alertmanager::Failure;

@@ -4,8 +4,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use model::TenantId;
 use parking_lot::Mutex;
-use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -15,11 +15,8 @@ use prometheus_client::registry::Registry;
 /// Upper bounds of the latency buckets, in seconds.
 const LATENCY_BOUNDS: [f64; 6] = [0.01, 0.1, 0.5, 1.0, 5.0, 10.0];
 
-#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-struct AlertmanagerLabel {
-    /// The URL that receives alerts.
-    alertmanager: String,
-}
+/// `alertmanager`, the URL that receives alerts, and `tenant` if it is one of a named tenant.
+type AlertmanagerLabel = Vec<(&'static str, String)>;
 
 /// The metrics of all Alertmanagers. Clones share them.
 #[derive(Clone, Debug)]
@@ -79,9 +76,10 @@ impl NotifierMetrics {
         r.register("prometheus_notifications_alertmanagers_discovered", help, self.discovered.clone());
     }
 
-    /// The metrics of the Alertmanager at `url`. Calls with the same URL share the metrics.
-    pub(crate) fn of(&self, url: &str) -> AlertmanagerMetrics {
-        let label = AlertmanagerLabel { alertmanager: url.to_owned() };
+    /// The metrics of the Alertmanager at `url`. Calls with the same URL and owner share the metrics.
+    pub(crate) fn of(&self, url: &str, owner: Option<&TenantId>) -> AlertmanagerMetrics {
+        let mut label = vec![("alertmanager", url.to_owned())];
+        label.extend(owner.filter(|owner| !owner.is_anonymous()).map(|owner| ("tenant", owner.to_string())));
         *self.users.lock().entry(label.clone()).or_default() += 1;
         self.discovered.inc();
         AlertmanagerMetrics {

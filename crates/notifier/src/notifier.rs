@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use config::tenants::TenantsFile;
 use config::{AlertingConfig, AlertmanagerConfig};
 use discovery::{Discovery, TargetGroups};
 use futures::stream::{FuturesUnordered, StreamExt};
 use httpclient::UnsupportedOption;
-use model::{Labels, LabelsBuilder};
+use model::{Labels, LabelsBuilder, TenantId};
 use parking_lot::Mutex;
 use relabel::{Rule, Verdict};
 use rules::Notification;
@@ -18,7 +19,11 @@ use crate::alertmanager::{Alertmanager, Failure, Settings};
 use crate::message::Message;
 use crate::metrics::NotifierMetrics;
 use crate::target;
-use crate::transport::{Post, Transport};
+use crate::tenant_queues::{BurstBudget, Sender};
+use crate::transport::{Post, TENANT_HEADER, Transport};
+
+/// Names the tenant of an alert at Alertmanagers that tenants share.
+const TENANT_LABEL: &str = "__tenant_id__";
 
 /// Settings from flags.
 #[derive(Clone, Copy, Debug)]
@@ -69,6 +74,8 @@ pub struct Notifier {
     transport: Arc<dyn Transport>,
     discovery: discovery::Dependencies,
     metrics: NotifierMetrics,
+    /// Shared by the Alertmanagers of all tenants, so that their number does not multiply `burst_max`.
+    tenants_burst: BurstBudget,
     state: Mutex<State>,
 }
 
@@ -77,7 +84,11 @@ pub struct Notifier {
 struct State {
     external_labels: Labels,
     alert_rules: Vec<Rule>,
+    /// Of `prometheus.yml`.
     sets: Vec<Arc<Set>>,
+    tenants: Arc<TenantsFile>,
+    /// The tenants that have Alertmanagers of their own.
+    tenant_sets: BTreeMap<TenantId, Vec<Arc<Set>>>,
 }
 
 /// A checked configuration, for [`Notifier::commit`]. Dropping it changes nothing.
@@ -124,7 +135,14 @@ impl Notifier {
         metrics: NotifierMetrics,
     ) -> Notifier {
         metrics.queue_capacity.set(i64::try_from(options.queue_capacity).unwrap_or(i64::MAX));
-        Notifier { options, transport, discovery, metrics, state: Mutex::default() }
+        Notifier {
+            options,
+            transport,
+            discovery,
+            metrics,
+            tenants_burst: BurstBudget::default(),
+            state: Mutex::default(),
+        }
     }
 
     /// Applies a configuration, as [`Notifier::prepare`] and [`Notifier::commit`] do.
@@ -137,20 +155,31 @@ impl Notifier {
     /// called within a Tokio runtime.
     pub fn prepare(&self, config: &AlertingConfig, external_labels: Labels) -> Result<Prepared, RefusedAlerting> {
         let alert_rules = relabel::compile(&config.alert_relabel_configs).map_err(RefusedAlerting::Relabel)?;
-        let mut old = self.state.lock().sets.clone();
-        let mut entries = Vec::with_capacity(config.alertmanagers.len());
-        for (index, entry) in config.alertmanagers.iter().enumerate() {
+        let old = self.state.lock().sets.clone();
+        Ok(Prepared { external_labels, alert_rules, entries: self.prepare_entries(None, &config.alertmanagers, old)? })
+    }
+
+    /// `owner` is `None` for the entries of `prometheus.yml`.
+    fn prepare_entries(
+        &self,
+        owner: Option<&TenantId>,
+        configs: &[AlertmanagerConfig],
+        mut old: Vec<Arc<Set>>,
+    ) -> Result<Vec<PreparedEntry>, RefusedAlerting> {
+        let mut entries = Vec::with_capacity(configs.len());
+        for (index, entry) in configs.iter().enumerate() {
             let same = old.iter().position(|set| set.config == *entry);
             entries.push(match same {
                 Some(at) => PreparedEntry::Unchanged(old.remove(at)),
-                None => PreparedEntry::New(Box::new(self.prepare_entry(entry, index + 1, &old)?)),
+                None => PreparedEntry::New(Box::new(self.prepare_entry(owner, entry, index + 1, &old)?)),
             });
         }
-        Ok(Prepared { external_labels, alert_rules, entries })
+        Ok(entries)
     }
 
     fn prepare_entry(
         &self,
+        owner: Option<&TenantId>,
         config: &AlertmanagerConfig,
         entry: usize,
         old: &[Arc<Set>],
@@ -159,13 +188,14 @@ impl Notifier {
         let post = self.transport.open(config).map_err(refused)?;
         let before = old.get(entry - 1).map(|set| &set.discovery);
         // As Prometheus names it in metrics.
-        let dependencies =
-            discovery::Dependencies { config: format!("config-{}", entry - 1), ..self.discovery.clone() };
+        let name = format!("{}config-{}", owner.map(|owner| format!("{owner}/")).unwrap_or_default(), entry - 1);
+        let dependencies = discovery::Dependencies { config: name, ..self.discovery.clone() };
         let discovery = Discovery::start(&config.service_discoveries, &dependencies, before).map_err(refused)?;
         let following = Following {
             config: config.clone(),
             rules: relabel::compile(&config.relabel_configs).map_err(RefusedAlerting::Relabel)?,
             post,
+            owner: owner.map(|owner| (owner.clone(), self.tenants_burst.clone())),
             options: self.options,
             metrics: self.metrics.clone(),
             found: Arc::default(),
@@ -179,25 +209,56 @@ impl Notifier {
     /// and end.
     pub fn commit(&self, prepared: Prepared) {
         let Prepared { external_labels, alert_rules, entries } = prepared;
-        let sets: Vec<Arc<Set>> = entries
-            .into_iter()
-            .map(|entry| match entry {
-                PreparedEntry::Unchanged(set) => set,
-                PreparedEntry::New(new) => Arc::new(new.start()),
-            })
-            .collect();
-        let before =
-            std::mem::replace(&mut *self.state.lock(), State { external_labels, alert_rules, sets: sets.clone() });
-        // The tasks of removed Alertmanagers send their queued alerts and end.
-        let removed = before.sets.iter().filter(|set| !sets.iter().any(|kept| Arc::ptr_eq(kept, set)));
-        removed.for_each(|set| drop(set.end()));
+        let sets = start(entries);
+        let before = {
+            let mut state = self.state.lock();
+            (state.external_labels, state.alert_rules) = (external_labels, alert_rules);
+            std::mem::replace(&mut state.sets, sets.clone())
+        };
+        end_removed(&before, &sets);
     }
 
-    /// Relabels alerts and queues them for all Alertmanagers, without waiting.
+    /// Applies the settings of tenants. Must be called within a Tokio runtime, one call at a time. Returns the tenants
+    /// whose `alertmanagers` are refused. They keep their previous ones, and never get those of `prometheus.yml`.
+    pub fn set_tenants(&self, tenants: Arc<TenantsFile>) -> Vec<(TenantId, RefusedAlerting)> {
+        let (before, mut refused) = (self.state.lock().tenant_sets.clone(), Vec::new());
+        let mut tenant_sets = BTreeMap::new();
+        for (id, tenant) in tenants.tenants.iter().filter(|(_, of)| tenants.enabled && !of.alertmanagers.is_empty()) {
+            let old = before.get(id).cloned().unwrap_or_default();
+            let sets = self.prepare_entries(Some(id), &tenant.alertmanagers, old.clone()).map(start);
+            tenant_sets.insert(id.clone(), sets.map_err(|error| refused.push((id.clone(), error))).unwrap_or(old));
+        }
+        let mut state = self.state.lock();
+        (state.tenants, state.tenant_sets) = (tenants, tenant_sets);
+        for (id, sets) in &before {
+            end_removed(sets, state.tenant_sets.get(id).map_or(&[], Vec::as_slice));
+        }
+        refused
+    }
+
+    /// Relabels the operator's alerts and queues them for the Alertmanagers of `prometheus.yml`, without waiting.
     pub fn send(&self, alerts: Vec<Notification>) {
+        Notifier::queue(&self.state.lock(), &TenantId::anonymous(), alerts, None);
+    }
+
+    /// The same for the alerts of a tenant's rules.
+    pub fn send_as(&self, tenant: &TenantId, alerts: Vec<Notification>) {
         let state = self.state.lock();
+        // The last evaluation of a tenant may end after it was removed.
+        if state.tenants.runs(tenant) {
+            Notifier::queue(&state, tenant, alerts, state.tenant_sets.get(tenant));
+        }
+    }
+
+    /// `own_sets` replace the Alertmanagers of `prometheus.yml`.
+    fn queue(state: &State, tenant: &TenantId, alerts: Vec<Notification>, own_sets: Option<&Vec<Arc<Set>>>) {
+        let is_enabled = state.tenants.enabled;
         let alerts = alerts.into_iter().filter_map(|alert| {
             let mut labels = LabelsBuilder::from_labels(&alert.labels);
+            // Most Alertmanagers ignore the header. Without the label, one tenant could end the alerts of another.
+            if is_enabled && own_sets.is_none() {
+                labels.set(TENANT_LABEL, if tenant.is_anonymous() { "" } else { tenant.as_str() });
+            }
             for external in &state.external_labels {
                 if labels.get(external.name).is_empty() {
                     labels.set(external.name, external.value);
@@ -206,7 +267,8 @@ impl Notifier {
             relabelled(&state.alert_rules, labels, Arc::new(alert))
         });
         let alerts: Vec<Message> = alerts.collect();
-        for set in &state.sets {
+        let name: Sender = is_enabled.then(|| TenantId::new(state.tenants.name(tenant))).flatten();
+        for set in own_sets.unwrap_or(&state.sets) {
             let of_set = alerts.iter().filter_map(|message| {
                 let labels = LabelsBuilder::from_labels(&message.labels);
                 relabelled(&set.alert_rules, labels, Arc::clone(&message.alert))
@@ -215,26 +277,31 @@ impl Notifier {
             if of_set.is_empty() {
                 continue;
             }
+            let keeps_header = set.has_tenant_header() && (own_sets.is_some() || tenant.is_anonymous());
             for alertmanager in set.found.lock().by_url.values() {
-                alertmanager.send(of_set.clone());
+                alertmanager.send(name.clone().filter(|_| !keeps_header), of_set.clone());
             }
         }
     }
 
-    /// All Alertmanagers, by entry and URL. One that several entries discover is listed several times.
-    pub fn alertmanagers(&self) -> Alertmanagers {
-        let mut all = Alertmanagers::default();
-        for set in &self.state.lock().sets {
+    /// The Alertmanagers of a tenant, by entry and URL. One that several entries discover is listed several times.
+    pub fn alertmanagers(&self, tenant: &TenantId) -> Alertmanagers {
+        let (mut all, state) = (Alertmanagers::default(), self.state.lock());
+        let own_sets = state.tenant_sets.get(tenant);
+        for set in own_sets.unwrap_or(&state.sets).iter().filter(|_| state.tenants.runs(tenant)) {
             let found = set.found.lock();
             all.active.extend(found.by_url.keys().cloned());
-            all.dropped.extend(found.dropped.iter().cloned());
+            // What the operator's discovery drops may be any address of the cluster.
+            if own_sets.is_some() || tenant.is_anonymous() {
+                all.dropped.extend(found.dropped.iter().cloned());
+            }
         }
         all
     }
 
     /// The Alertmanagers whose last request failed, or whose queue has dropped alerts lately.
     pub fn failures(&self) -> Vec<Failure> {
-        let sets = self.state.lock().sets.clone();
+        let sets = self.state.lock().all_sets();
         let of_set =
             |set: &Arc<Set>| Vec::from_iter(set.found.lock().by_url.values().filter_map(Alertmanager::failure));
         sets.iter().flat_map(of_set).collect()
@@ -243,7 +310,7 @@ impl Notifier {
     /// Stops all Alertmanagers, after they have sent their queued alerts if [`Options::drains_on_stop`] is set. This
     /// takes as long as the slowest of them, which is limited.
     pub async fn stop(&self) {
-        let sets = std::mem::take(&mut self.state.lock().sets);
+        let sets = std::mem::take(&mut *self.state.lock()).all_sets();
         let mut stopping = FuturesUnordered::new();
         for alertmanager in sets.iter().flat_map(|set| set.end()) {
             if !self.options.drains_on_stop {
@@ -253,6 +320,26 @@ impl Notifier {
         }
         while stopping.next().await.is_some() {}
     }
+}
+
+impl State {
+    fn all_sets(&self) -> Vec<Arc<Set>> {
+        self.sets.iter().chain(self.tenant_sets.values().flatten()).cloned().collect()
+    }
+}
+
+fn start(entries: Vec<PreparedEntry>) -> Vec<Arc<Set>> {
+    let start = |entry| match entry {
+        PreparedEntry::Unchanged(set) => set,
+        PreparedEntry::New(new) => Arc::new(new.start()),
+    };
+    entries.into_iter().map(start).collect()
+}
+
+/// The tasks of removed Alertmanagers send their queued alerts and end.
+fn end_removed(before: &[Arc<Set>], now: &[Arc<Set>]) {
+    let removed = before.iter().filter(|set| !now.iter().any(|kept| Arc::ptr_eq(kept, set)));
+    removed.for_each(|set| drop(set.end()));
 }
 
 impl NewEntry {
@@ -266,6 +353,10 @@ impl NewEntry {
 }
 
 impl Set {
+    fn has_tenant_header(&self) -> bool {
+        self.config.http_client.headers.keys().any(|name| name.eq_ignore_ascii_case(TENANT_HEADER))
+    }
+
     /// Stops discovery and returns the Alertmanagers.
     fn end(&self) -> Vec<Alertmanager> {
         self.following.abort();
@@ -278,6 +369,8 @@ struct Following {
     config: AlertmanagerConfig,
     rules: Vec<Rule>,
     post: Arc<dyn Post>,
+    /// `None` for an entry of `prometheus.yml`, whose Alertmanagers each have their own allowance for bursts.
+    owner: Option<(TenantId, BurstBudget)>,
     options: Options,
     metrics: NotifierMetrics,
     found: Arc<Mutex<AlertmanagerSet>>,
@@ -304,8 +397,9 @@ impl Following {
                     timeout: self.config.timeout.to_std(),
                     queue_capacity: self.options.queue_capacity,
                     burst_max: self.options.burst_max,
+                    burst_budget: self.owner.as_ref().map(|(_, budget)| budget.clone()).unwrap_or_default(),
                     batch_size: self.options.batch_size,
-                    metrics: Arc::new(self.metrics.of(url)),
+                    metrics: Arc::new(self.metrics.of(url, self.owner.as_ref().map(|(tenant, _)| tenant))),
                 })
             });
         }
@@ -317,3 +411,6 @@ impl Following {
 fn relabelled(rules: &[Rule], mut labels: LabelsBuilder, alert: Arc<Notification>) -> Option<Message> {
     (relabel::process(rules, &mut labels) == Verdict::Keep).then(|| Message { labels: labels.build(), alert })
 }
+
+#[cfg(test)]
+mod tests;

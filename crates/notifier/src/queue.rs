@@ -40,11 +40,11 @@ impl<T> Queue<T> {
     /// Removes and returns the oldest items, at most `count`.
     pub(crate) fn take(&mut self, count: usize) -> Vec<T> {
         let count = count.min(self.items.len());
-        let taken = self.items.drain(..count).map(|(_, item)| item).collect();
-        if self.items.is_empty() {
-            self.items.shrink_to(self.capacity);
-        }
-        taken
+        self.items.drain(..count).map(|(_, item)| item).collect()
+    }
+
+    pub(crate) fn set_burst_max(&mut self, burst_max: usize) {
+        self.burst_max = burst_max;
     }
 
     pub(crate) fn len(&self) -> usize {

@@ -10,6 +10,10 @@ use futures::future::BoxFuture;
 use httpclient::header::CONTENT_TYPE;
 use httpclient::{Client, EnvironmentProxy, HeaderMap, HeaderValue, UnsupportedOption};
 use hyper::Method;
+use model::TenantId;
+
+/// The header that names the tenant of alerts.
+pub(crate) const TENANT_HEADER: &str = "x-scope-orgid";
 
 /// Maximum length of a response that is read. Alertmanager's responses are empty, and reading them to the end keeps the
 /// connection open.
@@ -22,8 +26,9 @@ pub trait Transport: Send + Sync + 'static {
 }
 
 pub trait Post: Send + Sync + 'static {
-    /// Sends JSON in a `POST` request. Returns an error message unless the status is 2xx.
-    fn post(&self, url: String, body: Bytes) -> BoxFuture<'_, Result<(), String>>;
+    /// Sends JSON in a `POST` request. Returns an error message unless the status is 2xx. `tenant` replaces a
+    /// configured `X-Scope-OrgID`.
+    fn post(&self, url: String, tenant: Option<TenantId>, body: Bytes) -> BoxFuture<'_, Result<(), String>>;
 }
 
 /// Sends requests over HTTP.
@@ -51,10 +56,14 @@ impl Transport for HttpTransport {
 }
 
 impl Post for HttpPost {
-    fn post(&self, url: String, body: Bytes) -> BoxFuture<'_, Result<(), String>> {
+    fn post(&self, url: String, tenant: Option<TenantId>, body: Bytes) -> BoxFuture<'_, Result<(), String>> {
         async move {
             let mut headers = HeaderMap::new();
             headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+            if let Some(tenant) = tenant {
+                headers
+                    .insert(TENANT_HEADER, HeaderValue::from_str(tenant.as_str()).expect("names of tenants are ASCII"));
+            }
             if let Some(signer) = &self.signer {
                 headers = signer.sign_post(&url, headers, &body).await.map_err(|e| format!("sigv4: {e}"))?;
             }

@@ -39,7 +39,7 @@ impl Transport for FakeTransport {
 }
 
 impl Post for Fake {
-    fn post(&self, url: String, body: Bytes) -> BoxFuture<'_, Result<(), String>> {
+    fn post(&self, url: String, _: Option<model::TenantId>, body: Bytes) -> BoxFuture<'_, Result<(), String>> {
         async move {
             let host = url.split('/').nth(2).unwrap().to_owned();
             let body = serde_json::from_slice(&body).unwrap();
@@ -135,7 +135,7 @@ async fn run(case: &Value) -> Result<(), String> {
     let transport = Arc::new(FakeTransport(Arc::clone(&fake)));
     let notifier = Notifier::new(options, transport, discovery::Dependencies::default(), metrics.clone());
     apply(&notifier, case["config"].as_str().unwrap());
-    let mut found = notifier.alertmanagers();
+    let mut found = notifier.alertmanagers(&model::TenantId::anonymous());
     for send in case["send"].as_array().unwrap() {
         tokio::time::sleep_until(began + Duration::from_secs(seconds(send["at"].as_str().unwrap()))).await;
         if let Some(config) = send["config"].as_str() {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use cluster::NodeId;
+use model::TenantId;
 use rules::GroupStatus;
 
 use crate::Answer;
@@ -16,7 +17,7 @@ pub struct AlertmanagerUrls {
     pub dropped: Vec<String>,
 }
 
-/// The state of a ruler's rules.
+/// The state of one tenant's rules at a ruler.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct RulerStatus {
     /// The groups that the ruler evaluates, sorted by file and name.
@@ -51,12 +52,12 @@ pub struct RulesApiResponse {
 
 /// A ruler that evaluates rules.
 pub trait EvaluatingNode: Send + Sync + 'static {
-    /// Returns the state of its rules.
-    fn status(&self) -> Answer<RulerStatus>;
+    /// Returns the state of the rules of each tenant, in the same order.
+    fn status(&self, tenants: &[TenantId]) -> Answer<Vec<RulerStatus>>;
     /// Sends the external URL of a querier to the ruler. Returns whether the ruler has the rules API.
     fn announce(&self, querier_url: String) -> Answer<bool>;
     /// Answers a request of the rules API. `None` if the ruler does not have that API.
-    fn configure(&self, request: RulesApiRequest) -> Answer<Option<RulesApiResponse>>;
+    fn configure(&self, tenant: &TenantId, request: RulesApiRequest) -> Answer<Option<RulesApiResponse>>;
 }
 
 /// Finds the rulers of a cluster.

@@ -3,24 +3,25 @@
 use std::sync::Arc;
 
 use cluster::NodeId;
+use model::TenantId;
 use relabel::Rule;
 use target_status::{TargetFilter, TargetMetadata, TargetsSnapshot};
 
 use crate::Answer;
 
-/// A scraper. Each method returns only what this scraper knows.
+/// A scraper. Each method returns only what this scraper knows, and only about the jobs that write as one of `tenants`.
 pub trait ScrapingNode: Send + Sync + 'static {
     /// Returns the targets that `wanted` selects.
-    fn targets(&self, wanted: TargetFilter) -> Answer<TargetsSnapshot>;
+    fn targets(&self, tenants: &[TenantId], wanted: TargetFilter) -> Answer<TargetsSnapshot>;
 
     /// Returns the names of all scrape pools.
-    fn scrape_pools(&self) -> Answer<Vec<String>>;
+    fn scrape_pools(&self, tenants: &[TenantId]) -> Answer<Vec<String>>;
 
     /// Returns the `relabel_configs` of a scrape pool, or `None` if the scraper does not have the pool.
-    fn relabel_rules(&self, scrape_pool: String) -> Answer<Option<Vec<Rule>>>;
+    fn relabel_rules(&self, tenants: &[TenantId], scrape_pool: String) -> Answer<Option<Vec<Rule>>>;
 
     /// Returns the metadata of one metric family, or of all, for each target.
-    fn metadata(&self, family: Option<String>) -> Answer<Vec<TargetMetadata>>;
+    fn metadata(&self, tenants: &[TenantId], family: Option<String>) -> Answer<Vec<TargetMetadata>>;
 }
 
 /// Finds the scrapers of a cluster.

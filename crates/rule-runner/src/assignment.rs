@@ -8,16 +8,17 @@ use std::time::Duration;
 use cluster::{ClusterMap, Command, Feature, NodeState, Replica, RuleGroup, RuleGroupId, RuleGroups, RulerReport};
 use membership::ClusterClock;
 use rules::{AlertChange, AlertStates, GroupDefinition};
+use tenants::{Pause, TenantsFile};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, warn};
-use xxhash_rust::xxh3::{Xxh3, xxh3_64};
+use xxhash_rust::xxh3::Xxh3;
 
 use crate::commits::{Commits, Propose};
 use crate::gaps::Recorders;
 use crate::group_loop::Term;
 use crate::outages::Outages;
-use crate::runner::{Assigned, GroupKey, Runner};
+use crate::runner::{Assigned, GroupKey, Runner, key_of};
 
 /// How often the ruler checks whether it still follows the control plane, and whether its clock is right.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -63,6 +64,8 @@ struct Definitions {
     recorders: Arc<Recorders>,
     /// A hash of all definitions.
     digest: u64,
+    /// The settings by which the groups were chosen.
+    tenants: Arc<TenantsFile>,
 }
 
 impl ClusterGroups {
@@ -73,11 +76,11 @@ impl ClusterGroups {
     }
 
     /// Replaces the groups of the rule files.
-    pub fn define(&self, groups: Vec<GroupDefinition>) {
+    pub fn define(&self, groups: Vec<GroupDefinition>, tenants: Arc<TenantsFile>) {
         let (digest, recorders) = (digest(&groups), Arc::new(Recorders::new(&groups)));
-        let keys = groups.iter().map(|group| (group.file.clone(), group.name.clone())).collect();
+        let keys = groups.iter().map(key_of).collect();
         let groups = groups.into_iter().map(|group| (id_of(&group), group)).collect();
-        self.definitions.send_replace(Some(Arc::new(Definitions { groups, keys, recorders, digest })));
+        self.definitions.send_replace(Some(Arc::new(Definitions { groups, keys, recorders, digest, tenants })));
     }
 
     /// Evaluates what the control plane assigns, until `stopped` is true.
@@ -93,8 +96,14 @@ impl ClusterGroups {
             let is_enabled = map.borrow_and_update().features().contains(Feature::Rules);
             let is_current = self.ruler.control_plane.is_current();
             outages.observe(&map.borrow(), is_current, runner.now(), runner.gaps());
+            let is_paused = defined.as_ref().is_some_and(|defined| defined.tenants.pause == Some(Pause::FileMissing));
+            if is_paused {
+                assigned = None;
+                self.give_up_groups(runner, &groups).await;
+            }
             // A ruler takes no group before it knows whether its clock is right.
-            if let Some(defined) = defined.filter(|_| is_enabled && self.ruler.clock.is_compared()) {
+            let is_ready = is_enabled && !is_paused && self.ruler.clock.is_compared();
+            if let Some(defined) = defined.filter(|defined| is_ready && !self.lacks_tenants(defined)) {
                 let is_same = |(old, version): &(_, u64)| Arc::ptr_eq(old, &defined) && *version == groups.version();
                 if !assigned.as_ref().is_some_and(is_same) {
                     runner.gaps().set_recorders(Arc::clone(&defined.recorders));
@@ -118,6 +127,20 @@ impl ClusterGroups {
         }
     }
 
+    /// Whether the groups were chosen before this process knew that tenants are on. A report of them would delete the
+    /// alerts of the tenants' groups.
+    fn lacks_tenants(&self, defined: &Definitions) -> bool {
+        self.ruler.map.borrow().features().contains(Feature::Tenants) && defined.tenants.is_behind(true)
+    }
+
+    /// Evaluates nothing. The groups of the last report stay in it, so that their alerts are kept.
+    async fn give_up_groups(&self, runner: &Runner, groups: &RuleGroups) {
+        runner.assign(Vec::new(), |_| true);
+        if let Some(last) = groups.report_of(&self.ruler.replica.node).filter(|last| !last.is_leaving) {
+            self.send(RulerReport { is_leaving: true, ..last.clone() }).await;
+        }
+    }
+
     /// Whether the clock of this ruler is off, and each of its groups can go to a ruler with a right one. Otherwise the
     /// ruler continues, by the time of the cluster.
     fn yields_to_better_clock(&self, defined: &Definitions, groups: &RuleGroups) -> bool {
@@ -138,7 +161,7 @@ impl ClusterGroups {
         self.commits.flush().await;
         let defined = self.definitions.borrow().clone();
         let is_enabled = self.ruler.map.borrow().features().contains(Feature::Rules);
-        if let Some(defined) = defined.filter(|_| is_enabled) {
+        if let Some(defined) = defined.filter(|defined| is_enabled && !self.lacks_tenants(defined)) {
             let report = RulerReport { is_leaving: true, ..self.report(&defined) };
             // Cancel-safe because the control plane can commit the report or not.
             drop(timeout(STOP_TIMEOUT, self.send(report)).await);
@@ -186,7 +209,7 @@ fn states_of(group: &RuleGroup) -> AlertStates {
 }
 
 pub(crate) fn id_of(group: &GroupDefinition) -> RuleGroupId {
-    RuleGroupId(xxh3_64(format!("{}\0{}", group.file, group.name).as_bytes()))
+    RuleGroupId(group.id())
 }
 
 /// A hash of everything that rule files define. Equal files have equal hashes on all rulers.
@@ -197,6 +220,9 @@ fn digest(groups: &[GroupDefinition]) -> u64 {
         hash.update(text.as_bytes());
     };
     for group in groups {
+        if !group.tenant.is_anonymous() {
+            add(group.tenant.as_str());
+        }
         add(&group.file);
         add(&group.name);
         add(&format!("{:?}", (group.interval, group.query_offset, group.limit, group.rules.len())));

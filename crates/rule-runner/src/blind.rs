@@ -7,6 +7,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::Mutex;
 use rules::{GroupDefinition, TimeNs};
 
+use crate::problems::group_name;
+
 /// The name of a rule, the number of its [`BlindGroup`], and its index in the group.
 type RuleId = (String, u64, usize);
 
@@ -54,7 +56,8 @@ impl BlindRules {
         let rules = self.rules.lock();
         let mut failing = rules.iter().filter(|(_, blind)| blind.until > blind.since);
         let ((rule, ..), Blind { group, error, .. }) = failing.next()?;
-        Some((1 + failing.count(), Failing { group: group.name.clone(), rule: rule.clone(), error: error.clone() }))
+        let group = group_name(&group.tenant, &group.name);
+        Some((1 + failing.count(), Failing { group, rule: rule.clone(), error: error.clone() }))
     }
 }
 

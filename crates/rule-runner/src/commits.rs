@@ -11,10 +11,13 @@ use std::time::Duration;
 
 use cluster::{COMMAND_BYTES_MAX, Command, Replica, RuleGroupCommit, RuleGroupId};
 use futures::future::BoxFuture;
+use model::TenantId;
 use rules::AlertChange;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep_until, timeout};
 use tracing::{info, warn};
+
+use crate::problems::named;
 
 /// Time until evaluations without changes are committed. The next owner repeats what is not committed.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
@@ -57,6 +60,7 @@ pub(crate) enum Committed {
 /// An evaluation of a group.
 #[derive(Debug)]
 pub(crate) struct Evaluation {
+    pub(crate) tenant: TenantId,
     pub(crate) group: RuleGroupId,
     pub(crate) term: u64,
     /// Times of this evaluation and of the one before, in nanoseconds.
@@ -121,6 +125,7 @@ impl Commits {
 
 /// The evaluations of a group that are not committed.
 struct Pending {
+    tenant: TenantId,
     term: u64,
     /// Time of the newest evaluation.
     at: i64,
@@ -197,7 +202,7 @@ impl Committer {
     }
 
     fn add(&mut self, evaluation: Evaluation, waiting: Option<oneshot::Sender<Committed>>) {
-        let Evaluation { group, term, at, before, changes } = evaluation;
+        let Evaluation { tenant, group, term, at, before, changes } = evaluation;
         // The task of an earlier term completes its evaluation while that of the next term runs already. If it displaced
         // the newer commit, the newer task would end, and no ruler would evaluate the group.
         if self.pending.get(&group).is_some_and(|pending| pending.term > term) {
@@ -209,7 +214,7 @@ impl Committer {
         {
             old.finish(Committed::Superseded);
         }
-        let new = || Pending { term, at, before, changes: BTreeMap::new(), waiting: Vec::new() };
+        let new = || Pending { tenant, term, at, before, changes: BTreeMap::new(), waiting: Vec::new() };
         let pending = self.pending.entry(group).or_insert_with(new);
         pending.at = at;
         for change in changes {
@@ -226,16 +231,26 @@ impl Committer {
     /// Sends everything that is pending. Returns false if there is no leader.
     async fn flush(&mut self) -> bool {
         while !self.pending.is_empty() {
-            let commits = self.next_commits();
+            let (owner, commits) = self.next_commits();
             self.sequence += 1;
             let (ruler, sequence) = (self.ruler.clone(), self.sequence);
-            let command = Command::CommitRuleGroups { ruler, sequence, commits: commits.clone() };
+            let command =
+                Command::CommitRuleGroups { ruler, sequence, tenant: owner.clone(), commits: commits.clone() };
             match (self.propose)(command).await {
                 Ok(refused) => self.on_committed(&commits, &refused),
                 Err(ProposeError::NoLeader(_)) => return false,
                 Err(ProposeError::Refused(reason)) => {
-                    warn!(reason, "the state of alerts was not committed; it is lost if this ruler fails");
+                    warn!(
+                        tenant = named(&owner),
+                        reason, "the state of alerts was not committed; it is lost if this ruler fails"
+                    );
+                    // Groups of other tenants are not at fault, and go into the next command.
+                    let has_changes = commits.iter().any(|commit| !commit.changes.is_empty());
+                    let is_at_fault = |pending: &Pending| !has_changes || pending.tenant == owner;
                     for commit in commits {
+                        if !self.pending.get(&commit.group).is_some_and(is_at_fault) {
+                            continue;
+                        }
                         self.pending.remove(&commit.group).into_iter().for_each(|p| p.finish(Committed::NotYet));
                     }
                 }
@@ -245,10 +260,12 @@ impl Committer {
     }
 
     /// The commits for the next command, in the order of groups. If the changes of a group do not fit, the evaluation is
-    /// complete with a later command.
-    fn next_commits(&self) -> Vec<RuleGroupCommit> {
+    /// complete with a later command. All changes are those of the returned tenant, because it may be over its share.
+    fn next_commits(&self) -> (TenantId, Vec<RuleGroupCommit>) {
         let (mut commits, mut bytes) = (Vec::new(), 0);
-        for (group, pending) in &self.pending {
+        let changed = self.pending.values().find(|pending| !pending.changes.is_empty());
+        let tenant = changed.map_or_else(TenantId::anonymous, |pending| pending.tenant.clone());
+        for (group, pending) in self.pending.iter().filter(|(_, of)| of.changes.is_empty() || of.tenant == tenant) {
             bytes += OVERHEAD_BYTES;
             let mut changes = Vec::new();
             for (key, state) in &pending.changes {
@@ -267,7 +284,7 @@ impl Committer {
                 break;
             }
         }
-        commits
+        (tenant, commits)
     }
 
     fn on_committed(&mut self, commits: &[RuleGroupCommit], refused: &[RuleGroupId]) {

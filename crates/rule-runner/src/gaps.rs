@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use cluster::RuleGroupId;
-use model::{MatchOp, Matcher};
+use model::{MatchOp, Matcher, TenantId};
 use parking_lot::Mutex;
 use rules::{Gap, GroupDefinition, RuleDefinition, RuleKey, TimeNs};
 
@@ -26,14 +26,16 @@ pub(crate) struct Gaps {
 struct State {
     /// The last outage, which concerns all rules.
     outage: Option<Gap>,
+    /// The last outage that the rules of a named tenant have met. Its own load may be the cause, so it concerns no other.
+    tenant_outages: HashMap<TenantId, Gap>,
     recorders: Arc<Recorders>,
     /// The groups that this process evaluates, each with the number of its [`GroupGaps`].
     groups: HashMap<RuleGroupId, (u64, HashMap<RuleKey, Gap>)>,
 }
 
-/// The recording rules of all groups by name, whichever ruler evaluates them.
+/// The recording rules of all groups by tenant and name, whichever ruler evaluates them.
 #[derive(Default)]
-pub(crate) struct Recorders(BTreeMap<String, Vec<Recorder>>);
+pub(crate) struct Recorders(HashMap<TenantId, BTreeMap<String, Vec<Recorder>>>);
 
 struct Recorder {
     group: RuleGroupId,
@@ -71,6 +73,15 @@ impl Gaps {
         *outage = Some(gap.join(*outage));
     }
 
+    /// Records an outage that has ended, and that the rules of a tenant have met.
+    pub(crate) fn add_outage_of(&self, tenant: &TenantId, gap: Gap) {
+        if tenant.is_anonymous() {
+            return self.add_outage(gap);
+        }
+        let outages = &mut self.state.lock().tenant_outages;
+        outages.insert(tenant.clone(), gap.join(outages.get(tenant).copied()));
+    }
+
     /// Ends an open outage.
     pub(crate) fn end_outage(&self, now: TimeNs) {
         if let Some(outage) = &mut self.state.lock().outage {
@@ -85,13 +96,17 @@ impl Gaps {
     }
 
     /// The last outage, and the gaps of the recording rules that `rule` reads, directly or through others.
-    pub(crate) fn of_input(&self, rule: &RuleDefinition) -> Vec<Gap> {
-        let (outage, recorders) = {
+    pub(crate) fn of_input(&self, tenant: &TenantId, rule: &RuleDefinition) -> Vec<Gap> {
+        let (outages, recorders) = {
             let state = self.state.lock();
-            (state.outage, Arc::clone(&state.recorders))
+            ([state.outage, state.tenant_outages.get(tenant).copied()], Arc::clone(&state.recorders))
         };
-        let read = recorders.read_by(rule);
-        outage.into_iter().chain(read.into_iter().filter_map(|recorder| self.of_recorder(recorder))).collect()
+        let read = recorders.read_by(tenant, rule);
+        outages
+            .into_iter()
+            .flatten()
+            .chain(read.into_iter().filter_map(|recorder| self.of_recorder(recorder)))
+            .collect()
     }
 
     fn of_recorder(&self, Recorder { group, key, .. }: &Recorder) -> Option<Gap> {
@@ -105,25 +120,26 @@ impl Gaps {
 
 impl Recorders {
     pub(crate) fn new(groups: &[GroupDefinition]) -> Recorders {
-        let mut by_name = BTreeMap::<String, Vec<Recorder>>::new();
+        let mut recorders = Recorders::default();
         for definition in groups {
-            let group = id_of(definition);
+            let (group, by_name) = (id_of(definition), recorders.0.entry(definition.tenant.clone()).or_default());
             for (index, rule) in definition.rules.iter().enumerate().filter(|(_, rule)| rule.alerting().is_none()) {
                 let recorder = Recorder { group, key: definition.rule_key(index), reads: reads(rule) };
                 by_name.entry(rule.name.clone()).or_default().push(recorder);
             }
         }
-        Recorders(by_name)
+        recorders
     }
 
     /// The rules whose series `rule` reads, directly or through others.
-    fn read_by(&self, rule: &RuleDefinition) -> Vec<&Recorder> {
+    fn read_by(&self, tenant: &TenantId, rule: &RuleDefinition) -> Vec<&Recorder> {
+        let Some(by_name) = self.0.get(tenant) else { return Vec::new() };
         let own = reads(rule);
         let mut pending = Vec::from_iter(&own);
         let (mut names, mut found) = (HashSet::new(), Vec::new());
         while let Some(matchers) = pending.pop() {
             let exact = matchers.iter().find(|matcher| matcher.op() == MatchOp::Equal).map(Matcher::value);
-            let candidates = self.0.range(exact.unwrap_or("").to_owned()..);
+            let candidates = by_name.range(exact.unwrap_or("").to_owned()..);
             for (name, recorders) in candidates.take_while(|(name, _)| exact.is_none_or(|exact| exact == *name)) {
                 if matchers.iter().all(|matcher| matcher.matches(name)) && names.insert(name) {
                     pending.extend(recorders.iter().flat_map(|recorder| &recorder.reads));
@@ -158,5 +174,25 @@ impl Drop for GroupGaps {
         if groups.get(&self.group).is_some_and(|(number, _)| *number == self.number) {
             groups.remove(&self.group);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rules::{LoadOptions, load_group};
+
+    use super::*;
+
+    #[test]
+    fn gaps_of_one_tenant_hold_no_alerts_of_another() {
+        let [a, b] = ["a", "b"].map(|name| TenantId::new(name).unwrap());
+        let text = "{name: g, rules: [{record: r, expr: up}, {alert: A, expr: r}]}";
+        let group = load_group("n", text, &LoadOptions { tenant: a.clone(), ..LoadOptions::default() }).unwrap().0;
+        let gaps = Arc::new(Gaps::default());
+        gaps.set_recorders(Arc::new(Recorders::new(std::slice::from_ref(&group))));
+        let of_group = gaps.group(&group);
+        of_group.set(group.rule_key(0), Some(Gap::open(TimeNs(1))));
+        gaps.add_outage_of(&a, Gap::closed(TimeNs(2), TimeNs(3)));
+        assert_eq!([&a, &b].map(|tenant| gaps.of_input(tenant, &group.rules[1]).len()), [2, 0]);
     }
 }

@@ -9,7 +9,7 @@ use cluster::{RuleGroup, RuleGroupId};
 use evaluator::SharedReads;
 use futures::StreamExt;
 use futures::stream::FuturesOrdered;
-use model::{DurationMs, Labels, TimestampMs};
+use model::{DurationMs, Labels, TenantId, TimestampMs};
 use parking_lot::Mutex;
 use promql::{parse_expr, quoted};
 use promql_engine::Value;
@@ -23,14 +23,15 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
-use crate::StorageError;
 use crate::blind::BlindGroup;
 use crate::commits::{Commits, Committed, Evaluation};
 use crate::gaps::GroupGaps;
 use crate::keep_firing::KeepFiring;
 use crate::metrics::GroupMetrics;
+use crate::problems::named;
 use crate::retries::Retries;
 use crate::runner::Shared;
+use crate::{Storage, StorageError};
 
 /// If the pending writes have more samples than this, they are written before the next rule is evaluated.
 const WRITE_SAMPLES_MAX: usize = 20_000;
@@ -78,6 +79,9 @@ const EVERYTHING: Scope = Scope { alerts: true, notifies: true };
 pub(crate) struct GroupLoop {
     group: Group,
     shared: Arc<Shared>,
+    tenant: TenantId,
+    /// The series of that tenant. Rules and templates read no others.
+    storage: Arc<dyn Storage>,
     metrics: GroupMetrics,
     /// The state for the API, which is replaced after each evaluation.
     status: Arc<Mutex<Arc<GroupStatus>>>,
@@ -143,6 +147,8 @@ impl GroupLoop {
             _ => rules::batches(&definition),
         };
         GroupLoop {
+            tenant: definition.tenant.clone(),
+            storage: (shared.storage)(&definition.tenant),
             metrics: shared.metrics.of(&definition),
             blind: shared.blind.group(Arc::clone(&definition)),
             gaps: shared.gaps.group(&definition),
@@ -170,7 +176,7 @@ impl GroupLoop {
     /// Runs until it is stopped or another ruler evaluates the group. Completes the current evaluation.
     pub(crate) async fn run(mut self) -> Stopped {
         (0..self.reads.len()).filter(|rule| self.group.gap(*rule).is_some()).for_each(|rule| self.show_gap(rule));
-        let keep_firing = self.keep_firing.clone().run(self.stop.clone());
+        let keep_firing = self.keep_firing.clone().run(self.tenant.clone(), self.stop.clone());
         tokio::select! {
             biased;
             () = self.follow_schedule() => {}
@@ -231,7 +237,8 @@ impl GroupLoop {
             term.evaluated_at = start.0;
         }
         let (at, before, changes) = (term.evaluated_at, term.evaluated_at, Vec::new());
-        let nothing = Evaluation { group: term.group, term: term.number, at, before, changes };
+        let nothing =
+            Evaluation { tenant: self.tenant.clone(), group: term.group, term: term.number, at, before, changes };
         let committed = term.commits.commit(nothing).await;
         self.add_delay(began);
         committed != Committed::Superseded
@@ -263,7 +270,13 @@ impl GroupLoop {
             if at >= newest {
                 self.delay = self.shared.now().since(started);
                 let GroupStatus { file, name, .. } = &**self.status.lock();
-                info!(file, group = name, evaluated, "this ruler has taken over a rule group");
+                info!(
+                    tenant = named(&self.tenant),
+                    file,
+                    group = name,
+                    evaluated,
+                    "this ruler has taken over a rule group"
+                );
                 return Some(at);
             }
             // While the storage fails, each evaluation would only wait for its timeouts.
@@ -293,7 +306,13 @@ impl GroupLoop {
         self.metrics.missed.inc_by(slot.missed);
         if slot.missed > 0 {
             let GroupStatus { file, name, .. } = &**self.status.lock();
-            warn!(file, group = name, missed = slot.missed, "a slow evaluation has made the group miss others");
+            warn!(
+                tenant = named(&self.tenant),
+                file,
+                group = name,
+                missed = slot.missed,
+                "a slow evaluation has made the group miss others"
+            );
         }
         let (started_at, started) = (self.shared.now(), Instant::now());
         // If the storage has failed for long, waiting for it would only delay the rules that do not need it.
@@ -351,13 +370,20 @@ impl GroupLoop {
         // If this ruler stops before the storage answers, the next owner repeats the evaluation.
         let is_broken_off = self.retries.has_given_up() && *self.stop.borrow();
         term.evaluated_at = if is_broken_off { before } else { at.0 };
-        let evaluation = Evaluation { group: term.group, term: term.number, at: term.evaluated_at, before, changes };
+        let evaluation = Evaluation {
+            tenant: self.tenant.clone(),
+            group: term.group,
+            term: term.number,
+            at: term.evaluated_at,
+            before,
+            changes,
+        };
         let started = self.shared.now();
         let committed = term.commits.commit(evaluation).await;
         self.add_delay(started);
         if committed == Committed::Superseded {
             let GroupDefinition { file, name, .. } = &**self.group.definition();
-            info!(file, group = name, "another ruler evaluates this rule group");
+            info!(tenant = named(&self.tenant), file, group = name, "another ruler evaluates this rule group");
             return false;
         }
         if scope.notifies {
@@ -368,7 +394,7 @@ impl GroupLoop {
 
     fn notify(&mut self, rule: usize, at: TimeNs) {
         let late = self.shared.now().to_ms() - at.to_ms();
-        self.shared.notify(|sending| {
+        self.shared.notify(&self.tenant, |sending| {
             let mut notifications = self.group.notify(rule, at, sending);
             // After a late evaluation, firing alerts must not arrive expired.
             if late > sending.period(self.group.definition().interval) {
@@ -432,13 +458,14 @@ impl GroupLoop {
     fn query(&self, rule: usize, at: TimeNs) -> impl Future<Output = Answered> + use<> {
         let (shared, definition) = (Arc::clone(&self.shared), Arc::clone(self.group.definition()));
         let (reads, asked_at) = (Arc::clone(&self.shared_reads), self.group.query_time(at, shared.query_offset()));
-        let retries = Arc::clone(&self.retries);
+        let (retries, storage) = (Arc::clone(&self.retries), Arc::clone(&self.storage));
         async move {
             let (started_at, started) = (shared.now(), Instant::now());
             let RuleDefinition { name, expr, query, .. } = &definition.rules[rule];
-            let result = retries.run(|| shared.storage.query_shared(expr, query, asked_at, &reads)).await;
+            let result = retries.run(|| storage.query_shared(expr, query, asked_at, &reads)).await;
             if let Err(error) = &result {
                 warn!(
+                    tenant = named(&definition.tenant),
                     file = definition.file,
                     group = definition.name,
                     rule = name,
@@ -504,14 +531,18 @@ impl GroupLoop {
 
     /// Queries in templates block the thread, so this runs on a thread that may block.
     async fn decide_with_queries(&mut self, rule: usize, at: TimeNs, result: Result<Value, String>) -> rules::Decision {
+        let _turn = match self.tenant.is_anonymous() {
+            true => None,
+            false => Some(self.shared.template_threads.acquire(&self.tenant, 1).await),
+        };
         let definition = Arc::clone(self.group.definition());
         let group = std::mem::replace(&mut self.group, Group::new(Arc::clone(&definition)));
         let (shared, runtime) = (Arc::clone(&self.shared), Handle::current());
-        let templates = self.metrics.templates.clone();
+        let (templates, storage) = (self.metrics.templates.clone(), Arc::clone(&self.storage));
         let decided = tokio::task::spawn_blocking(move || {
             let query = |text: &str| {
                 let expr = parse_expr(text, &shared.settings.parse).map_err(|e| e.to_string())?;
-                let answered = shared.storage.query(&expr, &text.into(), at.to_ms(), None);
+                let answered = storage.query(&expr, &text.into(), at.to_ms(), None);
                 let value = runtime.block_on(answered).map_err(|e| e.to_string())?;
                 template_samples(value).map_err(|e| e.to_string())
             };
@@ -538,7 +569,7 @@ impl GroupLoop {
             writes.into_iter().for_each(|write| self.group.written(write, Ok(Vec::new())));
             return;
         }
-        match self.retries.run(|| self.shared.storage.write(&writes)).await {
+        match self.retries.run(|| self.storage.write(&writes)).await {
             Ok(refused) => {
                 for (write, refused) in writes.into_iter().zip(refused) {
                     if let Some(last) = refused.last() {
@@ -550,6 +581,7 @@ impl GroupLoop {
             Err(error) => {
                 let group = self.group.definition();
                 warn!(
+                    tenant = named(&self.tenant),
                     file = group.file,
                     group = group.name,
                     error = error.to_string(),
@@ -572,7 +604,7 @@ impl GroupLoop {
             return;
         }
         let at = self.group.query_time(at, self.shared.query_offset());
-        match self.shared.storage.end(series, at).await {
+        match self.storage.end(series, at).await {
             Ok(()) => self.group.ended(),
             Err(error) => warn!(%error, "ending the series of removed rules failed; the next evaluation tries again"),
         }
@@ -584,7 +616,7 @@ impl GroupLoop {
         let grace_period = self.shared.settings.for_grace_period;
         for rule in self.group.rules_to_restore(grace_period) {
             let name = self.group.definition().rules[rule].name.clone();
-            match self.shared.states_before(&name, now.to_ms()).await {
+            match self.shared.states_before(&*self.storage, &name, now.to_ms()).await {
                 Ok(before) => {
                     let changes = self.group.restore(rule, &before, now, grace_period);
                     self.store(changes).await;
@@ -600,10 +632,15 @@ impl GroupLoop {
 
 impl Shared {
     /// Reads the series `ALERTS_FOR_STATE` of an alerting rule at `now`.
-    async fn states_before(&self, alert: &str, now: TimestampMs) -> Result<Vec<ForState>, String> {
+    async fn states_before(
+        &self,
+        storage: &dyn Storage,
+        alert: &str,
+        now: TimestampMs,
+    ) -> Result<Vec<ForState>, String> {
         let selector = format!("ALERTS_FOR_STATE{{alertname={}}}", quoted(alert.as_bytes()));
-        let since = self.newest(&selector, now).await?;
-        let at = self.newest(&format!("timestamp({selector})"), now).await?;
+        let since = self.newest(storage, &selector, now).await?;
+        let at = self.newest(storage, &format!("timestamp({selector})"), now).await?;
         let states = since.into_iter().filter_map(|(labels, active_since)| {
             let (_, seconds) = at.iter().find(|(other, _)| *other == labels)?;
             #[expect(clippy::cast_possible_truncation, reason = "the time of a sample")]
@@ -613,9 +650,9 @@ impl Shared {
     }
 
     /// Returns the newest values within `for_outage_tolerance`, with labels without the metric name.
-    async fn newest(&self, text: &str, now: TimestampMs) -> Result<Vec<(Labels, f64)>, String> {
+    async fn newest(&self, storage: &dyn Storage, text: &str, now: TimestampMs) -> Result<Vec<(Labels, f64)>, String> {
         let expr = parse_expr(text, &self.settings.parse).map_err(|e| e.to_string())?;
-        let found = self.storage.query(&expr, &text.into(), now, Some(self.settings.for_outage_tolerance)).await;
+        let found = storage.query(&expr, &text.into(), now, Some(self.settings.for_outage_tolerance)).await;
         let value = found.map_err(|e| e.to_string())?;
         let Value::Vector { samples, .. } = value else { return Ok(Vec::new()) };
         Ok(samples.into_iter().map(|sample| (sample.labels.without_metric_name(), sample.value)).collect())

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
-use model::DurationMs;
+use model::{DurationMs, TenantId};
 use parking_lot::Mutex;
 use rules::{GroupStatus, TimeNs};
 use tokio::sync::watch;
@@ -44,7 +44,7 @@ impl KeepFiring {
     }
 
     /// Never returns. Sends nothing once `stop` is true, because another ruler may have the group.
-    pub(crate) async fn run(self, stop: watch::Receiver<bool>) {
+    pub(crate) async fn run(self, tenant: TenantId, stop: watch::Receiver<bool>) {
         let period = self.shared.period(self.status.lock().interval);
         let overdue_after = DurationMs(period.0.saturating_add(period.0 / 2));
         let mut was_overdue = false;
@@ -55,7 +55,7 @@ impl KeepFiring {
             // One more check gives a process that stood still the time to learn that it has lost the group.
             if is_overdue && was_overdue && !*stop.borrow() {
                 let status = Arc::clone(&self.status.lock());
-                self.shared.notify(|sending| sending.firing(&status, now));
+                self.shared.notify(&tenant, |sending| sending.firing(&status, now));
                 self.sent(now);
             }
             was_overdue = is_overdue;

@@ -5,6 +5,7 @@
 //! (`alert_log.rs`), so that they continue after a restart. In a cluster, the control plane decides which ruler
 //! evaluates a group (`assignment.rs`), and has the state (`commits.rs`), so that another ruler can continue.
 //! No failure of the storage ends an alert (`gaps.rs`, `outages.rs`, `keep_firing.rs`).
+//! Each group belongs to a tenant, whose series it reads and writes (`rule_files.rs` decides whose a file is).
 //! [`Manager`] connects all of this with the sources of rules (`sources.rs`) and the Alertmanagers.
 
 mod alert_log;
@@ -22,6 +23,7 @@ mod outages;
 mod problem_alerts;
 mod problems;
 mod retries;
+mod rule_files;
 mod runner;
 mod sources;
 mod storage;
@@ -30,7 +32,7 @@ pub use alert_log::{AlertLog, AlertLogError, Saved};
 pub use assignment::{ClusterGroups, ClusterRuler, ControlPlane};
 pub use commits::{Propose, ProposeError};
 pub use manager::{AlertState, Components, Manager, Options};
-pub use runner::{Dependencies, Runner, Settings};
+pub use runner::{Dependencies, Runner, SendAlerts, Settings, StorageOf};
 pub use storage::{EvaluatorStorage, QueryOptions, Storage, StorageError};
 
 #[cfg(test)]

@@ -12,20 +12,23 @@ use disk::RealDisk;
 use evaluator::Evaluator;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use health::Problem;
 use membership::ClusterClock;
 use model::{DurationMs, TenantId};
 use notifier::{HttpTransport, Notifier, NotifierMetrics};
+use parking_lot::Mutex;
 use promql::ParseOptions;
 use role_api::{AlertmanagerUrls, RulerStatus};
-use rules::{LoadOptions, Notification, TimeNs};
+use rules::{LoadOptions, TimeNs};
 use server::{ComputePool, Metrics, Priority, clock};
+use tenants::{Pause, Tenants};
 use tokio::sync::watch;
 use tracing::{error, info};
 use writer::Writer;
 
 use crate::problem_alerts::ProblemAlerts;
 use crate::problems;
-use crate::sources::{LoadError, Sources};
+use crate::sources::{self, LoadError, Sources};
 use crate::{
     AlertLog, AlertLogError, ClusterGroups, ClusterRuler, Dependencies, EvaluatorStorage, QueryOptions, Runner, Saved,
     Settings,
@@ -42,6 +45,9 @@ pub struct Manager {
     /// `None` in a single process, which evaluates all groups.
     cluster: Option<ClusterGroups>,
     stored: watch::Receiver<Arc<StoredRules>>,
+    tenants: Tenants,
+    /// Rules and Alertmanagers of tenants that are not in force.
+    not_loaded: Mutex<Vec<Problem>>,
     /// `None` before the first configuration. Held while groups are replaced, also across awaits.
     configured: tokio::sync::Mutex<Option<ConfiguredRules>>,
 }
@@ -77,6 +83,7 @@ pub struct Components<'a> {
     pub writer: Arc<Writer>,
     /// The groups that users have created over the API.
     pub stored: watch::Receiver<Arc<StoredRules>>,
+    pub tenants: Tenants,
     /// The same as that of the scraper, so that they share watches.
     pub discovery: discovery::Dependencies,
     pub metrics: &'a Metrics,
@@ -86,7 +93,7 @@ impl Manager {
     /// Opens the state of alerts. The first configuration starts the evaluation.
     pub fn open(options: Options, components: Components<'_>) -> Result<Arc<Manager>, AlertLogError> {
         let Options { settings, notifier, queries, sends_problems } = options;
-        let Components { state, active_config, evaluator, writer, stored, discovery, metrics } = components;
+        let Components { state, active_config, evaluator, writer, stored, tenants, discovery, metrics } = components;
         let clock = match &state {
             AlertState::Folder(_) => ClusterClock::new(clock::now),
             AlertState::Cluster(ruler) => ruler.clock.clone(),
@@ -113,11 +120,13 @@ impl Manager {
         };
         let pool = evaluator.pool().with_priority(Priority::Parsing);
         let (evaluator, now) = (evaluator.with_priority(Priority::Rules), Arc::new(move || clock.now()));
-        let storage =
-            EvaluatorStorage { evaluator, writer, tenant: TenantId::anonymous(), options: queries, now: now.clone() };
+        let now_of_storage = now.clone();
         let dependencies = Dependencies {
-            storage: Arc::new(storage),
-            send: Box::new(move |alerts: Vec<Notification>| sending.send(alerts)),
+            storage: Box::new(move |tenant| {
+                let (evaluator, writer, now) = (evaluator.clone(), writer.clone(), now_of_storage.clone());
+                Arc::new(EvaluatorStorage { evaluator, writer, tenant: tenant.clone(), options: queries.clone(), now })
+            }),
+            send: Box::new(move |tenant, alerts| sending.send_as(tenant, alerts)),
             log,
             now: Box::new(move || TimeNs::from(now())),
             window: {
@@ -127,19 +136,28 @@ impl Manager {
         };
         let parse = settings.parse;
         let runner = Runner::new(settings, dependencies, saved, metrics);
-        let configured = tokio::sync::Mutex::default();
-        let manager = Arc::new(Manager { runner, notifier, problems, parse, pool, cluster, stored, configured });
+        let (not_loaded, configured) = (Mutex::default(), tokio::sync::Mutex::default());
+        let manager =
+            Manager { runner, notifier, problems, parse, pool, cluster, stored, tenants, not_loaded, configured };
+        let manager = Arc::new(manager);
         let weak = Arc::downgrade(&manager);
-        metrics
-            .health()
-            .add_source(move || weak.upgrade().and_then(|manager| problems::rules_fail(&manager.runner.groups())));
+        metrics.health().add_source(move || weak.upgrade().map(|manager| manager.own_problems()).unwrap_or_default());
         Ok(manager)
+    }
+
+    fn own_problems(&self) -> Vec<Problem> {
+        let mut all = self.not_loaded.lock().clone();
+        all.extend(problems::rules_fail(&self.runner.all_groups()));
+        all
     }
 
     /// Checks what a configuration says about rules and alerts, and reads its rule files, without changing anything.
     async fn check(&self, config: &Config) -> Result<(ConfiguredRules, notifier::Prepared), Cause> {
         let (patterns, options) = (config.rule_files.clone(), self.load_options(config));
-        let read = self.pool.run(move || Sources::read_files(&patterns, options)).await;
+        let before =
+            self.configured.lock().await.as_ref().map(|before| Arc::clone(&before.sources)).unwrap_or_default();
+        let tenants = self.tenants.current();
+        let read = self.pool.run(move || before.reloaded(&patterns, tenants, options)).await;
         let sources = Arc::new(read.ok_or(LoadError::Panicked)??);
         let groups = sources.file_groups();
         if self.cluster.is_some() && groups > RuleGroups::GROUPS_MAX {
@@ -150,27 +168,46 @@ impl Manager {
     }
 
     /// Evaluates the groups of all sources from now on. Returns why some monitoring objects are left out.
-    async fn load_groups(&self, configured: &ConfiguredRules) -> Vec<Refusal> {
+    async fn load_groups(&self, configured: &mut ConfiguredRules) -> Vec<Refusal> {
         let (sources, stored) = (Arc::clone(&configured.sources), self.stored.borrow().clone());
-        // After a panic, which is logged, the previous groups stay.
-        let Some((mut groups, refused)) = self.pool.run(move || sources.merge(stored.groups())).await else {
-            return Vec::new();
+        let tenants = self.tenants.current();
+        let merge = move || {
+            let is_current = Arc::ptr_eq(&sources.tenants, &tenants);
+            let sources = if is_current { sources } else { Arc::new(sources.with_tenants(tenants)) };
+            (sources.merge(&stored), sources)
         };
+        // After a panic, which is logged, the previous groups stay.
+        let Some(((mut groups, refused), sources)) = self.pool.run(merge).await else { return Vec::new() };
+        let (tenants, mut not_loaded) = (Arc::clone(&sources.tenants), sources.files.problems.clone());
+        configured.sources = sources;
+        // Before the groups start, so that no alert goes to the wrong Alertmanager.
+        let unusable = self.notifier.set_tenants(Arc::clone(&tenants));
+        not_loaded.extend(unusable.iter().map(|(tenant, error)| problems::not_loaded(tenants.name(tenant), error)));
         let rules: usize = groups.iter().map(|group| group.rules.len()).sum();
         info!(groups = groups.len(), rules, "rules loaded");
         match &self.cluster {
+            // Applying no groups would delete the stored alerts.
+            None if tenants.pause == Some(Pause::FileMissing) => {}
             None => self.runner.apply(groups, configured.query_offset).await,
             Some(cluster) => {
-                if groups.len() > RuleGroups::GROUPS_MAX {
-                    let (found, max) = (groups.len(), RuleGroups::GROUPS_MAX);
+                let (found, max) = (groups.len(), RuleGroups::GROUPS_MAX);
+                if found > max {
                     error!(found, max, "a cluster evaluates at most {max} rule groups: the last ones are left out");
-                    groups.truncate(max);
+                }
+                for (tenant, count) in sources::truncate(&mut groups, max).iter().filter(|_| tenants.enabled) {
+                    let why = format!("its last {count} rule groups are left out, because a cluster evaluates {max}");
+                    not_loaded.push(problems::not_loaded(tenants.name(tenant), why));
                 }
                 self.runner.set_query_offset(configured.query_offset);
-                cluster.define(groups);
+                cluster.define(groups, tenants);
             }
         }
+        *self.not_loaded.lock() = not_loaded;
         refused
+    }
+
+    pub fn tenants(&self) -> &Tenants {
+        &self.tenants
     }
 
     /// The threads that parse rules.
@@ -183,9 +220,10 @@ impl Manager {
         self.runner.set_link_url(url);
     }
 
-    /// How to read rules with this configuration.
+    /// How to read the default tenant's rules with this configuration.
     pub fn load_options(&self, config: &Config) -> LoadOptions {
         LoadOptions {
+            tenant: TenantId::anonymous(),
             names: config.global.name_validation,
             unknown_keys: UnknownKeys::Refuse,
             promql: self.parse,
@@ -194,30 +232,32 @@ impl Manager {
         }
     }
 
-    /// Applies changes of stored groups until `stopped` is true.
-    async fn follow_stored(&self, mut stopped: watch::Receiver<bool>) {
-        let mut stored = self.stored.clone();
+    /// Applies changes of stored groups and of tenants until `stopped` is true.
+    async fn follow_changes(&self, mut stopped: watch::Receiver<bool>) {
+        let (mut stored, mut tenants) = (self.stored.clone(), self.tenants.changes());
+        // Tenants may have changed since the first configuration.
+        tenants.mark_changed();
         loop {
-            tokio::select! {
-                // Cancel-safe because both only wait.
-                changed = stored.changed() => if changed.is_err() {
-                    return;
-                },
+            let is_stored_changed = tokio::select! {
+                // Cancel-safe because all only wait.
+                changed = stored.changed() => if changed.is_err() { return } else { true },
+                Ok(()) = tenants.changed() => false,
                 () = server::stopped(&mut stopped) => return,
-            }
-            stored.borrow_and_update();
+            };
             // Before the first configuration, there is nothing to replace.
-            if let Some(configured) = &*self.configured.lock().await {
+            if let Some(configured) = &mut *self.configured.lock().await
+                && (is_stored_changed || !Arc::ptr_eq(&configured.sources.tenants, &self.tenants.current()))
+            {
                 // What is refused was reported when it came.
                 drop(self.load_groups(configured).await);
             }
         }
     }
 
-    /// The state of all groups and the Alertmanagers of this process.
-    pub fn status(&self) -> RulerStatus {
-        let notifier::Alertmanagers { active, dropped } = self.notifier.alertmanagers();
-        RulerStatus { groups: self.runner.groups(), alertmanagers: AlertmanagerUrls { active, dropped } }
+    /// The state of a tenant's groups in this process, and its Alertmanagers.
+    pub fn status(&self, tenant: &TenantId) -> RulerStatus {
+        let notifier::Alertmanagers { active, dropped } = self.notifier.alertmanagers(tenant);
+        RulerStatus { groups: self.runner.groups(tenant), alertmanagers: AlertmanagerUrls { active, dropped } }
     }
 
     /// Until `stopped` is true: follows stored groups, and records regularly that rules are being evaluated, or evaluates what the cluster
@@ -229,7 +269,7 @@ impl Manager {
                 Some(cluster) => cluster.run(&self.runner, stopped.clone()).await,
             }
         };
-        tokio::join!(evaluate, self.follow_stored(stopped.clone()), self.problems.run(stopped.clone()));
+        tokio::join!(evaluate, self.follow_changes(stopped.clone()), self.problems.run(stopped.clone()));
     }
 
     /// Ends evaluations, then sends the alerts that wait. [`Manager::run`] must have ended.

@@ -1,6 +1,5 @@
 //! Metrics with Prometheus' names.
 
-use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -11,12 +10,8 @@ use server::{Metrics, Summary, SummaryFamily};
 /// Upper bounds of the duration buckets, in seconds.
 const DURATION_BOUNDS: [f64; 8] = [0.001, 0.01, 0.1, 1.0, 5.0, 15.0, 60.0, 120.0];
 
-#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-struct GroupLabel {
-    /// File and name of the group, such as `rules.yml;node`.
-    rule_group: String,
-}
-
+/// `rule_group`, the file and name of the group such as `rules.yml;node`, and `tenant` unless it is the default tenant.
+type GroupLabel = Vec<(&'static str, String)>;
 type OfGroups<T> = Family<GroupLabel, T>;
 type Seconds = Gauge<f64, std::sync::atomic::AtomicU64>;
 
@@ -157,7 +152,7 @@ impl AlerterMetrics {
 
     /// The metrics of a new group.
     pub(crate) fn of(&self, group: &GroupDefinition) -> GroupMetrics {
-        let label = label(&group.file, &group.name);
+        let label = label(group);
         self.interval.get_or_create(&label).set(group.interval.as_secs_f64());
         self.rules.get_or_create(&label).set(i64::try_from(group.rules.len()).unwrap_or(i64::MAX));
         GroupMetrics {
@@ -177,8 +172,8 @@ impl AlerterMetrics {
     }
 
     /// Removes the metrics of a group.
-    pub(crate) fn remove(&self, file: &str, name: &str) {
-        let label = label(file, name);
+    pub(crate) fn remove(&self, group: &GroupDefinition) {
+        let label = label(group);
         self.evaluations.remove(&label);
         self.failures.remove(&label);
         self.iterations.remove(&label);
@@ -193,6 +188,8 @@ impl AlerterMetrics {
     }
 }
 
-fn label(file: &str, name: &str) -> GroupLabel {
-    GroupLabel { rule_group: format!("{file};{name}") }
+fn label(GroupDefinition { tenant, file, name, .. }: &GroupDefinition) -> GroupLabel {
+    let mut label = vec![("rule_group", format!("{file};{name}"))];
+    label.extend((!tenant.is_anonymous()).then(|| ("tenant", tenant.to_string())));
+    label
 }

@@ -102,12 +102,13 @@ async fn start(groups: &str) -> (Arc<Outside>, Runner, Metrics) {
         last_query_at: Mutex::default(),
     });
     let (alertmanager, clock) = (outside.clone(), outside.clone());
-    let receive = move |alerts: Vec<Notification>| {
+    let receive = move |_: &model::TenantId, alerts: Vec<Notification>| {
         let ends = alerts.iter().map(|alert| (alert.labels.get("alertname").unwrap().to_owned(), alert.ends_at));
         alertmanager.ends.lock().extend(ends);
     };
+    let storage = outside.clone();
     let dependencies = Dependencies {
-        storage: outside.clone(),
+        storage: Box::new(move |_| storage.clone()),
         send: Box::new(receive),
         log: None,
         now: Box::new(move || clock.now()),

@@ -1,12 +1,32 @@
 //! What operators are told about rules and notifications that do not work.
 
+use std::fmt::Display;
 use std::sync::Arc;
 
 use health::Problem;
+use model::TenantId;
 use notifier::Failure;
 use rules::GroupStatus;
+use tracing::warn;
 
 use crate::blind::Failing;
+
+/// The field `tenant` of a log line, which the default tenant does not have.
+pub(crate) fn named(tenant: &TenantId) -> Option<&str> {
+    (!tenant.is_anonymous()).then(|| tenant.as_str())
+}
+
+/// The name of a group in a problem.
+pub(crate) fn group_name(tenant: &TenantId, group: &str) -> String {
+    named(tenant).map_or_else(|| group.to_owned(), |tenant| format!("{group} in tenant {tenant}"))
+}
+
+/// Rules or Alertmanagers of a tenant that are not in force as they are configured.
+pub(crate) fn not_loaded(tenant: &str, why: impl Display) -> Problem {
+    warn!(tenant, error = %why, "a part of the rules or Alertmanagers of a tenant is not loaded");
+    let advice = "Correct it, and reload. What was loaded before stays in force, and other tenants are not affected.";
+    Problem::warning("NarthexTenantRulesNotLoaded", tenant, format!("Tenant {tenant}: {why}."), advice)
+}
 
 pub(crate) fn rules_lack_data((count, Failing { group, rule, error }): (usize, Failing)) -> Problem {
     let rules = if count == 1 { "1 rule fails".to_owned() } else { format!("{count} rules fail") };
@@ -19,10 +39,12 @@ pub(crate) fn rules_lack_data((count, Failing { group, rule, error }): (usize, F
 }
 
 /// Rules whose last evaluation has failed, for any reason.
-pub(crate) fn rules_fail(groups: &[Arc<GroupStatus>]) -> Option<Problem> {
-    let rules = groups.iter().flat_map(|group| group.rules.iter().map(move |rule| (&group.name, rule)));
+pub(crate) fn rules_fail(groups: &[(TenantId, Arc<GroupStatus>)]) -> Option<Problem> {
+    let rules =
+        groups.iter().flat_map(|(tenant, group)| group.rules.iter().map(move |rule| ((tenant, &group.name), rule)));
     let mut failing = rules.filter_map(|(group, rule)| Some((group, &rule.name, rule.last_error.as_ref()?)));
-    let (group, rule, error) = failing.next()?;
+    let ((tenant, group), rule, error) = failing.next()?;
+    let group = group_name(tenant, group);
     let others = match failing.count() {
         0 => String::new(),
         count => format!(" and {count} more"),

@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::RuleGroup;
-use model::{DurationMs, Labels};
+use model::{DurationMs, Labels, TenantId};
 use parking_lot::{Mutex, RwLock};
 use promql::ParseOptions;
 use rules::{AlertChange, AlertStates, Group, GroupDefinition, GroupStatus, Notification, Sending, TimeNs};
 use server::Metrics;
 use template::ExternalUrl;
+use tenants::{Tenants, TenantsFile, Turns};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinHandle;
 use tracing::{info, warn};
@@ -20,7 +21,7 @@ use crate::blind::BlindRules;
 use crate::gaps::{Gaps, Recorders};
 use crate::group_loop::{GroupLoop, MISSED_ALERTS_MAX, Stopped, Term, external_url};
 use crate::metrics::AlerterMetrics;
-use crate::problems;
+use crate::problems::{self, named};
 use crate::storage::Storage;
 
 /// How often the log records that groups are being evaluated. After a restart, the time without evaluations is
@@ -28,6 +29,8 @@ use crate::storage::Storage;
 const ALIVE_INTERVAL: Duration = Duration::from_secs(15);
 /// Maximum time for current evaluations when the process stops.
 const STOP_TIME_MAX: Duration = Duration::from_secs(10);
+/// Rules of named tenants whose templates may wait for queries at the same time. Each blocks a thread of the process.
+const TEMPLATE_THREADS_MAX: usize = 64;
 
 /// Settings from flags.
 #[derive(Clone, Debug)]
@@ -61,12 +64,17 @@ impl Default for Settings {
     }
 }
 
+/// Returns the storage of a tenant.
+pub type StorageOf = Box<dyn Fn(&TenantId) -> Arc<dyn Storage> + Send + Sync>;
+
+/// Sends the alerts of a tenant, without waiting.
+pub type SendAlerts = Box<dyn Fn(&TenantId, Vec<Notification>) + Send + Sync>;
+
 /// What rules need from the process.
 pub struct Dependencies {
     /// Evaluates queries and stores results.
-    pub storage: Arc<dyn Storage>,
-    /// Sends alerts, without waiting.
-    pub send: Box<dyn Fn(Vec<Notification>) + Send + Sync>,
+    pub storage: StorageOf,
+    pub send: SendAlerts,
     /// Stores the state of alerts. Without it, alerts are restored from their series.
     pub log: Option<AlertLog>,
     /// The current time.
@@ -79,8 +87,8 @@ pub struct Dependencies {
 pub(crate) struct Shared {
     pub(crate) settings: Settings,
     pub(crate) external_url: ExternalUrl,
-    pub(crate) storage: Arc<dyn Storage>,
-    send: Box<dyn Fn(Vec<Notification>) + Send + Sync>,
+    pub(crate) storage: StorageOf,
+    send: SendAlerts,
     /// The address in the links of alerts.
     link_url: Mutex<Arc<str>>,
     pub(crate) blind: BlindRules,
@@ -90,6 +98,8 @@ pub(crate) struct Shared {
     pub(crate) metrics: AlerterMetrics,
     /// Permits for rules that are evaluated beside others of their group.
     pub(crate) concurrent_rules: Arc<Semaphore>,
+    /// See [`TEMPLATE_THREADS_MAX`].
+    pub(crate) template_threads: Turns,
     log: Option<AlertLog>,
     clock: Box<dyn Fn() -> TimeNs + Send + Sync>,
     /// `rule_query_offset` of the configuration.
@@ -118,11 +128,15 @@ impl Shared {
     }
 
     /// Sends the notifications that `make` returns.
-    pub(crate) fn notify(&self, make: impl FnOnce(&Sending<'_>) -> Vec<Notification>) {
+    pub(crate) fn notify(&self, tenant: &TenantId, make: impl FnOnce(&Sending<'_>) -> Vec<Notification>) {
         let link_url = Arc::clone(&self.link_url.lock());
-        let notifications = make(&Sending { resend_delay: self.settings.resend_delay, external_url: &link_url });
+        let mut notifications = make(&Sending { resend_delay: self.settings.resend_delay, external_url: &link_url });
+        // The page shows the expression in this tenant. Names need no escaping.
+        for notification in notifications.iter_mut().filter(|_| !tenant.is_anonymous()) {
+            notification.generator_url = format!("{}&tenant={tenant}", notification.generator_url).into();
+        }
         if !notifications.is_empty() {
-            (self.send)(notifications);
+            (self.send)(tenant, notifications);
         }
     }
 
@@ -136,8 +150,12 @@ impl Shared {
     }
 }
 
-/// File and name of a group, which determine the order in the API.
-pub(crate) type GroupKey = (String, String);
+/// Tenant, file and name of a group, which determine the order in the API.
+pub(crate) type GroupKey = (TenantId, String, String);
+
+pub(crate) fn key_of(group: &GroupDefinition) -> GroupKey {
+    (group.tenant.clone(), group.file.clone(), group.name.clone())
+}
 
 /// A group that a ruler evaluates from now on.
 pub(crate) struct Assigned {
@@ -172,6 +190,7 @@ impl Runner {
         let blind = BlindRules::default();
         let reported = blind.clone();
         metrics.health().add_source(move || reported.failing().map(problems::rules_lack_data));
+        let with_shares = Tenants::new(TenantsFile { enabled: true, ..TenantsFile::default() });
         let shared = Shared {
             link_url: Mutex::new(settings.external_url.trim_end_matches('/').into()),
             blind,
@@ -179,6 +198,7 @@ impl Runner {
             started_at: (dependencies.now)(),
             external_url: external_url(&settings.external_url),
             concurrent_rules: Arc::new(Semaphore::new(settings.concurrent_rules_max)),
+            template_threads: Turns::new(TEMPLATE_THREADS_MAX, with_shares),
             settings,
             storage: dependencies.storage,
             send: dependencies.send,
@@ -224,7 +244,7 @@ impl Runner {
         let mut old = std::mem::take(&mut *self.groups.write());
         let mut groups = BTreeMap::new();
         for definition in definitions {
-            let key = (definition.file.clone(), definition.name.clone());
+            let key = key_of(&definition);
             let running = match old.remove(&key) {
                 Some(running) if running.definition.is_same(&definition) => running,
                 before => {
@@ -239,9 +259,8 @@ impl Runner {
             groups.insert(key, running);
         }
         *self.groups.write() = groups;
-        for ((file, name), running) in old {
-            info!(file, group = name, "a rule group is gone");
-            self.shared.metrics.remove(&file, &name);
+        for running in old.into_values() {
+            self.shared.metrics.remove(&running.definition);
             self.end(running);
         }
         if let Some(log) = &self.shared.log {
@@ -255,7 +274,7 @@ impl Runner {
         let mut old = std::mem::take(&mut *self.groups.write());
         let mut groups = BTreeMap::new();
         for Assigned { definition, term, states } in assigned {
-            let key = (definition.file.clone(), definition.name.clone());
+            let key = key_of(&definition);
             let mut before = old.remove(&key);
             // The state from an earlier term is outdated.
             if let Some(outdated) = before.take_if(|before| before.term != term.number) {
@@ -272,11 +291,10 @@ impl Runner {
         }
         *self.groups.write() = groups;
         for (key, running) in old {
-            self.shared.metrics.remove(&key.0, &key.1);
+            self.shared.metrics.remove(&running.definition);
             if is_defined(&key) {
                 running.stop.send_replace(true);
             } else {
-                info!(file = key.0, group = key.1, "a rule group is gone");
                 self.end(running);
             }
         }
@@ -340,6 +358,9 @@ impl Runner {
 
     /// Stops a removed group. Its series end two intervals later, because another group may continue them until then.
     fn end(&self, running: Running) {
+        let GroupDefinition { tenant, file, name, .. } = &*running.definition;
+        info!(tenant = named(tenant), file, group = name, "a rule group is gone");
+        let storage = (self.shared.storage)(tenant);
         let (shared, mut stopped) = (Arc::clone(&self.shared), self.stopped.subscribe());
         tokio::spawn(async move {
             let removed_at = shared.now();
@@ -355,16 +376,24 @@ impl Runner {
                 () = tokio::time::sleep(wait) => {}
             }
             if !series.is_empty()
-                && let Err(error) = shared.storage.end(&series, at).await
+                && let Err(error) = storage.end(&series, at).await
             {
                 warn!(%error, series = series.len(), "ending the series of a removed rule group failed");
             }
         });
     }
 
-    /// The state of all groups, by file and name.
-    pub fn groups(&self) -> Vec<Arc<GroupStatus>> {
-        self.groups.read().values().map(|running| Arc::clone(&running.status.lock())).collect()
+    /// The state of a tenant's groups, by file and name.
+    pub fn groups(&self, tenant: &TenantId) -> Vec<Arc<GroupStatus>> {
+        let groups = self.groups.read();
+        let own =
+            groups.range((tenant.clone(), String::new(), String::new())..).take_while(|(key, _)| key.0 == *tenant);
+        own.map(|(_, running)| Arc::clone(&running.status.lock())).collect()
+    }
+
+    /// The state of the groups of all tenants.
+    pub(crate) fn all_groups(&self) -> Vec<(TenantId, Arc<GroupStatus>)> {
+        self.groups.read().iter().map(|(key, running)| (key.0.clone(), Arc::clone(&running.status.lock()))).collect()
     }
 
     /// Regularly records that groups are being evaluated, until `stopped` is true.
@@ -388,9 +417,9 @@ impl Runner {
             running.stop.send_replace(true);
         }
         let deadline = tokio::time::Instant::now() + STOP_TIME_MAX;
-        for ((file, name), mut running) in groups {
+        for ((tenant, file, name), mut running) in groups {
             if tokio::time::timeout_at(deadline, &mut running.task).await.is_err() {
-                warn!(file, group = name, "an evaluation takes too long and is broken off");
+                warn!(tenant = named(&tenant), file, group = name, "an evaluation takes too long and is broken off");
                 running.task.abort();
             }
         }

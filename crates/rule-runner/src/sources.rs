@@ -1,11 +1,18 @@
 //! Merges the three sources of rule groups: files, monitoring objects, and groups that users store over the API.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, BinaryHeap, HashSet};
+use std::sync::Arc;
 
-use cluster::RuleGroups;
+use cluster::{RuleGroups, StoredRules};
 use discovery::{Contribution, MonitoringObject, Refusal};
+use model::TenantId;
 use rules::{GroupDefinition, LoadOptions, load_group};
+use tenants::TenantsFile;
 use tracing::{error, warn};
+
+use crate::problems::named;
+use crate::rule_files::{RuleFiles, messages};
+use crate::runner::key_of;
 
 /// Why the rule files of a configuration are refused.
 #[derive(Debug, thiserror::Error)]
@@ -20,45 +27,37 @@ pub(crate) enum LoadError {
 }
 
 /// The groups of rule files and of monitoring objects.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(crate) struct Sources {
-    files: Vec<GroupDefinition>,
-    /// The name of each object, which takes the place of the file's, and its text.
+    pub(crate) files: RuleFiles,
+    /// The settings by which the files were read.
+    pub(crate) tenants: Arc<TenantsFile>,
+    /// The name of each object, which takes the place of the file's, and its text. They are the default tenant's.
     objects: Vec<(String, String)>,
     options: LoadOptions,
 }
 
 impl Sources {
-    /// Reads the files that `patterns` match.
-    pub(crate) fn read_files(patterns: &[String], options: LoadOptions) -> Result<Sources, LoadError> {
-        let (mut groups, mut errors, mut seen) = (Vec::new(), Vec::new(), HashSet::new());
-        let files = patterns.iter().flat_map(|pattern| active_config::files(pattern));
-        for file in files.filter(|file| seen.insert(file.clone())) {
-            let text = match std::fs::read(&file).and_then(config::text_of) {
-                Ok(text) => text,
-                Err(e) => {
-                    errors.push(format!("{file}: {e}"));
-                    continue;
-                }
-            };
-            match rules::load(&file, &text, &options) {
-                Ok(loaded) => {
-                    if loaded.has_ignored_documents {
-                        warn!(file, "only the first YAML document of a rule file counts; the others do nothing");
-                    }
-                    groups.extend(loaded.groups);
-                }
-                Err(mistakes) => errors.extend(messages(&mistakes)),
-            }
-        }
-        if !errors.is_empty() {
-            return Err(LoadError::Invalid(errors));
-        }
-        Ok(Sources { files: groups, objects: Vec::new(), options })
+    /// Reads the files that `patterns` match, and those of tenants.
+    pub(crate) fn reloaded(
+        &self,
+        patterns: &[String],
+        tenants: Arc<TenantsFile>,
+        options: LoadOptions,
+    ) -> Result<Sources, LoadError> {
+        let files = self.files.reloaded(patterns, &tenants, &options).map_err(LoadError::Invalid)?;
+        Ok(Sources { files, tenants, objects: Vec::new(), options })
     }
 
+    /// Reads the files of tenants.
+    pub(crate) fn with_tenants(&self, tenants: Arc<TenantsFile>) -> Sources {
+        let files = self.files.with_tenants(&tenants, &self.options);
+        Sources { files, tenants, objects: self.objects.clone(), options: self.options.clone() }
+    }
+
+    /// The number of the default tenant's groups in files.
     pub(crate) fn file_groups(&self) -> usize {
-        self.files.len()
+        self.files.groups().filter(|group| group.tenant.is_anonymous()).count()
     }
 
     pub(crate) fn set_objects(&mut self, objects: &[MonitoringObject]) {
@@ -69,13 +68,9 @@ impl Sources {
         self.objects = objects.iter().filter_map(rules).collect();
     }
 
-    /// All groups, and why some monitoring objects are left out. A stored group is its namespace, name and definition.
-    /// A group of a file hides a stored one of the same name.
-    pub(crate) fn merge<'a>(
-        &self,
-        stored: impl Iterator<Item = (&'a str, &'a str, &'a str)>,
-    ) -> (Vec<GroupDefinition>, Vec<Refusal>) {
-        let (mut groups, mut refused) = (self.files.clone(), Vec::new());
+    /// All groups, and why some monitoring objects are left out. A group of a file hides a stored one of the same name.
+    pub(crate) fn merge(&self, stored: &StoredRules) -> (Vec<GroupDefinition>, Vec<Refusal>) {
+        let (mut groups, mut refused) = (Vec::from_iter(self.files.groups().cloned()), Vec::new());
         for (object, text) in &self.objects {
             match rules::load(object, text, &self.options) {
                 Ok(loaded) => groups.extend(loaded.groups),
@@ -85,65 +80,135 @@ impl Sources {
                 }
             }
         }
-        for (namespace, name, definition) in stored {
-            if groups.iter().any(|group| group.file == namespace && group.name == name) {
-                warn!(
-                    namespace,
-                    group = name,
-                    "a rule file has a group of this name, so the stored one is not evaluated"
-                );
-                continue;
-            }
-            match load_group(namespace, definition, &self.options) {
-                Ok((group, _)) => groups.push(group),
-                Err(errors) => {
-                    let errors = messages(&errors).join("; ");
-                    error!(namespace, group = name, errors, "a stored rule group is not evaluated");
+        let mut hiding: HashSet<_> = groups.iter().map(key_of).collect();
+        for id in stored.tenants().filter(|tenant| self.tenants.runs(tenant)) {
+            let (tenant, options) = (named(id), LoadOptions { tenant: id.clone(), ..self.options.clone() });
+            for (namespace, name, definition) in stored.groups(id) {
+                if !hiding.insert((id.clone(), namespace.to_owned(), name.to_owned())) {
+                    warn!(
+                        tenant,
+                        namespace,
+                        group = name,
+                        "a rule file has a group of this name, so the stored one is not evaluated"
+                    );
+                    continue;
+                }
+                match load_group(namespace, definition, &options) {
+                    Ok((group, _)) => groups.push(group),
+                    Err(errors) => {
+                        let errors = messages(&errors).join("; ");
+                        error!(tenant, namespace, group = name, errors, "a stored rule group is not evaluated");
+                    }
                 }
             }
         }
+        groups.retain(|group| self.tenants.runs(&group.tenant));
+        remove_forged(&mut groups);
         (groups, refused)
     }
 }
 
-fn messages(errors: &[impl ToString]) -> Vec<String> {
-    let mut messages: Vec<String> = errors.iter().map(ToString::to_string).collect();
-    messages.dedup();
-    messages
+/// Removes groups of the default tenant that would get the alerts of a named tenant's. The hashes of the default tenant
+/// are not cryptographic, so its users could choose such names.
+fn remove_forged(groups: &mut Vec<GroupDefinition>) {
+    let of_named = || groups.iter().filter(|group| !group.tenant.is_anonymous());
+    let ids: HashSet<_> = of_named().map(GroupDefinition::id).collect();
+    let keys: HashSet<_> = of_named().flat_map(GroupDefinition::stored_keys).collect();
+    groups.retain(|group| {
+        let collides = || ids.contains(&group.id()) || group.stored_keys().any(|key| keys.contains(&key));
+        let is_forged = group.tenant.is_anonymous() && !ids.is_empty() && collides();
+        if is_forged {
+            error!(file = group.file, group = group.name, "a rule group has the hash of another and is not evaluated");
+        }
+        !is_forged
+    });
+}
+
+/// Leaves out the last groups of the tenants that have the most, until `max` are left. Returns how many each has lost.
+pub(crate) fn truncate(groups: &mut Vec<GroupDefinition>, max: usize) -> BTreeMap<TenantId, usize> {
+    let (mut kept, mut lost) = (BTreeMap::<TenantId, usize>::new(), BTreeMap::new());
+    groups.iter().for_each(|group| *kept.entry(group.tenant.clone()).or_default() += 1);
+    let mut largest: BinaryHeap<_> = kept.iter().map(|(tenant, count)| (*count, tenant.clone())).collect();
+    for _ in max..groups.len() {
+        let Some((count, tenant)) = largest.pop() else { break };
+        *lost.entry(tenant.clone()).or_default() += 1;
+        kept.insert(tenant.clone(), count - 1);
+        largest.push((count - 1, tenant));
+    }
+    groups.retain(|group| kept.get_mut(&group.tenant).filter(|left| **left > 0).map(|left| *left -= 1).is_some());
+    lost
 }
 
 #[cfg(test)]
 mod tests {
-    use config::rule_files::UnknownKeys;
-    use config::scheme::NameValidation;
-    use model::{DurationMs, Labels};
+    use cluster::{ClusterId, Command, Feature, NewRuleGroup, State};
+    use tenants::Tenant;
 
     use super::*;
+
+    fn group(name: &str) -> String {
+        format!("{{name: {name}, rules: [{{record: r, expr: '1'}}]}}")
+    }
+
+    /// Each group is given by its tenant, namespace and name.
+    fn stored(groups: &[(&str, &str, &str)]) -> StoredRules {
+        let mut state = State::default();
+        let cluster = ClusterId(1);
+        state.apply(
+            1,
+            &Command::CreateCluster { cluster, partition_count: 1, replication_factor: 1, bootstrap_ingesters: 1 },
+        );
+        for feature in [Feature::Rules, Feature::Tenants] {
+            state.apply(state.applied() + 1, &Command::EnableFeature { feature, seen: state.map().version() });
+        }
+        for (tenant, namespace, name) in groups {
+            let (tenant, definition) = (TenantId::new(tenant).unwrap(), group(name));
+            let (namespace, name) = ((*namespace).to_owned(), (*name).to_owned());
+            let new = NewRuleGroup { tenant, namespace, name, definition, groups_max: None };
+            state.apply(state.applied() + 1, &Command::SetRuleGroup(new));
+        }
+        state.stored_rules().clone()
+    }
+
+    fn shown(groups: &[GroupDefinition]) -> String {
+        Vec::from_iter(groups.iter().map(|group| format!("{}:{}", group.tenant, group.name))).join(" ")
+    }
 
     #[test]
     fn a_file_hides_a_stored_group_and_a_bad_object_costs_only_its_own_rules() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("a.yml").to_string_lossy().into_owned();
-        let group = |name: &str, expr: &str| format!("{{name: {name}, rules: [{{record: r, expr: '{expr}'}}]}}");
-        let groups = |name: &str, expr: &str| format!("groups: [{}]", group(name, expr));
-        std::fs::write(&file, groups("file", "1")).unwrap();
-        let options = LoadOptions {
-            names: NameValidation::Utf8,
-            unknown_keys: UnknownKeys::Refuse,
-            promql: promql::ParseOptions::default(),
-            interval: DurationMs::mins(1),
-            external_labels: Labels::default(),
-        };
-        let mut sources = Sources::read_files(&[file.clone(), file.clone()], options).unwrap();
-        let object = |name: &str, expr| MonitoringObject {
-            name: name.to_owned(),
-            wants: Contribution::Rules(groups(name, expr)),
-        };
-        sources.set_objects(&[object("bad", "("), object("good", "1")]);
-        let (hidden, own) = (group("file", "2"), group("stored", "3"));
-        let stored = [(file.as_str(), "file", hidden.as_str()), ("api", "stored", own.as_str())];
-        let (merged, refused) = sources.merge(stored.into_iter());
-        assert_eq!(Vec::from_iter(merged.iter().map(|group| group.name.as_str())), ["file", "good", "stored"]);
+        let groups = |name: &str| format!("groups: [{}]", group(name));
+        std::fs::write(&file, groups("file")).unwrap();
+        let sources =
+            Sources::default().reloaded(&[file.clone(), file.clone()], Arc::default(), LoadOptions::default());
+        let mut sources = sources.unwrap();
+        let object = |name: &str, text| MonitoringObject { name: name.to_owned(), wants: Contribution::Rules(text) };
+        sources.set_objects(&[object("bad", groups("bad").replace("'1'", "'('")), object("good", groups("good"))]);
+        let stored = stored(&[
+            ("anonymous", &file, "file"),
+            ("anonymous", "api", "stored"),
+            ("a", &file, "file"),
+            ("gone", "n", "g"),
+        ]);
+        let (merged, refused) = sources.merge(&stored);
+        assert_eq!(shown(&merged), "anonymous:file anonymous:good anonymous:stored");
         assert_eq!(Vec::from_iter(refused.iter().map(|refusal| refusal.object.as_str())), ["bad"]);
+
+        // A file hides no group of another tenant, and a tenant that is not listed is not evaluated.
+        let tenants = [(TenantId::new("a").unwrap(), Tenant::default())].into();
+        let sources = sources.with_tenants(Arc::new(TenantsFile { enabled: true, tenants, ..TenantsFile::default() }));
+        assert_eq!(shown(&sources.merge(&stored).0), "anonymous:file anonymous:good a:file anonymous:stored");
+    }
+
+    #[test]
+    fn the_tenant_with_the_most_groups_loses_its_last_ones() {
+        let load = |(tenant, name)| {
+            let options = LoadOptions { tenant: TenantId::new(tenant).unwrap(), ..LoadOptions::default() };
+            load_group("n", &group(name), &options).unwrap().0
+        };
+        let mut groups = [("a", "p"), ("a", "q"), ("a", "r"), ("a", "s"), ("b", "p")].map(load).to_vec();
+        assert_eq!(truncate(&mut groups, 3), [(TenantId::new("a").unwrap(), 2)].into());
+        assert_eq!(shown(&groups), "a:p a:q b:p");
     }
 }

@@ -346,8 +346,8 @@ fn start_with_clock(simulated: &Arc<SimulatedCluster>, name: &str, offset: Durat
     };
     let sending = connection.clone();
     let dependencies = Dependencies {
-        storage: Arc::new(connection),
-        send: Box::new(move |alerts: Vec<Notification>| sending.send(&alerts)),
+        storage: Box::new(move |_| Arc::new(connection.clone())),
+        send: Box::new(move |_, alerts: Vec<Notification>| sending.send(&alerts)),
         log: None,
         now: Box::new(move || TimeNs::from(clock.now())),
         window: Box::new(|| DurationMs::hours(3)),
@@ -355,7 +355,7 @@ fn start_with_clock(simulated: &Arc<SimulatedCluster>, name: &str, offset: Durat
     let settings = Settings { resend_delay: DurationMs::secs(30), ..Settings::default() };
     let runner = Runner::new(settings, dependencies, Saved::default(), &Metrics::default());
     let groups_of_ruler = ClusterGroups::new(ruler);
-    groups_of_ruler.define(simulated.groups.clone());
+    groups_of_ruler.define(simulated.groups.clone(), Arc::default());
     drop(tokio::spawn(async move {
         let (_running, stopped) = watch::channel(false);
         groups_of_ruler.run(&runner, stopped).await;

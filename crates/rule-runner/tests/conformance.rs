@@ -74,7 +74,7 @@ impl Storage for InMemory {
         lookback: Option<DurationMs>,
     ) -> BoxFuture<'a, Result<Answer, StorageError>> {
         if text.starts_with("ALERTS_FOR_STATE") {
-            let groups = self.0.runner.lock().unwrap().upgrade().unwrap().groups();
+            let groups = self.0.runner.lock().unwrap().upgrade().unwrap().groups(&model::TenantId::anonymous());
             *self.0.before_restoring.lock().unwrap() = groups;
         }
         *self.0.evaluations.lock().unwrap().entry(at.0 % 60_000).or_default() += 1;
@@ -129,7 +129,7 @@ impl Transport for FakeTransport {
 struct FakePost(Arc<Fixture>);
 
 impl Post for FakePost {
-    fn post(&self, url: String, body: Bytes) -> BoxFuture<'_, Result<(), String>> {
+    fn post(&self, url: String, _: Option<model::TenantId>, body: Bytes) -> BoxFuture<'_, Result<(), String>> {
         let body: Value = serde_json::from_slice(&body).unwrap();
         // Tokio's clock has a resolution of milliseconds.
         let at = self.0.now().to_secs();
@@ -172,9 +172,10 @@ fn start(
         ..Settings::default()
     };
     let (sending, clock) = (Arc::clone(fixture), Arc::clone(fixture));
+    let storage = Arc::new(InMemory(Arc::clone(fixture)));
     let dependencies = Dependencies {
-        storage: Arc::new(InMemory(Arc::clone(fixture))),
-        send: Box::new(move |alerts: Vec<Notification>| {
+        storage: Box::new(move |_| storage.clone()),
+        send: Box::new(move |_, alerts: Vec<Notification>| {
             sending.sent.lock().unwrap().extend(alerts.iter().cloned());
             if let Some(notifier) = &notifier {
                 notifier.send(alerts);
@@ -249,7 +250,7 @@ async fn run(case: &Value, concurrent_rules_max: usize) -> Result<(), String> {
         match event {
             Event::Look(eval) => {
                 let mut groups = std::mem::take(&mut *fixture.before_restoring.lock().unwrap());
-                groups.extend(running.as_ref().unwrap().runner.groups());
+                groups.extend(running.as_ref().unwrap().runner.groups(&model::TenantId::anonymous()));
                 look(&groups, eval)?;
             }
             Event::Step(step) => {

@@ -3,14 +3,18 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use model::{DurationMs, Labels};
+use model::{DurationMs, Labels, TenantId};
 use promql::ast::Expr;
+use sha2::{Digest, Sha256};
 use template::{ParseError, Template};
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::schedule::Schedule;
 
 #[derive(Clone, Debug)]
 pub struct GroupDefinition {
+    /// Whose series the rules read and write.
+    pub tenant: TenantId,
     /// The file that contains the group.
     pub file: String,
     /// The name, which is unique in the file.
@@ -71,13 +75,32 @@ pub(crate) struct NamedTemplate {
 impl GroupDefinition {
     /// The times at which the group is evaluated.
     pub fn schedule(&self) -> Schedule {
-        Schedule::new(&self.file, &self.name, self.interval)
+        if self.tenant.is_anonymous() {
+            return Schedule::new(&self.file, &self.name, self.interval);
+        }
+        // Many tenants may have the same groups.
+        Schedule::new(&format!("{}/{}", self.tenant, self.file), &self.name, self.interval)
+    }
+
+    /// Identifies the group in all processes.
+    pub fn id(&self) -> u64 {
+        let text = format!("{}\0{}", self.file, self.name);
+        if self.tenant.is_anonymous() {
+            return xxh3_64(text.as_bytes());
+        }
+        (self.hash_in_tenant(text.as_bytes()) >> 64) as u64
+    }
+
+    /// A hash for named tenants. It is cryptographic, because a tenant could choose names with the XXH3 of another's.
+    pub(crate) fn hash_in_tenant(&self, bytes: &[u8]) -> u128 {
+        let hash = Sha256::new().chain_update(self.tenant.as_str()).chain_update([0]).chain_update(bytes).finalize();
+        u128::from_le_bytes(*hash.first_chunk().expect("SHA-256 has 32 bytes"))
     }
 
     /// Whether the group does not change if a reload returns `other`. As in Prometheus, external labels are ignored.
     pub fn is_same(&self, other: &GroupDefinition) -> bool {
         let settings = |g: &GroupDefinition| (g.interval, g.query_offset, g.limit);
-        (&self.file, &self.name) == (&other.file, &other.name)
+        (&self.tenant, &self.file, &self.name) == (&other.tenant, &other.file, &other.name)
             && settings(self) == settings(other)
             && self.rules.len() == other.rules.len()
             && self.rules.iter().zip(&other.rules).all(|(a, b)| a.is_same(b))

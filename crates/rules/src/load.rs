@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use config::rule_files::{self, RuleChecks, RuleFileError, UnknownKeys, parse_rule_group, parse_rules};
 use config::scheme::NameValidation;
-use model::{DurationMs, Labels};
+use model::{DurationMs, Labels, TenantId};
 use promql::{ParseOptions, parse_expr};
 use template::Template;
 
@@ -14,6 +14,8 @@ use crate::definition::{AlertingDefinition, GroupDefinition, NamedTemplate, Rule
 /// Options for loading rule files.
 #[derive(Clone, Debug)]
 pub struct LoadOptions {
+    /// The owner of the groups.
+    pub tenant: TenantId,
     /// The rules for names of metrics and labels.
     pub names: NameValidation,
     /// What to do with unknown keys.
@@ -29,6 +31,7 @@ pub struct LoadOptions {
 impl Default for LoadOptions {
     fn default() -> LoadOptions {
         LoadOptions {
+            tenant: TenantId::anonymous(),
             names: NameValidation::Utf8,
             unknown_keys: UnknownKeys::Refuse,
             promql: ParseOptions::STABLE,
@@ -78,6 +81,7 @@ fn with_checks<T>(options: &LoadOptions, parse: impl FnOnce(&RuleChecks<'_>) -> 
 fn group_of(file: &str, group: rule_files::RuleGroup, options: &LoadOptions) -> GroupDefinition {
     let rules = group.rules.iter().map(|rule| rule_of(&group, rule, options)).collect();
     GroupDefinition {
+        tenant: options.tenant.clone(),
         file: file.to_owned(),
         name: group.name,
         interval: group.interval.unwrap_or(options.interval),

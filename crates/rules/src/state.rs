@@ -21,7 +21,7 @@ use crate::gap::Gap;
 use crate::group::Group;
 use crate::time::TimeNs;
 
-/// Identifies an alerting rule in all processes: a hash of file, group, name, labels, and the number of earlier rules
+/// Identifies an alerting rule in all processes: a hash of tenant, file, group, name, labels, and the number of earlier rules
 /// in the group with the same name and labels.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RuleKey(pub u128);
@@ -62,7 +62,8 @@ impl GroupDefinition {
             add(value);
         }
         hash.update(&before.to_le_bytes());
-        RuleKey(hash.digest128())
+        let key = hash.digest128();
+        RuleKey(if self.tenant.is_anonymous() { key } else { self.hash_in_tenant(&key.to_le_bytes()) })
     }
 
     /// The keys under which the alerts and gaps of the rules are stored.

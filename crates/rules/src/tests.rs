@@ -229,3 +229,16 @@ fn the_longest_durations_do_not_overflow() {
     let now = TimeNs::from(TimestampMs(1_800_000_000_000));
     assert!(schedule.next(schedule.first(now).at, now).at > now);
 }
+
+#[test]
+fn equal_groups_of_two_tenants_have_other_ids_keys_and_times() {
+    let [default, a, b] = ["anonymous", "a", "b"].map(|tenant| {
+        let options = crate::LoadOptions { tenant: model::TenantId::new(tenant).unwrap(), ..Default::default() };
+        crate::load_group("n", "{name: g, rules: [{alert: A, expr: up}]}", &options).unwrap().0
+    });
+    assert_eq!(default.id(), xxhash_rust::xxh3::xxh3_64(b"n\0g"), "released rulers compute this id");
+    for (one, other) in [(&default, &a), (&a, &b)] {
+        assert!(one.id() != other.id() && one.rule_key(0) != other.rule_key(0));
+        assert!(one.schedule() != other.schedule() && !one.is_same(other));
+    }
+}

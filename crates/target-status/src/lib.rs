@@ -12,7 +12,7 @@ mod question;
 pub mod read;
 mod values;
 
-pub use question::{Question, TargetFilter, UnknownQuestion};
+pub use question::{Question, TargetFilter, UnknownQuestion, split_tenants, with_tenants};
 pub use read::ReadError;
 pub use values::{ActiveTarget, DroppedTarget, TargetHealth, TargetMetadata, TargetsSnapshot};
 

@@ -1,5 +1,7 @@
 //! Requests to a scraper: a path below `/api/v1/` and a query, as in the HTTP API.
 
+use model::TenantId;
+
 /// The targets that a request for targets returns.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TargetFilter {
@@ -124,6 +126,22 @@ impl Question {
             _ => Question::RelabelRules(get("scrapePool")),
         })
     }
+}
+
+/// Limits a query to the jobs of these tenants. For the default tenant it does not change, so that scrapers without
+/// tenants answer it. They refuse all others.
+pub fn with_tenants(query: &str, tenants: &[TenantId]) -> String {
+    match tenants {
+        [tenant] if tenant.is_anonymous() => query.to_owned(),
+        _ => format!("tenants={}&{query}", Vec::from_iter(tenants.iter().map(TenantId::as_str)).join("|")),
+    }
+}
+
+/// The inverse of [`with_tenants`].
+pub fn split_tenants(query: &str) -> Result<(Vec<TenantId>, &str), UnknownQuestion> {
+    let Some(rest) = query.strip_prefix("tenants=") else { return Ok((vec![TenantId::anonymous()], query)) };
+    let (names, query) = rest.split_once('&').ok_or(UnknownQuestion::Query)?;
+    Ok((names.split('|').map(TenantId::new).collect::<Option<_>>().ok_or(UnknownQuestion::Query)?, query))
 }
 
 fn escaped(text: &str) -> String {

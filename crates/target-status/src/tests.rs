@@ -169,3 +169,14 @@ fn mutated_answers_and_questions_do_no_harm() {
         fuzzing::fuzz_question(&bytes);
     }
 }
+
+#[test]
+fn a_scraper_without_tenants_answers_only_for_the_default_tenant() {
+    for (names, is_answered) in [("anonymous", true), ("a", false), ("a|anonymous", false)] {
+        let tenants = Vec::from_iter(names.split('|').filter_map(model::TenantId::new));
+        let query = crate::with_tenants("state=any", &tenants);
+        assert_eq!(crate::split_tenants(&query), Ok((tenants, "state=any")));
+        assert_eq!(Question::parse("targets", &query).is_ok(), is_answered, "{query}");
+    }
+    assert!(crate::split_tenants("tenants=a||b&").is_err());
+}

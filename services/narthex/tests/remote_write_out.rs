@@ -181,7 +181,7 @@ async fn requests(case: &Value) -> Vec<Seen> {
     );
     assert_eq!(sender.apply(&config).len(), 0);
     let settings = ProcessSettings {
-        tenant: TenantId::anonymous(),
+        tenants: tenants::Tenants::default(),
         discovery: discovery::Dependencies { user_agent: "Narthex/1".to_owned(), ..discovery::Dependencies::default() },
     };
     let limits = scraper::Limits { threads: 1, ..scraper::Limits::default() };

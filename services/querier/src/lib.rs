@@ -16,7 +16,7 @@ pub use rules_api::ClusterRulesApi;
 pub use scrapers::ClusterScrapers;
 pub use sources::{
     ActiveTarget, Administration, AlertmanagerUrls, BuildInfo, DroppedTarget, ExemplarSource, Lifecycle,
-    MetadataSource, Notification, ProcessSource, Ranking, Readiness, RuleSource, RuntimeInfo, SnapshotHead,
-    StatusSource, TargetFilter, TargetHealth, TargetMetadata, TargetSource, TargetsSnapshot, TsdbStatus, WalReplay,
-    WithWarnings,
+    MetadataSource, Notification, ProcessSource, Ranking, Readiness, RuleSource, RulerStatus, RuntimeInfo,
+    SnapshotHead, StatusSource, TargetFilter, TargetHealth, TargetMetadata, TargetSource, TargetsSnapshot, TsdbStatus,
+    WalReplay, WithWarnings,
 };

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, stream};
-use model::TimestampMs;
+use model::{TenantId, TimestampMs};
 use role_api::{EvaluatingNode, EvaluatingNodes, RulerStatus, Unanswered};
 use rules::GroupStatus;
 use tokio::time::error::Elapsed;
@@ -19,7 +19,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// Rulers that are queried at the same time. Limits memory.
 pub(crate) const CONCURRENT_REQUESTS_MAX: usize = 16;
 
-type StatusReply = Result<RulerStatus, Unanswered>;
+type StatusReply = Result<Vec<RulerStatus>, Unanswered>;
 
 /// Queries all rulers that are up.
 pub struct ClusterRules(Arc<dyn EvaluatingNodes>);
@@ -31,15 +31,15 @@ impl ClusterRules {
     }
 
     /// The replies of all rulers, and a warning for each that did not answer.
-    async fn query_all(&self) -> WithWarnings<Vec<RulerStatus>> {
+    async fn query_all(&self, tenants: &[TenantId]) -> WithWarnings<Vec<Vec<RulerStatus>>> {
         let Some(rulers) = self.0.rulers() else {
             let warning = "no rules are evaluated until every node runs a version that supports them";
             return WithWarnings { value: Vec::new(), warnings: vec![warning.to_owned()] };
         };
-        let mut all: WithWarnings<Vec<RulerStatus>> = WithWarnings::default();
+        let mut all: WithWarnings<Vec<Vec<RulerStatus>>> = WithWarnings::default();
         let mut requests = Vec::with_capacity(rulers.len());
         for (name, ruler) in rulers {
-            requests.push(query_ruler(name.as_str().to_owned(), ruler));
+            requests.push(query_ruler(name.as_str().to_owned(), ruler, tenants.to_vec()));
         }
         let mut replies = stream::iter(requests).buffered(CONCURRENT_REQUESTS_MAX);
         while let Some((name, reply)) = replies.next().await {
@@ -57,43 +57,46 @@ impl ClusterRules {
     }
 }
 
-async fn query_ruler(name: String, ruler: Arc<dyn EvaluatingNode>) -> (String, Result<StatusReply, Elapsed>) {
+async fn query_ruler(
+    name: String,
+    ruler: Arc<dyn EvaluatingNode>,
+    tenants: Vec<TenantId>,
+) -> (String, Result<StatusReply, Elapsed>) {
     // Cancel-safe because the request changes nothing.
-    (name, tokio::time::timeout(TIMEOUT, ruler.status()).await)
+    (name, tokio::time::timeout(TIMEOUT, ruler.status(&tenants)).await)
 }
 
 impl RuleSource for ClusterRules {
-    fn groups(&self) -> BoxFuture<'_, WithWarnings<Vec<Arc<GroupStatus>>>> {
-        async {
-            let WithWarnings { value, warnings } = self.query_all().await;
-            let mut groups: BTreeMap<(String, String), Arc<GroupStatus>> = BTreeMap::new();
-            for group in value.into_iter().flat_map(|status| status.groups) {
-                // While a group moves, two rulers may show it.
-                let started = |group: &GroupStatus| group.timing.map_or(TimestampMs::MIN, |timing| timing.started);
-                let known = groups.entry((group.file.clone(), group.name.clone())).or_insert_with(|| group.clone());
-                if started(known) < started(&group) {
-                    *known = group;
-                }
-            }
-            WithWarnings { value: groups.into_values().collect(), warnings }
+    fn status(&self, tenants: &[TenantId]) -> BoxFuture<'_, WithWarnings<Vec<RulerStatus>>> {
+        let tenants = tenants.to_vec();
+        async move {
+            let WithWarnings { value: replies, warnings } = self.query_all(&tenants).await;
+            let of_tenant = |index| merge(replies.iter().filter_map(|reply| reply.get(index)));
+            WithWarnings { value: (0..tenants.len()).map(of_tenant).collect(), warnings }
         }
         .boxed()
     }
+}
 
-    fn alertmanagers(&self) -> BoxFuture<'_, WithWarnings<AlertmanagerUrls>> {
-        async {
-            let WithWarnings { value, warnings } = self.query_all().await;
-            let (mut active, mut dropped) = (BTreeSet::new(), BTreeSet::new());
-            for status in value {
-                active.extend(status.alertmanagers.active);
-                dropped.extend(status.alertmanagers.dropped);
+/// Merges what the rulers have of one tenant.
+fn merge<'a>(parts: impl Iterator<Item = &'a RulerStatus>) -> RulerStatus {
+    let mut groups: BTreeMap<(&str, &str), &Arc<GroupStatus>> = BTreeMap::new();
+    let (mut active, mut dropped) = (BTreeSet::new(), BTreeSet::new());
+    for status in parts {
+        for group in &status.groups {
+            // While a group moves, two rulers may show it.
+            let started = |group: &GroupStatus| group.timing.map_or(TimestampMs::MIN, |timing| timing.started);
+            let known = groups.entry((&group.file, &group.name)).or_insert(group);
+            if started(known) < started(group) {
+                *known = group;
             }
-            let value =
-                AlertmanagerUrls { active: active.into_iter().collect(), dropped: dropped.into_iter().collect() };
-            WithWarnings { value, warnings }
         }
-        .boxed()
+        active.extend(status.alertmanagers.active.iter().cloned());
+        dropped.extend(status.alertmanagers.dropped.iter().cloned());
     }
+    let alertmanagers =
+        AlertmanagerUrls { active: active.into_iter().collect(), dropped: dropped.into_iter().collect() };
+    RulerStatus { groups: groups.into_values().cloned().collect(), alertmanagers }
 }
 
 #[cfg(test)]

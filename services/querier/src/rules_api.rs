@@ -13,8 +13,10 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::any;
 use futures::{StreamExt, stream};
+use model::TenantId;
 use role_api::{EvaluatingNodes, RulesApiRequest, RulesApiResponse};
 use server::BodyError;
+use tenant_access::Caller;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -66,10 +68,10 @@ impl ClusterRulesApi {
 
     /// Asks the rulers in the order of their names, so that a client reads from the ruler to which it has written.
     /// Repeating a change at another ruler does no harm.
-    async fn pass_on(&self, request: &RulesApiRequest) -> Response {
+    async fn pass_on(&self, tenant: &TenantId, request: &RulesApiRequest) -> Response {
         let (mut failures, mut is_disabled) = (Vec::new(), false);
         for (name, ruler) in self.rulers.rulers().unwrap_or_default() {
-            match timeout(REQUEST_TIMEOUT, ruler.configure(request.clone())).await {
+            match timeout(REQUEST_TIMEOUT, ruler.configure(tenant, request.clone())).await {
                 Ok(Ok(Some(response))) => return response_of(response),
                 Ok(Ok(None)) => is_disabled = true,
                 Ok(Err(error)) => failures.push(error.to_string()),
@@ -86,7 +88,11 @@ impl ClusterRulesApi {
     }
 }
 
-async fn serve(State(api): State<Arc<ClusterRulesApi>>, request: Request) -> Response {
+async fn serve(State(api): State<Arc<ClusterRulesApi>>, caller: Caller, request: Request) -> Response {
+    let tenant = match caller.tenant() {
+        Ok(tenant) => tenant,
+        Err(denied) => return text(denied.status(), &denied.to_string()),
+    };
     let (parts, body) = request.into_parts();
     let body = match server::read_body(&parts.extensions, body, BODY_BYTES_MAX).await {
         Ok(body) => String::from_utf8(body.into()),
@@ -98,7 +104,7 @@ async fn serve(State(api): State<Arc<ClusterRulesApi>>, request: Request) -> Res
     let Ok(body) = body else { return text(StatusCode::BAD_REQUEST, "the rule group is not UTF-8") };
     let origin = parts.headers.get(header::ORIGIN).map(|origin| origin.to_str().unwrap_or("null").to_owned());
     let (method, path) = (parts.method.to_string(), parts.uri.path().to_owned());
-    api.pass_on(&RulesApiRequest { method, path, origin, body }).await
+    api.pass_on(tenant, &RulesApiRequest { method, path, origin, body }).await
 }
 
 fn response_of(RulesApiResponse { status, content_type, body }: RulesApiResponse) -> Response {

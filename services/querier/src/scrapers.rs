@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, stream};
+use model::TenantId;
 use relabel::Rule;
 use role_api::{Answer, ScrapingNode, ScrapingNodes};
 use target_status::{TargetFilter, TargetMetadata, TargetsSnapshot};
@@ -64,9 +65,10 @@ impl ClusterScrapers {
         replies
     }
 
-    async fn rules(&self, scrape_pool: String) -> WithWarnings<Option<Vec<Rule>>> {
+    async fn rules(&self, tenants: Vec<TenantId>, scrape_pool: String) -> WithWarnings<Option<Vec<Rule>>> {
         // A scraper that does not know the pool may have an older configuration. That counts as an answer.
-        let replies = self.query_all(|scraper, pool| scraper.relabel_rules(pool), scrape_pool).await;
+        let replies =
+            self.query_all(|scraper, (of, pool)| scraper.relabel_rules(&of, pool), (tenants, scrape_pool)).await;
         let value = replies.value.into_iter().find_map(|(_, rules)| rules);
         // All scrapers have the same configuration, so one reply is enough.
         let warnings = if value.is_some() { Vec::new() } else { replies.warnings };
@@ -90,17 +92,19 @@ async fn query_scraper<A, T>(
 }
 
 impl TargetSource for ClusterScrapers {
-    fn targets(&self, wanted: TargetFilter) -> BoxFuture<'_, WithWarnings<TargetsSnapshot>> {
+    fn targets(&self, tenants: &[TenantId], wanted: TargetFilter) -> BoxFuture<'_, WithWarnings<TargetsSnapshot>> {
+        let tenants = tenants.to_vec();
         async move {
-            let replies = self.query_all(|scraper, wanted| scraper.targets(wanted), wanted).await;
+            let replies = self.query_all(|scraper, (of, wanted)| scraper.targets(&of, wanted), (tenants, wanted)).await;
             WithWarnings { value: TargetsSnapshot::united(replies.value), warnings: replies.warnings }
         }
         .boxed()
     }
 
-    fn scrape_pools(&self) -> BoxFuture<'_, WithWarnings<Vec<String>>> {
+    fn scrape_pools(&self, tenants: &[TenantId]) -> BoxFuture<'_, WithWarnings<Vec<String>>> {
+        let tenants = tenants.to_vec();
         async move {
-            let replies = self.query_all(|scraper, ()| scraper.scrape_pools(), ()).await;
+            let replies = self.query_all(|scraper, of| scraper.scrape_pools(&of), tenants).await;
             let mut names: Vec<String> = replies.value.into_iter().flat_map(|(_, names)| names).collect();
             names.sort_unstable();
             names.dedup();
@@ -109,13 +113,23 @@ impl TargetSource for ClusterScrapers {
         .boxed()
     }
 
-    fn relabel_rules(&self, scrape_pool: String) -> BoxFuture<'_, WithWarnings<Option<Vec<Rule>>>> {
-        self.rules(scrape_pool).boxed()
+    fn relabel_rules(
+        &self,
+        tenants: &[TenantId],
+        scrape_pool: String,
+    ) -> BoxFuture<'_, WithWarnings<Option<Vec<Rule>>>> {
+        self.rules(tenants.to_vec(), scrape_pool).boxed()
     }
 
-    fn metadata(&self, family: Option<String>) -> BoxFuture<'_, WithWarnings<Vec<TargetMetadata>>> {
+    fn metadata(
+        &self,
+        tenants: &[TenantId],
+        family: Option<String>,
+    ) -> BoxFuture<'_, WithWarnings<Vec<TargetMetadata>>> {
+        let tenants = tenants.to_vec();
         async move {
-            let replies = self.query_all(|scraper, family| scraper.metadata(family), family).await;
+            let replies =
+                self.query_all(|scraper, (of, family)| scraper.metadata(&of, family), (tenants, family)).await;
             WithWarnings {
                 value: replies.value.into_iter().flat_map(|(_, all)| all).collect(),
                 warnings: replies.warnings,

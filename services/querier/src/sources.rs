@@ -2,14 +2,12 @@
 //! import each other.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use model::{ExemplarSeries, Labels, Matcher, Metadata, TenantId, TimeRange, TimestampMs};
 use relabel::Rule;
-pub use role_api::AlertmanagerUrls;
 use role_api::Cardinality;
-use rules::GroupStatus;
+pub use role_api::{AlertmanagerUrls, RulerStatus};
 use storage::SelectError;
 pub use target_status::{ActiveTarget, DroppedTarget, TargetFilter, TargetHealth, TargetMetadata, TargetsSnapshot};
 
@@ -27,16 +25,24 @@ impl<T> From<T> for WithWarnings<T> {
 }
 
 /// Provides the state of scraping: from the scraper of the process, or from those of a cluster
-/// ([`crate::ClusterScrapers`]).
+/// ([`crate::ClusterScrapers`]). Each method returns only what concerns the jobs of `tenants`.
 pub trait TargetSource: Send + Sync + 'static {
     /// Targets. The result may include others than the wanted ones.
-    fn targets(&self, wanted: TargetFilter) -> BoxFuture<'_, WithWarnings<TargetsSnapshot>>;
+    fn targets(&self, tenants: &[TenantId], wanted: TargetFilter) -> BoxFuture<'_, WithWarnings<TargetsSnapshot>>;
     /// Names of all `scrape_configs`, in any order.
-    fn scrape_pools(&self) -> BoxFuture<'_, WithWarnings<Vec<String>>>;
+    fn scrape_pools(&self, tenants: &[TenantId]) -> BoxFuture<'_, WithWarnings<Vec<String>>>;
     /// The `relabel_configs` of a pool; `None` if no scraper that answered knows the pool.
-    fn relabel_rules(&self, scrape_pool: String) -> BoxFuture<'_, WithWarnings<Option<Vec<Rule>>>>;
+    fn relabel_rules(
+        &self,
+        tenants: &[TenantId],
+        scrape_pool: String,
+    ) -> BoxFuture<'_, WithWarnings<Option<Vec<Rule>>>>;
     /// Metadata of metric families from active targets, grouped by target. With `family`, only of this one.
-    fn metadata(&self, family: Option<String>) -> BoxFuture<'_, WithWarnings<Vec<TargetMetadata>>>;
+    fn metadata(
+        &self,
+        tenants: &[TenantId],
+        family: Option<String>,
+    ) -> BoxFuture<'_, WithWarnings<Vec<TargetMetadata>>>;
 }
 
 /// Provides type, help text and unit of metric families.
@@ -47,10 +53,8 @@ pub trait MetadataSource: Send + Sync + 'static {
 
 /// Provides the state of rules and alerts: of the process, or of a cluster ([`crate::ClusterRules`]).
 pub trait RuleSource: Send + Sync + 'static {
-    /// The state of all groups, sorted by file and name.
-    fn groups(&self) -> BoxFuture<'_, WithWarnings<Vec<Arc<GroupStatus>>>>;
-    /// The Alertmanagers to which alerts are sent.
-    fn alertmanagers(&self) -> BoxFuture<'_, WithWarnings<AlertmanagerUrls>>;
+    /// The state of the rules of each tenant, in the same order. Its groups are sorted by file and name.
+    fn status(&self, tenants: &[TenantId]) -> BoxFuture<'_, WithWarnings<Vec<RulerStatus>>>;
 }
 
 /// Holds exemplars.

@@ -12,11 +12,14 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use futures::FutureExt;
 use futures::future::ready;
+use model::TenantId;
 use parking_lot::Mutex;
 use role_api::{Answer, EvaluatingNode, RulerStatus, RulesApiRequest, RulesApiResponse, Unanswered};
 use rule_runner::Manager;
 use tokio::time::Instant;
 use tower::ServiceExt;
+
+use crate::rules_api::Owner;
 
 /// Links lead to another querier after so long without an announcement. Queriers announce themselves every few seconds.
 const QUERIER_SILENCE_MAX: Duration = Duration::from_secs(10);
@@ -33,8 +36,9 @@ pub(crate) struct ForQueriers {
 }
 
 impl EvaluatingNode for ForQueriers {
-    fn status(&self) -> Answer<RulerStatus> {
-        ready(Ok(self.rules.get().map(|rules| rules.status()).unwrap_or_default())).boxed()
+    fn status(&self, tenants: &[TenantId]) -> Answer<Vec<RulerStatus>> {
+        let status = |tenant| self.rules.get().map(|rules| rules.status(tenant)).unwrap_or_default();
+        ready(Ok(tenants.iter().map(status).collect())).boxed()
     }
 
     fn announce(&self, querier_url: String) -> Answer<bool> {
@@ -48,15 +52,19 @@ impl EvaluatingNode for ForQueriers {
         ready(Ok(self.rules_api.get().is_some())).boxed()
     }
 
-    fn configure(&self, request: RulesApiRequest) -> Answer<Option<RulesApiResponse>> {
+    fn configure(&self, tenant: &TenantId, request: RulesApiRequest) -> Answer<Option<RulesApiResponse>> {
         let Some(api) = self.rules_api.get().cloned() else { return ready(Ok(None)).boxed() };
-        answer(api, request).map(|answered| answered.map(Some)).boxed()
+        // This ruler would not know the limit. The querier asks the next one.
+        if !self.rules.get().is_some_and(|rules| rules.tenants().current().runs(tenant)) {
+            return ready(Err(Unanswered("--tenants.file of this ruler does not have the tenant".to_owned()))).boxed();
+        }
+        answer(api, tenant.clone(), request).map(|answered| answered.map(Some)).boxed()
     }
 }
 
-async fn answer(api: Router, request: RulesApiRequest) -> Result<RulesApiResponse, Unanswered> {
+async fn answer(api: Router, tenant: TenantId, request: RulesApiRequest) -> Result<RulesApiResponse, Unanswered> {
     let RulesApiRequest { method, path, origin, body } = request;
-    let mut request = Request::builder().method(method.as_str()).uri(path);
+    let mut request = Request::builder().method(method.as_str()).uri(path).extension(Owner(tenant));
     if let Some(origin) = origin {
         request = request.header(header::ORIGIN, origin);
     }

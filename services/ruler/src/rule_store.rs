@@ -3,16 +3,18 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cluster::{Command, Outcome, StoredRules};
+use cluster::{Command, NewRuleGroup, Outcome, StoredRules};
 use config::rule_files::{RuleChecks, RuleFileError, UnknownKeys, parse_rule_group, print_namespaces};
 use config::scheme::NameValidation;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use membership::{CallError, Reporter};
+use model::TenantId;
 use promql::{REGEXP_BYTES_MAX, parse_expr};
 use raft::{Node, ProposeError};
 use rules::{LoadOptions, load_group};
 use server::ComputePool;
+use tenants::Tenants;
 use tokio::sync::watch;
 
 /// Why groups were not changed.
@@ -39,6 +41,7 @@ pub(crate) struct RuleStore {
     pub(crate) options: Box<dyn Fn() -> LoadOptions + Send + Sync>,
     /// Parses and prints groups.
     pub(crate) pool: ComputePool,
+    pub(crate) tenants: Tenants,
 }
 
 /// Limit of the labels of a group times its rules. Each rule has a copy of them.
@@ -91,11 +94,13 @@ impl RuleStore {
     }
 
     /// All groups by namespace, or those of one namespace, as YAML.
-    pub(crate) async fn list(&self, namespace: Option<String>) -> Result<String, StoreError> {
+    pub(crate) async fn list(&self, tenant: TenantId, namespace: Option<String>) -> Result<String, StoreError> {
         let stored = self.stored();
         let print = move || {
             let mut namespaces: BTreeMap<String, Vec<config::RuleGroup>> = BTreeMap::new();
-            for (of, _, definition) in stored.groups().filter(|(of, ..)| namespace.as_ref().is_none_or(|n| n == of)) {
+            for (of, _, definition) in
+                stored.groups(&tenant).filter(|(of, ..)| namespace.as_ref().is_none_or(|n| n == of))
+            {
                 if let Ok(group) = parse_rule_group(of, definition, &CHECKED) {
                     namespaces.entry(of.to_owned()).or_default().push(group);
                 }
@@ -106,26 +111,32 @@ impl RuleStore {
     }
 
     /// A group as YAML.
-    pub(crate) fn group(&self, namespace: &str, name: &str) -> Option<String> {
-        self.stored().group(namespace, name).map(str::to_owned)
+    pub(crate) fn group(&self, tenant: &TenantId, namespace: &str, name: &str) -> Option<String> {
+        self.stored().group(tenant, namespace, name).map(str::to_owned)
     }
 
     /// Stores a group, which replaces one with the same name.
-    pub(crate) async fn set(&self, namespace: String, group: String) -> Result<(), StoreError> {
+    pub(crate) async fn set(&self, tenant: TenantId, namespace: String, group: String) -> Result<(), StoreError> {
         let (of, options) = (namespace.clone(), (self.options)());
         let checked = self.pool.run(move || check(&of, &group, &options)).await;
         let (name, definition) = checked.ok_or(StoreError::Panicked)??;
-        (self.propose)(Command::SetRuleGroup { namespace, name, definition }).await
+        let groups_max = self.tenants.limits(&tenant).max_rule_groups;
+        (self.propose)(Command::SetRuleGroup(NewRuleGroup { tenant, namespace, name, definition, groups_max })).await
     }
 
     /// Deletes a group, or all groups of a namespace. Returns false if there is none.
-    pub(crate) async fn delete(&self, namespace: String, name: Option<String>) -> Result<bool, StoreError> {
+    pub(crate) async fn delete(
+        &self,
+        tenant: TenantId,
+        namespace: String,
+        name: Option<String>,
+    ) -> Result<bool, StoreError> {
         let stored = self.stored();
         let is_meant = |of: &str, own: &str| of == namespace && name.as_ref().is_none_or(|name| name == own);
-        if !stored.groups().any(|(of, own, _)| is_meant(of, own)) {
+        if !stored.groups(&tenant).any(|(of, own, _)| is_meant(of, own)) {
             return Ok(false);
         }
-        (self.propose)(Command::DeleteRuleGroups { namespace, name }).await.map(|()| true)
+        (self.propose)(Command::DeleteRuleGroups { tenant, namespace, name }).await.map(|()| true)
     }
 }
 

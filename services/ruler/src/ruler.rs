@@ -138,9 +138,9 @@ fn rules_api(
     rules: Arc<Manager>,
     config: Arc<ActiveConfig>,
 ) -> Router {
-    let pool = rules.pool().clone();
+    let (pool, tenants) = (rules.pool().clone(), rules.tenants().clone());
     let options = Box::new(move || rules.load_options(&config.config()));
-    rules_api::routes(Arc::new(RuleStore { stored, propose, options, pool }))
+    rules_api::routes(Arc::new(RuleStore { stored, propose, options, pool, tenants }))
 }
 
 /// Sends commands about rules to the leader of the control plane.

@@ -7,18 +7,37 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::body::Body;
-use axum::extract::{Path, Request, State};
+use axum::extract::{FromRequestParts, Path, Request, State};
+use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::Response;
 use axum::routing::{MethodRouter, any, get};
 use cluster::StoredRules;
+use model::TenantId;
 use server::BodyError;
+use tenant_access::Caller;
 
 use crate::rule_store::{RuleStore, StoreError};
 
 const PREFIXES: [&str; 2] = ["/prometheus/config/v1/rules", "/config/v1/rules"];
 
 type Store = Arc<RuleStore>;
+
+/// The tenant whose groups a request is about: that of its caller, or the one that a querier has passed on.
+#[derive(Clone)]
+pub(crate) struct Owner(pub(crate) TenantId);
+
+impl<S: Sync> FromRequestParts<S> for Owner {
+    type Rejection = Response;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Owner, Response> {
+        if let Some(passed_on) = parts.extensions.remove::<Owner>() {
+            return Ok(passed_on);
+        }
+        let tenant = Caller::of(&parts.extensions).tenant().cloned();
+        tenant.map(Owner).map_err(|denied| text(denied.status(), &denied.to_string()))
+    }
+}
 
 /// The routes of the API.
 pub(crate) fn routes(store: Store) -> Router {
@@ -44,19 +63,28 @@ async fn name_flag() -> Response {
     text(StatusCode::NOT_FOUND, "the rules API is off: start this process with --web.enable-rules-api")
 }
 
-async fn list(State(store): State<Store>) -> Response {
-    store.list(None).await.map_or_else(failed, yaml)
+async fn list(State(store): State<Store>, Owner(tenant): Owner) -> Response {
+    store.list(tenant, None).await.map_or_else(failed, yaml)
 }
 
-async fn list_namespace(State(store): State<Store>, Path(namespace): Path<String>) -> Response {
-    store.list(Some(namespace)).await.map_or_else(failed, yaml)
+async fn list_namespace(State(store): State<Store>, Owner(tenant): Owner, Path(namespace): Path<String>) -> Response {
+    store.list(tenant, Some(namespace)).await.map_or_else(failed, yaml)
 }
 
-async fn show(State(store): State<Store>, Path((namespace, group)): Path<(String, String)>) -> Response {
-    store.group(&namespace, &group).map_or_else(no_such_group, yaml)
+async fn show(
+    State(store): State<Store>,
+    Owner(tenant): Owner,
+    Path((namespace, group)): Path<(String, String)>,
+) -> Response {
+    store.group(&tenant, &namespace, &group).map_or_else(no_such_group, yaml)
 }
 
-async fn set(State(store): State<Store>, Path(namespace): Path<String>, request: Request) -> Response {
+async fn set(
+    State(store): State<Store>,
+    Owner(tenant): Owner,
+    Path(namespace): Path<String>,
+    request: Request,
+) -> Response {
     let (parts, body) = request.into_parts();
     if let Some(refusal) = refuse_web_pages(&parts.headers) {
         return refusal;
@@ -71,16 +99,21 @@ async fn set(State(store): State<Store>, Path(namespace): Path<String>, request:
         Err(e) => return text(StatusCode::BAD_REQUEST, &format!("the request {e}")),
     };
     match group {
-        Ok(group) => changed(store.set(namespace, group).await),
+        Ok(group) => changed(store.set(tenant, namespace, group).await),
         Err(_) => text(StatusCode::BAD_REQUEST, "the rule group is not UTF-8"),
     }
 }
 
-async fn delete_namespace(State(store): State<Store>, Path(namespace): Path<String>, headers: HeaderMap) -> Response {
+async fn delete_namespace(
+    State(store): State<Store>,
+    Owner(tenant): Owner,
+    Path(namespace): Path<String>,
+    headers: HeaderMap,
+) -> Response {
     if let Some(refusal) = refuse_web_pages(&headers) {
         return refusal;
     }
-    match store.delete(namespace, None).await {
+    match store.delete(tenant, namespace, None).await {
         Ok(false) => text(StatusCode::NOT_FOUND, "group namespace does not exist"),
         result => changed(result.map(drop)),
     }
@@ -88,13 +121,14 @@ async fn delete_namespace(State(store): State<Store>, Path(namespace): Path<Stri
 
 async fn delete_group(
     State(store): State<Store>,
+    Owner(tenant): Owner,
     Path((namespace, group)): Path<(String, String)>,
     headers: HeaderMap,
 ) -> Response {
     if let Some(refusal) = refuse_web_pages(&headers) {
         return refusal;
     }
-    match store.delete(namespace, Some(group)).await {
+    match store.delete(tenant, namespace, Some(group)).await {
         Ok(false) => no_such_group(),
         result => changed(result.map(drop)),
     }

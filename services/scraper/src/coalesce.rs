@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::{DurationMs, SeriesId};
+use model::{DurationMs, SeriesId, TenantId};
 use parking_lot::Mutex;
 use storage::{AppendError, Appender, RejectReason, SampleSource};
 use tokio::sync::oneshot;
@@ -30,11 +30,11 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// Maximum number of attempts to write.
 const WRITE_ATTEMPTS_MAX: u32 = 8;
 
-/// Pending scrapes by interval. Scrapes with the same interval can wait equally long, and have about the same deadline.
+/// Pending scrapes by interval and tenant. Scrapes with the same interval can wait equally long, and have about the same deadline.
 /// Never held across an await, and no other lock is held with it.
 #[derive(Default)]
 pub(crate) struct PendingWrites {
-    by_interval: Mutex<BTreeMap<DurationMs, PendingWrite>>,
+    by_interval: Mutex<BTreeMap<(DurationMs, TenantId), PendingWrite>>,
 }
 
 /// Scrapes that will be written together.
@@ -95,9 +95,10 @@ pub(crate) async fn write_coalesced(
     interval: DurationMs,
     deadline: Instant,
 ) -> Option<Written> {
+    let key = (interval, scrape.tenant.clone());
     let (outcome, full, timer) = {
         let mut by_interval = shared.pending_writes.by_interval.lock();
-        let pending = by_interval.entry(interval).or_default();
+        let pending = by_interval.entry(key.clone()).or_default();
         let does_not_fit = !pending.scrapes.is_empty() && pending.bytes + scrape.bytes() > BYTES_MAX;
         let before = does_not_fit.then(|| pending.take());
         let outcome = pending.add(scrape, deadline);
@@ -120,7 +121,7 @@ pub(crate) async fn write_coalesced(
                 .pending_writes
                 .by_interval
                 .lock()
-                .get_mut(&interval)
+                .get_mut(&key)
                 .filter(|pending| pending.number == number)
                 .map(PendingWrite::take);
             if let Some(pending) = pending {
@@ -136,6 +137,7 @@ pub(crate) async fn write_coalesced(
 /// Writes scrapes, with retries until `deadline`. If all attempts fail, the samples are lost and counted.
 pub(crate) async fn write(shared: &Shared, scrapes: &[Scrape], deadline: Instant) -> Option<Written> {
     let first = scrapes.first()?;
+    debug_assert!(scrapes.iter().all(|scrape| scrape.tenant == first.tenant));
     let source = CoalescedScrapes(scrapes);
     let mut pause = RETRY_PAUSE;
     let mut last_error: Option<AppendError> = None;

@@ -24,7 +24,7 @@ pub(crate) async fn run(ended: Arc<ScrapeLoop>, last: Option<TimestampMs>) {
     let due = stale_at + interval + model::DurationMs(interval.0 / 10);
     tokio::time::sleep((due - server::clock::now()).to_std()).await;
     // The target may have come back or changed, and now belong to another scraper.
-    if ended.shared.remote_targets.has(&ended.target.labels) {
+    if ended.shared.remote_targets.has(&ended.tenant, &ended.target.labels) {
         return;
     }
     let scrape = markers(&ended, stale_at);
@@ -59,7 +59,7 @@ fn markers(ended: &ScrapeLoop, at: TimestampMs) -> Scrape {
         rows.samples.push(Row { id: *id, at: at.0, value: stale_nan(), fresh });
     }
     Scrape {
-        tenant: ended.shared.tenant.clone(),
+        tenant: ended.tenant.clone(),
         rules: ended.rules.clone(),
         body: Vec::new(),
         format: None,

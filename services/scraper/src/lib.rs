@@ -5,6 +5,8 @@
 //! `pool` manages a job, and [`Scraper`] all jobs. Samples go to a [`writer::Writer`]. The HTTP API reads the state
 //! with [`Scraper::snapshot`].
 //!
+//! Each job writes as one tenant (`owners`). If that changes, its loops end and others start.
+//!
 //! In a cluster each scraper discovers all targets and scrapes its share ([`Sharing`]): `share` decides which these
 //! are, and `pool` starts loops and hands others over. The new scraper of a target does not know which series the old
 //! one wrote. If a series vanishes during the handover, it gets no staleness marker and ends with the lookback, as
@@ -21,6 +23,7 @@ pub mod fuzzing;
 mod histograms;
 mod loops;
 mod metrics;
+mod owners;
 mod pool;
 mod pools;
 mod reload;

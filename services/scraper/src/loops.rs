@@ -43,7 +43,7 @@ impl Loops {
         let alive: Vec<Arc<ScrapeLoop>> = self.known.lock().loops.values().filter_map(Weak::upgrade).collect();
         let mut alive = alive;
         alive.retain(|l| {
-            let other = l.number != ended.number && *l.stop.borrow() != Stop::Now;
+            let other = l.number != ended.number && l.tenant == ended.tenant && *l.stop.borrow() != Stop::Now;
             let has_same_labels = || l.rules.target_labels == ended.rules.target_labels;
             other && (l.number > ended.number || l.rules.job.config.honor_labels || has_same_labels())
         });

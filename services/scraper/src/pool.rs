@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use discovery::{Group, TargetGroups};
-use model::{Labels, TimestampMs};
+use model::{Labels, TenantId, TimestampMs};
 use parking_lot::Mutex;
 use target_status::{ActiveTarget, DroppedTarget};
 use tokio::sync::watch;
@@ -28,6 +28,8 @@ use crate::target::{self, Dropped, Relabeling, Target};
 pub(crate) struct Pool {
     shared: Arc<Shared>,
     settings: Arc<JobSettings>,
+    /// The tenant of all loops. `None` while the job must not run.
+    tenant: Option<TenantId>,
     /// The groups from which the current targets were created.
     groups: Arc<Vec<Arc<Group>>>,
     /// Loops of the targets of this scraper, by hash.
@@ -75,6 +77,7 @@ impl Pool {
         Pool {
             shared,
             settings,
+            tenant: None,
             groups: Arc::default(),
             loops: HashMap::new(),
             handed_over: HashMap::new(),
@@ -141,7 +144,25 @@ impl Pool {
         self.update_loops(ExistingLoops::Keep);
     }
 
+    /// Starts other loops if the job now belongs to another tenant.
+    pub(crate) fn update_tenant(&mut self) {
+        if self.shared.owners.of(&self.settings.config.job_name) != self.tenant {
+            self.update_loops(ExistingLoops::Keep);
+        }
+    }
+
+    pub(crate) fn is_of(&self, tenants: &[TenantId]) -> bool {
+        self.tenant.as_ref().is_some_and(|tenant| tenants.contains(tenant))
+    }
+
     fn update_loops(&mut self, existing: ExistingLoops) {
+        let tenant = self.shared.owners.of(&self.settings.config.job_name);
+        if tenant != self.tenant {
+            // Nothing is continued: the ids of series, the written metadata and the last error are the old tenant's.
+            self.end_loops();
+            self.tenant.clone_from(&tenant);
+        }
+        let Some(tenant) = tenant else { return self.after_change() };
         let share = self.shared.share.lock().clone();
         let (mut held, mut handed_over) = (std::mem::take(&mut self.loops), std::mem::take(&mut self.handed_over));
         self.remote.clear();
@@ -166,7 +187,7 @@ impl Pool {
                 }
                 running => {
                     let predecessor = running.or_else(|| handed_over.remove(&hash)).map(|r| self.predecessor(r));
-                    self.start(target, predecessor);
+                    self.start(&tenant, target, predecessor);
                 }
             }
         }
@@ -210,11 +231,15 @@ impl Pool {
     /// Ends all loops because the job was removed from the configuration.
     pub(crate) fn end_all(&mut self) {
         self.epoch.0 += 1;
+        self.end_loops();
+        self.after_change();
+        self.shared.metrics.remove_job(&self.settings.config.job_name);
+    }
+
+    fn end_loops(&mut self) {
         self.loops.drain().for_each(|(_, running)| Pool::end(running));
         self.handed_over.drain().for_each(|(_, running)| Pool::end_handed_over(running));
         self.remote.clear();
-        self.after_change();
-        self.shared.metrics.remove_job(&self.settings.config.job_name);
     }
 
     /// Stops all loops because the process ends. Running scrapes are finished, and no series is ended. Returns the
@@ -258,7 +283,7 @@ impl Pool {
         targets
     }
 
-    fn start(&mut self, target: Target, predecessor: Option<Predecessor>) {
+    fn start(&mut self, tenant: &TenantId, target: Target, predecessor: Option<Predecessor>) {
         let rules = SampleRules { job: self.settings.clone(), target_labels: target.labels.clone() };
         let memory = match &predecessor {
             Some(Predecessor { running, continues_series: true, .. }) => running.scrape_loop.memory.clone(),
@@ -268,7 +293,8 @@ impl Pool {
         let (hash, discovered) = (target.hash, target.discovered.clone());
         let label = JobLabel { scrape_job: self.settings.config.job_name.clone() };
         let scrape_loop = Arc::new(ScrapeLoop {
-            report: Arc::new(ReportSeries::new(&rules, &self.shared.tenant)),
+            report: Arc::new(ReportSeries::new(&rules, tenant)),
+            tenant: tenant.clone(),
             schedule: self.schedule(&target),
             shared: self.shared.clone(),
             rules,
@@ -316,7 +342,7 @@ impl Pool {
         let found: usize = self.groups.iter().map(|group| group.targets.len()).sum();
         let labels = DiscoveryLabels { config: label.scrape_job, name: "scrape" };
         metrics.discovered_targets.get_or_create(&labels).set(i64::try_from(found).unwrap_or(i64::MAX));
-        self.shared.remote_targets.set(&job.job_name, self.remote.values().copied().collect());
+        self.shared.remote_targets.set(&job.job_name, self.tenant.clone(), self.remote.values().copied().collect());
         // The limit applies to the job, including targets of other scrapers.
         let count = count + self.remote.len();
         let limit = job.limits.targets;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::FutureExt;
-use model::Labels;
+use model::TenantId;
 use parking_lot::Mutex;
 use relabel::Rule;
 use role_api::{Answer, ScrapingNode, Unanswered};
@@ -23,28 +23,29 @@ impl Pools {
         *self.0.lock() = pools;
     }
 
-    fn all(&self) -> Vec<Arc<Mutex<Pool>>> {
-        self.0.lock().values().cloned().collect()
+    /// What `read` returns for each pool of `tenants`. A pool stays locked meanwhile, so that it keeps its tenant.
+    fn read<T>(&self, tenants: &[TenantId], read: impl Fn(&Pool) -> T) -> Vec<T> {
+        let all: Vec<_> = self.0.lock().values().cloned().collect();
+        all.iter().map(|pool| pool.lock()).filter(|pool| pool.is_of(tenants)).map(|pool| read(&pool)).collect()
     }
 
-    pub(crate) fn names(&self) -> Vec<String> {
-        self.0.lock().keys().cloned().collect()
+    pub(crate) fn names(&self, tenants: &[TenantId]) -> Vec<String> {
+        self.read(tenants, |pool| pool.settings().config.job_name.clone())
     }
 
-    pub(crate) fn snapshot(&self) -> Vec<PoolSnapshot> {
-        self.all().iter().map(|pool| pool.lock().snapshot()).collect()
+    pub(crate) fn snapshot(&self, tenants: &[TenantId]) -> Vec<PoolSnapshot> {
+        self.read(tenants, Pool::snapshot)
     }
 
-    pub(crate) fn relabel_rules(&self, job: &str) -> Option<Vec<Rule>> {
+    pub(crate) fn relabel_rules(&self, tenants: &[TenantId], job: &str) -> Option<Vec<Rule>> {
         let pool = self.0.lock().get(job).cloned()?;
-        let settings = pool.lock().settings().clone();
-        Some(settings.relabel.clone())
+        let pool = pool.lock();
+        pool.is_of(tenants).then(|| pool.settings().relabel.clone())
     }
 
-    pub(crate) fn metadata(&self, wanted: impl Fn(&Labels) -> bool) -> Vec<TargetMetadata> {
+    pub(crate) fn metadata(&self, tenants: &[TenantId]) -> Vec<TargetMetadata> {
         let mut out = Vec::new();
-        for pool in self.all() {
-            let loops: Vec<_> = pool.lock().scrape_loops().filter(|l| wanted(&l.target.labels)).cloned().collect();
+        for loops in self.read(tenants, |pool| Vec::from_iter(pool.scrape_loops().cloned())) {
             for scrape_loop in loops {
                 let memory = scrape_loop.memory.lock();
                 out.extend(memory.families.list(&memory.cache).into_iter().map(|(family, metadata)| TargetMetadata {
@@ -57,9 +58,9 @@ impl Pools {
         out
     }
 
-    pub(crate) fn targets(&self, wanted: &TargetFilter) -> TargetsSnapshot {
+    pub(crate) fn targets(&self, tenants: &[TenantId], wanted: &TargetFilter) -> TargetsSnapshot {
         let mut all = TargetsSnapshot::default();
-        for pool in self.snapshot() {
+        for pool in self.snapshot(tenants) {
             all.dropped_counts.insert(pool.name.clone(), pool.dropped_count as u64);
             if !wanted.takes_pool(&pool.name) {
                 continue;
@@ -77,29 +78,33 @@ impl Pools {
 
 impl Scraper {
     /// Reads the pools on a thread that may block, because ten thousand targets take milliseconds.
-    fn read<T: Send + 'static>(&self, read: impl FnOnce(&Pools) -> T + Send + 'static) -> Answer<T> {
-        let pools = self.pools().clone();
-        let done = tokio::task::spawn_blocking(move || read(&pools));
+    fn read<T: Send + 'static>(
+        &self,
+        tenants: &[TenantId],
+        read: impl FnOnce(&Pools, &[TenantId]) -> T + Send + 'static,
+    ) -> Answer<T> {
+        let (pools, tenants) = (self.pools().clone(), tenants.to_vec());
+        let done = tokio::task::spawn_blocking(move || read(&pools, &tenants));
         done.map(|done| done.map_err(|e| Unanswered(e.to_string()))).boxed()
     }
 }
 
 impl ScrapingNode for Scraper {
-    fn targets(&self, wanted: TargetFilter) -> Answer<TargetsSnapshot> {
-        self.read(move |pools| pools.targets(&wanted))
+    fn targets(&self, tenants: &[TenantId], wanted: TargetFilter) -> Answer<TargetsSnapshot> {
+        self.read(tenants, move |pools, tenants| pools.targets(tenants, &wanted))
     }
 
-    fn scrape_pools(&self) -> Answer<Vec<String>> {
-        self.read(Pools::names)
+    fn scrape_pools(&self, tenants: &[TenantId]) -> Answer<Vec<String>> {
+        self.read(tenants, Pools::names)
     }
 
-    fn relabel_rules(&self, scrape_pool: String) -> Answer<Option<Vec<Rule>>> {
-        self.read(move |pools| pools.relabel_rules(&scrape_pool))
+    fn relabel_rules(&self, tenants: &[TenantId], scrape_pool: String) -> Answer<Option<Vec<Rule>>> {
+        self.read(tenants, move |pools, tenants| pools.relabel_rules(tenants, &scrape_pool))
     }
 
-    fn metadata(&self, family: Option<String>) -> Answer<Vec<TargetMetadata>> {
-        self.read(move |pools| {
-            let mut all = pools.metadata(|_| true);
+    fn metadata(&self, tenants: &[TenantId], family: Option<String>) -> Answer<Vec<TargetMetadata>> {
+        self.read(tenants, move |pools, tenants| {
+            let mut all = pools.metadata(tenants);
             all.retain(|m| family.as_ref().is_none_or(|f| *f == m.family));
             all
         })

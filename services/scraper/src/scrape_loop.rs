@@ -19,6 +19,7 @@ use crate::coalesce::{self, PendingWrites};
 use crate::histograms::HistogramRules;
 use crate::loops::Loops;
 use crate::metrics::{GaugePart, ScraperMetrics};
+use crate::owners::JobOwners;
 use crate::remote_targets::RemoteTargets;
 use crate::report::{Report, ReportSeries};
 use crate::room::{NoRoom, Room};
@@ -43,7 +44,7 @@ const WRITE_TIME_MIN: Duration = Duration::from_millis(500);
 /// State that all loops of a scraper share.
 pub(crate) struct Shared {
     pub(crate) writer: Arc<Writer>,
-    pub(crate) tenant: TenantId,
+    pub(crate) owners: JobOwners,
     pub(crate) metrics: ScraperMetrics,
     pub(crate) loops: Loops,
     pub(crate) threads: Threads,
@@ -107,6 +108,7 @@ pub(crate) struct Status {
 /// A target with one configuration.
 pub(crate) struct ScrapeLoop {
     pub(crate) shared: Arc<Shared>,
+    pub(crate) tenant: TenantId,
     pub(crate) target: Target,
     pub(crate) rules: SampleRules,
     pub(crate) report: Arc<ReportSeries>,
@@ -249,7 +251,7 @@ impl ScrapeLoop {
             body_bytes,
         };
         let scrape = Scrape {
-            tenant: self.shared.tenant.clone(),
+            tenant: self.tenant.clone(),
             rules: self.rules.clone(),
             body,
             format,
@@ -342,7 +344,7 @@ impl ScrapeLoop {
             move || {
                 let mut counts = Counts::default();
                 let histograms = HistogramRules::new(&this.rules.job.config, this.target.histograms);
-                let context = Context { rules: &this.rules, tenant: &this.shared.tenant, admission, at, histograms };
+                let context = Context { rules: &this.rules, tenant: &this.tenant, admission, at, histograms };
                 let mut memory = this.memory.lock();
                 let (bytes, rows, outcome) = body::read(&mut memory, context, response.bytes, format, &mut counts);
                 this.metadata_entries.set(memory.families.count());

@@ -4,12 +4,14 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster::ClusterMap;
 use config::{Config, ScrapeConfig};
 use discovery::{Discovery, TargetGroups};
-use model::{Labels, TenantId};
+use model::TenantId;
 use parking_lot::Mutex;
 use server::Metrics;
 use target_status::{TargetFilter, TargetMetadata, TargetsSnapshot};
+use tenants::{Tenants, TenantsFile};
 use tokio::sync::{OwnedMutexGuard, watch};
 use tokio::task::JoinHandle;
 use tracing::{info, warn};
@@ -18,6 +20,7 @@ use writer::Writer;
 use crate::coalesce::PendingWrites;
 use crate::loops::Loops;
 use crate::metrics::ScraperMetrics;
+use crate::owners::JobOwners;
 use crate::pool::{Epoch, Pool};
 use crate::pools::Pools;
 use crate::remote_targets::RemoteTargets;
@@ -65,8 +68,8 @@ impl Default for Limits {
 /// What a scraper needs from its process.
 #[derive(Clone)]
 pub struct ProcessSettings {
-    /// The tenant of all samples.
-    pub tenant: TenantId,
+    /// Decides as which tenant a job writes.
+    pub tenants: Tenants,
     /// Settings of HTTP clients, and what discoveries share.
     pub discovery: discovery::Dependencies,
 }
@@ -108,14 +111,15 @@ pub(crate) struct PreparedJobs {
 }
 
 impl Scraper {
-    /// Creates a scraper without jobs, which scrapes all targets. Fails if its threads cannot be started.
+    /// Creates a scraper without jobs, which scrapes all targets. Must be called within a runtime. Fails if its
+    /// threads cannot be started.
     pub fn new(
         writer: Arc<Writer>,
         process: ProcessSettings,
         limits: Limits,
         metrics: &Metrics,
     ) -> std::io::Result<Scraper> {
-        Scraper::build(writer, process, limits, metrics, Share::Everything)
+        Scraper::build(writer, process, limits, metrics, Share::Everything, None)
     }
 
     /// Creates a scraper without jobs, which scrapes the targets that the cluster map assigns to it. Must be called
@@ -129,7 +133,7 @@ impl Scraper {
         mut sharing: Sharing,
     ) -> std::io::Result<Scraper> {
         let first = Share::of(&sharing.me, &sharing.map.borrow_and_update());
-        let scraper = Scraper::build(writer, process, limits, metrics, first)?;
+        let scraper = Scraper::build(writer, process, limits, metrics, first, Some(sharing.map.clone()))?;
         let (shared, jobs, left) = (scraper.shared.clone(), scraper.jobs.clone(), scraper.left.subscribe());
         let mut shutdown = scraper.shutdown.subscribe();
         drop(tokio::spawn(async move {
@@ -149,6 +153,7 @@ impl Scraper {
         limits: Limits,
         metrics: &Metrics,
         share: Share,
+        map: Option<watch::Receiver<Arc<ClusterMap>>>,
     ) -> std::io::Result<Scraper> {
         let (shutdown, watched) = watch::channel(false);
         let threads = Threads::start(limits.threads, &watched)?;
@@ -156,11 +161,12 @@ impl Scraper {
         process.discovery.report_problems(metrics.health());
         let failure_log = server::LineLog::new("scrape_failure_log_file");
         failure_log.report_to(metrics.health());
+        let health = metrics.health();
         let metrics = ScraperMetrics::new(metrics);
         metrics.sharing_scrapers.set(i64::try_from(share.scrapers()).unwrap_or(i64::MAX));
         let shared = Shared {
             writer,
-            tenant: process.tenant.clone(),
+            owners: JobOwners::new(process.tenants.clone(), map),
             metrics,
             loops: Loops::default(),
             threads,
@@ -173,15 +179,20 @@ impl Scraper {
             shutdown: watched,
         };
         let left = Arc::new(watch::channel(false).0);
-        Ok(Scraper {
-            shared: Arc::new(shared),
-            process,
-            limits,
-            jobs: Arc::default(),
-            pools: Pools::default(),
-            left,
-            shutdown,
-        })
+        let (shared, jobs, pools) = (Arc::new(shared), Arc::default(), Pools::default());
+        let weak = Arc::downgrade(&shared);
+        health.add_source(move || weak.upgrade().map(|shared| shared.owners.missing()).unwrap_or_default());
+        let (follow, mut stopped) =
+            (follow_tenants(Arc::clone(&jobs), process.tenants.changes()), shutdown.subscribe());
+        drop(tokio::spawn(async move {
+            tokio::select! {
+                // Cancel-safe because pools are updated under their locks on another thread.
+                () = follow => {}
+                // The sender is dropped with the scraper.
+                _ = stopped.wait_for(|stopped| *stopped) => {}
+            }
+        }));
+        Ok(Scraper { shared, process, limits, jobs, pools, left, shutdown })
     }
 
     /// Applies a configuration completely, or on an error not at all. Unchanged jobs are not affected.
@@ -293,31 +304,30 @@ impl Scraper {
         }
     }
 
-    /// The targets of this scraper, for the HTTP API.
-    pub fn targets(&self, wanted: &TargetFilter) -> TargetsSnapshot {
-        self.pools.targets(wanted)
+    /// The targets of this scraper, for the HTTP API. This and the following methods see only the jobs of `tenants`.
+    pub fn targets(&self, tenants: &[TenantId], wanted: &TargetFilter) -> TargetsSnapshot {
+        self.pools.targets(tenants, wanted)
     }
 
     pub(crate) fn pools(&self) -> &Pools {
         &self.pools
     }
 
-    pub fn snapshot(&self) -> Vec<PoolSnapshot> {
-        self.pools.snapshot()
+    pub fn snapshot(&self, tenants: &[TenantId]) -> Vec<PoolSnapshot> {
+        self.pools.snapshot(tenants)
     }
 
-    pub fn scrape_pools(&self) -> Vec<String> {
-        self.pools.names()
+    pub fn scrape_pools(&self, tenants: &[TenantId]) -> Vec<String> {
+        self.pools.names(tenants)
     }
 
     /// The `relabel_configs` of a job; `None` if the job does not exist.
-    pub fn relabel_rules(&self, job: &str) -> Option<Vec<relabel::Rule>> {
-        self.pools.relabel_rules(job)
+    pub fn relabel_rules(&self, tenants: &[TenantId], job: &str) -> Option<Vec<relabel::Rule>> {
+        self.pools.relabel_rules(tenants, job)
     }
 
-    /// Metadata of the targets whose labels match `wanted`.
-    pub fn metadata(&self, wanted: impl Fn(&Labels) -> bool) -> Vec<TargetMetadata> {
-        self.pools.metadata(wanted)
+    pub fn metadata(&self, tenants: &[TenantId]) -> Vec<TargetMetadata> {
+        self.pools.metadata(tenants)
     }
 
     /// The change for a job of the new configuration; `None` if the job has not changed.
@@ -388,6 +398,18 @@ async fn follow_map(
     }
 }
 
+/// Moves jobs to their tenants when the settings of tenants change.
+async fn follow_tenants(
+    jobs: Arc<tokio::sync::Mutex<BTreeMap<String, Job>>>,
+    mut tenants: watch::Receiver<Arc<TenantsFile>>,
+) {
+    while tenants.changed().await.is_ok() {
+        let jobs = jobs.lock().await;
+        let pools: Vec<_> = jobs.values().map(|job| job.pool.clone()).collect();
+        run_blocking(move || pools.iter().for_each(|pool| pool.lock().update_tenant())).await;
+    }
+}
+
 async fn apply(shared: Arc<Shared>, pools: Pools, mut jobs: Jobs, gone: Vec<String>, changes: Vec<(String, Change)>) {
     for name in gone {
         let Some(job) = jobs.remove(&name) else { continue };
@@ -400,6 +422,7 @@ async fn apply(shared: Arc<Shared>, pools: Pools, mut jobs: Jobs, gone: Vec<Stri
         let job = replace(&shared, before, change).await;
         jobs.insert(name, job);
     }
+    shared.owners.set_jobs(jobs.keys().cloned().collect());
     pools.set(jobs.iter().map(|(name, job)| (name.clone(), job.pool.clone())).collect());
     shared.metrics.pools.set(i64::try_from(jobs.len()).unwrap_or(i64::MAX));
 }

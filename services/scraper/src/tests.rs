@@ -11,3 +11,4 @@ mod reloads;
 mod sharing;
 mod stored;
 mod support;
+mod tenant_jobs;

@@ -60,6 +60,7 @@ mod tenant_access;
 mod tenant_limits;
 mod tenant_queries;
 mod tenant_retention;
+mod tenant_rules;
 mod upgrade;
 mod upgrade_to_tenants;
 mod web;

@@ -52,7 +52,7 @@ fn commit(
     let changes = changes.iter().map(|(key, alert)| (bytes(key), alert.map(bytes))).collect();
     let evaluated_at = i64::try_from(sequence).unwrap() * 10;
     let commits = vec![RuleGroupCommit { group: RuleGroupId(group), term, evaluated_at, changes }];
-    apply(cluster, &Command::CommitRuleGroups { ruler: ruler("a"), sequence, commits })
+    apply(cluster, &Command::CommitRuleGroups { ruler: ruler("a"), sequence, tenant: TenantId::anonymous(), commits })
 }
 
 #[test]
@@ -141,4 +141,58 @@ fn alerts_have_a_limit_in_total() {
     assert!(matches!(refused, Outcome::Refused(_)), "too much");
     assert!(matches!(commit(&mut cluster, 3, group, term, &[("a", None)]), Outcome::Committed { .. }));
     assert!(matches!(commit(&mut cluster, 4, group, term, &[("b", Some(&alert))]), Outcome::Committed { .. }));
+}
+
+#[test]
+fn the_alerts_of_a_tenant_leave_room_for_those_of_others() {
+    let mut cluster = three_rulers();
+    let (terms, mut sequence) = (owners(&cluster), 0);
+    let mut commit = |cluster: &mut TestCluster, tenant: &str, group: u64, key: u8, mebibytes: Option<usize>| {
+        let changes = vec![(vec![key], mebibytes.map(|mebibytes| vec![0; mebibytes << 20]))];
+        let commits =
+            vec![RuleGroupCommit { group: RuleGroupId(group), term: terms[&group].1, evaluated_at: 1, changes }];
+        sequence += 1;
+        let tenant = TenantId::new(tenant).unwrap();
+        apply(cluster, &Command::CommitRuleGroups { ruler: ruler("a"), sequence, tenant, commits })
+    };
+    assert_eq!(commit(&mut cluster, "t", 0, 0, Some(0)), Outcome::Refused(Refusal::NotEnabled(Feature::Tenants)));
+    cluster.apply(&Command::EnableFeature { feature: Feature::Tenants, seen: cluster.map().version() });
+    let accepted = Outcome::Committed { refused: Vec::new() };
+    let refused = Outcome::Refused(Refusal::TenantShare { what: "bytes of alerts" });
+    for (tenant, group, key, mebibytes, expected) in [
+        ("t", 0, 0, Some(20), &accepted),
+        ("t", 0, 1, Some(2), &accepted),
+        ("t", 1, 0, Some(3), &refused),
+        ("anonymous", 2, 0, Some(7), &accepted),
+        ("anonymous", 2, 1, Some(1), &refused),
+        ("u", 3, 0, Some(1), &accepted),
+        ("t", 0, 0, None, &accepted),
+        ("t", 1, 0, Some(3), &accepted),
+    ] {
+        assert_eq!(commit(&mut cluster, tenant, group, key, mebibytes), *expected, "{tenant} {group} {key}");
+    }
+    RULERS.iter().for_each(|name| report(&mut cluster, name, 1, 2..3));
+    assert!(!cluster.0.rule_groups().has_named_tenants());
+}
+
+#[test]
+fn commands_and_snapshots_keep_the_tenant_of_stored_groups() {
+    let mut cluster = three_rulers();
+    let tenant = TenantId::new("t").unwrap();
+    let [namespace, name, definition] = ["a", "b", "cd"].map(str::to_owned);
+    let delete = Command::DeleteRuleGroups { tenant: tenant.clone(), namespace: namespace.clone(), name: None };
+    let commit = Command::CommitRuleGroups { ruler: ruler("a"), sequence: 1, tenant: tenant.clone(), commits: vec![] };
+    let set = Command::SetRuleGroup(crate::NewRuleGroup { tenant, namespace, name, definition, groups_max: Some(2) });
+    assert_eq!(set.encode(), b"\x01\x37\x01\0t\x01\x02\0\0\0\0\0\0\0\x01\0a\x01\0b\x02\0cd");
+    assert_eq!(delete.encode(), b"\x01\x38\x01\0t\x01\0a\0");
+    assert!(commit.encode().starts_with(b"\x01\x39\x01\0t\x01\0a"));
+    for command in [&set, &delete, &commit] {
+        assert_eq!(Command::decode(&command.encode()).as_ref(), Ok(command));
+        assert_eq!(apply(&mut cluster, command), Outcome::Refused(Refusal::NotEnabled(Feature::Tenants)));
+    }
+    cluster.apply(&Command::EnableFeature { feature: Feature::Tenants, seen: cluster.map().version() });
+    for (command, tenants) in [(set, 1), (delete, 0)] {
+        assert_eq!(apply(&mut cluster, &command), Outcome::Unchanged);
+        assert_eq!(cluster.0.stored_rules().tenants().count(), tenants);
+    }
 }

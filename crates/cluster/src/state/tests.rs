@@ -72,11 +72,21 @@ fn record(name: &str, incarnation: u64, version: &str) -> Command {
 
 fn set_rules(namespace: &str, name: &str, definition: &str) -> Command {
     let [namespace, name, definition] = [namespace, name, definition].map(str::to_owned);
-    Command::SetRuleGroup { namespace, name, definition }
+    Command::SetRuleGroup(crate::NewRuleGroup {
+        tenant: TenantId::anonymous(),
+        namespace,
+        name,
+        definition,
+        groups_max: None,
+    })
 }
 
 fn delete_rules(namespace: &str, name: Option<&str>) -> Command {
-    Command::DeleteRuleGroups { namespace: namespace.to_owned(), name: name.map(str::to_owned) }
+    Command::DeleteRuleGroups {
+        tenant: TenantId::anonymous(),
+        namespace: namespace.to_owned(),
+        name: name.map(str::to_owned),
+    }
 }
 
 fn report(name: &str, process: u64, groups: &[u64]) -> Command {
@@ -90,7 +100,7 @@ fn report(name: &str, process: u64, groups: &[u64]) -> Command {
 fn evaluated(name: &str, sequence: u64, group: u64, term: u64) -> Command {
     let changes = vec![(b"x".to_vec(), term.is_multiple_of(2).then(|| b"yz".to_vec()))];
     let commits = vec![RuleGroupCommit { group: RuleGroupId(group), term, evaluated_at: 7, changes }];
-    Command::CommitRuleGroups { ruler: replica(name, 1), sequence, commits }
+    Command::CommitRuleGroups { ruler: replica(name, 1), sequence, tenant: TenantId::anonymous(), commits }
 }
 
 fn deletion(id: u64, mint: i64, maxt: i64) -> Command {

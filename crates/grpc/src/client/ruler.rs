@@ -3,13 +3,14 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use model::TenantId;
 use proto::Channel;
 use proto::v1::rules_client::RulesClient;
-use role_api::{Answer, EvaluatingNode, RulerStatus, RulesApiRequest, RulesApiResponse};
+use role_api::{Answer, EvaluatingNode, RulerStatus, RulesApiRequest, RulesApiResponse, Unanswered};
 
 use super::Link;
 use crate::MESSAGE_BYTES_MAX;
-use crate::record::decode;
+use crate::record::{Record, decode};
 
 /// Calls the service `Rules` of one node.
 pub(crate) struct RemoteRuler(pub(crate) Arc<Link>);
@@ -19,15 +20,18 @@ fn client(link: &Link) -> RulesClient<Channel> {
 }
 
 impl EvaluatingNode for RemoteRuler {
-    fn status(&self) -> Answer<RulerStatus> {
-        let link = self.0.clone();
+    fn status(&self, tenants: &[TenantId]) -> Answer<Vec<RulerStatus>> {
+        let (link, tenants) = (self.0.clone(), tenants.to_vec());
         Box::pin(async move {
-            let timeout = link.limits.stream_timeout;
-            let mut client = client(&link);
-            let request = link.framed(&true, timeout);
-            let (_, reading) = link.clone().stream::<bool>(timeout, client.status(request)).await?;
-            let pieces: Vec<Bytes> = reading.collect().await?;
-            decode(&Bytes::from(pieces.concat())).map_err(|error| link.unanswered(&error))
+            let (timeout, mut client) = (link.limits.stream_timeout, client(&link));
+            if tenants == [TenantId::anonymous()] {
+                let call = client.status(link.framed(&true, timeout));
+                let (_, reading) = link.clone().stream::<bool>(timeout, call).await?;
+                return Ok(vec![decode_pieces(&link, &reading.collect().await?)?]);
+            }
+            let call = client.status_of_tenants(link.framed(&tenants, timeout));
+            let (_, reading) = link.clone().stream::<bool>(timeout, call).await?;
+            decode_pieces(&link, &reading.collect().await?)
         })
     }
 
@@ -39,14 +43,21 @@ impl EvaluatingNode for RemoteRuler {
         })
     }
 
-    fn configure(&self, request: RulesApiRequest) -> Answer<Option<RulesApiResponse>> {
-        let link = self.0.clone();
+    fn configure(&self, tenant: &TenantId, request: RulesApiRequest) -> Answer<Option<RulesApiResponse>> {
+        let (link, tenant) = (self.0.clone(), tenant.clone());
         Box::pin(async move {
             let (timeout, mut client) = (link.limits.stream_timeout, client(&link));
-            let request = link.framed(&request, timeout);
-            let (_, reading) = link.clone().stream::<bool>(timeout, client.configure(request)).await?;
-            let pieces: Vec<Bytes> = reading.collect().await?;
-            decode(&Bytes::from(pieces.concat())).map_err(|error| link.unanswered(&error))
+            let (_, reading) = if tenant.is_anonymous() {
+                link.clone().stream::<bool>(timeout, client.configure(link.framed(&request, timeout))).await?
+            } else {
+                let call = client.configure_tenant(link.framed(&(tenant, request), timeout));
+                link.clone().stream::<bool>(timeout, call).await?
+            };
+            decode_pieces(&link, &reading.collect().await?)
         })
     }
+}
+
+fn decode_pieces<R: Record>(link: &Link, pieces: &[Bytes]) -> Result<R, Unanswered> {
+    decode(&Bytes::from(pieces.concat())).map_err(|error| link.unanswered(&error))
 }

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use model::TenantId;
 use proto::Channel;
 use proto::v1::scraper_client::ScraperClient;
 use relabel::Rule;
 use role_api::{Answer, ScrapingNode, Unanswered};
-use target_status::{Question, ReadError, TargetFilter, TargetMetadata, TargetsSnapshot, read};
+use target_status::{Question, ReadError, TargetFilter, TargetMetadata, TargetsSnapshot, read, with_tenants};
 
 use super::Link;
 use crate::MESSAGE_BYTES_MAX;
@@ -22,11 +23,16 @@ fn client(link: &Link) -> ScraperClient<Channel> {
 
 impl RemoteScraper {
     /// Sends a request. The response is JSON, which `read` decodes.
-    fn ask<T: Send + 'static>(&self, question: Question, read: fn(&str) -> Result<T, ReadError>) -> Answer<T> {
-        let link = self.0.clone();
+    fn ask<T: Send + 'static>(
+        &self,
+        tenants: &[TenantId],
+        question: Question,
+        read: fn(&str) -> Result<T, ReadError>,
+    ) -> Answer<T> {
+        let (link, query) = (self.0.clone(), with_tenants(&question.query(), tenants));
         Box::pin(async move {
             let timeout = link.limits.stream_timeout;
-            let request = link.framed(&(question.path().to_owned(), question.query()), timeout);
+            let request = link.framed(&(question.path().to_owned(), query), timeout);
             let mut client = client(&link);
             let (_, reading) = link.clone().stream::<bool>(timeout, client.ask(request)).await?;
             let pieces: Vec<Bytes> = reading.collect().await?;
@@ -38,16 +44,16 @@ impl RemoteScraper {
 }
 
 impl ScrapingNode for RemoteScraper {
-    fn targets(&self, wanted: TargetFilter) -> Answer<TargetsSnapshot> {
-        self.ask(Question::Targets(wanted), read::targets)
+    fn targets(&self, tenants: &[TenantId], wanted: TargetFilter) -> Answer<TargetsSnapshot> {
+        self.ask(tenants, Question::Targets(wanted), read::targets)
     }
 
-    fn scrape_pools(&self) -> Answer<Vec<String>> {
-        self.ask(Question::ScrapePools, read::scrape_pools)
+    fn scrape_pools(&self, tenants: &[TenantId]) -> Answer<Vec<String>> {
+        self.ask(tenants, Question::ScrapePools, read::scrape_pools)
     }
 
-    fn relabel_rules(&self, scrape_pool: String) -> Answer<Option<Vec<Rule>>> {
-        self.ask(Question::RelabelRules(scrape_pool), |text| match read::relabel_rules(text) {
+    fn relabel_rules(&self, tenants: &[TenantId], scrape_pool: String) -> Answer<Option<Vec<Rule>>> {
+        self.ask(tenants, Question::RelabelRules(scrape_pool), |text| match read::relabel_rules(text) {
             Ok(rules) => Ok(Some(rules)),
             // The scraper has no such pool.
             Err(ReadError::Refused(_)) => Ok(None),
@@ -55,7 +61,7 @@ impl ScrapingNode for RemoteScraper {
         })
     }
 
-    fn metadata(&self, family: Option<String>) -> Answer<Vec<TargetMetadata>> {
-        self.ask(Question::Metadata(family), read::metadata)
+    fn metadata(&self, tenants: &[TenantId], family: Option<String>) -> Answer<Vec<TargetMetadata>> {
+        self.ask(tenants, Question::Metadata(family), read::metadata)
     }
 }

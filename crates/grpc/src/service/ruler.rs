@@ -2,15 +2,16 @@
 
 use std::sync::Arc;
 
+use model::TenantId;
 use proto::v1::rules_server::{Rules, RulesServer};
 use proto::v1::{PeerReply, PeerRequest};
 use role_api::{EvaluatingNode, RulesApiRequest};
 use tonic::{Request, Response, Status};
 
-use super::{Gate, Own, ReplyStream, pieces};
+use super::{AdmittedCall, Gate, Own, ReplyStream, pieces};
 use crate::MESSAGE_BYTES_MAX;
 use crate::message_stream::messages;
-use crate::record::encode;
+use crate::record::{Record, encode};
 
 /// Serves an [`EvaluatingNode`].
 pub struct RulesService {
@@ -31,14 +32,19 @@ impl RulesService {
 impl Rules for RulesService {
     type StatusStream = ReplyStream;
     type ConfigureStream = ReplyStream;
+    type StatusOfTenantsStream = ReplyStream;
+    type ConfigureTenantStream = ReplyStream;
 
     async fn status(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {
         let (call, _) = self.gate.admit::<bool>(request)?;
-        let status = call.wait(self.ruler.status()).await?;
-        // On a thread that may block, because ten thousand alerts take tens of milliseconds.
-        let encoded = tokio::task::spawn_blocking(move || encode(&status)).await;
-        let encoded = encoded.map_err(|panicked| Status::internal(panicked.to_string()))?;
-        Ok(call.stream(messages(&true, pieces(&encoded))))
+        let status = call.wait(self.ruler.status(&[TenantId::anonymous()])).await?.pop().unwrap_or_default();
+        reply_status(call, status).await
+    }
+
+    async fn status_of_tenants(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {
+        let (call, tenants) = self.gate.admit::<Vec<TenantId>>(request)?;
+        let status = call.wait(self.ruler.status(&tenants)).await?;
+        reply_status(call, status).await
     }
 
     async fn announce(&self, request: Request<PeerRequest>) -> Result<Response<PeerReply>, Status> {
@@ -48,7 +54,23 @@ impl Rules for RulesService {
 
     async fn configure(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {
         let (call, request) = self.gate.admit::<RulesApiRequest>(request)?;
-        let response = call.wait(self.ruler.configure(request)).await?;
+        let response = call.wait(self.ruler.configure(&TenantId::anonymous(), request)).await?;
         Ok(call.stream(messages(&true, pieces(&encode(&response)))))
     }
+
+    async fn configure_tenant(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {
+        let (call, (tenant, request)) = self.gate.admit::<(TenantId, RulesApiRequest)>(request)?;
+        let response = call.wait(self.ruler.configure(&tenant, request)).await?;
+        Ok(call.stream(messages(&true, pieces(&encode(&response)))))
+    }
+}
+
+/// Encodes on a thread that may block, because ten thousand alerts take tens of milliseconds.
+async fn reply_status(
+    call: AdmittedCall,
+    status: impl Record + Send + 'static,
+) -> Result<Response<ReplyStream>, Status> {
+    let encoded = tokio::task::spawn_blocking(move || encode(&status)).await;
+    let encoded = encoded.map_err(|panicked| Status::internal(panicked.to_string()))?;
+    Ok(call.stream(messages(&true, pieces(&encoded))))
 }

@@ -7,7 +7,7 @@ use futures::FutureExt;
 use proto::v1::PeerRequest;
 use proto::v1::scraper_server::{Scraper, ScraperServer};
 use role_api::{ScrapingNode, Unanswered};
-use target_status::{Question, answer};
+use target_status::{Question, answer, split_tenants};
 use tonic::{Request, Response, Status};
 
 use super::{Gate, Own, ReplyStream, pieces};
@@ -43,13 +43,17 @@ impl Scraper for ScraperService {
 /// Responds to a GET request of the HTTP API about targets, with the JSON of the HTTP API. All released versions use
 /// this format between nodes.
 async fn respond(scraper: Arc<dyn ScrapingNode>, path: String, query: String) -> Result<String, Unanswered> {
-    match Question::parse(&path, &query) {
-        Ok(Question::Targets(wanted)) => write_json(scraper.targets(wanted).await?, answer::targets).await,
-        Ok(Question::ScrapePools) => Ok(answer::scrape_pools(&scraper.scrape_pools().await?)),
+    let (tenants, query) = match split_tenants(&query) {
+        Ok(split) => split,
+        Err(error) => return Ok(answer::refusal(&error.to_string())),
+    };
+    match Question::parse(&path, query) {
+        Ok(Question::Targets(wanted)) => write_json(scraper.targets(&tenants, wanted).await?, answer::targets).await,
+        Ok(Question::ScrapePools) => Ok(answer::scrape_pools(&scraper.scrape_pools(&tenants).await?)),
         Ok(Question::Metadata(family)) => {
-            write_json(scraper.metadata(family).await?, |all| answer::metadata(all)).await
+            write_json(scraper.metadata(&tenants, family).await?, |all| answer::metadata(all)).await
         }
-        Ok(Question::RelabelRules(pool)) => Ok(match scraper.relabel_rules(pool.clone()).await? {
+        Ok(Question::RelabelRules(pool)) => Ok(match scraper.relabel_rules(&tenants, pool.clone()).await? {
             Some(rules) => answer::relabel_rules(&rules),
             None => answer::refusal(&format!("scrape pool {pool:?} not found")),
         }),
@@ -64,6 +68,7 @@ async fn write_json<T: Send + 'static>(value: T, json: fn(&T) -> String) -> Resu
 
 #[cfg(test)]
 mod tests {
+    use model::TenantId;
     use relabel::Rule;
     use role_api::Answer;
     use target_status::{TargetFilter, TargetMetadata, TargetsSnapshot};
@@ -78,19 +83,19 @@ mod tests {
     }
 
     impl ScrapingNode for NoTargets {
-        fn targets(&self, _: TargetFilter) -> Answer<TargetsSnapshot> {
+        fn targets(&self, _: &[TenantId], _: TargetFilter) -> Answer<TargetsSnapshot> {
             ready(TargetsSnapshot { dropped_counts: [("p".to_owned(), 0)].into(), ..TargetsSnapshot::default() })
         }
 
-        fn scrape_pools(&self) -> Answer<Vec<String>> {
+        fn scrape_pools(&self, _: &[TenantId]) -> Answer<Vec<String>> {
             ready(vec!["p".to_owned()])
         }
 
-        fn relabel_rules(&self, scrape_pool: String) -> Answer<Option<Vec<Rule>>> {
+        fn relabel_rules(&self, _: &[TenantId], scrape_pool: String) -> Answer<Option<Vec<Rule>>> {
             ready((scrape_pool == "p").then(Vec::new))
         }
 
-        fn metadata(&self, _: Option<String>) -> Answer<Vec<TargetMetadata>> {
+        fn metadata(&self, _: &[TenantId], _: Option<String>) -> Answer<Vec<TargetMetadata>> {
             ready(Vec::new())
         }
     }

@@ -176,14 +176,16 @@ async fn remote_stores_and_scrapers_answer_like_local_ones() {
     map_sender.send_replace(cluster.map());
     let scrapers = found.scrapers();
     let [(_, scraper)] = &scrapers[..] else { panic!("one scraper") };
+    let tenants = &[model::TenantId::new("t").unwrap()];
     let wanted = TargetFilter { scrape_pool: "a b".into(), active: true, dropped: false };
-    assert_eq!(scraper.targets(wanted.clone()).await.unwrap(), fake.targets);
+    assert_eq!(scraper.targets(tenants, wanted.clone()).await.unwrap(), fake.targets);
     assert_eq!(*fake.requests.lock().last().unwrap(), format!("targets {wanted:?}"));
-    assert_eq!(scraper.scrape_pools().await.unwrap(), ["a", "b"]);
-    assert!(scraper.relabel_rules("a".into()).await.unwrap().is_some());
-    assert!(scraper.relabel_rules("c".into()).await.unwrap().is_none());
+    assert_eq!(scraper.scrape_pools(tenants).await.unwrap(), ["a", "b"]);
+    assert_eq!(fake.requests.lock().last().unwrap(), "scrape pools of t");
+    assert!(scraper.relabel_rules(tenants, "a".into()).await.unwrap().is_some());
+    assert!(scraper.relabel_rules(tenants, "c".into()).await.unwrap().is_none());
     let near: &dyn ScrapingNode = &*fake;
-    assert_eq!(scraper.metadata(None).await, near.metadata(None).await);
+    assert_eq!(scraper.metadata(tenants, None).await, near.metadata(tenants, None).await);
     assert_eq!(fake.requests.lock().last().unwrap(), "metadata of targets None");
 }
 

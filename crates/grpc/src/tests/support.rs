@@ -399,20 +399,20 @@ impl Store for Fake {
 }
 
 impl ScrapingNode for Fake {
-    fn targets(&self, wanted: TargetFilter) -> Answer<TargetsSnapshot> {
+    fn targets(&self, _: &[TenantId], wanted: TargetFilter) -> Answer<TargetsSnapshot> {
         self.answer(format!("targets {wanted:?}"), self.targets.clone())
     }
 
-    fn scrape_pools(&self) -> Answer<Vec<String>> {
-        self.answer("scrape pools".into(), self.values.clone())
+    fn scrape_pools(&self, tenants: &[TenantId]) -> Answer<Vec<String>> {
+        self.answer(format!("scrape pools of {}", tenants[0]), self.values.clone())
     }
 
-    fn relabel_rules(&self, scrape_pool: String) -> Answer<Option<Vec<Rule>>> {
+    fn relabel_rules(&self, _: &[TenantId], scrape_pool: String) -> Answer<Option<Vec<Rule>>> {
         let rules = self.values.contains(&scrape_pool).then(Vec::new);
         self.answer(format!("relabel rules {scrape_pool}"), rules)
     }
 
-    fn metadata(&self, family: Option<String>) -> Answer<Vec<TargetMetadata>> {
+    fn metadata(&self, _: &[TenantId], family: Option<String>) -> Answer<Vec<TargetMetadata>> {
         let all =
             metadata().into_iter().map(|(family, metadata)| TargetMetadata { target: labels("m"), family, metadata });
         self.answer(format!("metadata of targets {family:?}"), all.collect())

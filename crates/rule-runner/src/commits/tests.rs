@@ -64,7 +64,14 @@ fn changes(count: usize) -> Vec<AlertChange> {
 }
 
 fn evaluation(group: u64, at: i64, alerts: usize) -> Evaluation {
-    Evaluation { group: RuleGroupId(group), term: 1, at, before: at - 10, changes: changes(alerts) }
+    Evaluation {
+        tenant: TenantId::anonymous(),
+        group: RuleGroupId(group),
+        term: 1,
+        at,
+        before: at - 10,
+        changes: changes(alerts),
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -126,4 +133,20 @@ async fn a_late_evaluation_of_an_earlier_term_does_not_supersede_the_current_ter
     let late = commits.commit(evaluation(1, 20, 1));
     assert_eq!(tokio::join!(current, late), (Committed::Yes, Committed::Superseded));
     assert_eq!(control_plane.take(), [[(1, 30, 1)]]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_tenant_over_its_share_costs_no_commit_of_another() {
+    let propose: Propose = Arc::new(|command| {
+        let Command::CommitRuleGroups { tenant, .. } = command else { panic!("{command}") };
+        let is_refused = tenant.as_str() == "large";
+        async move { if is_refused { Err(ProposeError::Refused("share".to_owned())) } else { Ok(Vec::new()) } }.boxed()
+    });
+    let commits = Commits::start(Replica { node: NodeId::new("a").unwrap(), incarnation: Incarnation(1) }, propose);
+    let commit = |tenant, group, alerts| {
+        let (tenant, group) = (TenantId::new(tenant).unwrap(), RuleGroupId(group));
+        commits.commit(Evaluation { tenant, group, term: 1, at: 1, before: 1, changes: changes(alerts) })
+    };
+    let committed = tokio::join!(commit("large", 1, 3), commit("small", 2, 1), commit("quiet", 3, 0));
+    assert_eq!(committed, (Committed::NotYet, Committed::Yes, Committed::Yes));
 }

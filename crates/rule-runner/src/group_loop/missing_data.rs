@@ -43,7 +43,7 @@ impl GroupLoop {
         if !self.group.has_active_alerts(rule) {
             return;
         }
-        let of_input = self.shared.gaps.of_input(&self.group.definition().rules[rule]);
+        let of_input = self.shared.gaps.of_input(&self.tenant, &self.group.definition().rules[rule]);
         for gap in of_input.into_iter().chain(self.overcome_gap(at)) {
             let gap = self.with_query_offset(gap, at);
             if !gap.is_settled(at) {
@@ -72,7 +72,16 @@ impl GroupLoop {
         let (at, changes) = (term.evaluated_at, self.group.take_gap_changes());
         if !changes.is_empty() {
             // The end of the evaluation shows whether another ruler has the group.
-            term.commits.commit(Evaluation { group: term.group, term: term.number, at, before: at, changes }).await;
+            term.commits
+                .commit(Evaluation {
+                    tenant: self.tenant.clone(),
+                    group: term.group,
+                    term: term.number,
+                    at,
+                    before: at,
+                    changes,
+                })
+                .await;
         }
     }
 
@@ -93,7 +102,7 @@ impl GroupLoop {
     fn overcome_gap(&self, at: TimeNs) -> Option<Gap> {
         let gap = Gap::closed(at, self.shared.now());
         match self.retries.overcome()? {
-            Overcome::Outage => self.shared.gaps.add_outage(gap),
+            Overcome::Outage => self.shared.gaps.add_outage_of(&self.tenant, gap),
             Overcome::Unexplained => {}
         }
         Some(gap)

@@ -56,9 +56,10 @@ async fn evaluate(concurrent_rules_max: usize) -> Vec<(String, usize)> {
     let groups = load("r.yml", rules, &LoadOptions::default()).unwrap().groups;
     let storage = SlowStorage::default();
     let began = tokio::time::Instant::now();
+    let of_rules = Arc::new(storage.clone());
     let dependencies = Dependencies {
-        storage: Arc::new(storage.clone()),
-        send: Box::new(drop),
+        storage: Box::new(move |_| of_rules.clone()),
+        send: Box::new(|_, _| {}),
         log: None,
         now: Box::new(move || TimeNs::from(TimestampMs(i64::try_from(began.elapsed().as_millis()).unwrap()))),
         window: Box::new(|| DurationMs::ZERO),

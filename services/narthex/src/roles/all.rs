@@ -157,7 +157,7 @@ impl Roles {
         access: &Access,
         metrics: &Metrics,
     ) -> anyhow::Result<Roles> {
-        let settings = scraper_environment();
+        let settings = scraper_environment(access.tenants());
         flags.kubernetes.follow(active_config, &settings.discovery).await?;
         let scraper = Scraper::new(
             storage.writer.clone(),
@@ -183,6 +183,7 @@ impl Roles {
             evaluator: of_rules.with_metrics_of(&evaluator).with_precedence(),
             writer: storage.writer.clone(),
             stored: storage.control_plane.stored_rules(),
+            tenants: settings.tenants,
             discovery: settings.discovery,
             metrics,
         };

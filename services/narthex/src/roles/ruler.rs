@@ -192,6 +192,7 @@ async fn start_rules(
         evaluator: evaluator.over(endpoints.view_for_rules(evaluator.store().clone())),
         writer: writer.clone(),
         stored: ruler.stored_rules(),
+        tenants: access.tenants().clone(),
         discovery,
         metrics,
     };

@@ -51,7 +51,7 @@ async fn start_role(node: &Node, flags: &ScraperFlags, values: FlagValues) -> an
     reload_together(&active_config, &node.access);
     let writer = cluster_writer(node, &active_config, &flags.memory);
     let sharing = Sharing { me: node.own.replica.node.clone(), map: node.map.clone() };
-    let settings = scraper_environment();
+    let settings = scraper_environment(node.access.tenants());
     flags.kubernetes.follow(&active_config, &settings.discovery).await?;
     let limits = scraper_limits(&flags.memory, Runs::Alone);
     let scraper = Scraper::of_cluster(writer.clone(), settings, limits, &node.metrics, sharing);

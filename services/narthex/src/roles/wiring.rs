@@ -14,6 +14,7 @@ use remote_write_sender::HttpTransport;
 use scraper::ProcessSettings;
 use server::clock::SettledClock;
 use server::{Metrics, clock};
+use tenants::Tenants;
 use tokio::sync::watch;
 use writer::Writer;
 
@@ -154,6 +155,6 @@ pub(crate) fn scraper_limits(memory: &MemoryFlags, runs: Runs) -> scraper::Limit
     scraper::Limits { threads, body_bytes_max, memory_bytes: memory.bytes(), ..usual }
 }
 
-pub(crate) fn scraper_environment() -> ProcessSettings {
-    ProcessSettings { tenant: TenantId::anonymous(), discovery: environment::discovery() }
+pub(crate) fn scraper_environment(tenants: &Tenants) -> ProcessSettings {
+    ProcessSettings { tenants: tenants.clone(), discovery: environment::discovery() }
 }

@@ -14,10 +14,26 @@ use super::answer::{Answer, ApiResult};
 use super::error::ApiError;
 use super::form::Form;
 use super::params;
-use crate::{AlertmanagerUrls, RuleSource, WithWarnings};
+use crate::{AlertmanagerUrls, RulerStatus, WithWarnings};
 
-fn source(api: &Api) -> Result<&Arc<dyn RuleSource>, ApiError> {
-    api.sources.rules.as_ref().ok_or_else(|| ApiError::missing("rules"))
+/// A group, and the name of its tenant if the request reads several.
+type TenantGroup = (Option<String>, Arc<GroupStatus>);
+
+/// The state of the rules of each of the caller's tenants.
+async fn status(api: &Api, form: &Form) -> Result<WithWarnings<Vec<RulerStatus>>, ApiError> {
+    let source = api.sources.rules.as_ref().ok_or_else(|| ApiError::missing("rules"))?;
+    Ok(source.status(form.caller.tenants()).await)
+}
+
+/// The caller's groups, sorted by tenant, file and name.
+async fn groups(api: &Api, form: &Form) -> Result<WithWarnings<Vec<TenantGroup>>, ApiError> {
+    let WithWarnings { value, warnings } = status(api, form).await?;
+    let (tenants, file) = (form.caller.tenants(), api.evaluator.tenants().current());
+    let groups = tenants.iter().zip(value).flat_map(|(tenant, status)| {
+        let name = (tenants.len() > 1).then(|| file.name(tenant).to_owned());
+        status.groups.into_iter().map(move |group| (name.clone(), group))
+    });
+    Ok(WithWarnings { value: groups.collect(), warnings })
 }
 
 /// The filter of a request for rules.
@@ -118,14 +134,15 @@ fn group_limit(text: &str) -> Result<Option<usize>, ApiError> {
 }
 
 /// The `group_next_token` that identifies a group.
-fn token_of(group: &GroupStatus) -> String {
-    let hash = Sha256::digest(format!("{};{}", group.file, group.name));
+fn token_of((tenant, group): &TenantGroup) -> String {
+    let tenant = tenant.as_ref().map(|tenant| format!("{tenant};")).unwrap_or_default();
+    let hash = Sha256::digest(format!("{tenant}{};{}", group.file, group.name));
     hash.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 pub(crate) async fn rules(api: &Api, form: &Form) -> ApiResult {
     let filter = Filter::of(api, form).await?;
-    let WithWarnings { value: groups, warnings } = source(api)?.groups().await;
+    let WithWarnings { value: groups, warnings } = groups(api, form).await?;
     let first = match filter.token.as_str() {
         "" => 0,
         token => groups.iter().position(|group| token_of(group) == token).ok_or_else(|| {
@@ -133,10 +150,10 @@ pub(crate) async fn rules(api: &Api, form: &Form) -> ApiResult {
             ApiError::parameter("group_next_token", problem)
         })?,
     };
-    let mut shown: Vec<(&GroupStatus, Vec<&RuleStatus>)> = Vec::new();
+    let mut shown: Vec<(&TenantGroup, Vec<&RuleStatus>)> = Vec::new();
     let mut next = None;
-    for group in groups[first..].iter().filter(|group| filter.matches_group(group)) {
-        let rules: Vec<&RuleStatus> = group.rules.iter().filter(|rule| filter.matches_rule(rule)).collect();
+    for group in groups[first..].iter().filter(|(_, group)| filter.matches_group(group)) {
+        let rules: Vec<&RuleStatus> = group.1.rules.iter().filter(|rule| filter.matches_rule(rule)).collect();
         if rules.is_empty() {
             continue;
         }
@@ -156,19 +173,30 @@ pub(crate) async fn rules(api: &Api, form: &Form) -> ApiResult {
     }))
 }
 
-pub(crate) async fn alerts(api: &Api, _form: &Form) -> ApiResult {
-    let WithWarnings { value: groups, warnings } = source(api)?.groups().await;
-    let rules = groups.iter().flat_map(|group| &group.rules);
-    let alerts: Vec<&Alert> = rules.filter_map(|rule| rule.alerting.as_ref()).flat_map(|a| &a.alerts).collect();
+pub(crate) async fn alerts(api: &Api, form: &Form) -> ApiResult {
+    let WithWarnings { value: groups, warnings } = groups(api, form).await?;
+    let alerts = groups.iter().flat_map(|(tenant, group)| {
+        let alerts = group.rules.iter().filter_map(|rule| rule.alerting.as_ref()).flat_map(|rule| &rule.alerts);
+        alerts.map(move |alert| (tenant.as_deref(), alert))
+    });
     Ok(Answer::with_warnings(warnings, |out| {
         out.extend_from_slice(b"{\"alerts\":");
-        put_list(out, b"[]", alerts, put_alert);
+        put_list(out, b"[]", alerts, |out, (tenant, alert)| put_alert(out, tenant, alert));
         out.push(b'}');
     }))
 }
 
-pub(crate) async fn alertmanagers(api: &Api, _form: &Form) -> ApiResult {
-    let WithWarnings { value: AlertmanagerUrls { active, dropped }, warnings } = source(api)?.alertmanagers().await;
+pub(crate) async fn alertmanagers(api: &Api, form: &Form) -> ApiResult {
+    let WithWarnings { value, warnings } = status(api, form).await?;
+    let (mut active, mut dropped) = (Vec::new(), Vec::new());
+    for RulerStatus { alertmanagers, .. } in value {
+        let AlertmanagerUrls { active: own_active, dropped: own_dropped } = alertmanagers;
+        // Tenants may share Alertmanagers.
+        for (all, mut own) in [(&mut active, own_active), (&mut dropped, own_dropped)] {
+            own.retain(|url| !all.contains(url));
+            all.extend(own);
+        }
+    }
     Ok(Answer::with_warnings(warnings, |out| {
         let put_url = |out: &mut Vec<u8>, url: &String| {
             out.extend_from_slice(b"{\"url\":");
@@ -183,10 +211,11 @@ pub(crate) async fn alertmanagers(api: &Api, _form: &Form) -> ApiResult {
     }))
 }
 
-fn put_group(out: &mut Vec<u8>, group: &GroupStatus, rules: &[&RuleStatus], with_alerts: bool) {
+fn put_group(out: &mut Vec<u8>, (tenant, group): &TenantGroup, rules: &[&RuleStatus], with_alerts: bool) {
     out.extend_from_slice(b"{\"name\":");
     put_text(out, &group.name);
     put_member(out, "file", &group.file);
+    tenant.iter().for_each(|tenant| put_member(out, "tenant", tenant));
     out.extend_from_slice(b",\"rules\":");
     put_list(out, b"[]", rules, |out, rule| put_rule(out, rule, with_alerts));
     out.extend_from_slice(b",\"interval\":");
@@ -220,7 +249,7 @@ fn put_rule(out: &mut Vec<u8>, rule: &RuleStatus, with_alerts: bool) {
         put_map(out, &alerting.annotations);
         out.extend_from_slice(b",\"alerts\":");
         if with_alerts {
-            put_list(out, b"[]", &alerting.alerts, put_alert);
+            put_list(out, b"[]", &alerting.alerts, |out, alert| put_alert(out, None, alert));
         } else {
             out.extend_from_slice(b"null");
         }
@@ -234,7 +263,7 @@ fn put_rule(out: &mut Vec<u8>, rule: &RuleStatus, with_alerts: bool) {
     out.push(b'}');
 }
 
-fn put_alert(out: &mut Vec<u8>, alert: &Alert) {
+fn put_alert(out: &mut Vec<u8>, tenant: Option<&str>, alert: &Alert) {
     out.extend_from_slice(b"{\"labels\":");
     put_labels(out, &alert.labels);
     out.extend_from_slice(b",\"annotations\":");
@@ -245,6 +274,7 @@ fn put_alert(out: &mut Vec<u8>, alert: &Alert) {
         put_member(out, "keepFiringSince", &model::date::format_ns(since.0));
     }
     put_member(out, "value", &format_e(alert.value));
+    tenant.iter().for_each(|tenant| put_member(out, "tenant", tenant));
     out.push(b'}');
 }
 

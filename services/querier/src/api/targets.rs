@@ -23,8 +23,8 @@ fn text(value: &[u8]) -> String {
     String::from_utf8_lossy(value).into_owned()
 }
 
-pub(crate) async fn scrape_pools(api: &Api, _form: &Form) -> ApiResult {
-    let WithWarnings { value: mut pools, warnings } = source(api)?.scrape_pools().await;
+pub(crate) async fn scrape_pools(api: &Api, form: &Form) -> ApiResult {
+    let WithWarnings { value: mut pools, warnings } = source(api)?.scrape_pools(form.caller.tenants()).await;
     pools.sort_unstable();
     Ok(Answer::with_warnings(warnings, |out| {
         out.extend_from_slice(b"{\"scrapePools\":");
@@ -37,7 +37,8 @@ pub(crate) async fn scrape_pools(api: &Api, _form: &Form) -> ApiResult {
 /// discovered labels, which are most of the response. The counts of dropped targets are then always included.
 pub(crate) async fn targets(api: &Api, form: &Form) -> ApiResult {
     let wanted = TargetFilter::of(text(form.url_get("scrapePool")), &text(form.url_get("state")));
-    let WithWarnings { value: mut snapshot, warnings } = source(api)?.targets(wanted.clone()).await;
+    let WithWarnings { value: mut snapshot, warnings } =
+        source(api)?.targets(form.caller.tenants(), wanted.clone()).await;
     snapshot.active.retain(|t| wanted.active && wanted.takes_pool(&t.scrape_pool));
     snapshot.dropped.retain(|t| wanted.dropped && wanted.takes_pool(&t.scrape_pool));
     // The sort is stable, so the order within a pool does not change.
@@ -136,7 +137,8 @@ pub(crate) async fn target_metadata(api: &Api, form: &Form) -> ApiResult {
     };
     let family = text(form.get("metric"));
     let named = (!family.is_empty()).then_some(family.as_str());
-    let WithWarnings { value: mut found, warnings } = source(api)?.metadata(named.map(str::to_owned)).await;
+    let WithWarnings { value: mut found, warnings } =
+        source(api)?.metadata(form.caller.tenants(), named.map(str::to_owned)).await;
     found.retain(|m| matchers.iter().all(|matcher| matcher.matches_labels(&m.target)));
     if let Some(limit) = limit.and_then(|l| usize::try_from(l).ok()) {
         found.truncate(up_to_target_end(&found, limit));
@@ -208,7 +210,7 @@ pub(crate) async fn relabel_steps(api: &Api, form: &Form) -> ApiResult {
     }
     let labels = parse_labels(form.get("labels"))
         .map_err(|problem| ApiError::bad_data(format!("error parsing labels: {problem}")))?;
-    let WithWarnings { value: rules, warnings } = source(api)?.relabel_rules(pool.clone()).await;
+    let WithWarnings { value: rules, warnings } = source(api)?.relabel_rules(form.caller.tenants(), pool.clone()).await;
     let rules = rules.ok_or_else(|| no_rules(&pool, &warnings))?;
     let mut builder = LabelsBuilder::from_labels(&labels);
     let mut keeps = true;

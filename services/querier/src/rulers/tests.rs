@@ -10,15 +10,15 @@ use super::*;
 struct Fake(Result<RulerStatus, Unanswered>);
 
 impl EvaluatingNode for Fake {
-    fn status(&self) -> Answer<RulerStatus> {
-        futures::future::ready(self.0.clone()).boxed()
+    fn status(&self, _: &[TenantId]) -> Answer<Vec<RulerStatus>> {
+        futures::future::ready(self.0.clone().map(|status| vec![status])).boxed()
     }
 
     fn announce(&self, _: String) -> Answer<bool> {
         futures::future::ready(Ok(false)).boxed()
     }
 
-    fn configure(&self, _: RulesApiRequest) -> Answer<Option<RulesApiResponse>> {
+    fn configure(&self, _: &TenantId, _: RulesApiRequest) -> Answer<Option<RulesApiResponse>> {
         futures::future::ready(Ok(None)).boxed()
     }
 }
@@ -49,15 +49,15 @@ async fn the_groups_of_all_rulers_are_shown_once_and_a_silent_ruler_is_named() {
     let silent = Err(Unanswered("connection refused".to_owned()));
     let rulers = vec![ruler(&[("x", 5), ("z", 5)], "http://m"), ruler(&[("x", 7), ("y", 6)], "http://m"), silent];
     let rules = ClusterRules::new(Arc::new(Rulers(Some(rulers))));
-    let groups = rules.groups().await;
-    let shown: Vec<_> = groups.value.iter().map(|g| (g.name.as_str(), g.timing.unwrap().started.0)).collect();
+    let groups = rules.status(&[TenantId::anonymous()]).await;
+    let shown: Vec<_> = groups.value[0].groups.iter().map(|g| (g.name.as_str(), g.timing.unwrap().started.0)).collect();
     assert_eq!(shown, [("x", 7), ("y", 6), ("z", 5)]);
     assert_eq!(groups.warnings, ["ruler c did not answer, its rules are missing: connection refused"]);
-    assert_eq!(rules.alertmanagers().await.value.active, ["http://m"]);
+    assert_eq!(groups.value[0].alertmanagers.active, ["http://m"]);
 }
 
 #[tokio::test]
 async fn older_rulers_are_not_asked() {
-    let groups = ClusterRules::new(Arc::new(Rulers(None))).groups().await;
-    assert!(groups.value.is_empty() && groups.warnings[0].contains("until every node"), "{groups:?}");
+    let groups = ClusterRules::new(Arc::new(Rulers(None))).status(&[TenantId::anonymous()]).await;
+    assert!(groups.value[0].groups.is_empty() && groups.warnings[0].contains("until every node"), "{groups:?}");
 }

@@ -23,19 +23,19 @@ impl Fake {
 }
 
 impl ScrapingNode for Fake {
-    fn targets(&self, _: TargetFilter) -> Answer<TargetsSnapshot> {
+    fn targets(&self, _: &[TenantId], _: TargetFilter) -> Answer<TargetsSnapshot> {
         self.answer(TargetsSnapshot::clone)
     }
 
-    fn scrape_pools(&self) -> Answer<Vec<String>> {
+    fn scrape_pools(&self, _: &[TenantId]) -> Answer<Vec<String>> {
         self.answer(|snapshot| snapshot.dropped_counts.keys().cloned().collect())
     }
 
-    fn relabel_rules(&self, scrape_pool: String) -> Answer<Option<Vec<Rule>>> {
+    fn relabel_rules(&self, _: &[TenantId], scrape_pool: String) -> Answer<Option<Vec<Rule>>> {
         self.answer(|snapshot| snapshot.dropped_counts.contains_key(&scrape_pool).then(Vec::new))
     }
 
-    fn metadata(&self, family: Option<String>) -> Answer<Vec<TargetMetadata>> {
+    fn metadata(&self, _: &[TenantId], family: Option<String>) -> Answer<Vec<TargetMetadata>> {
         self.answer(|_| vec![TargetMetadata { family: family.unwrap_or("f".to_owned()), ..Default::default() }])
     }
 }
@@ -78,18 +78,18 @@ async fn targets_of_all_scrapers_are_shown_with_the_scraper() {
         ("s2", with_targets("p", &["a", "c"])),
         ("s3", with_targets("o", &["e"])),
     ]);
-    let replies = all.targets(TargetFilter::all()).await;
+    let replies = all.targets(&[], TargetFilter::all()).await;
     assert_eq!(shown(&replies.value), ["e s3", "a s2", "b s1", "c s2", "d s1"]);
     let counts: Vec<_> = replies.value.dropped_counts.iter().map(|(pool, n)| format!("{pool} {n}")).collect();
     assert_eq!(
         (counts.join(" "), replies.value.dropped.len(), replies.warnings.len()),
         ("o 2 p 4 z 3".to_owned(), 3, 0)
     );
-    assert_eq!(all.scrape_pools().await, WithWarnings::from(["o", "p", "z"].map(str::to_owned).to_vec()));
-    let families: Vec<_> = all.metadata(Some("m".to_owned())).await.value.into_iter().map(|m| m.family).collect();
+    assert_eq!(all.scrape_pools(&[]).await, WithWarnings::from(["o", "p", "z"].map(str::to_owned).to_vec()));
+    let families: Vec<_> = all.metadata(&[], Some("m".to_owned())).await.value.into_iter().map(|m| m.family).collect();
     assert_eq!(families, ["m", "m", "m"]);
-    assert!(all.relabel_rules("o".to_owned()).await.value.is_some());
-    let unknown = all.relabel_rules("nope".to_owned()).await;
+    assert!(all.relabel_rules(&[], "o".to_owned()).await.value.is_some());
+    let unknown = all.relabel_rules(&[], "nope".to_owned()).await;
     assert!(unknown.value.is_none() && unknown.warnings.is_empty());
 }
 
@@ -101,7 +101,7 @@ async fn scrapers_that_do_not_answer_are_reported() {
         ("s3", Fake::Hangs),
         ("s4", Fake::Fails("starting")),
     ]);
-    let replies = all.targets(TargetFilter::all()).await;
+    let replies = all.targets(&[], TargetFilter::all()).await;
     assert_eq!(shown(&replies.value), ["a s2"]);
     assert_eq!(
         replies.warnings,
@@ -111,10 +111,10 @@ async fn scrapers_that_do_not_answer_are_reported() {
             "scraper s4 did not answer, its targets are missing: starting",
         ]
     );
-    assert_eq!(all.scrape_pools().await.warnings.len(), 3);
+    assert_eq!(all.scrape_pools(&[]).await.warnings.len(), 3);
     // One is enough for what all know.
-    assert!(all.relabel_rules("p".to_owned()).await.warnings.is_empty());
-    assert_eq!(all.relabel_rules("nope".to_owned()).await.warnings.len(), 3);
-    let none = cluster(Vec::new()).targets(TargetFilter::all()).await;
+    assert!(all.relabel_rules(&[], "p".to_owned()).await.warnings.is_empty());
+    assert_eq!(all.relabel_rules(&[], "nope".to_owned()).await.warnings.len(), 3);
+    let none = cluster(Vec::new()).targets(&[], TargetFilter::all()).await;
     assert_eq!(none.warnings, ["no scraper is up, so no targets are known"]);
 }

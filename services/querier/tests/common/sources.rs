@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex};
 use futures::future::BoxFuture;
 use model::{Labels, Metadata, TenantId};
 use querier::{
-    AlertmanagerUrls, BuildInfo, Lifecycle, MetadataSource, Notification, ProcessSource, Readiness, RuleSource,
-    RuntimeInfo, StatusSource, TargetFilter, TargetMetadata, TargetSource, TargetsSnapshot, WalReplay, WithWarnings,
+    BuildInfo, Lifecycle, MetadataSource, Notification, ProcessSource, Readiness, RuleSource, RulerStatus, RuntimeInfo,
+    StatusSource, TargetFilter, TargetMetadata, TargetSource, TargetsSnapshot, WalReplay, WithWarnings,
 };
 use relabel::Rule;
 use role_api::Cardinality;
@@ -44,30 +44,27 @@ impl FakeProcess {
 }
 
 impl TargetSource for FakeProcess {
-    fn targets(&self, _: TargetFilter) -> BoxFuture<'_, WithWarnings<TargetsSnapshot>> {
+    fn targets(&self, _: &[TenantId], _: TargetFilter) -> BoxFuture<'_, WithWarnings<TargetsSnapshot>> {
         self.with_warnings(self.targets.clone())
     }
 
-    fn scrape_pools(&self) -> BoxFuture<'_, WithWarnings<Vec<String>>> {
+    fn scrape_pools(&self, _: &[TenantId]) -> BoxFuture<'_, WithWarnings<Vec<String>>> {
         self.with_warnings(self.targets.dropped_counts.keys().rev().cloned().collect())
     }
 
-    fn relabel_rules(&self, scrape_pool: String) -> BoxFuture<'_, WithWarnings<Option<Vec<Rule>>>> {
+    fn relabel_rules(&self, _: &[TenantId], scrape_pool: String) -> BoxFuture<'_, WithWarnings<Option<Vec<Rule>>>> {
         self.with_warnings(self.targets.dropped_counts.contains_key(&scrape_pool).then(|| self.relabel_rules.clone()))
     }
 
-    fn metadata(&self, family: Option<String>) -> BoxFuture<'_, WithWarnings<Vec<TargetMetadata>>> {
+    fn metadata(&self, _: &[TenantId], family: Option<String>) -> BoxFuture<'_, WithWarnings<Vec<TargetMetadata>>> {
         self.with_warnings(self.metadata_of(family.as_deref()))
     }
 }
 
 impl RuleSource for FakeProcess {
-    fn groups(&self) -> BoxFuture<'_, WithWarnings<Vec<Arc<GroupStatus>>>> {
-        Box::pin(std::future::ready(self.groups.clone().into()))
-    }
-
-    fn alertmanagers(&self) -> BoxFuture<'_, WithWarnings<AlertmanagerUrls>> {
-        Box::pin(std::future::ready(AlertmanagerUrls::default().into()))
+    fn status(&self, tenants: &[TenantId]) -> BoxFuture<'_, WithWarnings<Vec<RulerStatus>>> {
+        let status = RulerStatus { groups: self.groups.clone(), ..RulerStatus::default() };
+        Box::pin(std::future::ready(vec![status; tenants.len()].into()))
     }
 }
 

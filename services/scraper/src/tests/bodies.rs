@@ -237,10 +237,10 @@ async fn openmetrics_bodies_have_exemplars_and_metadata() {
     let (labels, _, value, exemplar) = &held.exemplars[0];
     assert_eq!((labels.metric_name(), *value, exemplar.get("trace_id")), (Some("a_total"), 0.5, Some("x")));
     drop(held);
-    let metadata = fixture.scraper.metadata(|labels| labels.get("job") == Some("j"));
+    let metadata = fixture.scraper.metadata(&[model::TenantId::anonymous()]);
     assert_eq!(metadata.len(), 1);
     assert_eq!((metadata[0].family.as_str(), metadata[0].metadata.help.as_str()), ("a", "Help."));
-    assert!(fixture.scraper.metadata(|_| false).is_empty());
+    assert!(fixture.scraper.metadata(&[]).is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -16,7 +16,7 @@ async fn unchanged_jobs_are_not_affected() {
     let seen = fixture.replica.values(&[("__name__", "scrape_series_added"), ("job", "j")]).len();
     assert!(fixture.metrics.encode().contains("scrape_job=\"k\""));
     fixture.apply(&both("l")).await;
-    assert_eq!(fixture.scraper.scrape_pools(), ["j", "l"]);
+    assert_eq!(fixture.scraper.scrape_pools(&[model::TenantId::anonymous()]), ["j", "l"]);
     // Without targets, a removed job would look like one whose discovery fails.
     let metrics = fixture.metrics.encode();
     assert!(!metrics.contains("scrape_job=\"k\"") && !metrics.contains("config=\"k\""), "{metrics}");

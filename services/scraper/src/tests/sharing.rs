@@ -161,7 +161,7 @@ impl Cluster {
 
     /// The targets that a scraper holds.
     fn held(&self, name: &str) -> BTreeSet<usize> {
-        let pools = self.node(name).fixture.scraper.snapshot();
+        let pools = self.node(name).fixture.scraper.snapshot(&[model::TenantId::anonymous()]);
         pools.iter().flat_map(|pool| &pool.active).map(|t| t.labels.get("n").unwrap().parse().unwrap()).collect()
     }
 
@@ -283,7 +283,8 @@ async fn scrapers_leave_and_join_without_missing_a_tick_or_ending_a_series() {
             leaving.replica.0.lock().samples.len()
         };
         let others = async {
-            until("it has begun", || leaving.scraper.snapshot()[0].active.is_empty()).await?;
+            until("it has begun", || leaving.scraper.snapshot(&[model::TenantId::anonymous()])[0].active.is_empty())
+                .await?;
             cluster.publish(&[]);
             until("all are held", || cluster.held("s0").union(&cluster.held("s1")).count() == TARGETS).await
         };
@@ -415,7 +416,10 @@ async fn the_states_of_all_scrapers_contain_all_targets() {
     let mut parts = Vec::new();
     for node in &cluster.nodes {
         let scraper: &dyn ScrapingNode = &node.fixture.scraper;
-        parts.push((node.name.clone(), scraper.targets(TargetFilter::all()).await.unwrap()));
+        parts.push((
+            node.name.clone(),
+            scraper.targets(&[model::TenantId::anonymous()], TargetFilter::all()).await.unwrap(),
+        ));
     }
     let all = TargetsSnapshot::united(parts);
     let named: BTreeSet<&str> = all.active.iter().map(|t| t.labels.get("n").unwrap()).collect();
@@ -435,9 +439,9 @@ async fn the_states_of_all_scrapers_contain_all_targets() {
     .await;
     for node in &cluster.nodes {
         let scraper: &dyn ScrapingNode = &node.fixture.scraper;
-        assert_eq!(scraper.scrape_pools().await.unwrap(), ["j"]);
-        let rules = scraper.relabel_rules("j".to_owned()).await.unwrap().unwrap();
+        assert_eq!(scraper.scrape_pools(&[model::TenantId::anonymous()]).await.unwrap(), ["j"]);
+        let rules = scraper.relabel_rules(&[model::TenantId::anonymous()], "j".to_owned()).await.unwrap().unwrap();
         assert_eq!(rules[0].regex(), "[0-9]|[1-4][0-9]|5[0-3]");
-        assert!(scraper.relabel_rules("x".to_owned()).await.unwrap().is_none());
+        assert!(scraper.relabel_rules(&[model::TenantId::anonymous()], "x".to_owned()).await.unwrap().is_none());
     }
 }

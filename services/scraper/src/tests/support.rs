@@ -11,6 +11,7 @@ use model::{Labels, Metadata, SampleValue, SeriesId, TenantId, is_stale};
 use parking_lot::Mutex;
 use replication::replica::PushReply;
 use server::Metrics;
+use tenants::Tenants;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
@@ -184,6 +185,8 @@ pub(super) struct ReplicaState {
     pub(super) batches: usize,
     /// For each accepted batch with samples: the number of samples by `instance` and time.
     pub(super) by_batch: Vec<BTreeMap<(String, i64), usize>>,
+    /// The tenant of the batch of each of `samples`.
+    pub(super) tenants: Vec<TenantId>,
     /// If set, every batch gets this reply and is not stored.
     pub(super) fixed_reply: Option<PushReply>,
 }
@@ -242,6 +245,7 @@ impl ReplicaState {
         if !counts.is_empty() {
             self.by_batch.push(counts);
         }
+        self.tenants.extend(samples.iter().map(|_| batch.tenant().clone()));
         self.samples.extend(samples);
         self.histograms.extend(histograms);
         ACCEPTED
@@ -254,6 +258,7 @@ impl FakeReplica {
         let mut held = self.0.lock();
         held.labels.clear();
         held.samples.clear();
+        held.tenants.clear();
         held.histograms.clear();
     }
 
@@ -301,6 +306,7 @@ pub(super) struct ScraperFixture {
     pub(super) replica: FakeReplica,
     pub(super) scraper: Scraper,
     pub(super) metrics: Metrics,
+    pub(super) tenants: Tenants,
 }
 
 pub(super) fn parse(yaml: &str) -> Config {
@@ -320,9 +326,10 @@ impl ScraperFixture {
         let writer = Arc::new(replying(move |batch| shared.0.lock().take(batch), writer::Limits::default()));
         let discovery =
             discovery::Dependencies { user_agent: "Narthex/test".to_owned(), ..discovery::Dependencies::default() };
-        let process = ProcessSettings { tenant: TenantId::anonymous(), discovery };
+        let tenants = Tenants::default();
+        let process = ProcessSettings { tenants: tenants.clone(), discovery };
         let metrics = Metrics::default();
-        ScraperFixture { replica, scraper: make(writer, process, &metrics), metrics }
+        ScraperFixture { replica, scraper: make(writer, process, &metrics), metrics, tenants }
     }
 
     pub(super) async fn start(yaml: &str) -> ScraperFixture {
@@ -336,7 +343,7 @@ impl ScraperFixture {
     }
 
     pub(super) fn pool(&self) -> PoolSnapshot {
-        let mut pools = self.scraper.snapshot();
+        let mut pools = self.scraper.snapshot(&[TenantId::anonymous()]);
         assert_eq!(pools.len(), 1);
         pools.remove(0)
     }

@@ -8,11 +8,10 @@ use futures::future::BoxFuture;
 use ingester::Ingester;
 use model::{ExemplarSeries, Matcher, Metadata, TenantId, TimeRange};
 use querier::{
-    AlertmanagerUrls, ExemplarSource, MetadataSource, RuleSource, TargetFilter, TargetMetadata, TargetSource,
+    ExemplarSource, MetadataSource, RuleSource, RulerStatus, TargetFilter, TargetMetadata, TargetSource,
     TargetsSnapshot, WithWarnings,
 };
 use rule_runner::Manager;
-use rules::GroupStatus;
 use scraper::Scraper;
 use storage::SelectError;
 
@@ -31,7 +30,7 @@ impl MetadataSource for LocalSources {
                 families.entry(name).or_default().push(metadata);
             }
         }
-        for m in self.scraper.metadata(|_| true) {
+        for m in self.scraper.metadata(std::slice::from_ref(tenant)) {
             if wanted(&m.family) {
                 let known = families.entry(m.family).or_default();
                 if !known.contains(&m.metadata) {
@@ -55,31 +54,35 @@ impl ExemplarSource for LocalSources {
 }
 
 impl TargetSource for LocalSources {
-    fn targets(&self, wanted: TargetFilter) -> BoxFuture<'_, WithWarnings<TargetsSnapshot>> {
-        futures::future::ready(self.scraper.targets(&wanted).into()).boxed()
+    fn targets(&self, tenants: &[TenantId], wanted: TargetFilter) -> BoxFuture<'_, WithWarnings<TargetsSnapshot>> {
+        futures::future::ready(self.scraper.targets(tenants, &wanted).into()).boxed()
     }
 
-    fn scrape_pools(&self) -> BoxFuture<'_, WithWarnings<Vec<String>>> {
-        futures::future::ready(self.scraper.scrape_pools().into()).boxed()
+    fn scrape_pools(&self, tenants: &[TenantId]) -> BoxFuture<'_, WithWarnings<Vec<String>>> {
+        futures::future::ready(self.scraper.scrape_pools(tenants).into()).boxed()
     }
 
-    fn relabel_rules(&self, scrape_pool: String) -> BoxFuture<'_, WithWarnings<Option<Vec<relabel::Rule>>>> {
-        futures::future::ready(self.scraper.relabel_rules(&scrape_pool).into()).boxed()
+    fn relabel_rules(
+        &self,
+        tenants: &[TenantId],
+        scrape_pool: String,
+    ) -> BoxFuture<'_, WithWarnings<Option<Vec<relabel::Rule>>>> {
+        futures::future::ready(self.scraper.relabel_rules(tenants, &scrape_pool).into()).boxed()
     }
 
-    fn metadata(&self, family: Option<String>) -> BoxFuture<'_, WithWarnings<Vec<TargetMetadata>>> {
-        let mut all = self.scraper.metadata(|_| true);
+    fn metadata(
+        &self,
+        tenants: &[TenantId],
+        family: Option<String>,
+    ) -> BoxFuture<'_, WithWarnings<Vec<TargetMetadata>>> {
+        let mut all = self.scraper.metadata(tenants);
         all.retain(|m| family.as_ref().is_none_or(|f| *f == m.family));
         futures::future::ready(all.into()).boxed()
     }
 }
 
 impl RuleSource for LocalSources {
-    fn groups(&self) -> BoxFuture<'_, WithWarnings<Vec<Arc<GroupStatus>>>> {
-        futures::future::ready(self.rules.status().groups.into()).boxed()
-    }
-
-    fn alertmanagers(&self) -> BoxFuture<'_, WithWarnings<AlertmanagerUrls>> {
-        futures::future::ready(self.rules.status().alertmanagers.into()).boxed()
+    fn status(&self, tenants: &[TenantId]) -> BoxFuture<'_, WithWarnings<Vec<RulerStatus>>> {
+        futures::future::ready(Vec::from_iter(tenants.iter().map(|tenant| self.rules.status(tenant))).into()).boxed()
     }
 }

@@ -1,0 +1,71 @@
+//! Where the alerts of tenants go. `tests/conformance.rs` compares the rest with Prometheus.
+
+use bytes::Bytes;
+use config::tenants::Tenant;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use rules::TimeNs;
+
+use super::*;
+
+/// Records host, `X-Scope-OrgID` and the labels of the alerts of each request.
+#[derive(Clone, Default)]
+struct Requests(Arc<Mutex<Vec<String>>>);
+
+impl Transport for Requests {
+    fn open(&self, _: &AlertmanagerConfig) -> Result<Arc<dyn Post>, UnsupportedOption> {
+        Ok(Arc::new(self.clone()))
+    }
+}
+
+impl Post for Requests {
+    fn post(&self, url: String, tenant: Option<TenantId>, body: Bytes) -> BoxFuture<'_, Result<(), String>> {
+        let alerts: Vec<serde_json::Value> = serde_json::from_slice(&body).unwrap();
+        let owners = Vec::from_iter(alerts.iter().map(|alert| alert["labels"][TENANT_LABEL].as_str().unwrap_or("-")));
+        let (host, tenant) = (url.split('/').nth(2).unwrap(), tenant.as_ref().map_or("-", TenantId::as_str));
+        self.0.lock().push(format!("{host} {tenant} {}", owners.join(",")));
+        async { Ok(()) }.boxed()
+    }
+}
+
+fn alerting(host: &str, more: &str) -> AlertingConfig {
+    let text = format!("alerting: {{alertmanagers: [{{static_configs: [{{targets: [{host}]}}], {more}}}]}}");
+    config::parse(&text, "", &config::Defaults::default(), &|_| None).unwrap().alerting
+}
+
+/// Each tenant sends two alerts that claim to be from the tenant `x`, and the operator sends one.
+async fn requests(enabled: bool, shared_settings: &str) -> Vec<String> {
+    let (requests, id) = (Requests::default(), |name| TenantId::new(name).unwrap());
+    let (transport, metrics) = (Arc::new(requests.clone()), NotifierMetrics::default());
+    let notifier = Notifier::new(Options::default(), transport, discovery::Dependencies::default(), metrics);
+    notifier.apply(&alerting("shared", shared_settings), Labels::empty()).unwrap();
+    let own = Tenant { alertmanagers: alerting("own", "").alertmanagers, ..Tenant::default() };
+    let tenants = [(id("anonymous"), Tenant::default()), (id("a"), Tenant::default()), (id("b"), own)].into();
+    let file = TenantsFile { enabled, default_tenant: Some(id("main")), tenants, ..TenantsFile::default() };
+    assert_eq!(notifier.set_tenants(Arc::new(file)), []);
+    let expected = Vec::from_iter(enabled.then_some("http://own/api/v2/alerts"));
+    assert_eq!(notifier.alertmanagers(&id("b")).active, expected);
+    let alert = Notification {
+        labels: Labels::from_pairs([("alertname", "A"), (TENANT_LABEL, "x")]).unwrap(),
+        annotations: Arc::default(),
+        starts_at: TimeNs(0),
+        ends_at: TimeNs(1),
+        generator_url: "".into(),
+    };
+    for tenant in ["anonymous", "a", "b", "removed"].repeat(2) {
+        notifier.send_as(&id(tenant), vec![alert.clone()]);
+    }
+    notifier.send(vec![alert]);
+    notifier.stop().await;
+    let mut requests = requests.0.lock().clone();
+    requests.sort();
+    requests
+}
+
+#[tokio::test]
+async fn each_request_has_the_alerts_of_one_tenant_and_names_it() {
+    assert_eq!(requests(true, "").await, ["own b x,x", "shared a a,a", "shared main -,-,-"]);
+    let with_header = "http_headers: {X-Scope-OrgID: {values: [ops]}}";
+    assert_eq!(requests(true, with_header).await, ["own b x,x", "shared - -,-,-", "shared a a,a"]);
+    assert_eq!(requests(false, "").await, ["shared - x,x,x"]);
+}
