@@ -144,6 +144,18 @@ groups:
           description: "Requests of tenant {{ $labels.tenant }} are refused at its max_samples_per_second. Its senders fall behind."
           runbook: docs/runbooks.md#narthextenantratelimited
 
+      - alert: NarthexPairsFlapping
+        # Each node counts all failovers. A restart of every Prometheus causes up to two for each pair.
+        expr: |
+          max by (cluster, namespace) (increase(narthex_distributor_pair_failovers_total[30m]))
+            > 5 + 2 * max by (cluster, namespace) (narthex_distributor_pairs)
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "HA pairs change their owner all the time"
+          description: "There were {{ $value | humanize }} failovers in 30 minutes."
+          runbook: docs/runbooks.md#narthexpairsflapping
+
       - alert: NarthexScrapesLost
         expr: |
           increase(narthex_scraper_dropped_scrapes_total[5m]) + increase(narthex_scraper_missed_ticks_total[5m]) > 0

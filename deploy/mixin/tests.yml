@@ -40,6 +40,19 @@ tests:
         eval_time: 100m
         exp_samples: [{labels: '{}', value: 1}]
 
+  - name: a pair that changes its owner every minute is reported, and a restart of all pairs is not
+    interval: 1m
+    input_series:
+      - {series: 'narthex_distributor_pairs{namespace="a"}', values: '1x60'}
+      - {series: 'narthex_distributor_pair_failovers_total{namespace="a"}', values: '0+1x60'}
+      - {series: 'narthex_distributor_pairs{namespace="b"}', values: '50x60'}
+      - {series: 'narthex_distributor_pair_failovers_total{namespace="b"}', values: '0x35 100x25'}
+    promql_expr_test:
+      - expr: 'ALERTS{alertstate="firing"}'
+        eval_time: 60m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="NarthexPairsFlapping", alertstate="firing", namespace="a", severity="warning"}', value: 1}
+
   - name: a process that is gone is reported until it is back, and a Prometheus is not
     interval: 1m
     input_series:

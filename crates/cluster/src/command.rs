@@ -10,6 +10,7 @@ use crate::map_codec::{
     get_program_version, get_replica, get_roles, get_tenant, get_zone, more_than_one_group, put_deletion, put_learner,
     put_replica,
 };
+use crate::pairs::{PairChange, get_changes, put_changes};
 use crate::rule_groups::{get_commit, get_report, put_commit, put_report};
 use crate::stored_rules::{get_definition, get_name};
 use crate::{
@@ -151,12 +152,15 @@ pub enum Command {
     },
     /// An operator takes a node out of all groups. Or takes that back: then its learner is removed, if it has one.
     DrainNode { node: NodeId, drains: bool },
+    /// Belongs to [`Feature::HaPairs`].
+    ChangePairs(Vec<PairChange>),
 }
 
 /// Upper limit of an encoded command. Names, lists and addresses are limited.
 pub const COMMAND_BYTES_MAX: usize = 64 << 10;
-/// The same for [`Command::RestoreMap`]. A map of 1024 nodes and 256 groups is smaller.
-const MAP_COMMAND_BYTES_MAX: usize = 1 << 20;
+/// The same for [`Command::RestoreMap`]. A map of 1024 nodes and 256 groups has less than 1 MiB, and its
+/// pairs less than 1.5 MiB.
+const MAP_COMMAND_BYTES_MAX: usize = 5 << 19;
 
 /// The largest commands give an owner to all partitions, with 8 bytes each.
 const _: () = assert!(ClusterMap::PARTITIONS_MAX as usize * 8 + 1024 < COMMAND_BYTES_MAX);
@@ -197,6 +201,7 @@ impl Command {
                 Some(Feature::PartitionMoves)
             }
             Command::SetLearner { .. } | Command::DrainNode { .. } => Some(Feature::Learners),
+            Command::ChangePairs(_) => Some(Feature::HaPairs),
         }
     }
 
@@ -346,6 +351,10 @@ impl Command {
                 e.u64(seen.0);
                 put_learner(&mut e, learner.as_ref());
             }
+            Command::ChangePairs(changes) => {
+                e.u8(65);
+                put_changes(&mut e, changes);
+            }
             Command::DrainNode { node, drains } => {
                 e.u8(46);
                 e.text(node.as_str());
@@ -450,6 +459,7 @@ impl Command {
                 learner: get_learner(&mut d)?,
             },
             46 => Command::DrainNode { node: get_node_id(&mut d)?, drains: d.bool("drains")? },
+            65 => Command::ChangePairs(get_changes(&mut d)?),
             found => return Err(DecodeError::Unknown { field: "command", found: u64::from(found) }),
         };
         d.finish()?;
@@ -581,6 +591,9 @@ impl fmt::Display for Command {
             }
             Command::DrainNode { node, drains: true } => write!(f, "{node} is drained"),
             Command::DrainNode { node, drains: false } => write!(f, "{node} is not drained any more"),
+            Command::ChangePairs(changes) => {
+                f.write_str(&changes.iter().map(PairChange::to_string).collect::<Vec<_>>().join("; "))
+            }
         }
     }
 }

@@ -26,6 +26,7 @@ mod leases;
 mod map;
 mod map_codec;
 mod moves;
+mod pairs;
 mod programs;
 mod promise;
 mod recovery;
@@ -51,6 +52,7 @@ pub use identity::{Address, ClusterId, Incarnation, NodeId, Replica, Role, Roles
 pub use leases::{HeartbeatOutcome, JoinRefusal, Joining, LeaseTimes, Leases};
 pub use map::{ClusterMap, GroupDrain, MapVersion, Node, NodeState, Ownership, owner};
 pub use moves::{ClosedRanges, Moved, MovesBlocked, moves, next_forgotten, next_move};
+pub use pairs::{Pair, PairChange, PairKey, PairName, PairStep, Pairs};
 pub use programs::{PendingFeature, Programs};
 pub use promise::{Promise, Shortcoming, shortcomings};
 pub use recovery::{NotRecovered, Recovery, recover_group};

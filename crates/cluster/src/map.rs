@@ -2,11 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::sync::Arc;
 
 use model::{PartitionId, SeriesId, TenantId, TimestampMs};
 
 use crate::{
-    Address, ClusterId, Deletion, Feature, Features, Group, GroupId, Holes, Incarnation, NodeId, ProgramVersion,
+    Address, ClusterId, Deletion, Feature, Features, Group, GroupId, Holes, Incarnation, NodeId, Pairs, ProgramVersion,
     Replica, Role, Roles, Zone,
 };
 
@@ -113,6 +114,8 @@ pub struct ClusterMap {
     pub(crate) drains: BTreeMap<GroupId, GroupDrain>,
     /// Of [`Feature::Learners`]. By name, because a node that was replaced comes back with a new data directory.
     pub(crate) drained_nodes: BTreeSet<NodeId>,
+    /// Of [`Feature::HaPairs`]. Copies of the map share them.
+    pub(crate) pairs: Arc<Pairs>,
 }
 
 /// The group that holds the samples of a series at a timestamp. `None` until the partition has an owner. No other
@@ -236,6 +239,10 @@ impl ClusterMap {
         self.versions.get(node)
     }
 
+    pub fn pairs(&self) -> &Arc<Pairs> {
+        &self.pairs
+    }
+
     /// The deletions of which some node or block may still have samples.
     pub fn deletions(&self) -> impl Iterator<Item = &Deletion> {
         self.deletions.values()
@@ -297,6 +304,8 @@ impl ClusterMap {
         let drained = self.groups.iter().map(Group::id).filter(|group| self.is_drained(*group));
         rule(!drained.into_iter().any(is_owner), "a drained group owns nothing")?;
         self.check_learners()?;
+        rule(self.features.contains(Feature::HaPairs) || self.pairs.iter().len() == 0, "pairs need their feature")?;
+        self.pairs.check(self.version)?;
         self.holes.check()
     }
 

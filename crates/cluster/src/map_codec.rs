@@ -71,7 +71,7 @@ impl ClusterMap {
             }
             Feature::MemberReplacement | Feature::SeriesLimits => {}
             Feature::Tenants => {}
-            Feature::HaPairs => {}
+            Feature::HaPairs => self.pairs.encode(e),
             Feature::PartitionMoves => {
                 e.count(self.drains.len());
                 for (group, drain) in &self.drains {
@@ -110,7 +110,7 @@ impl ClusterMap {
             }
             Feature::MemberReplacement | Feature::SeriesLimits => {}
             Feature::Tenants => {}
-            Feature::HaPairs => {}
+            Feature::HaPairs => self.pairs = crate::Pairs::decode(d)?.into(),
             Feature::PartitionMoves => self.drains = get_drains(d)?,
             Feature::Learners => {
                 for group in &mut self.groups {

@@ -75,6 +75,7 @@ pub enum Event {
     LearnerSet(GroupId),
     /// A node is drained from now on, or not any more.
     NodeDrained(NodeId, bool),
+    PairsChanged,
 }
 
 /// Why a command is illegal.
@@ -331,6 +332,11 @@ impl State {
             Command::SetLearner { group, seen, learner } => self.set_learner(*group, *seen, learner.as_ref()),
             Command::DrainNode { node, drains: true } => self.drain_node(node),
             Command::DrainNode { node, drains: false } => self.cancel_node_drain(node),
+            Command::ChangePairs(changes) => {
+                let pairs = std::sync::Arc::make_mut(&mut self.map.pairs);
+                let applied = changes.iter().filter(|change| pairs.apply(version, change)).count();
+                Ok((applied > 0).then_some(Event::PairsChanged))
+            }
         }
     }
 

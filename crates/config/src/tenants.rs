@@ -112,6 +112,8 @@ pub struct PairLabels {
     pub cluster_label: String,
     /// Names one server of the pair. It is not stored.
     pub replica_label: String,
+    /// How far the owner may be behind another replica.
+    pub failover_timeout: DurationMs,
 }
 
 impl TenantsFile {

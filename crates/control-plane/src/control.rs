@@ -218,6 +218,17 @@ impl ControlPlane for Control {
         Ok(Response::new(ReportReply { map_version: self.map_version(), refused_rule_groups }))
     }
 
+    async fn report_pairs(
+        &self,
+        request: Request<proto::v1::ReportPairsRequest>,
+    ) -> Result<Response<proto::v1::ReportPairsReply>, Status> {
+        let request = request.into_inner();
+        let _permit = self.start_request(&request.cluster)?;
+        let (sender, reports) = (wire::sender(request.node)?, membership::decode_pair_reports(request.pairs)?);
+        let reply = self.leader.on_pair_reports(&self.node, &sender.replica.node, reports);
+        Ok(Response::new(membership::encode_pairs_reply(reply.map_err(|why| status(&why))?)))
+    }
+
     async fn admit_voter(&self, request: Request<AdmitVoterRequest>) -> Result<Response<AdmitVoterReply>, Status> {
         let request = request.into_inner();
         let _permit = self.start_request(&request.cluster)?;

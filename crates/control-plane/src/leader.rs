@@ -125,6 +125,7 @@ struct LeaderState {
     compactors: BTreeMap<NodeId, v1::CompactorStatus>,
     /// The newest map of an earlier control plane that an ingester has reported.
     earlier_map: Option<EarlierMap>,
+    election: ha_pairs::Election,
 }
 
 /// A map that an ingester holds, of a cluster that these rulers do not know. They have lost their disks.
@@ -160,6 +161,7 @@ impl LeaderState {
                     replication,
                     compactors: BTreeMap::new(),
                     earlier_map: None,
+                    election: ha_pairs::Election::default(),
                 });
             }
         }
@@ -241,6 +243,7 @@ impl Leader {
         for command in self.versions_due() {
             self.propose(command).await?;
         }
+        self.change_pairs().await?;
         self.move_partitions().await?;
         self.continue_replacements().await?;
         self.enable_feature().await
@@ -323,6 +326,11 @@ impl Leader {
         let (mut state, now) = (self.state.lock(), self.now());
         let state = state.as_mut().filter(|state| now.saturating_sub(state.since) >= self.times.lease);
         state.map(|state| decide(&mut state.replication))
+    }
+
+    /// Calls `decide` with the reports about HA pairs and the time, if this ruler leads.
+    pub(crate) fn with_election<T>(&self, decide: impl FnOnce(&mut ha_pairs::Election, Duration) -> T) -> Option<T> {
+        self.state.lock().as_mut().map(|state| decide(&mut state.election, self.now()))
     }
 
     /// Replaces the member that an operator names, and keeps its node out of all groups. Returns the first command.

@@ -13,6 +13,7 @@ mod leader;
 mod metrics;
 mod moves;
 mod node;
+mod pairs;
 mod problems;
 mod replication;
 pub mod single;
@@ -20,4 +21,5 @@ mod status_routes;
 mod tenants_files;
 
 pub use node::{Config, ControlPlaneNode, StartError};
+pub use pairs::LocalElection;
 pub use problems::report_problems;

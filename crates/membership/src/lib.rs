@@ -13,6 +13,7 @@ mod follow;
 pub mod fuzzing;
 mod held;
 mod map_file;
+mod pairs;
 mod presence;
 mod problems;
 mod serve;
@@ -26,6 +27,7 @@ pub use clock::{CLOCK_OFFSET_MAX, ClusterClock};
 pub use follow::{Follower, ReadMapError, read_map};
 pub use held::{AdoptError, HeldMap, MapSource};
 pub use map_file::{MapFile, MapFileError};
+pub use pairs::{decode_pair_reports, encode_pairs_reply};
 pub use presence::{Identity, JoinState, Presence, Reporter, RoleStatus, StatusSource, TenantsSource};
 pub use problems::{
     NO_LEADER, ProblemReports, decode_problems, encode_problems, lacks_quorum, problems_as_json, promise_in_force,

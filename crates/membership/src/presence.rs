@@ -24,7 +24,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Timeout of one call. The next attempt follows anyway.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for one ruler within a call. A ruler that hangs must not keep the node from the others.
-const ANSWER_TIMEOUT: Duration = Duration::from_millis(1500);
+pub(crate) const ANSWER_TIMEOUT: Duration = Duration::from_millis(1500);
 /// Time for one ruler to commit a report, or to reply that it has no majority.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The same for reports about rules. Alerts wait for them.
@@ -41,7 +41,7 @@ pub struct Identity {
 }
 
 impl Identity {
-    fn sender(&self) -> Sender {
+    pub(crate) fn sender(&self) -> Sender {
         let Joining { node, incarnation, address, program, .. } = self.joining.clone();
         Sender { replica: Replica { node, incarnation }, address, program }
     }
@@ -62,8 +62,8 @@ pub enum JoinState {
 /// Sends the reports that only this node can make.
 #[derive(Clone)]
 pub struct Reporter {
-    identity: Identity,
-    caller: Caller,
+    pub(crate) identity: Identity,
+    pub(crate) caller: Caller,
 }
 
 impl Reporter {

@@ -32,6 +32,8 @@ pub enum RejectReason {
     InvalidExemplar,
     /// The series is new, and the ingesters have no room for more series of its metric.
     SeriesLimit,
+    /// The series belongs to an HA pair whose name is too long, or for which there is no room.
+    HaPair,
 }
 
 impl RejectReason {
@@ -45,6 +47,7 @@ impl RejectReason {
             RejectReason::InvalidHistogram => "invalid_histogram",
             RejectReason::InvalidExemplar => "invalid_exemplar",
             RejectReason::SeriesLimit => "series_limit",
+            RejectReason::HaPair => "ha_pair",
         }
     }
 }

@@ -7,12 +7,14 @@
 mod budget;
 mod content;
 mod otlp_route;
+mod pairs;
 mod rate;
 mod tenancy;
 mod write;
 
 pub use otlp::Deltas;
 pub use otlp_route::OtlpOptions;
+pub use pairs::PairsLeader;
 pub use tenancy::Tenancy;
 pub use write::{Distributor, Limits, Options};
 

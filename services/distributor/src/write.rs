@@ -26,6 +26,7 @@ use writer::Writer;
 use crate::budget::{Budget, Exhausted, Share};
 use crate::content::{self, Message};
 use crate::otlp_route::{OtlpOptions, OtlpReceiver};
+use crate::pairs::{PairRequest, Pairs, Received};
 use crate::tenancy::{Tenancy, TenantState, TenantStates};
 
 /// Headers of a response to 2.0, with the numbers of stored samples, histograms and exemplars.
@@ -128,6 +129,8 @@ pub(crate) enum Refusal {
     #[error("tenant {tenant:?} is above its max_samples_per_second of {max}{}", share_text(*max, *share))]
     Rate { tenant: String, max: u64, share: f64, wait: Duration },
     #[error(transparent)]
+    Pair(#[from] ha_pairs::Wait),
+    #[error(transparent)]
     Append(#[from] AppendError),
     #[error("internal error")]
     Panicked,
@@ -152,6 +155,7 @@ pub struct Distributor {
     pub(crate) budget: Budget,
     pub(crate) tenancy: Tenancy,
     pub(crate) states: TenantStates,
+    pub(crate) pairs: Pairs,
     newest_samples: NewestSamples,
     otlp: Option<Arc<OtlpReceiver>>,
     /// Requests by the status of their response.
@@ -193,6 +197,7 @@ impl Distributor {
             states: TenantStates::new(tenancy.clone(), metrics),
             tenancy,
             options,
+            pairs: Pairs::new(&limits, metrics),
             newest_samples: NewestSamples::default(),
             otlp: options.otlp.map(|options| Arc::new(OtlpReceiver::new(options, &limits, metrics))),
             requests,
@@ -225,7 +230,7 @@ impl Distributor {
         tenant: Arc<TenantState>,
         message: Message,
         request: Request,
-    ) -> Result<AppendOutcome, Refusal> {
+    ) -> Result<Received, Refusal> {
         let mut share = Share::of(&tenant.id);
         let body = self.upload(request, &mut share).await?;
         self.states.check_rate(&tenant)?;
@@ -299,9 +304,10 @@ impl Distributor {
         message: Message,
         body: Vec<u8>,
         share: &mut Share,
-    ) -> Result<AppendOutcome, Refusal> {
+    ) -> Result<Received, Refusal> {
         let decompressed = remote_write::decompress(&body).map_err(|e| AppendError::Malformed(e.to_string()))?;
-        drop(body);
+        let file = self.tenancy.tenants.current();
+        let mut pairs = PairRequest::new(&file, &tenant.id, message, body);
         let mut reserve = async |bytes: usize| {
             let bytes_max = self.limits.request_memory_bytes_max;
             if bytes > bytes_max {
@@ -310,11 +316,12 @@ impl Distributor {
             Ok(self.budget.grow(share, decompressed.len() + bytes).await?)
         };
         let now = clock::now();
-        match message {
+        let outcome = match message {
             Message::V1 => {
                 let request = WriteRequest::new(&decompressed);
                 reserve(request.memory_bytes()).await?;
-                self.store(tenant, &request, now).await
+                pairs.admit(self, &request, now).await?;
+                self.store(tenant, &pairs.filter(&request), now).await?
             }
             Message::V2 => {
                 let zeros = self.start_zeros(&tenant.id, now);
@@ -322,17 +329,19 @@ impl Distributor {
                 if self.options.type_and_unit_labels {
                     request.add_type_and_unit_labels();
                 }
+                reserve(request.memory_bytes()).await?;
+                pairs.admit(self, &request, now).await?;
                 if let Some(zeros) = &zeros {
                     request.add_zeros(zeros);
                 }
-                reserve(request.memory_bytes()).await?;
                 let request = request.leaving_out(&tenant.known_families, now);
-                let mut outcome = self.store(tenant, &request, now).await?;
+                let mut outcome = self.store(tenant, &pairs.filter(&request), now).await?;
                 request.is_stored();
                 zeros.iter().for_each(|zeros| zeros.finish(&mut outcome));
-                Ok(outcome)
+                outcome
             }
-        }
+        };
+        Ok(pairs.finish(self, outcome))
     }
 
     /// Writes samples, and counts those that are stored for the tenant's rate.
@@ -383,6 +392,7 @@ impl Distributor {
                 response.extensions_mut().insert(CountedAs(StatusCode::TOO_MANY_REQUESTS));
                 response
             }
+            Refusal::Pair(_) => unavailable(&why),
             Refusal::Append(e) => match e.class() {
                 ErrorClass::Caller => text(StatusCode::BAD_REQUEST, &why),
                 ErrorClass::Overload | ErrorClass::Unavailable | ErrorClass::Corrupt => unavailable(&why),
@@ -428,11 +438,10 @@ async fn answer_write(distributor: &Arc<Distributor>, request: Request) -> Respo
     };
     let mut written = [0; WRITTEN.len()];
     let mut response = match distributor.clone().receive(tenant.clone(), message, request).await {
-        Ok(outcome) => {
-            distributor.count(&tenant.id, &outcome);
-            let floats = outcome.stored_samples.saturating_sub(outcome.stored_histograms);
-            written = [floats, outcome.stored_histograms, outcome.stored_exemplars];
-            answer(message, &outcome)
+        Ok(received) => {
+            distributor.count(&tenant.id, &received.outcome);
+            written = received.written();
+            answer(message, &received)
         }
         Err(refusal) => distributor.refuse(&tenant.id, &refusal),
     };
@@ -445,8 +454,9 @@ async fn answer_write(distributor: &Arc<Distributor>, request: Request) -> Respo
 
 /// The response to a write. Permanently rejected samples give a 400, so that the sender does not retry; the others are
 /// stored. As in Prometheus, samples with invalid labels are only counted in 1.0, but reported in 2.0.
-fn answer(message: Message, outcome: &AppendOutcome) -> Response {
-    match rejections_text(message, outcome) {
+fn answer(message: Message, received: &Received) -> Response {
+    match rejections_text(message, &received.outcome) {
+        None if received.accepted.is_some() => StatusCode::ACCEPTED.into_response(),
         None => StatusCode::NO_CONTENT.into_response(),
         Some(why) => text(StatusCode::BAD_REQUEST, &why),
     }
@@ -489,9 +499,10 @@ fn prometheus_text(rejection: &Rejection) -> Option<&str> {
         RejectReason::TooFarInFuture => Some("out of bounds: timestamp is too far in the future"),
         // The example begins with "out of bounds".
         RejectReason::Closed => Some(&rejection.example),
-        RejectReason::InvalidHistogram | RejectReason::InvalidLabels | RejectReason::SeriesLimit => {
-            Some(&rejection.example)
-        }
+        RejectReason::InvalidHistogram
+        | RejectReason::InvalidLabels
+        | RejectReason::SeriesLimit
+        | RejectReason::HaPair => Some(&rejection.example),
         RejectReason::InvalidExemplar => None,
     }
 }

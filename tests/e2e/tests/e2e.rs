@@ -44,6 +44,7 @@ mod object_store;
 mod otlp;
 mod overload;
 mod page;
+mod pairs;
 mod problems;
 mod remote_write;
 mod restart;

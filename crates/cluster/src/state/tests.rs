@@ -517,6 +517,13 @@ fn any_command() -> impl Strategy<Value = Command> {
         3 => (0..9_i64, 0..5_u32, 0..3_u32).prop_map(|(since, partition, group)| {
             Command::MovePartitions { since: TimestampMs(since), owners: vec![(PartitionId(partition), GroupId(group))] }
         }),
+        1 => (name.clone(), 0..3_usize).prop_map(|(name, i)| {
+            let cluster = crate::PairName::new(name).unwrap();
+            let add = crate::PairStep::Add { owner: cluster.clone(), at: TimestampMs(1) };
+            let step = [add, crate::PairStep::Pause, crate::PairStep::Forget][i].clone();
+            let key = crate::PairKey { tenant: TenantId::anonymous(), cluster };
+            Command::ChangePairs(vec![crate::PairChange { key, step }])
+        }),
         2 => (name, any::<bool>()).prop_map(|(name, drains)| Command::DrainNode { node: node(name), drains }),
         1 => (0..3_u32, any::<bool>()).prop_map(|(group, drains)| Command::DrainGroup { group: GroupId(group), drains }),
         1 => (0..3_u32, 0..9_i64)

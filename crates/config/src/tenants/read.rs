@@ -74,6 +74,7 @@ record! {
         enabled: Option<bool> = "enabled" [];
         cluster_label: Option<Text> = "cluster_label" [];
         replica_label: Option<Text> = "replica_label" [];
+        failover_timeout: Option<DurationMs> = "failover_timeout" [];
     }
 }
 
@@ -279,7 +280,13 @@ impl RawPairs {
         if cluster_label == replica_label {
             return refuse(&[self.at, defaults.at], "cluster_label and replica_label must differ");
         }
-        Ok((self.enabled.or(defaults.enabled) == Some(true)).then_some(PairLabels { cluster_label, replica_label }))
+        let failover_timeout = self.failover_timeout.or(defaults.failover_timeout).unwrap_or(DurationMs::secs(30));
+        if !(DurationMs::secs(2)..=DurationMs::mins(5)).contains(&failover_timeout) {
+            let at = if self.failover_timeout.is_some() { self.at } else { defaults.at };
+            return refuse(&[at], "failover_timeout of ha_pairs must be from 2s to 5m");
+        }
+        let labels = PairLabels { cluster_label, replica_label, failover_timeout };
+        Ok((self.enabled.or(defaults.enabled) == Some(true)).then_some(labels))
     }
 }
 

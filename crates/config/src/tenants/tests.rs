@@ -28,7 +28,11 @@ fn tenants_inherit_the_defaults_key_by_key() {
         };
         let a = &file.tenants[&id("team-a")];
         assert_eq!(a.limits, own);
-        assert_eq!(a.ha_pairs, Some(PairLabels { cluster_label: "site".into(), replica_label: "replica".into() }));
+        let (cluster_label, replica_label) = ("site".into(), "replica".into());
+        assert_eq!(
+            a.ha_pairs,
+            Some(PairLabels { cluster_label, replica_label, failover_timeout: DurationMs::secs(30) })
+        );
         assert_eq!((&a.tokens[0].sha256[..2], a.tokens[0].sha256[31]), (&[0x2b, 0xb8][..], 0x5b));
         assert_eq!(a.tokens[0].rights, [Right::Read, Right::Admin].into());
         assert_eq!(a.rule_files, ["/etc/team-a/*.yml"]);
@@ -64,6 +68,7 @@ fn mistakes_are_refused_with_their_line() {
         ("tenants:\n  a: {rule_files: ['[']}", 2, "not a valid pattern"),
         ("tenants:\n  a: {alertmanagers: [~]}", 2, "empty or null section"),
         ("tenants:\n  a: {alertmanagers: [{eureka_sd_configs: [{server: 'http://a'}]}]}", 2, "not supported"),
+        ("defaults:\n  ha_pairs: {failover_timeout: 1s}", 2, "from 2s to 5m"),
         (&twice, 3, "also in line 2"),
         (&format!("tenants:\n  a: {}", token("secret", "read")), 2, "64 hexadecimal digits"),
         (&format!("tenants:\n  a: {}", token(&format!("{HASH}0"), "read")), 2, "64 hexadecimal digits"),

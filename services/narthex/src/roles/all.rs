@@ -83,6 +83,8 @@ async fn serve(flags: &AllFlags, values: FlagValues) -> anyhow::Result<()> {
         "an agent answers no queries: leave out --thanos.listen-address"
     );
     flags.api.raw_reads.serve_store_api(&api, access, &process.stopped).await?;
+    let routes =
+        routes.merge(super::pairs::serve_alone(&roles.distributor, &storage.control_plane, process.stopped.clone()));
     let routes = if flags.is_agent() { querier::refuse_queries(routes) } else { routes };
 
     // Work.

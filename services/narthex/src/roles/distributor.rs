@@ -42,7 +42,7 @@ async fn start_role(node: &Node, flags: &DistributorFlags, values: FlagValues) -
     active_config.start(receiver_reloaders(&writer, &distributor), node.stopped.clone()).await?;
     let lifecycle = config_routes(values, active_config, node.stop.clone(), flags.config.enable_lifecycle);
     Ok(RunningRole {
-        router: distributor.router().merge(lifecycle),
+        router: distributor.router().merge(super::pairs::serve_in_cluster(&distributor, node)).merge(lifecycle),
         not_ready_reasons: unplaced_partitions(node.map.clone()),
         ..RunningRole::idle()
     })

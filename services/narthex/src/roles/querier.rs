@@ -98,9 +98,10 @@ async fn start_role(node: &Node, flags: &QuerierFlags, values: FlagValues) -> an
     flags.api.raw_reads.serve_store_api(&api, &node.access, &node.stopped).await?;
     let reloaders = receiver_reloaders(&writer, &distributor).with("endpoints", endpoints);
     active_config.start(reloaders, node.stopped.clone()).await?;
+    let writes = distributor.router().merge(super::pairs::serve_in_cluster(&distributor, node));
     state.set_ready();
     Ok(RunningRole {
-        router: flags.api.guard(api.router(), &flags.node.web)?.merge(distributor.router()).merge(rules_api.router()),
+        router: flags.api.guard(api.router(), &flags.node.web)?.merge(writes).merge(rules_api.router()),
         not_ready_reasons: unplaced_partitions(node.map.clone()),
         ..RunningRole::idle()
     })

@@ -1,0 +1,115 @@
+//! Encodes pairs for the map, and their changes for the log.
+
+use model::{TenantId, TimeRange, TimestampMs};
+
+use super::{Pair, PairChange, PairKey, PairName, PairStep, Pairs, PastOwner};
+use crate::codec::{DecodeError, Decoder, Encoder};
+use crate::{COMMAND_BYTES_MAX, MapVersion};
+
+const _: () = assert!(Pairs::CHANGES_MAX * (TenantId::BYTES_MAX + 2 * PairName::BYTES_MAX + 32) < COMMAND_BYTES_MAX);
+
+impl Pairs {
+    pub(crate) fn encode(&self, e: &mut Encoder) {
+        e.count(self.pairs.len());
+        for (key, pair) in &self.pairs {
+            put_key(e, key);
+            e.text(pair.owner.as_str());
+            e.i64(pair.since.0);
+            e.i64(pair.added.0);
+            e.bool(pair.paused.is_some());
+            pair.paused.iter().for_each(|version| e.u64(version.0));
+            e.count(pair.past.len());
+            for past in &pair.past {
+                e.u64(past.name_hash);
+                e.i64(past.range.mint.0);
+                e.i64(past.range.maxt.0);
+            }
+        }
+    }
+
+    pub(crate) fn decode(d: &mut Decoder<'_>) -> Result<Pairs, DecodeError> {
+        let mut pairs = Pairs::default();
+        for _ in 0..d.count(30)? {
+            let key = get_key(d)?;
+            if pairs.pairs.last_key_value().is_some_and(|(last, _)| *last >= key) {
+                return Err(DecodeError::Rule { rule: "pairs are in ascending order" });
+            }
+            let (owner, since, added) = (get_name(d)?, get_time(d)?, get_time(d)?);
+            let paused = if d.bool("paused")? { Some(MapVersion(d.u64()?)) } else { None };
+            let past = (0..d.count(24)?).map(|_| {
+                Ok(PastOwner { name_hash: d.u64()?, range: TimeRange { mint: get_time(d)?, maxt: get_time(d)? } })
+            });
+            pairs.insert(key, Pair { owner, since, added, paused, past: past.collect::<Result<_, DecodeError>>()? });
+        }
+        Ok(pairs)
+    }
+}
+
+pub(crate) fn put_changes(e: &mut Encoder, changes: &[PairChange]) {
+    e.count(changes.len());
+    for PairChange { key, step } in changes {
+        put_key(e, key);
+        match step {
+            PairStep::Add { owner, at } => {
+                e.u8(0);
+                e.text(owner.as_str());
+                e.i64(at.0);
+            }
+            PairStep::Pause => e.u8(1),
+            PairStep::Resume { paused } => {
+                e.u8(2);
+                e.u64(paused.0);
+            }
+            PairStep::Replace { paused, until, owner, since } => {
+                e.u8(3);
+                e.u64(paused.0);
+                e.i64(until.0);
+                e.text(owner.as_str());
+                e.i64(since.0);
+            }
+            PairStep::Forget => e.u8(4),
+        }
+    }
+}
+
+pub(crate) fn get_changes(d: &mut Decoder<'_>) -> Result<Vec<PairChange>, DecodeError> {
+    let count = d.count(7)?;
+    if count > Pairs::CHANGES_MAX {
+        return Err(DecodeError::Value { field: "number of changes of pairs", found: count as u64 });
+    }
+    (0..count).map(|_| Ok(PairChange { key: get_key(d)?, step: get_step(d)? })).collect()
+}
+
+fn get_step(d: &mut Decoder<'_>) -> Result<PairStep, DecodeError> {
+    Ok(match d.u8()? {
+        0 => PairStep::Add { owner: get_name(d)?, at: get_time(d)? },
+        1 => PairStep::Pause,
+        2 => PairStep::Resume { paused: MapVersion(d.u64()?) },
+        3 => PairStep::Replace {
+            paused: MapVersion(d.u64()?),
+            until: get_time(d)?,
+            owner: get_name(d)?,
+            since: get_time(d)?,
+        },
+        4 => PairStep::Forget,
+        found => return Err(DecodeError::Value { field: "change of a pair", found: u64::from(found) }),
+    })
+}
+
+fn put_key(e: &mut Encoder, key: &PairKey) {
+    e.text(key.tenant.as_str());
+    e.text(key.cluster.as_str());
+}
+
+fn get_key(d: &mut Decoder<'_>) -> Result<PairKey, DecodeError> {
+    let tenant = TenantId::new(d.text("tenant")?).ok_or(DecodeError::Text { field: "tenant" })?;
+    Ok(PairKey { tenant, cluster: get_name(d)? })
+}
+
+fn get_name(d: &mut Decoder<'_>) -> Result<PairName, DecodeError> {
+    PairName::new(d.text("name in a pair")?).ok_or(DecodeError::Text { field: "name in a pair" })
+}
+
+fn get_time(d: &mut Decoder<'_>) -> Result<TimestampMs, DecodeError> {
+    Ok(TimestampMs(d.i64()?))
+}

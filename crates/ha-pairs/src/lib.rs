@@ -1,0 +1,26 @@
+//! Keeps one copy of what the replicas of an HA pair send. The cluster map says which replica owns which timestamps.
+//!
+//! A distributor makes a [`Survey`] of each request. Its [`Tracker`] answers with a [`Plan`], which filters the request,
+//! or lets the sender [`Wait`]. The tracker holds the samples of the standby that the owner has not passed yet, and lets
+//! the standby wait once it is a timeout ahead. So the standby's samples from the owner's last one on are always in a
+//! tracker or still at the sender.
+//!
+//! Trackers send a [`PairReport`] to the leader's [`Election`], and learn how far the owner is. A failover has two steps.
+//! The leader pauses the pair, so that no distributor takes more samples of the owner. When all of them have reported the
+//! pause, the owner's newest sample is known, and the standby owns what follows.
+//!
+//! This crate reads no clock, and does no I/O.
+
+mod election;
+mod labels;
+mod plan;
+mod report;
+mod survey;
+mod tracker;
+
+pub use election::Election;
+pub use labels::Settings;
+pub use plan::{Filtered, Plan};
+pub use report::{OwnerProgress, PairReport, REPLICAS_MAX, ReplicaReport};
+pub use survey::{Counts, Survey};
+pub use tracker::{Due, Failover, Tracker, Wait};

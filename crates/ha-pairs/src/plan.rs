@@ -1,0 +1,226 @@
+//! The second pass over a request: passes on what each replica owns, without the replica label.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use cluster::{PairName, Pairs};
+use model::{Labels, Metadata, SampleValue, SeriesId, TimeRange, TimestampMs};
+use storage::{Appender, RejectReason, SampleSource};
+
+use crate::labels::{self, Found};
+use crate::survey::{Counts, Survey};
+
+/// What is written of one request.
+#[derive(Clone, Debug)]
+pub struct Plan {
+    pub(crate) senders: Arc<Senders>,
+    /// By the place of the sender.
+    pub(crate) rules: Vec<Rule>,
+    pub(crate) pass: Pass,
+}
+
+/// Recognises the senders of one request.
+#[derive(Debug)]
+pub(crate) struct Senders {
+    cluster_label: String,
+    replica_label: String,
+    places: HashMap<Vec<u8>, usize>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Pass {
+    /// The request has just arrived. Metadata, series without a pair, and samples to reject are passed on.
+    First { accepted: TimeRange, counts: Counts, has_others: bool, drops: bool },
+    /// The request was held.
+    Later,
+}
+
+/// What is written of one sender.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Rule {
+    Drop,
+    /// Everything in these ranges, except for later staleness markers.
+    Keep {
+        ranges: Vec<TimeRange>,
+        newest_marker: TimestampMs,
+    },
+    /// The markers that `Keep` has left out.
+    Markers {
+        after: TimestampMs,
+    },
+    /// The pair is new, and its tenant may have no more.
+    NoRoom,
+}
+
+impl Senders {
+    pub(crate) fn of(survey: &Survey<'_>) -> Arc<Senders> {
+        Arc::new(Senders {
+            cluster_label: survey.settings.cluster_label.to_owned(),
+            replica_label: survey.settings.replica_label.to_owned(),
+            places: survey.places.clone(),
+        })
+    }
+}
+
+impl Plan {
+    fn writes_nothing(&self) -> bool {
+        !matches!(self.pass, Pass::First { has_others: true, .. }) && self.rules.iter().all(|rule| *rule == Rule::Drop)
+    }
+
+    /// The items of a request that has just arrived, if some of them are dropped or held.
+    pub fn counts_if_dropping(&self) -> Option<Counts> {
+        match self.pass {
+            Pass::First { counts, drops: true, .. } => Some(counts),
+            Pass::First { .. } | Pass::Later => None,
+        }
+    }
+}
+
+/// A request as its plan leaves it.
+pub struct Filtered<'a, S> {
+    pub source: &'a S,
+    /// `None` leaves the request as it is.
+    pub plan: Option<&'a Plan>,
+}
+
+impl<S: SampleSource> SampleSource for Filtered<'_, S> {
+    fn walk(&self, appender: &mut impl Appender) -> Result<(), String> {
+        let Some(plan) = self.plan else { return self.source.walk(appender) };
+        if plan.writes_nothing() {
+            return Ok(());
+        }
+        let (packed, key, last) = Default::default();
+        self.source.walk(&mut Filter { plan, appender, rule: None, packed, key, last })
+    }
+}
+
+struct Filter<'a, A> {
+    plan: &'a Plan,
+    appender: &'a mut A,
+    /// That of the current series. `None` if it belongs to no pair.
+    rule: Option<&'a Rule>,
+    packed: Vec<u8>,
+    key: Vec<u8>,
+    /// The last key, with its rule.
+    last: (Vec<u8>, Option<&'a Rule>),
+}
+
+impl<A> Filter<'_, A> {
+    fn keeps(&self, at: i64, is_marker: bool) -> bool {
+        let at = TimestampMs(at);
+        match self.rule {
+            None => true,
+            Some(Rule::Keep { ranges, newest_marker }) => {
+                ranges.iter().any(|range| range.contains(at)) && !(is_marker && at > *newest_marker)
+            }
+            Some(Rule::Markers { after }) => is_marker && at > *after,
+            Some(Rule::Drop | Rule::NoRoom) => false,
+        }
+    }
+
+    /// Whether the writer gets a sample, be it only to reject it.
+    fn passes(&self, at: i64, is_marker: bool) -> bool {
+        self.keeps(at, is_marker)
+            || matches!(self.plan.pass, Pass::First { accepted, .. } if !accepted.contains(TimestampMs(at)))
+    }
+}
+
+impl<A: Appender> Appender for Filter<'_, A> {
+    fn begin_unit(&mut self, bytes_max: usize) {
+        self.appender.begin_unit(bytes_max);
+    }
+
+    fn last_written_at(&mut self, _: Option<u64>) {}
+
+    fn series(&mut self, labels: &Labels, count: u64) -> Option<SeriesId> {
+        self.packed_series(|out| out.extend_from_slice(labels.as_packed()), |_| Ok(()), count)
+    }
+
+    fn packed_series(
+        &mut self,
+        write_packed: impl FnOnce(&mut Vec<u8>),
+        check: impl FnOnce(&[u8]) -> Result<(), String>,
+        count: u64,
+    ) -> Option<SeriesId> {
+        self.packed.clear();
+        write_packed(&mut self.packed);
+        let Plan { senders, rules, pass } = self.plan;
+        let (packed, is_first) = (&self.packed, matches!(pass, Pass::First { .. }));
+        let Some(found) = labels::find(packed, &senders.cluster_label, &senders.replica_label) else {
+            self.rule = None;
+            return is_first.then(|| self.appender.packed_series(|out| out.extend_from_slice(packed), check, count))?;
+        };
+        found.write_key(&mut self.key);
+        if self.key != self.last.0 {
+            self.last.0.clone_from(&self.key);
+            self.last.1 = senders.places.get(&self.key).map(|place| &rules[*place]);
+        }
+        self.rule = self.last.1;
+        match self.rule {
+            Some(Rule::Keep { .. } | Rule::Markers { .. }) => {
+                let (before, after) = (&packed[..found.replica_label.start], &packed[found.replica_label.end..]);
+                let write = |out: &mut Vec<u8>| [before, after].iter().for_each(|part| out.extend_from_slice(part));
+                return self.appender.packed_series(write, check, count);
+            }
+            Some(Rule::NoRoom) => self.appender.reject(RejectReason::HaPair, count, || no_room(&found)),
+            None if is_first => self.appender.reject(RejectReason::HaPair, count, || unusable(senders)),
+            Some(Rule::Drop) | None => {}
+        }
+        None
+    }
+
+    fn known_series(&mut self, _: SeriesId, labels: impl FnOnce() -> Option<Labels>, count: u64) -> Option<SeriesId> {
+        self.series(&labels()?, count)
+    }
+
+    fn remembered_series(&mut self, id: SeriesId, labels: impl FnOnce() -> Option<Labels>, n: u64) -> Option<SeriesId> {
+        self.known_series(id, labels, n)
+    }
+
+    fn sample(&mut self, id: SeriesId, timestamp: i64, value: f64) {
+        if self.passes(timestamp, SampleValue::Float(value).is_stale()) {
+            self.appender.sample(id, timestamp, value);
+        }
+    }
+
+    fn histogram(&mut self, id: SeriesId, timestamp: i64, value: SampleValue) {
+        if self.passes(timestamp, value.is_stale()) {
+            self.appender.histogram(id, timestamp, value);
+        }
+    }
+
+    fn exemplar(&mut self, id: SeriesId, timestamp: i64, value: f64, labels: &Labels) {
+        if self.keeps(timestamp, false) {
+            self.appender.exemplar(id, timestamp, value, labels);
+        }
+    }
+
+    fn metadata(&mut self, name: &str, metadata: &Metadata) {
+        if matches!(self.plan.pass, Pass::First { .. }) {
+            self.appender.metadata(name, metadata);
+        }
+    }
+
+    fn reject(&mut self, reason: RejectReason, sample_count: u64, example: impl FnOnce() -> String) {
+        if matches!(self.plan.pass, Pass::First { .. }) {
+            self.appender.reject(reason, sample_count, example);
+        }
+    }
+}
+
+fn no_room(found: &Found<'_>) -> String {
+    format!(
+        "too many HA pairs: there is no room for {:?}. All tenants share {}, and a pair is forgotten after an idle hour",
+        String::from_utf8_lossy(found.cluster),
+        Pairs::PAIRS_MAX
+    )
+}
+
+fn unusable(Senders { cluster_label, replica_label, .. }: &Senders) -> String {
+    format!(
+        "the labels {cluster_label} and {replica_label} of an HA pair must be UTF-8 of at most {} bytes, and a request \
+         may have {} combinations of them",
+        PairName::BYTES_MAX,
+        2 * Pairs::PAIRS_MAX
+    )
+}

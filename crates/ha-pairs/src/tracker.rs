@@ -1,0 +1,336 @@
+//! A distributor's decisions about the requests of pairs.
+
+mod held;
+mod seen;
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use cluster::{ClusterMap, Feature, MapVersion, Pair, PairKey, PairName, Pairs};
+use model::{DurationMs, TenantId, TimeRange, TimestampMs};
+
+use crate::plan::{Pass, Plan, Rule, Senders};
+use crate::report::{OwnerProgress, PairReport};
+use crate::survey::{Sender, Survey};
+use held::{Content, Held, Part};
+use seen::SeenPair;
+
+/// Limit of a tenant's pairs that wait for their first owner. Further ones wait without being reported.
+const NEW_PAIRS_MAX: usize = Pairs::CHANGES_MAX;
+/// A pair that gets no owner is forgotten after this time without requests.
+const NEW_PAIR_KEPT: DurationMs = DurationMs::secs(10);
+/// Requests are held for no longer, even if neither replica goes on.
+const HELD_FOR: DurationMs = DurationMs::hours(1);
+/// The memory of a held request beside its bytes, for each of its senders.
+const SENDER_BYTES: usize = 1024;
+
+/// The state of pairs at one distributor. `R` is a request as it is held.
+pub struct Tracker<R> {
+    version: MapVersion,
+    is_enabled: bool,
+    pairs: Arc<Pairs>,
+    seen: HashMap<PairKey, SeenPair>,
+    /// By tenant: pairs in `seen` that had no owner when they were last counted.
+    new_pairs: HashMap<TenantId, usize>,
+    /// In the order of arrival.
+    held: BTreeMap<u64, Held<R>>,
+    held_bytes: usize,
+    held_bytes_max: usize,
+    next_id: u64,
+}
+
+/// Why a sender has to send its request again. Nothing of it is written.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Wait {
+    #[error("HA pairs wait for the feature ha-pairs, which needs a leader, and a version that knows it on all nodes")]
+    Feature,
+    #[error("the HA pair {:?} is new, and the control plane has not chosen its owner yet", cluster.as_str())]
+    NewPair { cluster: PairName, since: TimestampMs },
+    #[error("the HA pair {:?} is changing its owner", cluster.as_str())]
+    Failover { cluster: PairName },
+    #[error("the HA pair {:?} has no recent samples of its owner {:?}: waiting for these or a failover", cluster.as_str(), owner.as_str())]
+    OwnerBehind { cluster: PairName, owner: PairName },
+    #[error("no memory is left to hold the samples of a standby until the owner of its HA pair has sent its own")]
+    Full,
+}
+
+/// A held request that has to be written. It stays held until [`Tracker::on_written`].
+pub struct Due<R> {
+    id: u64,
+    pub tenant: TenantId,
+    pub request: R,
+    pub plan: Plan,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Failover {
+    pub key: PairKey,
+    pub from: PairName,
+    pub to: PairName,
+    pub since: TimestampMs,
+}
+
+/// The decision about one sender, if its request can be held.
+struct Verdict {
+    rule: Rule,
+    hold: Option<Content>,
+}
+
+impl<R: Clone> Tracker<R> {
+    pub fn new(held_bytes_max: usize) -> Tracker<R> {
+        Tracker {
+            version: MapVersion::default(),
+            is_enabled: false,
+            pairs: Arc::default(),
+            seen: HashMap::new(),
+            new_pairs: HashMap::new(),
+            held: BTreeMap::new(),
+            held_bytes: 0,
+            held_bytes_max,
+            next_id: 0,
+        }
+    }
+
+    pub fn held_bytes(&self) -> usize {
+        self.held_bytes
+    }
+
+    /// Decides by this map from now on, unless it has a newer one. Returns the changes of owners.
+    pub fn follow(&mut self, map: &ClusterMap) -> Vec<Failover> {
+        if map.version() <= self.version {
+            return Vec::new();
+        }
+        (self.version, self.is_enabled) = (map.version(), map.features().contains(Feature::HaPairs));
+        let before = std::mem::replace(&mut self.pairs, map.pairs().clone());
+        let changed = self.pairs.iter().filter_map(|(key, pair)| {
+            let from = before.get(key).filter(|before| before.owner != pair.owner)?.owner.clone();
+            Some(Failover { key: key.clone(), from, to: pair.owner.clone(), since: pair.since })
+        });
+        changed.collect()
+    }
+
+    /// Decides about a request. `request` is called if it has to be held, which takes `bytes`.
+    pub fn admit(
+        &mut self,
+        tenant: &TenantId,
+        survey: &Survey<'_>,
+        bytes: usize,
+        request: impl FnOnce() -> R,
+    ) -> Result<Plan, Wait> {
+        if !self.is_enabled {
+            return Err(Wait::Feature);
+        }
+        let now = survey.now;
+        let key_of = |sender: &Sender| PairKey { tenant: tenant.clone(), cluster: sender.cluster.clone() };
+        let keys: Vec<PairKey> = survey.senders.iter().map(key_of).collect();
+        let senders = || keys.iter().zip(&survey.senders);
+        // All are observed first, because a request may have samples of both replicas.
+        let progress: Vec<_> = senders().map(|(key, sender)| self.observe(key, sender, survey)).collect();
+        let judge = |((key, sender), progress)| self.judge(key, sender, progress, survey);
+        let verdicts: Result<Vec<Verdict>, Wait> = senders().zip(progress).map(judge).collect();
+
+        let bytes = bytes + SENDER_BYTES * keys.len();
+        let has_room = self.held_bytes + bytes <= self.held_bytes_max;
+        let must_hold =
+            |verdict: &Verdict| matches!(verdict.hold, Some(Content::Standby { oldest_sample: Some(_), .. }));
+        let verdicts =
+            verdicts.and_then(|all| if has_room || !all.iter().any(must_hold) { Ok(all) } else { Err(Wait::Full) });
+        let verdicts = verdicts.inspect_err(|wait| senders().for_each(|sender| self.on_wait(sender, wait, now)))?;
+
+        let (mut rules, mut parts, mut drops) = (Vec::new(), Vec::new(), false);
+        for (place, ((key, sender), Verdict { mut rule, hold })) in senders().zip(verdicts).enumerate() {
+            match (hold, &mut rule) {
+                (Some(content), _) if has_room => {
+                    parts.push(Part { place, key: key.clone(), replica: sender.replica.clone(), content });
+                }
+                (Some(Content::Markers { newest, .. }), Rule::Keep { newest_marker, .. }) => {
+                    *newest_marker = TimestampMs::MAX;
+                    self.seen.get_mut(key).into_iter().for_each(|seen| seen.on_markers_stored(&sender.replica, newest));
+                }
+                _ => {}
+            }
+            drops |= rule != Rule::NoRoom && !keeps_all(&rule, sender);
+            rules.push(rule);
+        }
+        let senders = Senders::of(survey);
+        if !parts.is_empty() {
+            let (senders, sender_count) = (senders.clone(), rules.len());
+            self.held
+                .insert(self.next_id, Held { request: request(), bytes, arrived: now, senders, sender_count, parts });
+            (self.next_id, self.held_bytes) = (self.next_id + 1, self.held_bytes + bytes);
+        }
+        let Survey { accepted, counts, has_others, .. } = *survey;
+        Ok(Plan { senders, rules, pass: Pass::First { accepted, counts, has_others, drops } })
+    }
+
+    /// Returns the progress of the sender's samples.
+    fn observe(&mut self, key: &PairKey, sender: &Sender, survey: &Survey<'_>) -> TimestampMs {
+        let (pair, timeout) = (self.pairs.get(key), survey.settings.timeout);
+        if pair.is_none() && !self.seen.contains_key(key) {
+            let new_pairs = self.new_pairs.entry(key.tenant.clone()).or_default();
+            if *new_pairs >= NEW_PAIRS_MAX || sender.oldest_sample().is_none() || !self.pairs.has_room(&key.tenant) {
+                return TimestampMs::MIN;
+            }
+            *new_pairs += 1;
+        }
+        let seen = self.seen.entry(key.clone()).or_insert_with(|| SeenPair::new(timeout, survey.now));
+        seen.timeout = timeout;
+        seen.observe(sender, pair.map(|pair| &pair.owner), survey.now)
+    }
+
+    fn judge(
+        &self,
+        key: &PairKey,
+        sender: &Sender,
+        progress: TimestampMs,
+        survey: &Survey<'_>,
+    ) -> Result<Verdict, Wait> {
+        let (seen, cluster) = (self.seen.get(key), || key.cluster.clone());
+        let Some((pair, seen)) = self.pairs.get(key).zip(seen) else {
+            return match sender.oldest_sample() {
+                None => Ok(Verdict { rule: keep(Vec::new(), sender), hold: None }),
+                Some(_) if !self.pairs.has_room(&key.tenant) => Ok(Verdict { rule: Rule::NoRoom, hold: None }),
+                Some(_) => {
+                    let since = seen.map_or(TimestampMs::MIN, |seen| seen.first_request);
+                    Err(Wait::NewPair { cluster: cluster(), since })
+                }
+            };
+        };
+        // The rule has all of the sender's ranges, because the zero at the start time of a series is older than its samples.
+        let is_owner = pair.owner == sender.replica;
+        let ranges: Vec<_> = pair.ranges_of(&sender.replica).collect();
+        let owns_any = ranges.iter().any(|range| sender.all.overlaps(range));
+        let mut verdict = Verdict { rule: keep(if owns_any { ranges } else { Vec::new() }, sender), hold: None };
+        if sender.all.count == 0 || sender.all.newest < pair.since {
+            return Ok(verdict);
+        }
+        if pair.paused.is_some() {
+            return Err(Wait::Failover { cluster: cluster() });
+        }
+        let owner_progress = seen.progress_of(&pair.owner);
+        if is_owner {
+            let (after, newest) = (owner_progress.max(pair.since - DurationMs(1)), sender.markers.newest);
+            if let Rule::Keep { newest_marker, .. } = &mut verdict.rule
+                && newest.min(survey.now) > after
+            {
+                *newest_marker = after;
+                verdict.hold = Some(Content::Markers { after, newest });
+            }
+        } else if progress > owner_progress + survey.settings.timeout {
+            return Err(Wait::OwnerBehind { cluster: cluster(), owner: pair.owner.clone() });
+        } else if sender.all.newest.min(survey.now) > owner_progress {
+            verdict.hold = Some(Content::Standby { times: sender.all, oldest_sample: sender.oldest_sample() });
+        }
+        Ok(verdict)
+    }
+
+    fn on_wait(&mut self, (key, sender): (&PairKey, &Sender), wait: &Wait, now: TimestampMs) {
+        let standby_of = self.pairs.get(key).filter(|pair| pair.owner != sender.replica);
+        let (Some(pair), Some(seen), Some(oldest)) = (standby_of, self.seen.get_mut(key), sender.oldest_sample())
+        else {
+            return;
+        };
+        let owner_progress = seen.progress_of(&pair.owner);
+        if let Some(replica) = seen.replica(&sender.replica) {
+            replica.on_wait(oldest, owner_progress, *wait == Wait::Full, now);
+        }
+    }
+
+    /// What the leader has to know: pairs with new requests, with held requests, and those that are paused.
+    pub fn reports(&mut self, now: TimestampMs) -> Vec<PairReport> {
+        self.forget_pairs(now);
+        let mut held: HashMap<&PairKey, HashMap<&PairName, TimestampMs>> = HashMap::new();
+        for part in self.held.values().flat_map(|held| &held.parts) {
+            let of_pair = held.entry(&part.key).or_default();
+            if let Content::Standby { oldest_sample: Some(oldest), .. } = part.content {
+                of_pair.entry(&part.replica).and_modify(|known| *known = oldest.min(*known)).or_insert(oldest);
+            }
+        }
+        let mut reports = Vec::new();
+        for (key, seen) in &mut self.seen {
+            let (pair, held) = (self.pairs.get(key), held.get(key));
+            let paused = pair.and_then(|pair| pair.paused);
+            if std::mem::take(&mut seen.is_unreported) || held.is_some() || paused.is_some() || pair.is_none() {
+                let owner_progress = pair.map_or(TimestampMs::MIN, |pair| seen.progress_of(&pair.owner));
+                let oldest_held = |name| held.and_then(|held| held.get(name)).copied();
+                let replicas = seen.replicas.iter().map(|one| one.report(owner_progress, oldest_held(&one.name), now));
+                reports.push(PairReport {
+                    key: key.clone(),
+                    timeout: seen.timeout,
+                    paused,
+                    replicas: replicas.collect(),
+                });
+            }
+        }
+        let unseen = self.pairs.iter().filter(|(key, pair)| pair.paused.is_some() && !self.seen.contains_key(key));
+        reports.extend(unseen.map(|(key, &Pair { paused, .. })| PairReport {
+            key: key.clone(),
+            timeout: DurationMs::ZERO,
+            paused,
+            replicas: Vec::new(),
+        }));
+        reports
+    }
+
+    fn forget_pairs(&mut self, now: TimestampMs) {
+        self.new_pairs.clear();
+        self.seen.retain(|key, seen| {
+            let is_new = self.pairs.get(key).is_none();
+            if is_new && now - seen.last_request < NEW_PAIR_KEPT {
+                *self.new_pairs.entry(key.tenant.clone()).or_default() += 1;
+                return true;
+            }
+            !is_new
+        });
+    }
+
+    pub fn on_reply(&mut self, reply: Vec<OwnerProgress>) {
+        for OwnerProgress { key, owner, progress } in reply {
+            if let Some(seen) = self.seen.get_mut(&key) {
+                let progress = progress.max(seen.progress_of(&owner));
+                seen.owner_progress = Some((owner, progress));
+            }
+        }
+    }
+
+    /// Drops the held requests that are not needed any more. To be called about once a second.
+    pub fn review(&mut self, now: TimestampMs) {
+        self.held.retain(|_, Held { parts, arrived, bytes, .. }| {
+            parts.retain_mut(|part| match (self.pairs.get(&part.key), self.seen.get_mut(&part.key)) {
+                (Some(pair), Some(seen)) => now - *arrived < HELD_FOR && part.review(pair, seen, *arrived, now),
+                _ => false,
+            });
+            self.held_bytes -= if parts.is_empty() { *bytes } else { 0 };
+            !parts.is_empty()
+        });
+    }
+
+    /// The held requests that [`Tracker::review`] has found due, oldest first.
+    pub fn due(&self) -> Vec<Due<R>> {
+        let due = self.held.iter().filter_map(|(id, held)| {
+            let (plan, tenant) = (held.plan()?, held.parts.first()?.key.tenant.clone());
+            Some(Due { id: *id, tenant, request: held.request.clone(), plan })
+        });
+        due.collect()
+    }
+
+    pub fn on_written(&mut self, due: &Due<R>) {
+        if let Some(held) = self.held.get_mut(&due.id) {
+            held.parts.retain(|part| due.plan.rules[part.place] == Rule::Drop);
+        }
+    }
+}
+
+/// Keeps these ranges. Without any, the sender's series reach the writer only if it has samples to reject.
+fn keep(ranges: Vec<TimeRange>, sender: &Sender) -> Rule {
+    if ranges.is_empty() && !sender.has_untimely {
+        return Rule::Drop;
+    }
+    Rule::Keep { ranges, newest_marker: TimestampMs::MAX }
+}
+
+fn keeps_all(rule: &Rule, sender: &Sender) -> bool {
+    let Rule::Keep { ranges, newest_marker } = rule else { return sender.all.count == 0 };
+    let has_all = |range: &TimeRange| range.contains(sender.all.oldest) && range.contains(sender.all.newest);
+    sender.all.count == 0 || (ranges.iter().any(has_all) && sender.markers.newest <= *newest_marker)
+}

@@ -1,0 +1,84 @@
+//! Requests that were answered, and of which a part may have to be written later.
+
+use std::sync::Arc;
+
+use cluster::{Pair, PairKey, PairName};
+use model::{DurationMs, TimestampMs};
+
+use super::seen::SeenPair;
+use crate::plan::{Pass, Plan, Rule, Senders};
+use crate::survey::Times;
+
+pub(super) struct Held<R> {
+    pub(super) request: R,
+    pub(super) bytes: usize,
+    pub(super) arrived: TimestampMs,
+    pub(super) senders: Arc<Senders>,
+    pub(super) sender_count: usize,
+    pub(super) parts: Vec<Part>,
+}
+
+/// What one sender has in a held request.
+pub(super) struct Part {
+    pub(super) place: usize,
+    pub(super) key: PairKey,
+    pub(super) replica: PairName,
+    pub(super) content: Content,
+}
+
+pub(super) enum Content {
+    /// Of the standby. It is written if the standby comes to own it, and dropped when the owner has passed it.
+    Standby { times: Times, oldest_sample: Option<TimestampMs> },
+    /// Staleness markers of the owner that are newer than all its samples. An owner that shuts down may end all of its
+    /// series, which the standby continues.
+    Markers { after: TimestampMs, newest: TimestampMs },
+    /// To be written.
+    Due(Rule),
+}
+
+impl Part {
+    /// Decides whether the part is due. Returns false if it is not needed any more.
+    pub(super) fn review(&mut self, pair: &Pair, seen: &mut SeenPair, arrived: TimestampMs, now: TimestampMs) -> bool {
+        let owner_progress = seen.progress_of(&pair.owner);
+        match self.content {
+            Content::Standby { times, .. } => {
+                let ranges: Vec<_> = pair.ranges_of(&self.replica).filter(|range| times.overlaps(range)).collect();
+                let is_ahead = times.newest >= pair.since && times.newest.min(arrived) > owner_progress;
+                if pair.owner != self.replica && is_ahead {
+                    return true;
+                }
+                if ranges.is_empty() {
+                    return false;
+                }
+                self.content = Content::Due(Rule::Keep { ranges, newest_marker: TimestampMs::MAX });
+            }
+            Content::Markers { after, newest } => {
+                let (age, has_gone_on) = (now - arrived, owner_progress >= newest.min(arrived));
+                // An owner that goes on only after a long silence has restarted.
+                if pair.owner != self.replica || (has_gone_on && age > DurationMs(seen.timeout.0 / 2)) {
+                    return false;
+                }
+                // Without a failover by then, the series have ended at all replicas.
+                if pair.paused.is_none() && (has_gone_on || age > DurationMs(3 * seen.timeout.0)) {
+                    seen.on_markers_stored(&self.replica, newest);
+                    self.content = Content::Due(Rule::Markers { after });
+                }
+            }
+            Content::Due(_) => {}
+        }
+        true
+    }
+}
+
+impl<R> Held<R> {
+    /// The plan that writes the parts which are due, if there are any.
+    pub(super) fn plan(&self) -> Option<Plan> {
+        let mut rules = None;
+        for part in &self.parts {
+            if let Content::Due(rule) = &part.content {
+                rules.get_or_insert_with(|| vec![Rule::Drop; self.sender_count])[part.place] = rule.clone();
+            }
+        }
+        Some(Plan { senders: self.senders.clone(), rules: rules?, pass: Pass::Later })
+    }
+}

@@ -1,0 +1,229 @@
+//! One distributor and the leader, without delays. Times are in seconds.
+
+use std::time::Duration;
+
+use cluster::{Command, PairChange, PairKey, PairStep, State};
+use ha_pairs::{Election, Tracker, Wait};
+use model::{Histogram, Labels, SampleValue, TenantId, TimestampMs, stale_nan};
+
+use crate::support::{
+    Item, REQUEST_BYTES, Request, Value, Written, admit, apply, cluster_of, name, node, pair, sample,
+};
+
+struct World {
+    state: State,
+    election: Election,
+    tracker: Tracker<Request>,
+    now: i64,
+    stored: Vec<String>,
+}
+
+fn of(replica: &str, at: i64) -> Item {
+    sample("m", replica, at * 1000, f64::from(replica.as_bytes()[0] - b'a'))
+}
+
+fn marker(replica: &str, at: i64) -> Item {
+    sample("m", replica, at * 1000, stale_nan())
+}
+
+fn labelled(labels: &[(&str, &str)], at: i64) -> Item {
+    Item { labels: Labels::from_pairs(labels.iter().copied()).expect("labels"), ..of("a", at) }
+}
+
+impl World {
+    /// At second 100, with `a` as the owner and its sample at that time.
+    fn new(requests_held_max: usize) -> World {
+        let tracker = Tracker::new(requests_held_max * (REQUEST_BYTES + 10_000));
+        let mut world =
+            World { state: cluster_of(1), election: Election::default(), tracker, now: 99, stored: Vec::new() };
+        assert_eq!(world.send(&[of("a", 99)]), Err(Wait::Feature));
+        world.tracker.follow(world.state.map());
+        assert!(matches!(world.send(&[of("a", 99)]), Err(Wait::NewPair { .. })));
+        world.until(100);
+        assert_eq!(world.send(&[of("a", 100)]), Ok(204));
+        world.stored.clear();
+        world
+    }
+
+    fn send(&mut self, items: &[Item]) -> Result<u16, Wait> {
+        let request = Request(items.to_vec());
+        let plan = admit(&mut self.tracker, &request, self.now * 1000)?;
+        self.store(Written::of(&request, &plan));
+        Ok(if plan.counts_if_dropping().is_some() { 202 } else { 204 })
+    }
+
+    fn store(&mut self, written: Written) {
+        self.stored.extend(written.rejections);
+        for Item { labels, at, value } in written.items {
+            let what = match value {
+                Value::Sample(value) if value.is_stale() => "stale",
+                Value::Sample(SampleValue::Float(value)) => ["a", "b"][value as usize],
+                Value::Sample(_) => "histogram",
+                Value::Exemplar => "exemplar",
+            };
+            let is_usual = labels.len() == 2 && labels.get("cluster") == Some("c");
+            let labels = if is_usual { String::new() } else { format!(" {labels}") };
+            self.stored.push(format!("{what}@{}{labels}", at / 1000));
+        }
+    }
+
+    fn until(&mut self, second: i64) {
+        while self.now < second {
+            self.now += 1;
+            let (now, elapsed) = (TimestampMs(self.now * 1000), Duration::from_secs(self.now.unsigned_abs()));
+            let reply = self.election.on_reports(self.state.map(), &node(0), self.tracker.reports(now), elapsed);
+            self.tracker.on_reply(reply);
+            if let Some(command) = self.election.next_command(self.state.map(), elapsed) {
+                apply(&mut self.state, &command);
+                self.tracker.follow(self.state.map());
+            }
+            self.tracker.review(now);
+            for due in self.tracker.due() {
+                self.store(Written::of(&due.request, &due.plan));
+                self.tracker.on_written(&due);
+            }
+        }
+    }
+
+    fn send_at(&mut self, second: i64, items: &[Item]) -> Result<u16, Wait> {
+        self.until(second);
+        self.send(items)
+    }
+
+    /// Sends a sample of `b` at 135, until it is stored.
+    fn fail_over(&mut self) {
+        let behind = Wait::OwnerBehind { cluster: name("c"), owner: name("a") };
+        assert_eq!(self.send_at(135, &[of("b", 135)]), Err(behind));
+        assert_eq!(self.send_at(136, &[of("b", 135)]), Err(Wait::Failover { cluster: name("c") }));
+        assert_eq!(self.send_at(137, &[of("b", 135)]), Ok(204));
+    }
+}
+
+#[test]
+fn held_samples_of_all_kinds_are_written_after_a_failover_and_the_old_owner_keeps_its_time() {
+    let mut world = World::new(10);
+    let histogram = Item { value: Value::Sample(SampleValue::Histogram(Box::<Histogram>::default())), ..of("b", 110) };
+    let exemplar = |at| Item { value: Value::Exemplar, ..of("b", at) };
+    assert_eq!(world.send_at(105, &[of("b", 95), exemplar(95), of("b", 105)]), Ok(202));
+    assert_eq!(world.send_at(115, &[histogram, exemplar(110), marker("b", 115)]), Ok(202));
+    assert!(world.stored.is_empty());
+    world.fail_over();
+    assert_eq!(world.send(&[of("a", 99), of("a", 104)]), Ok(202));
+    assert_eq!(world.stored, ["b@105", "histogram@110", "exemplar@110", "stale@115", "b@135", "a@99"]);
+    world.until(139);
+    assert_eq!(world.tracker.held_bytes(), 0);
+}
+
+#[test]
+fn a_request_may_mix_replicas_and_series_without_a_pair() {
+    let mut world = World::new(10);
+    let others = [labelled(&[("cluster", "x")], 100), labelled(&[("__replica__", "b")], 100)];
+    assert_eq!(world.send_at(110, &[&[of("b", 110)], &others[..], &[of("a", 110), of("b", 109)]].concat()), Ok(202));
+    assert_eq!(world.stored, ["a@100 {cluster=\"x\"}", "a@100 {__replica__=\"b\"}", "a@110"]);
+    assert_eq!(world.tracker.held_bytes(), 0);
+}
+
+#[test]
+fn a_standby_waits_when_its_samples_cannot_be_held_and_still_takes_over() {
+    let mut world = World::new(1);
+    assert_eq!(world.send_at(105, &[of("b", 105)]), Ok(202));
+    assert_eq!(world.send_at(110, &[of("b", 110)]), Err(Wait::Full));
+    let stored_at = (111..200).find(|second| world.send_at(*second, &[of("b", 110)]).is_ok());
+    assert_eq!((stored_at, world.stored), (Some(132), vec!["b@105".to_owned(), "b@110".to_owned()]));
+}
+
+#[test]
+fn markers_of_an_owner_that_shuts_down_or_restarts_are_not_stored() {
+    let mut world = World::new(10);
+    assert_eq!(world.send_at(101, &[marker("a", 101)]), Ok(202));
+    world.fail_over();
+    world.until(300);
+    assert_eq!(world.stored, ["b@135"]);
+
+    let mut world = World::new(10);
+    assert_eq!(world.send_at(101, &[marker("a", 101)]), Ok(202));
+    assert_eq!(world.send_at(120, &[of("a", 120)]), Ok(204));
+    world.until(300);
+    assert_eq!(world.stored, ["a@120"]);
+}
+
+#[test]
+fn markers_are_stored_if_the_owner_goes_on_or_all_replicas_end() {
+    let mut world = World::new(10);
+    assert_eq!(world.send_at(105, &[marker("a", 105), of("a", 105)]), Ok(204));
+    assert_eq!(world.send_at(110, &[marker("a", 110)]), Ok(202));
+    assert_eq!(world.send_at(112, &[of("a", 110)]), Ok(204));
+    assert_eq!(world.send_at(115, &[marker("a", 115), marker("b", 115)]), Ok(202));
+    world.until(300);
+    assert_eq!(world.stored, ["stale@105", "a@105", "a@110", "stale@110", "stale@115"]);
+}
+
+#[test]
+fn one_target_with_timestamps_in_the_future_makes_no_gap() {
+    let mut world = World::new(10);
+    assert_eq!(world.send(&[of("a", 100), of("a", 500)]), Ok(204));
+    assert_eq!(world.send_at(105, &[of("b", 104), of("b", 105), of("b", 505)]), Ok(202));
+    world.fail_over();
+    assert_eq!(world.stored, ["a@100", "a@500", "b@104", "b@105", "b@505", "b@135"]);
+}
+
+#[test]
+fn samples_outside_of_the_accepted_times_are_left_to_the_writer_and_are_no_progress() {
+    let mut world = World::new(10);
+    assert_eq!(world.send_at(130, &[of("a", 4000), of("b", 4001)]), Ok(204));
+    world.fail_over();
+    assert_eq!(world.stored, ["a@4000", "b@4001", "b@135"]);
+}
+
+#[test]
+fn the_old_owner_keeps_the_time_for_which_its_successor_has_no_samples() {
+    let mut world = World::new(10);
+    world.fail_over();
+    assert_eq!(world.send(&[of("a", 120), of("a", 136)]), Ok(202));
+    assert_eq!(world.stored, ["b@135", "a@120"]);
+}
+
+#[test]
+fn an_owner_that_returns_during_a_failover_stays() {
+    let mut world = World::new(10);
+    assert!(world.send_at(135, &[of("b", 135)]).is_err());
+    assert_eq!(world.send_at(136, &[of("a", 134)]), Err(Wait::Failover { cluster: name("c") }));
+    assert_eq!(world.send_at(137, &[of("a", 134), of("b", 135)]), Ok(202));
+    assert_eq!(world.stored, ["a@134"]);
+}
+
+#[test]
+fn after_a_restart_the_standby_waits_until_it_takes_over_from_its_first_sample() {
+    let mut world = World::new(10);
+    (world.election, world.tracker) = (Election::default(), Tracker::new(REQUEST_BYTES));
+    world.tracker.follow(world.state.map());
+    let stored_at = (105..200).find(|second| world.send_at(*second, &[of("b", 102)]).is_ok());
+    assert_eq!((stored_at, world.stored), (Some(132), vec!["b@102".to_owned()]));
+}
+
+#[test]
+fn a_pair_is_forgotten_after_an_idle_hour() {
+    let mut world = World::new(10);
+    world.until(3700);
+    assert!(pair(&world.state).is_some());
+    world.until(3702);
+    assert!(pair(&world.state).is_none());
+}
+
+#[test]
+fn pairs_beyond_their_limits_are_rejected_and_others_are_stored() {
+    let mut world = World::new(10);
+    for first in (1..1500).step_by(100) {
+        let add = |n: usize| PairChange {
+            key: PairKey { tenant: TenantId::anonymous(), cluster: name(&n.to_string()) },
+            step: PairStep::Add { owner: name("a"), at: TimestampMs(0) },
+        };
+        apply(&mut world.state, &Command::ChangePairs((first..first + 100).map(add).collect()));
+    }
+    world.tracker.follow(world.state.map());
+    let named = |cluster: &str| labelled(&[("cluster", cluster), ("__replica__", "a")], 100);
+    assert_eq!(world.send(&[named("more"), named(&"x".repeat(129)), of("a", 100)]), Ok(204));
+    let [no_room, too_long, stored] = &world.stored[..] else { panic!("{:?}", world.stored) };
+    assert!(no_room.contains("no room for \"more\"") && too_long.contains("at most 128 bytes"), "{no_room} {too_long}");
+    assert_eq!(stored, "a@100");
+}

@@ -1,0 +1,5 @@
+//! Trackers and the election together, over the state machine of the cluster.
+
+mod examples;
+mod simulation;
+mod support;

@@ -1,0 +1,158 @@
+//! Carries reports about HA pairs to the leader, and its replies back.
+//!
+//! They are not part of heartbeats: 2,000 pairs do not fit into one, and a failover should not wait for the next.
+
+use cluster::{MapVersion, PairKey, PairName};
+use ha_pairs::{OwnerProgress, PairReport, REPLICAS_MAX, ReplicaReport};
+use model::{DurationMs, TenantId, TimestampMs};
+use proto::{SMALL_BYTES_MAX, v1};
+use tonic::Status;
+
+use crate::caller::{CallError, SlowLeader};
+use crate::presence::{ANSWER_TIMEOUT, Reporter};
+use crate::wire;
+
+/// Limit of the reports in one call. The rest of the message is the node.
+const CALL_BYTES_MAX: usize = SMALL_BYTES_MAX - 4096;
+/// The most that a pair or a replica takes in a message, beside its names.
+const FIELD_BYTES_MAX: usize = 80;
+
+impl Reporter {
+    /// Sends reports, in as many calls as they need.
+    pub async fn report_pairs(&self, reports: &[PairReport]) -> Result<Vec<OwnerProgress>, CallError> {
+        let mut owners = Vec::new();
+        for reports in calls(reports) {
+            let request = v1::ReportPairsRequest {
+                cluster: self.identity.cluster.clone(),
+                node: Some(wire::node_message(&self.identity.sender())),
+                pairs: reports.iter().map(encode_report).collect(),
+            };
+            let reply = self.caller.call_within(ANSWER_TIMEOUT, SlowLeader::Skip, |mut client| {
+                let request = request.clone();
+                async move { client.report_pairs(request).await }
+            });
+            owners.extend(decode_reply(reply.await?));
+        }
+        Ok(owners)
+    }
+}
+
+/// Divides reports, so that neither a request nor its reply is too long.
+fn calls(reports: &[PairReport]) -> impl Iterator<Item = &[PairReport]> {
+    let bytes_max = |report: &PairReport| {
+        let replicas = report.replicas.iter().map(|replica| replica.name.as_str().len() + FIELD_BYTES_MAX);
+        let key = report.key.tenant.as_str().len() + report.key.cluster.as_str().len();
+        key + FIELD_BYTES_MAX + replicas.sum::<usize>().max(PairName::BYTES_MAX)
+    };
+    let mut rest = reports;
+    std::iter::from_fn(move || {
+        let mut bytes = 0;
+        let fits = |report: &&PairReport| {
+            bytes += bytes_max(report);
+            bytes <= CALL_BYTES_MAX
+        };
+        let count = rest.iter().take_while(fits).count();
+        rest.split_off(..count.max(1))
+    })
+}
+
+fn encode_report(report: &PairReport) -> v1::PairReport {
+    let replica = |replica: &ReplicaReport| v1::PairReplicaReport {
+        name: replica.name.to_string(),
+        progress_ms: replica.progress.0,
+        newest_ms: replica.newest.0,
+        lead_ms: replica.lead.0,
+        pending_since_ms: replica.pending_since.map(|at| at.0),
+        stalled_ms: replica.stalled.0,
+        silent_ms: replica.silent.0,
+    };
+    v1::PairReport {
+        tenant: report.key.tenant.as_str().to_owned(),
+        cluster: report.key.cluster.to_string(),
+        timeout_ms: report.timeout.0,
+        paused_version: report.paused.map(|version| version.0),
+        replicas: report.replicas.iter().map(replica).collect(),
+    }
+}
+
+pub fn decode_pair_reports(messages: Vec<v1::PairReport>) -> Result<Vec<PairReport>, Status> {
+    let replica = |message: v1::PairReplicaReport| {
+        Some(ReplicaReport {
+            name: PairName::new(&message.name)?,
+            progress: TimestampMs(message.progress_ms),
+            newest: TimestampMs(message.newest_ms),
+            lead: DurationMs(message.lead_ms),
+            pending_since: message.pending_since_ms.map(TimestampMs),
+            stalled: DurationMs(message.stalled_ms),
+            silent: DurationMs(message.silent_ms),
+        })
+    };
+    let report = |message: v1::PairReport| {
+        Some(PairReport {
+            key: decode_key(&message.tenant, &message.cluster)?,
+            timeout: DurationMs(message.timeout_ms),
+            paused: message.paused_version.map(MapVersion),
+            replicas: message.replicas.into_iter().take(REPLICAS_MAX).map(replica).collect::<Option<_>>()?,
+        })
+    };
+    let reports: Option<_> = messages.into_iter().map(report).collect();
+    reports.ok_or_else(|| Status::invalid_argument("a report has an invalid name of a tenant, pair or replica"))
+}
+
+pub fn encode_pairs_reply(owners: Vec<OwnerProgress>) -> v1::ReportPairsReply {
+    let encode = |OwnerProgress { key, owner, progress }| v1::PairOwnerProgress {
+        tenant: key.tenant.as_str().to_owned(),
+        cluster: key.cluster.to_string(),
+        owner: owner.to_string(),
+        progress_ms: progress.0,
+    };
+    v1::ReportPairsReply { owners: owners.into_iter().map(encode).collect() }
+}
+
+fn decode_reply(reply: v1::ReportPairsReply) -> impl Iterator<Item = OwnerProgress> {
+    reply.owners.into_iter().filter_map(|message| {
+        let (key, owner) = (decode_key(&message.tenant, &message.cluster)?, PairName::new(&message.owner)?);
+        Some(OwnerProgress { key, owner, progress: TimestampMs(message.progress_ms) })
+    })
+}
+
+fn decode_key(tenant: &str, cluster: &str) -> Option<PairKey> {
+    Some(PairKey { tenant: TenantId::new(tenant)?, cluster: PairName::new(cluster)? })
+}
+
+#[cfg(test)]
+mod tests {
+    use prost::Message;
+
+    use super::*;
+
+    #[test]
+    fn the_largest_reports_read_back_and_fit_into_calls() {
+        let name = PairName::new(&"n".repeat(PairName::BYTES_MAX)).unwrap();
+        let key = PairKey { tenant: TenantId::new(&"t".repeat(TenantId::BYTES_MAX)).unwrap(), cluster: name.clone() };
+        let replica = ReplicaReport {
+            name: name.clone(),
+            progress: TimestampMs(-1),
+            newest: TimestampMs(-2),
+            lead: DurationMs(-3),
+            pending_since: Some(TimestampMs(-4)),
+            stalled: DurationMs(-5),
+            silent: DurationMs(-6),
+        };
+        let owner = OwnerProgress { key: key.clone(), owner: name, progress: TimestampMs(-8) };
+        for replicas in [Vec::new(), vec![replica; REPLICAS_MAX]] {
+            let report =
+                PairReport { key: key.clone(), timeout: DurationMs(-7), paused: Some(MapVersion(9)), replicas };
+            let reports = vec![report; 2000];
+            assert_eq!(calls(&reports).map(<[_]>::len).sum::<usize>(), 2000);
+            for reports in calls(&reports) {
+                let pairs = reports.iter().map(encode_report).collect();
+                let request = v1::ReportPairsRequest { pairs, ..Default::default() };
+                let reply = encode_pairs_reply(vec![owner.clone(); reports.len()]);
+                assert!(request.encoded_len().max(reply.encoded_len()) <= CALL_BYTES_MAX);
+                assert_eq!(decode_pair_reports(request.pairs).unwrap(), reports);
+                assert_eq!(decode_reply(reply).last().as_ref(), Some(&owner));
+            }
+        }
+    }
+}

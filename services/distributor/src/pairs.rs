@@ -1,0 +1,147 @@
+//! HA pairs in the path of a remote write request. The crate `ha-pairs` decides.
+
+mod background;
+mod metrics;
+mod status;
+
+use std::sync::Arc;
+
+use ha_pairs::{Counts, Filtered, Plan, Settings, Survey, Tracker, Wait};
+use model::{DurationMs, TenantId, TimestampMs};
+use parking_lot::Mutex;
+use server::Metrics;
+use storage::{AppendError, AppendOutcome, SampleSource};
+use tenants::{PairLabels, TenantsFile};
+use tokio::sync::{Notify, watch};
+use tokio::time::timeout;
+
+use crate::content::Message;
+use crate::write::Refusal;
+use crate::{Distributor, Limits};
+pub use background::PairsLeader;
+use metrics::PairMetrics;
+
+/// The first requests of a pair wait this long for its owner. Later ones get 503 at once, so that they hold no threads
+/// while there is no leader.
+const NEW_PAIR_WAIT: DurationMs = DurationMs::secs(2);
+
+pub(crate) struct Pairs {
+    /// Held for look-ups only, never while a request is decoded.
+    tracker: Mutex<Tracker<HeldRequest>>,
+    /// Changes when the tracker has another map.
+    followed: watch::Sender<()>,
+    /// Asks for a report before it is due.
+    has_new_pair: Notify,
+    metrics: PairMetrics,
+}
+
+#[derive(Clone)]
+struct HeldRequest {
+    message: Message,
+    /// Compressed.
+    body: Arc<[u8]>,
+}
+
+/// A request, as far as pairs are concerned.
+pub(crate) struct PairRequest<'a> {
+    tenant: &'a TenantId,
+    message: Message,
+    /// With the compressed body. `None` if the tenant has no pairs.
+    settings: Option<(Settings<'a>, Vec<u8>)>,
+    plan: Option<Plan>,
+}
+
+/// The result of a request.
+pub(crate) struct Received {
+    pub(crate) outcome: AppendOutcome,
+    /// All items of the request, if some were dropped or held. The sender must take them as written.
+    pub(crate) accepted: Option<Counts>,
+}
+
+impl Received {
+    /// The floats, histograms and exemplars that count as written.
+    pub(crate) fn written(&self) -> [u64; 3] {
+        let AppendOutcome { stored_samples, stored_histograms, stored_exemplars, .. } = self.outcome;
+        let stored = Counts { samples: stored_samples, histograms: stored_histograms, exemplars: stored_exemplars };
+        let Counts { samples, histograms, exemplars } = self.accepted.unwrap_or(stored);
+        [samples.saturating_sub(histograms), histograms, exemplars]
+    }
+}
+
+impl Pairs {
+    pub(crate) fn new(limits: &Limits, metrics: &Metrics) -> Pairs {
+        Pairs {
+            tracker: Mutex::new(Tracker::new(limits.memory_bytes_max / 2)),
+            followed: watch::Sender::new(()),
+            has_new_pair: Notify::new(),
+            metrics: PairMetrics::new(metrics),
+        }
+    }
+}
+
+impl<'a> PairRequest<'a> {
+    pub(crate) fn new(file: &'a TenantsFile, tenant: &'a TenantId, message: Message, body: Vec<u8>) -> PairRequest<'a> {
+        let labels = file.tenants.get(tenant).and_then(|tenant| tenant.ha_pairs.as_ref());
+        let settings = labels.map(|PairLabels { cluster_label, replica_label, failover_timeout }| {
+            (Settings { cluster_label, replica_label, timeout: *failover_timeout }, body)
+        });
+        PairRequest { tenant, message, settings, plan: None }
+    }
+
+    /// Decides what is written of the decoded request. Zeros at start times must be added afterwards.
+    pub(crate) async fn admit(
+        &mut self,
+        distributor: &Distributor,
+        source: &impl SampleSource,
+        now: TimestampMs,
+    ) -> Result<(), Refusal> {
+        let Some((settings, body)) = self.settings.take() else { return Ok(()) };
+        let (pairs, accepted) = (&distributor.pairs, distributor.accepted(now));
+        let survey = Survey::of(source, settings, accepted, now).map_err(AppendError::Malformed)?;
+        if survey.is_without_pairs() {
+            return Ok(());
+        }
+        let held = HeldRequest { message: self.message, body: body.into() };
+        let mut followed = pairs.followed.subscribe();
+        loop {
+            let admitted = pairs.tracker.lock().admit(self.tenant, &survey, held.body.len(), || held.clone());
+            match admitted {
+                Ok(plan) => {
+                    self.plan = Some(plan);
+                    return Ok(());
+                }
+                Err(wait) => {
+                    if let Wait::NewPair { since, .. } = wait
+                        && let left = (since + NEW_PAIR_WAIT - server::clock::now()).min(NEW_PAIR_WAIT)
+                        && left > DurationMs::ZERO
+                    {
+                        pairs.has_new_pair.notify_one();
+                        if timeout(left.to_std(), followed.changed()).await.is_ok() {
+                            continue;
+                        }
+                    }
+                    pairs.metrics.count_wait(&wait);
+                    return Err(wait.into());
+                }
+            }
+        }
+    }
+
+    pub(crate) fn filter<'s, S>(&'s self, source: &'s S) -> Filtered<'s, S> {
+        Filtered { source, plan: self.plan.as_ref() }
+    }
+
+    pub(crate) fn finish(self, distributor: &Distributor, outcome: AppendOutcome) -> Received {
+        let counts = self.plan.and_then(|plan| plan.counts_if_dropping());
+        let accepted = counts.map(|counts| {
+            let rejected = outcome.rejections.iter().map(|rejection| rejection.sample_count).sum();
+            let samples = counts.samples.saturating_sub(rejected);
+            distributor.pairs.metrics.dropped.inc_by(samples.saturating_sub(outcome.stored_samples));
+            Counts { samples, histograms: counts.histograms.min(samples), ..counts }
+        });
+        Received { outcome, accepted }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,163 @@
+//! What a distributor does for pairs between requests: it follows the map, reports, and writes held requests.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use cluster::{ClusterMap, Feature};
+use futures::StreamExt;
+use futures::future::BoxFuture;
+use ha_pairs::{Due, Failover, Filtered, OwnerProgress, PairReport};
+use remote_write::{WriteRequest, v2};
+use server::clock;
+use storage::AppendError;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+use super::{HeldRequest, status};
+use crate::Distributor;
+use crate::budget::Share;
+use crate::content::Message;
+use crate::tenancy::TenantState;
+use crate::write::{Refusal, USUAL_EXPANSION};
+
+/// How often the leader gets reports, and held requests are reviewed.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// The least time between two reports, however many pairs are new.
+const REPORT_PAUSE: Duration = Duration::from_millis(50);
+/// Held requests that are written at once. They take threads from new requests.
+const WRITES_MAX: usize = 8;
+
+/// Sends reports to the leader of the control plane. The reply is empty if there is none.
+pub type PairsLeader = Box<dyn Fn(Vec<PairReport>) -> BoxFuture<'static, Vec<OwnerProgress>> + Send + Sync>;
+
+impl Distributor {
+    /// Takes samples of HA pairs from now on, until `stopped` is true. Returns the route of their status.
+    pub fn serve_pairs(
+        self: &Arc<Distributor>,
+        mut map: watch::Receiver<Arc<ClusterMap>>,
+        leader: PairsLeader,
+        mut stopped: watch::Receiver<bool>,
+    ) -> Router {
+        let (this, router) = (self.clone(), status::router(map.clone(), self.tenancy.tenants.clone()));
+        self.follow(&mut map);
+        let work = async move {
+            if map.wait_for(|map| map.features().contains(Feature::HaPairs)).await.is_ok() {
+                tokio::join!(this.follow_changes(map), this.report(leader), this.review_held(), this.write_held());
+            }
+        };
+        drop(tokio::spawn(async move {
+            tokio::select! {
+                // Cancel-safe because the process ends, and a write that has begun is finished on its thread.
+                () = work => {}
+                _ = stopped.wait_for(|stopped| *stopped) => {}
+            }
+        }));
+        router
+    }
+
+    async fn follow_changes(&self, mut map: watch::Receiver<Arc<ClusterMap>>) {
+        self.follow(&mut map);
+        while map.changed().await.is_ok() {
+            self.follow(&mut map);
+        }
+    }
+
+    fn follow(&self, map: &mut watch::Receiver<Arc<ClusterMap>>) {
+        let (map, pairs) = (map.borrow_and_update().clone(), &self.pairs);
+        let failovers = pairs.tracker.lock().follow(&map);
+        if !failovers.is_empty() {
+            pairs.tracker.lock().review(clock::now());
+        }
+        pairs.followed.send_replace(());
+        pairs.metrics.pairs.set(map.pairs().iter().len() as i64);
+        for Failover { key, from, to, since } in failovers {
+            let (file, since) = (self.tenancy.tenants.current(), model::date::format(since));
+            let (tenant, cluster) = (file.name(&key.tenant), key.cluster.as_str());
+            tracing::info!(
+                tenant,
+                cluster,
+                from = from.as_str(),
+                to = to.as_str(),
+                since,
+                "an HA pair has failed over"
+            );
+            pairs.metrics.failovers.inc();
+        }
+    }
+
+    async fn report(&self, leader: PairsLeader) {
+        let (pairs, mut followed) = (&self.pairs, self.pairs.followed.subscribe());
+        loop {
+            let reports = pairs.tracker.lock().reports(clock::now());
+            let reply = leader(reports).await;
+            pairs.tracker.lock().on_reply(reply);
+            sleep(REPORT_PAUSE).await;
+            tokio::select! {
+                // Cancel-safe because all three only wait.
+                () = sleep(INTERVAL - REPORT_PAUSE) => {}
+                () = pairs.has_new_pair.notified() => {}
+                _ = followed.changed() => {}
+            }
+        }
+    }
+
+    /// Apart from writing, so that slow writes do not keep the memory of other requests.
+    async fn review_held(&self) {
+        loop {
+            sleep(INTERVAL).await;
+            let mut tracker = self.pairs.tracker.lock();
+            tracker.review(clock::now());
+            self.pairs.metrics.held_bytes.set(tracker.held_bytes() as i64);
+        }
+    }
+
+    async fn write_held(self: &Arc<Distributor>) {
+        let write = |due: Due<HeldRequest>| async move {
+            match self.write_due(&due).await {
+                Ok(()) => self.pairs.tracker.lock().on_written(&due),
+                Err(error) => tracing::debug!(%error, "a held request of an HA pair is written later"),
+            }
+        };
+        let mut followed = self.pairs.followed.subscribe();
+        loop {
+            let due = self.pairs.tracker.lock().due();
+            futures::stream::iter(due).for_each_concurrent(WRITES_MAX, write).await;
+            drop(timeout(INTERVAL, followed.changed()).await);
+        }
+    }
+
+    async fn write_due(self: &Arc<Distributor>, due: &Due<HeldRequest>) -> Result<(), Refusal> {
+        let (HeldRequest { message, body }, plan) = (due.request.clone(), due.plan.clone());
+        let malformed = |error: remote_write::SnappyError| AppendError::Malformed(error.to_string());
+        let (mut share, len) = (Share::of(&due.tenant), remote_write::decompressed_len(&body).map_err(malformed)?);
+        self.budget.grow(&mut share, USUAL_EXPANSION * len).await?;
+        let work = move |this: &Distributor, tenant: &TenantState, runtime: &tokio::runtime::Handle| {
+            let (bytes, now, plan) = (remote_write::decompress(&body).map_err(malformed)?, clock::now(), Some(&plan));
+            let mut reserve = |more: usize| runtime.block_on(this.budget.grow(&mut share, bytes.len() + more));
+            let outcome = match message {
+                Message::V1 => {
+                    let source = &WriteRequest::new(&bytes);
+                    reserve(source.memory_bytes())?;
+                    runtime.block_on(this.store(tenant, &Filtered { source, plan }, now))?
+                }
+                Message::V2 => {
+                    let zeros = this.start_zeros(&tenant.id, now);
+                    let mut request = v2::Request::new(&bytes).map_err(AppendError::Malformed)?;
+                    if this.options.type_and_unit_labels {
+                        request.add_type_and_unit_labels();
+                    }
+                    reserve(request.memory_bytes())?;
+                    zeros.iter().for_each(|zeros| request.add_zeros(zeros));
+                    let mut outcome =
+                        runtime.block_on(this.store(tenant, &Filtered { source: &request, plan }, now))?;
+                    zeros.iter().for_each(|zeros| zeros.finish(&mut outcome));
+                    outcome
+                }
+            };
+            this.count(&tenant.id, &outcome);
+            Ok(())
+        };
+        self.clone().on_thread(self.states.get(&due.tenant), work).await
+    }
+}

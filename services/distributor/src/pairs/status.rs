@@ -1,0 +1,34 @@
+//! `GET /api/v1/status/pairs`
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::http::header;
+use axum::routing::get;
+use cluster::ClusterMap;
+use model::TimestampMs;
+use serde_json::json;
+use tenant_access::Caller;
+use tenants::Tenants;
+use tokio::sync::watch;
+
+pub(super) fn router(map: watch::Receiver<Arc<ClusterMap>>, tenants: Tenants) -> Router {
+    let answer = move |caller: Caller| async move {
+        let (pairs, file) = (map.borrow().pairs().clone(), tenants.current());
+        let shown = pairs.iter().filter(|(key, _)| {
+            (caller.is_operator() && file.enabled) || caller.tenants().binary_search(&key.tenant).is_ok()
+        });
+        let rows = shown.map(|(key, pair)| {
+            let since = if pair.since == TimestampMs::MIN { pair.added } else { pair.since };
+            json!({
+                "tenant": file.name(&key.tenant),
+                "cluster": key.cluster.as_str(),
+                "replica": pair.owner.as_str(),
+                "since": model::date::format(since),
+            })
+        });
+        let body = json!({"status": "success", "data": {"pairs": rows.collect::<Vec<_>>()}});
+        ([(header::CONTENT_TYPE, "application/json")], body.to_string())
+    };
+    Router::new().route("/api/v1/status/pairs", get(answer))
+}

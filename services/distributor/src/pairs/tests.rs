@@ -1,0 +1,93 @@
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::http::{Request, header};
+use cluster::{ClusterId, Command, Feature, NodeId, State};
+use futures::FutureExt;
+use ha_pairs::Election;
+use model::{Histogram, Labels, SampleValue};
+use remote_write::{SentItem, SentValue};
+use server::clock;
+use tenants::{Tenant, Tenants};
+use tower::ServiceExt;
+use writer::testing::{ACCEPTED, replying};
+
+use super::*;
+use crate::{Options, Tenancy};
+
+/// A distributor with pairs and a rate of one sample per second, and the handle that stops it.
+fn distributor(has_leader: bool) -> (Arc<Distributor>, watch::Sender<bool>) {
+    let (cluster_label, replica_label) = ("cluster".to_owned(), "__replica__".to_owned());
+    let ha_pairs = Some(PairLabels { cluster_label, replica_label, failover_timeout: DurationMs::secs(30) });
+    let mut tenant = Tenant { ha_pairs, ..Tenant::default() };
+    tenant.limits.max_samples_per_second = Some(1);
+    let file = TenantsFile { enabled: true, tenants: [(TenantId::anonymous(), tenant)].into(), ..Default::default() };
+    let (writer, tenancy) = (replying(|_| ACCEPTED, writer::Limits::default()), Tenancy::alone(Tenants::new(file)));
+    let distributor = Distributor::with_options(
+        Arc::new(writer),
+        Limits::default(),
+        Options::default(),
+        tenancy,
+        &Metrics::default(),
+    );
+
+    let (mut state, cluster) = (State::default(), ClusterId(1));
+    state.apply(
+        1,
+        &Command::CreateCluster { cluster, partition_count: 1, replication_factor: 1, bootstrap_ingesters: 1 },
+    );
+    state.apply(2, &Command::EnableFeature { feature: Feature::HaPairs, seen: state.map().version() });
+    let (publish, map) = watch::channel(Arc::new(state.map().clone()));
+    let control_plane = Mutex::new((state, Election::default()));
+    let leader = move |reports| {
+        let (state, election) = &mut *control_plane.lock();
+        let reply = election.on_reports(state.map(), &NodeId::new("d").unwrap(), reports, Duration::ZERO);
+        if let Some(command) = election.next_command(state.map(), Duration::ZERO).filter(|_| has_leader) {
+            state.apply(state.applied() + 1, &command);
+            publish.send_replace(Arc::new(state.map().clone()));
+        }
+        futures::future::ready(reply).boxed()
+    };
+    let (stop, stopped) = watch::channel(false);
+    drop(distributor.serve_pairs(map, Box::new(leader), stopped));
+    (distributor, stop)
+}
+
+/// Sends a float, a histogram and an exemplar. Returns the status, and how many of each were written.
+async fn send(distributor: &Arc<Distributor>, replica: &str) -> (u16, [u64; 3]) {
+    let item = |name, value| {
+        let labels = Labels::from_pairs([("__name__", name), ("__replica__", replica), ("cluster", "eu")]).unwrap();
+        SentItem { labels, timestamp: clock::now().0, value }
+    };
+    let items = [
+        item("h", SentValue::Sample(SampleValue::Histogram(Box::<Histogram>::default()))),
+        item("m", SentValue::Sample(SampleValue::Float(1.0))),
+        item("m", SentValue::Exemplar { labels: Labels::from_pairs([("id", "1")]).unwrap(), value: 1.0 }),
+    ];
+    let request = Request::post("/api/v1/write")
+        .header(header::CONTENT_TYPE, "application/x-protobuf;proto=io.prometheus.write.v2.Request")
+        .body(Body::from(remote_write::compress(&remote_write::encode_v2(&items, |_| None))));
+    let response = distributor.router().oneshot(request.unwrap()).await.unwrap();
+    let written = |kind| response.headers()[format!("x-prometheus-remote-write-{kind}-written")].to_str().unwrap();
+    (response.status().as_u16(), ["samples", "histograms", "exemplars"].map(|kind| written(kind).parse().unwrap()))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn samples_of_the_standby_count_as_written_but_not_for_the_rate() {
+    let (distributor, _stop) = distributor(true);
+    // The first request waits for the owner, unless the machine is very busy.
+    if send(&distributor, "a").await.0 == 503 {
+        assert_eq!(send(&distributor, "a").await, (204, [1; 3]));
+    }
+    for _ in 0..100 {
+        assert_eq!(send(&distributor, "b").await, (202, [1; 3]));
+    }
+    assert_eq!(distributor.pairs.metrics.dropped.get(), 200);
+    assert_eq!(send(&distributor, "a").await, (204, [1; 3]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn without_a_leader_a_new_pair_is_asked_to_retry() {
+    let (distributor, _stop) = distributor(false);
+    assert_eq!(send(&distributor, "a").await, (503, [0; 3]));
+}

@@ -1,0 +1,180 @@
+//! HA pairs: one copy is stored, and the standby takes over without a gap.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use e2e::cluster::{Cluster, PATIENCE};
+use e2e::fake_server::{self, Page};
+use e2e::narthex::{Server, Setup};
+use e2e::{api, wait, write};
+use harness::protobuf::{put_bytes, put_double, put_whole};
+use harness::{Response, now_ms};
+use serde_json::Value;
+
+fn tenants_flag(folder: &Path, text: &str) -> Result<String> {
+    let file = folder.join("tenants.yml");
+    std::fs::write(&file, text)?;
+    Ok(format!("--tenants.file={}", file.display()))
+}
+
+#[test]
+fn two_prometheus_servers_are_stored_once_and_without_a_gap_when_the_owner_is_killed() -> Result<()> {
+    const INTERVAL_MS: i64 = 1000;
+    let folder = tempfile::tempdir()?;
+    let setups = ["a", "b"].map(|replica| Setup::prometheus(&folder.path().join(replica)));
+    let [Some(a), Some(b)] = setups.map(Result::transpose) else { return Ok(()) };
+    let started = Instant::now();
+    let target = fake_server::start(move |_| {
+        let body = format!("events_total {}\n", started.elapsed().as_secs_f64() * 10.0).into_bytes();
+        Page { status: "200 OK", content_type: "text/plain; version=0.0.4", body }
+    })?;
+    let mut cluster = Cluster::of_factor(&folder.path().join("cluster"), 1)?;
+    cluster.add("distributor", "z1")?;
+    cluster.flags.push(tenants_flag(folder.path(), "defaults: {ha_pairs: {enabled: true, failover_timeout: 5s}}")?);
+    cluster.launch_all()?;
+    // Each replica writes to its own node, which learns of the other only from the leader.
+    let start = |setup: Setup, replica: &str, node: &str| {
+        let config = format!(
+            "global: {{scrape_interval: {INTERVAL_MS}ms, external_labels: {{cluster: eu, __replica__: {replica}}}}}\n\
+             scrape_configs: [{{job_name: events, static_configs: [{{targets: ['{target}']}}]}}]\n\
+             remote_write: [{{url: 'http://{}/api/v1/write', queue_config: {{batch_send_deadline: 200ms, max_backoff: 1s}}}}]\n",
+            cluster.http(node)
+        );
+        setup.with_config(&config).start()
+    };
+    let mut servers = vec![("a", start(a?, "a", "distributor-1")?), ("b", start(b?, "b", "querier-1")?)];
+    cluster.start_all()?;
+
+    let stored = || -> Result<Vec<(i64, f64)>> {
+        let answer = cluster.query("querier-1", "events_total[10m]")?.answer;
+        let [series] = answer.series() else { anyhow::bail!("not one series: {answer:?}") };
+        ensure!(series.labels["cluster"] == "eu" && !series.labels.contains_key("__replica__"), "{:?}", series.labels);
+        Ok(series.samples.clone())
+    };
+    let owner =
+        || Ok::<_, anyhow::Error>(cluster.data_of("querier-1", "/api/v1/status/pairs")?["pairs"][0]["replica"].take());
+    let sum = |metric: &str| -> Result<f64> {
+        Ok(cluster.metric("distributor-1", metric)?.iter().chain(&cluster.metric("querier-1", metric)?).sum())
+    };
+    wait::until_ok("both replicas send", PATIENCE, || {
+        ensure!(stored()?.len() >= 3 && sum("narthex_distributor_pair_dropped_samples_total")? >= 12.0);
+        Ok(())
+    })?;
+    let first = owner()?;
+    let place = servers.iter().position(|(replica, _)| first == *replica).context("no owner")?;
+    servers.remove(place).1.kill()?;
+    let killed_ms = now_ms();
+
+    wait::until_ok("the standby takes over", PATIENCE, || {
+        let samples = stored()?;
+        ensure!(
+            owner()? == servers[0].0 && samples.last().is_some_and(|last| last.0 > killed_ms + 6000),
+            "{samples:?}"
+        );
+        for [before, after] in samples.array_windows() {
+            ensure!((INTERVAL_MS / 2..=3 * INTERVAL_MS).contains(&(after.0 - before.0)), "{samples:?}");
+            ensure!(before.1 <= after.1, "{samples:?}");
+        }
+        Ok(())
+    })?;
+    let samples = stored()?;
+    let (first, last) = (samples[0].0, samples[samples.len() - 1].0);
+    let rate = format!("sum(rate(events_total[{}ms] @ {}))", last - first, api::seconds(last));
+    let rate = cluster.query("querier-1", &rate)?.answer.number().context("no rate")?;
+    ensure!((8.0..12.0).contains(&rate), "the rate is {rate}, not 10");
+    ensure!(sum("narthex_distributor_pair_failovers_total")? >= 2.0);
+    cluster.until_logged("distributor-1", &["an HA pair has failed over", "eu"])
+}
+
+/// A request of remote write 2.0 with one sample of the counter `m`, and its start time.
+fn send(
+    server: &mut Server,
+    tenant: &str,
+    replica: &str,
+    (at_ms, value): (i64, f64),
+    start_ms: i64,
+) -> Result<Response> {
+    let (mut message, mut series, mut sample, mut metadata) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+    for symbol in ["", "__name__", "m", "server", replica, "site", "eu", "Events."] {
+        put_bytes(&mut message, 4, symbol.as_bytes());
+    }
+    put_double(&mut sample, 1, value);
+    put_whole(&mut sample, 2, at_ms.cast_unsigned());
+    put_whole(&mut sample, 3, start_ms.cast_unsigned());
+    put_whole(&mut metadata, 1, 1);
+    put_whole(&mut metadata, 3, 7);
+    for (field, bytes) in [(1, &[1, 2, 3, 4, 5, 6][..]), (2, &sample), (5, &metadata)] {
+        put_bytes(&mut series, field, bytes);
+    }
+    put_bytes(&mut message, 5, &series);
+    let headers = [
+        ("Content-Type", "application/x-protobuf;proto=io.prometheus.write.v2.Request"),
+        ("Content-Encoding", "snappy"),
+        ("X-Scope-OrgID", tenant),
+    ];
+    server.client.request("POST", "/api/v1/write", &headers, &write::compress(&message)?)
+}
+
+fn get(server: &mut Server, tenant: &str, path: &str) -> Result<Value> {
+    let response = server.client.request("GET", path, &[("X-Scope-OrgID", tenant)], &[])?.success(path)?;
+    Ok(serde_json::from_slice::<Value>(&response.body)?["data"].take())
+}
+
+#[test]
+fn tenants_have_their_own_pairs_whose_owners_survive_a_restart() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let file = "enabled: true\ntrust_header: true\n\
+        defaults: {ha_pairs: {enabled: true, cluster_label: site, replica_label: server, failover_timeout: 2s}}\n\
+        tenants: {x: {}, y: {}, plain: {ha_pairs: {enabled: false}}}\n";
+    let setup = Setup::narthex(&folder.path().join("narthex"))?.with_flag(&tenants_flag(folder.path(), file)?);
+    let server = &mut setup.with_flag("--enable-feature=created-timestamp-zero-ingestion").start()?;
+    let t = now_ms() - 60_000;
+    // The replicas disagree about the start time, as collectors do that take it from their first scrape.
+    let status = |server: &mut Server, tenant, replica, offset_ms: i64| {
+        let start_ms = t - if replica == "a" { 2000 } else { 500 };
+        send(server, tenant, replica, (t + offset_ms, (offset_ms + 2000) as f64), start_ms)
+            .map(|response| response.status)
+    };
+    let until_stored = |server: &mut Server, tenant, replica, offset_ms| {
+        wait::until("the sample is stored", PATIENCE, || {
+            Ok((status(server, tenant, replica, offset_ms)? == 204).then_some(()))
+        })
+    };
+    until_stored(server, "x", "a", -1000)?;
+    until_stored(server, "y", "b", 0)?;
+    ensure!(
+        [status(server, "x", "a", 0)?, status(server, "plain", "a", 0)?, status(server, "plain", "b", 0)?] == [204; 3]
+    );
+    let standby = send(server, "x", "b", (t + 1500, 3500.0), t - 500)?;
+    ensure!(standby.status == 202, "{}", standby.excerpt());
+    let ahead = send(server, "x", "b", (t + 3000, 5000.0), t - 500)?;
+    ensure!(ahead.status == 503 && ahead.excerpt().contains("HA pair"), "{}", ahead.excerpt());
+    until_stored(server, "x", "b", 3000)?;
+
+    let values = |server: &mut Server, tenant| -> Result<Vec<Vec<String>>> {
+        let data = get(server, tenant, "/api/v1/query?query=m%5B5m%5D")?;
+        let text = |value: &Value| value[1].as_str().unwrap_or_default().to_owned();
+        let of_series = |series: &Value| series["values"].as_array().into_iter().flatten().map(text).collect();
+        Ok(data["result"].as_array().into_iter().flatten().map(of_series).collect())
+    };
+    wait::until_ok("the held sample is written", Duration::from_secs(30), || {
+        let found = values(server, "x")?;
+        ensure!(found == [["0", "1000", "2000", "3500", "5000"]], "{found:?}");
+        Ok(())
+    })?;
+    ensure!(values(server, "plain")?.len() == 2);
+    ensure!(get(server, "x", "/api/v1/metadata")?["m"][0]["help"] == "Events.");
+
+    server.replace()?;
+    let pairs = get(server, "x", "/api/v1/status/pairs")?["pairs"].take();
+    ensure!(pairs[0]["tenant"] == "x" && pairs[0]["cluster"] == "eu" && pairs[0]["replica"] == "b", "{pairs}");
+    ensure!(pairs[1].is_null() && api::get(&mut server.client, "/api/v1/status/pairs")?["pairs"][1]["tenant"] == "y");
+    ensure!(
+        [status(server, "x", "b", 4000)?, status(server, "x", "a", 500)?, status(server, "x", "a", 2000)?]
+            == [204, 204, 202]
+    );
+    let found = values(server, "x")?;
+    ensure!(found == [["0", "1000", "2000", "2500", "3500", "5000", "6000"]], "{found:?}");
+    Ok(())
+}
