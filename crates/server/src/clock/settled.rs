@@ -8,8 +8,8 @@
 use std::collections::VecDeque;
 
 use model::{DurationMs, TimestampMs};
+use nix::time::{ClockId, clock_gettime};
 use parking_lot::Mutex;
-use rustix::time::{ClockId, clock_gettime};
 
 /// How long the wall clock must stay ahead before the settled clock follows. NTP needs minutes if the network comes up late.
 pub const SETTLING: DurationMs = DurationMs::mins(30);
@@ -67,14 +67,14 @@ impl SettledClock {
 
 /// A clock that never jumps, and continues during suspend. On macOS, the monotonic clock does both.
 #[cfg(all(target_os = "linux", not(feature = "portable")))]
-const SINCE_BOOT: ClockId = ClockId::Boottime;
+const SINCE_BOOT: ClockId = ClockId::CLOCK_BOOTTIME;
 #[cfg(not(all(target_os = "linux", not(feature = "portable"))))]
-const SINCE_BOOT: ClockId = ClockId::Monotonic;
+const SINCE_BOOT: ClockId = ClockId::CLOCK_MONOTONIC;
 
-/// The time since the machine booted, including suspend.
+/// The time since the machine booted, including suspend. Read through libc like the wall clock, so that libfaketime can let a day pass.
 fn monotonic() -> TimestampMs {
-    let since_boot = clock_gettime(SINCE_BOOT);
-    TimestampMs(since_boot.tv_sec.saturating_mul(1000).saturating_add(since_boot.tv_nsec / 1_000_000))
+    let since_boot = clock_gettime(SINCE_BOOT).expect("the system has this clock");
+    TimestampMs(since_boot.tv_sec().saturating_mul(1000).saturating_add(since_boot.tv_nsec() / 1_000_000))
 }
 
 /// The offset of the wall clock from the monotonic clock: its minimum over the last [`SETTLING`], and each later increase.
