@@ -58,7 +58,7 @@ async function signInWithToken(token: string, { chosen }: Session): Promise<stri
  * the one that asked for it, so that one lies at the top.
  */
 async function signInWithPassword(): Promise<string> {
-  const { ok } = await send('metrics', { method: 'HEAD', cache: 'no-store' });
+  const { ok } = await send('metrics', { cache: 'no-store' });
   if (!ok) return 'The server has not accepted you as an operator. Operators are the users of --web.config.file.';
   location.reload();
   return '';
