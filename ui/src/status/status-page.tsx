@@ -3,9 +3,10 @@ import { serverHealth } from '../app/server-health';
 import { useApi } from '../api/use-api';
 import type { Option } from '../components/choice';
 import { Failure } from '../components/failure';
+import { Headline } from '../components/headline';
 import { Note } from '../components/note';
 import { formatElapsed } from '../format/duration';
-import { ProblemReport } from '../problems/problem-views';
+import { ProblemReport, WorstProblem } from '../problems/problem-views';
 import { problems } from '../problems/problems';
 import { session } from '../tenants/session';
 import { ConfigurationView } from './configuration-view';
@@ -59,9 +60,17 @@ function ServerStatus({ hasTenants }: { hasTenants: boolean }) {
   ];
   return (
     <>
-      <ProblemReport list={list}>
-        Running for {formatElapsed(Date.parse(serverTime) - Date.parse(startTime))}.
-      </ProblemReport>
+      {/* Many tenants can have many problems, which would push these two tables off the screen. */}
+      {view === 'limits' || view === 'pairs' ? (
+        <>
+          <WorstProblem list={list} />
+          <Headline>{view === 'limits' ? 'Limits of tenants' : 'HA pairs'}</Headline>
+        </>
+      ) : (
+        <ProblemReport list={list}>
+          Running for {formatElapsed(Date.parse(serverTime) - Date.parse(startTime))}.
+        </ProblemReport>
+      )}
       <ClockDifference serverTime={serverTime} receivedMs={runtime.receivedMs!} />
       <ViewTools view={view} options={options} filter={filter} />
       {view === 'limits' && <LimitsView filter={filter} />}
