@@ -177,6 +177,8 @@ fn message(
     };
     let cause = match label.as_str() {
         "" => "Other metrics have taken the room".to_owned(),
+        // The series that this batch still gets are not counted yet.
+        _ if *series == 0 => format!("Its label {label:?} has the most values"),
         _ => format!("It has {series} series in this ingester, and its label {label:?} has the most values"),
     };
     format!("too many series: new ones of metric {metric:?} of job {job:?}{tenant} are refused at {limit}. {cause}")
