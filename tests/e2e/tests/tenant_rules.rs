@@ -165,6 +165,8 @@ fn one_process_keeps_jobs_rules_and_alerts_of_tenants_apart() -> Result<()> {
     server.stop()?;
     let mut server = setup.start()?;
     until_members(address, "a", "/api/v1/alerts", "activeAt", &active_at)?;
+    // A process ends only series that it has scraped.
+    until_members(address, "b", "/api/v1/targets", "health", "up")?;
 
     // The tenant `b` is removed and comes back, and its job stays with `a`.
     std::fs::write(folder.path().join("b.rules"), "groups: []")?;
