@@ -43,8 +43,9 @@ impl Part {
         match self.content {
             Content::Standby { times, .. } => {
                 let ranges: Vec<_> = pair.ranges_of(&self.replica).filter(|range| times.overlaps(range)).collect();
-                let is_ahead = times.newest >= pair.since && times.newest.min(arrived) > owner_progress;
-                if pair.owner != self.replica && is_ahead {
+                // What the owner offers during a pause may come too late for the leader's decision.
+                let is_passed = pair.paused.is_none() && times.newest.min(arrived) <= owner_progress;
+                if pair.owner != self.replica && times.newest >= pair.since && !is_passed {
                     return true;
                 }
                 if ranges.is_empty() {

@@ -193,6 +193,23 @@ fn an_owner_that_returns_during_a_failover_stays() {
 }
 
 #[test]
+fn an_owner_that_returns_too_late_for_the_decision_costs_no_held_sample() {
+    let mut world = World::new(10);
+    assert_eq!(world.send_at(105, &[of("b", 105)]), Ok(202));
+    assert!(world.send_at(135, &[of("b", 135)]).is_err());
+    world.until(136);
+    let (now, elapsed) = (TimestampMs(136_000), Duration::from_secs(136));
+    world.election.on_reports(world.state.map(), &node(0), world.tracker.reports(now), elapsed);
+    let replace = world.election.next_command(world.state.map(), elapsed).unwrap();
+    assert!(world.send(&[of("a", 110)]).is_err());
+    world.tracker.review(now);
+    apply(&mut world.state, &replace);
+    world.tracker.follow(world.state.map());
+    world.until(137);
+    assert_eq!(world.stored, ["b@105"]);
+}
+
+#[test]
 fn after_a_restart_the_standby_waits_until_it_takes_over_from_its_first_sample() {
     let mut world = World::new(10);
     (world.election, world.tracker) = (Election::default(), Tracker::new(REQUEST_BYTES));
