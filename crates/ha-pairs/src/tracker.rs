@@ -130,7 +130,10 @@ impl<R: Clone> Tracker<R> {
         let verdicts: Result<Vec<Verdict>, Wait> = senders().zip(progress).map(judge).collect();
 
         let bytes = bytes + SENDER_BYTES * keys.len();
-        let has_room = self.held_bytes + bytes <= self.held_bytes_max;
+        // A standby can wait, the owner should not. So the last quarter is for the owner's staleness markers.
+        let has_markers =
+            verdicts.iter().flatten().any(|verdict| matches!(verdict.hold, Some(Content::Markers { .. })));
+        let has_room = self.held_bytes + bytes <= self.held_bytes_max / 4 * if has_markers { 4 } else { 3 };
         let must_hold =
             |verdict: &Verdict| matches!(verdict.hold, Some(Content::Standby { oldest_sample: Some(_), .. }));
         let verdicts =

@@ -33,7 +33,7 @@ fn labelled(labels: &[(&str, &str)], at: i64) -> Item {
 impl World {
     /// At second 100, with `a` as the owner and its sample at that time.
     fn new(requests_held_max: usize) -> World {
-        let tracker = Tracker::new(requests_held_max * (REQUEST_BYTES + 10_000));
+        let tracker = Tracker::new(requests_held_max * REQUEST_BYTES * 3 / 2);
         let mut world =
             World { state: cluster_of(1), election: Election::default(), tracker, now: 99, stored: Vec::new() };
         assert_eq!(world.send(&[of("a", 99)]), Err(Wait::Feature));

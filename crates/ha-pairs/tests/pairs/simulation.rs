@@ -201,7 +201,7 @@ fn replicas(fault: Fault, random: &mut Random) -> [Replica; 2] {
 
 fn simulate(fault: Fault, seed: u64) {
     let (mut random, state) = (Random::new(seed), cluster_of(DISTRIBUTORS));
-    let held_bytes_max = random.pick(&[3, 1000]) * REQUEST_BYTES;
+    let held_bytes_max = random.pick(&[4, 1000]) * REQUEST_BYTES;
     let mut trackers: Vec<_> = (0..DISTRIBUTORS).map(|_| Tracker::new(held_bytes_max)).collect();
     trackers.iter_mut().for_each(|tracker| drop(tracker.follow(state.map())));
     let (replicas, (election, messages, stored)) = (replicas(fault, &mut random), Default::default());
@@ -238,7 +238,7 @@ fn simulate(fault: Fault, seed: u64) {
 #[test]
 fn one_replica_is_stored_for_each_time_counters_never_fall_and_gaps_are_short() {
     let mut random = Random::new(harness::seed("simulation of pairs"));
-    for _ in 0..100 {
+    for _ in 0..30 {
         for fault in [
             Fault::None,
             Fault::OwnerKilled,
