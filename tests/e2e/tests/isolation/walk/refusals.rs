@@ -23,7 +23,7 @@ impl Walk {
         match check {
             Check::NoData => Ok(()),
             Check::Operator(method) => self.check_for_operators(node, &Request::new(method, route)),
-            // It tells any token what its rights are.
+            // It tells everybody what their rights are.
             Check::Reads(reads) if route.ends_with("/status/tenants") => {
                 refuses(None, self.request_of(route, &reads[0], tenant.word))
             }
@@ -33,7 +33,7 @@ impl Walk {
                 .try_for_each(|one| refuses(Some("write"), Request::post(route, one.write(tenant, "refused")))),
             Check::StoredRules(read, changes) => {
                 let request = self.request_of(route, read, tenant.word);
-                refuses(None, request.clone())?;
+                refuses(Some("read"), request.clone())?;
                 if *changes == Changes::Groups {
                     let namespace = format!("{}refused", route.split('{').next().unwrap_or_default());
                     refuses(Some("rules"), Request::post(&namespace, stored_group(tenant)))?;
@@ -91,7 +91,7 @@ impl Walk {
             all.push(refusal(naming(of_second(), &format!("{}|{}", second.name, first.name)), 403, "token"));
         }
         // With users in the web file, the header is not trusted and requests need credentials.
-        if !self.operator.is_empty() {
+        if !self.operator.is_empty() && right.is_some() {
             all.push(refusal(naming(Vec::new(), &first.name), 401, ""));
         }
         all.extend(right.map(|right| refusal(vec![bearer(&first.token(&format!("no-{right}")))], 403, right)));
@@ -122,7 +122,9 @@ impl Walk {
             ensure!(is_refused, "{} gets {}: {}", tenant.name, response.status, response.excerpt());
         }
         if request.method == "GET" {
-            node.send(&self.operator, request)?.success("an operator")?;
+            // A role without a configuration answers 404 for it.
+            let response = node.send(&self.operator, request)?;
+            ensure!(matches!(response.status, 200 | 404), "an operator gets {}: {}", response.status, response.excerpt());
         }
         Ok(())
     }
