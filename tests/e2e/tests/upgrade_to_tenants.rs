@@ -102,6 +102,7 @@ fn a_cluster_enables_tenants_when_its_last_released_node_is_upgraded() -> Result
     let Some(released) = released::all()?.pop() else { return Ok(()) };
     let folder = tempfile::tempdir()?;
     let mut cluster = Cluster::of_factor(folder.path(), 1)?;
+    cluster.add("store", "z1")?;
     let flag = tenants_flag(folder.path(), true)?;
     cluster.names().iter().for_each(|name| cluster.flag(name, flag.clone()));
     let last = cluster.add("distributor", "z1")?;
