@@ -116,7 +116,8 @@ fn reads_of(route: &str) -> Option<Vec<Read>> {
             get("query=sum(old_equal)&start=OLD&end=OLD&step=60&pushdown=always", &["\"VALUE\""]),
         ],
         "query_exemplars" => vec![get("query={__name__=~'.%2B'}", &["trace-WORD", "VALUE"])],
-        "explain" => vec![get("query=sum%20by%20(secret)%20({secret!=''})", &["value-WORD"])],
+        // It shows only counts.
+        "explain" => vec![get("query=equal", &["\"samples\":1,", "\"series\":1,"])],
         "series" => vec![
             get("match[]={__name__=~'.%2B'}", &["\"only_WORD", "old_only_WORD"]),
             get("match[]={__tenant_id__='team-WORD'}&match[]={tenant_id='team-WORD'}", &[]),

@@ -5,7 +5,8 @@ use std::path::Path;
 use std::process::Stdio;
 
 use anyhow::{Context, Result, ensure};
-use e2e::process;
+use e2e::cluster::PATIENCE;
+use e2e::{process, wait};
 use harness::now_ms;
 use harness::protobuf::{put_bytes, put_whole};
 
@@ -41,6 +42,11 @@ pub(super) fn calls() -> [Call; 4] {
 impl Call {
     /// The headers and the body of the response.
     pub(super) fn send(&self, address: &str, headers: &Headers) -> Result<Vec<u8>> {
+        // Some versions of curl drop a refusal that arrives before they have sent the whole request.
+        wait::until_ok("curl gets a response", PATIENCE, || self.send_once(address, headers))
+    }
+
+    fn send_once(&self, address: &str, headers: &Headers) -> Result<Vec<u8>> {
         let mut curl = process::command(Path::new("curl"));
         curl.args(["-q", "--silent", "--show-error", "--include", "--noproxy", "*", "--max-time", "120"]);
         curl.args(["--http2-prior-knowledge", "--data-binary", "@-", "-H", "Content-Type: application/grpc"]);
