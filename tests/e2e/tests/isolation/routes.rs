@@ -38,7 +38,7 @@ pub(super) struct Read {
 }
 
 /// The addresses of the web page, which are all answered with the same file.
-const PAGE: [&str; 16] = [
+pub(super) const PAGE: [&str; 16] = [
     "/",
     "/alertmanager-discovery",
     "/alerts",

@@ -124,7 +124,12 @@ impl Walk {
         if request.method == "GET" {
             // A role without a configuration answers 404 for it.
             let response = node.send(&self.operator, request)?;
-            ensure!(matches!(response.status, 200 | 404), "an operator gets {}: {}", response.status, response.excerpt());
+            ensure!(
+                matches!(response.status, 200 | 404),
+                "an operator gets {}: {}",
+                response.status,
+                response.excerpt()
+            );
         }
         Ok(())
     }
