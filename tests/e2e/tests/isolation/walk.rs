@@ -167,15 +167,30 @@ impl Walk {
         files.try_for_each(|(block, file)| Ok(std::fs::write(self.bucket.join(block).join(file), "damaged")?))
     }
 
-    /// The owner is told of the damage, and the other tenants read their data without a word about it.
+    /// The owner is told of the damage, and no response to the other tenants names the blocks. Such a response may be
+    /// a refusal: a block without `meta.json` may be anybody's, and remote read has no warnings.
     pub(super) fn check_beside_damaged_blocks(&self) -> Result<()> {
         let [first, owner, default] = &self.tenants;
-        let request = Request::new("GET", "/api/v1/query?query=sum_over_time(old_equal[7d])");
+        let request = Request::new("GET", "/api/v1/query?query=max_over_time(old_equal[7d])");
         wait::until("the owner is told of the damage", PATIENCE, || {
             let response = self.send(self.querier(), owner, &request)?;
             Ok(owner.blocks.iter().any(|block| contains(&response.body, block.as_bytes())).then_some(()))
         })?;
-        [first, default].into_iter().try_for_each(|tenant| self.check_reads(tenant))
+        for tenant in [first, default] {
+            self.until_shown(self.querier(), tenant, &request, &["VALUE"])?;
+            self.each_route(|node, route, check| {
+                let requests = match check {
+                    Check::Reads(reads) => reads.iter().map(|read| self.request_of(route, read, tenant.word)).collect(),
+                    Check::NoData => vec![Request::new("GET", route)],
+                    _ => Vec::new(),
+                };
+                requests.iter().try_for_each(|request| self.send(node, tenant, request).map(drop))
+            })?;
+            for call in store_api::calls() {
+                self.ensure_no_leak(Some(tenant), call.path, &call.send(&self.store_api, &tenant.headers())?)?;
+            }
+        }
+        Ok(())
     }
 
     /// Fails if a response has a secret of a tenant other than `reader`.
@@ -297,9 +312,8 @@ impl Walk {
         let request = Request::new("GET", &self.with_times(&format!("/api/v1/query_range?{CACHED}")));
         wait::until(&format!("{} gets a result from the cache", tenant.name), PATIENCE, || {
             let before = hits()?;
-            let body = self.until_shown(self.querier(), tenant, &request, &["\"VALUE\""])?;
-            // Results with a warning are not cached.
-            Ok((hits()? != before || contains(&body, b"\"warnings\"") && !tenant.blocks.is_empty()).then_some(()))
+            self.until_shown(self.querier(), tenant, &request, &["\"VALUE\""])?;
+            Ok((hits()? != before).then_some(()))
         })
     }
 
