@@ -317,7 +317,7 @@ fn samples_of_other_tenants_and_their_deletions_limits_and_mistakes_are_found() 
 #[test]
 fn a_second_copy_a_reset_and_a_lost_sample_of_the_pair_are_found() {
     let second_copy = |h: &mut History| pair_samples(h).insert(1, (at(60) + 500, 1.5));
-    check("pair", "1 samples are a second copy", second_copy);
+    check("pair", "2 samples are a second copy", second_copy);
     check("", "", |h| {
         second_copy(h);
         h.faults.push(fault(Kind::Kill, &["distributor-1"], &[], (61, 62)));
