@@ -18,7 +18,9 @@ pub(super) fn router(map: watch::Receiver<Arc<ClusterMap>>, tenants: Tenants) ->
         let shown = pairs.iter().filter(|(key, _)| {
             (caller.is_operator() && file.enabled) || caller.tenants().binary_search(&key.tenant).is_ok()
         });
-        let rows = shown.map(|(key, pair)| {
+        // The map keeps a pair for an hour after `ha_pairs` is turned off, but all its replicas are stored.
+        let is_on = |tenant| file.tenants.get(tenant).is_some_and(|tenant| tenant.ha_pairs.is_some());
+        let rows = shown.filter(|(key, _)| is_on(&key.tenant)).map(|(key, pair)| {
             let since = if pair.since == TimestampMs::MIN { pair.added } else { pair.since };
             json!({
                 "tenant": file.name(&key.tenant),

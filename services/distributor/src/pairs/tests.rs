@@ -1,6 +1,7 @@
 use std::time::Duration;
 
-use axum::body::Body;
+use axum::Router;
+use axum::body::{Body, to_bytes};
 use axum::http::{Request, header};
 use cluster::{ClusterId, Command, Feature, NodeId, State};
 use futures::FutureExt;
@@ -15,8 +16,8 @@ use writer::testing::{ACCEPTED, replying};
 use super::*;
 use crate::{Options, Tenancy};
 
-/// A distributor with pairs and a rate of one sample per second, and the handle that stops it.
-fn distributor(has_leader: bool) -> (Arc<Distributor>, watch::Sender<bool>) {
+/// A distributor with pairs and a rate of one sample per second, its status route, and the handle that stops it.
+fn distributor(has_leader: bool) -> (Arc<Distributor>, Router, watch::Sender<bool>) {
     let (cluster_label, replica_label) = ("cluster".to_owned(), "__replica__".to_owned());
     let ha_pairs = Some(PairLabels { cluster_label, replica_label, failover_timeout: DurationMs::secs(30) });
     let mut tenant = Tenant { ha_pairs, ..Tenant::default() };
@@ -49,8 +50,8 @@ fn distributor(has_leader: bool) -> (Arc<Distributor>, watch::Sender<bool>) {
         futures::future::ready(reply).boxed()
     };
     let (stop, stopped) = watch::channel(false);
-    drop(distributor.serve_pairs(map, Box::new(leader), stopped));
-    (distributor, stop)
+    let status = distributor.serve_pairs(map, Box::new(leader), stopped);
+    (distributor, status, stop)
 }
 
 /// Sends a float, a histogram and an exemplar. Returns the status, and how many of each were written.
@@ -74,7 +75,7 @@ async fn send(distributor: &Arc<Distributor>, replica: &str) -> (u16, [u64; 3]) 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn samples_of_the_standby_count_as_written_but_not_for_the_rate() {
-    let (distributor, _stop) = distributor(true);
+    let (distributor, _, _stop) = distributor(true);
     // The first request waits for the owner, unless the machine is very busy.
     if send(&distributor, "a").await.0 == 503 {
         assert_eq!(send(&distributor, "a").await, (204, [1; 3]));
@@ -88,6 +89,23 @@ async fn samples_of_the_standby_count_as_written_but_not_for_the_rate() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn without_a_leader_a_new_pair_is_asked_to_retry() {
-    let (distributor, _stop) = distributor(false);
+    let (distributor, _, _stop) = distributor(false);
     assert_eq!(send(&distributor, "a").await, (503, [0; 3]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_status_shows_no_owner_once_pairs_are_off() {
+    let (distributor, status, _stop) = distributor(true);
+    let shows_owner = async || {
+        let request = Request::get("/api/v1/status/pairs").body(Body::empty()).unwrap();
+        let body = to_bytes(status.clone().oneshot(request).await.unwrap().into_body(), usize::MAX).await.unwrap();
+        String::from_utf8_lossy(&body).contains(r#""replica":"a""#)
+    };
+    if send(&distributor, "a").await.0 == 503 {
+        assert_eq!(send(&distributor, "a").await.0, 204);
+    }
+    assert!(shows_owner().await);
+    let tenants = [(TenantId::anonymous(), Tenant::default())].into();
+    distributor.tenancy.tenants.set(Arc::new(TenantsFile { enabled: true, tenants, ..Default::default() }));
+    assert!(!shows_owner().await);
 }
