@@ -8,7 +8,7 @@ use model::{Labels, Metadata, SampleValue, SeriesId, TimeRange, TimestampMs};
 use storage::{Appender, RejectReason, SampleSource};
 
 use crate::labels::{self, Found};
-use crate::survey::{Counts, Survey};
+use crate::survey::{Counts, SENDERS_MAX, Survey};
 
 /// What is written of one request.
 #[derive(Clone, Debug)]
@@ -163,7 +163,7 @@ impl<A: Appender> Appender for Filter<'_, A> {
                 return self.appender.packed_series(write, check, count);
             }
             Some(Rule::NoRoom) => self.appender.reject(RejectReason::HaPair, count, || no_room(&found)),
-            None if is_first => self.appender.reject(RejectReason::HaPair, count, || unusable(senders)),
+            None if is_first => self.appender.reject(RejectReason::HaPair, count, || unusable(senders, &found)),
             Some(Rule::Drop) | None => {}
         }
         None
@@ -216,11 +216,19 @@ fn no_room(found: &Found<'_>) -> String {
     )
 }
 
-fn unusable(Senders { cluster_label, replica_label, .. }: &Senders) -> String {
+/// Why [`Survey`] has made no sender of these labels.
+fn unusable(Senders { cluster_label, replica_label, .. }: &Senders, found: &Found<'_>) -> String {
+    let is_name = |value| std::str::from_utf8(value).is_ok_and(|value| PairName::new(value).is_some());
+    let labels = [(cluster_label, found.cluster), (replica_label, found.replica)];
+    let Some((label, value)) = labels.into_iter().find(|(_, value)| !is_name(value)) else {
+        return format!(
+            "a request may have {SENDERS_MAX} combinations of the labels {cluster_label} and {replica_label}"
+        );
+    };
+    let start = String::from_utf8_lossy(&value[..value.len().min(PairName::BYTES_MAX)]);
     format!(
-        "the labels {cluster_label} and {replica_label} of an HA pair must be UTF-8 of at most {} bytes, and a request \
-         may have {} combinations of them",
+        "the label {label} of an HA pair must be UTF-8 of at most {} bytes, but has {} bytes and begins with {start:?}",
         PairName::BYTES_MAX,
-        2 * Pairs::PAIRS_MAX
+        value.len()
     )
 }

@@ -9,7 +9,7 @@ use storage::{Appender, RejectReason, SampleSource};
 use crate::labels::{self, Found, Settings};
 
 /// Limit of replicas in one request. Protects memory; the series of further ones are rejected.
-const SENDERS_MAX: usize = 2 * Pairs::PAIRS_MAX;
+pub(crate) const SENDERS_MAX: usize = 2 * Pairs::PAIRS_MAX;
 /// Clocks that differ by no more than this agree.
 pub(crate) const CLOCK_TOLERANCE: DurationMs = DurationMs::secs(1);
 
