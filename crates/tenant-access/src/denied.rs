@@ -36,7 +36,7 @@ pub enum Denied {
     MissingRight(Right),
     #[error("this route is for operators, if it exists")]
     NotOperator,
-    #[error("tenants are not on yet: this node waits until the cluster map records it")]
+    #[error("tenants are not on yet at this node: it has no cluster map, or waits until the map records them")]
     NotOnYet,
     #[error("this node has no cluster map yet, and does not know whether tenants are on")]
     NoMap,

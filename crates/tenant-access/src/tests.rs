@@ -250,6 +250,12 @@ async fn named_tenants_wait_for_the_cluster_map() {
 }
 
 #[tokio::test]
+async fn a_node_that_starts_says_that_it_may_lack_the_map() {
+    let process = Process::new(Some(&file("")), Arc::default());
+    process.check(NotNeeded, &[(QUERY, &[READER], 503, "no cluster map")]).await;
+}
+
+#[tokio::test]
 async fn a_node_without_the_file_never_takes_a_named_tenant_for_the_default() {
     for text in [None, Some("enabled: false")] {
         let process = Process::new(text, Arc::default());
