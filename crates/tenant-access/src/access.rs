@@ -73,7 +73,7 @@ impl Mode {
 impl Access {
     pub(crate) fn new(source: Source, loaded: Loaded, metrics: AccessMetrics) -> Access {
         let access = Access(Arc::new(Shared { source: Some(source), metrics, ..Shared::default() }));
-        access.publish(Some(loaded));
+        access.publish(Some(Arc::new(loaded)));
         access
     }
 
@@ -112,13 +112,20 @@ impl Access {
     }
 
     /// Applies a new file, or the current one to a new map.
-    pub(crate) fn publish(&self, new: Option<Loaded>) -> InForce {
+    pub(crate) fn publish(&self, new: Option<Arc<Loaded>>) -> InForce {
         let mut in_force = self.0.in_force.write();
-        let (before, is_new) = (in_force.mode, new.is_some());
+        let (before, mut is_new) = (in_force.mode, new.is_some());
         if let Some(loaded) = new {
-            in_force.loaded = Arc::new(loaded);
+            in_force.loaded = loaded;
         }
         in_force.mode = self.mode_of(&in_force.loaded.file);
+        // A process that is its own control plane sees the feature before the reload that enabled it has finished.
+        if in_force.mode == Mode::Paused(Pause::FileMissing)
+            && let Some(next) = self.0.source.as_ref().and_then(|source| source.next.lock().take())
+        {
+            (in_force.mode, is_new) = (self.mode_of(&next.file), true);
+            in_force.loaded = next;
+        }
         let (file, mode) = (&in_force.loaded.file, in_force.mode);
         let pause = if let Mode::Paused(pause) = mode { Some(pause) } else { None };
         if is_new || pause != self.0.tenants.current().pause {

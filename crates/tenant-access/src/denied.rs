@@ -34,7 +34,7 @@ pub enum Denied {
     UnknownTenant(TenantId),
     #[error("the token lacks the right {}", .0.as_str())]
     MissingRight(Right),
-    #[error("this route is for operators, if it exists")]
+    #[error("this route does not exist, or is for operators")]
     NotOperator,
     #[error("tenants are not on yet at this node: it has no cluster map, or waits until the map records them")]
     NotOnYet,

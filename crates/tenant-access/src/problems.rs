@@ -32,9 +32,12 @@ fn problems(access: &Access) -> Vec<Problem> {
         let description = format!("The last reload failed, and the tenants file from before is in force: {error}");
         Problem::warning("NarthexTenantsFileRejected", "", description, "Correct the file before a restart.")
     });
-    let missing = access.refusal().map(|denied| {
+    let missing = access.refusal().map(|_| {
+        let description = "Tenants are on, but this process has no --tenants.file that enables them. It refuses reads \
+                           and writes of clients, runs no scrapes and no rules, and as an ingester admits series \
+                           beyond the limits of tenants.";
         let advice = "Give it the tenants file of the cluster, with `enabled: true`.";
-        Problem::critical("NarthexTenantsFileMissing", "", format!("Reads and writes are refused: {denied}."), advice)
+        Problem::critical("NarthexTenantsFileMissing", "", description, advice)
     });
     let enabled = access.0.map.get().map_or(Features::ALL, |map| map.borrow().features());
     let waiting = access.report().wanted.except(enabled);

@@ -45,6 +45,8 @@ pub(crate) struct Source {
     /// Held during a reload, so that there is one at a time.
     reloading: tokio::sync::Mutex<()>,
     enable: OnceLock<EnableFeatures>,
+    /// The accepted file whose features are being enabled. Locked after the settings in force.
+    pub(crate) next: Mutex<Option<Arc<Loaded>>>,
     /// Why the last reload failed.
     pub(crate) error: Mutex<Option<String>>,
 }
@@ -59,8 +61,9 @@ impl Access {
                 let hang_ups = signal(SignalKind::hangup()).map_err(ReloadError::Signal)?;
                 let loaded = file::read(path).and_then(|text| Loaded::parse(path, &text, None));
                 let loaded = loaded.map_err(ReloadError::File)?;
-                let (reloading, enable, error) = Default::default();
-                let (source, checksum) = (Source { path: path.to_owned(), reloading, enable, error }, loaded.checksum);
+                let (reloading, enable, next, error) = Default::default();
+                let (source, checksum) =
+                    (Source { path: path.to_owned(), reloading, enable, next, error }, loaded.checksum);
                 let access = Access::new(source, loaded, AccessMetrics::register(metrics));
                 drop(tokio::spawn(access.clone().follow_file(path.to_owned(), checksum, hang_ups)));
                 access
@@ -124,10 +127,15 @@ impl Access {
         };
         let parsed = tokio::task::spawn_blocking(parse).await.map_err(|_| ReloadError::Panicked)?;
         let Some(loaded) = parsed.map_err(ReloadError::File)? else { return Ok(()) };
-        source.enable_for(&loaded).await?;
-        info!(file = %source.path.display(), tenants = loaded.file.tenants.len(), "tenants file reloaded");
-        self.publish(Some(loaded));
-        Ok(())
+        let loaded = Arc::new(loaded);
+        *source.next.lock() = Some(loaded.clone());
+        let enabled = source.enable_for(&loaded).await;
+        if enabled.is_ok() {
+            info!(file = %source.path.display(), tenants = loaded.file.tenants.len(), "tenants file reloaded");
+            self.publish(Some(loaded));
+        }
+        *source.next.lock() = None;
+        enabled
     }
 
     /// Compares contents, not times, because Kubernetes replaces a link above the file.

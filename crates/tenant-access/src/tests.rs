@@ -275,6 +275,21 @@ async fn a_node_without_the_file_never_takes_a_named_tenant_for_the_default() {
 }
 
 #[tokio::test]
+async fn a_process_that_switches_tenants_on_itself_never_lacks_the_file() {
+    let process = Process::new(Some("enabled: false"), map(&[]));
+    let (access, maps) = (process.access.clone(), process.map.clone());
+    let enable: crate::EnableFeatures = Box::new(move |features| {
+        maps.send_replace(map(&features));
+        assert_eq!(access.refusal(), None);
+        assert_eq!(access.tenants().are_enabled(), features.contains(&Feature::Tenants));
+        Box::pin(async { Ok(()) })
+    });
+    process.access.follow_own_map(process.map.subscribe(), enable).await.unwrap();
+    process.reload(&file("")).await.unwrap();
+    process.check(NotNeeded, &[(QUERY, &[READER], 200, "tenant a")]).await;
+}
+
+#[tokio::test]
 async fn a_refused_file_leaves_the_old_one_in_force() {
     let process = Process::on("");
     for (text, words) in
