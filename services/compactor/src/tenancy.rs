@@ -10,7 +10,7 @@ use tenants::Pause;
 use tracing::{info, warn};
 
 use crate::compactor::View;
-use crate::retention::{Ages, Times, follow};
+use crate::retention::{Ages, SHORTENING_DELAY, Times, follow};
 use crate::{Compactor, Error};
 
 /// Pending retentions are cancelled if tenants stay off for this long. After a start they are off for a moment.
@@ -27,6 +27,18 @@ pub(crate) struct TenancyState {
     unknown_since: Option<TimestampMs>,
     /// The pending retentions that the log has named.
     announced: BTreeMap<String, PendingRetention>,
+}
+
+/// By tenant, the ends of the blocks that can expire.
+type BlockEnds<'a> = BTreeMap<&'a str, Vec<i64>>;
+
+/// A pending retention that operators are told about.
+struct Shortening {
+    pending: PendingRetention,
+    old: Option<DurationMs>,
+    new: Option<DurationMs>,
+    /// How many blocks it deletes when it takes effect.
+    blocks: usize,
 }
 
 impl Compactor {
@@ -48,8 +60,10 @@ impl Compactor {
         let times = Times { settled: view.now, latest: view.now.max((self.config.wall_clock)()) };
         let retentions = follow(stored.as_ref(), &view.tenants, &view.policy, times);
         self.write_retentions(stored.as_ref(), &retentions).await;
-        self.log_pending(view, &retentions);
-        self.config.progress.set_retention_problems(self.problems(view, &retentions));
+        let ends = self.block_ends(view);
+        let shortenings = shortenings(view, &retentions, &ends);
+        self.log_pending(view, &retentions, &shortenings);
+        self.config.progress.set_retention_problems(problems(view, &retentions, &ends, &shortenings));
         Ok(Ages::ByTenant(retentions))
     }
 
@@ -101,19 +115,18 @@ impl Compactor {
         self.config.progress.set_retention_problems(vec![problem]);
     }
 
-    fn log_pending(&mut self, view: &View, retentions: &Retentions) {
-        let pending = retentions.tenants.iter().filter_map(|(tenant, of)| Some((tenant.clone(), of.pending?)));
+    fn log_pending(&mut self, view: &View, retentions: &Retentions, shortenings: &BTreeMap<&str, Shortening>) {
+        let pending = shortenings.iter().map(|(tenant, shortening)| ((*tenant).to_owned(), shortening.pending));
         let before = std::mem::replace(&mut self.tenancy.announced, pending.collect());
         for (tenant, of) in &retentions.tenants {
             let in_force = || length_text(view.policy.retention_of(of.in_force_ms));
-            match (of.pending, before.get(tenant)) {
-                (Some(pending), before) if before != Some(&pending) => {
-                    let (retention, from) =
-                        (length_text(view.policy.retention_of(pending.retention_ms)), time_text(pending));
+            match (shortenings.get(tenant.as_str()), before.get(tenant)) {
+                (Some(Shortening { pending, new, .. }), before) if before != Some(pending) => {
+                    let (retention, from) = (length_text(*new), time_text(*pending));
                     let (tenant, in_force) = (shown_name(view, tenant), in_force());
                     warn!(tenant, retention, in_force, from, "a shorter retention takes effect after a day");
                 }
-                (None, Some(_)) => {
+                (None, Some(_)) if of.pending.is_none() => {
                     info!(tenant = shown_name(view, tenant), retention = in_force(), "retention is in force")
                 }
                 (Some(_) | None, _) => {}
@@ -121,38 +134,57 @@ impl Compactor {
         }
     }
 
-    fn problems(&self, view: &View, retentions: &Retentions) -> Vec<Problem> {
-        let mut ends: BTreeMap<&str, Vec<i64>> = BTreeMap::new();
+    fn block_ends<'a>(&self, view: &'a View) -> BlockEnds<'a> {
+        let mut ends = BlockEnds::new();
         let is_used = |ulid| !view.superseded.contains_key(ulid);
         for (_, meta) in view.metas.iter().filter(|(ulid, meta)| is_used(*ulid) && self.expires(view, meta)) {
             ends.entry(tenant_of(meta)).or_default().push(meta.max_time);
         }
-        let mut problems = Vec::new();
-        for (tenant, of) in &retentions.tenants {
-            let Some(pending) = of.pending else { continue };
-            let [old, new] = [of.in_force_ms, pending.retention_ms].map(|ms| view.policy.retention_of(ms));
-            let is_older = |end: i64, length: Option<DurationMs>| {
-                length.is_some_and(|length| end <= pending.from.saturating_sub(length.0))
-            };
-            let ends = ends.get(tenant.as_str()).into_iter().flatten();
-            let blocks = ends.filter(|end| is_older(**end, new) && !is_older(**end, old)).count();
-            let (name, old, new, from) =
-                (shown_name(view, tenant), length_text(old), length_text(new), time_text(pending));
-            let description = format!(
-                "The retention of tenant {name} changes from {old} to {new} at {from}. Blocks that this deletes: {blocks}."
-            );
-            let advice = "If that is a mistake, correct --tenants.file before then.";
-            let problem = if blocks == 0 { Problem::info } else { Problem::warning };
-            problems.push(problem("NarthexRetentionShortened", name, description, advice));
-        }
-        for tenant in ends.keys().filter(|tenant| !retentions.tenants.contains_key(**tenant)) {
-            let description =
-                format!("The blocks of tenant {tenant} do not expire by age: --tenants.file does not list it.");
-            let advice = "List the tenant again. To delete its blocks, list it with a short retention.";
-            problems.push(Problem::info("NarthexRetentionSuspended", *tenant, description, advice));
-        }
-        problems
+        ends
     }
+}
+
+/// The pending retentions that delete blocks, or concern blocks from before the change. Each new tenant has a pending
+/// retention, which is no news.
+fn shortenings<'a>(view: &View, retentions: &'a Retentions, ends: &BlockEnds<'_>) -> BTreeMap<&'a str, Shortening> {
+    let mut shortenings = BTreeMap::new();
+    for (tenant, of) in &retentions.tenants {
+        let (Some(pending), Some(ends)) = (of.pending, ends.get(tenant.as_str())) else { continue };
+        let [old, new] = [of.in_force_ms, pending.retention_ms].map(|ms| view.policy.retention_of(ms));
+        let is_older = |end: i64, length: Option<DurationMs>| {
+            length.is_some_and(|length| end <= pending.from.saturating_sub(length.0))
+        };
+        let blocks = ends.iter().filter(|end| is_older(**end, new) && !is_older(**end, old)).count();
+        if blocks > 0 || ends.iter().any(|end| is_older(*end, Some(SHORTENING_DELAY))) {
+            shortenings.insert(tenant.as_str(), Shortening { pending, old, new, blocks });
+        }
+    }
+    shortenings
+}
+
+fn problems(
+    view: &View,
+    retentions: &Retentions,
+    ends: &BlockEnds<'_>,
+    shortenings: &BTreeMap<&str, Shortening>,
+) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    for (tenant, &Shortening { pending, old, new, blocks }) in shortenings {
+        let (name, old, new, from) = (shown_name(view, tenant), length_text(old), length_text(new), time_text(pending));
+        let description = format!(
+            "The retention of tenant {name} changes from {old} to {new} at {from}. Blocks that this deletes: {blocks}."
+        );
+        let advice = "If that is a mistake, correct --tenants.file before then.";
+        let problem = if blocks == 0 { Problem::info } else { Problem::warning };
+        problems.push(problem("NarthexRetentionShortened", name, description, advice));
+    }
+    for tenant in ends.keys().filter(|tenant| !retentions.tenants.contains_key(**tenant)) {
+        let description =
+            format!("The blocks of tenant {tenant} do not expire by age: --tenants.file does not list it.");
+        let advice = "List the tenant again. To delete its blocks, list it with a short retention.";
+        problems.push(Problem::info("NarthexRetentionSuspended", *tenant, description, advice));
+    }
+    problems
 }
 
 /// What the file calls a tenant.

@@ -79,6 +79,19 @@ async fn each_tenant_expires_by_its_own_retention_a_day_after_it_was_announced()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_retention_of_a_tenant_without_earlier_blocks_is_not_announced() {
+    let mut place = Place::with_history(&["old"]).await;
+    let listed = || file(&[("old", Some(30)), ("new", None), ("idle", Some(2))]);
+    let first = place.round(0, listed()).await;
+    place.tenant = "new".to_owned();
+    place.put(cut(21 * 24, 0)).await;
+    for problems in [first, place.round(6, listed()).await] {
+        let shown: Vec<_> = problems.iter().map(|problem| (problem.subject.as_str(), problem.severity)).collect();
+        assert_eq!(shown, [("old", Severity::Info)]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_mistake_that_is_corrected_within_a_day_deletes_nothing() {
     let right = || file(&[("anonymous", Some(30)), ("a", Some(30))]);
     let mistakes = [
