@@ -23,7 +23,7 @@ pub enum Message {
 #[derive(Clone, Debug)]
 pub struct Push {
     pub url: String,
-    /// Appended to `url`, unless that ends with it.
+    /// Appended to `url`, unless that ends with it. Mimir's `/api/v1/push` counts as `/api/v1/write`.
     pub path: String,
     pub message: Message,
     /// Added to each series that lacks them. A series' own `job` becomes `exported_job`.
@@ -121,8 +121,9 @@ impl Push {
 
     fn url(&self) -> String {
         let path = format!("/{}", self.path.trim_matches('/'));
-        let has_path =
-            path == "/" || self.url.split('?').next().is_some_and(|url| url.trim_end_matches('/').ends_with(&path));
+        let url = self.url.split('?').next().unwrap_or_default().trim_end_matches('/');
+        let is_mimirs = path == "/api/v1/write" && url.ends_with("/api/v1/push");
+        let has_path = path == "/" || url.ends_with(&path) || is_mimirs;
         Endpoint::new(&self.url, if has_path { "" } else { &path }).with_query("")
     }
 

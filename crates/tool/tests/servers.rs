@@ -69,12 +69,16 @@ fn pushed_samples_get_the_labels_and_the_current_time() {
         item(&[("__name__", "a"), ("exported_job", "own"), ("job", "promtool")], 7, 1.0),
         item(&[("__name__", "b"), ("job", "promtool")], 5, 2.0),
     ];
-    for (url, status, outcome) in [("http://a:1", 204, Outcome::Good), ("a:1/api/v1/write", 400, Outcome::Failed)] {
+    for (url, route, status, outcome) in [
+        ("http://a:1", "write", 204, Outcome::Good),
+        ("a:1/api/v1/write", "write", 400, Outcome::Failed),
+        ("http://a:1/api/v1/push", "push", 204, Outcome::Good),
+    ] {
         let labels = vec![("job".to_owned(), "promtool".to_owned())];
         let push =
             Push { url: url.into(), path: "/api/v1/write".into(), message: Message::V1, labels, now: TimestampMs(7) };
         let server = |post: push::Post| {
-            assert_eq!(post.url, "http://a:1/api/v1/write");
+            assert_eq!(post.url, format!("http://a:1/api/v1/{route}"));
             assert_eq!(decompress(&post.body).unwrap(), encode_v1(&expected));
             Ok(Reply { status, body: Vec::new() })
         };
