@@ -24,7 +24,8 @@ pub(crate) fn group_name(tenant: &TenantId, group: &str) -> String {
 /// Rules or Alertmanagers of a tenant that are not in force as they are configured.
 pub(crate) fn not_loaded(tenant: &str, why: impl Display) -> Problem {
     warn!(tenant, error = %why, "a part of the rules or Alertmanagers of a tenant is not loaded");
-    let advice = "Correct it, and reload. What was loaded before stays in force, and other tenants are not affected.";
+    let advice =
+        "Correct it, and reload. Only what was loaded since the start stays in force. Other tenants are not affected.";
     Problem::warning("NarthexTenantRulesNotLoaded", tenant, format!("Tenant {tenant}: {why}."), advice)
 }
 
