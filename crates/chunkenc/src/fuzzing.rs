@@ -13,6 +13,11 @@ pub fn fuzz_xor(bytes: &[u8]) {
     let (mut timestamps, mut values) = (Vec::new(), Vec::new());
     let bulk = decode_xor(bytes, &mut timestamps, &mut values);
     let single = decode_one_by_one(bytes);
+    if let Some(mut saved) = XorEncoder::resume(bytes).filter(|saved| saved.sample_count() < u16::MAX - 1) {
+        saved.first_timestamp();
+        saved.append(0, 1.0);
+        saved.append(1, -0.1);
+    }
     let resumed = XorEncoder::from_bytes(bytes);
     fuzz_many_xor(bytes, single.as_deref().ok());
     let Ok(samples) = single else {

@@ -4,7 +4,8 @@
 //! file      = "NTXSNAP1" · frame*                     `chunks/snapshots/<position, 20 digits>`; two are kept
 //! frame     = len u32 · crc32c u32 · kind u8 · body     (the checksum covers kind and body)
 //!   0 begin     = position u64 · partition_count u32 · extra_len u32 · extra · mint i64 · maxt i64
-//!                 · file_count u32 · (chunk file u32 · maxt i64)* · covered u64   (not in older snapshots)
+//!                 · file_count u32 · (chunk file u32 · maxt i64)* · covered u64 · flags u8
+//!                 (older snapshots lack the last one or two)
 //!   1 partition = tenant · partition u32 · applied u64 · series_count u32 · series* · open histograms
 //!   2 metadata  = tenant · count u32 · (type u8 · name · help · unit)*
 //!   3 exemplars = tenant · count u32 · (id u128 · labels · timestamp i64 · value f64 · labels)*
@@ -15,6 +16,9 @@
 //!             | count u32 · (place of the series u32 · encoding u8 · open chunk)*
 //! tenant, labels, name, help, unit, open chunk = len u32 · bytes
 //! ```
+//!
+//! With flag 1, open chunks of floats end with the state of their encoder, so that loading does not decode them. Older
+//! programs ignore the flags and all bytes after the last sample.
 //!
 //! Partitions are written one after the other, each with its own position. A replay skips what each contains. Sealed
 //! chunks are referred to, not copied. Files created while the snapshot is written are listed at its end. `extra` is
@@ -46,6 +50,7 @@ const MAGIC_NAME: &[u8] = MAGIC.split_at(7).0;
 const FRAME_HEADER_BYTES: usize = 9;
 /// The id and the six lengths and counts of a series.
 const SERIES_BYTES_MIN: usize = 16 + 6 * 4;
+const HAS_ENCODER_STATES: u8 = 1;
 /// Threads that load a snapshot. Each holds the frame of one partition.
 const LOADERS_MAX: usize = 8;
 
@@ -193,6 +198,7 @@ impl Head {
         body.extend_from_slice(&self.maxt.load(Ordering::Relaxed).to_le_bytes());
         put_files(&mut body, &self.files.files());
         body.extend_from_slice(&covered.to_le_bytes());
+        body.push(HAS_ENCODER_STATES);
         w.frame(kind::BEGIN, &body)?;
         for (id, tenant) in self.all_tenants() {
             w.partitions(&id, &tenant, self.limits.partition_count, &mut body)?;
@@ -239,8 +245,8 @@ fn put_series(out: &mut Vec<u8>, partition: &Partition, refs: impl Iterator<Item
         out.extend_from_slice(&s.dropped.to_le_bytes());
         put_count(out, s.sealed.len());
         s.sealed.iter().for_each(|c| out.extend_from_slice(&c.to_bytes()));
-        put_count(out, s.open.len_bytes());
-        s.open.copy_first(s.open.sample_count(), out);
+        put_count(out, s.open.saved_bytes());
+        s.open.save(out);
         let nothing = Rare::default();
         let late = s.rare.as_deref().unwrap_or(&nothing);
         put_count(out, late.chunks.len());
@@ -447,17 +453,17 @@ fn load(
     head.mint.store(begin.mint, Ordering::Relaxed);
     head.maxt.store(begin.maxt, Ordering::Relaxed);
     let recovered = Recovered { position, extra: begin.extra, covered: begin.covered, damaged: Vec::new() };
-    Ok(load_frames(&head, &*file, &contents.starts[1..]).map(|()| (head, recovered)))
+    Ok(load_frames(&head, &*file, &contents.starts[1..], begin.read_open).map(|()| (head, recovered)))
 }
 
 /// Reads and decodes the frames at `starts`, on one thread per core.
-fn load_frames(head: &Head, file: &dyn File, starts: &[u64]) -> Result<(), Damage> {
+fn load_frames(head: &Head, file: &dyn File, starts: &[u64], read_open: ReadOpen) -> Result<(), Damage> {
     let next = AtomicUsize::new(0);
     let load = || {
         let mut buffer = Vec::new();
         while let Some(start) = starts.get(next.fetch_add(1, Ordering::Relaxed)) {
             let (kind, body) = frame_at(file, *start, &mut buffer)?;
-            read_frame(head, kind, body).ok_or("a frame is malformed")?;
+            read_frame(head, kind, body, read_open).ok_or("a frame is malformed")?;
         }
         Ok(())
     };
@@ -519,6 +525,9 @@ fn list_frames(file: &dyn File) -> Result<Contents, Damage> {
     Err("its last frame is missing")
 }
 
+/// Reads an open chunk of floats.
+type ReadOpen = fn(&[u8]) -> Option<XorEncoder>;
+
 struct Begin {
     position: u64,
     partition_count: u32,
@@ -527,6 +536,7 @@ struct Begin {
     maxt: i64,
     files: BTreeMap<u32, i64>,
     covered: u64,
+    read_open: ReadOpen,
 }
 
 fn read_begin(body: &[u8]) -> Option<Begin> {
@@ -536,7 +546,9 @@ fn read_begin(body: &[u8]) -> Option<Begin> {
     let (mint, maxt) = (f.i64()?, f.i64()?);
     let files = read_files(&mut f)?;
     let covered = f.u64().unwrap_or(0);
-    Some(Begin { position, partition_count, extra, mint, maxt, files, covered })
+    let has_states = f.array().is_some_and(|[flags]| flags & HAS_ENCODER_STATES != 0);
+    let read_open: ReadOpen = if has_states { XorEncoder::resume } else { |bytes| XorEncoder::from_bytes(bytes).ok() };
+    Some(Begin { position, partition_count, extra, mint, maxt, files, covered, read_open })
 }
 
 fn read_files(f: &mut Fields<'_>) -> Option<BTreeMap<u32, i64>> {
@@ -551,7 +563,7 @@ fn read_files(f: &mut Fields<'_>) -> Option<BTreeMap<u32, i64>> {
     Some(files)
 }
 
-fn read_frame(head: &Head, kind: u8, body: &[u8]) -> Option<()> {
+fn read_frame(head: &Head, kind: u8, body: &[u8], read_open: ReadOpen) -> Option<()> {
     let mut f = Fields(body);
     let tenant = head.tenant_or_new(&f.tenant()?);
     match kind {
@@ -561,7 +573,7 @@ fn read_frame(head: &Head, kind: u8, body: &[u8]) -> Option<()> {
             let mut partition = tenant.get(p)?;
             tenant.set_applied(p, applied);
             let (first, mut usage) = (partition.series().len(), tenant.usage.lock().empty_like());
-            read_series(&mut f, count, &mut partition, &mut usage)?;
+            read_series(&mut f, count, read_open, &mut partition, &mut usage)?;
             tenant.usage.lock().merge(&usage);
             head.usage.lock().merge(&usage);
             let chunks = |s: &MemSeries| {
@@ -598,7 +610,13 @@ fn read_frame(head: &Head, kind: u8, body: &[u8]) -> Option<()> {
 }
 
 /// Adds the series of a frame to an index, which may have those of other partitions.
-fn read_series(f: &mut Fields<'_>, count: usize, partition: &mut Index<'_>, usage: &mut Usage) -> Option<()> {
+fn read_series(
+    f: &mut Fields<'_>,
+    count: usize,
+    read_open: ReadOpen,
+    partition: &mut Index<'_>,
+    usage: &mut Usage,
+) -> Option<()> {
     let first = u32::try_from(partition.series().len()).ok()?;
     if first == 0 {
         // The frame contains them, so its length limits the allocation.
@@ -607,7 +625,7 @@ fn read_series(f: &mut Fields<'_>, count: usize, partition: &mut Index<'_>, usag
     for _ in 0..count {
         let (id, labels) = (f.id()?, f.packed()?);
         let mut s = MemSeries { dropped: f.u32()?, sealed: read_sealed(f)?.into(), ..MemSeries::default() };
-        s.open = XorEncoder::from_bytes(f.bytes()?).ok()?;
+        s.open = read_open(f.bytes()?)?;
         // Appending and sealing rely on this.
         let open = s.open.first_timestamp().zip(s.open.last());
         let in_one_slot = |(first, (last, _)): (i64, (i64, f64))| {

@@ -18,7 +18,9 @@ use replication::fill::Filler;
 use replication::range::range_of;
 use replication::replica::{ReadReply, SnapshotHead};
 use role_api::Member;
-use storage::{Chunk, SelectError, SelectRequest, Series, SeriesBatch, Shard, WantedLabels, WantedSamples};
+use storage::{
+    Chunk, ChunkEncoding, SelectError, SelectRequest, Series, SeriesBatch, Shard, WantedLabels, WantedSamples,
+};
 
 use crate::Ingester;
 use crate::pull::{PullError, within};
@@ -224,14 +226,24 @@ fn missing_parts(
     keep: &dyn Fn(TimestampMs) -> bool,
 ) -> Result<Vec<Batch>, PullError> {
     let mut parts = PartBuilder::new(group, tenant);
+    let (mut timestamps, mut values) = (Vec::new(), Vec::new());
     for (theirs, own) in pairs {
         let own = own.as_ref().map_or(&[][..], |own| &own.chunks);
+        let (id, partition) = (theirs.id, theirs.id.partition(partition_count));
+        let labels = theirs.labels.as_packed();
+        if own.is_empty() && decode_whole_floats(&theirs.chunks, keep, &mut timestamps, &mut values) {
+            parts.reserve(DEFINITION_BYTES + labels.len());
+            parts.builder.define(partition, id, labels);
+            for (at, value) in timestamps.iter().zip(&values) {
+                parts.reserve(SAMPLE_BYTES);
+                parts.builder.push(partition, id, *at, *value);
+            }
+            continue;
+        }
         let samples = missing_samples(&theirs.chunks, own, keep).map_err(|e| PullError::Unreadable(e.to_string()))?;
         if samples.is_empty() {
             continue;
         }
-        let (id, partition) = (theirs.id, theirs.id.partition(partition_count));
-        let labels = theirs.labels.as_packed();
         parts.reserve(DEFINITION_BYTES + labels.len());
         parts.builder.define(partition, id, labels);
         for (at, value) in samples {
@@ -240,6 +252,22 @@ fn missing_parts(
         }
     }
     Ok(parts.finish())
+}
+
+/// Replaces the columns by the samples of these chunks. Returns false unless there are some, and all are floats in order
+/// that are kept. Nearly all series of a fill are.
+fn decode_whole_floats(
+    chunks: &[Chunk],
+    keep: &dyn Fn(TimestampMs) -> bool,
+    timestamps: &mut Vec<i64>,
+    values: &mut Vec<f64>,
+) -> bool {
+    timestamps.clear();
+    values.clear();
+    chunks.iter().all(|chunk| chunk.encoding == ChunkEncoding::Xor)
+        && chunkenc::decode_many_xor(chunks.iter().map(|chunk| &chunk.data[..]), timestamps, values) > Some(0)
+        && timestamps.is_sorted_by(|a, b| a < b)
+        && timestamps.iter().all(|at| keep(TimestampMs(*at)))
 }
 
 /// The samples in `theirs` that are not in `own`, or win over the value there.
@@ -333,8 +361,6 @@ impl<'a> PartBuilder<'a> {
 
 #[cfg(test)]
 mod tests {
-    use storage::ChunkEncoding;
-
     use super::*;
 
     /// A chunk with these samples, as the head encodes it.
@@ -369,6 +395,20 @@ mod tests {
         let late = [chunks(&[(10, 1.0), (30, 3.0)]), chunks(&[(20, 2.0), (30, 4.0)])].concat();
         check(&late, &chunks(&[(10, 1.0)]), &[(20, 2.0), (30, 4.0)]);
         assert!(theirs.iter().all(|chunk| chunk.encoding == ChunkEncoding::Xor));
+    }
+
+    #[test]
+    fn only_ordered_floats_that_are_all_kept_are_copied_without_comparing() {
+        let whole = |chunks: &[Chunk]| {
+            let (mut timestamps, mut values) = (vec![0], vec![0.0]);
+            decode_whole_floats(chunks, &|at| at.0 != 50, &mut timestamps, &mut values).then_some((timestamps, values))
+        };
+        let (early, late) = (chunks(&[(10, 1.0), (20, 2.0)]), chunks(&[(30, 3.0)]));
+        assert_eq!(whole(&[&early[..], &late].concat()), Some((vec![10, 20, 30], vec![1.0, 2.0, 3.0])));
+        assert_eq!(whole(&[&late[..], &early].concat()), None);
+        assert_eq!(whole(&[&late[..], &late].concat()), None);
+        assert_eq!(whole(&chunks(&[(40, 4.0), (50, 5.0)])), None);
+        assert_eq!(whole(&[]), None);
     }
 
     #[test]

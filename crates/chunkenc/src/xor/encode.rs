@@ -9,6 +9,11 @@ const NO_WINDOW: u8 = 0xff;
 
 const EMPTY: [u8; HEADER_BYTES] = [0; HEADER_BYTES];
 
+/// Timestamp, difference and value of the last sample, the window, and the unused bits.
+const STATE_BYTES: usize = 3 * 8 + 3;
+/// The longest varint.
+const TIMESTAMP_BYTES_MAX: usize = 10;
+
 /// Encodes a chunk. There is one in memory for each active series.
 #[derive(Clone, Debug)]
 pub struct XorEncoder {
@@ -73,6 +78,50 @@ impl XorEncoder {
         })
     }
 
+    /// Appends the chunk and the state of the encoder to `out`, for [`XorEncoder::resume`]. Decoders ignore the state.
+    pub fn save(&self, out: &mut Vec<u8>) {
+        self.copy_first(self.count, out);
+        if self.count > 0 {
+            for field in [self.timestamp_ms.cast_unsigned(), self.delta, self.value_bits] {
+                out.extend_from_slice(&field.to_le_bytes());
+            }
+            out.extend_from_slice(&[self.leading, self.trailing, self.free]);
+        }
+    }
+
+    /// Number of bytes that [`XorEncoder::save`] writes.
+    pub fn saved_bytes(&self) -> usize {
+        self.bytes.len().max(HEADER_BYTES) + if self.count > 0 { STATE_BYTES } else { 0 }
+    }
+
+    /// Continues what [`XorEncoder::save`] has written, without decoding the samples. It checks only that appending
+    /// cannot panic, so the caller needs a checksum.
+    pub fn resume(saved: &[u8]) -> Option<XorEncoder> {
+        let count = u16::from_be_bytes(*saved.first_chunk()?);
+        if count == 0 {
+            return Some(XorEncoder::new());
+        }
+        let (chunk, state) = saved.split_last_chunk::<STATE_BYTES>()?;
+        let (&[timestamp_ms, delta, value_bits], &[leading, trailing, free]) = state.as_chunks() else { return None };
+        let has_timestamp = chunk.get(HEADER_BYTES..)?.iter().take(TIMESTAMP_BYTES_MAX).any(|byte| byte & 0x80 == 0);
+        let has_window = leading < 32 && trailing < 64 - leading;
+        if !has_timestamp || !(has_window || leading == NO_WINDOW) || free > 7 || chunk.len() <= HEADER_BYTES + 8 {
+            return None;
+        }
+        let mut bytes = Vec::with_capacity(chunk.len().next_multiple_of(32));
+        bytes.extend_from_slice(chunk);
+        Some(XorEncoder {
+            bytes,
+            timestamp_ms: i64::from_le_bytes(timestamp_ms),
+            delta: u64::from_le_bytes(delta),
+            value_bits: u64::from_le_bytes(value_bits),
+            count,
+            leading,
+            trailing,
+            free,
+        })
+    }
+
     /// Appends a sample. The caller ensures that timestamps ascend.
     ///
     /// # Panics
@@ -130,11 +179,6 @@ impl XorEncoder {
         }
         out.push(n as u8);
         out.extend_from_slice(&value.to_bits().to_be_bytes());
-    }
-
-    /// Number of bytes that [`XorEncoder::copy_first`] writes.
-    pub fn len_bytes(&self) -> usize {
-        self.bytes.len().max(HEADER_BYTES)
     }
 
     /// The bytes after the count.

@@ -190,9 +190,15 @@ proptest! {
         prop_assert_eq!(&decode(encoder.bytes()).unwrap(), &samples);
         prop_assert_eq!(&decode_bulk(encoder.bytes()).unwrap(), &samples);
         let (before, after) = samples.split_at(cut.min(samples.len()));
-        let mut resumed = XorEncoder::from_bytes(encode(before).bytes()).unwrap();
-        after.iter().for_each(|(t, v)| resumed.append(*t, f64::from_bits(*v)));
-        prop_assert_eq!(resumed.bytes(), encoder.bytes());
+        let (mut first, mut saved) = (encode(before), Vec::new());
+        first.save(&mut saved);
+        prop_assert_eq!(saved.len(), first.saved_bytes());
+        // Older programs decode what is saved.
+        let decoded = [first.bytes(), &saved].map(|bytes| XorEncoder::from_bytes(bytes).unwrap());
+        for mut resumed in decoded.into_iter().chain([XorEncoder::resume(&saved).unwrap()]) {
+            after.iter().for_each(|(t, v)| resumed.append(*t, f64::from_bits(*v)));
+            prop_assert_eq!(resumed.bytes(), encoder.bytes());
+        }
     }
 
     #[test]
