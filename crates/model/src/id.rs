@@ -32,6 +32,7 @@ impl TenantId {
         TenantId(TenantId::ANONYMOUS.into())
     }
 
+    /// Whether this is the default tenant.
     pub fn is_anonymous(&self) -> bool {
         self.as_str() == TenantId::ANONYMOUS
     }
