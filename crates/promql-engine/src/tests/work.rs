@@ -94,9 +94,10 @@ fn groups_and_matches_are_computed_once_per_series() {
     }
 }
 
-/// Threads wait for each other only when they take a partition, in `finish.rs`.
+/// Threads wait for each other only when they take a partition, in `finish.rs`, and when the memory of a tenant's query
+/// has grown by a step, in `memory.rs`.
 #[test]
-fn the_engine_locks_in_one_file() {
+fn the_engine_locks_in_two_files() {
     fn files(folder: &Path) -> Vec<PathBuf> {
         let entries = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
         entries.flat_map(|path| if path.is_dir() { files(&path) } else { vec![path] }).collect()
@@ -108,7 +109,8 @@ fn the_engine_locks_in_one_file() {
         let text = std::fs::read_to_string(path).unwrap();
         !path.starts_with(sources.join("tests")) && locks.iter().any(|lock| text.contains(lock))
     });
-    assert_eq!(found, [sources.join("finish.rs")]);
+    found.sort();
+    assert_eq!(found, [sources.join("finish.rs"), sources.join("memory.rs")]);
 }
 
 #[test]

@@ -323,7 +323,9 @@ impl Walk {
             let tsdb = self.data(tenant, "/api/v1/status/tsdb")?;
             let limits = self.data(tenant, "/api/v1/status/limits")?;
             let series = self.data(tenant, "/api/v1/series?match[]={__name__=~'.%2B'}")?;
-            let own = series.as_array().context("no list of series")?.len() as u64;
+            // A head counts a deleted series until it removes it.
+            let series = series.as_array().context("no list of series")?;
+            let own = 1 + series.iter().filter(|labels| labels["__name__"] != "doomed").count() as u64;
             for count in [&tsdb["headStats"]["numSeries"], &limits["tenants"][0]["series"]] {
                 let is_own = count.as_u64().is_some_and(|count| count <= own);
                 ensure!(is_own, "{} has {own} series: {tsdb} {limits}", tenant.name);
