@@ -76,7 +76,7 @@ pub enum PairStep {
     Resume {
         paused: MapVersion,
     },
-    /// Ends it with a new owner. Nobody owns the time from `until` to `since`.
+    /// Ends the pause with a new owner. Samples of all replicas from `until` to `since` are dropped.
     Replace {
         paused: MapVersion,
         until: TimestampMs,

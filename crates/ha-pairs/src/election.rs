@@ -34,7 +34,7 @@ pub struct Election {
 struct Watched {
     timeout: DurationMs,
     /// When this leader first saw the pair, or last saw it paused. The next failover begins a timeout later at the
-    /// earliest, so the owner has time to be heard.
+    /// earliest, so that distributors can report the owner's progress first.
     settled: Duration,
     last_request: Duration,
     replicas: BTreeMap<PairName, Replica>,

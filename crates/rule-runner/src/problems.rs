@@ -1,4 +1,4 @@
-//! What operators are told about rules and notifications that do not work.
+//! Health problems of rules and notifications.
 
 use std::fmt::Display;
 use std::sync::Arc;

@@ -40,7 +40,7 @@ pub(crate) struct Admission {
 
 struct Queue {
     running: Turns,
-    /// Nobody waits for these places, but one tenant cannot take all.
+    /// A task is refused at once if it gets none of these permits. One tenant cannot take all.
     waiting: Turns,
     wait_max: Duration,
 }

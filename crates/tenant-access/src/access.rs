@@ -94,7 +94,7 @@ impl Access {
         caller.inspect_err(|denied| self.0.metrics.count(denied))
     }
 
-    /// What this node tells the leader.
+    /// The checksum of the file and the features that it needs, for heartbeats.
     pub fn report(&self) -> TenantsReport {
         let loaded = self.in_force().loaded;
         TenantsReport { wanted: wanted_features(&loaded.file), checksum: loaded.checksum }

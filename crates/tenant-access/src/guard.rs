@@ -42,7 +42,7 @@ impl Guard {
             *request.uri_mut() = uri;
         }
         let in_force = self.access.in_force();
-        // Without a listener's verdict, nobody has logged in.
+        // The listener adds the result of basic authentication. Without it, the request is not authenticated.
         let login = request.extensions().get().copied().unwrap_or(Login::Missing);
         let (method, path) = (request.method(), request.uri().path());
         let route = routes::route(method, path);

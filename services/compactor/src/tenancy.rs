@@ -32,7 +32,7 @@ pub(crate) struct TenancyState {
 /// By tenant, the ends of the blocks that can expire.
 type BlockEnds<'a> = BTreeMap<&'a str, Vec<i64>>;
 
-/// A pending retention that operators are told about.
+/// A shorter retention that is not in force yet, for the log and the list of problems.
 struct Shortening {
     pending: PendingRetention,
     old: Option<DurationMs>,

@@ -167,7 +167,7 @@ impl Walk {
         files.try_for_each(|(block, file)| Ok(std::fs::write(self.bucket.join(block).join(file), "damaged")?))
     }
 
-    /// The owner is told of the damage, and no response to the other tenants names the blocks. Such a response may be
+    /// The owner gets a warning, and no response to the other tenants names the blocks. Such a response may be
     /// a refusal: a block without `meta.json` may be anybody's, and remote read has no warnings.
     pub(super) fn check_beside_damaged_blocks(&self) -> Result<()> {
         let [first, owner, default] = &self.tenants;

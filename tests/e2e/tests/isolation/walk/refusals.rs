@@ -23,7 +23,7 @@ impl Walk {
         match check {
             Check::NoData => Ok(()),
             Check::Operator(method) => self.check_for_operators(node, &Request::new(method, route)),
-            // It tells everybody what their rights are.
+            // This route lists the rights of any caller.
             Check::Reads(reads) if route.ends_with("/status/tenants") => {
                 refuses(None, self.request_of(route, &reads[0], tenant.word))
             }
