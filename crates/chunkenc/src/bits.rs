@@ -122,8 +122,8 @@ pub(crate) fn put_bits(out: &mut Vec<u8>, free: u8, bits: u64, n: u32) -> u8 {
     (bytes as u32 * 8 - rest) as u8
 }
 
-/// Reserves `bytes` more, in steps of jemalloc's size classes from 32 bytes. There are millions of these buffers, and
-/// doubling would waste a quarter of the memory for samples.
+/// Reserves `bytes` more, in steps of jemalloc's size classes from 32 bytes. Each series of histograms has such a
+/// buffer, and doubling would waste a quarter of the memory for samples.
 fn grow(out: &mut Vec<u8>, bytes: usize) {
     let needed = out.len() + bytes;
     if needed <= out.capacity() {
@@ -135,4 +135,19 @@ fn grow(out: &mut Vec<u8>, bytes: usize) {
         _ => (needed + needed / 8).next_multiple_of(128),
     };
     out.reserve_exact(target - out.len());
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn memory_grows_in_small_steps() {
+        let (mut out, mut free) = (Vec::new(), 0);
+        for _ in 0..120 {
+            free = put_bits(&mut out, free, 1, 61);
+            let spare = out.capacity() - out.len();
+            assert!(spare < 256 && (out.len() > 256 || spare < 32), "{spare} of {}", out.capacity());
+        }
+    }
 }

@@ -4,7 +4,7 @@ use model::FloatHistogram;
 
 use crate::{
     Builder, ChunkHistogram, CounterReset, HistogramSamples, IntegerHistogramSamples, Xor2Decoder, Xor2Encoder,
-    XorDecoder, XorEncoder, decode_many_xor, decode_xor, decode_xor2,
+    XorDecoder, XorEncoder, XorState, decode_many_xor, decode_xor, decode_xor2,
 };
 
 /// Fuzzes float chunks. Both decoders must agree on any bytes, and the samples must survive another encoding and a
@@ -13,10 +13,11 @@ pub fn fuzz_xor(bytes: &[u8]) {
     let (mut timestamps, mut values) = (Vec::new(), Vec::new());
     let bulk = decode_xor(bytes, &mut timestamps, &mut values);
     let single = decode_one_by_one(bytes);
-    if let Some(mut saved) = XorEncoder::resume(bytes).filter(|saved| saved.sample_count() < u16::MAX - 1) {
-        saved.first_timestamp();
-        saved.append(0, 1.0);
-        saved.append(1, -0.1);
+    if let Some((mut saved, chunk)) = XorState::resume(bytes).filter(|(saved, _)| saved.sample_count() < u16::MAX - 1) {
+        saved.first_timestamp(chunk);
+        let mut chunk = chunk.to_vec();
+        saved.append(&mut chunk, 0, 1.0);
+        saved.append(&mut chunk, 1, -0.1);
     }
     let resumed = XorEncoder::from_bytes(bytes);
     fuzz_many_xor(bytes, single.as_deref().ok());

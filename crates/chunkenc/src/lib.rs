@@ -19,5 +19,5 @@ pub use histogram::{
     Builder, ChunkHistogram, CounterReset, FloatHistogramBuilder, HistogramBuilder, HistogramSamples,
     IntegerHistogramSamples, NeedsNewChunk,
 };
-pub use xor::{SAMPLES_PER_CHUNK_MAX, XorDecoder, XorEncoder, decode_many_xor, decode_xor};
+pub use xor::{SAMPLES_PER_CHUNK_MAX, XorDecoder, XorEncoder, XorState, decode_many_xor, decode_xor};
 pub use xor2::{StartSample, Xor2Decoder, Xor2Encoder, decode_xor2};

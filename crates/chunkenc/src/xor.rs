@@ -6,9 +6,11 @@
 
 mod decode;
 mod encode;
+mod state;
 
 pub use decode::{XorDecoder, decode_many_xor, decode_xor};
 pub use encode::XorEncoder;
+pub use state::XorState;
 
 /// Maximum number of samples in a chunk, because the count is a `u16`.
 pub const SAMPLES_PER_CHUNK_MAX: u16 = u16::MAX;

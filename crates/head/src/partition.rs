@@ -6,6 +6,7 @@ use model::{Matcher, PackedLabels, SampleValue, SeriesId, TimeRange};
 
 use crate::Error;
 use crate::chunk_files::ChunkFiles;
+use crate::open_chunks::OpenChunks;
 use crate::postings::{Postings, SeriesRef};
 use crate::series::{MemSeries, Visible};
 use crate::symbols::reserve_eighth;
@@ -15,9 +16,10 @@ use crate::symbols::reserve_eighth;
 pub(crate) struct Partition {
     /// Maps ids to positions in `ids` and `series`. Ids are hashes, so they are not hashed again.
     by_id: HashTable<SeriesRef>,
-    /// Separate from `series`, so that a lookup touches only a quarter of the memory.
+    /// Separate from `series`, so that a lookup touches only a fifth of the memory.
     ids: Vec<SeriesId>,
     series: Vec<MemSeries>,
+    open_chunks: OpenChunks,
     /// Number of series with [`MemSeries::retiring`] set.
     retiring_count: usize,
     /// For each series, the one that came after it last time. Senders repeat the order of their series, however they
@@ -113,6 +115,16 @@ impl Partition {
         &self.series[r as usize]
     }
 
+    /// The bytes of a series' open chunk of floats.
+    pub(crate) fn open_chunk(&self, r: SeriesRef) -> &[u8] {
+        self.open_chunks.get(r)
+    }
+
+    /// The times of the oldest and the newest sample of a series; `None` if there is none.
+    pub(crate) fn time_bounds(&self, r: SeriesRef) -> Option<(i64, i64)> {
+        self.get(r).time_bounds(self.open_chunk(r))
+    }
+
     pub(crate) fn postings(&self) -> &Postings {
         &self.postings
     }
@@ -127,22 +139,28 @@ impl Partition {
                 self.postings.has_labels(r, labels)
             }
             None => {
-                self.insert(id, labels, MemSeries::default());
+                self.insert(id, labels, MemSeries::default(), &[]);
                 true
             }
         }
     }
 
-    /// Makes room for exactly this many more series.
-    pub(crate) fn reserve(&mut self, count: usize) {
+    /// Makes room for exactly this many more series, and for open chunks of up to `chunk_bytes` in all.
+    pub(crate) fn reserve(&mut self, count: usize, chunk_bytes: usize) {
         self.ids.reserve_exact(count);
         self.next.reserve_exact(count);
         self.series.reserve_exact(count);
+        self.open_chunks.reserve(count, chunk_bytes);
         let ids = &self.ids;
         self.by_id.reserve(count, |r| hash(ids[*r as usize]));
     }
 
-    pub(crate) fn insert(&mut self, id: SeriesId, labels: PackedLabels<'_>, series: MemSeries) {
+    /// Releases what [`Partition::reserve`] has taken for open chunks and was not needed.
+    pub(crate) fn shrink(&mut self) {
+        self.open_chunks.shrink();
+    }
+
+    pub(crate) fn insert(&mut self, id: SeriesId, labels: PackedLabels<'_>, series: MemSeries, open_chunk: &[u8]) {
         let r = self.postings.add(labels);
         reserve_eighth(&mut self.ids, 1);
         reserve_eighth(&mut self.next, 1);
@@ -153,6 +171,7 @@ impl Partition {
         let ids = &self.ids;
         self.by_id.insert_unique(hash(id), r, |r| hash(ids[*r as usize]));
         self.series.push(series);
+        self.open_chunks.push(open_chunk);
     }
 
     /// Appends samples to series `id`. `hint` is its expected position. Returns false if the series is unknown.
@@ -166,9 +185,9 @@ impl Partition {
         let at_hint = self.ids.get(hint as usize) == Some(&id);
         let r = if at_hint { Some(hint) } else { self.find(id) };
         let Some(r) = r else { return Ok(false) };
-        let series = &mut self.series[r as usize];
+        let (series, mut chunk) = (&mut self.series[r as usize], self.open_chunks.appender(r));
         for (t, v) in samples {
-            series.append(t, v, files)?;
+            series.append(t, v, &mut chunk, files)?;
         }
         Ok(true)
     }
@@ -184,7 +203,7 @@ impl Partition {
         let at_hint = self.ids.get(hint as usize) == Some(&id);
         let r = if at_hint { Some(hint) } else { self.find(id) };
         let Some(r) = r else { return Ok(false) };
-        self.series[r as usize].append_value(t, value, files)?;
+        self.series[r as usize].append_value(t, value, &mut self.open_chunks.appender(r), files)?;
         Ok(true)
     }
 
@@ -230,21 +249,22 @@ impl Partition {
         self.position(s).map(|r| self.get(r))
     }
 
-    /// Prefetches the ends of the open chunks of these series, before samples are appended.
+    /// Prefetches these series and the ends of their open chunks, before samples are appended.
     pub(crate) fn fetch_open(&self, refs: &[SeriesRef]) {
-        let series = refs.iter().filter_map(|r| self.series.get(*r as usize));
-        std::hint::black_box(series.fold(0, |all, s| all ^ s.open.last_byte()));
+        let known = || refs.iter().copied().filter(|r| (*r as usize) < self.series.len());
+        let counts = known().fold(0, |all, r| all ^ self.get(r).open.sample_count());
+        let ends = known().filter_map(|r| self.open_chunk(r).last()).fold(0, |all, byte| all ^ byte);
+        std::hint::black_box((counts, ends));
     }
 
     /// Prefetches these series with their labels and, if `samples` is set, their open chunks. They are scattered in
     /// memory. A loop that does nothing else loads many at once.
     pub(crate) fn fetch<'a>(&self, selected: impl Iterator<Item = &'a Selected> + Clone, samples: bool) {
-        let series = || selected.clone().filter_map(|s| self.selected(s));
-        let counts: usize = series().map(|s| usize::from(s.open.sample_count())).sum();
-        let refs = selected.clone().filter_map(|s| self.position(s));
-        let labels = refs.filter_map(|r| self.postings.symbols_of(r).last()).fold(0, |a, b| a ^ b);
-        let times = if samples { series().filter_map(|s| s.open.first_timestamp()).fold(0, |a, b| a ^ b) } else { 0 };
-        std::hint::black_box((counts, labels, times));
+        let refs = || selected.clone().filter_map(|s| self.position(s));
+        let counts = refs().fold(0, |all, r| all ^ self.get(r).open.sample_count());
+        let labels = refs().filter_map(|r| self.postings.symbols_of(r).last()).fold(0, |a, b| a ^ b);
+        let bytes = if samples { refs().filter_map(|r| self.open_chunk(r).first()).fold(0, |a, b| a ^ b) } else { 0 };
+        std::hint::black_box((counts, labels, bytes));
     }
 
     /// Drops chunks that end before `t`. An empty series is only marked and removed by the next call, if no sample
@@ -252,7 +272,7 @@ impl Partition {
     pub(crate) fn collect_garbage(&mut self, t: i64, mut on_removed: impl FnMut(SeriesId, PackedLabels<'_>)) -> usize {
         let (mut gone, mut buffer) = (0, Vec::new());
         for (r, s) in (0..).zip(&mut self.series) {
-            let left = s.drop_before(t);
+            let left = s.drop_before(t, r, &mut self.open_chunks);
             if left {
                 s.retiring = false;
             } else if s.retiring {
@@ -276,9 +296,9 @@ impl Partition {
     pub(crate) fn empty_within(&mut self, matchers: &[Matcher], range: TimeRange) -> usize {
         let mut emptied = 0;
         for r in self.select(matchers, self.bounds()).unwrap_or_default() {
-            let series = &mut self.series[r as usize];
-            if series.time_bounds().is_some_and(|(mint, maxt)| range.mint.0 <= mint && maxt < range.maxt.0) {
-                series.drop_before(i64::MAX);
+            if self.time_bounds(r).is_some_and(|(mint, maxt)| range.mint.0 <= mint && maxt < range.maxt.0) {
+                let series = &mut self.series[r as usize];
+                series.drop_before(i64::MAX, r, &mut self.open_chunks);
                 self.retiring_count += usize::from(!std::mem::replace(&mut series.retiring, true));
                 emptied += 1;
             }
@@ -294,7 +314,7 @@ impl Partition {
         for ((r, id), s) in (0..).zip(self.ids).zip(self.series) {
             let part = &mut parts[id.partition(partition_count).0 as usize];
             part.retiring_count += usize::from(s.retiring);
-            part.insert(id, self.postings.pack(r, &mut buffer), s);
+            part.insert(id, self.postings.pack(r, &mut buffer), s, self.open_chunks.get(r));
         }
         parts
     }
@@ -308,11 +328,13 @@ impl Partition {
             removed.chunks += u64::from(s.dropped);
         }
         let (old_postings, mut buffer) = (std::mem::take(&mut self.postings), Vec::new());
+        let old_chunks = std::mem::take(&mut self.open_chunks);
         *self = Partition { epoch: self.epoch + 1, removed, ..Partition::default() };
-        self.reserve(old.iter().filter(|s| !s.retiring).count());
+        self.reserve(old.iter().filter(|s| !s.retiring).count(), old_chunks.len_bytes());
         for ((r, id), s) in (0..).zip(old_ids).zip(old).filter(|(_, s)| !s.retiring) {
-            self.insert(id, old_postings.pack(r, &mut buffer), s);
+            self.insert(id, old_postings.pack(r, &mut buffer), s, old_chunks.get(r));
         }
+        self.shrink();
     }
 }
 
@@ -347,7 +369,7 @@ mod tests {
     #[test]
     fn series_are_found_in_any_order() {
         let mut partition = Partition::default();
-        (0..10).for_each(|n| partition.insert(id(n), Labels::default().packed(), MemSeries::default()));
+        (0..10).for_each(|n| partition.insert(id(n), Labels::default().packed(), MemSeries::default(), &[]));
         for numbers in [&[0, 1, 2, 3][..], &[3, 2, 1, 0], &[3, 2, 1, 0], &[5], &[9, 0, 9, 4], &[1, 3, 5, 7], &[9]] {
             assert_eq!(find(&mut partition, numbers), numbers);
         }
@@ -357,7 +379,7 @@ mod tests {
     #[test]
     fn the_order_of_a_sender_is_remembered_across_its_requests() {
         let mut partition = Partition::default();
-        (0..6).for_each(|n| partition.insert(id(n), Labels::default().packed(), MemSeries::default()));
+        (0..6).for_each(|n| partition.insert(id(n), Labels::default().packed(), MemSeries::default(), &[]));
         find(&mut partition, &[0, 2, 4, 1, 3, 5]);
         assert_eq!([0, 2, 4, 1, 3].map(|r: usize| partition.next[r]), [2, 4, 1, 3, 5]);
         // Divided differently.

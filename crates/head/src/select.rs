@@ -16,6 +16,7 @@ use crate::chunk_files::{ChunkData, ChunkFiles, SealedChunk};
 use crate::head::Head;
 use crate::label_order::sorted_by_labels;
 use crate::partition::{Bounds, Partition, Selected};
+use crate::postings::SeriesRef;
 use crate::series::{CHUNK_ALIGN_MS, MemSeries, Visible, encode_sorted};
 use crate::tenant::Tenant;
 
@@ -110,10 +111,10 @@ impl Head {
     /// The partitions in which a series of the tenant may have samples in the range.
     pub fn partitions(&self, tenant: &model::TenantId, range: TimeRange) -> storage::PartitionSet {
         let tenant = self.tenant(tenant).filter(|_| self.overlaps(range));
-        let is_within = |s: &MemSeries| s.time_bounds().is_some_and(|(mint, maxt)| overlaps(mint, maxt, range));
+        let is_within = |bounds: Option<(i64, i64)>| bounds.is_some_and(|(mint, maxt)| overlaps(mint, maxt, range));
         let mut held = BTreeSet::new();
         for index in tenant.iter().flat_map(|tenant| tenant.indexes()) {
-            let within = index.ids().iter().zip(index.series()).filter(|(_, s)| is_within(s));
+            let within = index.ids().iter().zip(0..).filter(|(_, r)| is_within(index.time_bounds(*r)));
             let enough = if index.scope.is_shared() { usize::MAX } else { 1 };
             held.extend(within.take(enough).map(|(id, _)| index.scope.partition_of(*id)));
         }
@@ -389,7 +390,7 @@ impl Selection {
                 while at < n && self.series[at].0 == p && gathered.sealed.len() < BATCH_CHUNKS {
                     let selected = self.series[at].1;
                     if let Some(r) = partition.position(&selected)
-                        && self.gather(partition.get(r), selected.visible, &mut gathered)
+                        && self.gather(&partition, r, selected.visible, &mut gathered)
                     {
                         let labels = partition.postings().pack(r, &mut packed).to_labels();
                         gathered.series.push(Series { id: selected.id, labels, chunks: Vec::new() });
@@ -420,8 +421,8 @@ impl Selection {
     }
 
     /// Adds the chunks of the next series. Returns whether it has samples in the range.
-    fn gather(&self, s: &MemSeries, v: Visible, gathered: &mut Gathered) -> bool {
-        let range = self.range;
+    fn gather(&self, partition: &Partition, r: SeriesRef, v: Visible, gathered: &mut Gathered) -> bool {
+        let (range, s) = (self.range, partition.get(r));
         let Gathered { series, parts, sealed, data } = gathered;
         let (number, before) = (series.len(), parts.len());
         if let Some(newest) = self.newest(s, v) {
@@ -465,8 +466,9 @@ impl Selection {
             }
         };
         if v.open_samples > 0 && !sealed_since {
-            if let Some((mint, (maxt, _))) = s.open.first_timestamp().zip(s.open.last()) {
-                copy(ChunkEncoding::Xor, mint, maxt, &|out| s.open.copy_first(v.open_samples, out));
+            let chunk = partition.open_chunk(r);
+            if let Some((mint, (maxt, _))) = s.open.first_timestamp(chunk).zip(s.open.last()) {
+                copy(ChunkEncoding::Xor, mint, maxt, &|out| s.open.copy_first(chunk, v.open_samples, out));
             } else if let Some(open) = s.open_histograms() {
                 let (mint, maxt) = open.bounds();
                 copy(open.encoding(), mint, maxt, &|out| {

@@ -1,25 +1,30 @@
 //! A series in memory: the open chunk, references to sealed ones, and late samples.
 
-use chunkenc::{CounterReset, XorEncoder};
+use chunkenc::{CounterReset, XorEncoder, XorState};
 use model::{SampleValue, join_values};
 use storage::ChunkEncoding;
 
 use crate::Error;
 use crate::chunk_files::{ChunkFiles, SealedChunk};
+use crate::open_chunks::{Appender, OPEN_CHUNK_BYTES_MAX, OpenChunks};
+use crate::postings::SeriesRef;
 use crate::values::{self, Cut, OpenHistograms};
 
 /// Maximum number of samples per chunk, as in Prometheus.
 pub(crate) const CHUNK_SAMPLES_MAX: u16 = 120;
+/// A float takes at most 160 bits: the count, a varint and a value, if it is the first.
+pub(crate) const SAMPLE_BYTES_MAX: usize = 20;
+const _: () = assert!(CHUNK_SAMPLES_MAX as usize * SAMPLE_BYTES_MAX <= OPEN_CHUNK_BYTES_MAX);
 /// Chunks are also cut at multiples of half an hour. So replicas have identical chunks again soon after a
 /// disturbance, and no chunk crosses a two-hour range.
 pub(crate) const CHUNK_ALIGN_MS: i64 = 30 * 60 * 1000;
 /// Maximum number of late samples that are kept unsorted. Then they are encoded.
 const LATE_SAMPLES_MAX: usize = 64;
 
-/// The samples of a series. Its labels are in the index of its partition.
+/// The samples of a series. Its partition has its labels, and the bytes of its open chunk of floats.
 #[derive(Default)]
 pub(crate) struct MemSeries {
-    pub(crate) open: XorEncoder,
+    pub(crate) open: XorState,
     /// Sealed chunks, ordered by time.
     pub(crate) sealed: Box<[SealedChunk]>,
     /// Number of sealed chunks removed from the front. `dropped + sealed.len()` never decreases.
@@ -31,7 +36,7 @@ pub(crate) struct MemSeries {
 }
 
 // There are millions of series, so fields that few of them need are behind the pointer.
-const _: () = assert!(size_of::<MemSeries>() <= 88);
+const _: () = assert!(size_of::<MemSeries>() <= 64);
 
 /// Data that few series have: histograms, samples older than the newest one, and further values for an existing
 /// timestamp.
@@ -59,7 +64,8 @@ pub(crate) struct Visible {
 
 impl MemSeries {
     /// Appends a sample in any order. A repeat of the newest sample has no effect.
-    pub(crate) fn append(&mut self, t: i64, v: f64, files: &ChunkFiles) -> Result<(), Error> {
+    #[inline]
+    pub(crate) fn append(&mut self, t: i64, v: f64, chunk: &mut Appender<'_>, files: &ChunkFiles) -> Result<(), Error> {
         match self.newest() {
             Some((last, value)) if t <= last => {
                 if t == last && value.is_some_and(|value| v.to_bits() == value.to_bits()) {
@@ -75,17 +81,23 @@ impl MemSeries {
         if let Some((last, _)) = self.open.last() {
             let crosses = last.div_euclid(CHUNK_ALIGN_MS) != t.div_euclid(CHUNK_ALIGN_MS);
             if crosses || self.open.sample_count() >= CHUNK_SAMPLES_MAX {
-                self.seal(files)?;
+                self.seal(chunk, files)?;
             }
         }
-        self.open.append(t, v);
+        self.open.append(chunk.tail(), t, v);
         Ok(())
     }
 
     /// Appends a sample of any kind.
-    pub(crate) fn append_value(&mut self, t: i64, value: SampleValue, files: &ChunkFiles) -> Result<(), Error> {
+    pub(crate) fn append_value(
+        &mut self,
+        t: i64,
+        value: SampleValue,
+        chunk: &mut Appender<'_>,
+        files: &ChunkFiles,
+    ) -> Result<(), Error> {
         if let SampleValue::Float(v) = value {
-            return self.append(t, v, files);
+            return self.append(t, v, chunk, files);
         }
         if self.newest().is_some_and(|(last, _)| t <= last) {
             if self.open_histograms().is_some_and(|open| open.ends_with(t, &value)) {
@@ -97,7 +109,7 @@ impl MemSeries {
             late.encode_floats(files)?;
             return late.encode(vec![(t, value)], files);
         }
-        self.seal(files)?;
+        self.seal(chunk, files)?;
         let open = self.rare.as_deref_mut().and_then(|rare| rare.open.as_mut());
         let counter_reset = match open.map(|open| open.push(t, &value)) {
             Some(Ok(())) => return Ok(()),
@@ -117,12 +129,11 @@ impl MemSeries {
         self.sealed.is_empty() && self.open.sample_count() == 0 && self.rare.is_none()
     }
 
-    /// The times of the oldest and the newest sample; `None` if there is none.
-    pub(crate) fn time_bounds(&self) -> Option<(i64, i64)> {
+    pub(crate) fn time_bounds(&self, open_chunk: &[u8]) -> Option<(i64, i64)> {
         let rare = self.rare.as_deref();
         let chunks = self.sealed.iter().chain(rare.into_iter().flat_map(|rare| &rare.chunks));
         let late = rare.into_iter().flat_map(|rare| &rare.samples).map(|(t, _)| (*t, *t));
-        let open = self.open.first_timestamp().zip(self.open.last().map(|(t, _)| t));
+        let open = self.open.first_timestamp(open_chunk).zip(self.open.last().map(|(t, _)| t));
         let open = open.into_iter().chain(self.open_histograms().map(OpenHistograms::bounds));
         let all = chunks.map(|chunk| (chunk.mint(), chunk.maxt())).chain(late).chain(open);
         all.reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)))
@@ -150,11 +161,14 @@ impl MemSeries {
         Ok(())
     }
 
-    fn seal(&mut self, files: &ChunkFiles) -> Result<(), Error> {
-        if let (Some(mint), Some((maxt, _))) = (self.open.first_timestamp(), self.open.last()) {
-            let chunk = files.append(mint, maxt, ChunkEncoding::Xor, self.open.bytes())?;
-            self.sealed = [&self.sealed[..], &[chunk]].concat().into();
-            self.open = XorEncoder::new();
+    fn seal(&mut self, chunk: &mut Appender<'_>, files: &ChunkFiles) -> Result<(), Error> {
+        let bytes = chunk.whole();
+        if let (Some(mint), Some((maxt, _))) = (self.open.first_timestamp(bytes), self.open.last()) {
+            self.open.put_count(bytes);
+            let sealed = files.append(mint, maxt, ChunkEncoding::Xor, bytes)?;
+            self.sealed = [&self.sealed[..], &[sealed]].concat().into();
+            self.open = XorState::default();
+            chunk.clear();
         }
         Ok(())
     }
@@ -181,8 +195,8 @@ impl MemSeries {
         }
     }
 
-    /// Drops chunks that end before `t`. Returns whether anything is left.
-    pub(crate) fn drop_before(&mut self, t: i64) -> bool {
+    /// Drops chunks that end before `t`. `r` is the number of this series. Returns whether anything is left.
+    pub(crate) fn drop_before(&mut self, t: i64, r: SeriesRef, open_chunks: &mut OpenChunks) -> bool {
         let old = self.sealed.partition_point(|c| c.maxt() < t);
         if old > 0 {
             self.sealed = self.sealed[old..].into();
@@ -200,7 +214,8 @@ impl MemSeries {
             }
         }
         if open_ends_before {
-            self.open = XorEncoder::new();
+            self.open = XorState::default();
+            open_chunks.remove(r);
             // Readers count chunks since the series was created. This one was dropped without being sealed.
             self.dropped = self.dropped.saturating_add(1);
         }

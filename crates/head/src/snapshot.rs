@@ -29,7 +29,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
 
-use chunkenc::XorEncoder;
+use chunkenc::XorState;
 use disk::{Disk, File};
 use model::{Exemplar, Labels, Metadata, MetricType, PackedLabels, PartitionId, SeriesId, TenantId, TimestampMs};
 use parking_lot::{Mutex, RwLock};
@@ -37,7 +37,7 @@ use storage::ChunkEncoding;
 
 use crate::chunk_files::{ChunkFiles, FILES_MAX, SealedChunk};
 use crate::head::{Head, Limits};
-use crate::series::{CHUNK_ALIGN_MS, MemSeries, Rare};
+use crate::series::{CHUNK_ALIGN_MS, CHUNK_SAMPLES_MAX, MemSeries, Rare, SAMPLE_BYTES_MAX};
 use crate::snapshot_files::SnapshotFiles;
 use crate::tenant::{Index, Tenant};
 use crate::usage::Usage;
@@ -245,8 +245,8 @@ fn put_series(out: &mut Vec<u8>, partition: &Partition, refs: impl Iterator<Item
         out.extend_from_slice(&s.dropped.to_le_bytes());
         put_count(out, s.sealed.len());
         s.sealed.iter().for_each(|c| out.extend_from_slice(&c.to_bytes()));
-        put_count(out, s.open.saved_bytes());
-        s.open.save(out);
+        put_count(out, s.open.saved_bytes(partition.open_chunk(r)));
+        s.open.save(partition.open_chunk(r), out);
         let nothing = Rare::default();
         let late = s.rare.as_deref().unwrap_or(&nothing);
         put_count(out, late.chunks.len());
@@ -525,8 +525,8 @@ fn list_frames(file: &dyn File) -> Result<Contents, Damage> {
     Err("its last frame is missing")
 }
 
-/// Reads an open chunk of floats.
-type ReadOpen = fn(&[u8]) -> Option<XorEncoder>;
+/// Reads an open chunk of floats, which may need the buffer.
+type ReadOpen = for<'a> fn(&'a [u8], &'a mut Vec<u8>) -> Option<(XorState, &'a [u8])>;
 
 struct Begin {
     position: u64,
@@ -547,7 +547,11 @@ fn read_begin(body: &[u8]) -> Option<Begin> {
     let files = read_files(&mut f)?;
     let covered = f.u64().unwrap_or(0);
     let has_states = f.array().is_some_and(|[flags]| flags & HAS_ENCODER_STATES != 0);
-    let read_open: ReadOpen = if has_states { XorEncoder::resume } else { |bytes| XorEncoder::from_bytes(bytes).ok() };
+    let read_open: ReadOpen = if has_states {
+        |saved, _| XorState::resume(saved)
+    } else {
+        |encoded, buffer| Some((XorState::decode(encoded, buffer).ok()?, buffer))
+    };
     Some(Begin { position, partition_count, extra, mint, maxt, files, covered, read_open })
 }
 
@@ -620,18 +624,14 @@ fn read_series(
     let first = u32::try_from(partition.series().len()).ok()?;
     if first == 0 {
         // The frame contains them, so its length limits the allocation.
-        partition.reserve(count.min(f.0.len() / SERIES_BYTES_MIN));
+        partition.reserve(count.min(f.0.len() / SERIES_BYTES_MIN), f.0.len());
     }
+    let mut buffer = Vec::new();
     for _ in 0..count {
-        let (id, labels) = (f.id()?, f.packed()?);
-        let mut s = MemSeries { dropped: f.u32()?, sealed: read_sealed(f)?.into(), ..MemSeries::default() };
-        s.open = read_open(f.bytes()?)?;
-        // Appending and sealing rely on this.
-        let open = s.open.first_timestamp().zip(s.open.last());
-        let in_one_slot = |(first, (last, _)): (i64, (i64, f64))| {
-            first <= last && first.div_euclid(CHUNK_ALIGN_MS) == last.div_euclid(CHUNK_ALIGN_MS)
-        };
-        if !open.is_none_or(in_one_slot) || s.dropped > u32::MAX / 2 {
+        let (id, labels, dropped, sealed) = (f.id()?, f.packed()?, f.u32()?, read_sealed(f)?.into());
+        let (open, open_chunk) = read_open(f.bytes()?, &mut buffer)?;
+        let mut s = MemSeries { open, sealed, dropped, ..MemSeries::default() };
+        if !can_be_continued(&open, open_chunk) || s.dropped > u32::MAX / 2 {
             return None;
         }
         let chunks = read_sealed(f)?;
@@ -643,12 +643,22 @@ fn read_series(
             s.rare = Some(Box::new(Rare { open: None, chunks, samples }));
         }
         usage.add(partition.scope.partition_of(id), labels);
-        partition.insert(id, labels, s);
+        partition.insert(id, labels, s, open_chunk);
     }
+    partition.shrink();
     if !f.0.is_empty() {
         read_open_histograms(f, partition, first)?;
     }
     Some(())
+}
+
+/// Checks what appending and sealing rely on.
+fn can_be_continued(open: &XorState, chunk: &[u8]) -> bool {
+    let Some((first, (last, _))) = open.first_timestamp(chunk).zip(open.last()) else { return true };
+    first <= last
+        && first.div_euclid(CHUNK_ALIGN_MS) == last.div_euclid(CHUNK_ALIGN_MS)
+        && open.sample_count() <= CHUNK_SAMPLES_MAX
+        && chunk.len() <= usize::from(open.sample_count()) * SAMPLE_BYTES_MAX
 }
 
 fn read_open_histograms(f: &mut Fields<'_>, partition: &mut Partition, first: u32) -> Option<()> {

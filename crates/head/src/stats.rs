@@ -62,10 +62,10 @@ impl Head {
         let mut stats = TenantStats::default();
         let Some(tenant) = self.tenant(tenant) else { return stats };
         for partition in tenant.indexes() {
-            for series in partition.series() {
+            for (r, series) in (0..).zip(partition.series()) {
                 stats.series_count += 1;
                 stats.chunk_count += chunk_count(series);
-                let bounds = series.time_bounds().map(|(mint, maxt)| (TimestampMs(mint), TimestampMs(maxt)));
+                let bounds = partition.time_bounds(r).map(|(mint, maxt)| (TimestampMs(mint), TimestampMs(maxt)));
                 stats.bounds = stats.bounds.into_iter().chain(bounds).reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)));
             }
         }

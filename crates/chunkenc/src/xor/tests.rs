@@ -101,23 +101,11 @@ fn resumed_chunks_drop_bytes_after_the_last_sample() {
 }
 
 #[test]
-fn empty_encoders_allocate_nothing_and_are_valid_chunks() {
+fn empty_encoders_are_valid_chunks() {
     let mut encoder = XorEncoder::new();
-    assert_eq!((encoder.capacity_bytes(), encoder.bytes()), (0, &[0u8, 0][..]));
+    assert_eq!(encoder.bytes(), [0, 0]);
     assert_eq!((encoder.last(), encoder.first_timestamp(), encoder.sample_count()), (None, None, 0));
     assert_eq!(encoder.into_bytes(), [0, 0]);
-}
-
-#[test]
-fn memory_grows_in_small_steps() {
-    let mut encoder = XorEncoder::new();
-    for i in 0..120 {
-        encoder.append(1_700_000_000_000 + i * 15_000, i as f64 * 0.1);
-        let spare = encoder.capacity_bytes() - encoder.bytes().len();
-        assert!(spare < 128 && (encoder.bytes().len() > 256 || spare < 32), "{spare} of {}", encoder.capacity_bytes());
-    }
-    encoder.shrink();
-    assert_eq!(encoder.capacity_bytes(), encoder.bytes().len());
 }
 
 #[test]
@@ -190,15 +178,22 @@ proptest! {
         prop_assert_eq!(&decode(encoder.bytes()).unwrap(), &samples);
         prop_assert_eq!(&decode_bulk(encoder.bytes()).unwrap(), &samples);
         let (before, after) = samples.split_at(cut.min(samples.len()));
-        let (mut first, mut saved) = (encode(before), Vec::new());
-        first.save(&mut saved);
-        prop_assert_eq!(saved.len(), first.saved_bytes());
+        let (mut first, mut chunk, mut saved) = (XorState::default(), Vec::new(), Vec::new());
+        before.iter().for_each(|(t, v)| first.append(&mut chunk, *t, f64::from_bits(*v)));
+        first.save(&chunk, &mut saved);
+        prop_assert_eq!(saved.len(), first.saved_bytes(&chunk));
         // Older programs decode what is saved.
-        let decoded = [first.bytes(), &saved].map(|bytes| XorEncoder::from_bytes(bytes).unwrap());
-        for mut resumed in decoded.into_iter().chain([XorEncoder::resume(&saved).unwrap()]) {
+        for mut resumed in [encode(before).bytes(), &saved].map(|bytes| XorEncoder::from_bytes(bytes).unwrap()) {
             after.iter().for_each(|(t, v)| resumed.append(*t, f64::from_bits(*v)));
             prop_assert_eq!(resumed.bytes(), encoder.bytes());
         }
+        // Appending needs only the last byte.
+        let (mut resumed, chunk) = XorState::resume(&saved).unwrap();
+        let (start, tail) = chunk.split_at(chunk.len().saturating_sub(1));
+        let (mut tail, mut whole) = (tail.to_vec(), Vec::new());
+        after.iter().for_each(|(t, v)| resumed.append(&mut tail, *t, f64::from_bits(*v)));
+        resumed.copy_first(&[start, &tail].concat(), u16::MAX, &mut whole);
+        prop_assert_eq!(whole, encoder.bytes());
     }
 
     #[test]
