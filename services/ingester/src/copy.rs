@@ -11,7 +11,7 @@ use std::time::Duration;
 use batch::{BATCH_BYTES_MAX, Batch, BatchBuilder, BatchHeader, histogram_bytes_max};
 use cluster::{GroupId, Replica as ReplicaId};
 use futures::StreamExt;
-use futures::stream::{BoxStream, Fuse};
+use futures::stream::{BoxStream, Fuse, FuturesUnordered};
 use model::{Metadata, PartitionId, SampleValue, SeriesId, TenantId, TimeRange, TimestampMs, join};
 use replication::Entry;
 use replication::fill::Filler;
@@ -28,6 +28,9 @@ use crate::queryable;
 
 /// Parts into which the series of a tenant are divided. Each is one call, and has its own timeout.
 const SHARDS: u32 = 16;
+
+/// Shards that are copied at the same time. Each waits in turn for the peer, a thread and the sync of the log.
+const SHARDS_AT_ONCE: usize = 4;
 
 /// Timeout for the state of a peer, which it returns when its log is synced and applied.
 const STATE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -87,18 +90,23 @@ impl Ingester {
         let Some(head) = self.checked(peer, first.reply)? else { return Ok(None) };
         let all = SHARDS * u32::try_from(first.tenants.len()).unwrap_or(u32::MAX / SHARDS);
         let mut status = CopyStatus { from: peer.clone(), done: 0, all };
-        for tenant in first.tenants {
-            let metadata = within(STATE_TIMEOUT, member.metadata(tenant.clone())).await?;
-            self.log_parts(metadata_parts(self.group, &tenant, metadata)).await?;
-            for index in 0..SHARDS {
-                *self.pulls.copying.lock() = Some(status.clone());
-                let shard = Shard { index, count: SHARDS };
-                if !self.copy_shard(member, &entry, &tenant, shard, &head).await? {
-                    return Ok(None);
-                }
-                status.done += 1;
+        *self.pulls.copying.lock() = Some(status.clone());
+        let mut waiting = (0..all).map(|part| (&first.tenants[(part / SHARDS) as usize], part % SHARDS));
+        let mut running = FuturesUnordered::new();
+        loop {
+            while running.len() < SHARDS_AT_ONCE
+                && let Some((tenant, index)) = waiting.next()
+            {
+                running.push(self.copy_shard(member, &entry, tenant, Shard { index, count: SHARDS }, &head));
             }
+            match running.next().await.transpose()? {
+                Some(true) => status.done += 1,
+                Some(false) => return Ok(None),
+                None => break,
+            }
+            *self.pulls.copying.lock() = Some(status.clone());
         }
+        drop(running);
         // While samples were copied, the peer may have dropped a range and freed its samples. The newer state says so.
         // But only what the log held at the first state is certainly copied.
         let last = within(STATE_TIMEOUT, member.snapshot(entry)).await?;
@@ -118,7 +126,8 @@ impl Ingester {
         }
     }
 
-    /// Copies the series of a shard. Returns false if the peer has a newer generation.
+    /// Copies the series of a shard, and with the first one the tenant's metadata. Returns false if the peer has a newer
+    /// generation.
     async fn copy_shard(
         &self,
         member: &dyn Member,
@@ -127,6 +136,10 @@ impl Ingester {
         shard: Shard,
         head: &SnapshotHead,
     ) -> Result<bool, PullError> {
+        if shard.index == 0 {
+            let metadata = within(STATE_TIMEOUT, member.metadata(tenant.clone())).await?;
+            self.log_parts(metadata_parts(self.group, tenant, metadata)).await?;
+        }
         let request = SelectRequest {
             tenant: tenant.clone(),
             range: TimeRange::new(head.watermark, TimestampMs::MAX),
