@@ -47,6 +47,8 @@ pub struct Pair {
     pub paused: Option<MapVersion>,
     /// Oldest first.
     past: Vec<PastOwner>,
+    /// The hash of the standby that is in sync: it keeps up with the owner, so the owner waits for it after a gap.
+    in_sync: Option<u64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -84,6 +86,12 @@ pub enum PairStep {
         since: TimestampMs,
     },
     Forget,
+    /// This standby keeps up with the owner.
+    InSync {
+        standby: PairName,
+    },
+    /// The owner waits for no standby.
+    OutOfSync,
 }
 
 impl Pairs {
@@ -116,7 +124,8 @@ impl Pairs {
                     return false;
                 }
                 let (owner, since) = (owner.clone(), TimestampMs::MIN);
-                self.insert(key.clone(), Pair { owner, since, added: *at, paused: None, past: Vec::new() });
+                let pair = Pair { owner, since, added: *at, paused: None, past: Vec::new(), in_sync: None };
+                self.insert(key.clone(), pair);
             }
             (PairStep::Pause, Some(pair)) if pair.paused.is_none() => pair.paused = Some(version),
             (PairStep::Resume { paused }, Some(pair)) if pair.paused == Some(*paused) => pair.paused = None,
@@ -126,6 +135,10 @@ impl Pairs {
                 pair.replace(*until, owner, *since);
             }
             (PairStep::Forget, Some(_)) => self.remove(key),
+            (PairStep::InSync { standby }, Some(pair)) if pair.in_sync.is_none() && pair.owner != *standby => {
+                pair.in_sync = Some(hash(standby));
+            }
+            (PairStep::OutOfSync, Some(pair)) if pair.in_sync.is_some() => pair.in_sync = None,
             _ => return false,
         }
         true
@@ -169,6 +182,14 @@ impl Pair {
         past.chain((self.owner == *replica).then_some(TimeRange::new(self.since, TimestampMs::MAX)))
     }
 
+    pub fn has_standby_in_sync(&self) -> bool {
+        self.in_sync.is_some()
+    }
+
+    pub fn is_in_sync(&self, standby: &PairName) -> bool {
+        self.in_sync == Some(hash(standby))
+    }
+
     fn replace(&mut self, until: TimestampMs, owner: &PairName, since: TimestampMs) {
         if self.since < until {
             self.past.push(PastOwner { name_hash: hash(&self.owner), range: TimeRange::new(self.since, until) });
@@ -176,7 +197,7 @@ impl Pair {
         if self.past.len() > Pairs::PAST_OWNERS_MAX {
             self.past.remove(0);
         }
-        (self.owner, self.since, self.paused) = (owner.clone(), since, None);
+        (self.owner, self.since, self.paused, self.in_sync) = (owner.clone(), since, None, None);
     }
 }
 
@@ -195,6 +216,8 @@ impl fmt::Display for PairChange {
                 write!(f, " is owned by {:?} from {} on", owner.as_str(), model::date::format(*since))
             }
             PairStep::Forget => f.write_str(" is idle, and forgotten"),
+            PairStep::InSync { standby } => write!(f, " has the standby {:?} in sync", standby.as_str()),
+            PairStep::OutOfSync => f.write_str(" has no standby in sync"),
         }
     }
 }

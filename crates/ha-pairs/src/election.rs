@@ -21,6 +21,11 @@ const SILENCE_MAX: Duration = Duration::from_secs(30);
 const PAUSE_MAX: Duration = Duration::from_secs(15);
 /// The lead of a clock is seen too small by the time that samples take to arrive.
 const LEAD_MARGIN: DurationMs = DurationMs::secs(5);
+/// After a gap, the owner waits a timeout and this long for the standby. A new leader begins no failover within the
+/// timeout, and Prometheus retries after 5 s at most.
+pub(crate) const GAP_WAIT: DurationMs = DurationMs::secs(10);
+/// After a gap, the owner counts as steady when it has sent as long without one, or this long.
+const STEADY_AFTER_MAX: DurationMs = DurationMs::mins(5);
 
 #[derive(Debug, Default)]
 pub struct Election {
@@ -39,6 +44,15 @@ struct Watched {
     last_request: Duration,
     replicas: BTreeMap<PairName, Replica>,
     pause: Option<Pause>,
+    gap: Option<Gap>,
+}
+
+/// The owner waits with samples that are more than a timeout after its progress, or whose progress is unknown.
+#[derive(Clone, Copy, Debug)]
+struct Gap {
+    noticed: Duration,
+    /// The oldest of these samples.
+    until: TimestampMs,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -47,6 +61,11 @@ struct Replica {
     /// The progress that it would have if it did not have to wait for memory.
     potential: TimestampMs,
     last_request: Duration,
+    /// The progress from which on it counts as steady. With a scrape interval above the timeout it never gets there.
+    steady_at: TimestampMs,
+    is_clock_ahead: bool,
+    /// The oldest sample that was ever reported as pending.
+    first_pending: Option<TimestampMs>,
 }
 
 /// What distributors have reported while they obeyed a pause.
@@ -81,7 +100,7 @@ impl Election {
                 continue;
             };
             let watched = self.watch(&report.key, pair, now);
-            watched.on_report(&pair.owner, from, &report, now);
+            watched.on_report(pair, from, &report, now);
             if let Some(owner) = watched.replicas.get(&pair.owner) {
                 reply.push(OwnerProgress { key: report.key, owner: pair.owner.clone(), progress: owner.progress });
             }
@@ -105,6 +124,7 @@ impl Election {
             last_request: now,
             replicas: BTreeMap::new(),
             pause: None,
+            gap: None,
         });
         if watched.pause.as_ref().map(|pause| pause.version) != pair.paused {
             let (reporters, replicas) = Default::default();
@@ -134,11 +154,13 @@ impl Election {
 }
 
 impl Watched {
-    fn on_report(&mut self, owner: &PairName, from: &NodeId, report: &PairReport, now: Duration) {
+    fn on_report(&mut self, pair: &Pair, from: &NodeId, report: &PairReport, now: Duration) {
         if report.timeout > DurationMs::ZERO {
             (self.timeout, self.last_request) = (report.timeout, now);
         }
-        report.replicas.iter().for_each(|replica| self.record(owner, replica, now));
+        report.replicas.iter().for_each(|replica| self.record(&pair.owner, replica, now));
+        let of_owner = report.replicas.iter().find(|replica| replica.name == pair.owner);
+        self.record_gap(pair, of_owner.and_then(|owner| owner.pending_since), now);
         let Some(pause) = self.pause.as_mut().filter(|pause| Some(pause.version) == report.paused) else { return };
         pause.reporters.insert(from.clone());
         for replica in &report.replicas {
@@ -152,8 +174,25 @@ impl Watched {
 
     fn record(&mut self, owner: &PairName, report: &ReplicaReport, now: Duration) {
         let last_request = now.saturating_sub(report.silent.to_std());
-        let new = Replica { progress: report.progress, potential: report.progress + report.stalled, last_request };
+        let new = Replica {
+            progress: report.progress,
+            potential: report.progress + report.stalled,
+            last_request,
+            steady_at: report.progress + self.timeout,
+            is_clock_ahead: report.lead > CLOCK_TOLERANCE,
+            first_pending: report.pending_since,
+        };
         let known = self.replicas.entry(report.name.clone()).or_insert(new);
+        let step = new.progress - known.progress;
+        if step > self.timeout {
+            let is_first = known.progress == TimestampMs::MIN;
+            let steady_at = if is_first { new.steady_at } else { new.progress + step.min(STEADY_AFTER_MAX) };
+            known.steady_at = known.steady_at.max(steady_at);
+        }
+        if step >= DurationMs::ZERO {
+            known.is_clock_ahead = new.is_clock_ahead;
+        }
+        known.first_pending = known.first_pending.into_iter().chain(new.first_pending).min();
         known.progress = known.progress.max(new.progress);
         known.potential = known.potential.max(new.potential);
         known.last_request = known.last_request.max(last_request);
@@ -164,13 +203,35 @@ impl Watched {
         }
     }
 
+    /// `pending` is the oldest sample that the owner has to send again.
+    fn record_gap(&mut self, pair: &Pair, pending: Option<TimestampMs>, now: Duration) {
+        let Some(owner) = self.replicas.get_mut(&pair.owner).filter(|_| pair.has_standby_in_sync()) else {
+            self.gap = None;
+            return;
+        };
+        let is_after_gap = |at: &TimestampMs| *at - owner.progress > self.timeout;
+        self.gap = self.gap.filter(|gap| is_after_gap(&gap.until));
+        if let Some(until) = pending.filter(is_after_gap) {
+            let gap = self.gap.get_or_insert(Gap { noticed: now, until });
+            gap.until = gap.until.min(until);
+            // Otherwise the standby would be in sync again before the owner has retried.
+            owner.steady_at = owner.steady_at.max(until + self.timeout);
+        }
+    }
+
     fn next_step(&self, pair: &Pair, map: &ClusterMap, now: Duration) -> Option<PairStep> {
         let Some(pause) = &self.pause else {
             if now.saturating_sub(self.last_request) >= IDLE {
                 return Some(PairStep::Forget);
             }
             let is_settled = now.saturating_sub(self.settled) >= self.timeout.to_std();
-            return self.successor(pair, self.timeout, now).filter(|_| is_settled).map(|_| PairStep::Pause);
+            if is_settled && self.successor(pair, self.timeout, now).is_some() {
+                return Some(PairStep::Pause);
+            }
+            if pair.has_standby_in_sync() {
+                return self.is_out_of_sync(pair, is_settled, now).then_some(PairStep::OutOfSync);
+            }
+            return self.standby_in_sync(pair).map(|standby| PairStep::InSync { standby: standby.clone() });
         };
         let mut distributors = map.nodes().filter(|(_, node)| {
             node.state == NodeState::Up
@@ -188,12 +249,58 @@ impl Watched {
 
     /// The replica that is furthest, if it sends and the owner is at least `lag` behind it.
     fn successor(&self, pair: &Pair, lag: DurationMs, now: Duration) -> Option<&PairName> {
-        let owner = self.replicas.get(&pair.owner).map_or(TimestampMs::MIN, |owner| owner.progress);
+        let owner = self.owner_progress(pair);
         let candidates = self.replicas.iter().filter(|(name, replica)| {
             let sends = now.saturating_sub(replica.last_request) <= SILENCE_MAX;
-            **name != pair.owner && sends && replica.potential - owner >= lag
+            let may_repeat = self.gap.is_some_and(|gap| {
+                owner == TimestampMs::MIN && !(pair.is_in_sync(name) && self.proves_gap(replica, gap) == Some(true))
+            });
+            **name != pair.owner && sends && replica.potential - owner >= lag && !may_repeat
         });
         candidates.max_by_key(|(_, replica)| replica.progress).map(|(name, _)| name)
+    }
+
+    /// `MIN` if it is unknown.
+    fn owner_progress(&self, pair: &Pair) -> TimestampMs {
+        self.replicas.get(&pair.owner).map_or(TimestampMs::MIN, |owner| owner.progress)
+    }
+
+    /// How far a standby that is in sync may be behind the owner.
+    fn lag_max(&self) -> DurationMs {
+        DurationMs(self.timeout.0.saturating_mul(2))
+    }
+
+    /// Without the owner's progress, only the standby shows whether there is a gap: its backlog begins earlier than its
+    /// lag explains. `None` until it has sent.
+    fn proves_gap(&self, standby: &Replica, gap: Gap) -> Option<bool> {
+        standby.first_pending.map(|oldest| gap.until - oldest > self.lag_max())
+    }
+
+    /// Whether the owner is not to wait for the standby that the map names.
+    fn is_out_of_sync(&self, pair: &Pair, is_settled: bool, now: Duration) -> bool {
+        let standby = self.replicas.iter().find(|(name, _)| pair.is_in_sync(name)).map(|(_, standby)| standby);
+        let is_unknown = self.owner_progress(pair) == TimestampMs::MIN;
+        match self.gap {
+            Some(gap) => {
+                now.saturating_sub(gap.noticed) >= self.timeout.to_std() + GAP_WAIT.to_std()
+                    || (is_unknown && standby.is_some_and(|standby| self.proves_gap(standby, gap) == Some(false)))
+            }
+            None => is_settled && !is_unknown && !standby.is_some_and(|one| self.keeps_up(pair, one, self.lag_max())),
+        }
+    }
+
+    /// A standby that keeps up with a steady owner.
+    fn standby_in_sync(&self, pair: &Pair) -> Option<&PairName> {
+        self.replicas.get(&pair.owner).filter(|owner| owner.progress >= owner.steady_at)?;
+        let mut standbys = self.replicas.iter().filter(|(name, _)| **name != pair.owner);
+        standbys.find(|(_, standby)| self.keeps_up(pair, standby, self.timeout)).map(|(name, _)| name)
+    }
+
+    /// A backlog does not show that a clock is ahead, so a failover within it could cause a false counter reset.
+    fn keeps_up(&self, pair: &Pair, standby: &Replica, lag: DurationMs) -> bool {
+        self.replicas.get(&pair.owner).is_some_and(|owner| {
+            owner.progress - standby.progress <= lag && !owner.is_clock_ahead && !standby.is_clock_ahead
+        })
     }
 
     fn replacement(&self, pair: &Pair, pause: &Pause, successor: &PairName) -> PairStep {
@@ -201,7 +308,8 @@ impl Watched {
         let progress = |name| self.replicas.get(name).map(|replica| replica.progress);
         // A clock that is ahead gives later timestamps to older values. They would look like a counter reset.
         let lead = Some(DurationMs(new.lead.0.saturating_sub(old.lead.0))).filter(|lead| *lead > CLOCK_TOLERANCE);
-        let after_old = old.newest.max(progress(&pair.owner)).map(|newest| newest + CLOCK_TOLERANCE);
+        let old_newest = old.newest.max(progress(&pair.owner)).filter(|newest| *newest > TimestampMs::MIN);
+        let after_old = old_newest.map(|newest| newest + CLOCK_TOLERANCE);
         // The old owner keeps the time for which its successor has no samples: it may return with a backlog.
         let before_new = new.pending_since.map(|oldest| oldest - lead.unwrap_or_default());
         let until = after_old.max(before_new).or(progress(successor)).map_or(pair.since, |at| at.max(pair.since));

@@ -9,6 +9,10 @@
 //! The leader pauses the pair, so that no distributor takes more samples of the owner. When all of them have reported the
 //! pause, the owner's newest sample is known, and the standby owns what follows.
 //!
+//! An owner that restarts during an outage has lost its backlog, and continues after a gap. Its new samples would pass the
+//! standby's backlog. So they wait, and count as no progress, while the map names a standby that is *in sync*. The wait
+//! ends with a failover, or when the leader declares the standby out of sync.
+//!
 //! This crate reads no clock, and does no I/O.
 
 mod election;

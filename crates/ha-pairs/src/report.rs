@@ -10,7 +10,7 @@ pub const REPLICAS_MAX: usize = 8;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PairReport {
     pub key: PairKey,
-    /// As in [`crate::Settings`].
+    /// As in [`crate::Settings`]. Zero in a report without replicas, which does not keep the pair from being idle.
     pub timeout: DurationMs,
     /// The pause that the distributor obeys. Then `replicas` cover all samples that it has taken.
     pub paused: Option<MapVersion>,
@@ -22,6 +22,7 @@ pub struct PairReport {
 pub struct ReplicaReport {
     pub name: PairName,
     /// The newest timestamp, but not after the arrival of its request. So a clock that is ahead gains nothing.
+    /// Samples of the owner that wait after a gap do not count. `MIN` if there are no others.
     pub progress: TimestampMs,
     /// The newest timestamp, by the replica's own clock.
     pub newest: TimestampMs,

@@ -50,6 +50,8 @@ pub enum Wait {
     Failover { cluster: PairName },
     #[error("the HA pair {:?} has no recent samples of its owner {:?}: waiting for these or a failover", cluster.as_str(), owner.as_str())]
     OwnerBehind { cluster: PairName, owner: PairName },
+    #[error("the HA pair {:?} may lack samples of its owner {:?} before these: waiting for a standby that has them", cluster.as_str(), owner.as_str())]
+    Gap { cluster: PairName, owner: PairName },
     #[error("no memory is left to hold the samples of a standby until the owner of its HA pair has sent its own")]
     Full,
 }
@@ -166,26 +168,26 @@ impl<R: Clone> Tracker<R> {
         Ok(Plan { senders, rules, pass: Pass::First { accepted, counts, has_others, drops } })
     }
 
-    /// Returns the progress of the sender's samples.
-    fn observe(&mut self, key: &PairKey, sender: &Sender, survey: &Survey<'_>) -> TimestampMs {
+    /// Returns the progress of the sender's samples. `None` if they have to wait after a gap.
+    fn observe(&mut self, key: &PairKey, sender: &Sender, survey: &Survey<'_>) -> Option<TimestampMs> {
         let (pair, timeout) = (self.pairs.get(key), survey.settings.timeout);
         if pair.is_none() && !self.seen.contains_key(key) {
             let new_pairs = self.new_pairs.entry(key.tenant.clone()).or_default();
             if *new_pairs >= NEW_PAIRS_MAX || sender.oldest_sample().is_none() || !self.pairs.has_room(&key.tenant) {
-                return TimestampMs::MIN;
+                return Some(TimestampMs::MIN);
             }
             *new_pairs += 1;
         }
         let seen = self.seen.entry(key.clone()).or_insert_with(|| SeenPair::new(timeout, survey.now));
         seen.timeout = timeout;
-        seen.observe(sender, pair.map(|pair| &pair.owner), survey.now)
+        seen.observe(sender, pair, survey.now)
     }
 
     fn judge(
         &self,
         key: &PairKey,
         sender: &Sender,
-        progress: TimestampMs,
+        progress: Option<TimestampMs>,
         survey: &Survey<'_>,
     ) -> Result<Verdict, Wait> {
         let (seen, cluster) = (self.seen.get(key), || key.cluster.clone());
@@ -210,6 +212,7 @@ impl<R: Clone> Tracker<R> {
         if pair.paused.is_some() {
             return Err(Wait::Failover { cluster: cluster() });
         }
+        let progress = progress.ok_or_else(|| Wait::Gap { cluster: cluster(), owner: pair.owner.clone() })?;
         let owner_progress = seen.progress_of(&pair.owner);
         if is_owner {
             let (after, newest) = (owner_progress.max(pair.since - DurationMs(1)), sender.markers.newest);
@@ -240,6 +243,9 @@ impl<R: Clone> Tracker<R> {
     }
 
     /// What the leader has to know: pairs with new requests, with held requests, and those that are paused.
+    ///
+    /// Pairs with a standby in sync get an empty report now and then. Without its reply, requests of the owner that went
+    /// to other distributors would look like a gap.
     pub fn reports(&mut self, now: TimestampMs) -> Vec<PairReport> {
         self.forget_pairs(now);
         let mut held: HashMap<&PairKey, HashMap<&PairName, TimestampMs>> = HashMap::new();
@@ -255,23 +261,27 @@ impl<R: Clone> Tracker<R> {
             let paused = pair.and_then(|pair| pair.paused);
             if std::mem::take(&mut seen.is_unreported) || held.is_some() || paused.is_some() || pair.is_none() {
                 let owner_progress = pair.map_or(TimestampMs::MIN, |pair| seen.progress_of(&pair.owner));
-                let oldest_held = |name| held.and_then(|held| held.get(name)).copied();
-                let replicas = seen.replicas.iter().map(|one| one.report(owner_progress, oldest_held(&one.name), now));
+                let oldest = |name: &PairName| {
+                    let after_gap = pair.filter(|pair| pair.owner == *name).and_then(|pair| seen.gap_until(pair));
+                    after_gap.or(held.and_then(|held| held.get(name)).copied())
+                };
+                let replicas = seen.replicas.iter().map(|one| one.report(owner_progress, oldest(&one.name), now));
                 reports.push(PairReport {
                     key: key.clone(),
                     timeout: seen.timeout,
                     paused,
                     replicas: replicas.collect(),
                 });
+                seen.last_report = now;
+            } else if pair.is_some_and(Pair::has_standby_in_sync)
+                && !(0..seen.timeout.0 / 4).contains(&(now - seen.last_report).0)
+            {
+                reports.push(empty_report(key, paused));
+                seen.last_report = now;
             }
         }
         let unseen = self.pairs.iter().filter(|(key, pair)| pair.paused.is_some() && !self.seen.contains_key(key));
-        reports.extend(unseen.map(|(key, &Pair { paused, .. })| PairReport {
-            key: key.clone(),
-            timeout: DurationMs::ZERO,
-            paused,
-            replicas: Vec::new(),
-        }));
+        reports.extend(unseen.map(|(key, pair)| empty_report(key, pair.paused)));
         reports
     }
 
@@ -289,9 +299,8 @@ impl<R: Clone> Tracker<R> {
 
     pub fn on_reply(&mut self, reply: Vec<OwnerProgress>) {
         for OwnerProgress { key, owner, progress } in reply {
-            if let Some(seen) = self.seen.get_mut(&key) {
-                let progress = progress.max(seen.progress_of(&owner));
-                seen.owner_progress = Some((owner, progress));
+            if let Some((pair, seen)) = self.pairs.get(&key).zip(self.seen.get_mut(&key)) {
+                seen.on_reply(pair, owner, progress);
             }
         }
     }
@@ -322,6 +331,10 @@ impl<R: Clone> Tracker<R> {
             held.parts.retain(|part| due.plan.rules[part.place] == Rule::Drop);
         }
     }
+}
+
+fn empty_report(key: &PairKey, paused: Option<MapVersion>) -> PairReport {
+    PairReport { key: key.clone(), timeout: DurationMs::ZERO, paused, replicas: Vec::new() }
 }
 
 /// Keeps these ranges. Without any, the sender's series reach the writer only if it has samples to reject.

@@ -178,3 +178,38 @@ fn tenants_have_their_own_pairs_whose_owners_survive_a_restart() -> Result<()> {
     ensure!(found == [["0", "1000", "2000", "2500", "3500", "5000", "6000"]], "{found:?}");
     Ok(())
 }
+
+#[test]
+fn the_backlog_of_the_standby_is_stored_when_the_owner_and_narthex_have_restarted() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let file = "enabled: true\ntrust_header: true\ntenants: {x: {}}\n\
+        defaults: {ha_pairs: {enabled: true, cluster_label: site, replica_label: server, failover_timeout: 2s}}\n";
+    let setup = Setup::narthex(&folder.path().join("narthex"))?.with_flag(&tenants_flag(folder.path(), file)?);
+    let server = &mut setup.start()?;
+    let start_ms = now_ms() - 60_000;
+    let send_at =
+        |server: &mut Server, replica, at_ms: i64| send(server, "x", replica, (at_ms, at_ms as f64), start_ms);
+    let until_accepted = |server: &mut Server, replica, at_ms| {
+        wait::until_ok("the sample is accepted", PATIENCE, || send_at(server, replica, at_ms)?.success("write"))
+    };
+    let last_ms = wait::until("the standby is in sync", PATIENCE, || {
+        let at_ms = now_ms() - 50_000;
+        until_accepted(server, "a", at_ms)?;
+        until_accepted(server, "b", at_ms)?;
+        Ok((get(server, "x", "/api/v1/status/pairs")?["pairs"][0]["standbyInSync"] == true).then_some(at_ms))
+    })?;
+
+    server.replace()?;
+    let after_gap = send_at(server, "a", last_ms + 8000)?;
+    ensure!(after_gap.status == 503 && after_gap.excerpt().contains("may lack samples"), "{}", after_gap.excerpt());
+    let backlog = [2000, 4000, 6000, 8000].map(|offset_ms| last_ms + offset_ms);
+    for at_ms in backlog {
+        until_accepted(server, "b", at_ms)?;
+    }
+    ensure!(send_at(server, "a", last_ms + 8000)?.status == 202);
+    let data = get(server, "x", "/api/v1/query?query=m%5B5m%5D")?;
+    let values = data["result"][0]["values"].as_array().into_iter().flatten();
+    let stored: Vec<i64> = values.filter_map(|value| value[1].as_str()?.parse().ok()).collect();
+    ensure!(stored.ends_with(&backlog) && stored.contains(&last_ms) && data["result"][1].is_null(), "{data}");
+    Ok(())
+}

@@ -18,6 +18,8 @@ impl Pairs {
             e.i64(pair.added.0);
             e.bool(pair.paused.is_some());
             pair.paused.iter().for_each(|version| e.u64(version.0));
+            e.bool(pair.in_sync.is_some());
+            pair.in_sync.iter().for_each(|name_hash| e.u64(*name_hash));
             e.count(pair.past.len());
             for past in &pair.past {
                 e.u64(past.name_hash);
@@ -36,10 +38,12 @@ impl Pairs {
             }
             let (owner, since, added) = (get_name(d)?, get_time(d)?, get_time(d)?);
             let paused = if d.bool("paused")? { Some(MapVersion(d.u64()?)) } else { None };
+            let in_sync = if d.bool("in sync")? { Some(d.u64()?) } else { None };
             let past = (0..d.count(24)?).map(|_| {
                 Ok(PastOwner { name_hash: d.u64()?, range: TimeRange { mint: get_time(d)?, maxt: get_time(d)? } })
             });
-            pairs.insert(key, Pair { owner, since, added, paused, past: past.collect::<Result<_, DecodeError>>()? });
+            let past = past.collect::<Result<_, DecodeError>>()?;
+            pairs.insert(key, Pair { owner, since, added, paused, past, in_sync });
         }
         Ok(pairs)
     }
@@ -68,6 +72,11 @@ pub(crate) fn put_changes(e: &mut Encoder, changes: &[PairChange]) {
                 e.i64(since.0);
             }
             PairStep::Forget => e.u8(4),
+            PairStep::InSync { standby } => {
+                e.u8(5);
+                e.text(standby.as_str());
+            }
+            PairStep::OutOfSync => e.u8(6),
         }
     }
 }
@@ -92,6 +101,8 @@ fn get_step(d: &mut Decoder<'_>) -> Result<PairStep, DecodeError> {
             since: get_time(d)?,
         },
         4 => PairStep::Forget,
+        5 => PairStep::InSync { standby: get_name(d)? },
+        6 => PairStep::OutOfSync,
         found => return Err(DecodeError::Value { field: "change of a pair", found: u64::from(found) }),
     })
 }

@@ -64,6 +64,21 @@ fn a_failover_takes_effect_only_within_its_own_pause() {
 }
 
 #[test]
+fn a_standby_is_in_sync_until_that_is_revoked_or_the_owner_changes() {
+    let mut state = with_a_pair();
+    let in_sync = |standby| change(PairStep::InSync { standby: name(standby) });
+    let pair = |state: &State| state.map().pairs().get(&key("t", "c")).unwrap().clone();
+    assert!(!apply(&mut state, &in_sync("a")) && !apply(&mut state, &change(PairStep::OutOfSync)));
+    assert!(apply(&mut state, &in_sync("c")) && apply(&mut state, &change(PairStep::OutOfSync)));
+    assert!(apply(&mut state, &in_sync("b")));
+    assert_eq!(["a", "b", "c"].map(|replica| pair(&state).is_in_sync(&name(replica))), [false, true, false]);
+    apply(&mut state, &change(PairStep::Pause));
+    let paused = state.map().version();
+    assert!(apply(&mut state, &change(replace(paused, 10, "b", 10))));
+    assert!(!pair(&state).has_standby_in_sync());
+}
+
+#[test]
 fn a_pair_remembers_eight_earlier_owners() {
     let mut state = with_a_pair();
     for (at, owner) in (1..=10).zip(["b", "a"].into_iter().cycle()) {
@@ -95,4 +110,6 @@ fn changes_of_pairs_keep_their_bytes() {
     let replaced = bytes(&[&[3], &number(3), &number(4), b"\x01\0b", &number(5)]);
     assert_eq!(change(replace(MapVersion(3), 4, "b", 5)).encode(), replaced);
     assert_eq!(change(PairStep::Forget).encode(), bytes(&[&[4]]));
+    assert_eq!(change(PairStep::InSync { standby: name("b") }).encode(), bytes(&[b"\x05\x01\0b"]));
+    assert_eq!(change(PairStep::OutOfSync).encode(), bytes(&[&[6]]));
 }

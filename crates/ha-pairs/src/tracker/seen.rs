@@ -1,13 +1,16 @@
 //! What a distributor has seen of the replicas of one pair.
 
-use cluster::PairName;
+use cluster::{Pair, PairName};
 use model::{DurationMs, TimestampMs};
 
+use crate::election::GAP_WAIT;
 use crate::report::{REPLICAS_MAX, ReplicaReport};
 use crate::survey::Sender;
 
 /// A sender that had to wait, and has not tried again for this long, has gone elsewhere or is down.
 const RETRY_WITHIN: DurationMs = DurationMs::mins(1);
+/// Each new leader begins the owner's wait after a gap again. It lasts at most as long as this many.
+const GAP_WAITS_MAX: i64 = 4;
 
 pub(super) struct SeenPair {
     pub(super) timeout: DurationMs,
@@ -15,9 +18,22 @@ pub(super) struct SeenPair {
     pub(super) last_request: TimestampMs,
     /// Whether a request has come since the last report.
     pub(super) is_unreported: bool,
+    pub(super) last_report: TimestampMs,
     /// The leader's last reply.
-    pub(super) owner_progress: Option<(PairName, TimestampMs)>,
+    owner_progress: Option<(PairName, TimestampMs)>,
+    /// Only a reply of the leader removes it. So without a leader the owner waits once.
+    gap: Option<Gap>,
     pub(super) replicas: Vec<SeenReplica>,
+}
+
+/// The owner has offered samples that are more than a timeout after its progress.
+#[derive(Clone, Copy)]
+struct Gap {
+    noticed: TimestampMs,
+    /// The leader ends the wait. Without its replies, the wait expires.
+    last_reply: TimestampMs,
+    /// The oldest of these samples.
+    until: TimestampMs,
 }
 
 pub(super) struct SeenReplica {
@@ -60,17 +76,18 @@ impl SeenPair {
             first_request,
             last_request,
             is_unreported: true,
+            last_report: now,
             owner_progress: None,
+            gap: None,
             replicas: Vec::new(),
         }
     }
 
-    /// Records the samples of a request, and returns their progress.
-    pub(super) fn observe(&mut self, sender: &Sender, owner: Option<&PairName>, now: TimestampMs) -> TimestampMs {
+    /// Records the samples of a request, and returns their progress. `None` if they have to wait after a gap.
+    pub(super) fn observe(&mut self, sender: &Sender, pair: Option<&Pair>, now: TimestampMs) -> Option<TimestampMs> {
         (self.last_request, self.is_unreported) = (now, true);
-        if sender.oldest_sample().is_none() {
-            return TimestampMs::MIN;
-        }
+        let Some(oldest) = sender.oldest_sample() else { return Some(TimestampMs::MIN) };
+        let owner = pair.map(|pair| &pair.owner);
         let place = self.replicas.iter().position(|replica| replica.name == sender.replica).unwrap_or_else(|| {
             if self.replicas.len() == REPLICAS_MAX {
                 self.replicas.sort_by_key(|replica| (Some(&replica.name) == owner, replica.last_request));
@@ -79,7 +96,41 @@ impl SeenPair {
             self.replicas.push(SeenReplica::new(sender.replica.clone()));
             self.replicas.len() - 1
         });
-        self.replicas[place].observe(sender, DurationMs(self.timeout.0 / 2), now)
+        if pair.is_some_and(|pair| pair.owner == sender.replica && self.owner_waits(pair, oldest.min(now), now)) {
+            self.replicas[place].last_request = now;
+            return None;
+        }
+        Some(self.replicas[place].observe(sender, DurationMs(self.timeout.0 / 2), now))
+    }
+
+    /// Decides whether a request of the owner waits after a gap, and records that gap.
+    fn owner_waits(&mut self, pair: &Pair, oldest: TimestampMs, now: TimestampMs) -> bool {
+        if !self.is_after_gap(pair, oldest) {
+            return false;
+        }
+        let gap = self.gap.get_or_insert(Gap { noticed: now, last_reply: now, until: oldest });
+        gap.until = gap.until.min(oldest);
+        let wait_ms = self.timeout.0 + GAP_WAIT.0;
+        // The clock may have been set back.
+        let is_within = |since: TimestampMs, waits: i64| (now - since).0.abs() < waits * wait_ms;
+        pair.paused.is_some() || (is_within(gap.last_reply, 1) && is_within(gap.noticed, GAP_WAITS_MAX))
+    }
+
+    /// Whether the standby may have samples between the owner's progress and `at`. Unknown progress counts as a gap.
+    fn is_after_gap(&self, pair: &Pair, at: TimestampMs) -> bool {
+        pair.has_standby_in_sync() && at - self.progress_of(&pair.owner) > self.timeout
+    }
+
+    /// The oldest sample of the owner that waits after a gap.
+    pub(super) fn gap_until(&self, pair: &Pair) -> Option<TimestampMs> {
+        self.gap.map(|gap| gap.until).filter(|until| self.is_after_gap(pair, *until))
+    }
+
+    pub(super) fn on_reply(&mut self, pair: &Pair, owner: PairName, progress: TimestampMs) {
+        let progress = progress.max(self.progress_of(&owner));
+        self.owner_progress = Some((owner, progress));
+        let open = self.gap.filter(|gap| self.is_after_gap(pair, gap.until));
+        self.gap = open.map(|gap| Gap { last_reply: self.last_report, ..gap });
     }
 
     pub(super) fn replica(&mut self, name: &PairName) -> Option<&mut SeenReplica> {
@@ -152,7 +203,7 @@ impl SeenReplica {
         self.waiting.filter(|waiting| owner < waiting.progress && now - waiting.last_attempt < RETRY_WITHIN)
     }
 
-    /// `owner` is the owner's progress, and `held` the oldest held sample of this replica.
+    /// `owner` is the owner's progress, and `held` the oldest sample of this replica that is held or waits after a gap.
     pub(super) fn report(&self, owner: TimestampMs, held: Option<TimestampMs>, now: TimestampMs) -> ReplicaReport {
         let (waiting, [current, before]) = (self.waiting(owner, now), &self.periods);
         let (newest, lead) = if self.is_ahead() {

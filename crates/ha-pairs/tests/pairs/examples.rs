@@ -90,6 +90,48 @@ impl World {
         self.send(items)
     }
 
+    /// At second 200, with both replicas up to then, and `b` in sync.
+    fn in_sync() -> World {
+        let mut world = World::new(10);
+        world.send_steadily(&["a", "b"], 200);
+        assert!(pair(&world.state).is_some_and(|pair| pair.is_in_sync(&name("b"))));
+        world
+    }
+
+    /// The replicas send every ten seconds, without waiting.
+    fn send_steadily(&mut self, replicas: &[&str], until: i64) {
+        for second in (self.now + 10..=until).step_by(10) {
+            for replica in replicas {
+                assert_eq!(self.send_at(second, &[of(replica, second)]).err(), None);
+            }
+        }
+        self.stored.clear();
+    }
+
+    /// Distributor and leader start again at this second.
+    fn restart(&mut self, second: i64) {
+        (self.election, self.tracker, self.now) = (Election::default(), Tracker::new(10 * REQUEST_BYTES), second);
+        self.tracker.follow(self.state.map());
+    }
+
+    /// Each replica sends its samples one by one from a second on, and retries after five seconds. Returns the seconds at
+    /// which they are done.
+    fn drain<const N: usize>(&mut self, mut queues: [(&str, i64, &[i64]); N]) -> [i64; N] {
+        while queues.iter().any(|(.., samples)| !samples.is_empty()) {
+            assert!(self.now < 2000, "{queues:?}");
+            self.until(self.now + 1);
+            for (replica, next_send, samples) in &mut queues {
+                while let Some(at) = samples.first().filter(|_| *next_send <= self.now) {
+                    match self.send(&[of(replica, *at)]) {
+                        Ok(_) => *samples = &samples[1..],
+                        Err(_) => *next_send = self.now + 5,
+                    }
+                }
+            }
+        }
+        queues.map(|(_, next_send, _)| next_send)
+    }
+
     /// Sends a sample of `b` at 135, until it is stored.
     fn fail_over(&mut self) {
         let behind = Wait::OwnerBehind { cluster: name("c"), owner: name("a") };
@@ -216,6 +258,116 @@ fn after_a_restart_the_standby_waits_until_it_takes_over_from_its_first_sample()
     world.tracker.follow(world.state.map());
     let stored_at = (105..200).find(|second| world.send_at(*second, &[of("b", 102)]).is_ok());
     assert_eq!((stored_at, world.stored), (Some(132), vec!["b@102".to_owned()]));
+}
+
+/// What a replica has scraped during an outage from 200 to 300.
+const BACKLOG: &[i64] = &[210, 230, 250, 270, 290];
+
+#[test]
+fn the_backlog_of_the_standby_is_stored_if_the_owner_restarted_during_an_outage() {
+    let losses: [fn(&mut World); 3] =
+        [|_| {}, |world| world.restart(299), |world| (world.election, world.now) = (Election::default(), 299)];
+    for lose_progress in losses {
+        let mut world = World::in_sync();
+        lose_progress(&mut world);
+        assert_eq!(world.send_at(300, &[of("a", 300)]), Err(Wait::Gap { cluster: name("c"), owner: name("a") }));
+        world.drain([("a", 301, &[300]), ("b", 305, BACKLOG)]);
+        assert_eq!(world.stored, ["b@210", "b@230", "b@250", "b@270", "b@290"]);
+    }
+}
+
+#[test]
+fn an_owner_with_a_backlog_stays_and_waits_only_after_a_restart_until_the_standby_has_sent() {
+    let mut world = World::in_sync();
+    assert_eq!(world.drain([("a", 300, BACKLOG), ("b", 303, BACKLOG)]), [300, 303]);
+    let mut restarted = World::in_sync();
+    restarted.restart(299);
+    assert_eq!(restarted.drain([("a", 300, BACKLOG), ("b", 303, BACKLOG)]), [305, 308]);
+    for world in [world, restarted] {
+        assert_eq!(world.stored, ["a@210", "a@230", "a@250", "a@270", "a@290"]);
+    }
+}
+
+#[test]
+fn the_owner_goes_on_after_a_gap_if_the_standby_does_not_return() {
+    let mut world = World::in_sync();
+    assert_eq!(world.drain([("a", 300, &[300])]), [345]);
+    assert_eq!(world.stored, ["a@300"]);
+}
+
+#[test]
+fn without_a_leader_the_owner_waits_once() {
+    let mut world = World::in_sync();
+    let stored_at = (300..400).find(|second| {
+        world.now = *second;
+        world.send(&[of("a", 300)]).is_ok()
+    });
+    world.now = 400;
+    assert_eq!((stored_at, world.send(&[of("a", 400)])), (Some(340), Ok(204)));
+}
+
+#[test]
+fn new_leaders_prolong_the_wait_of_the_owner_up_to_a_limit() {
+    let mut world = World::in_sync();
+    let stored_at = (300..600).step_by(5).find(|second| {
+        world.election = Election::default();
+        world.send_at(*second, &[of("a", 300)]).is_ok()
+    });
+    assert_eq!(stored_at, Some(460));
+}
+
+#[test]
+fn a_single_replica_never_waits() {
+    let mut world = World::new(10);
+    world.send_steadily(&["a"], 200);
+    assert_eq!(world.send_at(300, &[of("a", 300)]), Ok(204));
+    world.restart(400);
+    assert_eq!(world.send(&[of("a", 400)]), Ok(204));
+}
+
+#[test]
+fn scrapes_that_are_further_apart_than_the_timeout_do_not_wait() {
+    let mut world = World::new(10);
+    // Three targets, whose scrapes span more than a timeout.
+    for second in (400..3000).step_by(300).flat_map(|second| [second, second + 20, second + 40]) {
+        assert_eq!(world.send_at(second, &[of("a", second)]), Ok(204));
+        assert_eq!(world.send_at(second + 5, &[of("b", second + 5)]), Ok(202));
+    }
+}
+
+#[test]
+fn a_standby_that_lagged_before_a_restart_is_not_stored_beside_the_owner() {
+    // In the first case it is still in sync.
+    for until in [250, 290] {
+        let mut world = World::in_sync();
+        world.send_steadily(&["a"], until);
+        world.until(until + 1);
+        world.restart(299);
+        world.drain([("a", 300, &[until + 5, 300]), ("b", 300, BACKLOG)]);
+        assert_eq!(world.stored, [format!("a@{}", until + 5), "a@300".to_owned()]);
+    }
+}
+
+#[test]
+fn the_owner_does_not_wait_at_a_distributor_that_it_seldom_reaches() {
+    let mut world = World::in_sync();
+    let mut seldom = Tracker::new(REQUEST_BYTES);
+    seldom.follow(world.state.map());
+    assert!(admit(&mut seldom, &Request(vec![of("a", 200)]), 200_000).is_err());
+    for second in (210..=300).step_by(10) {
+        world.send_steadily(&["a", "b"], second);
+        let (reports, elapsed) =
+            (seldom.reports(TimestampMs(second * 1000)), Duration::from_secs(second.unsigned_abs()));
+        seldom.on_reply(world.election.on_reports(world.state.map(), &node(1), reports, elapsed));
+    }
+    assert!(admit(&mut seldom, &Request(vec![of("a", 305)]), 305_000).is_ok());
+}
+
+#[test]
+fn a_pair_with_a_standby_in_sync_is_forgotten_too() {
+    let mut world = World::in_sync();
+    world.until(3802);
+    assert!(pair(&world.state).is_none());
 }
 
 #[test]

@@ -32,10 +32,21 @@ enum Fault {
     /// The owner is killed, and returns. Later its successor is killed.
     EachKilled,
     BothDown,
+    /// Neither replica reaches a distributor, and both keep their backlog.
+    Outage(Narthex),
+    /// The owner restarts during an outage, and loses its backlog.
+    OwnerRestartsInOutage(Narthex),
     /// In these, the owner is killed too.
     StandbyLags,
     StandbyClockAhead,
     OwnerClockAhead,
+}
+
+/// What happens to distributors and the leader during an outage.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Narthex {
+    Runs,
+    Restarts,
 }
 
 #[derive(Default)]
@@ -71,6 +82,8 @@ struct World {
     messages: Vec<(i64, Message)>,
     /// By series and timestamp: the value, and the replica.
     stored: BTreeMap<(String, i64), (f64, &'static str)>,
+    /// Both replicas may be stored at these times: the standby had not sent them when the owner's progress was lost.
+    overlap: Range<i64>,
 }
 
 impl World {
@@ -145,7 +158,8 @@ impl World {
             };
             assert_eq!(labels.len(), 2, "{labels}");
             let before = self.stored.insert((series.to_owned(), at), (value, replica));
-            assert!(before.is_none_or(|(_, other)| other == replica), "both replicas are stored at {at}");
+            let is_alone = before.is_none_or(|(_, other)| other == replica);
+            assert!(is_alone || self.overlap.contains(&at), "both replicas are stored at {at}");
         }
     }
 
@@ -192,6 +206,13 @@ fn replicas(fault: Fault, random: &mut Random) -> [Replica; 2] {
         Fault::OwnerCutOff => (a.down, a.cut_off) = (0..0, at..at + steps(10_000, 90_000)),
         Fault::EachKilled => (a.down, b.down) = (at..at + 120_000, at + steps(180_000, 240_000)..i64::MAX),
         Fault::BothDown => [a.down, b.down] = [(); 2].map(|()| at + steps(0, 10_000)..at + steps(100_000, 160_000)),
+        Fault::Outage(_) | Fault::OwnerRestartsInOutage(_) => {
+            // By then the standby is in sync, also with a new leader or two.
+            let (from, until) = (at + 90_000, at + steps(200_000, 300_000));
+            [a.cut_off, b.cut_off] = [(); 2].map(|()| from..until + steps(0, 5000));
+            let restart = steps(from + 80_000, until - 10_000);
+            a.down = if matches!(fault, Fault::Outage(_)) { 0..0 } else { restart..restart + steps(STEP, 10_000) };
+        }
         Fault::StandbyLags => b.lag = steps(10_000, 90_000),
         Fault::StandbyClockAhead => b.lead = LEAD,
         Fault::OwnerClockAhead => a.lead = LEAD,
@@ -202,11 +223,23 @@ fn replicas(fault: Fault, random: &mut Random) -> [Replica; 2] {
 fn simulate(fault: Fault, seed: u64) {
     let (mut random, state) = (Random::new(seed), cluster_of(DISTRIBUTORS));
     let held_bytes_max = random.pick(&[4, 1000]) * REQUEST_BYTES;
-    let mut trackers: Vec<_> = (0..DISTRIBUTORS).map(|_| Tracker::new(held_bytes_max)).collect();
-    trackers.iter_mut().for_each(|tracker| drop(tracker.follow(state.map())));
+    let start_trackers = |state: &State| {
+        let mut trackers: Vec<_> = (0..DISTRIBUTORS).map(|_| Tracker::new(held_bytes_max)).collect();
+        trackers.iter_mut().for_each(|tracker| drop(tracker.follow(state.map())));
+        trackers
+    };
+    let trackers = start_trackers(&state);
+    let restarts = matches!(fault, Fault::Outage(Narthex::Restarts) | Fault::OwnerRestartsInOutage(Narthex::Restarts));
     let (replicas, (election, messages, stored)) = (replicas(fault, &mut random), Default::default());
-    let mut world = World { random, now: 0, state, election, trackers, replicas, messages, stored };
+    let outage = replicas[0].cut_off.start;
+    let overlap =
+        if fault == Fault::OwnerRestartsInOutage(Narthex::Restarts) { outage - 3 * INTERVAL..outage } else { 0..0 };
+    let mut world = World { random, now: 0, state, election, trackers, replicas, messages, stored, overlap };
     while world.now < END {
+        if restarts && world.replicas.iter().all(|replica| replica.cut_off.contains(&(world.now + STEP))) {
+            (world.trackers, world.election, world.messages) =
+                (start_trackers(&world.state), Election::default(), Vec::new());
+        }
         world.step();
         assert!(world.trackers.iter().all(|tracker| tracker.held_bytes() <= held_bytes_max));
     }
@@ -224,7 +257,7 @@ fn simulate(fault: Fault, seed: u64) {
         let samples: Vec<_> = world.stored.iter().filter(|((of, _), _)| of == series).collect();
         for ((_, at), (_, replica)) in &samples {
             let is_owned = pair.ranges_of(&name(replica)).any(|range| range.contains(TimestampMs(*at)));
-            assert!(is_owned, "{case}: {replica} is stored at {at}: {pair:?}");
+            assert!(is_owned || world.overlap.contains(at), "{case}: {replica} is stored at {at}: {pair:?}");
         }
         for [((_, from), (before, _)), ((_, to), (after, _))] in samples.array_windows() {
             assert!(before <= after, "{case}: {series} goes from {before} at {from} to {after} at {to}: {pair:?}");
@@ -246,6 +279,10 @@ fn one_replica_is_stored_for_each_time_counters_never_fall_and_gaps_are_short() 
             Fault::OwnerCutOff,
             Fault::EachKilled,
             Fault::BothDown,
+            Fault::Outage(Narthex::Runs),
+            Fault::Outage(Narthex::Restarts),
+            Fault::OwnerRestartsInOutage(Narthex::Runs),
+            Fault::OwnerRestartsInOutage(Narthex::Restarts),
             Fault::StandbyLags,
             Fault::StandbyClockAhead,
             Fault::OwnerClockAhead,

@@ -42,6 +42,7 @@ impl PairMetrics {
             Wait::NewPair { .. } => "new_pair",
             Wait::Failover { .. } => "failover",
             Wait::OwnerBehind { .. } => "owner_behind",
+            Wait::Gap { .. } => "gap",
             Wait::Full => "memory",
         };
         self.waits.get_or_create(&Reason { reason }).inc();

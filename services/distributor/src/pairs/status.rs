@@ -27,6 +27,7 @@ pub(super) fn router(map: watch::Receiver<Arc<ClusterMap>>, tenants: Tenants) ->
                 "cluster": key.cluster.as_str(),
                 "replica": pair.owner.as_str(),
                 "since": model::date::format(since),
+                "standbyInSync": pair.has_standby_in_sync(),
             })
         });
         let body = json!({"status": "success", "data": {"pairs": rows.collect::<Vec<_>>()}});
