@@ -56,7 +56,11 @@ pub struct LastReload {
     pub notices: Vec<Notice>,
 }
 
-type Reload = Box<dyn Fn() -> BoxFuture<'static, Result<(), Cause>> + Send + Sync>;
+/// The tenants file, which also reloads itself.
+pub(crate) struct TenantsFile {
+    reload: Box<dyn Fn() -> BoxFuture<'static, Result<(), Cause>> + Send + Sync>,
+    pub(crate) is_refused: Box<dyn Fn() -> bool + Send + Sync>,
+}
 
 /// The configuration of a process, with its last reload.
 pub struct ActiveConfig {
@@ -74,7 +78,9 @@ pub struct ActiveConfig {
     pub(crate) first_seen: Option<Fingerprint>,
     pub(crate) monitors: OnceLock<Monitors>,
     pub(crate) refusals: Refusals,
-    reload_tenants: OnceLock<Reload>,
+    pub(crate) tenants_file: OnceLock<TenantsFile>,
+    /// Whether the last reload failed because of the tenants file.
+    pub(crate) waits_for_tenants: watch::Sender<bool>,
     metrics: ReloadMetrics,
 }
 
@@ -95,7 +101,8 @@ impl ActiveConfig {
             hang_ups: Mutex::new(Some(hang_ups)),
             monitors: OnceLock::new(),
             first_seen,
-            reload_tenants: OnceLock::new(),
+            tenants_file: OnceLock::new(),
+            waits_for_tenants: watch::Sender::new(false),
             refusals: Refusals::default(),
             metrics: ReloadMetrics::new(metrics),
         });
@@ -133,7 +140,12 @@ impl ActiveConfig {
         let (active, hang_ups) = (self.clone(), self.hang_ups.lock().take().expect("a configuration starts once"));
         drop(tokio::spawn(async move {
             let follow = async {
-                tokio::join!(active.reload_on_sighup(hang_ups), active.reload_on_change(), active.follow_monitors())
+                tokio::join!(
+                    active.reload_on_sighup(hang_ups),
+                    active.reload_on_change(),
+                    active.reload_after_tenants(),
+                    active.follow_monitors()
+                )
             };
             let stop = async {
                 server::stopped(&mut stopped).await;
@@ -149,20 +161,23 @@ impl ActiveConfig {
     }
 
     /// Makes each reload begin with the tenants file, and fail with it. Otherwise a new job could start before it has
-    /// its tenant.
+    /// its tenant. A reload that has failed with it is repeated when `is_refused` becomes false.
     pub fn reload_tenants_first(
         &self,
         reload: impl Fn() -> BoxFuture<'static, Result<(), Cause>> + Send + Sync + 'static,
+        is_refused: impl Fn() -> bool + Send + Sync + 'static,
     ) {
-        self.reload_tenants.get_or_init(|| Box::new(reload));
+        self.tenants_file.get_or_init(|| TenantsFile { reload: Box::new(reload), is_refused: Box::new(is_refused) });
     }
 
     /// Reads the file again and applies it. If it is invalid, the previous configuration stays active.
     pub async fn reload(&self) -> Result<(), ReloadError> {
         let reloaders = self.reloaders.lock().await;
         let apply = async {
-            if let Some(reload) = self.reload_tenants.get() {
-                reload().await.map_err(|cause| ReloadError::Refused { reloader: "tenants", cause })?;
+            if let Some(TenantsFile { reload, .. }) = self.tenants_file.get() {
+                let result = reload().await;
+                self.waits_for_tenants.send_replace(result.is_err());
+                result.map_err(|cause| ReloadError::Refused { reloader: "tenants", cause })?;
             }
             self.apply(&reloaders, Arc::new(self.source.load()?)).await
         };

@@ -1,4 +1,4 @@
-//! Starts reloads: at SIGHUP, and when a file has changed.
+//! Starts reloads: at SIGHUP, when a file has changed, and when the tenants file is no longer refused.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::Path;
@@ -27,6 +27,19 @@ impl ActiveConfig {
             if seen.is_outdated(&self.source) {
                 seen = Fingerprint::take(&self.source);
                 // `reload` logs its errors. A wrong file is read again when it changes.
+                drop(self.reload().await);
+            }
+        }
+    }
+
+    /// Repeats a reload that has failed with the tenants file, once that file has reloaded itself.
+    pub(crate) async fn reload_after_tenants(&self) {
+        let mut waits = self.waits_for_tenants.subscribe();
+        while waits.wait_for(|waits| *waits).await.is_ok() {
+            tokio::time::sleep(RELOAD_INTERVAL_MIN).await;
+            let is_accepted = self.tenants_file.get().is_some_and(|file| !(file.is_refused)());
+            if is_accepted && *waits.borrow() {
+                // `reload` logs its errors.
                 drop(self.reload().await);
             }
         }

@@ -115,6 +115,11 @@ impl Access {
         result
     }
 
+    /// Whether the last reload has failed.
+    pub fn is_file_refused(&self) -> bool {
+        self.0.source.as_ref().is_some_and(|source| source.error.lock().is_some())
+    }
+
     async fn load(&self, source: &Source) -> Result<(), ReloadError> {
         let (in_force, path) = (self.in_force(), source.path.clone());
         let has_map = self.0.map.get().is_some_and(|map| map.borrow().cluster().is_some());
@@ -148,7 +153,7 @@ impl Access {
                 let read =
                     tokio::task::spawn_blocking(move || file::read(&path).ok().map(|text| file::checksum(&text)));
                 let now = read.await.ok().flatten();
-                let has_failed = self.0.source.as_ref().is_some_and(|source| source.error.lock().is_some());
+                let has_failed = self.is_file_refused();
                 // Another trigger may have loaded or refused a text that was there only between two reads.
                 let is_settled =
                     if now == Some(self.in_force().loaded.checksum) { !has_failed } else { has_failed && now == tried };

@@ -83,6 +83,10 @@ fn tokens_work_beside_passwords_and_the_directory_remembers_that_tenants_are_on(
     expect(client, "GET /n/metrics", &[ALICE], 200, "narthex_tenants_last_reload_successful 0")?;
     expect(client, "GET /n/-/ready", &[ALICE], 200, "NarthexTenantsFileRejected")?;
     expect(client, query, &[bearer], 200, "\"7\"")?;
+    std::fs::write(&tenants, &enabled)?;
+    wait::until_ok("the failed reload is repeated", PATIENCE, || {
+        expect(client, "GET /n/metrics", &[ALICE], 200, "prometheus_config_last_reload_successful 1")
+    })?;
 
     process.kill()?;
     let process = without_file.launch()?;

@@ -1,4 +1,5 @@
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use discovery::MonitoringObject;
@@ -117,6 +118,29 @@ async fn a_change_while_the_process_starts_is_reloaded() {
     active.start(Reloaders::default(), stopped).await.unwrap();
     tokio::time::sleep(Duration::from_secs(100)).await;
     assert_eq!(active.config().scrape_configs.len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reload_that_failed_with_the_tenants_file_is_repeated_once_that_is_corrected() {
+    let folder = tempfile::tempdir().unwrap();
+    let (reloaders, applied) = counting();
+    let (active, _stop) = start(source(folder.path()), "", reloaders).await;
+    let is_broken = Arc::new(AtomicBool::new(true));
+    let is_refused = {
+        let is_broken = is_broken.clone();
+        move || is_broken.load(Ordering::Relaxed)
+    };
+    let fails = is_refused.clone();
+    active.reload_tenants_first(move || ready(if fails() { Err("broken".into()) } else { Ok(()) }).boxed(), is_refused);
+    std::fs::write(&active.source.file, "scrape_configs: [{job_name: a}]").unwrap();
+    active.reload().await.unwrap_err();
+    // The gauge, the problems, the jobs, and how often a configuration was applied.
+    for expected in [(0, 1, 0, 1), (1, 0, 1, 2)] {
+        tokio::time::sleep(Duration::from_secs(100)).await;
+        let (problems, jobs) = (problems(active.last_reload()).len(), active.config().scrape_configs.len());
+        assert_eq!((active.metrics.successful.get(), problems, jobs, *applied.borrow()), expected);
+        is_broken.store(false, Ordering::Relaxed);
+    }
 }
 
 #[tokio::test]

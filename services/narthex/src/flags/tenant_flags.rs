@@ -22,9 +22,12 @@ impl TenantFlags {
 
 /// Makes each reload of the configuration, also that of `/-/reload`, include the tenants file.
 pub(crate) fn reload_together(config: &ActiveConfig, access: &Access) {
-    let access = access.clone();
-    config.reload_tenants_first(move || {
-        let access = access.clone();
-        Box::pin(async move { Ok(access.reload().await?) })
-    });
+    let (access, watched) = (access.clone(), access.clone());
+    config.reload_tenants_first(
+        move || {
+            let access = access.clone();
+            Box::pin(async move { Ok(access.reload().await?) })
+        },
+        move || watched.is_file_refused(),
+    );
 }
