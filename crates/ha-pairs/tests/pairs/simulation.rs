@@ -84,6 +84,7 @@ struct World {
     stored: BTreeMap<(String, i64), (f64, &'static str)>,
     /// Both replicas may be stored at these times: the standby had not sent them when the owner's progress was lost.
     overlap: Range<i64>,
+    leader_changes: Vec<i64>,
 }
 
 impl World {
@@ -99,6 +100,7 @@ impl World {
         }
         if self.random.one_in(1500) {
             self.election = Election::default();
+            self.leader_changes.push(self.now);
         }
         if let Some(command) = self.election.next_command(self.state.map(), self.elapsed()) {
             apply(&mut self.state, &command);
@@ -230,11 +232,12 @@ fn simulate(fault: Fault, seed: u64) {
     };
     let trackers = start_trackers(&state);
     let restarts = matches!(fault, Fault::Outage(Narthex::Restarts) | Fault::OwnerRestartsInOutage(Narthex::Restarts));
-    let (replicas, (election, messages, stored)) = (replicas(fault, &mut random), Default::default());
+    let (replicas, (election, messages, stored, leader_changes)) = (replicas(fault, &mut random), Default::default());
     let outage = replicas[0].cut_off.start;
     let overlap =
         if fault == Fault::OwnerRestartsInOutage(Narthex::Restarts) { outage - 3 * INTERVAL..outage } else { 0..0 };
-    let mut world = World { random, now: 0, state, election, trackers, replicas, messages, stored, overlap };
+    let mut world =
+        World { random, now: 0, state, election, trackers, replicas, messages, stored, overlap, leader_changes };
     while world.now < END {
         if restarts && world.replicas.iter().all(|replica| replica.cut_off.contains(&(world.now + STEP))) {
             (world.trackers, world.election, world.messages) =
@@ -253,6 +256,11 @@ fn simulate(fault: Fault, seed: u64) {
         Fault::StandbyClockAhead => LEAD + 4 * INTERVAL,
         _ => 3 * INTERVAL,
     };
+    // Each new leader waits a timeout. Staleness markers are stored when no replica has taken over after three.
+    if a.ends_series && world.leader_changes.iter().filter(|at| (0..90_000).contains(&(*at - a.down.start))).count() > 1
+    {
+        world.stored.retain(|_, (value, _)| !value.is_nan());
+    }
     for series in SERIES {
         let samples: Vec<_> = world.stored.iter().filter(|((of, _), _)| of == series).collect();
         for ((_, at), (_, replica)) in &samples {
