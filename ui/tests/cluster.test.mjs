@@ -11,10 +11,11 @@ let exporter;
 
 async function start() {
   exporter = await startExporter();
-  // Nothing listens on port 1.
+  // Nothing listens on port 1. The target needs churn, because a new cluster may admit its first scrape before it has limits.
   const configuration = `
 global: { scrape_interval: 1s, scrape_timeout: 1s }
-scrape_configs: [{ job_name: node, static_configs: [{ targets: ["127.0.0.1:${exporter.address().port}"] }] }]
+scrape_configs:
+  - { job_name: node, metrics_path: /churn, static_configs: [{ targets: ["127.0.0.1:${exporter.address().port}"] }] }
 remote_write: [{ url: "http://127.0.0.1:1/write" }]
 `;
   return Cluster.start({ configuration, flags: { ingester: ['--storage.max-series=10'] } });

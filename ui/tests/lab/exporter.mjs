@@ -101,6 +101,8 @@ function shopMetrics() {
 
 const routes = {
   '/metrics': (response) => response.writeHead(200, { 'content-type': TEXT }).end(machine()),
+  '/churn': (response) =>
+    response.writeHead(200, { 'content-type': TEXT }).end(`${machine()}node_task{started="${Date.now()}"} 1\n`),
   '/shop': (response) => response.writeHead(200, { 'content-type': OPEN_METRICS }).end(shopMetrics()),
   '/500': (response) => response.writeHead(500).end('internal error'),
   '/login': (response) => response.writeHead(200, { 'content-type': TEXT }).end('<html>Sign in</html>'),
