@@ -1,18 +1,21 @@
-//! The bytes of the open float chunks of a partition, in one buffer.
+//! The bytes of the open float chunks of a partition.
 //!
 //! All chunks begin at the same half hour and grow at different speeds. With an allocation for each, the slow ones keep
 //! the allocator from reusing the pages that the fast ones have left, which wastes more memory than the chunks take.
 //!
-//! Here each chunk has a slot with some room to grow. A chunk that outgrows its slot gets a new one at the end. When the
-//! abandoned slots are an eighth of the buffer, all chunks are packed into a new one, in the order of their series.
-//! That is the order in which they are written and read.
+//! Here each chunk has a slot with some room to grow. A chunk that outgrows its slot gets a new one at the end. When a
+//! sixteenth of the bytes are abandoned, all chunks are packed into new slots, in the order of their series. That is
+//! the order in which they are written and read.
 
 use std::ops::Range;
 
 use crate::postings::SeriesRef;
 use crate::symbols::reserve_eighth;
 
-pub(crate) const OPEN_CHUNK_BYTES_MAX: usize = 1 << 15;
+pub(crate) const OPEN_CHUNK_BYTES_MAX: usize = 4096;
+/// All partitions are packed at about the same time. With allocations of one size, each reuses the memory that the one
+/// before has freed. jemalloc adds no padding to this size.
+const SEGMENT_BYTES: usize = 12 << 10;
 /// Slots are multiples of this, so that 32 bits address 32 GiB.
 const WORD_BYTES: usize = 8;
 /// Holds the first samples of a chunk.
@@ -20,9 +23,10 @@ const SLOT_BYTES_MIN: usize = 32;
 
 /// The size of a new slot for a chunk of this length.
 fn slot_bytes(len: usize) -> usize {
-    if len == 0 { 0 } else { (len + len / 6 + 8).next_multiple_of(WORD_BYTES).max(SLOT_BYTES_MIN) }
+    (len + (len / 6).min(64) + 8).next_multiple_of(WORD_BYTES).max(SLOT_BYTES_MIN)
 }
 
+/// The default is no slot.
 #[derive(Clone, Copy, Debug, Default)]
 struct Slot {
     start_words: u32,
@@ -31,19 +35,54 @@ struct Slot {
 }
 
 impl Slot {
-    /// Adds a slot with this chunk to `bytes`.
-    fn append(bytes: &mut Vec<u8>, chunk: &[u8]) -> Slot {
-        let (start, len) = (bytes.len(), chunk.len());
-        assert!(len <= OPEN_CHUNK_BYTES_MAX, "an open chunk of {len} bytes");
-        let start_words = u32::try_from(start / WORD_BYTES).expect("less than 32 GiB of open chunks in a partition");
-        bytes.extend_from_slice(chunk);
-        bytes.resize(start + slot_bytes(len), 0);
-        Slot { start_words, capacity: slot_bytes(len) as u16, len: len as u16 }
+    /// The segment of the chunk, and its bytes there.
+    #[inline]
+    fn place(self) -> (usize, Range<usize>) {
+        let start = self.start_words as usize * WORD_BYTES;
+        let offset = start % SEGMENT_BYTES;
+        (start / SEGMENT_BYTES, offset..offset + usize::from(self.len))
+    }
+}
+
+/// Slots, one after the other.
+#[derive(Debug, Default)]
+struct Segments(Vec<Vec<u8>>);
+
+impl Segments {
+    fn len_bytes(&self) -> usize {
+        self.0.last().map_or(0, |last| (self.0.len() - 1) * SEGMENT_BYTES + last.len())
     }
 
-    fn chunk(self) -> Range<usize> {
-        let start = self.start_words as usize * WORD_BYTES;
-        start..start + usize::from(self.len)
+    #[inline]
+    fn get(&self, slot: Slot) -> &[u8] {
+        let (segment, range) = slot.place();
+        self.0.get(segment).map_or(&[], |bytes| &bytes[range])
+    }
+
+    #[inline]
+    fn get_mut(&mut self, slot: Slot) -> &mut [u8] {
+        let (segment, range) = slot.place();
+        self.0.get_mut(segment).map_or(&mut [], |bytes| &mut bytes[range])
+    }
+
+    /// Adds a slot with this chunk, unless it is empty.
+    fn push(&mut self, chunk: &[u8]) -> Slot {
+        assert!(chunk.len() <= OPEN_CHUNK_BYTES_MAX, "an open chunk of {} bytes", chunk.len());
+        if chunk.is_empty() {
+            return Slot::default();
+        }
+        let capacity = slot_bytes(chunk.len());
+        if self.0.last().is_none_or(|last| last.len() + capacity > SEGMENT_BYTES) {
+            // The first segment grows with its slots, because a partition may have very few series.
+            self.0.push(Vec::with_capacity(if self.0.is_empty() { 0 } else { SEGMENT_BYTES }));
+        }
+        let start_words = u32::try_from(self.len_bytes() / WORD_BYTES).expect("a partition has less than 32 GiB");
+        let last = self.0.last_mut().expect("one was added");
+        let end = last.len() + capacity;
+        last.reserve_exact(end.next_power_of_two().min(SEGMENT_BYTES) - last.len());
+        last.extend_from_slice(chunk);
+        last.resize(end, 0);
+        Slot { start_words, capacity: capacity as u16, len: chunk.len() as u16 }
     }
 }
 
@@ -51,39 +90,28 @@ impl Slot {
 pub(crate) struct OpenChunks {
     /// By series.
     slots: Vec<Slot>,
-    bytes: Vec<u8>,
-    /// The part of `bytes` that belongs to no slot.
+    segments: Segments,
+    /// The size of the slots that no series has any more.
     abandoned_bytes: usize,
     /// The buffer of an [`Appender`].
     tail: Vec<u8>,
 }
 
 impl OpenChunks {
-    /// Makes room for exactly this many more series, and for about this many bytes of their chunks.
-    pub(crate) fn reserve(&mut self, count: usize, chunk_bytes: usize) {
+    /// Makes room for exactly this many more series.
+    pub(crate) fn reserve(&mut self, count: usize) {
         self.slots.reserve_exact(count);
-        self.bytes.reserve_exact(chunk_bytes);
-    }
-
-    /// Releases the memory that no chunk has needed.
-    pub(crate) fn shrink(&mut self) {
-        self.bytes.shrink_to(self.bytes.len() + self.bytes.len() / 8);
-    }
-
-    pub(crate) fn len_bytes(&self) -> usize {
-        self.bytes.len()
     }
 
     /// Adds the chunk of the next series.
     pub(crate) fn push(&mut self, chunk: &[u8]) {
         reserve_eighth(&mut self.slots, 1);
-        reserve_eighth(&mut self.bytes, slot_bytes(chunk.len()));
-        self.slots.push(Slot::append(&mut self.bytes, chunk));
+        self.slots.push(self.segments.push(chunk));
     }
 
     #[inline]
     pub(crate) fn get(&self, r: SeriesRef) -> &[u8] {
-        &self.bytes[self.slots[r as usize].chunk()]
+        self.segments.get(self.slots[r as usize])
     }
 
     /// Drops the chunk of a series that has ended, with its slot.
@@ -108,34 +136,29 @@ impl OpenChunks {
             return self.relocate(r, start);
         }
         slot.len = len as u16;
-        self.bytes[slot.chunk()][start..].copy_from_slice(&self.tail);
+        self.segments.get_mut(*slot)[start..].copy_from_slice(&self.tail);
     }
 
     #[cold]
     fn relocate(&mut self, r: SeriesRef, start: usize) {
         let old = self.slots[r as usize];
-        self.tail.splice(..0, self.bytes[old.chunk()][..start].iter().copied());
-        reserve_eighth(&mut self.bytes, slot_bytes(self.tail.len()));
-        self.slots[r as usize] = Slot::append(&mut self.bytes, &self.tail);
+        self.tail.splice(..0, self.segments.get(old)[..start].iter().copied());
+        self.slots[r as usize] = self.segments.push(&self.tail);
         self.abandon(old);
     }
 
     fn abandon(&mut self, slot: Slot) {
         self.abandoned_bytes += usize::from(slot.capacity);
         // Packing visits each series, also those without a chunk.
-        if self.abandoned_bytes > (self.bytes.len() / 8).max(self.slots.len()) {
+        if self.abandoned_bytes > (self.segments.len_bytes() / 16).max(self.slots.len()) {
             self.pack();
         }
     }
 
     fn pack(&mut self) {
-        let needed: usize = self.slots.iter().map(|slot| slot_bytes(usize::from(slot.len))).sum();
-        // The rest is for the chunks that move until the next time. It takes no memory before it is written.
-        let mut packed = Vec::with_capacity(needed + needed / 4);
-        for slot in &mut self.slots {
-            *slot = Slot::append(&mut packed, &self.bytes[slot.chunk()]);
-        }
-        (self.bytes, self.abandoned_bytes) = (packed, 0);
+        let old = std::mem::take(&mut self.segments);
+        self.slots.iter_mut().for_each(|slot| *slot = self.segments.push(old.get(*slot)));
+        self.abandoned_bytes = 0;
     }
 }
 
@@ -155,8 +178,8 @@ impl Appender<'_> {
 
     /// The whole chunk.
     pub(crate) fn whole(&mut self) -> &mut [u8] {
-        let OpenChunks { slots, bytes, tail, .. } = self.chunks;
-        tail.splice(..0, bytes[slots[self.r as usize].chunk()][..self.start].iter().copied());
+        let OpenChunks { slots, segments, tail, .. } = self.chunks;
+        tail.splice(..0, segments.get(slots[self.r as usize])[..self.start].iter().copied());
         self.start = 0;
         tail
     }
@@ -183,35 +206,52 @@ mod tests {
 
     const SERIES: Range<SeriesRef> = 0..5_000;
 
-    /// Appends the first sample, or another one of up to six bytes, to each series.
-    fn scrape(chunks: &mut OpenChunks) {
-        for r in SERIES {
-            let len = if chunks.get(r).is_empty() { 16 } else { r % 7 };
-            chunks.appender(r).tail().extend((0..len).map(|_| 1));
+    /// Appends the first sample, or another one, to each series. Returns how often the chunks were packed.
+    fn scrape(chunks: &mut OpenChunks, sample_bytes: fn(SeriesRef) -> u32) -> usize {
+        let append = |r: &SeriesRef| {
+            let (len, abandoned) =
+                (if chunks.get(*r).is_empty() { 16 } else { sample_bytes(*r) }, chunks.abandoned_bytes);
+            chunks.appender(*r).tail().extend((0..len).map(|_| 1));
+            chunks.abandoned_bytes < abandoned
+        };
+        SERIES.filter(append).count()
+    }
+
+    fn allocated_bytes(chunks: &OpenChunks) -> usize {
+        chunks.segments.0.iter().map(Vec::capacity).sum()
+    }
+
+    #[test]
+    fn growing_chunks_waste_little_and_are_seldom_packed() {
+        let speeds: [fn(SeriesRef) -> u32; 2] = [|r| r % 7, |_| 9];
+        for sample_bytes in speeds {
+            let (mut chunks, mut packings) = (OpenChunks::default(), 0);
+            SERIES.for_each(|_| chunks.push(&[]));
+            for _ in 0..120 {
+                packings += scrape(&mut chunks, sample_bytes);
+                let (used, allocated) = (SERIES.map(|r| chunks.get(r).len()).sum::<usize>(), allocated_bytes(&chunks));
+                assert!(allocated < used + used / 8 + 80 * SERIES.len(), "{allocated} for {used}");
+                // The allocator could not reuse freed memory for a larger allocation.
+                assert!(chunks.segments.0.iter().all(|segment| segment.capacity() == SEGMENT_BYTES));
+            }
+            assert!(packings < 30, "{packings}");
+
+            // The next chunks fit into the same slots.
+            let before = allocated_bytes(&chunks);
+            SERIES.for_each(|r| chunks.appender(r).clear());
+            assert_eq!((0..120).map(|_| scrape(&mut chunks, sample_bytes)).sum::<usize>(), 0);
+            assert_eq!(allocated_bytes(&chunks), before);
+
+            SERIES.for_each(|r| chunks.remove(r));
+            assert!(allocated_bytes(&chunks) <= SEGMENT_BYTES);
         }
     }
 
     #[test]
-    fn chunks_that_grow_at_different_speeds_waste_little_and_are_seldom_packed() {
-        let (mut chunks, mut packings) = (OpenChunks::default(), 0);
-        SERIES.for_each(|_| chunks.push(&[]));
-        for _ in 0..120 {
-            let buffer = chunks.bytes.as_ptr();
-            scrape(&mut chunks);
-            packings += usize::from(chunks.bytes.as_ptr() != buffer);
-            let used: usize = SERIES.map(|r| chunks.get(r).len()).sum();
-            assert!(chunks.bytes.len() < used + used / 3 + 20 * SERIES.len(), "{} for {used}", chunks.bytes.len());
-        }
-        assert!(packings < 25, "{packings}");
-
-        // The next chunks fit into the same slots.
-        let before = (chunks.bytes.len(), chunks.abandoned_bytes);
-        SERIES.for_each(|r| chunks.appender(r).clear());
-        (0..120).for_each(|_| scrape(&mut chunks));
-        assert_eq!((chunks.bytes.len(), chunks.abandoned_bytes), before);
-
-        SERIES.for_each(|r| chunks.remove(r));
-        assert!(chunks.bytes.capacity() <= 2 * SERIES.len(), "{}", chunks.bytes.capacity());
+    fn a_few_series_do_not_take_a_whole_segment() {
+        let mut chunks = OpenChunks::default();
+        [20, 50, 100].into_iter().for_each(|len| chunks.push(&vec![0; len]));
+        assert_eq!(allocated_bytes(&chunks), 256);
     }
 
     proptest! {

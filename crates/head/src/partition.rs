@@ -145,19 +145,14 @@ impl Partition {
         }
     }
 
-    /// Makes room for exactly this many more series, and for open chunks of up to `chunk_bytes` in all.
-    pub(crate) fn reserve(&mut self, count: usize, chunk_bytes: usize) {
+    /// Makes room for exactly this many more series.
+    pub(crate) fn reserve(&mut self, count: usize) {
         self.ids.reserve_exact(count);
         self.next.reserve_exact(count);
         self.series.reserve_exact(count);
-        self.open_chunks.reserve(count, chunk_bytes);
+        self.open_chunks.reserve(count);
         let ids = &self.ids;
         self.by_id.reserve(count, |r| hash(ids[*r as usize]));
-    }
-
-    /// Releases what [`Partition::reserve`] has taken for open chunks and was not needed.
-    pub(crate) fn shrink(&mut self) {
-        self.open_chunks.shrink();
     }
 
     pub(crate) fn insert(&mut self, id: SeriesId, labels: PackedLabels<'_>, series: MemSeries, open_chunk: &[u8]) {
@@ -330,11 +325,10 @@ impl Partition {
         let (old_postings, mut buffer) = (std::mem::take(&mut self.postings), Vec::new());
         let old_chunks = std::mem::take(&mut self.open_chunks);
         *self = Partition { epoch: self.epoch + 1, removed, ..Partition::default() };
-        self.reserve(old.iter().filter(|s| !s.retiring).count(), old_chunks.len_bytes());
+        self.reserve(old.iter().filter(|s| !s.retiring).count());
         for ((r, id), s) in (0..).zip(old_ids).zip(old).filter(|(_, s)| !s.retiring) {
             self.insert(id, old_postings.pack(r, &mut buffer), s, old_chunks.get(r));
         }
-        self.shrink();
     }
 }
 

@@ -624,7 +624,7 @@ fn read_series(
     let first = u32::try_from(partition.series().len()).ok()?;
     if first == 0 {
         // The frame contains them, so its length limits the allocation.
-        partition.reserve(count.min(f.0.len() / SERIES_BYTES_MIN), f.0.len());
+        partition.reserve(count.min(f.0.len() / SERIES_BYTES_MIN));
     }
     let mut buffer = Vec::new();
     for _ in 0..count {
@@ -645,7 +645,6 @@ fn read_series(
         usage.add(partition.scope.partition_of(id), labels);
         partition.insert(id, labels, s, open_chunk);
     }
-    partition.shrink();
     if !f.0.is_empty() {
         read_open_histograms(f, partition, first)?;
     }
