@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::{GenerationNumber, Replica as ReplicaId};
+use cluster::{GenerationNumber, NodeId, Replica as ReplicaId};
 use replication::fill::Filler;
 use replication::replica::Effects;
 use role_api::{Answer, Members};
@@ -54,11 +54,9 @@ impl Ingester {
             match self.fill_from(members, &peer).await {
                 Ok(()) => *last_error = None,
                 Err(e) => {
-                    let e = format!("copying from {}: {e}", peer.node);
-                    if last_error.as_ref() != Some(&e) {
-                        warn!(error = e, "cannot copy the samples of a peer");
+                    if record_error(last_error, &self.replica().node, &peer.node, &e) {
+                        warn!(error = last_error.as_deref(), "cannot copy the samples of a peer");
                     }
-                    *last_error = Some(e);
                 }
             }
         }
@@ -110,5 +108,30 @@ impl Ingester {
             group.log(effects);
         }
         self.settled().await
+    }
+}
+
+/// Updates the error that operators see, and returns whether it has changed. A node that has lost its disk finds its
+/// former self among its peers. That copy always fails, which must not hide why another one does.
+fn record_error(last: &mut Option<String>, own: &NodeId, peer: &NodeId, error: &PullError) -> bool {
+    if peer == own && last.is_some() {
+        return false;
+    }
+    let error = format!("copying from {peer}: {error}");
+    last.replace(error.clone()) != Some(error)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_former_self_of_a_node_does_not_hide_why_a_copy_fails() {
+        let ([own, peer], mut last) = (["own", "peer"].map(|name| NodeId::new(name).unwrap()), None);
+        let round = [(&own, PullError::Timeout), (&peer, PullError::OutOfMemory)];
+        let two_rounds = round.iter().chain(&round);
+        let changes: Vec<bool> = two_rounds.map(|(from, error)| record_error(&mut last, &own, from, error)).collect();
+        assert_eq!(changes, [true, true, false, false]);
+        assert_eq!(last, Some(format!("copying from peer: {}", PullError::OutOfMemory)));
     }
 }
