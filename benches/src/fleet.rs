@@ -119,6 +119,13 @@ impl Fleet {
     }
 }
 
+/// Parses the flag `--churn`.
+pub fn parse_churn(text: &str) -> anyhow::Result<f64> {
+    let churn: f64 = text.parse()?;
+    anyhow::ensure!(churn > 0.0, "it must be above 0; for next to no churn, use 0.000001");
+    Ok(churn)
+}
+
 /// A permutation of 64 bits that looks random (the finaliser of SplitMix64, Steele and others 2014).
 pub(crate) fn mix(value: u64) -> u64 {
     let mut z = value.wrapping_add(0x9e37_79b9_7f4a_7c15);

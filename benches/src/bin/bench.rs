@@ -52,7 +52,7 @@ struct Arguments {
     #[arg(long, default_value_t = 1)]
     seed: u64,
     /// Share of the series that is replaced every hour.
-    #[arg(long, default_value_t = 0.01)]
+    #[arg(long, default_value_t = 0.01, value_parser = benches::fleet::parse_churn)]
     churn: f64,
     /// Number of targets for remote write, queries, restart and scraping. Default: depends on the scale.
     #[arg(long)]

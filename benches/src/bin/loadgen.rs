@@ -31,7 +31,7 @@ struct FleetArguments {
     #[arg(long, default_value_t = 200, global = true)]
     targets: usize,
     /// Share of the series that is replaced every hour.
-    #[arg(long, default_value_t = 0.01, global = true)]
+    #[arg(long, default_value_t = 0.01, global = true, value_parser = benches::fleet::parse_churn)]
     churn: f64,
 }
 

@@ -5,6 +5,11 @@ use super::*;
 const START_MS: i64 = 1_700_000_000_000 / GENERATION_GRID_MS * GENERATION_GRID_MS;
 
 #[test]
+fn churn_must_be_above_zero() {
+    assert_eq!(["0.1", "0", "-1", "NaN"].map(|text| parse_churn(text).ok()), [Some(0.1), None, None, None]);
+}
+
+#[test]
 fn every_series_has_labels_of_its_own_and_they_average_ten() {
     let fleet = Fleet::new(1, 3, 0.01);
     let (mut seen, mut labels, mut bytes) = (HashSet::new(), 0, 0);
