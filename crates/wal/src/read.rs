@@ -1,6 +1,7 @@
 //! Reads a log from a given position on, and skips damage.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -33,11 +34,11 @@ pub enum Event {
     },
 }
 
-/// Reads records in order. Holds one segment in memory.
+/// Reads records in order. Holds one segment in memory. Payloads are copies, so that a kept one does not keep its segment.
 pub struct Reader {
     disk: Arc<dyn Disk>,
     segments: VecDeque<PathBuf>,
-    segment: Bytes,
+    segment: Vec<u8>,
     /// Offset in `segment`.
     at: usize,
     /// The next position to return.
@@ -89,7 +90,7 @@ impl Reader {
         let mut reader = Reader {
             disk,
             segments,
-            segment: Bytes::new(),
+            segment: Vec::new(),
             at: 0,
             next: first.max(1),
             unclaimed: 0,
@@ -156,7 +157,15 @@ impl Reader {
         let file: Arc<dyn File> = self.disk.open(path).map_err(Error::io("open", path))?;
         let len = file.len().map_err(Error::io("measure", path))?;
         let len = usize::try_from(len).unwrap_or(usize::MAX);
-        self.segment = file.bytes(0, len).map_err(Error::io("read", path))?;
+        let mut segment = std::mem::take(&mut self.segment);
+        if segment.capacity() < len {
+            // Growing would hold the old buffer and the new one. Segments differ by about a record.
+            drop(segment);
+            segment = Vec::with_capacity(len.saturating_add(len / 8));
+        }
+        segment.resize(len, 0);
+        file.read_at(&mut segment, 0).map_err(Error::io("read", path))?;
+        self.segment = segment;
         if is_of_another_version(&self.segment) {
             return Err(Error::Version { path: path.to_owned() });
         }
@@ -168,7 +177,7 @@ impl Reader {
     }
 
     /// The record at offset `at`, if there is a valid one.
-    fn record_at(&self, at: usize) -> Option<(Position, Bytes)> {
+    fn record_at(&self, at: usize) -> Option<(Position, Range<usize>)> {
         let header = self.segment.get(at..at + RECORD_HEADER_BYTES)?;
         let u32_at = |i: usize| u32::from_le_bytes(header[i..i + 4].try_into().expect("4 bytes"));
         let u64_at = |i: usize| u64::from_le_bytes(header[i..i + 8].try_into().expect("8 bytes"));
@@ -178,7 +187,7 @@ impl Reader {
         let payload = self.segment.get(start..start + len)?;
         // A run of zeros is no record, because its checksum would have to match position 0.
         let good = (1..=POSITION_MAX).contains(&position) && checksum(position, payload) == u32_at(4);
-        good.then(|| (position, self.segment.slice(start..start + len)))
+        good.then_some((position, start..start + len))
     }
 
     /// Whether the next record is complete at `at`, but with changed bytes. An interrupted write looks different: the
@@ -225,7 +234,7 @@ impl Reader {
         }
     }
 
-    fn take(&mut self, position: Position, payload: Bytes, skipped: u64) -> Option<Event> {
+    fn take(&mut self, position: Position, payload: Range<usize>, skipped: u64) -> Option<Event> {
         if let Some((_, end)) = &mut self.tail {
             *end = self.at as u64;
         }
@@ -234,7 +243,7 @@ impl Reader {
         }
         let lost = (self.next < position).then(|| self.lost_before(position, skipped));
         self.next = position + 1;
-        let record = Event::Record { position, payload };
+        let record = Event::Record { position, payload: Bytes::copy_from_slice(&self.segment[payload]) };
         if lost.is_some() {
             self.pending = Some(record);
             return lost;

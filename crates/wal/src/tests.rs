@@ -46,6 +46,15 @@ fn only_synced_records_survive_power_loss() {
 }
 
 #[test]
+fn a_record_does_not_keep_its_segment_in_memory() {
+    let (disk, mut own) = (SimDisk::new(), Vec::new());
+    append(&mut open(&disk, 1).0, &["a", "b"]);
+    let check = |event| own.push(matches!(event, Event::Record { payload, .. } if payload.is_unique()));
+    Log::open(Arc::new(disk), Path::new(FOLDER), Limits { segment_bytes: 256 }, 1, check).unwrap();
+    assert_eq!(own, [true, true]);
+}
+
+#[test]
 fn a_new_folder_of_the_log_survives_power_loss() {
     let (disk, folder) = (SimDisk::new(), Path::new("/data/log"));
     let open = |disk: SimDisk| Log::open(Arc::new(disk), folder, Limits { segment_bytes: 256 }, 1, drop).unwrap();
