@@ -82,6 +82,8 @@ struct Final {
     newest: Option<TimestampMs>,
     lead: DurationMs,
     pending_since: Option<TimestampMs>,
+    held_until: Option<TimestampMs>,
+    waiting_since: Option<TimestampMs>,
 }
 
 impl Election {
@@ -168,6 +170,8 @@ impl Watched {
             known.newest = known.newest.max(Some(replica.newest));
             known.lead = known.lead.max(replica.lead);
             known.pending_since = known.pending_since.into_iter().chain(replica.pending_since).min();
+            known.held_until = known.held_until.max(replica.held_until);
+            known.waiting_since = known.waiting_since.into_iter().chain(replica.waiting_since).min();
         }
         pause.replicas.retain(|name, _| self.replicas.contains_key(name));
     }
@@ -311,7 +315,13 @@ impl Watched {
         let old_newest = old.newest.max(progress(&pair.owner)).filter(|newest| *newest > TimestampMs::MIN);
         let after_old = old_newest.map(|newest| newest + CLOCK_TOLERANCE);
         // The old owner keeps the time for which its successor has no samples: it may return with a backlog.
-        let before_new = new.pending_since.map(|oldest| oldest - lead.unwrap_or_default());
+        let [pending, held_until, waiting] =
+            [new.pending_since, new.held_until, new.waiting_since].map(|at| Some(at? - lead.unwrap_or_default()));
+        // Held samples do not count if the owner has passed them. Nor do they before a gap, where the successor has
+        // restarted: they span at most a timeout, and the owner's backlog may be much longer.
+        let follows_held =
+            |at: TimestampMs| held_until.is_some_and(|held| Some(held) > old_newest && at - held <= self.timeout);
+        let before_new = waiting.filter(|at| !follows_held(*at)).or(pending);
         let until = after_old.max(before_new).or(progress(successor)).map_or(pair.since, |at| at.max(pair.since));
         let since = lead.map_or(until, |lead| until + lead + LEAD_MARGIN);
         PairStep::Replace { paused: pause.version, until, owner: successor.clone(), since }

@@ -30,6 +30,10 @@ pub struct ReplicaReport {
     pub lead: DurationMs,
     /// The oldest sample that is held, or that the replica has to send again.
     pub pending_since: Option<TimestampMs>,
+    /// The newest sample that is held.
+    pub held_until: Option<TimestampMs>,
+    /// The oldest sample that the replica has to send again.
+    pub waiting_since: Option<TimestampMs>,
     /// How long the replica has waited because there is no room to hold its samples.
     pub stalled: DurationMs,
     /// The time since its last request.

@@ -248,11 +248,12 @@ impl<R: Clone> Tracker<R> {
     /// to other distributors would look like a gap.
     pub fn reports(&mut self, now: TimestampMs) -> Vec<PairReport> {
         self.forget_pairs(now);
-        let mut held: HashMap<&PairKey, HashMap<&PairName, TimestampMs>> = HashMap::new();
+        let mut held: HashMap<&PairKey, HashMap<&PairName, (TimestampMs, TimestampMs)>> = HashMap::new();
         for part in self.held.values().flat_map(|held| &held.parts) {
             let of_pair = held.entry(&part.key).or_default();
-            if let Content::Standby { oldest_sample: Some(oldest), .. } = part.content {
-                of_pair.entry(&part.replica).and_modify(|known| *known = oldest.min(*known)).or_insert(oldest);
+            if let Content::Standby { oldest_sample: Some(oldest), times } = part.content {
+                let known = of_pair.entry(&part.replica).or_insert((oldest, times.newest));
+                *known = (oldest.min(known.0), times.newest.max(known.1));
             }
         }
         let mut reports = Vec::new();
@@ -261,11 +262,11 @@ impl<R: Clone> Tracker<R> {
             let paused = pair.and_then(|pair| pair.paused);
             if std::mem::take(&mut seen.is_unreported) || held.is_some() || paused.is_some() || pair.is_none() {
                 let owner_progress = pair.map_or(TimestampMs::MIN, |pair| seen.progress_of(&pair.owner));
-                let oldest = |name: &PairName| {
-                    let after_gap = pair.filter(|pair| pair.owner == *name).and_then(|pair| seen.gap_until(pair));
-                    after_gap.or(held.and_then(|held| held.get(name)).copied())
-                };
-                let replicas = seen.replicas.iter().map(|one| one.report(owner_progress, oldest(&one.name), now));
+                let replicas = seen.replicas.iter().map(|one| {
+                    let after_gap = pair.filter(|pair| pair.owner == one.name).and_then(|pair| seen.gap_until(pair));
+                    let (oldest, newest) = held.and_then(|held| held.get(&one.name)).copied().unzip();
+                    one.report(owner_progress, after_gap.or(oldest), newest, now)
+                });
                 reports.push(PairReport {
                     key: key.clone(),
                     timeout: seen.timeout,

@@ -63,6 +63,8 @@ fn encode_report(report: &PairReport) -> v1::PairReport {
         newest_ms: replica.newest.0,
         lead_ms: replica.lead.0,
         pending_since_ms: replica.pending_since.map(|at| at.0),
+        held_until_ms: replica.held_until.map(|at| at.0),
+        waiting_since_ms: replica.waiting_since.map(|at| at.0),
         stalled_ms: replica.stalled.0,
         silent_ms: replica.silent.0,
     };
@@ -83,6 +85,8 @@ pub fn decode_pair_reports(messages: Vec<v1::PairReport>) -> Result<Vec<PairRepo
             newest: TimestampMs(message.newest_ms),
             lead: DurationMs(message.lead_ms),
             pending_since: message.pending_since_ms.map(TimestampMs),
+            held_until: message.held_until_ms.map(TimestampMs),
+            waiting_since: message.waiting_since_ms.map(TimestampMs),
             stalled: DurationMs(message.stalled_ms),
             silent: DurationMs(message.silent_ms),
         })
@@ -136,6 +140,8 @@ mod tests {
             newest: TimestampMs(-2),
             lead: DurationMs(-3),
             pending_since: Some(TimestampMs(-4)),
+            held_until: Some(TimestampMs(-5)),
+            waiting_since: Some(TimestampMs(-3)),
             stalled: DurationMs(-5),
             silent: DurationMs(-6),
         };

@@ -204,19 +204,28 @@ impl SeenReplica {
     }
 
     /// `owner` is the owner's progress, and `held` the oldest sample of this replica that is held or waits after a gap.
-    pub(super) fn report(&self, owner: TimestampMs, held: Option<TimestampMs>, now: TimestampMs) -> ReplicaReport {
+    pub(super) fn report(
+        &self,
+        owner: TimestampMs,
+        held: Option<TimestampMs>,
+        held_until: Option<TimestampMs>,
+        now: TimestampMs,
+    ) -> ReplicaReport {
         let (waiting, [current, before]) = (self.waiting(owner, now), &self.periods);
         let (newest, lead) = if self.is_ahead() {
             (self.newest_ahead.max(self.newest_on_time), current.lead.max(before.lead))
         } else {
             (self.newest_on_time, DurationMs::ZERO)
         };
+        let waiting_since = waiting.map(|waiting| waiting.oldest_sample);
         ReplicaReport {
             name: self.name.clone(),
             progress: self.progress,
             newest,
             lead,
-            pending_since: held.into_iter().chain(waiting.map(|waiting| waiting.oldest_sample)).min(),
+            pending_since: held.into_iter().chain(waiting_since).min(),
+            held_until,
+            waiting_since,
             stalled: waiting.map_or(DurationMs::ZERO, |waiting| waiting.stalled),
             silent: now - self.last_request,
         }

@@ -226,6 +226,16 @@ fn the_old_owner_keeps_the_time_for_which_its_successor_has_no_samples() {
 }
 
 #[test]
+fn the_backlog_of_the_owner_is_stored_if_the_standby_restarted_during_an_outage() {
+    let mut world = World::in_sync();
+    assert_eq!(world.send_at(202, &[of("b", 202)]), Ok(202));
+    assert!(matches!(world.send_at(300, &[of("b", 300)]), Err(Wait::OwnerBehind { .. })));
+    assert_eq!(world.send_at(305, &[of("b", 300)]), Ok(204));
+    assert_eq!(world.send(&[of("a", 210), of("a", 290), of("a", 301)]).err(), None);
+    assert_eq!(world.stored, ["b@300", "a@210", "a@290"]);
+}
+
+#[test]
 fn an_owner_that_returns_during_a_failover_stays() {
     let mut world = World::new(10);
     assert!(world.send_at(135, &[of("b", 135)]).is_err());

@@ -36,6 +36,7 @@ enum Fault {
     Outage(Narthex),
     /// The owner restarts during an outage, and loses its backlog.
     OwnerRestartsInOutage(Narthex),
+    StandbyRestartsInOutage(Narthex),
     /// In these, the owner is killed too.
     StandbyLags,
     StandbyClockAhead,
@@ -208,12 +209,17 @@ fn replicas(fault: Fault, random: &mut Random) -> [Replica; 2] {
         Fault::OwnerCutOff => (a.down, a.cut_off) = (0..0, at..at + steps(10_000, 90_000)),
         Fault::EachKilled => (a.down, b.down) = (at..at + 120_000, at + steps(180_000, 240_000)..i64::MAX),
         Fault::BothDown => [a.down, b.down] = [(); 2].map(|()| at + steps(0, 10_000)..at + steps(100_000, 160_000)),
-        Fault::Outage(_) | Fault::OwnerRestartsInOutage(_) => {
+        Fault::Outage(_) | Fault::OwnerRestartsInOutage(_) | Fault::StandbyRestartsInOutage(_) => {
             // By then the standby is in sync, also with a new leader or two.
             let (from, until) = (at + 90_000, at + steps(200_000, 300_000));
             [a.cut_off, b.cut_off] = [(); 2].map(|()| from..until + steps(0, 5000));
             let restart = steps(from + 80_000, until - 10_000);
-            a.down = if matches!(fault, Fault::Outage(_)) { 0..0 } else { restart..restart + steps(STEP, 10_000) };
+            let down = restart..restart + steps(STEP, 10_000);
+            (a.down, b.down) = match fault {
+                Fault::OwnerRestartsInOutage(_) => (down, 0..0),
+                Fault::StandbyRestartsInOutage(_) => (0..0, down),
+                _ => (0..0, 0..0),
+            };
         }
         Fault::StandbyLags => b.lag = steps(10_000, 90_000),
         Fault::StandbyClockAhead => b.lead = LEAD,
@@ -231,7 +237,12 @@ fn simulate(fault: Fault, seed: u64) {
         trackers
     };
     let trackers = start_trackers(&state);
-    let restarts = matches!(fault, Fault::Outage(Narthex::Restarts) | Fault::OwnerRestartsInOutage(Narthex::Restarts));
+    let restarts = matches!(
+        fault,
+        Fault::Outage(Narthex::Restarts)
+            | Fault::OwnerRestartsInOutage(Narthex::Restarts)
+            | Fault::StandbyRestartsInOutage(Narthex::Restarts)
+    );
     let (replicas, (election, messages, stored, leader_changes)) = (replicas(fault, &mut random), Default::default());
     let outage = replicas[0].cut_off.start;
     let overlap =
@@ -291,6 +302,8 @@ fn one_replica_is_stored_for_each_time_counters_never_fall_and_gaps_are_short() 
             Fault::Outage(Narthex::Restarts),
             Fault::OwnerRestartsInOutage(Narthex::Runs),
             Fault::OwnerRestartsInOutage(Narthex::Restarts),
+            Fault::StandbyRestartsInOutage(Narthex::Runs),
+            Fault::StandbyRestartsInOutage(Narthex::Restarts),
             Fault::StandbyLags,
             Fault::StandbyClockAhead,
             Fault::OwnerClockAhead,
