@@ -15,7 +15,7 @@ use crate::wire;
 /// Limit of the reports in one call. The rest of the message is the node.
 const CALL_BYTES_MAX: usize = SMALL_BYTES_MAX - 4096;
 /// The most that a pair or a replica takes in a message, beside its names.
-const FIELD_BYTES_MAX: usize = 80;
+const FIELD_BYTES_MAX: usize = 104;
 
 impl Reporter {
     /// Sends reports, in as many calls as they need.
