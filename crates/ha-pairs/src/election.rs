@@ -24,7 +24,7 @@ const LEAD_MARGIN: DurationMs = DurationMs::secs(5);
 /// After a gap, the owner waits a timeout and this long for the standby. A new leader begins no failover within the
 /// timeout, and Prometheus retries after 5 s at most.
 pub(crate) const GAP_WAIT: DurationMs = DurationMs::secs(10);
-/// After a gap, the owner counts as steady when it has sent as long without one, or this long.
+/// After a gap, the owner is steady again when it has sent for the length of that gap, but at most this long.
 const STEADY_AFTER_MAX: DurationMs = DurationMs::mins(5);
 
 #[derive(Debug, Default)]
@@ -61,7 +61,7 @@ struct Replica {
     /// The progress that it would have if it did not have to wait for memory.
     potential: TimestampMs,
     last_request: Duration,
-    /// The progress from which on it counts as steady. With a scrape interval above the timeout it never gets there.
+    /// The replica is steady once its progress reaches this. A scrape interval above the timeout prevents that.
     steady_at: TimestampMs,
     is_clock_ahead: bool,
     /// The oldest sample that was ever reported as pending.
@@ -280,7 +280,7 @@ impl Watched {
         standby.first_pending.map(|oldest| gap.until - oldest > self.lag_max())
     }
 
-    /// Whether the owner is not to wait for the standby that the map names.
+    /// Whether the standby loses its status as in sync. Then the owner stops waiting for it.
     fn is_out_of_sync(&self, pair: &Pair, is_settled: bool, now: Duration) -> bool {
         let standby = self.replicas.iter().find(|(name, _)| pair.is_in_sync(name)).map(|(_, standby)| standby);
         let is_unknown = self.owner_progress(pair) == TimestampMs::MIN;

@@ -26,7 +26,7 @@ fn slot_bytes(len: usize) -> usize {
     (len + (len / 6).min(64) + 8).next_multiple_of(WORD_BYTES).max(SLOT_BYTES_MIN)
 }
 
-/// The default is no slot.
+/// The location of a chunk. The default has no capacity, and stands for an empty chunk.
 #[derive(Clone, Copy, Debug, Default)]
 struct Slot {
     start_words: u32,
@@ -88,7 +88,7 @@ impl Segments {
 
 #[derive(Debug, Default)]
 pub(crate) struct OpenChunks {
-    /// By series.
+    /// The slot of each series, by its number.
     slots: Vec<Slot>,
     segments: Segments,
     /// The size of the slots that no series has any more.
