@@ -90,7 +90,8 @@ const fn three(phase: Phase, metric: &'static str, peer: Option<Kind>, bound: Bo
 /// Returns a line per aim and mode of Narthex, and whether all aims of these phases are met. An aim is not met if a
 /// figure is missing, for instance because a peer is not installed.
 pub fn judge(report: &Report, systems: &[System], phases: &[Phase]) -> (String, bool) {
-    let (mut text, mut all_met) = (String::new(), true);
+    let mut text = String::new();
+    let mut all_met = true;
     let ours: Vec<Kind> = systems.iter().map(|system| system.kind).filter(|kind| kind.is_narthex()).collect();
     if ours.is_empty() && phases.iter().any(|phase| !phase.is_cluster()) {
         return ("not met: Narthex was not measured\n".to_string(), false);

@@ -61,7 +61,9 @@ pub enum Reply {
 
 /// Runs a range query, or without a step an instant query at the end of the range. A refusal is no error.
 pub fn ask(client: &mut Client, query: &str, (start_ms, end_ms): (i64, i64), step_ms: Option<i64>) -> Result<Reply> {
-    let (start, end, step) = (seconds(start_ms), seconds(end_ms), seconds(step_ms.unwrap_or_default()));
+    let start = seconds(start_ms);
+    let end = seconds(end_ms);
+    let step = seconds(step_ms.unwrap_or_default());
     // `nocache` is for VictoriaMetrics; the others ignore it.
     let (path, form) = match step_ms {
         None => ("/api/v1/query", vec![("query", query), ("time", end.as_str()), ("nocache", "1")]),
@@ -88,7 +90,9 @@ pub fn ask_instant(client: &mut Client, query: &str, at_ms: i64) -> Result<Vec<u
 
 /// Runs a range query and returns the body.
 pub fn ask_range(client: &mut Client, query: &str, start_ms: i64, end_ms: i64, step_ms: i64) -> Result<Vec<u8>> {
-    let (start, end, step) = (seconds(start_ms), seconds(end_ms), seconds(step_ms));
+    let start = seconds(start_ms);
+    let end = seconds(end_ms);
+    let step = seconds(step_ms);
     let form = [("query", query), ("start", &start), ("end", &end), ("step", &step), ("nocache", "1")];
     let response = post_uncached(client, "/api/v1/query_range", &form).and_then(|response| response.success("query"));
     Ok(response.with_context(|| format!("query {query}"))?.body)
@@ -128,7 +132,8 @@ pub fn close(a: f64, b: f64, relative: f64) -> bool {
 
 /// Describes the first difference between two answers, if there is one. Values may differ by a relative error.
 pub fn compare(ours: &[u8], theirs: &[u8], relative: f64) -> Result<Option<String>> {
-    let (ours, theirs) = (by_labels(ours)?, by_labels(theirs)?);
+    let ours = by_labels(ours)?;
+    let theirs = by_labels(theirs)?;
     if ours.len() != theirs.len() {
         return Ok(Some(format!("{} series against {}", ours.len(), theirs.len())));
     }
@@ -177,8 +182,8 @@ mod tests {
 
     #[test]
     fn answers_are_equal_except_for_order_and_rounding() {
-        let (a, b) =
-            (r#"{"metric":{"a":"1"},"value":[7,"1"]}"#, r#"{"metric":{"a":"2"},"values":[[7,"NaN"],[8,"+Inf"]]}"#);
+        let a = r#"{"metric":{"a":"1"},"value":[7,"1"]}"#;
+        let b = r#"{"metric":{"a":"2"},"values":[[7,"NaN"],[8,"+Inf"]]}"#;
         check_difference(&format!("{a},{b}"), &format!("{b},{a}"), None);
         check_difference(a, r#"{"metric":{"a":"1"},"value":[7.000,"1.0000000001"]}"#, None);
         check_difference(a, r#"{"metric":{"a":"1"},"value":[7,"1.00001"]}"#, Some("first difference"));

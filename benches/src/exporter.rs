@@ -62,10 +62,12 @@ pub fn render(fleet: &Fleet, target: usize, at_ms: i64, out: &mut Vec<u8>) {
 
 /// Serves until the process ends. `GET /stats` returns [`Served`] as JSON.
 pub fn serve(fleet: Fleet, listener: TcpListener) -> Result<()> {
-    let (fleet, counters) = (Arc::new(fleet), Arc::new(Counters::default()));
+    let fleet = Arc::new(fleet);
+    let counters = Arc::new(Counters::default());
     for stream in listener.incoming() {
         let stream = stream.context("accept a scraper")?;
-        let (fleet, counters) = (Arc::clone(&fleet), Arc::clone(&counters));
+        let fleet = Arc::clone(&fleet);
+        let counters = Arc::clone(&counters);
         // The number of threads is limited by the scraper's connections. An error on a connection is a failed scrape, which the
         // check of the stored samples finds.
         let connection = std::thread::Builder::new().stack_size(256 << 10);
@@ -77,7 +79,8 @@ pub fn serve(fleet: Fleet, listener: TcpListener) -> Result<()> {
 fn serve_connection(fleet: &Fleet, counters: &Counters, stream: &TcpStream) -> Result<()> {
     stream.set_nodelay(true)?;
     let mut reader = BufReader::new(stream);
-    let (mut body, mut answer) = (Vec::new(), Vec::new());
+    let mut body = Vec::new();
+    let mut answer = Vec::new();
     while let Some(path) = read_request(&mut reader)? {
         let target = path.strip_prefix("/metrics/").and_then(|number| number.parse::<usize>().ok());
         let (status, kind) = if let Some(target) = target.filter(|target| *target < fleet.targets()) {

@@ -31,7 +31,8 @@ pub struct Span {
 pub fn send(fleet: &Fleet, client: &mut Client, span: Span) -> Result<u64> {
     let series: Vec<(usize, usize)> =
         (0..fleet.targets()).flat_map(|target| (0..SERIES_PER_TARGET).map(move |number| (target, number))).collect();
-    let (mut encoder, mut sent) = (snap::raw::Encoder::new(), 0);
+    let mut encoder = snap::raw::Encoder::new();
+    let mut sent = 0;
     for first in (0..span.steps).step_by(span.per_request.max(1) as usize) {
         let steps = first..span.steps.min(first + span.per_request.max(1));
         for members in series.chunks(SERIES_PER_REQUEST) {
@@ -51,7 +52,8 @@ pub fn send(fleet: &Fleet, client: &mut Client, span: Span) -> Result<u64> {
 fn series_message(fleet: &Fleet, target: usize, number: usize, times: impl Iterator<Item = i64>) -> Vec<u8> {
     let labels = fleet.target_labels(target);
     let of_target = |name: &str| labels.iter().find(|(n, _)| *n == name).map_or("", |(_, value)| value.as_str());
-    let (host, method) = (of_target("instance"), format!("Method{number}"));
+    let host = of_target("instance");
+    let method = format!("Method{number}");
     let mut message = Vec::new();
     for (name, value) in [
         ("__name__", NAME),
@@ -80,7 +82,8 @@ fn counts(stream: u64, at_ms: i64) -> [u64; BUCKETS as usize] {
 }
 
 fn histogram_message(counts: &[u64], at_ms: i64) -> Vec<u8> {
-    let (mut out, total) = (Vec::new(), counts.iter().sum::<u64>());
+    let mut out = Vec::new();
+    let total = counts.iter().sum::<u64>();
     put_whole(&mut out, 1, total);
     put_double(&mut out, 3, total as f64 * 0.25);
     put_whole(&mut out, 4, zigzag(SCHEMA));
@@ -90,7 +93,8 @@ fn histogram_message(counts: &[u64], at_ms: i64) -> Vec<u8> {
     put_whole(&mut span, 1, zigzag(-30));
     put_whole(&mut span, 2, counts.len() as u64);
     put_bytes(&mut out, 11, &span);
-    let (mut deltas, mut before) = (Vec::new(), 0);
+    let mut deltas = Vec::new();
+    let mut before = 0;
     for &count in counts {
         put_varint(&mut deltas, zigzag(count as i64 - before));
         before = count as i64;
@@ -124,7 +128,8 @@ mod tests {
 
     #[test]
     fn counts_grow_and_are_reproducible() {
-        let (before, after) = (counts(7, 1_700_100_000_000), counts(7, 1_700_100_600_000));
+        let before = counts(7, 1_700_100_000_000);
+        let after = counts(7, 1_700_100_600_000);
         assert_eq!(before, counts(7, 1_700_100_000_000));
         assert!(before.iter().zip(&after).all(|(before, after)| before < after), "{before:?} {after:?}");
         assert_ne!(before, counts(8, 1_700_100_000_000));

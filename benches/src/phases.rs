@@ -309,7 +309,9 @@ impl Bench {
 
     fn generator_with_churn(&self, targets: usize, mode: &str, churn: f64) -> Command {
         let mut command = Command::new(&self.loadgen);
-        let (seed, targets, churn) = (self.seed.to_string(), targets.to_string(), churn.to_string());
+        let seed = self.seed.to_string();
+        let targets = targets.to_string();
+        let churn = churn.to_string();
         command.args([mode, "--seed", &seed, "--targets", &targets, "--churn", &churn]);
         command
     }
@@ -332,7 +334,9 @@ impl Bench {
 }
 
 fn add_history<'a>(command: &'a mut Command, address: &str, history: History) -> &'a mut Command {
-    let (start, steps, step) = (history.start_ms.to_string(), history.steps.to_string(), STEP_MS.to_string());
+    let start = history.start_ms.to_string();
+    let steps = history.steps.to_string();
+    let step = STEP_MS.to_string();
     command.args(["--address", address, "--start-ms", &start, "--steps", &steps, "--step-ms", &step])
 }
 

@@ -22,7 +22,8 @@ pub fn cost_over_series(lines: &[Line]) -> Result<String, std::fmt::Error> {
     let mut sizes: Vec<f64> = points().map(|point| point.0).collect();
     sizes.sort_by(f64::total_cmp);
     sizes.dedup();
-    let (least, most) = (sizes.first().copied().unwrap_or(1.0), sizes.last().copied().unwrap_or(1.0));
+    let least = sizes.first().copied().unwrap_or(1.0);
+    let most = sizes.last().copied().unwrap_or(1.0);
     let step = (points().map(|point| point.1).fold(1.0, f64::max) / 5.0).ceil();
     let x = |size: f64| LEFT + (RIGHT - LEFT) * (size / least).ln() / (most / least).ln().max(f64::EPSILON);
     let y = |cost: f64| BOTTOM - (BOTTOM - TOP) * cost / (5.0 * step);

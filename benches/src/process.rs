@@ -75,7 +75,8 @@ impl Process {
 
     /// Waits until the process uses less than 2 % of a core for a second, but not longer than `most`.
     pub fn settle(&self, most: Duration) -> Result<()> {
-        let (began, mut quiet) = (Instant::now(), 0);
+        let began = Instant::now();
+        let mut quiet = 0;
         let mut before = self.cpu_seconds()?;
         while quiet < 2 && began.elapsed() < most {
             std::thread::sleep(Duration::from_millis(500));
@@ -124,7 +125,8 @@ pub fn cpu_seconds_of(process: &str) -> Result<f64> {
     // The second field is the program's name in parentheses, which may contain spaces and parentheses.
     let fields: Vec<&str> = stat.rsplit(')').next().unwrap_or_default().split_whitespace().collect();
     let ticks = |index: usize| fields.get(index).and_then(|field| field.parse::<f64>().ok());
-    let (user, system) = (ticks(11).context("utime")?, ticks(12).context("stime")?);
+    let user = ticks(11).context("utime")?;
+    let system = ticks(12).context("stime")?;
     Ok((user + system) / TICKS_PER_SECOND)
 }
 

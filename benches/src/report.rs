@@ -79,7 +79,8 @@ impl Report {
         value: f64,
         unit: Unit,
     ) -> Result<()> {
-        let (version, year) = (system.version.as_str(), system.year.as_str());
+        let version = system.version.as_str();
+        let year = system.year.as_str();
         let line = Line { run, system: system.kind.id(), version, year, phase, metric, value, unit };
         writeln!(self.file, "{}", serde_json::to_string(&line)?).context("write a result")?;
         let known = self.rows.iter().position(|row| row.phase == phase && row.metric == metric);
@@ -131,7 +132,8 @@ impl Report {
 
 impl Row {
     fn ratio(&self, kind: Kind, peer: Kind) -> Option<f64> {
-        let (ours, theirs) = (self.values.get(&kind)?, self.values.get(&peer)?);
+        let ours = self.values.get(&kind)?;
+        let theirs = self.values.get(&peer)?;
         let ratios: Vec<f64> = ours.iter().zip(theirs).map(|(ours, theirs)| ours / theirs).collect();
         Some(median(&ratios)).filter(|ratio| ratio.is_finite())
     }
@@ -187,7 +189,8 @@ mod tests {
     fn the_ratio_is_the_median_over_the_runs() {
         let path = std::env::temp_dir().join(format!("benches-report-{}", std::process::id()));
         let mut report = Report::create(&path).unwrap();
-        let (ours, theirs) = (system(Kind::Narthex), system(Kind::Prometheus));
+        let ours = system(Kind::Narthex);
+        let theirs = system(Kind::Prometheus);
         for (run, (a, b)) in [(100.0, 50.0), (90.0, 30.0), (10.0, 10.0)].into_iter().enumerate() {
             report.note(run, &ours, ("write1", "speed"), a, Unit::SamplesPerCpuSecond).unwrap();
             report.note(run, &theirs, ("write1", "speed"), b, Unit::SamplesPerCpuSecond).unwrap();

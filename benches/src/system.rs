@@ -168,10 +168,13 @@ impl System {
 
     /// Writes the configuration into `folder` and returns the command that starts the system there.
     pub fn command(&self, folder: &Path, port: u16, fleet: &Fleet, purpose: &Purpose) -> Result<Command> {
-        let (config, storage) = (folder.join("config.yml"), folder.join("storage"));
+        let config = folder.join("config.yml");
+        let storage = folder.join("storage");
         std::fs::create_dir_all(&storage).with_context(|| format!("create {}", storage.display()))?;
         std::fs::write(&config, self.configuration(fleet, purpose)).context("write the configuration")?;
-        let (config, storage, mut command) = (config.display(), storage.display(), Command::new(&self.binary));
+        let config = config.display();
+        let storage = storage.display();
+        let mut command = Command::new(&self.binary);
         if let Some((library, file)) = &purpose.shifted_clock {
             command = Command::new("env");
             command.arg(format!("LD_PRELOAD={}", library.display()));

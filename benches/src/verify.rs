@@ -113,8 +113,9 @@ impl ExpectedSeries<'_> {
     }
 
     fn samples(&self, written: &Written) -> impl Iterator<Item = (i64, f64)> {
-        let (stream, start_ms, step_ms) =
-            (self.fleet.stream(self.target, self.template), written.start_ms, written.step_ms);
+        let stream = self.fleet.stream(self.target, self.template);
+        let start_ms = written.start_ms;
+        let step_ms = written.step_ms;
         (self.from..self.to).map(move |step| {
             let at_ms = start_ms + step as i64 * step_ms;
             (at_ms, self.fleet.value(self.template, stream, self.generation, at_ms))
@@ -139,7 +140,8 @@ pub fn written(fleet: &Fleet, written: &Written) -> Result<Verdict> {
 /// Compares the counts and sums of all series of a metric.
 /// Checks each sample of some targets, for fleets that are too large for [`written`].
 pub fn some_targets(fleet: &Fleet, written: &Written) -> Result<Verdict> {
-    let (mut client, mut verdict) = (Client::new(&written.address, ANSWER_TIME_MAX), Verdict::default());
+    let mut client = Client::new(&written.address, ANSWER_TIME_MAX);
+    let mut verdict = Verdict::default();
     for target in spread(fleet, written.raw_targets) {
         target_samples(fleet, written, &mut client, target, &mut verdict)?;
         verdict.series += fleet.templates().len() as u64;
@@ -149,7 +151,8 @@ pub fn some_targets(fleet: &Fleet, written: &Written) -> Result<Verdict> {
 
 /// Checks the number of samples of each metric.
 pub fn totals(fleet: &Fleet, written: &Written) -> Result<Verdict> {
-    let (mut client, mut verdict) = (Client::new(&written.address, ANSWER_TIME_MAX), Verdict::default());
+    let mut client = Client::new(&written.address, ANSWER_TIME_MAX);
+    let mut verdict = Verdict::default();
     let mut series_by_name = BTreeMap::<&str, u64>::new();
     fleet.templates().iter().for_each(|t| *series_by_name.entry(&t.name).or_default() += fleet.targets() as u64);
     for (name, series) in series_by_name {
@@ -236,7 +239,8 @@ fn target_samples(
 
 /// Targets spread evenly over the fleet.
 fn spread(fleet: &Fleet, count: usize) -> impl Iterator<Item = usize> {
-    let (targets, count) = (fleet.targets(), count.min(fleet.targets()));
+    let targets = fleet.targets();
+    let count = count.min(fleet.targets());
     (0..count).map(move |index| index * targets / count)
 }
 

@@ -98,7 +98,8 @@ impl Batch {
     ) {
         let template = &fleet.templates()[template_index];
         let generation = fleet.generation(target, template.pod, at_ms);
-        let (mut labels, mut suffix_within) = (Vec::new(), 0);
+        let mut labels = Vec::new();
+        let mut suffix_within = 0;
         let mut all = fleet.labels(target, template, generation);
         all.extend(more.iter().map(|(name, value)| (*name, (*value).to_owned())));
         all.sort_unstable();

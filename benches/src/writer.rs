@@ -99,7 +99,8 @@ pub fn send(fleet: &Fleet, plan: &Plan) -> Result<Sent> {
             .collect();
         connections.into_iter().map(|thread| thread.join().expect("a sender does not panic")).collect::<Vec<_>>()
     });
-    let (mut sent, mut latencies_ms) = (Sent::default(), Vec::new());
+    let mut sent = Sent::default();
+    let mut latencies_ms = Vec::new();
     for result in results {
         let (share, mut times_ms) = result?;
         latencies_ms.append(&mut times_ms);
@@ -160,9 +161,12 @@ fn send_share(fleet: &Fleet, plan: &Plan, connection: usize, pace: &Pace) -> Res
         .map(|members| Batch::new(fleet, members, plan.samples_per_request, plan.start_ms))
         .collect();
     let mut client = Client::new(&plan.address, ANSWER_TIME_MAX);
-    let (mut encoder, mut body, mut sent) = (snap::raw::Encoder::new(), Vec::new(), Sent::default());
+    let mut encoder = snap::raw::Encoder::new();
+    let mut body = Vec::new();
+    let mut sent = Sent::default();
     let round_ms = plan.samples_per_request as i64 * plan.step_ms;
-    let (schedule, mut latencies_ms) = (Schedule::begin(plan, connection), Vec::new());
+    let schedule = Schedule::begin(plan, connection);
+    let mut latencies_ms = Vec::new();
     for round in 0..plan.steps / plan.samples_per_request as u64 {
         if !pace.enter(connection, round) {
             break;
@@ -191,7 +195,9 @@ pub(crate) fn post(client: &mut Client, path: &str, body: &[u8]) -> Result<u64> 
         ("X-Prometheus-Remote-Write-Version", "0.1.0"),
         ("User-Agent", "narthex-loadgen"),
     ];
-    let (began, mut pause, mut repeats) = (Instant::now(), Duration::from_millis(20), 0);
+    let began = Instant::now();
+    let mut pause = Duration::from_millis(20);
+    let mut repeats = 0;
     loop {
         let response = client.request("POST", path, &headers, body).context("remote write")?;
         match response.status {

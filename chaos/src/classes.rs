@@ -200,7 +200,9 @@ impl<'a> Classifier<'a> {
             }
             self.summary.acked += 1;
             let describe = || {
-                let (request, at_ms, attempts) = (record.request, record.at_ms, record.attempts);
+                let request = record.request;
+                let at_ms = record.at_ms;
+                let attempts = record.attempts;
                 let name = name(plan, key, number);
                 format!("{name} is absent; request {request}, acknowledged at {at_ms}, sent {attempts} times")
             };
@@ -239,7 +241,8 @@ fn labels(plan: &Plan, key: SeriesKey) -> String {
 }
 
 fn name(plan: &Plan, key: SeriesKey, number: u64) -> String {
-    let (at_ms, value) = (plan.time_of(key, number), plan.value_of(key, number));
+    let at_ms = plan.time_of(key, number);
+    let value = plan.value_of(key, number);
     format!("{} number {number} ({value} at {at_ms})", labels(plan, key))
 }
 
@@ -262,7 +265,8 @@ mod tests {
 
     /// All acknowledged samples are there, except that `change` changes those of series 1.
     fn check(change: impl FnOnce(&Plan, &mut Vec<(i64, f64)>), expected: [u64; 5], example: &str) {
-        let (plan, accounts) = (plan(), accounts());
+        let plan = plan();
+        let accounts = accounts();
         let mut classifier = Classifier::new(&plan, &accounts, "test");
         let sample = |key, number| (plan.time_of(key, number), plan.value_of(key, number));
         for key in plan.series_of(0).filter(|key| *key != KEY) {
@@ -312,7 +316,8 @@ mod tests {
 
     #[test]
     fn samples_of_unknown_series_and_of_idle_connections_are_phantoms() {
-        let (plan, accounts) = (plan(), accounts());
+        let plan = plan();
+        let accounts = accounts();
         let mut classifier = Classifier::new(&plan, &accounts, "test");
         classifier.add_phantom("x", 1, 2.0);
         // This connection sent nothing.

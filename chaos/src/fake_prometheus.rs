@@ -84,7 +84,8 @@ fn write(state: &mut State, body: &[u8]) -> Result<Reply> {
 fn query(state: &State, form: &[u8]) -> Result<Reply> {
     let form = std::str::from_utf8(form).context("a form")?;
     let field = |name: &str| form.split('&').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('=')).map(unescape);
-    let (query, time) = (field("query").context("no query")?, field("time").context("no time")?);
+    let query = field("query").context("no query")?;
+    let time = field("time").context("no time")?;
     let end_ms = (time.parse::<f64>().context("time")? * 1000.0).round() as i64;
     let (matchers, range_ms) = parse(&query).with_context(|| query.clone())?;
     let start_ms = end_ms - range_ms;

@@ -140,7 +140,8 @@ impl<'a> Sender<'a> {
     }
 
     fn send_all(&mut self, first: u64) -> Result<Written> {
-        let (began, mut written) = (Instant::now(), Written::default());
+        let began = Instant::now();
+        let mut written = Written::default();
         let last = self.plan.requests_max().min(self.options.requests_max);
         let mut request = first;
         while request < last && self.wait_for_clock(request, began) {
@@ -187,7 +188,8 @@ impl<'a> Sender<'a> {
 
     /// Sends a request until it is acknowledged or refused, or the time for retries is over.
     fn send(&mut self, body: &[u8]) -> (Outcome, u32) {
-        let (began, mut pause_ms) = (Instant::now(), RETRY_PAUSE_MIN_MS);
+        let began = Instant::now();
+        let mut pause_ms = RETRY_PAUSE_MIN_MS;
         let mut attempts = 0;
         loop {
             attempts += 1;

@@ -86,7 +86,9 @@ impl Plan {
 
     /// The series with exactly these labels.
     pub fn find<'a>(&self, labels: impl Iterator<Item = (&'a str, &'a str)>) -> Option<SeriesKey> {
-        let (mut connection, mut index, mut count) = (None, None, 0);
+        let mut connection = None;
+        let mut index = None;
+        let mut count = 0;
         for (name, value) in labels {
             count += 1;
             match name {
@@ -175,7 +177,8 @@ pub(crate) mod tests {
         let mut values = std::collections::HashSet::new();
         for key in plan.series_of(0).chain(plan.series_of(1)) {
             for number in 0..50 {
-                let (at, value) = (plan.time_of(key, number), plan.value_of(key, number));
+                let at = plan.time_of(key, number);
+                let value = plan.value_of(key, number);
                 assert_eq!(plan.number_at(key, at), Some(number));
                 assert_eq!(plan.number_at(key, at + 1), None);
                 assert_eq!(plan.number_of(key, value), Some(number));

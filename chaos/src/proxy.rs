@@ -85,8 +85,10 @@ impl TcpProxy {
         let listener = TcpListener::bind(("127.0.0.1", harness::free_port()?)).context("listen on 127.0.0.1")?;
         let address = listener.local_addr().context("the address that it listens on")?;
         let state = Arc::new(State { address, mode: AtomicU8::new(Mode::Pass as u8), cut: Mutex::default(), owners });
-        let (connections, upstream) = (Connections::new(), upstream.to_string());
-        let (shared_state, shared_connections) = (state.clone(), connections.clone());
+        let connections = Connections::new();
+        let upstream = upstream.to_string();
+        let shared_state = state.clone();
+        let shared_connections = connections.clone();
         std::thread::spawn(move || accept(&listener, &upstream, &shared_state, &shared_connections));
         Ok(TcpProxy { state, connections })
     }
@@ -130,7 +132,9 @@ fn accept(listener: &TcpListener, upstream: &str, state: &Arc<State>, connection
         let (Ok(stream), true) = (stream, Arc::strong_count(&running) <= CONNECTIONS_MAX) else { continue };
         let (Ok(client), false) = (stream.peer_addr(), state.is(Mode::Refuse)) else { continue };
         let connection = Connection { state: state.clone(), client, owner: OnceLock::new() };
-        let (upstream, connections, ticket) = (upstream.to_string(), connections.clone(), running.clone());
+        let upstream = upstream.to_string();
+        let connections = connections.clone();
+        let ticket = running.clone();
         std::thread::spawn(move || {
             // Both sides notice a broken connection.
             connect(stream, &upstream, &connection, &connections).ok();

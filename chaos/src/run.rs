@@ -192,7 +192,8 @@ impl Runner<'_> {
             Step::Exchange(exchange) => self.exchange(exchange),
             Step::Answers(names) => self.check_answer(names),
             Step::Says(says) => {
-                let (page, rest) = (self.fill(&says.page, "")?, self.rest());
+                let page = self.fill(&says.page, "")?;
+                let rest = self.rest();
                 let said = wait::until_ok(&format!("{page} says {:?}", says.text), rest, || {
                     let text = get(&page)?;
                     ensure!(text.contains(&says.text), "{text}");
@@ -308,7 +309,8 @@ impl Runner<'_> {
     fn check_answer(&mut self, names: &[String]) -> Result<()> {
         let name = names.iter().find(|name| self.running.contains_key(*name)).context("none of them runs")?.clone();
         let plan = Plan::load(&self.ledger_folder())?;
-        let (address, rest) = (self.address(&name, MAIN_PORT)?, self.rest());
+        let address = self.address(&name, MAIN_PORT)?;
+        let rest = self.rest();
         let expr = format!("count(count_over_time({METRIC}{{run=\"{}\"}}[1h]))", plan.run);
         let found = e2e::api::query(&mut Client::new(&address, rest), &expr, now_ms())?;
         ensure!(found.annotations.is_empty(), "{name}: {:?}", found.annotations);
@@ -332,7 +334,8 @@ impl Runner<'_> {
 
     fn ready(&mut self, name: &str) -> Result<()> {
         let path = self.file(name)?.ready.clone();
-        let (address, rest) = (self.address(name, MAIN_PORT)?, self.rest());
+        let address = self.address(name, MAIN_PORT)?;
+        let rest = self.rest();
         self.process(name)?.until_ready(&address, &path, rest)?;
         self.log(&format!("{name} is ready"));
         Ok(())
@@ -426,7 +429,9 @@ impl Runner<'_> {
     }
 
     fn wait_for_requests(&mut self, between: &Between) -> Result<()> {
-        let (folder, more, rest) = (self.ledger_folder(), self.draw(between), self.rest());
+        let folder = self.ledger_folder();
+        let more = self.draw(between);
+        let rest = self.rest();
         let before = record::count(&folder);
         let load = self.load.as_mut().context("the ledger does not run")?;
         wait::until("requests are acknowledged", rest, || {
@@ -573,7 +578,8 @@ impl Runner<'_> {
     }
 
     fn proxy(&mut self, name: &str, port: &str) -> Result<String> {
-        let (key, upstream) = ((name.to_string(), port.to_string()), self.address(name, port)?);
+        let key = (name.to_string(), port.to_string());
+        let upstream = self.address(name, port)?;
         if !self.proxies.contains_key(&key) {
             self.proxies.insert(key.clone(), TcpProxy::start(&upstream, self.owners.clone())?);
         }

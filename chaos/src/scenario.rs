@@ -301,7 +301,8 @@ impl Scenario {
         scenario.processes.extend(scenario.cluster.iter().flat_map(Topology::processes));
         ensure!(scenario.processes.contains_key(&scenario.system), "there is no process {}", scenario.system);
         ensure!((1..=3_600).contains(&scenario.limit_s), "limit_s: from 1 to 3600");
-        let (mut loads, mut verdicts) = (0, 0);
+        let mut loads = 0;
+        let mut verdicts = 0;
         scenario.check(&scenario.steps, &mut loads, &mut verdicts)?;
         ensure!(loads == 1, "{loads} steps start the ledger, not one");
         ensure!(verdicts > 0, "nothing is reconciled");

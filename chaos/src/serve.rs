@@ -116,7 +116,9 @@ fn accept(listener: &TcpListener, connections: &Arc<Connections>, handler: &Arc<
             break;
         }
         let (Ok(stream), true) = (stream, Arc::strong_count(&running) <= CONNECTIONS_MAX) else { continue };
-        let (stream, handler, ticket) = (connections.add(stream), handler.clone(), running.clone());
+        let stream = connections.add(stream);
+        let handler = handler.clone();
+        let ticket = running.clone();
         std::thread::spawn(move || {
             // The client notices a broken connection.
             serve(&stream, &*handler).ok();
@@ -127,7 +129,8 @@ fn accept(listener: &TcpListener, connections: &Arc<Connections>, handler: &Arc<
 
 fn serve(stream: &TcpStream, handler: &Handler) -> Result<()> {
     stream.set_nodelay(true)?;
-    let (mut reader, mut writer) = (BufReader::new(stream), stream);
+    let mut reader = BufReader::new(stream);
+    let mut writer = stream;
     while let Some(request) = read_request(&mut reader)? {
         let Some(reply) = handler(&request) else { break };
         // A response with status 204 has no length.
@@ -148,8 +151,10 @@ fn read_request(reader: &mut impl BufRead) -> Result<Option<Request>> {
         return Ok(None);
     }
     let mut words = first.split(' ');
-    let (method, path) = (words.next().unwrap_or_default(), words.next().context("a request without a path")?);
-    let (mut headers, mut length) = (Vec::new(), 0);
+    let method = words.next().unwrap_or_default();
+    let path = words.next().context("a request without a path")?;
+    let mut headers = Vec::new();
+    let mut length = 0;
     loop {
         let line = read_line(reader)?;
         let Some((name, value)) = line.split_once(':') else {
@@ -157,7 +162,8 @@ fn read_request(reader: &mut impl BufRead) -> Result<Option<Request>> {
             break;
         };
         ensure!(headers.len() < HEADERS_MAX, "more than {HEADERS_MAX} headers");
-        let (name, value) = (name.to_ascii_lowercase(), value.trim().to_string());
+        let name = name.to_ascii_lowercase();
+        let value = value.trim().to_string();
         if name == "content-length" {
             length = value.parse::<usize>().context("content-length")?;
         }

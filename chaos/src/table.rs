@@ -41,7 +41,8 @@ pub fn render(rows: &[Row]) -> String {
         let [acked, lost, duplicated, altered, phantom, warned] =
             [counts.acked, counts.lost, counts.duplicated, counts.altered, counts.phantom, counts.warned]
                 .map(|count| count.to_string());
-        let (system, scenario) = (row.system.clone(), row.scenario.clone());
+        let system = row.system.clone();
+        let scenario = row.scenario.clone();
         lines.push([system, scenario, acked, lost, duplicated, altered, phantom, warned, row.verdict.clone()]);
     }
     let width = |column: usize| lines.iter().map(|line| line[column].chars().count()).max().unwrap_or_default();

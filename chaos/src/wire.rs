@@ -124,7 +124,8 @@ fn decode_series(message: &[u8]) -> Result<Series> {
 }
 
 fn decode_label(message: &[u8]) -> Result<(String, String)> {
-    let (mut name, mut value) = (String::new(), String::new());
+    let mut name = String::new();
+    let mut value = String::new();
     for field in Fields(message) {
         match field? {
             (1, Field::Bytes(text)) => name = std::str::from_utf8(text).context("name of a label")?.to_string(),
@@ -136,7 +137,8 @@ fn decode_label(message: &[u8]) -> Result<(String, String)> {
 }
 
 fn decode_sample(message: &[u8]) -> Result<(i64, f64)> {
-    let (mut at_ms, mut value) = (0, 0.0);
+    let mut at_ms = 0;
+    let mut value = 0.0;
     for field in Fields(message) {
         match field? {
             (1, Field::Fixed(bits)) => value = f64::from_bits(bits),

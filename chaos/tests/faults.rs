@@ -21,7 +21,8 @@ const CONNECTIONS: u64 = 2;
 const REQUESTS: u64 = 6;
 
 fn plan(seed: u64) -> Plan {
-    let (run, base_ms) = (format!("fault-{seed}"), now_ms() - 600_000);
+    let run = format!("fault-{seed}");
+    let base_ms = now_ms() - 600_000;
     Plan { run, seed, connections: CONNECTIONS, series: 5, samples: 3, base_ms, step_ms: 100 }
 }
 
@@ -128,7 +129,8 @@ fn missing_samples_are_lost_if_the_warning_is_removed() -> Result<()> {
 
 #[test]
 fn failed_requests_are_repeated_for_a_limited_time() -> Result<()> {
-    let (folder, server) = (tempfile::tempdir()?, FakePrometheus::start()?);
+    let folder = tempfile::tempdir()?;
+    let server = FakePrometheus::start()?;
     let plan = load::create(folder.path(), &plan(1))?;
     server.fail_writes(3);
     let written = load::write(&plan, &options(folder.path(), server.address()))?;
@@ -184,7 +186,8 @@ fn start_ledger(folder: &Path, server: &FakePrometheus) -> Result<Process> {
 /// connection, whose samples may be there.
 #[test]
 fn a_killed_ledger_knows_what_it_sent_and_continues() -> Result<()> {
-    let (folder, server) = (tempfile::tempdir()?, FakePrometheus::start()?);
+    let folder = tempfile::tempdir()?;
+    let server = FakePrometheus::start()?;
     let ledger = folder.path().join("ledger");
     for life in 1..=4 {
         let mut process = start_ledger(folder.path(), &server)?;

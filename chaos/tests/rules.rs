@@ -75,7 +75,8 @@ impl Rulers {
         cluster.config = config;
         cluster.add("ingester", "z1")?;
         cluster.add("querier", "z1")?;
-        let (owners, mut proxies) = (Arc::new(Owners::default()), BTreeMap::new());
+        let owners = Arc::new(Owners::default());
+        let mut proxies = BTreeMap::new();
         for name in ["ruler-1", "ruler-2", "ruler-3", "ingester-1"] {
             let proxy = TcpProxy::start(cluster.grpc(name), Arc::clone(&owners))?;
             cluster.advertise(name, &proxy.address());
@@ -215,14 +216,16 @@ fn rules_go_on_while_rulers_are_killed_stand_still_and_are_cut_off() -> Result<(
     let mut querier = Client::new(rulers.cluster.http("querier-1"), PATIENCE);
     wait::until("the samples end", PATIENCE, || Ok((now_ms() > start_ms + SAMPLES_S * 1000).then_some(())))?;
     wait::until_ok("the cluster has written and sent the same", Duration::from_secs(20), || {
-        let (one, other) = (written(&mut single.client, start_ms)?, written(&mut querier, start_ms)?);
+        let one = written(&mut single.client, start_ms)?;
+        let other = written(&mut querier, start_ms)?;
         ensure!(one.len() > 2 * GROUPS * FIRING.len(), "{} series", one.len());
         for (labels, samples) in &one {
             let found = other.get(labels).with_context(|| format!("{labels:?} is missing"))?;
             ensure!(samples == found, "{labels:?}:\n{samples:?}\n{found:?}");
         }
         ensure!(one.len() == other.len(), "{} and {} series", one.len(), other.len());
-        let (one, other) = (expected.alerts(), found.alerts());
+        let one = expected.alerts();
+        let other = found.alerts();
         ensure!(one.len() == GROUPS * FIRING.len(), "{one:?}");
         ensure!(one == other, "{one:#?}\n{other:#?}");
         Ok(())

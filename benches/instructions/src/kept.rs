@@ -34,7 +34,9 @@ impl Kept {
         let count = |line: &str| {
             let mut words = line.splitn(3, ' ');
             let mut word = || words.next().with_context(|| format!("not name, number, unit: {line}"));
-            let (name, number, unit) = (word()?.to_string(), word()?, word()?.to_string());
+            let name = word()?.to_string();
+            let number = word()?;
+            let unit = word()?.to_string();
             let per_unit = number.parse().with_context(|| format!("not a number: {number}"))?;
             Ok(Count { name, per_unit, unit })
         };

@@ -100,7 +100,8 @@ impl Numbers {
 /// A series of one hour: a counter with integer values and occasional resets.
 fn counter(labels: &[(&str, &str)], seed: u64) -> Series {
     let labels = Labels::from_pairs(labels.iter().copied()).expect("names are unique");
-    let (mut numbers, mut value) = (Numbers::of(seed), 0u64);
+    let mut numbers = Numbers::of(seed);
+    let mut value = 0u64;
     let phase = numbers.below(15_000) as i64;
     let mut chunks = Vec::new();
     for first in (0..SAMPLES).step_by(CHUNK_SAMPLES as usize) {
@@ -158,7 +159,8 @@ fn evaluate(text: &str, series: &[Series], steps: u64, rounds: u64) {
 
 fn decode(rounds: u64) {
     let series: Vec<Series> = counters("x_total", CHUNKS / 2);
-    let (mut timestamps, mut values) = (Vec::new(), Vec::new());
+    let mut timestamps = Vec::new();
+    let mut values = Vec::new();
     for _ in 0..rounds {
         for chunk in series.iter().flat_map(|one| &one.chunks) {
             timestamps.clear();
@@ -185,7 +187,8 @@ fn deriv(rounds: u64) {
 /// A series of one hour with a native histogram, all of whose buckets grow.
 fn native(n: u64) -> Series {
     let labels = Labels::from_pairs([("__name__", "x"), ("n", &*n.to_string())]).expect("names are unique");
-    let (mut numbers, mut counts) = (Numbers::of(n + 1), [0i64; BUCKETS as usize]);
+    let mut numbers = Numbers::of(n + 1);
+    let mut counts = [0i64; BUCKETS as usize];
     let positive_spans = vec![Span { offset: 1, length: BUCKETS as u32 }];
     let mut chunks = Vec::new();
     for first in (0..SAMPLES).step_by(CHUNK_SAMPLES as usize) {
@@ -201,7 +204,8 @@ fn native(n: u64) -> Series {
             let histogram = Histogram { count, sum, positive_spans, positive_buckets, ..Histogram::default() };
             builder.push(time(at), &histogram).expect("the layout stays");
         }
-        let (mint, maxt) = (TimestampMs(time(first)), TimestampMs(time(first + CHUNK_SAMPLES - 1)));
+        let mint = TimestampMs(time(first));
+        let maxt = TimestampMs(time(first + CHUNK_SAMPLES - 1));
         chunks.push(Chunk { encoding: ChunkEncoding::Histogram, mint, maxt, data: Bytes::from(builder.finish()) });
     }
     let id = SeriesId::compute(&TenantId::anonymous(), &labels, &mut Vec::new());
@@ -264,7 +268,9 @@ fn match_values(rounds: u64) {
 }
 
 fn parse_batch(rounds: u64) {
-    let (mut builder, tenant, mut numbers) = (BatchBuilder::new(), TenantId::anonymous(), Numbers::of(1));
+    let mut builder = BatchBuilder::new();
+    let tenant = TenantId::anonymous();
+    let mut numbers = Numbers::of(1);
     for n in 0..BATCH_SAMPLES {
         let at_ms = 1_700_000_000_000 + numbers.below(15_000) as i64;
         let id = SeriesId(u128::from(n + 1) << 64 | u128::from(numbers.below(1 << 60)));
@@ -306,7 +312,8 @@ fn cached_body(rounds: u64) {
 /// Parses a body like the scraper. Returns the number of new lines.
 fn scrape(cache: &mut ScrapeCache<u64>, exposition: &str) -> u64 {
     let mut parser = Parser::new(Format::Text, exposition.as_bytes());
-    let (mut sum, mut new) = (0.0, 0);
+    let mut sum = 0.0;
+    let mut new = 0;
     loop {
         match cache.next(&mut parser).expect("the page is good") {
             Some(Line::Known { sample, .. }) => sum += sample.value,

@@ -62,7 +62,8 @@ fn main() -> Result<ExitCode> {
     let wanted = |one: &&Loop| arguments.only.is_empty() || arguments.only.iter().any(|name| name == one.name);
     let mut counts = Vec::new();
     for one in Loop::ALL.iter().filter(wanted) {
-        let (few, many) = (counted(&program, one.name, ROUNDS)?, counted(&program, one.name, ROUNDS + ROUNDS_MORE)?);
+        let few = counted(&program, one.name, ROUNDS)?;
+        let many = counted(&program, one.name, ROUNDS + ROUNDS_MORE)?;
         let instructions = many.checked_sub(few).with_context(|| format!("{}: {many} after {few}", one.name))?;
         let per_unit = instructions as f64 / (ROUNDS_MORE * one.units) as f64;
         let count = Count { name: one.name.to_string(), per_unit, unit: one.unit.to_string() };

@@ -111,7 +111,8 @@ fn judge_speed(report: &Report, phase: Phase, aim: &Speed, verdict: &mut Verdict
     };
     let is_of = |(of, least): &&(Phase, Speed)| *of == phase && least.class == aim.class && least.peer == aim.peer;
     let least = LOWER_BOUNDS.iter().find(is_of).map_or(aim, |(_, least)| least);
-    let (phase, peer) = (phase.id(), aim.peer.id());
+    let phase = phase.id();
+    let peer = aim.peer.id();
     let text = format!(
         "{phase}: {what}, {} of them, times as fast as {peer}, geometric mean: {mean:.2}, aim {}",
         speeds.len(),
@@ -126,7 +127,8 @@ fn judge_speed(report: &Report, phase: Phase, aim: &Speed, verdict: &mut Verdict
 }
 
 fn judge_elsewhere(report: &Report, phase: Phase, verdict: &mut Verdict) {
-    let (mut judged, mut missed) = (0, 0);
+    let mut judged = 0;
+    let mut missed = 0;
     for (name, form, _) in classes().filter(|(_, _, class)| *class == Class::Elsewhere) {
         let metric = metric(name, form);
         let median = |kind| report.median(phase.id(), &metric, kind);
@@ -155,7 +157,8 @@ fn judge_memory(report: &Report, phase: Phase, verdict: &mut Verdict) {
     let mebibytes = |bytes: f64| bytes / f64::from(1 << 20);
     let mut say = |metric: &str, (ours, theirs): (f64, f64)| {
         let met = ours <= theirs * MEMORY_MAX;
-        let (ours, theirs) = (mebibytes(ours), mebibytes(theirs));
+        let ours = mebibytes(ours);
+        let theirs = mebibytes(theirs);
         let text = format!("{}: {metric}: {ours:.1} MiB, Prometheus {theirs:.1}, aim {MEMORY_MAX} of it", phase.id());
         verdict.line(met, &text);
     };

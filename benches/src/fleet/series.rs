@@ -139,7 +139,8 @@ pub(super) fn templates() -> Vec<Template> {
 impl Builder {
     fn add(&mut self, family: Family, pod: usize, name: &str, own: Vec<(&'static str, String)>, shape: Shape) {
         let stream = self.templates.len();
-        let (name, family_name) = (name.to_string(), name.to_string());
+        let family_name = name.to_string();
+        let name = name.to_string();
         self.templates.push(Template { name, family_name, family, own, pod, stream, shape });
     }
 

@@ -12,7 +12,9 @@ fn churn_must_be_above_zero() {
 #[test]
 fn every_series_has_labels_of_its_own_and_they_average_ten() {
     let fleet = Fleet::new(1, 3, 0.01);
-    let (mut seen, mut labels, mut bytes) = (HashSet::new(), 0, 0);
+    let mut seen = HashSet::new();
+    let mut labels = 0;
+    let mut bytes = 0;
     for target in 0..fleet.targets() {
         for template in fleet.templates() {
             let all = fleet.labels(target, template, fleet.generation(target, template.pod, START_MS));
@@ -24,7 +26,8 @@ fn every_series_has_labels_of_its_own_and_they_average_ten() {
     }
     let series = seen.len();
     assert_eq!(series, 3 * SERIES_PER_TARGET);
-    let (labels, bytes) = (labels as f64 / series as f64, bytes as f64 / series as f64);
+    let labels = labels as f64 / series as f64;
+    let bytes = bytes as f64 / series as f64;
     assert!((9.0..11.0).contains(&labels), "{labels} labels");
     assert!((180.0..200.0).contains(&bytes), "{bytes} bytes; a sample and the frame add 21");
 }
@@ -70,7 +73,8 @@ fn counters_never_fall_and_buckets_are_cumulative() {
     let fleet = Fleet::new(3, 1, 0.01);
     let mut moving = 0;
     for template in fleet.templates() {
-        let (stream, generation) = (fleet.stream(0, template), fleet.generation(0, template.pod, START_MS));
+        let stream = fleet.stream(0, template);
+        let generation = fleet.generation(0, template.pod, START_MS);
         let values: Vec<f64> =
             (0..40).map(|step| fleet.value(template, stream, generation, START_MS + step * 3_000)).collect();
         let quantile = template.family == Family::Summary && template.name == template.family_name;

@@ -50,7 +50,9 @@ pub(super) fn measure(bench: &Bench, run: usize, system: &System, history: Histo
 
 /// Waits until the blocks have at least `least` samples and do not change any more. Returns their samples and bytes.
 pub(super) fn steady_blocks(storage: &Path, least: u64, most: Duration) -> Result<(u64, u64)> {
-    let (began, mut since, mut last) = (Instant::now(), Instant::now(), (0, 0));
+    let began = Instant::now();
+    let mut since = Instant::now();
+    let mut last = (0, 0);
     while last.0 < least || since.elapsed() < STEADY_TIME {
         ensure!(began.elapsed() < most, "no steady blocks of {least} samples within {most:?}: {last:?}");
         std::thread::sleep(Duration::from_secs(1));
@@ -80,7 +82,8 @@ fn blocks_below(folder: &Path) -> Result<(u64, u64)> {
         let meta: Meta = serde_json::from_str(&text).with_context(|| format!("read {}", meta.display()))?;
         return Ok((meta.stats.samples, folder_bytes(folder)?));
     }
-    let (mut samples, mut bytes) = (0, 0);
+    let mut samples = 0;
+    let mut bytes = 0;
     let Ok(entries) = std::fs::read_dir(folder) else { return Ok((0, 0)) };
     for entry in entries.flatten().filter(|entry| entry.path().is_dir()) {
         // Prometheus writes blocks in folders with such names and renames them at the end.

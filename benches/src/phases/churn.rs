@@ -35,7 +35,8 @@ pub(super) fn measure(bench: &Bench, run: usize, system: &System, report: &mut R
     let purpose = Purpose { shifted_clock: Some((system::libfaketime()?, clock.clone())), ..Purpose::default() };
     let running = Running::start(bench, system, &fleet, &purpose)?;
     let day = History { steps: TURNS * TURN_MINUTES * 60_000 / STEP_MS as u64, ..History::recent(0) };
-    let (mut rest, mut memory) = (day, Vec::new());
+    let mut rest = day;
+    let mut memory = Vec::new();
     for turn in 1..=TURNS {
         set_ahead(turn * TURN_MINUTES).context("write the clock's file")?;
         let history;

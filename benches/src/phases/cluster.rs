@@ -89,7 +89,8 @@ pub(super) fn measure(bench: &Bench, run: usize, phase: Phase, report: &mut Repo
         });
     }
 
-    let (mut rest, mut is_warm_up) = (history.split(flat).0, true);
+    let mut rest = history.split(flat).0;
+    let mut is_warm_up = true;
     while rest.steps > 0 {
         let (turn, later) = rest.split(TURN_MINUTES);
         subjects.iter_mut().try_for_each(|subject| subject.write(turn, series_per_request, is_warm_up))?;
@@ -113,7 +114,8 @@ pub(super) fn measure(bench: &Bench, run: usize, phase: Phase, report: &mut Repo
 /// Measures the CPU of all processes per query, and compares the answers.
 fn queries(subjects: &[Subject<'_>], history: History) -> Result<()> {
     let Some(first) = subjects.first() else { return Ok(()) };
-    let (fleet, repeats) = (first.fleet, first.bench.scale.query_repeats);
+    let fleet = first.fleet;
+    let repeats = first.bench.scale.query_repeats;
     let (names, samples) = metrics_of(fleet, history.steps);
     let end_ms = history.end_ms() + OFF_GRID_MS;
     let span_ms = history.end_ms() - history.start_ms + OFF_GRID_MS + super::STEP_MS;
@@ -249,7 +251,8 @@ impl Subject<'_> {
     /// Notes the cost of all turns, and the memory after them.
     fn note_cost(&self) -> Result<()> {
         let cost = &self.cost;
-        let (samples, all) = (cost.samples as f64, cost.cpu.values().sum::<f64>());
+        let samples = cost.samples as f64;
+        let all = cost.cpu.values().sum::<f64>();
         if self.is_cluster() {
             for (role, seconds) in &cost.cpu {
                 self.note(&format!("CPU per sample: {role}"), seconds / samples * 1e6, Unit::CpuMicrosPerSample)?;
@@ -258,7 +261,8 @@ impl Subject<'_> {
         self.note("CPU per sample", all / samples * 1e6, Unit::CpuMicrosPerSample)?;
         self.note("samples per CPU-second", samples / all, Unit::SamplesPerCpuSecond)?;
         let steady = &cost.steady;
-        let (steady_samples, rate) = (steady.samples as f64, steady.rate());
+        let steady_samples = steady.samples as f64;
+        let rate = steady.rate();
         self.note("CPU per sample, steady", steady.cpu / steady_samples * 1e6, Unit::CpuMicrosPerSample)?;
         self.note("samples per second", rate, Unit::SamplesPerSecond)?;
         self.note("repeated requests", cost.repeats as f64, Unit::Number)?;
@@ -280,12 +284,14 @@ impl Subject<'_> {
         let holder = if self.is_cluster() { "ingester" } else { "all" };
         let held = self.processes.memory(holder)?;
         let most = |bytes: fn(&crate::process::Memory) -> u64| held.iter().map(bytes).max().unwrap_or_default() as f64;
-        let (rss, peak) = (most(|memory| memory.rss), most(|memory| memory.rss_peak));
+        let rss = most(|memory| memory.rss);
+        let peak = most(|memory| memory.rss_peak);
         self.note("VmRSS per series of the process that holds it", rss / series, Unit::Bytes)?;
         self.note("VmRSS per series of the process that holds it, peak", peak / series, Unit::Bytes)?;
         let Some(writer) = self.processes.memory("distributor")?.pop() else { return Ok(()) };
         let before = self.writer_before as f64;
-        let (grown, most) = (writer.rss as f64 - before, writer.rss_peak as f64 - before);
+        let grown = writer.rss as f64 - before;
+        let most = writer.rss_peak as f64 - before;
         self.note("VmRSS of the writer, grown since its start", grown, Unit::Bytes)?;
         self.note("VmRSS of the writer, grown since its start, peak", most, Unit::Bytes)?;
         self.note(WRITER, self.beyond_in_flight(writer.rss_peak as f64), Unit::Bytes)
@@ -328,7 +334,8 @@ impl Subject<'_> {
 
     /// Checks that all acknowledged samples are stored.
     fn verify(&self, history: History) -> Result<()> {
-        let (bench, address) = (self.bench, self.processes.query_address());
+        let bench = self.bench;
+        let address = self.processes.query_address();
         let verdict = bench.verify(address, self.fleet.targets(), history, bench.scale.raw_targets)?;
         self.note("series that read back wrong", verdict.mismatches as f64, Unit::Number)?;
         verdict.ensure_equal()
@@ -346,7 +353,8 @@ fn metrics_of(fleet: &Fleet, steps: u64) -> (Vec<&str>, u64) {
         }
     }
     counts.sort_unstable_by(|a, b| b.cmp(a));
-    let (mut names, mut samples) = (Vec::new(), 0);
+    let mut names = Vec::new();
+    let mut samples = 0;
     for (count, name) in counts {
         if samples > QUERY_SAMPLES_MIN {
             break;

@@ -31,7 +31,8 @@ pub(super) fn measure(bench: &Bench, run: usize, system: &System, report: &mut R
     let start_ms = (harness::now_ms() / GENERATION_GRID_MS + 1) * GENERATION_GRID_MS;
     let samples = (STEPS as usize * fleet.targets() * SERIES_PER_TARGET) as f64;
 
-    let (began, cpu_before) = (Instant::now(), sender.process.cpu_seconds()?);
+    let began = Instant::now();
+    let cpu_before = sender.process.cpu_seconds()?;
     bench.send(&sender.address, fleet.targets(), History { start_ms, steps: STEPS }, 10)?;
     receiver.wait("receive all samples", ARRIVAL_TIME_MAX, |receiver| {
         let body =
@@ -40,7 +41,8 @@ pub(super) fn measure(bench: &Bench, run: usize, system: &System, report: &mut R
             body.ok().and_then(|body| body.lines().find_map(|line| line.strip_prefix(RECEIVED)?.parse().ok()));
         received.is_some_and(|received: f64| received >= samples)
     })?;
-    let (seconds, cpu) = (began.elapsed().as_secs_f64(), sender.process.cpu_seconds()? - cpu_before);
+    let seconds = began.elapsed().as_secs_f64();
+    let cpu = sender.process.cpu_seconds()? - cpu_before;
     let mut note = |metric, value, unit| report.note(run, system, (Phase::Forward.id(), metric), value, unit);
     note("samples per second", samples / seconds, Unit::SamplesPerSecond)?;
     note("samples per CPU-second of the sender", samples / cpu, Unit::SamplesPerCpuSecond)

@@ -88,7 +88,8 @@ fn query(
     let mut client = running.client();
     let end_ms = history.end_ms() + OFF_GRID_MS;
     let start_ms = (end_ms - 3_600_000).max(history.start_ms + OFF_GRID_MS);
-    let (mut answers, mut logarithms) = (Vec::new(), Vec::new());
+    let mut answers = Vec::new();
+    let mut logarithms = Vec::new();
     for Shape { name, query, range } in shapes(fleet) {
         let mut ask = || match range {
             Some(range) => ask_range(&mut client, &query, start_ms, end_ms, range.step_ms()),

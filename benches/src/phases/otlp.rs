@@ -32,7 +32,8 @@ pub(super) fn measure(bench: &Bench, run: usize, system: &System, report: &mut R
     }
     let fleet = bench.fleet(bench.scale.targets);
     let running = Running::start(bench, system, &fleet, &Purpose { otlp: true, ..Purpose::default() })?;
-    let (services, start_ms) = (fleet.targets(), harness::now_ms() - AGE_MS - STEPS as i64 * STEP_MS);
+    let services = fleet.targets();
+    let start_ms = harness::now_ms() - AGE_MS - STEPS as i64 * STEP_MS;
     send(&running, services, start_ms, 0..1)?;
     running.process.settle(SETTLE_TIME_MAX)?;
     let cpu_before = running.process.cpu_seconds()?;
@@ -55,7 +56,8 @@ pub(super) fn measure(bench: &Bench, run: usize, system: &System, report: &mut R
 fn send(running: &Running<'_>, services: usize, start_ms: i64, steps: std::ops::Range<u64>) -> Result<()> {
     std::thread::scope(|scope| {
         let sender = |first: usize| {
-            let (mut client, steps) = (running.client(), steps.clone());
+            let mut client = running.client();
+            let steps = steps.clone();
             scope.spawn(move || -> Result<()> {
                 for step in steps {
                     // All services send the same points.
@@ -75,7 +77,9 @@ fn send(running: &Running<'_>, services: usize, start_ms: i64, steps: std::ops::
 }
 
 fn request(service: usize, scope_metrics: &[u8]) -> Vec<u8> {
-    let (mut resource, mut both, mut request) = (Vec::new(), Vec::new(), Vec::new());
+    let mut resource = Vec::new();
+    let mut both = Vec::new();
+    let mut request = Vec::new();
     let pod = format!("web-7d9f8b6c5d-{service:05}");
     for (key, value) in [
         ("service.name", "web"),
@@ -100,7 +104,8 @@ fn scope_metrics(start_ms: i64, step: u64) -> Vec<u8> {
     for n in 0..NUMBERS + HISTOGRAMS {
         // The field of a histogram, a gauge or a sum.
         let (kind, unit) = if n >= NUMBERS { (9, "s") } else { (if n % 3 == 2 { 5 } else { 7 }, "By") };
-        let (mut metric, mut points) = (Vec::new(), Vec::new());
+        let mut metric = Vec::new();
+        let mut points = Vec::new();
         for at in 0..if kind == 9 { POINTS_PER_HISTOGRAM } else { POINTS_PER_NUMBER } {
             put_bytes(&mut points, 1, &point(kind == 9, at, start_ms, step));
         }
@@ -147,7 +152,8 @@ fn point(is_histogram: bool, n: usize, start_ms: i64, step: u64) -> Vec<u8> {
 }
 
 fn put_attribute(out: &mut Vec<u8>, field: u64, key: &str, text: &str) {
-    let (mut value, mut pair) = (Vec::new(), Vec::new());
+    let mut value = Vec::new();
+    let mut pair = Vec::new();
     put_bytes(&mut value, 1, text.as_bytes());
     put_bytes(&mut pair, 1, key.as_bytes());
     put_bytes(&mut pair, 2, &value);

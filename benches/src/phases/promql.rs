@@ -188,7 +188,8 @@ impl Subject<'_> {
     /// Notes the measurements of the current query.
     fn note(&mut self, (run, phase): (usize, Phase), (shape, form): (&Shape, Form), report: &mut Report) -> Result<()> {
         let Some(measured) = self.current.take() else { return Ok(()) };
-        let (system, name) = (self.running.system, shape.name);
+        let system = self.running.system;
+        let name = shape.name;
         let cpu_ms = measured.cpu_seconds * 1e3 / measured.times_ms.len() as f64;
         let above_bytes = measured.peak_bytes.saturating_sub(measured.before_bytes);
         let mut note = |metric: String, value, unit| report.note(run, system, (phase.id(), &metric), value, unit);
@@ -201,7 +202,8 @@ impl Subject<'_> {
 
     /// Notes the figures for all queries together.
     fn finish(&self, (run, phase): (usize, Phase), bounds: (i64, i64), report: &mut Report) -> Result<()> {
-        let (running, system) = (&self.running, self.running.system);
+        let running = &self.running;
+        let system = self.running.system;
         let above_bytes = self.peak_bytes - self.first_bytes;
         report.note(run, system, (phase.id(), MEMORY_METRIC), above_bytes as f64, Unit::Bytes)?;
         if system.kind.is_narthex() {
@@ -308,7 +310,8 @@ fn compare_answers(
     let names = |shape: &Shape| Form::ALL.map(|form| (metric(shape.name, form), shape.error()));
     let names: Vec<(String, f64)> = shapes(fleet).iter().flat_map(names).collect();
     for (system, given) in answers.iter().filter(|(system, _)| system.kind != Kind::Prometheus) {
-        let (mut differing, mut refused) = (0, 0);
+        let mut differing = 0;
+        let mut refused = 0;
         for (((name, error), ours), theirs) in names.iter().zip(given).zip(expected) {
             let difference = match (ours, theirs) {
                 (Some(ours), Some(theirs)) => compare(ours, theirs, *error)?,

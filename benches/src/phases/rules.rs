@@ -84,9 +84,11 @@ pub(super) fn measure(bench: &Bench, run: usize, system: &System, report: &mut R
     // The first evaluations after a write create series.
     std::thread::sleep(Duration::from_secs(2 * INTERVAL_S));
 
-    let (evaluated_before, cpu_before) = (Evaluated::read(&running)?, running.process.cpu_seconds()?);
+    let evaluated_before = Evaluated::read(&running)?;
+    let cpu_before = running.process.cpu_seconds()?;
     std::thread::sleep(Duration::from_secs(EVALUATIONS * INTERVAL_S));
-    let (evaluated, cpu) = (Evaluated::read(&running)?, running.process.cpu_seconds()? - cpu_before);
+    let evaluated = Evaluated::read(&running)?;
+    let cpu = running.process.cpu_seconds()? - cpu_before;
     let rules = (fleet.targets() * COUNTERS.len() * 2) as f64;
     let rounds = (evaluated.rules - evaluated_before.rules) / rules;
     let mut note = |metric, value, unit| report.note(run, system, (Phase::Rules.id(), metric), value, unit);

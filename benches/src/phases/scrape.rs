@@ -65,9 +65,11 @@ pub(super) fn measure(bench: &Bench, run: usize, system: &System, report: &mut R
     })?;
     std::thread::sleep(Duration::from_secs(u64::from(INTERVAL_S) * bench.scale.warm_up_scrapes));
 
-    let (served_before, cpu_before) = (server.served()?, running.process.cpu_seconds()?);
+    let served_before = server.served()?;
+    let cpu_before = running.process.cpu_seconds()?;
     std::thread::sleep(Duration::from_secs(bench.scale.scrape_s));
-    let (served, cpu) = (server.served()?, running.process.cpu_seconds()? - cpu_before);
+    let served = server.served()?;
+    let cpu = running.process.cpu_seconds()? - cpu_before;
     let samples = (served.samples - served_before.samples) as f64;
     let [rss, rss_peak, _] = running.memory_per_series()?;
     let due = bench.scale.scrape_s as f64 / f64::from(INTERVAL_S) * (fleet.targets() * 1_000) as f64;

@@ -51,14 +51,16 @@ pub(super) fn measure(bench: &Bench, run: usize, report: &mut Report) -> Result<
 
 /// Returns the CPU per sample in microseconds.
 fn measure_size(bench: &Bench, run: usize, system: &System, targets: usize, report: &mut Report) -> Result<f64> {
-    let (fleet, series) = (bench.fleet(targets), (targets * SERIES_PER_TARGET) as f64);
+    let fleet = bench.fleet(targets);
+    let series = (targets * SERIES_PER_TARGET) as f64;
     // Open chunks end at each half hour. Ten minutes that contain one would show less memory.
     let start_ms = History::recent(10).start_ms / 600_000 * 600_000;
     let history = History { start_ms, steps: if system.kind.is_narthex() { STEPS } else { PEER_STEPS } };
     let mut running = Running::start(bench, system, &fleet, &Purpose::default())?;
     bench.send(&running.address, targets, History { start_ms: history.start_ms - GENERATION_GRID_MS, steps: 1 }, 1)?;
     running.finish_writing(bench)?;
-    let (cpu_before, written_before) = (running.process.cpu_seconds()?, running.process.written_bytes()?);
+    let cpu_before = running.process.cpu_seconds()?;
+    let written_before = running.process.written_bytes()?;
     let sent = bench.send(&running.address, targets, history, 1)?;
     running.finish_writing(bench)?;
     let cost = (running.process.cpu_seconds()? - cpu_before) * 1e6 / sent.samples as f64;

@@ -59,7 +59,8 @@ impl Mode {
 
     /// Every limit of writes is set, and none is reached.
     fn tenants_file(self, targets: usize) -> Option<String> {
-        let (tenants, has_pairs) = (self.tenants(targets), self == Mode::Pairs);
+        let tenants = self.tenants(targets);
+        let has_pairs = self == Mode::Pairs;
         let series_max = 2 * SERIES_PER_TARGET * targets / tenants;
         let mut file = format!(
             "enabled: true\ndefaults:\n  max_series: {series_max}\n  max_samples_per_second: 100000000\n  \
@@ -107,7 +108,8 @@ pub(super) fn measure(bench: &Bench, run: usize, system: &System, report: &mut R
     if system.kind != Kind::Narthex {
         return Ok(());
     }
-    let (fleet, steps) = (bench.fleet(bench.scale.tenants), bench.scale.tenants_steps);
+    let fleet = bench.fleet(bench.scale.tenants);
+    let steps = bench.scale.tenants_steps;
     let start = |mode: Mode| {
         let purpose = Purpose { tenants: mode.tenants_file(fleet.targets()), ..Purpose::default() };
         Ok((mode, Running::start_in(bench.work.join(mode.title().replace(' ', "-")), system, &fleet, &purpose)?))
@@ -138,7 +140,8 @@ pub(super) fn measure(bench: &Bench, run: usize, system: &System, report: &mut R
 
     let samples = (fleet.targets() * SERIES_PER_TARGET) as f64 * steps as f64;
     let mut note = |metric: &str, value, unit| report.note(run, system, (Phase::Tenants.id(), metric), value, unit);
-    let (mut cpu, mut memory) = ([0.0; 4], [0.0; 4]);
+    let mut cpu = [0.0; 4];
+    let mut memory = [0.0; 4];
     for (n, (mode, running)) in all.iter().enumerate() {
         (cpu[n], memory[n]) = ((after[n] - before[n]) * 1e6 / samples, running.memory_per_series()?[2]);
         note(&format!("{}: CPU per sample", mode.title()), cpu[n], Unit::CpuMicrosPerSample)?;
@@ -158,7 +161,8 @@ fn send(running: &Running<'_>, mode: Mode, requests: &Requests) -> Result<()> {
             let mut client = running.client();
             scope.spawn(move || -> Result<()> {
                 for (target, body) in requests.compressed.iter().enumerate().skip(first).step_by(CONNECTIONS) {
-                    let (authorization, began) = (mode.authorization(target), Instant::now());
+                    let authorization = mode.authorization(target);
+                    let began = Instant::now();
                     let mut headers = vec![("Content-Type", "application/x-protobuf"), ("Content-Encoding", "snappy")];
                     headers.extend(authorization.as_deref().map(|value| ("Authorization", value)));
                     loop {
@@ -180,7 +184,8 @@ fn send(running: &Running<'_>, mode: Mode, requests: &Requests) -> Result<()> {
 
 /// Each tenant has every sample of one metric of its targets, once.
 fn check_stored(running: &Running<'_>, mode: Mode, fleet: &Fleet, steps: u64) -> Result<()> {
-    let (name, tenants) = (&fleet.templates()[0].name, mode.tenants(fleet.targets()));
+    let name = &fleet.templates()[0].name;
+    let tenants = mode.tenants(fleet.targets());
     let series = fleet.templates().iter().filter(|template| template.name == *name).count() * fleet.targets() / tenants;
     let expected = format!("sum(count_over_time({name}[1d])) == {}", series as u64 * steps);
     let target = format!("/api/v1/query?query={}&time={}", percent(&expected), seconds(harness::now_ms()));

@@ -81,7 +81,8 @@ fn scraped_target(
     for (template, count) in fleet.templates().iter().zip(counts) {
         verdict.series += 1;
         if count < least {
-            let (name, own) = (&template.name, &template.own);
+            let name = &template.name;
+            let own = &template.own;
             verdict
                 .mismatch(|| format!("{count} samples of target {target}'s {name}{own:?}, expected {least} at least"));
         }

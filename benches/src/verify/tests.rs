@@ -64,7 +64,8 @@ fn stored(fault: Fault) -> Stored {
 fn serve(stored: &Stored, stream: &TcpStream) -> Option<()> {
     let mut reader = BufReader::new(stream);
     loop {
-        let (mut line, mut length) = (String::new(), 0);
+        let mut line = String::new();
+        let mut length = 0;
         while line != "\r\n" {
             line.clear();
             reader.read_line(&mut line).ok().filter(|bytes| *bytes > 0)?;
@@ -110,7 +111,8 @@ fn check(fault: Fault, raw_targets: usize) -> Verdict {
     let stored = Arc::new(stored(fault));
     std::thread::spawn(move || {
         for stream in listener.incoming() {
-            let (stored, stream) = (Arc::clone(&stored), stream.unwrap());
+            let stored = Arc::clone(&stored);
+            let stream = stream.unwrap();
             stream.set_nodelay(true).unwrap();
             std::thread::spawn(move || serve(&stored, &stream));
         }

@@ -28,7 +28,8 @@ fn fields(mut bytes: &[u8]) -> Vec<(u64, u64, &[u8])> {
 }
 
 fn varint(bytes: &mut &[u8]) -> u64 {
-    let (mut value, mut shift) = (0, 0);
+    let mut value = 0;
+    let mut shift = 0;
     loop {
         let byte = bytes[0];
         *bytes = &bytes[1..];
@@ -46,7 +47,8 @@ fn decode(body: &[u8]) -> Decoded {
     let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap();
     let series = fields(body).into_iter().map(|(number, _, series)| {
         assert_eq!(number, 1);
-        let (mut labels, mut samples) = (Vec::new(), Vec::new());
+        let mut labels = Vec::new();
+        let mut samples = Vec::new();
         for (number, _, payload) in fields(series) {
             let parts = fields(payload);
             match number {

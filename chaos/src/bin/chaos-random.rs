@@ -67,7 +67,8 @@ fn main() -> Result<ExitCode> {
         Some(work) => std::path::absolute(work)?,
         None => machine::cache_folder()?.join("narthex-chaos"),
     };
-    let (seeds, failed) = (Mutex::new(arguments.seeds.clone()), Mutex::new(Vec::new()));
+    let seeds = Mutex::new(arguments.seeds.clone());
+    let failed = Mutex::new(Vec::new());
     let next_seed = || seeds.lock().unwrap_or_else(PoisonError::into_inner).next();
     std::thread::scope(|scope| {
         for _ in 0..arguments.jobs.max(1) {
@@ -94,7 +95,8 @@ fn run_seed(arguments: &Arguments, programs: &Programs, work: &Path, seed: u64) 
         std::fs::remove_dir_all(&folder).with_context(|| format!("empty {}", folder.display()))?;
     }
     std::fs::create_dir_all(&folder).with_context(|| format!("create {}", folder.display()))?;
-    let (rounds, began) = (schedule::rounds(seed, arguments.rounds, &arguments.faults), Instant::now());
+    let rounds = schedule::rounds(seed, arguments.rounds, &arguments.faults);
+    let began = Instant::now();
     let patience = Duration::from_secs(arguments.patience_s);
     let (history, result) =
         Run { seed, rounds, programs: programs.clone(), folder: folder.clone(), patience }.perform();

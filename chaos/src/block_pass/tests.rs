@@ -34,7 +34,8 @@ fn write_block(bucket: &Path, ulid: u128, range: (i64, i64), series: &[(Labels, 
 fn chunk(samples: &[(i64, f64)]) -> Chunk {
     let mut encoder = XorEncoder::new();
     samples.iter().for_each(|(at, value)| encoder.append(*at, *value));
-    let (mint, maxt) = (TimestampMs(samples[0].0), TimestampMs(samples[samples.len() - 1].0));
+    let mint = TimestampMs(samples[0].0);
+    let maxt = TimestampMs(samples[samples.len() - 1].0);
     Chunk { encoding: ChunkEncoding::Xor, mint, maxt, data: Bytes::from(encoder.into_bytes()) }
 }
 
@@ -58,7 +59,8 @@ struct Fixture {
 impl Fixture {
     fn new(change: impl Fn(&mut Samples)) -> Fixture {
         let plan = plan();
-        let (ledger, bucket) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let ledger = tempfile::tempdir().unwrap();
+        let bucket = tempfile::tempdir().unwrap();
         std::fs::write(ledger.path().join(PLAN_FILE), serde_json::to_vec(&plan).unwrap()).unwrap();
         for connection in 0..plan.connections {
             let (mut recorder, _) = Recorder::open(ledger.path(), connection).unwrap();
@@ -67,7 +69,8 @@ impl Fixture {
             }
         }
         let middle = plan.base_ms + plan.step_ms * NUMBERS as i64 / 2;
-        let (first, second) = ((plan.base_ms, middle), (middle, middle + 3_600_000));
+        let first = (plan.base_ms, middle);
+        let second = (middle, middle + 3_600_000);
         let mut halves = [Vec::new(), Vec::new()];
         for key in plan.series_of(0).chain(plan.series_of(1)) {
             let pairs = plan.labels(key);
@@ -122,7 +125,8 @@ fn one_wrong_sample_in_a_block_is_found() {
 #[test]
 fn a_range_is_checked_when_all_groups_have_closed_it() {
     let fixture = Fixture::new(|_| ());
-    let (names, bucket) = (block_names(&fixture), fixture.bucket.path());
+    let names = block_names(&fixture);
+    let bucket = fixture.bucket.path();
     // Group 1 has all samples and group 2 none. Group 2 has not closed the second half.
     write_manifest(bucket, 1, fixture.first, &names[..1]);
     write_manifest(bucket, 1, fixture.second, &names[1..]);
@@ -143,7 +147,8 @@ fn a_range_is_checked_when_all_groups_have_closed_it() {
 fn a_sample_in_two_blocks_is_duplicated() {
     let fixture = Fixture::new(|_| ());
     let names = block_names(&fixture);
-    let (from, to) = (fixture.bucket.path().join(&names[0]), fixture.bucket.path().join("copy"));
+    let from = fixture.bucket.path().join(&names[0]);
+    let to = fixture.bucket.path().join("copy");
     std::fs::create_dir_all(to.join("chunks")).unwrap();
     for file in ["index", "meta.json", "tombstones", "chunks/000001"] {
         std::fs::copy(from.join(file), to.join(file)).unwrap();
@@ -155,12 +160,14 @@ fn a_sample_in_two_blocks_is_duplicated() {
 #[test]
 fn a_merged_block_stands_for_its_sources() {
     let fixture = Fixture::new(|_| ());
-    let (names, bucket) = (block_names(&fixture), fixture.bucket.path());
+    let names = block_names(&fixture);
+    let bucket = fixture.bucket.path();
     write_manifest(bucket, 1, fixture.first, &names[..1]);
     write_manifest(bucket, 1, fixture.second, &names[1..]);
     std::fs::write(bucket.join("closed/c/expired.json"), "{}").unwrap();
     let merged = ulid::Ulid(9).to_string();
-    let (from, to) = (bucket.join(&names[0]), bucket.join(&merged));
+    let from = bucket.join(&names[0]);
+    let to = bucket.join(&merged);
     std::fs::create_dir_all(to.join("chunks")).unwrap();
     for file in ["index", "tombstones", "chunks/000001"] {
         std::fs::copy(from.join(file), to.join(file)).unwrap();

@@ -20,7 +20,8 @@ pub(super) struct ForeignBlock {
 
 impl ForeignBlock {
     pub(super) fn upload(run: &Run, s3: &MockS3) -> Result<ForeignBlock> {
-        let (text, folder) = (run.folder.join("foreign.txt"), run.folder.join("foreign"));
+        let text = run.folder.join("foreign.txt");
+        let folder = run.folder.join("foreign");
         std::fs::write(&text, format!("foreign 1 {}\n# EOF\n", (now_ms() - 20 * DAY_MS) / 1000))?;
         output(
             Command::new(&run.programs.promtool)
@@ -96,7 +97,8 @@ fn dump(promtool: &Path, folder: &Path) -> Result<Vec<(SampleId, f64)>> {
 fn parse_sample(line: &str) -> Option<(SampleId, f64)> {
     let label = |name: &str| line.split_once(&format!("{name}=\""))?.1.split('"').next();
     let mut words = line.rsplit(' ');
-    let (at_ms, value) = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);
+    let at_ms = words.next()?.parse().ok()?;
+    let value = words.next()?.parse().ok()?;
     Some((SampleId::of(label("__name__")?, label(" i")?, at_ms)?, value))
 }
 

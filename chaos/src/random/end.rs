@@ -38,7 +38,8 @@ pub(super) fn observe_until_settled(
     surroundings: &Surroundings,
     recorder: &Recorder,
 ) -> Result<()> {
-    let (calm_ms, fronts) = (now_ms(), nodes.fronts());
+    let calm_ms = now_ms();
+    let fronts = nodes.fronts();
     nodes.wait_until_recovered()?;
     let mut comparisons = Vec::new();
     let reference = start_prometheus(run, "reference", &surroundings.reference)?;
@@ -46,8 +47,10 @@ pub(super) fn observe_until_settled(
         compare(run, &fronts.queriers[0], &surroundings.reference).map(|all| comparisons = all).map(|()| true)
     })?;
     drop(reference);
-    let (mut progressed, mut sent_on_max) = (Instant::now(), 0);
-    let (mut restarted, mut restart_interval) = (progressed, COMPACTOR_RESTART_INTERVAL);
+    let mut progressed = Instant::now();
+    let mut sent_on_max = 0;
+    let mut restarted = progressed;
+    let mut restart_interval = COMPACTOR_RESTART_INTERVAL;
     let mut is_first_look = true;
     loop {
         if std::mem::take(&mut is_first_look) || recorder.lock().counter(REJECTED_SAMPLES) == 0.0 {

@@ -59,8 +59,10 @@ impl<'a, 'run> Nemesis<'a, 'run> {
 
     pub(super) fn perform(&mut self, steps: &[Step]) -> Result<()> {
         self.nodes.wait_for("the groups", |nodes| nodes.groups().map(|groups| self.groups = groups).map(|()| true))?;
-        let (began_ms, first) = (now_ms(), self.recorder.lock().faults.len());
-        let (mut waiting, mut active) = (steps.to_vec(), Vec::new());
+        let began_ms = now_ms();
+        let first = self.recorder.lock().faults.len();
+        let mut waiting = steps.to_vec();
+        let mut active = Vec::new();
         while !waiting.is_empty() || !active.is_empty() {
             for step in waiting.extract_if(.., |step| now_ms() >= began_ms + step.delay_ms) {
                 active.push(self.begin(step)?);
@@ -238,7 +240,8 @@ impl<'a, 'run> Nemesis<'a, 'run> {
             return Ok(true);
         }
         let has_succeeded = self.operate(fault)?;
-        let (status, groups) = (self.nodes.cluster_status()?, self.nodes.groups()?);
+        let status = self.nodes.cluster_status()?;
+        let groups = self.nodes.groups()?;
         Ok(match fault.kind {
             Kind::Resize if self.groups.len() == 1 => groups.len() > 1,
             // The rest takes hours: the group is empty when its samples are in blocks.

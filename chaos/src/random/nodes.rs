@@ -81,7 +81,8 @@ impl<'a> Nodes<'a> {
     pub(super) fn add(&mut self, role: Role, zone: usize, more_flags: &[&str]) -> Result<String> {
         let name = format!("{}-{}", role.name(), self.names(role).len() + 1);
         let port = PORT_FIRST + 2 * self.nodes.len();
-        let (http, grpc) = (format!("{}:{port}", self.host), format!("{}:{}", self.host, port + 1));
+        let http = format!("{}:{port}", self.host);
+        let grpc = format!("{}:{}", self.host, port + 1);
         let proxy = TcpProxy::start(&grpc, self.owners.clone())?;
         let mut flags = vec![
             format!("--cluster.node-id={name}"),
@@ -324,7 +325,8 @@ impl Nodes<'_> {
     }
 
     pub(super) fn readiness(&self, name: &str) -> Result<(u16, Readiness)> {
-        let (sent_ms, response) = (now_ms(), self.client(name).get("/-/ready").with_context(|| name.to_owned())?);
+        let sent_ms = now_ms();
+        let response = self.client(name).get("/-/ready").with_context(|| name.to_owned())?;
         let text = String::from_utf8_lossy(&response.body).into_owned();
         Ok((response.status, Readiness { node: name.to_owned(), text, sent_ms }))
     }

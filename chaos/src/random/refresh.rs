@@ -24,13 +24,15 @@ pub(super) const PANELS: [(Stream, &str); 6] = [
 
 /// Fails if a query fails or warns, as it may during a fault.
 pub(super) fn refresh(querier: &(String, String), panel: (Stream, &str), timeout: Duration) -> Result<Refresh> {
-    let (stream, sent_ms) = (panel.0, now_ms());
+    let stream = panel.0;
+    let sent_ms = now_ms();
     // No window reaches the samples that expire: stores notice that at different times.
     let (length_ms, step_ms) = match stream {
         Stream::Old => ((RETENTION_DAYS - 1) * DAY_MS, HOUR_MS / 2),
         _ => (HOUR_MS, 15_000),
     };
-    let (end_ms, window_ms) = (sent_ms / step_ms * step_ms, 2 * step_ms);
+    let end_ms = sent_ms / step_ms * step_ms;
+    let window_ms = 2 * step_ms;
     let range = Range { start_ms: end_ms - length_ms, end_ms, step_ms };
     let expression = panel.1.replace('W', &format!("{window_ms}ms")).replace('M', stream.metric());
     let mut client = Client::new(&querier.1, timeout);
@@ -40,14 +42,17 @@ pub(super) fn refresh(querier: &(String, String), panel: (Stream, &str), timeout
 
     // Where the plain answers disagree, a deletion or a write has arrived in between.
     let all: BTreeSet<_> = before.keys().chain(found.keys()).collect();
-    let (compared, mut differences) = (all.len(), Vec::new());
+    let compared = all.len();
+    let mut differences = Vec::new();
     for key in all.into_iter().filter(|key| before.get(*key) == after.get(*key)) {
-        let (plain, found) = (before.get(key).copied(), found.get(key).copied());
+        let plain = before.get(key).copied();
+        let found = found.get(key).copied();
         if plain != found {
             differences.push(Difference { labels: key.0.clone(), at_ms: key.1, plain, found });
         }
     }
-    let (querier, answered_ms) = (querier.0.clone(), now_ms());
+    let querier = querier.0.clone();
+    let answered_ms = now_ms();
     Ok(Refresh { querier, stream, expression, window_ms, sent_ms, answered_ms, compared, differences })
 }
 

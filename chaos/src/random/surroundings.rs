@@ -42,7 +42,8 @@ struct Routes {
 
 impl Surroundings {
     pub(super) fn start(run: &Run, host: Ipv4Addr, recorder: &Arc<Recorder>) -> Result<Surroundings> {
-        let (prometheus, alertmanager) = (format!("{host}:18000"), format!("{host}:18001"));
+        let prometheus = format!("{host}:18000");
+        let alertmanager = format!("{host}:18001");
         let routes = Arc::new(Routes {
             recorder: recorder.clone(),
             prometheus: Mutex::new(Client::new(&prometheus, run.patience)),
@@ -147,7 +148,9 @@ impl Routes {
         for alert in alerts.as_array().context("no list of alerts")? {
             let time = |name: &str| alert[name].as_str().and_then(parse_time).with_context(|| format!("{alert}"));
             let (name, labels) = name_and_labels(alert);
-            let (starts_ms, ends_ms, received_ms) = (time("startsAt")?, time("endsAt")?, now_ms());
+            let starts_ms = time("startsAt")?;
+            let ends_ms = time("endsAt")?;
+            let received_ms = now_ms();
             self.recorder.lock().notifications.push(Notification { name, labels, starts_ms, ends_ms, received_ms });
         }
         Ok(())
@@ -155,7 +158,8 @@ impl Routes {
 
     fn record_pages(&self, message: &Value) -> Result<()> {
         for alert in message["alerts"].as_array().context("no list of alerts")? {
-            let ((name, labels), is_resolved) = (name_and_labels(alert), alert["status"] == "resolved");
+            let (name, labels) = name_and_labels(alert);
+            let is_resolved = alert["status"] == "resolved";
             self.recorder.lock().pages.push(Page { name, labels, is_resolved, received_ms: now_ms() });
         }
         Ok(())
@@ -172,7 +176,8 @@ fn parse_time(text: &str) -> Option<i64> {
     let parts: Vec<&str> = text.strip_suffix('Z')?.split(['-', 'T', ':']).collect();
     let [year, month, day, hour, minute, second] = parts[..] else { return None };
     let number = |text: &str| text.parse::<i64>().ok();
-    let (year, month) = (number(year)? - i64::from(number(month)? <= 2), (number(month)? + 9) % 12);
+    let year = number(year)? - i64::from(number(month)? <= 2);
+    let month = (number(month)? + 9) % 12;
     let days = year * 365 + year / 4 - year / 100 + year / 400 + (153 * month + 2) / 5 + number(day)? - 719_469;
     let second_ms = (second.parse::<f64>().ok()? * 1000.0).round() as i64;
     Some(days * DAY_MS + (number(hour)? * 60 + number(minute)?) * 60_000 + second_ms)

@@ -66,7 +66,8 @@ impl Workload {
         });
         let mut seeds = Random::new(!seed);
         let mut spawn = |client: Box<dyn FnOnce(&Shared, Random) + Send>| {
-            let (shared, random) = (shared.clone(), Random::new(seeds.bits()));
+            let shared = shared.clone();
+            let random = Random::new(seeds.bits());
             std::thread::spawn(move || client(&shared, random))
         };
         let mut threads = vec![
@@ -255,7 +256,8 @@ pub(super) fn read(server: &(String, String), stream: Stream, length_ms: i64, ti
 }
 
 fn read_with(mut client: Client, querier: &str, stream: Stream, length_ms: i64) -> Result<Read> {
-    let (sent_ms, metric) = (now_ms(), stream.metric());
+    let sent_ms = now_ms();
+    let metric = stream.metric();
     let answer = api::query(&mut client, &format!("{metric}[{length_ms}ms]"), sent_ms)?;
     let mut samples = Vec::new();
     for series in answer.answer.series() {
@@ -264,7 +266,9 @@ fn read_with(mut client: Client, querier: &str, stream: Stream, length_ms: i64) 
             samples.push((id.with_context(|| format!("unknown series {:?}", series.labels))?, *value));
         }
     }
-    let (querier, after_ms, warnings) = (querier.to_owned(), sent_ms - length_ms, answer.annotations);
+    let querier = querier.to_owned();
+    let after_ms = sent_ms - length_ms;
+    let warnings = answer.annotations;
     Ok(Read { querier, stream, after_ms, until_ms: sent_ms, sent_ms, answered_ms: now_ms(), samples, warnings })
 }
 
@@ -282,7 +286,8 @@ pub(super) fn send_excesses(fronts: &Fronts, recorder: &Recorder) {
     ];
     for (name, cause, response) in responses {
         let Ok(response) = response else { continue };
-        let (name, cause) = (name.to_owned(), cause.to_owned());
+        let name = name.to_owned();
+        let cause = cause.to_owned();
         recorder.lock().excesses.push(Excess { name, cause, status: response.status, message: response.excerpt() });
     }
 }

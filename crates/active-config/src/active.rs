@@ -137,7 +137,8 @@ impl ActiveConfig {
         let mut own = self.reloaders.lock().await;
         *own = reloaders;
         self.apply(&own, self.config()).await?;
-        let (active, hang_ups) = (self.clone(), self.hang_ups.lock().take().expect("a configuration starts once"));
+        let active = self.clone();
+        let hang_ups = self.hang_ups.lock().take().expect("a configuration starts once");
         drop(tokio::spawn(async move {
             let follow = async {
                 tokio::join!(
@@ -200,12 +201,14 @@ impl ActiveConfig {
 
     /// Applies a configuration completely, or on an error not at all.
     async fn apply(&self, reloaders: &Reloaders, config: Arc<Config>) -> Result<(), ReloadError> {
-        let (objects, mut commits) = (self.objects(), Vec::new());
+        let objects = self.objects();
+        let mut commits = Vec::new();
         for (name, reloader) in &reloaders.0 {
             let commit = reloader.prepare(&config, &objects).await;
             commits.push((*name, commit.map_err(|cause| ReloadError::Refused { reloader: name, cause })?));
         }
-        let (mut refused_objects, mut refused_entries) = (Vec::new(), Vec::new());
+        let mut refused_objects = Vec::new();
+        let mut refused_entries = Vec::new();
         for (name, commit) in commits {
             let report = commit.await;
             debug!(reloader = name, "configuration applied");

@@ -48,7 +48,8 @@ impl Refusals {
 
     /// Creates events on refused monitoring objects, again and again.
     async fn create_events(&self, monitors: &Monitors) {
-        let (mut changes, mut is_logged) = (self.current.subscribe(), false);
+        let mut changes = self.current.subscribe();
+        let mut is_logged = false;
         loop {
             let refused = changes.borrow_and_update().clone();
             match monitors.create_events(&refused, clock::now()).await {
@@ -99,7 +100,9 @@ impl ActiveConfig {
         let mut changes = monitors.objects();
         while changes.changed().await.is_ok() {
             let reloaders = self.reloaders.lock().await;
-            let (config, objects, mut refused) = (self.config(), self.objects(), Vec::new());
+            let config = self.config();
+            let objects = self.objects();
+            let mut refused = Vec::new();
             for (_, reloader) in &reloaders.0 {
                 refused.extend(reloader.apply_objects(&config, &objects).await);
             }

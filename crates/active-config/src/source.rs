@@ -24,7 +24,8 @@ pub struct Source {
 impl Source {
     /// A file without defaults for the retention, without automatic reloads and without environment variables.
     pub fn new(file: &Path) -> Source {
-        let (retention, retention_size) = (DurationMs::ZERO, ByteSize(0));
+        let retention = DurationMs::ZERO;
+        let retention_size = ByteSize(0);
         Source {
             file: file.to_owned(),
             retention,
@@ -54,7 +55,8 @@ impl Source {
             variable: &self.variable,
             working_directory: &directory.to_string_lossy(),
         };
-        let (retention_time, retention_size) = (self.retention, self.retention_size);
+        let retention_time = self.retention;
+        let retention_size = self.retention_size;
         let defaults = Defaults {
             retention_time,
             retention_size,

@@ -46,7 +46,8 @@ impl ControlPlane {
 
     /// Asks for the replacement, unless it has begun already.
     async fn begin_drain(&self, leaving: &NodeId, safety: Safety) -> Result<(), Error> {
-        let (node, force) = (leaving.to_string(), safety == Safety::Force);
+        let node = leaving.to_string();
+        let force = safety == Safety::Force;
         let reply = self.request_drain(DrainRequest { node, force, ..DrainRequest::default() }).await?;
         let map = self.snapshot().await?.map;
         match reply {

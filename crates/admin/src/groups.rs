@@ -72,7 +72,9 @@ pub(crate) fn lines(map: &ClusterMap, replication: &Replication, now: TimestampM
     let under_way = moves(map).filter(|moved| moved.last > now);
     let mut lines: Vec<String> = under_way
         .map(|moved| {
-            let (from, to, until) = (moved.from, moved.to, date::format(moved.last));
+            let from = moved.from;
+            let to = moved.to;
+            let until = date::format(moved.last);
             format!("{} partitions move from group {from} to group {to} until {until}", moved.partitions)
         })
         .collect();
@@ -95,11 +97,15 @@ mod tests {
     fn two_groups() -> State {
         let mut state = State::default();
         let mut apply = |command: Command| decide(&mut state, &command);
-        let (cluster, partition_count) = (ClusterId(1), 4);
+        let cluster = ClusterId(1);
+        let partition_count = 4;
         apply(Command::CreateCluster { cluster, partition_count, replication_factor: 1, bootstrap_ingesters: 2 });
         for (number, name) in (0..).zip(["a", "b"]) {
-            let (node, incarnation, zone) = (NodeId::new(name).unwrap(), Incarnation(1), Zone::new("z").unwrap());
-            let (roles, address) = (Roles::one(Role::Ingester), Address::new("h:1").unwrap());
+            let node = NodeId::new(name).unwrap();
+            let incarnation = Incarnation(1);
+            let zone = Zone::new("z").unwrap();
+            let roles = Roles::one(Role::Ingester);
+            let address = Address::new("h:1").unwrap();
             apply(Command::Join { node: node.clone(), roles, zone, address, incarnation });
             let members = vec![Replica { node, incarnation }];
             apply(Command::CreateGroup { group: GroupId(number), members });
@@ -118,7 +124,9 @@ mod tests {
 
     #[test]
     fn each_step_of_draining_a_group_has_a_line() {
-        let (mut state, group, since) = (two_groups(), GroupId(1), TimestampMs(7_200_000));
+        let mut state = two_groups();
+        let group = GroupId(1);
+        let since = TimestampMs(7_200_000);
         let mut replication = Replication::default();
         let before = since - model::DurationMs(1);
         let check = |state: &State, replication: &Replication, now, expected: &[&str]| {

@@ -192,13 +192,16 @@ mod tests {
             bootstrap_ingesters: 2,
         });
         for (name, zone) in [("ingester-1", "z1"), ("ingester-2", "z2"), ("ingester-3", "z1"), ("ingester-4", "z2")] {
-            let (Replica { node, incarnation }, zone) = (replica(name), Zone::new(zone).unwrap());
-            let (roles, address) = (Roles::one(Role::Ingester), Address::new("h:1").unwrap());
+            let Replica { node, incarnation } = replica(name);
+            let zone = Zone::new(zone).unwrap();
+            let roles = Roles::one(Role::Ingester);
+            let address = Address::new("h:1").unwrap();
             apply(Command::Join { node, roles, zone, address, incarnation });
         }
         let group = GroupId(0);
         apply(Command::CreateGroup { group, members: vec![replica("ingester-1"), replica("ingester-2")] });
-        let (leaving, joining) = (replica("ingester-1"), replica("ingester-3"));
+        let leaving = replica("ingester-1");
+        let joining = replica("ingester-3");
         apply(Command::ReplaceMember { group, seen: GenerationNumber::FIRST, leaving, joining });
         let Replica { node, incarnation } = replica("ingester-1");
         apply(Command::SetNodeState { node, incarnation, state: NodeState::Lost });

@@ -33,7 +33,8 @@ impl ControlPlane {
 
     /// Asks for the recovery, unless it has begun already. Returns the group.
     async fn request_recovery(&self, survivor: &NodeId, safety: Safety) -> Result<GroupId, Error> {
-        let (cluster, force) = (self.cluster.clone(), safety == Safety::Force);
+        let cluster = self.cluster.clone();
+        let force = safety == Safety::Force;
         let request = RecoverGroupRequest { cluster, survivor: survivor.to_string(), force };
         let recovered = self.request(|mut client| {
             let request = request.clone();
@@ -41,7 +42,8 @@ impl ControlPlane {
         });
         match recovered.await? {
             Ok(reply) => {
-                let (group, joining) = (reply.group, &reply.joining);
+                let group = reply.group;
+                let joining = &reply.joining;
                 print(&format!("group {group} continues from {survivor}; {joining} copies its samples"))?;
                 let hole = TimeRange::new(TimestampMs(reply.hole_mint), TimestampMs(reply.hole_maxt));
                 print(&format!("samples {hole} may be missing; answers for this time say so in `warnings`"))?;

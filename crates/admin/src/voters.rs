@@ -19,7 +19,8 @@ impl ControlPlane {
         let status = self.ruler_status(address).await;
         let status = status.map_err(|e| Error::Unanswered(address.to_owned(), e.into()))?;
         let voter = status.voter.ok_or_else(|| Error::NoRuler(address.to_owned()))?;
-        let (id, program) = (voter.id, status.program);
+        let id = voter.id;
+        let program = status.program;
         let cluster = self.cluster.clone();
         let request = AdmitVoterRequest { cluster, voter: Some(voter), by_operator: true, program };
         let admitted = self.request(|mut client| {

@@ -77,7 +77,8 @@ impl Credentials {
 
     /// The region of the variables, else of the profile, else of the instance.
     pub async fn region(&self) -> Result<String, Error> {
-        let (shared, context) = (self.identity.shared_config(), self.context(None));
+        let shared = self.identity.shared_config();
+        let context = self.context(None);
         if let Some(region) = shared.resolve_region(&context).await? {
             return Ok(region);
         }

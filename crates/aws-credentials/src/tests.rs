@@ -28,7 +28,8 @@ impl Machine {
     async fn start() -> Machine {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
-        let (requests, mut task) = (Arc::<Mutex<Vec<String>>>::default(), JoinSet::new());
+        let requests = Arc::<Mutex<Vec<String>>>::default();
+        let mut task = JoinSet::new();
         let seen = requests.clone();
         task.spawn(async move {
             loop {
@@ -113,9 +114,12 @@ async fn serve(mut stream: TcpStream, seen: &Mutex<Vec<String>>) {
 #[tokio::test]
 async fn credentials_come_from_the_first_source_that_is_configured() {
     let machine = Machine::start().await;
-    let (pod_url, token) = (format!("{}/pod", machine.url), machine.write("token", "made-up"));
-    let (pod, file) = (("AWS_CONTAINER_CREDENTIALS_FULL_URI", pod_url.as_str()), ("AWS_PROFILE", "keys"));
-    let (role, web) = (("AWS_ROLE_ARN", ROLE), "AWS_WEB_IDENTITY_TOKEN_FILE");
+    let pod_url = format!("{}/pod", machine.url);
+    let token = machine.write("token", "made-up");
+    let pod = ("AWS_CONTAINER_CREDENTIALS_FULL_URI", pod_url.as_str());
+    let file = ("AWS_PROFILE", "keys");
+    let role = ("AWS_ROLE_ARN", ROLE);
+    let web = "AWS_WEB_IDENTITY_TOKEN_FILE";
     let cases: [(&[(&str, &str)], &str); 9] = [
         (&[("AWS_ACCESS_KEY_ID", "variable"), ("AWS_SECRET_ACCESS_KEY", "s"), file], "variable"),
         (&[("AWS_ACCESS_KEY", "alias"), ("AWS_SECRET_KEY", "s")], "alias"),

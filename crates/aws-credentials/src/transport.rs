@@ -36,7 +36,8 @@ impl Transport {
         proxies: &EnvironmentProxy,
     ) -> std::result::Result<Transport, UnsupportedOption> {
         let direct = HttpClientConfig::parse("{}", "").expect("an empty mapping is a client with defaults");
-        let (tls, proxy) = (http_client.tls.clone(), http_client.proxy.clone());
+        let tls = http_client.tls.clone();
+        let proxy = http_client.proxy.clone();
         // The signature covers the `Host` header, which only HTTP/1.1 can send to another endpoint.
         let services = HttpClientConfig { tls, proxy, enable_http2: false, ..direct.clone() };
         let client = |config| Client::new(config, proxies, "Narthex").map(Arc::new);

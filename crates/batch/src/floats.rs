@@ -93,7 +93,9 @@ impl<'a> FloatColumn<'a> {
     pub(crate) fn check(bytes: &[u8], base: i64) -> Option<Checked> {
         let column = FloatColumn::read(bytes, base)?;
         let sample_count = column.sample_count();
-        let (mut left, mut mint, mut maxt) = (sample_count as u64, i64::MAX, i64::MIN);
+        let mut left = sample_count as u64;
+        let mut mint = i64::MAX;
+        let mut maxt = i64::MIN;
         let mut timestamps = Timestamps::new(column.timestamps, base);
         while left > 0 {
             let (at, more) = timestamps.take_run()?;

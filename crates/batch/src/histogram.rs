@@ -107,13 +107,17 @@ impl HistogramIter<'_> {
     /// Reads an entry. Returns `None` if the bytes or the buckets are invalid.
     pub(crate) fn take_entry(&mut self) -> Option<HistogramEntry> {
         let mut c = Cursor(self.bytes);
-        let (id, timestamp) = (c.id()?, i64::from_le_bytes(c.array()?));
+        let id = c.id()?;
+        let timestamp = i64::from_le_bytes(c.array()?);
         let hint = *HINTS.get(usize::from(c.u8()?))?;
         let schema = i32::try_from(take_varint(&mut c.0)?).ok()?;
         let zero_threshold = float(&mut c)?;
         let value = if self.is_float {
-            let (zero_count, count, sum) = (float(&mut c)?, float(&mut c)?, float(&mut c)?);
-            let (positive_spans, negative_spans) = (spans(&mut c)?, spans(&mut c)?);
+            let zero_count = float(&mut c)?;
+            let count = float(&mut c)?;
+            let sum = float(&mut c)?;
+            let positive_spans = spans(&mut c)?;
+            let negative_spans = spans(&mut c)?;
             let positive_buckets = list(&mut c, bucket_count(&positive_spans)?, 8, float)?;
             let negative_buckets = list(&mut c, bucket_count(&negative_spans)?, 8, float)?;
             SampleValue::FloatHistogram(Box::new(FloatHistogram {
@@ -130,9 +134,11 @@ impl HistogramIter<'_> {
                 custom_values: bounds(&mut c)?,
             }))
         } else {
-            let (zero_count, count) = (take_uvarint(&mut c.0)?, take_uvarint(&mut c.0)?);
+            let zero_count = take_uvarint(&mut c.0)?;
+            let count = take_uvarint(&mut c.0)?;
             let sum = float(&mut c)?;
-            let (positive_spans, negative_spans) = (spans(&mut c)?, spans(&mut c)?);
+            let positive_spans = spans(&mut c)?;
+            let negative_spans = spans(&mut c)?;
             let delta = |c: &mut Cursor<'_>| take_varint(&mut c.0);
             let positive_buckets = list(&mut c, bucket_count(&positive_spans)?, 1, delta)?;
             let negative_buckets = list(&mut c, bucket_count(&negative_spans)?, 1, delta)?;

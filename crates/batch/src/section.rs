@@ -102,7 +102,8 @@ impl<'a> Iterator for DefinitionIter<'a> {
     type Item = Definition<'a>;
     fn next(&mut self) -> Option<Definition<'a>> {
         let mut c = Cursor(self.0);
-        let (id, packed) = (c.id()?, c.sized()?);
+        let id = c.id()?;
+        let packed = c.sized()?;
         self.0 = c.0;
         let labels = PackedLabels::trusted(packed);
         Some(Definition { id, labels })
@@ -128,7 +129,8 @@ impl<'a> Iterator for ExemplarIter<'a> {
     fn next(&mut self) -> Option<ExemplarEntry<'a>> {
         let mut c = Cursor(self.0);
         let id = c.id()?;
-        let (timestamp, value) = (i64::from_le_bytes(c.array()?), f64::from_bits(c.u64()?));
+        let timestamp = i64::from_le_bytes(c.array()?);
+        let value = f64::from_bits(c.u64()?);
         let labels = PackedLabels::trusted(c.sized()?);
         self.0 = c.0;
         Some(ExemplarEntry { id, timestamp, value, labels })
@@ -152,7 +154,9 @@ impl Iterator for MetadataIter<'_> {
         let mut c = Cursor(self.0);
         let metric_type = MetricType::of_code(u64::from(c.u8()?));
         let mut text = || std::str::from_utf8(c.sized()?).ok().map(str::to_owned);
-        let (name, help, unit) = (text()?, text()?, text()?);
+        let name = text()?;
+        let help = text()?;
+        let unit = text()?;
         self.0 = c.0;
         Some(MetadataEntry { name, metadata: Metadata { metric_type, help, unit } })
     }

@@ -199,7 +199,8 @@ impl Footer {
 }
 
 fn checksum(file: &dyn RangeRead, end: u64) -> io::Result<u32> {
-    let (mut crc, mut at) = (0, 0);
+    let mut crc = 0;
+    let mut at = 0;
     while at < end {
         let part = usize::try_from((end - at).min(COPY_BYTES)).expect("at most COPY_BYTES");
         let bytes = file.read(at, part)?;

@@ -193,7 +193,8 @@ impl Block {
         let Tables { toc, symbols, table } = tables;
         let remote_sizes = if source.has_cache() { ReadSizes::CACHED } else { ReadSizes::REMOTE };
         let sizes = if index.is_mapped() { ReadSizes::MAPPED } else { remote_sizes };
-        let (matches, segments) = (None, Mutex::default());
+        let matches = None;
+        let segments = Mutex::default();
         Block { meta, source, checksums, index, toc, symbols, table, tombstones, sizes, matches, segments }
     }
 
@@ -284,8 +285,12 @@ fn read_sections(index: &OpenFile) -> Result<Toc, ReadError> {
     index.check(end, crc, crc32c::crc32c(body))?;
     let mut cursor = Cursor::new(body);
     let mut next = || cursor.be64().expect("six offsets");
-    let (symbols, series, label_indices) = (next(), next(), next());
-    let (_label_table, postings, table) = (next(), next(), next());
+    let symbols = next();
+    let series = next();
+    let label_indices = next();
+    let _label_table = next();
+    let postings = next();
+    let table = next();
     // Old writers put label indices between series and postings, so the series end where the next section starts.
     let series_end = label_indices.max(series).min(postings);
     let toc = Toc { symbols, series, series_end, postings, table, end };

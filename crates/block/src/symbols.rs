@@ -37,7 +37,8 @@ impl Texts {
 
     /// The number of a string. The strings must be sorted.
     pub(crate) fn find(&self, text: &str) -> Option<u64> {
-        let (mut from, mut to) = (0, self.len());
+        let mut from = 0;
+        let mut to = self.len();
         while from < to {
             let middle = usize::midpoint(from, to);
             match self.get(middle)?.cmp(text) {

@@ -195,7 +195,8 @@ fn check_chunk(
     previous_maxt: Option<TimestampMs>,
     range: TimeRange,
 ) -> Result<(), WriteError> {
-    let (mint, maxt) = (chunk.mint, chunk.maxt);
+    let mint = chunk.mint;
+    let maxt = chunk.maxt;
     let labels = || labels.clone();
     if maxt < mint || previous_maxt.is_some_and(|previous| mint <= previous) {
         return Err(WriteError::ChunkOrder { labels: labels(), mint, maxt, previous_maxt });

@@ -233,7 +233,8 @@ impl Blocks {
     }
 
     fn unread_samples(&self, tenant: &TenantId, range: TimeRange) -> Missing {
-        let (tenancy, known) = (self.0.bucket.tenancy(), self.0.known.read());
+        let tenancy = self.0.bucket.tenancy();
+        let known = self.0.known.read();
         if !known.is_listed() && self.0.bucket.is_remote() {
             return Missing::from_iter(["the bucket could not be listed yet, the samples of its blocks are missing"]);
         }
@@ -272,7 +273,8 @@ impl Blocks {
         if let Some(block) = self.opened(ulid) {
             return Ok(Some(block));
         }
-        let (this, meta) = (self.clone(), meta.clone());
+        let this = self.clone();
+        let meta = meta.clone();
         // The thread finishes even if the query gives up waiting; the next query finds the block open.
         let opening = self.0.readers.run(move || {
             let _held = lock;
@@ -316,12 +318,16 @@ impl Blocks {
 
     /// The series of one block. If it cannot be opened, the stream is empty and `missing` names it.
     fn stream(&self, meta: Arc<BlockMeta>, request: SelectRequest, missing: &Missing) -> BoxStream<'static, Item> {
-        let (this, readers, failing) = (self.clone(), self.0.readers.clone(), meta.clone());
+        let this = self.clone();
+        let readers = self.0.readers.clone();
+        let failing = meta.clone();
         let failed: OnFailure = Arc::new(move |e| this.failed(&failing, e));
         if let Some(block) = self.opened(meta.ulid) {
             return stream_block(block, request, readers, failed);
         }
-        let (this, missing, counted) = (self.clone(), missing.clone(), readers.expect_stream());
+        let this = self.clone();
+        let missing = missing.clone();
+        let counted = readers.expect_stream();
         async move {
             let opened = this.open(&meta, open_timeout(request.deadline)).await;
             drop(counted);
@@ -345,7 +351,8 @@ impl Blocks {
             let mut warnings: BTreeSet<String> = this.missing(&query.tenant, query.range).into_iter().collect();
             warnings.extend(this.foreign(&query.tenant, query.range));
             let wanted = this.0.known.read().wanted(&query.tenant, query.range);
-            let (query, mut values) = (Arc::new(query), BTreeSet::new());
+            let query = Arc::new(query);
+            let mut values = BTreeSet::new();
             let mut answers = futures::stream::iter(wanted)
                 .map(|meta| this.read_labels(meta, query.clone(), read.clone()))
                 .buffer_unordered(THREADS_MAX);

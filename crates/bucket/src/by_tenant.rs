@@ -180,7 +180,8 @@ mod tests {
 
     #[test]
     fn the_blocks_in_one_that_cannot_be_read_are_read_again_at_once() {
-        let (mut blocks, merged) = (BlocksByTenant::default(), meta(10, "a", &[1, 2]));
+        let mut blocks = BlocksByTenant::default();
+        let merged = meta(10, "a", &[1, 2]);
         for meta in [meta(1, "a", &[]), meta(2, "a", &[]), merged.clone()] {
             blocks.insert(meta.ulid, BlockState::Readable(meta));
         }

@@ -88,7 +88,8 @@ impl Space {
 impl PageCache {
     /// An empty cache in `folder`. It is off if `bytes_max` is less than a page, or its file cannot be created.
     pub fn open(folder: &Path, bytes_max: u64) -> PageCache {
-        let (path, slots_max) = (folder.join("pages"), (bytes_max / PAGE_BYTES as u64) as usize);
+        let path = folder.join("pages");
+        let slots_max = (bytes_max / PAGE_BYTES as u64) as usize;
         if slots_max == 0 {
             // An earlier process may have left one.
             drop(std::fs::remove_file(path));

@@ -83,10 +83,12 @@ impl Settings<'_> {
         client: impl Fn(Requests, RetryConfig) -> Result<S, ClientError>,
     ) -> Result<Stores, ClientError> {
         let Settings { url, prefix, retries_max, stalled_after, .. } = *self;
-        let (authority, region) = (url.split('/').nth(2).unwrap_or_default(), Arc::<Region>::default());
+        let authority = url.split('/').nth(2).unwrap_or_default();
+        let region = Arc::<Region>::default();
         let max_retries = if retries_max == 0 { RETRIES } else { retries_max.min(RETRIES_MAX) as usize };
         let create = |retry_timeout, timeout_after| -> Result<Arc<dyn ObjectStore>, ClientError> {
-            let (authority, region) = (authority.to_owned(), region.clone());
+            let authority = authority.to_owned();
+            let region = region.clone();
             let requests = Requests { authority, stalled_after, timeout_after, sends_checksums: false, region };
             let backoff = BackoffConfig { max_backoff: BACKOFF_MAX, ..BackoffConfig::default() };
             let client = client(requests, RetryConfig { backoff, max_retries, retry_timeout })?;

@@ -29,7 +29,9 @@ impl CredentialProvider for Provider {
 
     async fn get_credential(&self) -> object_store::Result<Arc<AwsCredential>> {
         let found = self.credentials.current(&self.region).await.map_err(failed)?;
-        let (key_id, secret_key, token) = (found.access_key_id, found.secret_access_key, found.session_token);
+        let key_id = found.access_key_id;
+        let secret_key = found.secret_access_key;
+        let token = found.session_token;
         Ok(Arc::new(AwsCredential { key_id, secret_key, token }))
     }
 }

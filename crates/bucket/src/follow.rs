@@ -106,7 +106,8 @@ impl Follower {
 
     /// Returns the same as [`Bucket::survey`], but without what the sweep has yet to find.
     pub async fn refresh(&self) -> Result<(Vec<ListedBlock>, ForeignFolders), Error> {
-        let (bucket, state) = (&self.bucket, &mut *self.state.lock().await);
+        let bucket = &self.bucket;
+        let state = &mut *self.state.lock().await;
         bucket.release_cache_space().await;
         let began_ms = now_ms();
         if self.is_whole_wanted.swap(false, Ordering::Relaxed) {
@@ -192,7 +193,8 @@ impl State {
         let names = Ulid::from_parts(since_ms, 0)..Ulid::from_parts(now_ms + AHEAD_MS_MAX, 0);
         let [start, end] = [names.start, names.end].map(|name| Key::from(name.to_string()));
         let mut objects = bucket.objects().list_with_offset(None, &start);
-        let (mut keys, mut recent) = (BlockKeys::default(), Vec::new());
+        let mut keys = BlockKeys::default();
+        let mut recent = Vec::new();
         while let Some(object) = objects.try_next().await.map_err(list_failed)?.filter(|object| object.location < end) {
             recent.extend(keys.next(&object.location));
         }

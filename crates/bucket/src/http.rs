@@ -242,7 +242,8 @@ fn without_odd_keys(page: Bytes) -> Bytes {
         return page;
     }
     odd.sort_unstable_by_key(|entry| entry.start);
-    let (mut kept, mut from) = (String::with_capacity(text.len()), 0);
+    let mut kept = String::with_capacity(text.len());
+    let mut from = 0;
     for entry in odd {
         kept.push_str(&text[from..entry.start]);
         from = entry.end;
@@ -253,8 +254,10 @@ fn without_odd_keys(page: Bytes) -> Bytes {
 
 /// Byte ranges of the entries of one kind whose key is odd.
 fn odd_entries(page: &str, kind: &str, name: &str) -> Vec<Range<usize>> {
-    let (begin, end) = (format!("<{kind}>"), format!("</{kind}>"));
-    let (key_begin, key_end) = (format!("<{name}>"), format!("</{name}>"));
+    let begin = format!("<{kind}>");
+    let end = format!("</{kind}>");
+    let key_begin = format!("<{name}>");
+    let key_end = format!("</{name}>");
     let mut odd = Vec::new();
     for (start, _) in page.match_indices(&begin) {
         let Some((entry, _)) = page[start..].split_once(&end) else { break };

@@ -116,7 +116,8 @@ mod tests {
             extensions: Some(extensions),
             ..ThanosMeta::default()
         });
-        let (ulid, compaction) = (Ulid::from_parts(70, 0), Compaction { level, ..Compaction::default() });
+        let ulid = Ulid::from_parts(70, 0);
+        let compaction = Compaction { level, ..Compaction::default() };
         BlockMeta { ulid, min_time: 0, max_time: 1, stats: BlockStats::default(), compaction, version: 1, thanos }
     }
 

@@ -297,7 +297,8 @@ impl BlockList {
 
     /// Warnings about samples of the tenant and range that may be missing. Those about damaged blocks are permanent.
     pub(crate) fn missing(&self, tenant: &TenantId, range: TimeRange, tenancy: Tenancy) -> Missing {
-        let (mut temporary, mut permanent) = (Warnings::default(), Warnings::default());
+        let mut temporary = Warnings::default();
+        let mut permanent = Warnings::default();
         let mut lacking: BTreeSet<Ulid> = self.by_tenant.lacking(tenant.as_str(), range).collect();
         match tenancy {
             Tenancy::Off => {

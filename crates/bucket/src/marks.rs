@@ -51,7 +51,8 @@ fn link_folder(from: &Path, to: &Path) -> std::io::Result<()> {
     std::fs::create_dir(to)?;
     for entry in std::fs::read_dir(from)? {
         let entry = entry?;
-        let (source, target) = (entry.path(), to.join(entry.file_name()));
+        let source = entry.path();
+        let target = to.join(entry.file_name());
         if entry.file_type()?.is_dir() {
             link_folder(&source, &target)?;
         } else if std::fs::hard_link(&source, &target).is_err() {
@@ -90,7 +91,8 @@ impl Bucket {
 
     /// Says that a block is going to be deleted. `now` is in milliseconds since 1970.
     pub async fn mark_for_deletion(&self, ulid: Ulid, details: String, now: i64) -> Result<(), Error> {
-        let (id, deletion_time) = (ulid.to_string(), now.div_euclid(1000));
+        let id = ulid.to_string();
+        let deletion_time = now.div_euclid(1000);
         let mark = DeletionMark { id, version: MARK_VERSION, details, deletion_time };
         self.write_json(&Key::from(format!("{ulid}/{DELETION_MARK}")), &mark).await
     }
@@ -145,7 +147,9 @@ impl Bucket {
     /// system; then it has to be uploaded.
     pub async fn move_in(&self, folder: &Path, ulid: Ulid) -> Result<bool, Error> {
         let Some(root) = self.folder() else { return Ok(false) };
-        let (from, to, root) = (folder.to_owned(), root.join(ulid.to_string()), root.to_owned());
+        let from = folder.to_owned();
+        let to = root.join(ulid.to_string());
+        let root = root.to_owned();
         let moved = tokio::task::spawn_blocking(move || match std::fs::rename(from, to) {
             Err(e) if e.kind() == std::io::ErrorKind::CrossesDevices => Ok(false),
             renamed => renamed.and_then(|()| std::fs::File::open(root)?.sync_all()).map(|()| true),
@@ -158,7 +162,8 @@ impl Bucket {
     /// copy may be incomplete then.
     pub async fn link_out(&self, ulid: Ulid, folder: &Path) -> Result<bool, Error> {
         let Some(root) = self.folder() else { return Err(Error::NotLocal) };
-        let (from, to) = (root.join(ulid.to_string()), folder.join(ulid.to_string()));
+        let from = root.join(ulid.to_string());
+        let to = folder.join(ulid.to_string());
         let linked = tokio::task::spawn_blocking(move || link_folder(&from, &to));
         let linked = linked.await.unwrap_or_else(|e| Err(std::io::Error::other(e)));
         // A deletion begins with `meta.json`.

@@ -94,7 +94,8 @@ impl Partitions {
         let mut ids: Vec<PartitionId> = Vec::new();
         for run in json["ids"].as_str()?.split(',') {
             let (first, last) = run.split_once('-').unwrap_or((run, run));
-            let (first, last): (u32, u32) = (first.parse().ok()?, last.parse().ok()?);
+            let first: u32 = first.parse().ok()?;
+            let last: u32 = last.parse().ok()?;
             if last < first || count <= last || ids.last().is_some_and(|before| first <= before.0) {
                 return None;
             }

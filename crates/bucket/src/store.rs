@@ -360,8 +360,9 @@ impl Bucket {
         let path = folder.join(key.as_ref());
         let created = tokio::task::spawn_blocking(move || create::create(&path, &content)).await;
         created.unwrap_or_else(|e| Err(std::io::Error::other(e))).map_err(|e| {
-            let (path, is_there, source) =
-                (key.to_string(), e.kind() == std::io::ErrorKind::AlreadyExists, Box::new(e));
+            let path = key.to_string();
+            let is_there = e.kind() == std::io::ErrorKind::AlreadyExists;
+            let source = Box::new(e);
             if is_there {
                 object_store::Error::AlreadyExists { path, source }
             } else {

@@ -75,7 +75,9 @@ struct Reading {
 impl Reading {
     /// Starts to read the next batch on a thread that may block.
     fn begin(&self, from: Result<Matched, SelectRequest>) -> oneshot::Receiver<Step> {
-        let (block, readers, failed) = (self.block.clone(), self.readers.clone(), self.failed.clone());
+        let block = self.block.clone();
+        let readers = self.readers.clone();
+        let failed = self.failed.clone();
         self.readers.run(move || {
             let mut matched = match from {
                 Ok(matched) => matched,

@@ -58,7 +58,9 @@ impl Bucket {
     }
 
     pub(crate) async fn list_all(&self) -> Result<WholeListing, Error> {
-        let (mut count, mut is_ordered, mut last) = (0, true, Key::default());
+        let mut count = 0;
+        let mut is_ordered = true;
+        let mut last = Key::default();
         let mut folders = ForeignFolders::default();
         let failed = |source| Error::Store { action: "list", key: "blocks".to_owned(), source };
         let mut objects = self.objects().list(None);
@@ -92,7 +94,8 @@ impl Bucket {
     pub(crate) async fn foreign_folders(&self, names: &[String]) -> ForeignFolders {
         let mut folders = ForeignFolders::default();
         for name in names {
-            let (mut objects, mut count) = (self.objects().list(Some(&name.as_str().into())), 0);
+            let mut objects = self.objects().list(Some(&name.as_str().into()));
+            let mut count = 0;
             while let Some(Ok(object)) = objects.next().await {
                 folders.add(object.location.as_ref());
                 count += 1;
@@ -115,7 +118,9 @@ impl Bucket {
 /// The parts of `closed/<cluster>/<group>/<start>.json`.
 fn parse_name(name: &str) -> Option<(&str, u32, i64)> {
     let mut parts = name.strip_prefix("closed/")?.strip_suffix(".json")?.split('/');
-    let (cluster, group, start) = (parts.next()?, parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
+    let cluster = parts.next()?;
+    let group = parts.next()?.parse().ok()?;
+    let start = parts.next()?.parse().ok()?;
     let is_canonical = parts.next().is_none() && Bucket::manifest_name(cluster, group, start) == name;
     is_canonical.then_some((cluster, group, start))
 }

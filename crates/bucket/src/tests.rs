@@ -53,7 +53,8 @@ struct RecordingStore {
 
 impl RecordingStore {
     fn new() -> Arc<RecordingStore> {
-        let (done, holds) = (Arc::default(), watch::Sender::new(false));
+        let done = Arc::default();
+        let holds = watch::Sender::new(false);
         Arc::new(RecordingStore { inner: InMemory::new(), done, down: AtomicBool::new(false), holds })
     }
 
@@ -262,7 +263,8 @@ impl Objects for InMemory {
 async fn check_bucket(bucket: &Bucket) {
     // Manifests: the first to create one decides. Creating the same one again succeeds, since the first response may
     // have been lost.
-    let (ours, theirs) = (manifest(0, &[Ulid::new()]), manifest(0, &[]));
+    let ours = manifest(0, &[Ulid::new()]);
+    let theirs = manifest(0, &[]);
     assert_eq!(bucket.manifest("c", 1, 0).await.unwrap(), None);
     assert_eq!(bucket.create_manifest(&ours).await.unwrap(), Created::Ours);
     assert_eq!(bucket.create_manifest(&theirs).await.unwrap(), Created::Theirs(ours.clone()));
@@ -270,7 +272,8 @@ async fn check_bucket(bucket: &Bucket) {
     assert_eq!(bucket.manifest("c", 1, 0).await.unwrap(), Some(ours));
     // Blocks are uploaded, read and deleted.
     let blocks = Blocks::new(bucket.clone());
-    let (old, _new) = (put(bucket, 0, "old").await, put(bucket, HOURS_2, "new").await);
+    let old = put(bucket, 0, "old").await;
+    let _new = put(bucket, HOURS_2, "new").await;
     let (_folder, path, foreign) = cut(0, "of another tenant", "other");
     bucket.upload(&path, foreign).await.unwrap();
     blocks.refresh().await.unwrap();
@@ -361,7 +364,8 @@ async fn a_block_that_could_not_be_opened_for_a_moment_comes_back() {
     let folder = tempfile::tempdir().unwrap();
     let bucket = Bucket::local(folder.path()).unwrap();
     let ulid = put(&bucket, 0, "a").await;
-    let (index, away) = (folder.path().join(ulid.to_string()).join("index"), folder.path().join("away"));
+    let index = folder.path().join(ulid.to_string()).join("index");
+    let away = folder.path().join("away");
     std::fs::rename(&index, &away).unwrap();
     // Any error that says nothing about the block will do: here, the index is a folder, which cannot be mapped.
     std::fs::create_dir(&index).unwrap();

@@ -82,7 +82,8 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn a_thousand_reads_share_few_threads_and_survive_a_panic() {
-        let (threads, gate) = (Threads::new(4), Arc::new(tokio::sync::RwLock::new(())));
+        let threads = Threads::new(4);
+        let gate = Arc::new(tokio::sync::RwLock::new(()));
         let closed = gate.write().await;
         let panicking = threads.run(|| panic!("on purpose"));
         let read = |_| {

@@ -40,7 +40,8 @@ impl<'a> BitReader<'a> {
     #[inline(always)]
     pub(crate) fn peek_all(&self, skipped: u32) -> u64 {
         let position_bits = self.position_bits + skipped as usize;
-        let (start, shift) = (position_bits >> 3, position_bits & 7);
+        let start = position_bits >> 3;
+        let shift = position_bits & 7;
         match self.bytes.get(start..start + 9) {
             Some(nine) => {
                 let eight = u64::from_be_bytes(*nine.first_chunk().expect("nine bytes"));
@@ -143,7 +144,8 @@ mod tests {
 
     #[test]
     fn memory_grows_in_small_steps() {
-        let (mut out, mut free) = (Vec::new(), 0);
+        let mut out = Vec::new();
+        let mut free = 0;
         for _ in 0..120 {
             free = put_bits(&mut out, free, 1, 61);
             let spare = out.capacity() - out.len();

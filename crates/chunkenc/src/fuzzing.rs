@@ -10,7 +10,8 @@ use crate::{
 /// Fuzzes float chunks. Both decoders must agree on any bytes, and the samples must survive another encoding and a
 /// resumed encoder.
 pub fn fuzz_xor(bytes: &[u8]) {
-    let (mut timestamps, mut values) = (Vec::new(), Vec::new());
+    let mut timestamps = Vec::new();
+    let mut values = Vec::new();
     let bulk = decode_xor(bytes, &mut timestamps, &mut values);
     let single = decode_one_by_one(bytes);
     if let Some((mut saved, chunk)) = XorState::resume(bytes).filter(|(saved, _)| saved.sample_count() < u16::MAX - 1) {
@@ -54,11 +55,14 @@ fn fuzz_many_xor(bytes: &[u8], samples: Option<&[(i64, u64)]>) {
         samples.iter().for_each(|(t, v)| chunk.append(*t, f64::from_bits(*v)));
         (chunk.into_bytes(), samples)
     };
-    let (long, short) = (other(50), other(3));
-    let (long, short) = ((&long.0[..], Some(&long.1[..])), (&short.0[..], Some(&short.1[..])));
+    let long = other(50);
+    let short = other(3);
+    let long = (&long.0[..], Some(&long.1[..]));
+    let short = (&short.0[..], Some(&short.1[..]));
     let this = (bytes, samples);
     for chunks in [&[this, long][..], &[long, this], &[short, long, this, long], &[this, this, short], &[this], &[]] {
-        let (mut timestamps, mut values) = (vec![7], vec![7.0]);
+        let mut timestamps = vec![7];
+        let mut values = vec![7.0];
         let count = decode_many_xor(chunks.iter().map(|(bytes, _)| *bytes), &mut timestamps, &mut values);
         let columns: Vec<(i64, u64)> = timestamps.into_iter().zip(values.into_iter().map(f64::to_bits)).collect();
         let expected: Option<Vec<&[(i64, u64)]>> = chunks.iter().map(|(_, samples)| *samples).collect();
@@ -92,7 +96,8 @@ pub fn fuzz_histograms(bytes: &[u8]) {
 /// Histograms and start timestamps of a chunk must survive another encoding.
 fn check_starts(is_float: bool, bytes: &[u8]) {
     let mut reader = HistogramSamples::with_starts(is_float, bytes);
-    let (mut read, mut open) = (Vec::new(), Builder::<FloatHistogram>::with_starts(CounterReset::Unknown));
+    let mut read = Vec::new();
+    let mut open = Builder::<FloatHistogram>::with_starts(CounterReset::Unknown);
     while let Some(sample) = reader.next() {
         let Ok((t, h)) = sample else { return };
         // Samples before a new chunk were read already.
@@ -134,7 +139,9 @@ fn count_histograms(is_float: bool, bytes: &[u8]) -> usize {
 
 /// Like [`fuzz_xor`], for XOR2.
 pub fn fuzz_xor2(bytes: &[u8]) {
-    let (mut starts, mut timestamps, mut values) = (Vec::new(), Vec::new(), Vec::new());
+    let mut starts = Vec::new();
+    let mut timestamps = Vec::new();
+    let mut values = Vec::new();
     let bulk = decode_xor2(bytes, &mut starts, &mut timestamps, &mut values);
     let single = decode_xor2_one_by_one(bytes);
     let resumed = Xor2Encoder::from_bytes(bytes);

@@ -48,7 +48,8 @@ impl Requests {
 
     async fn exchange(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let (head, body) = request.into_parts();
-        let (mut url, mut body) = (head.uri.to_string(), body.collect().await?.to_bytes());
+        let mut url = head.uri.to_string();
+        let mut body = body.collect().await?.to_bytes();
         match (&self.change, head.uri.query()) {
             (Change::None, _) => {}
             (Change::Host(host), _) => {

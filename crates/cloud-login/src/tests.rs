@@ -32,7 +32,8 @@ impl Cloud {
     /// Numbers its tokens. That for the secret `brief` expires at once, and the secret `wrong` gets none.
     async fn start() -> Cloud {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let (address, seen) = (listener.local_addr().unwrap().to_string(), Arc::<Mutex<Vec<Seen>>>::default());
+        let address = listener.local_addr().unwrap().to_string();
+        let seen = Arc::<Mutex<Vec<Seen>>>::default();
         let requests = seen.clone();
         let answer = move |uri: Uri, form: String| async move {
             let all = format!("{}&{form}", uri.query().unwrap_or_default());
@@ -41,7 +42,8 @@ impl Cloud {
             if form.contains("client_secret=wrong") {
                 return (StatusCode::UNAUTHORIZED, json!({"error": "invalid_client"}).to_string());
             }
-            let (token, seconds) = (format!("t{}", requests.len()), if form.contains("=brief") { 0 } else { 86_400 });
+            let token = format!("t{}", requests.len());
+            let seconds = if form.contains("=brief") { 0 } else { 86_400 };
             let body = json!({"access_token": token, "expires_in": seconds, "expires_on": "9000000000"});
             (StatusCode::OK, body.to_string())
         };
@@ -51,7 +53,8 @@ impl Cloud {
     }
 
     fn login(&self, block: &str, variables: &[(&str, &str)]) -> Login {
-        let (url, identity) = (format!("http://{}/", self.address), format!("http://{}/identity", self.address));
+        let url = format!("http://{}/", self.address);
+        let identity = format!("http://{}/identity", self.address);
         let always =
             [("AZURE_AUTHORITY_HOST", &*url), ("IDENTITY_ENDPOINT", &*identity), ("GCE_METADATA_HOST", &*self.address)];
         let variable = |name: &str| always.iter().chain(variables).find(|(of, _)| *of == name).map(|v| v.1.to_owned());
@@ -74,11 +77,13 @@ fn application(secret: &str) -> String {
 async fn each_identity_of_azure_asks_once_for_a_token_of_its_scope() {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), "assertion").unwrap();
-    let (token_file, of_id) = (file.path().to_str().unwrap(), format!("/{ID}/oauth2/v2.0/token"));
+    let token_file = file.path().to_str().unwrap();
+    let of_id = format!("/{ID}/oauth2/v2.0/token");
     let ids = [("AZURE_CLIENT_ID", "c"), ("AZURE_TENANT_ID", "t")];
     let of_pod = [ids[0], ids[1], ("AZURE_FEDERATED_TOKEN_FILE", token_file)];
     let with_secret = [ids[0], ids[1], ("AZURE_CLIENT_SECRET", "s")];
-    let (of_tenant, sdk) = ("/t/oauth2/v2.0/token", "azuread: {sdk: {}}".to_owned());
+    let of_tenant = "/t/oauth2/v2.0/token";
+    let sdk = "azuread: {sdk: {}}".to_owned();
     for (block, variables, path, fields) in [
         (application("a&b"), &[][..], of_tenant, [("client_secret", "a&b"), ("scope", MONITOR)]),
         (
@@ -130,7 +135,8 @@ async fn a_login_that_fails_says_why_and_takes_no_other_identity() {
 
 #[tokio::test]
 async fn google_gets_a_token_that_the_service_account_has_signed() {
-    let (cloud, key) = (Cloud::start().await, KeyPair::generate(KeySize::Rsa2048).unwrap());
+    let cloud = Cloud::start().await;
+    let key = KeyPair::generate(KeySize::Rsa2048).unwrap();
     let der = BASE64_STANDARD.encode(key.as_der().unwrap().as_ref());
     let pem = format!("-----BEGIN PRIVATE KEY-----\n{der}\n-----END PRIVATE KEY-----\n");
     let account = json!({"type": "service_account", "private_key": pem, "private_key_id": "k", "client_email": "a@b"});

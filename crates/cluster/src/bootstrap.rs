@@ -33,7 +33,8 @@ pub struct SingleNode {
 /// from. The caller records a hole for the lost directory.
 pub fn next_step(map: &ClusterMap, single: &SingleNode) -> Option<Command> {
     if map.cluster().is_none() {
-        let (cluster, partition_count) = (single.cluster, single.partition_count);
+        let cluster = single.cluster;
+        let partition_count = single.partition_count;
         return Some(Command::CreateCluster {
             cluster,
             partition_count,
@@ -64,7 +65,8 @@ fn follow_directory(group: &Group, replica: &Replica) -> Option<Command> {
     let seen: GenerationNumber = newest.number;
     let member = newest.members.first()?;
     if member.replica != *replica {
-        let (leaving, joining) = (member.replica.clone(), replica.clone());
+        let leaving = member.replica.clone();
+        let joining = replica.clone();
         return Some(Command::ReplaceMember { group: group.id(), seen, leaving, joining });
     }
     (!member.filled).then(|| Command::ReportFilled { group: group.id(), seen, replica: replica.clone() })

@@ -370,7 +370,9 @@ impl Command {
         let mut d = Decoder::new(bytes, "command", VERSION)?;
         let command = match d.u8()? {
             kind @ (0 | 8) => {
-                let (cluster, partition_count, replication_factor) = (ClusterId(d.u128()?), d.u32()?, d.u8()?);
+                let cluster = ClusterId(d.u128()?);
+                let partition_count = d.u32()?;
+                let replication_factor = d.u8()?;
                 let one_group = u32::from(replication_factor);
                 let bootstrap_ingesters =
                     if kind == 0 { one_group } else { more_than_one_group(d.u32()?, replication_factor)? };
@@ -414,7 +416,9 @@ impl Command {
             11 => Command::ReportRuleGroups { ruler: get_replica(&mut d)?, report: get_report(&mut d)? },
             kind @ (12 | 57) => {
                 let tenant = if kind == 12 { TenantId::anonymous() } else { get_named_tenant(&mut d)? };
-                let (ruler, sequence, count) = (get_replica(&mut d)?, d.u64()?, d.count(28)?);
+                let ruler = get_replica(&mut d)?;
+                let sequence = d.u64()?;
+                let count = d.count(28)?;
                 let commits = (0..count).map(|_| get_commit(&mut d)).collect::<Result<_, _>>()?;
                 Command::CommitRuleGroups { ruler, sequence, tenant, commits }
             }

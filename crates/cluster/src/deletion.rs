@@ -31,7 +31,9 @@ impl Deletion {
 
     /// The limit that these deletions exceed, with what it counts.
     pub(crate) fn exceeded_limit<'a>(all: impl Iterator<Item = &'a Deletion>) -> Option<(&'static str, usize)> {
-        let (mut undated, mut dated, mut dated_bytes) = (0, 0, 0);
+        let mut undated = 0;
+        let mut dated = 0;
+        let mut dated_bytes = 0;
         for deletion in all {
             match deletion.requested {
                 None => undated += 1,
@@ -90,7 +92,8 @@ mod tests {
     fn a_deletion_stays_while_an_ingester_that_is_away_may_hold_its_samples() {
         let mut map = TestCluster::new(4, 3, 3).grow("a@x b@y c@z").map().clone();
         for (id, maxt) in [(1, 10), (2, 20)] {
-            let (tenant, range) = (TenantId::anonymous(), TimeRange::new(TimestampMs(0), TimestampMs(maxt)));
+            let tenant = TenantId::anonymous();
+            let range = TimeRange::new(TimestampMs(0), TimestampMs(maxt));
             map.deletions.insert(id, Deletion { id, tenant, selector: "m".to_owned(), range, requested: None });
         }
         for (of_c, expected) in [(None, vec![]), (Some(9), vec![]), (Some(10), vec![1]), (Some(99), vec![1, 2])] {

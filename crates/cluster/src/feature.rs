@@ -89,7 +89,8 @@ pub struct Features(u64);
 impl Features {
     /// All features that this program can read.
     pub const ALL: Features = {
-        let (mut all, mut i) = (Features(0), 0);
+        let mut all = Features(0);
+        let mut i = 0;
         while i < Feature::ALL.len() {
             all = all.with(Feature::ALL[i]);
             i += 1;

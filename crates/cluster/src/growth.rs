@@ -75,7 +75,8 @@ fn place_partitions(map: &ClusterMap) -> Option<Command> {
     if unplaced.is_empty() || groups == 0 {
         return None;
     }
-    let (even, mut extra) = (unplaced.len() / groups, unplaced.len() % groups);
+    let even = unplaced.len() / groups;
+    let mut extra = unplaced.len() % groups;
     let ring = group_ring(map);
     let mut load = BTreeMap::<GroupId, usize>::new();
     let mut owners = Vec::with_capacity(unplaced.len());

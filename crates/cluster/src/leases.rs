@@ -123,11 +123,13 @@ impl Leases {
         // No other process can listen at the same address. So this is the same node after a restart.
         let elsewhere = known.address != joining.address;
         if elsewhere && known.state == NodeState::Up && self.silence(&joining.node, known, now) < self.times.lease {
-            let (address, incarnation) = (known.address.clone(), known.incarnation);
+            let address = known.address.clone();
+            let incarnation = known.incarnation;
             return Err(JoinRefusal::InUse { node, address, incarnation });
         }
         if known.incarnation == joining.incarnation && known.zone != joining.zone {
-            let (recorded, asked) = (known.zone.clone(), joining.zone.clone());
+            let recorded = known.zone.clone();
+            let asked = joining.zone.clone();
             return Err(JoinRefusal::OtherZone { node, incarnation: joining.incarnation, recorded, asked });
         }
         Ok(())

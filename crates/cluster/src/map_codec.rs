@@ -165,7 +165,8 @@ pub(crate) fn put_deletion(e: &mut Encoder, deletion: &Deletion) {
 
 /// `feature` says whether it has a date.
 pub(crate) fn get_deletion(d: &mut Decoder<'_>, feature: Feature) -> Result<Deletion, DecodeError> {
-    let (id, tenant) = (d.u64()?, get_tenant(d)?);
+    let id = d.u64()?;
+    let tenant = get_tenant(d)?;
     let selector = d.text("selector")?.to_owned();
     let range = TimeRange::new(TimestampMs(d.i64()?), TimestampMs(d.i64()?));
     let requested = if feature == Feature::DatedDeletions { Some(TimestampMs(d.i64()?)) } else { None };
@@ -238,7 +239,9 @@ fn get_settings(d: &mut Decoder<'_>) -> Result<Option<FixedSettings>, DecodeErro
     if form == 0 {
         return Ok(None);
     }
-    let (cluster, partition_count, replication_factor) = (ClusterId(d.u128()?), d.u32()?, d.u8()?);
+    let cluster = ClusterId(d.u128()?);
+    let partition_count = d.u32()?;
+    let replication_factor = d.u8()?;
     let bootstrap_ingesters = match form {
         1 => u32::from(replication_factor),
         2 => more_than_one_group(d.u32()?, replication_factor)?,

@@ -59,7 +59,8 @@ pub fn next_move(
     if starts.max().is_some_and(|latest| latest + DurationMs(lead.0 / STEPS) > since) {
         return Ok(None);
     }
-    let (mut loads, mut owners) = (Loads::of(map), BTreeMap::new());
+    let mut loads = Loads::of(map);
+    let mut owners = BTreeMap::new();
     while owners.len() < (map.placement.len() / PART_AT_ONCE).max(1) {
         let Some((from, to)) = loads.next() else { break };
         let Some(partition) = movable(map, from, since, &owners) else { break };
@@ -180,7 +181,9 @@ pub struct Moved {
 pub fn moves(map: &ClusterMap) -> impl Iterator<Item = Moved> + use<> {
     let mut moves = BTreeMap::<(GroupId, GroupId), Moved>::new();
     for pair in map.placement.iter().flat_map(|owners| owners.windows(2)) {
-        let (from, to, at) = (pair[0].group, pair[1].group, pair[1].since);
+        let from = pair[0].group;
+        let to = pair[1].group;
+        let at = pair[1].since;
         let moved = moves.entry((from, to)).or_insert(Moved { from, to, partitions: 0, first: at, last: at });
         moved.partitions += 1;
         (moved.first, moved.last) = (moved.first.min(at), moved.last.max(at));

@@ -123,7 +123,8 @@ impl Pairs {
                 if !self.has_room(&key.tenant) {
                     return false;
                 }
-                let (owner, since) = (owner.clone(), TimestampMs::MIN);
+                let owner = owner.clone();
+                let since = TimestampMs::MIN;
                 let pair = Pair { owner, since, added: *at, paused: None, past: Vec::new(), in_sync: None };
                 self.insert(key.clone(), pair);
             }

@@ -195,12 +195,14 @@ pub fn shortcomings(map: &ClusterMap) -> Vec<Shortcoming> {
 }
 
 fn why_unplaced(map: &ClusterMap) -> Option<Shortcoming> {
-    let (up, wanted) = (ingesters_up(map).count(), map.bootstrap_ingesters());
+    let up = ingesters_up(map).count();
+    let wanted = map.bootstrap_ingesters();
     if up < wanted {
         return Some(Shortcoming::Waiting { up, wanted });
     }
     let zones: BTreeSet<&Zone> = ingesters_up(map).map(|(_, node)| &node.zone).collect();
-    let (zones, factor) = (zones.len(), usize::from(map.replication_factor()));
+    let zones = zones.len();
+    let factor = usize::from(map.replication_factor());
     (zones < factor).then_some(Shortcoming::TooFewZones { zones, factor })
 }
 

@@ -130,7 +130,8 @@ mod tests {
     /// A group of `a`, `b` and `c`, whose nodes can read all features.
     fn cluster(ingesters: &str) -> TestCluster {
         let mut cluster = TestCluster::new(16, 3, 3).grow(ingesters);
-        let (feature, seen) = (Feature::MemberReplacement, cluster.map().version());
+        let feature = Feature::MemberReplacement;
+        let seen = cluster.map().version();
         cluster.apply(&Command::EnableFeature { feature, seen });
         cluster
     }

@@ -117,10 +117,12 @@ pub fn next_replacement(map: &ClusterMap, may_join: &dyn Fn(&NodeId) -> bool) ->
 /// The replacement of a member that an operator names. If it has begun already, the command changes nothing.
 pub fn drain(map: &ClusterMap, node: &NodeId, how: Drain) -> Result<Command, Blocked> {
     if let Some((group, learner)) = map.group_of(node).and_then(|group| Some((group, group.learner()?))) {
-        let (id, newest) = (group.id(), group.newest());
+        let id = group.id();
+        let newest = group.newest();
         let other = newest.members.iter().find(|m| m.replica.node == *node && m.replica != learner.leaving);
         if let Some(member) = other {
-            let (leaving, learner) = (member.replica.clone(), Box::new(learner.clone()));
+            let leaving = member.replica.clone();
+            let learner = Box::new(learner.clone());
             return Err(Blocked::OtherLearner { group: id, leaving, learner });
         }
         let learner = (learner.replica.node != *node).then(|| learner.clone());
@@ -182,7 +184,8 @@ pub(crate) fn check_missing(map: &ClusterMap) -> Result<(), Blocked> {
     };
     let ingester = |(id, node): &(&NodeId, &Node)| node.roles.contains(Role::Ingester) && counts(id, node);
     let ingesters: Vec<&Node> = map.nodes().filter(ingester).map(|(_, node)| node).collect();
-    let (all, up) = (ingesters.len(), ingesters.iter().filter(|node| node.state == NodeState::Up).count());
+    let all = ingesters.len();
+    let up = ingesters.iter().filter(|node| node.state == NodeState::Up).count();
     let is_missing = |zone: &Zone| ingesters.iter().all(|node| node.zone != *zone || node.state != NodeState::Up);
     if let Some(node) = ingesters.iter().find(|node| is_missing(&node.zone)) {
         return Err(Blocked::ZoneMissing(node.zone.clone()));
@@ -226,7 +229,8 @@ fn replace(
 /// Checks that the new member can copy the samples. All other members must be up: only they acknowledge writes until
 /// the new one is filled.
 fn check_sources(map: &ClusterMap, group: &Group, leaving: &Replica, how: Drain) -> Result<(), Blocked> {
-    let (group, members) = (group.id(), &group.newest().members);
+    let members = &group.newest().members;
+    let group = group.id();
     let leaving_is_up = is_up(map, leaving);
     if members.len() == 1 && !leaving_is_up {
         return Err(Blocked::OnlyCopy { group, leaving: leaving.clone() });

@@ -180,7 +180,9 @@ impl RuleGroups {
     ) -> Result<Vec<RuleGroupId>, Refusal> {
         let new = commits.iter().flat_map(|commit| &commit.changes);
         let new_bytes: usize = new.filter_map(|(key, alert)| Some(key.len() + alert.as_ref()?.len())).sum();
-        let (what, total, max) = ("bytes of alerts", self.alert_bytes + new_bytes, RuleGroups::ALERT_BYTES_MAX);
+        let what = "bytes of alerts";
+        let total = self.alert_bytes + new_bytes;
+        let max = RuleGroups::ALERT_BYTES_MAX;
         if new_bytes > 0 && total > max {
             return Err(Refusal::Limit { what, max });
         }
@@ -245,7 +247,8 @@ impl RuleGroups {
 
     pub(crate) fn decode_tenants(&mut self, d: &mut Decoder<'_>) -> Result<(), DecodeError> {
         for _ in 0..d.count(11)? {
-            let (id, tenant) = (RuleGroupId(d.u64()?), get_named_tenant(d)?);
+            let id = RuleGroupId(d.u64()?);
+            let tenant = get_named_tenant(d)?;
             let group = self.groups.get(&id).ok_or(DecodeError::Rule { rule: "a group with a tenant exists" })?;
             insert_last(&mut self.of_tenants, id, (tenant, bytes_of(&group.alerts)))?;
         }
@@ -284,8 +287,12 @@ impl RuleGroups {
         }
         for _ in 0..d.count(47)? {
             let id = RuleGroupId(d.u64()?);
-            let (owner, process, term) = (get_node_id(d)?, d.u64()?, d.u64()?);
-            let (sequence, evaluated_at, mut alerts) = (d.u64()?, d.i64()?, BTreeMap::new());
+            let owner = get_node_id(d)?;
+            let process = d.u64()?;
+            let term = d.u64()?;
+            let sequence = d.u64()?;
+            let evaluated_at = d.i64()?;
+            let mut alerts = BTreeMap::new();
             for _ in 0..d.count(8)? {
                 let key = d.bytes()?.to_vec();
                 insert_last(&mut alerts, key, d.bytes()?.to_vec())?;
@@ -326,8 +333,10 @@ pub(crate) fn put_report(e: &mut Encoder, report: &RulerReport) {
 }
 
 pub(crate) fn get_report(d: &mut Decoder<'_>) -> Result<RulerReport, DecodeError> {
-    let (process, is_leaving) = (d.u64()?, d.bool("whether the ruler leaves")?);
-    let (digest, count) = (d.u64()?, d.count(8)?);
+    let process = d.u64()?;
+    let is_leaving = d.bool("whether the ruler leaves")?;
+    let digest = d.u64()?;
+    let count = d.count(8)?;
     if count > RuleGroups::GROUPS_MAX {
         return Err(DecodeError::Value { field: "number of rule groups", found: count as u64 });
     }
@@ -353,7 +362,10 @@ pub(crate) fn put_commit(e: &mut Encoder, commit: &RuleGroupCommit) {
 }
 
 pub(crate) fn get_commit(d: &mut Decoder<'_>) -> Result<RuleGroupCommit, DecodeError> {
-    let (group, term, evaluated_at, count) = (RuleGroupId(d.u64()?), d.u64()?, d.i64()?, d.count(5)?);
+    let group = RuleGroupId(d.u64()?);
+    let term = d.u64()?;
+    let evaluated_at = d.i64()?;
+    let count = d.count(5)?;
     let changes = (0..count).map(|_| {
         let key = d.bytes()?.to_vec();
         let alert = if d.bool("alert")? { Some(d.bytes()?.to_vec()) } else { None };

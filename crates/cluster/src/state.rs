@@ -288,7 +288,8 @@ impl State {
         match command {
             Command::CreateCluster { .. } => unreachable!("handled above"),
             Command::Join { node, roles, zone, address, incarnation } => {
-                let (zone, address) = (zone.clone(), address.clone());
+                let zone = zone.clone();
+                let address = address.clone();
                 let state = NodeState::Up;
                 let record = Node { roles: *roles, zone, address, incarnation: *incarnation, state, changed: version };
                 self.join(node, record)

@@ -78,7 +78,8 @@ impl StoredRules {
     /// Creates or replaces a group. `index` is that of the command.
     pub(crate) fn set(&mut self, index: u64, group: &NewRuleGroup, shares: Shares) -> Result<(), Refusal> {
         let NewRuleGroup { tenant, namespace, name, definition, groups_max } = group;
-        let (old, own) = (self.group(tenant, namespace, name), self.tenants.get(tenant));
+        let old = self.group(tenant, namespace, name);
+        let own = self.tenants.get(tenant);
         if old == Some(definition) {
             return Ok(());
         }
@@ -90,7 +91,8 @@ impl StoredRules {
             if is_allowed { Ok(()) } else { Err(Refusal::TenantShare { what }) }
         };
         if old.is_none() {
-            let (own, total) = (own.map_or(0, Groups::len), self.tenants.values().map(Groups::len).sum::<usize>());
+            let own = own.map_or(0, Groups::len);
+            let total = self.tenants.values().map(Groups::len).sum::<usize>();
             if let Some(max) = groups_max.filter(|max| own as u64 >= *max) {
                 return Err(Refusal::TenantRuleGroups { max });
             }
@@ -99,7 +101,8 @@ impl StoredRules {
         let growth = definition.len().saturating_sub(old.map_or(0, str::len));
         if growth > 0 {
             let bytes = |groups: &Groups| groups.values().map(|definition| definition.len()).sum::<usize>();
-            let (own, total) = (own.map_or(0, bytes), self.tenants.values().map(bytes).sum::<usize>());
+            let own = own.map_or(0, bytes);
+            let total = self.tenants.values().map(bytes).sum::<usize>();
             check("bytes of stored rule groups", own + growth, total + growth, StoredRules::BYTES_MAX)?;
         }
         let key = (namespace.clone(), name.clone());
@@ -132,7 +135,8 @@ impl StoredRules {
     }
 
     pub(crate) fn decode(d: &mut Decoder<'_>) -> Result<StoredRules, DecodeError> {
-        let (version, groups) = (d.u64()?, get_groups(d)?);
+        let version = d.u64()?;
+        let groups = get_groups(d)?;
         let tenants = (!groups.is_empty()).then(|| (TenantId::anonymous(), groups));
         Ok(StoredRules { version, tenants: tenants.into_iter().collect() })
     }
@@ -150,7 +154,8 @@ impl StoredRules {
     pub(crate) fn decode_tenants(&mut self, d: &mut Decoder<'_>) -> Result<(), DecodeError> {
         let mut last = None;
         for _ in 0..d.count(7)? {
-            let (tenant, groups) = (get_named_tenant(d)?, get_groups(d)?);
+            let tenant = get_named_tenant(d)?;
+            let groups = get_groups(d)?;
             if groups.is_empty() || last.replace(tenant.clone()).is_some_and(|last| last >= tenant) {
                 return Err(DecodeError::Rule { rule: "tenants have stored rule groups, and are in ascending order" });
             }
@@ -211,7 +216,8 @@ mod tests {
 
     #[test]
     fn tenants_have_their_own_groups_and_a_limit() {
-        let (mut rules, [a, b]) = (StoredRules::default(), ["a", "b"].map(|name| TenantId::new(name).unwrap()));
+        let mut rules = StoredRules::default();
+        let [a, b] = ["a", "b"].map(|name| TenantId::new(name).unwrap());
         let of_a = |name, definition| NewRuleGroup { groups_max: Some(1), ..group("a", "n", name, definition) };
         rules.set(1, &group("b", "n", "x", "of b"), Shares::On).unwrap();
         rules.set(2, &of_a("x", "first"), Shares::On).unwrap();
@@ -236,7 +242,8 @@ mod tests {
 
     #[test]
     fn groups_are_replaced_deleted_and_limited() {
-        let (mut rules, tenant) = (StoredRules::default(), &TenantId::anonymous());
+        let mut rules = StoredRules::default();
+        let tenant = &TenantId::anonymous();
         for (index, namespace, name) in [(1, "a", "x"), (2, "a", "y"), (3, "b", "x")] {
             rules.set(index, &group("anonymous", namespace, name, "first"), Shares::Off).unwrap();
         }

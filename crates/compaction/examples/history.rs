@@ -29,7 +29,8 @@ fn main() -> Result<(), Failure> {
     let args: Vec<String> = std::env::args().skip(1).collect();
     match args.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         ["write", folder, cluster, series, hours, end] => {
-            let (hours, end): (i64, i64) = (hours.parse()?, end.parse()?);
+            let hours: i64 = hours.parse()?;
+            let end: i64 = end.parse()?;
             let end = end.div_euclid(BLOCK_MS) * BLOCK_MS;
             let starts = (0..hours / 2).map(|n| end - (n + 1) * BLOCK_MS);
             starts.into_iter().try_for_each(|start| write(Path::new(folder), cluster, series.parse()?, start))
@@ -40,7 +41,8 @@ fn main() -> Result<(), Failure> {
 }
 
 fn labels(n: u32) -> Labels {
-    let (instance, path) = (format!("host-{:05}:9100", n / 10), format!("/path/{}", n % 10));
+    let instance = format!("host-{:05}:9100", n / 10);
+    let path = format!("/path/{}", n % 10);
     let pairs = [("__name__", "history_total"), ("instance", &instance), ("job", "node"), ("path", &path)];
     Labels::from_pairs(pairs).expect("valid labels")
 }
@@ -52,7 +54,9 @@ fn write(folder: &Path, cluster: &str, series: u32, start: i64) -> Result<(), Fa
     let mut symbols = SymbolsBuilder::new();
     all.iter().try_for_each(|labels| symbols.add_labels(labels))?;
     let range = TimeRange::new(TimestampMs(start), TimestampMs(start + BLOCK_MS));
-    let (disk, ulid, limits) = (Arc::new(LocalDirectory), Ulid::new(), WriterLimits::default());
+    let disk = Arc::new(LocalDirectory);
+    let ulid = Ulid::new();
+    let limits = WriterLimits::default();
     let mut writer = block::Writer::create(disk, folder, ulid, range, symbols.finish(), limits)?;
     for (number, labels) in (0i64..).zip(&all) {
         let chunk = |from: i64| {
@@ -60,8 +64,8 @@ fn write(folder: &Path, cluster: &str, series: u32, start: i64) -> Result<(), Fa
             // Counters that rise by varying steps, and start at another second for each series.
             let samples = (0..CHUNK_MS / INTERVAL_MS).map(|i| from + i * INTERVAL_MS + number % 60 * 1000);
             samples.clone().for_each(|t| encoder.append(t, (t / 1000 + t / 1000 * number % 17) as f64));
-            let (mint, maxt) =
-                (TimestampMs(samples.clone().min().unwrap_or(from)), TimestampMs(samples.max().unwrap_or(from)));
+            let mint = TimestampMs(samples.clone().min().unwrap_or(from));
+            let maxt = TimestampMs(samples.max().unwrap_or(from));
             Chunk { encoding: ChunkEncoding::Xor, mint, maxt, data: encoder.into_bytes().into() }
         };
         let chunks: Vec<Chunk> = (0..BLOCK_MS / CHUNK_MS).map(|n| chunk(start + n * CHUNK_MS)).collect();
@@ -87,7 +91,8 @@ fn memory_kib() -> u64 {
 
 fn merge(folder: &Path, scratch: &Path) -> Result<(), Failure> {
     std::fs::create_dir_all(scratch)?;
-    let (began, before) = (Instant::now(), memory_kib());
+    let began = Instant::now();
+    let before = memory_kib();
     let mut blocks = Vec::new();
     for entry in std::fs::read_dir(folder)? {
         if entry.as_ref().is_ok_and(|entry| entry.path().join("meta.json").exists()) {
@@ -99,7 +104,8 @@ fn merge(folder: &Path, scratch: &Path) -> Result<(), Failure> {
         most.set(most.get().max(memory_kib()));
         ControlFlow::Continue(())
     };
-    let (extensions, deleted) = (serde_json::Value::Null, |_: usize, _: &Labels| Vec::new());
+    let extensions = serde_json::Value::Null;
+    let deleted = |_: usize, _: &Labels| Vec::new();
     let merge = Merge {
         blocks: &blocks,
         ulid: Ulid::new(),
@@ -110,7 +116,8 @@ fn merge(folder: &Path, scratch: &Path) -> Result<(), Failure> {
     };
     let meta = merge.run()?.ok_or("no samples")?;
     let held = most.get().max(memory_kib()).saturating_sub(before);
-    let (series, samples) = (meta.stats.num_series, meta.stats.num_samples);
+    let series = meta.stats.num_series;
+    let samples = meta.stats.num_samples;
     eprintln!(
         "{} blocks, {series} series, {samples} samples: {:.1} s, {held} KiB",
         blocks.len(),

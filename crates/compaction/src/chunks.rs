@@ -25,7 +25,8 @@ pub(crate) struct Undecodable {
 
 impl Part {
     fn undecodable(&self) -> impl FnOnce(DecodeError) -> Undecodable + use<> {
-        let (block, mint) = (self.block, self.chunk.mint);
+        let block = self.block;
+        let mint = self.chunk.mint;
         move |source| Undecodable { block, mint, source }
     }
 }
@@ -42,7 +43,8 @@ fn join_overlapping(parts: Vec<Part>) -> Result<Vec<Part>, Undecodable> {
     if parts.windows(2).all(|pair| pair[0].chunk.maxt < pair[1].chunk.mint) {
         return Ok(parts);
     }
-    let (mut joined, mut overlapping) = (Vec::with_capacity(parts.len()), Vec::new());
+    let mut joined = Vec::with_capacity(parts.len());
+    let mut overlapping = Vec::new();
     let mut end = TimestampMs::MIN;
     for part in parts {
         if part.chunk.mint > end {
@@ -80,7 +82,8 @@ fn chunk(encoded: head::EncodedChunk) -> Chunk {
 /// Joins neighbours that have few floats. `parts` do not overlap.
 fn join_small(parts: Vec<Part>) -> Result<Vec<Part>, Undecodable> {
     let mut joined = Vec::with_capacity(parts.len());
-    let (mut run, mut samples) = (Vec::new(), 0);
+    let mut run = Vec::new();
+    let mut samples = 0;
     for part in parts {
         let count = usize::from(part.chunk.sample_count());
         let is_float = part.chunk.encoding == ChunkEncoding::Xor;
@@ -104,13 +107,16 @@ fn encode_run(run: &mut Vec<Part>) -> Result<Option<Part>, Undecodable> {
     if run.len() < 2 {
         return Ok(run.pop());
     }
-    let (mut timestamps, mut values) = (Vec::new(), Vec::new());
+    let mut timestamps = Vec::new();
+    let mut values = Vec::new();
     for part in run.iter() {
         decode_xor(&part.chunk.data, &mut timestamps, &mut values).map_err(part.undecodable())?;
     }
     let mut encoder = XorEncoder::new();
     timestamps.iter().zip(&values).for_each(|(t, v)| encoder.append(*t, *v));
-    let (block, mint, maxt) = (run[0].block, run[0].chunk.mint, run[run.len() - 1].chunk.maxt);
+    let block = run[0].block;
+    let mint = run[0].chunk.mint;
+    let maxt = run[run.len() - 1].chunk.maxt;
     run.clear();
     let chunk = Chunk { encoding: ChunkEncoding::Xor, mint, maxt, data: encoder.into_bytes().into() };
     Ok(Some(Part { block, chunk }))
@@ -140,7 +146,8 @@ pub(crate) fn leave_out(parts: Vec<Part>, deleted: &[TimeRange]) -> Result<Vec<P
     }
     let mut left = Vec::with_capacity(parts.len());
     for part in parts {
-        let (block, undecodable) = (part.block, part.undecodable());
+        let block = part.block;
+        let undecodable = part.undecodable();
         let chunks = without_deleted(part.chunk, deleted).map_err(undecodable)?;
         left.extend(chunks.into_iter().map(|chunk| Part { block, chunk }));
     }
@@ -158,7 +165,8 @@ mod tests {
     fn floats(samples: &[(i64, f64)]) -> Chunk {
         let mut encoder = XorEncoder::new();
         samples.iter().for_each(|(t, v)| encoder.append(*t, *v));
-        let (mint, maxt) = (TimestampMs(samples[0].0), TimestampMs(samples[samples.len() - 1].0));
+        let mint = TimestampMs(samples[0].0);
+        let maxt = TimestampMs(samples[samples.len() - 1].0);
         Chunk { encoding: ChunkEncoding::Xor, mint, maxt, data: encoder.into_bytes().into() }
     }
 
@@ -196,7 +204,8 @@ mod tests {
 
     #[test]
     fn equal_chunks_are_kept_once_and_a_histogram_ends_a_run() {
-        let (a, b) = (floats(&[(1, 1.0)]), floats(&[(9, 1.0)]));
+        let a = floats(&[(1, 1.0)]);
+        let b = floats(&[(9, 1.0)]);
         let joined = join(parts(&[b, histograms(&[4, 5]), a.clone(), histograms(&[4, 5]), a])).unwrap();
         assert_eq!(times(&joined), [vec![1], vec![4, 5], vec![9]]);
     }

@@ -100,7 +100,8 @@ impl Merge<'_> {
     pub fn run(&self) -> Result<Option<BlockMeta>, MergeError> {
         let texts = MergedTexts::new(self.blocks.iter().map(|block| block.symbols()));
         let symbols = Symbols::from_sorted(texts)?;
-        let (disk, limits) = (Arc::new(LocalDirectory), WriterLimits::default());
+        let disk = Arc::new(LocalDirectory);
+        let limits = WriterLimits::default();
         let mut writer = Writer::create(disk, self.folder, self.ulid, self.range(), symbols, limits)?;
         let written = self.write_series(&mut writer);
         if written.is_err() || writer.series_count() == 0 {
@@ -219,7 +220,8 @@ impl Reader<'_> {
         let series = block.postings(&[]).map_err(|source| MergeError::Read { block: block.meta().ulid, source })?;
         let read_ahead = READ_AHEAD_BYTES / blocks as u64 / series_bytes(block.meta());
         let batch_series = usize::try_from(read_ahead.clamp(1, READ_AHEAD_SERIES_MAX)).unwrap_or(1);
-        let (read, chunks) = (Vec::new().into_iter(), Vec::new());
+        let read = Vec::new().into_iter();
+        let chunks = Vec::new();
         Ok(Reader { block, series, at: 0, batch_series, read, last: None, chunks })
     }
 

@@ -35,7 +35,8 @@ fn write(folder: &Path, start: i64, series: &[(&str, Vec<(i64, SampleValue)>)]) 
     let mut symbols = SymbolsBuilder::default();
     series.iter().for_each(|(n, _)| symbols.add_labels(&labels(n)).unwrap());
     let range = TimeRange::new(TimestampMs(start), TimestampMs(start + HOURS_2));
-    let (disk, limits) = (Arc::new(LocalDirectory), WriterLimits::default());
+    let disk = Arc::new(LocalDirectory);
+    let limits = WriterLimits::default();
     let mut writer = block::Writer::create(disk, folder, ulid, range, symbols.finish(), limits).unwrap();
     for (n, samples) in series {
         let chunk = |encoded: head::EncodedChunk| Chunk {

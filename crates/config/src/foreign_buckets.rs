@@ -139,7 +139,8 @@ impl RawBucket {
             );
         }
         for (first, second) in pairs(&tenants) {
-            let (a, b) = (&first.source, &second.source);
+            let a = &first.source;
+            let b = &second.source;
             if a == b {
                 return Err(Refusal::placed(second.at, format!("the tenant {a:?} is listed twice")));
             }

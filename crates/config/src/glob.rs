@@ -45,7 +45,8 @@ impl Pattern {
     /// Whether the pattern matches the complete `name`.
     pub fn matches(&self, name: &str) -> bool {
         let name: Vec<char> = name.chars().collect();
-        let (mut t, mut n) = (0, 0);
+        let mut t = 0;
+        let mut n = 0;
         // Where to continue if the text after the last star does not match: the star then matches one more character.
         let mut retry: Option<(usize, usize)> = None;
         loop {

@@ -206,7 +206,8 @@ impl Errors<'_> {
 
     fn check_rule(&mut self, rule: &RawRule, prefix: &str) {
         let names = self.checks.names;
-        let (record, alert) = (&rule.record, &rule.alert);
+        let record = &rule.record;
+        let alert = &rule.alert;
         match (record.text.is_empty(), alert.text.is_empty()) {
             (false, false) => {
                 self.add_placed(rule, &[record, alert], prefix, "only one of 'record' and 'alert' must be set")

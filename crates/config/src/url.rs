@@ -201,7 +201,8 @@ fn resolve_path(base: &str, reference: &str) -> String {
     if full.is_empty() {
         return full;
     }
-    let (mut out, mut is_first) = ("/".to_owned(), true);
+    let mut out = "/".to_owned();
+    let mut is_first = true;
     for segment in full.split('/') {
         match segment {
             "." => is_first = false,

@@ -35,7 +35,8 @@ const LIBRARY_TEXT: [(&str, &str); 1] = [("regex.bad.yml", "error parsing regexp
 fn every_file_has_prometheus_verdict_and_words() {
     let Some(folder) = conformance::path("config") else { return };
     let verdicts = fs::read_to_string(folder.join("verdicts.tsv")).unwrap();
-    let (mut loads, mut refused) = (0, 0);
+    let mut loads = 0;
+    let mut refused = 0;
     for line in verdicts.lines().skip(1) {
         let [file, verdict, error] = line.split('\t').collect::<Vec<_>>()[..] else { panic!("{line}") };
         if WAITING.iter().any(|(waiting, _)| *waiting == file) {

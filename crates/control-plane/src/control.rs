@@ -49,7 +49,9 @@ impl Control {
         listed: &[String],
         health: Registry,
     ) -> ControlPlaneServer<Control> {
-        let (cluster, listed, permits) = (cluster.to_owned(), listed.to_vec(), Semaphore::new(REQUESTS_MAX));
+        let cluster = cluster.to_owned();
+        let listed = listed.to_vec();
+        let permits = Semaphore::new(REQUESTS_MAX);
         ControlPlaneServer::new(Control {
             cluster,
             node,
@@ -147,7 +149,8 @@ impl ControlPlane for Control {
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinReply>, Status> {
         let request = request.into_inner();
         let _permit = self.start_request(&request.cluster)?;
-        let (ingester, held_map) = (request.ingester.clone(), request.held_map.clone());
+        let ingester = request.ingester.clone();
+        let held_map = request.held_map.clone();
         let joining = wire::joining(request)?;
         if joining.roles.contains(Role::Ingester) {
             // Nodes of older versions report nothing, and form groups.
@@ -224,7 +227,8 @@ impl ControlPlane for Control {
     ) -> Result<Response<proto::v1::ReportPairsReply>, Status> {
         let request = request.into_inner();
         let _permit = self.start_request(&request.cluster)?;
-        let (sender, reports) = (wire::sender(request.node)?, membership::decode_pair_reports(request.pairs)?);
+        let sender = wire::sender(request.node)?;
+        let reports = membership::decode_pair_reports(request.pairs)?;
         let reply = self.leader.on_pair_reports(&self.node, &sender.replica.node, reports);
         Ok(Response::new(membership::encode_pairs_reply(reply.map_err(|why| status(&why))?)))
     }
@@ -232,7 +236,8 @@ impl ControlPlane for Control {
     async fn admit_voter(&self, request: Request<AdmitVoterRequest>) -> Result<Response<AdmitVoterReply>, Status> {
         let request = request.into_inner();
         let _permit = self.start_request(&request.cluster)?;
-        let (peer, program) = (peer(request.voter)?, wire::program(request.program));
+        let peer = peer(request.voter)?;
+        let program = wire::program(request.program);
         let admitting = self.leader.admit_voters().map_err(|why| status(&why))?;
         self.leader.confirm().await.map_err(|why| status(&why))?;
         self.leader.check_program(&peer.name, &program).map_err(|why| refusal_status(&peer.name, &why))?;
@@ -241,7 +246,9 @@ impl ControlPlane for Control {
             tracing::warn!(reason = message, "a ruler was not admitted as a voter");
             return Err(Status::failed_precondition(message));
         }
-        let (node, joining, lease) = (self.node.clone(), peer.clone(), self.leader.times().lease);
+        let node = self.node.clone();
+        let joining = peer.clone();
+        let lease = self.leader.times().lease;
         // A separate task, so that the change and its lock continue if the caller disconnects.
         let admitted = tokio::spawn(async move {
             let admitted = node.admit_voter(&joining, lease).await;
@@ -310,7 +317,8 @@ impl ControlPlane for Control {
 
     async fn status(&self, request: Request<StatusRequest>) -> Result<Response<StatusReply>, Status> {
         let _permit = self.start_request(&request.into_inner().cluster)?;
-        let (metrics, now) = (self.node.metrics(), clock::now());
+        let metrics = self.node.metrics();
+        let now = clock::now();
         Ok(Response::new(StatusReply {
             voter: Some(self.node.peer().into()),
             initialized: metrics.initialized,

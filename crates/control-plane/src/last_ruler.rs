@@ -25,7 +25,8 @@ mod tests {
     fn a_ruler_is_lost_only_while_another_is_up() {
         let mut state = State::default();
         let apply = |state: &mut State, command: Command| drop(state.apply(state.applied() + 1, &command));
-        let (cluster, incarnation) = (ClusterId(1), Incarnation(1));
+        let cluster = ClusterId(1);
+        let incarnation = Incarnation(1);
         let set = |name, state| Command::SetNodeState { node: NodeId::new(name).unwrap(), incarnation, state };
         apply(
             &mut state,
@@ -34,7 +35,9 @@ mod tests {
         let seen = state.map().version();
         apply(&mut state, Command::EnableFeature { feature: Feature::Rules, seen });
         for name in ["a", "b"] {
-            let (node, roles, zone) = (NodeId::new(name).unwrap(), Roles::one(Role::Ruler), Zone::new("z").unwrap());
+            let node = NodeId::new(name).unwrap();
+            let roles = Roles::one(Role::Ruler);
+            let zone = Zone::new("z").unwrap();
             let address = Address::new(&format!("{name}:1")).unwrap();
             apply(&mut state, Command::Join { node: node.clone(), roles, zone, address, incarnation });
             let report = RulerReport { groups: vec![RuleGroupId(1)], ..RulerReport::default() };

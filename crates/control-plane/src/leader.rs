@@ -149,8 +149,10 @@ impl LeaderState {
             Some(state) => state.confirmed = now,
             None => {
                 tracing::info!(term, "leading the control plane; all nodes get new leases");
-                let (leases, programs) = (Leases::new(map, times, now), Programs::default());
-                let (pending, replication) = (Vec::new(), ReplicationReports::default());
+                let leases = Leases::new(map, times, now);
+                let programs = Programs::default();
+                let pending = Vec::new();
+                let replication = ReplicationReports::default();
                 *state = Some(LeaderState {
                     term,
                     since: now,
@@ -266,7 +268,8 @@ impl Leader {
         address: &Address,
         held: Option<&v1::HeldMap>,
     ) -> Result<(), DecisionError> {
-        let (map, now) = (self.map(), self.now());
+        let map = self.map();
+        let now = self.now();
         let own = map.cluster().map(|id| id.to_string());
         let mut state = self.state.lock();
         let (Some(held), Some(state)) = (held.filter(|held| own.as_ref() != Some(&held.cluster_id)), state.as_mut())
@@ -298,7 +301,8 @@ impl Leader {
     /// The address of the ingester whose map has to be restored, and all that have reported one. `None` until they had
     /// time.
     pub(crate) fn earlier_map(&self) -> Option<(Address, BTreeSet<Replica>)> {
-        let (now, state) = (self.now(), self.state.lock());
+        let now = self.now();
+        let state = self.state.lock();
         let earlier = state.as_ref()?.earlier_map.as_ref()?;
         let had_time = now.saturating_sub(earlier.since) >= REPORTS_TIMEOUT;
         had_time.then(|| (earlier.address.clone(), earlier.reporters.clone()))
@@ -313,7 +317,9 @@ impl Leader {
 
     /// Takes the next step to replace a member that is lost or drained, if that is possible now.
     async fn continue_replacements(&self) -> Result<(), DecisionError> {
-        let (map, pending, now) = (self.map(), self.pending(), self.now());
+        let map = self.map();
+        let pending = self.pending();
+        let now = self.now();
         match self.with_settled_reports(|reports| reports.next_replacement(&map, &pending, now)).flatten() {
             Some(command) => self.replace_member(command).await.map(drop),
             None => Ok(()),
@@ -323,7 +329,8 @@ impl Leader {
     /// Calls `decide` with the reports of ingesters. A new leader first waits for heartbeats: the map may call nodes
     /// lost that are back.
     pub(crate) fn with_settled_reports<T>(&self, decide: impl FnOnce(&mut ReplicationReports) -> T) -> Option<T> {
-        let (mut state, now) = (self.state.lock(), self.now());
+        let mut state = self.state.lock();
+        let now = self.now();
         let state = state.as_mut().filter(|state| now.saturating_sub(state.since) >= self.times.lease);
         state.map(|state| decide(&mut state.replication))
     }
@@ -464,7 +471,9 @@ impl Leader {
     async fn enable_feature(&self) -> Result<(), DecisionError> {
         // A voter is being admitted. The next check tries again.
         let Ok(no_admission) = Arc::clone(&self.voters_lock).try_write_owned() else { return Ok(()) };
-        let (map, raft, now) = (self.map(), self.node.metrics(), self.now());
+        let map = self.map();
+        let raft = self.node.metrics();
+        let now = self.now();
         let voters: BTreeSet<NodeId> =
             raft.voters.iter().chain(&raft.learners).filter_map(|peer| NodeId::new(&peer.name)).collect();
         let window = if self.created_cluster.load(Ordering::Relaxed) { Duration::ZERO } else { self.downgrade_window };
@@ -475,7 +484,8 @@ impl Leader {
             state.pending.iter().find_map(|pending| pending.command(&map))
         };
         let Some(command) = command else { return Ok(()) };
-        let (text, node) = (command.to_string(), self.node.clone());
+        let text = command.to_string();
+        let node = self.node.clone();
         // A separate task. No voter may be admitted until the outcome of the command is known, however long that takes.
         let proposed = tokio::spawn(async move {
             let proposed = node.propose(command).await;
@@ -508,7 +518,9 @@ impl Leader {
 
     /// Changes of node states that are due, because of missing or new heartbeats.
     fn node_states_due(&self) -> Vec<Command> {
-        let (map, groups, now) = (self.map(), self.node.rule_groups().borrow().clone(), self.now());
+        let map = self.map();
+        let groups = self.node.rule_groups().borrow().clone();
+        let now = self.now();
         let mut state = self.state.lock();
         let mut due = state.as_mut().map(|state| state.leases.due(&map, now)).unwrap_or_default();
         due.retain(|command| !loses_last_ruler(command, &map, &groups));
@@ -524,7 +536,8 @@ impl Leader {
         if !metrics.is_leader {
             return Err(DecisionError::NotLeader(metrics.leader));
         }
-        let (map, now) = (self.map(), self.now());
+        let map = self.map();
+        let now = self.now();
         LeaderState::confirm(&mut self.state.lock(), metrics.term, &map, self.times, now);
         Ok(())
     }
@@ -546,7 +559,8 @@ impl Leader {
         self.confirm().await?;
         self.check_program(joining.node.as_str(), &joining.program)?;
         {
-            let (map, now) = (self.map(), self.now());
+            let map = self.map();
+            let now = self.now();
             let state = self.state.lock();
             let Some(state) = state.as_ref() else { return Err(DecisionError::NotLeader(None)) };
             state.leases.check_join(&map, joining, now)?;
@@ -569,7 +583,8 @@ impl Leader {
             return Err(DecisionError::NotLeader(metrics.leader.filter(|_| !metrics.is_leader)));
         }
         self.check_program(replica.node.as_str(), program)?;
-        let (map, now) = (self.map(), self.now());
+        let map = self.map();
+        let now = self.now();
         match self.state.lock().as_mut() {
             Some(state) if state.term == metrics.term => {
                 let outcome = state.leases.on_heartbeat(&map, &replica.node, replica.incarnation, address, now);

@@ -36,7 +36,8 @@ pub(crate) fn register(metrics: &Metrics, node: &Arc<Node>, lease: Duration) {
 
 impl Collector for ControlPlaneNode {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
-        let (raft, map) = (self.node.metrics(), self.node.map().borrow().clone());
+        let raft = self.node.metrics();
+        let map = self.node.map().borrow().clone();
         let in_state = |state: NodeState| map.nodes().filter(|(_, node)| node.state == state).count() as u64;
         let mut gauge = |name: &str, help: &str, value: u64| {
             let metric = ConstGauge::new(i64::try_from(value).unwrap_or(i64::MAX));

@@ -22,7 +22,9 @@ enum MovesWait {
 impl Leader {
     /// Commits the next move of partitions, or that past owners are forgotten, if something is due.
     pub(crate) async fn move_partitions(&self) -> Result<(), DecisionError> {
-        let (map, now, lead) = (self.map(), clock::now(), self.move_lead);
+        let map = self.map();
+        let now = clock::now();
+        let lead = self.move_lead;
         let command = self.with_settled_reports(|reports| {
             let moves = reports.next_move(&map, now, lead);
             reports.set_moves_blocked(moves.as_ref().err().map(ToString::to_string));
@@ -87,7 +89,8 @@ mod tests {
 
     #[test]
     fn the_first_partitions_move_to_a_group_when_the_other_groups_know_it() {
-        let (mut state, mut reports) = (State::default(), ReplicationReports::default());
+        let mut state = State::default();
+        let mut reports = ReplicationReports::default();
         let cluster = ClusterId(1);
         let create =
             Command::CreateCluster { cluster, partition_count: 4, replication_factor: 1, bootstrap_ingesters: 1 };
@@ -95,7 +98,8 @@ mod tests {
         let [old, new] = ["a", "b"].map(|n| Replica { node: NodeId::new(n).unwrap(), incarnation: Incarnation(1) });
         for replica in [&old, &new] {
             let Replica { node, incarnation } = replica.clone();
-            let (zone, address) = (Zone::new("z").unwrap(), Address::new(&format!("{node}:1")).unwrap());
+            let zone = Zone::new("z").unwrap();
+            let address = Address::new(&format!("{node}:1")).unwrap();
             decide(&mut state, &Command::Join { node, roles: Roles::one(Role::Ingester), zone, address, incarnation });
             reports.on_report(replica, IngesterStatus { member: Some(MemberStatus::default()), ..Default::default() });
             while let Some(command) = next_growth_among(state.map(), &|_| true) {
@@ -104,7 +108,8 @@ mod tests {
         }
         let seen = state.map().version();
         decide(&mut state, &Command::EnableFeature { feature: Feature::PartitionMoves, seen });
-        let (version, lead) = (state.map().version(), DurationMs::mins(2));
+        let version = state.map().version();
+        let lead = DurationMs::mins(2);
 
         reports.on_map_version(&old, MapVersion(version.0 - 1));
         let waits = reports.next_move(state.map(), TimestampMs(0), lead).unwrap_err().to_string();

@@ -114,7 +114,9 @@ impl ControlPlaneNode {
     ) -> Result<ControlPlaneNode, StartError> {
         let dialer = Dialer::new(config.client_tls.clone());
         let transport = GrpcTransport::new(&config.cluster, dialer.clone());
-        let (dir, name, address) = (config.storage.join("raft"), config.node.clone(), config.address.clone());
+        let dir = config.storage.join("raft");
+        let name = config.node.clone();
+        let address = config.address.clone();
         let node = Arc::new(Node::open(Options { dir, name, address }, Arc::new(transport)).await?);
         let settings = ClusterSettings {
             partition_count: config.partition_count,
@@ -137,7 +139,8 @@ impl ControlPlaneNode {
         let caller = Caller::new(dialer.clone(), &config.control_plane, node.map());
         let (publish, voter_status) = watch::channel(VoterStatus::Waiting("starting".into()));
         let restoring = restore_map(leader.clone(), dialer.clone(), config.cluster.clone());
-        let (cluster, listed) = (config.cluster.clone(), config.control_plane.clone());
+        let cluster = config.cluster.clone();
+        let listed = config.control_plane.clone();
         let admission = VoterAdmission { cluster, node: node.clone(), dialer, caller: caller.clone(), listed };
         let admission = threads.spawn(admission.run(publish));
         let noticed = Noticed::default();
@@ -286,7 +289,8 @@ async fn listen(
     ));
     routes.add_service(MapService::server(cluster, Arc::new(NodeMap(node.clone())), stop.clone()));
     let router = routes.routes().into_axum_router();
-    let (address, tls) = (config.grpc_listen.clone(), config.server_tls.clone());
+    let address = config.grpc_listen.clone();
+    let tls = config.server_tls.clone();
     let limits = Limits { connections_max: 4096, ..Limits::default() };
     let server = node.threads().spawn(async move { Server::bind(&address, tls, limits).await }).await??;
     if let Ok(address) = server.address() {

@@ -18,7 +18,8 @@ impl Leader {
         from: &NodeId,
         reports: Vec<PairReport>,
     ) -> Result<Vec<OwnerProgress>, DecisionError> {
-        let (metrics, map) = (node.metrics(), self.map());
+        let metrics = node.metrics();
+        let map = self.map();
         // A leader without a majority must send distributors on to the next one.
         if !metrics.is_leader || node.map_age().is_none_or(|age| age >= self.times().lease) {
             return Err(DecisionError::NotLeader(metrics.leader.filter(|_| !metrics.is_leader)));
@@ -51,7 +52,8 @@ impl LocalElection {
 
     /// Records reports, and commits what follows from them.
     pub async fn report(&self, reports: Vec<PairReport>) -> Vec<OwnerProgress> {
-        let (map, now) = (self.node.map().borrow().clone(), self.started.elapsed());
+        let map = self.node.map().borrow().clone();
+        let now = self.started.elapsed();
         let Some((own, _)) = map.nodes().next() else { return Vec::new() };
         let reply = self.election.lock().on_reports(&map, own, reports, now);
         let command = self.election.lock().next_command(&map, now);

@@ -157,7 +157,8 @@ impl ReplicationReports {
         let reports = in_groups.into_iter().filter_map(|replica| {
             let (_, status) = self.ingesters.get(&replica.node).filter(|(of, _)| *of == replica.incarnation)?;
             let status = status.member.clone().filter(&wanted)?;
-            let (node, incarnation) = (replica.node.as_str().to_owned(), replica.incarnation.0);
+            let node = replica.node.as_str().to_owned();
+            let incarnation = replica.incarnation.0;
             Some(v1::MemberReport { node, incarnation, status: Some(status) })
         });
         reports.take(members_max).collect()
@@ -172,7 +173,8 @@ mod tests {
 
     #[test]
     fn the_report_says_what_is_in_blocks_and_why_a_lost_member_waits() {
-        let (mut state, node) = (State::default(), NodeId::new("a").unwrap());
+        let mut state = State::default();
+        let node = NodeId::new("a").unwrap();
         let join = |incarnation| Command::Join {
             node: node.clone(),
             roles: Roles::one(Role::Ingester),
@@ -180,7 +182,8 @@ mod tests {
             address: Address::new("a:1").unwrap(),
             incarnation: Incarnation(incarnation),
         };
-        let (cluster, members) = (ClusterId(1), vec![Replica { node: node.clone(), incarnation: Incarnation(1) }]);
+        let cluster = ClusterId(1);
+        let members = vec![Replica { node: node.clone(), incarnation: Incarnation(1) }];
         let create =
             Command::CreateCluster { cluster, partition_count: 4, replication_factor: 1, bootstrap_ingesters: 1 };
         for (index, command) in (1..).zip([create, join(1), Command::CreateGroup { group: GroupId(0), members }]) {

@@ -51,7 +51,8 @@ impl StatusRoutes {
         if let VoterStatus::Waiting(reason) = &*self.voter_status.borrow() {
             return vec![reason.clone()];
         }
-        let (raft, mut found) = (self.node.metrics(), Vec::new());
+        let raft = self.node.metrics();
+        let mut found = Vec::new();
         if !raft.running {
             found.push("the raft node has stopped".to_owned());
         }

@@ -41,7 +41,8 @@ impl TenantsFiles {
         nodes.iter().for_each(|(node, (_, checksum))| by_file.entry(*checksum).or_default().push(node.as_str()));
         let mut by_file: Vec<_> = by_file.into_values().collect();
         by_file.sort_by_key(Vec::len);
-        let (usual, others) = (by_file.pop()?, by_file.concat());
+        let usual = by_file.pop()?;
+        let others = by_file.concat();
         let more = if others.len() > NAMES_MAX { " and more" } else { "" };
         let names = others[..others.len().min(NAMES_MAX)].join(", ");
         let description = format!("The tenants file in force at {names}{more} differs from that at {}.", usual[0]);

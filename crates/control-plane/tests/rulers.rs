@@ -258,7 +258,8 @@ async fn serve_map(member: &Member, address: &str) -> watch::Sender<bool> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_ruler_without_its_disk_restores_the_map_of_the_ingesters() {
     let mut rulers = Rulers::start(1).await;
-    let (mut members, mut services) = (Vec::new(), Vec::new());
+    let mut members = Vec::new();
+    let mut services = Vec::new();
     for (name, zone) in [("a", "z0"), ("b", "z1"), ("c", "z2")] {
         let address = free_address().unwrap();
         members.push(member(&rulers, "c", name, zone, &address, 1).await);

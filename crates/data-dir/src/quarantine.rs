@@ -41,7 +41,8 @@ fn move_files(storage: &Path, why: &str) -> Result<PathBuf, Error> {
         move_file(&storage.join(name), &folder.join(name))?;
     }
     // Snapshots of the admin API are folders, and belong to the user. Those of the head are files with numbers as names.
-    let (snapshots, moved) = (storage.join("snapshots"), folder.join("snapshots"));
+    let snapshots = storage.join("snapshots");
+    let moved = folder.join("snapshots");
     for entry in std::fs::read_dir(&snapshots).into_iter().flatten() {
         let name = entry.map_err(Error::io("list", &snapshots))?.file_name();
         if name.to_str().is_some_and(|name| name.parse::<u64>().is_ok()) {
@@ -83,7 +84,8 @@ mod tests {
     #[test]
     fn snapshots_of_the_head_are_moved_and_those_of_the_user_stay() {
         let dir = tempfile::tempdir().unwrap();
-        let (own, users) = (["chunks/snapshots/07", "snapshots/07"], "snapshots/20260101T000000Z-1/meta.json");
+        let own = ["chunks/snapshots/07", "snapshots/07"];
+        let users = "snapshots/20260101T000000Z-1/meta.json";
         for path in own.into_iter().chain([users]).map(|name| dir.path().join(name)) {
             std::fs::create_dir_all(path.parent().unwrap()).unwrap();
             std::fs::write(path, "").unwrap();

@@ -77,7 +77,8 @@ impl SettledTime {
 
     /// Observes the clock and writes its time to the file until the process stops.
     pub async fn keep(self, mut stop: watch::Receiver<bool>) {
-        let (mut was_pending, mut was_written) = (false, true);
+        let mut was_pending = false;
+        let mut was_written = true;
         loop {
             let message = self.message();
             match &message {

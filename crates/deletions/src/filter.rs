@@ -62,7 +62,8 @@ impl WithoutDeleted {
         if deleted.is_empty() {
             return select(request);
         }
-        let (range, samples) = (request.range, request.samples);
+        let range = request.range;
+        let samples = request.samples;
         // Which samples were deleted depends on all labels, and whether a series is left, on its samples.
         let request = SelectRequest { labels: WantedLabels::All, samples: WantedSamples::All, ..request };
         let series: DeletedSeries = deleted.iter().collect();
@@ -81,7 +82,8 @@ fn spared(
     samples: WantedSamples,
 ) -> Selection {
     let missing = Missing::new();
-    let (range, reported) = (request.range, missing.clone());
+    let range = request.range;
+    let reported = missing.clone();
     let series = async move {
         // By the deletions that apply to them, as indices.
         let mut classes: BTreeMap<Vec<usize>, Vec<u128>> = BTreeMap::new();
@@ -150,7 +152,8 @@ impl Queryable for WithoutDeleted {
             if this.may_spare(&deleted, &request).await {
                 return Divided::Whole { series: this.select(request), reason: "a deletion spares imported blocks" };
             }
-            let (range, samples) = (request.range, request.samples);
+            let range = request.range;
+            let samples = request.samples;
             let request = SelectRequest { labels: WantedLabels::All, samples: WantedSamples::All, ..request };
             without_deleted_tasks(this.store.divide(request, size).await, &deleted, range, samples)
         }
@@ -205,7 +208,8 @@ mod tests {
             let one = |(id, n): (u128, &str)| {
                 let mut encoder = XorEncoder::new();
                 (1..10).for_each(|t| encoder.append(t, 1.0));
-                let (mint, maxt) = (TimestampMs(1), TimestampMs(9));
+                let mint = TimestampMs(1);
+                let maxt = TimestampMs(9);
                 let chunk = Chunk { encoding: ChunkEncoding::Xor, mint, maxt, data: encoder.into_bytes().into() };
                 let chunks = if request.samples == WantedSamples::None { Vec::new() } else { vec![chunk] };
                 Series { id: SeriesId(id), labels: Labels::from_pairs([("n", n)]).unwrap(), chunks }
@@ -232,7 +236,8 @@ mod tests {
         state.apply(1, &birth);
         state.apply(2, &Command::EnableFeature { feature: Feature::Compaction, seen: state.map().version() });
         let range = TimeRange::new(TimestampMs(from), TimestampMs(to));
-        let (tenant, selector) = (TenantId::anonymous(), selector.to_owned());
+        let tenant = TenantId::anonymous();
+        let selector = selector.to_owned();
         state.apply(3, &Command::DeleteSeries(Deletion { id: 7, tenant, selector, range, requested: None }));
         state.map().clone()
     }

@@ -88,7 +88,8 @@ impl<'a> FromIterator<&'a Deleted> for DeletedSeries {
 /// A selector as the cluster map keeps it.
 pub fn selector(matchers: &[Matcher]) -> String {
     let text = |matcher: &Matcher| {
-        let (name, value) = (matcher.name(), promql::quoted(matcher.value().as_bytes()));
+        let name = matcher.name();
+        let value = promql::quoted(matcher.value().as_bytes());
         let name = if is_legacy_label_name(name) { name.to_owned() } else { promql::quoted(name.as_bytes()).clone() };
         format!("{name}{}{value}", matcher.op())
     };

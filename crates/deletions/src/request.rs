@@ -71,7 +71,8 @@ mod tests {
     #[test]
     fn a_tenant_gets_a_quarter_of_the_deletions() {
         let deletion = |tenant, bytes| {
-            let (tenant, range) = (TenantId::new(tenant).unwrap(), TimeRange::new(TimestampMs(0), TimestampMs(1)));
+            let tenant = TenantId::new(tenant).unwrap();
+            let range = TimeRange::new(TimestampMs(0), TimestampMs(1));
             Deletion { id: 0, tenant, selector: "m".repeat(bytes), range, requested: Some(TimestampMs(1)) }
         };
         for (count, bytes, max) in [(1024, 1, 1024), (32, 4096, 128 << 10)] {

@@ -21,7 +21,8 @@ pub async fn select_without<F: Future<Output = Result<Selection, E>>, E>(
         return select(request).await;
     }
     let series = Arc::new(series_of(&request.tenant, deleted));
-    let (range, samples) = (request.range, request.samples);
+    let range = request.range;
+    let samples = request.samples;
     let all = select(SelectRequest { labels: WantedLabels::All, samples: WantedSamples::All, ..request }).await?;
     Ok(filtered(all, series, range, samples))
 }

@@ -86,8 +86,10 @@ impl Consul {
             Some(path) => Client::of_socket(&discovery.http_client, path, &dependencies.user_agent)?,
             None => dependencies.client(&discovery.http_client)?,
         });
-        let (retry_delay, metrics) = (dependencies.delays.consul_retry, dependencies.metrics.clone());
-        let (problems, subject) = (dependencies.shared.problems.clone(), dependencies.subject("consul_sd_configs"));
+        let retry_delay = dependencies.delays.consul_retry;
+        let metrics = dependencies.metrics.clone();
+        let problems = dependencies.shared.problems.clone();
+        let subject = dependencies.subject("consul_sd_configs");
         let problem = problems.slot(subject.clone());
         Ok(Consul { discovery, environment, client, retry_delay, metrics, problems, subject, problem })
     }
@@ -151,7 +153,8 @@ impl Consul {
         tags: &[String],
     ) -> Result<Answer<T>, ConsulError> {
         let node_meta = self.discovery.node_meta.iter().map(|(name, value)| format!("{name}:{value}"));
-        let (node_meta, index_text): (Vec<String>, String) = (node_meta.collect(), index.to_string());
+        let node_meta: Vec<String> = node_meta.collect();
+        let index_text: String = index.to_string();
         let wait = format!("{}ms", WAIT.as_millis());
         let mut parameters = vec![("wait", wait.as_str())];
         parameters.extend((index > 0).then_some(("index", index_text.as_str())));
@@ -183,7 +186,8 @@ impl Consul {
         let asked = async {
             let response = self.client.get(&url, &headers).await?;
             let index = response.header(&HeaderName::from_static("x-consul-index")).parse().unwrap_or(0);
-            let (status, text) = (response.status(), response.status_text());
+            let status = response.status();
+            let text = response.status_text();
             let body = response.read(BODY_BYTES_MAX, 0).await?;
             if status.as_u16() != 200 {
                 return Err(ConsulError::Status(text, String::from_utf8_lossy(&body).into_owned()));

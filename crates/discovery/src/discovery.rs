@@ -157,13 +157,16 @@ impl Discovery {
                 }
                 ServiceDiscovery::Kubernetes(kubernetes) => {
                     let identity = dependencies.identity();
-                    let (watches, metrics) = (dependencies.shared.watches.clone(), dependencies.metrics.clone());
+                    let watches = dependencies.shared.watches.clone();
+                    let metrics = dependencies.metrics.clone();
                     let kubernetes = Kubernetes::new((**kubernetes).clone(), identity, watches, metrics)?;
                     tasks.spawn(kubernetes.run(sources.origins(number), number, updates.clone()));
                 }
                 ServiceDiscovery::Dns(dns) => {
                     let polling = polling("dns_sd_configs", dns.refresh_interval);
-                    let (dns, servers, metrics) = (dns.clone(), dependencies.dns.clone(), dependencies.metrics.clone());
+                    let dns = dns.clone();
+                    let servers = dependencies.dns.clone();
+                    let metrics = dependencies.metrics.clone();
                     let problem = slot("dns_sd_configs");
                     tasks.spawn(polling.run(async move || dns::look_up(&dns, &servers, &metrics, &problem).await));
                 }

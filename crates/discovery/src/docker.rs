@@ -128,7 +128,8 @@ impl Api<'_> {
     async fn get<T: DeserializeOwned>(&self, path: &str, filters: &str) -> Result<T, DockerError> {
         let query = query((!filters.is_empty()).then_some(("filters", filters)));
         let response = self.client.get(&format!("{}{path}{query}", self.base), &HeaderMap::new()).await?;
-        let (status, text) = (response.status(), response.status_text());
+        let status = response.status();
+        let text = response.status_text();
         let body = response.read(BODY_BYTES_MAX, 0).await?;
         if status.as_u16() == 200 {
             return Ok(serde_json::from_slice(&body)?);

@@ -192,7 +192,8 @@ fn connected(instance: &Instance) -> impl Iterator<Item = &Interface> {
 fn ipv6_addresses(instance: &Instance) -> (Vec<String>, Vec<String>) {
     /// Instances have at most a few dozen interfaces.
     const DEVICES_MAX: usize = 1000;
-    let (mut primary, mut all) = (Vec::new(), Vec::new());
+    let mut primary = Vec::new();
+    let mut all = Vec::new();
     for interface in connected(instance).filter(|_| !instance.vpc_id.is_empty()) {
         for address in &interface.ipv6_addresses_set.item {
             all.push(address.ipv6_address.clone());
@@ -223,7 +224,8 @@ impl Service<'_> {
         let headers = self.credentials.sign_post("ec2", self.region, &self.url, headers, body.as_bytes()).await?;
         let asked = async {
             let response = self.client.send(Method::POST, &self.url, &headers, Bytes::from(body.clone())).await?;
-            let (code, status) = (response.status().as_u16(), response.status_text());
+            let code = response.status().as_u16();
+            let status = response.status_text();
             Ok::<_, Ec2Error>((code, status, response.read(BODY_BYTES_MAX, 0).await?))
         };
         let (code, status, body) =

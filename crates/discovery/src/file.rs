@@ -313,7 +313,8 @@ mod tests {
     #[test]
     fn a_log_that_matches_the_pattern_does_not_grow_forever() {
         let dir = tempfile::tempdir().unwrap();
-        let (log, mut lines) = (dir.path().join("log.json"), "{}\n".to_owned());
+        let log = dir.path().join("log.json");
+        let mut lines = "{}\n".to_owned();
         let patterns = [dir.path().join("*.json").to_str().unwrap().to_owned()];
         let mut files = Files::default();
         let logged = [Cause::Refresh, Cause::Change, Cause::Change, Cause::Refresh, Cause::Change].map(|cause| {

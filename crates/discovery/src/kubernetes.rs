@@ -211,7 +211,8 @@ impl Targets {
                 }
                 let mut lookup = Lookup::new(&stores, self.discovery.attach);
                 let targets = targets(&entry.object, &mut lookup);
-                let (had_targets, has_targets) = (made.is_some_and(|made| made.has_targets), !targets.is_empty());
+                let had_targets = made.is_some_and(|made| made.has_targets);
+                let has_targets = !targets.is_empty();
                 let looked_up = lookup.looked_up;
                 scope.made.insert(key.clone(), Made { revision: entry.revision, looked_up, has_targets });
                 let source = format!("{role}/{key}");

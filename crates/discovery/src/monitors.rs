@@ -108,7 +108,8 @@ impl Monitors {
             KubernetesAccess::Kubeconfig(file) => Some(file),
             _ => None,
         };
-        let (monitors, assets) = (kinds.clone(), BTreeMap::new());
+        let monitors = kinds.clone();
+        let assets = BTreeMap::new();
         let process = Process { kubeconfig, has_consul_token: dependencies.consul.has_token() };
         let policy = Policy { process, file_namespaces: selection.file_namespaces.clone() };
         let follower = Follower { monitors, namespaces, assets, policy, api: api.clone(), watches, metrics, publish };

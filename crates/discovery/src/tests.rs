@@ -71,7 +71,8 @@ pub(crate) fn expected(targets: &Value) -> Vec<Labels> {
 pub(crate) async fn check_case(discovery: &Discovery, case: &Value, what: &str) {
     let mut known = discovery.known();
     wait_for(&mut known, what, |known| known.is_complete).await;
-    let (found, expected) = (targets(&known.borrow()), expected(&case["targets"]));
+    let found = targets(&known.borrow());
+    let expected = expected(&case["targets"]);
     let missing: Vec<&Labels> = expected.iter().filter(|target| !found.contains(target)).collect();
     let other: Vec<&Labels> = found.iter().filter(|target| !expected.contains(target)).collect();
     assert_eq!(found.len(), expected.len(), "{what}\nmissing: {missing:#?}\nother: {other:#?}");

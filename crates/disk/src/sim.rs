@@ -227,7 +227,8 @@ mod tests {
     fn unsynced_data_is_lost_after_power_loss() {
         let disk = SimDisk::new();
         let dir = Path::new("/d");
-        let (a, b) = (disk.create(&dir.join("a")).unwrap(), disk.create(&dir.join("b")).unwrap());
+        let a = disk.create(&dir.join("a")).unwrap();
+        let b = disk.create(&dir.join("b")).unwrap();
         a.write_at(b"one", 0).unwrap();
         a.sync().unwrap();
         a.write_at(b"two", 3).unwrap();

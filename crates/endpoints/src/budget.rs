@@ -47,7 +47,8 @@ pub(crate) struct NoMemory(pub(crate) String);
 impl Budget {
     /// A budget that nothing else shares.
     pub(crate) fn of(bytes_max: usize) -> Budget {
-        let (query, all) = (Pool::new(bytes_max), Pool::new(bytes_max));
+        let query = Pool::new(bytes_max);
+        let all = Pool::new(bytes_max);
         Budget { query, all, memory: MemoryBudget::default(), precedence: Precedence::Normal }
     }
 
@@ -60,7 +61,8 @@ impl Charge {
     pub(crate) fn add(&mut self, bytes: usize) -> Result<(), NoMemory> {
         let Budget { query, all, precedence, .. } = &self.budget;
         self.bytes += bytes;
-        let (fits_query, fits_all) = (query.add(bytes), all.add(bytes));
+        let fits_query = query.add(bytes);
+        let fits_all = all.add(bytes);
         if !fits_query {
             let mib = query.bytes_max >> 20;
             return Err(NoMemory(format!("endpoints return more than {mib} MiB; select fewer series or less time")));

@@ -64,7 +64,8 @@ impl Reply {
         silence_max: Duration,
     ) -> Result<(Response, Bytes), CallError> {
         let sent = within(silence_max, client.send(Method::POST, url, headers, request)).await?;
-        let (mut response, mut body) = (sent.map_err(|e| CallError::Broken(e.to_string()))?, Vec::new());
+        let mut response = sent.map_err(|e| CallError::Broken(e.to_string()))?;
+        let mut body = Vec::new();
         let broken = |e| CallError::Broken(storage::chain(&e));
         while let Some(piece) = within(silence_max, response.chunk()).await?.map_err(broken)? {
             self.charge.add(piece.len())?;

@@ -55,7 +55,9 @@ impl Collector {
         targets.unlisted.iter().for_each(|warning| self.missing.add(warning.clone()));
         let calls: Vec<_> = targets.stores.iter().map(|members| self.ask_one_of(members, request).boxed()).collect();
         let outcomes: Vec<Outcome> = stream::iter(calls).buffer_unordered(CONCURRENT_CALLS_MAX).try_collect().await?;
-        let (mut replies, mut complete, mut failed) = (Vec::new(), Vec::new(), Vec::new());
+        let mut replies = Vec::new();
+        let mut complete = Vec::new();
+        let mut failed = Vec::new();
         for outcome in outcomes {
             match outcome {
                 Outcome::Answered(endpoint, reply) => {

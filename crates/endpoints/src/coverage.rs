@@ -25,7 +25,8 @@ pub(crate) fn is_replica(
     (range, matchers): (TimeRange, &[Matcher]),
     replica_labels: &[String],
 ) -> bool {
-    let (mint, maxt) = (range.mint.max(failed.range.mint), range.maxt.min(failed.range.maxt));
+    let mint = range.mint.max(failed.range.mint);
+    let maxt = range.maxt.min(failed.range.maxt);
     let has_replica = |labels: &Labels| {
         let common = labels.without(replica_labels);
         // With the same labels, it may have another shard of the data.

@@ -149,7 +149,8 @@ impl Endpoint {
             return Err(CallError::Refused(failure));
         }
         let adapted = self.announced().and_then(|announced| announced.adapted(request));
-        let (method, message) = (request.method, &adapted.as_ref().unwrap_or(request).encode());
+        let method = request.method;
+        let message = &adapted.as_ref().unwrap_or(request).encode();
         let attempt = || async move {
             let mut reply = Reply::new(budget.charge());
             let body = self.post(&mut reply, method.path(), message).await?;
@@ -163,7 +164,8 @@ impl Endpoint {
         let mut headers = HeaderMap::new();
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
         headers.insert(header::TE, HeaderValue::from_static("trailers"));
-        let (url, mut request) = (format!("{}{path}", self.origin), Vec::new());
+        let url = format!("{}{path}", self.origin);
+        let mut request = Vec::new();
         grpc::put_frame(&mut request, message, Compression::Identity);
         let (response, body) =
             reply.post(&self.client, (&url, &headers), request.into(), self.limits.silence_max).await?;

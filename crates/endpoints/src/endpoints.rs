@@ -134,7 +134,8 @@ impl Endpoints {
     }
 
     pub(crate) fn targets(&self, range: TimeRange, matchers: &[Matcher]) -> Targets {
-        let (configured, mut targets) = (self.configured(), Targets::default());
+        let configured = self.configured();
+        let mut targets = Targets::default();
         let mut stores = configured.stores();
         stores.sort_by(|a, b| a.group.cmp(&b.group));
         let turn = self.turn.fetch_add(1, Ordering::Relaxed);
@@ -157,7 +158,9 @@ impl Endpoints {
 
     /// Starts what is new, and keeps the rest with all that it knows.
     fn configure(&self, config: &Config) -> Result<(Configured, Report), Cause> {
-        let (before, mut next, discovery) = (self.configured(), Configured::default(), &self.dependencies.discovery);
+        let before = self.configured();
+        let mut next = Configured::default();
+        let discovery = &self.dependencies.discovery;
         for (name, entry) in self.entries()? {
             for (name, settings) in Settings::of_entry(entry, &name)? {
                 if next.sources.iter().any(|source| source.settings == settings) {
@@ -203,8 +206,8 @@ impl Endpoints {
         };
         let mut entries: Vec<_> = of_flags.map(entry).collect();
         if let Some(file) = file {
-            let (name, folder) =
-                (file.display(), file.parent().map(|folder| folder.to_string_lossy()).unwrap_or_default());
+            let name = file.display();
+            let folder = file.parent().map(|folder| folder.to_string_lossy()).unwrap_or_default();
             let text = std::fs::read(file).and_then(config::text_of);
             let text = text.map_err(|e| format!("read {name} (--endpoint.config-file): {e}"))?;
             let parsed = config::parse_endpoints(&text, &folder).map_err(|e| format!("{name}:{}: {e}", e.at()))?;

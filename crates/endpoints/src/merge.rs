@@ -39,8 +39,11 @@ impl Collected {
         replica_labels: &[String],
         deleted: &[Deleted],
     ) -> Result<Collected, SelectError> {
-        let (deleted, none): (DeletedSeries, _) = (deleted.iter().collect(), DeletedSeries::default());
-        let (mut parts, mut charges, mut scratch) = (Vec::new(), Vec::new(), Vec::new());
+        let deleted: DeletedSeries = deleted.iter().collect();
+        let none = DeletedSeries::default();
+        let mut parts = Vec::new();
+        let mut charges = Vec::new();
+        let mut scratch = Vec::new();
         let replies = of_endpoints.into_iter().map(|reply| (reply, &deleted));
         for (reply, deleted) in replies.chain(own.into_iter().map(|reply| (reply, &none))) {
             charges.push(reply.charge);
@@ -115,7 +118,8 @@ impl Merger {
                     None => self.own.take().into_iter().for_each(|own| own.copy_missing(&self.missing)),
                 }
             }
-            let (parts, request) = (self.take_parts(), self.request.clone());
+            let parts = self.take_parts();
+            let request = self.request.clone();
             if parts.is_empty() {
                 return Ok(None);
             }
@@ -132,7 +136,8 @@ impl Merger {
 
     /// All parts of the next series, as far as `own` has been read.
     fn take_parts(&mut self) -> Vec<Part> {
-        let (mut parts, mut bytes) = (Vec::new(), 0);
+        let mut parts = Vec::new();
+        let mut bytes = 0;
         while parts.len() < BATCH_PARTS && bytes < BATCH_BYTES && (self.own.is_none() || !self.read.is_empty()) {
             let heads = self.read.front().into_iter().chain(self.collected.parts.front().map(|part| &part.series));
             let Some(id) = heads.map(|series| series.id).min() else { break };
@@ -154,7 +159,8 @@ impl Merger {
 fn join(mut parts: Vec<Part>, request: &SelectRequest) -> Result<SeriesBatch, SelectError> {
     let mut batch = Vec::with_capacity(parts.len());
     for parts in parts.chunk_by_mut(|a, b| a.series.id == b.series.id) {
-        let (id, labels) = (parts[0].series.id, parts[0].series.labels.clone());
+        let id = parts[0].series.id;
+        let labels = parts[0].series.labels.clone();
         let has_chunks = parts.iter().any(|part| !part.series.chunks.is_empty());
         let of_replica = |parts: &mut [Part]| -> Vec<Chunk> {
             parts.iter_mut().flat_map(|part| std::mem::take(&mut part.series.chunks)).collect()

@@ -23,7 +23,8 @@ where
         let (oldest, asked) = &mut *known.lock();
         if asked.is_none_or(|asked| asked.elapsed() >= REFRESH_INTERVAL) {
             *asked = Some(Instant::now());
-            let (blocks, known) = (list(), known.clone());
+            let blocks = list();
+            let known = known.clone();
             drop(tokio::spawn(async move {
                 let start = |json: &String| serde_json::from_str::<serde_json::Value>(json).ok()?["minTime"].as_i64();
                 let oldest = blocks.await.iter().filter_map(start).min();

@@ -75,25 +75,27 @@ impl Remote {
                 added.push(label.name.to_owned());
             }
         }
-        let (request, added) = (&Bytes::from(query.to_request()), &added);
+        let request = &Bytes::from(query.to_request());
+        let added = &added;
         self.calls.run(|| self.read_once(request.clone(), added.clone(), budget)).await
     }
 
     async fn read_once(&self, request: Bytes, added: Vec<String>, budget: &Budget) -> Result<Reply, CallError> {
-        let (url, timeout, mut reply) =
-            (self.config.url.reveal(), self.config.timeout.to_std(), Reply::new(budget.charge()));
+        let url = self.config.url.reveal();
+        let timeout = self.config.timeout.to_std();
+        let mut reply = Reply::new(budget.charge());
         let (response, body) =
             within(timeout, reply.post(&self.client, (&url, &self.headers), request, timeout)).await??;
         if !response.status().is_success() {
-            let (status, text) =
-                (response.status_text(), clipped(&String::from_utf8_lossy(&body[..body.len().min(4096)])));
+            let status = response.status_text();
+            let text = clipped(&String::from_utf8_lossy(&body[..body.len().min(4096)]));
             return Err(CallError::Refused(format!(
                 "remote server {} returned http status {status}: {text}",
                 self.name
             )));
         }
-        let (has_chunks, has_samples) =
-            (response.content_type().starts_with(CHUNKS_TYPE), response.content_type().starts_with(SAMPLES_TYPE));
+        let has_chunks = response.content_type().starts_with(CHUNKS_TYPE);
+        let has_samples = response.content_type().starts_with(SAMPLES_TYPE);
         if !has_chunks && !has_samples {
             return Err(CallError::Refused(format!("unsupported content type: {}", clipped(response.content_type()))));
         }

@@ -70,12 +70,12 @@ pub(crate) struct Settings {
 impl Settings {
     /// The sources of an entry, each with a name for messages.
     pub(crate) fn of_entry(mut entry: EndpointConfig, name: &str) -> Result<Vec<(String, Settings)>, AddressError> {
-        let (addresses, mechanisms) =
-            (std::mem::take(&mut entry.addresses), std::mem::take(&mut entry.service_discoveries));
+        let addresses = std::mem::take(&mut entry.addresses);
+        let mechanisms = std::mem::take(&mut entry.service_discoveries);
         let mut all = Vec::new();
         for address in addresses {
-            let (mechanism, entry) =
-                (Mechanism::parse(&address)?, EndpointConfig { relabel_configs: Vec::new(), ..entry.clone() });
+            let mechanism = Mechanism::parse(&address)?;
+            let entry = EndpointConfig { relabel_configs: Vec::new(), ..entry.clone() };
             all.push((address, Settings { mechanism, entry }));
         }
         let settings = |mechanism| Settings { mechanism: Mechanism::Discovery(mechanism), entry: entry.clone() };
@@ -130,7 +130,8 @@ impl Source {
             Mechanism::Host(host) => drop(tasks.spawn(list.clone().follow_host(host))),
             Mechanism::Discovery(mechanism) => {
                 // With problems of its own, a mechanism that fails is told from one that finds nothing.
-                let (shared, config) = (discovery::Shared::default(), list.name.clone());
+                let shared = discovery::Shared::default();
+                let config = list.name.clone();
                 let dependencies = discovery::Dependencies { shared, config, ..dependencies.clone() };
                 let problems = health::Registry::default();
                 dependencies.report_problems(&problems);
@@ -167,7 +168,8 @@ impl List {
 
     /// The warning of every query while there may be endpoints that are not listed.
     pub(crate) fn warning(&self) -> Option<String> {
-        let (found, name) = (self.found.lock(), &self.name);
+        let found = self.found.lock();
+        let name = &self.name;
         if found.is_cut {
             return Some(format!("{name} has more than {} endpoints; the others are not read", self.limits.listed_max));
         }

@@ -14,7 +14,8 @@ use crate::remote::Remote;
 impl Endpoints {
     /// The data of `/api/v1/stores`, in the form that Thanos has, and its warnings.
     pub fn status(&self) -> (Value, Vec<String>) {
-        let (configured, mut by_component) = (self.configured(), BTreeMap::<String, Vec<Value>>::new());
+        let configured = self.configured();
+        let mut by_component = BTreeMap::<String, Vec<Value>>::new();
         for endpoint in configured.stores() {
             let component = endpoint.announced().map(|announced| announced.component.clone());
             let component = component.filter(|name| !name.is_empty()).unwrap_or_else(|| "unknown".to_owned());
@@ -27,7 +28,8 @@ impl Endpoints {
     }
 
     pub(crate) fn problems(&self) -> Vec<Problem> {
-        let (configured, mut problems) = (self.configured(), Vec::new());
+        let configured = self.configured();
+        let mut problems = Vec::new();
         let mut add = |subject: &str, description: String| {
             let advice = "Repair it, or remove it from the configuration. /api/v1/stores lists all endpoints.";
             problems.push(Problem::warning("NarthexEndpointFailing", subject, description, advice));

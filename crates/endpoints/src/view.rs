@@ -120,8 +120,10 @@ impl GlobalView {
             Some(query) => (query.responses.clone(), query.infos.clone(), Precedence::Normal),
             None => (Pool::new(endpoints.options.limits.query_bytes_max), Arc::default(), Precedence::First),
         };
-        let (all, memory) = (endpoints.all_responses.clone(), self.memory.clone());
-        let (budget, replica_labels) = (Budget { query, all, memory, precedence }, self.replica_labels().to_vec());
+        let all = endpoints.all_responses.clone();
+        let memory = self.memory.clone();
+        let budget = Budget { query, all, memory, precedence };
+        let replica_labels = self.replica_labels().to_vec();
         Collector { budget, replica_labels, missing: Missing::new(), infos, sources }
     }
 
@@ -190,7 +192,8 @@ impl GlobalView {
         let Some(targets) = self.targets(&request.tenant, request.range, &request.matchers) else {
             return self.select_own(request, sources);
         };
-        let (view, collector) = (self.clone(), self.collector(sources));
+        let view = self.clone();
+        let collector = self.collector(sources);
         let missing = collector.missing.clone();
         let series = async move {
             let collected = view.collect(&collector, targets, &request).await?;
@@ -210,10 +213,13 @@ impl GlobalView {
             return own;
         }
         let sets = if query.matcher_sets.is_empty() { vec![Vec::new()] } else { query.matcher_sets.clone() };
-        let (endpoints, collector, range, label) =
-            (self.endpoints.clone(), self.collector(None), query.range, label.to_owned());
+        let endpoints = self.endpoints.clone();
+        let collector = self.collector(None);
+        let range = query.range;
+        let label = label.to_owned();
         let foreign = async move {
-            let (mut values, mut charges) = (BTreeSet::new(), Vec::new());
+            let mut values = BTreeSet::new();
+            let mut charges = Vec::new();
             for matchers in sets {
                 let targets = endpoints.targets(range, &matchers);
                 if !targets.remotes.is_empty() {
@@ -264,7 +270,8 @@ impl Queryable for GlobalView {
         let Some(targets) = self.targets(&request.tenant, request.range, &request.matchers) else {
             return self.own.divide(request, size);
         };
-        let (view, collector) = (self.clone(), self.collector(None));
+        let view = self.clone();
+        let collector = self.collector(None);
         async move {
             let series = match view.collect(&collector, targets, &request).await {
                 Err(error) => Selection::from(stream::iter([Err(error)]).boxed()),

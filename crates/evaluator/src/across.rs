@@ -86,8 +86,10 @@ impl AcrossTenants {
             request.labels = WantedLabels::All;
         }
         let selected = |tenant: &NamedTenant| Some((tenant.clone(), tenant.stored_matchers(&request.matchers)?));
-        let (waiting, missing) = (self.tenants.iter().filter_map(selected).collect(), Missing::new());
-        let (store, current) = (self.store.clone(), Selection::merged([]));
+        let waiting = self.tenants.iter().filter_map(selected).collect();
+        let missing = Missing::new();
+        let store = self.store.clone();
+        let current = Selection::merged([]);
         let rounds =
             Rounds { store, request, sources, waiting, current, round: 0, returned: 0, missing: missing.clone() };
         let next = |mut rounds: Rounds| async move { Ok(rounds.next_batch().await?.map(|batch| (batch, rounds))) };
@@ -110,7 +112,8 @@ impl AcrossTenants {
         let tenants = self.tenants.to_vec();
         let mut answers = stream::iter(tenants.into_iter().filter_map(of_tenant)).buffered(ROUND_TENANTS).boxed();
         async move {
-            let (mut values, mut warnings) = (BTreeSet::new(), BTreeSet::new());
+            let mut values = BTreeSet::new();
+            let mut warnings = BTreeSet::new();
             while let Some((tenant, answer)) = answers.try_next().await? {
                 values.extend(shown(&tenant, answer.values));
                 warnings.extend(answer.warnings);

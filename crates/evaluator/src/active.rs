@@ -150,7 +150,8 @@ mod tests {
     fn slots_are_limited_and_reused() {
         let folder = tempfile::tempdir().unwrap();
         let (log, _) = ActiveQueries::open(folder.path(), 2).unwrap();
-        let (a, b) = (log.begin("a", AT).unwrap(), log.begin("b", AT).unwrap());
+        let a = log.begin("a", AT).unwrap();
+        let b = log.begin("b", AT).unwrap();
         assert!(log.begin("c", AT).is_none());
         drop(a);
         let c = log.begin("c", AT).unwrap();

@@ -283,8 +283,8 @@ impl Evaluator {
         params: QueryParams,
         timeout: Duration,
     ) -> Result<Evaluated, EvaluateError> {
-        let (is_divisible, memory) =
-            (engine::can_slice(expr, &params), self.memory_of(tenant).reservation(self.memory.1));
+        let is_divisible = engine::can_slice(expr, &params);
+        let memory = self.memory_of(tenant).reservation(self.memory.1);
         let params = self.within_tenant_limits(tenant, QueryParams { is_divisible, memory, ..params });
         let outcome = self.evaluate_in_turn(tenant, expr, params.clone(), timeout).await;
         let outcome = outcome.map_err(|error| self.naming_tenant_limit(tenant, &params, error));
@@ -317,7 +317,8 @@ impl Evaluator {
             interrupt.time_out();
             return Err(EvaluateError::TimedOut { stage: "query execution" });
         };
-        let (plan, planned) = (plan?, Instant::now());
+        let plan = plan?;
+        let planned = Instant::now();
         if planned >= deadline {
             // The runtime's timer is less precise than this comparison.
             return Err(EvaluateError::TimedOut { stage: "query execution" });

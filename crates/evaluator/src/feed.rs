@@ -66,7 +66,8 @@ impl Feeder {
         mut series: Selection,
     ) -> Result<Fed, EvaluateError> {
         let mut idle: VecDeque<LeafWorker> = VecDeque::new();
-        let (mut started, mut chunk_bytes) = (0, 0);
+        let mut started = 0;
+        let mut chunk_bytes = 0;
         let mut busy = FuturesUnordered::new();
         loop {
             let worker = match idle.pop_front() {
@@ -125,7 +126,8 @@ impl Feeder {
         batch: SeriesBatch,
         jobs: usize,
     ) -> Option<Result<LeafWorker, QueryError>> {
-        let (part_len, mut rest) = (batch.len().div_ceil(jobs), batch.into_iter());
+        let part_len = batch.len().div_ceil(jobs);
+        let mut rest = batch.into_iter();
         while rest.len() > 0 {
             let part: SeriesBatch = rest.by_ref().take(part_len).collect();
             worker = match self.pool.run(self.timed(move || push(worker, part))).await? {

@@ -52,8 +52,11 @@ impl Default for QueryMetrics {
             summary: summaries.with("slice", slice),
             histogram: histograms.get_or_create(&SliceLabel { slice }).clone(),
         };
-        let (queue, preparation, evaluation) = (of("queue_time"), of("prepare_time"), of("inner_eval"));
-        let (queries, samples) = (Gauge::default(), Counter::default());
+        let queue = of("queue_time");
+        let preparation = of("prepare_time");
+        let evaluation = of("inner_eval");
+        let queries = Gauge::default();
+        let samples = Counter::default();
         QueryMetrics { queries, samples, summaries, histograms, queue, preparation, evaluation }
     }
 }
@@ -110,7 +113,8 @@ impl Collector for MemoryMetrics {
             gauge.encode(encoder.encode_descriptor(name, help, None, gauge.metric_type())?)?;
         }
         let refusals = ConstCounter::new(self.0.refusals());
-        let (name, help) = ("narthex_querier_memory_refusals", "Times that a query was refused more memory");
+        let name = "narthex_querier_memory_refusals";
+        let help = "Times that a query was refused more memory";
         refusals.encode(encoder.encode_descriptor(name, help, None, refusals.metric_type())?)
     }
 }

@@ -111,9 +111,11 @@ impl Queryable for SharingStore {
     /// Tasks return no series that could be kept, so each query has its own.
     fn divide(&self, request: SelectRequest, size: Size) -> Division {
         let Some(read) = self.reads.read(&request) else { return self.store.divide(request, size) };
-        let (store, reads) = (Arc::clone(&self.store), Arc::clone(&self.reads));
+        let store = Arc::clone(&self.store);
+        let reads = Arc::clone(&self.reads);
         async move {
-            let (mut read, missing) = (read.lock().await, Missing::new());
+            let mut read = read.lock().await;
+            let missing = Missing::new();
             let (series, reason) = match &*read {
                 Read::Kept { batches, missing: of_read } => {
                     missing.add_all(of_read);

@@ -49,7 +49,8 @@ impl PlannedTask {
         memory: Reservation,
         (progress, cpu): (Progress, CpuTime),
     ) -> Result<PlannedTask, Declined> {
-        let (feeder, interrupt) = (Feeder { pool, progress: Some(progress), cpu: Some(cpu) }, Interrupt::default());
+        let feeder = Feeder { pool, progress: Some(progress), cpu: Some(cpu) };
+        let interrupt = Interrupt::default();
         let cancel = CancelOnDrop(interrupt.clone());
         let planned = feeder.pool.run(feeder.timed(move || plan_task(&query, memory, interrupt))).await;
         let (plan, leaf) = planned.ok_or_else(panicked)??;
@@ -78,7 +79,8 @@ impl PlannedTask {
             }
             Err(error) => return Err(Declined::Everywhere(error.to_string())),
         };
-        let (plan, leaf) = (Arc::clone(&self.plan), self.leaf);
+        let plan = Arc::clone(&self.plan);
+        let leaf = self.leaf;
         let encoded = self.feeder.pool.run(self.feeder.timed(move || plan.encode_result(leaf, outcome))).await;
         let state = encoded.ok_or_else(panicked)??;
         self.plan.params().memory.grow_to(state.len() as u64).map_err(|_| Declined::Busy)?;

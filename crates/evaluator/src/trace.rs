@@ -49,7 +49,8 @@ impl Trace {
 
     /// Replaces earlier attempts at these steps.
     pub(crate) fn add(&self, params: &QueryParams, tasks: Vec<TaskTrace>) {
-        let (start, end) = (params.start, params.end);
+        let start = params.start;
+        let end = params.end;
         let steps = end.0.saturating_sub(start.0).checked_div(params.step.0).unwrap_or(0) + 1;
         let mut slices = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         slices.retain(|slice| slice.end < start || end < slice.start);

@@ -147,7 +147,9 @@ impl<'a> Rewrite<'a> {
     }
 
     fn copy(&mut self, series: &Series<'_>, line: &[u8]) -> Result<(), LinesError> {
-        let (text, added, labels) = (series.text(), &self.added, &mut self.scratch[0]);
+        let text = series.text();
+        let added = &self.added;
+        let labels = &mut self.scratch[0];
         if added.text.is_empty() {
             return self.out.copy(line, 1);
         }
@@ -189,7 +191,9 @@ mod tests {
     /// Each series with its start.
     fn series(format: Format, lines: &Lines) -> Vec<String> {
         assert_eq!(lines.error, None);
-        let (mut parser, mut labels, mut all) = (Parser::new(format, &lines.text), LabelsScratch::new(), Vec::new());
+        let mut parser = Parser::new(format, &lines.text);
+        let mut labels = LabelsScratch::new();
+        let mut all = Vec::new();
         while let Some(entry) = parser.next().unwrap() {
             let Entry::Series(series) = entry else { continue };
             series.labels(&mut labels).unwrap();

@@ -393,7 +393,8 @@ impl<T: Hash + Eq> ScrapeCache<T> {
         if u32::try_from(end).is_err() || self.slots.len() >= index(NONE) {
             return Err(CacheFull);
         }
-        let (offset, length) = (number(self.arena.len()), number(text.len()));
+        let offset = number(self.arena.len());
+        let length = number(text.len());
         // If a line was inserted, the predicted line will follow.
         let next = self.predicted;
         self.arena.extend_from_slice(text);
@@ -408,7 +409,9 @@ impl<T: Hash + Eq> ScrapeCache<T> {
                 number(self.slots.len() - 1)
             }
         };
-        let (slots, arena, hasher) = (&self.slots, &self.arena, &self.hasher);
+        let slots = &self.slots;
+        let arena = &self.arena;
+        let hasher = &self.hasher;
         self.index.insert_unique(hash, at, |n| {
             let slot = &slots[index(*n)];
             hasher.hash_one(&arena[index(slot.offset)..][..index(slot.length)])

@@ -101,7 +101,8 @@ impl ClassicHistogram {
 
     #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "whole, not negative, below 2^63")]
     fn integers(&self, count: f64) -> Histogram {
-        let (mut before, mut in_bucket_before) = (0, 0);
+        let mut before = 0;
+        let mut in_bucket_before = 0;
         let deltas = self.buckets.iter().map(|(_, cumulative)| {
             let in_bucket = *cumulative as i64 - before;
             let delta = in_bucket - in_bucket_before;

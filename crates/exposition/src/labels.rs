@@ -44,7 +44,9 @@ impl LabelsScratch {
     /// Converts to a label set. As Prometheus when it scrapes: if a label has an empty value once, it counts as
     /// missing, whatever its other values.
     pub fn to_labels(&self) -> Result<Labels, LabelsError> {
-        let (mut has_empty, mut duplicate, mut last) = (false, None, None);
+        let mut has_empty = false;
+        let mut duplicate = None;
+        let mut last = None;
         for (name, value) in self.iter() {
             has_empty |= value.is_empty();
             if last == Some(name) {

@@ -219,7 +219,8 @@ fn parse_hex(text: &[u8]) -> Result<f64, FloatError> {
     let p = body.iter().position(|b| matches!(b, b'p' | b'P')).ok_or(FloatError::Syntax)?;
     let mut mantissa: u64 = 0;
     let mut exponent: i64 = 0;
-    let (mut digits, mut after_point) = (0usize, false);
+    let mut digits = 0usize;
+    let mut after_point = false;
     for b in &body[..p] {
         match b {
             b'.' if !after_point => after_point = true,
@@ -343,7 +344,8 @@ fn round_tie_to_even(digits: &mut [u8], exponent: i32, magnitude: f64) {
 /// Returns `m` and `e` with `m * 2^e` equal to the finite `magnitude` and `m` odd, or both 0.
 fn odd_mantissa(magnitude: f64) -> (u64, i64) {
     let bits = magnitude.to_bits();
-    let (fraction, biased) = (bits & ((1 << 52) - 1), (bits >> 52) & 0x7ff);
+    let fraction = bits & ((1 << 52) - 1);
+    let biased = (bits >> 52) & 0x7ff;
     let mantissa = if biased == 0 { fraction } else { fraction | 1 << 52 };
     if mantissa == 0 {
         return (0, 0);

@@ -159,7 +159,8 @@ impl<'a> Parser<'a> {
 
     /// The rest of `sample_of` for lines with more than a plain value.
     fn sample_behind(&mut self, series_length: usize) -> Result<Option<Sample>, ParseError> {
-        let (start, token) = (self.cursor.at, self.cursor.token);
+        let start = self.cursor.at;
+        let token = self.cursor.token;
         self.cursor.at += series_length;
         self.start = start;
         let first = match self.dialect {

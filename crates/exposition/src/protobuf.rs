@@ -143,7 +143,10 @@ fn family<'a>(
     scratch: &mut Scratch<'a>,
     out: &mut LinesWriter,
 ) -> Result<(), LinesError> {
-    let (mut name, mut help, mut kind, mut unit): (&[u8], &[u8], u64, &[u8]) = (b"", b"", 0, b"");
+    let mut name: &[u8] = b"";
+    let mut help: &[u8] = b"";
+    let mut kind: u64 = 0;
+    let mut unit: &[u8] = b"";
     let mut is_empty = true;
     let mut fields = Fields::new(message);
     while let Some((number, content)) = fields.next()? {
@@ -226,7 +229,8 @@ fn exemplars<'a>(
 
 fn summary(base: &str, scratch: &mut Scratch<'_>, out: &mut LinesWriter) -> Result<(), LinesError> {
     let Scratch { metric, name, bound, .. } = scratch;
-    let (labels, at) = (|| metric.labels.iter().copied(), metric.timestamp());
+    let labels = || metric.labels.iter().copied();
+    let at = metric.timestamp();
     out.sample(suffixed(name, base, "_count"), labels(), to_float(metric.summary_count), at)?;
     out.sample(suffixed(name, base, "_sum"), labels(), metric.summary_sum, at)?;
     for (quantile, value) in &metric.quantiles {
@@ -280,7 +284,9 @@ fn histogram_line(
 /// Writes count, sum and buckets, and adds the last bucket if it is missing.
 fn classic(head: Head<'_>, scratch: &mut Scratch<'_>, out: &mut LinesWriter) -> Result<(), LinesError> {
     let Scratch { metric, name, bound, .. } = scratch;
-    let (labels, at, histogram) = (|| metric.labels.iter().copied(), metric.timestamp(), &metric.histogram);
+    let labels = || metric.labels.iter().copied();
+    let at = metric.timestamp();
+    let histogram = &metric.histogram;
     out.sample(suffixed(name, head.name, "_count"), labels(), histogram.count(), at)?;
     out.sample(suffixed(name, head.name, "_sum"), labels(), histogram.sum, at)?;
     let name = suffixed(name, head.name, "_bucket");

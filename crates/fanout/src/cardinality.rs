@@ -44,7 +44,8 @@ impl Cluster {
         for group in map.groups_with_samples() {
             requests.push(async { (group.id(), self.of_group(group, &call).await) });
         }
-        let (mut found, mut answers) = (Vec::new(), stream::iter(requests).buffered(CONCURRENT_GROUPS_MAX));
+        let mut found = Vec::new();
+        let mut answers = stream::iter(requests).buffered(CONCURRENT_GROUPS_MAX);
         while let Some((group, answer)) = answers.next().await {
             match answer {
                 Some(answer) => found.push((group, answer)),

@@ -75,7 +75,8 @@ impl Request for Survey {
     const ALONE: bool = false;
 
     fn send_to_member(&self, member: &dyn Member, entry: Entry, _: bool) -> Answer<(Replies, Held)> {
-        let (answer, is_unknown) = (member.partitions(entry, self.tenant.clone(), self.range), self.is_unknown.clone());
+        let answer = member.partitions(entry, self.tenant.clone(), self.range);
+        let is_unknown = self.is_unknown.clone();
         async move {
             let Some((reply, partitions)) = answer.await? else {
                 is_unknown.notify_one();

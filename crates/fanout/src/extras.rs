@@ -68,7 +68,8 @@ impl Cluster {
         for group in map.groups_with_samples() {
             for (rank, replica) in live_members(group).into_iter().enumerate() {
                 let Some(member) = shared.members.member(&replica) else { continue };
-                let (answer, place) = (call(&*member), (group.id(), rank));
+                let answer = call(&*member);
+                let place = (group.id(), rank);
                 calls.push(async move { (place, answer.await) });
             }
         }

@@ -45,7 +45,8 @@ pub(crate) async fn select_if_few(shared: &Arc<Shared>, request: &SelectRequest)
         () = probe.has_many.notified() => return None,
     };
     let mut series = select_gathered(shared.clone(), limited(few), gathered);
-    let (mut batches, mut bytes) = (Vec::new(), 0);
+    let mut batches = Vec::new();
+    let mut bytes = 0;
     while let Some(batch) = series.next().await {
         let batch = batch.ok()?;
         bytes += batch.iter().flat_map(|series| &series.chunks).map(|chunk| chunk.data.len()).sum::<usize>();
@@ -80,7 +81,8 @@ impl Request for Probe {
     const ALONE: bool = Select::ALONE;
 
     fn send_to_member(&self, member: &dyn Member, entry: Entry, alone: bool) -> Answer<(Replies, SeriesStream)> {
-        let (answer, has_many) = (self.select.send_to_member(member, entry, alone), self.has_many.clone());
+        let answer = self.select.send_to_member(member, entry, alone);
+        let has_many = self.has_many.clone();
         async move {
             let (replies, series) = answer.await?;
             let mut series = series.peekable();

@@ -101,7 +101,8 @@ pub(crate) async fn list_blocks(
 impl Cluster {
     /// The blocks that queries read, oldest first, as JSON with their names and time ranges. Also the warnings.
     pub async fn blocks(&self, tenant: TenantId) -> (Vec<String>, Vec<String>) {
-        let (shared, always) = (self.shared(), TimeRange::new(TimestampMs::MIN, TimestampMs::MAX));
+        let shared = self.shared();
+        let always = TimeRange::new(TimestampMs::MIN, TimestampMs::MAX);
         let index = StoreClients::live(shared).index(shared, &tenant, always).await;
         let is_recent = index.as_ref().is_some_and(|index| index.age <= shared.timing.index_age_max);
         let mut entries = index.unwrap_or_default().entries;
@@ -116,9 +117,12 @@ impl Cluster {
 
 impl ImportedBlocks for Cluster {
     fn list(&self, tenant: &TenantId, range: TimeRange, missing: &Missing) -> BoxFuture<'static, Vec<ImportedBlock>> {
-        let (shared, tenant, missing) = (self.shared().clone(), tenant.clone(), missing.clone());
+        let shared = self.shared().clone();
+        let tenant = tenant.clone();
+        let missing = missing.clone();
         async move {
-            let (clients, open_since) = (StoreClients::live(&shared), (shared.clock)() - shared.timing.recent);
+            let clients = StoreClients::live(&shared);
+            let open_since = (shared.clock)() - shared.timing.recent;
             let Listed { index, open_since, .. } = list_blocks(&shared, &clients, &tenant, range, open_since).await;
             match index {
                 BlockList::Read(index) => return index.imported.clone(),

@@ -113,7 +113,8 @@ impl Request for Changes {
     }
 
     fn send_to_member(&self, member: &dyn Member, entry: Entry, _: bool) -> Answer<(Replies, Self::Part)> {
-        let (answer, unsupported) = (member.changes(entry.clone(), self.request.clone()), self.unsupported.clone());
+        let answer = member.changes(entry.clone(), self.request.clone());
+        let unsupported = self.unsupported.clone();
         async move {
             let Some(reply) = answer.await? else {
                 unsupported.notify_one();

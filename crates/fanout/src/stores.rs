@@ -226,7 +226,8 @@ pub(crate) async fn read_blocks<Q: Request>(
     failures: &Failures,
 ) -> Served<Q::Part> {
     let wanted = blocks.iter().map(|block| (*block, clients.order_of_block(*block, failures))).collect();
-    let (calls, replies) = (BTreeMap::new(), FuturesUnordered::new());
+    let calls = BTreeMap::new();
+    let replies = FuturesUnordered::new();
     let mut requests = BlockRequests { shared, request, clients, wanted, calls, next_call: 0, replies };
     requests.request_next(blocks.iter().copied());
     let mut parts = Vec::new();

@@ -93,7 +93,8 @@ pub(crate) fn select_chosen(
     chosen: ChosenSources,
     sources: Option<Sources>,
 ) -> Selection {
-    let (missing, ChosenSources { groups, blocks, contents, index, own }) = (Missing::new(), chosen);
+    let missing = Missing::new();
+    let ChosenSources { groups, blocks, contents, index, own } = chosen;
     let streaming = Streaming::new(shared, Select(request), missing.clone(), sources, index);
     let streaming = Box::new(Streaming { placement: blocks, contents, own, ..streaming });
     Selection::new(series(State::StartChosen(streaming, groups)), missing)
@@ -184,9 +185,12 @@ impl Streaming {
 
     /// Adds the blocks of `placement`, and the groups.
     async fn add_chosen(&mut self, groups: Vec<GroupId>) {
-        let (shared, request, index) = (self.shared.clone(), self.request.clone(), self.index.clone());
+        let shared = self.shared.clone();
+        let request = self.request.clone();
+        let index = self.index.clone();
         let blocks: BTreeSet<BlockName> = self.placement.keys().copied().collect();
-        let (map, range) = (shared.map(), request.range());
+        let map = shared.map();
+        let range = request.range();
         let (known, unknown): (Vec<_>, Vec<_>) = groups.into_iter().partition(|group| map.group(*group).is_some());
         self.report(unknown.into_iter().map(|group| MissingData {
             group: Some(group),

@@ -66,7 +66,8 @@ pub(crate) type TaskNodes = Vec<(NodeId, Arc<dyn TaskNode>)>;
 impl ClusterTask {
     /// A task with blocks runs on the store of the largest. One with nothing but a head runs on a replica.
     fn nodes(&self) -> Result<(TaskInput, TaskNodes), &'static str> {
-        let (shared, ChosenSources { groups, blocks, .. }) = (&self.shared, &self.sources);
+        let shared = &self.shared;
+        let ChosenSources { groups, blocks, .. } = &self.sources;
         if let Some(largest) = self.largest {
             let mut clients = StoreClients::live(shared);
             clients.placement = blocks.clone();
@@ -79,7 +80,8 @@ impl ClusterTask {
         let entry = Arc::new(shared.map().group(group).ok_or("its group is gone")?.clone());
         let replicas = shared.preferred_in_turn(&entry, &[], self.turn).into_iter();
         let nodes = replicas.filter_map(|replica| shared.members.task_node(&replica).map(|node| (replica.node, node)));
-        let (dropped, watermark) = (self.dropped.starts.iter().copied().collect(), self.dropped.watermark);
+        let dropped = self.dropped.starts.iter().copied().collect();
+        let watermark = self.dropped.watermark;
         Ok((TaskInput::Head(HeadInput { entry, dropped, watermark }), nodes.take(NODES_MAX).collect()))
     }
 }
@@ -94,10 +96,13 @@ impl Task for ClusterTask {
     }
 
     fn run(&self, work: Work) -> BoxFuture<'static, Result<TaskResult, String>> {
-        let (shared, groups, range) = (self.shared.clone(), self.sources.groups.clone(), self.request.range);
+        let shared = self.shared.clone();
+        let groups = self.sources.groups.clone();
+        let range = self.request.range;
         let Work { query, deleted, is_rule, has_room } = work;
         let SelectRequest { tenant, series_max, deadline, .. } = self.request.clone();
-        let (nodes, partitions) = (self.nodes(), self.partitions.clone());
+        let nodes = self.nodes();
+        let partitions = self.partitions.clone();
         async move {
             let (input, nodes) = nodes?;
             let request = TaskRequest { tenant, query, partitions, input, deleted, series_max, is_rule, deadline };
@@ -169,7 +174,8 @@ impl Cluster {
         sources: Sources,
     ) -> Selection {
         let contents = blocks.iter().map(|(block, _)| (*block, vec![(None, request.range)])).collect();
-        let (blocks, index) = (blocks.into_iter().collect(), BlockList::NotNeeded);
+        let blocks = blocks.into_iter().collect();
+        let index = BlockList::NotNeeded;
         let chosen = ChosenSources { groups, blocks, contents, index, own: Some(own) };
         only(select_chosen(self.shared().clone(), request, chosen, Some(sources)), partitions)
     }

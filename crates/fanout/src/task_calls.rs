@@ -40,8 +40,10 @@ pub(crate) async fn first_result(
     request: &TaskRequest,
     has_room: HasRoom<'_>,
 ) -> Result<TaskResult, String> {
-    let (stalled, mut reasons) = (Notify::new(), Vec::new());
-    let (mut untried, mut calls) = (nodes.into_iter(), FuturesUnordered::new());
+    let stalled = Notify::new();
+    let mut reasons = Vec::new();
+    let mut untried = nodes.into_iter();
+    let mut calls = FuturesUnordered::new();
     loop {
         // Each further iteration means that a node has refused or stalled.
         match untried.next() {
@@ -86,8 +88,11 @@ async fn read(
     has_room: HasRoom<'_>,
     stalled: &Notify,
 ) -> Result<TaskResult, NoResult> {
-    let (mut state, mut progress, mut has_stalled) = (Vec::new(), None, false);
-    let (mut received, mut advanced) = (Instant::now(), Instant::now());
+    let mut state = Vec::new();
+    let mut progress = None;
+    let mut has_stalled = false;
+    let mut received = Instant::now();
+    let mut advanced = Instant::now();
     loop {
         let until = match (has_stalled, progress) {
             (false, None) => advanced + timing.hedge_after,
@@ -171,8 +176,10 @@ mod tests {
 
     /// The outcome if the second node answers at once, and how often it was asked as a hedge.
     async fn check(first: Scripted) -> (String, u64) {
-        let (map, metrics) = (tokio::sync::watch::channel(Arc::default()).1, Metrics::default());
-        let (nobody, clock) = (Arc::new(Nobody), Arc::new(|| TimestampMs(0)));
+        let map = tokio::sync::watch::channel(Arc::default()).1;
+        let metrics = Metrics::default();
+        let nobody = Arc::new(Nobody);
+        let clock = Arc::new(|| TimestampMs(0));
         let cluster = Cluster::new(map, nobody.clone(), nobody, Timing::default(), clock, metrics.clone());
         let node = |name, node: Scripted| (NodeId::new(name).unwrap(), Arc::new(node) as Arc<dyn TaskNode>);
         let nodes = vec![node("a", first), node("b", Scripted(result(0..1, "second"), false))];
@@ -204,7 +211,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_response_counts_whole_or_not_at_all() {
         let whole = result(0..1, "first");
-        let (without_end, without_state) = (whole[..2].to_vec(), vec![whole[0].clone(), whole[2].clone()]);
+        let without_end = whole[..2].to_vec();
+        let without_state = vec![whole[0].clone(), whole[2].clone()];
         let refused = [&without_end[..], &[TaskMessage::Refused("busy".to_owned())]].concat();
         for messages in [without_end, without_state, refused] {
             assert_eq!(check(Scripted(messages, false)).await, ("b second".to_owned(), 0));

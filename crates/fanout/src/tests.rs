@@ -53,7 +53,8 @@ fn cluster(fake: &Fake, map: Arc<ClusterMap>) -> (Cluster, Metrics, watch::Sende
     let (sender, map) = watch::channel(map);
     let metrics = Metrics::default();
     let clock = Arc::new(|| TimestampMs(NOW));
-    let (members, stores) = (Arc::new(fake.clone()), Arc::new(fake.clone()));
+    let members = Arc::new(fake.clone());
+    let stores = Arc::new(fake.clone());
     (Cluster::new(map, members, stores, Timing::default(), clock, metrics.clone()), metrics, sender)
 }
 
@@ -452,7 +453,8 @@ async fn a_recorded_hole_is_missing_for_good() {
     let fake = plain(|fake_cluster| fake_cluster.record_hole(GroupId(0), RECENT));
     let map = fake.fake_cluster.lock().map();
     let (cluster, _, _sender) = cluster(&fake, map);
-    let (mut selection, missing) = (cluster.select(request(RECENT)), storage::Missing::new());
+    let mut selection = cluster.select(request(RECENT));
+    let missing = storage::Missing::new();
     while selection.next().await.is_some() {}
     selection.copy_missing(&missing);
     assert_eq!((missing.to_vec().len(), missing.temporary()), (1, Vec::new()));

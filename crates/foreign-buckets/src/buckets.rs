@@ -98,7 +98,8 @@ impl ForeignBuckets {
         // Closed when all first listings have ended.
         let (running, mut ended) = mpsc::channel::<()>(1);
         for source in &self.sources {
-            let (source, running) = (source.clone(), running.clone());
+            let source = source.clone();
+            let running = running.clone();
             self.listing.spawn(async move {
                 source.refresh().await;
                 drop(running);

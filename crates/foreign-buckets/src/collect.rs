@@ -155,7 +155,8 @@ impl Collector {
         if let Some(sources) = &self.sources {
             sources.add(&format!("bucket {}", source.name), &batch);
         }
-        let (mut relabelled, mut scratch) = (Vec::with_capacity(batch.len()), Vec::new());
+        let mut relabelled = Vec::with_capacity(batch.len());
+        let mut scratch = Vec::new();
         for series in batch {
             let (labels, replica) = replicas::split(&block.labels.added_to(&series.labels), &source.replica_labels);
             let id = SeriesId::compute(&self.request.tenant, &labels, &mut scratch);
@@ -164,7 +165,8 @@ impl Collector {
             }
         }
         let shared = self.collected.upgrade().ok_or_else(|| SelectError::Unavailable("the query".to_owned()))?;
-        let (mut collected, mut bytes) = (shared.lock(), 0);
+        let mut collected = shared.lock();
+        let mut bytes = 0;
         for (id, labels, replica, chunks) in relabelled {
             bytes += chunks.iter().map(|chunk| size_of::<Chunk>() + chunk.data.len()).sum::<usize>();
             let series = collected.series.entry(id).or_insert_with(|| {

@@ -41,7 +41,9 @@ impl WithForeign {
     }
 
     fn select_with(&self, request: SelectRequest, sources: Option<Sources>) -> Selection {
-        let (plan, own, counted) = (self.plan(&request), self.own.clone(), sources.clone());
+        let plan = self.plan(&request);
+        let own = self.own.clone();
+        let counted = sources.clone();
         let select_own = move |request| match counted {
             Some(sources) => own.select_counted(request, sources),
             None => own.select(request),
@@ -50,7 +52,8 @@ impl WithForeign {
             return select_own(request);
         }
         let missing = Missing::new();
-        let (collecting, reported) = (self.collect(plan, &request, sources, &missing), missing.clone());
+        let collecting = self.collect(plan, &request, sources, &missing);
+        let reported = missing.clone();
         let series = collecting.map_ok(|foreign| Joining::stream(foreign, select_own, request, missing));
         Selection::new(series.try_flatten_stream().boxed(), reported)
     }
@@ -63,7 +66,9 @@ impl WithForeign {
         sources: Option<Sources>,
         missing: &Missing,
     ) -> BoxFuture<'static, Result<Collected, SelectError>> {
-        let (reader, budget, missing) = (self.buckets.reader.clone(), self.buckets.budget.clone(), missing.clone());
+        let reader = self.buckets.reader.clone();
+        let budget = self.buckets.budget.clone();
+        let missing = missing.clone();
         let report = move |(foreign, warnings): (Collected, Vec<String>)| {
             plan.warnings.into_iter().chain(warnings).for_each(|warning| missing.add_permanent(warning));
             foreign
@@ -118,7 +123,9 @@ impl Queryable for WithForeign {
     }
 
     fn divide(&self, request: SelectRequest, size: Size) -> Division {
-        let (plan, own, missing) = (self.plan(&request), self.own.clone(), Missing::new());
+        let plan = self.plan(&request);
+        let own = self.own.clone();
+        let missing = Missing::new();
         if plan.is_empty() {
             return own.divide(request, size);
         }
@@ -176,7 +183,8 @@ impl Queryable for WithForeign {
     }
 
     fn label_values(&self, name: &str, query: LabelQuery) -> Answer {
-        let (own, name) = (self.own.label_values(name, query.clone()), name.to_owned());
+        let own = self.own.label_values(name, query.clone());
+        let name = name.to_owned();
         self.labels(own, query, move |located, block, sets| match located.block.labels.get(&name) {
             _ if located.source.replica_labels.contains(&name) => Ok(Vec::new()),
             Some(value) => Ok(block.label_names(sets)?.first().map(|_| value.to_owned()).into_iter().collect()),
@@ -217,7 +225,8 @@ impl Joining {
             // The gaps that replicas fill must be known.
             (of_own.range, of_own.samples) = (replicas::widened(request.range), WantedSamples::All);
         }
-        let (own, read) = (Some(select_own(of_own)), Vec::new().into_iter());
+        let own = Some(select_own(of_own));
+        let read = Vec::new().into_iter();
         let next = |mut this: Joining| async move { Ok(this.next_batch().await?.map(|batch| (batch, this))) };
         futures::stream::try_unfold(Joining { own, read, foreign, missing, request, returned: 0 }, next).boxed()
     }
@@ -229,7 +238,8 @@ impl Joining {
             if unmerged.is_empty() {
                 return Ok(None);
             }
-            let (range, samples) = (self.request.range, self.request.samples);
+            let range = self.request.range;
+            let samples = self.request.samples;
             let decodes = samples != WantedSamples::None && unmerged.iter().any(|series| series.replicas.len() > 1);
             let merge = move || merge(unmerged, range, samples);
             let batch = if decodes {

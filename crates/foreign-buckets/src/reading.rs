@@ -75,9 +75,12 @@ impl Reader {
         read: impl Fn(&Located, &Block) -> Result<(), Failure> + Send + Sync + 'static,
     ) -> Result<Vec<String>, SelectError> {
         // After one block has used up its retries, the query does not wait for the others of that source.
-        let (read, unreachable) = (Arc::new(read), Arc::new(Mutex::new(BTreeSet::<String>::new())));
+        let read = Arc::new(read);
+        let unreachable = Arc::new(Mutex::new(BTreeSet::<String>::new()));
         let begin = |located: Located| {
-            let (this, read, unreachable) = (self.clone(), read.clone(), unreachable.clone());
+            let this = self.clone();
+            let read = read.clone();
+            let unreachable = unreachable.clone();
             self.threads.run(move || {
                 if unreachable.lock().contains(&located.source.name) {
                     return (located, Ok(Some(String::new())));
@@ -109,7 +112,8 @@ impl Reader {
     }
 
     fn open(&self, Located { source, block, .. }: &Located) -> Result<Arc<Block>, ReadError> {
-        let (key, _opening) = ((source.name.clone(), block.meta.ulid), block.opening.lock());
+        let key = (source.name.clone(), block.meta.ulid);
+        let _opening = block.opening.lock();
         if let Some(open) = self.open.lock().get(&key) {
             return Ok(open.clone());
         }
@@ -120,7 +124,8 @@ impl Reader {
 
     /// Returns the cause for the warning. The next query opens the block again.
     fn note_failure(&self, Located { source, block, .. }: &Located, error: &ReadError) -> String {
-        let (ulid, cause) = (block.meta.ulid, chain(error));
+        let ulid = block.meta.ulid;
+        let cause = chain(error);
         source.metrics.failed_reads.get_or_create(&source.label()).inc();
         source.outdated.notify_one();
         if !may_pass(error) {

@@ -48,10 +48,13 @@ impl Setup {
         let named = |stored| Labels::from_pairs(pairs(stored).chain([("__name__", "m")])).unwrap();
         let series: BTreeMap<Labels, &[i64]> =
             series.iter().map(|(stored, seconds)| (named(stored), *seconds)).collect();
-        let (folder, ulid, mut symbols) = (self.0.path().join(folder), Ulid::new(), SymbolsBuilder::default());
+        let folder = self.0.path().join(folder);
+        let ulid = Ulid::new();
+        let mut symbols = SymbolsBuilder::default();
         std::fs::create_dir_all(&folder).unwrap();
         series.keys().for_each(|labels| symbols.add_labels(labels).unwrap());
-        let (disk, limits) = (Arc::new(LocalDirectory), WriterLimits::default());
+        let disk = Arc::new(LocalDirectory);
+        let limits = WriterLimits::default();
         let mut writer = block::Writer::create(disk, &folder, ulid, HOUR, symbols.finish(), limits).unwrap();
         for (labels, seconds) in series {
             let mut encoder = XorEncoder::new();
@@ -109,8 +112,11 @@ fn request(selector: &str) -> SelectRequest {
 
 /// Also returns the warnings. Checks ids, order and values, and that no warning would fail a rule.
 async fn run(store: &WithForeign, request: SelectRequest) -> Result<(Seconds, String), SelectError> {
-    let (range, mut selection) = (request.range, store.select(request));
-    let (mut found, mut last, missing) = (Seconds::new(), None, Missing::new());
+    let range = request.range;
+    let mut selection = store.select(request);
+    let mut found = Seconds::new();
+    let mut last = None;
+    let missing = Missing::new();
     while let Some(batch) = selection.next().await {
         for series in batch? {
             assert_eq!(series.id, SeriesId::compute(&TenantId::anonymous(), &series.labels, &mut Vec::new()));
@@ -191,7 +197,8 @@ async fn replicas_fill_the_gaps_of_the_own_series_in_their_order() {
 
 #[tokio::test]
 async fn many_own_and_foreign_series_come_in_the_order_of_their_ids() {
-    let (setup, names) = (Setup::new(), (0..3000).map(|n| format!("n={n}")).collect::<Vec<_>>());
+    let setup = Setup::new();
+    let names = (0..3000).map(|n| format!("n={n}")).collect::<Vec<_>>();
     setup.block("own", "", &names[..2000].iter().map(|n| (&**n, &[1][..])).collect::<Vec<_>>(), &[]);
     setup.block("old", "", &names[1000..].iter().map(|n| (&**n, &[2][..])).collect::<Vec<_>>(), &[]);
     let store = setup.open("layout: thanos").await;
@@ -294,7 +301,8 @@ fn upload(folder: &Path, prefix: &str, mock: &MockS3) {
 async fn an_object_store_is_never_written_and_its_outages_are_named() {
     // Another test of this process may have installed it already.
     rustls::crypto::aws_lc_rs::default_provider().install_default().ok();
-    let (setup, mock) = (Setup::new(), MockS3::start().unwrap());
+    let setup = Setup::new();
+    let mock = MockS3::start().unwrap();
     setup.block("old/a", "", &[("n=1", &[1])], &[]);
     setup.block("own", "", &[("n=2", &[2])], &[]);
     upload(&setup.0.path().join("old"), "blocks/", &mock);

@@ -219,7 +219,8 @@ impl Reading {
         let bytes_max = self.link.limits.collected_bytes_max;
         let messages = &mut self.messages;
         let read = async {
-            let (mut items, mut bytes) = (Vec::new(), 0);
+            let mut items = Vec::new();
+            let mut bytes = 0;
             loop {
                 let message = messages.next().await?;
                 bytes += message.len();

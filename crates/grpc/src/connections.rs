@@ -60,7 +60,9 @@ impl Connections {
         limits: Limits,
     ) -> Arc<Connections> {
         let cluster = Bytes::copy_from_slice(cluster.as_bytes());
-        let (runtime, pool, newest_map) = (Handle::current(), Mutex::default(), Arc::default());
+        let runtime = Handle::current();
+        let pool = Mutex::default();
+        let newest_map = Arc::default();
         Arc::new(Connections { cluster, dialer, limits, map, runtime, pool, newest_map })
     }
 
@@ -70,7 +72,8 @@ impl Connections {
     }
 
     fn link(&self, replica: &Replica, connected: &Connected) -> Arc<Link> {
-        let (address, channel) = (&connected.address, connected.channel.clone());
+        let address = &connected.address;
+        let channel = connected.channel.clone();
         Arc::new(Link::new(&self.cluster, replica, address, channel, self.limits, self.newest_map.clone()))
     }
 
@@ -145,7 +148,8 @@ impl Members for Connections {
     }
 
     fn task_node(&self, replica: &Replica) -> Option<Arc<dyn TaskNode>> {
-        let (map, nodes) = (self.map.borrow().clone(), vec![(replica.node.clone(), replica.incarnation)]);
+        let map = self.map.borrow().clone();
+        let nodes = vec![(replica.node.clone(), replica.incarnation)];
         self.each::<dyn TaskNode>(&map, nodes, |link| Arc::new(RemoteTaskNode(link))).pop().map(|(_, node)| node)
     }
 

@@ -273,7 +273,8 @@ impl<K: Record + Ord, V: Record> Record for BTreeMap<K, V> {
     fn get(from: &mut Source<'_>) -> Result<BTreeMap<K, V>, DecodeError> {
         let mut map = BTreeMap::new();
         for _ in 0..from.decoder.count(K::BYTES_MIN + V::BYTES_MIN)? {
-            let (key, value) = (K::get(from)?, V::get(from)?);
+            let key = K::get(from)?;
+            let value = V::get(from)?;
             if map.last_key_value().is_some_and(|(last, _)| *last >= key) {
                 return Err(DecodeError::Rule { rule: "keys are in ascending order" });
             }

@@ -147,7 +147,8 @@ mod tests {
         let mut server = ServerConnection::new(server.clone()).unwrap();
         let mut client = ClientConnection::new(Arc::new(client), "node".try_into().unwrap()).unwrap();
         while client.wants_write() || server.wants_write() {
-            let (mut to_server, mut to_client) = (Vec::new(), Vec::new());
+            let mut to_server = Vec::new();
+            let mut to_client = Vec::new();
             while client.wants_write() {
                 client.write_tls(&mut to_server).unwrap();
             }

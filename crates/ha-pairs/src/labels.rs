@@ -23,10 +23,13 @@ pub(crate) struct Found<'a> {
 
 /// `None` unless the series has both labels. With two replica labels it is invalid, and is left to the writer.
 pub(crate) fn find<'a>(packed: &'a [u8], cluster_label: &str, replica_label: &str) -> Option<Found<'a>> {
-    let (mut rest, mut cluster, mut replica) = (packed, None, None);
+    let mut rest = packed;
+    let mut cluster = None;
+    let mut replica = None;
     while !rest.is_empty() {
         let start = packed.len() - rest.len();
-        let (name, value) = (take_text(&mut rest)?, take_text(&mut rest)?);
+        let name = take_text(&mut rest)?;
+        let value = take_text(&mut rest)?;
         if name == cluster_label.as_bytes() {
             cluster = Some(value);
         } else if name == replica_label.as_bytes()

@@ -145,7 +145,8 @@ impl<A: Appender> Appender for Filter<'_, A> {
         self.packed.clear();
         write_packed(&mut self.packed);
         let Plan { senders, rules, pass } = self.plan;
-        let (packed, is_first) = (&self.packed, matches!(pass, Pass::First { .. }));
+        let packed = &self.packed;
+        let is_first = matches!(pass, Pass::First { .. });
         let Some(found) = labels::find(packed, &senders.cluster_label, &senders.replica_label) else {
             self.rule = None;
             return is_first.then(|| self.appender.packed_series(|out| out.extend_from_slice(packed), check, count))?;
@@ -158,7 +159,8 @@ impl<A: Appender> Appender for Filter<'_, A> {
         self.rule = self.last.1;
         match self.rule {
             Some(Rule::Keep { .. } | Rule::Markers { .. }) => {
-                let (before, after) = (&packed[..found.replica_label.start], &packed[found.replica_label.end..]);
+                let before = &packed[..found.replica_label.start];
+                let after = &packed[found.replica_label.end..];
                 let write = |out: &mut Vec<u8>| [before, after].iter().for_each(|part| out.extend_from_slice(part));
                 return self.appender.packed_series(write, check, count);
             }

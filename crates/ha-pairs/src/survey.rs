@@ -128,7 +128,9 @@ impl<'a> Survey<'a> {
             return None;
         }
         let name = |bytes| PairName::new(std::str::from_utf8(bytes).ok()?);
-        let (cluster, replica, none) = (name(found.cluster)?, name(found.replica)?, Times::NONE);
+        let cluster = name(found.cluster)?;
+        let replica = name(found.replica)?;
+        let none = Times::NONE;
         self.places.insert(self.key.clone(), self.senders.len());
         self.senders.push(Sender {
             cluster,

@@ -142,7 +142,9 @@ impl<R: Clone> Tracker<R> {
             verdicts.and_then(|all| if has_room || !all.iter().any(must_hold) { Ok(all) } else { Err(Wait::Full) });
         let verdicts = verdicts.inspect_err(|wait| senders().for_each(|sender| self.on_wait(sender, wait, now)))?;
 
-        let (mut rules, mut parts, mut drops) = (Vec::new(), Vec::new(), false);
+        let mut rules = Vec::new();
+        let mut parts = Vec::new();
+        let mut drops = false;
         for (place, ((key, sender), Verdict { mut rule, hold })) in senders().zip(verdicts).enumerate() {
             match (hold, &mut rule) {
                 (Some(content), _) if has_room => {
@@ -159,7 +161,8 @@ impl<R: Clone> Tracker<R> {
         }
         let senders = Senders::of(survey);
         if !parts.is_empty() {
-            let (senders, sender_count) = (senders.clone(), rules.len());
+            let senders = senders.clone();
+            let sender_count = rules.len();
             self.held
                 .insert(self.next_id, Held { request: request(), bytes, arrived: now, senders, sender_count, parts });
             (self.next_id, self.held_bytes) = (self.next_id + 1, self.held_bytes + bytes);
@@ -170,7 +173,8 @@ impl<R: Clone> Tracker<R> {
 
     /// Returns the progress of the sender's samples. `None` if they have to wait after a gap.
     fn observe(&mut self, key: &PairKey, sender: &Sender, survey: &Survey<'_>) -> Option<TimestampMs> {
-        let (pair, timeout) = (self.pairs.get(key), survey.settings.timeout);
+        let pair = self.pairs.get(key);
+        let timeout = survey.settings.timeout;
         if pair.is_none() && !self.seen.contains_key(key) {
             let new_pairs = self.new_pairs.entry(key.tenant.clone()).or_default();
             if *new_pairs >= NEW_PAIRS_MAX || sender.oldest_sample().is_none() || !self.pairs.has_room(&key.tenant) {
@@ -190,7 +194,8 @@ impl<R: Clone> Tracker<R> {
         progress: Option<TimestampMs>,
         survey: &Survey<'_>,
     ) -> Result<Verdict, Wait> {
-        let (seen, cluster) = (self.seen.get(key), || key.cluster.clone());
+        let seen = self.seen.get(key);
+        let cluster = || key.cluster.clone();
         let Some((pair, seen)) = self.pairs.get(key).zip(seen) else {
             return match sender.oldest_sample() {
                 None => Ok(Verdict { rule: keep(Vec::new(), sender), hold: None }),
@@ -215,7 +220,8 @@ impl<R: Clone> Tracker<R> {
         let progress = progress.ok_or_else(|| Wait::Gap { cluster: cluster(), owner: pair.owner.clone() })?;
         let owner_progress = seen.progress_of(&pair.owner);
         if is_owner {
-            let (after, newest) = (owner_progress.max(pair.since - DurationMs(1)), sender.markers.newest);
+            let after = owner_progress.max(pair.since - DurationMs(1));
+            let newest = sender.markers.newest;
             if let Rule::Keep { newest_marker, .. } = &mut verdict.rule
                 && newest.min(survey.now) > after
             {
@@ -258,7 +264,8 @@ impl<R: Clone> Tracker<R> {
         }
         let mut reports = Vec::new();
         for (key, seen) in &mut self.seen {
-            let (pair, held) = (self.pairs.get(key), held.get(key));
+            let pair = self.pairs.get(key);
+            let held = held.get(key);
             let paused = pair.and_then(|pair| pair.paused);
             if std::mem::take(&mut seen.is_unreported) || held.is_some() || paused.is_some() || pair.is_none() {
                 let owner_progress = pair.map_or(TimestampMs::MIN, |pair| seen.progress_of(&pair.owner));
@@ -321,7 +328,8 @@ impl<R: Clone> Tracker<R> {
     /// The held requests that [`Tracker::review`] has found due, oldest first.
     pub fn due(&self) -> Vec<Due<R>> {
         let due = self.held.iter().filter_map(|(id, held)| {
-            let (plan, tenant) = (held.plan()?, held.parts.first()?.key.tenant.clone());
+            let plan = held.plan()?;
+            let tenant = held.parts.first()?.key.tenant.clone();
             Some(Due { id: *id, tenant, request: held.request.clone(), plan })
         });
         due.collect()

@@ -24,7 +24,8 @@ impl ExemplarRing {
     /// Adds the exemplar if it is newer than the newest one of its series. Removes the oldest if there are more than
     /// `limit`.
     pub(crate) fn add(&mut self, id: SeriesId, labels: &Labels, exemplar: Exemplar, limit: usize) {
-        let (at, value) = (exemplar.timestamp.map_or(0, |t| t.0), exemplar.value);
+        let at = exemplar.timestamp.map_or(0, |t| t.0);
+        let value = exemplar.value;
         let newest = self.newest.get(&id);
         if limit == 0
             || newest.is_some_and(|newest| at < newest.at || at == newest.at && value.total_cmp(&newest.value).is_le())
@@ -83,7 +84,8 @@ mod tests {
     #[test]
     fn old_and_repeated_exemplars_are_dropped() {
         let mut ring = ExemplarRing::default();
-        let (id, labels) = (SeriesId(1), Labels::empty());
+        let id = SeriesId(1);
+        let labels = Labels::empty();
         let given = [(5, 1.0), (5, 1.0), (5, 2.0), (5, 1.5), (4, 9.0), (6, 0.5)];
         for (at, value) in given {
             let exemplar = Exemplar { labels: Labels::empty(), value, timestamp: Some(TimestampMs(at)) };

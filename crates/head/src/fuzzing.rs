@@ -29,7 +29,8 @@ fn load(bytes: &[u8]) {
     if snapshot::is_of_another_version(bytes) {
         return;
     }
-    let (disk, folder) = (SimDisk::new(), Path::new("/head"));
+    let disk = SimDisk::new();
+    let folder = Path::new("/head");
     put(&disk, "/head/chunks/snapshots/00000000000000000007", bytes);
     put(&disk, "/head/chunks/00000001", &chunk_file());
     let (head, recovered) = open(&disk, folder);
@@ -126,7 +127,8 @@ fn append_everywhere(head: &Arc<Head>) -> Result<(), Error> {
                 builder.push(*partition, *id, t, 2.0);
             }
         }
-        let (header, mut bytes) = (BatchHeader { group: 0, generation: 1, writer: 1, seq: 1 }, Vec::new());
+        let header = BatchHeader { group: 0, generation: 1, writer: 1, seq: 1 };
+        let mut bytes = Vec::new();
         builder.finish(header, &series[0].0, &mut bytes);
         let batch = Batch::parse(bytes.into()).expect("we built it");
         let refs = head.check(&batch).unwrap_or_default();

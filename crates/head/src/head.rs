@@ -339,7 +339,8 @@ impl Head {
                         &found
                     });
                     partition.fetch_open(hints);
-                    let (mut hints, mut failed) = (hints.iter().copied(), None);
+                    let mut hints = hints.iter().copied();
+                    let mut failed = None;
                     floats.for_each_run(|id, samples| {
                         let hint = hints.next().unwrap_or(u32::MAX);
                         let appended = match keep {
@@ -474,7 +475,8 @@ impl Head {
 
     /// The least and greatest timestamp; `None` if the head is empty.
     pub fn time_bounds(&self) -> Option<(TimestampMs, TimestampMs)> {
-        let (mint, maxt) = (self.mint.load(Ordering::Relaxed), self.maxt.load(Ordering::Relaxed));
+        let mint = self.mint.load(Ordering::Relaxed);
+        let maxt = self.maxt.load(Ordering::Relaxed);
         (mint <= maxt).then_some((TimestampMs(mint), TimestampMs(maxt)))
     }
 }

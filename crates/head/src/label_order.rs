@@ -8,7 +8,8 @@ use crate::tenant::Tenant;
 pub(crate) fn sorted_by_labels(tenant: &Tenant, series: &[(u32, Selected)]) -> Vec<(u32, Selected)> {
     // Each partition has its own symbols. These are common to all.
     let mut common = Symbols::default();
-    let (mut keys, mut ends) = (Vec::new(), Vec::with_capacity(series.len()));
+    let mut keys = Vec::new();
+    let mut ends = Vec::with_capacity(series.len());
     for of_partition in series.chunk_by(|a, b| a.0 == b.0) {
         let partition = tenant.lock(of_partition[0].0);
         let symbols = partition.postings().symbols();

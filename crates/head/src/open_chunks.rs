@@ -131,7 +131,8 @@ impl OpenChunks {
     /// Replaces the bytes of a chunk from `start` on by `tail`.
     #[inline]
     fn store_tail(&mut self, r: SeriesRef, start: usize) {
-        let (slot, len) = (&mut self.slots[r as usize], start + self.tail.len());
+        let slot = &mut self.slots[r as usize];
+        let len = start + self.tail.len();
         if len > usize::from(slot.capacity) {
             return self.relocate(r, start);
         }
@@ -209,8 +210,8 @@ mod tests {
     /// Appends the first sample, or another one, to each series. Returns how often the chunks were packed.
     fn scrape(chunks: &mut OpenChunks, sample_bytes: fn(SeriesRef) -> u32) -> usize {
         let append = |r: &SeriesRef| {
-            let (len, abandoned) =
-                (if chunks.get(*r).is_empty() { 16 } else { sample_bytes(*r) }, chunks.abandoned_bytes);
+            let len = if chunks.get(*r).is_empty() { 16 } else { sample_bytes(*r) };
+            let abandoned = chunks.abandoned_bytes;
             chunks.appender(*r).tail().extend((0..len).map(|_| 1));
             chunks.abandoned_bytes < abandoned
         };
@@ -225,11 +226,13 @@ mod tests {
     fn growing_chunks_waste_little_and_are_seldom_packed() {
         let speeds: [fn(SeriesRef) -> u32; 2] = [|r| r % 7, |_| 9];
         for sample_bytes in speeds {
-            let (mut chunks, mut packings) = (OpenChunks::default(), 0);
+            let mut chunks = OpenChunks::default();
+            let mut packings = 0;
             SERIES.for_each(|_| chunks.push(&[]));
             for _ in 0..120 {
                 packings += scrape(&mut chunks, sample_bytes);
-                let (used, allocated) = (SERIES.map(|r| chunks.get(r).len()).sum::<usize>(), allocated_bytes(&chunks));
+                let used = SERIES.map(|r| chunks.get(r).len()).sum::<usize>();
+                let allocated = allocated_bytes(&chunks);
                 assert!(allocated < used + used / 8 + 80 * SERIES.len(), "{allocated} for {used}");
                 // The allocator could not reuse freed memory for a larger allocation.
                 assert!(chunks.segments.0.iter().all(|segment| segment.capacity() == SEGMENT_BYTES));
@@ -272,7 +275,8 @@ mod tests {
                     expected[r as usize].clear();
                     continue;
                 }
-                let (mut appender, own) = (chunks.appender(r), &mut expected[r as usize]);
+                let mut appender = chunks.appender(r);
+                let own = &mut expected[r as usize];
                 if action == 0 || own.len() + len > OPEN_CHUNK_BYTES_MAX {
                     appender.clear();
                     own.clear();

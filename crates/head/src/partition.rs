@@ -78,7 +78,8 @@ impl Partition {
         refs: &mut Vec<SeriesRef>,
         mut on_missing: impl FnMut(SeriesId),
     ) {
-        let (mut before, mut expected) = (None, SeriesRef::MAX);
+        let mut before = None;
+        let mut expected = SeriesRef::MAX;
         refs.reserve(column.run_count());
         for id in column.ids() {
             let is_there = self.ids.get(expected as usize) == Some(&id) && self.is_live(expected);
@@ -180,7 +181,8 @@ impl Partition {
         let at_hint = self.ids.get(hint as usize) == Some(&id);
         let r = if at_hint { Some(hint) } else { self.find(id) };
         let Some(r) = r else { return Ok(false) };
-        let (series, mut chunk) = (&mut self.series[r as usize], self.open_chunks.appender(r));
+        let series = &mut self.series[r as usize];
+        let mut chunk = self.open_chunks.appender(r);
         for (t, v) in samples {
             series.append(t, v, &mut chunk, files)?;
         }
@@ -265,7 +267,8 @@ impl Partition {
     /// Drops chunks that end before `t`. An empty series is only marked and removed by the next call, if no sample
     /// has come by then. A batch without its definition may still be on its way to the log.
     pub(crate) fn collect_garbage(&mut self, t: i64, mut on_removed: impl FnMut(SeriesId, PackedLabels<'_>)) -> usize {
-        let (mut gone, mut buffer) = (0, Vec::new());
+        let mut gone = 0;
+        let mut buffer = Vec::new();
         for (r, s) in (0..).zip(&mut self.series) {
             let left = s.drop_before(t, r, &mut self.open_chunks);
             if left {
@@ -304,7 +307,8 @@ impl Partition {
     /// Divides the series by their partitions, and gives them new numbers.
     pub(crate) fn split(self, partition_count: u32) -> Vec<Partition> {
         let empty = |_| Partition { epoch: self.epoch + 1, ..Partition::default() };
-        let (mut parts, mut buffer): (Vec<Partition>, _) = ((0..partition_count).map(empty).collect(), Vec::new());
+        let mut parts: Vec<Partition> = (0..partition_count).map(empty).collect();
+        let mut buffer = Vec::new();
         parts[0].removed = self.removed;
         for ((r, id), s) in (0..).zip(self.ids).zip(self.series) {
             let part = &mut parts[id.partition(partition_count).0 as usize];
@@ -316,13 +320,15 @@ impl Partition {
 
     /// Removes empty series that are marked, and gives the others new numbers.
     fn compact(&mut self) {
-        let (old_ids, old) = (std::mem::take(&mut self.ids), std::mem::take(&mut self.series));
+        let old_ids = std::mem::take(&mut self.ids);
+        let old = std::mem::take(&mut self.series);
         let mut removed = self.removed;
         for s in old.iter().filter(|s| s.retiring) {
             removed.series += 1;
             removed.chunks += u64::from(s.dropped);
         }
-        let (old_postings, mut buffer) = (std::mem::take(&mut self.postings), Vec::new());
+        let old_postings = std::mem::take(&mut self.postings);
+        let mut buffer = Vec::new();
         let old_chunks = std::mem::take(&mut self.open_chunks);
         *self = Partition { epoch: self.epoch + 1, removed, ..Partition::default() };
         self.reserve(old.iter().filter(|s| !s.retiring).count());
@@ -350,7 +356,8 @@ mod tests {
         let mut bytes = Vec::new();
         builder.finish(BatchHeader { group: 0, generation: 1, writer: 1, seq: 1 }, &TenantId::anonymous(), &mut bytes);
         let batch = Batch::parse(bytes.into()).unwrap();
-        let (mut refs, mut missing) = (Vec::new(), Vec::new());
+        let mut refs = Vec::new();
+        let mut missing = Vec::new();
         for column in batch.sections().flat_map(|section| section.columns()) {
             let Column::Floats(floats) = column else { panic!("floats alone") };
             partition.find_all(&floats, &mut refs, |id| missing.push(id));

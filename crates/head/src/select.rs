@@ -78,7 +78,8 @@ impl Head {
             Some(tenant) => self.resolve(tenant, request, order)?,
             None => VecDeque::new(),
         };
-        let (range, samples) = (request.range, request.samples);
+        let range = request.range;
+        let samples = request.samples;
         Ok(Selection {
             head: self.clone(),
             tenant,
@@ -128,7 +129,8 @@ impl Head {
         order: Order,
     ) -> Result<VecDeque<(u32, Selected)>, SelectError> {
         let in_shard = |p: &u32| {
-            let (count, partitions) = (request.shard.count, self.limits.partition_count);
+            let count = request.shard.count;
+            let partitions = self.limits.partition_count;
             if count <= partitions { p / (partitions / count) == request.shard.index } else { true }
         };
         let partitions: Vec<u32> = (0..self.limits.partition_count).filter(in_shard).collect();
@@ -202,7 +204,8 @@ impl Head {
     }
 
     fn overlaps(&self, range: TimeRange) -> bool {
-        let (mint, maxt) = (self.mint.load(Ordering::Relaxed), self.maxt.load(Ordering::Relaxed));
+        let mint = self.mint.load(Ordering::Relaxed);
+        let maxt = self.maxt.load(Ordering::Relaxed);
         mint <= maxt && range.mint.0 <= maxt && range.maxt.0 > mint
     }
 
@@ -254,7 +257,8 @@ impl Head {
     pub fn range_starts(&self, from: TimestampMs, length: DurationMs) -> BTreeSet<TimestampMs> {
         assert!(length.0 % CHUNK_ALIGN_MS == 0, "an open chunk must be within one range");
         let tenants: Vec<_> = self.tenants.read().values().cloned().collect();
-        let (mut starts, mut last) = (BTreeSet::new(), 0..0);
+        let mut starts = BTreeSet::new();
+        let mut last = 0..0;
         let align = |t: i64| t.div_euclid(length.0).saturating_mul(length.0);
         for partition in tenants.iter().flat_map(|t| t.indexes()) {
             for s in partition.series() {
@@ -381,7 +385,8 @@ impl Selection {
             let mut gathered = Gathered::default();
             gathered.series.reserve_exact(n);
             gathered.data.reserve(self.batch_bytes);
-            let (mut at, mut packed) = (0, Vec::new());
+            let mut at = 0;
+            let mut packed = Vec::new();
             while at < n && gathered.sealed.len() < BATCH_CHUNKS {
                 let p = self.series[at].0;
                 let partition = tenant.lock(p);
@@ -422,9 +427,11 @@ impl Selection {
 
     /// Adds the chunks of the next series. Returns whether it has samples in the range.
     fn gather(&self, partition: &Partition, r: SeriesRef, v: Visible, gathered: &mut Gathered) -> bool {
-        let (range, s) = (self.range, partition.get(r));
+        let range = self.range;
+        let s = partition.get(r);
         let Gathered { series, parts, sealed, data } = gathered;
-        let (number, before) = (series.len(), parts.len());
+        let number = series.len();
+        let before = parts.len();
         if let Some(newest) = self.newest(s, v) {
             if newest >= range.mint.0 {
                 let start = data.len();

@@ -259,8 +259,8 @@ pub(crate) fn encode_sorted(samples: &mut Vec<(i64, f64)>) -> Vec<(i64, i64, Xor
         for part in slot.chunks(usize::from(CHUNK_SAMPLES_MAX)) {
             let mut encoder = XorEncoder::new();
             part.iter().for_each(|(t, v)| encoder.append(*t, *v));
-            let (first, last) =
-                (part.first().expect("chunks are not empty"), part.last().expect("chunks are not empty"));
+            let first = part.first().expect("chunks are not empty");
+            let last = part.last().expect("chunks are not empty");
             chunks.push((first.0, last.0, encoder));
         }
     }

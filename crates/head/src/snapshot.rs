@@ -239,7 +239,8 @@ fn put_series(out: &mut Vec<u8>, partition: &Partition, refs: impl Iterator<Item
     put_count(out, refs.clone().count());
     let mut packed = Vec::new();
     for r in refs.clone() {
-        let (id, s) = (partition.ids()[r as usize], partition.get(r));
+        let id = partition.ids()[r as usize];
+        let s = partition.get(r);
         out.extend_from_slice(&id.0.to_le_bytes());
         put_bytes(out, partition.postings().pack(r, &mut packed).as_bytes());
         out.extend_from_slice(&s.dropped.to_le_bytes());
@@ -321,7 +322,8 @@ pub(crate) fn open(disk: Arc<dyn Disk>, folder: &Path, limits: Limits) -> Result
             return Err(Error::Version { path });
         }
     }
-    let (mut damaged, mut damaged_paths) = (Vec::new(), Vec::new());
+    let mut damaged = Vec::new();
+    let mut damaged_paths = Vec::new();
     snapshots.prepare()?;
     for (position, path) in snapshots.list()?.into_iter().rev() {
         match load(&disk, &path, position, &chunks, &snapshots, limits)? {
@@ -507,7 +509,8 @@ struct Contents {
 /// Checks that the last frame exists and has the correct count. Reads only headers before it.
 fn list_frames(file: &dyn File) -> Result<Contents, Damage> {
     let end = file.len().map_err(|_| "its length cannot be read")?;
-    let (mut at, mut starts) = (MAGIC.len() as u64, Vec::new());
+    let mut at = MAGIC.len() as u64;
+    let mut starts = Vec::new();
     while at < end {
         let (len, _, kind) = header_at(file, at)?;
         if kind == kind::END {
@@ -541,9 +544,11 @@ struct Begin {
 
 fn read_begin(body: &[u8]) -> Option<Begin> {
     let mut f = Fields(body);
-    let (position, partition_count) = (f.u64()?, f.u32()?);
+    let position = f.u64()?;
+    let partition_count = f.u32()?;
     let extra = f.bytes()?.to_vec();
-    let (mint, maxt) = (f.i64()?, f.i64()?);
+    let mint = f.i64()?;
+    let maxt = f.i64()?;
     let files = read_files(&mut f)?;
     let covered = f.u64().unwrap_or(0);
     let has_states = f.array().is_some_and(|[flags]| flags & HAS_ENCODER_STATES != 0);
@@ -572,11 +577,14 @@ fn read_frame(head: &Head, kind: u8, body: &[u8], read_open: ReadOpen) -> Option
     let tenant = head.tenant_or_new(&f.tenant()?);
     match kind {
         kind::PARTITION => {
-            let (p, applied, count) = (PartitionId(f.u32()?), f.u64()?, f.u32()? as usize);
+            let p = PartitionId(f.u32()?);
+            let applied = f.u64()?;
+            let count = f.u32()? as usize;
             tenant.split_for(count);
             let mut partition = tenant.get(p)?;
             tenant.set_applied(p, applied);
-            let (first, mut usage) = (partition.series().len(), tenant.usage.lock().empty_like());
+            let first = partition.series().len();
+            let mut usage = tenant.usage.lock().empty_like();
             read_series(&mut f, count, read_open, &mut partition, &mut usage)?;
             tenant.usage.lock().merge(&usage);
             head.usage.lock().merge(&usage);
@@ -594,7 +602,9 @@ fn read_frame(head: &Head, kind: u8, body: &[u8], read_open: ReadOpen) -> Option
             for _ in 0..f.u32()? {
                 let [code] = f.array()?;
                 let metric_type = *TYPES.get(usize::from(code))?;
-                let (name, help, unit) = (f.text()?.to_owned(), f.text()?.to_owned(), f.text()?.to_owned());
+                let name = f.text()?.to_owned();
+                let help = f.text()?.to_owned();
+                let unit = f.text()?.to_owned();
                 metadata.insert(name, Metadata { metric_type, help, unit });
             }
             Some(())
@@ -602,8 +612,12 @@ fn read_frame(head: &Head, kind: u8, body: &[u8], read_open: ReadOpen) -> Option
         kind::EXEMPLARS => {
             let mut ring = tenant.exemplars.lock();
             for _ in 0..f.u32()? {
-                let (id, labels, t, bits) = (f.id()?, f.labels()?, f.i64()?, f.u64()?);
-                let (timestamp, value) = (Some(TimestampMs(t)), f64::from_bits(bits));
+                let id = f.id()?;
+                let labels = f.labels()?;
+                let t = f.i64()?;
+                let bits = f.u64()?;
+                let timestamp = Some(TimestampMs(t));
+                let value = f64::from_bits(bits);
                 let exemplar = Exemplar { labels: f.labels()?, value, timestamp };
                 ring.add(id, &labels, exemplar, head.limits.exemplars_max);
             }
@@ -628,7 +642,10 @@ fn read_series(
     }
     let mut buffer = Vec::new();
     for _ in 0..count {
-        let (id, labels, dropped, sealed) = (f.id()?, f.packed()?, f.u32()?, read_sealed(f)?.into());
+        let id = f.id()?;
+        let labels = f.packed()?;
+        let dropped = f.u32()?;
+        let sealed = read_sealed(f)?.into();
         let (open, open_chunk) = read_open(f.bytes()?, &mut buffer)?;
         let mut s = MemSeries { open, sealed, dropped, ..MemSeries::default() };
         if !can_be_continued(&open, open_chunk) || s.dropped > u32::MAX / 2 {

@@ -65,7 +65,8 @@ impl SnapshotFiles {
             };
             self.files_in(folder)?.into_iter().filter(is_unfinished).try_for_each(|path| self.remove(&path))?;
         }
-        let (own, earlier) = (self.list()?, self.list_earlier()?);
+        let own = self.list()?;
+        let earlier = self.list_earlier()?;
         let newest = |all: &[(u64, PathBuf)]| all.last().map(|(position, _)| *position);
         // Older ones are left-overs, or come from a backup.
         if newest(&earlier) >= newest(&own) {
@@ -78,7 +79,8 @@ impl SnapshotFiles {
     /// the older one.
     pub(crate) fn commit(&self, path: &Path) -> Result<u64, Error> {
         self.disk.sync_dir(&self.folder).map_err(Error::io("sync", &self.folder))?;
-        let (inherited, earlier) = (self.folder.join(INHERITED), self.list_earlier()?);
+        let inherited = self.folder.join(INHERITED);
+        let earlier = self.list_earlier()?;
         if !earlier.is_empty() || self.files_in(&self.folder)?.contains(&inherited) {
             self.disk.create_dir_durably(&self.earlier).map_err(Error::io("create", &self.earlier))?;
             self.link(path, &self.earlier)?;

@@ -88,7 +88,8 @@ fn read_wanted(
         deadline: None,
     };
     let mut selection = head.select(&request, Order::Id).unwrap();
-    let (mut out, mut last) = (BTreeMap::new(), None);
+    let mut out = BTreeMap::new();
+    let mut last = None;
     while let Some(batch) = selection.next_batch().unwrap() {
         for s in batch {
             assert!(last < Some(s.id), "sorted by id");
@@ -159,7 +160,8 @@ fn readers_never_see_a_part_of_a_scrape() {
     let buckets: Vec<Labels> = (0..64).map(|i| labels("up", i)).collect();
     let done = Arc::new(AtomicBool::new(false));
     let reader = std::thread::spawn({
-        let (head, done) = (head.clone(), done.clone());
+        let head = head.clone();
+        let done = done.clone();
         move || {
             let mut reads = 0;
             while !done.load(Ordering::Relaxed) || reads == 0 {
@@ -186,7 +188,8 @@ fn readers_never_see_a_part_of_a_scrape() {
 #[test]
 fn series_without_samples_are_removed_by_the_second_collection() {
     let (head, _) = open(&SimDisk::new());
-    let (old, new) = (labels("up", 1), labels("up", 2));
+    let old = labels("up", 1);
+    let new = labels("up", 2);
     apply(&head, 1, &batch_of(&[(&old, 1000, 1.0), (&new, 1000, 1.0)]));
     apply(&head, 2, &batch_of(&[(&new, 9_000_000, 1.0)]));
     assert_eq!(head.collect_garbage(TimestampMs(5000)), 0);
@@ -337,8 +340,12 @@ fn only_long_lists_are_refused_when_the_process_has_no_room() {
     head.limit_selections(move |_| seen.load(Ordering::Relaxed));
     let query = LabelQuery { tenant: tenant(), range: ALL_TIME, matcher_sets: Vec::new() };
     let selects = |matchers| {
-        let (samples, labels, series_max) = (WantedSamples::All, WantedLabels::All, usize::MAX);
-        let (range, shard, deadline) = (ALL_TIME, Shard::ALL, None);
+        let samples = WantedSamples::All;
+        let labels = WantedLabels::All;
+        let series_max = usize::MAX;
+        let range = ALL_TIME;
+        let shard = Shard::ALL;
+        let deadline = None;
         let request = SelectRequest { tenant: tenant(), range, matchers, shard, samples, labels, series_max, deadline };
         head.select(&request, Order::Id).is_ok()
     };

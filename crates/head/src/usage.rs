@@ -183,14 +183,16 @@ impl Head {
         let Some(tenant) = self.tenant(tenant) else { return TenantUsage::default() };
         let exemplars = tenant.exemplars.lock().len() as u64;
         let metadata_families = tenant.metadata.lock().len() as u64;
-        let (usage, dropped_metadata) = (tenant.usage.lock(), tenant.dropped_metadata.load(Ordering::Relaxed));
+        let usage = tenant.usage.lock();
+        let dropped_metadata = tenant.dropped_metadata.load(Ordering::Relaxed);
         let series_in_partitions = usage.series_in(partitions);
         TenantUsage { size: usage.total, series_in_partitions, exemplars, metadata_families, dropped_metadata }
     }
 
     /// The series that a batch defines and the head does not hold, each once.
     pub fn new_series<'a>(&self, batch: &'a Batch) -> Vec<(SeriesId, PackedLabels<'a>)> {
-        let (mut new, mut seen) = (Vec::new(), HashSet::new());
+        let mut new = Vec::new();
+        let mut seen = HashSet::new();
         // Usually a batch has no definitions, and no lock is taken.
         for section in batch.sections().filter(Section::has_definitions) {
             let tenant = self.tenant(section.tenant);

@@ -142,7 +142,8 @@ impl OpenHistograms {
     }
 
     fn finish(self) -> EncodedChunk {
-        let (encoding, (mint, maxt)) = (self.encoding(), self.bounds());
+        let encoding = self.encoding();
+        let (mint, maxt) = self.bounds();
         let data = match self.builder {
             Builder::Integer(b) => b.finish(),
             Builder::Float(b) => b.finish(),
@@ -155,7 +156,8 @@ impl OpenHistograms {
 pub fn decode(encoding: ChunkEncoding, bytes: &[u8]) -> Result<Vec<(i64, SampleValue)>, DecodeError> {
     match encoding {
         ChunkEncoding::Xor => {
-            let (mut decoder, mut samples) = (XorDecoder::new(bytes)?, Vec::new());
+            let mut decoder = XorDecoder::new(bytes)?;
+            let mut samples = Vec::new();
             while let Some((t, v)) = decoder.next()? {
                 samples.push((t, SampleValue::Float(v)));
             }
@@ -164,7 +166,8 @@ pub fn decode(encoding: ChunkEncoding, bytes: &[u8]) -> Result<Vec<(i64, SampleV
         // Only blocks from Prometheus contain this encoding and those below. Start timestamps are lost when the
         // samples are encoded again.
         ChunkEncoding::Xor2 => {
-            let (mut decoder, mut samples) = (Xor2Decoder::new(bytes)?, Vec::new());
+            let mut decoder = Xor2Decoder::new(bytes)?;
+            let mut samples = Vec::new();
             while let Some((_start, t, v)) = decoder.next()? {
                 samples.push((t, SampleValue::Float(v)));
             }
@@ -200,7 +203,8 @@ pub fn encode(mut samples: Vec<(i64, SampleValue)>) -> Vec<EncodedChunk> {
         }
     }
     let mut chunks = Vec::new();
-    let (mut floats, mut histograms) = (XorEncoder::new(), None::<OpenHistograms>);
+    let mut floats = XorEncoder::new();
+    let mut histograms = None::<OpenHistograms>;
     for (t, value) in joined {
         match value {
             SampleValue::Float(v) => {

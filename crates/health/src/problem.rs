@@ -54,7 +54,9 @@ impl Problem {
         description: impl Into<String>,
         advice: impl Into<String>,
     ) -> Problem {
-        let (subject, description, advice) = (subject.into(), description.into(), advice.into());
+        let subject = subject.into();
+        let description = description.into();
+        let advice = advice.into();
         Problem { name: name.to_owned(), severity: Severity::Critical, subject, description, advice }
     }
 

@@ -36,7 +36,8 @@ mod tests {
     fn the_text_does_not_begin_with_ready_while_something_fails() {
         let problems =
             [Problem::warning("W", "", "It is a member of no group.", "."), Problem::info("I", "", ".", ".")];
-        let (list, lines) = (Onsets::default().update(problems, TimestampMs(0)), ["Ready.".to_owned()]);
+        let list = Onsets::default().update(problems, TimestampMs(0));
+        let lines = ["Ready.".to_owned()];
         let warning = "warning: W since 1970-01-01T00:00:00Z: It is a member without a group. .\n";
         let info = "info: I since 1970-01-01T00:00:00Z: . .\n";
         assert_eq!(ready_text(&lines, &list), format!("{warning}Ready.\n{info}"));

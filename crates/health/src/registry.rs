@@ -117,7 +117,8 @@ mod tests {
 
     #[test]
     fn problems_are_sorted_worst_first_and_keep_their_start() {
-        let (registry, fails) = (Registry::default(), Arc::new(AtomicBool::new(false)));
+        let registry = Registry::default();
+        let fails = Arc::new(AtomicBool::new(false));
         let seen = fails.clone();
         registry.add_source(|| vec![Problem::info("A", "", "", "")]);
         registry.add_source(move || seen.load(Ordering::Relaxed).then(|| Problem::critical("B", "", "", "")));

@@ -214,7 +214,9 @@ impl Client {
     ) -> Result<Response, FetchError> {
         let mut head = self.headers(headers).await?;
         let first = parse(url)?;
-        let (mut method, mut url, mut body) = (method, first.clone(), body);
+        let mut method = method;
+        let mut url = first.clone();
+        let mut body = body;
         for _ in 0..=REDIRECTS_MAX {
             let request = || self.request(&method, &url, &head, &body);
             let client = self.client_for(request()?.uri())?;

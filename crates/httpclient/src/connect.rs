@@ -171,7 +171,8 @@ pub(crate) fn proxy_authorization(proxy: &Uri) -> Option<String> {
 }
 
 async fn dial(uri: &Uri) -> Result<TcpStream, ConnectError> {
-    let (host, port) = (address::host(uri)?, address::port(uri)?);
+    let host = address::host(uri)?;
+    let port = address::port(uri)?;
     let addresses = tokio::net::lookup_host((&*host, port))
         .await
         .map_err(|source| ConnectError::Lookup { host: host.to_string(), source })?;

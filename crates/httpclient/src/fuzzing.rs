@@ -40,7 +40,9 @@ pub fn fuzz_location(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
     let mut lines = text.split('\n');
     let mut line = || lines.next().unwrap_or_default();
-    let (base, location, rule) = (line(), line(), line());
+    let base = line();
+    let location = line();
+    let rule = line();
     let next = Url::parse(base).and_then(|base| base.join(location));
     if let Some(uri) = next.ok().and_then(|url| uri_of(&url).ok()) {
         assert!(port(&uri).is_err() || uri.host().is_some_and(|host| !host.is_empty()), "{uri:?}");

@@ -113,7 +113,8 @@ impl Tokens {
         let body = pairs.collect::<Vec<_>>().join("&");
         let response = self.client.send(Method::POST, token_url, &headers, Bytes::from(body)).await;
         let response = response.map_err(|e| e.to_string())?;
-        let (status, text) = (response.status(), response.status_text());
+        let status = response.status();
+        let text = response.status_text();
         let body = response.read(RESPONSE_BYTES_MAX, 0).await.map_err(|e| e.to_string())?;
         let Some(token) = OAuth2Token::parse(&body).or_else(|| token_in_form(&body)).filter(|_| status.is_success())
         else {

@@ -6,7 +6,8 @@ use hyper::{Method, StatusCode};
 /// Whether `next` is on the host of `first` or on a subdomain of it. Scheme and port do not matter. Source:
 /// `isCrossHostRedirect` of `prometheus/common`.
 pub(crate) fn stays_home(first: &Url, next: &Url) -> bool {
-    let (first, next) = (first.hostname().to_ascii_lowercase(), next.hostname().to_ascii_lowercase());
+    let first = first.hostname().to_ascii_lowercase();
+    let next = next.hostname().to_ascii_lowercase();
     next.strip_suffix(&first).is_some_and(|before| before.is_empty() || before.ends_with('.'))
 }
 

@@ -81,7 +81,8 @@ mod tests {
             ("HTTP/1.1  ", "HTTP/1.1 "),
         ] {
             for piece in 1..=sent.len() {
-                let (mut line, mut got) = (StatusLine::default(), Vec::new());
+                let mut line = StatusLine::default();
+                let mut got = Vec::new();
                 line.begin();
                 for read in sent.as_bytes().chunks(piece) {
                     let mut read = read.to_vec();

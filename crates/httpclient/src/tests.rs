@@ -98,7 +98,8 @@ async fn get(client: &Client, url: &str) -> Result<String, String> {
 async fn credentials_and_cookies_stay_on_their_host() {
     let headers = "http_headers: {Cookie: {values: [a=b]}, Cookie2: {values: [c]}, X-Other: {values: [d]}}";
     let client = client(&format!("basic_auth: {{username: user, password: pass}}, {headers}"));
-    let (port, other_port) = (site(None).await, site(None).await);
+    let port = site(None).await;
+    let other_port = site(None).await;
     let home = format!("http://127.0.0.1:{port}/");
     let elsewhere = format!("http://localhost:{port}/");
     for (url, is_sent) in [
@@ -185,7 +186,8 @@ async fn a_client_may_show_an_old_certificate_but_none_of_another_key() {
     let key = KeyPair::generate().unwrap();
     let certificate = CertificateParams::new(Vec::new()).unwrap().self_signed(&key).unwrap();
     let port = site(Some(tls(certificate.der().clone(), &key))).await;
-    let (own, other) = (key.serialize_pem(), KeyPair::generate().unwrap().serialize_pem());
+    let own = key.serialize_pem();
+    let other = KeyPair::generate().unwrap().serialize_pem();
     for (shown, key, is_good) in
         [(OLD_CERTIFICATE, &own, true), (&certificate.pem(), &own, true), (&certificate.pem(), &other, false)]
     {
@@ -197,7 +199,8 @@ async fn a_client_may_show_an_old_certificate_but_none_of_another_key() {
 /// Starts a server that responds to every request with these bytes. It handles one connection at a time.
 async fn saying(answer: impl Into<Vec<u8>>) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (port, answer) = (listener.local_addr().unwrap().port(), answer.into());
+    let port = listener.local_addr().unwrap().port();
+    let answer = answer.into();
     tokio::spawn(async move {
         loop {
             let (mut stream, _) = listener.accept().await.unwrap();

@@ -79,7 +79,8 @@ impl Caller {
         F: Future<Output = Result<tonic::Response<T>, Status>>,
     {
         let mut queue = self.addresses();
-        let (mut timed_out, mut retried) = (BTreeSet::new(), BTreeSet::new());
+        let mut timed_out = BTreeSet::new();
+        let mut retried = BTreeSet::new();
         let mut last = None;
         for _ in 0..ATTEMPTS_MAX {
             let Some(address) = queue.pop_front() else { break };

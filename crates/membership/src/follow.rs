@@ -82,7 +82,8 @@ impl Follower {
         if let Some(file) = file.clone() {
             load(&held, file, clock).await;
         }
-        let (cluster, control_plane) = (cluster.to_owned(), control_plane.to_vec());
+        let cluster = cluster.to_owned();
+        let control_plane = control_plane.to_vec();
         let follow_task = FollowTask { cluster, own, control_plane, dialer, held: Arc::clone(&held), file, clock };
         Follower { held, task: tokio::spawn(follow_task.run()) }
     }

@@ -135,10 +135,14 @@ pub(crate) mod tests {
     /// The map of cluster 1 with a group.
     pub(crate) fn map_with_group() -> ClusterMap {
         let mut state = State::default();
-        let (cluster, group) = (ClusterId(1), cluster::GroupId(0));
+        let cluster = ClusterId(1);
+        let group = cluster::GroupId(0);
         let replica = cluster::Replica { node: NodeId::new("a").unwrap(), incarnation: Incarnation(1) };
-        let (roles, zone) = (Roles::one(Role::Ingester), Zone::new("z").unwrap());
-        let (node, incarnation, address) = (replica.node.clone(), replica.incarnation, Address::new("a:1").unwrap());
+        let roles = Roles::one(Role::Ingester);
+        let zone = Zone::new("z").unwrap();
+        let node = replica.node.clone();
+        let incarnation = replica.incarnation;
+        let address = Address::new("a:1").unwrap();
         let commands = [
             Command::CreateCluster { cluster, partition_count: 4, replication_factor: 1, bootstrap_ingesters: 1 },
             Command::Join { node, roles, zone, address, incarnation },

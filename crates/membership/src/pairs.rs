@@ -115,7 +115,8 @@ pub fn encode_pairs_reply(owners: Vec<OwnerProgress>) -> v1::ReportPairsReply {
 
 fn decode_reply(reply: v1::ReportPairsReply) -> impl Iterator<Item = OwnerProgress> {
     reply.owners.into_iter().filter_map(|message| {
-        let (key, owner) = (decode_key(&message.tenant, &message.cluster)?, PairName::new(&message.owner)?);
+        let key = decode_key(&message.tenant, &message.cluster)?;
+        let owner = PairName::new(&message.owner)?;
         Some(OwnerProgress { key, owner, progress: TimestampMs(message.progress_ms) })
     })
 }

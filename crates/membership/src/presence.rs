@@ -252,7 +252,8 @@ async fn run(identity: Identity, caller: Caller, status: StatusSource, publish: 
 /// Returns when the node has joined.
 async fn join(identity: &Identity, caller: &Caller, status: &StatusSource, publish: &watch::Sender<JoinState>) {
     loop {
-        let (ingester, held_map) = (status().ingester, caller.held_map());
+        let ingester = status().ingester;
+        let held_map = caller.held_map();
         let request = JoinRequest { ingester, held_map, ..wire::join_request(&identity.cluster, &identity.joining) };
         let reply = caller.call_within(ANSWER_TIMEOUT, SlowLeader::RetryLast, |mut client| {
             let request = request.clone();
@@ -289,16 +290,19 @@ async fn heartbeat(
     publish: &watch::Sender<JoinState>,
     news: &News,
 ) {
-    let (cluster, node) = (identity.cluster.clone(), wire::node_message(&identity.sender()));
+    let cluster = identity.cluster.clone();
+    let node = wire::node_message(&identity.sender());
     loop {
         let pause = if *publish.borrow() == JoinState::Joined { HEARTBEAT_INTERVAL } else { RETRY_INTERVAL };
         tokio::time::sleep(pause).await;
         let map_version = caller.map_version();
-        let (cluster, node) = (cluster.clone(), Some(node.clone()));
+        let cluster = cluster.clone();
+        let node = Some(node.clone());
         let RoleStatus { ingester, compactor } = status();
         let held_map = caller.held_map();
         let problems = news.problems.get().map(ClusterProblems::report).unwrap_or_default();
-        let (clock_ms, sent) = (news.clock.wall().0, tokio::time::Instant::now());
+        let clock_ms = news.clock.wall().0;
+        let sent = tokio::time::Instant::now();
         let tenants = news.tenants.get().map(|report| report()).unwrap_or_default();
         let request = HeartbeatRequest {
             cluster,

@@ -129,7 +129,8 @@ pub fn encode_problems(list: &[Listed], now: TimestampMs) -> Vec<v1::Problem> {
     let mut bytes = 0;
     let messages = list.iter().take(PROBLEMS_MAX).map_while(|listed| {
         let Problem { name, severity, subject, description, advice } = listed.problem.clone();
-        let (node, age_ms) = (listed.node.clone().unwrap_or_default(), (now - listed.since).0);
+        let node = listed.node.clone().unwrap_or_default();
+        let age_ms = (now - listed.since).0;
         bytes += name.len() + subject.len() + description.len() + advice.len() + node.len();
         let severity = severity.as_str().to_owned();
         (bytes <= TEXT_BYTES_MAX).then_some(v1::Problem { name, severity, subject, description, advice, node, age_ms })

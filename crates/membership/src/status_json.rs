@@ -199,12 +199,16 @@ mod tests {
             bootstrap_ingesters: 1,
         });
         for name in ["a", "b"] {
-            let (node, roles, zone) = (replica(name).node, Roles::one(Role::Ingester), Zone::new("z").unwrap());
-            let (address, incarnation) = (Address::new("h:1").unwrap(), Incarnation(1));
+            let node = replica(name).node;
+            let roles = Roles::one(Role::Ingester);
+            let zone = Zone::new("z").unwrap();
+            let address = Address::new("h:1").unwrap();
+            let incarnation = Incarnation(1);
             apply(Command::Join { node, roles, zone, address, incarnation });
         }
         apply(Command::CreateGroup { group: GroupId(0), members: vec![replica("a")] });
-        let (group, seen) = (GroupId(0), GenerationNumber::FIRST);
+        let group = GroupId(0);
+        let seen = GenerationNumber::FIRST;
         apply(Command::ReplaceMember { group, seen, leaving: replica("a"), joining: replica("b") });
         let status = v1::MemberStatus { copies_from: "a".into(), copied_percent: 35, ..Default::default() };
         let member = v1::MemberReport { node: "b".into(), incarnation: 1, status: Some(status) };

@@ -11,16 +11,20 @@ pub const NEVER: &str = "0001-01-01T00:00:00Z";
 
 /// `2023-11-14T22:20:00.25Z`
 pub fn format(at: TimestampMs) -> String {
-    let (days, of_day) = (at.0.div_euclid(DAY_MS), at.0.rem_euclid(DAY_MS));
+    let days = at.0.div_euclid(DAY_MS);
+    let of_day = at.0.rem_euclid(DAY_MS);
     let since = days + 719_468;
-    let (era, of_era) = (since.div_euclid(146_097), since.rem_euclid(146_097));
+    let era = since.div_euclid(146_097);
+    let of_era = since.rem_euclid(146_097);
     let year_of_era = (of_era - of_era / 1460 + of_era / 36_524 - of_era / 146_096) / 365;
     let of_year = of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
     let month = (5 * of_year + 2) / 153;
     let day = of_year - (153 * month + 2) / 5 + 1;
     let month = if month < 10 { month + 3 } else { month - 9 };
     let year = year_of_era + era * 400 + i64::from(month <= 2);
-    let (hour, minute, second) = (of_day / 3_600_000, of_day / 60_000 % 60, of_day / 1000 % 60);
+    let hour = of_day / 3_600_000;
+    let minute = of_day / 60_000 % 60;
+    let second = of_day / 1000 % 60;
     let mut text = format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}");
     if of_day % 1000 != 0 {
         text.push_str(format!(".{:03}", of_day % 1000).trim_end_matches('0'));
@@ -32,7 +36,8 @@ pub fn format(at: TimestampMs) -> String {
 /// The same of nanoseconds since the epoch.
 pub fn format_ns(at: i64) -> String {
     const SECOND_NS: i64 = 1_000_000_000;
-    let (seconds, of_second) = (at.div_euclid(SECOND_NS), at.rem_euclid(SECOND_NS));
+    let seconds = at.div_euclid(SECOND_NS);
+    let of_second = at.rem_euclid(SECOND_NS);
     let whole = format(TimestampMs(seconds * 1000));
     if of_second == 0 {
         return whole;
@@ -44,14 +49,18 @@ pub fn format_ns(at: i64) -> String {
 /// Reads what [`format`] writes, of years with four digits; further decimals are cut off. `None` for all else.
 pub fn parse(text: &str) -> Option<TimestampMs> {
     let bytes = text.strip_suffix('Z')?.as_bytes();
-    let (whole, fraction) = (bytes.get(..19)?, &bytes[19..]);
+    let whole = bytes.get(..19)?;
+    let fraction = &bytes[19..];
     let marks = [(4, b'-'), (7, b'-'), (10, b'T'), (13, b':'), (16, b':')];
     if marks.iter().any(|(at, mark)| whole[*at] != *mark) {
         return None;
     }
     let year = digits(&whole[..4])?;
-    let (month, day) = (digits(&whole[5..7])?, digits(&whole[8..10])?);
-    let (hour, minute, second) = (digits(&whole[11..13])?, digits(&whole[14..16])?, digits(&whole[17..])?);
+    let month = digits(&whole[5..7])?;
+    let day = digits(&whole[8..10])?;
+    let hour = digits(&whole[11..13])?;
+    let minute = digits(&whole[14..16])?;
+    let second = digits(&whole[17..])?;
     let is_date = (1..=12).contains(&month) && (1..=31).contains(&day);
     if !is_date || hour > 23 || minute > 59 || second > 59 {
         return None;
@@ -66,7 +75,8 @@ pub fn parse(text: &str) -> Option<TimestampMs> {
         _ => return None,
     };
     let shifted = if month <= 2 { year - 1 } else { year };
-    let (era, of_era) = (shifted.div_euclid(400), shifted.rem_euclid(400));
+    let era = shifted.div_euclid(400);
+    let of_era = shifted.rem_euclid(400);
     let of_year = (153 * (if month > 2 { month - 3 } else { month + 9 }) + 2) / 5 + day - 1;
     let days = era * 146_097 + of_era * 365 + of_era / 4 - of_era / 100 + of_year - 719_468;
     Some(TimestampMs(days * DAY_MS + hour * 3_600_000 + minute * 60_000 + second * 1000 + ms))

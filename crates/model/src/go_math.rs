@@ -127,7 +127,8 @@ pub fn exp2(x: f64) -> f64 {
     }
     let k = if x > 0.0 { (x + 0.5).trunc() } else { (x - 0.5).trunc() };
     let t = x - k;
-    let (hi, lo) = (t * LN2_HI, -t * LN2_LO);
+    let hi = t * LN2_HI;
+    let lo = -t * LN2_LO;
     let r = hi - lo;
     let square = r * r;
     let c = r - square * polynomial(square, &P);
@@ -204,7 +205,10 @@ fn ln_1p(x: f64) -> f64 {
     if size < 1.0 / (1u64 << 29) as f64 {
         return x - x * x * 0.5;
     }
-    let (mut k, mut f, mut c, mut mantissa) = (0.0, x, 0.0, 1);
+    let mut k = 0.0;
+    let mut f = x;
+    let mut c = 0.0;
+    let mut mantissa = 1;
     if !(size < 4.142_135_623_730_950_488_017e-1 && x > -2.928_932_188_134_524_755_992e-1) {
         let is_huge = size >= (1u64 << 53) as f64;
         let u = if is_huge { x } else { 1.0 + x };
@@ -368,7 +372,8 @@ pub fn pow(x: f64, y: f64) -> f64 {
     if y.abs() == 0.5 {
         return if y > 0.0 { x.sqrt() } else { 1.0 / x.sqrt() };
     }
-    let (mut whole, mut part) = (y.abs().trunc(), y.abs().fract());
+    let mut whole = y.abs().trunc();
+    let mut part = y.abs().fract();
     if part != 0.0 && x < 0.0 {
         return NAN;
     }
@@ -379,7 +384,8 @@ pub fn pow(x: f64, y: f64) -> f64 {
             _ => f64::INFINITY,
         };
     }
-    let (mut a, mut power) = (1.0, 0i64);
+    let mut a = 1.0;
+    let mut power = 0i64;
     if part != 0.0 {
         if part > 0.5 {
             part -= 1.0;

@@ -105,10 +105,12 @@ mod tests {
         let of = |spans: &[(i32, u32)]| -> Vec<Span> {
             spans.iter().map(|(offset, length)| Span { offset: *offset, length: *length }).collect()
         };
-        let (mut s, mut b) = (of(spans), deltas.to_vec());
+        let mut s = of(spans);
+        let mut b = deltas.to_vec();
         reduce_resolution(&mut s, &mut b, from, to).unwrap();
         assert_eq!((&s[..], &b[..]), (&of(merged_spans)[..], merged));
-        let (mut s, mut b) = (of(spans), deltas.to_vec());
+        let mut s = of(spans);
+        let mut b = deltas.to_vec();
         i64::to_absolute(&mut b);
         let mut floats: Vec<f64> = b.iter().map(|n| *n as f64).collect();
         reduce_resolution(&mut s, &mut floats, from, to).unwrap();

@@ -395,7 +395,8 @@ fn check_custom(
 
 /// Number of observations on one side. As Prometheus: sums wrap around.
 fn integer_observations(deltas: &[i64], side: SpanSide) -> Result<u64, HistogramError> {
-    let (mut all, mut count) = (0u64, 0i64);
+    let mut all = 0u64;
+    let mut count = 0i64;
     for (i, delta) in deltas.iter().enumerate() {
         count = count.wrapping_add(*delta);
         if count < 0 {

@@ -43,7 +43,8 @@ impl Keys {
         while let Some((_, rest)) = take_text(&first[from..]).filter(|(_, rest)| first.len() - rest.len() <= same) {
             from = first.len() - rest.len();
         }
-        let (mut bytes, mut keys) = (Vec::new(), Vec::with_capacity(items.len()));
+        let mut bytes = Vec::new();
+        let mut keys = Vec::with_capacity(items.len());
         for (index, item) in items.iter().enumerate() {
             let start = bytes.len();
             let mut rest = &labels(item).as_packed()[from..];

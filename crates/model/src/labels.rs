@@ -321,7 +321,8 @@ fn compare(a: &[u8], b: &[u8]) -> Ordering {
 /// Length of the common prefix in bytes.
 pub(crate) fn common_prefix(a: &[u8], b: &[u8]) -> usize {
     // Comparing two arrays takes one instruction. Comparing slices is a function call.
-    let (words_a, words_b) = (a.as_chunks::<8>().0, b.as_chunks::<8>().0);
+    let words_a = a.as_chunks::<8>().0;
+    let words_b = b.as_chunks::<8>().0;
     let words = words_a.iter().zip(words_b).take_while(|(a, b)| a == b).count();
     let rest = a[words * 8..].iter().zip(&b[words * 8..]);
     words * 8 + rest.take_while(|(a, b)| a == b).count()
@@ -338,7 +339,8 @@ impl Ord for Labels {
     /// compared sets start with the same labels. Their common bytes are skipped, and only the first differing text is
     /// compared.
     fn cmp(&self, other: &Labels) -> Ordering {
-        let (a, b): (&[u8], &[u8]) = (&self.0, &other.0);
+        let a: &[u8] = &self.0;
+        let b: &[u8] = &other.0;
         let same = common_prefix(a, b);
         let mut at = 0;
         loop {

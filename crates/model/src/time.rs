@@ -169,7 +169,9 @@ impl DurationMs {
             _ => {}
         }
         let invalid = || ParseDurationError::Invalid(text.to_owned());
-        let (mut total, mut smallest, mut rest) = (0i64, None, text);
+        let mut total = 0i64;
+        let mut smallest = None;
+        let mut rest = text;
         while !rest.is_empty() {
             let (number, after) = rest.split_at(rest.bytes().take_while(u8::is_ascii_digit).count());
             let number: u64 = number.parse().map_err(|_| invalid())?;
@@ -240,7 +242,8 @@ mod tests {
 
     #[test]
     fn a_range_with_the_bounds_of_the_api_is_shown_as_open() {
-        let (min, max) = (i64::MIN + 62_135_596_801_000, i64::MAX - 62_135_596_801_000);
+        let min = i64::MIN + 62_135_596_801_000;
+        let max = i64::MAX - 62_135_596_801_000;
         for (mint, maxt, expected) in [
             (min, max, "at any time"),
             (i64::MIN, i64::MAX, "at any time"),

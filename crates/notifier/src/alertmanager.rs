@@ -62,7 +62,8 @@ impl Alertmanager {
     pub(crate) fn start(settings: Settings) -> Alertmanager {
         let queue = TenantQueues::new(settings.queue_capacity, settings.burst_max, settings.burst_budget.clone());
         let outbox = Arc::new(Mutex::new(Outbox { queue, last_error: None, overflowed_at: None }));
-        let (url, metrics) = (settings.url.clone(), Arc::clone(&settings.metrics));
+        let url = settings.url.clone();
+        let metrics = Arc::clone(&settings.metrics);
         let (changes, changed) = watch::channel(0);
         let (is_running, done) = watch::channel(());
         let sending = Sending { settings, outbox: Arc::clone(&outbox) };
@@ -76,7 +77,8 @@ impl Alertmanager {
     /// Adds alerts to the queue, without waiting.
     pub(crate) fn send(&self, sender: Sender, messages: Vec<Message>) {
         let (length, dropped) = {
-            let (mut outbox, now) = (self.outbox.lock(), Instant::now());
+            let mut outbox = self.outbox.lock();
+            let now = Instant::now();
             let dropped = outbox.queue.push(sender, messages, now);
             if dropped > 0 {
                 outbox.overflowed_at = Some(now);

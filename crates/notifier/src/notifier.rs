@@ -221,7 +221,8 @@ impl Notifier {
     /// Applies the settings of tenants. Must be called within a Tokio runtime, one call at a time. Returns the tenants
     /// whose `alertmanagers` are refused. They keep their previous ones, and never get those of `prometheus.yml`.
     pub fn set_tenants(&self, tenants: Arc<TenantsFile>) -> Vec<(TenantId, RefusedAlerting)> {
-        let (before, mut refused) = (self.state.lock().tenant_sets.clone(), Vec::new());
+        let before = self.state.lock().tenant_sets.clone();
+        let mut refused = Vec::new();
         let mut tenant_sets = BTreeMap::new();
         for (id, tenant) in tenants.tenants.iter().filter(|(_, of)| tenants.enabled && !of.alertmanagers.is_empty()) {
             let old = before.get(id).cloned().unwrap_or_default();
@@ -286,7 +287,8 @@ impl Notifier {
 
     /// The Alertmanagers of a tenant, by entry and URL. One that several entries discover is listed several times.
     pub fn alertmanagers(&self, tenant: &TenantId) -> Alertmanagers {
-        let (mut all, state) = (Alertmanagers::default(), self.state.lock());
+        let mut all = Alertmanagers::default();
+        let state = self.state.lock();
         let own_sets = state.tenant_sets.get(tenant);
         for set in own_sets.unwrap_or(&state.sets).iter().filter(|_| state.tenants.runs(tenant)) {
             let found = set.found.lock();
@@ -347,7 +349,8 @@ impl NewEntry {
         let NewEntry { alert_rules, discovery, following } = self;
         let mut known = discovery.known();
         following.update(&known.borrow_and_update().clone());
-        let (config, found) = (following.config.clone(), Arc::clone(&following.found));
+        let config = following.config.clone();
+        let found = Arc::clone(&following.found);
         Set { config, alert_rules, found, discovery, following: tokio::spawn(following.run(known)) }
     }
 }

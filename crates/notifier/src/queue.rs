@@ -58,7 +58,8 @@ mod tests {
 
     #[test]
     fn the_oldest_items_make_room() {
-        let (mut queue, now) = (Queue::new(3, 0), Instant::now());
+        let mut queue = Queue::new(3, 0);
+        let now = Instant::now();
         assert_eq!(queue.push([1, 2].into_iter(), now), 0);
         assert_eq!(queue.push([3, 4].into_iter(), now), 1);
         assert_eq!(queue.take(2), [2, 3]);
@@ -69,7 +70,8 @@ mod tests {
     #[test]
     fn a_burst_is_kept_while_the_alertmanager_works_it_off_in_time() {
         let crate::Options { queue_capacity, burst_max, .. } = crate::Options::default();
-        let (mut queue, now) = (Queue::new(queue_capacity, burst_max), Instant::now());
+        let mut queue = Queue::new(queue_capacity, burst_max);
+        let now = Instant::now();
         assert_eq!(queue.push(0..100_000, now), 0);
         assert_eq!(queue.take(70_000).len(), 70_000);
         assert_eq!(queue.push(0..5, now + Duration::from_secs(59)), 0);

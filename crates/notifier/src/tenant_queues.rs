@@ -39,7 +39,8 @@ impl<T> TenantQueues<T> {
             return 0;
         }
         let of_others = self.budget.0.load(Ordering::Relaxed) - self.len;
-        let (burst_max, offered) = (self.burst_max.saturating_sub(of_others), self.len + items.len());
+        let burst_max = self.burst_max.saturating_sub(of_others);
+        let offered = self.len + items.len();
         let queue = self.queues.entry(sender).or_insert_with_key(|sender| {
             self.order.push_back(sender.clone());
             Queue::new(self.capacity, burst_max)
@@ -102,7 +103,8 @@ mod tests {
 
     #[test]
     fn tenants_take_turns_and_a_flood_drops_only_its_own_alerts() {
-        let (mut queues, now) = (TenantQueues::new(4, 2, BurstBudget::default()), Instant::now());
+        let mut queues = TenantQueues::new(4, 2, BurstBudget::default());
+        let now = Instant::now();
         let [a, b] = ["a", "b"].map(TenantId::new);
         assert_eq!(queues.push(a.clone(), (1..=7).collect(), now), 1);
         assert_eq!(queues.push(b.clone(), vec![10, 11], now), 2);
@@ -114,7 +116,8 @@ mod tests {
 
     #[test]
     fn alertmanagers_of_tenants_share_one_burst() {
-        let (budget, now) = (BurstBudget::default(), Instant::now());
+        let budget = BurstBudget::default();
+        let now = Instant::now();
         let [mut first, mut second] = [(); 2].map(|()| TenantQueues::new(2, 10, budget.clone()));
         assert_eq!(first.push(None, vec![0; 12], now), 0);
         assert_eq!(second.push(None, vec![0; 12], now), 10);

@@ -68,7 +68,8 @@ impl Post for HttpPost {
                 headers = signer.sign_post(&url, headers, &body).await.map_err(|e| format!("sigv4: {e}"))?;
             }
             let response = self.client.send(Method::POST, &url, &headers, body).await.map_err(|e| e.to_string())?;
-            let (status, text) = (response.status(), response.status_text());
+            let status = response.status();
+            let text = response.status_text();
             let answer = response.read(ANSWER_BYTES_MAX, 0).await.unwrap_or_default();
             if status.is_success() {
                 return Ok(());

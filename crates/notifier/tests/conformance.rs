@@ -187,7 +187,8 @@ const OTHER_TIMES: [&str; 1] = ["notify-016"];
 #[tokio::test(start_paused = true)]
 async fn alerts_are_sent_as_by_prometheus() {
     let Some(cases) = conformance::cases("rules/notify.jsonl") else { return };
-    let (mut failed, mut count) = (Vec::new(), 0);
+    let mut failed = Vec::new();
+    let mut count = 0;
     for case in &cases {
         let id = case["id"].as_str().unwrap();
         if OTHER_TIMES.contains(&id) {

@@ -77,7 +77,8 @@ pub(crate) fn sum(a: &Histogram, b: &Histogram) -> Result<Histogram, Invalid> {
         buckets.into_iter().for_each(|(index, count)| side.add(index, count));
         side.finish()
     });
-    let ((positive_spans, positive_buckets), (negative_spans, negative_buckets)) = (positive?, negative?);
+    let (positive_spans, positive_buckets) = positive?;
+    let (negative_spans, negative_buckets) = negative?;
     let sum = Histogram {
         counter_reset_hint: a.counter_reset_hint,
         schema,
@@ -108,7 +109,10 @@ fn coarser(index: i64, halvings: i32) -> i64 {
 
 /// Index and count of the buckets that are not empty.
 fn absolute(spans: &[Span], deltas: &[i64]) -> Vec<(i64, u64)> {
-    let (mut buckets, mut deltas, mut index, mut count) = (Vec::new(), deltas.iter(), 0, 0i64);
+    let mut buckets = Vec::new();
+    let mut deltas = deltas.iter();
+    let mut index = 0;
+    let mut count = 0i64;
     for span in spans {
         index += i64::from(span.offset);
         for delta in deltas.by_ref().take(span.length as usize) {
@@ -137,7 +141,8 @@ impl Side {
         if count == 0 || self.error.is_some() {
             return;
         }
-        let (gap, count) = (index - self.end, count.cast_signed());
+        let gap = index - self.end;
+        let count = count.cast_signed();
         if let Some(last) = self.deltas.last_mut().filter(|_| gap < 0) {
             *last = last.wrapping_add(count);
             self.last_count = self.last_count.wrapping_add(count);

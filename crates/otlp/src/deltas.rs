@@ -89,7 +89,9 @@ impl Totals {
         if deltas.is_empty() {
             return;
         }
-        let (mut state, mut key, mut first_error) = (self.state.lock(), Vec::new(), None);
+        let mut state = self.state.lock();
+        let mut key = Vec::new();
+        let mut first_error = None;
         state.sweep(now);
         let State { by_tenant, bytes, .. } = &mut *state;
         let own = by_tenant.entry(tenant.clone()).or_default();
@@ -128,7 +130,8 @@ impl OfTenant {
             Some(total) if total.layout == layout => (total.start_ms, sum(&total.value, delta)?),
             Some(_) | None => (row.start_ms, delta),
         };
-        let (own_bytes, max) = (self.bytes - bytes_before + bytes(&value), room.bytes_max);
+        let own_bytes = self.bytes - bytes_before + bytes(&value);
+        let max = room.bytes_max;
         // New series leave a quarter for the growth of histograms that have a total.
         if own_bytes > self.bytes && !room.fits(own_bytes, if bytes_before == 0 { max - max / 4 } else { max }) {
             return Err(Invalid::TotalsFull(max));

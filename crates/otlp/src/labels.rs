@@ -61,7 +61,9 @@ impl SharedLabels {
 
     /// These labels with the promoted attributes of a resource.
     pub(crate) fn with_promoted(&self, resource: &[&[u8]], config: &OtlpConfig) -> Result<SharedLabels, Fault> {
-        let (mut labels, mut name, mut bytes) = (SharedLabels::default(), Vec::new(), 0);
+        let mut labels = SharedLabels::default();
+        let mut name = Vec::new();
+        let mut bytes = 0;
         for attribute in resource {
             let (key, value) = split(attribute)?;
             let is_in = |keys: &[String]| keys.iter().any(|listed| listed.as_bytes() == key);
@@ -85,7 +87,8 @@ impl SharedLabels {
     /// These labels with `otel_scope_*` of an `InstrumentationScope`.
     pub(crate) fn with_scope(&self, scope: &[u8], schema: &[u8], config: &OtlpConfig) -> Result<SharedLabels, Fault> {
         check_length(scope.len() + schema.len())?;
-        let (mut labels, mut name) = (self.clone(), Vec::new());
+        let mut labels = self.clone();
+        let mut name = Vec::new();
         for attribute in message::attributes(scope, 3)? {
             let (key, value) = split(attribute)?;
             name.clear();
@@ -139,7 +142,8 @@ impl<'a> OwnLabels<'a> {
         text.clear();
         labels.clear();
         for attribute in attributes {
-            let ((key, value), start) = (split(attribute)?, text.len());
+            let (key, value) = split(attribute)?;
+            let start = text.len();
             if config.escapes_names || key.is_empty() {
                 put_label_name(text, key, config)?;
             } else {

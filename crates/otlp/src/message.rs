@@ -222,7 +222,8 @@ impl<'a> Point<'a> {
 }
 
 fn quantile(message: &[u8]) -> Result<(f64, f64), Malformed> {
-    let (mut quantile, mut value) = (0.0, 0.0);
+    let mut quantile = 0.0;
+    let mut value = 0.0;
     let mut fields = Fields::new(message);
     while let Some((number, content)) = fields.next()? {
         match number {

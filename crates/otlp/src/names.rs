@@ -7,7 +7,8 @@ use crate::message::{Kind, Metric};
 
 /// Appends the label name for the key of an attribute.
 pub(crate) fn put_label_name(out: &mut Vec<u8>, key: &[u8], config: &OtlpConfig) -> Result<(), Invalid> {
-    let (start, is_blank) = (out.len(), |name: &[u8]| name.iter().all(|b| *b == b'_'));
+    let start = out.len();
+    let is_blank = |name: &[u8]| name.iter().all(|b| *b == b'_');
     if key.is_empty() {
         return Err(Invalid::EmptyLabelName);
     }
@@ -53,7 +54,8 @@ pub(crate) struct Names {
 
 impl Names {
     pub(crate) fn translate(&mut self, metric: &Metric<'_>, config: &OtlpConfig) -> Result<(), Invalid> {
-        let (name, unit) = (String::from_utf8_lossy(metric.name), String::from_utf8_lossy(metric.unit));
+        let name = String::from_utf8_lossy(metric.name);
+        let unit = String::from_utf8_lossy(metric.unit);
         let is_ratio = metric.kind == Some(Kind::Gauge) && unit == "1";
         let last_word = if metric.is_monotonic { Some("total") } else { is_ratio.then_some("ratio") };
         self.translate_unit(&unit);

@@ -144,7 +144,8 @@ impl<'a> Translation<'a, '_, '_> {
                 shared.set(name, value.into(), if value.is_empty() { Winner::Attribute } else { Winner::Shared });
             }
         }
-        let (rows_before, mut first_error) = (self.samples.rows.len(), None);
+        let rows_before = self.samples.rows.len();
+        let mut first_error = None;
         each(metric.points, 1, |message| {
             let rows_before = self.samples.rows.len();
             match point.read(stream.kind, message).and_then(|()| self.point(stream, point, shared)) {
@@ -206,7 +207,8 @@ impl<'a> Translation<'a, '_, '_> {
 
     /// Packs the current name with a suffix.
     fn name_label(&mut self, suffix: &str) -> Result<Part, RequestError> {
-        let (name, len) = (&mut self.names.name, suffix.len());
+        let name = &mut self.names.name;
+        let len = suffix.len();
         name.push_str(suffix);
         let part =
             Part::appended(&mut self.samples.text, |out| put_label(out, METRIC_NAME.as_bytes(), name.as_bytes()));
@@ -293,7 +295,8 @@ impl<'a> Translation<'a, '_, '_> {
         labels: PointLabels,
         exemplars: Vec<Exemplar>,
     ) -> Result<(), RequestError> {
-        let ([plain, sum, count, bucket], values) = (stream.names, &point.values);
+        let [plain, sum, count, bucket] = stream.names;
+        let values = &point.values;
         if values.sum.is_some() || stream.kind == Kind::Summary {
             self.row(point, labels, (sum, Part::default()), float(point, values.sum.unwrap_or(0.0)))?;
         }
@@ -358,7 +361,8 @@ impl<'a> Translation<'a, '_, '_> {
     ) -> Result<(), RequestError> {
         // If the series is new, a batch has its labels.
         self.room.take(SAMPLE_BYTES + (labels.end - labels.start) as usize + name.len() + 2 * bound.len())?;
-        let (start_ms, at_ms) = (point.values.start_ms, point.values.at_ms);
+        let start_ms = point.values.start_ms;
+        let at_ms = point.values.at_ms;
         self.samples.rows.push(Row { labels, name, bound, start_ms, at_ms, value: Some(value) });
         Ok(())
     }

@@ -12,7 +12,8 @@ use crate::ImportError;
 pub async fn adopt(bucket: Bucket, cluster: Option<ClusterId>) -> Result<usize, ImportError> {
     let blocks = Blocks::new(bucket);
     blocks.refresh().await?;
-    let (owner, mut adopted) = (owner(&blocks, cluster)?, 0);
+    let owner = owner(&blocks, cluster)?;
+    let mut adopted = 0;
     for meta in blocks.metas().iter().filter(|meta| bucket::import_owner(meta) == Some(Owner::Nobody)) {
         if blocks.bucket().adopted_by(meta.ulid).await? == Owner::Nobody {
             blocks.bucket().mark_adopted(meta.ulid, &owner).await?;

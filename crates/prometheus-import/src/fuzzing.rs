@@ -32,7 +32,8 @@ pub fn fuzz_chunk_file(bytes: &[u8]) {
 pub fn segment_of(records: &[Vec<u8>]) -> Vec<u8> {
     let mut segment = Vec::new();
     for record in records {
-        let (mut rest, mut is_first) = (&record[..], true);
+        let mut rest = &record[..];
+        let mut is_first = true;
         loop {
             let left = PAGE_BYTES - segment.len() % PAGE_BYTES;
             if left <= FRAGMENT_HEADER_BYTES {

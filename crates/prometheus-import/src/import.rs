@@ -199,7 +199,8 @@ fn read_log(
         // After a crash, the last chunks may be unfinished. The logs have their samples as well.
         chunk_files::read(&map(path)?, Checksums::Compared, |chunk| unwritten.add_chunk(chunk));
     }
-    let (mut done, total) = (0, log.bytes());
+    let mut done = 0;
+    let total = log.bytes();
     for (segments, is_late) in [(&log.segments, false), (&log.late_segments, true)] {
         for path in segments {
             progress(Progress::Log { done, total });

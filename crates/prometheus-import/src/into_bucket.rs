@@ -144,7 +144,8 @@ pub(crate) fn read_finished(storage: &Path) -> Result<BTreeSet<String>, DirError
 }
 
 pub(crate) fn write_finished(storage: &Path, names: &BTreeSet<String>) -> Result<(), DirError> {
-    let (file, lines) = (storage.join(FILE), names.iter().map(|name| format!("{name}\n")).collect::<String>());
+    let file = storage.join(FILE);
+    let lines = names.iter().map(|name| format!("{name}\n")).collect::<String>();
     write_durably(storage, &file, &lines).map_err(DirError::io("write", &file))
 }
 
@@ -170,7 +171,8 @@ impl SampleSource for Annotations<'_> {
 
 /// Writes exemplars and metadata. An error only costs them: it is logged, and the import goes on.
 async fn write_annotations(exemplars: &[(Labels, Exemplar)], metadata: &BTreeMap<String, Metadata>, writer: &Writer) {
-    let (none, now) = (BTreeMap::new(), server::clock::now());
+    let none = BTreeMap::new();
+    let now = server::clock::now();
     let exemplars = exemplars.chunks(EXEMPLARS_PER_WRITE).map(|exemplars| Annotations { exemplars, metadata: &none });
     let metadata = (!metadata.is_empty()).then_some(Annotations { exemplars: &[], metadata });
     for annotations in exemplars.chain(metadata) {
@@ -287,7 +289,8 @@ pub(crate) async fn import_into(
     import: Import,
     mut report: impl FnMut(Progress) + Send + 'static,
 ) -> Result<Imported, ImportError> {
-    let (bucket, links) = (blocks.bucket().clone(), import.links);
+    let bucket = blocks.bucket().clone();
+    let links = import.links;
     let metas = blocks.metas();
     let importing = tokio::task::spawn_blocking(move || {
         let runtime = Handle::current();
@@ -323,7 +326,8 @@ fn held(blocks: &Blocks) -> BTreeSet<ulid::Ulid> {
 }
 
 pub(crate) fn log_removable(storage: &Path, folders: &[String]) {
-    let (folder, names) = (storage.display(), folders.join(" "));
+    let folder = storage.display();
+    let names = folders.join(" ");
     info!(%folder, names, "these folders of a Prometheus are imported and can be removed");
 }
 
@@ -366,7 +370,8 @@ mod tests {
     #[test]
     fn a_process_that_writes_to_a_folder_is_noticed() {
         let folder = tempfile::tempdir().unwrap();
-        let (file, other) = (folder.path().join("00000000"), folder.path().join("other"));
+        let file = folder.path().join("00000000");
+        let other = folder.path().join("other");
         std::fs::create_dir(&other).unwrap();
         let own = File::create(&file).unwrap();
         assert!(!is_written(folder.path()), "this process does not count");

@@ -42,7 +42,8 @@ impl Log {
         segments.extend(entries.into_iter().filter(|(number, _)| Some(*number) > last_replaced).map(|(_, path)| path));
         let late_segments = files(&folder.join(FOLDERS[1]))?;
         let chunk_files = files(&folder.join(FOLDERS[2]))?;
-        let (mut hash, mut bytes) = (Xxh3::new(), 0);
+        let mut hash = Xxh3::new();
+        let mut bytes = 0;
         for path in segments.iter().chain(&late_segments) {
             let file = File::open(path).map_err(Error::read(path))?;
             let len = file.metadata().map_err(Error::read(path))?.len();

@@ -88,11 +88,13 @@ fn exemplars(rest: &mut Reader<'_>, f: &mut impl FnMut(Entry)) -> Option<()> {
     if rest.is_empty() {
         return Some(());
     }
-    let (first_id, first_at) = (rest.u64()?, rest.u64()?.cast_signed());
+    let first_id = rest.u64()?;
+    let first_at = rest.u64()?.cast_signed();
     while !rest.is_empty() {
         let id = first_id.wrapping_add_signed(rest.varint()?);
         let timestamp = Some(TimestampMs(first_at.wrapping_add(rest.varint()?)));
-        let (value, labels) = (rest.f64()?, Labels::from_pairs(rest.pairs()?)?);
+        let value = rest.f64()?;
+        let labels = Labels::from_pairs(rest.pairs()?)?;
         f(Entry::Exemplar { id, exemplar: Exemplar { labels, value, timestamp } });
     }
     Some(())
@@ -100,10 +102,12 @@ fn exemplars(rest: &mut Reader<'_>, f: &mut impl FnMut(Entry)) -> Option<()> {
 
 fn metadata(rest: &mut Reader<'_>, f: &mut impl FnMut(Entry)) -> Option<()> {
     while !rest.is_empty() {
-        let (id, metric_type) = (rest.uvarint()?, MetricType::of_code(rest.u8()?.into()));
+        let id = rest.uvarint()?;
+        let metric_type = MetricType::of_code(rest.u8()?.into());
         let fields = rest.pairs()?;
         let field = |name| fields.iter().find(|(field, _)| *field == name).map_or("", |(_, text)| text).to_owned();
-        let (help, unit) = (field("HELP"), field("UNIT"));
+        let help = field("HELP");
+        let unit = field("UNIT");
         f(Entry::Metadata { id, metadata: Metadata { metric_type, help, unit } });
     }
     Some(())
@@ -113,7 +117,8 @@ fn samples(rest: &mut Reader<'_>, kind: Kind, f: &mut impl FnMut(Entry)) -> Opti
     if rest.is_empty() {
         return Some(());
     }
-    let (first_id, first_at) = (rest.u64()?, rest.u64()?.cast_signed());
+    let first_id = rest.u64()?;
+    let first_at = rest.u64()?.cast_signed();
     while !rest.is_empty() {
         let id = first_id.wrapping_add_signed(rest.varint()?);
         let at = first_at.wrapping_add(rest.varint()?);
@@ -128,7 +133,9 @@ fn samples_with_starts(rest: &mut Reader<'_>, kind: Kind, f: &mut impl FnMut(Ent
     if rest.is_empty() {
         return Some(());
     }
-    let (mut id, first_at, _start) = (rest.varint()?.cast_unsigned(), rest.varint()?, rest.varint()?);
+    let mut id = rest.varint()?.cast_unsigned();
+    let first_at = rest.varint()?;
+    let _start = rest.varint()?;
     let mut at = first_at;
     loop {
         if let Some(value) = rest.value(kind)? {

@@ -49,7 +49,8 @@ impl Folders {
         let mut symbols = SymbolsBuilder::new();
         symbols.add_labels(&labels).unwrap();
         let range = TimeRange::new(TimestampMs(range.0), TimestampMs(range.1));
-        let (disk, limits) = (Arc::new(LocalDirectory), WriterLimits::default());
+        let disk = Arc::new(LocalDirectory);
+        let limits = WriterLimits::default();
         let mut writer = Writer::create(disk, &self.data(), name, range, symbols.finish(), limits).unwrap();
         writer.add_series(&labels, &[chunk(&[(at, 1.0)])]).unwrap();
         writer.finish(origin).unwrap();
@@ -125,7 +126,8 @@ fn named(name: &str) -> Labels {
 fn chunk(samples: &[(i64, f64)]) -> Chunk {
     let mut encoder = chunkenc::XorEncoder::new();
     samples.iter().for_each(|(at, value)| encoder.append(*at, *value));
-    let (mint, maxt) = (TimestampMs(samples[0].0), TimestampMs(samples[samples.len() - 1].0));
+    let mint = TimestampMs(samples[0].0);
+    let maxt = TimestampMs(samples[samples.len() - 1].0);
     Chunk { encoding: ChunkEncoding::Xor, mint, maxt, data: encoder.into_bytes().into() }
 }
 
@@ -141,7 +143,8 @@ fn expected(series: &[(&str, &[(i64, f64)])]) -> Floats {
 fn chunks_and_logs_become_one_block_per_range() {
     let folders = Folders::new();
     let t = 10 * BLOCK_MS;
-    let (a, b) = (named("a"), named("b"));
+    let a = named("a");
+    let b = named("b");
     folders.put(
         "chunks_head/000001",
         &chunk_file_of(&[
@@ -203,7 +206,8 @@ fn deleted_samples_and_those_in_blocks_are_left_out() {
 fn exemplars_and_metadata_are_returned() {
     let folders = Folders::new();
     let t = 10 * BLOCK_MS;
-    let (a, b) = (named("a_total"), named("b"));
+    let a = named("a_total");
+    let b = named("b");
     folders.put(
         "wal/00000000",
         &segment_of(&[
@@ -307,7 +311,8 @@ fn damaged_logs_and_chunk_files_never_panic() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_block_that_is_copied_in_is_imported_when_it_is_whole_and_only_once() {
-    let (folders, name) = (Folders::new(), Ulid(1));
+    let folders = Folders::new();
+    let name = Ulid(1);
     let blocks = bucket::Blocks::load(bucket::Bucket::local(&folders.data().join("bucket")).unwrap()).await.unwrap();
     let mut moved_in = crate::MovedIn::new(folders.data(), blocks.clone(), cluster::ClusterId(7));
     folders.put_block(name, (0, 10), "a", 5, Origin::default());

@@ -242,7 +242,8 @@ impl Series {
     fn close_floats(&mut self) {
         if let (Some(mint), Some((maxt, _))) = (self.floats.first_timestamp(), self.floats.last()) {
             let data = std::mem::take(&mut self.floats).into_bytes().into();
-            let (mint, maxt) = (TimestampMs(mint), TimestampMs(maxt));
+            let mint = TimestampMs(mint);
+            let maxt = TimestampMs(maxt);
             self.chunks.push(Chunk { encoding: ChunkEncoding::Xor, mint, maxt, data });
         }
     }
@@ -259,7 +260,8 @@ impl Series {
             return 0;
         }
         let is_kept = |at: i64| !self.deleted.iter().any(|(first, last)| (*first..=*last).contains(&at));
-        let (mut samples, mut unreadable) = (Vec::new(), 0);
+        let mut samples = Vec::new();
+        let mut unreadable = 0;
         for chunk in std::mem::take(&mut self.chunks) {
             match head::decode_values(chunk.encoding, &chunk.data) {
                 Ok(decoded) => samples.extend(decoded.into_iter().filter(|(at, _)| is_kept(*at))),

@@ -209,7 +209,9 @@ impl Columns {
             }
             Columns::Avg { sum, c, count, incremental } => (0..n)
                 .map(|i| {
-                    let (s, c, count) = (sum[i], c[i], count[i]);
+                    let s = sum[i];
+                    let c = c[i];
+                    let count = count[i];
                     let mean = if flag(&incremental, i) { s + c } else { s / count + c / count };
                     absent_if_none(count, mean)
                 })
@@ -256,7 +258,8 @@ impl Columns {
 #[inline]
 fn add_sum(sum: &mut [f64], c: &mut [f64], column: &[f64]) {
     let n = column.len();
-    let (sum, c) = (&mut sum[..n], &mut c[..n]);
+    let sum = &mut sum[..n];
+    let c = &mut c[..n];
     for i in 0..n {
         let v = column[i];
         let old = sum[i];
@@ -381,7 +384,8 @@ impl Aggregator {
             return tally.hold(held);
         };
         kept.push(Row { key: key.clone(), values: column.values.into(), hists: column.hists.clone() });
-        let (held, values) = (self.n + column.hists.weight(), kept.len() * self.n);
+        let held = self.n + column.hists.weight();
+        let values = kept.len() * self.n;
         self.kept_held += held;
         tally.budget.hold_row(&key.labels)?;
         tally.hold(held)?;
@@ -403,7 +407,8 @@ impl Aggregator {
     fn add_to_group(&mut self, at: usize, key: &Key, column: View<'_>) -> usize {
         let is_new = at == self.groups.len();
         if is_new {
-            let (columns, hists) = (Columns::new(self.op, self.n), HistTotals::default());
+            let columns = Columns::new(self.op, self.n);
+            let hists = HistTotals::default();
             self.groups.push(Totals { columns, hists, name_drop: NameDrop::default() });
         }
         if self.may_have_names {

@@ -147,7 +147,8 @@ impl Annotations {
                 self.by_text.insert(annotation.text.clone(), annotation);
             }
             Some(known) => {
-                let (turn, known_turn) = (annotation.turn(), known.turn());
+                let turn = annotation.turn();
+                let known_turn = known.turn();
                 if turn != known_turn && (turn > known_turn) != known.is_merged() {
                     (known.pos, known.after) = (annotation.pos, annotation.after);
                 }
@@ -170,7 +171,8 @@ impl Annotations {
     }
 
     fn warning_of(&mut self, parameter: Parameter, text: String) {
-        let (text, severity) = (format!("PromQL warning: {text}"), Severity::Warning);
+        let text = format!("PromQL warning: {text}");
+        let severity = Severity::Warning;
         let Parameter { pos, call: after } = parameter;
         self.add(Annotation { severity, text, pos, after, monotonicity: None, occurrences: 0 });
     }
@@ -187,7 +189,8 @@ impl Annotations {
 
     /// A ratio outside of [-1, 1].
     pub(crate) fn invalid_ratio(&mut self, parameter: Parameter, r: f64, to: f64) {
-        let (r, to) = (go_g(r), go_g(to));
+        let r = go_g(r);
+        let to = go_g(to);
         self.warning_of(parameter, format!("ratio value should be between -1 and 1, got {r}, capping to {to}"));
     }
 
@@ -215,7 +218,8 @@ impl Annotations {
 
     /// `rate` of a metric whose type is not counter.
     pub(crate) fn possible_non_counter_type(&mut self, pos: Pos, metric_name: &str, metric_type: &str) {
-        let (name, found) = (go_quote(metric_name), go_quote(metric_type));
+        let name = go_quote(metric_name);
+        let found = go_quote(metric_type);
         self.info(
             pos,
             format!(
@@ -302,7 +306,9 @@ mod tests {
     #[test]
     fn nested_annotations_have_the_position_of_the_outer_expression() {
         let mut all = Annotations::default();
-        let (outer, inner, beside) = (Pos { start: 4, end: 20 }, Pos { start: 9, end: 20 }, Pos { start: 5, end: 8 });
+        let outer = Pos { start: 4, end: 20 };
+        let inner = Pos { start: 9, end: 20 };
+        let beside = Pos { start: 5, end: 8 };
         for pos in [inner, outer, inner, beside] {
             all.ignored_in_aggregation(pos, "min");
         }

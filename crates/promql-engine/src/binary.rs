@@ -42,7 +42,8 @@ pub(crate) fn evaluate(
     join: &mut Join<'_>,
 ) -> Result<Vec<Row>, QueryError> {
     let n = node.grid.count;
-    let (mut lhs, mut rhs) = (lhs, rhs);
+    let mut lhs = lhs;
+    let mut rhs = rhs;
     let has_hists = || lhs.iter().chain(&rhs).any(|row| !row.hists.is_empty());
     // Annotations depend on the order of pairs.
     if sorts_input(node) || !math::is_set(node.op) && has_hists() {
@@ -63,7 +64,8 @@ pub(crate) fn evaluate(
         }
         Ok(groups)
     };
-    let (left_groups, right_groups) = (groups_of(&lhs)?, groups_of(&rhs)?);
+    let left_groups = groups_of(&lhs)?;
+    let right_groups = groups_of(&rhs)?;
     let rows = match node.op {
         BinaryOp::And => {
             let present = presence(&rhs, &right_groups, n, join.ticker)?;

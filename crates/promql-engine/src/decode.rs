@@ -55,7 +55,8 @@ impl Decoded {
         let mut in_order = true;
         let mut chunks = series.chunks.iter().filter(|chunk| chunk.maxt >= range.mint && chunk.mint < range.maxt);
         loop {
-            let (before, start) = (self.ts.last().copied(), self.ts.len());
+            let before = self.ts.last().copied();
+            let start = self.ts.len();
             let n = match self.append_floats(&mut chunks) {
                 Some(n) => n,
                 None => match chunks.next() {
@@ -90,7 +91,8 @@ impl Decoded {
 
     /// Removes samples outside of the range, to keep the rest in memory.
     pub(crate) fn trimmed(mut self) -> Decoded {
-        let (from, to) = (self.from, self.to);
+        let from = self.from;
+        let to = self.to;
         for list in [&mut self.ts, &mut self.starts] {
             list.truncate(to);
             list.drain(..from.min(list.len()));
@@ -114,7 +116,8 @@ impl Decoded {
     /// Decodes the next chunks together if they contain floats only and are valid. This is faster than one by one.
     /// Returns the number of samples, or `None` if the chunks must be decoded singly.
     fn append_floats<'a>(&mut self, chunks: &mut (impl Iterator<Item = &'a Chunk> + Clone)) -> Option<usize> {
-        let (mut count, mut bytes) = (0, 0);
+        let mut count = 0;
+        let mut bytes = 0;
         for chunk in chunks.clone() {
             bytes += chunk.data.len();
             if chunk.encoding != ChunkEncoding::Xor || bytes > TOGETHER_BYTES_MAX {
@@ -193,7 +196,8 @@ impl Decoded {
                     if let Some(known) = self.starts.last_mut() {
                         // The start timestamp belongs to the selected value. Of equal values, the later start is
                         // used.
-                        let (is_old, is_new) = (joined.to_bits() == last.to_bits(), joined.to_bits() == v.to_bits());
+                        let is_old = joined.to_bits() == last.to_bits();
+                        let is_new = joined.to_bits() == v.to_bits();
                         *known = if is_old && is_new {
                             start.max(*known)
                         } else if is_new {

@@ -118,7 +118,8 @@ impl QueryTimes {
             DurationNodeKind::Unary(UnaryOp::Plus, a) | DurationNodeKind::Paren(a) => self.evaluate(a)?,
             DurationNodeKind::Unary(UnaryOp::Minus, a) => -self.evaluate(a)?,
             DurationNodeKind::Binary(op, a, b) => {
-                let (a, b) = (self.evaluate(a)?, self.evaluate(b)?);
+                let a = self.evaluate(a)?;
+                let b = self.evaluate(b)?;
                 match op {
                     BinaryOp::Div if b == 0.0 => return Err(error(node.pos, DurationProblem::DivisionByZero)),
                     BinaryOp::Mod if b == 0.0 => return Err(error(node.pos, DurationProblem::ModuloByZero)),

@@ -151,7 +151,8 @@ pub(crate) struct ScalarOperator {
 impl ScalarOperator {
     pub(crate) fn apply(&self, scalar: Number<'_>, hists: &mut Hists, annotations: &mut Annotations) {
         hists.replace(|i, h| {
-            let (histogram, number) = (Operand::Histogram(h), Operand::Float(scalar.at(i)));
+            let histogram = Operand::Histogram(h);
+            let number = Operand::Float(scalar.at(i));
             let (lhs, rhs) = if self.scalar_first { (number, histogram) } else { (histogram, number) };
             match combine(self.op, lhs, rhs, self.pos, annotations) {
                 Element::Histogram(h) => Some(h),

@@ -107,7 +107,8 @@ impl<'a> Evaluator<'a> {
     /// Computes the value of the query.
     pub(crate) fn value(&mut self) -> Result<Value, QueryError> {
         let plan = self.plan;
-        let (grid, is_instant) = (plan.planned.grid, plan.params.is_instant());
+        let grid = plan.planned.grid;
+        let is_instant = plan.params.is_instant();
         let at = TimestampMs(grid.start);
         match &plan.planned.root {
             Root::String(text) => Ok(Value::String { at, text: text.clone() }),
@@ -298,7 +299,8 @@ impl<'a> Evaluator<'a> {
 
     /// Adds the rows of a node to the sample budget, and counts them.
     fn hold(&mut self, rows: &[Row]) -> Result<Count, QueryError> {
-        let (mut out, mut held) = (Count::default(), 0);
+        let mut out = Count::default();
+        let mut held = 0;
         for row in rows {
             self.ticker.tick(row.values.len())?;
             let one = Count::of(row.view(), 0);
@@ -328,7 +330,8 @@ impl<'a> Evaluator<'a> {
     }
 
     fn add_rows(&mut self, rows: Vec<Row>, sink: &mut Sink, grid: Grid) -> Result<(), QueryError> {
-        let (delayed, budget) = (self.delayed(), &self.plan.budget);
+        let delayed = self.delayed();
+        let budget = &self.plan.budget;
         for row in rows {
             self.ticker.tick(grid.count)?;
             sink.add(&row.key, row.view(), delayed, budget)?;

@@ -55,9 +55,11 @@ impl Even {
         let before = if first > 0 { 0 } else { first.checked_neg()? / stride + 1 };
         let until = if first > self.count { 0 } else { (self.count - first) / stride + 1 };
         let steps = |n: i64| usize::try_from(n).map_or(grid.count, |n| n.min(grid.count));
-        let (before_steps, until_steps) = (steps(before), steps(until));
+        let before_steps = steps(before);
+        let until_steps = steps(until);
         let first = usize::try_from(first.checked_add(before.checked_mul(stride)?)?).ok()?;
-        let (within, stride) = (until_steps.saturating_sub(before_steps), usize::try_from(stride).ok()?);
+        let within = until_steps.saturating_sub(before_steps);
+        let stride = usize::try_from(stride).ok()?;
         Some(Counts { before: before_steps, within, first, stride })
     }
 }

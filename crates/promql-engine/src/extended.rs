@@ -132,7 +132,8 @@ fn interpolate((t1, v1): (i64, f64), (t2, v2): (i64, f64), t: i64, is_counter: b
 
 /// The sum that a counter lost in resets between the edges.
 fn corrections(left: f64, values: &[f64], right: f64, ticker: &mut Ticker) -> Result<f64, QueryError> {
-    let (mut correction, mut before) = (0.0, left);
+    let mut correction = 0.0;
+    let mut before = left;
     let mut add = |part: &[f64]| {
         for v in part {
             if *v < before {
@@ -190,15 +191,18 @@ fn count(
     starts: Option<Starts<'_>>,
     ticker: &mut Ticker,
 ) -> Result<f64, QueryError> {
-    let (ts, values) = (samples.ts, samples.values);
+    let ts = samples.ts;
+    let values = samples.values;
     let is_counted = |at: &usize| {
-        let (before, after) = (values[at - 1], values[*at]);
+        let before = values[at - 1];
+        let after = values[*at];
         match function {
             WindowFn::Changes => before != after && !(before.is_nan() && after.is_nan()),
             _ => after < before || starts.is_some_and(|starts| starts::is_reset(starts, ts, *at)),
         }
     };
-    let (mut at, mut count) = (window.start, 0);
+    let mut at = window.start;
+    let mut count = 0;
     ticker.each_part(&values[window.clone()], |part| {
         let end = at + part.len();
         count += (at.max(window.start + 1)..end).filter(is_counted).count();

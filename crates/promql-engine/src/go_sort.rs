@@ -17,7 +17,8 @@ pub(crate) fn sort<T>(
     ticker: &mut Ticker,
     is_less: impl Fn(&T, &T) -> bool,
 ) -> Result<(), QueryError> {
-    let (end, limit) = (items.len(), bits(items.len()));
+    let end = items.len();
+    let limit = bits(items.len());
     let mut sorter = Sorter { items, is_less, ticker, stopped: None };
     sorter.sort(0, end, limit);
     sorter.stopped.map_or(Ok(()), Err)
@@ -54,7 +55,8 @@ impl<T, F: Fn(&T, &T) -> bool> Sorter<'_, T, F> {
 
     /// Sorts `a .. b`. Switches to heap sort after `limit` bad pivots.
     fn sort(&mut self, mut a: usize, mut b: usize, mut limit: u32) {
-        let (mut was_balanced, mut was_partitioned) = (true, true);
+        let mut was_balanced = true;
+        let mut was_partitioned = true;
         while self.stopped.is_none() {
             let len = b - a;
             if len <= INSERTED_MAX {
@@ -84,7 +86,8 @@ impl<T, F: Fn(&T, &T) -> bool> Sorter<'_, T, F> {
             }
             let (mid, is_partitioned) = self.partition(a, b, pivot);
             was_partitioned = is_partitioned;
-            let (left, right) = (mid - a, b - mid);
+            let left = mid - a;
+            let right = b - mid;
             was_balanced = left.min(right) >= len / 8;
             if left < right {
                 self.sort(a, mid, limit);
@@ -142,7 +145,8 @@ impl<T, F: Fn(&T, &T) -> bool> Sorter<'_, T, F> {
     /// whether the items were partitioned already.
     fn partition(&mut self, a: usize, b: usize, pivot: usize) -> (usize, bool) {
         self.items.swap(a, pivot);
-        let (mut i, mut j) = (a + 1, b - 1);
+        let mut i = a + 1;
+        let mut j = b - 1;
         let mut is_partitioned = true;
         loop {
             while i <= j && self.less(i, a) {
@@ -165,7 +169,8 @@ impl<T, F: Fn(&T, &T) -> bool> Sorter<'_, T, F> {
     /// Moves items equal to the pivot before the greater ones. Returns the start of the latter.
     fn partition_equal(&mut self, a: usize, b: usize, pivot: usize) -> usize {
         self.items.swap(a, pivot);
-        let (mut i, mut j) = (a + 1, b - 1);
+        let mut i = a + 1;
+        let mut j = b - 1;
         loop {
             while i <= j && !self.less(a, i) {
                 i += 1;

@@ -239,7 +239,8 @@ impl Call<'_> {
             };
             return qs.iter().map(&mut of).collect();
         }
-        let (grid, name) = (self.node.grid, self.name(histogram));
+        let grid = self.node.grid;
+        let name = self.name(histogram);
         let mut columns = vec![vec![ABSENT; grid.count].into_boxed_slice(); qs.len()];
         each_step(histogram, grid, ticker, |i, buckets| {
             for (q, column) in qs.iter().zip(&mut columns) {
@@ -392,7 +393,8 @@ fn quantile_of_unique(q: f64, buckets: &mut [Bucket]) -> (f64, Option<Forced>) {
 /// Finds the first bucket for which `test` is true. As Prometheus: binary search like Go's `sort.Search`, which
 /// matters if counts are NaN.
 fn search(buckets: &[Bucket], test: impl Fn(&Bucket) -> bool) -> usize {
-    let (mut lo, mut hi) = (0, buckets.len());
+    let mut lo = 0;
+    let mut hi = buckets.len();
     while lo < hi {
         let mid = lo.midpoint(hi);
         if test(&buckets[mid]) { hi = mid } else { lo = mid + 1 }

@@ -134,7 +134,8 @@ impl Invariants {
                 self.visit(&aggregate.expr)
             }
             ExprKind::Binary(binary) => {
-                let (lhs, rhs) = (self.visit(&binary.lhs), self.visit(&binary.rhs));
+                let lhs = self.visit(&binary.lhs);
+                let rhs = self.visit(&binary.rhs);
                 lhs && rhs
             }
             ExprKind::Call(call) => self.visit_call(call),

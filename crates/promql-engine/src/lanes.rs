@@ -126,7 +126,8 @@ pub(crate) fn variance(
     finish: impl Fn(f64) -> f64,
 ) -> Result<(), QueryError> {
     let four = |windows: Four<'_>| {
-        let (mut mean, mut aux) = (Sums::default(), Sums::default());
+        let mut mean = Sums::default();
+        let mut aux = Sums::default();
         let mut count = 0.0;
         for v in windows.values() {
             count += 1.0;
@@ -196,7 +197,8 @@ pub(crate) fn line(
         let first = lanes(|l| windows.values[l][0]);
         let origin_of = |l: usize| origin(windows.step + l, windows.ts[l][0]);
         let origins = [origin_of(0), origin_of(1), origin_of(2), origin_of(3)];
-        let (to_first, len) = (windows.ts[0][0].wrapping_sub(origins[0]), windows.len());
+        let to_first = windows.ts[0][0].wrapping_sub(origins[0]);
+        let len = windows.len();
         let are_alike =
             call.windows.is_even() && (1..LANES).all(|l| windows.ts[l][0].wrapping_sub(origins[l]) == to_first);
         let known = last.get().filter(|last| are_alike && (last.to_first, last.len) == (to_first, len));
@@ -205,7 +207,8 @@ pub(crate) fn line(
             ([x; LANES], [xx; LANES], sums.y.total(), sums.xy.total())
         } else {
             let sums = Moments::of::<true>(windows, origins);
-            let (x, xx) = (sums.x.total(), sums.xx.total());
+            let x = sums.x.total();
+            let xx = sums.xx.total();
             last.set(are_alike.then_some(Times { to_first, len, x: x[0], xx: xx[0] }));
             (x, xx, sums.y.total(), sums.xy.total())
         };

@@ -86,7 +86,9 @@ impl Load {
 
     /// An operation that Prometheus runs step by step over its inputs.
     pub(crate) fn stepwise(inputs: &[Load], out: Count) -> Load {
-        let (mut held, mut peak, mut last) = (0, 0, 0);
+        let mut held = 0;
+        let mut peak = 0;
+        let mut last = 0;
         for input in inputs {
             peak = peak.max(held + input.peak);
             held += input.held;

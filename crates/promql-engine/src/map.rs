@@ -88,9 +88,11 @@ pub(crate) fn apply(
             work.key.drop_name = true;
         }
         MapOp::Clamp { min, max } => {
-            let (min, max) = (min.numbers(), max.numbers());
+            let min = min.numbers();
+            let max = max.numbers();
             each(column, |i, v| {
-                let (min, max) = (min.at(i), max.at(i));
+                let min = min.at(i);
+                let max = max.at(i);
                 if max < min { ABSENT } else { math::go_max(min, math::go_min(max, v)) }
             });
             work.hists.clear();
@@ -123,7 +125,8 @@ pub(crate) fn apply(
         MapOp::LabelReplace(arguments) => label_replace(arguments, &mut work.key, env.delayed)?,
         MapOp::LabelJoin(arguments) => label_join(arguments, &mut work.key, env.delayed)?,
         MapOp::Subquery { call, repeat, .. } => {
-            let (mut ts, mut values) = (std::mem::take(&mut env.buffers.ts), std::mem::take(&mut env.buffers.values));
+            let mut ts = std::mem::take(&mut env.buffers.ts);
+            let mut values = std::mem::take(&mut env.buffers.values);
             ts.clear();
             values.clear();
             for (i, v) in column.iter().enumerate().filter(|(_, v)| !is_absent(**v)) {

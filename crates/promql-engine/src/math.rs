@@ -273,7 +273,8 @@ pub(crate) fn quantile_with(q: f64, count: usize, mut nth: impl FnMut(usize) -> 
     let weight = rank - rank.floor();
     let at = (rank.floor() as usize).min(last);
     // The next value is used even if its weight is zero. An infinity then gives NaN.
-    let (low, high) = (nth(at), nth((at + 1).min(last)));
+    let low = nth(at);
+    let high = nth((at + 1).min(last));
     low * (1.0 - weight) + high * weight
 }
 
@@ -326,7 +327,8 @@ mod tests {
 
     #[test]
     fn sums_keep_what_plain_addition_loses() {
-        let (mut sum, mut c) = (0.0, 0.0);
+        let mut sum = 0.0;
+        let mut c = 0.0;
         for v in [1.0, 1e100, 1.0, -1e100] {
             (sum, c) = kahan(v, sum, c);
         }

@@ -83,7 +83,8 @@ impl MemoryBudget {
 
     /// An empty reservation for one query.
     pub fn reservation(&self, precedence: Precedence) -> Reservation {
-        let (bytes, kept_bytes) = (AtomicU64::new(0), AtomicU64::new(0));
+        let bytes = AtomicU64::new(0);
+        let kept_bytes = AtomicU64::new(0);
         Reservation(Arc::new(Share { budget: self.clone(), precedence, bytes, kept_bytes }))
     }
 
@@ -119,7 +120,8 @@ impl Default for Reservation {
 impl Reservation {
     /// Makes room for `bytes` beside those that are kept.
     pub fn grow_to(&self, bytes: u64) -> Result<(), QueryError> {
-        let (share, all) = (&*self.0, &*self.0.budget.all);
+        let share = &*self.0;
+        let all = &*self.0.budget.all;
         let wanted = bytes.saturating_add(share.kept_bytes.load(Ordering::Relaxed)) / STEP_BYTES * STEP_BYTES;
         if wanted <= share.bytes.load(Ordering::Relaxed) {
             return Ok(());

@@ -73,7 +73,8 @@ fn sort_runs<T>(
 pub(crate) fn sift_down<T>(heap: &mut [T], is_above: impl Fn(&T, &T) -> bool) {
     let mut at = 0;
     loop {
-        let (left, right) = (2 * at + 1, 2 * at + 2);
+        let left = 2 * at + 1;
+        let right = 2 * at + 2;
         let mut top = at;
         if left < heap.len() && is_above(&heap[left], &heap[top]) {
             top = left;

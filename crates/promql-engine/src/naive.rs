@@ -172,7 +172,8 @@ impl Naive<'_> {
     }
 
     fn binary(&self, binary: &Binary, t: i64) -> Evaluated<Value> {
-        let (lhs, rhs) = (self.eval(&binary.lhs, t)?, self.eval(&binary.rhs, t)?);
+        let lhs = self.eval(&binary.lhs, t)?;
+        let rhs = self.eval(&binary.rhs, t)?;
         let op = binary.op;
         let is_comparison = op.is_comparison();
         match (lhs, rhs) {

@@ -52,7 +52,8 @@ impl Scalar {
         ticker: &mut Ticker,
         f: impl Fn(f64, f64) -> f64,
     ) -> Result<Scalar, QueryError> {
-        let (a, b) = (self.numbers(), other.numbers());
+        let a = self.numbers();
+        let b = other.numbers();
         match (a, b) {
             (Number::Const(a), Number::Const(b)) => Ok(Scalar::Const(f(a, b))),
             (Number::Column(column), _) | (_, Number::Column(column)) => {

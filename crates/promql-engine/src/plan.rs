@@ -150,7 +150,8 @@ struct Planner<'a> {
 }
 
 pub(crate) fn plan(expr: &Expr, params: &QueryParams) -> Result<Planned, QueryError> {
-    let (start, end) = (params.start.0, params.end.0);
+    let start = params.start.0;
+    let end = params.end.0;
     let is_instant = params.is_instant();
     let grid = if is_instant { Grid::new(start, start, 1) } else { Grid::new(start, end, params.step.0.max(1)) };
     if grid.count.saturating_sub(1) as u64 > params.limits.steps_max {
@@ -449,7 +450,8 @@ impl Planner<'_> {
                 BuiltKind::Stream(pipeline)
             }
             other => {
-                let (mut input, mut step) = (self.close(Built { kind: other, grid: from, names_vary }), step);
+                let mut input = self.close(Built { kind: other, grid: from, names_vary });
+                let mut step = step;
                 if step.op.runs_on_whole_series() && keep_both_kinds(&mut input) {
                     // As Prometheus: its result has only one of float and histogram at a step.
                     step.unique.get_or_insert(Uniqueness::OverlapOfKind);

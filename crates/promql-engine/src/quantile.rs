@@ -46,7 +46,8 @@ fn order(v: f64) -> u64 {
 /// The value of rank `n`, counted from 0. Finds its key by radix selection, 16 bits at a time.
 fn nth(values: &[f64], n: usize, ticker: &mut Ticker) -> Result<f64, QueryError> {
     const BITS: u32 = 16;
-    let (mut prefix, mut rank) = (0u64, n);
+    let mut prefix = 0u64;
+    let mut rank = n;
     let mut found = math::quantile(0.0, &mut []);
     for shift in [48, 32, 16, 0] {
         let mut counts = vec![0usize; 1 << BITS];
@@ -100,8 +101,8 @@ mod tests {
             .collect();
         let mut ticker = Ticker::new(&Interrupt::default());
         for q in [0.0, 0.01, 0.1, 0.123_456, 0.25, 0.5, 0.75, 0.9, 0.999, 1.0, -1.0, 2.0] {
-            let (found, expected) =
-                (quantile(q, &mut values, &mut ticker).unwrap(), math::quantile(q, &mut values.clone()));
+            let found = quantile(q, &mut values, &mut ticker).unwrap();
+            let expected = math::quantile(q, &mut values.clone());
             assert!(found == expected || found.is_nan() && expected.is_nan(), "{q}: {found}, not {expected}");
         }
     }

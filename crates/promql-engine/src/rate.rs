@@ -40,7 +40,8 @@ pub(crate) fn extrapolated(
         scratch.values.extend(resets.iter().map(|r| values[*r as usize - 1]));
         prefix_sums(&scratch.values, &mut scratch.sums, ticker)?
     };
-    let (mut first_reset, mut next_reset) = (0, 0);
+    let mut first_reset = 0;
+    let mut next_reset = 0;
     let mut shape = Shape::default();
     let end = call.spec.end.of(call.grid.start);
     let step = match call.spec.end {
@@ -108,7 +109,8 @@ fn changes(shape: &Shape, counter: Option<f64>, (firsts, lasts): (&[f64], &[f64]
         }
     } else {
         for (i, o) in out.iter_mut().enumerate() {
-            let (first, change) = (firsts[i * stride], lasts[i * stride] - firsts[i * stride]);
+            let first = firsts[i * stride];
+            let change = lasts[i * stride] - firsts[i * stride];
             *o = change * shape.factor;
             all_far &= first >= change;
         }
@@ -118,7 +120,8 @@ fn changes(shape: &Shape, counter: Option<f64>, (firsts, lasts): (&[f64], &[f64]
         return;
     }
     for (i, o) in out.iter_mut().enumerate() {
-        let (first, change) = (firsts[i * stride], lasts[i * stride] - firsts[i * stride]);
+        let first = firsts[i * stride];
+        let change = lasts[i * stride] - firsts[i * stride];
         if !shape.is_far_from_zero(first, change) {
             *o = change * shape.factor_from_zero(first, change, divisor);
         }
@@ -150,7 +153,8 @@ impl Shape {
         let average = interval / float(gaps);
         let threshold = average * 1.1;
         let extend = |ms: i64| if secs(ms) >= threshold { average / 2.0 } else { secs(ms) };
-        let (to_start, to_end) = (extend(to_start_ms), extend(to_end_ms));
+        let to_start = extend(to_start_ms);
+        let to_end = extend(to_end_ms);
         let factor = factor(interval, to_start, to_end, divisor);
         Shape { to_start_ms, to_end_ms, gaps, interval, to_start, to_end, factor }
     }
@@ -194,7 +198,8 @@ fn find_resets(values: &[f64], resets: &mut Vec<u32>, ticker: &mut Ticker) -> Re
     if !any {
         return Ok(());
     }
-    let (mut at, mut before) = (0u32, f64::NEG_INFINITY);
+    let mut at = 0u32;
+    let mut before = f64::NEG_INFINITY;
     ticker.each_part(values, |part| {
         for v in part {
             if *v < before {
@@ -215,7 +220,8 @@ pub(crate) fn instant(call: &Call<'_>, is_rate: bool, out: &mut [f64]) {
             *o = ABSENT;
             continue;
         }
-        let (before, after) = (values[hi - 2], values[hi - 1]);
+        let before = values[hi - 2];
+        let after = values[hi - 1];
         let change = if is_rate && after < before { after } else { after - before };
         *o = if is_rate { change / secs(ts[hi - 1].wrapping_sub(ts[hi - 2])) } else { change };
     }

@@ -13,7 +13,10 @@ pub(crate) fn line(ts: &[i64], values: &[f64], at: i64, ticker: &mut Ticker) -> 
     if is_constant {
         return Ok(if first.is_infinite() { (NORMAL_NAN, NORMAL_NAN) } else { (0.0, first) });
     }
-    let (mut x, mut y, mut xy, mut xx) = ((0.0, 0.0), (0.0, 0.0), (0.0, 0.0), (0.0, 0.0));
+    let mut x = (0.0, 0.0);
+    let mut y = (0.0, 0.0);
+    let mut xy = (0.0, 0.0);
+    let mut xx = (0.0, 0.0);
     let mut times = ts.iter();
     ticker.each_part(values, |part| {
         for (v, t) in part.iter().zip(&mut times) {
@@ -46,7 +49,9 @@ pub(crate) fn check_factors(sf: f64, tf: f64) -> Result<(), QueryError> {
 /// Evaluates `double_exponential_smoothing` with valid factors.
 pub(crate) fn smooth(values: &[f64], sf: f64, tf: f64, ticker: &mut Ticker) -> Result<f64, QueryError> {
     let [first, second, ..] = values else { return Ok(ABSENT) };
-    let (mut before, mut smoothed, mut trend) = (0.0, *first, second - first);
+    let mut before = 0.0;
+    let mut smoothed = *first;
+    let mut trend = second - first;
     let mut is_first = true;
     ticker.each_part(&values[1..], |part| {
         for v in part {

@@ -77,7 +77,8 @@ impl Key {
     }
 
     pub(crate) fn get(from: &mut Reader<'_>) -> Result<Key, TaskError> {
-        let (drop_name, was_dropped) = (from.bool()?, from.bool()?);
+        let drop_name = from.bool()?;
+        let was_dropped = from.bool()?;
         let mut key = Key { labels: from.labels()?, drop_name, was_dropped, origin: None };
         match from.u8()? {
             0 => {}

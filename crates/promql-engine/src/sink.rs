@@ -153,7 +153,8 @@ impl Sink {
             lo..hi
         };
         let Input { floats, hists } = input;
-        let (float_window, hist_window) = (window(floats.ts), window(hists.ts));
+        let float_window = window(floats.ts);
+        let hist_window = window(hists.ts);
         let n = float_window.len() + hists.hists[hist_window.clone()].iter().map(|h| weight(h)).sum::<usize>();
         if n > 0 {
             Tally { budget, held: &mut self.held }.hold(n)?;

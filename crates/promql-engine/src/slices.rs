@@ -81,9 +81,11 @@ impl Slices {
 
     /// Replaces a slice that has ended with [`QueryError::Sparse`] by shorter ones.
     pub fn divide(&mut self, slice: &QueryParams) {
-        let (count, at) = (steps(slice), |step: i64| TimestampMs(slice.start.0 + step * slice.step.0));
+        let count = steps(slice);
+        let at = |step: i64| TimestampMs(slice.start.0 + step * slice.step.0);
         for part in (0..PARTS).rev() {
-            let (first, next) = (count * part / PARTS, count * (part + 1) / PARTS);
+            let first = count * part / PARTS;
+            let next = count * (part + 1) / PARTS;
             let is_divisible = next - first >= STEPS_MIN;
             self.pending.push(QueryParams { start: at(first), end: at(next - 1), is_divisible, ..slice.clone() });
         }

@@ -13,12 +13,14 @@ use super::row::Row;
 pub(crate) fn sort(rows: &mut [Row], by: &SortBy, descending: bool, ticker: &mut Ticker) -> Result<(), QueryError> {
     match by {
         SortBy::Value => go_sort::sort(rows, ticker, |a, b| {
-            let (a, b) = (a.values[0], b.values[0]);
+            let a = a.values[0];
+            let b = b.values[0];
             // NaN comes last in both directions.
             b.is_nan() || if descending { a > b } else { a < b }
         }),
         SortBy::Labels(names) => go_sort::sort(rows, ticker, |a, b| {
-            let (a, b) = (&a.key.labels, &b.key.labels);
+            let a = &a.key.labels;
+            let b = &b.key.labels;
             let values = names.iter().map(|name| (a.get(name).unwrap_or(""), b.get(name).unwrap_or("")));
             match values.into_iter().find(|(a, b)| a != b) {
                 Some((a, b)) => precedes(a, b) != descending,
@@ -32,7 +34,8 @@ pub(crate) fn sort(rows: &mut [Row], by: &SortBy, descending: bool, ticker: &mut
 /// texts each comes before the other (`a1`, `a01`), and the empty text is neither before nor after any other. `a` and
 /// `b` must differ. Source: `facette/natsort`.
 fn precedes(a: &str, b: &str) -> bool {
-    let (mut a, mut b) = (parts(a).peekable(), parts(b).peekable());
+    let mut a = parts(a).peekable();
+    let mut b = parts(b).peekable();
     while let Some(x) = a.next() {
         let Some(y) = b.next() else { return false };
         let order = match (x.parse::<i64>(), y.parse::<i64>()) {

@@ -145,7 +145,8 @@ fn smoothed(
     env: &mut Env<'_>,
 ) -> Result<(bool, SamplesSeen), QueryError> {
     let column = &mut work.column;
-    let (floats, hists) = (decoded.without_markers(), decoded.hists(stats_only));
+    let floats = decoded.without_markers();
+    let hists = decoded.hists(stats_only);
     let seen = extended::smooth(floats, grid, end, lookback, column);
     if hists.ts.is_empty() {
         return Ok((seen > 0, SamplesSeen { seen: 0, read: 0, ..floats_seen(seen, column) }));
@@ -179,7 +180,9 @@ fn mixed_instant(
     (end, lookback, field): (WindowEnd, i64, SampleField),
     work: &mut Work,
 ) -> u64 {
-    let (mut float, mut hist, mut seen) = (0, 0, 0);
+    let mut float = 0;
+    let mut hist = 0;
+    let mut seen = 0;
     for i in 0..grid.count {
         work.column[i] = ABSENT;
         let t = end.of(grid.at(i));
@@ -365,7 +368,9 @@ pub(crate) fn windows(
     }
     if !input.hists.ts.is_empty() {
         let name = metric_name(key, env.delayed);
-        let (hists_in, extension, pos) = (input.hists, call.extension, call.pos);
+        let hists_in = input.hists;
+        let extension = call.extension;
+        let pos = call.pos;
         let float_starts = starts.unwrap_or(&[]);
         let what = Histograms { floats: &arguments, float_starts, hists: hists_in, windows: hist_windows, extension };
         what.run(call.function, column, hists, Notes { annotations: env.annotations, ticker: env.ticker, pos, name })?;

@@ -19,8 +19,10 @@ pub fn splice(
     later: &[RangeSeries],
 ) -> Result<Vec<RangeSeries>, QueryError> {
     let grid = Grid::new(whole.start.0, whole.end.0, whole.step.0);
-    let (mut earlier, mut later) = (earlier.iter().peekable(), later.iter().peekable());
-    let (mut all, mut ticker) = (Vec::new(), Ticker::new(&whole.interrupt));
+    let mut earlier = earlier.iter().peekable();
+    let mut later = later.iter().peekable();
+    let mut all = Vec::new();
+    let mut ticker = Ticker::new(&whole.interrupt);
     loop {
         let (order, labels) = match (earlier.peek().copied(), later.peek().copied()) {
             (None, None) => return Ok(all),
@@ -33,7 +35,9 @@ pub fn splice(
             (earlier.next_if(|_| order.is_le()), whole.start..cut),
             (later.next_if(|_| order.is_ge()), cut..TimestampMs::MAX),
         ];
-        let (mut ts, mut values, mut hists) = (Vec::new(), Vec::new(), Vec::new());
+        let mut ts = Vec::new();
+        let mut values = Vec::new();
+        let mut hists = Vec::new();
         for (series, times) in parts {
             let Some(RangeSeries { points, .. }) = series else { continue };
             for (at, value) in points.iter().filter(|(at, _)| times.contains(at)) {

@@ -103,7 +103,8 @@ fn irate(samples: Samples<'_>, starts: Starts<'_>) -> Option<f64> {
 
 fn resets(samples: Samples<'_>, starts: Starts<'_>, ticker: &mut Ticker) -> Result<Option<f64>, QueryError> {
     let Samples { ts, values } = samples;
-    let (mut at, mut count) = (0, 0);
+    let mut at = 0;
+    let mut count = 0;
     ticker.each_part(ts, |part| {
         let end = at + part.len();
         count += (at.max(1)..end).filter(|at| values[*at] < values[at - 1] || is_reset(starts, ts, *at)).count();
@@ -127,7 +128,8 @@ fn change(samples: Samples<'_>, starts: Starts<'_>, ticker: &mut Ticker) -> Resu
     ticker.each_part(ts, |part| {
         let end = at + part.len();
         for at in at.max(1)..end {
-            let (before, now) = (stamp(starts, ts, at - 1), stamp(starts, ts, at));
+            let before = stamp(starts, ts, at - 1);
+            let now = stamp(starts, ts, at);
             change.has_overlap |= now.overlaps(before);
             if values[at] < values[at - 1] || now.is_reset_after(before) {
                 change.value += values[at - 1];
@@ -142,13 +144,15 @@ fn change(samples: Samples<'_>, starts: Starts<'_>, ticker: &mut Ticker) -> Resu
 /// if the start timestamp of the first sample shows that the counter was zero within the window.
 fn increase(samples: Samples<'_>, starts: Starts<'_>, change: f64, (end, range): (i64, i64)) -> Option<(f64, f64)> {
     let Samples { ts, values } = samples;
-    let (first, last) = (*values.first()?, ts.len() - 1);
+    let first = *values.first()?;
+    let last = ts.len() - 1;
     let window_start = end.wrapping_sub(range);
     let mut to_end = secs(end.wrapping_sub(ts[last]));
     let mut sampled = secs(ts[last].wrapping_sub(ts[0]));
     let average = if last > 0 { sampled / float(last) } else { 0.0 };
     let threshold = average * 1.1;
-    let (mut to_start, mut total) = (0.0, change);
+    let mut to_start = 0.0;
+    let mut total = change;
     if let Some(start) = stamp(starts, ts, 0).zero_after(window_start) {
         sampled = secs(ts[last].wrapping_sub(start));
         total += first;

@@ -83,7 +83,8 @@ impl Readers {
 
     /// The step that reads step `i` of the subquery first; `None` if it lies in a gap between windows.
     fn of(&self, i: usize) -> Option<usize> {
-        let (outer, (offset, range)) = (self.outer, self.window);
+        let outer = self.outer;
+        let (offset, range) = self.window;
         let t = self.inner.at(i).saturating_add(offset);
         let mut at = 0;
         if outer.count > 1 {

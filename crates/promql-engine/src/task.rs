@@ -57,7 +57,8 @@ impl Plan {
 
     /// Encodes what a node needs to plan the query again. `expr` is the expression that was planned.
     pub fn encode_task(&self, expr: &Expr, leaf: usize) -> Vec<u8> {
-        let (mut out, params) = (Writer::default(), self.params());
+        let mut out = Writer::default();
+        let params = self.params();
         let Limits { samples_max, series_max, chunk_bytes_max, steps_max } = params.limits;
         let Options { delayed_name_removal, type_and_unit_labels, start_timestamps, per_step_stats } = params.options;
         out.bytes(VERSION.as_bytes());

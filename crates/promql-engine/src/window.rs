@@ -402,7 +402,8 @@ pub(crate) fn run(
             return lanes::line(call, out, ticker, |_, start| start, regression::line, |_, slope, _| slope);
         }
         WindowFn::PredictLinear => {
-            let (grid, ahead) = (call.grid, call.numbers[0]);
+            let grid = call.grid;
+            let ahead = call.numbers[0];
             let value_of = |i: usize, slope: f64, intercept: f64| slope * ahead.at(i) + intercept;
             return lanes::line(call, out, ticker, |i, _| grid.at(i), regression::line, value_of);
         }
@@ -416,7 +417,11 @@ pub(crate) fn run(
 
 /// Population variance by Welford's method with compensation.
 fn variance(values: &[f64], ticker: &mut Ticker) -> Result<f64, QueryError> {
-    let (mut count, mut mean, mut c_mean, mut aux, mut c_aux) = (0.0, 0.0, 0.0, 0.0, 0.0);
+    let mut count = 0.0;
+    let mut mean = 0.0;
+    let mut c_mean = 0.0;
+    let mut aux = 0.0;
+    let mut c_aux = 0.0;
     ticker.each_part(values, |part| {
         for v in part {
             count += 1.0;
@@ -467,7 +472,9 @@ fn extreme(
             {
                 return ticker.tick(window.len()).map(|()| best);
             }
-            let (mut best, mut best_at, mut at) = (window[0], 0, 0);
+            let mut best = window[0];
+            let mut best_at = 0;
+            let mut at = 0;
             ticker.each_part(window, |part| {
                 for v in part {
                     if beats(*v, best) || best.is_nan() {
@@ -481,7 +488,8 @@ fn extreme(
     }
     let queue = &mut scratch.queue;
     queue.clear();
-    let (mut front, mut seen) = (0, 0);
+    let mut front = 0;
+    let mut seen = 0;
     for (i, o) in out.iter_mut().enumerate() {
         let (lo, hi) = call.windows.at(i);
         seen = seen.max(lo);

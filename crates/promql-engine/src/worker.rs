@@ -176,7 +176,8 @@ impl LeafWorker {
         let ticker = Ticker::new(&plan.params.interrupt);
         let work = Work::new(Key::new(Labels::empty()));
         let diagnostics = Diagnostics::new(&plan);
-        let (decoded, buffers) = (Decoded::default(), Buffers::default());
+        let decoded = Decoded::default();
+        let buffers = Buffers::default();
         LeafWorker {
             plan,
             leaf,
@@ -215,7 +216,8 @@ impl LeafWorker {
     /// Evaluates the series as far as this is possible series by series. Series that take part in a join may be
     /// buffered until [`Plan::gather`].
     pub fn push<'a>(&mut self, batch: impl Into<Cow<'a, [Series]>>) -> Result<(), QueryError> {
-        let (batch, plan) = (batch.into(), Arc::clone(&self.plan));
+        let batch = batch.into();
+        let plan = Arc::clone(&self.plan);
         self.check_now()?;
         plan.budget.count_series(&batch)?;
         self.diagnostics.stats.series += batch.len() as u64;
@@ -312,7 +314,9 @@ impl LeafWorker {
                 _ => {}
             }
             self.work.key = Key::new(series.labels.clone());
-            let (source, grid, unique) = (&pipeline.source, pipeline.grid, pipeline.unique);
+            let source = &pipeline.source;
+            let grid = pipeline.grid;
+            let unique = pipeline.unique;
             let run = Run { source, grid, unique, stats_only: pipeline.stats_only };
             let budget = &plan.budget;
             env.counts_steps = steps.is_some() || pipeline.reads.is_some();
@@ -438,7 +442,8 @@ fn run_steps(
     budget: &Budget,
     (stats, step_stats): (&mut QueryStats, &mut Option<StepStats>),
 ) -> Result<bool, QueryError> {
-    let (mut from, mut count) = (pipeline.grid, Count { window: 0, ..source_count });
+    let mut from = pipeline.grid;
+    let mut count = Count { window: 0, ..source_count };
     for (at, step) in pipeline.steps.iter().enumerate() {
         budget.limits().check_column(step.grid.count)?;
         let had_hists = !work.hists.is_empty();

@@ -35,7 +35,8 @@ pub struct Expr {
 impl Expr {
     /// Returns all selectors, including those of range vectors and subqueries.
     pub fn selectors(&self) -> Vec<&VectorSelector> {
-        let (mut found, mut rest) = (Vec::new(), vec![self]);
+        let mut found = Vec::new();
+        let mut rest = vec![self];
         while let Some(expr) = rest.pop() {
             match &expr.kind {
                 ExprKind::Vector(selector) => found.push(selector),

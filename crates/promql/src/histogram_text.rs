@@ -17,7 +17,9 @@ pub fn format_histogram(h: &FloatHistogram) -> String {
     for b in negative.into_iter().chain(zero).chain(h.positive()).filter(|b| b.count != 0.0) {
         let open = if b.lower_inclusive { '[' } else { '(' };
         let close = if b.upper_inclusive { ']' } else { ')' };
-        let (lower, upper, count) = (format_g(b.lower), format_g(b.upper), format_g(b.count));
+        let lower = format_g(b.lower);
+        let upper = format_g(b.upper);
+        let count = format_g(b.count);
         write!(out, ", {open}{lower},{upper}{close}:{count}").expect("a String takes every write");
     }
     out.push('}');
@@ -77,7 +79,9 @@ pub fn histogram_json(h: &FloatHistogram) -> String {
             (false, false) => 2,
             (true, true) => 3,
         };
-        let (lower, upper, count) = (json_float(b.lower), json_float(b.upper), json_float(b.count));
+        let lower = json_float(b.lower);
+        let upper = json_float(b.upper);
+        let count = json_float(b.count);
         write!(out, "{before}[{bounds},{lower},{upper},{count}]").expect("a String takes every write");
         before = ",";
     }

@@ -136,7 +136,8 @@ pub fn json_float(f: f64) -> String {
 /// Formats a sample's timestamp for the HTTP API: seconds with three decimals, or none if they are zero.
 pub fn json_timestamp(ms: i64) -> String {
     let sign = if ms < 0 { "-" } else { "" };
-    let (seconds, fraction) = (ms.unsigned_abs() / 1000, ms.unsigned_abs() % 1000);
+    let seconds = ms.unsigned_abs() / 1000;
+    let fraction = ms.unsigned_abs() % 1000;
     if fraction == 0 { format!("{sign}{seconds}") } else { format!("{sign}{seconds}.{fraction:03}") }
 }
 

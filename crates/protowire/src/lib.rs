@@ -194,7 +194,8 @@ pub fn delimited(stream: &[u8]) -> Result<(&[u8], &[u8]), Malformed> {
 /// `types.proto`.
 #[inline]
 pub fn label(message: &[u8]) -> Result<(&[u8], &[u8]), Malformed> {
-    let (mut name, mut value): (&[u8], &[u8]) = (b"", b"");
+    let mut name: &[u8] = b"";
+    let mut value: &[u8] = b"";
     let mut fields = Fields::new(message);
     while let Some((number, content)) = fields.next()? {
         match (number, content) {
@@ -210,7 +211,8 @@ pub fn label(message: &[u8]) -> Result<(&[u8], &[u8]), Malformed> {
 /// Decodes a span of buckets of a native histogram as offset and length. Source: `BucketSpan` of both files.
 #[inline]
 pub fn span(message: &[u8]) -> Result<(i32, u32), Malformed> {
-    let (mut offset, mut length) = (0, 0);
+    let mut offset = 0;
+    let mut length = 0;
     let mut fields = Fields::new(message);
     while let Some((number, content)) = fields.next()? {
         match (number, content) {
@@ -229,7 +231,8 @@ fn plain_label(bytes: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
     const FIELD_1: u8 = 1 << 3 | 2;
     const FIELD_2: u8 = 2 << 3 | 2;
     let [FIELD_1, len, FIELD_1, name_len, rest @ ..] = bytes else { return None };
-    let (len, name_len) = (usize::from(*len), usize::from(*name_len));
+    let len = usize::from(*len);
+    let name_len = usize::from(*name_len);
     if len >= 0x80 || name_len >= 0x80 {
         return None;
     }

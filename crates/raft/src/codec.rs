@@ -209,7 +209,8 @@ pub(crate) fn put_vote_response(e: &mut Encoder, response: &VoteResponse) {
 }
 
 pub(crate) fn get_vote_response(d: &mut Decoder<'_>) -> Result<VoteResponse, DecodeError> {
-    let (vote, granted) = (get_vote(d)?, d.bool("vote granted")?);
+    let vote = get_vote(d)?;
+    let granted = d.bool("vote granted")?;
     Ok(VoteResponse::new(vote, get_optional_log_id(d)?, granted))
 }
 
@@ -220,7 +221,8 @@ pub(crate) fn put_snapshot_request(e: &mut Encoder, vote: &Vote, meta: &Snapshot
 }
 
 pub(crate) fn get_snapshot_request(d: &mut Decoder<'_>) -> Result<(Vote, StoredSnapshot), DecodeError> {
-    let (vote, meta) = (get_vote(d)?, get_snapshot_meta(d)?);
+    let vote = get_vote(d)?;
+    let meta = get_snapshot_meta(d)?;
     let snapshot = StoredSnapshot { meta, data: Bytes::copy_from_slice(d.rest()) };
     // Refuse a snapshot that cannot be installed here. In the state machine, an error would stop the node.
     crate::machine::decode_state(&snapshot.meta, &snapshot.data)?;
@@ -266,7 +268,8 @@ pub(crate) fn get_transfer_response(d: &mut Decoder<'_>) -> Result<TransferRespo
         0 => Ok(Ok(())),
         1 => Ok(Err(TransferLeaderError::VoteChanged { expected: get_vote(d)?, actual: get_vote(d)? })),
         2 => {
-            let (expected, actual) = (get_optional_log_id(d)?, get_optional_log_id(d)?);
+            let expected = get_optional_log_id(d)?;
+            let actual = get_optional_log_id(d)?;
             Ok(Err(TransferLeaderError::LogNotFlushed { expected, actual }))
         }
         found => Err(DecodeError::Value { field: "kind of transfer reply", found: u64::from(found) }),

@@ -80,7 +80,8 @@ impl Transport for GrpcTransport {
         request: Bytes,
         timeout: Duration,
     ) -> BoxFuture<'static, Result<Bytes, TransportError>> {
-        let (name, address) = (peer.name.clone(), peer.address.clone());
+        let name = peer.name.clone();
+        let address = peer.address.clone();
         let unreachable = move |source: Box<dyn std::error::Error + Send + Sync>| TransportError::Unreachable {
             peer: name.clone(),
             address: address.clone(),

@@ -54,7 +54,9 @@ impl Machine {
 
     fn publish(&self) {
         let state = self.state();
-        let (map, rule_groups, stored_rules) = (state.map(), state.rule_groups(), state.stored_rules());
+        let map = state.map();
+        let rule_groups = state.rule_groups();
+        let stored_rules = state.stored_rules();
         self.published.stored_rules.send_if_modified(|published| {
             let has_changed = published.version() != stored_rules.version();
             if has_changed {

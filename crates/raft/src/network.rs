@@ -86,7 +86,8 @@ impl Link {
     }
 
     fn rpc_error(&self, call: Call, error: TransportError) -> RpcError {
-        let (id, target) = (self.own.0, self.peer.id.0);
+        let id = self.own.0;
+        let target = self.peer.id.0;
         let action = match call {
             Call::AppendEntries | Call::Heartbeat => RPCTypes::AppendEntries,
             Call::Vote | Call::PreVote => RPCTypes::Vote,

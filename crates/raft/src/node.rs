@@ -264,7 +264,8 @@ impl Node {
 
     /// This node as a member of the group.
     pub fn peer(&self) -> Peer {
-        let (name, address) = (self.options.name.to_string(), self.options.address.to_string());
+        let name = self.options.name.to_string();
+        let address = self.options.address.to_string();
         Peer { id: self.id, name, address }
     }
 
@@ -311,7 +312,8 @@ impl Node {
         if let Some(feature) = command.feature().filter(|feature| !enabled.contains(*feature)) {
             return Err(ProposeError::NotEnabled(feature));
         }
-        let (bytes, max) = (command.encode().len(), command.bytes_max());
+        let bytes = command.encode().len();
+        let max = command.bytes_max();
         if bytes > max {
             return Err(ProposeError::TooLarge { bytes, max });
         }
@@ -400,7 +402,8 @@ impl Node {
 
     /// Handles a request that the transport of a peer has sent.
     pub async fn handle(&self, call: Call, request: Bytes) -> Result<Bytes, HandleError> {
-        let (raft, own) = (self.raft.clone(), self.id);
+        let raft = self.raft.clone();
+        let own = self.id;
         let handled = self.on_own_threads(async move { network::handle_request(&raft, own, call, &request).await });
         let reply = handled.await.map_err(HandleError::Stopped)??;
         if reply.from_leader {
@@ -480,7 +483,8 @@ pub(crate) fn propose_error(error: RaftError<TypeConfig, ClientWriteError<TypeCo
 }
 
 pub(crate) fn leader(to: ForwardToLeader<TypeConfig>) -> Option<Peer> {
-    let (id, record) = (to.leader_id?, to.leader_node?);
+    let id = to.leader_id?;
+    let record = to.leader_node?;
     Some(Peer { id: VoterId(id), name: record.name, address: record.address })
 }
 

@@ -29,7 +29,8 @@ pub struct RaftService {
 impl RaftService {
     /// The service of this node in the cluster with this name, with limits on message sizes.
     pub fn server(cluster: &str, node: Arc<Node>) -> RaftServer<RaftService> {
-        let (permits, snapshot) = (Semaphore::new(REQUESTS_MAX), Semaphore::new(1));
+        let permits = Semaphore::new(REQUESTS_MAX);
+        let snapshot = Semaphore::new(1);
         RaftServer::new(RaftService { cluster: cluster.to_owned(), node, permits, snapshot })
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX)

@@ -172,7 +172,8 @@ impl Node {
 
     /// Sends the log to a peer that does not vote yet, and waits until the peer holds it.
     async fn add_learner(&self, peer: &Peer, record: VoterRecord) -> Result<(), ChangeVotersError> {
-        let (raft, id) = (self.raft.clone(), peer.id.0);
+        let raft = self.raft.clone();
+        let id = peer.id.0;
         let learned = async move { raft.add_learner(id, record, true).await };
         let learned = self.on_own_threads(async move { tokio::time::timeout(CATCH_UP_TIMEOUT, learned).await });
         match learned.await.map_err(ProposeError::interrupted)? {

@@ -22,7 +22,8 @@ fn a_voter_pauses_on_a_full_disk_and_continues_with_all_that_it_has_acknowledged
         .arg(std::env::current_exe().unwrap())
         .output()
         .unwrap();
-    let (stdout, stderr) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    let stderr = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success() && stdout.contains("1 passed"), "{}\n{stdout}\n{stderr}", output.status);
 }
 
@@ -38,7 +39,8 @@ async fn child() {
         Command::CreateCluster { cluster, partition_count: 16, replication_factor: 1, bootstrap_ingesters: 1 },
     )
     .await;
-    let (mut numbers, mut acknowledged) = (1.., BTreeSet::new());
+    let mut numbers = 1..;
+    let mut acknowledged = BTreeSet::new();
     // The second limit tears a record in the middle.
     for limit in ["1", "2000"] {
         let number = numbers.next().unwrap();
@@ -71,7 +73,8 @@ async fn child() {
 }
 
 async fn open(dir: &Path) -> Result<Node, OpenError> {
-    let (name, address) = (NodeId::new("one").unwrap(), Address::new("one:1").unwrap());
+    let name = NodeId::new("one").unwrap();
+    let address = Address::new("one:1").unwrap();
     Node::open(Options { dir: dir.into(), name, address }, Arc::new(NoPeers)).await
 }
 

@@ -27,7 +27,8 @@ fn join(number: u64) -> Command {
 }
 
 async fn open(dir: &Path) -> Result<Node, OpenError> {
-    let (name, address) = (NodeId::new("one").unwrap(), Address::new("one:1").unwrap());
+    let name = NodeId::new("one").unwrap();
+    let address = Address::new("one:1").unwrap();
     Node::open(Options { dir: dir.into(), name, address }, Arc::new(NoPeers)).await
 }
 

@@ -89,7 +89,8 @@ pub fn escape(text: &str) -> String {
 
 /// Keeps what is not a valid escape.
 pub fn unescape(header: &str) -> String {
-    let (mut bytes, mut at) = (Vec::new(), 0);
+    let mut bytes = Vec::new();
+    let mut at = 0;
     while let Some(byte) = header.as_bytes().get(at) {
         let digits = header.get(at + 1..at + 3).filter(|_| *byte == b'%');
         let escaped = digits.and_then(|digits| u8::from_str_radix(digits, 16).ok());

@@ -42,7 +42,9 @@ impl MatcherReader {
 }
 
 fn read_matcher(message: &[u8]) -> Result<Matcher, DecodeError> {
-    let (mut op, mut name, mut value) = (0, "", "");
+    let mut op = 0;
+    let mut name = "";
+    let mut value = "";
     let mut fields = Fields::new(message);
     while let Some(field) = fields.next()? {
         match field {

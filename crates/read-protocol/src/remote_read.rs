@@ -63,7 +63,10 @@ impl Query {
     }
 
     fn decode(message: &[u8], reader: &mut MatcherReader) -> Result<Query, DecodeError> {
-        let (mut ends, mut hints, mut matchers, mut is_labels_only) = ([0; 2], None::<Fields<'_>>, Vec::new(), false);
+        let mut ends = [0; 2];
+        let mut hints = None::<Fields<'_>>;
+        let mut matchers = Vec::new();
+        let mut is_labels_only = false;
         let mut fields = Fields::new(message);
         while let Some(field) = fields.next()? {
             match field {
@@ -92,8 +95,12 @@ impl Request {
     pub fn decode(body: &[u8]) -> Result<Request, DecodeError> {
         at_most(decompressed_len(body)?, REQUEST_BYTES_MAX, "bytes in a request")?;
         let message = decompress(body)?;
-        let (mut fields, mut queries, mut matchers) = (Fields::new(&message), Vec::new(), MatcherReader::default());
-        let (mut known, mut unknown, mut invalid) = (None::<ResponseType>, Vec::<u64>::new(), None::<DecodeError>);
+        let mut fields = Fields::new(&message);
+        let mut queries = Vec::new();
+        let mut matchers = MatcherReader::default();
+        let mut known = None::<ResponseType>;
+        let mut unknown = Vec::<u64>::new();
+        let mut invalid = None::<DecodeError>;
         let in_words = |e: Malformed| if e == Malformed::IllegalWireType(4) { DecodeError::EndGroup } else { e.into() };
         while let Some(field) = fields.next().map_err(in_words)? {
             match field {
@@ -163,7 +170,8 @@ pub fn put_sample(out: &mut Vec<u8>, at: i64, value: &SampleValue) {
 
 /// Appends a series to a stream of chunks. As in Prometheus, a frame ends with the chunk that fills it.
 pub fn put_frames(out: &mut Vec<u8>, query_index: usize, series: &RawSeries, frame_bytes_max: usize) {
-    let (mut chunks, mut message) = (series.chunks.iter().peekable(), Vec::new());
+    let mut chunks = series.chunks.iter().peekable();
+    let mut message = Vec::new();
     while chunks.peek().is_some() {
         message.clear();
         put_message(&mut message, 1, |out| {
@@ -198,7 +206,8 @@ pub fn read_frames<E: From<DecodeError>>(
     frame_bytes_max: usize,
     mut each: impl FnMut(u64, RawSeries) -> Result<(), E>,
 ) -> Result<(), E> {
-    let (mut rest, mut reader) = (&body[..], SeriesReader::new(body, read_chunk));
+    let mut rest = &body[..];
+    let mut reader = SeriesReader::new(body, read_chunk);
     while !rest.is_empty() {
         let message = take_frame(&mut rest, frame_bytes_max)?;
         let query_index = number_and_bytes(message, 2, 0).map_or(0, |(index, _)| index);
@@ -257,7 +266,9 @@ fn read_time_series<E: From<DecodeError>>(
     message: &[u8],
     mut each: impl FnMut(RawSeries) -> Result<(), E>,
 ) -> Result<(), E> {
-    let (labels, mut fields, mut run) = (read_labels(message)?, Fields::new(message), Vec::new());
+    let labels = read_labels(message)?;
+    let mut fields = Fields::new(message);
+    let mut run = Vec::new();
     let invalid = |reason| DecodeError::Series { labels: labels.clone(), reason };
     while let Some(field) = fields.next().map_err(DecodeError::from)? {
         let (at, value) = match field {
@@ -274,7 +285,9 @@ fn read_time_series<E: From<DecodeError>>(
 }
 
 fn read_float(message: &[u8]) -> Result<(i64, SampleValue), DecodeError> {
-    let (mut fields, mut at, mut bits) = (Fields::new(message), 0, 0);
+    let mut fields = Fields::new(message);
+    let mut at = 0;
+    let mut bits = 0;
     while let Some(field) = fields.next()? {
         match field {
             (1, Content::Fixed64(found)) => bits = found,

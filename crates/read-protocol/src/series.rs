@@ -48,7 +48,8 @@ pub(crate) fn put_labels(out: &mut Vec<u8>, labels: &Labels) {
 
 /// Reads the labels of a message that has them as field 1, in any order.
 pub(crate) fn read_labels(message: &[u8]) -> Result<Labels, DecodeError> {
-    let (mut fields, mut pairs) = (Fields::new(message), Vec::with_capacity(16));
+    let mut fields = Fields::new(message);
+    let mut pairs = Vec::with_capacity(16);
     while let Some(field) = fields.next()? {
         if let (1, Content::Bytes(label)) = field {
             let (name, value) = protowire::label(label)?;
@@ -77,7 +78,8 @@ impl<'a> SeriesReader<'a> {
 
     /// `message` is a part of the body.
     pub(crate) fn read(&mut self, message: &[u8]) -> Result<RawSeries, DecodeError> {
-        let (labels, mut chunks) = (read_labels(message)?, Vec::new());
+        let labels = read_labels(message)?;
+        let mut chunks = Vec::new();
         let mut fields = Fields::new(message);
         while let Some(field) = fields.next()? {
             if let (2, Content::Bytes(chunk)) = field {
@@ -111,7 +113,8 @@ impl<'a> SeriesReader<'a> {
         if !self.timestamps.is_sorted_by(|a, b| a < b) {
             return Err("the timestamps of a chunk do not ascend".to_owned());
         }
-        let (mint, maxt) = (check_timestamp(*mint)?, check_timestamp(*maxt)?);
+        let mint = check_timestamp(*mint)?;
+        let maxt = check_timestamp(*maxt)?;
         Ok(Some(Chunk { encoding, mint, maxt, data: self.body.slice_ref(data) }))
     }
 
@@ -134,7 +137,9 @@ pub(crate) fn check_timestamp(at: i64) -> Result<TimestampMs, String> {
 
 /// Reads a number and bytes from a message. They are zero and empty if they are missing.
 pub(crate) fn number_and_bytes(message: &[u8], of_number: u64, of_bytes: u64) -> Result<(u64, &[u8]), String> {
-    let (mut fields, mut number, mut bytes) = (Fields::new(message), 0, &message[..0]);
+    let mut fields = Fields::new(message);
+    let mut number = 0;
+    let mut bytes = &message[..0];
     while let Some(field) = fields.next().map_err(|e| e.to_string())? {
         match field {
             (at, Content::Varint(found)) if at == of_number => number = found,

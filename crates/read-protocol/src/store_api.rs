@@ -106,7 +106,8 @@ impl Request {
     }
 
     pub fn encode(&self) -> Vec<u8> {
-        let (numbers, mut out) = (self.method.numbers(), Vec::new());
+        let numbers = self.method.numbers();
+        let mut out = Vec::new();
         put_range(&mut out, numbers.range, self.range);
         put_matchers(&mut out, numbers.matchers, &self.matchers);
         if numbers.label != 0 {
@@ -128,7 +129,9 @@ impl Request {
 
     /// Compiles regular expressions, which can take long.
     pub fn decode(method: Method, message: &[u8]) -> Result<Request, DecodeError> {
-        let (numbers, mut ends, mut matchers) = (method.numbers(), [0; 2], MatcherReader::default());
+        let numbers = method.numbers();
+        let mut ends = [0; 2];
+        let mut matchers = MatcherReader::default();
         let mut request = Request::new(method, range_of(ends), Vec::new());
         let count = |n: u64| u32::try_from(n.cast_signed().max(0)).unwrap_or(u32::MAX);
         let mut fields = Fields::new(message);
@@ -197,7 +200,8 @@ impl Announcement {
                 }
                 (2, Content::Bytes(component)) => text(component)?.clone_into(&mut found.component),
                 (3, Content::Bytes(store)) => {
-                    let (mut fields, mut ends) = (Fields::new(store), [0; 2]);
+                    let mut fields = Fields::new(store);
+                    let mut ends = [0; 2];
                     while let Some(field) = fields.next()? {
                         if let (number @ (1 | 2), Content::Varint(n)) = field {
                             ends[number as usize - 1] = n;
@@ -261,7 +265,8 @@ pub fn read_response<E: From<DecodeError>>(
     body: &Bytes,
     mut each: impl FnMut(Item) -> Result<(), E>,
 ) -> Result<(), E> {
-    let (mut rest, mut reader) = (&body[..], SeriesReader::new(body, read_chunk));
+    let mut rest = &body[..];
+    let mut reader = SeriesReader::new(body, read_chunk);
     while !rest.is_empty() {
         let mut fields = Fields::new(take_message(&mut rest)?);
         while let Some((number, content)) = fields.next().map_err(DecodeError::from)? {

@@ -83,7 +83,8 @@ fn responses_of_store_api_survive_encoding() {
     store_api::put_batch(&mut messages[1], &[series(), series()]);
     store_api::put_warning(&mut messages[2], "late");
     let body = Bytes::from(messages.map(|message| framed(&message)).concat());
-    let (one, late) = (Item::Series(series()), Item::Warning("late".to_owned()));
+    let one = Item::Series(series());
+    let late = Item::Warning("late".to_owned());
     assert_eq!(items(Method::Series, &body).unwrap(), [one.clone(), one.clone(), one, late]);
     assert_eq!(items(Method::Series, &body.slice(..body.len() - 1)).unwrap_err().to_string(), "unexpected EOF");
 }
@@ -165,7 +166,8 @@ fn messages_of_remote_read_survive_encoding() {
     let samples = series().chunks.iter().flat_map(|chunk| replicas::decode(chunk).unwrap()).collect::<Vec<_>>();
     let put_samples =
         |out: &mut Vec<u8>| samples.iter().for_each(|(at, value)| remote_read::put_sample(out, *at, value));
-    let (mut response, mut read) = (Vec::new(), Vec::new());
+    let mut response = Vec::new();
+    let mut read = Vec::new();
     remote_read::put_result(&mut response, |_| ());
     remote_read::put_result(&mut response, |out| remote_read::put_time_series(out, &series().labels, put_samples));
     let each = |query, series| {
@@ -178,7 +180,8 @@ fn messages_of_remote_read_survive_encoding() {
 
 #[test]
 fn damaged_messages_cause_no_panic() {
-    let (mut of_thanos, mut of_prometheus) = (Vec::new(), Vec::new());
+    let mut of_thanos = Vec::new();
+    let mut of_prometheus = Vec::new();
     store_api::put_series(&mut of_thanos, &series());
     remote_read::put_frames(&mut of_prometheus, 0, &series(), 1 << 20);
     // Without the length and the checksum, which the fuzz target adds.

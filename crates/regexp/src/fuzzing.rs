@@ -11,7 +11,8 @@ pub fn fuzz_regexp(bytes: &[u8]) {
         assert!(e.to_string().starts_with("error parsing regexp: "));
     }
     let Ok(pattern) = std::str::from_utf8(pattern) else { return };
-    let (matcher, wrapped) = (Regexp::matcher(pattern), Regexp::wrapped(pattern));
+    let matcher = Regexp::matcher(pattern);
+    let wrapped = Regexp::wrapped(pattern);
     if let (Ok(wrapped), Ok(plain)) = (&wrapped, Regexp::unanchored(&format!("^(?s:{pattern})$"))) {
         assert_eq!(wrapped.is_match(&text), plain.is_match(&text), "{pattern:?} {text:?}: a shortcut is wrong");
     }

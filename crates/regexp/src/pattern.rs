@@ -123,7 +123,8 @@ impl Compiled {
         } else if let Some(segments) = shape::segments(&body) {
             Decider::Glob(Glob::new(segments))
         } else {
-            let (prefix, suffix) = (prefix.clone(), shape::suffix(&body));
+            let prefix = prefix.clone();
+            let suffix = shape::suffix(&body);
             let open = shape::open_ends(body);
             let hir = between(!open.start, open.hir, !open.end);
             let build = move || build(&hir, WhichCaptures::None, NFA_BYTES_MAX);
@@ -156,7 +157,8 @@ impl Compiled {
         let matches_empty = decider.is_match("");
         let prefix = String::new();
         let engine = LazyEngine::from(Some(engine));
-        let (anchored, groups_are_whole) = (false, false);
+        let anchored = false;
+        let groups_are_whole = false;
         Ok(Compiled { pattern, decider, prefix, matches_empty, anchored, groups_are_whole, names, hir: None, engine })
     }
 

@@ -181,7 +181,8 @@ pub(crate) fn orbit(c: char) -> ClassUnicode {
     let itself = ClassUnicodeRange::new(c, c);
     match c {
         'a'..='z' | 'A'..='Z' if !matches!(c, 'k' | 'K' | 's' | 'S') => {
-            let (upper, lower) = (c.to_ascii_uppercase(), c.to_ascii_lowercase());
+            let upper = c.to_ascii_uppercase();
+            let lower = c.to_ascii_lowercase();
             ClassUnicode::new([ClassUnicodeRange::new(upper, upper), ClassUnicodeRange::new(lower, lower)])
         }
         '\0'..='\x7f' if !c.is_ascii_alphabetic() => ClassUnicode::new([itself]),

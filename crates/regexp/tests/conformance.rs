@@ -37,7 +37,11 @@ fn as_go_sees(bytes: &[u8]) -> String {
 #[test]
 fn matchers_have_the_results_of_prometheus() {
     let Some(cases) = harness::conformance::cases("regexp/cases.jsonl") else { return };
-    let (mut refused, mut matched, mut unmatched, mut either, mut not_utf8) = (0, 0, 0, 0, 0);
+    let mut refused = 0;
+    let mut matched = 0;
+    let mut unmatched = 0;
+    let mut either = 0;
+    let mut not_utf8 = 0;
     let mut wrong = Vec::new();
     for case in &cases {
         let pattern = bytes(case, "pattern").unwrap();

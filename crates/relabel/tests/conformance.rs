@@ -152,7 +152,12 @@ fn run(case: &Case) -> Outcome {
 fn rules_have_the_results_of_prometheus() {
     let Some(path) = harness::conformance::path("relabel/cases.jsonl") else { return };
     let lines = std::fs::read_to_string(path).unwrap();
-    let (mut kept, mut dropped, mut yaml, mut read, mut validate, mut null) = (0, 0, 0, 0, 0, 0);
+    let mut kept = 0;
+    let mut dropped = 0;
+    let mut yaml = 0;
+    let mut read = 0;
+    let mut validate = 0;
+    let mut null = 0;
     let mut wrong = Vec::new();
     for line in lines.lines() {
         let case: Case = serde_json::from_str(line).unwrap();

@@ -72,7 +72,8 @@ impl Load {
 
 /// The next number of shards, which may be the current one. The caller applies minimum and maximum.
 pub(crate) fn next_shards(current: usize, desired: f64, delay: f64) -> usize {
-    let (now, wanted) = (current as f64, desired.ceil());
+    let now = current as f64;
+    let wanted = desired.ceil();
     let is_close = (now * (1.0 - TOLERANCE)..=now * (1.0 + TOLERANCE)).contains(&wanted);
     if is_close || wanted < now && delay > DELAY_MAX { current } else { wanted as usize }
 }

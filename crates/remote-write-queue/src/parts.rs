@@ -87,7 +87,9 @@ pub(crate) struct Parts {
 impl Parts {
     pub(crate) fn new(samples: Vec<Waiting>) -> Parts {
         let newest = samples.iter().map(|waiting| waiting.tag.at).max().unwrap_or(i64::MIN);
-        let (mut old, mut current, mut late) = (Vec::new(), Vec::with_capacity(samples.len()), Vec::new());
+        let mut old = Vec::new();
+        let mut current = Vec::with_capacity(samples.len());
+        let mut late = Vec::new();
         for waiting in samples {
             if waiting.tag.is_late {
                 late.push(waiting);

@@ -72,7 +72,10 @@ fn http_date(text: &str) -> Option<TimestampMs> {
     const MONTHS: [&str; 12] = ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
     let (_, date) = text.strip_suffix(" GMT")?.split_once(", ")?;
     let mut parts = date.split(' ');
-    let (day, month, year, time) = (parts.next()?, parts.next()?, parts.next()?, parts.next()?);
+    let day = parts.next()?;
+    let month = parts.next()?;
+    let year = parts.next()?;
+    let time = parts.next()?;
     let month = MONTHS.iter().position(|name| *name == month)? + 1;
     date::parse(&format!("{year}-{month:02}-{day}T{time}Z"))
 }

@@ -206,7 +206,8 @@ impl Selector {
 
     /// Makes all series of the batch known.
     fn define(&mut self, batch: &Batch, definitions: impl Fn(&[SeriesId]) -> Vec<(SeriesId, Labels)>) {
-        let (mut found, mut unknown) = (HashMap::new(), HashSet::new());
+        let mut found = HashMap::new();
+        let mut unknown = HashSet::new();
         for column in batch.sections().flat_map(|section| section.columns()) {
             match column {
                 Column::Definitions(defined) => {

@@ -82,7 +82,8 @@ impl Shard {
 
     pub(crate) fn push(&mut self, now: Duration, deadline: Duration, item: Waiting) {
         if self.waiting.is_empty() && self.is_idle() {
-            let (passed, interval) = (now.saturating_sub(self.ticked).as_nanos(), deadline.as_nanos());
+            let passed = now.saturating_sub(self.ticked).as_nanos();
+            let interval = deadline.as_nanos();
             let whole = u64::try_from(passed - passed % interval).unwrap_or(u64::MAX);
             self.ticked += Duration::from_nanos(whole);
         }

@@ -82,7 +82,8 @@ impl FailureLog {
 
     /// A request or a read of the log failed and is repeated.
     pub(crate) fn retried(&self, error: &str) {
-        let (mut state, now) = (self.state.lock(), Instant::now());
+        let mut state = self.state.lock();
+        let now = Instant::now();
         let known = state.failing.as_ref();
         if known.is_none_or(|known| known.error != error || now - known.logged_at >= REPEAT_INTERVAL) {
             let since = known.map_or(now, |known| known.since);
@@ -116,7 +117,8 @@ impl FailureLog {
         if count == 0 {
             return;
         }
-        let (mut state, now) = (self.state.lock(), Instant::now());
+        let mut state = self.state.lock();
+        let now = Instant::now();
         let drops = state.drops.entry(loss).or_insert(Drops { last: now, unlogged: 0, next_log: now });
         drops.last = now;
         drops.unlogged += count;
@@ -136,7 +138,8 @@ impl FailureLog {
     }
 
     pub(crate) fn problems(&self) -> Vec<Problem> {
-        let (state, url) = (self.state.lock(), &self.url);
+        let state = self.state.lock();
+        let url = &self.url;
         let failing = state.failing.as_ref().filter(|failing| failing.since.elapsed() >= FAILING_AFTER);
         let failing = failing.map(|Failing { error, .. }| Problem {
             name: "NarthexRemoteWriteFailing".to_owned(),
@@ -162,7 +165,8 @@ impl FailureLog {
     fn log_drops(&self, state: &mut State, due: Instant) {
         let FailureLog { remote_name, url, .. } = self;
         for (loss, drops) in state.drops.iter_mut().filter(|(_, drops)| drops.unlogged > 0 && drops.next_log <= due) {
-            let (count, reason) = (std::mem::take(&mut drops.unlogged), loss.reason());
+            let count = std::mem::take(&mut drops.unlogged);
+            let reason = loss.reason();
             drops.next_log = Instant::now() + REPEAT_INTERVAL;
             let error = (*loss == Loss::Refused).then_some(state.refusal.as_str());
             error!(remote_name, url, count, reason, error, "remote write dropped samples; they are not sent again");

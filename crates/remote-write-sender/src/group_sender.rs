@@ -209,7 +209,8 @@ impl State {
     }
 
     fn tick(&mut self) {
-        let (now, membership) = (Instant::now(), self.member.group.membership());
+        let now = Instant::now();
+        let membership = self.member.group.membership();
         let was_paused = now - std::mem::replace(&mut self.ticked, now) > PAUSE_MAX;
         if was_paused {
             self.listens_until = now + SILENCE_MAX;
@@ -272,7 +273,8 @@ impl State {
 
     fn decide(&mut self, own: &SendingStatus, heard: &[SendingStatus], membership: &Membership) {
         let assumed = self.assumed_progress(membership.coverage.end);
-        let (positions, mut sending) = (self.sender.positions(), BTreeSet::new());
+        let positions = self.sender.positions();
+        let mut sending = BTreeSet::new();
         for (id, mut turn) in turns(own, heard, &self.pulled) {
             turn.has_peers = !membership.peers.is_empty();
             turn.copy_end = self.copy_end;

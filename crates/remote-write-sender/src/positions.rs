@@ -214,7 +214,8 @@ mod tests {
 
     #[test]
     fn positions_survive_a_restart_and_damage_is_an_error() {
-        let (disk, folder) = (SimDisk::new(), Path::new("/data"));
+        let disk = SimDisk::new();
+        let folder = Path::new("/data");
         disk.create_dir_all(folder).unwrap();
         let positions = Positions::open(Arc::new(disk.clone()), folder).unwrap();
         assert_eq!(positions.all(), []);

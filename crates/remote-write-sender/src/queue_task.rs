@@ -101,7 +101,8 @@ pub(crate) async fn run(
     mut orders: watch::Receiver<Order>,
     mut turns: watch::Receiver<Turn>,
 ) {
-    let (mut skipped, mut last) = (Skipped::default(), None::<Arc<Settings>>);
+    let mut skipped = Skipped::default();
+    let mut last = None::<Arc<Settings>>;
     loop {
         let order = orders.borrow_and_update().clone();
         if let Some(last) = last.take()
@@ -194,7 +195,8 @@ impl Entry {
 
     /// Encodes the samples of a request and sends them once.
     async fn send(&self, request: &Request) -> Result<Posted, PostError> {
-        let (items, message) = (Arc::clone(&request.items), self.config.message);
+        let items = Arc::clone(&request.items);
+        let message = self.config.message;
         let log = self.config.metadata.is_some().then(|| self.log.clone());
         let encode = move || {
             compress(&match message {
@@ -308,7 +310,8 @@ impl Sending {
         let mut end = self.shared.log.end();
         let mut upkeep = tokio::time::interval(UPKEEP_INTERVAL);
         loop {
-            let (now, last) = (self.now(), *end.borrow_and_update());
+            let now = self.now();
+            let last = *end.borrow_and_update();
             if self.queue.next() > last {
                 self.queue.read_all(now.elapsed);
             }
@@ -321,7 +324,8 @@ impl Sending {
             if self.flush_until.is_some() && self.reading.is_none() && self.queue.is_empty() {
                 return;
             }
-            let (is_reading, is_flushing) = (self.reading.is_some(), self.flush_until.is_some());
+            let is_reading = self.reading.is_some();
+            let is_flushing = self.flush_until.is_some();
             let will_read = !is_reading && !is_flushing && self.queue.next() <= last && self.queue.has_room();
             let wake = self.queue.wake_at().map(|elapsed| self.started + elapsed);
             let wake = wake.into_iter().chain(will_read.then_some(self.next_read)).chain(self.flush_until).min();
@@ -364,7 +368,9 @@ impl Sending {
 
     /// Starts to read the log, if it is time and there is something to read, or to compare its size with the limit.
     fn start_read(&mut self, last: Position) {
-        let (now, first, is_flushing) = (Instant::now(), self.queue.next(), self.flush_until.is_some());
+        let now = Instant::now();
+        let first = self.queue.next();
+        let is_flushing = self.flush_until.is_some();
         let is_behind = first <= last;
         let checks_limit = is_behind && !is_flushing && self.next_limit <= now;
         let reads = is_behind && self.queue.has_room() && self.next_read <= now && (!is_flushing || self.has_last_read);
@@ -392,7 +398,9 @@ impl Sending {
 
     fn finish_read(&mut self, reader: Reader, backlog: Option<u64>, read: Option<Read>) {
         self.reader = Some(reader);
-        let (now, metrics, failures) = (self.now(), &self.entry.metrics, &self.entry.failures);
+        let now = self.now();
+        let metrics = &self.entry.metrics;
+        let failures = &self.entry.failures;
         if let Some(bytes) = backlog {
             metrics.backlog_bytes.set(i64::try_from(bytes).unwrap_or(i64::MAX));
         }
@@ -437,7 +445,8 @@ impl Sending {
     fn answered(&mut self, shard: usize, posted: &Result<Posted, PostError>) {
         let now = self.now();
         let outcome = self.queue.answered(now, shard, posted.as_ref().ok().map(|posted| &posted.response));
-        let (report, failures) = (self.queue.take_report(), &self.entry.failures);
+        let report = self.queue.take_report();
+        let failures = &self.entry.failures;
         match outcome {
             Outcome::Retry(_) => failures.retried(&describe(posted)),
             Outcome::Rejected => failures.refused(describe(posted)),
@@ -452,7 +461,8 @@ impl Sending {
     }
 
     fn upkeep(&mut self, last: Position) {
-        let (newest, metrics) = (self.shared.log.newest(), &self.entry.metrics);
+        let newest = self.shared.log.newest();
+        let metrics = &self.entry.metrics;
         let newest = newest.map_or(0.0, |newest| (newest.0 / 1000) as f64);
         self.shared.metrics.highest_timestamp_in.set(newest);
         if self.queue.next() > last {

@@ -51,7 +51,8 @@ impl Reader {
 /// Skips as much of the log from `first` on as is over the limit, and counts the samples. Returns the size of the
 /// rest.
 pub(crate) fn limit(log: &dyn SampleLog, first: Position, bytes_max: u64) -> (u64, Option<Read>) {
-    let (mut next, mut samples) = (first, Counts::default());
+    let mut next = first;
+    let mut samples = Counts::default();
     loop {
         let bytes = match log.bytes_from(next) {
             Ok(bytes) => bytes,

@@ -151,7 +151,8 @@ impl Sender {
     }
 
     fn apply_with(&self, config: &Config, turn: &Turn, origin: Origin) -> Vec<RefusedEntry> {
-        let (mut wanted, mut refused) = (Vec::<Arc<Settings>>::new(), Vec::new());
+        let mut wanted = Vec::<Arc<Settings>>::new();
+        let mut refused = Vec::new();
         for entry in &config.remote_write {
             match self.settings(entry, &config.global.external_labels, &wanted) {
                 Ok(settings) => wanted.push(Arc::new(settings)),

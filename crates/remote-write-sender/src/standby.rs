@@ -48,7 +48,9 @@ pub(crate) async fn stand_by(
             Ok(()) = turns.changed() => {}
             _ = orders.changed() => return false,
             _ = limit_checks.tick() => {
-                let (log, first, bytes_max) = (shared.log.clone(), own.next, shared.options.backlog_bytes_max);
+                let log = shared.log.clone();
+                let first = own.next;
+                let bytes_max = shared.options.backlog_bytes_max;
                 let limited = tokio::task::spawn_blocking(move || limit(&*log, first, bytes_max)).await;
                 if let Ok((_, Some(Read::Skipped { next, samples }))) = limited {
                     if turn.reports.iter().any(|report| report.next >= first) {

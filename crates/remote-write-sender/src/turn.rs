@@ -174,7 +174,8 @@ mod tests {
     }
 
     fn status(name: &str, since: i64, steady_since: Option<i64>) -> SendingStatus {
-        let (url, sent) = ("http://store".to_owned(), [(replica("a"), 9)].into());
+        let url = "http://store".to_owned();
+        let sent = [(replica("a"), 9)].into();
         let since = TimestampMs(since);
         SendingStatus {
             member: replica(name),
@@ -191,7 +192,8 @@ mod tests {
 
     #[test]
     fn a_learner_waits_if_too_few_members_could_send_the_backlog() {
-        let (old, new) = (|name| status(name, 5, None), |name| in_copy(status(name, 5, None)));
+        let old = |name| status(name, 5, None);
+        let new = |name| in_copy(status(name, 5, None));
         let without_entry = SendingStatus { entries: Vec::new(), ..old("a") };
         for (own, heard, member_count, waits) in [
             (new("d"), vec![old("a"), old("b"), old("c")], 3, false),

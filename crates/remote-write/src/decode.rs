@@ -177,7 +177,8 @@ fn check_labels(packed: &[u8]) -> Result<(), String> {
 }
 
 pub(crate) fn read_sample(bytes: &[u8]) -> Result<(i64, f64), Malformed> {
-    let (mut t, mut v) = (0, 0.0);
+    let mut t = 0;
+    let mut v = 0.0;
     let mut fields = Fields::new(bytes);
     while let Some((number, content)) = fields.next()? {
         match (number, content) {
@@ -194,7 +195,9 @@ pub(crate) fn read_sample(bytes: &[u8]) -> Result<(i64, f64), Malformed> {
 type RawExemplar<'a> = (Vec<(&'a [u8], &'a [u8])>, i64, f64);
 
 fn read_exemplar(bytes: &[u8]) -> Result<RawExemplar<'_>, Malformed> {
-    let (mut labels, mut t, mut v) = (Vec::new(), 0, 0.0);
+    let mut labels = Vec::new();
+    let mut t = 0;
+    let mut v = 0.0;
     let mut fields = Fields::new(bytes);
     while let Some((number, content)) = fields.next()? {
         match (number, content) {
@@ -229,7 +232,8 @@ fn give_exemplar(bytes: &[u8], id: SeriesId, appender: &mut impl Appender) -> Re
 
 fn read_metadata(bytes: &[u8]) -> Result<(String, Metadata), Malformed> {
     let text = |b: &[u8]| String::from_utf8_lossy(b).into_owned();
-    let (mut name, mut metadata) = (String::new(), Metadata::default());
+    let mut name = String::new();
+    let mut metadata = Metadata::default();
     let mut fields = Fields::new(bytes);
     while let Some((number, content)) = fields.next()? {
         match (number, content) {

@@ -38,7 +38,8 @@ pub fn encode_v2(items: &[SentItem], family: impl Fn(&str) -> Option<Metadata>) 
 
 /// Encodes a `prometheus.WriteRequest` that contains only metadata, without compression.
 pub fn encode_metadata<'a>(families: impl IntoIterator<Item = (&'a str, &'a Metadata)>) -> Vec<u8> {
-    let (mut out, mut family) = (Vec::new(), Vec::new());
+    let mut out = Vec::new();
+    let mut family = Vec::new();
     for (name, metadata) in families {
         family.clear();
         put_nonzero(&mut family, 1, metadata.metric_type as u64);

@@ -40,10 +40,15 @@ pub(crate) fn of_v1(request: &[u8]) -> usize {
 pub(crate) fn of_v2(request: &[u8], symbols: &Symbols<'_>, unit_is_label: bool) -> usize {
     let text = |reference: u64| symbols.get(reference & u64::from(u32::MAX)).map_or(&[][..], |symbol| symbol.bytes());
     let referenced = |reference: u64| ITEM_BYTES + TEXT_COPIES * text(reference).len();
-    let (mut bytes, mut last_family) = (symbols.len() * ITEM_BYTES, None);
+    let mut bytes = symbols.len() * ITEM_BYTES;
+    let mut last_family = None;
     each_field(request, |number, content| {
         let (5, Content::Bytes(series)) = (number, content) else { return };
-        let (mut of_series, mut name, mut is_name, mut is_value, mut texts) = (GROUP_BYTES, 0, false, false, [0; 2]);
+        let mut of_series = GROUP_BYTES;
+        let mut name = 0;
+        let mut is_name = false;
+        let mut is_value = false;
+        let mut texts = [0; 2];
         each_field(series, |number, content| match (number, content) {
             (1, content) => each_varint(content, |reference| {
                 of_series += referenced(reference);

@@ -49,7 +49,8 @@ impl Stored {
                         SampleValue::FloatHistogram(f) => ("floats", (**f).clone()),
                         SampleValue::Float(_) => unreachable!("a column of histograms"),
                     };
-                    let (bounds, buckets) = (&f.custom_values, &f.positive_buckets);
+                    let bounds = &f.custom_values;
+                    let buckets = &f.positive_buckets;
                     let line = format!("{} {kind} {} {bounds:?} {buckets:?} @{}", labels[&h.id], f.schema, h.timestamp);
                     histograms.push(h.value);
                     line

@@ -203,7 +203,8 @@ pub fn family_of(name: &str, metric_type: MetricType) -> &str {
 
 impl SampleSource for Request<'_> {
     fn walk(&self, appender: &mut impl Appender) -> Result<(), String> {
-        let (mut families, mut zeros) = (Families::new(), self.zeros.map(StartZeros::walk));
+        let mut families = Families::new();
+        let mut zeros = self.zeros.map(StartZeros::walk);
         self.for_each(|series| self.give(series, &mut families, zeros.as_mut(), appender))
             .map_err(|e| e.to_string())?;
         let mut new_metadata = Vec::new();

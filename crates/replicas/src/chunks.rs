@@ -12,7 +12,8 @@ pub fn disjoint(mut chunks: Vec<Chunk>) -> Result<Vec<Chunk>, DecodeError> {
     }
     chunks.sort_by_key(|chunk| (chunk.mint, chunk.maxt));
     chunks.dedup();
-    let (mut joined, mut overlapping) = (Vec::with_capacity(chunks.len()), Vec::new());
+    let mut joined = Vec::with_capacity(chunks.len());
+    let mut overlapping = Vec::new();
     let mut end = TimestampMs::MIN;
     for chunk in chunks {
         if chunk.mint > end {

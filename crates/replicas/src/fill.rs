@@ -89,8 +89,10 @@ impl Gap {
 
 /// Returns the gaps and the staleness markers of `first`, in order of time.
 fn find_gaps(first: &[Chunk], next: &[Chunk]) -> Result<(Vec<Gap>, Vec<Point>), DecodeError> {
-    let (mut gaps, mut markers) = (Vec::new(), Vec::new());
-    let (mut before, mut is_marked) = (None::<Point>, false);
+    let mut gaps = Vec::new();
+    let mut markers = Vec::new();
+    let mut before = None::<Point>;
+    let mut is_marked = false;
     for chunk in first {
         let times = timestamps(chunk)?;
         let interval = match median_interval(&times) {
@@ -119,7 +121,8 @@ fn find_gaps(first: &[Chunk], next: &[Chunk]) -> Result<(Vec<Gap>, Vec<Point>), 
 fn interval_around(short: &Chunk, replicas: [&[Chunk]; 2]) -> Result<i64, DecodeError> {
     /// Bounds the work for a series of tiny chunks.
     const NEIGHBOURS_MAX: usize = 4;
-    let (from, until) = (short.mint.0.saturating_sub(MARGIN.0), short.maxt.0.saturating_add(MARGIN.0));
+    let from = short.mint.0.saturating_sub(MARGIN.0);
+    let until = short.maxt.0.saturating_add(MARGIN.0);
     let mut medians = Vec::new();
     for chunks in replicas {
         let before = chunks.partition_point(|chunk| chunk.maxt < short.mint).saturating_sub(1);
@@ -152,7 +155,8 @@ fn timestamps(chunk: &Chunk) -> Result<Vec<(i64, bool)>, DecodeError> {
     if chunk.encoding != ChunkEncoding::Xor {
         return Ok(decode(chunk)?.into_iter().map(|(at, value)| (at, value.is_stale())).collect());
     }
-    let (mut times, mut values) = (Vec::new(), Vec::new());
+    let mut times = Vec::new();
+    let mut values = Vec::new();
     decode_xor(&chunk.data, &mut times, &mut values)?;
     Ok(times.into_iter().zip(values.into_iter().map(is_stale)).collect())
 }

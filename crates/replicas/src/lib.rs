@@ -19,7 +19,8 @@ const MARGIN: DurationMs = DurationMs::mins(5);
 
 /// The range to select, so that the choice of samples does not depend on the range of the query.
 pub fn widened(range: TimeRange) -> TimeRange {
-    let (mint, maxt) = (range.mint.0.saturating_sub(MARGIN.0), range.maxt.0.saturating_add(MARGIN.0));
+    let mint = range.mint.0.saturating_sub(MARGIN.0);
+    let maxt = range.maxt.0.saturating_add(MARGIN.0);
     TimeRange::new(TimestampMs(mint), TimestampMs(maxt))
 }
 

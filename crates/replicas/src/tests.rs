@@ -91,7 +91,8 @@ fn histograms_fill_gaps() {
 fn replica_labels_are_split_off() {
     let labels = |pairs: &[(&str, &str)]| Labels::from_pairs(pairs.iter().copied()).unwrap();
     let names = ["replica".to_owned()];
-    let (job, replica) = (("job", "a"), ("replica", "0"));
+    let job = ("job", "a");
+    let replica = ("replica", "0");
     assert_eq!(split(&labels(&[job, replica]), &names), (labels(&[job]), labels(&[replica])));
     assert_eq!(split(&labels(&[job]), &names), (labels(&[job]), Labels::empty()));
 }
@@ -103,7 +104,8 @@ const SCRAPES: i64 = 960;
 /// down, with or without a staleness marker.
 fn pair(random: &mut Random) -> [Samples; 2] {
     let offsets = [random.between(0, INTERVAL_MS - 1), random.between(0, INTERVAL_MS - 1)];
-    let (mut pair, mut outage) = ([Vec::new(), Vec::new()], (0, 0..0));
+    let mut pair = [Vec::new(), Vec::new()];
+    let mut outage = (0, 0..0);
     for scrape in 0..SCRAPES {
         if scrape > outage.1.end + 5 && random.one_in(30) {
             outage = (random.index(2), scrape..scrape + random.between(1, 80));

@@ -118,7 +118,8 @@ pub struct Step<P> {
 impl Closer {
     pub fn new(identity: Identity, rules: Rules) -> Closer {
         let since = TimestampMs::MIN;
-        let (uploaded, damaged) = (BTreeSet::new(), BTreeMap::new());
+        let uploaded = BTreeSet::new();
+        let damaged = BTreeMap::new();
         Closer { rules, identity, phase: Phase::Idle, attempt: 0, since, uploaded, damaged, foreign: None }
     }
 
@@ -288,7 +289,9 @@ impl Closer {
                     asks.retain(|ask| matches!(ask, Ask::Seal { to, .. } if to == replica.id()));
                     return self.step(asks);
                 }
-                let (start, entry, positions) = (*start, entry.clone(), std::mem::take(positions));
+                let start = *start;
+                let entry = entry.clone();
+                let positions = std::mem::take(positions);
                 let behind = positions.iter().map(|(of, _)| of).filter(|of| *of != replica.id());
                 let asks = behind.map(|of| Ask::Pull { from: of.clone() }).collect();
                 // Seals that arrive after this are ignored.
@@ -312,7 +315,9 @@ impl Closer {
         if !asks.is_empty() && self.rules.enforces(Rule::PulledBeforeCut) {
             return self.step(asks);
         }
-        let (start, entry, positions) = (*start, entry.clone(), positions.clone());
+        let start = *start;
+        let entry = entry.clone();
+        let positions = positions.clone();
         let own_synced =
             positions.iter().all(|(of, position)| of != replica.id() || replica.durable().data_position >= *position);
         assert!(own_synced, "a replica names only durable positions");

@@ -94,7 +94,8 @@ impl Filler {
         if !Filler::is_due(replica) || !moved_on || self.replies.contains_key(&head.of) {
             return (None, Effects::default());
         }
-        let (of, mut flags) = (head.of.clone(), head.flags);
+        let of = head.of.clone();
+        let mut flags = head.flags;
         flags.generation = newest;
         let (position, effects) = replica.merge(head, at);
         self.replies.insert(of.clone(), flags);

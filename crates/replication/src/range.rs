@@ -35,7 +35,8 @@ pub fn due_at(start: TimestampMs, window: DurationMs, rank: usize) -> TimestampM
 
 /// The starts of all ranges that touch `mint..=maxt`.
 pub fn ranges_between(mint: TimestampMs, maxt: TimestampMs) -> impl Iterator<Item = TimestampMs> {
-    let (first, last) = (range_of(mint), range_of(maxt));
+    let first = range_of(mint);
+    let last = range_of(maxt);
     std::iter::successors(Some(first), |start| Some(*start + RANGE)).take_while(move |start| *start <= last)
 }
 

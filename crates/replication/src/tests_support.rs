@@ -74,10 +74,12 @@ impl FakeControlPlane {
             bootstrap_ingesters: u32::from(replication_factor),
         });
         for number in 1..=8 {
-            let (node, roles) = (id(number).node, Roles::one(Role::Ingester));
+            let node = id(number).node;
+            let roles = Roles::one(Role::Ingester);
             // All nodes that can replace the last member are in its zone.
             let zone = Zone::new(&format!("z{}", number.min(factor))).unwrap();
-            let (address, incarnation) = (Address::new("host:1").unwrap(), Incarnation(1));
+            let address = Address::new("host:1").unwrap();
+            let incarnation = Incarnation(1);
             control.decide(&Command::Join { node, roles, zone, address, incarnation });
         }
         let members = (1..=factor).map(id).collect();
@@ -92,7 +94,8 @@ impl FakeControlPlane {
 
     pub(crate) fn replace(&mut self, leaving: usize, joining: usize) {
         let seen = self.group().newest().number;
-        let (leaving, joining) = (id(leaving), id(joining));
+        let leaving = id(leaving);
+        let joining = id(joining);
         self.decide(&Command::ReplaceMember { group: GroupId(0), seen, leaving, joining });
     }
 
@@ -120,8 +123,10 @@ pub(crate) fn second_group() -> Entry {
         bootstrap_ingesters: 1,
     });
     for number in 4..=5 {
-        let (node, roles) = (id(number).node, Roles::one(Role::Ingester));
-        let (zone, address) = (Zone::new("z").unwrap(), Address::new("host:1").unwrap());
+        let node = id(number).node;
+        let roles = Roles::one(Role::Ingester);
+        let zone = Zone::new("z").unwrap();
+        let address = Address::new("host:1").unwrap();
         decide(Command::Join { node, roles, zone, address, incarnation: Incarnation(1) });
         let group = GroupId(u32::try_from(number - 4).unwrap());
         decide(Command::CreateGroup { group, members: vec![id(number)] });

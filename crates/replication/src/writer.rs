@@ -86,7 +86,8 @@ pub struct Writer<P> {
 impl<P: Payload> Writer<P> {
     /// `id` is a random number that the process has drawn at its start.
     pub fn new(id: u64, limits: Limits, rules: Rules) -> Writer<P> {
-        let (groups, requests) = (BTreeMap::new(), BTreeMap::new());
+        let groups = BTreeMap::new();
+        let requests = BTreeMap::new();
         Writer { id, limits, rules, groups, requests, bytes: 0, reserved: 0, to_replica: BTreeMap::new() }
     }
 
@@ -182,7 +183,8 @@ impl<P: Payload> Writer<P> {
 
     /// Drops background flights, oldest first, until `bytes` fit. Drops none if that cannot be enough.
     fn make_room(&mut self, bytes: usize) -> Result<Vec<Effect<P>>, SubmitError> {
-        let (mut effects, max) = (Vec::new(), self.limits.in_flight_bytes_max);
+        let mut effects = Vec::new();
+        let max = self.limits.in_flight_bytes_max;
         if self.in_flight_bytes() + bytes <= max {
             return Ok(effects);
         }
@@ -266,7 +268,8 @@ impl<P: Payload> Writer<P> {
                 None => flight.set_answer(from, Answer::Failed(FailureReason::Unavailable)),
                 Some(request) => {
                     if flight.on_need(from) {
-                        let (to, batch) = (from.clone(), flight.batch.clone());
+                        let to = from.clone();
+                        let batch = flight.batch.clone();
                         effects.push(Effect::Define { request, to, group, batch, ids });
                     }
                 }
@@ -301,7 +304,8 @@ impl<P: Payload> Writer<P> {
         let mut effects = Vec::new();
         let Some(out) = self.groups.get_mut(&group) else { return effects };
         let Some(flight) = out.flights.get_mut(&batch.key().seq) else { return effects };
-        let (old, new) = (flight.batch.bytes(), batch.bytes());
+        let old = flight.batch.bytes();
+        let new = batch.bytes();
         for to in flight.outstanding() {
             let in_flight = self.to_replica.entry(to.clone()).or_insert(0);
             *in_flight = (*in_flight + new).saturating_sub(old);
@@ -311,7 +315,8 @@ impl<P: Payload> Writer<P> {
         flight.resend_at = now + self.limits.resend_after;
         if flight.on_defined(to) {
             *self.to_replica.entry(to.clone()).or_insert(0) += new;
-            let (entry, batch) = (out.entry.clone(), flight.batch.clone());
+            let entry = out.entry.clone();
+            let batch = flight.batch.clone();
             effects.push(Effect::Send { to: to.clone(), entry, batch });
         }
         effects

@@ -135,7 +135,8 @@ impl ResultCache {
         };
         // Cached steps count against them, too.
         let params = evaluator.within_tenant_limits(tenant, params);
-        let (unlogged, deadline) = (evaluator.without_query_log(), Instant::now() + timeout);
+        let unlogged = evaluator.without_query_log();
+        let deadline = Instant::now() + timeout;
         let run = Run { cache: self, evaluator: unlogged, key, expr, params, deadline };
         let mut reuse = Reuse::Bypassed;
         let outcome = run.evaluate().await.map(|(evaluated, found)| {
@@ -223,7 +224,8 @@ impl Run<'_> {
         if engine::is_quick_to_plan(self.expr, &self.params) {
             return Ok(Reads::of(self.expr, self.params.clone())?);
         }
-        let (expr, params) = (self.expr.clone(), self.params.clone());
+        let expr = self.expr.clone();
+        let params = self.params.clone();
         self.on_pool(move || Reads::of(&expr, params)).await
     }
 
@@ -258,13 +260,15 @@ impl Run<'_> {
             Err(EvaluateError::Query(_) | EvaluateError::Select(_)) => return Ok(Err(Reuse::Changed)),
             Err(error) => return Err(error),
         };
-        let (usage, limits) = (entry.usage.plus(&later.result.stats), self.params.limits);
+        let usage = entry.usage.plus(&later.result.stats);
+        let limits = self.params.limits;
         let series_max = limits.series_max.min(self.evaluator.limits().series_max as u64);
         if usage.held_samples > limits.samples_max || usage.series > series_max {
             return Ok(Err(Reuse::NearLimits));
         }
         let whole = QueryParams { memory: later.memory.clone(), ..self.params.clone() };
-        let (before, bytes) = (entry.usage, series_bytes(&entry.series) + series_bytes(matrix(&later)));
+        let before = entry.usage;
+        let bytes = series_bytes(&entry.series) + series_bytes(matrix(&later));
         let splice = move || {
             later.result.value = Value::Matrix(engine::splice(&whole, &entry.series, cut, matrix(&later))?);
             Ok(later)
@@ -309,7 +313,8 @@ impl Run<'_> {
         } else {
             self.on_pool(move || Ok((matrix(&evaluated).to_vec(), evaluated))).await?
         };
-        let (infos, usage) = (evaluated.result.annotations.clone(), before.plus(&evaluated.result.stats));
+        let infos = evaluated.result.annotations.clone();
+        let usage = before.plus(&evaluated.result.stats);
         let QueryParams { start, end, .. } = self.params;
         self.cache.insert(&self.key, Entry { start, end, range: reads.range, revision, series, infos, usage });
         Ok(evaluated)

@@ -64,7 +64,8 @@ impl Queryable for Store {
         let mut state = self.0.lock();
         let one = |(labels, samples): (&Labels, &BTreeMap<i64, f64>)| {
             let within = samples.range(request.range.mint.0..request.range.maxt.0);
-            let (mint, maxt) = (TimestampMs(*within.clone().next()?.0), TimestampMs(*within.clone().next_back()?.0));
+            let mint = TimestampMs(*within.clone().next()?.0);
+            let maxt = TimestampMs(*within.clone().next_back()?.0);
             let mut encoder = XorEncoder::new();
             within.for_each(|(at, value)| encoder.append(*at, *value));
             let chunks = vec![Chunk { encoding: ChunkEncoding::Xor, mint, maxt, data: encoder.into_bytes().into() }];
@@ -126,7 +127,8 @@ impl Dashboard {
 
     /// The answer for the 41 steps until a minute, from the cache.
     async fn ask(&self, text: &str, minute: i64) -> (String, Option<Reuse>) {
-        let (expr, params) = (parse_expr(text, &ParseOptions::ALL).unwrap(), self.params(text, minute));
+        let expr = parse_expr(text, &ParseOptions::ALL).unwrap();
+        let params = self.params(text, minute);
         let query = Query { tenant: &TenantId::anonymous(), expr: &expr, params, timeout: Duration::from_secs(600) };
         let outcome = self.cache.evaluate(&self.evaluator, query).await;
         let reuse = outcome.as_ref().ok().map(|(_, reuse)| *reuse);
@@ -136,7 +138,8 @@ impl Dashboard {
     /// Compares the answer with an uncached one. Returns `None` for an error.
     async fn refresh(&self, text: &str, minute: i64) -> Option<Reuse> {
         let (found, reuse) = self.ask(text, minute).await;
-        let (expr, params) = (parse_expr(text, &ParseOptions::ALL).unwrap(), self.params(text, minute));
+        let expr = parse_expr(text, &ParseOptions::ALL).unwrap();
+        let params = self.params(text, minute);
         let plain = self.evaluator.evaluate(&TenantId::anonymous(), &expr, params, Duration::from_secs(600)).await;
         assert_eq!(found, shown(plain), "{text} at minute {minute}: {reuse:?}");
         reuse
@@ -172,7 +175,9 @@ async fn late_samples_deletions_imports_and_restarts_never_make_an_answer_stale(
     ];
     const SERIES: [&str; 5] = ["x_total{a='1'}", "x_total{a='2'}", "y{a='1'}", "y{a='2'}", "y{a='3'}"];
     let mut random = Random::new(7);
-    let (dashboard, mut now, mut hits) = (Dashboard::new(ALL_QUERIES), 100, [0; PANELS.len()]);
+    let dashboard = Dashboard::new(ALL_QUERIES);
+    let mut now = 100;
+    let mut hits = [0; PANELS.len()];
     SERIES[..3].iter().for_each(|series| dashboard.write(series, 40..now));
     for _ in 0..120 {
         let next = now + random.between(0, 2);
@@ -180,7 +185,8 @@ async fn late_samples_deletions_imports_and_restarts_never_make_an_answer_stale(
         now = next;
         {
             let mut state = dashboard.store.0.lock();
-            let (series, at) = (random.pick(&SERIES), (now * 2 - random.between(0, 110)) * MINUTE / 2);
+            let series = random.pick(&SERIES);
+            let at = (now * 2 - random.between(0, 110)) * MINUTE / 2;
             match random.below(12) {
                 0 | 1 => state.append(series, at, random.below(100) as f64),
                 2 => {
@@ -276,11 +282,13 @@ async fn infos_come_and_go_with_their_steps() {
 
 #[tokio::test]
 async fn a_result_is_reused_only_for_its_tenant_and_within_the_limit_that_it_has_now() {
-    let (mut dashboard, tenants) = (Dashboard::new(ALL_QUERIES), tenants::Tenants::default());
+    let mut dashboard = Dashboard::new(ALL_QUERIES);
+    let tenants = tenants::Tenants::default();
     dashboard.evaluator = dashboard.evaluator.with_tenants(tenants.clone());
     dashboard.write("x", 0..200);
     dashboard.refresh("x", 100).await;
-    let (expr, other) = (parse_expr("x", &ParseOptions::ALL).unwrap(), TenantId::new("other").unwrap());
+    let expr = parse_expr("x", &ParseOptions::ALL).unwrap();
+    let other = TenantId::new("other").unwrap();
     let query =
         Query { tenant: &other, expr: &expr, params: dashboard.params("x", 100), timeout: Duration::from_secs(600) };
     assert_eq!(dashboard.cache.evaluate(&dashboard.evaluator, query).await.unwrap().1, Reuse::NotStored);
@@ -339,7 +347,8 @@ async fn the_cache_stays_within_its_size() {
     }
     dashboard.ask("x", 100).await;
     assert_eq!(dashboard.refresh("x", 100).await, Some(Reuse::TooLarge));
-    let (mut registry, mut page) = (Registry::default(), String::new());
+    let mut registry = Registry::default();
+    let mut page = String::new();
     dashboard.cache.register(&mut registry);
     prometheus_client::encoding::text::encode(&mut page, &registry).unwrap();
     let value = |name: &str| page.lines().find_map(|line| line.split_once(name)?.1.trim().parse::<u64>().ok()).unwrap();

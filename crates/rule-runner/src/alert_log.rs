@@ -224,7 +224,8 @@ impl Keeper {
 
     /// Appends changes, in several records if necessary. Returns the number of bytes.
     fn append(&mut self, kind: u8, changes: &[AlertChange]) -> u64 {
-        let (mut bytes, mut payload) = (0, Vec::new());
+        let mut bytes = 0;
+        let mut payload = Vec::new();
         AlertChange::encode_all(changes.iter(), &mut payload);
         if payload.len() < PAYLOAD_BYTES_MAX {
             bytes += payload.len() as u64;

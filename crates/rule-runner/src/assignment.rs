@@ -77,7 +77,8 @@ impl ClusterGroups {
 
     /// Replaces the groups of the rule files.
     pub fn define(&self, groups: Vec<GroupDefinition>, tenants: Arc<TenantsFile>) {
-        let (digest, recorders) = (digest(&groups), Arc::new(Recorders::new(&groups)));
+        let digest = digest(&groups);
+        let recorders = Arc::new(Recorders::new(&groups));
         let keys = groups.iter().map(key_of).collect();
         let groups = groups.into_iter().map(|group| (id_of(&group), group)).collect();
         self.definitions.send_replace(Some(Arc::new(Definitions { groups, keys, recorders, digest, tenants })));
@@ -86,13 +87,15 @@ impl ClusterGroups {
     /// Evaluates what the control plane assigns, until `stopped` is true.
     pub async fn run(&self, runner: &Runner, mut stopped: watch::Receiver<bool>) {
         let mut definitions = self.definitions.subscribe();
-        let (mut map, mut rule_groups) = (self.ruler.map.clone(), self.ruler.rule_groups.clone());
+        let mut map = self.ruler.map.clone();
+        let mut rule_groups = self.ruler.rule_groups.clone();
         let mut outages = Outages::default();
         // What the runner was last given. Several things can change at once, so the cause of a wake-up says nothing.
         let mut assigned: Option<(Arc<Definitions>, u64)> = None;
         runner.gaps().connect(Arc::clone(&self.ruler.control_plane));
         while !*stopped.borrow() {
-            let (defined, groups) = (definitions.borrow_and_update().clone(), rule_groups.borrow_and_update().clone());
+            let defined = definitions.borrow_and_update().clone();
+            let groups = rule_groups.borrow_and_update().clone();
             let is_enabled = map.borrow_and_update().features().contains(Feature::Rules);
             let is_current = self.ruler.control_plane.is_current();
             outages.observe(&map.borrow(), is_current, runner.now(), runner.gaps());
@@ -187,8 +190,10 @@ impl ClusterGroups {
             (group.owner == replica.node && group.process == *process).then_some((*id, definition, group))
         });
         let assigned = own.map(|(id, definition, group)| {
-            let (number, evaluated_at) = (group.term, group.evaluated_at);
-            let (commits, states) = (self.commits.clone(), states_of(group));
+            let number = group.term;
+            let evaluated_at = group.evaluated_at;
+            let commits = self.commits.clone();
+            let states = states_of(group);
             let deletions = states.deletions(definition);
             let term = Term { group: id, number, commits, evaluated_at, takes_over: true, deletions };
             Assigned { definition: definition.clone(), term, states }

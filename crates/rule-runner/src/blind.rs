@@ -65,7 +65,8 @@ impl BlindGroup {
     /// Records that the evaluation of a rule at `at` has failed for missing data.
     pub(crate) fn mark(&mut self, rule: usize, at: TimeNs, error: String) {
         self.marked.insert(rule, at);
-        let (id, mut rules) = (self.id(rule), self.all.rules.lock());
+        let id = self.id(rule);
+        let mut rules = self.all.rules.lock();
         let since = rules.get(&id).map_or(at, |blind| blind.since);
         rules.insert(id, Blind { group: Arc::clone(&self.definition), error, since, until: at });
     }

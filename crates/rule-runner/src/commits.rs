@@ -233,7 +233,8 @@ impl Committer {
         while !self.pending.is_empty() {
             let (owner, commits) = self.next_commits();
             self.sequence += 1;
-            let (ruler, sequence) = (self.ruler.clone(), self.sequence);
+            let ruler = self.ruler.clone();
+            let sequence = self.sequence;
             let command =
                 Command::CommitRuleGroups { ruler, sequence, tenant: owner.clone(), commits: commits.clone() };
             match (self.propose)(command).await {
@@ -262,7 +263,8 @@ impl Committer {
     /// The commits for the next command, in the order of groups. If the changes of a group do not fit, the evaluation is
     /// complete with a later command. All changes are those of the returned tenant, because it may be over its share.
     fn next_commits(&self) -> (TenantId, Vec<RuleGroupCommit>) {
-        let (mut commits, mut bytes) = (Vec::new(), 0);
+        let mut commits = Vec::new();
+        let mut bytes = 0;
         let changed = self.pending.values().find(|pending| !pending.changes.is_empty());
         let tenant = changed.map_or_else(TenantId::anonymous, |pending| pending.tenant.clone());
         for (group, pending) in self.pending.iter().filter(|(_, of)| of.changes.is_empty() || of.tenant == tenant) {

@@ -90,7 +90,8 @@ impl Gaps {
     }
 
     pub(crate) fn group(self: &Arc<Gaps>, definition: &GroupDefinition) -> GroupGaps {
-        let (group, number) = (id_of(definition), self.next_number.fetch_add(1, Ordering::Relaxed));
+        let group = id_of(definition);
+        let number = self.next_number.fetch_add(1, Ordering::Relaxed);
         self.state.lock().groups.insert(group, (number, HashMap::new()));
         GroupGaps { all: Arc::clone(self), group, number }
     }
@@ -122,7 +123,8 @@ impl Recorders {
     pub(crate) fn new(groups: &[GroupDefinition]) -> Recorders {
         let mut recorders = Recorders::default();
         for definition in groups {
-            let (group, by_name) = (id_of(definition), recorders.0.entry(definition.tenant.clone()).or_default());
+            let group = id_of(definition);
+            let by_name = recorders.0.entry(definition.tenant.clone()).or_default();
             for (index, rule) in definition.rules.iter().enumerate().filter(|(_, rule)| rule.alerting().is_none()) {
                 let recorder = Recorder { group, key: definition.rule_key(index), reads: reads(rule) };
                 by_name.entry(rule.name.clone()).or_default().push(recorder);
@@ -136,7 +138,8 @@ impl Recorders {
         let Some(by_name) = self.0.get(tenant) else { return Vec::new() };
         let own = reads(rule);
         let mut pending = Vec::from_iter(&own);
-        let (mut names, mut found) = (HashSet::new(), Vec::new());
+        let mut names = HashSet::new();
+        let mut found = Vec::new();
         while let Some(matchers) = pending.pop() {
             let exact = matchers.iter().find(|matcher| matcher.op() == MatchOp::Equal).map(Matcher::value);
             let candidates = by_name.range(exact.unwrap_or("").to_owned()..);

@@ -236,7 +236,9 @@ impl GroupLoop {
         if term.evaluated_at == RuleGroup::NEVER {
             term.evaluated_at = start.0;
         }
-        let (at, before, changes) = (term.evaluated_at, term.evaluated_at, Vec::new());
+        let at = term.evaluated_at;
+        let before = term.evaluated_at;
+        let changes = Vec::new();
         let nothing =
             Evaluation { tenant: self.tenant.clone(), group: term.group, term: term.number, at, before, changes };
         let committed = term.commits.commit(nothing).await;
@@ -314,7 +316,8 @@ impl GroupLoop {
                 "a slow evaluation has made the group miss others"
             );
         }
-        let (started_at, started) = (self.shared.now(), Instant::now());
+        let started_at = self.shared.now();
+        let started = Instant::now();
         // If the storage has failed for long, waiting for it would only delay the rules that do not need it.
         self.retries = Arc::new(match self.term.is_some() && !self.retries.has_given_up() {
             true => Retries::new(self.stop.clone(), Arc::clone(&self.shared.gaps)),
@@ -366,7 +369,8 @@ impl GroupLoop {
     /// next owner repeats the whole evaluation. Returns false if another ruler evaluates the group.
     async fn commit_to_cluster(&mut self, at: TimeNs, scope: Scope) -> bool {
         let Some(term) = &mut self.term else { return true };
-        let (before, changes) = (term.evaluated_at, std::mem::take(&mut self.uncommitted));
+        let before = term.evaluated_at;
+        let changes = std::mem::take(&mut self.uncommitted);
         // If this ruler stops before the storage answers, the next owner repeats the evaluation.
         let is_broken_off = self.retries.has_given_up() && *self.stop.borrow();
         term.evaluated_at = if is_broken_off { before } else { at.0 };
@@ -424,7 +428,8 @@ impl GroupLoop {
             self.write(at).await;
         }
         let mut of_rules = 0.0;
-        let (mut waiting, mut running) = (batch.iter().copied().peekable(), FuturesOrdered::new());
+        let mut waiting = batch.iter().copied().peekable();
+        let mut running = FuturesOrdered::new();
         loop {
             while waiting.peek().is_some() {
                 // One query of each group always runs.
@@ -456,11 +461,15 @@ impl GroupLoop {
 
     /// Runs the query of a rule.
     fn query(&self, rule: usize, at: TimeNs) -> impl Future<Output = Answered> + use<> {
-        let (shared, definition) = (Arc::clone(&self.shared), Arc::clone(self.group.definition()));
-        let (reads, asked_at) = (Arc::clone(&self.shared_reads), self.group.query_time(at, shared.query_offset()));
-        let (retries, storage) = (Arc::clone(&self.retries), Arc::clone(&self.storage));
+        let shared = Arc::clone(&self.shared);
+        let definition = Arc::clone(self.group.definition());
+        let reads = Arc::clone(&self.shared_reads);
+        let asked_at = self.group.query_time(at, shared.query_offset());
+        let retries = Arc::clone(&self.retries);
+        let storage = Arc::clone(&self.storage);
         async move {
-            let (started_at, started) = (shared.now(), Instant::now());
+            let started_at = shared.now();
+            let started = Instant::now();
             let RuleDefinition { name, expr, query, .. } = &definition.rules[rule];
             let result = retries.run(|| storage.query_shared(expr, query, asked_at, &reads)).await;
             if let Err(error) = &result {
@@ -537,8 +546,10 @@ impl GroupLoop {
         };
         let definition = Arc::clone(self.group.definition());
         let group = std::mem::replace(&mut self.group, Group::new(Arc::clone(&definition)));
-        let (shared, runtime) = (Arc::clone(&self.shared), Handle::current());
-        let (templates, storage) = (self.metrics.templates.clone(), Arc::clone(&self.storage));
+        let shared = Arc::clone(&self.shared);
+        let runtime = Handle::current();
+        let templates = self.metrics.templates.clone();
+        let storage = Arc::clone(&self.storage);
         let decided = tokio::task::spawn_blocking(move || {
             let query = |text: &str| {
                 let expr = parse_expr(text, &shared.settings.parse).map_err(|e| e.to_string())?;

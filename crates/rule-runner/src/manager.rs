@@ -105,7 +105,8 @@ impl Manager {
             }
             AlertState::Cluster(ruler) => (None, Saved::default(), Some(ClusterGroups::new(ruler))),
         };
-        let (environment, user_agent) = (discovery.environment.clone(), discovery.user_agent.clone());
+        let environment = discovery.environment.clone();
+        let user_agent = discovery.user_agent.clone();
         let transport = HttpTransport { environment, user_agent, aws: discovery.aws.clone().unwrap_or_default() };
         let notifier_metrics = NotifierMetrics::default();
         metrics.register(|r| notifier_metrics.register(r));
@@ -119,11 +120,14 @@ impl Manager {
             external_url: settings.external_url.clone(),
         };
         let pool = evaluator.pool().with_priority(Priority::Parsing);
-        let (evaluator, now) = (evaluator.with_priority(Priority::Rules), Arc::new(move || clock.now()));
+        let evaluator = evaluator.with_priority(Priority::Rules);
+        let now = Arc::new(move || clock.now());
         let now_of_storage = now.clone();
         let dependencies = Dependencies {
             storage: Box::new(move |tenant| {
-                let (evaluator, writer, now) = (evaluator.clone(), writer.clone(), now_of_storage.clone());
+                let evaluator = evaluator.clone();
+                let writer = writer.clone();
+                let now = now_of_storage.clone();
                 Arc::new(EvaluatorStorage { evaluator, writer, tenant: tenant.clone(), options: queries.clone(), now })
             }),
             send: Box::new(move |tenant, alerts| sending.send_as(tenant, alerts)),
@@ -136,7 +140,8 @@ impl Manager {
         };
         let parse = settings.parse;
         let runner = Runner::new(settings, dependencies, saved, metrics);
-        let (not_loaded, configured) = (Mutex::default(), tokio::sync::Mutex::default());
+        let not_loaded = Mutex::default();
+        let configured = tokio::sync::Mutex::default();
         let manager =
             Manager { runner, notifier, problems, parse, pool, cluster, stored, tenants, not_loaded, configured };
         let manager = Arc::new(manager);
@@ -153,7 +158,8 @@ impl Manager {
 
     /// Checks what a configuration says about rules and alerts, and reads its rule files, without changing anything.
     async fn check(&self, config: &Config) -> Result<(ConfiguredRules, notifier::Prepared), Cause> {
-        let (patterns, options) = (config.rule_files.clone(), self.load_options(config));
+        let patterns = config.rule_files.clone();
+        let options = self.load_options(config);
         let before =
             self.configured.lock().await.as_ref().map(|before| Arc::clone(&before.sources)).unwrap_or_default();
         let tenants = self.tenants.current();
@@ -169,7 +175,8 @@ impl Manager {
 
     /// Evaluates the groups of all sources from now on. Returns why some monitoring objects are left out.
     async fn load_groups(&self, configured: &mut ConfiguredRules) -> Vec<Refusal> {
-        let (sources, stored) = (Arc::clone(&configured.sources), self.stored.borrow().clone());
+        let sources = Arc::clone(&configured.sources);
+        let stored = self.stored.borrow().clone();
         let tenants = self.tenants.current();
         let merge = move || {
             let is_current = Arc::ptr_eq(&sources.tenants, &tenants);
@@ -178,7 +185,8 @@ impl Manager {
         };
         // After a panic, which is logged, the previous groups stay.
         let Some(((mut groups, refused), sources)) = self.pool.run(merge).await else { return Vec::new() };
-        let (tenants, mut not_loaded) = (Arc::clone(&sources.tenants), sources.files.problems.clone());
+        let tenants = Arc::clone(&sources.tenants);
+        let mut not_loaded = sources.files.problems.clone();
         configured.sources = sources;
         // Before the groups start, so that no alert goes to the wrong Alertmanager.
         let unusable = self.notifier.set_tenants(Arc::clone(&tenants));
@@ -190,7 +198,8 @@ impl Manager {
             None if tenants.pause == Some(Pause::FileMissing) => {}
             None => self.runner.apply(groups, configured.query_offset).await,
             Some(cluster) => {
-                let (found, max) = (groups.len(), RuleGroups::GROUPS_MAX);
+                let found = groups.len();
+                let max = RuleGroups::GROUPS_MAX;
                 if found > max {
                     error!(found, max, "a cluster evaluates at most {max} rule groups: the last ones are left out");
                 }
@@ -234,7 +243,8 @@ impl Manager {
 
     /// Applies changes of stored groups and of tenants until `stopped` is true.
     async fn follow_changes(&self, mut stopped: watch::Receiver<bool>) {
-        let (mut stored, mut tenants) = (self.stored.clone(), self.tenants.changes());
+        let mut stored = self.stored.clone();
+        let mut tenants = self.tenants.changes();
         // Tenants may have changed since the first configuration.
         tenants.mark_changed();
         loop {

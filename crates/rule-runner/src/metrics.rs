@@ -87,7 +87,8 @@ impl AlerterMetrics {
     pub(crate) fn new(metrics: &Metrics) -> AlerterMetrics {
         let help = "The duration for a rule to execute";
         let rule_durations = SummaryFamily::new("prometheus_rule_evaluation_duration_seconds", help, &[0.5, 0.9, 0.99]);
-        let (name, help) = ("prometheus_rule_group_duration_seconds", "The duration of rule group evaluations");
+        let name = "prometheus_rule_group_duration_seconds";
+        let help = "The duration of rule group evaluations";
         let group_durations = SummaryFamily::new(name, help, &[0.01, 0.05, 0.5, 0.9, 0.99]);
         metrics.register_summary(&rule_durations);
         metrics.register_summary(&group_durations);

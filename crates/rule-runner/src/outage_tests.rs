@@ -101,7 +101,8 @@ async fn start(groups: &str) -> (Arc<Outside>, Runner, Metrics) {
         ends: Mutex::default(),
         last_query_at: Mutex::default(),
     });
-    let (alertmanager, clock) = (outside.clone(), outside.clone());
+    let alertmanager = outside.clone();
+    let clock = outside.clone();
     let receive = move |_: &model::TenantId, alerts: Vec<Notification>| {
         let ends = alerts.iter().map(|alert| (alert.labels.get("alertname").unwrap().to_owned(), alert.ends_at));
         alertmanager.ends.lock().extend(ends);

@@ -39,7 +39,8 @@ impl ProblemAlerts {
         let mut firing = Firing { alerts: BTreeMap::new(), link: format!("{}/status", self.external_url).into() };
         loop {
             // By a clock that is behind, an alert would arrive as one that has ended.
-            let (wall, offset) = (self.clock.wall(), self.clock.offset().unwrap_or(DurationMs::ZERO));
+            let wall = self.clock.wall();
+            let offset = self.clock.offset().unwrap_or(DurationMs::ZERO);
             let list =
                 self.health.all(wall).into_iter().map(|listed| Listed { since: listed.since - offset, ..listed });
             let due = firing.update(list.collect(), wall - offset);
@@ -150,7 +151,8 @@ mod tests {
 
     /// Each problem is listed for a range of seconds. Returns what is sent within ten minutes: when, and when it ends.
     fn sent(problems: &[(Problem, std::ops::Range<i64>)]) -> Vec<String> {
-        let (mut firing, mut onsets) = (Firing { alerts: BTreeMap::new(), link: "".into() }, Onsets::default());
+        let mut firing = Firing { alerts: BTreeMap::new(), link: "".into() };
+        let mut onsets = Onsets::default();
         let mut sent = Vec::new();
         for second in 0..600 {
             let now = TimestampMs(second * 1000);

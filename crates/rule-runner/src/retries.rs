@@ -51,7 +51,8 @@ impl Retries {
 
     /// Allows no repetition.
     pub(crate) fn none(stop: watch::Receiver<bool>, gaps: Arc<Gaps>) -> Retries {
-        let (has_failed, has_given_up) = (AtomicBool::new(false), AtomicBool::new(false));
+        let has_failed = AtomicBool::new(false);
+        let has_given_up = AtomicBool::new(false);
         Retries { deadline: None, stop, has_failed, has_given_up, overcome: Mutex::default(), gaps }
     }
 
@@ -75,7 +76,8 @@ impl Retries {
         F: Future<Output = Result<T, StorageError>>,
     {
         let began = Instant::now();
-        let (mut failure, mut connected_since) = (None, None);
+        let mut failure = None;
+        let mut connected_since = None;
         loop {
             let error = match attempt().await {
                 Ok(result) => {

@@ -80,7 +80,9 @@ impl RuleFiles {
         let of_config =
             configured.iter().filter(|file| !is_taken(file)).map(|file| (TenantId::anonymous(), file, true));
         let before: HashMap<_, _> = self.loaded.iter().map(|old| ((old.tenant.clone(), &old.file), old)).collect();
-        let (mut seen, mut seen_resolved, mut refusals) = (HashSet::new(), HashSet::new(), Vec::new());
+        let mut seen = HashSet::new();
+        let mut seen_resolved = HashSet::new();
+        let mut refusals = Vec::new();
         for (tenant, file, is_configured) in
             of_config.chain(of_tenants.iter().map(|(of, file)| (of.clone(), file, false)))
         {
@@ -112,7 +114,8 @@ impl RuleFiles {
     fn find(&mut self, tenants: &TenantsFile) -> Vec<(TenantId, String)> {
         let mut found = Vec::new();
         for (id, pattern) in tenants.owners().flat_map(|(id, of)| of.rule_files.iter().map(move |one| (id, one))) {
-            let (files, tenant) = (active_config::files(pattern), tenants.name(id));
+            let files = active_config::files(pattern);
+            let tenant = tenants.name(id);
             if files.is_empty() && pattern.contains(['*', '?', '[']) {
                 info!(tenant, pattern, "this entry of rule_files matches no file");
             } else if files.is_empty() {
@@ -168,7 +171,8 @@ mod tests {
         };
         let tenants = [tenant("a", &["link", "both.yml"]), tenant("b", &["both.yml", "bo*"])].into();
         let on = TenantsFile { enabled: true, tenants, ..TenantsFile::default() };
-        let (patterns, options) = ([path("*.yml")], LoadOptions::default());
+        let patterns = [path("*.yml")];
+        let options = LoadOptions::default();
         let shown =
             |files: &RuleFiles| Vec::from_iter(files.groups().map(|g| format!("{}:{}", g.tenant, g.name))).join(" ");
 

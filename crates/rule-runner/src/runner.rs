@@ -307,7 +307,8 @@ impl Runner {
             return Group::new(definition);
         }
         let Settings { for_outage_tolerance, for_grace_period, .. } = self.shared.settings;
-        let (now, last) = (self.shared.now(), TimeNs(term.evaluated_at));
+        let now = self.shared.now();
+        let last = TimeNs(term.evaluated_at);
         if now.is_past(last, for_outage_tolerance) {
             return Group::started(definition);
         }
@@ -324,7 +325,8 @@ impl Runner {
         let shown = before.as_ref().map_or_else(|| Arc::new(first.status()), |before| before.status.lock().clone());
         let status = Arc::new(Mutex::new(shown));
         let own_status = Arc::clone(&status);
-        let (shared, of_group) = (Arc::clone(&self.shared), Arc::clone(&definition));
+        let shared = Arc::clone(&self.shared);
+        let of_group = Arc::clone(&definition);
         let task = tokio::spawn(async move {
             let mut group = first;
             if let Some(before) = before {
@@ -361,7 +363,8 @@ impl Runner {
         let GroupDefinition { tenant, file, name, .. } = &*running.definition;
         info!(tenant = named(tenant), file, group = name, "a rule group is gone");
         let storage = (self.shared.storage)(tenant);
-        let (shared, mut stopped) = (Arc::clone(&self.shared), self.stopped.subscribe());
+        let shared = Arc::clone(&self.shared);
+        let mut stopped = self.stopped.subscribe();
         tokio::spawn(async move {
             let removed_at = shared.now();
             running.stop.send_replace(true);

@@ -70,7 +70,8 @@ impl Sources {
 
     /// All groups, and why some monitoring objects are left out. A group of a file hides a stored one of the same name.
     pub(crate) fn merge(&self, stored: &StoredRules) -> (Vec<GroupDefinition>, Vec<Refusal>) {
-        let (mut groups, mut refused) = (Vec::from_iter(self.files.groups().cloned()), Vec::new());
+        let mut groups = Vec::from_iter(self.files.groups().cloned());
+        let mut refused = Vec::new();
         for (object, text) in &self.objects {
             match rules::load(object, text, &self.options) {
                 Ok(loaded) => groups.extend(loaded.groups),
@@ -82,7 +83,8 @@ impl Sources {
         }
         let mut hiding: HashSet<_> = groups.iter().map(key_of).collect();
         for id in stored.tenants().filter(|tenant| self.tenants.runs(tenant)) {
-            let (tenant, options) = (named(id), LoadOptions { tenant: id.clone(), ..self.options.clone() });
+            let tenant = named(id);
+            let options = LoadOptions { tenant: id.clone(), ..self.options.clone() };
             for (namespace, name, definition) in stored.groups(id) {
                 if !hiding.insert((id.clone(), namespace.to_owned(), name.to_owned())) {
                     warn!(
@@ -126,7 +128,8 @@ fn remove_forged(groups: &mut Vec<GroupDefinition>) {
 
 /// Leaves out the last groups of the tenants that have the most, until `max` are left. Returns how many each has lost.
 pub(crate) fn truncate(groups: &mut Vec<GroupDefinition>, max: usize) -> BTreeMap<TenantId, usize> {
-    let (mut kept, mut lost) = (BTreeMap::<TenantId, usize>::new(), BTreeMap::new());
+    let mut kept = BTreeMap::<TenantId, usize>::new();
+    let mut lost = BTreeMap::new();
     groups.iter().for_each(|group| *kept.entry(group.tenant.clone()).or_default() += 1);
     let mut largest: BinaryHeap<_> = kept.iter().map(|(tenant, count)| (*count, tenant.clone())).collect();
     for _ in max..groups.len() {
@@ -162,8 +165,10 @@ mod tests {
             state.apply(state.applied() + 1, &Command::EnableFeature { feature, seen: state.map().version() });
         }
         for (tenant, namespace, name) in groups {
-            let (tenant, definition) = (TenantId::new(tenant).unwrap(), group(name));
-            let (namespace, name) = ((*namespace).to_owned(), (*name).to_owned());
+            let tenant = TenantId::new(tenant).unwrap();
+            let definition = group(name);
+            let namespace = (*namespace).to_owned();
+            let name = (*name).to_owned();
             let new = NewRuleGroup { tenant, namespace, name, definition, groups_max: None };
             state.apply(state.applied() + 1, &Command::SetRuleGroup(new));
         }

@@ -107,7 +107,8 @@ impl SimulatedCluster {
             storage: watch::Sender::new(StorageState::Works),
             failing_query: Mutex::default(),
         };
-        let (cluster, partition_count) = (ClusterId(1), 4);
+        let cluster = ClusterId(1);
+        let partition_count = 4;
         simulated.apply(&Command::CreateCluster {
             cluster,
             partition_count,
@@ -140,7 +141,8 @@ impl SimulatedCluster {
 
     fn join(&self, name: &str, role: Role) {
         let Replica { node, incarnation } = replica(name);
-        let (zone, address) = (Zone::new("z").unwrap(), Address::new("r:1").unwrap());
+        let zone = Zone::new("z").unwrap();
+        let address = Address::new("r:1").unwrap();
         self.apply(&Command::Join { node, roles: Roles::one(role), zone, address, incarnation });
     }
 
@@ -404,7 +406,8 @@ async fn run(seed: u64, faults: bool) -> (BTreeSet<String>, BTreeSet<String>) {
         }
     }
     sleep(RUN.saturating_sub(simulated.began.elapsed())).await;
-    let (written, sent) = (simulated.written.lock().unwrap().clone(), simulated.sent.lock().unwrap().clone());
+    let written = simulated.written.lock().unwrap().clone();
+    let sent = simulated.sent.lock().unwrap().clone();
     (written, sent)
 }
 

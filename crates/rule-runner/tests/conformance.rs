@@ -171,7 +171,8 @@ fn start(
         concurrent_rules_max,
         ..Settings::default()
     };
-    let (sending, clock) = (Arc::clone(fixture), Arc::clone(fixture));
+    let sending = Arc::clone(fixture);
+    let clock = Arc::clone(fixture);
     let storage = Arc::new(InMemory(Arc::clone(fixture)));
     let dependencies = Dependencies {
         storage: Box::new(move |_| storage.clone()),

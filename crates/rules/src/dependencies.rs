@@ -20,7 +20,9 @@ pub fn batches(group: &GroupDefinition) -> Vec<Vec<usize>> {
         return (0..rules.len()).map(|rule| vec![rule]).collect();
     }
     let reads = reads(group);
-    let (mut first, mut between, mut last) = (Vec::new(), Vec::new(), Vec::new());
+    let mut first = Vec::new();
+    let mut between = Vec::new();
+    let mut last = Vec::new();
     for rule in 0..rules.len() {
         if reads[rule].is_empty() {
             first.push(rule);

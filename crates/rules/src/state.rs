@@ -161,7 +161,10 @@ impl AlertChange {
         };
         let mut time =
             || input.array().map(|bytes| Some(i64::from_le_bytes(bytes)).filter(|t| *t != NEVER).map(TimeNs));
-        let (active_at, fired_at, keep_firing_since, resolved_at) = (time()??, time()?, time()?, time()?);
+        let active_at = time()??;
+        let fired_at = time()?;
+        let keep_firing_since = time()?;
+        let resolved_at = time()?;
         let value = f64::from_bits(u64::from_le_bytes(input.array()?));
         let mut annotations = BTreeMap::new();
         for _ in 0..input.len()? {

@@ -46,7 +46,8 @@ impl Fixture {
 
     /// Ends the process and starts it again this many minutes after the last evaluation.
     fn restart(&mut self, gap: i64) {
-        let (gap, gap_max) = (DurationMs::mins(gap), DurationMs::mins(10));
+        let gap = DurationMs::mins(gap);
+        let gap_max = DurationMs::mins(10);
         self.group = Group::resumed(Arc::clone(self.group.definition()), &self.committed, gap, gap_max);
     }
 

@@ -61,7 +61,8 @@ fn rules_of_users_evaluate_as_in_prometheus() {
 
 fn check_evaluations(case: &Value) -> Result<(), String> {
     let config = &case["config"];
-    let (mut options, mut settings) = (LoadOptions::default(), Settings::default());
+    let mut options = LoadOptions::default();
+    let mut settings = Settings::default();
     settings.external_url = config["external_url"].as_str().unwrap_or("http://prom.example:9090").to_owned();
     settings.resend_delay = duration(&config["resend_delay"], settings.resend_delay);
     settings.query_offset = duration(&config["rule_query_offset"], settings.query_offset);

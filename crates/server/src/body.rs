@@ -37,7 +37,8 @@ pub enum BodyError {
 /// Reads the body of the request with these `extensions`: at most `bytes_max` bytes, within the listener's
 /// `read_timeout`.
 pub async fn read_body(extensions: &Extensions, body: Body, bytes_max: usize) -> Result<Bytes, BodyError> {
-    let (mut reader, mut all) = (BodyReader::new(extensions, body, bytes_max), Vec::new());
+    let mut reader = BodyReader::new(extensions, body, bytes_max);
+    let mut all = Vec::new();
     while let Some(part) = reader.next_part().await? {
         all.extend_from_slice(&part);
     }

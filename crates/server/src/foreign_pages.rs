@@ -66,7 +66,8 @@ mod tests {
 
     #[tokio::test]
     async fn only_programs_the_own_page_and_trusted_pages_change_something() {
-        let (origin, site) = ("origin", "sec-fetch-site");
+        let origin = "origin";
+        let site = "sec-fetch-site";
         for (headers, expected) in [
             (&[][..], 200),
             (&[(origin, "http://narthex:9090")], 200),

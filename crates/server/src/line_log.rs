@@ -65,8 +65,10 @@ mod tests {
 
     #[test]
     fn a_file_that_cannot_be_written_is_a_problem_until_it_can() {
-        let (folder, health) = (tempfile::tempdir().unwrap(), Registry::default());
-        let (log, file) = (LineLog::new("query_log_file"), folder.path().join("logs/queries"));
+        let folder = tempfile::tempdir().unwrap();
+        let health = Registry::default();
+        let log = LineLog::new("query_log_file");
+        let file = folder.path().join("logs/queries");
         log.report_to(&health);
         log.append(&file, b"lost".to_vec());
         let problems = health.own(crate::clock::now());

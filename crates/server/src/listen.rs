@@ -113,7 +113,8 @@ impl Server {
         let limits = Limits { read_timeout, ..limits };
         let listener =
             bind::bind(address).await.map_err(|source| ListenError { address: address.to_owned(), source })?;
-        let (probes, metrics) = (Probes::default(), ListenerMetrics::default());
+        let probes = Probes::default();
+        let metrics = ListenerMetrics::default();
         Ok(Server {
             listener,
             settings: Settings { tls: tls.map(TlsAcceptor::from), web: None, tokens: None, limits, probes, metrics },
@@ -150,7 +151,8 @@ impl Server {
     /// Serves until `stop` is true, then lets open requests finish within the drain timeout.
     pub async fn serve(self, router: Router, mut stop: watch::Receiver<bool>) {
         let address = self.address().map(|address| address.to_string()).unwrap_or_default();
-        let (listener, settings) = (self.listener, Arc::new(self.settings));
+        let listener = self.listener;
+        let settings = Arc::new(self.settings);
         let mut connections = Connections::new(address, settings.limits.connections_max, settings.metrics.clone());
         let graceful = GracefulShutdown::new();
         loop {
@@ -213,7 +215,8 @@ impl Connection {
     }
 
     async fn serve(self: Arc<Connection>, stream: TcpStream, watcher: Watcher) {
-        let (peer, Settings { tls, web, limits, .. }) = (self.peer, &*self.settings);
+        let peer = self.peer;
+        let Settings { tls, web, limits, .. } = &*self.settings;
         if let Err(e) = stream.set_nodelay(true) {
             debug!(error = %e, "set nodelay failed");
         }
@@ -235,7 +238,8 @@ impl Connection {
         stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
         watcher: Watcher,
     ) {
-        let (peer, read_timeout) = (self.peer, self.settings.limits.read_timeout);
+        let peer = self.peer;
+        let read_timeout = self.settings.limits.read_timeout;
         let service = service_fn(move |mut request: hyper::Request<Incoming>| {
             request.extensions_mut().insert(ConnectInfo(peer));
             request.extensions_mut().insert(ReadTimeout(read_timeout));
@@ -259,8 +263,10 @@ impl Connection {
     /// Answers in a span that carries the request's id. The response has the id as well.
     async fn answer(self: Arc<Connection>, request: hyper::Request<Incoming>) -> Result<Response, Infallible> {
         let sent = request.headers().get(request_id::HEADER).and_then(|id| RequestId::parse(id.as_bytes()));
-        let (id, version) = (sent.unwrap_or_else(RequestId::random), request.version());
-        let (span, began) = (request_id::span(request.uri().path(), &id), Instant::now());
+        let id = sent.unwrap_or_else(RequestId::random);
+        let version = request.version();
+        let span = request_id::span(request.uri().path(), &id);
+        let began = Instant::now();
         let mut response = self.admit(request).instrument(span.clone()).await?;
         let value = HeaderValue::from_str(id.as_str()).expect("ids are valid header values");
         response.headers_mut().insert(request_id::HEADER, value);
@@ -282,7 +288,8 @@ impl Connection {
     }
 
     async fn admit(&self, mut request: hyper::Request<Incoming>) -> Result<Response, Infallible> {
-        let (router, Settings { web, tokens, probes, .. }) = (self.router.clone(), &*self.settings);
+        let router = self.router.clone();
+        let Settings { web, tokens, probes, .. } = &*self.settings;
         let is_probe = probes.contains(&request);
         if !is_probe && !self.slot.make_regular().await {
             let text = "all connections are taken (--web.max-connections)\n";

@@ -91,7 +91,8 @@ impl ComputePool {
             let queue = Arc::new(Queue::default());
             queues.push(QueueSender { queue: queue.clone(), room: Arc::new(Semaphore::new(queue_max)) });
             for i in 0..threads {
-                let (queue, name) = (queue.clone(), format!("{}-{i}", priority.thread_name()));
+                let queue = queue.clone();
+                let name = format!("{}-{i}", priority.thread_name());
                 std::thread::Builder::new().name(name).stack_size(STACK_BYTES).spawn(move || work(&queue, priority))?;
             }
         }

@@ -106,7 +106,8 @@ impl RequestLines {
             _ => {
                 // A line without a colon is no header; `hyper` rejects the request.
                 let mut parts = line.splitn(2, |b| *b == b':');
-                let (name, value) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
+                let name = parts.next().unwrap_or_default();
+                let value = parts.next().unwrap_or_default();
                 if name.eq_ignore_ascii_case(b"transfer-encoding") {
                     self.body = None;
                 } else if name.eq_ignore_ascii_case(b"content-length") {

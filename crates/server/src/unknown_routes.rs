@@ -9,7 +9,8 @@ use tower::ServiceExt;
 
 /// Passes a request to `router`, and improves a 404.
 pub(crate) async fn answer(router: Router, request: Request) -> Response {
-    let (is_read, uri) = (request.method().is_safe(), request.uri().clone());
+    let is_read = request.method().is_safe();
+    let uri = request.uri().clone();
     let response = router.oneshot(request).await.into_response();
     if response.status() != StatusCode::NOT_FOUND {
         return response;

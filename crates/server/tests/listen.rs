@@ -65,7 +65,8 @@ async fn small_server(read_timeout: Duration, metrics: &Metrics) -> (SocketAddr,
     let server = Server::bind("127.0.0.1:0", None, limits).await.unwrap();
     let probes = Probes { paths: vec!["/-/healthy".to_owned()], are_public: false };
     let server = server.with_probes(probes).with_metrics(ListenerMetrics::register(metrics));
-    let (address, (stop, stopped)) = (server.address().unwrap(), watch::channel(false));
+    let address = server.address().unwrap();
+    let (stop, stopped) = watch::channel(false);
     let router =
         Router::new().route("/-/healthy", get(async || "")).route("/large", get(async || vec![0_u8; 32 << 20]));
     tokio::spawn(server.serve(router, stopped));

@@ -128,7 +128,8 @@ const TLS: &str = "tls_server_config: {cert_file: server.crt, key_file: server.k
 
 #[tokio::test]
 async fn tls_is_spoken_and_headers_are_set() {
-    let (authority, other) = (Authority::new(), Authority::new());
+    let authority = Authority::new();
+    let other = Authority::new();
     let server = authority.sign(NAME);
     let web = format!("{TLS}http_server_config: {{headers: {{X-Frame-Options: deny}}}}\n");
     let running = Running::start(&web, &[("server.crt", &server.cert), ("server.key", &server.key)]).await;
@@ -144,9 +145,12 @@ async fn tls_is_spoken_and_headers_are_set() {
 
 #[tokio::test]
 async fn clients_without_the_right_certificate_are_refused() {
-    let (authority, clients, strangers) = (Authority::new(), Authority::new(), Authority::new());
+    let authority = Authority::new();
+    let clients = Authority::new();
+    let strangers = Authority::new();
     let server = authority.sign(NAME);
-    let (client, stranger) = (clients.sign("client"), strangers.sign("client"));
+    let client = clients.sign("client");
+    let stranger = strangers.sign("client");
     // What is asked for; whether nobody, a stranger and a client get in.
     for (client_auth, ca, nobody, by_stranger) in [
         ("NoClientCert", false, true, true),
@@ -175,7 +179,8 @@ async fn clients_without_the_right_certificate_are_refused() {
 async fn users_come_in_with_their_password() {
     let users = |password: &str| format!("basic_auth_users: {{alice: {}}}\n", bcrypt::hash(password, 4).unwrap());
     let running = Running::start(&users("secret"), &[]).await;
-    let (secret, wrong) = ("Authorization: Basic YWxpY2U6c2VjcmV0\r\n", "Authorization: Basic YWxpY2U6d3Jvbmc=\r\n");
+    let secret = "Authorization: Basic YWxpY2U6c2VjcmV0\r\n";
+    let wrong = "Authorization: Basic YWxpY2U6d3Jvbmc=\r\n";
     let stranger = "Authorization: Basic Ym9iOnNlY3JldA==\r\n";
     for refused in ["", wrong, stranger, "Authorization: Bearer secret\r\n"] {
         let answer = running.get_plain(refused).await;
@@ -210,7 +215,8 @@ async fn public_probes_get_the_status_without_a_password() {
         let server = Server::bind("127.0.0.1:0", None, Limits::default()).await.unwrap();
         let probes = server::Probes { paths: vec![path.trim_end_matches('/').to_owned()], are_public };
         let server = server.with_web(Web::open(&folder.path().join("web.yml")).unwrap()).with_probes(probes);
-        let (address, (_stop, stopped)) = (server.address().unwrap(), watch::channel(false));
+        let address = server.address().unwrap();
+        let (_stop, stopped) = watch::channel(false);
         tokio::spawn(server.serve(Router::new().route("/", get(|| async { "hello" })), stopped));
         let answer = get_over(TcpStream::connect(address).await.unwrap(), headers).await.unwrap();
         assert!(answer.ends_with(&format!("\r\n\r\n{body}")), "{path} {are_public}: {answer}");
@@ -219,8 +225,10 @@ async fn public_probes_get_the_status_without_a_password() {
 
 #[tokio::test]
 async fn renewed_certificates_are_used_by_the_next_connection() {
-    let (before, after) = (Authority::new(), Authority::new());
-    let (old, new) = (before.sign(NAME), after.sign(NAME));
+    let before = Authority::new();
+    let after = Authority::new();
+    let old = before.sign(NAME);
+    let new = after.sign(NAME);
     let running = Running::start(TLS, &[("server.crt", &old.cert), ("server.key", &old.key)]).await;
     ok(running.get_tls(&before.pem, None, "").await);
     running.write("server.crt", &new.cert);

@@ -178,8 +178,8 @@ mod tests {
 
     #[test]
     fn the_churn_of_one_tenant_does_not_displace_the_series_of_another() {
-        let (mut stored, [steady, churning]) =
-            (ByTenant::default(), ["a", "b"].map(|name| TenantId::new(name).unwrap()));
+        let mut stored = ByTenant::default();
+        let [steady, churning] = ["a", "b"].map(|name| TenantId::new(name).unwrap());
         stored.raise(&steady, (0..30).map(|key| (key, 7)).collect(), 100);
         for first in (100..2000).step_by(10) {
             stored.raise(&churning, (first..first + 10).map(|key| (key, 7)).collect(), 100);

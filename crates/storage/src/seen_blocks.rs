@@ -91,8 +91,12 @@ mod tests {
     #[test]
     fn a_list_that_disagrees_changes_the_parts_for_good() {
         let range = |mint, maxt| TimeRange::new(TimestampMs(mint), TimestampMs(maxt));
-        let (old, recent, passing) = ((1, range(0, 10)), (2, range(10, 20)), (3, range(12, 14)));
-        let (seen, tenant, all) = (SeenBlocks::default(), TenantId::anonymous(), range(0, 30));
+        let old = (1, range(0, 10));
+        let recent = (2, range(10, 20));
+        let passing = (3, range(12, 14));
+        let seen = SeenBlocks::default();
+        let tenant = TenantId::anonymous();
+        let all = range(0, 30);
         let changes_after = |read: TimeRange, blocks: &[(u128, TimeRange)]| {
             seen.note(&tenant, all, [old, recent]);
             let before = seen.parts(&tenant, all);

@@ -103,7 +103,8 @@ fn half_an_answer_is_none() {
 
 #[test]
 fn what_scrapers_hold_is_united_in_the_order_of_one() {
-    let (b, a) = (snapshot(), snapshot());
+    let b = snapshot();
+    let a = snapshot();
     let all = TargetsSnapshot::united([("s2".to_owned(), b), ("s1".to_owned(), a)]);
     let places: Vec<_> =
         all.active.iter().map(|t| format!("{} {}", t.scrape_url, t.scraper.as_deref().unwrap_or("-"))).collect();

@@ -84,8 +84,8 @@ impl Runner {
         tenants: Tenants,
         metrics: Metrics,
     ) -> std::io::Result<Runner> {
-        let (pool, admission) =
-            (ComputePool::start(limits.threads, COMPUTE_QUEUE_MAX)?, Admission::new(limits, &tenants));
+        let pool = ComputePool::start(limits.threads, COMPUTE_QUEUE_MAX)?;
+        let admission = Admission::new(limits, &tenants);
         Ok(Runner(Arc::new(Shared { source, pool, memory, tenants, admission, metrics })))
     }
 }
@@ -123,7 +123,8 @@ impl Shared {
         let (counter, message) = match evaluated {
             Ok((state, lost)) => {
                 self.metrics.completed.inc();
-                let (state_bytes, cost) = (state.len(), self.cost(&usage, state.len()));
+                let state_bytes = state.len();
+                let cost = self.cost(&usage, state.len());
                 let piece = move |at: usize| {
                     // The result counts until it is sent.
                     let _memory = &memory;

@@ -43,7 +43,8 @@ fn params(text: &str) -> QueryParams {
 
 /// The outcome, and for each slice where its tasks ran: the role of the node, or why the querier ran it.
 async fn run(evaluator: &Evaluator, params: QueryParams) -> (Result<Evaluated, EvaluateError>, Vec<Vec<String>>) {
-    let (expr, trace) = (parse_expr(&*params.text, &ParseOptions::ALL).unwrap(), Trace::default());
+    let expr = parse_expr(&*params.text, &ParseOptions::ALL).unwrap();
+    let trace = Trace::default();
     let evaluator = evaluator.tracing(trace.clone());
     let outcome = evaluator.evaluate(&TenantId::anonymous(), &expr, params, Duration::from_secs(600)).await;
     let place = |task: evaluator::TaskTrace| match task.place {
@@ -79,7 +80,9 @@ fn before_first_task(fake: &Fake, change: fn(&mut World)) {
 }
 
 fn delete(world: &mut World, selector: &str, range: TimeRange) {
-    let (id, tenant, selector) = (world.random.bits(), TenantId::anonymous(), selector.to_owned());
+    let id = world.random.bits();
+    let tenant = TenantId::anonymous();
+    let selector = selector.to_owned();
     world.decide(&Command::DeleteSeries(Deletion { id, tenant, selector, range, requested: None }));
 }
 
@@ -164,14 +167,17 @@ async fn the_querier_runs_a_task_whose_store_cannot_reach_a_head() {
 #[tokio::test]
 async fn limits_count_the_sum_of_all_tasks() {
     let fake = Fake::start(1);
-    let (evaluator, mut limited) = (evaluator(&fake), params(QUERY));
+    let evaluator = evaluator(&fake);
+    let mut limited = params(QUERY);
     limited.limits.series_max = SERIES as u64 - 1;
     assert!(run(&evaluator, limited).await.0.unwrap_err().to_string().contains("too many series"));
     // No slice has that many bytes, but all together have.
     close_hours(&mut fake.world(), 60);
     let mut limited = params(QUERY);
-    let (expr, trace) = (parse_expr(QUERY, &ParseOptions::ALL).unwrap(), Trace::default());
-    let (plain, tenant) = (evaluator.with_pushdown(Pushdown::Off).tracing(trace.clone()), TenantId::anonymous());
+    let expr = parse_expr(QUERY, &ParseOptions::ALL).unwrap();
+    let trace = Trace::default();
+    let plain = evaluator.with_pushdown(Pushdown::Off).tracing(trace.clone());
+    let tenant = TenantId::anonymous();
     plain.evaluate(&tenant, &expr, params(QUERY), Duration::from_secs(600)).await.unwrap();
     limited.limits.chunk_bytes_max = trace.slices()[0].tasks[0].cost.network_bytes * 3 / 4;
     assert!(run(&evaluator, limited).await.0.unwrap_err().to_string().contains("too many bytes"));
@@ -256,13 +262,16 @@ async fn rules_that_share_a_selector_have_tasks() {
 #[tokio::test]
 async fn an_answer_is_exact_or_warns_whatever_happens_between_two_calls() {
     const ROUNDS: u64 = 60;
-    let (first, fake, mut complete) = (harness::seed("tasks in a changing cluster"), Fake::start(0), 0);
+    let first = harness::seed("tasks in a changing cluster");
+    let fake = Fake::start(0);
+    let mut complete = 0;
     let evaluator = evaluator(&fake);
     for seed in first..first + ROUNDS {
         fake.reset(seed);
         let deleted = {
             let mut world = fake.world();
-            let (closed, deletes) = (world.random.index(64), world.random.one_in(3));
+            let closed = world.random.index(64);
+            let deletes = world.random.one_in(3);
             close_hours(&mut world, closed);
             if deletes {
                 delete(&mut world, r#"{n=~"1."}"#, hours(0, HOURS));

@@ -85,7 +85,8 @@ fn hexadecimal(v: f64, precision: Option<usize>, upper: bool) -> String {
     }
     if let Some(precision) = precision.filter(|precision| *precision < DIGITS) {
         let cut = 4 * u32::try_from(DIGITS - precision).expect("13 at most");
-        let (half, rest) = (1u64 << (cut - 1), mantissa & ((1 << cut) - 1));
+        let half = 1u64 << (cut - 1);
+        let rest = mantissa & ((1 << cut) - 1);
         mantissa >>= cut;
         mantissa += u64::from(rest > half || (rest == half && mantissa & 1 == 1));
         mantissa <<= cut;

@@ -320,7 +320,8 @@ fn scan_number(text: &str) -> (usize, bool) {
         found
     };
     accept(&mut at, b"+-");
-    let (mut digits, mut exponent): (&[u8], &[u8]) = (b"0123456789_", b"eE");
+    let mut digits: &[u8] = b"0123456789_";
+    let mut exponent: &[u8] = b"eE";
     if accept(&mut at, b"0") {
         if accept(&mut at, b"xX") {
             (digits, exponent) = (b"0123456789abcdefABCDEF_", b"pP");

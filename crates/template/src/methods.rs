@@ -36,7 +36,8 @@ pub(crate) fn string(value: &Value) -> Option<String> {
 pub(crate) fn go_string(value: &Value) -> Option<String> {
     match value {
         Value::Time(time) => {
-            let (date, [hour, minute, second]) = (time.date(), time.clock());
+            let date = time.date();
+            let [hour, minute, second] = time.clock();
             let month = usize::try_from(date.month - 1).ok().and_then(|month| MONTHS.get(month))?;
             Some(format!(
                 "time.Date({}, time.{month}, {}, {hour}, {minute}, {second}, {}, time.UTC)",
@@ -106,7 +107,8 @@ fn time_method(name: &str) -> Option<Method> {
         };
         (|$time:ident, $ns:ident: Duration| $result:expr) => {
             method(&[Type::Duration], |receiver, args| {
-                let (($time, _), $ns) = (times(receiver, args), int(args, 0));
+                let ($time, _) = times(receiver, args);
+                let $ns = int(args, 0);
                 Ok($result)
             })
         };
@@ -180,7 +182,8 @@ fn duration_method(name: &str) -> Option<Method> {
         };
         (|$ns:ident, $unit:ident| $result:expr) => {
             method(&[Type::Duration], |receiver, args| {
-                let ($ns, $unit) = (int(std::slice::from_ref(receiver), 0), int(args, 0));
+                let $ns = int(std::slice::from_ref(receiver), 0);
+                let $unit = int(args, 0);
                 Ok(Value::duration($result))
             })
         };
@@ -212,7 +215,8 @@ fn round(ns: i64, unit: i64) -> i64 {
         return ns;
     }
     let rest = ns % unit;
-    let (down, up) = (ns - rest, (ns - rest).saturating_add(if ns < 0 { -unit } else { unit }));
+    let down = ns - rest;
+    let up = (ns - rest).saturating_add(if ns < 0 { -unit } else { unit });
     if rest.unsigned_abs() < unit.unsigned_abs() - rest.unsigned_abs() { down } else { up }
 }
 

@@ -657,7 +657,8 @@ impl Reader<'_> {
 
 /// Reads digits from `start`. Returns the number and the end of the digits.
 fn number(text: &[u8], start: usize, end: usize) -> (Option<usize>, usize) {
-    let (mut number, mut at) = (None, start);
+    let mut number = None;
+    let mut at = start;
     while at < end && text[at].is_ascii_digit() {
         if number.is_some_and(|number| number > WIDTH_MAX) {
             return (None, end);

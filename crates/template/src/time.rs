@@ -108,7 +108,8 @@ impl Time {
     pub(crate) fn date(self) -> Date {
         // Years start in March here, so that the leap day is the last day.
         let days = self.days() + 719_468;
-        let (era, day) = (days.div_euclid(146_097), days.rem_euclid(146_097));
+        let era = days.div_euclid(146_097);
+        let day = days.rem_euclid(146_097);
         let year = (day - day / 1460 + day / 36_524 - day / 146_096) / 365;
         let day_of_year = day - (365 * year + year / 4 - year / 100);
         let month = (5 * day_of_year + 2) / 153;
@@ -306,7 +307,8 @@ pub(crate) fn duration_string(ns: i64) -> String {
         let digits = digits.trim_end_matches('0');
         if unit == 1 || digits.is_empty() { (n / unit).to_string() } else { format!("{}.{digits}", n / unit) }
     };
-    let (minutes, rest) = (ns / 60_000_000_000, ns % 60_000_000_000);
+    let minutes = ns / 60_000_000_000;
+    let rest = ns % 60_000_000_000;
     match ns {
         0 => "0s".to_owned(),
         1..1_000 => format!("{sign}{ns}ns"),

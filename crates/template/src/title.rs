@@ -8,7 +8,8 @@ use regexp::Regexp;
 /// boundaries in `golang.org/x/text/cases`.
 pub(crate) fn title(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
-    let (mut in_word, mut after_joiner) = (false, false);
+    let mut in_word = false;
+    let mut after_joiner = false;
     for c in text.chars() {
         let joins = is_joiner(c);
         // A single joiner does not end a word, but two do.

@@ -114,7 +114,8 @@ impl Access {
     /// Applies a new file, or the current one to a new map.
     pub(crate) fn publish(&self, new: Option<Arc<Loaded>>) -> InForce {
         let mut in_force = self.0.in_force.write();
-        let (before, mut is_new) = (in_force.mode, new.is_some());
+        let before = in_force.mode;
+        let mut is_new = new.is_some();
         if let Some(loaded) = new {
             in_force.loaded = loaded;
         }
@@ -126,7 +127,8 @@ impl Access {
             (in_force.mode, is_new) = (self.mode_of(&next.file), true);
             in_force.loaded = next;
         }
-        let (file, mode) = (&in_force.loaded.file, in_force.mode);
+        let file = &in_force.loaded.file;
+        let mode = in_force.mode;
         let pause = if let Mode::Paused(pause) = mode { Some(pause) } else { None };
         if is_new || pause != self.0.tenants.current().pause {
             self.0.tenants.set(match pause {

@@ -44,7 +44,8 @@ impl Guard {
         let in_force = self.access.in_force();
         // The listener adds the result of basic authentication. Without it, the request is not authenticated.
         let login = request.extensions().get().copied().unwrap_or(Login::Missing);
-        let (method, path) = (request.method(), request.uri().path());
+        let method = request.method();
+        let path = request.uri().path();
         let route = routes::route(method, path);
         let origin = request.headers().get(header::ORIGIN).cloned();
         if route == Some(Route::Tenants) && matches!(*method, Method::GET | Method::HEAD) {
@@ -147,7 +148,8 @@ fn admit(in_force: &InForce, route: Option<Route>, headers: &HeaderMap, login: L
 
 /// The tenants that the credentials of a request may use.
 fn list_tenants(in_force: &InForce, headers: &HeaderMap, login: Login) -> Result<Value, Denied> {
-    let (file, default) = (&*in_force.loaded.file, TenantId::anonymous());
+    let file = &*in_force.loaded.file;
+    let default = TenantId::anonymous();
     if in_force.mode == Mode::Paused(Pause::FileMissing) {
         return Err(Denied::FileMissing);
     }

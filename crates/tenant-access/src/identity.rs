@@ -37,7 +37,8 @@ pub(crate) struct Identity<'a> {
 
 impl<'a> Identity<'a> {
     pub(crate) fn of(in_force: &'a InForce, headers: &HeaderMap, login: Login) -> Result<Identity<'a>, Denied> {
-        let (file, mode) = (&*in_force.loaded.file, in_force.mode);
+        let file = &*in_force.loaded.file;
+        let mode = in_force.mode;
         let operator = Identity { file, mode, named: Vec::new(), token: None, is_operator: true, is_undecided: false };
         if !file.enabled {
             let has_token = login != Login::User && headers.contains_key(AUTHORIZATION);

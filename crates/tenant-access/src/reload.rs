@@ -62,8 +62,8 @@ impl Access {
                 let loaded = file::read(path).and_then(|text| Loaded::parse(path, &text, None));
                 let loaded = loaded.map_err(ReloadError::File)?;
                 let (reloading, enable, next, error) = Default::default();
-                let (source, checksum) =
-                    (Source { path: path.to_owned(), reloading, enable, next, error }, loaded.checksum);
+                let source = Source { path: path.to_owned(), reloading, enable, next, error };
+                let checksum = loaded.checksum;
                 let access = Access::new(source, loaded, AccessMetrics::register(metrics));
                 drop(tokio::spawn(access.clone().follow_file(path.to_owned(), checksum, hang_ups)));
                 access
@@ -121,7 +121,8 @@ impl Access {
     }
 
     async fn load(&self, source: &Source) -> Result<(), ReloadError> {
-        let (in_force, path) = (self.in_force(), source.path.clone());
+        let in_force = self.in_force();
+        let path = source.path.clone();
         let has_map = self.0.map.get().is_some_and(|map| map.borrow().cluster().is_some());
         // While the map is known to lack the feature, the operator may still take the request back.
         let may_be_on = in_force.mode == Mode::On || !has_map;
@@ -145,7 +146,8 @@ impl Access {
 
     /// Compares contents, not times, because Kubernetes replaces a link above the file.
     async fn follow_file(self, path: PathBuf, first: u64, mut hang_ups: Signal) {
-        let (mut tried, mut seen) = (Some(first), Some(first));
+        let mut tried = Some(first);
+        let mut seen = Some(first);
         loop {
             // Cancel-safe because a signal that was not received stays pending.
             if tokio::time::timeout(POLL_INTERVAL, hang_ups.recv()).await.is_err() {

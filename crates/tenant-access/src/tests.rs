@@ -39,7 +39,8 @@ struct Process {
 
 fn file(keys: &str) -> String {
     let hash = |token: &str| token_hash(token.as_bytes()).map(|byte| format!("{byte:02x}")).concat();
-    let (reader, writer) = (hash("reads-a"), hash("writes-a"));
+    let reader = hash("reads-a");
+    let writer = hash("writes-a");
     let tokens = format!("[{{sha256: {reader}, rights: [read]}}, {{sha256: {writer}, rights: [write, rules]}}]");
     format!("enabled: true\n{keys}\ntenants:\n  a: {{tokens: {tokens}}}\n  b:\n")
 }
@@ -59,7 +60,9 @@ fn map(features: &[Feature]) -> Arc<ClusterMap> {
 
 impl Process {
     fn new(text: Option<&str>, map: Arc<ClusterMap>) -> Process {
-        let (folder, metrics, map) = (tempfile::tempdir().unwrap(), Metrics::default(), watch::Sender::new(map));
+        let folder = tempfile::tempdir().unwrap();
+        let metrics = Metrics::default();
+        let map = watch::Sender::new(map);
         let file = folder.path().join("tenants.yml");
         std::fs::write(&file, text.unwrap_or_default()).unwrap();
         let access = Access::open(text.map(|_| &*file), &metrics).unwrap();
@@ -201,7 +204,8 @@ async fn a_header_alone_counts_only_if_it_is_trusted() {
     assert_eq!(untrusted.listed(NotNeeded, &[]).await["tenants"][0], json!({ "name": "a", "rights": [] }));
 
     let trusted = Process::on("trust_header: true\ndefault_tenant: main\nrequire_tenant: true");
-    let (most, too_many) = (["a"; 100].join("|"), ["a"; 101].join("|"));
+    let most = ["a"; 100].join("|");
+    let too_many = ["a"; 101].join("|");
     let cases: &[(&str, Headers<'_>, u16, &str)] = &[
         (QUERY, &[(ORG, "main|b")], 200, "tenant anonymous|b "),
         (QUERY, &[(ORG, &most), (ORG, &most)], 200, "tenant a "),
@@ -277,7 +281,8 @@ async fn a_node_without_the_file_never_takes_a_named_tenant_for_the_default() {
 #[tokio::test]
 async fn a_process_that_switches_tenants_on_itself_never_lacks_the_file() {
     let process = Process::new(Some("enabled: false"), map(&[]));
-    let (access, maps) = (process.access.clone(), process.map.clone());
+    let access = process.access.clone();
+    let maps = process.map.clone();
     let enable: crate::EnableFeatures = Box::new(move |features| {
         maps.send_replace(map(&features));
         assert_eq!(access.refusal(), None);
@@ -310,7 +315,8 @@ async fn a_refused_file_leaves_the_old_one_in_force() {
 #[tokio::test(start_paused = true)]
 async fn a_link_that_is_swapped_is_followed() {
     let process = Process::on("");
-    let (target, link) = (process.file.with_file_name("new.yml"), process.file.with_file_name("link"));
+    let target = process.file.with_file_name("new.yml");
+    let link = process.file.with_file_name("link");
     std::fs::write(&target, file("trust_header: true")).unwrap();
     std::os::unix::fs::symlink(&target, &link).unwrap();
     let mut changes = process.access.tenants().changes();

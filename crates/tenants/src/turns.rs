@@ -82,11 +82,13 @@ impl Turns {
     }
 
     fn enqueue(&self, tenant: &TenantId, permits: usize) -> (Turn, oneshot::Receiver<()>) {
-        let (permits, (wake, granted)) = (permits.clamp(1, self.0.permits), oneshot::channel());
+        let permits = permits.clamp(1, self.0.permits);
+        let (wake, granted) = oneshot::channel();
         let mut guard = self.0.state.lock();
         let state = &mut *guard;
         state.requests += 1;
-        let (request, account) = (state.requests, state.accounts.entry(tenant.clone()).or_default());
+        let request = state.requests;
+        let account = state.accounts.entry(tenant.clone()).or_default();
         if account.waiting.is_empty() {
             state.order.push_back(tenant.clone());
         }

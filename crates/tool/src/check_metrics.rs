@@ -89,7 +89,8 @@ fn problems(name: &str, family: &Family) -> Vec<String> {
     let is_other = !matches!(kind, Type::Counter | Type::Untyped);
     check(is_other && is_total, "non-counter metrics should not have \"_total\" suffix");
     if kind != Type::Untyped {
-        let (is_histogram, is_summary) = (kind == Type::Histogram, kind == Type::Summary);
+        let is_histogram = kind == Type::Histogram;
+        let is_summary = kind == Type::Summary;
         check(!is_histogram && name.ends_with("_bucket"), "non-histogram metrics should not have \"_bucket\" suffix");
         for suffix in ["_count", "_sum"] {
             let text = format!("non-histogram and non-summary metrics should not have \"{suffix}\" suffix");

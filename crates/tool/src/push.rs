@@ -129,8 +129,10 @@ impl Push {
 
     fn parse(&self, mut text: Vec<u8>) -> Result<(Vec<SentItem>, BTreeMap<String, Metadata>), PushError> {
         text.push(b'\n');
-        let (mut parser, mut scratch) = (Parser::new(Format::Text, &text), LabelsScratch::new());
-        let (mut items, mut metadata) = (Vec::new(), BTreeMap::<String, Metadata>::new());
+        let mut parser = Parser::new(Format::Text, &text);
+        let mut scratch = LabelsScratch::new();
+        let mut items = Vec::new();
+        let mut metadata = BTreeMap::<String, Metadata>::new();
         let name = |family: &[u8]| String::from_utf8_lossy(family).into_owned();
         while let Some(entry) = parser.next()? {
             match entry {

@@ -280,7 +280,9 @@ impl Run<'_> {
             }
             expected.entry(test.eval_time).or_default().push(test);
         }
-        let (begin, end, step) = (self.begin(), self.end(), self.tests.interval);
+        let begin = self.begin();
+        let end = self.end();
+        let step = self.tests.interval;
         let mut since = DurationMs::ZERO;
         while since <= end {
             let at = TimeNs::from(TimestampMs(begin.0 + since.0));

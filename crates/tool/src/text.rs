@@ -12,7 +12,8 @@ pub(crate) fn go_duration(ns: i64) -> String {
         let digits = digits.trim_end_matches('0');
         if digits.is_empty() { (n / unit).to_string() } else { format!("{}.{digits}", n / unit) }
     };
-    let (minutes, seconds) = (ns / 60_000_000_000, with_fraction(ns % 60_000_000_000, 1_000_000_000));
+    let minutes = ns / 60_000_000_000;
+    let seconds = with_fraction(ns % 60_000_000_000, 1_000_000_000);
     match ns {
         0 => "0s".to_owned(),
         1..1_000 => format!("{sign}{ns}ns"),

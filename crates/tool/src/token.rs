@@ -22,7 +22,8 @@ pub fn run(
     writeln!(console.err, "The token, which is stored nowhere:")?;
     writeln!(console.out, "{token}")?;
     writeln!(console.err, "Its entry under `tokens:` of the tenant:")?;
-    let (name, sha256) = (serde_json::Value::from(name), hex(hash(token.as_bytes())));
+    let name = serde_json::Value::from(name);
+    let sha256 = hex(hash(token.as_bytes()));
     writeln!(console.out, "- {{name: {name}, sha256: {sha256}, rights: [{}]}}", rights.join(", "))?;
     Ok(Outcome::Good)
 }

@@ -108,7 +108,8 @@ fn open(folder: &Path) -> Result<Block, ReadError> {
 /// ignored. A damaged block is an error, unless another block was compacted from it.
 fn open_all(path: &Path) -> Result<Vec<(PathBuf, Block)>, Stop> {
     let folder = folder_of(path);
-    let (mut blocks, mut damaged) = (Vec::new(), BTreeMap::new());
+    let mut blocks = Vec::new();
+    let mut damaged = BTreeMap::new();
     for name in names(path)? {
         let folder = folder.join(name.to_string());
         if Block::read_meta(&LocalBlock::new(&folder)).is_err() {
@@ -173,7 +174,8 @@ fn bytes_of(folder: &Path) -> u64 {
 /// Formats a size like `1GiB3MiB512B`.
 fn bytes_text(bytes: u64) -> String {
     const UNITS: [&str; 7] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
-    let (mut left, mut parts) = (bytes, Vec::new());
+    let mut left = bytes;
+    let mut parts = Vec::new();
     for (at, unit) in UNITS.iter().enumerate() {
         if left % 1024 != 0 || (at == 0 && left == 0) {
             parts.push(format!("{}{unit}", left % 1024));

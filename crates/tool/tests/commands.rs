@@ -47,7 +47,8 @@ impl Folder {
 
     /// Runs a command. Returns the outcome, standard output and standard error.
     fn run(&self, command: impl FnOnce(&mut Console<'_>) -> Outcome) -> (Outcome, String, String) {
-        let (mut out, mut err) = (Vec::new(), Vec::new());
+        let mut out = Vec::new();
+        let mut err = Vec::new();
         let outcome = command(&mut Console { out: &mut out, err: &mut err });
         let text = |bytes| String::from_utf8(bytes).unwrap().replace(self.0.path().to_str().unwrap(), "DIR");
         (outcome, text(out), text(err))
@@ -320,7 +321,8 @@ fn an_input_series_may_repeat_a_value_for_ever() {
     let test = "{interval: 1m, input_series: [{series: up, values: '0x1000000'}], promql_expr_test: \
                 [{expr: 'count_over_time(up[1h])', eval_time: 10m, exp_samples: [{labels: '{}', value: 11}]}]}";
     let folder = Folder::with(&[("t.yml", &format!("tests: [{test}]"))]);
-    let (unknown_keys, promql) = (UnknownKeys::Refuse, ParseOptions::STABLE);
+    let unknown_keys = UnknownKeys::Refuse;
+    let promql = ParseOptions::STABLE;
     let options = TestOptions { run: Vec::new(), diff: false, debug: false, unknown_keys, promql, now: TimestampMs(0) };
     let (outcome, _, err) =
         folder.run(|console| test_rules::run(&[folder.path("t.yml")], &options, console).unwrap().outcome);

@@ -20,7 +20,8 @@ use ulid::Ulid;
 
 /// Returns the outcome, standard output and standard error.
 fn run(command: impl FnOnce(&mut Console<'_>) -> io::Result<Outcome>) -> (Outcome, String, String) {
-    let (mut out, mut err) = (Vec::new(), Vec::new());
+    let mut out = Vec::new();
+    let mut err = Vec::new();
     let outcome = command(&mut Console { out: &mut out, err: &mut err }).unwrap();
     (outcome, String::from_utf8(out).unwrap(), String::from_utf8(err).unwrap())
 }
@@ -104,7 +105,8 @@ fn populated_buckets_are_counted() {
 #[test]
 fn the_past_of_recording_rules_becomes_blocks_although_one_rule_fails() {
     let folder = tempfile::tempdir().unwrap();
-    let (file, output) = (folder.path().join("r.yml"), folder.path().join("data"));
+    let file = folder.path().join("r.yml");
+    let output = folder.path().join("data");
     let rules = "[{record: r, expr: good, labels: {a: b}}, {record: s, expr: bad}, {alert: A, expr: good}]";
     std::fs::write(&file, format!("groups: [{{name: g, interval: 1h, rules: {rules}}}]")).unwrap();
     let starts = RefCell::new(Vec::new());

@@ -41,7 +41,8 @@ fn recover(segments: &[Vec<u8>]) {
     if segments.iter().any(|segment| is_of_another_version(segment)) {
         return;
     }
-    let (disk, folder) = (SimDisk::new(), Path::new("/log"));
+    let disk = SimDisk::new();
+    let folder = Path::new("/log");
     for (i, segment) in segments.iter().enumerate() {
         let file = disk.create(&path(folder, i, segment)).expect("a new disk has room");
         file.write_at(segment, 0).expect("a new disk has room");
@@ -68,7 +69,8 @@ fn path(folder: &Path, i: usize, segment: &[u8]) -> PathBuf {
 }
 
 fn open(disk: &SimDisk, folder: &Path, when: &str) -> (Log, Vec<(u64, Vec<u8>)>) {
-    let (mut records, mut next) = (Vec::new(), 0);
+    let mut records = Vec::new();
+    let mut next = 0;
     let log = Log::open(Arc::new(disk.clone()), folder, Limits::default(), 1, |event| match event {
         Event::Record { position, payload } => {
             assert!(position >= next, "{when}: positions must increase");

@@ -83,7 +83,8 @@ impl Lookup {
         let segments = self.segments()?;
         let start = segments.partition_point(|begin| *begin <= first).saturating_sub(1);
         let oldest = segments.first().copied().unwrap_or(1);
-        let (mut found, mut bytes) = (Vec::new(), 0);
+        let mut found = Vec::new();
+        let mut bytes = 0;
         for begin in segments[start..].iter().take_while(|begin| **begin <= last) {
             let Some(mut segment) = self.open(*begin)? else { continue };
             let marks = self.marks.entry(*begin).or_default();
@@ -260,7 +261,8 @@ mod tests {
             log.append(b"", text(position).as_bytes());
             log.write().unwrap();
         }
-        let (mut next, mut found) = (1, Vec::new());
+        let mut next = 1;
+        let mut found = Vec::new();
         while next <= 450 {
             let read = lookup.read_from(next, 450, 20_000).unwrap();
             assert!(read.next > next, "every read makes progress");

@@ -47,7 +47,8 @@ fn only_synced_records_survive_power_loss() {
 
 #[test]
 fn a_record_does_not_keep_its_segment_in_memory() {
-    let (disk, mut own) = (SimDisk::new(), Vec::new());
+    let disk = SimDisk::new();
+    let mut own = Vec::new();
     append(&mut open(&disk, 1).0, &["a", "b"]);
     let check = |event| own.push(matches!(event, Event::Record { payload, .. } if payload.is_unique()));
     Log::open(Arc::new(disk), Path::new(FOLDER), Limits { segment_bytes: 256 }, 1, check).unwrap();
@@ -56,7 +57,8 @@ fn a_record_does_not_keep_its_segment_in_memory() {
 
 #[test]
 fn a_new_folder_of_the_log_survives_power_loss() {
-    let (disk, folder) = (SimDisk::new(), Path::new("/data/log"));
+    let disk = SimDisk::new();
+    let folder = Path::new("/data/log");
     let open = |disk: SimDisk| Log::open(Arc::new(disk), folder, Limits { segment_bytes: 256 }, 1, drop).unwrap();
     let mut log = open(disk.clone());
     append(&mut log, &["a"]);
@@ -240,7 +242,8 @@ proptest! {
     ) {
         let disk = SimDisk::new();
         let (mut log, _) = open(&disk, 1);
-        let (mut appended, mut durable) = (0usize, 0usize);
+        let mut appended = 0usize;
+        let mut durable = 0usize;
         for (what, len) in &steps {
             match what {
                 0 | 1 => {
@@ -259,7 +262,8 @@ proptest! {
             // Some of the unsynced bytes may have reached the disk.
             let torn = disk.open(last).unwrap();
             let f = after.open(last).unwrap();
-            let (kept, all) = (f.len().unwrap(), torn.len().unwrap());
+            let kept = f.len().unwrap();
+            let all = torn.len().unwrap();
             let extra = usize::try_from(u64::from(cut) % (all - kept + 1)).unwrap();
             f.write_at(&torn.bytes(kept, extra).unwrap(), kept).unwrap();
         }

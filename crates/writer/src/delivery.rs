@@ -120,7 +120,8 @@ impl<'a> Delivery<'a> {
         encoded: Vec<EncodedBatch>,
         coalesce: Coalesce,
     ) -> Result<Delivery<'a>, AppendError> {
-        let (mut parts, mut batches) = (Vec::with_capacity(encoded.len()), Vec::with_capacity(encoded.len()));
+        let mut parts = Vec::with_capacity(encoded.len());
+        let mut batches = Vec::with_capacity(encoded.len());
         for EncodedBatch { header, bytes, sample_count, histogram_count, defined } in encoded {
             let group = GroupId(header.group);
             parts.push(Part { key: (group, header.seq), sample_count, histogram_count, defined });

@@ -377,7 +377,8 @@ impl<'a> SampleSink<'a> {
     #[cold]
     fn reject_time(&mut self, timestamp: i64) {
         let Admission { oldest, newest } = self.admission;
-        let (at, date) = (TimestampMs(timestamp), model::date::format);
+        let at = TimestampMs(timestamp);
+        let date = model::date::format;
         if timestamp < oldest.0 {
             self.reject(RejectReason::TooOld, 1, || format!("sample at {} is older than {}", date(at), date(oldest)));
         } else {
@@ -417,7 +418,8 @@ impl<'a> SampleSink<'a> {
         let header = (self.next_header)(self.routing.groups()[slot]);
         let mut bytes = Vec::with_capacity(open.builder.byte_len_max());
         open.builder.finish(header, self.tenant, &mut bytes);
-        let (sample_count, defined) = (std::mem::take(&mut open.sample_count), std::mem::take(&mut open.defined));
+        let sample_count = std::mem::take(&mut open.sample_count);
+        let defined = std::mem::take(&mut open.defined);
         let histogram_count = std::mem::take(&mut open.histogram_count);
         self.finished.push(EncodedBatch { header, bytes, sample_count, histogram_count, defined });
     }

@@ -110,14 +110,16 @@ impl KnownSeries {
     }
 
     pub(crate) fn insert(&self, id: SeriesId) {
-        let (key, mut part) = (key(id), self.part(id).lock());
+        let key = key(id);
+        let mut part = self.part(id).lock();
         if !mark_used(&mut part, key) && part.len() < self.per_part_max {
             part.insert_unique(key, key, |k| *k | USED);
         }
     }
 
     pub(crate) fn remove(&self, id: SeriesId) {
-        let (key, mut part) = (key(id), self.part(id).lock());
+        let key = key(id);
+        let mut part = self.part(id).lock();
         self.epoch.fetch_add(1, Ordering::AcqRel);
         if let Ok(entry) = part.find_entry(key, |k| *k | USED == key) {
             entry.remove();

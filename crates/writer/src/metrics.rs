@@ -67,14 +67,16 @@ impl Collector for WriterMetrics {
         for (refusal, count) in stats.refusals {
             refusals.get_or_create(&Reason { reason: refusal.as_str() }).inc_by(count);
         }
-        let (name, help) = ("narthex_writer_refusals", "Answers of replicas that did not take a batch, by reason");
+        let name = "narthex_writer_refusals";
+        let help = "Answers of replicas that did not take a batch, by reason";
         refusals.encode(encoder.encode_descriptor(name, help, None, refusals.metric_type())?)?;
         let outstanding = Family::<Replica, Gauge>::default();
         for (replica, bytes) in stats.outstanding_bytes {
             let replica = replica.node.as_str().to_owned();
             outstanding.get_or_create(&Replica { replica }).inc_by(signed(bytes));
         }
-        let (name, help) = ("narthex_writer_outstanding_bytes", "Bytes on their way to a replica, by node");
+        let name = "narthex_writer_outstanding_bytes";
+        let help = "Bytes on their way to a replica, by node";
         outstanding.encode(encoder.encode_descriptor(name, help, None, outstanding.metric_type())?)
     }
 }

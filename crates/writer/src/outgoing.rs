@@ -123,7 +123,9 @@ pub(crate) struct CallResult {
 
 impl PushCall {
     pub(crate) async fn run(self, members: Arc<dyn Members>) -> CallResult {
-        let (key, from, number) = (self.key, self.to.clone(), self.number);
+        let key = self.key;
+        let from = self.to.clone();
+        let number = self.number;
         let reply = match members.member(&self.to) {
             Some(member) => self.push(&*member).await,
             None => Err(Unanswered("its address is unknown".to_owned())),
@@ -194,7 +196,9 @@ pub(crate) struct Outgoing {
 impl Outgoing {
     pub(crate) fn new(id: u64, members: Arc<dyn Members>, limits: Limits, runtime: Handle) -> Outgoing {
         let core = Core::new(id, limits.in_flight, Rules::ALL);
-        let (requests, coalescing, calls) = (HashMap::new(), Coalescing::new(limits.coalesce), HashMap::new());
+        let requests = HashMap::new();
+        let coalescing = Coalescing::new(limits.coalesce);
+        let calls = HashMap::new();
         let inner =
             Inner { core, next_request: 1, requests, coalescing, next_call: 1, calls, limit_replies: HashMap::new() };
         Outgoing {
@@ -277,7 +281,8 @@ impl Outgoing {
         }
         let reserved = pending.iter().map(|(_, batch)| batch.joined_bytes_max()).sum();
         let mut effects = inner.core.reserve(reserved)?;
-        let (request, events) = (inner.request_id(), Arc::<EventQueue>::default());
+        let request = inner.request_id();
+        let events = Arc::<EventQueue>::default();
         let is_all_pending = immediate.is_empty() && !pending.is_empty();
         if !is_all_pending {
             match inner.core.submit(request, immediate, now) {
@@ -410,7 +415,8 @@ impl Outgoing {
         effects: Vec<Effect<Batch>>,
         mut caller_calls: Option<&mut CallerCalls>,
     ) -> u64 {
-        let (mut begun, mut limited) = (0, None);
+        let mut begun = 0;
+        let mut limited = None;
         let mut left = VecDeque::from(effects);
         while let Some(effect) = left.pop_front() {
             if let Effect::Split { group, sealed_before, .. } = &effect {
@@ -452,8 +458,10 @@ impl Outgoing {
         batch: Batch,
         mut caller_calls: Option<&mut CallerCalls>,
     ) -> bool {
-        let (key, newest) = ((entry.id(), batch.key().seq), entry.newest());
-        let (generation, is_alone) = (newest.number, newest.members.len() == 1);
+        let key = (entry.id(), batch.key().seq);
+        let newest = entry.newest();
+        let generation = newest.number;
+        let is_alone = newest.members.len() == 1;
         let calls = inner.calls.entry(key).or_default();
         if let Some(at) = calls.iter().position(|call| call.to == to) {
             let is_open = calls[at].begun + CALL_TIME_MAX > self.now();

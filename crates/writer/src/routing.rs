@@ -50,7 +50,9 @@ impl Routing {
             });
             u16::try_from(slot).expect("groups are at most 256")
         };
-        let (mut newest, mut several, mut settled_since) = (Vec::new(), Vec::new(), i64::MIN);
+        let mut newest = Vec::new();
+        let mut several = Vec::new();
+        let mut settled_since = i64::MIN;
         for partition in (0..partition_count).map(PartitionId) {
             let owners = map.ownership(partition);
             let Some(last) = owners.last() else { return Err(NoRouting::Unplaced { partition, partition_count }) };

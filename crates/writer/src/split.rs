@@ -154,7 +154,8 @@ mod tests {
     }
 
     fn batch(with_metadata: bool) -> Batch {
-        let (tenant, place) = (TenantId::anonymous(), PartitionId(0));
+        let tenant = TenantId::anonymous();
+        let place = PartitionId(0);
         let mut builder = BatchBuilder::new();
         for n in 0..5 {
             let (id, labels) = packed(n);

@@ -66,9 +66,12 @@ impl ControlPlaneModel {
     fn join(&mut self, number: u32, zone: u32) -> ReplicaId {
         let name = |text: String| NodeId::new(&text).expect("a name");
         let node = name(format!("n{number}"));
-        let (zone, address) = (Zone::new(&format!("z{zone}")), Address::new("host:1"));
-        let (zone, address) = (zone.expect("a zone"), address.expect("an address"));
-        let (roles, incarnation) = (Roles::one(Role::Ingester), Incarnation(1));
+        let zone = Zone::new(&format!("z{zone}"));
+        let address = Address::new("host:1");
+        let zone = zone.expect("a zone");
+        let address = address.expect("an address");
+        let roles = Roles::one(Role::Ingester);
+        let incarnation = Incarnation(1);
         self.decide(&Command::Join { node: node.clone(), roles, zone, address, incarnation });
         ReplicaId { node, incarnation }
     }

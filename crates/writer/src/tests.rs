@@ -187,9 +187,11 @@ async fn a_series_wrongly_assumed_known_is_defined_on_request() {
 
 #[tokio::test]
 async fn samples_outside_the_window_are_rejected() {
-    let ((replica, writer), health) = (writer(), health::Registry::default());
+    let (replica, writer) = writer();
+    let health = health::Registry::default();
     let writer = writer.with_health(&health);
-    let (hour, minute) = (3_600_000, 60_000);
+    let hour = 3_600_000;
+    let minute = 60_000;
     let samples = vec![
         (NOW.0 - 3 * hour, 1.0),
         (NOW.0 - 3 * hour - 1, 2.0),
@@ -247,7 +249,8 @@ async fn exemplars_of_rejected_series_do_not_affect_other_series() {
     let (replica, writer) = writer();
     let too_long = Labels::from_pairs([("__name__", "m"), ("long", &"x".repeat(270_000))]).unwrap();
     let id = |labels: &Labels| SeriesId::compute(&TenantId::anonymous(), labels, &mut Vec::new());
-    let (good, forgotten) = (labels(1), labels(2));
+    let good = labels(1);
+    let forgotten = labels(2);
     let source = WithExemplars(vec![(id(&too_long), Some(too_long)), (id(&forgotten), None), (id(&good), Some(good))]);
     for _ in 0..2 {
         let outcome = writer.write(&TenantId::anonymous(), &source, NOW).await.unwrap();

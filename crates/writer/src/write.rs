@@ -212,7 +212,8 @@ impl Writer {
         source: &(impl SampleSource + Sync + ?Sized),
         admission: Admission,
     ) -> Result<AppendOutcome, AppendError> {
-        let (mut coalesce, mut when_full) = (Coalesce::Yes, WhenFull::AssumeKnown);
+        let mut coalesce = Coalesce::Yes;
+        let mut when_full = WhenFull::AssumeKnown;
         let mut failure = "a replica keeps asking for definitions of series that the request no longer has";
         for _ in 0..ATTEMPTS_MAX {
             let routing = self.outgoing.routing().map_err(|e| AppendError::Unavailable(e.to_string()))?;
@@ -263,7 +264,8 @@ impl Writer {
     }
 
     fn next_step(&self, left: &mut VecDeque<EncodedBatch>) -> Vec<EncodedBatch> {
-        let (mut step, mut bytes) = (Vec::with_capacity(left.len()), 0);
+        let mut step = Vec::with_capacity(left.len());
+        let mut bytes = 0;
         while let Some(batch) = left.pop_front() {
             bytes += batch.bytes.len();
             step.push(batch);
@@ -354,7 +356,8 @@ fn add_limited(outcome: &mut AppendOutcome, (limited, sample_count): (LimitedSer
 async fn run_timer(outgoing: Weak<Outgoing>, mut map: watch::Receiver<Arc<ClusterMap>>) {
     let mut ticks = tokio::time::interval(TICK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let (mut is_followed, mut forgotten_at) = (true, tokio::time::Instant::now());
+    let mut is_followed = true;
+    let mut forgotten_at = tokio::time::Instant::now();
     loop {
         let newer = tokio::select! {
             // Cancel-safe because both futures keep their state when dropped.

@@ -30,7 +30,8 @@ impl Compactor {
         }
         let young = deletions.iter().filter(|deleted| view.now < deleted.range.maxt + IN_FORCE_AFTER);
         let mut in_force: BTreeSet<u64> = young.map(|deleted| deleted.id).collect();
-        let (mut waiting, mut has_rewritten) = (HashMap::<&str, Vec<Deleted>>::new(), false);
+        let mut waiting = HashMap::<&str, Vec<Deleted>>::new();
+        let mut has_rewritten = false;
         deletions.iter().for_each(|deleted| waiting.entry(deleted.tenant.as_str()).or_default().push(deleted.clone()));
         for meta in view.metas.values().filter(|meta| !bucket::is_downsampled(meta)) {
             let Some(of_tenant) = waiting.get(tenant_of(meta)) else { continue };
@@ -79,7 +80,9 @@ impl Compactor {
         if open.is_empty() || view.deleted.contains(&meta.ulid) {
             return open;
         }
-        let (source, opened, asked) = (self.bucket().source(meta.ulid), meta.clone(), open.clone());
+        let source = self.bucket().source(meta.ulid);
+        let opened = meta.clone();
+        let asked = open.clone();
         let find = move || {
             let block = Block::open_known(source, opened)?;
             let has_series = |deleted: &Deleted| block.postings(&deleted.matchers).map(|series| !series.is_empty());

@@ -121,7 +121,8 @@ impl Compactor {
     }
 
     async fn run_rounds(&mut self) {
-        let (mut was_failing, mut reloaded) = (false, self.config.tenants.changes());
+        let mut was_failing = false;
+        let mut reloaded = self.config.tenants.changes();
         self.finish_noted_deletions().await;
         loop {
             let round = self.run_round().await;
@@ -190,8 +191,10 @@ impl Compactor {
         self.kept.retain(|ulid| listed.contains_key(ulid));
         self.unaffected.retain(|(ulid, _)| listed.contains_key(ulid));
         self.show_skipped();
-        let (now, policy) = ((self.config.clock)(), (self.config.policy)());
-        let (superseded, deleted) = (self.config.blocks.superseded(), BTreeSet::new());
+        let now = (self.config.clock)();
+        let policy = (self.config.policy)();
+        let superseded = self.config.blocks.superseded();
+        let deleted = BTreeSet::new();
         Ok(View { now, policy, tenants: self.config.tenants.current(), listed, metas, superseded, deleted })
     }
 

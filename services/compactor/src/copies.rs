@@ -24,7 +24,8 @@ pub fn remove_deleted(folder: &Path, cluster: &str, deletions: &[Deleted]) -> Re
         let Some(ulid) = entry.file_name().to_str().and_then(|name| name.parse().ok()) else { continue };
         let unreadable = |source| MergeError::Read { block: ulid, source };
         let block = Block::open(Arc::new(LocalBlock::new(entry.path()))).map_err(unreadable)?;
-        let (meta, applied) = (Arc::new(block.meta().clone()), bucket::applied_deletions(block.meta()));
+        let meta = Arc::new(block.meta().clone());
+        let applied = bucket::applied_deletions(block.meta());
         let mut is_affected = false;
         for deleted in deletions.iter().filter(|deleted| !applied.contains(&deleted.id) && applies(deleted, &meta)) {
             is_affected = is_affected || !block.postings(&deleted.matchers).map_err(unreadable)?.is_empty();

@@ -55,7 +55,8 @@ impl Compactor {
 
     /// Removes the parts of merged blocks that were never completely uploaded.
     pub(crate) async fn remove_unfinished_uploads(&mut self) -> Result<(), Error> {
-        let (cluster, now) = (&self.config.cluster, (self.config.clock)());
+        let cluster = &self.config.cluster;
+        let now = (self.config.clock)();
         for (ulid, upload) in self.bucket().begun_uploads(cluster).await? {
             // Nothing is being uploaded here at this moment.
             let is_over = upload.holder == self.config.holder || TimestampMs(upload.begun) + UPLOAD_TIMEOUT <= now;
@@ -92,7 +93,8 @@ impl Compactor {
         let files = meta.thanos.iter().flat_map(|thanos| &thanos.files);
         let expected_bytes: u64 = files.map(|file| file.size_bytes).sum();
         let listed_bytes = view.listed.get(&ulid).map_or(0, |listed| listed.bytes);
-        let (source, opened) = (self.bucket().source(ulid), meta.clone());
+        let source = self.bucket().source(ulid);
+        let opened = meta.clone();
         let count = move || Block::open_known(source, opened)?.postings(&[]).map(|series| series.len() as u64);
         let reason = match tokio::task::spawn_blocking(count).await {
             Ok(Ok(series)) if series == meta.stats.num_series && listed_bytes >= expected_bytes => {
@@ -131,7 +133,8 @@ impl Compactor {
             return false;
         }
         info!(block_ulid = %ulid, reason, "block marked for deletion");
-        let (id, deletion_time) = (ulid.to_string(), now.0.div_euclid(1000));
+        let id = ulid.to_string();
+        let deletion_time = now.0.div_euclid(1000);
         self.marks.insert(ulid, DeletionMark { id, version: 1, details, deletion_time });
         true
     }
@@ -185,7 +188,8 @@ impl Compactor {
         let mut expired: BTreeMap<Ulid, Expiry> =
             blocks.iter().filter(|meta| is_old(meta)).map(|meta| (meta.ulid, Expiry::Age)).collect();
         if let Some(limit) = view.policy.retention_bytes {
-            let (mut bytes, settled) = (view.policy.other_bytes, view.now - view.policy.kept_at_least);
+            let mut bytes = view.policy.other_bytes;
+            let settled = view.now - view.policy.kept_at_least;
             let is_counted = |meta: &&&Arc<BlockMeta>| !view.superseded.contains_key(&meta.ulid) && !is_old(meta);
             for meta in blocks.iter().filter(is_counted) {
                 bytes = bytes.saturating_add(view.listed.get(&meta.ulid).map_or(0, |listed| listed.bytes));

@@ -53,7 +53,8 @@ impl Compactor {
             small_window_bytes: view.policy.small_window_bytes,
         };
         let jobs = plan(&candidates, &limits);
-        let (planned, mut served) = (jobs.len(), BTreeSet::new());
+        let planned = jobs.len();
+        let mut served = BTreeSet::new();
         self.show_pending(planned);
         for job in jobs {
             let tenant = tenant_of(&job.blocks[0]).to_owned();
@@ -140,7 +141,8 @@ impl Compactor {
         };
         self.put(&meta).await?;
         self.config.metrics.merges.inc();
-        let (series, samples) = (meta.stats.num_series, meta.stats.num_samples);
+        let series = meta.stats.num_series;
+        let samples = meta.stats.num_samples;
         info!(block_ulid = %meta.ulid, blocks = blocks.len(), mint = meta.min_time, maxt = meta.max_time, series, samples, "blocks merged");
         Ok(())
     }
@@ -164,9 +166,11 @@ impl Compactor {
 
     /// Merges blocks into one in the scratch folder. Returns `None` if it has no samples.
     async fn write_merged(&self, metas: Vec<Arc<BlockMeta>>) -> Result<Option<BlockMeta>, Error> {
-        let (bucket, folder) = (self.bucket().clone(), self.config.scratch.clone());
+        let bucket = self.bucket().clone();
+        let folder = self.config.scratch.clone();
         let applied = Applied::new(&self.config.cluster, &self.config.deletions.current(), &metas);
-        let (series, shown) = (self.config.metrics.merged_series.clone(), self.config.progress.clone());
+        let series = self.config.metrics.merged_series.clone();
+        let shown = self.config.progress.clone();
         let is_stopped = Arc::new(AtomicBool::new(false));
         let _stop_on_drop = StopOnDrop(is_stopped.clone());
         let merge = move || {
@@ -180,7 +184,8 @@ impl Compactor {
                 shown.add_series(written);
                 if is_stopped.load(Ordering::Relaxed) { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
             };
-            let (ulid, extensions) = (Ulid::new(), applied.extensions.clone());
+            let ulid = Ulid::new();
+            let extensions = applied.extensions.clone();
             let deleted = |block: usize, labels: &Labels| applied.ranges(block, labels);
             Merge { blocks: &blocks, ulid, folder: &folder, extensions, deleted: &deleted, progress: &progress }.run()
         };
@@ -189,7 +194,8 @@ impl Compactor {
 
     /// Puts a merged block into the bucket.
     async fn put(&self, meta: &BlockMeta) -> Result<(), Error> {
-        let (ulid, folder) = (meta.ulid, self.config.scratch.join(meta.ulid.to_string()));
+        let ulid = meta.ulid;
+        let folder = self.config.scratch.join(meta.ulid.to_string());
         if self.bucket().move_in(&folder, ulid).await? {
             return Ok(());
         }

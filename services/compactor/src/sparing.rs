@@ -26,10 +26,11 @@ pub(crate) struct Applied {
 
 impl Applied {
     pub(crate) fn new(cluster: &str, deletions: &[Deleted], metas: &[Arc<BlockMeta>]) -> Applied {
-        let (mut series, mut spared_by) = (Vec::new(), Vec::new());
+        let mut series = Vec::new();
+        let mut spared_by = Vec::new();
         for meta in metas {
-            let (imported, concerned) =
-                (imported_block(meta), deletions.iter().filter(|deleted| concerns(deleted, meta)));
+            let imported = imported_block(meta);
+            let concerned = deletions.iter().filter(|deleted| concerns(deleted, meta));
             let (sparing, applied): (Vec<&Deleted>, Vec<_>) =
                 concerned.partition(|deleted| imported.as_ref().is_some_and(|block| deleted.spares(block)));
             spared_by.extend(sparing.iter().map(|deleted| deleted.id));

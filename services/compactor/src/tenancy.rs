@@ -122,8 +122,10 @@ impl Compactor {
             let in_force = || length_text(view.policy.retention_of(of.in_force_ms));
             match (shortenings.get(tenant.as_str()), before.get(tenant)) {
                 (Some(Shortening { pending, new, .. }), before) if before != Some(pending) => {
-                    let (retention, from) = (length_text(*new), time_text(*pending));
-                    let (tenant, in_force) = (shown_name(view, tenant), in_force());
+                    let retention = length_text(*new);
+                    let from = time_text(*pending);
+                    let tenant = shown_name(view, tenant);
+                    let in_force = in_force();
                     warn!(tenant, retention, in_force, from, "a shorter retention takes effect after a day");
                 }
                 (None, Some(_)) if of.pending.is_none() => {
@@ -170,7 +172,10 @@ fn problems(
 ) -> Vec<Problem> {
     let mut problems = Vec::new();
     for (tenant, &Shortening { pending, old, new, blocks }) in shortenings {
-        let (name, old, new, from) = (shown_name(view, tenant), length_text(old), length_text(new), time_text(pending));
+        let name = shown_name(view, tenant);
+        let old = length_text(old);
+        let new = length_text(new);
+        let from = time_text(pending);
         let description = format!(
             "The retention of tenant {name} changes from {old} to {new} at {from}. Blocks that this deletes: {blocks}."
         );

@@ -77,7 +77,8 @@ fn cut(hour: i64, group: u32) -> Cut {
 impl Place {
     fn new() -> Place {
         let now = Arc::new(AtomicI64::new(100 * HOUR));
-        let (folder, written) = (tempfile::tempdir().unwrap(), Samples::new());
+        let folder = tempfile::tempdir().unwrap();
+        let written = Samples::new();
         Place {
             objects: Arc::default(),
             folder,
@@ -116,19 +117,23 @@ impl Place {
     }
 
     async fn put_with(&mut self, bucket: &Bucket, hour: i64, group: u32, extensions: serde_json::Value) -> Ulid {
-        let (start, ulid) = (hour * HOUR, Ulid::new());
+        let start = hour * HOUR;
+        let ulid = Ulid::new();
         let own = format!("of group {group}");
         let series = ["both", &own].map(|n| (n, Labels::from_pairs([("__name__", "m"), ("n", n)]).unwrap()));
         let mut symbols = SymbolsBuilder::default();
         series.iter().for_each(|(_, labels)| symbols.add_labels(labels).unwrap());
         let range = TimeRange::new(TimestampMs(start), TimestampMs(start + 2 * HOUR));
-        let (disk, folder, limits) = (Arc::new(LocalDirectory), self.folder.path(), WriterLimits::default());
+        let disk = Arc::new(LocalDirectory);
+        let folder = self.folder.path();
+        let limits = WriterLimits::default();
         let mut writer = block::Writer::create(disk, folder, ulid, range, symbols.finish(), limits).unwrap();
         for (n, labels) in &series {
             let samples: Vec<(i64, f64)> = (0..30).map(|i| (start + i * 60_000, (hour + i) as f64)).collect();
             let mut encoder = XorEncoder::new();
             samples.iter().for_each(|(t, v)| encoder.append(*t, *v));
-            let (mint, maxt) = (TimestampMs(samples[0].0), TimestampMs(samples[29].0));
+            let mint = TimestampMs(samples[0].0);
+            let maxt = TimestampMs(samples[29].0);
             let data = encoder.into_bytes().into();
             writer.add_series(labels, &[Chunk { encoding: ChunkEncoding::Xor, mint, maxt, data }]).unwrap();
             self.written.entry((*n).to_owned()).or_default().extend(samples);
@@ -141,7 +146,9 @@ impl Place {
     }
 
     fn compactor(&self, bucket: Bucket, name: &str, policy: Policy) -> (Compactor, Metrics) {
-        let (now, metrics, forgotten) = (self.now.clone(), Metrics::default(), self.forgotten.clone());
+        let now = self.now.clone();
+        let metrics = Metrics::default();
+        let forgotten = self.forgotten.clone();
         let config = Config {
             blocks: Arc::new(Blocks::new(bucket)),
             scratch: self.folder.path().join(format!("scratch of {name}")),
@@ -212,7 +219,8 @@ async fn read(blocks: &dyn Queryable) -> (Samples, usize) {
     };
     let selection = blocks.select(request);
     let batches: Vec<SeriesBatch> = selection.try_collect().await.unwrap();
-    let (mut found, mut count) = (Samples::new(), 0);
+    let mut found = Samples::new();
+    let mut count = 0;
     for series in batches.into_iter().flatten() {
         let of = found.entry(series.labels.get("n").unwrap().to_owned()).or_default();
         for chunk in series.chunks {
@@ -445,8 +453,10 @@ async fn the_progress_shows_the_current_merge_and_damaged_blocks() {
     bytes[20] ^= 1;
     place.objects.put(&index, PutPayload::from(bytes)).await.unwrap();
     let (mut compactor, _) = place.compactor(place.bucket(), "a", policy());
-    let (progress, seen) = (compactor.config.progress.clone(), Arc::new(Mutex::new(Vec::new())));
-    let (shown, noted) = (progress.clone(), seen.clone());
+    let progress = compactor.config.progress.clone();
+    let seen = Arc::new(Mutex::new(Vec::new()));
+    let shown = progress.clone();
+    let noted = seen.clone();
     // The compactor asks for the time when it uploads a merged block.
     compactor.config.clock = Arc::new(move || {
         noted.lock().extend(shown.report().merge);
@@ -463,7 +473,9 @@ async fn the_progress_shows_the_current_merge_and_damaged_blocks() {
 /// A cluster map with this deletion.
 fn map_with(selector: &str, from_hour: i64, to_hour: i64) -> Arc<ClusterMap> {
     let mut state = State::default();
-    let (partition_count, replication_factor, bootstrap_ingesters) = (1, 1, 1);
+    let partition_count = 1;
+    let replication_factor = 1;
+    let bootstrap_ingesters = 1;
     state.apply(
         1,
         &Command::CreateCluster { cluster: ClusterId(7), partition_count, replication_factor, bootstrap_ingesters },

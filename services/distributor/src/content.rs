@@ -40,7 +40,8 @@ fn message(content_type: &str) -> Result<Message, String> {
     }
     for parameter in parts {
         let mut pair = parameter.splitn(2, '=');
-        let (name, value) = (pair.next().unwrap_or("").trim(), pair.next());
+        let name = pair.next().unwrap_or("").trim();
+        let value = pair.next();
         let Some(value) = value else {
             return Err(format!(
                 "as per https://www.rfc-editor.org/rfc/rfc9110#parameter expected parameters to be key-values, got {parameter} in {content_type} content-type"

@@ -62,7 +62,8 @@ struct Encoding {
 
 impl OtlpReceiver {
     pub(crate) fn new(options: OtlpOptions, limits: &Limits, metrics: &Metrics) -> OtlpReceiver {
-        let (warnings, without_metadata) = (Family::default(), Counter::default());
+        let warnings = Family::default();
+        let without_metadata = Counter::default();
         metrics.register(|r| {
             let name = "prometheus_api_otlp_translation_warnings";
             r.register(name, "Warnings of the translation of OTLP, by category", warnings.clone());
@@ -78,7 +79,8 @@ impl OtlpReceiver {
     }
 
     pub(crate) fn router(self: &Arc<OtlpReceiver>, distributor: &Arc<Distributor>) -> Router {
-        let (receiver, distributor) = (self.clone(), distributor.clone());
+        let receiver = self.clone();
+        let distributor = distributor.clone();
         let route = post(move |request: Request| async move { receiver.answer(distributor, request).await })
             .fallback(|| async { text(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed") });
         Router::new().route("/api/v1/otlp/v1/metrics", route.clone()).route("/otlp/v1/metrics", route)
@@ -153,20 +155,24 @@ impl OtlpReceiver {
         (body, encoding): (&[u8], Encoding),
         reserve: &mut dyn FnMut(usize) -> Result<(), Refusal>,
     ) -> Result<(AppendOutcome, Report), Refusal> {
-        let (now, config) = (clock::now(), self.config.lock().clone());
-        let (accepted, zeros) = (distributor.accepted(now), distributor.start_zeros(&tenant.id, now));
+        let now = clock::now();
+        let config = self.config.lock().clone();
+        let accepted = distributor.accepted(now);
+        let zeros = distributor.start_zeros(&tenant.id, now);
         let OtlpOptions { deltas, lookback } = self.options;
         let type_and_unit_labels = distributor.options.type_and_unit_labels;
         let settings = Settings { config: &config, deltas, type_and_unit_labels, lookback, accepted };
 
-        let (bytes_max, mut refusal) = (distributor.limits.request_memory_bytes_max, None);
+        let bytes_max = distributor.limits.request_memory_bytes_max;
+        let mut refusal = None;
         let mut grow = |bytes: usize| {
             let granted = bytes.saturating_add(STEP_BYTES).min(bytes_max);
             let too_large = Refusal::TooLarge { bytes, bytes_max };
             refusal = if bytes > bytes_max { Some(too_large) } else { reserve(body.len() + granted).err() };
             refusal.is_none().then_some(granted)
         };
-        let (mut room, mut converted) = (Room::new(&mut grow), Vec::new());
+        let mut room = Room::new(&mut grow);
+        let mut converted = Vec::new();
         let message =
             if encoding.is_json { otlp::from_json(body, &mut room).map(|bytes| converted = bytes) } else { Ok(()) };
         let message = message.map(|()| if encoding.is_json { converted.as_slice() } else { body });
@@ -179,7 +185,8 @@ impl OtlpReceiver {
         if let Some(zeros) = &zeros {
             samples.add_zeros(zeros);
         }
-        let (known, mut new_families) = (&tenant.known_families, HashSet::new());
+        let known = &tenant.known_families;
+        let mut new_families = HashSet::new();
         known.forget_old(now);
         samples.retain_families(|family| {
             let hash = known.hash(family);
@@ -234,7 +241,8 @@ fn announced_len(body: &[u8]) -> usize {
 
 fn gunzip(body: Vec<u8>, reserve: &mut dyn FnMut(usize) -> Result<(), Refusal>) -> Result<Vec<u8>, Refusal> {
     let malformed = |why: String| Refusal::from(AppendError::Malformed(why));
-    let (mut decoder, mut out) = (MultiGzDecoder::new(body.as_slice()), Vec::new());
+    let mut decoder = MultiGzDecoder::new(body.as_slice());
+    let mut out = Vec::new();
     // The announced length is wrong if the body has several members.
     let mut capacity = announced_len(&body) + 1;
     loop {

@@ -96,7 +96,8 @@ impl<'a> PairRequest<'a> {
         now: TimestampMs,
     ) -> Result<(), Refusal> {
         let Some((settings, body)) = self.settings.take() else { return Ok(()) };
-        let (pairs, accepted) = (&distributor.pairs, distributor.accepted(now));
+        let pairs = &distributor.pairs;
+        let accepted = distributor.accepted(now);
         let survey = Survey::of(source, settings, accepted, now).map_err(AppendError::Malformed)?;
         if survey.is_without_pairs() {
             return Ok(());

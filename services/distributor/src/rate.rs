@@ -48,7 +48,9 @@ mod tests {
 
     #[test]
     fn a_steady_flood_gets_the_burst_and_then_the_rate() {
-        let (mut bucket, start, mut stored) = (TokenBucket::default(), Instant::now(), 0);
+        let mut bucket = TokenBucket::default();
+        let start = Instant::now();
+        let mut stored = 0;
         for now in (0..=6000).map(|tenths| start + Duration::from_millis(100 * tenths)) {
             if bucket.check(10.0, now).is_ok() {
                 bucket.take(50, 10.0, now);
@@ -60,7 +62,8 @@ mod tests {
 
     #[test]
     fn a_request_above_the_burst_is_admitted_and_paid_for_by_waiting() {
-        let (mut bucket, now) = (TokenBucket::default(), Instant::now());
+        let mut bucket = TokenBucket::default();
+        let now = Instant::now();
         assert_eq!(bucket.check(10.0, now), Ok(()));
         bucket.take(999, 10.0, now);
         assert_eq!(bucket.check(10.0, now), Err(Duration::from_secs(40)));

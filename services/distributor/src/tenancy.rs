@@ -66,7 +66,9 @@ pub(crate) struct TenantStates {
 
 impl TenantStates {
     pub(crate) fn new(tenancy: Tenancy, metrics: &Metrics) -> TenantStates {
-        let (received, rejected, refused) = (Family::default(), Family::default(), Family::default());
+        let received = Family::default();
+        let rejected = Family::default();
+        let refused = Family::default();
         metrics.register(|r| {
             let name = "narthex_distributor_tenant_received_samples";
             r.register(name, "Samples of a tenant that were acknowledged", received.clone());
@@ -82,7 +84,8 @@ impl TenantStates {
         if let Some(state) = self.by_id.read().get(id) {
             return state.clone();
         }
-        let (file, mut by_id) = (self.tenancy.tenants.current(), self.by_id.write());
+        let file = self.tenancy.tenants.current();
+        let mut by_id = self.by_id.write();
         // Only a new tenant makes the map grow, so this is when those go that the file no longer has.
         by_id.retain(|known, _| known.is_anonymous() || file.tenants.contains_key(known));
         let new = || TenantState { id: id.clone(), known_families: KnownFamilies::default(), bucket: Mutex::default() };

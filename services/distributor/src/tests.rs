@@ -39,7 +39,8 @@ fn slow_distributor(
     metrics: &Metrics,
 ) -> Arc<Distributor> {
     let push = move |_: Entry, _: Batch| -> Answer<PushReply> {
-        let (reply, may) = (reply.clone(), may.clone());
+        let reply = reply.clone();
+        let may = may.clone();
         arrived.add_permits(1);
         async move {
             drop(may.acquire().await);
@@ -136,7 +137,8 @@ async fn the_error_reports_a_range_that_was_closed_too_early() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_size_and_number_of_requests_are_limited() {
-    let (arrived, may) = (Arc::new(Semaphore::new(0)), Arc::new(Semaphore::new(0)));
+    let arrived = Arc::new(Semaphore::new(0));
+    let may = Arc::new(Semaphore::new(0));
     let metrics = Metrics::default();
     let distributor = slow_distributor(ACCEPTED, arrived.clone(), may.clone(), &metrics);
     let too_long = (413, None, "request body is longer than 1000 bytes\n".to_owned());
@@ -277,7 +279,8 @@ async fn stalled_uploads_block_nobody() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_request_is_limited_by_what_it_becomes() {
-    let (distributor, long) = (distributor(ACCEPTED), "x".repeat(120));
+    let distributor = distributor(ACCEPTED);
+    let long = "x".repeat(120);
     let series: (&[u8], &[i64]) = (&[1, 2, 3, 4], &[0]);
     let naming = |count| request_2(&["", "__name__", "m", "stack", &long], &vec![series; count]);
     assert_eq!(post_2(&distributor, naming(2)).await.0, 204);
@@ -289,13 +292,16 @@ async fn a_request_is_limited_by_what_it_becomes() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn decompressed_bodies_share_one_budget() {
-    let (arrived, may, metrics) = (Arc::new(Semaphore::new(0)), Arc::new(Semaphore::new(0)), Metrics::default());
+    let arrived = Arc::new(Semaphore::new(0));
+    let may = Arc::new(Semaphore::new(0));
+    let metrics = Metrics::default();
     let distributor = slow_distributor(ACCEPTED, arrived.clone(), may.clone(), &metrics);
     // An unknown field of 700 zeros, which take a few bytes when they are compressed.
     let message = [remote_write::decompress(&request(&[0])).unwrap(), vec![0x7a, 0xbc, 0x05], vec![0; 700]].concat();
     let body = remote_write::compress(&message);
     let first = tokio::spawn({
-        let (distributor, body) = (distributor.clone(), body.clone());
+        let distributor = distributor.clone();
+        let body = body.clone();
         async move { post(&distributor, body).await }
     });
     drop(arrived.acquire().await.unwrap());

@@ -178,7 +178,9 @@ impl Distributor {
         tenancy: Tenancy,
         metrics: &Metrics,
     ) -> Arc<Distributor> {
-        let (requests, samples, rejected) = (Family::default(), Counter::default(), Family::default());
+        let requests = Family::default();
+        let samples = Counter::default();
+        let rejected = Family::default();
         metrics.register(|r| {
             let name = "narthex_distributor_requests";
             r.register(name, "Write requests, by the status of the response", requests.clone());
@@ -265,9 +267,11 @@ impl Distributor {
         // Requests that were stored during the wait may have used the rate up.
         self.states.check_rate(&tenant)?;
         // Decoding and hashing 5,000 series takes milliseconds, too long for the threads that serve sockets.
-        let (runtime, span) = (Handle::current(), tracing::Span::current());
+        let runtime = Handle::current();
+        let span = tracing::Span::current();
         let done = tokio::task::spawn_blocking(move || {
-            let (_within, _permit) = (span.enter(), permit);
+            let _within = span.enter();
+            let _permit = permit;
             work(&self, &tenant, &runtime)
         });
         done.await.unwrap_or_else(|e| {
@@ -278,7 +282,8 @@ impl Distributor {
 
     /// Only bytes that have arrived count for the budget, so an upload that stalls holds little of it.
     async fn read_body(&self, request: Request, share: &mut Share) -> Result<Vec<u8>, Refusal> {
-        let (bytes_max, (parts, body)) = (self.limits.body_bytes_max, request.into_parts());
+        let bytes_max = self.limits.body_bytes_max;
+        let (parts, body) = request.into_parts();
         let announced = parts.headers.get(header::CONTENT_LENGTH).and_then(|v| v.to_str().ok()?.parse::<u64>().ok());
         if announced.is_some_and(|n| n > bytes_max as u64) {
             return Err(Refusal::TooLong { bytes_max });
@@ -288,7 +293,8 @@ impl Distributor {
             BodyError::Late => Refusal::Late,
             BodyError::CutOff => Refusal::CutOff,
         };
-        let (mut reader, mut body) = (BodyReader::new(&parts.extensions, body, bytes_max), Vec::new());
+        let mut reader = BodyReader::new(&parts.extensions, body, bytes_max);
+        let mut body = Vec::new();
         while let Some(part) = reader.next_part().await.map_err(refusal)? {
             body.reserve(part.len());
             self.budget.grow(share, body.capacity()).await?;

@@ -81,7 +81,8 @@ mod tests {
     #[test]
     fn a_bounded_list_never_hides_an_old_sample_and_is_exact_for_recent_batches() {
         let mut random = harness::Random::new(harness::seed("oldest samples"));
-        let (mut oldest, mut mints) = (Oldest::default(), Vec::new());
+        let mut oldest = Oldest::default();
+        let mut mints = Vec::new();
         for position in 1..=5000 {
             let late_by = if random.one_in(300) { random.between(0, 50) } else { 0 };
             mints.push((position as i64 - late_by) * RESOLUTION_MS);

@@ -200,7 +200,9 @@ impl Closer {
 
     async fn close_all(&self, closing: &mut Closing, held: &BTreeSet<TimestampMs>) -> Result<(), CloseError> {
         loop {
-            let (oldest, now, closed) = (self.oldest(held), self.now(), closing.closed);
+            let oldest = self.oldest(held);
+            let now = self.now();
+            let closed = closing.closed;
             let (asks, before) = self.step(|replica| closing.core.tick(replica, oldest, now)).await?;
             let mut attempt = before;
             let mut todo: VecDeque<(u64, Ask)> = asks.into_iter().map(|ask| (before, ask)).collect();
@@ -235,7 +237,9 @@ impl Closer {
 
     /// Whether this member leaves a range that is due to the members before it. See [`OVERDUE_DELAY`].
     fn leaves_to_others(&self, closing: &mut Closing) -> bool {
-        let (entry, peers, now) = (self.ingester.entry(), self.ingester.peers(), self.now());
+        let entry = self.ingester.entry();
+        let peers = self.ingester.peers();
+        let now = self.now();
         let before = entry.newest().members.iter().take_while(|member| member.replica != *self.ingester.replica());
         let runs =
             |member: &&Member| member.filled && peers.get(&member.replica).is_some_and(|p| p.was_pulled_lately(now));
@@ -358,7 +362,8 @@ impl Closer {
     /// Checks that the bucket has these blocks of a manifest. After a long absence they may have been merged with
     /// others, or be gone because of their age or because all of their samples were deleted.
     async fn find_blocks(&self, start: TimestampMs, blocks: &[BlockName]) -> Result<(), CloseError> {
-        let (bucket, cluster) = (self.blocks.bucket(), cluster_text(self.cluster));
+        let bucket = self.blocks.bucket();
+        let cluster = cluster_text(self.cluster);
         let look = |block| async move { bucket.has(Ulid(block)).await.map(|has| (!has).then_some(Ulid(block))) };
         let looking = futures::stream::iter(blocks.to_vec()).map(look).buffered(BLOCKS_AT_ONCE);
         let absent: Vec<Option<Ulid>> = looking.try_collect().await?;
@@ -395,7 +400,8 @@ impl Closer {
     /// Asks a member to seal the range. Returns `None` if it does not answer; a later run asks again.
     async fn seal(&self, to: &ReplicaId, entry: Entry, start: TimestampMs) -> Result<Option<SealReply>, CloseError> {
         if to == self.ingester.replica() {
-            let (window, now) = ((self.ingester.window)(), self.now());
+            let window = (self.ingester.window)();
+            let now = self.now();
             return Ok(Some(self.ingester.seal_at(Some(entry), start, window, now).await?));
         }
         let Some(member) = self.members.member(to) else { return Ok(None) };

@@ -187,7 +187,9 @@ impl Ingester {
             let held = own.find(series.id).await?;
             pairs.push((series, held));
         }
-        let (group, tenant, dropped) = (self.group, tenant.clone(), head.clone());
+        let group = self.group;
+        let tenant = tenant.clone();
+        let dropped = head.clone();
         let partitions = self.partition_count;
         let compare = move || {
             let keep = |at: TimestampMs| at >= dropped.watermark && !dropped.dropped.contains_key(&range_of(at));
@@ -239,10 +241,12 @@ fn missing_parts(
     keep: &dyn Fn(TimestampMs) -> bool,
 ) -> Result<Vec<Batch>, PullError> {
     let mut parts = PartBuilder::new(group, tenant);
-    let (mut timestamps, mut values) = (Vec::new(), Vec::new());
+    let mut timestamps = Vec::new();
+    let mut values = Vec::new();
     for (theirs, own) in pairs {
         let own = own.as_ref().map_or(&[][..], |own| &own.chunks);
-        let (id, partition) = (theirs.id, theirs.id.partition(partition_count));
+        let id = theirs.id;
+        let partition = theirs.id.partition(partition_count);
         let labels = theirs.labels.as_packed();
         if own.is_empty() && decode_whole_floats(&theirs.chunks, keep, &mut timestamps, &mut values) {
             parts.reserve(DEFINITION_BYTES + labels.len());
@@ -413,10 +417,12 @@ mod tests {
     #[test]
     fn only_ordered_floats_that_are_all_kept_are_copied_without_comparing() {
         let whole = |chunks: &[Chunk]| {
-            let (mut timestamps, mut values) = (vec![0], vec![0.0]);
+            let mut timestamps = vec![0];
+            let mut values = vec![0.0];
             decode_whole_floats(chunks, &|at| at.0 != 50, &mut timestamps, &mut values).then_some((timestamps, values))
         };
-        let (early, late) = (chunks(&[(10, 1.0), (20, 2.0)]), chunks(&[(30, 3.0)]));
+        let early = chunks(&[(10, 1.0), (20, 2.0)]);
+        let late = chunks(&[(30, 3.0)]);
         assert_eq!(whole(&[&early[..], &late].concat()), Some((vec![10, 20, 30], vec![1.0, 2.0, 3.0])));
         assert_eq!(whole(&[&late[..], &early].concat()), None);
         assert_eq!(whole(&[&late[..], &late].concat()), None);

@@ -67,7 +67,8 @@ impl Ingester {
         // A Prometheus accepts no sample before the end of its newest block.
         let range = TimeRange::new(*first, end_of(*last).min(newest + DurationMs(1)));
         for tenant in self.head().tenants() {
-            let (partition_count, extensions) = (self.partition_count, serde_json::json!({}));
+            let partition_count = self.partition_count;
+            let extensions = serde_json::json!({});
             Cut { head: self.head(), tenant: &tenant, range, skip_damaged: false, partition_count, extensions }
                 .write(folder, Ulid::new())?;
         }
@@ -236,7 +237,8 @@ mod tests {
         let histogram = |count| SampleValue::Histogram(Box::new(Histogram { count, ..Histogram::default() }));
         let encoded = head::encode_values(vec![(10, histogram(1)), (20, histogram(2))]);
         let h = &encoded[0];
-        let (mint, maxt) = (TimestampMs(h.mint), TimestampMs(h.maxt));
+        let mint = TimestampMs(h.mint);
+        let maxt = TimestampMs(h.maxt);
         let histograms = Chunk { encoding: h.encoding, mint, maxt, data: h.data.clone().into() };
         let trimmed = trim(vec![encode(&[(5, 1.0), (10, 2.0), (25, 3.0)]), histograms.clone()], range).unwrap();
         assert_eq!(trimmed, [encode(&[(5, 1.0)]), histograms, encode(&[(25, 3.0)])]);

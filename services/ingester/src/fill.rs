@@ -127,7 +127,8 @@ mod tests {
 
     #[test]
     fn the_former_self_of_a_node_does_not_hide_why_a_copy_fails() {
-        let ([own, peer], mut last) = (["own", "peer"].map(|name| NodeId::new(name).unwrap()), None);
+        let [own, peer] = ["own", "peer"].map(|name| NodeId::new(name).unwrap());
+        let mut last = None;
         let round = [(&own, PullError::Timeout), (&peer, PullError::OutOfMemory)];
         let two_rounds = round.iter().chain(&round);
         let changes: Vec<bool> = two_rounds.map(|(from, error)| record_error(&mut last, &own, from, error)).collect();

@@ -155,7 +155,8 @@ impl Ingester {
         };
         let shares = Shares::new(config.tenants.clone(), config.partition_count);
         let opened = recover::open(&config, limits, &shares)?;
-        let (log_bytes, last) = (opened.log.bytes(), opened.log.last());
+        let log_bytes = opened.log.bytes();
+        let last = opened.log.last();
         let first_within_limit = opened.log.first_within(config.log_bytes_max);
         let lookup = wal::Lookup::new(config.disk.clone(), &config.folder.join("log"));
         let shared = Arc::new(Shared {
@@ -237,7 +238,8 @@ impl Ingester {
 
     /// From now on, refuses samples that belong to another group by this cluster map.
     pub fn follow_owners(&self, map: Arc<ClusterMap>) {
-        let (new, mut owners) = (Owners::new(self.group, map), self.owners.write());
+        let new = Owners::new(self.group, map);
+        let mut owners = self.owners.write();
         self.admission.shares.set_owned(new.partitions());
         *owners = Some(new);
     }
@@ -541,7 +543,8 @@ impl Ingester {
             if !timed && !self.snapshot_is_due() {
                 continue;
             }
-            let (this, began) = (self.clone(), tokio::time::Instant::now());
+            let this = self.clone();
+            let began = tokio::time::Instant::now();
             let written = tokio::task::spawn_blocking(move || this.write_snapshot()).await;
             pause = if matches!(written, Ok(Ok(()))) { SNAPSHOT_CHECK_INTERVAL } else { SNAPSHOT_RETRY_INTERVAL };
             self.failed_snapshots.fetch_add(u64::from(!matches!(written, Ok(Ok(())))), Ordering::Relaxed);

@@ -100,7 +100,8 @@ impl Member for Ingester {
             return futures::future::ready(Err(failed)).boxed();
         }
         let reply = self.submit(Waiter::Snapshot, |core, token| core.snapshot_for(token, &entry));
-        let (shared, head) = (self.shared.clone(), self.head().clone());
+        let shared = self.shared.clone();
+        let head = self.head().clone();
         async move {
             let failed = || Unanswered(log_failed(&shared).0);
             let reply = reply.await.map_err(|_| failed())?;
@@ -133,7 +134,9 @@ impl Member for Ingester {
     }
 
     fn select_alone(&self, entry: Entry, request: SelectRequest) -> Answer<SelectReply> {
-        let (shared, pulls, range) = (self.shared.clone(), self.pulls.clone(), request.range);
+        let shared = self.shared.clone();
+        let pulls = self.pulls.clone();
+        let range = request.range;
         let checked = self.check_complete();
         async move {
             checked?;
@@ -159,8 +162,11 @@ impl Member for Ingester {
     }
 
     fn changes(&self, entry: Entry, request: ChangesRequest) -> Answer<Option<ChangesReply>> {
-        let (shared, pulls, replica) = (self.shared.clone(), self.pulls.clone(), self.replica.incarnation);
-        let (checked, ChangesRequest { tenant, range, since }) = (self.check_complete(), request);
+        let shared = self.shared.clone();
+        let pulls = self.pulls.clone();
+        let replica = self.replica.incarnation;
+        let checked = self.check_complete();
+        let ChangesRequest { tenant, range, since } = request;
         async move {
             checked?;
             let (until, vouched) = vouched(shared.clone(), pulls, entry.clone(), range).await;
@@ -200,7 +206,8 @@ impl Member for Ingester {
         tenant: TenantId,
         range: TimeRange,
     ) -> Answer<Option<(ReadReply, PartitionSet)>> {
-        let (reply, head) = (self.read(&entry, range), self.head().clone());
+        let reply = self.read(&entry, range);
+        let head = self.head().clone();
         async move {
             let reply = reply.await?;
             Ok(Some((reply, blocking(move || head.partitions(&tenant, range)).await?)))

@@ -40,7 +40,8 @@ pub(crate) fn register(metrics: &Metrics, ingester: &Arc<Ingester>) {
 
 impl Collector for IngesterMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
-        let (head, status) = (self.ingester.head().stats(), self.ingester.status());
+        let head = self.ingester.head().stats();
+        let status = self.ingester.status();
         let mut gauge = |name: &str, help: &str, value: u64| {
             let metric = ConstGauge::new(i64::try_from(value).unwrap_or(i64::MAX));
             metric.encode(encoder.encode_descriptor(name, help, None, metric.metric_type())?)
@@ -86,13 +87,15 @@ impl Collector for IngesterMetrics {
         let name = "narthex_ingester_peer_pulled_timestamp_seconds";
         let mut pulled = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
         // The ingester's clock stays behind for a while after a long stop.
-        let (now, own_now) = (clock::now(), self.ingester.now());
+        let now = clock::now();
+        let own_now = self.ingester.now();
         for (peer, at) in status.peers.iter().filter_map(|(peer, s)| Some((peer, s.pulled?))) {
             let metric = ConstGauge::new((now - (own_now - at)).0.div_euclid(1000));
             metric.encode(pulled.encode_family(&[("replica", peer.to_string())])?)?;
         }
         let failed = ConstCounter::new(self.ingester.failed_snapshots.load(Ordering::Relaxed));
-        let (name, help) = ("prometheus_tsdb_checkpoint_creations_failed", "Snapshots of the head that failed");
+        let name = "prometheus_tsdb_checkpoint_creations_failed";
+        let help = "Snapshots of the head that failed";
         failed.encode(encoder.encode_descriptor(name, help, None, failed.metric_type())?)?;
         let conflicts = ConstCounter::new(status.conflicts);
         let help = "Batches refused because they define an id under which other labels are held";
@@ -123,7 +126,8 @@ impl Collector for IngesterMetrics {
 
 /// Nothing while tenants are off.
 fn encode_tenants(ingester: &Ingester, encoder: &mut DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
-    let (shares, file) = (&ingester.admission.shares, ingester.admission.shares.tenants.current());
+    let shares = &ingester.admission.shares;
+    let file = ingester.admission.shares.tenants.current();
     if !file.enabled {
         return Ok(());
     }
@@ -140,12 +144,14 @@ fn encode_tenants(ingester: &Ingester, encoder: &mut DescriptorEncoder<'_>) -> R
     gauge("narthex_ingester_tenant_series", help, &|_, usage| usage.series_in_partitions)?;
     let share = |tenant: &TenantId, _: &TenantUsage| file.limits(tenant).max_series.map_or(0, |max| shares.of(max));
     gauge("narthex_ingester_tenant_series_limit", "The group's share of a tenant's max_series; 0 is none", &share)?;
-    let (name, help) = ("narthex_ingester_tenant_dropped_metadata", "Times that metadata of a tenant was not stored");
+    let name = "narthex_ingester_tenant_dropped_metadata";
+    let help = "Times that metadata of a tenant was not stored";
     let mut family = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
     for (tenant, usage) in usage.iter().filter(|(_, usage)| usage.dropped_metadata > 0) {
         ConstCounter::new(usage.dropped_metadata).encode(family.encode_family(&[("tenant", file.name(tenant))])?)?;
     }
-    let (name, help) = ("narthex_ingester_tenant_refused_series", "Times that a new series was refused, by limit");
+    let name = "narthex_ingester_tenant_refused_series";
+    let help = "Times that a new series was refused, by limit";
     let mut family = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
     for (tenant, reason, count) in ingester.admission.refusals() {
         ConstCounter::new(count)

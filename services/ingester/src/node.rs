@@ -115,7 +115,8 @@ impl Node {
         time.report_to(config.metrics.health());
         drop(tokio::spawn(time.clone().keep(config.stop.subscribe())));
         let is_member = entry_of(&config.map.borrow(), &config.replica).is_some();
-        let (slot, is_replaced) = (MemberSlot::default(), AtomicBool::new(false));
+        let slot = MemberSlot::default();
+        let is_replaced = AtomicBool::new(false);
         let context = Arc::new(Context { config, bucket, bucket_status, time, slot, is_replaced });
         let weak = Arc::downgrade(&context);
         context.config.metrics.health().add_source(move || {
@@ -164,7 +165,8 @@ impl Node {
 
     /// For heartbeats; `None` for a spare.
     pub fn status(&self) -> Option<MemberStatus> {
-        let (slot, map) = (&self.context.slot, self.context.config.map.borrow().clone());
+        let slot = &self.context.slot;
+        let map = self.context.config.map.borrow().clone();
         slot.ingester().map(|ingester| readiness::member_status(ingester, slot, &map))
     }
 
@@ -175,7 +177,8 @@ impl Node {
 
     /// Waits for the tasks, stops the ingester, and moves its files away if they are damaged or not needed any more.
     pub async fn stop(&self) -> Result<(), NodeError> {
-        let (task, storage) = (self.task.lock().take(), &self.context.config.storage);
+        let task = self.task.lock().take();
+        let storage = &self.context.config.storage;
         if let Some(task) = task {
             task.await?;
         }

@@ -151,7 +151,8 @@ impl Pipeline {
         let (commits, to_apply) = sync_channel(APPLY_QUEUE_MAX);
         let spawn =
             |name: &str, f: Box<dyn FnOnce() + Send>| std::thread::Builder::new().name(name.to_owned()).spawn(f);
-        let (for_log, for_apply) = (shared.clone(), shared.clone());
+        let for_log = shared.clone();
+        let for_apply = shared.clone();
         let threads = vec![
             spawn("log", Box::new(move || LogThread::new(log, for_log, sync, commits).run()))?,
             spawn("apply", Box::new(move || apply(&for_apply, &to_apply)))?,
@@ -246,7 +247,8 @@ enum Work {
 
 impl LogThread {
     fn new(log: Log, shared: Arc<Shared>, sync: Sync, commits: SyncSender<Commit>) -> LogThread {
-        let (commit, commit_bytes) = (VecDeque::new(), 0);
+        let commit = VecDeque::new();
+        let commit_bytes = 0;
         LogThread {
             log,
             shared,

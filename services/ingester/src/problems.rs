@@ -31,7 +31,8 @@ impl Ingester {
         let group = self.entry().id();
         let problems = self.status().peers.into_iter().filter_map(|(peer, status)| {
             map.node(&peer.node).filter(|node| node.state == NodeState::Up && node.incarnation == peer.incarnation)?;
-            let (node, failure) = (&peer.node, status.failure?);
+            let node = &peer.node;
+            let failure = status.failure?;
             let description = format!("Group {group} may not survive a failure: pulling from {node} fails: {failure}.");
             let advice = if failure == PullError::OutOfMemory.to_string() {
                 "Give this ingester as much memory as the other members of its group."

@@ -238,7 +238,9 @@ impl Ingester {
                 if running.contains_key(&peer) {
                     continue;
                 }
-                let (this, members, of) = (self.clone(), members.clone(), peer.clone());
+                let this = self.clone();
+                let members = members.clone();
+                let of = peer.clone();
                 let task = tasks.spawn(async move { this.pull_from(&*members, &of, limits).await });
                 running.insert(peer, task.id());
             }
@@ -268,7 +270,8 @@ impl Ingester {
     /// no further.
     pub(crate) async fn pull_until(&self, peer: &ReplicaId, position: Position) -> bool {
         let cover = || self.shared.lock().core.cover_of(peer);
-        let (mut reached, mut since) = (cover(), Instant::now());
+        let mut reached = cover();
+        let mut since = Instant::now();
         while reached < position {
             if self.pulls.members().is_none() || since.elapsed() >= AWAITED_STALL_MAX {
                 return false;

@@ -76,12 +76,15 @@ impl Queryable for Ingester {
     }
 
     fn label_names(&self, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
-        let (head, lost) = (self.head().clone(), self.lost(query.range));
+        let head = self.head().clone();
+        let lost = self.lost(query.range);
         blocking(lost, move || head.label_names(&query))
     }
 
     fn label_values(&self, name: &str, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
-        let (head, name, lost) = (self.head().clone(), name.to_owned(), self.lost(query.range));
+        let head = self.head().clone();
+        let name = name.to_owned();
+        let lost = self.lost(query.range);
         blocking(lost, move || head.label_values(&name, &query))
     }
 }

@@ -166,7 +166,9 @@ fn put_merged(e: &mut Encoder, merged: &Merged) {
 }
 
 fn get_merged(d: &mut Decoder<'_>) -> Result<Merged, DecodeError> {
-    let (of, position, covers) = (get_replica(d)?, d.u64()?, get_covers(d)?);
+    let of = get_replica(d)?;
+    let position = d.u64()?;
+    let covers = get_covers(d)?;
     let sealed_before = TimestampMs(d.i64()?);
     let mut dropped = BTreeMap::new();
     for _ in 0..d.count(10)? {
@@ -174,7 +176,8 @@ fn get_merged(d: &mut Decoder<'_>) -> Result<Merged, DecodeError> {
         ascending(dropped.last_key_value().map(|(last, _)| last), &start)?;
         dropped.insert(start, get_manifest(d)?);
     }
-    let (watermark, at) = (TimestampMs(d.i64()?), TimestampMs(d.i64()?));
+    let watermark = TimestampMs(d.i64()?);
+    let at = TimestampMs(d.i64()?);
     Ok(Merged { of, position, covers, sealed_before, dropped, watermark, at })
 }
 
@@ -222,7 +225,8 @@ pub(crate) fn decode_state(bytes: &[u8]) -> Result<State, DecodeError> {
     let mut d = Decoder::new(bytes, "state of a replica", STATE_VERSION)?;
     let entry = Arc::new(Group::decode(d.bytes()?)?);
     let joined = Some(d.u64()?).filter(|number| *number > 0).map(GenerationNumber);
-    let (filled, data_position) = (d.bool("filled")?, d.u64()?);
+    let filled = d.bool("filled")?;
+    let data_position = d.u64()?;
     let covers = get_covers(&mut d)?;
     let sealed_before = TimestampMs(d.i64()?);
     let mut dropped = BTreeMap::new();

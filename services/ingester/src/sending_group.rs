@@ -23,7 +23,9 @@ pub(crate) struct SendingGroup {
 
 impl Group for SendingGroup {
     fn membership(&self) -> Membership {
-        let (state, status, now) = (self.ingester.state(), self.ingester.status(), self.ingester.now());
+        let state = self.ingester.state();
+        let status = self.ingester.status();
+        let now = self.ingester.now();
         let is_stuck =
             |peer: &PeerStatus| peer.failure.is_some() && peer.pulled.is_none_or(|at| now - at > PULL_AGE_MAX);
         let is_cut_off = !status.peers.is_empty() && status.peers.values().all(is_stuck);

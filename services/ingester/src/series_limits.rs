@@ -143,7 +143,8 @@ impl Budget {
 
     /// `added` are the series of the same batch that were admitted before.
     fn admits(&self, added: Size, held: Held) -> bool {
-        let (unit, added) = (self.unit, (self.unit)(added));
+        let unit = self.unit;
+        let added = (self.unit)(added);
         let used = self.used + added;
         let free = self.max.saturating_sub(used);
         // A metric also has series in partitions that have moved away.
@@ -158,14 +159,16 @@ impl Budget {
 impl Ingester {
     /// Reserves room for the new series of a batch, or returns the reply that refuses it.
     pub(crate) fn admit(&self, batch: &Batch, owners: Option<&Owners>) -> Result<Option<PendingSeries>, PushReply> {
-        let (admission, head) = (&self.admission, &self.shared.head);
+        let admission = &self.admission;
+        let head = &self.shared.head;
         if admission.is_exhausted.load(Ordering::Relaxed) {
             return Err(PushReply::Full { limit_bytes: 0 });
         }
         if owners.is_some_and(|owners| !owners.allow_series_limits()) {
             return Ok(None);
         }
-        let (tenant, new) = (batch.tenant(), head.new_series(batch));
+        let tenant = batch.tenant();
+        let new = head.new_series(batch);
         let is_unlimited = || {
             admission.limits == SeriesLimits::default() && admission.shares.tenants.limits(tenant).max_series.is_none()
         };
@@ -207,8 +210,10 @@ impl Ingester {
     fn budgets(&self, tenant: &TenantId, pending: Size, own_pending: Size) -> (Vec<Budget>, Size) {
         let LimitStatus { series, series_max, bytes, bytes_max, .. } = self.usage();
         let Admission { limits, shares, .. } = &self.admission;
-        let (own, is_shared) = (shares.usage_of(self.head(), tenant), shares.tenants.are_enabled());
-        let (own_size, own_series) = (own.size + own_pending, own.series_in_partitions + own_pending.series);
+        let own = shares.usage_of(self.head(), tenant);
+        let is_shared = shares.tenants.are_enabled();
+        let own_size = own.size + own_pending;
+        let own_series = own.series_in_partitions + own_pending.series;
         let of_tenant = shares.tenants.limits(tenant).max_series.map(|max| (max, shares.of(max)));
         let of_tenant = of_tenant
             .filter(|(_, share)| *share > 0)
@@ -227,7 +232,8 @@ impl Ingester {
     }
 
     fn usage(&self) -> LimitStatus {
-        let (Admission { limits, shares, .. }, head) = (&self.admission, &self.shared.head);
+        let Admission { limits, shares, .. } = &self.admission;
+        let head = &self.shared.head;
         LimitStatus {
             series: head.series_in(&shares.owned()),
             series_max: limits.series_max.map_or(0, |max| shares.of(max)),
@@ -285,8 +291,10 @@ fn refused(
     pending: Size,
     new: impl Iterator<Item = (SeriesId, Labels)>,
 ) -> Option<(Limit, Vec<(SeriesId, Labels)>)> {
-    let (mut sizes, mut added) = (HashMap::new(), Size::default());
-    let (mut limit, mut refused) = (None, Vec::new());
+    let mut sizes = HashMap::new();
+    let mut added = Size::default();
+    let mut limit = None;
+    let mut refused = Vec::new();
     for (id, labels) in new {
         let keys = [UsageKey::of_metric(&labels), UsageKey::of_job(&labels)];
         let [metric, job] = keys.map(|key| *sizes.entry(key).or_insert_with(|| head.size_of(tenant, key) + pending));

@@ -28,11 +28,13 @@ impl SingleMember {
         propose: impl Fn(Command) -> Answer<()> + Send + Sync + 'static,
         now: TimestampMs,
     ) -> Result<RecordLoss, Unanswered> {
-        let (ingester, group) = (self.0.clone(), self.0.entry().id());
+        let ingester = self.0.clone();
+        let group = self.0.entry().id();
         let copy_holes = move || ingester.set_holes(map.borrow().holes().of(group).to_vec());
         copy_holes();
         let record: RecordLoss = Arc::new(move |range| {
-            let (recorded, copy_holes) = (propose(Command::RecordHole(Hole { group, range })), copy_holes.clone());
+            let recorded = propose(Command::RecordHole(Hole { group, range }));
+            let copy_holes = copy_holes.clone();
             async move { recorded.await.map(|()| copy_holes()) }.boxed()
         });
         if !self.0.recovery().lost.is_empty() {

@@ -107,7 +107,8 @@ async fn acknowledged_samples_are_readable_at_once_and_after_power_loss() {
 #[tokio::test(flavor = "multi_thread")]
 async fn snapshots_cost_less_than_the_log_however_many_series_there_are() {
     let (ingester, writer) = open(&SimDisk::new());
-    let (mut snapshots, mut snapshot_bytes) = (0, 0);
+    let mut snapshots = 0;
+    let mut snapshot_bytes = 0;
     for round in 0..40 {
         write(&writer, (0..500).map(|n| (n, NOW.0 + round, 1.0)).collect()).await.unwrap();
         if ingester.snapshot_is_due() {
@@ -232,8 +233,10 @@ async fn a_start_reports_its_replay_progress() {
         write(&writer, vec![(1, NOW.0 + i, 1.0)]).await.unwrap();
     }
     ingester.stop();
-    let (progress, seen) = (ReplayProgress::default(), Arc::new(Mutex::new(Vec::new())));
-    let (replaying, noted) = (progress.clone(), seen.clone());
+    let progress = ReplayProgress::default();
+    let seen = Arc::new(Mutex::new(Vec::new()));
+    let replaying = progress.clone();
+    let noted = seen.clone();
     let at_open = move |path: &Path| {
         if path.starts_with("/data/log") && replaying.total_bytes() > 0 {
             noted.lock().push(replaying.replayed_bytes());

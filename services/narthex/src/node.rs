@@ -154,7 +154,8 @@ async fn run_until(
     let dialer = Dialer::new(client_tls);
     let file = kind.has_disk.then(|| MapFile::of(&flags.storage.path));
     let had_map = file.as_ref().is_some_and(MapFile::exists);
-    let (name, own) = (&flags.cluster_name, flags.node_id.clone());
+    let name = &flags.cluster_name;
+    let own = flags.node_id.clone();
     let follower = Follower::start(name, own, &flags.control_plane, dialer.clone(), file, clock::now).await;
     let held = follower.held();
     access.follow_map(held.map());

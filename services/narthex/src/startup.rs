@@ -65,7 +65,8 @@ pub(crate) async fn listen_http(flags: &WebFlags, access: &Access, metrics: &Met
     let web = file.map(|file| Web::open(file)).transpose().context("use --web.config.file")?.map(Arc::new);
     let users = web.clone();
     access.warn_of_open_routes(metrics.health(), move || users.as_deref().is_some_and(Web::has_users));
-    let (metrics, mut listeners) = (ListenerMetrics::register(metrics), Vec::new());
+    let metrics = ListenerMetrics::register(metrics);
+    let mut listeners = Vec::new();
     for address in &flags.listen_addresses {
         let tls = web.as_deref().is_some_and(Web::has_tls);
         let mut listener =

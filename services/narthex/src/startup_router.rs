@@ -55,7 +55,8 @@ impl StartupRouter {
 /// The response of `status/walreplay`, in MiB of log. Prometheus counts segments.
 fn replay_status(replay: &ReplayProgress) -> Response {
     const MIB: u64 = 1 << 20;
-    let (max, current) = (replay.total_bytes().div_ceil(MIB), replay.replayed_bytes().div_ceil(MIB));
+    let max = replay.total_bytes().div_ceil(MIB);
+    let current = replay.replayed_bytes().div_ceil(MIB);
     let answer = json!({ "status": "success", "data": { "min": 0, "max": max, "current": current } });
     ([(header::CONTENT_TYPE, "application/json")], answer.to_string()).into_response()
 }

@@ -204,7 +204,8 @@ pub(crate) fn run(tool: &Tool) -> anyhow::Result<ExitCode> {
     if let Task::Adopt(target) = &tool.task {
         return target.adopt().map(|()| ExitCode::SUCCESS);
     }
-    let (mut out, mut err) = (io::stdout().lock(), io::stderr().lock());
+    let mut out = io::stdout().lock();
+    let mut err = io::stderr().lock();
     let mut console = Console { out: &mut out, err: &mut err };
     match tool.run(&mut io::stdin().lock(), &mut console) {
         Ok(outcome) => Ok(outcome.exit_code().into()),

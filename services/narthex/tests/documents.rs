@@ -58,7 +58,9 @@ fn words_of_code(text: &str) -> BTreeSet<&str> {
 /// Checks references such as `close.rs` and `cut.rs: Cut::write`: the file exists and its code has the names.
 #[test]
 fn source_files_and_functions_that_documents_name_exist() {
-    let (all, mut checked, mut missing) = (sources(), 0, Vec::new());
+    let all = sources();
+    let mut checked = 0;
+    let mut missing = Vec::new();
     for (document, text) in documents() {
         for quoted in quoted(&text) {
             let named = quoted.split_once(".rs").filter(|(file, _)| !file.contains([' ', '\n', '*']));
@@ -91,7 +93,8 @@ fn functions_and_types_that_documents_name_exist() {
         let is_path = text.chars().all(|c| c.is_ascii_alphanumeric() || c == '_' || c == ':');
         is_path && (text.contains(['_', ':']) || text.starts_with(char::is_uppercase))
     };
-    let (mut checked, mut missing) = (0, Vec::new());
+    let mut checked = 0;
+    let mut missing = Vec::new();
     for (document, text) in documents().into_iter().filter(|(path, _)| is_about_code(path)) {
         for name in quoted(&text).filter(is_name) {
             // Counters are registered without their suffix.
@@ -106,7 +109,8 @@ fn functions_and_types_that_documents_name_exist() {
 
 /// The anchors that GitHub generates for headings.
 fn anchors(text: &str) -> BTreeSet<String> {
-    let (mut found, mut is_code) = (BTreeSet::new(), false);
+    let mut found = BTreeSet::new();
+    let mut is_code = false;
     for line in text.lines() {
         is_code ^= line.starts_with("```");
         if is_code || !line.starts_with('#') {
@@ -124,7 +128,8 @@ fn anchors(text: &str) -> BTreeSet<String> {
 
 /// The targets of `[text](target)` outside of code.
 fn links(text: &str) -> Vec<&str> {
-    let (mut found, mut is_code) = (Vec::new(), false);
+    let mut found = Vec::new();
+    let mut is_code = false;
     for line in text.lines() {
         is_code ^= line.starts_with("```");
         if !is_code && !line.starts_with("    ") {
@@ -264,7 +269,8 @@ fn metrics_of_the_prometheus_mixin_are_exported_or_listed_as_missing() {
     let page = page("docs/metrics.md");
     let (_, missing) = page.split_once("## Not exported").unwrap();
     let (groups, missing): (Vec<&str>, Vec<&str>) = quoted(missing).partition(|name| name.ends_with('…'));
-    let (exported, missing) = (exported_metrics(), prometheus_metrics(&missing.join(" ")));
+    let exported = exported_metrics();
+    let missing = prometheus_metrics(&missing.join(" "));
     let is_missing = |name: &String| {
         missing.contains(name) || groups.iter().any(|group| name.starts_with(group.trim_end_matches('…')))
     };
@@ -314,7 +320,9 @@ fn metrics_that_alerts_dashboards_and_runbooks_name_exist() {
 
 #[test]
 fn each_alert_has_a_runbook_and_a_test() {
-    let (alerts, tests, runbooks) = (page("deploy/mixin/alerts.yml"), page("deploy/mixin/tests.yml"), page(RUNBOOKS));
+    let alerts = page("deploy/mixin/alerts.yml");
+    let tests = page("deploy/mixin/tests.yml");
+    let runbooks = page(RUNBOOKS);
     let rules: Vec<&str> = alerts.split("- alert: ").skip(1).collect();
     let names: BTreeSet<&str> = rules.iter().filter_map(|rule| rule.lines().next()).collect();
     for rule in &rules {
@@ -363,7 +371,8 @@ fn panels_of_dashboards_have_a_description_and_a_unit() {
 
 #[test]
 fn the_page_of_the_protocol_lists_the_rules_that_can_be_left_out() {
-    let (page, code) = (page("docs/replication.md"), page("crates/replication/src/rule.rs"));
+    let code = page("crates/replication/src/rule.rs");
+    let page = page("docs/replication.md");
     let (_, variants) = code.split_once("pub enum Rule {").unwrap();
     let (variants, _) = variants.split_once('}').unwrap();
     let rules: BTreeSet<&str> = variants.lines().filter_map(|line| line.trim().strip_suffix(',')).collect();
@@ -375,7 +384,8 @@ fn the_page_of_the_protocol_lists_the_rules_that_can_be_left_out() {
 /// `limits.txt` has a line for each row of the page: the beginning of its first cell, `|`, and its tests.
 #[test]
 fn each_limit_has_a_test() {
-    let (page, all) = (page("docs/limits.md"), sources());
+    let page = page("docs/limits.md");
+    let all = sources();
     let lines: Vec<&str> = page.lines().chain([""]).collect();
     let is_row = |pair: &&[&str]| pair[0].starts_with("| ") && !pair[1].starts_with("|-");
     let rows: Vec<&str> = lines.windows(2).filter(is_row).map(|pair| &pair[0][2..]).collect();

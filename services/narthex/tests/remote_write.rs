@@ -195,7 +195,8 @@ async fn the_recorded_answers_hold() {
     let Some(cases) = harness::conformance::cases("api/requests.jsonl") else { return };
     let address = start().await;
     let concerns = |c: &Value| c["data"] == "data" && (c["writes"] == true || c["path"] == "/api/v1/write");
-    let (mut held, mut failed) = (0, Vec::new());
+    let mut held = 0;
+    let mut failed = Vec::new();
     for case in cases.into_iter().filter(concerns) {
         let answer = client::send_case(address, &case).await;
         let id = case["id"].as_str().unwrap();

@@ -67,7 +67,8 @@ async fn serve(router: Router) -> String {
 
 /// A target whose pages come one after the other. The last one repeats.
 async fn target(pages: Vec<Value>) -> String {
-    let (count, first) = (Arc::new(AtomicUsize::new(0)), Arc::new(Mutex::new(None)));
+    let count = Arc::new(AtomicUsize::new(0));
+    let first = Arc::new(Mutex::new(None));
     let answer = move || {
         let page = pages[count.fetch_add(1, Ordering::Relaxed).min(pages.len() - 1)].clone();
         let first = *first.lock().unwrap().get_or_insert_with(clock::now);
@@ -99,7 +100,8 @@ fn with_times(page: &str, first: TimestampMs) -> String {
 /// A store that answers as the case says.
 async fn receiver(answers: Vec<Value>, seen: Arc<Mutex<Vec<Seen>>>) -> String {
     let answer = move |request: Request| {
-        let (answers, seen) = (answers.clone(), seen.clone());
+        let answers = answers.clone();
+        let seen = seen.clone();
         async move {
             let (parts, body) = request.into_parts();
             let body = axum::body::to_bytes(body, 1 << 20).await.unwrap();
@@ -150,7 +152,8 @@ fn labels(metric: &str) -> String {
 /// Runs a case, and returns the requests that arrived.
 async fn requests(case: &Value) -> Vec<Seen> {
     let list = |key: &str| case[key].as_array().cloned().unwrap_or_default();
-    let (seen, pages) = (Arc::<Mutex<Vec<Seen>>>::default(), list("pages"));
+    let seen = Arc::<Mutex<Vec<Seen>>>::default();
+    let pages = list("pages");
     let receiver = receiver(list("answers"), seen.clone()).await;
     let target = if pages.is_empty() { String::new() } else { target(pages.clone()).await };
     let folder = tempfile::tempdir().unwrap();
@@ -264,7 +267,8 @@ async fn check_http(case: &Value) -> Result<(), String> {
     }
     for (seen, request) in seen.iter().zip(recorded) {
         let text = |key: &str, default: &str| request[key].as_str().unwrap_or(default).to_owned();
-        let (method, path) = (text("method", "POST"), text("path", "/write"));
+        let method = text("method", "POST");
+        let path = text("path", "/write");
         if (&seen.method, &seen.path) != (&method, &path) {
             return Err(format!("{} {}, not {method} {path}", seen.method, seen.path));
         }
@@ -273,7 +277,8 @@ async fn check_http(case: &Value) -> Result<(), String> {
             return Err(format!("{seen:#?}"));
         }
         for header in request["headers"].as_array().into_iter().flatten() {
-            let (name, value) = (header[0].as_str().unwrap().to_lowercase(), header[1].as_str().unwrap());
+            let name = header[0].as_str().unwrap().to_lowercase();
+            let value = header[1].as_str().unwrap();
             let value = if name == USER_AGENT.as_str() { "Narthex/1" } else { value };
             // Go's client names the page that has redirected it.
             if name != "referer" && seen.headers.get(&name).is_none_or(|found| found != value) {

@@ -58,7 +58,8 @@ fn wait_for<T>(what: &str, mut attempt: impl FnMut() -> Option<T>) -> T {
 impl Rulers {
     fn start(count: usize, tls: Option<PathBuf>) -> Rulers {
         let addresses = || (0..count).map(|_| free_address().unwrap()).collect();
-        let (grpc, http) = (addresses(), addresses());
+        let grpc = addresses();
+        let http = addresses();
         let mut rulers = Rulers { dirs: TempDir::new().unwrap(), grpc, http, tls, processes: Vec::new() };
         for i in 0..count {
             rulers.processes.push(None);
@@ -132,7 +133,8 @@ fn joining(name: &str) -> Joining {
 }
 
 async fn follow(rulers: &Rulers, dialer: &Dialer, file: &Path) -> Follower {
-    let (own, file) = (NodeId::new("q").unwrap(), MapFile::of(file));
+    let own = NodeId::new("q").unwrap();
+    let file = MapFile::of(file);
     Follower::start("c", own, &rulers.grpc, dialer.clone(), Some(file), server::clock::now).await
 }
 

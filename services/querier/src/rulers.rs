@@ -81,7 +81,8 @@ impl RuleSource for ClusterRules {
 /// Merges what the rulers have of one tenant.
 fn merge<'a>(parts: impl Iterator<Item = &'a RulerStatus>) -> RulerStatus {
     let mut groups: BTreeMap<(&str, &str), &Arc<GroupStatus>> = BTreeMap::new();
-    let (mut active, mut dropped) = (BTreeSet::new(), BTreeSet::new());
+    let mut active = BTreeSet::new();
+    let mut dropped = BTreeSet::new();
     for status in parts {
         for group in &status.groups {
             // While a group moves, two rulers may show it.

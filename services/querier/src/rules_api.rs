@@ -69,7 +69,8 @@ impl ClusterRulesApi {
     /// Asks the rulers in the order of their names, so that a client reads from the ruler to which it has written.
     /// Repeating a change at another ruler does no harm.
     async fn pass_on(&self, tenant: &TenantId, request: &RulesApiRequest) -> Response {
-        let (mut failures, mut is_disabled) = (Vec::new(), false);
+        let mut failures = Vec::new();
+        let mut is_disabled = false;
         for (name, ruler) in self.rulers.rulers().unwrap_or_default() {
             match timeout(REQUEST_TIMEOUT, ruler.configure(tenant, request.clone())).await {
                 Ok(Ok(Some(response))) => return response_of(response),
@@ -103,7 +104,8 @@ async fn serve(State(api): State<Arc<ClusterRulesApi>>, caller: Caller, request:
     };
     let Ok(body) = body else { return text(StatusCode::BAD_REQUEST, "the rule group is not UTF-8") };
     let origin = parts.headers.get(header::ORIGIN).map(|origin| origin.to_str().unwrap_or("null").to_owned());
-    let (method, path) = (parts.method.to_string(), parts.uri.path().to_owned());
+    let method = parts.method.to_string();
+    let path = parts.uri.path().to_owned();
     api.pass_on(tenant, &RulesApiRequest { method, path, origin, body }).await
 }
 

@@ -313,7 +313,8 @@ async fn each_part_of_an_expression_is_explained() {
     assert_eq!(parts, expected);
     let answer = get(address, "/api/v1/explain?query=sum(a)&start=1&end=2.5&step=0.5").await;
     let execution = serde_json::from_slice::<Value>(&answer.body).unwrap()["data"]["execution"].take();
-    let (slice, task) = (&execution["slices"][0], &execution["slices"][0]["tasks"][0]);
+    let slice = &execution["slices"][0];
+    let task = &execution["slices"][0]["tasks"][0];
     let found = format!("{} {} {} {} {}", slice["end"], slice["steps"], task["selector"], task["series"], task["node"]);
     assert_eq!(found, r#"2.5 4 "{__name__=\"a\"}" 3 null"#, "{execution}");
     assert!(get(address, "/api/v1/query?query=a&pushdown=no").await.text().contains("expected true, false or always"));
@@ -335,7 +336,9 @@ async fn a_form_that_is_too_large_is_rejected() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn federation_returns_the_newest_sample_of_each_series() {
     let now = server::clock::now().0 / 1000;
-    let (old, fresh, outside) = (now - 60, now - 10, now - 400);
+    let old = now - 60;
+    let fresh = now - 10;
+    let outside = now - 400;
     let page = format!(
         "b{{instance=\"i\",x=\"<\\\"\"}} 1 {old}\nb{{instance=\"i\",x=\"<\\\"\"}} 2.5 {fresh}\n\
          b{{cluster=\"own\"}} NaN {fresh}\na 1e21 {fresh}\nc 7 {outside}\n# EOF\n"
@@ -589,7 +592,8 @@ async fn the_recorded_answers_of_a_fresh_server_hold() {
     let (address, _) = start_process(store, ApiOptions::default(), fresh_process(host, groups)).await;
     let cases = std::fs::read_to_string(root.join("requests.jsonl")).unwrap();
     let cases = cases.lines().map(|l| serde_json::from_str::<Value>(l).unwrap()).filter(|c| c["data"] == "fresh");
-    let (mut held, mut failed) = (0, Vec::new());
+    let mut held = 0;
+    let mut failed = Vec::new();
     for mut case in cases {
         let mut answer = client::send_case(address, &case).await;
         if case["path"] == "/api/v1/metadata" {

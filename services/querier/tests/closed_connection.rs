@@ -67,7 +67,8 @@ impl Drop for Open {
 impl Endless {
     fn series(&self) -> BoxStream<'static, Result<SeriesBatch, SelectError>> {
         self.open.fetch_add(1, Ordering::SeqCst);
-        let (open, returned) = (Open(self.open.clone()), self.returned.clone());
+        let open = Open(self.open.clone());
+        let returned = self.returned.clone();
         let series = stream::unfold((open, 0), move |(open, number)| {
             returned.fetch_add(1, Ordering::SeqCst);
             async move { Some((Ok(vec![one(number)]), (open, number + 1))) }
@@ -87,7 +88,8 @@ fn one(number: u32) -> Series {
     let labels = Labels::from_pairs([("__name__", "m"), ("n", &*number.to_string())]).unwrap();
     let mut encoder = XorEncoder::new();
     (0..100).for_each(|s| encoder.append(NOW.0 - s * 1000, 1.0));
-    let (mint, maxt) = (TimestampMs(NOW.0 - 99_000), NOW);
+    let mint = TimestampMs(NOW.0 - 99_000);
+    let maxt = NOW;
     let chunk = Chunk { encoding: ChunkEncoding::Xor, mint, maxt, data: Bytes::copy_from_slice(encoder.bytes()) };
     Series { id: SeriesId(u128::from(number)), labels, chunks: vec![chunk] }
 }
@@ -208,7 +210,8 @@ fn map(nodes: &[(&str, Role, String)]) -> Arc<ClusterMap> {
 async fn serve_api(map: Arc<ClusterMap>) -> SocketAddr {
     let (sender, map) = watch::channel(map);
     let connections = Connections::new("c", Dialer::default(), map.clone(), grpc::Limits::default());
-    let (members, stores) = (connections.clone(), connections);
+    let members = connections.clone();
+    let stores = connections;
     let cluster = Cluster::new(map, members, stores, Timing::default(), Arc::new(|| NOW), fanout::Metrics::default());
     let pool = ComputePool::start(2, 64).unwrap();
     let process = Arc::new(FakeProcess::default());
@@ -244,7 +247,8 @@ async fn until(what: &str, holds: impl Fn() -> bool) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_closed_connection_ends_the_query_on_ingesters_and_stores() {
-    let (ingesters, store) = ([(); 3].map(|()| Arc::new(Endless::default())), Arc::new(Endless::default()));
+    let ingesters = [(); 3].map(|()| Arc::new(Endless::default()));
+    let store = Arc::new(Endless::default());
     let mut nodes = Vec::new();
     for (name, ingester) in ["a", "b", "c"].into_iter().zip(&ingesters) {
         nodes.push((name, Role::Ingester, serve(name, ingester).await));

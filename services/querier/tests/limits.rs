@@ -49,7 +49,8 @@ struct Endless {
 
 impl Endless {
     fn new(samples: i64, batches_max: u64) -> Endless {
-        let (taken, flag) = (Arc::default(), || Arc::new(AtomicBool::new(false)));
+        let taken = Arc::default();
+        let flag = || Arc::new(AtomicBool::new(false));
         Endless { samples, batches_max, taken, begun: flag(), dropped: flag() }
     }
 }
@@ -70,7 +71,8 @@ fn series(number: u64, samples: i64) -> Series {
     let chunk = |part: &[i64]| {
         let mut encoder = XorEncoder::new();
         part.iter().for_each(|s| encoder.append(s * 1000, (s % 97) as f64));
-        let (mint, maxt) = (TimestampMs(part[0] * 1000), TimestampMs(part[part.len() - 1] * 1000));
+        let mint = TimestampMs(part[0] * 1000);
+        let maxt = TimestampMs(part[part.len() - 1] * 1000);
         Chunk { encoding: ChunkEncoding::Xor, mint, maxt, data: Bytes::copy_from_slice(encoder.bytes()) }
     };
     let id = SeriesId::compute(&TenantId::anonymous(), &labels, &mut Vec::new());
@@ -79,7 +81,8 @@ fn series(number: u64, samples: i64) -> Series {
 
 impl Queryable for Endless {
     fn select(&self, _: SelectRequest) -> Selection {
-        let (store, guard) = (self.clone(), Dropped(self.dropped.clone()));
+        let store = self.clone();
+        let guard = Dropped(self.dropped.clone());
         store.begun.store(true, Ordering::SeqCst);
         let batches = stream::unfold((store, guard), |(store, guard)| async move {
             let number = store.taken.load(Ordering::SeqCst);
@@ -372,8 +375,10 @@ async fn lists_and_federation_count_in_the_memory_of_queries_until_they_are_sent
         connection.read_exact(&mut line).await.unwrap();
         String::from_utf8_lossy(&line[9..]).into_owned()
     };
-    let (small, large) = (MemoryBudget::new(50 << 20), MemoryBudget::new(70 << 20));
-    let (with_small, with_large) = (start_with(&small).await, start_with(&large).await);
+    let small = MemoryBudget::new(50 << 20);
+    let large = MemoryBudget::new(70 << 20);
+    let with_small = start_with(&small).await;
+    let with_large = start_with(&large).await;
     for target in ["/api/v1/series?match[]=x", "/api/v1/labels", "/api/v1/label/n/values", "/federate?match[]=x"] {
         assert_eq!(status_of(&mut ask(with_small, target).await).await, "422", "{target}");
         let mut unread = ask(with_large, target).await;

@@ -84,7 +84,8 @@ async fn answer(api: Router, tenant: TenantId, request: RulesApiRequest) -> Resu
 /// Redirects links with an expression to a querier, because a ruler answers no queries. Templates make such links from
 /// `$externalURL`, and alerts have them until a querier has announced itself.
 pub(crate) async fn redirect_graphs(State(ruler): State<Arc<ForQueriers>>, request: Request, next: Next) -> Response {
-    let (path, query) = (request.uri().path(), request.uri().query().unwrap_or(""));
+    let path = request.uri().path();
+    let query = request.uri().query().unwrap_or("");
     let is_link = matches!(path, "/graph" | "/query") && query.contains("g0.expr=") && ruler.rules.get().is_some();
     let querier = is_link.then(|| ruler.querier.lock().clone()).flatten();
     match querier.and_then(|(url, _)| HeaderValue::from_str(&format!("{url}{path}?{query}")).ok()) {

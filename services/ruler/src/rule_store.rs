@@ -117,7 +117,8 @@ impl RuleStore {
 
     /// Stores a group, which replaces one with the same name.
     pub(crate) async fn set(&self, tenant: TenantId, namespace: String, group: String) -> Result<(), StoreError> {
-        let (of, options) = (namespace.clone(), (self.options)());
+        let of = namespace.clone();
+        let options = (self.options)();
         let checked = self.pool.run(move || check(&of, &group, &options)).await;
         let (name, definition) = checked.ok_or(StoreError::Panicked)??;
         let groups_max = self.tenants.limits(&tenant).max_rule_groups;
@@ -182,7 +183,8 @@ mod tests {
 
     #[test]
     fn a_short_group_that_would_take_much_memory_is_refused() {
-        let (long, rule) = ("x".repeat(30_000), "{alert: a, expr: up}");
+        let long = "x".repeat(30_000);
+        let rule = "{alert: a, expr: up}";
         let large_regexp = r#"{alert: a, expr: 'up{a=~"\\pL{100}"}'}"#;
         for (group, expected) in [
             (format!("rules: [&r {{alert: a, expr: {long}}}{}]", ",*r".repeat(9000)), "excessive aliasing"),

@@ -61,7 +61,8 @@ impl Ruler {
 
     /// Lets a [`Manager`] keep the state of alerts in the control plane, which also assigns its groups.
     pub fn alert_state(&self) -> AlertState<'static> {
-        let (node, reporter) = (self.control_plane.node(), self.control_plane.reporter());
+        let node = self.control_plane.node();
+        let reporter = self.control_plane.reporter();
         AlertState::Cluster(ClusterRuler {
             replica: reporter.replica(),
             process: rand::random(),
@@ -138,7 +139,8 @@ fn rules_api(
     rules: Arc<Manager>,
     config: Arc<ActiveConfig>,
 ) -> Router {
-    let (pool, tenants) = (rules.pool().clone(), rules.tenants().clone());
+    let pool = rules.pool().clone();
+    let tenants = rules.tenants().clone();
     let options = Box::new(move || rules.load_options(&config.config()));
     rules_api::routes(Arc::new(RuleStore { stored, propose, options, pool, tenants }))
 }

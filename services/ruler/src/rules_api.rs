@@ -41,8 +41,9 @@ impl<S: Sync> FromRequestParts<S> for Owner {
 
 /// The routes of the API.
 pub(crate) fn routes(store: Store) -> Router {
-    let (all, namespace, group): (MethodRouter<Store>, MethodRouter<Store>, MethodRouter<Store>) =
-        (get(list), get(list_namespace).post(set).delete(delete_namespace), get(show).delete(delete_group));
+    let all: MethodRouter<Store> = get(list);
+    let namespace: MethodRouter<Store> = get(list_namespace).post(set).delete(delete_namespace);
+    let group: MethodRouter<Store> = get(show).delete(delete_group);
     let mut router = Router::new();
     for prefix in PREFIXES {
         router = router

@@ -192,7 +192,8 @@ impl Memory {
     }
 
     fn finish(&mut self, outcome: Outcome, at: TimestampMs, rows: &mut Rows) {
-        let (markers, good_bodies) = (&mut rows.markers, self.good_bodies);
+        let markers = &mut rows.markers;
+        let good_bodies = self.good_bodies;
         self.cache.finish_with_text(outcome, |kept, text| {
             // A line that was only in failed bodies has no sample, and a marker would create its series.
             if let KnownLine::Series { id, line_type, good_before } = kept
@@ -230,7 +231,8 @@ struct LineExtras {
 impl LineExtras {
     /// Separates the text from the rest.
     fn split(Lines { text, histograms, exemplars, starts, error }: Lines) -> (Vec<u8>, LineExtras) {
-        let (histograms, exemplars) = (histograms.into_iter().peekable(), exemplars.into_iter().peekable());
+        let histograms = histograms.into_iter().peekable();
+        let exemplars = exemplars.into_iter().peekable();
         (text, LineExtras { histograms, exemplars, starts: starts.into_iter().peekable(), error, line: 0 })
     }
 

@@ -266,7 +266,8 @@ mod tests {
     #[test]
     fn a_target_that_ends_takes_its_part_out_of_the_gauge() {
         let gauge = Gauge::default();
-        let (first, second) = (GaugePart::new(gauge.clone()), GaugePart::new(gauge.clone()));
+        let first = GaugePart::new(gauge.clone());
+        let second = GaugePart::new(gauge.clone());
         first.set(3);
         second.set(5);
         first.set(2);

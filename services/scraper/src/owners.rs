@@ -46,7 +46,8 @@ impl JobOwners {
 
     /// The jobs that tenants list and that do not exist.
     pub(crate) fn missing(&self) -> Vec<Problem> {
-        let (file, jobs) = (self.tenants.current(), self.jobs.lock());
+        let file = self.tenants.current();
+        let jobs = self.jobs.lock();
         let Some(jobs) = &*jobs else { return Vec::new() };
         let listed = file.owners().flat_map(|(id, of)| of.scrape_jobs.iter().map(move |job| (id, job)));
         let missing = listed.filter(|(_, job)| !jobs.contains(*job)).map(|(id, job)| {

@@ -164,7 +164,8 @@ impl Pool {
         }
         let Some(tenant) = tenant else { return self.after_change() };
         let share = self.shared.share.lock().clone();
-        let (mut held, mut handed_over) = (std::mem::take(&mut self.loops), std::mem::take(&mut self.handed_over));
+        let mut held = std::mem::take(&mut self.loops);
+        let mut handed_over = std::mem::take(&mut self.handed_over);
         self.remote.clear();
         for target in self.find(&share) {
             let hash = target.hash;
@@ -290,7 +291,8 @@ impl Pool {
             _ => Arc::new(Mutex::new(Memory::new(&rules))),
         };
         let status = predecessor.as_ref().map(|p| p.running.scrape_loop.status.lock().clone());
-        let (hash, discovered) = (target.hash, target.discovered.clone());
+        let hash = target.hash;
+        let discovered = target.discovered.clone();
         let label = JobLabel { scrape_job: self.settings.config.job_name.clone() };
         let scrape_loop = Arc::new(ScrapeLoop {
             report: Arc::new(ReportSeries::new(&rules, tenant)),

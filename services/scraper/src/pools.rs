@@ -83,7 +83,8 @@ impl Scraper {
         tenants: &[TenantId],
         read: impl FnOnce(&Pools, &[TenantId]) -> T + Send + 'static,
     ) -> Answer<T> {
-        let (pools, tenants) = (self.pools().clone(), tenants.to_vec());
+        let pools = self.pools().clone();
+        let tenants = tenants.to_vec();
         let done = tokio::task::spawn_blocking(move || read(&pools, &tenants));
         done.map(|done| done.map_err(|e| Unanswered(e.to_string()))).boxed()
     }

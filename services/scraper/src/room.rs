@@ -103,7 +103,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn large_bodies_take_turns_and_slow_growth_adds_up() {
-        let (room, soon) = (room(|| 85 << 20), || Instant::now() + Duration::from_secs(1));
+        let room = room(|| 85 << 20);
+        let soon = || Instant::now() + Duration::from_secs(1);
         let mut admitted_bytes = 2 * MIB;
         let turn = room.admit(2 * MIB + SMALL_BYTES_MAX, &mut admitted_bytes, soon()).await.unwrap();
         assert_eq!(room.admit(MIB, &mut { MIB }, soon()).await.err(), Some(NoRoom::Busy));

@@ -129,13 +129,16 @@ impl SampleRules {
             return Ok(());
         }
         for l in labels {
-            let (length, limit) = (l.name.len(), limits.label_name_length);
+            let length = l.name.len();
+            let limit = limits.label_name_length;
             if limit > 0 && length as u64 > limit {
                 return Err(SeriesError::NameLength { metric: metric(), name: first_chars(l.name), length, limit });
             }
-            let (length, limit) = (l.value.len(), limits.label_value_length);
+            let length = l.value.len();
+            let limit = limits.label_value_length;
             if limit > 0 && length as u64 > limit {
-                let (name, value) = (first_chars(l.name), first_chars(l.value));
+                let name = first_chars(l.name);
+                let value = first_chars(l.value);
                 return Err(SeriesError::ValueLength { metric: metric(), name, value, length, limit });
             }
         }

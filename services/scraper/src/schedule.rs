@@ -140,7 +140,8 @@ mod tests {
             (41_000, 41_250, 41_250),
             (42_000, 41_250, 41_250),
         ] {
-            let (met, started) = (many.actual_tick(TimestampMs(9_250), TimestampMs(started)), TimestampMs(started));
+            let met = many.actual_tick(TimestampMs(9_250), TimestampMs(started));
+            let started = TimestampMs(started);
             assert_eq!((met.0, many.timestamp(met, started).0), (tick, written), "{started:?}");
             assert_eq!(alone.actual_tick(TimestampMs(9_250), started).0, 9_250, "no other scraper");
         }

@@ -279,7 +279,8 @@ impl ScrapeLoop {
         fetched: Result<ScrapeResponse, ScrapeError>,
         started: Instant,
     ) -> Result<(ScrapeResponse, Option<SemaphorePermit<'_>>), ScrapeError> {
-        let (response, deadline) = (fetched?, started + self.schedule.interval().to_std());
+        let response = fetched?;
+        let deadline = started + self.schedule.interval().to_std();
         let mut admitted_bytes = self.memory.lock().admitted_bytes;
         let turn = self.shared.room.admit(response.bytes.len(), &mut admitted_bytes, deadline).await?;
         self.memory.lock().admitted_bytes = admitted_bytes;
@@ -290,7 +291,8 @@ impl ScrapeLoop {
     async fn receive(&self, mut response: httpclient::Response, expected_bytes: usize) -> Result<Vec<u8>, ScrapeError> {
         let encoding = response.header(&header::CONTENT_ENCODING);
         let mut body = Inflate::new(encoding, self.rules.job.body_bytes_limit, expected_bytes);
-        let (admitted_bytes, mut checked_bytes) = (self.memory.lock().admitted_bytes, 0);
+        let admitted_bytes = self.memory.lock().admitted_bytes;
+        let mut checked_bytes = 0;
         while let Some(piece) = response.chunk().await? {
             body.push(&piece)?;
             if body.byte_len() > checked_bytes + CHECK_INTERVAL_BYTES {

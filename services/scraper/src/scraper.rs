@@ -134,7 +134,9 @@ impl Scraper {
     ) -> std::io::Result<Scraper> {
         let first = Share::of(&sharing.me, &sharing.map.borrow_and_update());
         let scraper = Scraper::build(writer, process, limits, metrics, first, Some(sharing.map.clone()))?;
-        let (shared, jobs, left) = (scraper.shared.clone(), scraper.jobs.clone(), scraper.left.subscribe());
+        let shared = scraper.shared.clone();
+        let jobs = scraper.jobs.clone();
+        let left = scraper.left.subscribe();
         let mut shutdown = scraper.shutdown.subscribe();
         drop(tokio::spawn(async move {
             tokio::select! {
@@ -179,11 +181,13 @@ impl Scraper {
             shutdown: watched,
         };
         let left = Arc::new(watch::channel(false).0);
-        let (shared, jobs, pools) = (Arc::new(shared), Arc::default(), Pools::default());
+        let shared = Arc::new(shared);
+        let jobs = Arc::default();
+        let pools = Pools::default();
         let weak = Arc::downgrade(&shared);
         health.add_source(move || weak.upgrade().map(|shared| shared.owners.missing()).unwrap_or_default());
-        let (follow, mut stopped) =
-            (follow_tenants(Arc::clone(&jobs), process.tenants.changes()), shutdown.subscribe());
+        let follow = follow_tenants(Arc::clone(&jobs), process.tenants.changes());
+        let mut stopped = shutdown.subscribe();
         drop(tokio::spawn(async move {
             tokio::select! {
                 // Cancel-safe because pools are updated under their locks on another thread.

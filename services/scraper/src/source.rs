@@ -119,7 +119,8 @@ impl Scrape {
         let wanted: HashSet<SeriesId> = self.rows.samples.iter().chain(histograms).map(|row| row.id).collect();
         let mut found = HashMap::with_capacity(wanted.len());
         let mut parser = Parser::new(self.format?, &self.body);
-        let (mut scratch, mut id_scratch) = (LabelsScratch::new(), Vec::new());
+        let mut scratch = LabelsScratch::new();
+        let mut id_scratch = Vec::new();
         while let Ok(Some(entry)) = parser.next() {
             let Entry::Series(series) = entry else { continue };
             let Ok(()) = series.labels(&mut scratch) else { continue };

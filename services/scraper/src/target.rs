@@ -200,7 +200,8 @@ pub fn check_group(group: &TargetGroup, source: &str, job: &ScrapeConfig) -> Res
 }
 
 fn times(builder: &LabelsBuilder) -> Result<(DurationMs, DurationMs), TargetError> {
-    let (interval_text, timeout_text) = (builder.get(SCRAPE_INTERVAL), builder.get(SCRAPE_TIMEOUT));
+    let interval_text = builder.get(SCRAPE_INTERVAL);
+    let timeout_text = builder.get(SCRAPE_TIMEOUT);
     let interval = DurationMs::parse(interval_text).map_err(TargetError::Interval)?;
     if interval == DurationMs::ZERO {
         return Err(TargetError::NoInterval);
@@ -210,7 +211,8 @@ fn times(builder: &LabelsBuilder) -> Result<(DurationMs, DurationMs), TargetErro
         return Err(TargetError::NoTimeout);
     }
     if timeout > interval {
-        let (timeout, interval) = (timeout_text.to_owned(), interval_text.to_owned());
+        let timeout = timeout_text.to_owned();
+        let interval = interval_text.to_owned();
         return Err(TargetError::TimeoutAboveInterval { timeout, interval });
     }
     Ok((interval, timeout))

@@ -75,9 +75,10 @@ impl Catalog {
         metrics: Metrics,
     ) -> Catalog {
         let opening = (0..OPENING_LOCKS).map(|_| Arc::default()).collect();
-        let (matches, known) = (Arc::default(), Mutex::default());
-        let (follower, headers) =
-            (Follower::new(bucket.clone()), Arc::new(Headers::new(headers, metrics.headers.clone())));
+        let matches = Arc::default();
+        let known = Mutex::default();
+        let follower = Follower::new(bucket.clone());
+        let headers = Arc::new(Headers::new(headers, metrics.headers.clone()));
         Catalog { bucket, follower, headers, cluster, open_max, metrics, matches, known, opening, readers }
     }
 
@@ -170,7 +171,8 @@ impl Catalog {
 
     /// The blocks of a tenant in a range; `None` before the first listing.
     pub(crate) fn index(&self, tenant: &TenantId, range: TimeRange) -> Option<Index> {
-        let (cluster, tenancy) = ((self.cluster)(), self.bucket.tenancy());
+        let cluster = (self.cluster)();
+        let tenancy = self.bucket.tenancy();
         let known = self.known.lock();
         let age = known.listed_at?.elapsed();
         let entry = |ulid: Ulid, meta: Option<&BlockMeta>, unreadable: Option<String>| IndexEntry {
@@ -181,7 +183,9 @@ impl Catalog {
             unreadable,
         };
         let is_read = |meta: &BlockMeta| !known.deleted.contains(&meta.ulid) && !foreign_labels(meta);
-        let (blocks, mut entries, mut imported) = (known.by_tenant(), Vec::new(), Vec::new());
+        let blocks = known.by_tenant();
+        let mut entries = Vec::new();
+        let mut imported = Vec::new();
         let unknown = blocks.unknown().iter().copied().take_while(|_| tenancy == Tenancy::Off);
         for ulid in blocks.lacking(tenant.as_str(), range).chain(unknown) {
             let Unreadable { meta, reason, .. } = &known.unreadable()[&ulid];
@@ -255,7 +259,8 @@ impl Catalog {
             (name, block.is_none() && self.was_just_deleted(tenant, name).await, block)
         };
         let mut opening = futures::stream::iter(names).map(open).buffer_unordered(OPENING_MAX);
-        let (mut opened, mut deleted) = (BTreeMap::<Ulid, Serving>::new(), Vec::new());
+        let mut opened = BTreeMap::<Ulid, Serving>::new();
+        let mut deleted = Vec::new();
         while let Some((name, is_deleted, block)) = opening.next().await {
             deleted.extend(is_deleted.then_some(name));
             let Some(block) = block else { continue };
@@ -293,7 +298,8 @@ impl Catalog {
                 return Some(open.block.clone());
             }
         }
-        let (source, headers) = (self.source(ulid), self.headers.clone());
+        let source = self.source(ulid);
+        let headers = self.headers.clone();
         // The thread has the lock, because it goes on if the query gives up.
         let opened = self.readers.run(move || (headers.open_block(ulid, source), lock)).await;
         let Ok((opened, _lock)) = opened else {

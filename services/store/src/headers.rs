@@ -105,7 +105,8 @@ mod tests {
 
     #[test]
     fn a_full_disk_is_logged_every_ten_minutes_with_the_number_of_blocks() {
-        let (mut failures, start) = (Failures::default(), Instant::now());
+        let mut failures = Failures::default();
+        let start = Instant::now();
         let logged = [0, 1, 599, 600, 601].map(|seconds| failures.add(start + Duration::from_secs(seconds)));
         assert_eq!(logged, [Some(1), None, None, Some(3), None]);
     }

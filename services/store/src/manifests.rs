@@ -53,7 +53,10 @@ mod tests {
     #[test]
     fn manifests_of_a_thousand_tenants_stay_within_the_limit() {
         let block = |n: u64| ManifestBlock { ulid: String::new(), tenant: format!("t{n}"), bytes: n };
-        let (cluster, sealed, holes, blocks) = (String::new(), vec![], vec![], (0..1000).map(block).collect());
+        let cluster = String::new();
+        let sealed = vec![];
+        let holes = vec![];
+        let blocks = (0..1000).map(block).collect();
         let manifest = Manifest { cluster, group: 0, generation: 1, start: 0, end: 1, sealed, blocks, holes };
         let mut cache = ManifestCache::default();
         (0..300).for_each(|n| drop(cache.insert(n.to_string(), manifest.clone())));

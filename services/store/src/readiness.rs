@@ -7,7 +7,8 @@ pub fn not_ready_reason(age: Option<Duration>, age_max: Duration) -> Option<Stri
     match age {
         None => Some("the bucket was not listed yet".to_owned()),
         Some(age) if age > age_max => {
-            let (age, age_max) = (age.as_secs(), age_max.as_secs());
+            let age = age.as_secs();
+            let age_max = age_max.as_secs();
             Some(format!(
                 "the list of the bucket is {age} s old, and counts for {age_max} s: the bucket cannot be listed"
             ))

@@ -97,7 +97,8 @@ impl BlockStore {
             }
         }
         let requests = Arc::new(Semaphore::new(limits.requests_max));
-        let (readers, manifests) = (Arc::new(Readers::new(THREADS_MAX)), Mutex::default());
+        let readers = Arc::new(Readers::new(THREADS_MAX));
+        let manifests = Mutex::default();
         let catalog = Catalog::new(bucket, folder, cluster, limits.open_max, readers.clone(), metrics);
         Ok(BlockStore(Arc::new(Inner { catalog, limits, requests, manifests }), readers))
     }
@@ -160,7 +161,8 @@ impl BlockStore {
 
     /// The series of one block. A read error marks the block as unreadable.
     fn stream(&self, block: Arc<Block>, request: SelectRequest) -> BoxStream<'static, Item> {
-        let (this, failing) = (self.clone(), block.clone());
+        let this = self.clone();
+        let failing = block.clone();
         let failed: OnFailure = Arc::new(move |e| this.failed(&failing, e));
         stream_block(block, request, self.1.clone(), failed)
     }
@@ -210,7 +212,8 @@ impl Store for BlockStore {
             let mut served: Vec<BlockName> = opened.deleted.iter().map(|ulid| ulid.0).collect();
             let mut values = BTreeSet::new();
             for serving in opened.serving {
-                let (block, LabelRequest { name, query }) = (serving.block.clone(), request.clone());
+                let block = serving.block.clone();
+                let LabelRequest { name, query } = request.clone();
                 let read = tokio::task::spawn_blocking(move || match name {
                     Some(name) => block.label_values(&name, &query.matcher_sets),
                     None => block.label_names(&query.matcher_sets),

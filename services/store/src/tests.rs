@@ -56,7 +56,8 @@ impl TestBucket {
     }
 
     fn store_of(&self, bucket: Bucket, limits: Limits) -> (BlockStore, Metrics) {
-        let (metrics, folder) = (Metrics::default(), self.folder.path().join("headers"));
+        let metrics = Metrics::default();
+        let folder = self.folder.path().join("headers");
         let cluster = Arc::new(|| Some(CLUSTER.to_owned()));
         let config = Config { bucket, folder, cluster, limits, metrics: metrics.clone() };
         (BlockStore::new(config).unwrap(), metrics)
@@ -66,13 +67,15 @@ impl TestBucket {
     async fn cut(&self, count: i64, cut: Cut) -> Ulid {
         let ulid = Ulid::new();
         let label = |n: i64| {
-            let (number, half) = (format!("{n:05}"), if n % 2 == 0 { "even" } else { "odd" });
+            let number = format!("{n:05}");
+            let half = if n % 2 == 0 { "even" } else { "odd" };
             Labels::from_pairs([("__name__", "m"), ("n", &number), ("parity", half)]).unwrap()
         };
         let mut symbols = SymbolsBuilder::default();
         (0..count).for_each(|n| symbols.add_labels(&label(n)).unwrap());
         let range = TimeRange::new(TimestampMs(cut.start), TimestampMs(cut.start + HOURS_2));
-        let (disk, scratch) = (Arc::new(LocalDirectory), self.folder.path().join("scratch"));
+        let disk = Arc::new(LocalDirectory);
+        let scratch = self.folder.path().join("scratch");
         std::fs::create_dir_all(&scratch).unwrap();
         let limits = WriterLimits::default();
         let mut writer = block::Writer::create(disk, &scratch, ulid, range, symbols.finish(), limits).unwrap();
@@ -98,7 +101,8 @@ impl TestBucket {
 fn chunk(at: i64, n: i64) -> Chunk {
     let mut encoder = XorEncoder::new();
     (0..60).for_each(|i| encoder.append(at + i * 15_000, (n * 31 + i) as f64));
-    let (mint, maxt) = (TimestampMs(at), TimestampMs(at + 59 * 15_000));
+    let mint = TimestampMs(at);
+    let maxt = TimestampMs(at + 59 * 15_000);
     Chunk { encoding: ChunkEncoding::Xor, mint, maxt, data: encoder.into_bytes().into() }
 }
 
@@ -203,7 +207,8 @@ async fn answers_equal_those_of_the_blocks() {
         assert_eq!(served, sorted(blocks.clone()));
         assert!(found.unwrap() == expected, "{question:?}");
     }
-    let (tenant, matcher_sets) = (TenantId::anonymous(), vec![vec![Matcher::equal("parity", "odd")]]);
+    let tenant = TenantId::anonymous();
+    let matcher_sets = vec![vec![Matcher::equal("parity", "odd")]];
     let query = LabelQuery { tenant, range: all().range, matcher_sets };
     let names: Vec<u128> = blocks.iter().map(|ulid| ulid.0).collect();
     let labels = store.labels(names.clone(), LabelRequest { name: Some("n".to_owned()), query: query.clone() }).await;
@@ -245,8 +250,9 @@ async fn a_query_takes_few_range_requests() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_damaged_block_is_reported_and_the_others_are_served() {
     let place = TestBucket::new();
-    let (good, bad_chunks, bad_index) =
-        (place.cut(10, own(0)).await, place.cut(10, own(0)).await, place.cut(10, own(0)).await);
+    let good = place.cut(10, own(0)).await;
+    let bad_chunks = place.cut(10, own(0)).await;
+    let bad_index = place.cut(10, own(0)).await;
     flip(&place.path(bad_chunks, "chunks/000001"), |len| len / 2);
     flip(&place.path(bad_index, "index"), |_| 20);
     let (store, metrics) = place.store(Limits::default());
@@ -363,7 +369,8 @@ async fn manifests_are_read_by_their_name() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_manifest_is_read_again_after_its_block_was_deleted() {
     let place = TestBucket::new();
-    let (first, second) = (place.cut(3, own(0)).await, place.cut(3, own(0)).await);
+    let first = place.cut(3, own(0)).await;
+    let second = place.cut(3, own(0)).await;
     let (store, _) = place.store(Limits::default());
     let name = Bucket::manifest_name(CLUSTER, 3, 0);
     let path = place.folder.path().join("bucket").join(&name);
@@ -373,7 +380,9 @@ async fn a_manifest_is_read_again_after_its_block_was_deleted() {
             std::fs::remove_file(&path).unwrap();
         }
         let blocks = vec![ManifestBlock { ulid: cut.to_string(), tenant: "anonymous".to_owned(), bytes: 1 }];
-        let (cluster, sealed, holes) = (CLUSTER.to_owned(), vec![], vec![]);
+        let cluster = CLUSTER.to_owned();
+        let sealed = vec![];
+        let holes = vec![];
         let manifest = Manifest { cluster, group: 3, generation: 1, start: 0, end: HOURS_2, sealed, blocks, holes };
         place.bucket.create_manifest(&manifest).await.unwrap();
         if let Some(ulid) = deleted {
@@ -393,7 +402,10 @@ async fn blocks_that_expired_or_were_emptied_are_not_missing_and_lost_ones_are()
     for start in [0, HOURS_2, 2 * HOURS_2] {
         let ulid = place.cut(3, own(start)).await;
         let listed = vec![ManifestBlock { ulid: ulid.to_string(), tenant: "anonymous".to_owned(), bytes: 1 }];
-        let (cluster, sealed, holes, end) = (CLUSTER.to_owned(), vec![], vec![], start + HOURS_2);
+        let cluster = CLUSTER.to_owned();
+        let sealed = vec![];
+        let holes = vec![];
+        let end = start + HOURS_2;
         let manifest = Manifest { cluster, group: 3, generation: 1, start, end, sealed, blocks: listed, holes };
         place.bucket.create_manifest(&manifest).await.unwrap();
         blocks.push(ulid);

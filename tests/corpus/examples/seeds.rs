@@ -126,8 +126,8 @@ fn whole_builder(from_ms: i64) -> BatchBuilder {
         b.exemplar(partition, id, from_ms, 9.0, &exemplar);
         let metadata = Metadata { metric_type: MetricType::Gauge, help: "is it up".into(), unit: "s".into() };
         b.metadata(partition, "up", &metadata);
-        let (integer, float) =
-            (SampleValue::Histogram(Box::new(h.clone())), SampleValue::FloatHistogram(Box::new(h.to_float())));
+        let integer = SampleValue::Histogram(Box::new(h.clone()));
+        let float = SampleValue::FloatHistogram(Box::new(h.to_float()));
         let (id, labels) = series("duration_seconds", "x");
         b.define(partition, id, labels.as_packed());
         b.value(partition, id, from_ms, &integer);
@@ -167,7 +167,8 @@ fn batches() -> anyhow::Result<()> {
     put("batch", "many_sections", &[front, &[0xff; 9], &[1], &behind[1..]].concat())?;
     let twice = [front, &[4], &behind[1..], &behind[1..]].concat();
     put("batch", "a_partition_twice", &twice)?;
-    let (mut first, mut second) = (whole_builder(1000), BatchBuilder::new());
+    let mut first = whole_builder(1000);
+    let mut second = BatchBuilder::new();
     for (id, t) in [(1, 1000), (2, 1000), (2, 16_000), (3, 16_000)] {
         first.push(PartitionId(1), SeriesId(id), t, 1.0);
         second.push(PartitionId(2 + u32::try_from(id).expect("it is small")), SeriesId(id), t + 5, 1.0);
@@ -194,7 +195,8 @@ fn blocks() -> anyhow::Result<()> {
         let dir = tempfile::tempdir()?;
         let mut all: Vec<Labels> = Vec::new();
         for i in 0..count {
-            let (instance, job) = (format!("host-{i}:1"), ["a", "b", "ab"][i % 3]);
+            let instance = format!("host-{i}:1");
+            let job = ["a", "b", "ab"][i % 3];
             let pairs = [("__name__", "up"), ("instance", instance.as_str()), ("job", job), ("zone ü", "z")];
             all.extend(Labels::from_pairs(pairs));
         }
@@ -202,7 +204,8 @@ fn blocks() -> anyhow::Result<()> {
         let mut symbols = SymbolsBuilder::new();
         all.iter().try_for_each(|labels| symbols.add_labels(labels))?;
         let range = TimeRange::new(TimestampMs(1_700_000_000_000), TimestampMs(1_700_007_200_000));
-        let (ulid, limits) = (block_ulid(), WriterLimits::default());
+        let ulid = block_ulid();
+        let limits = WriterLimits::default();
         let mut writer = Writer::create(Arc::new(LocalDirectory), dir.path(), ulid, range, symbols.finish(), limits)?;
         for labels in &all {
             let chunks: Vec<Chunk> = regular(samples).chunks(120).map(chunk).collect();
@@ -228,7 +231,8 @@ fn block_ulid() -> ulid::Ulid {
 }
 
 fn chunk(samples: &[(i64, f64)]) -> Chunk {
-    let (mint, maxt) = (TimestampMs(samples[0].0), TimestampMs(samples[samples.len() - 1].0));
+    let mint = TimestampMs(samples[0].0);
+    let maxt = TimestampMs(samples[samples.len() - 1].0);
     Chunk { encoding: ChunkEncoding::Xor, mint, maxt, data: xor(samples).into() }
 }
 
@@ -461,7 +465,8 @@ fn group_of_three() -> anyhow::Result<()> {
     }
     let group = |state: &State| state.map().groups()[0].encode();
     put_with_damage("cluster_group", "three", &group(&state))?;
-    let (leaving, joining) = (replica("c"), replica("d"));
+    let leaving = replica("c");
+    let joining = replica("d");
     let seen = GenerationNumber::FIRST;
     let replace = Command::ReplaceMember { group: GroupId(0), seen, leaving, joining };
     state.apply(state.applied() + 1, &replace);
@@ -637,7 +642,8 @@ fn sample(value: f64, time: &[u8]) -> Vec<u8> {
 fn remote_write() -> anyhow::Result<()> {
     let name = || label("__name__", "up");
     // 1,700,000,000,000 and -1 as varints.
-    let (now, before) = (&[0x80, 0xd0, 0x95, 0xff, 0xbc, 0x31][..], &[&[0xff; 9][..], &[1]].concat());
+    let now = &[0x80, 0xd0, 0x95, 0xff, 0xbc, 0x31][..];
+    let before = &[&[0xff; 9][..], &[1]].concat();
     let exemplar = field(3, &[&label("trace_id", "abc")[..], &[0x11], &1.5f64.to_le_bytes(), &[0x18], now].concat());
     let histogram = field(4, &[&[0x08, 5, 0x19][..], &2.5f64.to_le_bytes(), &[0x20, 1, 0x78], now].concat());
     let metadata = field(3, &[&[0x08, 1][..], &field(2, b"up"), &field(4, b"help"), &field(5, b"s")].concat());

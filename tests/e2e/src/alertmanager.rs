@@ -24,7 +24,8 @@ impl Alertmanager {
     /// Starts a server that runs until the test process ends. Returns it with its host:port.
     pub fn start() -> Result<(Alertmanager, String)> {
         let listener = TcpListener::bind("127.0.0.1:0").context("listen")?;
-        let (address, alertmanager) = (listener.local_addr()?.to_string(), Alertmanager::default());
+        let address = listener.local_addr()?.to_string();
+        let alertmanager = Alertmanager::default();
         let own = alertmanager.clone();
         std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {
@@ -49,7 +50,8 @@ impl Alertmanager {
     fn serve(&self, mut stream: &TcpStream) -> Result<()> {
         let mut input = BufReader::new(stream);
         loop {
-            let (mut line, mut length) = (String::new(), 0);
+            let mut line = String::new();
+            let mut length = 0;
             while line != "\r\n" {
                 line.clear();
                 if input.read_line(&mut line)? == 0 {
@@ -82,7 +84,8 @@ impl Alertmanager {
 /// Debian's Alertmanager reads its templates below /usr/share, where they are only if it is installed. Writes a copy of the program with
 /// a relative path of the same length, and returns it with the folder in which it finds them.
 pub fn relocate(program: &Path, folder: &Path) -> Result<(PathBuf, PathBuf)> {
-    let (copy, root) = (folder.join("alertmanager.bin"), program.ancestors().nth(3).context("the program's folder")?);
+    let copy = folder.join("alertmanager.bin");
+    let root = program.ancestors().nth(3).context("the program's folder")?;
     // The shell writes the file, because a process cannot start a program that it has open for writing.
     let script = "sed 's#/usr/share/prometheus/alertmanager#usr/share//prometheus/alertmanager#g' \"$0\" >\"$1\" && chmod +x \"$1\"";
     let status = Command::new("sh").args(["-c", script]).args([program, &copy]).status().context("run sh")?;

@@ -48,9 +48,12 @@ pub struct Cluster {
 impl Cluster {
     /// A cluster with rulers in the zones `z1`, `z2`, …. It starts no process.
     pub fn new(folder: &Path, rulers: usize) -> Result<Cluster> {
-        let (config, flags) = ("global: {}\n".to_owned(), vec!["--cluster.name=c".to_owned()]);
-        let (folder, program) = (folder.to_path_buf(), binary()?);
-        let (control_plane, nodes) = (Vec::new(), BTreeMap::new());
+        let config = "global: {}\n".to_owned();
+        let flags = vec!["--cluster.name=c".to_owned()];
+        let folder = folder.to_path_buf();
+        let program = binary()?;
+        let control_plane = Vec::new();
+        let nodes = BTreeMap::new();
         let mut cluster = Cluster { folder, program, control_plane, nodes, flags, config };
         for n in 1..=rulers {
             let name = cluster.add("ruler", &format!("z{n}"))?;
@@ -74,8 +77,11 @@ impl Cluster {
     /// Adds a node and returns its name: `ROLE-1`, `ROLE-2`, …
     pub fn add(&mut self, role: &'static str, zone: &str) -> Result<String> {
         let name = format!("{role}-{}", 1 + self.nodes.values().filter(|node| node.role == role).count());
-        let (http, grpc, flags) = (free_address()?, free_address()?, Vec::new());
-        let (node_id, zone) = (name.clone(), zone.to_owned());
+        let http = free_address()?;
+        let grpc = free_address()?;
+        let flags = Vec::new();
+        let node_id = name.clone();
+        let zone = zone.to_owned();
         self.nodes.insert(name.clone(), Node { role, node_id, zone, http, grpc, flags, program: None, process: None });
         Ok(name)
     }
@@ -156,7 +162,8 @@ impl Cluster {
     pub fn damage_log(&self, name: &str) -> Result<()> {
         let path = self.log_segment(name)?;
         let file = File::options().read(true).write(true).open(&path).context("open a log")?;
-        let (middle, mut bytes) = (file.metadata()?.len() / 2, [0; 16]);
+        let middle = file.metadata()?.len() / 2;
+        let mut bytes = [0; 16];
         file.read_exact_at(&mut bytes, middle)?;
         file.write_all_at(&bytes.map(|byte| !byte), middle)?;
         Ok(())

@@ -45,7 +45,8 @@ pub fn equal(a: f64, b: f64) -> bool {
 
 fn ordered(ours: &[Points], theirs: &[Points]) -> Option<String> {
     let names = |series: &[Points]| series.iter().map(|one| one.labels.clone()).collect::<Vec<_>>();
-    let (our_names, their_names) = (names(ours), names(theirs));
+    let our_names = names(ours);
+    let their_names = names(theirs);
     if our_names != their_names {
         return Some(format!("different order: {our_names:?} and {their_names:?}"));
     }

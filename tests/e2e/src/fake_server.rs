@@ -40,7 +40,8 @@ pub fn start_receiver() -> Result<(String, Bodies)> {
 /// As [`start`], and `answer` also gets the body.
 pub fn listen(answer: impl Fn(&str, &[u8]) -> Page + Send + Sync + 'static) -> Result<String> {
     let listener = TcpListener::bind("127.0.0.1:0").context("listen")?;
-    let (address, answer) = (listener.local_addr()?.to_string(), Arc::new(answer));
+    let address = listener.local_addr()?.to_string();
+    let answer = Arc::new(answer);
     std::thread::spawn(move || {
         for stream in listener.incoming().flatten() {
             let answer = Arc::clone(&answer);
@@ -52,7 +53,8 @@ pub fn listen(answer: impl Fn(&str, &[u8]) -> Page + Send + Sync + 'static) -> R
 }
 
 fn serve(mut stream: TcpStream, answer: &dyn Fn(&str, &[u8]) -> Page) -> std::io::Result<()> {
-    let (mut request, mut buffer) = (Vec::new(), [0; 4096]);
+    let mut request = Vec::new();
+    let mut buffer = [0; 4096];
     let end = loop {
         if let Some(at) = request.windows(4).position(|end| end == b"\r\n\r\n") {
             break at + 4;

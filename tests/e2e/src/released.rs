@@ -37,7 +37,8 @@ pub fn all() -> Result<Vec<Released>> {
     let mut versions = Vec::new();
     for entry in entries {
         let entry = entry?;
-        let (version, folder) = (entry.file_name().to_string_lossy().into_owned(), entry.path());
+        let version = entry.file_name().to_string_lossy().into_owned();
+        let folder = entry.path();
         if folder.join("narthex.xz").is_file() {
             versions.push(Released { version, folder });
         }

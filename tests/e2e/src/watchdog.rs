@@ -29,7 +29,8 @@ impl Watchdog {
 
     /// Watches a process until it ends.
     pub fn watch(&self, process: &Process) {
-        let (id, peak_bytes) = (process.id(), self.peak_bytes.clone());
+        let id = process.id();
+        let peak_bytes = self.peak_bytes.clone();
         std::thread::spawn(move || {
             while let Ok(bytes) = process::memory(id, "RssAnon:") {
                 peak_bytes.fetch_max(bytes, Ordering::Relaxed);
@@ -44,7 +45,8 @@ impl Watchdog {
 
     /// Fails if a container would have killed a process.
     pub fn check(&self) -> Result<()> {
-        let (peak, max) = (self.peak_mebibytes(), self.bytes_max >> 20);
+        let peak = self.peak_mebibytes();
+        let max = self.bytes_max >> 20;
         ensure!(peak < max, "a process has taken {peak} of {max} MiB");
         Ok(())
     }

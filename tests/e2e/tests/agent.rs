@@ -61,8 +61,8 @@ fn an_agent_sends_what_it_scrapes_and_refuses_queries_and_rules() -> Result<()> 
     ensure!(api::get(&mut agent.client, "/api/v1/targets")?.to_string().contains("\"scrapePool\":\"j\""));
     ensure!(api::get(&mut agent.client, "/api/v1/features")?.to_string().contains("\"agent_mode\":true"));
 
-    let (with_rules, refusal) =
-        (agent.setup.clone().with_config("rule_files: [a]"), "rule_files is not allowed in agent");
+    let with_rules = agent.setup.clone().with_config("rule_files: [a]");
+    let refusal = "rule_files is not allowed in agent";
     with_rules.write_config()?;
     let reloaded = agent.client.post_form("/-/reload", &[])?;
     ensure!(reloaded.status == 500 && reloaded.excerpt().contains(refusal), "{}", reloaded.excerpt());
@@ -74,7 +74,8 @@ fn an_agent_sends_what_it_scrapes_and_refuses_queries_and_rules() -> Result<()> 
 
 #[test]
 fn scraped_series_with_types_and_zeros_are_those_of_prometheus() -> Result<()> {
-    let (folder, job) = (tempfile::tempdir()?, job()?);
+    let folder = tempfile::tempdir()?;
+    let job = job()?;
     let Some(prometheus) = Setup::prometheus_3(&folder.path().join("prometheus"))? else { return Ok(()) };
     let mut prometheus = prometheus.with_flag(FEATURES).with_config(&job).start()?;
     let (_agent, mut receiver) = agent_and_receiver(folder.path(), &job)?;
@@ -83,7 +84,8 @@ fn scraped_series_with_types_and_zeros_are_those_of_prometheus() -> Result<()> {
     wait::until_ok("both have the same series", PATIENCE, || {
         for query in [series, "min_over_time(wait_seconds_sum[1h])", "min_over_time(orders_total[1h])"] {
             let at_ms = now_ms();
-            let (theirs, ours) = (prometheus.query(query, at_ms)?, receiver.query(query, at_ms)?);
+            let theirs = prometheus.query(query, at_ms)?;
+            let ours = receiver.query(query, at_ms)?;
             let difference = compare::difference(&theirs, &ours, Order::Free);
             ensure!(difference.is_none(), "{query}: {difference:?}");
         }

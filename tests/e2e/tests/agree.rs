@@ -68,7 +68,8 @@ fn agree_on(grid: Grid) -> Result<()> {
         (narthex, prometheus) = (narthex.with_flag(functions), prometheus.with_flag(functions));
     }
     let series = samples::all(&mut Random::new(SEED), grid.samples_ms);
-    let (mut ours, mut theirs) = (narthex.start()?, prometheus.start()?);
+    let mut ours = narthex.start()?;
+    let mut theirs = prometheus.start()?;
     for server in [&mut ours, &mut theirs] {
         write::push_in_slices(&mut server.client, &series, 10 * 60_000)?;
     }
@@ -170,7 +171,8 @@ impl Comparison {
     }
 
     fn verdict(&self) -> Result<()> {
-        let (total, features) = (self.compared, self.with_content.len());
+        let total = self.compared;
+        let features = self.with_content.len();
         let with_content: usize = self.with_content.values().sum();
         eprintln!(
             "agree: {total} queries of {features} features, {with_content} with an answer that is not empty, {} \
@@ -190,7 +192,8 @@ impl Comparison {
 }
 
 fn other_annotations(ours: &Annotated, theirs: &Annotated) -> Option<String> {
-    let (a, b) = (&ours.annotations, &theirs.annotations);
+    let a = &ours.annotations;
+    let b = &theirs.annotations;
     (a != b).then(|| format!("other annotations: {a:?} and {b:?}"))
 }
 

@@ -27,7 +27,8 @@ fn errors_of_configuration_files_have_file_and_line() -> Result<()> {
         let mut process = setup.launch()?;
         let status = process.exit(TIMEOUT).with_context(|| config.to_string())?;
         ensure!(status.code() == Some(1), "{status}: {config}");
-        let (log, file) = (process.plain_log(), format!("{}{place}", setup.config_file().display()));
+        let log = process.plain_log();
+        let file = format!("{}{place}", setup.config_file().display());
         ensure!(log.contains(&file) && log.contains(word), "neither {file} nor {word} for {config}: {log}");
     }
     Ok(())
@@ -220,7 +221,8 @@ fn check_bulk(server: &mut Server, base_ms: i64, requests: i64) -> Result<()> {
     let counts = server.query("count_over_time(bulk[20d])", until_ms)?;
     ensure!(counts.series().len() == 500, "{} series", counts.series().len());
     for one in counts.series() {
-        let (count, expected) = (one.samples[0].1, (requests * 50) as f64);
+        let count = one.samples[0].1;
+        let expected = (requests * 50) as f64;
         ensure!(count == expected, "{:?}: {count} samples are there, {expected} were acknowledged", one.labels);
     }
     Ok(())

@@ -88,7 +88,8 @@ fn a_recent_backfill_is_read_although_its_series_was_deleted_before() -> Result<
     let folder = tempfile::tempdir()?;
     let mut cluster = Cluster::of_factor(folder.path(), 1)?;
     cluster.flag("querier-1", "--web.enable-admin-api".to_owned());
-    let (times, sum) = ([now_ms() - HOUR_MS], "sum(sum_over_time(sales[2h])) or vector(0)");
+    let times = [now_ms() - HOUR_MS];
+    let sum = "sum(sum_over_time(sales[2h])) or vector(0)";
     backfill(&cluster.bucket(), &times, 100)?;
     let store = cluster.add("store", "z1")?;
     cluster.start_all()?;

@@ -104,8 +104,8 @@ fn a_machine_that_went_down_before_the_log_was_synced_costs_the_directory_and_a_
     cluster.flag("ingester-2", "--wal.sync=interval".to_owned());
     cluster.start_all()?;
     cluster.write("querier-1", &series("before"))?;
-    let (incarnation, mark) =
-        (cluster.data("ingester-2").join("incarnation"), cluster.data("ingester-2").join("unsynced"));
+    let incarnation = cluster.data("ingester-2").join("incarnation");
+    let mark = cluster.data("ingester-2").join("unsynced");
     let born = std::fs::read_to_string(&incarnation)?;
     cluster.kill("ingester-2")?;
     cluster.start("ingester-2")?;

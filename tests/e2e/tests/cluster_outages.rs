@@ -51,7 +51,8 @@ fn without_rulers_and_bucket_scraping_goes_on_and_an_ingester_restarts_from_the_
     // The ingester knows no other node than the ruler, so it can only get the cluster map from its disk.
     cluster.kill("ruler-1")?;
     cluster.kill("ingester-1")?;
-    let (bucket, away) = (cluster.bucket(), folder.path().join("away"));
+    let bucket = cluster.bucket();
+    let away = folder.path().join("away");
     std::fs::rename(&bucket, &away)?;
     std::fs::write(&bucket, "no folder can be made here")?;
     cluster.start("ingester-1")?;

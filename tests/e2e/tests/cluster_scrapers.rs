@@ -48,7 +48,8 @@ fn serve(stream: &TcpStream, began: Instant) -> Result<()> {
 /// Starts a target that runs until the test process ends, and returns its address.
 fn start_target() -> Result<String> {
     let listener = TcpListener::bind("127.0.0.1:0").context("listen")?;
-    let (address, began) = (listener.local_addr()?.to_string(), Instant::now());
+    let address = listener.local_addr()?.to_string();
+    let began = Instant::now();
     std::thread::spawn(move || {
         for stream in listener.incoming().flatten() {
             // The scraper notices a broken connection.
@@ -67,7 +68,8 @@ struct SchedulingDelays {
 impl SchedulingDelays {
     fn measure() -> SchedulingDelays {
         let delays = SchedulingDelays { total_ms: Arc::default(), ended: Arc::default() };
-        let (total_ms, ended) = (delays.total_ms.clone(), delays.ended.clone());
+        let total_ms = delays.total_ms.clone();
+        let ended = delays.ended.clone();
         std::thread::spawn(move || {
             let pause = Duration::from_millis(20);
             while !ended.load(Ordering::SeqCst) {

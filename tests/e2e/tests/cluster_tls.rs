@@ -182,9 +182,11 @@ fn voters(cluster: &Cluster, flags: &[String]) -> Result<std::process::Output> {
 #[test]
 fn all_six_roles_use_mutual_tls_and_refuse_clients_without_a_certificate() -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let (authority, other) = (Authority::new()?, Authority::new()?);
+    let authority = Authority::new()?;
+    let other = Authority::new()?;
     write_files(folder.path(), &authority)?;
-    let (known, foreign) = (authority.certificate()?, other.certificate()?);
+    let known = authority.certificate()?;
+    let foreign = other.certificate()?;
     let web = authority.client(Some(&known), b"http/1.1")?;
     let mut cluster = start(folder.path())?;
     for name in cluster.names() {
@@ -215,7 +217,8 @@ fn all_six_roles_use_mutual_tls_and_refuse_clients_without_a_certificate() -> Re
 
     // Each node refuses clients without a certificate, with one of another authority, and without TLS, on both ports.
     for name in cluster.names() {
-        let (page, nodes) = (cluster.http(&name), cluster.grpc(&name));
+        let page = cluster.http(&name);
+        let nodes = cluster.grpc(&name);
         for (who, shown, is_accepted) in
             [("valid", Some(&known), true), ("none", None, false), ("of another authority", Some(&foreign), false)]
         {

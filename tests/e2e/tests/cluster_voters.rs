@@ -20,7 +20,8 @@ fn admin(cluster: &Cluster, by: &[&str], words: &[&str]) -> Result<Output> {
 /// Parses the printed voters: ids by name, and the leader.
 fn parse_voters(output: &Output) -> Result<(BTreeMap<String, String>, Option<String>)> {
     ensure!(output.status.success(), "{output:?}");
-    let (mut ids, mut leader) = (BTreeMap::new(), None);
+    let mut ids = BTreeMap::new();
+    let mut leader = None;
     for line in String::from_utf8_lossy(&output.stdout).lines() {
         let words: Vec<&str> = line.split(' ').collect();
         ensure!(matches!(words[..], [_, _, _] | [_, _, _, "leader"]), "{line}");

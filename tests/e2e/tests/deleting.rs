@@ -34,7 +34,8 @@ fn total(server: &mut Server) -> Result<f64> {
 
 #[test]
 fn a_thousand_deletions_hold_through_a_restart_and_a_snapshot_and_spare_a_backfill() -> Result<()> {
-    let (folder, now) = (tempfile::tempdir()?, now_ms());
+    let folder = tempfile::tempdir()?;
+    let now = now_ms();
     let setup = Setup::narthex(folder.path())?.with_flag("--web.enable-admin-api");
     let setup = setup.with_flag("--storage.tsdb.retention.size=1GB");
     let history = [now - 100 * DAY_MS, now - DAY_MS];

@@ -137,7 +137,8 @@ fn run(
         let flag = format!("--enable-feature={features}");
         (narthex, prometheus) = (narthex.with_flag(&flag), prometheus.with_flag(&flag));
     }
-    let (mut ours, mut theirs) = (narthex.with_flag(TIMEOUT).start()?, prometheus.with_flag(TIMEOUT).start()?);
+    let mut ours = narthex.with_flag(TIMEOUT).start()?;
+    let mut theirs = prometheus.with_flag(TIMEOUT).start()?;
     let series = samples::all(random, language);
     for server in [&mut ours, &mut theirs] {
         // A request has one sample per series, because floats come before histograms in a request, whatever their times.
@@ -231,7 +232,8 @@ impl Servers<'_> {
             range(30, 40, 60_000),
             range(5, 1, 300_000),
         ];
-        let (allowed, rewritten) = (tally.allowed, tally.rewritten);
+        let allowed = tally.allowed;
+        let rewritten = tally.rewritten;
         for line in FIXED.lines().filter(|line| !line.starts_with("-- ")) {
             for when in whens {
                 self.compare(
@@ -323,8 +325,10 @@ impl Servers<'_> {
         } else if self.differs_by_choice(expression, when)? {
             tally.allowed.ties += 1;
         } else {
-            let (text, when) = (&expression.text, when.text());
-            let (features, theirs) = (self.features, theirs.excerpt());
+            let text = &expression.text;
+            let when = when.text();
+            let features = self.features;
+            let theirs = theirs.excerpt();
             eprintln!("{text}\n  {when} [{features}]\n  {why}\n  ours:   {}\n  theirs: {theirs}", ours.excerpt());
             tally.failures += 1;
         }
@@ -444,7 +448,8 @@ impl Servers<'_> {
         if choice.free == Free::OfEqualValues {
             return Ok(answers::same_values(ours, theirs));
         }
-        let (mut varies, mut has_as_many) = (false, answers::same_counts(ours, theirs));
+        let mut varies = false;
+        let mut has_as_many = answers::same_counts(ours, theirs);
         for _ in 0..REPEATS {
             let again = answers::ask(&mut self.theirs, &choice.text, when)?;
             varies |= answers::difference(theirs, &again, FREE).is_some();

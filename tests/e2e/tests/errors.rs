@@ -36,7 +36,8 @@ fn errors_and_warnings_are_those_of_prometheus() -> Result<()> {
     for server in [&mut ours, &mut theirs] {
         write::push(&mut server.client, &samples())?;
     }
-    let (mut refused, mut failures) = (0, Vec::new());
+    let mut refused = 0;
+    let mut failures = Vec::new();
     let requests = requests();
     for request in &requests {
         let outcomes = (outcome(&mut ours, request)?, outcome(&mut theirs, request)?);

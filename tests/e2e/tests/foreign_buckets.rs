@@ -102,7 +102,8 @@ fn one_process_and_a_cluster_read_buckets_of_thanos_and_mimir_beside_their_own_s
     let mut server = Setup::narthex(&folder.join("all"))?.with_flag(&flag).start()?;
     let mut cluster = Cluster::of_factor(&folder.join("cluster"), 1)?;
     cluster.add("store", "z1")?;
-    let (config, rules) = (folder.join("ruler.yml"), folder.join("rules.yml"));
+    let config = folder.join("ruler.yml");
+    let rules = folder.join("rules.yml");
     let rule = r#"{record: history, expr: 'count_over_time(steady{site="eu"}[100y])'}"#;
     std::fs::write(&rules, format!("groups: [{{name: g, interval: 1s, rules: [{rule}]}}]"))?;
     std::fs::write(&config, format!("rule_files: [{rules:?}]"))?;
@@ -134,7 +135,8 @@ fn one_process_and_a_cluster_read_buckets_of_thanos_and_mimir_beside_their_own_s
 
 /// Starts a part of Thanos, and returns the address of its HTTP server.
 fn start_thanos(thanos: &Path, folder: &Path, part: &str, flags: &[&str]) -> Result<(Process, String)> {
-    let (mut command, address) = (process::command(thanos), free_address()?);
+    let mut command = process::command(thanos);
+    let address = free_address()?;
     command.arg(part).arg(format!("--http-address={address}")).args(flags).current_dir(folder);
     Ok((Process::start(command, &folder.join(format!("{part}.log")))?, address))
 }
@@ -154,7 +156,8 @@ fn answers_over_a_bucket_that_thanos_compacts_equal_those_of_its_store_gateway()
     };
     let Some(promtool) = peer::find("PROMTOOL")? else { return Ok(()) };
     let temporary = tempfile::tempdir()?;
-    let (folder, end_ms) = (temporary.path(), (START_S + HOURS * HOUR_S) * 1000);
+    let folder = temporary.path();
+    let end_ms = (START_S + HOURS * HOUR_S) * 1000;
     let store = format!("--objstore.config-file={}", store_file(folder, "bucket")?.display());
     for (replica, gap_hour) in [("a", 5), ("b", 30)] {
         write_blocks(&promtool, &folder.join(replica), HOURS, gap_hour)?;
@@ -168,7 +171,8 @@ fn answers_over_a_bucket_that_thanos_compacts_equal_those_of_its_store_gateway()
         let flag = foreign_flag(&folder.join(format!("{name}.yml")), &entry)?;
         Setup::narthex(&folder.join(name))?.with_flag(&flag).start()
     };
-    let (mut apart, mut merged) = (start("apart", "")?, start("merged", "replica_labels: [replica]")?);
+    let mut apart = start("apart", "")?;
+    let mut merged = start("merged", "replica_labels: [replica]")?;
     let everything = r#"{job="j"}[3d]"#;
     let before = sorted(&complete(&mut apart.client, everything, end_ms)?);
     ensure!(before.iter().map(|series| series.samples.len() as i64).sum::<i64>() == 4 * 60 * HOURS - 120);
@@ -215,7 +219,8 @@ fn answers_over_a_bucket_that_thanos_compacts_equal_those_of_its_store_gateway()
         ("true", "series", "match[]", "patchy"),
         ("false", "labels", "match[]", "steady"),
     ] {
-        let (start, path) = (START_S.to_string(), format!("/api/v1/{path}"));
+        let start = START_S.to_string();
+        let path = format!("/api/v1/{path}");
         let fields = [(field, value), ("dedup", dedup), ("time", &at), ("start", &start), ("end", &at)];
         let ours = if dedup == "true" { &mut merged.client } else { &mut apart.client };
         let [ours, theirs] = [api::data(ours, &path, &fields)?, api::data(&mut theirs, &path, &fields)?].map(|data| {

@@ -73,12 +73,14 @@ fn reading(server: &Server) -> String {
 
 #[test]
 fn a_single_process_reads_a_pair_by_store_api_with_tls_and_a_third_by_remote_read() -> Result<()> {
-    let (folder, now) = (tempfile::tempdir()?, now_ms());
+    let folder = tempfile::tempdir()?;
+    let now = now_ms();
     let setup = |name: &str| Setup::narthex(&folder.path().join(name));
     let mut certificate =
         std::process::Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/certificate.sh"));
     ensure!(certificate.arg("tls").current_dir(folder.path()).output()?.status.success(), "make a certificate");
-    let (tls, addresses) = (folder.path().join("tls"), [free_address()?, free_address()?]);
+    let tls = folder.path().join("tls");
+    let addresses = [free_address()?, free_address()?];
     let mut pair = Vec::new();
     for (address, (replica, gap)) in addresses.iter().zip([("a", 40..60), ("b", 100..120)]) {
         let setup = setup(replica)?.with_flag(&format!("--thanos.listen-address={address}"));
@@ -87,7 +89,8 @@ fn a_single_process_reads_a_pair_by_store_api_with_tls_and_a_third_by_remote_rea
         let setup = setup.with_flag(&format!("--thanos.tls-config-file={}", tls.join("grpc.yml").display()));
         pair.push(start(setup, &scraped(&[], now, (0..150).filter(|scrape| !gap.contains(scrape))))?);
     }
-    let (eu, us) = (scraped(&[("site", "eu")], now, 0..150), scraped(&[("site", "us")], now, 0..150));
+    let eu = scraped(&[("site", "eu")], now, 0..150);
+    let us = scraped(&[("site", "us")], now, 0..150);
     let third = start(setup("third")?, &us)?;
     let mut whole = start(setup("whole")?, &[eu, us].concat())?;
 
@@ -120,7 +123,9 @@ fn a_single_process_reads_a_pair_by_store_api_with_tls_and_a_third_by_remote_rea
 
 #[test]
 fn a_deletion_stays_in_force_for_the_old_samples_of_an_endpoint() -> Result<()> {
-    let (folder, address, then) = (tempfile::tempdir()?, free_address()?, now_ms() - 72 * 3_600_000);
+    let folder = tempfile::tempdir()?;
+    let address = free_address()?;
+    let then = now_ms() - 72 * 3_600_000;
     let served = Setup::narthex(&folder.path().join("served"))?.with_config(crate::object_store::LONG_WINDOW);
     let _served = start(served.with_flag(&format!("--thanos.listen-address={address}")), &scraped(&[], then, 0..9))?;
     let global = Setup::narthex(&folder.path().join("global"))?.with_flag(&format!("--endpoint={address}"));
@@ -142,8 +147,10 @@ fn a_deletion_stays_in_force_for_the_old_samples_of_an_endpoint() -> Result<()> 
 
 #[test]
 fn a_cluster_and_a_single_process_read_each_other_and_rules_read_endpoints() -> Result<()> {
-    let (folder, now) = (tempfile::tempdir()?, now_ms());
-    let (of_cluster, of_single) = (free_address()?, free_address()?);
+    let folder = tempfile::tempdir()?;
+    let now = now_ms();
+    let of_cluster = free_address()?;
+    let of_single = free_address()?;
     let setup =
         Setup::narthex(&folder.path().join("single"))?.with_flag(&format!("--thanos.listen-address={of_single}"));
     let mut single =
@@ -173,7 +180,8 @@ fn a_cluster_and_a_single_process_read_each_other_and_rules_read_endpoints() -> 
 
     // Tasks run as usual for a selector of which endpoints have no series.
     for (site, node) in [("eu", json!("ingester-1")), ("eu|us", Value::Null)] {
-        let (query, time) = (format!("sum(requests_total{{site=~'{site}'}})"), api::seconds(now));
+        let query = format!("sum(requests_total{{site=~'{site}'}})");
+        let time = api::seconds(now);
         wait::until_ok("the selector runs on its node", PATIENCE, || {
             let fields = [("query", query.as_str()), ("time", &time), ("pushdown", "always")];
             let explained = api::data(&mut querier, "/api/v1/explain", &fields)?;
@@ -187,7 +195,8 @@ fn a_cluster_and_a_single_process_read_each_other_and_rules_read_endpoints() -> 
 
 #[test]
 fn prometheus_and_narthex_read_each_other_by_remote_read() -> Result<()> {
-    let (folder, now) = (tempfile::tempdir()?, now_ms());
+    let folder = tempfile::tempdir()?;
+    let now = now_ms();
     let Some(prometheus) = Setup::prometheus_3(&folder.path().join("prometheus"))? else { return Ok(()) };
     let mut narthex = start(Setup::narthex(&folder.path().join("narthex"))?, &scraped(&[("site", "eu")], now, 0..150))?;
     let mut prometheus = start(prometheus.with_config(&reading(&narthex)), &[])?;
@@ -217,7 +226,8 @@ impl Thanos {
     }
 
     fn start(folder: &Path, arguments: &[&str]) -> Result<Thanos> {
-        let (grpc, http) = (free_address()?, free_address()?);
+        let grpc = free_address()?;
+        let http = free_address()?;
         let mut command = process::command(Path::new(&harness::variable("NARTHEX_THANOS").unwrap_or_default()));
         command
             .args(arguments)
@@ -229,10 +239,8 @@ impl Thanos {
     }
 
     fn sidecar(folder: &Path, server: &Server) -> Result<Thanos> {
-        let (url, path) = (
-            format!("--prometheus.url=http://{}", server.setup.address()),
-            format!("--tsdb.path={}", server.setup.data().display()),
-        );
+        let url = format!("--prometheus.url=http://{}", server.setup.address());
+        let path = format!("--tsdb.path={}", server.setup.data().display());
         Thanos::start(folder, &["sidecar", &url, &path])
     }
 }
@@ -242,7 +250,9 @@ fn a_thanos_querier_reads_narthex_by_store_api_and_through_a_sidecar() -> Result
     if !Thanos::is_there() {
         return Ok(());
     }
-    let (folder, now, address) = (tempfile::tempdir()?, now_ms(), free_address()?);
+    let folder = tempfile::tempdir()?;
+    let now = now_ms();
+    let address = free_address()?;
     let setup = |name: &str| Setup::narthex(&folder.path().join(name));
     let mut whole = start(setup("whole")?, &scraped(&[("site", "eu")], now, 0..150))?;
     let served =
@@ -254,7 +264,8 @@ fn a_thanos_querier_reads_narthex_by_store_api_and_through_a_sidecar() -> Result
 
     let sidecar = Thanos::sidecar(folder.path(), &served)?;
     for (endpoint, compression) in [(&address, "snappy"), (&address, "none"), (&sidecar.grpc, "none")] {
-        let (endpoint, compression) = (format!("--endpoint={endpoint}"), format!("--grpc-compression={compression}"));
+        let endpoint = format!("--endpoint={endpoint}");
+        let compression = format!("--grpc-compression={compression}");
         let mut querier =
             Thanos::start(folder.path(), &["query", &endpoint, &compression, "--query.replica-label=replica"])?;
         until_same(&mut querier.client, &mut whole, now)?;
@@ -272,13 +283,14 @@ fn a_thanos_querier_reads_narthex_by_store_api_and_through_a_sidecar() -> Result
 
 #[test]
 fn narthex_over_a_pair_with_sidecars_equals_one_prometheus_with_all_data() -> Result<()> {
-    let (folder, now) = (tempfile::tempdir()?, now_ms());
+    let folder = tempfile::tempdir()?;
+    let now = now_ms();
     let Some(whole) = Setup::prometheus_3(&folder.path().join("whole"))?.filter(|_| Thanos::is_there()) else {
         return Ok(());
     };
     let mut whole = start(whole, &scraped(&[("site", "eu")], now, 0..150))?;
-    let (mut global, mut pair) =
-        (Setup::narthex(&folder.path().join("global"))?.with_flag("--query.replica-label=replica"), Vec::new());
+    let mut global = Setup::narthex(&folder.path().join("global"))?.with_flag("--query.replica-label=replica");
+    let mut pair = Vec::new();
     for (replica, gap) in [("a", 40..60), ("b", 100..120)] {
         let Some(setup) = Setup::prometheus_3(&folder.path().join(replica))? else { return Ok(()) };
         let setup = setup.with_config(&format!("global: {{external_labels: {{site: eu, replica: {replica}}}}}\n"));

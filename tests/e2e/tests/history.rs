@@ -52,7 +52,8 @@ fn blocks(data: &Path) -> Result<Vec<Block>> {
 fn history(random: &mut Random, count: usize, from_ms: i64, until_ms: i64) -> Vec<Series> {
     let from_ms = from_ms / INTERVAL_MS * INTERVAL_MS;
     let one = |index: usize| {
-        let (name, n) = (["history_total", "history_ratio"][index % 2], index.to_string());
+        let name = ["history_total", "history_ratio"][index % 2];
+        let n = index.to_string();
         let mut series = Series::new(name, &[("n", &n), ("job", ["a", "b", "c"][index % 3])]);
         let mut total = 0.0;
         let mut at_ms = from_ms + random.below(INTERVAL_MS.unsigned_abs()) as i64;
@@ -424,7 +425,8 @@ fn blocks_that_are_made_of_a_text_are_found_by_a_running_server() -> Result<()> 
     let folder = tempfile::tempdir()?;
     let setup = Setup::narthex(folder.path())?;
     let mut server = setup.start()?;
-    let (text, now_s) = (folder.path().join("history.txt"), now_ms() / 1000);
+    let text = folder.path().join("history.txt");
+    let now_s = now_ms() / 1000;
     let samples = (0..600).map(|minute| format!("old {minute} {}\n", now_s - 86_400 * 2 + minute * 60));
     std::fs::write(&text, format!("# TYPE old gauge\n{}# EOF\n", samples.collect::<String>()))?;
     let mut create = Command::new(e2e::narthex::binary()?);

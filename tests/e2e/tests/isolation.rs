@@ -34,7 +34,8 @@ fn one_process_keeps_tenants_apart_on_every_route() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let tenants = Tenant::three("main", [Login::Bearer, Login::Password, Login::Bearer]);
     let surroundings = Surroundings::start(folder.path(), &tenants, "default_tenant: main\n")?;
-    let (web_file, store_api) = (folder.path().join("web.yml"), free_address()?);
+    let web_file = folder.path().join("web.yml");
+    let store_api = free_address()?;
     std::fs::write(&web_file, USERS)?;
     let mut setup = Setup::narthex(folder.path())?.with_config(&surroundings.config(LONG_WINDOW));
     setup.flags.extend(OF_QUERIERS.map(str::to_owned));
@@ -67,7 +68,8 @@ fn a_cluster_keeps_tenants_apart_on_every_route_of_every_role() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let tenants = Tenant::three("anonymous", [Login::BearerAndHeader, Login::Header, Login::Password]);
     let surroundings = Surroundings::start(folder.path(), &tenants, "trust_header: true\n")?;
-    let (mut cluster, store_api) = (Cluster::of_factor(folder.path(), 1)?, free_address()?);
+    let mut cluster = Cluster::of_factor(folder.path(), 1)?;
+    let store_api = free_address()?;
     for role in ["distributor", "scraper", "store", "compactor"] {
         cluster.add(role, "z1")?;
     }

@@ -54,7 +54,9 @@ fn kill_and_reconcile(sync: &str) -> Result<()> {
     let mut server = setup.start()?;
     let senders: Vec<JoinHandle<Result<Ledger>>> = (0..SENDERS)
         .map(|sender| {
-            let (setup, shared, random) = (setup.clone(), shared.clone(), Random::new(random.bits()));
+            let setup = setup.clone();
+            let shared = shared.clone();
+            let random = Random::new(random.bits());
             std::thread::spawn(move || send(sender, &setup, base_ms, &shared, random))
         })
         .collect();

@@ -90,7 +90,8 @@ fn a_query_is_listed_can_be_cancelled_and_is_logged() -> Result<()> {
 
 #[test]
 fn requests_just_past_their_limits_are_refused_within_the_memory() -> Result<()> {
-    let (folder, watchdog) = (tempfile::tempdir()?, Watchdog::new(512));
+    let folder = tempfile::tempdir()?;
+    let watchdog = Watchdog::new(512);
     let mut server = Setup::narthex(folder.path())?.with_flag(&watchdog.flag()).start()?;
     watchdog.watch(&server.process);
     for (bytes, expected) in [(65_000, 200), (64 << 10, 414)] {
@@ -138,7 +139,8 @@ fn requests_just_past_their_limits_are_refused_within_the_memory() -> Result<()>
 
 #[test]
 fn an_answer_of_a_discovery_ends_at_its_limit() -> Result<()> {
-    let (folder, watchdog) = (tempfile::tempdir()?, Watchdog::new(1024));
+    let folder = tempfile::tempdir()?;
+    let watchdog = Watchdog::new(1024);
     let address =
         fake_server::start(|_| Page { status: "200 OK", content_type: "application/json", body: vec![0; 257 << 20] })?;
     let discovery = format!("{{url: 'http://{address}/', refresh_interval: 1h}}");

@@ -28,7 +28,8 @@ fn hex(bytes: &[u8]) -> String {
 fn signed_for(path: &str, headers: &BTreeMap<&str, &str>, body: &[u8]) -> Option<String> {
     let fields = headers.get("authorization")?.strip_prefix("aws4-hmac-sha256 ")?;
     let field = |name: &str| fields.split(',').find_map(|field| field.trim().strip_prefix(name));
-    let (scope, names) = (field("credential=key/")?, field("signedheaders=")?);
+    let scope = field("credential=key/")?;
+    let names = field("signedheaders=")?;
     let date = headers.get("x-amz-date")?.to_uppercase();
     let line =
         |name: &str| Some(format!("{name}:{}\n", if name == "x-amz-date" { &date } else { *headers.get(name)? }));

@@ -52,7 +52,8 @@ fn a_sum_over_many_series_takes_little_memory_and_decodes_each_sample_once() -> 
     let before = settled(&server)?;
     let began = Instant::now();
     let (data, peak) = with_peak(&mut server, base_ms, steps)?;
-    let (asked, growth) = (began.elapsed(), peak.saturating_sub(before));
+    let asked = began.elapsed();
+    let growth = peak.saturating_sub(before);
     eprintln!(
         "memory: {series} series, {steps} steps: loaded in {loaded:?}, answered in {asked:?}, {growth} bytes more anonymous \
          memory (bound {GROWTH_MAX})"
@@ -123,7 +124,9 @@ fn send(client: &mut harness::Client, base_ms: i64, series: std::ops::Range<usiz
 /// The anonymous memory when the server has returned free memory to the kernel. Otherwise, that would hide growth.
 fn settled(server: &Server) -> Result<u64> {
     const SETTLED: Duration = Duration::from_secs(2);
-    let (began, mut least, mut since) = (Instant::now(), u64::MAX, Instant::now());
+    let began = Instant::now();
+    let mut least = u64::MAX;
+    let mut since = Instant::now();
     while since.elapsed() < SETTLED && began.elapsed() < 10 * SETTLED {
         let now = server.process.rss_anon()?;
         // Ignore smaller changes.
@@ -138,10 +141,12 @@ fn settled(server: &Server) -> Result<u64> {
 /// Runs the query, and returns `data` of the answer and the peak of anonymous memory.
 fn with_peak(server: &mut Server, base_ms: i64, steps: i64) -> Result<(serde_json::Value, u64)> {
     let start_ms = base_ms + WINDOW_SAMPLES * STEP_MS;
-    let (start, end) = (seconds(start_ms), seconds(start_ms + (steps - 1) * STEP_MS));
+    let start = seconds(start_ms);
+    let end = seconds(start_ms + (steps - 1) * STEP_MS);
     let fields =
         [("query", "sum by (job) (rate(x[5m]))"), ("start", &start), ("end", &end), ("step", "15"), ("stats", "all")];
-    let (done, peak) = (AtomicBool::new(false), AtomicU64::new(0));
+    let done = AtomicBool::new(false);
+    let peak = AtomicU64::new(0);
     let process = &server.process;
     let client = &mut server.client;
     std::thread::scope(|scope| {

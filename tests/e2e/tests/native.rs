@@ -28,7 +28,8 @@ const SCRAPES: f64 = 40.0;
 /// prefers another format.
 fn start_target(base_ms: i64) -> Result<(String, Arc<AtomicBool>)> {
     let asked_for_text = Arc::new(AtomicBool::new(false));
-    let (asked, pages) = (Arc::clone(&asked_for_text), [AtomicI64::new(0), AtomicI64::new(0)]);
+    let asked = Arc::clone(&asked_for_text);
+    let pages = [AtomicI64::new(0), AtomicI64::new(0)];
     let address = fake_server::start(move |request| {
         let accept = request.lines().find_map(|line| line.strip_prefix("accept:")).unwrap_or_default().trim();
         let is_messages = request.starts_with("get /messages ");

@@ -32,7 +32,8 @@ fn the_sdk_writes_to_one_process_whose_translation_is_reloaded_and_histograms_ar
     let Some(python) = peer::find("OPENTELEMETRY_PYTHON")? else { return Ok(()) };
     let folder = tempfile::tempdir()?;
     let setup = Setup::narthex(&folder.path().join("a"))?.with_flag(RECEIVER).with_flag("--web.enable-lifecycle");
-    let (mut server, address) = (setup.start()?, setup.address());
+    let mut server = setup.start()?;
+    let address = setup.address();
     run_shop(&python, &format!("http://{address}/api/v1/otlp"), "1", &[])?;
     setup.with_config("otlp: {promote_resource_attributes: [team.name]}").write_config()?;
     server.client.post_form("/-/reload", &[])?.success("reload")?;
@@ -83,7 +84,8 @@ fn distributors_and_queriers_take_otlp_and_without_the_flag_the_sdk_names_it() -
     let Some(python) = peer::find("OPENTELEMETRY_PYTHON")? else { return Ok(()) };
     let folder = tempfile::tempdir()?;
     let mut cluster = Cluster::of_factor(folder.path(), 1)?;
-    let (distributor, without) = (cluster.add("distributor", "z1")?, cluster.add("distributor", "z1")?);
+    let distributor = cluster.add("distributor", "z1")?;
+    let without = cluster.add("distributor", "z1")?;
     cluster.config = "otlp: {translation_strategy: NoTranslation}\n".to_owned();
     cluster.flag("querier-1", RECEIVER.to_owned());
     cluster.flag(&distributor, RECEIVER.to_owned());
@@ -111,10 +113,12 @@ fn the_sdk_gives_the_same_series_as_in_prometheus() -> Result<()> {
         run_shop(&python, &url, "1", &[])?;
         run_shop(&python, &url, "2", &[EXPONENTIAL])?;
     }
-    let (at_ms, floats) = (now_ms(), r#"{job="shop", __name__!="shop_checkout_duration_seconds"}"#);
+    let at_ms = now_ms();
+    let floats = r#"{job="shop", __name__!="shop_checkout_duration_seconds"}"#;
     let native = ["count", "stddev"].map(|what| format!("histogram_{what}(shop_checkout_duration_seconds)"));
     for query in [floats, "min_over_time(shop_orders_total[1h])", &native[0], &native[1]] {
-        let (theirs, ours) = (servers[0].query(query, at_ms)?, servers[1].query(query, at_ms)?);
+        let theirs = servers[0].query(query, at_ms)?;
+        let ours = servers[1].query(query, at_ms)?;
         let difference = compare::difference(&theirs, &ours, Order::Free);
         ensure!(difference.is_none() && !ours.is_empty(), "{query}: {difference:?}");
     }

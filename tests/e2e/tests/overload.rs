@@ -87,7 +87,8 @@ impl Explosion {
 
 #[test]
 fn an_exploding_metric_costs_one_process_no_sample_of_old_series() -> Result<()> {
-    let (folder, explosion) = (tempfile::tempdir()?, Explosion::new());
+    let folder = tempfile::tempdir()?;
+    let explosion = Explosion::new();
     let mut server = Setup::narthex(folder.path())?.with_flag(&explosion.watchdog.flag()).start()?;
     let address = server.setup.address();
     explosion.watchdog.watch(&server.process);
@@ -102,7 +103,8 @@ fn an_exploding_metric_costs_one_process_no_sample_of_old_series() -> Result<()>
 #[test]
 fn an_exploding_metric_costs_a_cluster_no_node_and_no_sample_of_old_series() -> Result<()> {
     const INGESTERS: [&str; 3] = ["ingester-1", "ingester-2", "ingester-3"];
-    let (folder, explosion) = (tempfile::tempdir()?, Explosion::new());
+    let folder = tempfile::tempdir()?;
+    let explosion = Explosion::new();
     let mut cluster = Cluster::of_factor(folder.path(), 3)?;
     let distributor = cluster.add("distributor", "z1")?;
     cluster.flags.push(explosion.watchdog.flag());
@@ -134,7 +136,8 @@ fn an_exploding_metric_costs_a_cluster_no_node_and_no_sample_of_old_series() -> 
 #[test]
 fn many_large_targets_stay_within_the_memory_and_show_why_they_are_down() -> Result<()> {
     let (mebibytes, targets, lines) = if is_full_size() { (512, 100, 100_000) } else { (256, 30, 75_000) };
-    let (folder, watchdog) = (tempfile::tempdir()?, Watchdog::new(mebibytes));
+    let folder = tempfile::tempdir()?;
+    let watchdog = Watchdog::new(mebibytes);
     let mut body = String::new();
     (0..lines).try_for_each(|id| writeln!(body, "requests{{id=\"{id:064}\"}} 1"))?;
     let page = Page { status: "200 OK", content_type: "text/plain", body: body.into_bytes() };
@@ -171,7 +174,8 @@ fn rules_and_probes_go_on_beside_twenty_heavy_queries() -> Result<()> {
     let rule = "{record: r, expr: 'sum(max_over_time(rate(m[5m])[5m:5s]))'}";
     std::fs::write(folder.path().join("rules.yml"), format!("groups: [{{name: g, interval: 1s, rules: [{rule}]}}]"))?;
     let setup = Setup::narthex(folder.path())?.with_flag("--query.timeout=1h").with_config("rule_files: [rules.yml]");
-    let (mut server, now) = (setup.start()?, now_ms());
+    let mut server = setup.start()?;
+    let now = now_ms();
     let samples: Vec<_> = (0..80).map(|n| (now - 15_000 * (80 - n), n as f64)).collect();
     let one = |n: u32| Series { samples: samples.clone(), ..Series::new("m", &[("n", &n.to_string())]) };
     write::push(&mut server.client, &(0..200).map(one).collect::<Vec<_>>())?;

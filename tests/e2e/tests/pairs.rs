@@ -79,7 +79,8 @@ fn two_prometheus_servers_are_stored_once_and_without_a_gap_when_the_owner_is_ki
         Ok(())
     })?;
     let samples = stored()?;
-    let (first, last) = (samples[0].0, samples[samples.len() - 1].0);
+    let first = samples[0].0;
+    let last = samples[samples.len() - 1].0;
     let rate = format!("sum(rate(events_total[{}ms] @ {}))", last - first, api::seconds(last));
     let rate = cluster.query("querier-1", &rate)?.answer.number().context("no rate")?;
     ensure!((8.0..12.0).contains(&rate), "the rate is {rate}, not 10");
@@ -95,7 +96,10 @@ fn send(
     (at_ms, value): (i64, f64),
     start_ms: i64,
 ) -> Result<Response> {
-    let (mut message, mut series, mut sample, mut metadata) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+    let mut message = Vec::new();
+    let mut series = Vec::new();
+    let mut sample = Vec::new();
+    let mut metadata = Vec::new();
     for symbol in ["", "__name__", "m", "server", replica, "site", "eu", "Events."] {
         put_bytes(&mut message, 4, symbol.as_bytes());
     }

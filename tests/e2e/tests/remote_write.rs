@@ -31,7 +31,8 @@ fn a_restart_of_the_sender_or_the_receiver_loses_no_sample() -> Result<()> {
         "global: {{external_labels: {{from: sender}}}}\nremote_write:\n- url: http://{address}/api/v1/write\n  \
          queue_config: {{batch_send_deadline: 100ms, max_backoff: 200ms}}\n"
     ));
-    let (mut receiver, mut sender) = (receiving.start()?, sending.start()?);
+    let mut receiver = receiving.start()?;
+    let mut sender = sending.start()?;
     let start_ms = now_ms();
     write(&mut sender, start_ms, 0)?;
     receiver.kill()?;
@@ -70,7 +71,8 @@ fn a_cluster_sends_all_samples_also_when_the_ingester_that_sends_is_lost() -> Re
     let receiving = Setup::narthex(&folder.path().join("receiver"))?;
     let mut receiver = receiving.start()?;
     let mut cluster = Cluster::of_factor(&folder.path().join("cluster"), 3)?;
-    let (address, queue) = (receiving.address(), "{batch_send_deadline: 100ms, max_backoff: 200ms}");
+    let address = receiving.address();
+    let queue = "{batch_send_deadline: 100ms, max_backoff: 200ms}";
     cluster.config = format!("remote_write: [{{url: 'http://{address}/api/v1/write', queue_config: {queue}}}]\n");
     cluster.start_all()?;
     let sum = (0..ROUNDS).map(|round| (round * SERIES) as f64).sum::<f64>();

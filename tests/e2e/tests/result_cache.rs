@@ -50,7 +50,9 @@ impl Dashboard {
         if !self.random.one_in(3) {
             return self.write(&[Series { samples: vec![(at_ms, 100.0)], ..Series::new("sales", &[("n", &n)]) }]);
         }
-        let (selector, start, end) = (format!("sales{{n='{n}'}}"), seconds(at_ms), seconds(at_ms + 2 * STEP_MS));
+        let selector = format!("sales{{n='{n}'}}");
+        let start = seconds(at_ms);
+        let end = seconds(at_ms + 2 * STEP_MS);
         let form = [("match[]", &*selector), ("start", &start), ("end", &end)];
         wait::until_ok("the deletion is taken", PATIENCE, || {
             self.client.post_form("/api/v1/admin/tsdb/delete_series", &form)?.success("delete").map(drop)
@@ -60,7 +62,8 @@ impl Dashboard {
     /// Each panel once. An attempt counts if the answers are complete, and nothing changes meanwhile.
     fn refresh(&mut self) -> Result<()> {
         for panel in PANELS {
-            let (client, range) = (&mut self.client, &self.range);
+            let client = &mut self.client;
+            let range = &self.range;
             let (found, plain) = wait::until_ok("complete answers", PATIENCE, || {
                 let before = api::plain_query_range(client, panel, range)?;
                 let found = api::query_range(client, panel, range)?;

@@ -69,7 +69,8 @@ fn run(folder: &Path, prometheus: Setup) -> Result<bool> {
     std::fs::write(&file, RULES.replace("MIXED", &mixed).replace("LIMITED", &limited)).context("write the rules")?;
     let config = format!("global: {{evaluation_interval: {INTERVAL_MS}ms}}\nrule_files: ['{path}']\n");
     let narthex = Setup::narthex(&folder.join("narthex"))?.with_config(&config);
-    let (mut ours, mut theirs) = (narthex.start()?, prometheus.with_config(&config).start()?);
+    let mut ours = narthex.start()?;
+    let mut theirs = prometheus.with_config(&config).start()?;
 
     let earliest = now_ms() + WARM_UP_MS;
     let first = earliest - earliest.rem_euclid(INTERVAL_MS) + phase;

@@ -168,7 +168,8 @@ fn a_querier_is_the_one_address_for_editing_rules_and_for_the_links_of_alerts() 
         Ok((build["features"]["ruler_config_api"] == "true").then_some(()))
     })?;
 
-    let (mut querier, path) = (harness::Client::new(cluster.http("querier-1"), TIMEOUT), "/config/v1/rules/a%2Fb");
+    let mut querier = harness::Client::new(cluster.http("querier-1"), TIMEOUT);
+    let path = "/config/v1/rules/a%2Fb";
     let foreign = querier.request("POST", path, &[("Origin", "https://elsewhere.example")], OF_GRAFANA.as_bytes())?;
     ensure!(foreign.status == 403, "{}", foreign.excerpt());
     let created = querier.request("POST", path, &GRAFANA, OF_GRAFANA.as_bytes())?;

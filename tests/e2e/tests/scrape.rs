@@ -114,7 +114,8 @@ fn samples_of_a_prometheus_that_writes_during_a_kill_are_complete() -> Result<()
     let Some((_exporter, target)) = node_exporter(folder.path())? else { return Ok(()) };
     let Some(prometheus) = Setup::prometheus(&folder.path().join("prometheus"))? else { return Ok(()) };
     let narthex = Setup::narthex(&folder.path().join("narthex"))?;
-    let (itself, receiver) = (prometheus.address(), narthex.address());
+    let itself = prometheus.address();
+    let receiver = narthex.address();
     let prometheus = prometheus.with_config(&format!(
         "global:\n  scrape_interval: {INTERVAL_MS}ms\n  scrape_timeout: {INTERVAL_MS}ms\nscrape_configs:\n\
          - job_name: prometheus\n  static_configs:\n  - targets: ['{itself}']\n\
@@ -136,7 +137,8 @@ fn samples_of_a_prometheus_that_writes_during_a_kill_are_complete() -> Result<()
     let at_ms = off_grid(&mut theirs, now_ms() - 1000)?;
     wait::until_ok("all scraped samples have arrived", SCRAPE_TIMEOUT, || {
         let raw = "{__name__=~\".+\"}[1m]";
-        let (a, b) = (ours.query(raw, at_ms)?, theirs.query(raw, at_ms)?);
+        let a = ours.query(raw, at_ms)?;
+        let b = theirs.query(raw, at_ms)?;
         compare::difference(&a, &b, Order::Free).map_or(Ok(()), |why| Err(anyhow!("{why}")))
     })
     .with_context(|| theirs.process.log_tail())?;

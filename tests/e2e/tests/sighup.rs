@@ -22,7 +22,8 @@ fn every_role_survives_sighup_from_its_start() -> Result<()> {
 }
 
 fn check(role: &str, folder: &Path) -> Result<()> {
-    let (web, grpc) = (free_address()?, free_address()?);
+    let web = free_address()?;
+    let grpc = free_address()?;
     std::fs::write(folder.join("prometheus.yml"), "")?;
     std::fs::write(folder.join("bucket.yml"), "{type: FILESYSTEM, config: {directory: .}}")?;
     let mut flags = format!("--web.listen-address={web}\n");

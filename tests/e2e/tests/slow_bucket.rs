@@ -107,7 +107,8 @@ fn until_the_bucket_can_be_reached_answers_have_a_warning() -> Result<()> {
     for key in source.keys() {
         late.put(&key, source.get(&key).context("an object")?);
     }
-    let (mut warned, mut whole) = (0, None);
+    let mut warned = 0;
+    let mut whole = None;
     wait::until("the samples are there", CLOSE_TIMEOUT, || {
         reader.process.ensure_running()?;
         let answer = api::query(&mut reader.client, "count(count_over_time(s3_test[12h]))", until_ms)?;

@@ -184,7 +184,9 @@ fn the_documented_takeover_on_debian_keeps_data_flags_and_user() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let root = folder.path().display().to_string();
     let Some(prometheus) = Setup::prometheus(folder.path())? else { return Ok(()) };
-    let (mut server, mut series, now) = (prometheus.start()?, Series::new("kept", &[]), now_ms());
+    let mut server = prometheus.start()?;
+    let mut series = Series::new("kept", &[]);
+    let now = now_ms();
     series.samples.push((now, 7.0));
     write::push(&mut server.client, &[series])?;
     server.stop()?;

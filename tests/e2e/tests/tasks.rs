@@ -28,7 +28,8 @@ fn ingesters_and_stores_run_tasks_and_give_the_answer_of_the_plain_path() -> Res
     };
     cluster.write("querier-1", &(0..SERIES).map(one).collect::<Vec<_>>())?;
 
-    let (start, end) = ((end_ms - 48 * HOUR_MS) / 1000, end_ms / 1000);
+    let start = (end_ms - 48 * HOUR_MS) / 1000;
+    let end = end_ms / 1000;
     let query = format!("query=sum(sales)&start={start}&end={end}&step=1h");
     // A node that is slow on a busy machine leaves its task to the querier.
     wait::until_ok("tasks run on both nodes", PATIENCE, || {

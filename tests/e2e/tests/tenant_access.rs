@@ -52,18 +52,21 @@ fn tokens_work_beside_passwords_and_the_directory_remembers_that_tenants_are_on(
     let without_file = Setup::narthex(folder.path())?.with_flag(&format!("--web.config.file={}", text(&web)));
     let without_file = without_file.with_flag("--web.enable-lifecycle").with_flag("--web.route-prefix=/n");
     let setup = without_file.clone().with_flag(&format!("--tenants.file={}", text(&tenants)));
-    let (mut process, client) = (setup.launch()?, &mut setup.client());
+    let mut process = setup.launch()?;
+    let client = &mut setup.client();
     let until_ready =
         |client: &mut Client| wait::until_ok("ready", PATIENCE, || expect(client, "GET /n/-/ready", &[ALICE], 200, ""));
     until_ready(client).with_context(|| process.log_tail())?;
-    let (bearer, query) = (format!("Bearer {token}"), "GET /n/prometheus/api/v1/query?query=pushed");
+    let bearer = format!("Bearer {token}");
+    let query = "GET /n/prometheus/api/v1/query?query=pushed";
     let bearer = ("Authorization", bearer.as_str());
     expect(client, query, &[bearer], 401, "Unauthorized")?;
 
     std::fs::write(&tenants, &enabled)?;
     ensure!(tool(&["check", "tenants", &text(&tenants)])?.1.contains("SUCCESS: tenants: 2, tokens: 1"));
     expect(client, "POST /n/-/reload", &[ALICE], 200, "")?;
-    let (url, with_token) = (format!("http://{}/n", setup.address()), format!("--token-file={}", text(&token_file)));
+    let url = format!("http://{}/n", setup.address());
+    let with_token = format!("--token-file={}", text(&token_file));
     let pushed = tool(&["push", "metrics", &with_token, &format!("{url}/api/v1/write"), &text(&page)])?;
     ensure!(pushed.0, "{pushed:?}");
     wait::until_ok("the sample", PATIENCE, || expect(client, query, &[bearer], 200, "\"7\""))?;

@@ -14,7 +14,8 @@ use serde_json::{Value, json};
 
 /// Writes the file, and returns its flag. `a` may have this many series, and `slow` a sample a second.
 fn tenants_file(folder: &Path, max_series: u32) -> Result<String> {
-    let (path, on) = (folder.join("tenants.yml"), "enabled: true\ntrust_header: true");
+    let path = folder.join("tenants.yml");
+    let on = "enabled: true\ntrust_header: true";
     let tenants = format!("{{a: {{max_series: {max_series}}}, b: {{}}, slow: {{max_samples_per_second: 1}}}}");
     std::fs::write(&path, format!("{on}\ntenants: {tenants}\n"))?;
     Ok(format!("--tenants.file={}", path.display()))
@@ -96,7 +97,8 @@ fn groups_share_the_series_of_a_tenant_and_distributors_its_rate() -> Result<()>
     cluster.flags.push(tenants_file(folder.path(), 1000)?);
     cluster.start_all()?;
     let client = |name| Client::new(cluster.http(name), Duration::from_secs(30));
-    let (mut distributor, mut querier) = (client("distributor-1"), client("querier-1"));
+    let mut distributor = client("distributor-1");
+    let mut querier = client("querier-1");
     wait::until_ok("all nodes have tenants on", PATIENCE, || {
         for name in ["ingester-1", "ingester-2"] {
             ensure_metrics(&mut client(name), &[r#"narthex_ingester_tenant_series{tenant="a"} 0"#])?;
@@ -108,7 +110,8 @@ fn groups_share_the_series_of_a_tenant_and_distributors_its_rate() -> Result<()>
     let (status, why) = post(&mut distributor, "a", "api", 0..3000)?;
     ensure!(status == 400 && why.contains("max_series of 1000"), "{why}");
     let own = limits(&mut querier, Some("a"))?;
-    let (series, refused) = (own["tenants"][0]["series"].as_u64().unwrap_or(0), &own["tenants"][0]["refused"]);
+    let series = own["tenants"][0]["series"].as_u64().unwrap_or(0);
+    let refused = &own["tenants"][0]["refused"];
     ensure!((1000..1005).contains(&series) && refused[0]["series"] == series && refused[1].is_null(), "{own}");
     ensure!(post(&mut distributor, "slow", "j", 0..50)?.0 == 204);
     let (status, why) = post(&mut distributor, "slow", "j", 0..1)?;

@@ -31,7 +31,8 @@ fn write(client: &mut Client, tenant: &str, count: usize, at_ms: i64) -> Result<
 #[test]
 fn tenants_read_their_own_series_in_a_cluster_and_several_together() -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let (file, store_api) = (folder.path().join("tenants.yml"), free_address()?);
+    let file = folder.path().join("tenants.yml");
+    let store_api = free_address()?;
     let teams: Vec<_> = (0..TEAMS).map(|n| format!("t{n}")).collect();
     let listed: String = teams.iter().map(|team| format!("  {team}: {{}}\n")).collect();
     let tenants = "  a: {}\n  b: {}\n  small: {max_samples_per_query: 50}\n";
@@ -42,7 +43,8 @@ fn tenants_read_their_own_series_in_a_cluster_and_several_together() -> Result<(
     cluster.flag("querier-1", "--web.enable-admin-api".to_owned());
     cluster.flag("querier-1", format!("--thanos.listen-address={store_api}"));
     cluster.start_all()?;
-    let (client, at_ms) = (&mut Client::new(cluster.http("querier-1"), PATIENCE), now_ms() - 60_000);
+    let client = &mut Client::new(cluster.http("querier-1"), PATIENCE);
+    let at_ms = now_ms() - 60_000;
     for (tenant, count, at_ms) in [("a", 3, at_ms), ("b", 5, at_ms + 1), ("small", 100, at_ms), ("t96", 1, at_ms)] {
         write(client, tenant, count, at_ms)?;
     }
@@ -73,7 +75,8 @@ fn tenants_read_their_own_series_in_a_cluster_and_several_together() -> Result<(
     ensure!(stats == expected, "{stats}");
 
     // Another Narthex reads StoreAPI with the headers that Thanos would send.
-    let (reader_folder, endpoints) = (tempfile::tempdir()?, folder.path().join("endpoints.yml"));
+    let reader_folder = tempfile::tempdir()?;
+    let endpoints = folder.path().join("endpoints.yml");
     std::fs::write(&endpoints, "endpoints: []\n")?;
     let reader = Setup::narthex(reader_folder.path())?.with_flag("--web.enable-lifecycle");
     let mut reader = reader.with_flag(&format!("--endpoint.config-file={}", endpoints.display())).start()?;

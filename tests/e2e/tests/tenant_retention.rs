@@ -60,7 +60,8 @@ fn skip_a_day(data: &Path) -> Result<()> {
 
 #[test]
 fn tenants_keep_their_own_history_through_imports_expiry_and_a_snapshot() -> Result<()> {
-    let (folder, now) = (tempfile::tempdir()?, now_ms());
+    let folder = tempfile::tempdir()?;
+    let now = now_ms();
     let setup = Setup::narthex(&folder.path().join("first"))?.with_flag("--web.enable-admin-api");
     let file = folder.path().join("tenants.yml");
     for tenant in TENANTS {

@@ -39,7 +39,8 @@ impl Surroundings {
                 let tenant = head.lines().find_map(|line| line.strip_prefix("x-scope-orgid: ")).unwrap_or("-");
                 let alerts: Vec<Value> = serde_json::from_slice(body).unwrap_or_default();
                 for alert in alerts.iter().filter(|alert| alert["labels"]["alertname"] == "Same") {
-                    let (label, jobs) = (&alert["labels"]["__tenant_id__"], &alert["annotations"]["jobs"]);
+                    let label = &alert["labels"]["__tenant_id__"];
+                    let jobs = &alert["annotations"]["jobs"];
                     received
                         .lock()
                         .unwrap_or_else(PoisonError::into_inner)
@@ -48,7 +49,8 @@ impl Surroundings {
                 page("")
             })
         };
-        let (shared, own_alertmanager) = (alertmanager("shared")?, alertmanager("own")?);
+        let shared = alertmanager("shared")?;
+        let own_alertmanager = alertmanager("own")?;
         let jobs =
             ["ja", "jb", "jd"].map(|job| format!("{{job_name: {job}, static_configs: [{{targets: ['{target}']}}]}}"));
         let config = format!(
@@ -158,7 +160,8 @@ fn one_process_keeps_jobs_rules_and_alerts_of_tenants_apart() -> Result<()> {
     let setup = Setup::narthex(&folder.path().join("narthex"))?.with_config(&surroundings.config);
     let setup =
         setup.with_flag(&surroundings.flag()).with_flag("--web.enable-rules-api").with_flag("--web.enable-lifecycle");
-    let (server, address) = (setup.start()?, &setup.address());
+    let server = setup.start()?;
+    let address = &setup.address();
     check_separation(&surroundings, address, address)?;
 
     let active_at = members(address, "a", "/api/v1/alerts", "activeAt")?;

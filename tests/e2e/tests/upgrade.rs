@@ -22,7 +22,8 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(240);
 pub(crate) fn same(ours: &Value, theirs: &Value) -> bool {
     match (ours, theirs) {
         (Value::Array(ours), Value::Array(theirs)) => {
-            let (ours, theirs) = (in_order(ours), in_order(theirs));
+            let ours = in_order(ours);
+            let theirs = in_order(theirs);
             ours.len() == theirs.len() && ours.iter().zip(theirs).all(|(a, b)| same(a, b))
         }
         (Value::Object(ours), Value::Object(theirs)) => {
@@ -186,7 +187,8 @@ fn features_of(program: &Path) -> Result<BTreeSet<String>> {
 #[test]
 fn a_released_version_takes_its_directory_back_and_the_user_may_empty_the_folder_of_snapshots() -> Result<()> {
     let Some(released) = released::all()?.pop() else { return Ok(()) };
-    let (folder, now) = (tempfile::tempdir()?, now_ms());
+    let folder = tempfile::tempdir()?;
+    let now = now_ms();
     let current = Setup::narthex(folder.path())?;
     let earlier = current.clone().run_by(&released.unpack_program(folder.path())?);
     let push = |server: &mut Server, name: &str, text: &str| {

@@ -54,9 +54,11 @@ fn check_metrics(address: &str, tenant: Option<&str>, expected: &[&str]) -> Resu
 }
 
 fn check_default_tenant(released: &Released) -> Result<()> {
-    let (folder, answers) = (tempfile::tempdir()?, released.answers()?);
+    let folder = tempfile::tempdir()?;
+    let answers = released.answers()?;
     let setup = setup_on_data(released, folder.path())?.with_flag(&tenants_flag(folder.path(), true)?);
-    let (mut server, address) = (setup.start()?, setup.address());
+    let mut server = setup.start()?;
+    let address = setup.address();
     check_answers(&mut server, &answers).context("without a header")?;
     check_stored_rules(&mut server, released)?;
     check_metrics(&address, Some("team-a"), &[])?;
@@ -84,7 +86,8 @@ fn while_tenants_are_off_the_header_is_ignored_and_a_released_version_takes_the_
     let Some(released) = released::all()?.pop() else { return Ok(()) };
     let folder = tempfile::tempdir()?;
     let setup = Setup::narthex(folder.path())?.with_flag("--web.enable-rules-api");
-    let (address, tenant) = (setup.address(), Some("team-a"));
+    let address = setup.address();
+    let tenant = Some("team-a");
     let server = setup.clone().with_flag(&tenants_flag(folder.path(), false)?).start()?;
     until_pushed(&address, tenant, "orders")?;
     let group = b"name: kept\nrules: [{alert: Never, expr: vector(0) > 1}]\n";
@@ -113,7 +116,8 @@ fn a_cluster_enables_tenants_when_its_last_released_node_is_upgraded() -> Result
     cluster.start_all()?;
     let address =
         BTreeMap::from_iter(cluster.names().into_iter().map(|name| (name.clone(), cluster.http(&name).to_owned())));
-    let (querier, distributor) = (&address["querier-1"], &address[&last]);
+    let querier = &address["querier-1"];
+    let distributor = &address[&last];
     until_pushed(distributor, Some("team-a"), "before")?;
     tenants_flag(folder.path(), true)?;
     let refusal = wait::until("the querier has read the file", PATIENCE, || {

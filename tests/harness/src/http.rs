@@ -113,7 +113,9 @@ impl Client {
 
     fn read_rest(&mut self, status: u16) -> Result<Response> {
         let stream = self.stream.as_mut().context("no connection")?;
-        let (mut length, mut chunked, mut close) = (None, false, false);
+        let mut length = None;
+        let mut chunked = false;
+        let mut close = false;
         loop {
             let line = read_line(stream)?;
             let Some((name, value)) = line.split_once(':') else {

@@ -179,11 +179,14 @@ fn get(object: &[u8], range: &str) -> Response {
 /// Handles `ListObjectsV2`: returns one page.
 fn list(state: &State, request: &Request) -> Response {
     let query = |name: &str| request.query.get(name).map_or("", String::as_str);
-    let (prefix, delimiter) = (query("prefix"), if state.nature.lists_folders { query("delimiter") } else { "" });
+    let prefix = query("prefix");
+    let delimiter = if state.nature.lists_folders { query("delimiter") } else { "" };
     let keys_max = query("max-keys").parse().unwrap_or(PAGE_KEYS).min(PAGE_KEYS);
     let after = query("continuation-token").max(query("start-after")).to_owned();
     let mut from = if after.as_str() < prefix { Bound::Included(prefix.to_owned()) } else { Bound::Excluded(after) };
-    let (mut page, mut count, mut last) = (String::new(), 0, String::new());
+    let mut page = String::new();
+    let mut count = 0;
+    let mut last = String::new();
     while let Some((key, object)) = state.objects.range((from, Bound::Unbounded)).next() {
         if !key.starts_with(prefix) {
             break;

@@ -36,7 +36,8 @@ pub(crate) fn answer(state: &mut State, request: &Request, body: Vec<u8>) -> Res
 }
 
 fn list(state: &State, prefix: &str, delimiter: &str) -> Response {
-    let (mut folders, mut blobs) = (BTreeSet::new(), String::new());
+    let mut folders = BTreeSet::new();
+    let mut blobs = String::new();
     for (key, object) in &state.objects {
         let Some(rest) = key.strip_prefix(prefix) else { continue };
         match rest.split_once(delimiter).filter(|_| !delimiter.is_empty()) {

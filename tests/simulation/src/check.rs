@@ -124,7 +124,8 @@ impl Simulation {
     /// Assertion 4 for one sample.
     fn check_held(&self, group: GroupId, key: Key, value: f64) -> Checked {
         let entry = self.group(group);
-        let (holders, needed) = (self.holders(entry, key, value), self.copies_needed(entry));
+        let holders = self.holders(entry, key, value);
+        let needed = self.copies_needed(entry);
         if holders >= needed {
             return Ok(());
         }
@@ -365,7 +366,8 @@ impl Simulation {
                 ranges.flat_map(|(_, range)| range).map(|(key, value)| (*key, value.to_bits())).collect()
             };
             for (key, bits) in samples(&a.head).symmetric_difference(&samples(&b.head)) {
-                let (one, other) = (a.head.get(*key), b.head.get(*key));
+                let one = a.head.get(*key);
+                let other = b.head.get(*key);
                 let greater = one.into_iter().chain(other).reduce(model::join_values).unwrap_or(f64::from_bits(*bits));
                 expect(self.ledger.may_be_on_one_member(group, *key, greater), || {
                     format!("repaired, but {} has {one:?} for {key:?} and {} has {other:?}", pair[0].id, pair[1].id)

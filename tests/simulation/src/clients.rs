@@ -327,7 +327,8 @@ impl Simulation {
         if open.core.is_done() {
             return self.end_query(r);
         }
-        let (id, wanted) = (open.id, open.core.blocks_wanted());
+        let id = open.id;
+        let wanted = open.core.blocks_wanted();
         // Not after each reply. The reader repeats lost requests when it acts.
         if self.random.permille(400) || self.is_quiet {
             self.query_asks(r, id, wanted);
@@ -343,7 +344,8 @@ impl Simulation {
 
     /// Lets one writer and one reader act on their timers.
     pub(crate) fn client_turn(&mut self) -> Checked {
-        let (w, r) = (self.random.index(self.writers.len()), self.random.index(self.readers.len()));
+        let w = self.random.index(self.writers.len());
+        let r = self.random.index(self.readers.len());
         self.writer_turn(w)?;
         self.reader_turn(r)
     }

@@ -66,7 +66,8 @@ impl Simulation {
         let node = &self.nodes[index];
         let zone = Zone::new(&format!("z{}", node.zone)).expect("a short name");
         let address = Address::new("host:1").expect("an address");
-        let (id, roles) = (node.id.clone(), Roles::one(Role::Ingester));
+        let id = node.id.clone();
+        let roles = Roles::one(Role::Ingester);
         self.decide(&Command::Join { node: id.node, roles, zone, address, incarnation: id.incarnation });
     }
 
@@ -162,7 +163,8 @@ impl Simulation {
     fn end_learning(&mut self) {
         for entry in self.entries.clone().into_values() {
             let Some(Learner { replica: joining, leaving }) = entry.learner().cloned() else { continue };
-            let (group, seen) = (entry.id(), entry.newest().number);
+            let group = entry.id();
+            let seen = entry.newest().number;
             let Some(index) = self.index_of(&joining).filter(|_| !self.random.permille(60)) else {
                 self.decide(&Command::SetLearner { group, seen, learner: None });
                 self.counted.removed_learners += 1;
@@ -191,7 +193,8 @@ impl Simulation {
             let node = &self.nodes[index];
             let Some(process) = node.process.as_ref().filter(|_| node.up) else { continue };
             let Some(seen) = Filler::report(&process.replica) else { continue };
-            let (group, replica) = (process.replica.durable().entry.id(), node.id.clone());
+            let group = process.replica.durable().entry.id();
+            let replica = node.id.clone();
             if self.decide(&Command::ReportFilled { group, seen, replica }) {
                 self.check_later(group);
             }

@@ -33,7 +33,8 @@ fn main() -> ExitCode {
 }
 
 fn run_with_all_rules(seeds: std::ops::Range<u64>) -> ExitCode {
-    let (first, count) = (seeds.start, seeds.end - seeds.start);
+    let first = seeds.start;
+    let count = seeds.end - seeds.start;
     let mut total = Report::default();
     for seed in seeds {
         match simulation::run(seed, Rules::ALL) {

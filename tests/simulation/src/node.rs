@@ -120,7 +120,8 @@ impl Node {
 
 impl Process {
     fn over(replica: Replica<SimBatch>, head: Head, setup: &Setup) -> Process {
-        let (puller, filler) = (Puller::default(), Filler::new(setup.rules));
+        let puller = Puller::default();
+        let filler = Filler::new(setup.rules);
         Process {
             replica,
             head,

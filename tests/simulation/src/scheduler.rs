@@ -303,7 +303,8 @@ impl Simulation {
     fn node_turn(&mut self) -> Checked {
         let index = self.random.index(self.nodes.len());
         let Some(process) = self.nodes[index].process.as_ref().filter(|_| self.nodes[index].up) else { return Ok(()) };
-        let (synced, appended) = (process.replica.synced_position(), process.replica.appended_position());
+        let synced = process.replica.synced_position();
+        let appended = process.replica.appended_position();
         match self.random.weighted(&[24, 16, 16, 22, 6, 10]) {
             0 => self.pull_from_one(index),
             1 => {

@@ -373,7 +373,8 @@ impl Simulation {
     fn stored(&mut self, index: usize, tag: u64, reply: StoreReply) -> Checked {
         let now = self.nodes[index].clock(self.now);
         let Some(process) = &mut self.nodes[index].process else { return Ok(()) };
-        let (closer, replica) = (&mut process.closer, &mut process.replica);
+        let closer = &mut process.closer;
+        let replica = &mut process.replica;
         let at = usize::try_from(tag).expect("tags are indices");
         let step = match (self.tags[at], reply) {
             (Tag::Manifest(attempt), StoreReply::Manifest(there)) => closer.manifest_read(replica, attempt, there, now),

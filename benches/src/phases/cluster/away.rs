@@ -19,7 +19,8 @@ const AWAY_MINUTES: u64 = 8;
 const COPY_TIME_MAX: Duration = Duration::from_secs(900);
 
 pub(super) fn measure(bench: &Bench, run: usize, report: &mut Report) -> Result<()> {
-    let (system, targets) = (bench.narthex.of_kind(Kind::Cluster3), bench.scale.away_targets);
+    let system = bench.narthex.of_kind(Kind::Cluster3);
+    let targets = bench.scale.away_targets;
     eprintln!("{}: {}", Phase::Away.id(), system.title());
     let fleet = bench.fleet(targets);
     let limit = format!("--wal.retention-bytes={}", (targets * LOG_BYTES_PER_TARGET).max(1 << 30));

@@ -16,7 +16,8 @@ const LOST: &str = "ingester-2";
 pub(super) fn measure(bench: &Bench, run: usize, report: &mut Report) -> Result<()> {
     let system = bench.narthex.of_kind(Kind::Cluster3);
     eprintln!("{}: {}", Phase::Fill.id(), system.title());
-    let (fleet, history) = (bench.fleet(bench.scale.targets), History::recent(bench.scale.minutes));
+    let fleet = bench.fleet(bench.scale.targets);
+    let history = History::recent(bench.scale.minutes);
     let mut processes = Processes::start(bench, &system, &fleet)?;
     let sent = bench.send(processes.write_address(), fleet.targets(), history, 10)?;
     processes.finish_writing()?;

@@ -55,7 +55,8 @@ struct Run<'a> {
 }
 
 pub(super) fn measure(bench: &Bench, number: usize, report: &mut Report) -> Result<()> {
-    let (system, folder) = (bench.narthex.of_kind(Kind::Groups), bench.work.join(Kind::Groups.id()));
+    let system = bench.narthex.of_kind(Kind::Groups);
+    let folder = bench.work.join(Kind::Groups.id());
     let mut run = Run { bench, number, system, report, folder, title: String::new(), worst: BTreeMap::new() };
     for size in &bench.scale.groups_sizes {
         run.measure_size(*size)?;
@@ -75,8 +76,8 @@ impl Run<'_> {
         let mut query = Query::over(AGGREGATION, history);
         let mut busiest_of_one = BTreeMap::new();
         for (at, &groups) in self.bench.scale.groups.iter().enumerate() {
-            let (began, title) =
-                (Instant::now(), format!("{} series, groups: {groups}", size.targets * SERIES_PER_TARGET));
+            let began = Instant::now();
+            let title = format!("{} series, groups: {groups}", size.targets * SERIES_PER_TARGET);
             if self.folder.exists() {
                 std::fs::remove_dir_all(&self.folder).context("remove the data")?;
             }
@@ -115,7 +116,8 @@ impl Run<'_> {
     fn measure_head(&mut self, nodes: &Nodes, size: GroupsSize, history: History, query: &mut Query) -> Result<Cost> {
         let early = History { steps: history.steps - LATE_STEPS, ..history };
         let late = History { start_ms: early.end_ms() + STEP_MS, steps: LATE_STEPS };
-        let (repeats, mut client) = (self.bench.scale.groups_repeats, nodes.client()?);
+        let repeats = self.bench.scale.groups_repeats;
+        let mut client = nodes.client()?;
         // Each dashboard has other steps, so it has an entry of its own in the result cache.
         let dashboard = |history: History, n: usize| Query::over(AGGREGATION, history).later(n as i64);
         self.bench.send(&nodes.address("distributor")?, size.targets, early, LATE_STEPS as usize)?;
@@ -140,7 +142,8 @@ impl Run<'_> {
 
     /// Returns the cost with tasks, and on the plain path.
     fn measure_modes(&mut self, nodes: &Nodes, query: &mut Query) -> Result<(Cost, Cost)> {
-        let (repeats, mut client) = (self.bench.scale.groups_repeats, nodes.client()?);
+        let repeats = self.bench.scale.groups_repeats;
+        let mut client = nodes.client()?;
         let mut measure = |mode: Mode, name: &str| {
             let cost = nodes.cost(repeats, |_| query.ask(&mut client, mode))?;
             self.note(&format!("{name}: CPU"), cost.total_ms(), Unit::Millis, None)?;
@@ -154,7 +157,8 @@ impl Run<'_> {
 
     fn measure_one_series(&mut self, nodes: &Nodes, history: History) -> Result<()> {
         let selector = format!("node_load1{{instance=\"{}\"}}", self.bench.fleet(1).instance(0));
-        let (mut query, mut client) = (Query::over(&selector, history), nodes.client()?);
+        let mut query = Query::over(&selector, history);
+        let mut client = nodes.client()?;
         let mut times_ms = [Vec::new(), Vec::new()];
         for _ in 0..ONE_SERIES_TURNS {
             for (mode, times_ms) in [Mode::Cached, Mode::Plain].into_iter().zip(&mut times_ms) {
@@ -191,7 +195,8 @@ impl Run<'_> {
 
     fn measure_thanos(&mut self, bucket: &peers::Bucket, query: &mut Query, ours: &Cost) -> Result<()> {
         let Some((thanos, name)) = peers::start_thanos(&self.folder.join("thanos"), bucket)? else { return Ok(()) };
-        let (mut client, mut least_ms) = (thanos.client()?, f64::INFINITY);
+        let mut client = thanos.client()?;
+        let mut least_ms = f64::INFINITY;
         let cold = thanos.cost(1, |_| query.ask(&mut client, Mode::Thanos("prometheus")))?;
         self.note(&format!("{name}, cold: CPU"), cold.total_ms(), Unit::Millis, None)?;
         let fetched = || thanos.metric("store", "thanos_objstore_bucket_operation_fetched_bytes_total");

@@ -24,7 +24,8 @@ const AHEAD_MS: i64 = 570_000;
 const GROWTH_TIME_MAX: Duration = Duration::from_secs(120);
 
 pub(super) fn measure(bench: &Bench, run: usize, report: &mut Report) -> Result<()> {
-    let (system, fleet) = (bench.narthex.of_kind(Kind::Cluster3), bench.fleet(bench.scale.targets));
+    let system = bench.narthex.of_kind(Kind::Cluster3);
+    let fleet = bench.fleet(bench.scale.targets);
     eprintln!("{}: {}", Phase::Growth.id(), system.title());
     let mut processes = Processes::start(bench, &system, &fleet)?;
     // The samples of the first size are in the past.
@@ -54,7 +55,8 @@ pub(super) fn measure(bench: &Bench, run: usize, report: &mut Report) -> Result<
         note("CPU per sample", per_sample, Unit::CpuMicrosPerSample)?;
 
         let (names, read) = metrics_of(&fleet, measured.steps);
-        let (mut client, end_ms) = (processes.client(), measured.end_ms() + OFF_GRID_MS);
+        let mut client = processes.client();
+        let end_ms = measured.end_ms() + OFF_GRID_MS;
         let span_ms = end_ms - measured.start_ms + STEP_MS;
         let sums = join(&names, |name| format!("sum(sum_over_time({name}[{span_ms}ms]))"));
         let rates = join(&names, |name| format!("sum(rate({name}[1m]))"));
@@ -95,7 +97,8 @@ fn send(bench: &Bench, processes: &Processes, history: History) -> Result<u64> {
 
 /// Waits until each group owns its share of the partitions.
 fn wait_for_shares(processes: &Processes, groups: usize) -> Result<()> {
-    let (mut client, began) = (processes.client(), Instant::now());
+    let mut client = processes.client();
+    let began = Instant::now();
     loop {
         let response = client.get("/api/v1/status/cluster")?;
         let body: Value = serde_json::from_slice(&response.body).context("read the status of the cluster")?;
@@ -103,7 +106,8 @@ fn wait_for_shares(processes: &Processes, groups: usize) -> Result<()> {
             let all = body["data"][list].as_array().into_iter().flatten();
             all.filter_map(|one| one[field].as_i64()).collect()
         };
-        let (shares, starts) = (numbers("groups", "partitions"), numbers("moves", "last"));
+        let shares = numbers("groups", "partitions");
+        let starts = numbers("moves", "last");
         let is_even = shares.iter().max().zip(shares.iter().min()).is_some_and(|(most, least)| most - least <= 1);
         if shares.len() == groups && is_even && starts.iter().all(|start| *start <= harness::now_ms()) {
             return Ok(());

@@ -310,7 +310,10 @@ struct NodeOptions<'a> {
 
 impl NodeOptions<'_> {
     fn command(&self, binary: &Path, folder: &Path) -> Command {
-        let (role, n, [http, grpc], folder) = (self.role, self.n, self.ports, folder.display());
+        let role = self.role;
+        let n = self.n;
+        let [http, grpc] = self.ports;
+        let folder = folder.display();
         let mut command = Command::new(binary);
         command.arg(role);
         command.args(["--cluster.name=bench".to_owned(), format!("--cluster.node-id={role}-{n}")]);

@@ -28,10 +28,12 @@ pub(super) fn measure(address: &str, process: &Process, (start_ms, end_ms): (i64
     for _ in 0..REPEATS {
         let mut stream = TcpStream::connect(address).context("connect")?;
         let query = percent(QUERY);
-        let (start, end) = (start_ms as f64 / 1e3, end_ms as f64 / 1e3);
+        let start = start_ms as f64 / 1e3;
+        let end = end_ms as f64 / 1e3;
         let path = format!("/api/v1/query_range?query={query}&start={start}&end={end}&step=1");
         write!(stream, "GET {path} HTTP/1.1\r\nHost: {address}\r\n\r\n").context("send the query")?;
-        let (asked, before) = (Instant::now(), process.run_time()?);
+        let asked = Instant::now();
+        let before = process.run_time()?;
         while process.run_time()?.saturating_sub(before) < WORK {
             ensure!(asked.elapsed() < TIME_MAX, "the query to be cancelled does not begin");
             std::thread::sleep(PAUSE);
@@ -44,7 +46,8 @@ pub(super) fn measure(address: &str, process: &Process, (start_ms, end_ms): (i64
 
 fn until_idle(process: &Process) -> Result<Duration> {
     let began = Instant::now();
-    let (mut quiet_since, mut before) = (began, process.run_time()?);
+    let mut quiet_since = began;
+    let mut before = process.run_time()?;
     loop {
         std::thread::sleep(PAUSE);
         let now = process.run_time()?;

@@ -19,7 +19,8 @@ pub(super) fn check(history: &History) -> Vec<Violation> {
     let mut texts = Vec::new();
     let mut starts = BTreeMap::<&str, BTreeSet<i64>>::new();
     for sent in &history.notifications {
-        let (labels, at) = (&sent.labels, time_of_day(sent.received_ms));
+        let labels = &sent.labels;
+        let at = time_of_day(sent.received_ms);
         match sent.name.as_str() {
             NEVER => texts.push(format!("{labels} fired at {at}")),
             STEADY if sent.ends_ms <= sent.starts_ms.max(sent.received_ms) => {

@@ -10,7 +10,8 @@ const NOTICED_AFTER_MS: i64 = 16_000;
 /// Without a majority of rulers, writes, scrapes and complete answers continue, and so do the rules of running rulers.
 pub(super) fn check(history: &History) -> Vec<Violation> {
     let check = |fault: &Fault| {
-        let (what, at) = (stalled(history, fault)?, time_of_day(fault.began_ms));
+        let what = stalled(history, fault)?;
+        let at = time_of_day(fault.began_ms);
         Some(Violation::broken(format!("no {what} during {:?} at {at}", fault.kind)))
     };
     history.faults.iter().filter_map(check).collect()

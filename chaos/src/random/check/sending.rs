@@ -30,7 +30,8 @@ pub(super) fn check(history: &History) -> Vec<Violation> {
 
 /// The samples that were sent, and those of them that Prometheus could not take: too old, or behind a newer one.
 fn offers(history: &History) -> (BTreeSet<SampleId>, BTreeSet<SampleId>) {
-    let (mut offered, mut refused) = (BTreeSet::new(), BTreeSet::new());
+    let mut offered = BTreeSet::new();
+    let mut refused = BTreeSet::new();
     let mut newest_ms = BTreeMap::<(Stream, u32), i64>::new();
     for request in &history.forwarded {
         for id in &request.samples {

@@ -8,7 +8,8 @@ use crate::random::schedule::Kind;
 /// While an ingester is lost or can store nothing, its peers stop saying `repaired`, and another node names it.
 pub(super) fn check(history: &History) -> Vec<Violation> {
     let check = |fault: &Fault| {
-        let (text, at) = (concealed(history, fault)?, time_of_day(fault.began_ms));
+        let text = concealed(history, fault)?;
+        let at = time_of_day(fault.began_ms);
         Some(Violation::broken(format!("{:?} of {} at {at}: {text}", fault.kind, fault.nodes.join(" and "))))
     };
     history.faults.iter().filter_map(check).collect()

@@ -27,7 +27,8 @@ fn ids(stream: Stream, times_ms: &[i64]) -> Vec<SampleId> {
 }
 
 fn read(querier: &str, stream: Stream, sent_ms: i64, times_ms: &[i64]) -> Read {
-    let (querier, samples) = (querier.to_owned(), samples(stream, times_ms));
+    let querier = querier.to_owned();
+    let samples = samples(stream, times_ms);
     let answered_ms = sent_ms + 10;
     Read { querier, stream, after_ms: 0, until_ms: sent_ms, sent_ms, answered_ms, samples, warnings: Vec::new() }
 }

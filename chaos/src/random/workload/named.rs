@@ -36,7 +36,8 @@ impl Shared {
 
     pub(super) fn read_as_tenants(&self, mut random: Random) {
         while self.pause(READ_PAUSE) {
-            let (tenant, stream) = (random.pick(&WITH_LEDGER), random.pick(&STREAMS));
+            let tenant = random.pick(&WITH_LEDGER);
+            let stream = random.pick(&STREAMS);
             let querier = &self.fronts.queriers[random.index(self.fronts.queriers.len())];
             let read = read_as(tenant, querier, stream, TIMEOUT);
             self.recorder.lock().tenant(tenant.name).reads.extend(read);
@@ -50,7 +51,9 @@ impl Shared {
             match tenant.client(address, TIMEOUT).request("POST", "/api/v1/push", &wire::HEADERS, body) {
                 Ok(response) if response.status / 100 == 2 => return Some(response.status),
                 Ok(response) if response.status / 100 == 4 && response.status != 429 => {
-                    let (tenant, status, message) = (tenant.name.to_owned(), response.status, response.excerpt());
+                    let tenant = tenant.name.to_owned();
+                    let status = response.status;
+                    let message = response.excerpt();
                     self.recorder.lock().refusals.push(Refusal { tenant, status, message });
                     return Some(status);
                 }

@@ -81,7 +81,8 @@ async fn a_change_that_needs_a_restart_is_reported_until_it_is_reverted() {
 async fn a_changed_file_is_reloaded() {
     let folder = tempfile::tempdir().unwrap();
     let source = Source { auto_reload: Some(Duration::from_secs(30)), ..source(folder.path()) };
-    let (file, rules) = (source.file.clone(), folder.path().join("a.rules"));
+    let file = source.file.clone();
+    let rules = folder.path().join("a.rules");
     let (reloaders, mut applied) = counting();
     let _running = start(source, "rule_files: ['*.rules']", reloaders).await;
     applied.mark_unchanged();
@@ -137,7 +138,8 @@ async fn a_reload_that_failed_with_the_tenants_file_is_repeated_once_that_is_cor
     // The gauge, the problems, the jobs, and how often a configuration was applied.
     for expected in [(0, 1, 0, 1), (1, 0, 1, 2)] {
         tokio::time::sleep(Duration::from_secs(100)).await;
-        let (problems, jobs) = (problems(active.last_reload()).len(), active.config().scrape_configs.len());
+        let problems = problems(active.last_reload()).len();
+        let jobs = active.config().scrape_configs.len();
         assert_eq!((active.metrics.successful.get(), problems, jobs, *applied.borrow()), expected);
         is_broken.store(false, Ordering::Relaxed);
     }

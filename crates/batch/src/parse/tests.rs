@@ -109,7 +109,8 @@ fn byte_len(partitions: u32, times: impl Iterator<Item = i64>) -> usize {
     for (i, t) in (0..).zip(times) {
         b.push(PartitionId(i % partitions), SeriesId(u128::from(i)), t, 0.5);
     }
-    let (bound, mut out) = (b.byte_len_max(), Vec::new());
+    let bound = b.byte_len_max();
+    let mut out = Vec::new();
     b.finish(HEADER, &TenantId::anonymous(), &mut out);
     assert!(bound >= out.len());
     out.len()
@@ -186,7 +187,8 @@ fn repeated_partitions_are_rejected() {
 
 /// A batch with these samples: partition, series, timestamp.
 fn of_floats(samples: &[(u32, u128, i64)]) -> Batch {
-    let (mut b, mut out) = (BatchBuilder::new(), Vec::new());
+    let mut b = BatchBuilder::new();
+    let mut out = Vec::new();
     samples.iter().for_each(|(p, id, t)| b.push(PartitionId(*p), SeriesId(*id), *t, 1.0));
     b.finish(HEADER, &TenantId::anonymous(), &mut out);
     Batch::parse(out.into()).unwrap()
@@ -242,7 +244,8 @@ fn joined_batches_keep_every_kind_of_column() {
 #[test]
 fn histograms_that_do_not_fit_into_a_chunk_are_rejected() {
     let parsed = |value: &SampleValue| {
-        let (mut b, mut out) = (BatchBuilder::new(), Vec::new());
+        let mut b = BatchBuilder::new();
+        let mut out = Vec::new();
         b.value(PartitionId(0), SeriesId(1), 5, value);
         assert!(b.byte_len_max() > 60 + crate::histogram_bytes_max(value));
         b.finish(HEADER, &TenantId::anonymous(), &mut out);

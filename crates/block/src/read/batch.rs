@@ -87,7 +87,9 @@ impl<'a> BatchBuilder<'a> {
         if self.request.samples == WantedSamples::None {
             return Ok((self.series.into_iter().flatten().collect(), 0));
         }
-        let (block, found, range) = (self.block, self.found, self.request.range);
+        let block = self.block;
+        let found = self.found;
+        let range = self.request.range;
         // A remote read may contain more than the requested chunks, so these are copied. Mapped data is not copied.
         let is_mapped = block.index.is_mapped();
         let mut data = Vec::with_capacity(if is_mapped { 0 } else { bytes });

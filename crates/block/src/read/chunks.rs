@@ -51,7 +51,8 @@ impl Block {
         let offset_of = |chunk: &WantedChunk| position(chunk.meta.reference).1;
         let number_of = |chunk: &WantedChunk| position(chunk.meta.reference).0;
         for of_file in wanted.chunk_by(|a, b| number_of(a) == number_of(b)) {
-            let (file, last) = (&*self.segment(number_of(&of_file[0]))?, offset_of(&of_file[of_file.len() - 1]));
+            let file = &*self.segment(number_of(&of_file[0]))?;
+            let last = offset_of(&of_file[of_file.len() - 1]);
             if offset_of(&of_file[0]) < SEGMENT_HEADER_BYTES || last >= file.len {
                 return Err(file.corrupt(last, Damage::Truncated));
             }
@@ -129,7 +130,8 @@ impl Block {
 
 /// An XOR chunk without the deleted samples; `None` if none is left.
 fn floats_left(chunk: &Chunk, is_deleted: impl Fn(i64) -> bool) -> Result<Option<Chunk>, DecodeError> {
-    let (mut timestamps, mut values) = (Vec::new(), Vec::new());
+    let mut timestamps = Vec::new();
+    let mut values = Vec::new();
     decode_xor(&chunk.data, &mut timestamps, &mut values)?;
     let mut kept = XorEncoder::new();
     for (t, v) in timestamps.into_iter().zip(values).filter(|(t, _)| !is_deleted(*t)) {
@@ -257,7 +259,8 @@ mod tests {
                 let histogram = Histogram { count: t as u64, zero_count: t as u64, ..Histogram::default() };
                 builder.push_with_start(if has_starts { t - 1 } else { 0 }, t, &histogram).unwrap();
             }
-            let (mint, maxt) = (TimestampMs(1), TimestampMs(5));
+            let mint = TimestampMs(1);
+            let maxt = TimestampMs(5);
             let chunk = Chunk { encoding, mint, maxt, data: builder.finish().into() };
             let left = histograms_left(&chunk, |t| t == 1 || t == 3).unwrap();
             let start = |t: i64| if has_starts { t - 1 } else { 0 };

@@ -23,7 +23,9 @@ impl Block {
     fn read_many_once(&self, series: &[SeriesRef]) -> Result<Vec<(Labels, Vec<Chunk>)>, ReadError> {
         let refs: Vec<u32> = series.iter().map(|series| series.0).collect();
         let mut read: Vec<(Labels, Vec<Chunk>)> = Vec::with_capacity(series.len());
-        let (mut labels, mut metas, mut wanted) = (LabelsWriter::default(), Vec::new(), Vec::new());
+        let mut labels = LabelsWriter::default();
+        let mut metas = Vec::new();
+        let mut wanted = Vec::new();
         self.visit_series(&refs, &mut |entry| {
             entry.labels(None, &mut labels)?;
             entry.chunks(&mut metas)?;

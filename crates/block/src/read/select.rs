@@ -102,7 +102,8 @@ impl Block {
             Some(found) => (found, None),
             None => with_refetch(&*self.source, || self.find(request))?,
         };
-        let (request, batch_series) = (request.clone(), self.sizes.batch_series_first);
+        let request = request.clone();
+        let batch_series = self.sizes.batch_series_first;
         Ok(Matched { request, found, entries, processed: 0, returned: 0, batch_series, series_bytes: 0 })
     }
 
@@ -112,7 +113,8 @@ impl Block {
         let candidates = self.candidates(&request.matchers)?;
         let mut found: Vec<(MatchingSeries, usize)> = Vec::new();
         let mut entries: Vec<Box<[u8]>> = Vec::new();
-        let (mut labels, mut text) = (LabelsWriter::default(), Vec::new());
+        let mut labels = LabelsWriter::default();
+        let mut text = Vec::new();
         SeriesId::put_tenant(&request.tenant, &mut text);
         let tenant_bytes = text.len();
         self.visit_series(&candidates.series, &mut |entry| {

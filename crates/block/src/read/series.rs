@@ -28,7 +28,8 @@ impl Block {
         if offset_of(*first) < self.toc.series || offset_of(*last) >= self.toc.series_end {
             return Err(self.index.corrupt(offset_of(*last), Damage::SeriesRef));
         }
-        let (file, sizes) = (&self.index, &self.sizes);
+        let file = &self.index;
+        let sizes = &self.sizes;
         let windows = Windows { file, sizes, last_bytes: sizes.last_series_bytes, end: self.toc.series_end };
         let visit_window = |together: &[u32], start: u64, window: Bytes| {
             for series in together {
@@ -51,7 +52,8 @@ impl Block {
 
     /// Labels and chunk positions of one series.
     pub fn series(&self, series: SeriesRef) -> Result<(Labels, Vec<ChunkMeta>), ReadError> {
-        let (mut labels, mut chunks) = (LabelsWriter::default(), Vec::new());
+        let mut labels = LabelsWriter::default();
+        let mut chunks = Vec::new();
         self.visit_series(&[series.0], &mut |entry| {
             entry.labels(None, &mut labels)?;
             entry.chunks(&mut chunks)

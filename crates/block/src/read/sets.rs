@@ -53,9 +53,11 @@ mod tests {
     proptest! {
         #[test]
         fn operations_equal_those_of_btree_sets(a in prop::collection::btree_set(0u32..200, 0..60), b in prop::collection::btree_set(0u32..400, 0..200)) {
-            let (va, vb): (Vec<u32>, Vec<u32>) = (a.iter().copied().collect(), b.iter().copied().collect());
+            let va: Vec<u32> = a.iter().copied().collect();
+            let vb: Vec<u32> = b.iter().copied().collect();
             let naive = |set: BTreeSet<u32>| set.into_iter().collect::<Vec<_>>();
-            let (mut both, mut rest) = (va.clone(), va.clone());
+            let mut both = va.clone();
+            let mut rest = va.clone();
             intersect(&mut both, &vb);
             subtract(&mut rest, &vb);
             prop_assert_eq!(&both, &naive(&a & &b));

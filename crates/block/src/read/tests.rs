@@ -434,7 +434,8 @@ fn a_flipped_bit_is_an_error_or_changes_nothing() {
     let memory = in_memory(&series, WriterLimits { segment_bytes_max: 6000, ..WriterLimits::default() });
     let expected = everything(&open(&memory).unwrap()).unwrap();
     let mut random = Random::new(73);
-    let (mut refused, mut unharmed) = (0, 0);
+    let mut refused = 0;
+    let mut unharmed = 0;
     for file in [BlockFile::Index, BlockFile::Segment(1), BlockFile::Segment(2), BlockFile::Tombstones] {
         let len = memory.0[&file].len() as u64;
         for _ in 0..if file == BlockFile::Index { 750 } else { 150 } {
@@ -519,7 +520,8 @@ proptest! {
 
 #[test]
 fn the_cache_of_matches_stays_within_its_size() {
-    let (matches, block) = (MatchCache::new(100_000), ulid::Ulid::nil());
+    let matches = MatchCache::new(100_000);
+    let block = ulid::Ulid::nil();
     let of = |n: usize| request(vec![Matcher::equal("a", &format!("{n:1000}"))]);
     (0..101).for_each(|n| matches.insert(block, &of(n), &Arc::default()));
     let kept = (0..101).filter(|n| matches.get(block, &of(*n)).is_some()).count();

@@ -29,7 +29,9 @@ impl Windows<'_> {
         offset: impl Fn(&T) -> u64,
         mut visit: impl FnMut(&[T], u64, Bytes) -> Result<(), ReadError>,
     ) -> Result<(), ReadError> {
-        let (mut rest, mut parts, mut ranges) = (entries, Vec::new(), Vec::<Range<u64>>::new());
+        let mut rest = entries;
+        let mut parts = Vec::new();
+        let mut ranges = Vec::<Range<u64>>::new();
         let mut round_bytes = 0;
         while let Some(first) = rest.first() {
             let start = offset(first);

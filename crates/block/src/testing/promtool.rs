@@ -62,7 +62,8 @@ fn samples() -> Samples {
 fn chunk(samples: &[(i64, u64)]) -> Chunk {
     let mut encoder = XorEncoder::new();
     samples.iter().for_each(|(t, v)| encoder.append(*t, f64::from_bits(*v)));
-    let (mint, maxt) = (TimestampMs(samples[0].0), TimestampMs(samples[samples.len() - 1].0));
+    let mint = TimestampMs(samples[0].0);
+    let maxt = TimestampMs(samples[samples.len() - 1].0);
     Chunk { encoding: ChunkEncoding::Xor, mint, maxt, data: encoder.into_bytes().into() }
 }
 
@@ -125,7 +126,8 @@ fn read_block(dir: &Path) -> Samples {
     block
         .select(&request, &mut |batch| {
             for series in batch {
-                let (mut timestamps, mut values) = (Vec::new(), Vec::new());
+                let mut timestamps = Vec::new();
+                let mut values = Vec::new();
                 for chunk in &series.chunks {
                     decode_xor(&chunk.data, &mut timestamps, &mut values).unwrap();
                 }

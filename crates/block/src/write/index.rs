@@ -125,7 +125,8 @@ impl IndexWriter {
         let mut cursor = Cursor::new(&self.entry);
         let mut next = || u32::try_from(cursor.uvarint().expect("written above")).expect("a symbol's number");
         for _ in 0..next() {
-            let (name, _value) = (next(), next());
+            let name = next();
+            let _value = next();
             *self.name_uses.entry(name).or_default() += 1;
         }
     }

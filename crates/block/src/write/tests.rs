@@ -223,7 +223,8 @@ fn meta_json_has_the_fields_of_prometheus_and_thanos() {
 fn series_of_the_oracle() -> Vec<Written> {
     let mut series = Vec::new();
     for i in 0..500i64 {
-        let (instance, zone) = (format!("host-{}:9100", i * 7919 % 500), format!("z{}", i % 5));
+        let instance = format!("host-{}:9100", i * 7919 % 500);
+        let zone = format!("z{}", i % 5);
         let name = ["a_total", "b", "c"][(i % 3) as usize];
         let mut pairs =
             vec![("__name__", name), ("instance", &instance), ("job", ["x", "y", "ö"][(i % 7 % 3) as usize])];

@@ -114,7 +114,9 @@ impl RangeRead for CachedFile {
         if ranges.iter().any(|range| range.end > self.len) {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        let (mut buffers, mut missing, mut hit_bytes) = (Vec::with_capacity(ranges.len()), Vec::new(), 0);
+        let mut buffers = Vec::with_capacity(ranges.len());
+        let mut missing = Vec::new();
+        let mut hit_bytes = 0;
         for range in ranges {
             let sectors = range.start - range.start % SECTOR..range.end.next_multiple_of(SECTOR).min(self.len);
             let mut buffer = vec![0; (sectors.end - sectors.start) as usize];
@@ -164,7 +166,8 @@ impl CachedFile {
             if wanted.is_empty() {
                 break;
             }
-            let (mut claimed, mut awaited) = (Claimed { file: self, fetches: Vec::new() }, Vec::new());
+            let mut claimed = Claimed { file: self, fetches: Vec::new() };
+            let mut awaited = Vec::new();
             let mut state = self.cache.0.state.lock();
             wanted.retain(|page| {
                 let key = self.key(*page);
@@ -246,7 +249,8 @@ impl Drop for Claimed<'_> {
 /// Divides a range of a file at the borders of pages.
 fn parts(range: Range<u64>) -> impl Iterator<Item = Part> {
     (range.start / PAGE..range.end.div_ceil(PAGE)).filter_map(move |page| {
-        let (start, end) = (range.start.max(page * PAGE), range.end.min((page + 1) * PAGE));
+        let start = range.start.max(page * PAGE);
+        let end = range.end.min((page + 1) * PAGE);
         let place = (start - range.start) as usize..(end - range.start) as usize;
         (start < end).then_some(Part { page, offset: (start % PAGE) as usize, place })
     })

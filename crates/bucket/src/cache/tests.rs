@@ -81,7 +81,8 @@ fn file_len(cache: &PageCache) -> u64 {
 
 #[test]
 fn adjacent_missing_pages_are_fetched_in_one_request_and_only_once() {
-    let ((_folder, cache), remote) = (open(100), Remote::new(0));
+    let (_folder, cache) = open(100);
+    let remote = Remote::new(0);
     let file = remote.through(&cache);
     remote.check(&*file, &[(10, 20), (PAGE + 1, PAGE + 2), (3 * PAGE - 1, 3 * PAGE + 1), (9 * PAGE, 10 * PAGE)]);
     assert_eq!(remote.take_requests(), [(0, 4), (9, 10)]);
@@ -105,7 +106,8 @@ fn buckets_do_not_share_pages() {
 #[test]
 fn concurrent_readers_share_a_request_and_its_failure() {
     for is_down in [false, true] {
-        let ((_folder, cache), remote) = (open(100), Remote::new(0));
+        let (_folder, cache) = open(100);
+        let remote = Remote::new(0);
         let file = remote.through(&cache);
         remote.0.is_down.store(is_down, Ordering::SeqCst);
         let closed = remote.0.gate.write();
@@ -128,7 +130,8 @@ fn concurrent_readers_share_a_request_and_its_failure() {
 
 #[test]
 fn the_page_cache_keeps_to_its_size_and_evicts_unread_pages_first() {
-    let ((_folder, cache), remote) = (open(4), Remote::new(0));
+    let (_folder, cache) = open(4);
+    let remote = Remote::new(0);
     let file = remote.through(&cache);
     for page in 1..40 {
         remote.check(&*file, &[(0, 1), (page * PAGE, page * PAGE + 1)]);
@@ -140,11 +143,14 @@ fn the_page_cache_keeps_to_its_size_and_evicts_unread_pages_first() {
 #[test]
 fn concurrent_random_reads_are_right_whatever_the_size_of_the_cache() {
     for pages in [1, 7, 100] {
-        let ((_folder, cache), remote) = (open(pages), Remote::new(0));
+        let (_folder, cache) = open(pages);
+        let remote = Remote::new(0);
         let file = remote.through(&cache);
         std::thread::scope(|scope| {
             for seed in 0..4 {
-                let (remote, file, mut random) = (&remote, &file, Random::new(seed));
+                let remote = &remote;
+                let file = &file;
+                let mut random = Random::new(seed);
                 scope.spawn(move || {
                     for _ in 0..50 {
                         let ranges = [(); 3].map(|()| {
@@ -163,8 +169,10 @@ fn concurrent_random_reads_are_right_whatever_the_size_of_the_cache() {
 
 #[test]
 fn a_damaged_page_is_fetched_again() {
-    let ((_folder, cache), remote) = (open(100), Remote::new(0));
-    let (file, disk) = (remote.through(&cache), cache.0.file.as_ref().unwrap());
+    let (_folder, cache) = open(100);
+    let remote = Remote::new(0);
+    let file = remote.through(&cache);
+    let disk = cache.0.file.as_ref().unwrap();
     remote.check(&*file, &[(0, 4 * PAGE)]);
     remote.take_requests();
     disk.write_all_at(b"damage", PAGE + 9000).unwrap();
@@ -177,7 +185,8 @@ fn a_damaged_page_is_fetched_again() {
 
 #[test]
 fn a_cache_that_cannot_be_written_costs_requests_and_no_answer() {
-    let (folder, remote) = (open(1).0, Remote::new(0));
+    let folder = open(1).0;
+    let remote = Remote::new(0);
     let read_only = PageCache::new(File::open(folder.path().join("pages")).ok(), 100);
     let file = remote.through(&read_only);
     for _ in 0..2 {

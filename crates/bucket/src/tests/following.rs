@@ -88,7 +88,9 @@ async fn the_sweep_finds_a_merged_block_of_others_before_it_drops_what_was_merge
     let (mock, _, follower) = followed(900).await;
     refresh(&follower).await;
     // The sweep has passed the name of the merged block, and not those of the others.
-    let (merged, marked, deleted) = (old(1), old(1000), old(1002));
+    let merged = old(1);
+    let marked = old(1000);
+    let deleted = old(1002);
     copy_in(&mock, merged);
     mock.put(&format!("{marked}/deletion-mark.json"), *b"{}");
     mock.remove(&format!("{deleted}/meta.json"));

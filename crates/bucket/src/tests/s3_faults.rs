@@ -46,7 +46,8 @@ async fn a_small_block_takes_three_requests() {
 async fn after_a_conflict_creating_a_manifest_is_retried() {
     let mock = MockS3::start().unwrap();
     let bucket = bucket(&mock, "");
-    let (ours, theirs) = (manifest(0, &[Ulid::new()]), manifest(0, &[]));
+    let ours = manifest(0, &[Ulid::new()]);
+    let theirs = manifest(0, &[]);
     mock.doom(Trouble::Conflict, 2, |request| request.method == "PUT");
     assert_eq!(bucket.create_manifest(&ours).await.unwrap(), Created::Ours);
     assert_eq!(bucket.manifest("c", 1, 0).await.unwrap().as_ref(), Some(&ours));

@@ -13,7 +13,8 @@ async fn warnings(blocks: &Blocks, tenant: &str) -> Vec<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn with_tenants_no_warning_names_the_block_of_another() {
-    let (folder, is_on) = (tempfile::tempdir().unwrap(), Arc::new(AtomicBool::new(false)));
+    let folder = tempfile::tempdir().unwrap();
+    let is_on = Arc::new(AtomicBool::new(false));
     let switch = is_on.clone();
     let tenancy = move || if switch.load(Ordering::SeqCst) { Tenancy::On } else { Tenancy::Off };
     let bucket = Bucket::local(folder.path()).unwrap().with_tenancy(tenancy);
@@ -23,7 +24,8 @@ async fn with_tenants_no_warning_names_the_block_of_another() {
         bucket.upload(&path, ulid).await.unwrap();
         ulid.to_string()
     };
-    let (of_a, blocks) = (put("a", "index").await, Blocks::new(bucket.clone()));
+    let of_a = put("a", "index").await;
+    let blocks = Blocks::new(bucket.clone());
     blocks.refresh().await.unwrap();
     let off = warnings(&blocks, "anonymous").await;
     assert!(off.len() == 1 && off[0].contains(&of_a) && off[0].contains("names another tenant"), "{off:?}");

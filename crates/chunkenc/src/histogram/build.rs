@@ -202,7 +202,8 @@ impl<H: ChunkHistogram> Builder<H> {
 
     /// Writes the start timestamp of a sample and counts the sample in the header.
     fn count_one(&mut self, before_ms: i64, timestamp_ms: i64, start_ms: i64) {
-        let (header, at) = (self.header(), self.sample_count());
+        let header = self.header();
+        let at = self.sample_count();
         if let Some(starts) = &mut self.starts {
             starts.put(&mut self.out, at, before_ms, timestamp_ms, start_ms);
         }
@@ -220,7 +221,8 @@ impl<H: ChunkHistogram> Builder<H> {
 
     fn fit_counter(&self, histogram: &H) -> Fit {
         let not = |counter_reset| Fit::Not { counter_reset };
-        let (state, new) = (self.state.as_ref().expect("there was a sample"), histogram.counts());
+        let state = self.state.as_ref().expect("there was a sample");
+        let new = histogram.counts();
         if self.counter_reset == CounterReset::Gauge {
             // As Prometheus: its integer chunks report `NotReset` here.
             return not(if H::Field::INTEGER { CounterReset::NotReset } else { CounterReset::Unknown });
@@ -290,7 +292,8 @@ impl<H: ChunkHistogram> Builder<H> {
         if !positive.in_new && !negative.in_new {
             return Some((Cow::Borrowed(layout.positive), Cow::Borrowed(layout.negative)));
         }
-        let (gauge, in_chunk) = (histogram.hint() == CounterResetHint::Gauge, positive.in_chunk || negative.in_chunk);
+        let gauge = histogram.hint() == CounterResetHint::Gauge;
+        let in_chunk = positive.in_chunk || negative.in_chunk;
         let join = |chunk: &[Span], new: &[Span], missing: Missing| match (gauge, in_chunk) {
             (false, false) => Some(Cow::Owned(chunk.to_vec())),
             (false, true) if !missing.in_new => Some(Cow::Owned(new.to_vec())),

@@ -58,7 +58,8 @@ impl<'a, F: Field> Reader<'a, F> {
     }
 
     fn read_one(&mut self) -> Result<(), DecodeError> {
-        let (sample, sample_count) = (self.read_count, self.sample_count);
+        let sample = self.read_count;
+        let sample_count = self.sample_count;
         // The bit reader requires eight bytes. A sample takes more.
         if self.bytes.len() < 8 {
             return Err(DecodeError::Truncated { sample, sample_count });

@@ -90,7 +90,8 @@ fn put_spans(out: &mut BitWriter, spans: &[Span]) {
 fn take_spans(bits: &mut BitReader<'_>) -> Result<Vec<Span>, DecodeError> {
     let mut spans = Vec::new();
     for _ in 0..take_count(bits, 2)? {
-        let (length, offset) = (take_uint(bits), take_int(bits));
+        let length = take_uint(bits);
+        let offset = take_int(bits);
         let (Ok(length), Ok(offset)) = (u32::try_from(length), i32::try_from(offset)) else {
             return Err(DecodeError::Span { length, offset });
         };

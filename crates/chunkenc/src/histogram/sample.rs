@@ -259,7 +259,8 @@ impl<F: Field> State<F> {
         let count = F::take_first_count(bits);
         let zero_count = F::take_first_count(bits);
         let sum = FloatField::take_first_count(bits);
-        let (positive_count, bucket_count) = (bucket_count(&layout.positive), layout.bucket_count());
+        let positive_count = bucket_count(&layout.positive);
+        let bucket_count = layout.bucket_count();
         // A damaged number must not cause a large allocation.
         if bucket_count * F::FIRST_BITS_MIN > bits.left_bits() {
             return Err(DecodeError::LayoutCount { count: bucket_count as u64, left_bits: bits.left_bits() });

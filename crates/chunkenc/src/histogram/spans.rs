@@ -34,7 +34,8 @@ fn walk<A, B>(
     chunk: impl Iterator<Item = (i64, A)>,
     new: impl Iterator<Item = (i64, B)>,
 ) -> impl Iterator<Item = (i64, Option<A>, Option<B>)> {
-    let (mut chunk, mut new) = (chunk.peekable(), new.peekable());
+    let mut chunk = chunk.peekable();
+    let mut new = new.peekable();
     std::iter::from_fn(move || {
         let order = match (chunk.peek(), new.peek()) {
             (Some((a, _)), Some((b, _))) => a.cmp(b),

@@ -99,7 +99,8 @@ fn vectors<H>(kind: &str, sample: fn(&str) -> (i64, H)) -> Vec<Vector<H>> {
 
 /// Encodes samples into chunks. The builder is resumed from its bytes before each sample.
 fn encode<H: ChunkHistogram>(samples: &[(i64, H)], cut: u16) -> Vec<Vec<u8>> {
-    let (mut chunks, mut open) = (Vec::new(), Builder::<H>::default());
+    let mut chunks = Vec::new();
+    let mut open = Builder::<H>::default();
     for (t, h) in samples {
         if cut > 0 && open.sample_count() == cut {
             let next = Builder::new(open.counter_reset_before(h));
@@ -107,7 +108,8 @@ fn encode<H: ChunkHistogram>(samples: &[(i64, H)], cut: u16) -> Vec<Vec<u8>> {
         }
         let mut resumed = Builder::<H>::from_bytes(open.bytes()).unwrap();
         assert_eq!(resumed.bytes(), open.bytes());
-        let (pushed, also) = (open.push(*t, h), resumed.push(*t, h));
+        let pushed = open.push(*t, h);
+        let also = resumed.push(*t, h);
         assert_eq!(pushed, also);
         if open.sample_count() > 1 {
             assert_eq!(resumed.bytes(), open.bytes(), "at {t}");
@@ -159,7 +161,8 @@ fn integer_chunks_are_those_of_prometheus() {
     assert_eq!(vectors.len(), 34);
     for Vector { name, cut, samples, chunks } in vectors {
         assert_eq!(encode(&samples, cut), chunks, "{name}");
-        let (mut floats, mut integers) = (Vec::new(), Vec::new());
+        let mut floats = Vec::new();
+        let mut integers = Vec::new();
         for chunk in &chunks {
             floats.extend(decode(false, chunk).unwrap());
             integers.extend(IntegerHistogramSamples::new(chunk).map(Result::unwrap));
@@ -269,7 +272,8 @@ fn histograms_that_do_not_fit_leave_the_chunk_unchanged() {
 fn buckets_without_a_common_layout_require_a_new_chunk() {
     let check = |spans: &[Span], chunks: usize| {
         let gauge = |(t, span): (usize, &Span)| {
-            let (positive_spans, positive_buckets) = (vec![*span], vec![0; span.length as usize]);
+            let positive_spans = vec![*span];
+            let positive_buckets = vec![0; span.length as usize];
             let counter_reset_hint = CounterResetHint::Gauge;
             let h = Histogram { counter_reset_hint, positive_spans, positive_buckets, ..Histogram::default() };
             h.validate().unwrap();
@@ -345,7 +349,8 @@ prop_compose! {
     ) -> Histogram {
         let spans = |s: Vec<(i32, u32)>| s.into_iter().map(|(offset, length)| Span { offset, length }).collect::<Vec<_>>();
         let custom = schema == CUSTOM_BUCKETS_SCHEMA;
-        let (mut positive_spans, negative_spans) = (spans(positive), if custom { vec![] } else { spans(negative) });
+        let mut positive_spans = spans(positive);
+        let negative_spans = if custom { vec![] } else { spans(negative) };
         positive_spans.first_mut().filter(|_| !custom).into_iter().for_each(|span| span.offset += first);
         let buckets = |spans: &[Span], values: &[i64]| values[..super::spans::bucket_count(spans)].to_vec();
         let rising = |bounds: Vec<u32>| bounds.iter().scan(0.0, |b, n| { *b += 0.5 + f64::from(*n) / 3.0; Some(*b) }).collect();

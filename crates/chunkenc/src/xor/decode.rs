@@ -294,7 +294,8 @@ fn append(
     (timestamps, values): (&mut Vec<i64>, &mut Vec<f64>),
     fill: impl FnOnce(Columns<'_>) -> Result<(), Fault>,
 ) -> Option<usize> {
-    let (timestamps_before, values_before) = (timestamps.len(), values.len());
+    let timestamps_before = timestamps.len();
+    let values_before = values.len();
     timestamps.resize(timestamps_before + count, 0);
     values.resize(values_before + count, 0.0);
     let room = Columns { timestamps: &mut timestamps[timestamps_before..], values: &mut values[values_before..] };
@@ -396,8 +397,10 @@ impl<'a> Columns<'a> {
 
     /// Like [`Columns::decode_rest`], but writes runs of equal samples at once.
     fn decode_runs(self, state: &State<'_>) -> Result<(), Fault> {
-        let (Columns { timestamps, values }, mut state) = (self, *state);
-        let (count, mut i) = (timestamps.len(), 0);
+        let Columns { timestamps, values } = self;
+        let mut state = *state;
+        let count = timestamps.len();
+        let mut i = 0;
         while i < count {
             let next = state.bits.peek();
             if next >> 60 == 0 {
@@ -445,10 +448,13 @@ impl<'b, 'a> StartedChunk<'b, 'a> {
 
     /// Decodes both chunks alternately until one of them ends.
     fn decode_alternately(&mut self, other: &mut StartedChunk<'b, 'a>) -> Result<(), Fault> {
-        let (mut first, mut second) = (self.state, other.state);
+        let mut first = self.state;
+        let mut second = other.state;
         let both = self.rest.timestamps.len().min(other.rest.timestamps.len());
-        let (first_timestamps, first_values) = (&mut self.rest.timestamps[..both], &mut self.rest.values[..both]);
-        let (second_timestamps, second_values) = (&mut other.rest.timestamps[..both], &mut other.rest.values[..both]);
+        let first_timestamps = &mut self.rest.timestamps[..both];
+        let first_values = &mut self.rest.values[..both];
+        let second_timestamps = &mut other.rest.timestamps[..both];
+        let second_values = &mut other.rest.values[..both];
         let mut read = 0;
         while read < both
             && let (Some(first_next), Some(second_next)) = (first.bits.word(), second.bits.word())

@@ -46,7 +46,8 @@ fn decode(bytes: &[u8]) -> Result<Samples, DecodeError> {
 
 fn decode_bulk(bytes: &[u8]) -> Result<Samples, DecodeError> {
     // The columns are not empty, because bulk decoding appends.
-    let (mut timestamps, mut values) = (vec![7], vec![8.0, 9.0]);
+    let mut timestamps = vec![7];
+    let mut values = vec![8.0, 9.0];
     let count = decode_xor(bytes, &mut timestamps, &mut values)?;
     assert_eq!((timestamps.len(), values.len()), (count + 1, count + 2));
     Ok(timestamps[1..].iter().copied().zip(values[2..].iter().map(|v| v.to_bits())).collect())
@@ -130,7 +131,8 @@ fn errors_name_the_sample() {
     assert_eq!(decode_bulk(&window), Err(expected));
     assert!(matches!(XorEncoder::from_bytes(&window), Err(DecodeError::Window { .. })));
     // A count that does not fit into the chunk causes no allocation.
-    let (mut timestamps, mut values) = (Vec::new(), Vec::new());
+    let mut timestamps = Vec::new();
+    let mut values = Vec::new();
     assert!(decode_xor(&[0xff, 0xff, 0, 0], &mut timestamps, &mut values).is_err());
     assert_eq!((timestamps.capacity(), values.capacity()), (0, 0));
 }
@@ -178,7 +180,9 @@ proptest! {
         prop_assert_eq!(&decode(encoder.bytes()).unwrap(), &samples);
         prop_assert_eq!(&decode_bulk(encoder.bytes()).unwrap(), &samples);
         let (before, after) = samples.split_at(cut.min(samples.len()));
-        let (mut first, mut chunk, mut saved) = (XorState::default(), Vec::new(), Vec::new());
+        let mut first = XorState::default();
+        let mut chunk = Vec::new();
+        let mut saved = Vec::new();
         before.iter().for_each(|(t, v)| first.append(&mut chunk, *t, f64::from_bits(*v)));
         first.save(&chunk, &mut saved);
         prop_assert_eq!(saved.len(), first.saved_bytes(&chunk));
@@ -190,7 +194,8 @@ proptest! {
         // Appending needs only the last byte.
         let (mut resumed, chunk) = XorState::resume(&saved).unwrap();
         let (start, tail) = chunk.split_at(chunk.len().saturating_sub(1));
-        let (mut tail, mut whole) = (tail.to_vec(), Vec::new());
+        let mut tail = tail.to_vec();
+        let mut whole = Vec::new();
         after.iter().for_each(|(t, v)| resumed.append(&mut tail, *t, f64::from_bits(*v)));
         resumed.copy_first(&[start, &tail].concat(), u16::MAX, &mut whole);
         prop_assert_eq!(whole, encoder.bytes());

@@ -96,7 +96,8 @@ impl<'a> Xor2Decoder<'a> {
             return Ok(None);
         }
         if let Err(fault) = self.read() {
-            let (sample, sample_count) = (self.read_count, self.sample_count);
+            let sample = self.read_count;
+            let sample_count = self.sample_count;
             let failed = match fault {
                 Fault::Truncated => DecodeError::Truncated { sample, sample_count },
                 Fault::VarintOverflow => DecodeError::VarintOverflow { sample, sample_count },

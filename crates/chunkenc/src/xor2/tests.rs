@@ -35,7 +35,9 @@ fn encode(samples: &[(i64, i64, u64)]) -> Xor2Encoder {
 
 fn decode(bytes: &[u8]) -> Result<Samples, DecodeError> {
     // The columns are not empty, because bulk decoding appends.
-    let (mut starts, mut timestamps, mut values) = (vec![6], vec![7], vec![8.0, 9.0]);
+    let mut starts = vec![6];
+    let mut timestamps = vec![7];
+    let mut values = vec![8.0, 9.0];
     let count = decode_xor2(bytes, &mut starts, &mut timestamps, &mut values)?;
     assert_eq!((starts.len(), timestamps.len(), values.len()), (count + 1, count + 1, count + 2));
     let times = starts[1..].iter().copied().zip(timestamps[1..].iter().copied());

@@ -47,7 +47,8 @@ fn check(cluster: &mut TestCluster, caught_up: &str, expected: &str) {
 
 fn fill(cluster: &mut TestCluster) {
     let group = &cluster.map().groups()[0];
-    let (seen, replica) = (group.newest().number, group.joining().unwrap().clone());
+    let seen = group.newest().number;
+    let replica = group.joining().unwrap().clone();
     cluster.apply(&Command::ReportFilled { group: GroupId(0), seen, replica });
 }
 

@@ -43,7 +43,9 @@ impl Moving {
 
     /// Lets the leader work until nothing moves any more. Returns the moves, and how long they took.
     fn settle(&mut self) -> (Vec<(PartitionId, GroupId, GroupId)>, DurationMs) {
-        let (began, mut moves, mut last) = (self.now, Vec::new(), self.now);
+        let began = self.now;
+        let mut moves = Vec::new();
+        let mut last = self.now;
         // Longer than all steps take.
         while self.now < began + DurationMs(LEAD.0 * 4) {
             while let Some(command) = next_move(self.map(), self.now, LEAD, &|_| true).unwrap() {
@@ -164,9 +166,11 @@ fn a_drained_group_is_empty_when_all_its_samples_are_in_blocks() {
 #[test]
 fn the_next_owner_takes_over_the_time_of_a_forgotten_one() {
     let mut moving = Moving::new(16, 2);
-    let (own, other) = (GroupId(0), GroupId(1));
+    let own = GroupId(0);
+    let other = GroupId(1);
     let partition = (0..16).map(PartitionId).find(|p| moving.map().ownership(*p) == [first_owner(own)]).unwrap();
-    let (first, second) = (moving.now + DurationMs::hours(1), moving.now + DurationMs::hours(2));
+    let first = moving.now + DurationMs::hours(1);
+    let second = moving.now + DurationMs::hours(2);
     for (since, group) in [(first, other), (second, own)] {
         moving.cluster.apply(&Command::MovePartitions { since, owners: vec![(partition, group)] });
     }
@@ -194,7 +198,8 @@ proptest! {
     ) {
         let mut moving = Moving::new(1 << exponent, 1);
         for (change, group) in changes {
-            let (groups, drains) = (moving.map().groups().len() as u32, moving.map().drains.clone());
+            let groups = moving.map().groups().len() as u32;
+            let drains = moving.map().drains.clone();
             let group = group % groups;
             match (change, drains.get(&GroupId(group))) {
                 (0 | 1, _) if groups < 10 => moving.add_group(),
@@ -204,8 +209,10 @@ proptest! {
                 _ => {}
             }
             // Each partition above the even share of its group has to move, and no other.
-            let (before, taking) = (moving.cluster.loads(), moving.shares().len());
-            let (even, partitions) = ((1_usize << exponent) / taking, 1_usize << exponent);
+            let before = moving.cluster.loads();
+            let taking = moving.shares().len();
+            let even = (1_usize << exponent) / taking;
+            let partitions = 1_usize << exponent;
             let (moves, _) = moving.settle();
             let shares = moving.shares();
             prop_assert_eq!(shares.iter().sum::<usize>(), partitions);
@@ -232,14 +239,16 @@ fn a_partition_with_sixteen_owners_does_not_move() {
     let mut moving = Moving::new(1, 2);
     let next = |moving: &Moving| {
         let owners = moving.map().ownership(PartitionId(0));
-        let (since, to) = (moving.now + DurationMs(owners.len() as i64), GroupId(1 - owners.last().unwrap().group.0));
+        let since = moving.now + DurationMs(owners.len() as i64);
+        let to = GroupId(1 - owners.last().unwrap().group.0);
         Command::MovePartitions { since, owners: vec![(PartitionId(0), to)] }
     };
     for _ in 1..ClusterMap::OWNERS_MAX {
         let command = next(&moving);
         moving.cluster.apply(&command);
     }
-    let (command, state) = (next(&moving), &mut moving.cluster.0);
+    let command = next(&moving);
+    let state = &mut moving.cluster.0;
     let outcome = state.apply(state.applied() + 1, &command);
     assert!(format!("{outcome:?}").contains("moved too often"), "{outcome:?}");
 }

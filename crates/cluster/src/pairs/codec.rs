@@ -36,7 +36,9 @@ impl Pairs {
             if pairs.pairs.last_key_value().is_some_and(|(last, _)| *last >= key) {
                 return Err(DecodeError::Rule { rule: "pairs are in ascending order" });
             }
-            let (owner, since, added) = (get_name(d)?, get_time(d)?, get_time(d)?);
+            let owner = get_name(d)?;
+            let since = get_time(d)?;
+            let added = get_time(d)?;
             let paused = if d.bool("paused")? { Some(MapVersion(d.u64()?)) } else { None };
             let in_sync = if d.bool("in sync")? { Some(d.u64()?) } else { None };
             let past = (0..d.count(24)?).map(|_| {

@@ -30,7 +30,8 @@ fn apply(state: &mut State, command: &Command) -> bool {
 }
 
 fn with_a_pair() -> State {
-    let (mut state, cluster) = (State::default(), ClusterId(1));
+    let mut state = State::default();
+    let cluster = ClusterId(1);
     let create = Command::CreateCluster { cluster, partition_count: 1, replication_factor: 1, bootstrap_ingesters: 1 };
     apply(&mut state, &create);
     assert_eq!(state.apply(2, &change(add())), Outcome::Refused(Refusal::NotEnabled(Feature::HaPairs)));

@@ -132,7 +132,8 @@ fn the_only_copy_is_replaced_only_while_it_is_there() {
 
 #[test]
 fn a_node_that_joins_again_and_again_waits_longer_each_time() {
-    let (mut joins, secs) = (RecentJoins::default(), Duration::from_secs);
+    let mut joins = RecentJoins::default();
+    let secs = Duration::from_secs;
     let mut now = secs(100);
     for pause in [0, 30, 60, 120] {
         assert!(joins.may_join(&node("a"), now + secs(pause)));
@@ -178,9 +179,10 @@ fn one_machine_after_the_other_is_replaced() {
 /// Counts the replacements in two hours. `b` runs for the first `up` seconds of each `period`.
 fn replacements_of_a_flapping_node(ingesters: &str, up: u64, period: u64, keeps_disk: bool) -> usize {
     let mut cluster = TestCluster::new(16, 3, 3).grow(ingesters);
-    let (mut leases, mut joins) =
-        (Leases::new(cluster.map(), LeaseTimes::default(), Duration::ZERO), RecentJoins::default());
-    let (mut disk, mut count) = (1, 0);
+    let mut leases = Leases::new(cluster.map(), LeaseTimes::default(), Duration::ZERO);
+    let mut joins = RecentJoins::default();
+    let mut disk = 1;
+    let mut count = 0;
     for second in 0..7200 {
         let now = Duration::from_secs(second);
         if !keeps_disk && second > 0 && second % period == 0 {
@@ -198,7 +200,8 @@ fn replacements_of_a_flapping_node(ingesters: &str, up: u64, period: u64, keeps_
         if let Some(command @ Command::ReplaceMember { joining, .. }) = &next {
             cluster.apply(command);
             joins.record(&joining.node, now);
-            let (group, seen) = (GroupId(0), cluster.map().groups()[0].newest().number);
+            let group = GroupId(0);
+            let seen = cluster.map().groups()[0].newest().number;
             cluster.apply(&Command::ReportFilled { group, seen, replica: joining.clone() });
             count += 1;
         }
@@ -208,7 +211,8 @@ fn replacements_of_a_flapping_node(ingesters: &str, up: u64, period: u64, keeps_
 
 #[test]
 fn a_flapping_node_causes_no_storm_of_replacements() {
-    let (without_spare, with_spare) = ("a@z1 b@z2 c@z3", "a@z1 b@z2 c@z3 d@z2");
+    let without_spare = "a@z1 b@z2 c@z3";
+    let with_spare = "a@z1 b@z2 c@z3 d@z2";
     assert_eq!(replacements_of_a_flapping_node(with_spare, 60, 300, true), 0, "it is never lost");
     assert_eq!(replacements_of_a_flapping_node(with_spare, 60, 400, true), 1, "the spare stays a member");
     assert_eq!(replacements_of_a_flapping_node(without_spare, 60, 400, true), 0, "it gets its place back");

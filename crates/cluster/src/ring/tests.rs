@@ -68,7 +68,8 @@ fn counts_of_targets_are_a_draw_by_the_arcs() {
             *counts.entry(ring.owner(target(n)).unwrap().clone()).or_default() += 1;
         }
         for (owner, share) in owners.iter().zip(arcs(&owners)) {
-            let (drawn, targets) = (f64::from(counts[owner]), targets as f64);
+            let drawn = f64::from(counts[owner]);
+            let targets = targets as f64;
             let deviation = (targets * share * (1.0 - share)).sqrt();
             let off = (drawn - targets * share).abs() / deviation;
             assert!(off <= 4.0, "{owner} of {scrapers}: {drawn} of {targets}, {off:.1} standard deviations");
@@ -97,7 +98,8 @@ fn owners_whose_points_meet_do_not_depend_on_the_order_given() {
             Vec::new()
         }
     }
-    let (one, two) = (Ring::new([Same(1), Same(2)], 8), Ring::new([Same(2), Same(1), Same(2)], 8));
+    let one = Ring::new([Same(1), Same(2)], 8);
+    let two = Ring::new([Same(2), Same(1), Same(2)], 8);
     assert_eq!(two.owners(), [Same(1), Same(2)]);
     for n in 0..64 {
         assert_eq!(one.owner(n << 58), two.owner(n << 58));
@@ -118,7 +120,8 @@ proptest! {
         let mut moved = 0;
         for n in 0..2000 {
             let hash = target(n + u64::from(seed));
-            let (before, after) = (all.owner(hash).unwrap(), less.owner(hash).unwrap());
+            let before = all.owner(hash).unwrap();
+            let after = less.owner(hash).unwrap();
             let (_, at) = points.get(points.partition_point(|(at, _)| *at < hash)).unwrap_or(&points[0]);
             prop_assert_eq!(after, &owners[*at]);
             if *before == leaving {

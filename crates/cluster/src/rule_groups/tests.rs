@@ -146,7 +146,8 @@ fn alerts_have_a_limit_in_total() {
 #[test]
 fn the_alerts_of_a_tenant_leave_room_for_those_of_others() {
     let mut cluster = three_rulers();
-    let (terms, mut sequence) = (owners(&cluster), 0);
+    let terms = owners(&cluster);
+    let mut sequence = 0;
     let mut commit = |cluster: &mut TestCluster, tenant: &str, group: u64, key: u8, mebibytes: Option<usize>| {
         let changes = vec![(vec![key], mebibytes.map(|mebibytes| vec![0; mebibytes << 20]))];
         let commits =

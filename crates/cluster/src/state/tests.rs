@@ -104,13 +104,15 @@ fn evaluated(name: &str, sequence: u64, group: u64, term: u64) -> Command {
 }
 
 fn deletion(id: u64, mint: i64, maxt: i64) -> Command {
-    let (tenant, selector) = (TenantId::new("t").unwrap(), "{}".to_owned());
+    let tenant = TenantId::new("t").unwrap();
+    let selector = "{}".to_owned();
     let range = TimeRange::new(TimestampMs(mint), TimestampMs(maxt));
     Command::DeleteSeries(Deletion { id, tenant, selector, range, requested: None })
 }
 
 fn dated_deletion(id: u64, selector: &str) -> Command {
-    let (tenant, selector) = (TenantId::new("t").unwrap(), selector.to_owned());
+    let tenant = TenantId::new("t").unwrap();
+    let selector = selector.to_owned();
     let range = TimeRange::new(TimestampMs(1), TimestampMs(2));
     Command::DeleteSeries(Deletion { id, tenant, selector, range, requested: Some(TimestampMs(3)) })
 }
@@ -249,7 +251,8 @@ fn unfilled_members_cannot_be_exchanged_for_ever() {
     let mut state = three();
     for incarnation in 2..9 {
         assert_eq!(apply(&mut state, &join("c", "z3", incarnation)), "changed");
-        let (leaving, joining) = (("c", incarnation - 1), ("c", incarnation));
+        let leaving = ("c", incarnation - 1);
+        let joining = ("c", incarnation);
         assert_eq!(apply(&mut state, &replace(incarnation - 1, leaving, joining)), "changed");
     }
     apply(&mut state, &join("c", "z3", 9));
@@ -336,7 +339,8 @@ fn new_rulers_take_over_the_map_of_an_earlier_control_plane() {
     let not_enabled = "member-replacement is not enabled: some nodes cannot read it, or have not sent a heartbeat yet";
     assert_eq!(apply(&mut state, &restore), not_enabled);
     let enable = |state: &State| {
-        let (feature, seen) = (Feature::MemberReplacement, state.map.version());
+        let feature = Feature::MemberReplacement;
+        let seen = state.map.version();
         Command::EnableFeature { feature, seen }
     };
     let enabled = enable(&state);
@@ -472,7 +476,9 @@ fn golden_bytes_do_not_change() {
     let forget = Command::ForgetOwners { group: GroupId(2), before: TimestampMs(7) };
     assert_eq!(forget.encode(), [&[1, 19, 2, 0, 0, 0, 7][..], &[0; 7]].concat());
     let [survivor, leaving, joining] = ["a", "b", "c"].map(|name| replica(name, 1));
-    let (group, seen, hole) = (GroupId(2), GenerationNumber(3), TimeRange::new(TimestampMs(4), TimestampMs(5)));
+    let group = GroupId(2);
+    let seen = GenerationNumber(3);
+    let hole = TimeRange::new(TimestampMs(4), TimestampMs(5));
     let recover = Command::RecoverGroup { group, seen, survivor, leaving, joining, hole };
     let own = |name| [&[1, 0, name, 1][..], &[0; 7]].concat();
     let recovered =
@@ -592,7 +598,8 @@ impl Move {
                 Move::Enable(Feature::Learners).resolve(map)
             }
             Move::Learn(place, node) => {
-                let (newest, (id, node)) = (map.groups.first()?.newest(), pick(node)?);
+                let newest = map.groups.first()?.newest();
+                let (id, node) = pick(node)?;
                 let learner = Learner { replica: node.replica(id), leaving: newest.members[place].replica.clone() };
                 Some(Command::SetLearner { group: GroupId(0), seen: newest.number, learner: Some(learner) })
             }
@@ -635,7 +642,10 @@ fn any_history() -> impl Strategy<Value = Vec<Command>> {
 #[test]
 fn histories_reach_deep_states() {
     let mut runner = proptest::test_runner::TestRunner::deterministic();
-    let (mut exchanges, mut chains, mut filled, mut recovered) = (0, 0, 0, 0);
+    let mut exchanges = 0;
+    let mut chains = 0;
+    let mut filled = 0;
+    let mut recovered = 0;
     for _ in 0..400 {
         let commands = any_history().new_tree(&mut runner).unwrap().current();
         let mut state = State::default();
@@ -658,7 +668,8 @@ fn histories_reach_deep_states() {
 fn assert_lawful_successor(before: &ClusterMap, after: &ClusterMap) {
     for (earlier, later) in before.groups().iter().zip(after.groups()) {
         let recovered = later.survivor().is_some() && later.generations().len() == 2;
-        let (earlier, later) = (earlier.newest(), later.newest());
+        let earlier = earlier.newest();
+        let later = later.newest();
         assert!(later.number >= earlier.number, "generations never go back");
         if recovered && later.number.0 == earlier.number.0 + 2 {
             continue;

@@ -107,7 +107,8 @@ impl RawAzure {
 
     fn check(&self) -> Result<(), String> {
         let application = [&*self.az_tenant_id, &*self.client_id, self.client_secret.reveal()].map(str::is_empty);
-        let (has_key, has_string) = (!self.storage_account_key.is_empty(), !self.storage_connection_string.is_empty());
+        let has_key = !self.storage_account_key.is_empty();
+        let has_string = !self.storage_connection_string.is_empty();
         let has_other = has_key || has_string || !self.client_id.is_empty();
         let faults = [
             (self.storage_account.is_empty(), "storage_account is required but not configured"),

@@ -152,14 +152,16 @@ impl RawFile {
     }
 
     fn tenant_id(&self, name: &Text) -> Result<TenantId, Refused> {
-        let (text, max) = (&name.text, TenantId::BYTES_MAX);
+        let text = &name.text;
+        let max = TenantId::BYTES_MAX;
         let problem = || format!("{text:?} is not the name of a tenant: use 1 to {max} of a-z A-Z 0-9 ! - _ . * ' ( )");
         TenantId::new(text).map_or_else(|| refuse(&[name.at, self.at], problem()), Ok)
     }
 
     /// A token and a job each name one tenant.
     fn check_unique(&self) -> Result<(), Refused> {
-        let (mut hashes, mut jobs) = (HashMap::new(), HashMap::new());
+        let mut hashes = HashMap::new();
+        let mut jobs = HashMap::new();
         for (name, tenant) in &self.tenants {
             for Text { text, at } in tenant.tokens.iter().flatten().map(|token| &token.sha256) {
                 if let Some(first) = hashes.insert(text.to_ascii_lowercase(), at.line) {

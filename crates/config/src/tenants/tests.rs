@@ -28,7 +28,8 @@ fn tenants_inherit_the_defaults_key_by_key() {
         };
         let a = &file.tenants[&id("team-a")];
         assert_eq!(a.limits, own);
-        let (cluster_label, replica_label) = ("site".into(), "replica".into());
+        let cluster_label = "site".into();
+        let replica_label = "replica".into();
         assert_eq!(
             a.ha_pairs,
             Some(PairLabels { cluster_label, replica_label, failover_timeout: DurationMs::secs(30) })

@@ -291,7 +291,8 @@ impl<'d> Decoder<'d> {
             return Ok(());
         }
         #[expect(clippy::cast_precision_loss, reason = "the counts are far below 2^53")]
-        let (steps, alias_steps) = (self.steps as f64, self.alias_steps as f64);
+        let steps = self.steps as f64;
+        let alias_steps = self.alias_steps as f64;
         let fallen = ((steps - RATIO_FALLS_FROM) / (RATIO_FALLS_TO - RATIO_FALLS_FROM)).clamp(0.0, 1.0);
         if alias_steps / steps > 0.99 - 0.89 * fallen {
             return Err(self.yaml_fail(id, "document contains excessive aliasing"));

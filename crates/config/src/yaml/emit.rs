@@ -342,7 +342,8 @@ impl Emitter {
 
     fn single_quoted(&mut self, text: &str, may_break: bool) {
         self.indicator("'", true, false, false);
-        let (mut spaces, mut breaks) = (false, false);
+        let mut spaces = false;
+        let mut breaks = false;
         let mut chars = text.char_indices().peekable();
         while let Some((i, c)) = chars.next() {
             let next = chars.peek().map(|(_, c)| *c);

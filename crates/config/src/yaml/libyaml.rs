@@ -8,7 +8,8 @@ const REPARSED_BYTES_MAX: usize = 32 << 20;
 
 /// The text with the same lines in YAML 1.2, up to its first real error. `None` if there is nothing to change.
 pub(super) fn rewrite(written: &str) -> Option<String> {
-    let (mut text, mut reparsed_bytes) = (written.to_owned(), 0);
+    let mut text = written.to_owned();
+    let mut reparsed_bytes = 0;
     while reparsed_bytes <= REPARSED_BYTES_MAX
         && let Some((kind, at)) = first_error(&text)
         && change(&mut text, &kind, at).is_some()
@@ -43,7 +44,8 @@ fn change(text: &mut String, kind: &ErrorKind, at: usize) -> Option<()> {
 /// The length of the scalar in double quotes at the start of `text`, and the same scalar with `'` for `\'`. Spaces
 /// behind it keep the columns of later nodes. `None` if it has no `\'`.
 fn unescape_apostrophes(text: &str) -> Option<(usize, String)> {
-    let (mut scalar, mut characters) = ("\"".to_owned(), text[1..].chars());
+    let mut scalar = "\"".to_owned();
+    let mut characters = text[1..].chars();
     while let Some(character) = characters.next() {
         match character {
             '\\' => match characters.next()? {

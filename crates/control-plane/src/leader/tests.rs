@@ -87,7 +87,8 @@ fn a_node_is_not_down_if_the_leader_had_no_majority() {
     // The seconds at which a majority confirmed the leader, and the number of nodes that are down at the last one. No
     // node sends heartbeats.
     for (confirmed, down) in [(vec![0, 4, 8, 12], 1), (vec![0, 4, 24], 0), (vec![0, 20, 24, 28, 32], 1)] {
-        let (mut held, mut now) = (None, Duration::ZERO);
+        let mut held = None;
+        let mut now = Duration::ZERO;
         for second in &confirmed {
             now = Duration::from_secs(*second);
             LeaderState::confirm(&mut held, 1, state.map(), LeaseTimes::default(), now);
@@ -104,7 +105,8 @@ async fn three_rulers(dirs: &TempDir, network: &Arc<Mutex<FakeNetwork>>) -> Vec<
     let mut rulers = Vec::new();
     for name in NAMES {
         let own = format!("{name}:1");
-        let (dir, address) = (dirs.path().join(name), Address::new(&own).unwrap());
+        let dir = dirs.path().join(name);
+        let address = Address::new(&own).unwrap();
         let options = Options { dir, name: NodeId::new(name).unwrap(), address };
         let node = Arc::new(
             Node::open(options, Arc::new(FakeTransport { own: own.clone(), network: network.clone() })).await.unwrap(),
@@ -121,7 +123,8 @@ async fn three_rulers(dirs: &TempDir, network: &Arc<Mutex<FakeNetwork>>) -> Vec<
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_deposed_leader_decides_nothing_with_its_old_state() {
-    let (dirs, network) = (TempDir::new().unwrap(), Arc::new(Mutex::new(FakeNetwork::default())));
+    let dirs = TempDir::new().unwrap();
+    let network = Arc::new(Mutex::new(FakeNetwork::default()));
     let rulers = three_rulers(&dirs, &network).await;
     let first = wait_for_leader(&rulers).await;
     let ClusterSettings { partition_count, replication_factor, bootstrap_ingesters } = SETTINGS;
@@ -138,7 +141,9 @@ async fn a_deposed_leader_decides_nothing_with_its_old_state() {
     network.lock().cut = Some(first.node.peer().address);
     let rest: Vec<_> = rulers.iter().filter(|ruler| !Arc::ptr_eq(ruler, &first)).cloned().collect();
     let second = wait_for_leader(&rest).await;
-    let (node, incarnation, state) = (elsewhere.node.clone(), Incarnation(1), NodeState::Left);
+    let node = elsewhere.node.clone();
+    let incarnation = Incarnation(1);
+    let state = NodeState::Left;
     second.propose(Command::SetNodeState { node, incarnation, state }).await.unwrap();
     assert!(first.node.metrics().is_leader);
     let refused = first.join(&elsewhere).await;
@@ -174,7 +179,8 @@ async fn join(leader: &Leader, name: &str, program: Program) -> Result<(), Decis
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_feature_waits_for_the_last_old_node_and_stays_enabled_under_each_leader() {
-    let (dirs, network) = (TempDir::new().unwrap(), Arc::new(Mutex::new(FakeNetwork::default())));
+    let dirs = TempDir::new().unwrap();
+    let network = Arc::new(Mutex::new(FakeNetwork::default()));
     let rulers = three_rulers(&dirs, &network).await;
     let first = wait_for_leader(&rulers).await;
     assert_eq!(missing(&first).await, NAMES, "no voter has sent a heartbeat");

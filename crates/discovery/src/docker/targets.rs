@@ -219,7 +219,8 @@ pub(super) fn of_tasks(
     let nodes: HashMap<&str, &Node> = nodes.iter().map(|node| (node.id.as_str(), node)).collect();
     let mut targets = Vec::new();
     for task in tasks {
-        let (service, node) = (services.get(task.service.as_str()), nodes.get(task.node.as_str()));
+        let service = services.get(task.service.as_str());
+        let node = nodes.get(task.node.as_str());
         let mut common = LabelsBuilder::default();
         let of_task = [
             ("task_id", task.id.as_str()),

@@ -372,7 +372,8 @@ impl Api {
     async fn read_kubeconfig(&self, file: &str, state: &mut ConnectionState) -> Result<Connection, ApiError> {
         loop {
             let ConnectionState::Pending(task) = state else {
-                let (file, identity) = (file.to_owned(), self.identity.clone());
+                let file = file.to_owned();
+                let identity = self.identity.clone();
                 let task = tokio::task::spawn_blocking(move || Connection::of_kubeconfig(&file, &identity));
                 *state = ConnectionState::Pending(task);
                 continue;

@@ -136,7 +136,8 @@ mod tests {
     use super::*;
 
     fn split(text: &str, piece_bytes: usize) -> Result<(Vec<String>, ListMetadata), SplitError> {
-        let (mut splitter, mut items) = (ListSplitter::default(), Vec::new());
+        let mut splitter = ListSplitter::default();
+        let mut items = Vec::new();
         for piece in text.as_bytes().chunks(piece_bytes) {
             splitter.push(piece, &mut |item| items.push(String::from_utf8(item.to_vec()).unwrap()))?;
         }
@@ -179,7 +180,8 @@ mod tests {
     #[test]
     fn lines_come_out_however_they_are_split() {
         for piece_bytes in [1, 3, 100] {
-            let (mut splitter, mut lines) = (LineSplitter::default(), 0);
+            let mut splitter = LineSplitter::default();
+            let mut lines = 0;
             for piece in b"{\"a\": 1}\n\n{}\n{\"cut".chunks(piece_bytes) {
                 splitter.push(piece, &mut |_| lines += 1).unwrap();
             }

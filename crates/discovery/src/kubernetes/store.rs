@@ -87,7 +87,8 @@ mod tests {
     fn a_list_changes_only_what_differs() {
         let mut objects = Objects::default();
         assert_eq!(objects.replace(vec![object("a", "1"), object("b", "1")]), [Change::Added; 2]);
-        let (a, b) = (objects.get("n/a").unwrap().revision, objects.get("n/b").unwrap().revision);
+        let a = objects.get("n/a").unwrap().revision;
+        let b = objects.get("n/b").unwrap().revision;
         assert_eq!(objects.replace(vec![object("b", "2"), object("a", "1")]), [Change::Updated]);
         assert_eq!(objects.get("n/a").unwrap().revision, a);
         assert!(objects.get("n/b").unwrap().revision > b);

@@ -375,7 +375,8 @@ fn endpoints_targets(metadata: &Metadata, endpoints: &Endpoints, lookup: &mut Lo
     }
     add_metadata(&mut common, "endpoints", metadata);
     lookup.add_namespace(&mut common, &metadata.namespace);
-    let (mut targets, mut pods) = (Vec::new(), Pods::default());
+    let mut targets = Vec::new();
+    let mut pods = Pods::default();
     for subset in endpoints.subsets.iter() {
         for port in subset.ports.iter() {
             let ready = subset.addresses.iter().map(|address| (address, true));
@@ -439,7 +440,8 @@ fn slice_targets(metadata: &Metadata, slice: &EndpointSlice, lookup: &mut Lookup
         }
     }
     lookup.add_namespace(&mut common, &metadata.namespace);
-    let (mut targets, mut pods) = (Vec::new(), Pods::default());
+    let mut targets = Vec::new();
+    let mut pods = Pods::default();
     for endpoint in slice.endpoints.iter() {
         for port in slice.ports.iter() {
             for address in endpoint.addresses.iter() {

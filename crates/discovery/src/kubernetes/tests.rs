@@ -149,7 +149,8 @@ async fn no_client_offers_http2_whose_streams_are_limited() {
 async fn a_program_of_the_kubeconfig_makes_the_token_and_renews_it() {
     let mut api = MockApi::start(Served { token: Some("first"), ..two_pods() }).await;
     let folder = tempfile::tempdir().unwrap();
-    let (file, credential) = (folder.path().join("config"), folder.path().join("credential"));
+    let file = folder.path().join("config");
+    let credential = folder.path().join("credential");
     let write_token =
         |token: &str| std::fs::write(&credential, json!({"status": {"token": token}}).to_string()).unwrap();
     write_token("first");

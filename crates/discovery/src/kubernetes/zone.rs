@@ -49,7 +49,8 @@ pub async fn zone_of_node(node: &str, dependencies: &Dependencies) -> Result<Str
 
 async fn zone_of(access: KubernetesAccess, node: &str, dependencies: &Dependencies) -> Result<String, Problem> {
     let api = Api::new(access, dependencies.identity()).map_err(ApiError::from)?;
-    let (until, mut is_logged) = (Instant::now() + dependencies.delays.zone_timeout, false);
+    let until = Instant::now() + dependencies.delays.zone_timeout;
+    let mut is_logged = false;
     loop {
         match ask(&api, node).await {
             Err(Problem::Api(error)) if Instant::now() < until => {

@@ -50,7 +50,8 @@ impl Monitor<'_> {
         job.insert("kubernetes_sd_configs".to_owned(), self.kubernetes(role, &[role, "service"]));
         let mut rules = first_rules();
         rules.extend(self.selected(SERVICE));
-        let (port, target_port) = (text(&endpoint["port"]), target_port(&endpoint["targetPort"]));
+        let port = text(&endpoint["port"]);
+        let target_port = target_port(&endpoint["targetPort"]);
         if port.is_empty() {
             rules.extend(target_port.as_ref().map(|(label, port)| keep(&[label], port)));
         } else {
@@ -84,7 +85,8 @@ impl Monitor<'_> {
         let mut rules = first_rules();
         rules.extend(running(endpoint));
         rules.extend(self.selected(POD));
-        let (port, target_port) = (text(&endpoint["port"]), target_port(&endpoint["targetPort"]));
+        let port = text(&endpoint["port"]);
+        let target_port = target_port(&endpoint["targetPort"]);
         if !port.is_empty() {
             rules.push(keep(&[&format!("{POD}_container_port_name")], port));
         } else if let Some(number) = endpoint["portNumber"].as_u64().filter(|number| *number > 0) {
@@ -124,7 +126,8 @@ impl Monitor<'_> {
         let mut rules = first_rules();
         let job_name = text(&spec["jobName"]);
         rules.extend((!job_name.is_empty()).then(|| fixed("job", job_name)));
-        let (fixed_targets, ingress) = (&spec["targets"]["staticConfig"], &spec["targets"]["ingress"]);
+        let fixed_targets = &spec["targets"]["staticConfig"];
+        let ingress = &spec["targets"]["ingress"];
         let targets = if fixed_targets.is_null() { ingress } else { fixed_targets };
         if fixed_targets.is_null() {
             rules.extend(selected(INGRESS, &ingress["selector"]));

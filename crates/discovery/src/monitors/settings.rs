@@ -139,7 +139,8 @@ impl Reader<'_> {
 
     /// The text to which `{"name": …, "key": …}` refers. Without a name, it refers to nothing.
     fn asset(&mut self, kind: Kind, reference: &Value) -> Result<Option<Value>, Problem> {
-        let (name, entry) = (text(&reference["name"]), text(&reference["key"]));
+        let name = text(&reference["name"]);
+        let entry = text(&reference["key"]);
         if name.is_empty() {
             return Ok(None);
         }

@@ -56,7 +56,8 @@ fn jobs_are_those_of_the_operator() {
         let documents = text.split("\n---\n").map(|document| serde_saphyr::from_str::<Value>(document).unwrap());
         let mut documents: BTreeMap<String, Value> =
             documents.map(|document| (document["kind"].as_str().unwrap().to_owned(), document)).collect();
-        let (secret, prometheus) = (documents.remove("Secret"), documents.remove("Prometheus").unwrap_or_default());
+        let secret = documents.remove("Secret");
+        let prometheus = documents.remove("Prometheus").unwrap_or_default();
         let (kind_name, mut object) = documents.pop_first().unwrap();
         // Settings of the operator's own servers.
         if let Some(role) = prometheus["spec"].get("serviceDiscoveryRole") {
@@ -80,7 +81,8 @@ fn jobs_are_those_of_the_operator() {
         let Ok(Contribution::Jobs(yaml)) = made else { panic!("{path:?}: {made:?}") };
         let name = path.file_name().unwrap();
         let operator = std::fs::read_to_string(folder.join("scrape_configs").join(name)).unwrap();
-        let (made, operator) = (parsed(yaml.reveal()), expected(&operator, &secret.unwrap_or_default()));
+        let made = parsed(yaml.reveal());
+        let operator = expected(&operator, &secret.unwrap_or_default());
         assert_eq!(made.len(), operator.len(), "{path:?}");
         for (made, operator) in made.iter().zip(&operator) {
             assert_eq!(made, operator, "{path:?}");
@@ -249,7 +251,8 @@ async fn only_objects_of_the_named_namespaces_may_use_files() {
 #[tokio::test]
 async fn selectors_follow_the_labels_of_objects_and_namespaces() {
     let api = two_namespaces().await;
-    let (labels, namespace_labels) = ("team in (a)".to_owned(), "monitored=yes".to_owned());
+    let labels = "team in (a)".to_owned();
+    let namespace_labels = "monitored=yes".to_owned();
     let monitors = start(&api, MonitorSelection { labels, namespace_labels, file_namespaces: None });
     let mut known = monitors.objects();
     let names = |known: &[MonitoringObject]| known.iter().map(|object| object.name.clone()).collect::<Vec<_>>();
@@ -264,7 +267,8 @@ async fn the_status_warns_until_the_user_decides_about_files() {
     for (file_namespaces, expected) in
         [(None, vec!["NarthexMonitorsMayReadFiles"]), (Some(vec!["*".to_owned()]), vec![])]
     {
-        let (dependencies, http_client) = (quick(), Box::new(HttpClientConfig::parse("{}", "").unwrap()));
+        let dependencies = quick();
+        let http_client = Box::new(HttpClientConfig::parse("{}", "").unwrap());
         let selection = MonitorSelection { file_namespaces, ..MonitorSelection::default() };
         let _monitors =
             Monitors::start(KubernetesAccess::Server { url: api.url(), http_client }, selection, &dependencies);

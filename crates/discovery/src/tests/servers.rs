@@ -21,8 +21,10 @@ impl Http {
     pub(super) async fn start(exchanges: Vec<Value>) -> Http {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let (exchanges, heads) = (Arc::new(exchanges), Arc::<Mutex<Vec<String>>>::default());
-        let (mut task, seen) = (JoinSet::new(), heads.clone());
+        let exchanges = Arc::new(exchanges);
+        let heads = Arc::<Mutex<Vec<String>>>::default();
+        let mut task = JoinSet::new();
+        let seen = heads.clone();
         task.spawn(async move {
             let mut connections = JoinSet::new();
             loop {
@@ -35,8 +37,10 @@ impl Http {
 
     pub(super) fn at_socket(path: &Path, exchanges: Vec<Value>) -> Http {
         let listener = UnixListener::bind(path).unwrap();
-        let (exchanges, heads) = (Arc::new(exchanges), Arc::<Mutex<Vec<String>>>::default());
-        let (mut task, seen) = (JoinSet::new(), heads.clone());
+        let exchanges = Arc::new(exchanges);
+        let heads = Arc::<Mutex<Vec<String>>>::default();
+        let mut task = JoinSet::new();
+        let seen = heads.clone();
         task.spawn(async move {
             let mut connections = JoinSet::new();
             loop {
@@ -111,7 +115,8 @@ async fn serve(
         let headers = exchange["headers"].as_object().unwrap().iter();
         let headers: String = headers.map(|(name, value)| format!("{name}: {}\r\n", value.as_str().unwrap())).collect();
         let body = exchange["body"].as_str().map_or_else(|| exchange["body"].to_string(), str::to_owned);
-        let (status, length) = (&exchange["status"], body.len());
+        let status = &exchange["status"];
+        let length = body.len();
         let answer = format!("HTTP/1.1 {status} X\r\n{headers}Content-Length: {length}\r\n\r\n{body}");
         // The client may have gone away.
         drop(stream.write_all(answer.as_bytes()).await);
@@ -174,7 +179,9 @@ fn answer(questions: &[(String, Vec<u8>)], protocol: &str, query: &[u8]) -> Vec<
 fn base64(text: &str) -> Vec<u8> {
     const DIGITS: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     let digits = text.bytes().filter_map(|byte| DIGITS.iter().position(|digit| *digit == byte));
-    let (mut out, mut bits, mut count) = (Vec::new(), 0, 0);
+    let mut out = Vec::new();
+    let mut bits = 0;
+    let mut count = 0;
     for digit in digits {
         bits = bits << 6 | digit;
         count += 6;

@@ -47,7 +47,8 @@ impl Evaluator {
         plan: &Arc<Plan>,
         leaf: usize,
     ) -> Result<EvaluatedLeaf, Stop> {
-        let (wanted, began) = (&plan.leaves()[leaf], Instant::now());
+        let wanted = &plan.leaves()[leaf];
+        let began = Instant::now();
         let deadline = Some((run.deadline + SELECT_GRACE).into_std());
         let request = request_of(wanted, run.tenant, self.limits.series_max, deadline);
         let is_large = self.pushdown == Pushdown::Always || run.large == Some(&wanted.matchers[..]);
@@ -128,7 +129,8 @@ impl Evaluator {
     ) -> Result<Vec<(Arc<dyn Task>, String)>, EvaluateError> {
         let responses = futures::stream::iter(0..tasks.len()).map(|at| self.send(plan, &*tasks[at], query.clone()));
         let mut responses = responses.buffered(CONCURRENT_TASKS_MAX).enumerate();
-        let (mut merged, mut declined) = (None, Vec::new());
+        let mut merged = None;
+        let mut declined = Vec::new();
         while let Some((at, Response { result, duration, _memory })) = responses.next().await {
             let TaskResult { node, state, cost, lost } = match result {
                 Ok(result) => result,
@@ -137,7 +139,8 @@ impl Evaluator {
                     continue;
                 }
             };
-            let (for_merge, before) = (Arc::clone(plan), merged.take());
+            let for_merge = Arc::clone(plan);
+            let before = merged.take();
             let (after, decoded) = self.compute(move || merge(&for_merge, leaf, before, &state)).await?;
             merged = after;
             let series = match decoded {
@@ -150,7 +153,8 @@ impl Evaluator {
             lost.into_iter().for_each(|what| evaluated.missing.add_permanent(what));
             self.progress.iter().for_each(|progress| progress.add_series(series));
             if self.trace.is_some() {
-                let (matchers, sources) = (plan.leaves()[leaf].matchers.clone(), Some(tasks[at].sources()));
+                let matchers = plan.leaves()[leaf].matchers.clone();
+                let sources = Some(tasks[at].sources());
                 evaluated.tasks.push(TaskTrace { matchers, place: Place::Node(node), sources, series, duration, cost });
             }
         }
@@ -159,7 +163,8 @@ impl Evaluator {
     }
 
     fn send(&self, plan: &Plan, task: &dyn Task, query: Bytes) -> impl Future<Output = Response> + Send + use<> {
-        let (memory, began) = (plan.params().memory.sibling(), Instant::now());
+        let memory = plan.params().memory.sibling();
+        let began = Instant::now();
         let for_result = memory.clone();
         let has_room =
             Arc::new(move |bytes: usize| bytes <= RESULT_BYTES_MAX && for_result.grow_to(bytes as u64).is_ok());
@@ -176,8 +181,10 @@ impl Evaluator {
         declined: Vec<(Arc<dyn Task>, String)>,
         evaluated: &mut EvaluatedLeaf,
     ) -> Result<(), EvaluateError> {
-        let (feeder, began) = (self.feeder(), Instant::now());
-        let (mut selections, mut counts) = (Vec::new(), Vec::new());
+        let feeder = self.feeder();
+        let began = Instant::now();
+        let mut selections = Vec::new();
+        let mut counts = Vec::new();
         for (task, _) in &declined {
             let series_and_bytes: Arc<(AtomicU64, AtomicU64)> = Arc::default();
             counts.push(Arc::clone(&series_and_bytes));

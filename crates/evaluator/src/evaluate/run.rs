@@ -75,7 +75,8 @@ impl Evaluator {
         plan: Arc<Plan>,
         deadline: Instant,
     ) -> Result<Done, EvaluateError> {
-        let (whole, may_cut) = (plan.params().clone(), matches!(self.pushdown, Pushdown::Sliced | Pushdown::Always));
+        let whole = plan.params().clone();
+        let may_cut = matches!(self.pushdown, Pushdown::Sliced | Pushdown::Always);
         let run = Run { tenant, expr, deadline, may_cut, large: None, chunk_bytes: None };
         let (slices, large) = match self.run_in_slices(run, plan).await {
             Err(Stop::Cut { slices, large }) => (slices, large),
@@ -110,7 +111,8 @@ impl Evaluator {
             Ok::<_, EvaluateError>((done, memory))
         };
         let mut running = futures::stream::iter(slices).map(run_slice).buffered(CONCURRENT_SLICES_MAX);
-        let (mut results, all_missing) = (Vec::new(), Missing::new());
+        let mut results = Vec::new();
+        let all_missing = Missing::new();
         while let Some(((result, missing), memory)) = running.try_next().await? {
             if !result.can_be_joined() {
                 return Ok(None);
@@ -133,7 +135,8 @@ impl Evaluator {
             Err(Stop::Failed(EvaluateError::Query(QueryError::Sparse))) => Slices::new(whole),
             done => return done,
         };
-        let (run, all_missing) = (Run { may_cut: false, ..run }, Missing::new());
+        let run = Run { may_cut: false, ..run };
+        let all_missing = Missing::new();
         while let Some(slice) = slices.next_slice() {
             let plan = self.plan(run.expr, slice.clone()).await?;
             match self.run_with_retries(run, plan).await {
@@ -168,7 +171,9 @@ impl Evaluator {
     async fn run(&self, run: Run<'_>, plan: Arc<Plan>) -> Result<Done, Stop> {
         let leaves = futures::stream::iter(0..plan.leaves().len()).map(|leaf| self.evaluate_leaf(run, &plan, leaf));
         let leaves: Vec<EvaluatedLeaf> = leaves.buffered(CONCURRENT_LEAVES_MAX).try_collect().await?;
-        let (mut workers, missing, mut tasks) = (Vec::new(), Missing::new(), Vec::new());
+        let mut workers = Vec::new();
+        let missing = Missing::new();
+        let mut tasks = Vec::new();
         for leaf in leaves {
             workers.extend(leaf.workers);
             missing.add_all(&leaf.missing);

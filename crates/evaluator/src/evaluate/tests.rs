@@ -43,7 +43,8 @@ fn batch(number: usize, samples: i64, done: impl Fn() + Send + 'static) -> Serie
     let mut encoder = XorEncoder::new();
     (0..samples).for_each(|s| encoder.append(s * 1000, (s % 97) as f64));
     let data = Bytes::from_owner(NotifyOnDrop { data: encoder.bytes().to_vec(), done });
-    let (mint, maxt) = (TimestampMs(0), TimestampMs((samples - 1) * 1000));
+    let mint = TimestampMs(0);
+    let maxt = TimestampMs((samples - 1) * 1000);
     let id = SeriesId::compute(&TenantId::anonymous(), &labels, &mut Vec::new());
     vec![Series { id, labels, chunks: vec![Chunk { encoding: ChunkEncoding::Xor, mint, maxt, data }] }]
 }

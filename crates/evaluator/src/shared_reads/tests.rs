@@ -24,7 +24,8 @@ struct CountingStore {
 
 impl CountingStore {
     fn of(count: usize) -> Arc<CountingStore> {
-        let (selections, fails) = (AtomicUsize::new(0), Mutex::new(false));
+        let selections = AtomicUsize::new(0);
+        let fails = Mutex::new(false);
         let missing = Missing::new();
         missing.add_permanent("node a".to_owned());
         Arc::new(CountingStore { count, selections, fails, missing })
@@ -40,7 +41,8 @@ impl Queryable for CountingStore {
         self.selections.fetch_add(1, Ordering::Relaxed);
         let mut encoder = XorEncoder::new();
         encoder.append(1000, 1.0);
-        let (at, data) = (TimestampMs(1000), Bytes::copy_from_slice(encoder.bytes()));
+        let at = TimestampMs(1000);
+        let data = Bytes::copy_from_slice(encoder.bytes());
         let chunk = Chunk { encoding: ChunkEncoding::Xor, mint: at, maxt: at, data };
         let series = |n: usize| {
             let labels = Labels::from_pairs([("__name__", "x"), ("n", &*n.to_string())]).unwrap();
@@ -85,10 +87,13 @@ fn evaluator(store: &Arc<CountingStore>, reads: &Arc<SharedReads>) -> Evaluator 
 
 #[tokio::test]
 async fn tenants_share_no_reads() {
-    let (store, reads) = (CountingStore::of(1), Arc::new(SharedReads::new([x()])));
-    let (evaluator, expr) = (evaluator(&store, &reads), parse_expr("x", &ParseOptions::STABLE).unwrap());
+    let store = CountingStore::of(1);
+    let reads = Arc::new(SharedReads::new([x()]));
+    let evaluator = evaluator(&store, &reads);
+    let expr = parse_expr("x", &ParseOptions::STABLE).unwrap();
     for name in ["a", "b", "a"] {
-        let (tenant, params) = (TenantId::new(name).unwrap(), QueryParams::instant(TimestampMs(2000)));
+        let tenant = TenantId::new(name).unwrap();
+        let params = QueryParams::instant(TimestampMs(2000));
         evaluator.evaluate(&tenant, &expr, params, Duration::from_secs(60)).await.unwrap();
     }
     assert_eq!(store.selections(), 2);
@@ -96,7 +101,8 @@ async fn tenants_share_no_reads() {
 
 #[tokio::test]
 async fn a_selector_is_read_once_for_each_range_until_it_is_forgotten() {
-    let (store, reads) = (CountingStore::of(2500), Arc::new(SharedReads::new([x()])));
+    let store = CountingStore::of(2500);
+    let reads = Arc::new(SharedReads::new([x()]));
     let evaluator = evaluator(&store, &reads);
     let complete = Ok((2500.0, vec!["node a".to_owned()]));
     for text in ["sum(x)", "x > 0", "sum by (n) (x)"] {
@@ -120,7 +126,8 @@ async fn a_selector_is_read_once_for_each_range_until_it_is_forgotten() {
 #[tokio::test]
 #[expect(clippy::disallowed_methods, reason = "five queries at once are the test")]
 async fn queries_at_the_same_time_wait_for_the_first() {
-    let (store, reads) = (CountingStore::of(100), Arc::new(SharedReads::new([x()])));
+    let store = CountingStore::of(100);
+    let reads = Arc::new(SharedReads::new([x()]));
     let evaluator = evaluator(&store, &reads);
     let results = futures::future::join_all((0..5).map(|_| evaluate(&evaluator, "x"))).await;
     assert!(results.iter().all(|result| result.as_ref().is_ok_and(|(sum, _)| *sum == 100.0)), "{results:?}");
@@ -129,14 +136,16 @@ async fn queries_at_the_same_time_wait_for_the_first() {
 
 #[tokio::test]
 async fn a_failed_read_is_repeated_and_a_large_one_is_not_kept() {
-    let (store, reads) = (CountingStore::of(10), Arc::new(SharedReads::new([x()])));
+    let store = CountingStore::of(10);
+    let reads = Arc::new(SharedReads::new([x()]));
     *store.fails.lock().unwrap() = true;
     let of_few = evaluator(&store, &reads);
     assert!(evaluate(&of_few, "x").await.is_err());
     assert!(evaluate(&of_few, "x").await.is_ok());
     assert_eq!(store.selections(), 2);
 
-    let (store, reads) = (CountingStore::of(SERIES_MAX + 1), Arc::new(SharedReads::new([x()])));
+    let store = CountingStore::of(SERIES_MAX + 1);
+    let reads = Arc::new(SharedReads::new([x()]));
     let of_many = evaluator(&store, &reads);
     for _ in 0..2 {
         assert_eq!(evaluate(&of_many, "count(x)").await, Ok(((SERIES_MAX + 1) as f64, vec!["node a".to_owned()])));
@@ -146,8 +155,10 @@ async fn a_failed_read_is_repeated_and_a_large_one_is_not_kept() {
 
 #[tokio::test]
 async fn data_that_may_come_back_is_told_apart_and_read_again() {
-    let (store, reads) = (CountingStore::of(1), Arc::new(SharedReads::new([x()])));
-    let (evaluator, expr) = (evaluator(&store, &reads), parse_expr("x", &ParseOptions::STABLE).unwrap());
+    let store = CountingStore::of(1);
+    let reads = Arc::new(SharedReads::new([x()]));
+    let evaluator = evaluator(&store, &reads);
+    let expr = parse_expr("x", &ParseOptions::STABLE).unwrap();
     store.missing.add("node b".to_owned());
     for _ in 0..2 {
         let params = QueryParams::instant(TimestampMs(2000));

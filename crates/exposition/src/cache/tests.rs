@@ -207,7 +207,8 @@ struct Naive {
 impl Naive {
     fn scrape(&mut self, format: Format, body: &str) -> BTreeSet<String> {
         let mut parser = Parser::new(format, body.as_bytes());
-        let (mut seen, mut scratch) = (BTreeSet::new(), LabelsScratch::new());
+        let mut seen = BTreeSet::new();
+        let mut scratch = LabelsScratch::new();
         loop {
             match parser.next() {
                 Ok(None) | Err(_) => break,

@@ -85,7 +85,8 @@ fn put_double(out: &mut Vec<u8>, number: u64, value: f64) {
 
 /// The last bucket is left out, since it equals the count.
 fn put_classic(out: &mut Vec<u8>, histogram: &FloatHistogram) {
-    let (mut buckets, mut below) = (histogram.positive().peekable(), 0.0);
+    let mut buckets = histogram.positive().peekable();
+    let mut below = 0.0;
     for bound in &histogram.custom_values {
         while let Some(bucket) = buckets.next_if(|bucket| bucket.upper <= *bound) {
             below += bucket.count;
@@ -147,7 +148,9 @@ mod tests {
             custom_values: vec![1.0, 2.5],
             ..FloatHistogram::default()
         };
-        let (mut encoder, at, long) = (MessageEncoder::default(), TimestampMs(9), "x".repeat(200));
+        let mut encoder = MessageEncoder::default();
+        let at = TimestampMs(9);
+        let long = "x".repeat(200);
         encoder.float("a", &[("b", &long)], 0.5, at);
         encoder.float("a", &[], 1.0, at);
         encoder.histogram("a", &[("b", "c")], &native, at);

@@ -214,7 +214,8 @@ fn read_value(bytes: &[u8], value: &mut f64) -> Result<(), Malformed> {
 }
 
 fn read_quantile(bytes: &[u8]) -> Result<(f64, f64), Malformed> {
-    let (mut quantile, mut value) = (0.0, 0.0);
+    let mut quantile = 0.0;
+    let mut value = 0.0;
     let mut fields = Fields::new(bytes);
     while let Some((number, content)) = fields.next()? {
         match (number, content) {
@@ -249,7 +250,9 @@ fn span_of(bytes: &[u8]) -> Result<Span, Malformed> {
 
 /// Reads an exemplar. Returns `None` if its labels are invalid. Then it is dropped, and the sample stays.
 pub(super) fn exemplar(bytes: &[u8]) -> Result<Option<Exemplar>, Malformed> {
-    let (mut labels, mut value, mut at) = (Vec::new(), 0.0, None);
+    let mut labels = Vec::new();
+    let mut value = 0.0;
+    let mut at = None;
     let mut fields = Fields::new(bytes);
     while let Some((number, content)) = fields.next()? {
         match (number, content) {
@@ -270,7 +273,8 @@ pub(super) fn exemplar(bytes: &[u8]) -> Result<Option<Exemplar>, Malformed> {
 
 /// Reads a `google.protobuf.Timestamp` in whole milliseconds.
 fn read_time(bytes: &[u8]) -> Result<TimestampMs, Malformed> {
-    let (mut seconds, mut nanos) = (0i64, 0i64);
+    let mut seconds = 0i64;
+    let mut nanos = 0i64;
     let mut fields = Fields::new(bytes);
     while let Some((number, content)) = fields.next()? {
         match (number, content) {

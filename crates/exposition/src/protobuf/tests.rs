@@ -64,11 +64,15 @@ const NATIVE: HistogramChoice = HistogramChoice { native: true, ..CLASSIC };
 fn beside(lines: &Lines) -> Vec<String> {
     let histogram = |h: &crate::LineHistogram| match &h.value {
         SampleValue::Histogram(i) => {
-            let (count, buckets, hint) = (i.count, &i.positive_buckets, i.counter_reset_hint);
+            let count = i.count;
+            let buckets = &i.positive_buckets;
+            let hint = i.counter_reset_hint;
             format!("{} integers {count} {:?} {buckets:?} {:?} {hint:?}", h.line, i.positive_spans, i.custom_values)
         }
         SampleValue::FloatHistogram(f) => {
-            let (count, buckets, hint) = (f.count, &f.positive_buckets, f.counter_reset_hint);
+            let count = f.count;
+            let buckets = &f.positive_buckets;
+            let hint = f.counter_reset_hint;
             format!("{} floats {count} {:?} {buckets:?} {:?} {hint:?}", h.line, f.positive_spans, f.custom_values)
         }
         SampleValue::Float(_) => unreachable!("no histogram"),

@@ -189,7 +189,8 @@ impl FakeCluster {
             next_block: 1,
             calls: BTreeMap::new(),
         };
-        let (cluster, partition_count) = (ClusterId(7), 4);
+        let cluster = ClusterId(7);
+        let partition_count = 4;
         fake_cluster.decide(&Command::CreateCluster {
             cluster,
             partition_count,
@@ -200,7 +201,8 @@ impl FakeCluster {
             for number in 0..4 {
                 let ReplicaId { node, incarnation } = replica(group, number);
                 let zone = Zone::new(&format!("z{}", number.min(2))).unwrap();
-                let (roles, address) = (Roles::one(Role::Ingester), Address::new("host:1").unwrap());
+                let roles = Roles::one(Role::Ingester);
+                let address = Address::new("host:1").unwrap();
                 fake_cluster.decide(&Command::Join { node, roles, zone, address, incarnation });
             }
             let members: Vec<ReplicaId> = (0..3).map(|number| replica(group, number)).collect();
@@ -234,7 +236,8 @@ impl FakeCluster {
         for id in 0..series {
             for _ in 0..samples {
                 let ts = BASE + self.random.below((RANGES * RANGE.0 / 60_000) as u64) as i64 * 60_000;
-                let (left_out, acked) = (self.random.below(4) as usize, !self.random.one_in(8));
+                let left_out = self.random.below(4) as usize;
+                let acked = !self.random.one_in(8);
                 let group = self.groups.get_mut(&GroupId((id % groups) as u32)).unwrap();
                 let id = u128::from(id * 7 + 1);
                 if acked {
@@ -276,7 +279,8 @@ impl FakeCluster {
         for mut held in parts {
             held.retain(|_, samples| !samples.is_empty());
             if !held.is_empty() {
-                let (range, origin) = (span_of(start), Some((id, start)));
+                let range = span_of(start);
+                let origin = Some((id, start));
                 names.push(self.add_block(BlockState { held, origin, range, sources: vec![], damaged: false }));
             }
         }
@@ -299,7 +303,9 @@ impl FakeCluster {
 
     /// Replaces the last member by a new one, which is not filled.
     pub(crate) fn replace_last(&mut self, id: GroupId) {
-        let (seen, leaving, joining) = (self.groups[&id].entry.newest().number, replica(id.0, 2), replica(id.0, 3));
+        let seen = self.groups[&id].entry.newest().number;
+        let leaving = replica(id.0, 2);
+        let joining = replica(id.0, 3);
         self.decide(&Command::ReplaceMember { group: id, seen, leaving, joining: joining.clone() });
         let entry = self.entry_of(id);
         let group = self.groups.get_mut(&id).unwrap();
@@ -312,7 +318,8 @@ impl FakeCluster {
 
     /// The new member has received everything that was acknowledged.
     pub(crate) fn fill(&mut self, id: GroupId) {
-        let (seen, replica) = (self.groups[&id].entry.newest().number, replica(id.0, 3));
+        let seen = self.groups[&id].entry.newest().number;
+        let replica = replica(id.0, 3);
         self.decide(&Command::ReportFilled { group: id, seen, replica: replica.clone() });
         let entry = self.entry_of(id);
         let group = self.groups.get_mut(&id).unwrap();
@@ -529,7 +536,9 @@ impl Member for FakeMember {
 
     fn select(&self, entry: Entry, request: SelectRequest) -> Answer<SelectReply> {
         let fault = self.fault("select");
-        let (fake, group, id) = (self.fake.clone(), self.group, self.id.clone());
+        let fake = self.fake.clone();
+        let group = self.group;
+        let id = self.id.clone();
         answered(fault, Live::new(&self.fake.live), move || {
             let (reply, batches) = current_reply(&fake, group, &id, &entry, request.range);
             SelectReply { reply, vouched: Vec::new(), series: streamed(batches, fault, false, Live::new(&fake.live)) }
@@ -538,7 +547,9 @@ impl Member for FakeMember {
 
     fn select_alone(&self, entry: Entry, request: SelectRequest) -> Answer<SelectReply> {
         let fault = self.fault("select");
-        let (fake, group, id) = (self.fake.clone(), self.group, self.id.clone());
+        let fake = self.fake.clone();
+        let group = self.group;
+        let id = self.id.clone();
         answered(fault, Live::new(&self.fake.live), move || {
             let vouched = vouched(&fake, group, &id, &entry, request.range);
             let (reply, batches) = current_reply(&fake, group, &id, &entry, request.range);
@@ -547,12 +558,15 @@ impl Member for FakeMember {
     }
 
     fn changes(&self, entry: Entry, request: ChangesRequest) -> Answer<Option<ChangesReply>> {
-        let (fake, group, id) = (self.fake.clone(), self.group, self.id.clone());
+        let fake = self.fake.clone();
+        let group = self.group;
+        let id = self.id.clone();
         answered(self.fault("changes"), Live::new(&self.fake.live), move || {
             let vouched = vouched(&fake, group, &id, &entry, request.range);
             let (reply, _) = current_reply(&fake, group, &id, &entry, request.range);
             let fake_cluster = fake.fake_cluster.lock();
-            let (member, run) = (&fake_cluster.groups[&group].members[&id], id.incarnation.0);
+            let member = &fake_cluster.groups[&group].members[&id];
+            let run = id.incarnation.0;
             let since = request.since.iter().find(|mark| mark.run == run);
             let appended_from = since.and_then(|mark| member.applied[mark.position as usize..].iter().min());
             let head = HeadChanges {
@@ -570,7 +584,9 @@ impl Member for FakeMember {
 
     fn labels(&self, entry: Entry, request: LabelRequest) -> Answer<LabelReply> {
         let fault = self.fault("labels");
-        let (fake, group, id) = (self.fake.clone(), self.group, self.id.clone());
+        let fake = self.fake.clone();
+        let group = self.group;
+        let id = self.id.clone();
         answered(fault, Live::new(&self.fake.live), move || {
             let (reply, batches) = current_reply(&fake, group, &id, &entry, request.query.range);
             LabelReply { reply, values: values(&batches) }
@@ -578,7 +594,8 @@ impl Member for FakeMember {
     }
 
     fn exemplars(&self, _: TenantId, _: TimeRange, _: Vec<Vec<Matcher>>) -> Answer<Vec<ExemplarSeries>> {
-        let (fault, id) = (self.fault("exemplars"), self.id.clone());
+        let fault = self.fault("exemplars");
+        let id = self.id.clone();
         answered(fault, Live::new(&self.fake.live), move || {
             let exemplar = |value: f64| Exemplar { labels: Labels::empty(), value, timestamp: Some(TimestampMs(1)) };
             let labels = Labels::from_pairs([("group", &id.node.as_str()[..2])]).unwrap();
@@ -588,14 +605,16 @@ impl Member for FakeMember {
     }
 
     fn metadata(&self, _: TenantId) -> Answer<BTreeMap<String, Metadata>> {
-        let (fault, id) = (self.fault("metadata"), self.id.clone());
+        let fault = self.fault("metadata");
+        let id = self.id.clone();
         answered(fault, Live::new(&self.fake.live), move || {
             [(id.node.as_str()[..2].to_owned(), Metadata::default())].into()
         })
     }
 
     fn cardinality(&self, _: TenantId) -> Answer<Cardinality> {
-        let (fault, id) = (self.fault("cardinality"), self.id.clone());
+        let fault = self.fault("cardinality");
+        let id = self.id.clone();
         answered(fault, Live::new(&self.fake.live), move || {
             let labels = vec![("group".to_owned(), vec![(id.node.as_str()[..2].to_owned(), 1)])];
             Cardinality { labels, ..Cardinality::default() }
@@ -640,7 +659,9 @@ fn serve_blocks(
     let mut fake_cluster = fake.fake_cluster.lock();
     let fake_cluster = &mut *fake_cluster;
     let state = fake_cluster.stores.get_mut(store).unwrap();
-    let (mut served, mut held, mut damaged) = (Vec::new(), Held::new(), false);
+    let mut served = Vec::new();
+    let mut held = Held::new();
+    let mut damaged = false;
     for name in blocks {
         let compacted = || fake_cluster.blocks.iter().find(|(_, block)| block.sources.contains(name));
         let Some((name_found, block)) = fake_cluster.blocks.get_key_value(name).or_else(compacted) else { continue };
@@ -662,7 +683,8 @@ fn serve_blocks(
 impl Store for FakeStore {
     fn select(&self, blocks: Vec<BlockName>, request: SelectRequest) -> Answer<StoreSeries> {
         let fault = self.fault("select");
-        let (fake, id) = (self.fake.clone(), self.id.clone());
+        let fake = self.fake.clone();
+        let id = self.id.clone();
         *fake.fake_cluster.lock().calls.entry(format!("blocks {id}")).or_default() += blocks.len();
         answered(fault, Live::new(&self.fake.live), move || {
             let (served, batches, damaged) = serve_blocks(&fake, &id, &blocks, request.range);
@@ -672,7 +694,8 @@ impl Store for FakeStore {
 
     fn labels(&self, blocks: Vec<BlockName>, request: LabelRequest) -> Answer<StoreLabels> {
         let fault = self.fault("labels");
-        let (fake, id) = (self.fake.clone(), self.id.clone());
+        let fake = self.fake.clone();
+        let id = self.id.clone();
         answered(fault, Live::new(&self.fake.live), move || {
             let (served, batches, _) = serve_blocks(&fake, &id, &blocks, request.query.range);
             StoreLabels { served, values: values(&batches) }
@@ -683,7 +706,8 @@ impl Store for FakeStore {
         let fake = self.fake.clone();
         let found = async move {
             let mut parts = name.split('/').skip(1).map(|part| part.parse::<i64>().unwrap());
-            let (group, number) = (parts.next().unwrap(), parts.next().unwrap());
+            let group = parts.next().unwrap();
+            let number = parts.next().unwrap();
             let fake_cluster = fake.fake_cluster.lock();
             let group = &fake_cluster.groups[&GroupId(u32::try_from(group).unwrap())];
             let blocks = group.manifests.get(&number).ok_or(Unanswered("no such manifest".to_owned()))?.clone();
@@ -698,7 +722,8 @@ impl Store for FakeStore {
     }
 
     fn index(&self, _: TenantId, range: TimeRange) -> Answer<Index> {
-        let (fake, id) = (self.fake.clone(), self.id.clone());
+        let fake = self.fake.clone();
+        let id = self.id.clone();
         answered(self.fault("index"), Live::new(&self.fake.live), move || {
             let fake_cluster = fake.fake_cluster.lock();
             let state = &fake_cluster.stores[&id];

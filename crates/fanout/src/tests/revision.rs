@@ -77,7 +77,8 @@ async fn an_import_that_a_recent_read_did_not_know_yet_counts_as_a_change() {
     let (fake, cluster, _map) = start();
     let read = async || cluster.select(request(span(NOW - HOUR, NOW))).count().await;
     read().await;
-    let (held, range) = ([(1, [NOW - 1].into())].into(), span(NOW - HOUR, NOW));
+    let held = [(1, [NOW - 1].into())].into();
+    let range = span(NOW - HOUR, NOW);
     fake.fake_cluster.lock().add_block(BlockState { held, origin: None, range, sources: vec![], damaged: false });
     let mut known = revision(&cluster, None).await.unwrap();
     assert_eq!(read().await, 0, "recent reads learn of imports only every few seconds");

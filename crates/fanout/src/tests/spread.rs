@@ -27,7 +27,8 @@ async fn blocks_are_spread_over_the_live_stores() {
         let asked = blocks_asked(&fake);
         assert_eq!(asked.iter().map(|(_, count)| count).sum::<usize>(), BLOCKS, "each block once: {asked:?}");
         // The ring has few points, so the shares differ by about ten percent.
-        let (least, share) = (asked.iter().map(|(_, count)| *count).min().unwrap(), BLOCKS / up);
+        let least = asked.iter().map(|(_, count)| *count).min().unwrap();
+        let share = BLOCKS / up;
         assert!(asked.len() == up && least * 2 > share, "{asked:?}");
         fake.fake_cluster.lock().stores.pop_last();
     }

@@ -172,7 +172,8 @@ impl Member for RemoteMember {
         Box::pin(async move {
             let timeout = link.limits.short_timeout;
             let request = link.framed(&(entry, request), timeout);
-            let (mut client, mut is_unknown) = (client(&link), false);
+            let mut client = client(&link);
+            let mut is_unknown = false;
             let call = async {
                 let response = client.changes(request).await;
                 is_unknown = response.as_ref().is_err_and(|status| status.code() == tonic::Code::Unimplemented);
@@ -192,7 +193,8 @@ impl Member for RemoteMember {
         Box::pin(async move {
             let timeout = link.limits.short_timeout;
             let request = link.framed(&status, timeout);
-            let (mut client, mut is_unknown) = (client(&link), false);
+            let mut client = client(&link);
+            let mut is_unknown = false;
             let call = async {
                 let response = client.sending(request).await;
                 is_unknown = response.as_ref().is_err_and(|status| status.code() == tonic::Code::Unimplemented);

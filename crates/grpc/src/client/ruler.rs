@@ -21,9 +21,11 @@ fn client(link: &Link) -> RulesClient<Channel> {
 
 impl EvaluatingNode for RemoteRuler {
     fn status(&self, tenants: &[TenantId]) -> Answer<Vec<RulerStatus>> {
-        let (link, tenants) = (self.0.clone(), tenants.to_vec());
+        let link = self.0.clone();
+        let tenants = tenants.to_vec();
         Box::pin(async move {
-            let (timeout, mut client) = (link.limits.stream_timeout, client(&link));
+            let timeout = link.limits.stream_timeout;
+            let mut client = client(&link);
             if tenants == [TenantId::anonymous()] {
                 let call = client.status(link.framed(&true, timeout));
                 let (_, reading) = link.clone().stream::<bool>(timeout, call).await?;
@@ -38,15 +40,18 @@ impl EvaluatingNode for RemoteRuler {
     fn announce(&self, querier_url: String) -> Answer<bool> {
         let link = self.0.clone();
         Box::pin(async move {
-            let (timeout, mut client) = (link.limits.short_timeout, client(&link));
+            let timeout = link.limits.short_timeout;
+            let mut client = client(&link);
             link.unary(timeout, client.announce(link.framed(&querier_url, timeout))).await
         })
     }
 
     fn configure(&self, tenant: &TenantId, request: RulesApiRequest) -> Answer<Option<RulesApiResponse>> {
-        let (link, tenant) = (self.0.clone(), tenant.clone());
+        let link = self.0.clone();
+        let tenant = tenant.clone();
         Box::pin(async move {
-            let (timeout, mut client) = (link.limits.stream_timeout, client(&link));
+            let timeout = link.limits.stream_timeout;
+            let mut client = client(&link);
             let (_, reading) = if tenant.is_anonymous() {
                 link.clone().stream::<bool>(timeout, client.configure(link.framed(&request, timeout))).await?
             } else {

@@ -29,7 +29,8 @@ impl RemoteScraper {
         question: Question,
         read: fn(&str) -> Result<T, ReadError>,
     ) -> Answer<T> {
-        let (link, query) = (self.0.clone(), with_tenants(&question.query(), tenants));
+        let link = self.0.clone();
+        let query = with_tenants(&question.query(), tenants);
         Box::pin(async move {
             let timeout = link.limits.stream_timeout;
             let request = link.framed(&(question.path().to_owned(), query), timeout);

@@ -72,7 +72,9 @@ impl Store for RemoteStore {
         let link = self.0.clone();
         Box::pin(async move {
             let timeout = link.limits.stream_timeout;
-            let (asked, mut client, mut is_older) = ((tenant, range), client(&link), false);
+            let asked = (tenant, range);
+            let mut client = client(&link);
+            let mut is_older = false;
             let call = client.full_index(link.framed(&asked, timeout));
             let call = call.inspect_err(|status| is_older = status.code() == Code::Unimplemented);
             let full = link.clone().stream(timeout, call).await;

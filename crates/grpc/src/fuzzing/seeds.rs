@@ -91,7 +91,8 @@ fn held() -> ReadReply {
 }
 
 fn batch(seq: u64, samples: i64) -> Batch {
-    let (tenant, labels) = (tenant(), labels("m"));
+    let tenant = tenant();
+    let labels = labels("m");
     let id = SeriesId::compute(&tenant, &labels, &mut Vec::new());
     let mut builder = BatchBuilder::new();
     builder.define(PartitionId(0), id, labels.as_packed());

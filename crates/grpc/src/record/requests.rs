@@ -30,7 +30,8 @@ impl Record for Matcher {
             3 => MatchOp::NotRegex,
             found => return Err(impossible("a matcher's operator", found)),
         };
-        let (name, value) = (from.text("a matcher's name")?, from.text("a matcher's value")?);
+        let name = from.text("a matcher's name")?;
+        let value = from.text("a matcher's value")?;
         Matcher::new(name, op, value).map_err(|_| DecodeError::Text { field: "a regular expression" })
     }
 }
@@ -44,7 +45,8 @@ impl Record for Shard {
     }
 
     fn get(from: &mut Source<'_>) -> Result<Shard, DecodeError> {
-        let (index, count) = (from.decoder.u32()?, from.decoder.u32()?);
+        let index = from.decoder.u32()?;
+        let count = from.decoder.u32()?;
         if !count.is_power_of_two() || index >= count {
             return Err(impossible("a shard's count", count));
         }

@@ -168,7 +168,9 @@ mod tests {
             last_sent_at: Some(TimeNs(3)),
         };
         let timing = Some(Timing { started: TimestampMs(4), seconds: 0.5 });
-        let (hold, keep_firing_for, alerts) = (DurationMs(5), DurationMs(6), vec![alert]);
+        let hold = DurationMs(5);
+        let keep_firing_for = DurationMs(6);
+        let alerts = vec![alert];
         let rule = RuleStatus {
             name: "A".to_owned(),
             query: "up == 0".into(),
@@ -178,7 +180,9 @@ mod tests {
             timing,
             alerting: Some(AlertingStatus { hold, keep_firing_for, annotations, alerts }),
         };
-        let (file, name, interval) = ("r.yml".to_owned(), "g".to_owned(), DurationMs(7));
+        let file = "r.yml".to_owned();
+        let name = "g".to_owned();
+        let interval = DurationMs(7);
         let group = GroupStatus { file, name, interval, limit: -1, timing: None, rules: vec![rule] };
         let alertmanagers = AlertmanagerUrls { active: vec!["http://a".to_owned()], dropped: Vec::new() };
         let status = RulerStatus { groups: vec![Arc::new(group)], alertmanagers };

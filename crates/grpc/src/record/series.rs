@@ -46,7 +46,8 @@ impl Record for Chunk {
 
     fn get(from: &mut Source<'_>) -> Result<Chunk, DecodeError> {
         let encoding = ChunkEncoding::get(from)?;
-        let (mint, maxt) = (TimestampMs::get(from)?, TimestampMs::get(from)?);
+        let mint = TimestampMs::get(from)?;
+        let maxt = TimestampMs::get(from)?;
         if mint > maxt {
             return Err(DecodeError::Rule { rule: "a chunk ends after it begins" });
         }

@@ -70,7 +70,8 @@ async fn requests_of_members_arrive_unchanged() {
         let group = entry.id();
         let fetch =
             FetchRequest { group, positions: (first..first + 9).collect(), define: vec![SeriesId(1), SeriesId(2)] };
-        let (here, there) = (near.fetch(fetch.clone()).await.unwrap(), far.fetch(fetch).await.unwrap());
+        let here = near.fetch(fetch.clone()).await.unwrap();
+        let there = far.fetch(fetch).await.unwrap();
         let bytes = |batches: &[batch::Batch]| batches.iter().map(|b| b.bytes().clone()).collect::<Vec<_>>();
         let all = |fetched: Option<role_api::FetchReply>| fetched.map(|f| (bytes(&f.batches), bytes(&f.definitions)));
         assert_eq!(all(there), all(here));
@@ -214,7 +215,9 @@ async fn the_status_of_remote_write_arrives_unchanged() {
     let node = TestNode::plain(&Arc::new(Fake::default()));
     let (member, entry) = member_at(&node.address, Limits::default());
     let own = entry.newest().members[0].replica.clone();
-    let (name, url, sent) = ("name".to_owned(), "http://store".to_owned(), [(own.clone(), 7)].into());
+    let name = "name".to_owned();
+    let url = "http://store".to_owned();
+    let sent = [(own.clone(), 7)].into();
     let entries = vec![role_api::SentProgress { name, url, index: 1, since: TimestampMs(2), is_in_copy: true, sent }];
     let status = role_api::SendingStatus { member: own, steady_since: Some(TimestampMs(3)), abstains: true, entries };
     assert_eq!(member.sending(status.clone()).await, Ok(Some(status)));

@@ -38,8 +38,10 @@ async fn only_live_nodes_are_found_by_role() {
 
 #[tokio::test]
 async fn nodes_are_called_at_their_current_address() {
-    let (first, second) = (Arc::new(Fake::default()), Arc::new(Fake::default()));
-    let (here, there) = (TestNode::plain(&first), TestNode::plain(&second));
+    let first = Arc::new(Fake::default());
+    let second = Arc::new(Fake::default());
+    let here = TestNode::plain(&first);
+    let there = TestNode::plain(&second);
     let (map, entry) = group_of_a(&here.address);
     let (found, say) = connections(map, Limits::default());
     let member = || found.member(&replica("a", 1)).unwrap();

@@ -131,7 +131,8 @@ fn check_fragments(chunk_bytes: &[&[usize]], fragments_expected: std::ops::Range
     let given = series(1, chunk_bytes);
     let fragments: Vec<Bytes> = fragments_of(given.clone()).collect();
     assert!(fragments_expected.contains(&fragments.len()), "{} fragments", fragments.len());
-    let (mut reader, mut all) = (SeriesReader::default(), Vec::new());
+    let mut reader = SeriesReader::default();
+    let mut all = Vec::new();
     for fragment in &fragments {
         let Ok(Message::Series(from)) = read(fragment) else { panic!("a fragment of series") };
         all.extend(reader.fragment(from).unwrap());
@@ -174,7 +175,8 @@ fn split_series_must_continue_with_the_same_id() {
 
 #[test]
 fn equal_entries_have_equal_names() {
-    let ((_, one), (_, two)) = (group_of_a("x:1"), group_of_a("y:1"));
+    let (_, one) = group_of_a("x:1");
+    let (_, two) = group_of_a("y:1");
     assert!(!Arc::ptr_eq(&one, &two));
     assert_eq!(crate::entries::Named::of(&one).name, crate::entries::Named::of(&two).name);
 }

@@ -108,11 +108,14 @@ async fn invalid_pushes_have_no_effect() {
     client.push(good()).await.unwrap();
     assert_eq!(fake.pushed.lock().len(), 1);
     // Labels with the id of others, in an otherwise valid message.
-    let (mut push, mut forged, packed) = (good(), bytes.to_vec(), labels("m").as_packed().to_vec());
+    let mut push = good();
+    let mut forged = bytes.to_vec();
+    let packed = labels("m").as_packed().to_vec();
     let at = forged.windows(packed.len()).position(|window| window == packed).unwrap();
     forged[at + packed.len() - 1] ^= 1;
     push.batch = Some(proto::seal(forged.into()));
-    let (before, refused) = (node.refused.get(), client.push(push).await.unwrap_err());
+    let before = node.refused.get();
+    let refused = client.push(push).await.unwrap_err();
     assert_eq!(refused.message(), "read batch: malformed batch: a definition's labels have another id");
     assert_eq!((refused.code(), node.refused.get()), (Code::InvalidArgument, before + 1), "it is counted");
     // A batch for another group than that of the entry.

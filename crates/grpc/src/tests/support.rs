@@ -106,7 +106,8 @@ pub(super) fn labels(name: &str) -> Labels {
 
 /// A batch of group 0 with the definition of one series and `samples` samples.
 pub(super) fn batch(seq: u64, samples: i64) -> Batch {
-    let (tenant, labels) = (TenantId::anonymous(), labels("m"));
+    let tenant = TenantId::anonymous();
+    let labels = labels("m");
     let id = SeriesId::compute(&tenant, &labels, &mut Vec::new());
     let mut builder = BatchBuilder::new();
     builder.define(PartitionId(0), id, labels.as_packed());
@@ -215,7 +216,8 @@ impl Drop for Active {
 impl Fake {
     fn answer<T: Send + 'static>(&self, request: String, value: T) -> Answer<T> {
         self.requests.lock().push(request);
-        let (work, hangs) = (Active::begin(&self.active), self.hangs);
+        let work = Active::begin(&self.active);
+        let hangs = self.hangs;
         Box::pin(async move {
             let _work = work;
             if hangs {
@@ -226,7 +228,9 @@ impl Fake {
     }
 
     fn stream(&self) -> BoxStream<'static, Result<SeriesBatch, SelectError>> {
-        let (work, sent, bytes) = (Active::begin(&self.active), self.sent_batches.clone(), self.endless);
+        let work = Active::begin(&self.active);
+        let sent = self.sent_batches.clone();
+        let bytes = self.endless;
         if bytes == 0 {
             return futures::stream::iter(self.series.lock().clone()).boxed();
         }
@@ -391,7 +395,8 @@ impl Store for Fake {
         let foreign = IndexEntry { block: 6, origin: None, range, unreadable: Some("no index".into()) };
         let imported = vec![storage::ImportedBlock { block: 7, imported: TimestampMs(8), spared_by: vec![9] }];
         let cause = storage::ForeignCause::Folder;
-        let (entries, age) = (vec![ours, foreign], Duration::from_millis(1234));
+        let entries = vec![ours, foreign];
+        let age = Duration::from_millis(1234);
         let foreign = vec![storage::ForeignBlocks { cause, range, block: 3, path: "a/b".into() }];
         let index = Index { entries, age, imported, foreign };
         self.answer(format!("index {tenant} {range:?}"), index)
@@ -438,7 +443,8 @@ impl TestNode {
     ) -> TestNode {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
         let own = Own { cluster: "c".into(), replica: replica.clone() };
-        let (mut routes, refused) = (Routes::builder(), RefusedBatches::default());
+        let mut routes = Routes::builder();
+        let refused = RefusedBatches::default();
         routes.add_service(IngesterService::server(own.clone(), fake.clone(), map, refused.clone()));
         routes.add_service(StoreService::server(own.clone(), fake.clone()));
         routes.add_service(ScraperService::server(own, fake.clone()));

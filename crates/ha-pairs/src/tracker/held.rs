@@ -54,7 +54,8 @@ impl Part {
                 self.content = Content::Due(Rule::Keep { ranges, newest_marker: TimestampMs::MAX });
             }
             Content::Markers { after, newest } => {
-                let (age, has_gone_on) = (now - arrived, owner_progress >= newest.min(arrived));
+                let age = now - arrived;
+                let has_gone_on = owner_progress >= newest.min(arrived);
                 // An owner that goes on only after a long silence has restarted.
                 if pair.owner != self.replica || (has_gone_on && age > DurationMs(seen.timeout.0 / 2)) {
                     return false;

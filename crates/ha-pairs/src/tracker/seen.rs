@@ -70,7 +70,8 @@ struct Waiting {
 
 impl SeenPair {
     pub(super) fn new(timeout: DurationMs, now: TimestampMs) -> SeenPair {
-        let (first_request, last_request) = (now, now);
+        let first_request = now;
+        let last_request = now;
         SeenPair {
             timeout,
             first_request,
@@ -211,7 +212,8 @@ impl SeenReplica {
         held_until: Option<TimestampMs>,
         now: TimestampMs,
     ) -> ReplicaReport {
-        let (waiting, [current, before]) = (self.waiting(owner, now), &self.periods);
+        let waiting = self.waiting(owner, now);
+        let [current, before] = &self.periods;
         let (newest, lead) = if self.is_ahead() {
             (self.newest_ahead.max(self.newest_on_time), current.lead.max(before.lead))
         } else {

@@ -70,7 +70,8 @@ impl World {
     fn until(&mut self, second: i64) {
         while self.now < second {
             self.now += 1;
-            let (now, elapsed) = (TimestampMs(self.now * 1000), Duration::from_secs(self.now.unsigned_abs()));
+            let now = TimestampMs(self.now * 1000);
+            let elapsed = Duration::from_secs(self.now.unsigned_abs());
             let reply = self.election.on_reports(self.state.map(), &node(0), self.tracker.reports(now), elapsed);
             self.tracker.on_reply(reply);
             if let Some(command) = self.election.next_command(self.state.map(), elapsed) {
@@ -250,7 +251,8 @@ fn an_owner_that_returns_too_late_for_the_decision_costs_no_held_sample() {
     assert_eq!(world.send_at(105, &[of("b", 105)]), Ok(202));
     assert!(world.send_at(135, &[of("b", 135)]).is_err());
     world.until(136);
-    let (now, elapsed) = (TimestampMs(136_000), Duration::from_secs(136));
+    let now = TimestampMs(136_000);
+    let elapsed = Duration::from_secs(136);
     world.election.on_reports(world.state.map(), &node(0), world.tracker.reports(now), elapsed);
     let replace = world.election.next_command(world.state.map(), elapsed).unwrap();
     assert!(world.send(&[of("a", 110)]).is_err());
@@ -366,8 +368,8 @@ fn the_owner_does_not_wait_at_a_distributor_that_it_seldom_reaches() {
     assert!(admit(&mut seldom, &Request(vec![of("a", 200)]), 200_000).is_err());
     for second in (210..=300).step_by(10) {
         world.send_steadily(&["a", "b"], second);
-        let (reports, elapsed) =
-            (seldom.reports(TimestampMs(second * 1000)), Duration::from_secs(second.unsigned_abs()));
+        let reports = seldom.reports(TimestampMs(second * 1000));
+        let elapsed = Duration::from_secs(second.unsigned_abs());
         seldom.on_reply(world.election.on_reports(world.state.map(), &node(1), reports, elapsed));
     }
     assert!(admit(&mut seldom, &Request(vec![of("a", 305)]), 305_000).is_ok());

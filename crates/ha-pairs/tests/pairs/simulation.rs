@@ -118,7 +118,8 @@ impl World {
     }
 
     fn scrape(&mut self, number: usize) {
-        let (now, replica) = (self.now, &mut self.replicas[number]);
+        let now = self.now;
+        let replica = &mut self.replicas[number];
         // The standby starts later, so that the first owner is known.
         if number == 1 && now < 20_000 {
             return;
@@ -136,7 +137,8 @@ impl World {
     }
 
     fn send(&mut self, number: usize) {
-        let (now, replica) = (self.now, &mut self.replicas[number]);
+        let now = self.now;
+        let replica = &mut self.replicas[number];
         let ready = replica.queue.iter().take(8).take_while(|(scraped, _)| scraped + replica.lag <= now).count();
         let count = if replica.retried > 0 { replica.retried } else { ready };
         if count == 0 || now < replica.next_send || replica.cut_off.contains(&now) {
@@ -211,7 +213,8 @@ fn replicas(fault: Fault, random: &mut Random) -> [Replica; 2] {
         Fault::BothDown => [a.down, b.down] = [(); 2].map(|()| at + steps(0, 10_000)..at + steps(100_000, 160_000)),
         Fault::Outage(_) | Fault::OwnerRestartsInOutage(_) | Fault::StandbyRestartsInOutage(_) => {
             // By then the standby is in sync, also with a new leader or two.
-            let (from, until) = (at + 90_000, at + steps(200_000, 300_000));
+            let from = at + 90_000;
+            let until = at + steps(200_000, 300_000);
             [a.cut_off, b.cut_off] = [(); 2].map(|()| from..until + steps(0, 5000));
             let restart = steps(from + 80_000, until - 10_000);
             let down = restart..restart + steps(STEP, 10_000);
@@ -229,7 +232,8 @@ fn replicas(fault: Fault, random: &mut Random) -> [Replica; 2] {
 }
 
 fn simulate(fault: Fault, seed: u64) {
-    let (mut random, state) = (Random::new(seed), cluster_of(DISTRIBUTORS));
+    let mut random = Random::new(seed);
+    let state = cluster_of(DISTRIBUTORS);
     let held_bytes_max = random.pick(&[4, 1000]) * REQUEST_BYTES;
     let start_trackers = |state: &State| {
         let mut trackers: Vec<_> = (0..DISTRIBUTORS).map(|_| Tracker::new(held_bytes_max)).collect();
@@ -243,7 +247,8 @@ fn simulate(fault: Fault, seed: u64) {
             | Fault::OwnerRestartsInOutage(Narthex::Restarts)
             | Fault::StandbyRestartsInOutage(Narthex::Restarts)
     );
-    let (replicas, (election, messages, stored, leader_changes)) = (replicas(fault, &mut random), Default::default());
+    let replicas = replicas(fault, &mut random);
+    let (election, messages, stored, leader_changes) = Default::default();
     let outage = replicas[0].cut_off.start;
     let overlap =
         if fault == Fault::OwnerRestartsInOutage(Narthex::Restarts) { outage - 3 * INTERVAL..outage } else { 0..0 };
@@ -258,7 +263,8 @@ fn simulate(fault: Fault, seed: u64) {
         assert!(world.trackers.iter().all(|tracker| tracker.held_bytes() <= held_bytes_max));
     }
 
-    let (case, [a, b]) = (format!("{fault:?}, case {seed}"), &world.replicas);
+    let case = format!("{fault:?}, case {seed}");
+    let [a, b] = &world.replicas;
     let pair = pair(&world.state).expect("the pair has an owner");
     assert!(fault != Fault::None || pair.since == TimestampMs::MIN, "{case}: a failover without a fault");
     let gap_max = match fault {
@@ -282,7 +288,8 @@ fn simulate(fault: Fault, seed: u64) {
             assert!(before <= after, "{case}: {series} goes from {before} at {from} to {after} at {to}: {pair:?}");
             assert!(to - from <= gap_max, "{case}: {series} has a gap from {from} to {to}: {pair:?}");
         }
-        let (first, last) = (samples[0].0.1, samples[samples.len() - 1].0.1);
+        let first = samples[0].0.1;
+        let last = samples[samples.len() - 1].0.1;
         assert!(first <= INTERVAL + a.lead && last >= END - b.lag - 3 * INTERVAL, "{case}: {first} to {last}");
     }
 }

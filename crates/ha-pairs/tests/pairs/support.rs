@@ -131,11 +131,13 @@ pub(crate) fn apply(state: &mut State, command: &Command) {
 
 /// A cluster with pairs and so many distributors.
 pub(crate) fn cluster_of(distributors: usize) -> State {
-    let (mut state, cluster) = (State::default(), ClusterId(1));
+    let mut state = State::default();
+    let cluster = ClusterId(1);
     let create = Command::CreateCluster { cluster, partition_count: 1, replication_factor: 1, bootstrap_ingesters: 1 };
     apply(&mut state, &create);
     for number in 0..distributors {
-        let (zone, address) = (Zone::new("z").expect("a zone"), Address::new("h:1").expect("an address"));
+        let zone = Zone::new("z").expect("a zone");
+        let address = Address::new("h:1").expect("an address");
         let roles = Roles::one([Role::Distributor, Role::Querier][number % 2]);
         apply(&mut state, &Command::Join { node: node(number), roles, zone, address, incarnation: Incarnation(1) });
     }

@@ -113,7 +113,9 @@ proptest! {
     ) {
         let mut disk = SimDisk::new();
         let (mut head, _) = open(&disk);
-        let (mut log, mut map, mut newest) = (Vec::new(), Values::new(), 0i64);
+        let mut log = Vec::new();
+        let mut map = Values::new();
+        let mut newest = 0i64;
         for (i, step) in steps.iter().enumerate() {
             let Some(samples) = step else {
                 head.write_snapshot(0, Vec::new).unwrap();
@@ -152,7 +154,8 @@ proptest! {
             let seen = collect(before);
             for (series, values) in &expected_before {
                 for (t, v) in values {
-                    let (held, then) = (&seen[series][t], &map[series][t]);
+                    let held = &seen[series][t];
+                    let then = &map[series][t];
                     prop_assert!(held.means(v) || held.means(then), "{} at {}", series, t);
                 }
             }

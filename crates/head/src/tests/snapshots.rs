@@ -111,7 +111,8 @@ fn snapshots_of_another_version_fail_and_keep_their_chunks() {
 
 #[test]
 fn chunks_sealed_while_a_snapshot_is_written_are_kept() {
-    let (disk, hook) = (SimDisk::new(), Hook::default());
+    let disk = SimDisk::new();
+    let hook = Hook::default();
     let hooked = Arc::new(Hooked(disk.clone(), hook.clone()));
     let (head, _) = Head::open(hooked, Path::new("/data"), Limits::default()).unwrap();
     let head = Arc::new(head);

@@ -16,7 +16,8 @@ fn id_of(tenant: &TenantId, n: u32) -> SeriesId {
 
 /// A batch that defines these series of `up`, and has what `add` adds for each.
 fn batch_with(tenant: &TenantId, numbers: Range, add: impl Fn(&mut BatchBuilder, PartitionId, SeriesId)) -> Batch {
-    let (mut builder, mut bytes) = (BatchBuilder::new(), Vec::new());
+    let mut builder = BatchBuilder::new();
+    let mut bytes = Vec::new();
     for n in numbers {
         let id = id_of(tenant, n);
         builder.define(id.partition(16), id, labels("up", n).as_packed());
@@ -39,7 +40,9 @@ fn write(head: &Head, tenant: &TenantId, numbers: Range, at: i64) {
 }
 
 fn select(head: &Arc<Head>, tenant: &TenantId, shard: Shard, series_max: usize) -> crate::Selection {
-    let (samples, labels, tenant) = (WantedSamples::All, WantedLabels::All, tenant.clone());
+    let samples = WantedSamples::All;
+    let labels = WantedLabels::All;
+    let tenant = tenant.clone();
     let request =
         SelectRequest { tenant, range: ALL_TIME, matchers: up(), shard, samples, labels, series_max, deadline: None };
     head.select(&request, Order::Id).unwrap()
@@ -61,7 +64,8 @@ fn index_count(head: &Head, tenant: &TenantId) -> usize {
 
 #[test]
 fn a_small_tenant_stores_each_label_once_and_is_selected_by_shards() {
-    let ((head, _), a) = (open(&SimDisk::new()), named("a"));
+    let (head, _) = open(&SimDisk::new());
+    let a = named("a");
     write(&head, &a, 0..1000, 1);
     write(&head, &named("b"), 0..3, 1);
     let symbols: Vec<_> = head.tenant(&a).unwrap().indexes().map(|index| index.postings().symbols().len()).collect();
@@ -80,10 +84,13 @@ fn a_small_tenant_stores_each_label_once_and_is_selected_by_shards() {
 
 #[test]
 fn a_tenant_that_grows_is_split_under_its_readers_and_writers() {
-    let (disk, a, max) = (SimDisk::new(), named("a"), SHARED_SERIES_MAX as u32);
+    let disk = SimDisk::new();
+    let a = named("a");
+    let max = SHARED_SERIES_MAX as u32;
     let (head, _) = open(&disk);
     write(&head, &a, 0..max, 1);
-    let (before, started) = (all_of(&head, &a), select(&head, &a, Shard::ALL, usize::MAX));
+    let before = all_of(&head, &a);
+    let started = select(&head, &a, Shard::ALL, usize::MAX);
     let checked = floats(&a, 0..100, 2);
     let refs = head.check(&checked).unwrap();
     assert_eq!(index_count(&head, &a), 1);
@@ -102,7 +109,8 @@ fn a_tenant_that_grows_is_split_under_its_readers_and_writers() {
 
 #[test]
 fn a_small_tenant_is_restored_from_a_snapshot_and_replayed_by_partitions() {
-    let (disk, a) = (SimDisk::new(), named("a"));
+    let disk = SimDisk::new();
+    let a = named("a");
     let (head, _) = open(&disk);
     let histogram = SampleValue::Histogram(Box::new(Histogram { sum: 1.0, ..Histogram::default() }));
     let batches = [
@@ -134,10 +142,12 @@ fn a_small_tenant_is_restored_from_a_snapshot_and_replayed_by_partitions() {
 
 #[test]
 fn a_tenant_is_forgotten_with_its_last_series() {
-    let ((head, _), [gone, stays, describes]) = (open(&SimDisk::new()), ["gone", "stays", "describes"].map(named));
+    let (head, _) = open(&SimDisk::new());
+    let [gone, stays, describes] = ["gone", "stays", "describes"].map(named);
     write(&head, &gone, 0..10, 1);
     write(&head, &stays, 0..10, 5);
-    let (mut builder, mut bytes) = (BatchBuilder::new(), Vec::new());
+    let mut builder = BatchBuilder::new();
+    let mut bytes = Vec::new();
     builder.metadata(PartitionId(0), "up", &gauge());
     builder.finish(HEADER, &describes, &mut bytes);
     apply(&head, 3, &Batch::parse(bytes.into()).unwrap());
@@ -149,7 +159,8 @@ fn a_tenant_is_forgotten_with_its_last_series() {
 
 #[test]
 fn definitions_are_found_in_any_tenant_or_in_one() {
-    let ((head, _), tenants) = (open(&SimDisk::new()), [named("small"), tenant(), named("larger")]);
+    let (head, _) = open(&SimDisk::new());
+    let tenants = [named("small"), tenant(), named("larger")];
     tenants.iter().zip([2, 50, 50]).for_each(|(tenant, count)| write(&head, tenant, 0..count, 1));
     let ids: Vec<_> = (0..3).flat_map(|n| tenants.iter().map(move |tenant| id_of(tenant, n))).collect();
     let found: Vec<_> = head.definitions(&ids).into_iter().map(|(tenant, _, _, labels)| (tenant, labels)).collect();
@@ -160,7 +171,8 @@ fn definitions_are_found_in_any_tenant_or_in_one() {
 
 #[test]
 fn exemplars_and_metadata_are_limited_for_each_tenant() {
-    let ((head, _), tenants) = (open(&SimDisk::new()), ["limited", "other"].map(named));
+    let (head, _) = open(&SimDisk::new());
+    let tenants = ["limited", "other"].map(named);
     head.limit_tenants(|tenant| match tenant.as_str() {
         "limited" => TenantLimits { exemplars_max: Some(3), metadata_families_max: Some(4) },
         _ => TenantLimits::default(),

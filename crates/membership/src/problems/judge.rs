@@ -67,9 +67,11 @@ fn complete_copies(map: &ClusterMap, group: &Group) -> usize {
 }
 
 fn of_group(map: &ClusterMap, group: &Group, short: &[Shortcoming]) -> Option<Problem> {
-    let (id, factor) = (group.id(), usize::from(map.replication_factor()));
+    let id = group.id();
+    let factor = usize::from(map.replication_factor());
     let reasons = sentence(short.iter().filter(|one| one.group() == Some(id)));
-    let (subject, copies) = (format!("group {id}"), complete_copies(map, group));
+    let subject = format!("group {id}");
+    let copies = complete_copies(map, group);
     let state = format!("{copies} of {factor} complete copies are up ({reasons})");
     if copies <= factor / 2 {
         let description = format!("Writes to group {id} fail, and answers lack its samples: {state}.");
@@ -143,7 +145,8 @@ impl Outage {
     }
 
     fn problem(&self, map: &ClusterMap, role: Role, failed: &[&NodeId]) -> Option<Problem> {
-        let (name, effect) = (role.as_str(), self.effect);
+        let name = role.as_str();
+        let effect = self.effect;
         let (severity, advice) = if !failed.is_empty() {
             let names = failed.iter().map(|node| node.as_str()).collect::<Vec<_>>().join(" or ");
             (self.failed, format!("Start {names} again, or another {name}. The end of its log says why it ended."))

@@ -15,7 +15,8 @@ struct Cluster(cluster::State);
 impl Cluster {
     /// A cluster with these nodes, each named after its role and in its own zone.
     fn of(names: &str) -> Cluster {
-        let (mut this, cluster) = (Cluster(cluster::State::default()), ClusterId(1));
+        let mut this = Cluster(cluster::State::default());
+        let cluster = ClusterId(1);
         this.apply(&Command::CreateCluster {
             cluster,
             partition_count: 4,
@@ -24,7 +25,8 @@ impl Cluster {
         });
         for name in names.split(' ') {
             let roles = Roles::one(Role::from_name(name.trim_end_matches(char::is_numeric)).unwrap());
-            let (zone, address) = (Zone::new(name).unwrap(), Address::new(&format!("{name}:1")).unwrap());
+            let zone = Zone::new(name).unwrap();
+            let address = Address::new(&format!("{name}:1")).unwrap();
             this.apply(&Command::Join { node: id(name), roles, zone, address, incarnation: Incarnation(1) });
             while let Some(command) = next_growth(this.0.map()) {
                 this.apply(&command);
@@ -109,12 +111,15 @@ fn a_role_without_a_living_node_is_worse_than_a_node_that_is_down() {
 
 #[tokio::test(start_paused = true)]
 async fn each_node_lists_the_problems_of_all_and_without_a_leader_what_it_sees_itself() {
-    let (cluster, leader) = (Cluster::whole().with("scraper1", NodeState::Down), ProblemReports::default());
-    let (ruler, store) = (cluster.node("ruler1", || NOW), cluster.node("store1", || NOW + DurationMs::secs(10)));
+    let cluster = Cluster::whole().with("scraper1", NodeState::Down);
+    let leader = ProblemReports::default();
+    let ruler = cluster.node("ruler1", || NOW);
+    let store = cluster.node("store1", || NOW + DurationMs::secs(10));
     store.registry.add_source(|| Some(Problem::warning("Bucket", "", "", "")));
     drop(store.registry.own(NOW - DurationMs::secs(50)));
     exchange(&leader, &[&ruler, &store]).await;
-    let (role, bucket) = ("critical NarthexRoleDown scraper", "warning Bucket on store1");
+    let role = "critical NarthexRoleDown scraper";
+    let bucket = "warning Bucket on store1";
     assert_eq!([listed(&ruler), listed(&store)], [[role, bucket], [role, bucket]]);
     assert_eq!(ruler.registry.all(NOW)[1].since, NOW - DurationMs::mins(1), "the age counts, not the other clock");
 
@@ -129,8 +134,10 @@ async fn each_node_lists_the_problems_of_all_and_without_a_leader_what_it_sees_i
 
 #[tokio::test(start_paused = true)]
 async fn a_wrong_clock_is_named_at_the_other_nodes() {
-    let (cluster, leader) = (Cluster::whole(), ProblemReports::default());
-    let (ruler, store) = (cluster.node("ruler1", || NOW), cluster.node("store1", || NOW + DurationMs::mins(10)));
+    let cluster = Cluster::whole();
+    let leader = ProblemReports::default();
+    let ruler = cluster.node("ruler1", || NOW);
+    let store = cluster.node("store1", || NOW + DurationMs::mins(10));
     store.clock.on_reply(Some(v1::Clocks { time_ms: NOW.0, ..v1::Clocks::default() }), Instant::now());
     assert_eq!(store.report()[0].description, "The clock is 10m ahead of those of the other nodes.");
     exchange(&leader, &[&ruler, &store]).await;

@@ -7,7 +7,8 @@ const TABLE: &str = include_str!("go.txt");
 
 #[test]
 fn functions_return_the_same_bits_as_go() {
-    let (mut rows, mut wrong) = (0, Vec::new());
+    let mut rows = 0;
+    let mut wrong = Vec::new();
     for line in TABLE.lines() {
         let words: Vec<&str> = line.split(' ').collect();
         let [x, y, expected] = [1, 2, 3].map(|at: usize| f64::from_bits(u64::from_str_radix(words[at], 16).unwrap()));

@@ -68,14 +68,16 @@ fn octant_of_huge(x: f64) -> (u64, f64) {
     let bits = x.to_bits();
     let exponent = usize::try_from((bits >> 52) & 0x7ff).expect("11 bits") + 61 - 1023 - 52;
     let mantissa = u128::from((bits & ((1 << 52) - 1)) | (1 << 52));
-    let (digit, shift) = (exponent / 64, exponent % 64);
+    let digit = exponent / 64;
+    let shift = exponent % 64;
     let product = |at: usize| {
         let both = (u128::from(FOUR_BY_PI[at]) << 64) | u128::from(FOUR_BY_PI[at + 1]);
         (((both << shift) >> 64) & u128::from(u64::MAX)) * mantissa
     };
     let sum = (product(digit) << 64).wrapping_add(product(digit + 1)).wrapping_add(product(digit + 2) >> 64);
     #[expect(clippy::cast_possible_truncation, reason = "the two halves")]
-    let (high, low) = ((sum >> 64) as u64, sum as u64);
+    let high = (sum >> 64) as u64;
+    let low = sum as u64;
     let j = high >> 61;
     let fraction = (high << 3) | (low >> 61);
     let zeros = fraction.leading_zeros() + 1;

@@ -122,7 +122,8 @@ impl<C: Cell> Parts<C> {
             }
             self.schema = other.schema;
         }
-        let (schema, threshold) = (self.schema, self.zero_threshold);
+        let schema = self.schema;
+        let threshold = self.zero_threshold;
         let beyond_zero = |index: i32| bounds::exponential(index, schema) > threshold;
         for (side, spans, buckets) in [
             (&mut self.positive, &other.positive_spans, &other.positive_buckets),
@@ -192,7 +193,8 @@ impl<C: Cell> Parts<C> {
     /// for that width. As Prometheus: buckets of `other` that the zero bucket now covers stay, and are skipped later
     /// if the resolution of the result still separates them.
     fn reconcile_zero(&mut self, other: &FloatHistogram) -> f64 {
-        let (mut count, mut threshold) = (other.zero_count, other.zero_threshold);
+        let mut count = other.zero_count;
+        let mut threshold = other.zero_threshold;
         // Each round widens the zero bucket to the bound of another bucket, so the number of buckets limits the
         // rounds.
         let rounds = self.positive.cells.len()
@@ -252,7 +254,8 @@ impl<C: Cell> Parts<C> {
 
     /// Removes buckets that the zero bucket covers.
     fn clear_within_zero(&mut self) {
-        let (schema, threshold) = (self.schema, self.zero_threshold);
+        let schema = self.schema;
+        let threshold = self.zero_threshold;
         for side in [&mut self.positive, &mut self.negative] {
             for (place, cell) in side::places(&side.spans).zip(&mut side.cells) {
                 if bounds::exponential(place.index.wrapping_sub(1), schema) >= threshold {

@@ -25,7 +25,9 @@ impl Bucket {
         if is_linear {
             return (v - self.lower) / (self.upper - self.lower);
         }
-        let (lower, upper, v_log) = (log2(self.lower.abs()), log2(self.upper.abs()), log2(v.abs()));
+        let lower = log2(self.lower.abs());
+        let upper = log2(self.upper.abs());
+        let v_log = log2(v.abs());
         if v > 0.0 { (v_log - lower) / (upper - lower) } else { 1.0 - (v_log - upper) / (lower - upper) }
     }
 }
@@ -48,7 +50,8 @@ impl Run<'_> {
         self.spans.iter().rev().flat_map(move |span| {
             let span_end = end;
             let below = rest.saturating_sub(length(span));
-            let (from, to) = (below.min(buckets.len()), rest.min(buckets.len()));
+            let from = below.min(buckets.len());
+            let to = rest.min(buckets.len());
             rest = below;
             end = end.wrapping_sub_unsigned(span.length).wrapping_sub(span.offset);
             let first = span_end.wrapping_sub_unsigned(span.length);
@@ -73,13 +76,15 @@ impl FloatHistogram {
     }
 
     fn positive_bucket(&self, index: i32, count: f64) -> Bucket {
-        let (lower, upper) = (self.bound(index.wrapping_sub(1)), self.bound(index));
+        let lower = self.bound(index.wrapping_sub(1));
+        let upper = self.bound(index);
         let lower_inclusive = if self.is_custom() { index == 0 } else { lower < 0.0 };
         Bucket { lower, upper, lower_inclusive, upper_inclusive: self.is_custom() || upper > 0.0, count }
     }
 
     fn negative_bucket(&self, index: i32, count: f64) -> Bucket {
-        let (lower, upper) = (-self.bound(index), -self.bound(index.wrapping_sub(1)));
+        let lower = -self.bound(index);
+        let upper = -self.bound(index.wrapping_sub(1));
         Bucket { lower, upper, lower_inclusive: lower < 0.0, upper_inclusive: upper > 0.0, count }
     }
 

@@ -62,7 +62,9 @@ impl FloatHistogram {
         (spans, buckets): (&'a Vec<Span>, &'a Vec<f64>),
         from: i32,
     ) -> impl Iterator<Item = (i32, f64)> + 'a {
-        let (schema, width, is_custom) = (self.schema, self.zero_threshold, self.is_custom());
+        let schema = self.schema;
+        let width = self.zero_threshold;
+        let is_custom = self.is_custom();
         let to = move |index: i32| if is_custom { index } else { coarser(index, from, schema) };
         let mut finer = indexed(spans, buckets).peekable();
         let merged = std::iter::from_fn(move || {

@@ -20,7 +20,8 @@ fn map(spans: &[Span], buckets: &[f64]) -> Map {
 
 /// A side with buckets at `places`, divided into random spans. The counts can be added exactly.
 fn side_of(places: &[(bool, u8, u8)]) -> (Vec<Span>, Vec<f64>) {
-    let (mut spans, mut buckets) = (Vec::<Span>::new(), Vec::new());
+    let mut spans = Vec::<Span>::new();
+    let mut buckets = Vec::new();
     for (starts, gap, count) in places {
         match spans.last_mut() {
             Some(span) if !starts => span.length += 1,
@@ -81,7 +82,8 @@ fn widened_zero_buckets_count_each_bucket_once() {
         ..FloatHistogram::default()
     };
     // 1.1 is within (1, 1.41] of the second histogram, and 1.41 within (1, 2] of the first.
-    let (coarse, fine) = (one(0, (1.1, 1.0), &[3.0]), one(1, (0.5, 0.0), &[5.0, 7.0]));
+    let coarse = one(0, (1.1, 1.0), &[3.0]);
+    let fine = one(1, (0.5, 0.0), &[5.0, 7.0]);
     for (a, b) in [(&coarse, &fine), (&fine, &coarse)] {
         let mut sum = a.clone();
         sum.add(b).unwrap();
@@ -140,7 +142,8 @@ proptest! {
         ] {
             // Buckets that the zero bucket covers do not count.
             let covered = |index: &i32| bounds::exponential(*index, schema) <= 0.25;
-            let (mut expected, theirs) = (reduced(&side(&a), a.schema, schema), reduced(&side(&b), b.schema, schema));
+            let mut expected = reduced(&side(&a), a.schema, schema);
+            let theirs = reduced(&side(&b), b.schema, schema);
             theirs.iter().filter(|(i, _)| !covered(i)).for_each(|(i, n)| *expected.entry(*i).or_default() += n);
             prop_assert_eq!(side(&sum), expected);
         }
@@ -163,11 +166,13 @@ proptest! {
     #[test]
     fn zero_buckets_of_different_width_keep_all_observations(a in any_histogram(true), b in any_histogram(true)) {
         // Both have the same resolution. Otherwise Prometheus counts buckets that cross the new threshold twice.
-        let (mut a, mut b) = (a, b);
+        let mut a = a;
+        let mut b = b;
         (a.schema, b.schema) = (1, 1);
         let clear = |h: &FloatHistogram| {
             let mut h = h.clone();
-            let (schema, width) = (h.schema, h.zero_threshold);
+            let schema = h.schema;
+            let width = h.zero_threshold;
             for (spans, buckets) in [
                 (&h.positive_spans, &mut h.positive_buckets),
                 (&h.negative_spans, &mut h.negative_buckets),
@@ -180,7 +185,8 @@ proptest! {
             }
             h
         };
-        let (a, b) = (clear(&a), clear(&b));
+        let a = clear(&a);
+        let b = clear(&b);
         let mut sum = a.clone();
         sum.add(&b).unwrap();
         prop_assert_eq!(total(&sum), total(&a) + total(&b));
@@ -210,7 +216,8 @@ proptest! {
     #[test]
     fn growing_counters_have_no_reset(a in any_histogram(false), b in any_histogram(false)) {
         let unknown = |h: &FloatHistogram| FloatHistogram { counter_reset_hint: CounterResetHint::Unknown, ..h.clone() };
-        let (a, b) = (unknown(&a), unknown(&b));
+        let a = unknown(&a);
+        let b = unknown(&b);
         let mut grown = a.clone();
         grown.add(&b).unwrap();
         prop_assert!(!grown.is_reset_after(&a));

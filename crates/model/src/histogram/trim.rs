@@ -24,7 +24,9 @@ impl FloatHistogram {
 
     fn trim(&mut self, bound: f64, keep: Keep) {
         let is_linear = self.is_custom();
-        let (mut count, mut sum, mut trimmed) = (0.0, 0.0, false);
+        let mut count = 0.0;
+        let mut sum = 0.0;
+        let mut trimmed = false;
         let mut filled = [false, false];
         let positive: Vec<Bucket> = self.positive().collect();
         let negative: Vec<Bucket> = self.negative().collect();

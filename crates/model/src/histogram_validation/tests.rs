@@ -18,7 +18,8 @@ fn sides(positive: &str, negative: &str) -> Histogram {
         let (s, b) = text.split_once(':').unwrap();
         (spans(s), b.split_whitespace().map(|n| n.parse().unwrap()).collect())
     };
-    let ((positive_spans, positive_buckets), (negative_spans, negative_buckets)) = (side(positive), side(negative));
+    let (positive_spans, positive_buckets) = side(positive);
+    let (negative_spans, negative_buckets) = side(negative);
     Histogram { positive_spans, positive_buckets, negative_spans, negative_buckets, ..Histogram::default() }
 }
 

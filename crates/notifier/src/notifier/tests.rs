@@ -22,7 +22,8 @@ impl Post for Requests {
     fn post(&self, url: String, tenant: Option<TenantId>, body: Bytes) -> BoxFuture<'_, Result<(), String>> {
         let alerts: Vec<serde_json::Value> = serde_json::from_slice(&body).unwrap();
         let owners = Vec::from_iter(alerts.iter().map(|alert| alert["labels"][TENANT_LABEL].as_str().unwrap_or("-")));
-        let (host, tenant) = (url.split('/').nth(2).unwrap(), tenant.as_ref().map_or("-", TenantId::as_str));
+        let host = url.split('/').nth(2).unwrap();
+        let tenant = tenant.as_ref().map_or("-", TenantId::as_str);
         self.0.lock().push(format!("{host} {tenant} {}", owners.join(",")));
         async { Ok(()) }.boxed()
     }
@@ -35,8 +36,10 @@ fn alerting(host: &str, more: &str) -> AlertingConfig {
 
 /// Each tenant sends two alerts that claim to be from the tenant `x`, and the operator sends one.
 async fn requests(enabled: bool, shared_settings: &str) -> Vec<String> {
-    let (requests, id) = (Requests::default(), |name| TenantId::new(name).unwrap());
-    let (transport, metrics) = (Arc::new(requests.clone()), NotifierMetrics::default());
+    let requests = Requests::default();
+    let id = |name| TenantId::new(name).unwrap();
+    let transport = Arc::new(requests.clone());
+    let metrics = NotifierMetrics::default();
     let notifier = Notifier::new(Options::default(), transport, discovery::Dependencies::default(), metrics);
     notifier.apply(&alerting("shared", shared_settings), Labels::empty()).unwrap();
     let own = Tenant { alertmanagers: alerting("own", "").alertmanagers, ..Tenant::default() };

@@ -217,7 +217,8 @@ impl HistTotals {
         if !from.bool()? {
             return Ok(HistTotals::default());
         }
-        let (name, mut steps) = (from.text()?.into(), Vec::new());
+        let name = from.text()?.into();
+        let mut steps = Vec::new();
         for _ in 0..n {
             if !from.bool()? {
                 steps.push(None);

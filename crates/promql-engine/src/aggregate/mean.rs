@@ -19,7 +19,8 @@ impl Mean {
         if self.count == 0.0 {
             return Mean { sum: v, c: 0.0, count, incremental: false };
         }
-        let (mut mean, mut c) = (self.sum, self.c);
+        let mut mean = self.sum;
+        let mut c = self.c;
         if !self.incremental {
             let (sum, new_c) = kahan(v, self.sum, self.c);
             if !sum.is_infinite() {

@@ -98,7 +98,8 @@ impl Annotations {
                         https://prometheus.io/docs/prometheus/latest/querying/functions/#histogram_quantile)";
             let text = for_metric(text.to_owned(), &name);
             let is_any = |count: &i64| *count > 0;
-            let (first, last) = (at_steps.iter().position(is_any), at_steps.iter().rposition(is_any));
+            let first = at_steps.iter().position(is_any);
+            let last = at_steps.iter().rposition(is_any);
             let monotonicity = Monotonicity {
                 mint: grid.at(first.unwrap_or(0)),
                 maxt: grid.at(last.unwrap_or(0)),
@@ -119,7 +120,8 @@ fn count(at_steps: &[i64], operands_annotated: bool) -> i64 {
     let mut steps = at_steps.iter().skip_while(|count| **count == 0);
     let first = steps.next().copied().unwrap_or(0);
     if operands_annotated {
-        let (mut total, mut known) = (first, first);
+        let mut total = first;
+        let mut known = first;
         for count in steps {
             total += count;
             known = known.wrapping_add(total);

@@ -129,7 +129,8 @@ impl DecodedHists {
                     let joined = join_histograms(FloatHistogram::clone(last), FloatHistogram::clone(&h));
                     // The start timestamp belongs to the selected histogram. Of equal histograms, the later start is
                     // used.
-                    let (is_old, is_new) = (joined.equals(last), joined.equals(&h));
+                    let is_old = joined.equals(last);
+                    let is_new = joined.equals(&h);
                     if let Some(known) = self.starts.last_mut().filter(|_| is_new) {
                         *known = if is_old { start.max(*known) } else { start };
                     }

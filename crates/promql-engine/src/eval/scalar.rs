@@ -34,7 +34,8 @@ impl Evaluator<'_> {
     }
 
     fn combine(&mut self, a: &Scalar, b: &Scalar, f: impl Fn(f64, f64) -> f64) -> Result<Scalar, QueryError> {
-        let (a, b) = (self.resolve(a)?, self.resolve(b)?);
+        let a = self.resolve(a)?;
+        let b = self.resolve(b)?;
         // The column stays in `deferred_values` until the query ends.
         self.plan.budget.hold(a.column_len().max(b.column_len()))?;
         a.zip(&b, self.ticker, f)

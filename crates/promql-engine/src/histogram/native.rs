@@ -50,7 +50,8 @@ impl HistogramStat {
 /// The variance, under the assumption that all observations of a bucket are in its middle.
 fn variance(h: &FloatHistogram) -> f64 {
     let mean = h.sum / h.count;
-    let (mut variance, mut c) = (0.0, 0.0);
+    let mut variance = 0.0;
+    let mut c = 0.0;
     for b in h.ascending().filter(|b| b.count != 0.0) {
         let middle = if h.is_custom() {
             (b.upper + b.lower) / 2.0
@@ -152,7 +153,8 @@ fn quantile_from(
     if h.is_custom() || (lower <= 0.0 && upper >= 0.0) {
         return (lower + (upper - lower) * fraction, note);
     }
-    let (lower_log, upper_log) = (go_math::log2(lower.abs()), go_math::log2(upper.abs()));
+    let lower_log = go_math::log2(lower.abs());
+    let upper_log = go_math::log2(upper.abs());
     let value = if lower > 0.0 {
         go_math::exp2(lower_log + (upper_log - lower_log) * fraction)
     } else {
@@ -179,7 +181,8 @@ pub(super) fn fraction(lower: f64, upper: f64, h: &FloatHistogram) -> (f64, Opti
         return (0.0, None);
     }
     let mut ranks = Ranks { lower: None, upper: None };
-    let (mut rank, mut count) = (0.0, 0.0);
+    let mut rank = 0.0;
+    let mut count = 0.0;
     let mut buckets = h.ascending();
     for mut b in buckets.by_ref() {
         count += b.count;

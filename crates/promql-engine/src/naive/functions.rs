@@ -33,7 +33,8 @@ pub(super) fn quantile(q: f64, values: &[f64]) -> f64 {
     let mut sorted = values.to_vec();
     sorted.sort_by(|a, b| b.is_nan().cmp(&a.is_nan()).then(a.total_cmp(b)));
     let rank = q * (sorted.len() - 1) as f64;
-    let (low, weight) = (rank.floor() as usize, rank - rank.floor());
+    let low = rank.floor() as usize;
+    let weight = rank - rank.floor();
     let high = (low + 1).min(sorted.len() - 1);
     sorted[low] * (1.0 - weight) + sorted[high] * weight
 }
@@ -104,13 +105,15 @@ fn math(function: &str, v: f64) -> Option<f64> {
 fn calendar(days: i64) -> [i64; 6] {
     let is_leap = |y: i64| y % 4 == 0 && (y % 100 != 0 || y % 400 == 0);
     // The calendar repeats after 400 years.
-    let (mut year, mut rest) = (1970 + 400 * days.div_euclid(146_097), days.rem_euclid(146_097));
+    let mut year = 1970 + 400 * days.div_euclid(146_097);
+    let mut rest = days.rem_euclid(146_097);
     let length = |y: i64| if is_leap(y) { 366 } else { 365 };
     while rest >= length(year) {
         rest -= length(year);
         year += 1;
     }
-    let (mut month, mut day) = (0, rest);
+    let mut month = 0;
+    let mut day = rest;
     let months = [31, if is_leap(year) { 29 } else { 28 }, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31];
     while day >= months[month] {
         day -= months[month];
@@ -267,7 +270,10 @@ fn clamp(vector: Vec<Element>, min: f64, max: f64) -> Evaluated<Value> {
 
 /// Supports the two patterns that the grammar uses: `(.*)` and plain text.
 fn label_replace(call: &Call, vector: Vec<Element>) -> Evaluated<Value> {
-    let (dst, replacement, src, pattern) = (text(call, 1), text(call, 2), text(call, 3), text(call, 4));
+    let dst = text(call, 1);
+    let replacement = text(call, 2);
+    let src = text(call, 3);
+    let pattern = text(call, 4);
     let replaced = |e: Element| {
         let value = e.labels.get(src).unwrap_or("");
         if pattern != "(.*)" && pattern != value {

@@ -65,7 +65,9 @@ impl Grammar<'_> {
         }
         if self.random.one_in(12) {
             let op = self.random.pick(&["topk", "bottomk"]);
-            let (k, grouping, inner) = (self.random.below(4), self.grouping(), self.vector(2, Digits::Exact));
+            let k = self.random.below(4);
+            let grouping = self.grouping();
+            let inner = self.vector(2, Digits::Exact);
             return format!("{op}{grouping}({k}, {inner})");
         }
         self.vector(3, Digits::Any)
@@ -251,7 +253,8 @@ impl Grammar<'_> {
             }
             7 => format!("absent_over_time({})", self.range(depth - 1, &[])),
             8 => {
-                let (dst, replacement) = (self.random.pick(&["n", "l"]), self.random.pick(&["$1", "v-$1", ""]));
+                let dst = self.random.pick(&["n", "l"]);
+                let replacement = self.random.pick(&["$1", "v-$1", ""]);
                 let pattern = self.random.pick(&["(.*)", "x", "y"]);
                 format!(
                     "label_replace({}, \"{dst}\", \"{replacement}\", \"l\", \"{pattern}\")",
@@ -331,7 +334,8 @@ impl Grammar<'_> {
         // Some series are long enough for several chunks.
         let interval = if random.one_in(4) { 4_000 } else { 15_000 };
         // Timestamps are multiples of half a second, so that sums over them are exact.
-        let (mut t, mut v) = (500 * random.between(-120, 600), 0.0);
+        let mut t = 500 * random.between(-120, 600);
+        let mut v = 0.0;
         let odd = random.one_in(4);
         let even = random.one_in(2);
         while t < 1_200_000 {

@@ -30,7 +30,8 @@ impl Naive<'_> {
             ExprKind::Matrix(matrix) => {
                 let selector = &matrix.selector;
                 let end = self.moved(selector.at, selector.offset.as_ref(), t);
-                let (start, edges) = (end - self.duration(&matrix.range), selector.edges);
+                let start = end - self.duration(&matrix.range);
+                let edges = selector.edges;
                 let from = if edges == Edges::Plain { start } else { start - self.lookback };
                 let to = if edges == Edges::Smoothed { end + self.lookback } else { end };
                 let inside = |(t, v): &&(i64, f64)| *t > from && *t <= to && !model::is_stale(*v);
@@ -106,7 +107,8 @@ impl Window {
     fn apply(&self, function: &str, numbers: &[f64], t: i64) -> Evaluated<Option<f64>> {
         let values: Vec<f64> = self.samples.iter().map(|(_, v)| *v).collect();
         let n = values.len();
-        let (first, last) = (self.samples[0], self.samples[n - 1]);
+        let first = self.samples[0];
+        let last = self.samples[n - 1];
         // Of equal values, the first wins with `>` and the last with `>=`. Every value beats NaN.
         let best = |beats: fn(f64, f64) -> bool| {
             let better = |a: (i64, f64), b: &(i64, f64)| if beats(b.1, a.1) || a.1.is_nan() { *b } else { a };
@@ -168,7 +170,8 @@ impl Window {
         if n < 2 {
             return None;
         }
-        let (first, last) = (self.samples[0], self.samples[n - 1]);
+        let first = self.samples[0];
+        let last = self.samples[n - 1];
         let mut change = last.1 - first.1;
         if is_counter {
             change += lost(&self.samples);
@@ -223,7 +226,8 @@ impl Window {
             samples.drain(..anchor.unwrap_or(0));
         }
         let counts = |pair: &&[(i64, f64)]| {
-            let (a, b) = (pair[0].1, pair[1].1);
+            let a = pair[0].1;
+            let b = pair[1].1;
             if function == "resets" { b < a } else { a != b && !(a.is_nan() && b.is_nan()) }
         };
         Some(samples.windows(2).filter(counts).count() as f64)
@@ -241,7 +245,10 @@ impl Window {
         }
         let points: Vec<(f64, f64)> = self.samples.iter().map(|(t, v)| (secs(t - at), *v)).collect();
         let sum = |f: fn(&(f64, f64)) -> f64| points.iter().map(f).sum::<f64>();
-        let (x, y, xy, xx) = (sum(|p| p.0), sum(|p| p.1), sum(|p| p.0 * p.1), sum(|p| p.0 * p.0));
+        let x = sum(|p| p.0);
+        let y = sum(|p| p.1);
+        let xy = sum(|p| p.0 * p.1);
+        let xx = sum(|p| p.0 * p.0);
         let slope = (xy - x * y / n) / (xx - x * x / n);
         Some((slope, y / n - slope * x / n))
     }
@@ -259,7 +266,8 @@ fn smooth(values: &[f64], sf: f64, tf: f64) -> Evaluated<Option<f64>> {
     if values.len() < 2 {
         return Ok(None);
     }
-    let (mut level, mut trend) = (values[0], values[1] - values[0]);
+    let mut level = values[0];
+    let mut trend = values[1] - values[0];
     let mut before = level;
     for (i, v) in values.iter().enumerate().skip(1) {
         if i > 1 {

@@ -77,7 +77,8 @@ impl Planner<'_> {
     pub(super) fn with_warning(&mut self, built: Built, warning: Option<Warning>) -> Built {
         // As Prometheus: without steps there is no warning.
         let Some(warning) = warning.filter(|_| built.grid.count > 0) else { return built };
-        let (grid, names_vary) = (built.grid, built.names_vary);
+        let grid = built.grid;
+        let names_vary = built.names_vary;
         let node = Node::WithWarning(Box::new(warning), Box::new(self.close(built)));
         Built { kind: BuiltKind::Node(Box::new(node)), grid, names_vary }
     }

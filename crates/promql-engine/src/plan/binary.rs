@@ -18,7 +18,8 @@ impl Planner<'_> {
         grid: Grid,
         scope: Scope,
     ) -> Result<Built, QueryError> {
-        let (lhs, rhs) = (unparen(&binary.lhs), unparen(&binary.rhs));
+        let lhs = unparen(&binary.lhs);
+        let rhs = unparen(&binary.rhs);
         let op = binary.op;
         let is_scalar = |e: &Expr| e.value_type() == ValueType::Scalar;
         let (vector, number, scalar_first) = match (is_scalar(lhs), is_scalar(rhs)) {

@@ -271,7 +271,10 @@ impl Planner<'_> {
 
     #[inline(never)]
     fn label_replace(&mut self, call: &Call, grid: Grid, scope: Scope) -> Result<Built, QueryError> {
-        let (dst, replacement, src, pattern) = (text(call, 1)?, text(call, 2)?, text(call, 3)?, text(call, 4)?);
+        let dst = text(call, 1)?;
+        let replacement = text(call, 2)?;
+        let src = text(call, 3)?;
+        let pattern = text(call, 4)?;
         let regexp = Regexp::wrapped(pattern).ok().filter(|_| is_utf8(call, 4));
         self.regexp_bytes += regexp.as_ref().map_or(0, Regexp::memory);
         // The same error as for a single regular expression that is too large.
@@ -286,7 +289,8 @@ impl Planner<'_> {
 
     #[inline(never)]
     fn label_join(&mut self, call: &Call, grid: Grid, scope: Scope) -> Result<Built, QueryError> {
-        let (dst, separator) = (text(call, 1)?, text(call, 2)?);
+        let dst = text(call, 1)?;
+        let separator = text(call, 2)?;
         let mut srcs = Vec::new();
         for at in 3..call.args.len() {
             self.check_label("label_join", "source", call, at)?;
@@ -345,7 +349,8 @@ impl Planner<'_> {
         grid: Grid,
         scope: Scope,
     ) -> Result<Built, QueryError> {
-        let (pos, first_pos) = (self.arg_pos(call, vector)?, self.arg_pos(call, 0)?);
+        let pos = self.arg_pos(call, vector)?;
+        let first_pos = self.arg_pos(call, 0)?;
         let built = self.vector(arg(call, vector)?, grid, Scope { needs_buckets: true, ..scope })?;
         let input = self.close(built);
         Ok(node(Node::Histogram(Box::new(HistogramNode { function, input, grid, pos, first_pos })), grid))

@@ -59,7 +59,9 @@ impl Planner<'_> {
     /// The time range of the samples of info series. As Prometheus: `@` and offset of the first selector in `vector`
     /// shift this range, although the samples are read at the time of each step.
     fn info_range(&self, vector: &Expr, grid: Grid) -> Result<TimeRange, QueryError> {
-        let (mut start, mut end, mut offset) = (grid.start, self.until, 0);
+        let mut start = grid.start;
+        let mut end = self.until;
+        let mut offset = 0;
         if let Some((at, by)) = self.first_modifiers(vector) {
             // See `Planner::within_param`.
             if let Some(at) = at.filter(|at| !self.within_param || matches!(at, AtModifier::Timestamp(_))) {

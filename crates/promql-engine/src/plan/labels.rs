@@ -10,7 +10,8 @@ use crate::row::METADATA_LABELS;
 /// The labels that the pipelines of a leaf need.
 pub(super) fn wanted<'a>(pipelines: impl Iterator<Item = &'a Pipeline>) -> WantedLabels {
     // Workers check type and unit, because plans may assume that there are none.
-    let (mut all, mut most) = (METADATA_LABELS.map(str::to_owned).to_vec(), 0);
+    let mut all = METADATA_LABELS.map(str::to_owned).to_vec();
+    let mut most = 0;
     for pipeline in pipelines {
         let Some(names) = needed_by(pipeline) else { return WantedLabels::All };
         all.extend_from_slice(names);

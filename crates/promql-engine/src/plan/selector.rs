@@ -124,7 +124,8 @@ impl Planner<'_> {
         // With `smoothed`, Prometheus also requests later samples.
         let ahead = if selector.edges == Edges::Smoothed { lookback } else { 0 };
         let requested = at.saturating_sub(offset);
-        let (from, end) = (at.max(requested).saturating_sub(lookback), at.min(requested.saturating_add(ahead)));
+        let from = at.max(requested).saturating_sub(lookback);
+        let end = at.min(requested.saturating_add(ahead));
         Ok((WindowEnd::At(end), end.saturating_sub(from).max(0)))
     }
 

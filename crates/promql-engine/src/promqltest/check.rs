@@ -261,7 +261,8 @@ fn compare_matrix(eval: &Eval, series: &[RangeSeries], start: TimestampMs, end: 
             return Err(format!("unexpected {} {:?}", s.labels, s.points.iter().collect::<Vec<_>>()));
         };
         let steps = (0i64..).map(|i| TimestampMs(start.0 + i * step_ms));
-        let (mut expected, mut expected_histograms) = (Vec::new(), Vec::new());
+        let mut expected = Vec::new();
+        let mut expected_histograms = Vec::new();
         for (t, value) in steps.zip(&row.values) {
             if t > end {
                 return Err(format!("more values are expected of {} than fit the range", s.labels));
@@ -314,7 +315,8 @@ fn text(float: f64, histogram: Option<&FloatHistogram>) -> String {
 
 /// Whether two compacted histograms are almost equal. The reset hint is only compared if the script sets it.
 fn same_histogram(found: &FloatHistogram, expected: &FloatHistogram, hint_set: bool) -> bool {
-    let (mut found, mut expected) = (found.clone(), expected.clone());
+    let mut found = found.clone();
+    let mut expected = expected.clone();
     found.compact(0);
     expected.compact(0);
     let all_equal = |a: &[f64], b: &[f64]| a.len() == b.len() && a.iter().zip(b).all(|(a, b)| almost_equal(*a, *b));

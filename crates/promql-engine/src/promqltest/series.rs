@@ -216,7 +216,8 @@ pub(crate) fn chunks_of_histograms<'a>(
     let mut mint = 0;
     let mut end = |builder: FloatHistogramBuilder, mint: i64| {
         let Some(maxt) = builder.last_timestamp() else { return };
-        let (mint, maxt) = (TimestampMs(mint), TimestampMs(maxt));
+        let mint = TimestampMs(mint);
+        let maxt = TimestampMs(maxt);
         chunks.push(Chunk { encoding, mint, maxt, data: Bytes::from(builder.finish()) });
     };
     for (t, h) in histograms {
@@ -238,6 +239,7 @@ pub(crate) fn chunks_of_histograms<'a>(
 }
 
 fn chunk(encoding: ChunkEncoding, part: &[(i64, &Sample)], data: Bytes) -> Chunk {
-    let (mint, maxt) = (TimestampMs(part[0].0), TimestampMs(part[part.len() - 1].0));
+    let mint = TimestampMs(part[0].0);
+    let maxt = TimestampMs(part[part.len() - 1].0);
     Chunk { encoding, mint, maxt, data }
 }

@@ -14,13 +14,15 @@ impl Plan {
     /// The slices of the query at `cuts`, which are times of the samples of `leaf`. Empty if the query must be evaluated
     /// in one piece. `expr` is the expression that was planned.
     pub fn slices_at(&self, expr: &Expr, leaf: usize, cuts: &[Cut]) -> Vec<QueryParams> {
-        let (whole, grid) = (self.params(), self.state.planned.grid);
+        let whole = self.params();
+        let grid = self.state.planned.grid;
         // Which of equal values they select depends on how many values the query has.
         let has_ties = |kind: &ExprKind| matches!(kind, ExprKind::Aggregate(a) if matches!(a.op, AggregateOp::Topk | AggregateOp::Bottomk));
         if cuts.is_empty() || whole.counts_steps || !self.is_step_local(expr) || invariant::contains(expr, has_ties) {
             return Vec::new();
         }
-        let (count, range) = (steps(whole), self.leaves()[leaf].range);
+        let count = steps(whole);
+        let range = self.leaves()[leaf].range;
         let steps_in = |ms: i64| ms.max(0).saturating_add(grid.step - 1) / grid.step;
         let first_step = |cut: &Cut| match cut {
             Cut::Reaching(at) => count - steps_in(range.maxt.0.saturating_sub(at.0)),

@@ -18,7 +18,9 @@ fn load(folder: &std::path::Path) -> FakeStorage {
     for line in text.lines().filter(|line| !line.starts_with('#')) {
         let line = line.split(" # ").next().unwrap();
         let mut parts = line.rsplitn(3, ' ');
-        let (t, v, metric) = (parts.next().unwrap(), parts.next().unwrap(), parts.next().unwrap());
+        let t = parts.next().unwrap();
+        let v = parts.next().unwrap();
+        let metric = parts.next().unwrap();
         let t = (parse_float(t).unwrap() * 1000.0).round() as i64;
         samples.entry(parse_metric(metric).unwrap().labels().unwrap()).or_default().insert(t, parse_float(v).unwrap());
     }
@@ -28,7 +30,8 @@ fn load(folder: &std::path::Path) -> FakeStorage {
         let pairs = series["labels"].as_object().unwrap().iter().map(|(n, v)| (n.as_str(), v.as_str().unwrap()));
         let labels = Labels::from_pairs(pairs).unwrap();
         for sample in series["samples"].as_array().unwrap() {
-            let (t, v) = (sample[0].as_i64().unwrap(), sample[1].as_str().unwrap());
+            let t = sample[0].as_i64().unwrap();
+            let v = sample[1].as_str().unwrap();
             match v {
                 v if v.starts_with('{') => histograms.entry(labels.clone()).or_default().push((t, histogram(v))),
                 "stale" | "StaleNaN" | "staleNaN" => {
@@ -193,7 +196,8 @@ fn difference(case: &Json, query: &str, result: Result<QueryResult, QueryError>)
 fn conformance_cases_of_the_api_pass() {
     let Some(folder) = harness::conformance::path("api") else { return };
     let storage = load(&folder);
-    let (mut answered, mut wrong) = (0, Vec::new());
+    let mut answered = 0;
+    let mut wrong = Vec::new();
     for line in std::fs::read_to_string(folder.join("requests.jsonl")).unwrap().lines() {
         let case: Json = serde_json::from_str(line).unwrap();
         let status = case["response"]["status"].as_u64();

@@ -46,7 +46,8 @@ fn each_sample_is_decoded_once() {
 
 #[test]
 fn repeated_selectors_are_evaluated_and_held_once() {
-    let (one, many) = ("x_total", format!("x_total{}", " + x_total".repeat(99)));
+    let one = "x_total";
+    let many = format!("x_total{}", " + x_total".repeat(99));
     let [one, many] = [one, &many].map(|text| evaluate(&parse(text), two_hours(), &counters()).unwrap());
     assert_eq!(many.stats.total_queryable_samples, 100 * one.stats.total_queryable_samples);
     assert_eq!(many.stats.samples_read, 100 * one.stats.samples_read);
@@ -58,7 +59,8 @@ fn repeated_selectors_are_evaluated_and_held_once() {
 
 #[test]
 fn leaves_cover_the_samples_that_selectors_read() {
-    let (day, week) = (86_400_000, 604_800_000);
+    let day = 86_400_000;
+    let week = 604_800_000;
     let params = || QueryParams::range(TimestampMs(day), TimestampMs(day + 60_000), DurationMs::secs(60));
     for (text, ranges) in [
         ("x", vec![(day - 299_999, day + 60_001)]),
@@ -323,7 +325,8 @@ fn workers_can_move_to_other_threads() {
 #[test]
 fn overlapping_chunks_are_one_series() {
     let part = |range: std::ops::Range<i64>, v: f64| -> Vec<(i64, f64)> { range.map(|i| (i * 1000, v)).collect() };
-    let (old, new) = (part(0..10, 1.0), part(5..15, 2.0));
+    let old = part(0..10, 1.0);
+    let new = part(5..15, 2.0);
     let mut ended = part(14..16, 0.0);
     ended.iter_mut().for_each(|(_, v)| *v = stale_nan());
     let mut storage = FakeStorage::of([(labels("x"), old)]);

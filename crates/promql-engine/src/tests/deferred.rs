@@ -27,7 +27,8 @@ fn evaluated(text: &str, samples_max: u64) -> Result<QueryResult, QueryError> {
 
 #[test]
 fn series_of_deferred_functions_are_decoded_once() {
-    let (x, half) = ((SERIES * SAMPLES) as u64, SAMPLES as u64);
+    let x = (SERIES * SAMPLES) as u64;
+    let half = SAMPLES as u64;
     for (text, expected) in [
         ("quantile_over_time(scalar(half), x[5m])", x + half),
         ("predict_linear(x[5m], scalar(half))", x + half),

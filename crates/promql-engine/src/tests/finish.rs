@@ -30,7 +30,8 @@ fn finish(text: &str, params: QueryParams, storage: &FakeStorage, cancel_at: u64
     interrupt.cancel_at(cancel_at);
     let planned = plan(&expr, params).unwrap();
     let workers = push_all(&planned, storage).unwrap();
-    let (before, first) = (interrupt.samples_between_checks().0, interrupt.checks());
+    let before = interrupt.samples_between_checks().0;
+    let first = interrupt.checks();
     let result = planned.finish(workers);
     let (after, most) = interrupt.samples_between_checks();
     let checks = first..interrupt.checks();
@@ -71,7 +72,8 @@ fn cancellation_is_checked_in_trees_over_many_steps() {
         let end = TimestampMs(STEPS as i64 * STEP_MS);
         QueryParams::range(TimestampMs(STEP_MS), end, DurationMs(STEP_MS))
     };
-    let (histogram, vector) = (BUCKETS * STEPS, SERIES * STEPS);
+    let histogram = BUCKETS * STEPS;
+    let vector = SERIES * STEPS;
     // The minimum number of passes over the values of a vector. Lower it if a change saves a pass.
     for (text, passes, cells) in [
         ("histogram_quantile(0.9, x_bucket)", 4, 2 * histogram),

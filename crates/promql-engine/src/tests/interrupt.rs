@@ -136,7 +136,8 @@ fn cancellation_is_checked_while_overlapping_chunks_are_merged() {
 fn series_with_starts() -> FakeStorage {
     let mut storage = long_series();
     for chunk in &mut storage.series[0].chunks {
-        let (mut ts, mut values) = (Vec::new(), Vec::new());
+        let mut ts = Vec::new();
+        let mut values = Vec::new();
         chunkenc::decode_xor(&chunk.data, &mut ts, &mut values).unwrap();
         let mut encoder = Xor2Encoder::new();
         ts.iter().zip(values).for_each(|(t, v)| encoder.append(t - 1000, *t, v));
@@ -182,7 +183,8 @@ fn cancellation_is_checked_in_all_window_functions() {
         let decoding = evaluated(DECODES, 0).1.checks();
         for text in texts {
             let (result, interrupt) = evaluated(text, 0);
-            let (all, (_, most)) = (interrupt.checks(), interrupt.samples_between_checks());
+            let all = interrupt.checks();
+            let (_, most) = interrupt.samples_between_checks();
             result.unwrap();
             assert!(most <= 100_000, "{text}: {most} samples without a check");
             assert!(all >= decoding + 10, "{text}: {all} checks, {decoding} of them while decoding");

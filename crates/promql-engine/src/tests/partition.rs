@@ -13,7 +13,8 @@ fn storage() -> FakeStorage {
     let samples = |n: usize| (0..STEPS).map(|i| (i * STEP_MS, (i as usize * (n + 3) % 101) as f64)).collect::<Vec<_>>();
     let series = |metric: &'static str, le: Option<&'static str>| {
         (0..SERIES).map(move |n| {
-            let (instance, zone) = (n.to_string(), (n % 5).to_string());
+            let instance = n.to_string();
+            let zone = (n % 5).to_string();
             let mut labels = vec![("__name__", metric), ("instance", &*instance), ("zone", &*zone)];
             labels.extend(le.map(|le| ("le", le)));
             (Labels::from_pairs(labels).unwrap(), samples(n))

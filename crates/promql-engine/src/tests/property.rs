@@ -26,7 +26,8 @@ fn check(seed: u64) -> Result<Outcome, String> {
         let at = 500 * random.between(0, 2600);
         (at, at, 0)
     } else {
-        let (start, step) = (500 * random.between(-200, 1800), 500 * random.between(10, 180));
+        let start = 500 * random.between(-200, 1800);
+        let step = 500 * random.between(10, 180);
         (start, start + random.between(0, 8) * step + 500 * random.between(0, step / 500), step)
     };
     let expr = parse_expr(&text, &ParseOptions::ALL).map_err(|e| format!("{text}: {e}"))?;
@@ -112,7 +113,8 @@ fn compare(wanted: Points, found: Points) -> Result<Outcome, String> {
             values.sort_by(f64::total_cmp);
             values
         };
-        let (a, b) = (sorted(values), sorted(b));
+        let a = sorted(values);
+        let b = sorted(b);
         if a.len() != b.len() || !a.iter().zip(&b).all(|(a, b)| alike(*a, *b)) {
             return Err(format!("{at:?} is {b:?}, expected {a:?}"));
         }
@@ -226,6 +228,7 @@ fn the_engine_agrees_with_the_naive_evaluator() {
         }
     }
     println!("{outcomes:?}");
-    let (all, values) = (outcomes.values().sum::<u64>(), outcomes.get(&Outcome::Values).copied().unwrap_or_default());
+    let all = outcomes.values().sum::<u64>();
+    let values = outcomes.get(&Outcome::Values).copied().unwrap_or_default();
     assert!(all > 40 && values * 2 > all, "few have values to compare: {outcomes:?}");
 }

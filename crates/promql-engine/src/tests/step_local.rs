@@ -43,8 +43,10 @@ fn spliced_parts_of_random_queries_equal_the_whole() {
     for seed in 1000..1400 {
         let mut random = Random::new(seed);
         let mut grammar = Grammar { random: &mut random, several_names: false, in_subquery: false };
-        let (series, text) = (grammar.series(), grammar.expression());
-        let (start, step) = (500 * random.between(0, 1500), 500 * random.between(10, 120));
+        let series = grammar.series();
+        let text = grammar.expression();
+        let start = 500 * random.between(0, 1500);
+        let step = 500 * random.between(10, 120);
         let steps = |from: i64, to: i64| {
             QueryParams::range(TimestampMs(start + from * step), TimestampMs(start + to * step), DurationMs(step))
         };
@@ -57,12 +59,14 @@ fn spliced_parts_of_random_queries_equal_the_whole() {
         let known = series.iter().map(|(labels, samples)| {
             (labels.clone(), samples.iter().copied().filter(|(t, _)| *t <= start + 5 * step + ahead.0).collect())
         });
-        let (known, all) = (FakeStorage::of(known), FakeStorage::of(series.clone()));
+        let known = FakeStorage::of(known);
+        let all = FakeStorage::of(series.clone());
         let matrix = |params, storage| match evaluate(&expr, params, storage).map(|result| result.value) {
             Ok(Value::Matrix(series)) => Some(series),
             _ => None,
         };
-        let (earlier, later) = (matrix(steps(-2, 5), &known), matrix(steps(6, 9), &all));
+        let earlier = matrix(steps(-2, 5), &known);
+        let later = matrix(steps(6, 9), &all);
         let (Some(earlier), Some(later)) = (earlier, later) else { continue };
         let spliced = splice(&steps(0, 9), &earlier, TimestampMs(start + 6 * step), &later).unwrap();
         let shown = |series: &[RangeSeries]| -> Vec<String> {

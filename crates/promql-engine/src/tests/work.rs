@@ -11,14 +11,16 @@ const INTERVAL_MS: i64 = 1000;
 const SAMPLES: i64 = 40_000;
 
 fn labels(metric: &str, n: usize) -> Labels {
-    let (n, group) = (n.to_string(), (n % 10).to_string());
+    let group = (n % 10).to_string();
+    let n = n.to_string();
     Labels::from_pairs([("__name__", metric), ("group", &group), ("n", &n)]).unwrap()
 }
 
 /// Samples processed for 2,000 steps over one series, with a precision of 30,000.
 fn samples_processed(text: &str, storage: &FakeStorage) -> u64 {
     let expr = parse_expr(text, &ParseOptions::ALL).unwrap();
-    let (end, step) = (SAMPLES * INTERVAL_MS, 20 * INTERVAL_MS);
+    let end = SAMPLES * INTERVAL_MS;
+    let step = 20 * INTERVAL_MS;
     let params = QueryParams::range(TimestampMs(end - 1_999 * step), TimestampMs(end), DurationMs(step));
     let interrupt = params.interrupt.clone();
     evaluate(&expr, params, storage).unwrap();

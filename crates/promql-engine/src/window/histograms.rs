@@ -128,9 +128,11 @@ impl<'a> Window<'a> {
 
     /// Floats and histograms, ordered by time.
     fn samples(&self) -> impl Iterator<Item = Sample<'a>> + '_ {
-        let (mut float, mut hist) = (0, 0);
+        let mut float = 0;
+        let mut hist = 0;
         std::iter::from_fn(move || {
-            let (float_at, hist_at) = (self.float_ts.get(float), self.hists.ts.get(hist));
+            let float_at = self.float_ts.get(float);
+            let hist_at = self.hists.ts.get(hist);
             let is_float = match (float_at, hist_at) {
                 (Some(float), Some(hist)) => float < hist,
                 (Some(_), None) => true,
@@ -161,7 +163,8 @@ impl<'a> Window<'a> {
         test: impl Fn(Sample<'_>, Sample<'_>) -> bool,
         notes: &mut Notes<'_>,
     ) -> WindowResult<Outcome> {
-        let (mut before, mut count) = (None, 0);
+        let mut before = None;
+        let mut count = 0;
         for sample in self.samples() {
             notes.tick_histogram()?;
             count += usize::from(before.is_some_and(|before| test(before, sample)));

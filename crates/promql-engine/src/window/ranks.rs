@@ -80,7 +80,8 @@ fn nth_distance(sorted: &[f64], middle: f64, rank: usize) -> f64 {
     // last gets farther.
     let below = |first: usize| middle - sorted[first];
     let above = |first: usize| sorted[first + rank] - middle;
-    let (mut from, mut to) = (0, sorted.len() - rank);
+    let mut from = 0;
+    let mut to = sorted.len() - rank;
     while from < to {
         let at = from.midpoint(to);
         if below(at) > above(at) { from = at + 1 } else { to = at }
@@ -122,7 +123,8 @@ fn each_sorted(
 ) -> Result<(), QueryError> {
     let values = call.samples.values;
     sorted.clear();
-    let (mut from, mut to) = (0, 0);
+    let mut from = 0;
+    let mut to = 0;
     for (i, o) in out.iter_mut().enumerate() {
         let (lo, hi) = call.windows.at(i);
         let moved = (lo - from) + (hi - to);

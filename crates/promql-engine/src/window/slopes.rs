@@ -55,7 +55,8 @@ pub(super) fn run(
     scratch: &mut Scratch,
     ticker: &mut Ticker,
 ) -> Result<bool, QueryError> {
-    let (ts, values) = (call.samples.ts, call.samples.values);
+    let ts = call.samples.ts;
+    let values = call.samples.values;
     let Some(gap) = call.windows.even.map(|even| secs(even.gap())) else { return Ok(false) };
     let is_long = values.len() > SAMPLES_MAX;
     // The values kept per sample cost more than reading the sample twice.
@@ -67,7 +68,10 @@ pub(super) fn run(
     // For each sample, the start of the run of equal values that it belongs to.
     run_start.clear();
     sums_of_sums.clear();
-    let (mut since, mut before, mut sum, mut largest) = (0, f64::NAN, Pair(0.0, 0.0), 0.0f64);
+    let mut since = 0;
+    let mut before = f64::NAN;
+    let mut sum = Pair(0.0, 0.0);
+    let mut largest = 0.0f64;
     for (at, (v, prefix)) in (0u32..).zip(values.iter().zip(sums.iter())) {
         since = if *v == before { since } else { at };
         before = *v;

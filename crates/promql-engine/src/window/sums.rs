@@ -19,7 +19,8 @@ pub(super) fn two_sum(a: f64, b: f64) -> (f64, f64) {
 /// rounding error of the large ones matters to the small.
 pub(crate) fn prefix_sums(values: &[f64], sums: &mut Vec<(f64, f64)>, ticker: &mut Ticker) -> Result<bool, QueryError> {
     const SPREAD_MAX: f64 = 1e9;
-    let (mut least, mut largest) = (f64::INFINITY, 0.0f64);
+    let mut least = f64::INFINITY;
+    let mut largest = 0.0f64;
     ticker.each_part(values, |part| {
         for v in part {
             let a = v.abs();
@@ -33,7 +34,8 @@ pub(crate) fn prefix_sums(values: &[f64], sums: &mut Vec<(f64, f64)>, ticker: &m
     sums.clear();
     sums.reserve(values.len() + 1);
     // Rounding errors are summed separately, which gives two short dependency chains instead of a long one.
-    let (mut hi, mut lo) = (0.0, 0.0);
+    let mut hi = 0.0;
+    let mut lo = 0.0;
     sums.push((hi, lo));
     ticker.each_part(values, |part| {
         for v in part {
@@ -48,7 +50,8 @@ pub(crate) fn prefix_sums(values: &[f64], sums: &mut Vec<(f64, f64)>, ticker: &m
 /// The sum of values `lo..hi`.
 #[inline(always)]
 pub(crate) fn prefix_difference(sums: &[(f64, f64)], lo: usize, hi: usize) -> f64 {
-    let (a, b) = (sums[hi], sums[lo]);
+    let a = sums[hi];
+    let b = sums[lo];
     let (s, e) = two_sum(a.0, -b.0);
     s + (e + (a.1 - b.1))
 }
@@ -117,7 +120,8 @@ pub(super) fn sum(
     ticker: &mut Ticker,
 ) -> Result<(), QueryError> {
     if prefer_prefix(call) && sums_of_finite(call.samples.values, scratch, ticker)? {
-        let (sums, mut non_finite) = (&scratch.sums, &scratch.non_finite[..]);
+        let sums = &scratch.sums;
+        let mut non_finite = &scratch.non_finite[..];
         call.each(out, |_, lo, hi| {
             non_finite_sum(&mut non_finite, lo, hi).unwrap_or_else(|| prefix_difference(sums, lo, hi))
         });
@@ -127,7 +131,8 @@ pub(super) fn sum(
 }
 
 fn total(values: &[f64], ticker: &mut Ticker) -> Result<f64, QueryError> {
-    let (mut sum, mut c) = (0.0, 0.0);
+    let mut sum = 0.0;
+    let mut c = 0.0;
     ticker.each_part(values, |part| {
         for v in part {
             (sum, c) = kahan(*v, sum, c);
@@ -182,7 +187,8 @@ pub(super) fn avg(
     ticker: &mut Ticker,
 ) -> Result<(), QueryError> {
     if prefer_prefix(call) && sums_of_finite(call.samples.values, scratch, ticker)? {
-        let (sums, mut non_finite) = (&scratch.sums, &scratch.non_finite[..]);
+        let sums = &scratch.sums;
+        let mut non_finite = &scratch.non_finite[..];
         let mean = |lo, hi| prefix_difference(sums, lo, hi) / float(hi - lo);
         call.each(out, |_, lo, hi| non_finite_sum(&mut non_finite, lo, hi).unwrap_or_else(|| mean(lo, hi)));
         return redo_constant_windows(call, out, ticker, self::mean);
@@ -192,7 +198,9 @@ pub(super) fn avg(
 
 /// The mean, computed from the sum as long as that is finite, and incrementally afterwards.
 pub(super) fn mean(values: &[f64], ticker: &mut Ticker) -> Result<f64, QueryError> {
-    let (mut sum, mut c, mut count) = (values[0], 0.0, 1.0);
+    let mut sum = values[0];
+    let mut c = 0.0;
+    let mut count = 1.0;
     let mut incremental: Option<f64> = None;
     ticker.each_part(&values[1..], |part| {
         for v in part {

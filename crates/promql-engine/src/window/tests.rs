@@ -25,7 +25,8 @@ fn naive(function: WindowFn, ts: &[i64], values: &[f64], end: i64, range: i64) -
         best
     };
     let sum = || {
-        let (mut sum, mut c) = (0.0, 0.0);
+        let mut sum = 0.0;
+        let mut c = 0.0;
         for v in values {
             (sum, c) = kahan(*v, sum, c);
         }
@@ -59,7 +60,8 @@ fn naive(function: WindowFn, ts: &[i64], values: &[f64], end: i64, range: i64) -
             for p in values.windows(2).filter(|p| is_counter && p[1] < p[0]) {
                 change += p[0];
             }
-            let (mut to_start, mut to_end) = (secs(ts[0] - (end - range)), secs(end - ts[n - 1]));
+            let mut to_start = secs(ts[0] - (end - range));
+            let mut to_end = secs(end - ts[n - 1]);
             let interval = secs(ts[n - 1] - ts[0]);
             let average = interval / float(n - 1);
             let threshold = average * 1.1;

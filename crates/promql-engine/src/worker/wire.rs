@@ -36,7 +36,8 @@ impl LeafWorker {
         for count in steps.iter_mut().flat_map(|steps| steps.total.iter_mut().chain(&mut steps.read)) {
             *count = from.count()?;
         }
-        let (series, chunk_bytes) = (stats.series, from.count()?);
+        let series = stats.series;
+        let chunk_bytes = from.count()?;
         worker.steps_and_points = (from.count()?, from.count()?);
         for (at, state) in plan.planned.leaf_plans[leaf].pipelines.iter().zip(&mut worker.states) {
             state.get(&mut from, &plan.planned.pipelines[*at], &plan.budget)?;

@@ -66,7 +66,8 @@ impl Lexer<'_> {
 
     /// Reads digits with at most one dot and one exponent.
     fn scan_digits(&mut self, digits: &[u8]) -> bool {
-        let (mut dot, mut exponent) = (false, false);
+        let mut dot = false;
+        let mut exponent = false;
         loop {
             let next = self.peek();
             if next.is(digits) && !(next.is(b"eE")) {

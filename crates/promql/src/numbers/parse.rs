@@ -114,7 +114,8 @@ fn decimal(text: &[u8]) -> Option<f64> {
 /// Parses the part after `0x`: digits with at most one dot, and a mandatory binary exponent after `p`.
 fn hexadecimal(text: &[u8]) -> Option<f64> {
     let p = text.iter().position(|b| matches!(b, b'p' | b'P'))?;
-    let (digits, exponent) = (&text[..p], std::str::from_utf8(&text[p + 1..]).ok()?);
+    let digits = &text[..p];
+    let exponent = std::str::from_utf8(&text[p + 1..]).ok()?;
     let exponent_digits = exponent.strip_prefix(['+', '-']).unwrap_or(exponent);
     if exponent_digits.is_empty() || !exponent_digits.bytes().all(|b| b.is_ascii_digit()) {
         return None;
@@ -122,7 +123,10 @@ fn hexadecimal(text: &[u8]) -> Option<f64> {
     // Exponents beyond i64 saturate. The result is zero or infinite in any case.
     let beyond = if exponent.starts_with('-') { i64::MIN / 4 } else { i64::MAX / 4 };
     let mut power: i64 = exponent.parse().unwrap_or(beyond).clamp(i64::MIN / 4, i64::MAX / 4);
-    let (mut mantissa, mut sticky, mut any, mut dot) = (0u64, false, false, false);
+    let mut mantissa = 0u64;
+    let mut sticky = false;
+    let mut any = false;
+    let mut dot = false;
     for b in digits {
         if *b == b'.' {
             if dot {
@@ -161,7 +165,8 @@ fn scale(mantissa: u64, sticky: bool, power: i64) -> f64 {
         return 0.0;
     }
     let drop = bits - keep;
-    let (mut kept, mut power) = (mantissa, power);
+    let mut kept = mantissa;
+    let mut power = power;
     if drop > 0 {
         let wide = u128::from(mantissa);
         let below = wide & ((1 << drop) - 1);

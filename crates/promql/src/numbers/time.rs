@@ -25,7 +25,8 @@ impl ApiTime {
 
     /// Like Go's `time.Unix`. Nanoseconds can be any number.
     fn unix(seconds: i64, nanos: i64) -> ApiTime {
-        let (carry, nanos) = (nanos.div_euclid(1_000_000_000), nanos.rem_euclid(1_000_000_000));
+        let carry = nanos.div_euclid(1_000_000_000);
+        let nanos = nanos.rem_euclid(1_000_000_000);
         ApiTime { seconds: seconds.wrapping_add(carry), nanos: u32::try_from(nanos).expect("a remainder of 1e9") }
     }
 }

@@ -68,7 +68,8 @@ fn check_vector(parser: &mut Parser<'_>, vector: &VectorSelector, pos: Pos, empt
     // The last matcher is the name before the braces.
     let written = vector.matchers.len() - 1;
     for (i, m) in vector.matchers[..written].iter().enumerate().filter(|(_, m)| m.name() == METRIC_NAME) {
-        let (name, value) = (quoted(vector.name.as_bytes()), quoted(vector.value_bytes(i, m)));
+        let name = quoted(vector.name.as_bytes());
+        let value = quoted(vector.value_bytes(i, m));
         parser.error(pos, format!("metric name must not be set twice: {name} or {value}"));
     }
 }
@@ -85,7 +86,8 @@ fn check_aggregate(parser: &mut Parser<'_>, aggregate: &mut Aggregate) -> ValueT
 fn expect_type(parser: &mut Parser<'_>, expr: &mut Expr, wanted: ValueType, context: &str) {
     let got = check(parser, expr);
     if got != wanted {
-        let (wanted, got) = (wanted.documented(), got.documented());
+        let wanted = wanted.documented();
+        let got = got.documented();
         parser.error(expr.pos, format!("expected type {wanted} in {context}, got {got}"));
     }
 }
@@ -201,7 +203,8 @@ fn check_call(parser: &mut Parser<'_>, call: &mut Call, pos: Pos) -> ValueType {
 }
 
 fn wrong_argument(parser: &mut Parser<'_>, function: &Function, wanted: ValueType, got: ValueType, pos: Pos) {
-    let (wanted, got) = (wanted.documented(), got.documented());
+    let wanted = wanted.documented();
+    let got = got.documented();
     parser.error(pos, format!("expected type {wanted} in call to function \"{}\", got {got}", function.name));
 }
 
@@ -221,7 +224,8 @@ fn check_arg_count(parser: &mut Parser<'_>, function: &Function, count: usize, p
 fn check_info_selector(parser: &mut Parser<'_>, arg: &Expr, call: Pos) -> EmptyMatchers {
     let got = arg.value_type();
     if got != ValueType::Vector {
-        let (wanted, got) = (ValueType::Vector.documented(), got.documented());
+        let wanted = ValueType::Vector.documented();
+        let got = got.documented();
         parser.error(call, format!("expected type {wanted} in call to function \"info\", got {got}"));
     }
     match &arg.kind {

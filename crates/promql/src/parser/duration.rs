@@ -147,7 +147,8 @@ impl Parser<'_> {
         self.expect(Kind::RightParen)?;
         let pos = Pos { start: a.node.pos.start, end: b.node.pos.end };
         let height = a.height.max(b.height);
-        let (a, b) = (Box::new(a.node), Box::new(b.node));
+        let a = Box::new(a.node);
+        let b = Box::new(b.node);
         let kind = if is_max { DurationNodeKind::MaxOf(a, b) } else { DurationNodeKind::MinOf(a, b) };
         let duration = signed(sign, node(kind, pos, height));
         self.check_duration_expr(duration.node.pos);

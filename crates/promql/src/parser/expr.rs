@@ -221,7 +221,8 @@ impl Parser<'_> {
             return Ok((Vec::new(), 0));
         }
         let first = self.expr(0)?;
-        let (mut args, mut height) = (vec![*first.expr], first.height);
+        let mut args = vec![*first.expr];
+        let mut height = first.height;
         loop {
             match self.peek() {
                 Kind::RightParen => {

@@ -94,7 +94,8 @@ impl Parser<'_> {
         let Subject { tree, .. } = subject;
         let pos = Pos { start: tree.expr.pos.start, end };
         let height = tree.height.max(range.height).max(step.as_ref().map_or(0, |s| s.height));
-        let (range, step) = (duration_expr(range), step.map(duration_expr));
+        let range = duration_expr(range);
+        let step = step.map(duration_expr);
         let subquery = Subquery { expr: tree.expr, range, step, offset: None, at: None };
         let tree = self.node(ExprKind::Subquery(subquery), pos, height)?;
         Ok(Subject { tree, invalid_range: false, both_edges: false })

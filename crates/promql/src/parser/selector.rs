@@ -63,7 +63,8 @@ impl Parser<'_> {
     }
 
     fn named_vector_selector(&mut self, name: Token) -> Parsed<(VectorSelector, Pos)> {
-        let (mut list, mut pos) = (MatcherList::default(), super::pos(name));
+        let mut list = MatcherList::default();
+        let mut pos = super::pos(name);
         if self.peek() == Kind::LeftBrace {
             (list, pos) = self.label_matchers()?;
             pos.start = name.start;

@@ -229,7 +229,8 @@ fn combined(
     combine: &CombineHistograms<'_>,
 ) -> Result<FloatHistogram, String> {
     if base.schema > step.schema {
-        let (from, to) = (step.schema, base.schema);
+        let from = step.schema;
+        let to = base.schema;
         return Err(format!("error combining histograms: cannot merge from schema {from} to {to}"));
     }
     combine(base, step, sign)

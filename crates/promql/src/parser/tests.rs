@@ -207,7 +207,8 @@ fn mutated(random: &mut Random) -> Vec<u8> {
             1 => text.insert(at, random.pick(BYTES)),
             2 => {
                 let other = random.pick(&SEEDS).as_bytes();
-                let (a, b) = (random.index(other.len()), random.index(other.len()));
+                let a = random.index(other.len());
+                let b = random.index(other.len());
                 text.splice(at..at, other[a.min(b)..a.max(b)].iter().copied());
             }
             _ if at < text.len() => {

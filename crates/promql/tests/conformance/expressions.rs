@@ -119,7 +119,8 @@ fn expressions_of_mixins_and_dashboards_print_as_in_prometheus() {
 fn eval_expr(line: &str) -> Option<&str> {
     let rest = line.strip_prefix("eval")?.trim_start_matches(|c: char| c.is_ascii_lowercase() || c == '_');
     let mut words = rest.trim_start().splitn(2, char::is_whitespace);
-    let (kind, mut rest) = (words.next()?, words.next()?);
+    let kind = words.next()?;
+    let mut rest = words.next()?;
     if !matches!(kind, "instant" | "range") {
         return None;
     }

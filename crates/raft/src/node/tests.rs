@@ -132,7 +132,8 @@ impl ThreeNodes {
     /// Waits until `node` has the same map as `leader`. The metrics are no use here: they may lag behind the outcome of
     /// a command.
     async fn wait_for_same_map(&self, node: &Node, leader: &Node) {
-        let (target, mut map) = (Arc::clone(&leader.map().borrow()), node.map());
+        let target = Arc::clone(&leader.map().borrow());
+        let mut map = node.map();
         tokio::time::timeout(PATIENCE, map.wait_for(|map| *map == target)).await.unwrap().unwrap();
     }
 }
@@ -252,7 +253,8 @@ async fn a_directory_with_a_command_of_a_newer_version_is_no_damage() {
     node.shutdown().await;
     let db = Db::open(&options(&dir, "one").dir, VoterId(1)).unwrap();
     let (index, entry) = db.last_entry().unwrap().unwrap();
-    let (mut entry, kind_at) = (entry.to_vec(), entry.len() - create_cluster().encode().len() + 1);
+    let kind_at = entry.len() - create_cluster().encode().len() + 1;
+    let mut entry = entry.to_vec();
     assert_eq!(entry[kind_at..], create_cluster().encode()[1..]);
     entry[kind_at] = 200;
     db.write(|batch| batch.put_entry(index, &entry)).unwrap();

@@ -44,10 +44,12 @@ impl Proxy {
         let (open, opened) = watch::channel(true);
         tokio::spawn(async move {
             while let Ok((inbound, _)) = listener.accept().await {
-                let (to, opened) = (to.clone(), opened.clone());
+                let to = to.clone();
+                let opened = opened.clone();
                 tokio::spawn(async move {
                     let Ok(outbound) = TcpStream::connect(to).await else { return };
-                    let ((from_in, to_in), (from_out, to_out)) = (inbound.into_split(), outbound.into_split());
+                    let (from_in, to_in) = inbound.into_split();
+                    let (from_out, to_out) = outbound.into_split();
                     tokio::spawn(forward(from_in, to_out, opened.clone()));
                     tokio::spawn(forward(from_out, to_in, opened));
                 });
@@ -117,7 +119,8 @@ impl Group {
                 routes.insert(((*from).to_owned(), (*to).to_owned()), proxy);
             }
         }
-        let (dirs, voters) = (TempDir::new().unwrap(), BTreeMap::new());
+        let dirs = TempDir::new().unwrap();
+        let voters = BTreeMap::new();
         let mut group = Group { names: names.to_vec(), dirs, addresses, routes: Arc::new(routes), voters };
         for name in names {
             group.open(name).await;
@@ -256,7 +259,8 @@ impl Group {
     /// Removes a voter's log, except for a snapshot.
     async fn compact(&self, name: &str) {
         let node = self.node(name);
-        let (raft, last) = (node.raft.clone(), node.metrics().last_applied.unwrap());
+        let raft = node.raft.clone();
+        let last = node.metrics().last_applied.unwrap();
         let compact = async move {
             raft.trigger().snapshot().await.unwrap();
             let built = |m: &openraft::RaftMetrics<TypeConfig>| m.snapshot.is_some_and(|id| id.index >= last);

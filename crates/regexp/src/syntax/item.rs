@@ -56,7 +56,9 @@ impl Item {
     }
 
     pub(super) fn capture(self, hir: impl FnOnce(Hir) -> Hir) -> Item {
-        let (height, size, repeats) = (self.height + 1, self.size.saturating_add(2), self.repeats);
+        let height = self.height + 1;
+        let size = self.size.saturating_add(2);
+        let repeats = self.repeats;
         Item { part: Part::Hir(hir(self.into_hir())), op: Op::Other, height, size, repeats }
     }
 

@@ -33,11 +33,13 @@ fn sum(class: &ClassUnicode) -> String {
 
 #[test]
 fn classes_and_orbits_equal_those_of_go() {
-    let (mut classes, mut wrong) = (0, Vec::new());
+    let mut classes = 0;
+    let mut wrong = Vec::new();
     for line in include_str!("go.txt").lines() {
         let (name, sums) = line.split_once(' ').unwrap();
         let found = if name == "orbits" {
-            let (mut hash, mut count) = (Fnv::new(), 0);
+            let mut hash = Fnv::new();
+            let mut count = 0;
             for c in FOLDABLE.ranges().iter().flat_map(|r| r.start()..=r.end()).take_while(|&c| c < '\u{20000}') {
                 let orbit = orbit(c);
                 if orbit.ranges().iter().map(ClassUnicodeRange::len).sum::<usize>() > 1 {

@@ -73,7 +73,8 @@ fn damage(random: &mut Random, text: &mut String, with: &[char]) {
 }
 
 fn sequence(random: &mut Random, depth: usize) -> (String, String) {
-    let (mut pattern, mut text) = (String::new(), String::new());
+    let mut pattern = String::new();
+    let mut text = String::new();
     for _ in 0..=random.below(4) {
         let (part, matched) = item(random, depth);
         pattern.push_str(&part);

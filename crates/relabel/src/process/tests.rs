@@ -109,7 +109,8 @@ fn applying_random_rules_never_panics() {
     for _ in 0..1000 {
         let mut bytes = SEED.to_vec();
         for _ in 0..=random.below(6) {
-            let (at, from) = (random.index(bytes.len()), random.index(SEED.len()));
+            let at = random.index(bytes.len());
+            let from = random.index(SEED.len());
             let end = bytes.len().min(at + random.index(8));
             bytes.splice(at..end, SEED[from..SEED.len().min(from + random.index(8))].iter().copied());
         }

@@ -134,9 +134,11 @@ fn samples_of_a_series_stay_in_order_whatever_the_store_answers() {
     for seed in 0..30 {
         let mut random = Random::new(seed);
         let mut queue = queue("max_samples_per_send: 5, capacity: 40, max_shards: 8, batch_send_deadline: 100ms");
-        let (mut open, mut next) = (Vec::<(u64, Request)>::new(), 1_u64);
+        let mut open = Vec::<(u64, Request)>::new();
+        let mut next = 1_u64;
         let mut newest = [0; 20];
-        let (mut delivered, mut shard_counts) = (0, std::collections::BTreeSet::new());
+        let mut delivered = 0;
+        let mut shard_counts = std::collections::BTreeSet::new();
         for ms in (0..400_000).step_by(50) {
             let now = at(ms);
             if queue.has_room() && ms < 300_000 {
@@ -204,7 +206,8 @@ impl StrictStore {
 #[test]
 fn late_and_old_samples_get_requests_of_their_own() {
     const HOUR: i64 = 3_600_000;
-    let (mut queue, mut store) = (queue("batch_send_deadline: 1s"), StrictStore::default());
+    let mut queue = queue("batch_send_deadline: 1s");
+    let mut store = StrictStore::default();
     push(&mut queue, at(0), 1, vec![item(1, HOUR + 5), item(2, HOUR + 5)]);
     store.serve(&mut queue, at(0));
     let second = vec![item(1, HOUR + 3), item(2, HOUR + 5), item(2, HOUR + 6), item(3, 7)];

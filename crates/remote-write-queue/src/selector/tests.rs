@@ -123,7 +123,8 @@ fn histograms_are_sent_as_far_as_the_message_can_express_them() {
 #[test]
 fn series_without_samples_are_forgotten() {
     let mut selector = selector("");
-    let (day, series) = (24 * 3_600_000, ["__name__=a", "__name__=b"]);
+    let day = 24 * 3_600_000;
+    let series = ["__name__=a", "__name__=b"];
     selector.select(&floats(&series.map(|series| (series, day))), known(&series));
     for hour in 1..=5 {
         selector.select(&floats(&[("__name__=a", day + hour * 3_600_000)]), known(&[]));

@@ -256,7 +256,8 @@ async fn run(case: &Value) -> Result<(), String> {
     let mut config = parse(case["config"].as_str().unwrap());
     let mut sender = Some(process.start(&config));
     sleep(Duration::from_millis(500)).await;
-    let (mut writes, mut first_write) = (Vec::new(), None);
+    let mut writes = Vec::new();
+    let mut first_write = None;
     for step in case["steps"].as_array().unwrap() {
         if let Some(lines) = step["write"].as_array() {
             let now = process.now();
@@ -338,7 +339,8 @@ fn same(found: &[String], expected: &[impl AsRef<str>]) -> Result<(), String> {
 #[tokio::test(start_paused = true)]
 async fn samples_are_sent_as_by_prometheus() {
     let Some(cases) = conformance::cases("remote-write-out/cases.jsonl") else { return };
-    let (mut failed, mut count) = (Vec::new(), 0);
+    let mut failed = Vec::new();
+    let mut count = 0;
     for case in &cases {
         let id = case["id"].as_str().unwrap();
         if case["steps"].is_null() || !case["pages"].is_null() || REDIRECTS.contains(&id) {

@@ -29,7 +29,9 @@ pub(crate) type Family = [String; 4];
 /// Decodes a compressed request of version 1.0, or of 2.0 if `is_second`.
 pub(crate) fn decode(body: &[u8], is_second: bool) -> (Vec<Sample>, Vec<Family>) {
     let body = remote_write::decompress(body).unwrap();
-    let (mut symbols, mut samples, mut families) = (Vec::new(), Vec::new(), Vec::new());
+    let mut symbols = Vec::new();
+    let mut samples = Vec::new();
+    let mut families = Vec::new();
     each_field(&body, |number, content| match (is_second, number) {
         (true, 4) => symbols.push(text(content)),
         (false, 1) => read_series(bytes(content), None, &mut samples),
@@ -85,7 +87,8 @@ fn shown(labels: &[(String, String)]) -> String {
 
 /// Both versions have the same fields in a series, but histograms and exemplars are exchanged.
 fn read_series(series: &[u8], symbols: Option<&[String]>, samples: &mut Vec<Sample>) {
-    let (mut labels, mut values) = (Vec::new(), Vec::new());
+    let mut labels = Vec::new();
+    let mut values = Vec::new();
     let (exemplar, histogram) = if symbols.is_some() { (4, 3) } else { (3, 4) };
     each_field(series, |number, content| match number {
         1 => read_labels(content, symbols, &mut labels),
@@ -100,7 +103,8 @@ fn read_series(series: &[u8], symbols: Option<&[String]>, samples: &mut Vec<Samp
 }
 
 fn read_sample(sample: &[u8]) -> (i64, String) {
-    let (mut at, mut value) = (0, 0.0);
+    let mut at = 0;
+    let mut value = 0.0;
     each_field(sample, |number, content| match number {
         1 => value = float(content),
         2 => at = integer(content),
@@ -110,7 +114,9 @@ fn read_sample(sample: &[u8]) -> (i64, String) {
 }
 
 fn read_exemplar(exemplar: &[u8], symbols: Option<&[String]>) -> (i64, String) {
-    let (mut labels, mut at, mut value) = (Vec::new(), 0, 0.0);
+    let mut labels = Vec::new();
+    let mut at = 0;
+    let mut value = 0.0;
     each_field(exemplar, |number, content| match number {
         1 => read_labels(content, symbols, &mut labels),
         2 => value = float(content),
@@ -153,7 +159,8 @@ fn read_histogram(histogram: &[u8]) -> (i64, String) {
     let limits = Limits { window: model::DurationMs::hours(24 * 365 * 100), ..Limits::default() };
     let writer = replying(take, limits);
     let request = WriteRequest::new(&request);
-    let (tenant, now) = (TenantId::anonymous(), TimestampMs(4_000_000_000_000));
+    let tenant = TenantId::anonymous();
+    let now = TimestampMs(4_000_000_000_000);
     let written = writer.write(&tenant, &request, now).now_or_never().unwrap();
     assert_eq!(written.unwrap().rejections.len(), 0);
     found.lock().unwrap().take().unwrap()

@@ -51,8 +51,10 @@ pub(crate) struct FakeLog {
 impl FakeLog {
     /// Must be called within a runtime.
     pub(crate) fn new() -> FakeLog {
-        let (content, end) = (Arc::<Mutex<Content>>::default(), watch::Sender::new(0));
-        let (logged, changed) = (content.clone(), end.clone());
+        let content = Arc::<Mutex<Content>>::default();
+        let end = watch::Sender::new(0);
+        let logged = content.clone();
+        let changed = end.clone();
         let take = move |batch: &Batch| {
             let mut content = logged.lock().unwrap();
             for column in batch.sections().flat_map(|section| section.columns()) {

@@ -125,7 +125,9 @@ impl Cluster {
     async fn of(size: usize) -> Cluster {
         let mut store = Store::new(Vec::new());
         store.in_order = Some(Mutex::default());
-        let (began, written, members) = (Instant::now(), FakeLog::new(), Members::default());
+        let began = Instant::now();
+        let written = FakeLog::new();
+        let members = Members::default();
         let cluster =
             Cluster { began, written, members, store: Arc::new(store), times: Vec::new(), lag: 0, used_disk: None };
         (0..size).for_each(|_| cluster.add());
@@ -169,7 +171,8 @@ impl Cluster {
         let options = Options { flush_deadline: Duration::from_secs(1), ..Options::default() };
         let text = "remote_write: [{url: 'http://store', queue_config: {max_samples_per_send: 50}}]";
         let config = Arc::new(config::parse(text, "", &config::Defaults::default(), &|_| None).unwrap());
-        let (statuses, stop) = (Arc::<Statuses>::default(), watch::Sender::new(false));
+        let statuses = Arc::<Statuses>::default();
+        let stop = watch::Sender::new(false);
         let member = GroupMember {
             replica: replica(n),
             group: Arc::new(View(self.members.clone(), n)),
@@ -266,7 +269,8 @@ impl Cluster {
         sources.iter().for_each(|n| members[*n].log.copy(&newest, &self.written));
         for (to, from) in working.iter().flat_map(|to| sources.iter().map(move |from| (*to, *from))) {
             if to != from {
-                let (batches, end) = (members[from].log.batches(), members[from].end());
+                let batches = members[from].log.batches();
+                let end = members[from].end();
                 let cover = members[to].covers.insert(replica(from), end).unwrap_or(0);
                 let new = batches.iter().skip(usize::try_from(cover).unwrap());
                 new.for_each(|batch| members[to].log.copy(batch, &self.written));
@@ -330,7 +334,8 @@ async fn no_fault_of_the_sender_loses_samples_or_its_backlog() {
 #[tokio::test(start_paused = true)]
 async fn drains_of_all_members_neither_lose_the_backlog_nor_send_the_history_again() {
     for (size, is_store_open) in [(3, true), (3, false), (2, false), (1, true), (1, false)] {
-        let (mut cluster, case) = (Cluster::of(size).await, format!("{size} members, store open: {is_store_open}"));
+        let mut cluster = Cluster::of(size).await;
+        let case = format!("{size} members, store open: {is_store_open}");
         cluster.run(120).await;
         cluster.open_store(is_store_open);
         cluster.run(10).await;

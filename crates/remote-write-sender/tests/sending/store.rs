@@ -60,7 +60,8 @@ impl Store {
     /// Stores the samples, unless one of them is out of order.
     fn takes(&self, samples: &[Sample]) -> bool {
         let Some(in_order) = &self.in_order else { return true };
-        let (mut stored, mut newest) = (in_order.lock().unwrap(), BTreeMap::new());
+        let mut stored = in_order.lock().unwrap();
+        let mut newest = BTreeMap::new();
         let is_in_order = samples.iter().all(|Sample { series, at, .. }| {
             let last = newest.insert(series, *at).or_else(|| stored.get(series)?.last().copied());
             last.is_none_or(|last| last <= *at)

@@ -6,7 +6,9 @@ use super::fields::{put_bytes, put_double, put_histogram, put_label, put_nonzero
 use super::{SentItem, SentValue, put_sample};
 
 pub(super) fn encode(items: &[SentItem]) -> Vec<u8> {
-    let (mut out, mut series, mut value) = (Vec::with_capacity(items.len() * 256), Vec::new(), Vec::new());
+    let mut out = Vec::with_capacity(items.len() * 256);
+    let mut series = Vec::new();
+    let mut value = Vec::new();
     for item in items {
         series.clear();
         value.clear();

@@ -60,8 +60,10 @@ pub(super) fn encode(items: &[SentItem], family: impl Fn(&str) -> Option<Metadat
         families.entry(name).or_insert_with(|| metadata_of(name, &family));
     }
     let mut symbols = Symbols { texts: vec![""], refs: HashMap::from([("", 0)]) };
-    let (mut all_series, mut series) = (Vec::with_capacity(items.len() * 64), Vec::new());
-    let (mut value, mut packed) = (Vec::new(), Vec::new());
+    let mut all_series = Vec::with_capacity(items.len() * 64);
+    let mut series = Vec::new();
+    let mut value = Vec::new();
+    let mut packed = Vec::new();
     let mut items = items.iter().peekable();
     while let Some(item) = items.next() {
         series.clear();

@@ -81,14 +81,16 @@ impl<'a> Series<'a> {
 
     /// The start timestamps of the samples and of the histograms. 0 is unknown.
     pub(crate) fn starts(&self) -> Result<[Vec<i64>; 2], Malformed> {
-        let (mut starts, mut fields) = ([Vec::new(), Vec::new()], Fields::new(self.bytes));
+        let mut starts = [Vec::new(), Vec::new()];
+        let mut fields = Fields::new(self.bytes);
         while let Some(field) = fields.next()? {
             let (list, wanted, message) = match field {
                 (2, Content::Bytes(sample)) => (0, 3, sample),
                 (3, Content::Bytes(histogram)) => (1, 17, histogram),
                 _ => continue,
             };
-            let (mut start, mut fields) = (0, Fields::new(message));
+            let mut start = 0;
+            let mut fields = Fields::new(message);
             while let Some((number, content)) = fields.next()? {
                 if let (true, Content::Varint(n)) = (number == wanted, content) {
                     start = n.cast_signed();
@@ -187,7 +189,8 @@ impl<'a> Series<'a> {
             if out.len() > WORDS_BYTES_MAX {
                 break;
             }
-            let (name, value) = (shortened(name.to_text()), shortened(value.to_text()));
+            let name = shortened(name.to_text());
+            let value = shortened(value.to_text());
             out.push_str(if i > 0 { ", " } else { "" });
             write_label(&mut out, &name, &value).expect("a String takes every write");
         }

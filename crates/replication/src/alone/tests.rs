@@ -26,7 +26,8 @@ fn alone(replica: &Replica<Batch>) -> QuorumRead {
 
 #[test]
 fn one_of_three_waits_until_it_holds_what_its_voucher_lists() {
-    let (mut asked, mut peer) = (member(1, &[1, 2]), member(2, &[3, 2, 1]));
+    let mut asked = member(1, &[1, 2]);
+    let mut peer = member(2, &[3, 2, 1]);
     let mut read = alone(&asked);
     assert_eq!(read.next_peer(), Some(id(2)));
     let voucher = voucher(&mut peer, 0);
@@ -43,7 +44,8 @@ fn one_of_three_waits_until_it_holds_what_its_voucher_lists() {
 
 #[test]
 fn a_member_that_cannot_vouch_is_skipped() {
-    let (asked, mut peer) = (member(1, &[]), member(3, &[]));
+    let asked = member(1, &[]);
+    let mut peer = member(3, &[]);
     let mut read = alone(&asked);
     read.next_peer();
     let too_much = Voucher { holds: None, ..voucher(&mut peer, 0) };

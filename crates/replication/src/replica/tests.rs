@@ -37,7 +37,8 @@ fn push(replica: &mut Replica<Batch>, entry: &Entry, batch: Batch) -> Reply {
 
 #[test]
 fn a_batch_is_acknowledged_after_the_sync_and_its_repeat_too() {
-    let (mut replica, group) = (founding(), entry(3, 0));
+    let mut replica = founding();
+    let group = entry(3, 0);
     let effects = replica.push(Token(5), &group, batch(1, &[10]), Vec::new());
     assert_eq!((effects.append.len(), effects.replies.len()), (1, 0));
     let effects = replica.push(Token(6), &group, batch(1, &[10]), Vec::new());
@@ -109,7 +110,8 @@ fn a_batch_that_was_logged_before_a_new_generation_is_not_acknowledged_at_the_ol
 
 #[test]
 fn a_seal_names_the_last_batch_and_later_ones_are_refused() {
-    let (mut replica, group) = (founding(), entry(3, 0));
+    let mut replica = founding();
+    let group = entry(3, 0);
     replica.push(Token(1), &group, batch(1, &[10]), Vec::new());
     let early = replica.seal(Token(2), &group, at(0), WINDOW, at(183));
     assert_eq!(early.replies, [(Token(2), Reply::Seal(SealReply::Early))]);
@@ -127,7 +129,8 @@ fn a_seal_names_the_last_batch_and_later_ones_are_refused() {
 
 #[test]
 fn pulled_batches_are_listed_and_covers_are_not() {
-    let (mut replica, group) = (founding(), entry(3, 0));
+    let mut replica = founding();
+    let group = entry(3, 0);
     push(&mut replica, &group, batch(1, &[10]));
     replica.pulled(&id(2), vec![batch(1, &[10]), batch(2, &[20])], 7);
     sync(&mut replica);
@@ -144,7 +147,8 @@ fn pulled_batches_are_listed_and_covers_are_not() {
 
 #[test]
 fn the_log_is_kept_for_peers_until_the_retention_has_passed() {
-    let (mut replica, group) = (founding(), entry(3, 0));
+    let mut replica = founding();
+    let group = entry(3, 0);
     for seq in 1..=5 {
         push(&mut replica, &group, batch(seq, &[10]));
     }

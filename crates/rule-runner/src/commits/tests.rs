@@ -103,7 +103,8 @@ async fn an_evaluation_with_many_changes_is_complete_with_its_last_command() {
 async fn a_group_that_another_ruler_evaluates_is_told_so() {
     let (control_plane, commits) = ControlPlane::start();
     control_plane.answer(Ok(vec![RuleGroupId(2)]));
-    let (first, second) = (commits.clone(), commits.clone());
+    let first = commits.clone();
+    let second = commits.clone();
     let first = tokio::spawn(async move { first.commit(evaluation(1, 20, 1)).await });
     assert_eq!(second.commit(evaluation(2, 20, 1)).await, Committed::Superseded);
     assert_eq!(first.await.unwrap(), Committed::Yes);
@@ -144,7 +145,8 @@ async fn a_tenant_over_its_share_costs_no_commit_of_another() {
     });
     let commits = Commits::start(Replica { node: NodeId::new("a").unwrap(), incarnation: Incarnation(1) }, propose);
     let commit = |tenant, group, alerts| {
-        let (tenant, group) = (TenantId::new(tenant).unwrap(), RuleGroupId(group));
+        let tenant = TenantId::new(tenant).unwrap();
+        let group = RuleGroupId(group);
         commits.commit(Evaluation { tenant, group, term: 1, at: 1, before: 1, changes: changes(alerts) })
     };
     let committed = tokio::join!(commit("large", 1, 3), commit("small", 2, 1), commit("quiet", 3, 0));

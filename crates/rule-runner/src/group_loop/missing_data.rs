@@ -69,7 +69,8 @@ impl GroupLoop {
     /// Commits gaps in the middle of a slow evaluation. Otherwise rules of other rulers would miss the series first.
     pub(super) async fn commit_gaps(&mut self) {
         let Some(term) = &self.term else { return };
-        let (at, changes) = (term.evaluated_at, self.group.take_gap_changes());
+        let at = term.evaluated_at;
+        let changes = self.group.take_gap_changes();
         if !changes.is_empty() {
             // The end of the evaluation shows whether another ruler has the group.
             term.commits

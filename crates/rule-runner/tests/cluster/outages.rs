@@ -151,7 +151,8 @@ async fn no_alert_expires_while_no_owner_completes_an_evaluation() {
     for round in 0..8 {
         scenario.restart_rulers();
         seconds(25).await;
-        let (ends_at, now) = (scenario.simulated.ends_at.lock().unwrap().clone(), scenario.simulated.now());
+        let ends_at = scenario.simulated.ends_at.lock().unwrap().clone();
+        let now = scenario.simulated.now();
         assert_eq!(ends_at.values().filter(|end| **end > now).count(), ALERTS, "round {round}: {ends_at:?}");
     }
 }

@@ -41,7 +41,8 @@ impl SettledClock {
     /// Starts at `last_known`, a time that has certainly passed, such as the last one before a restart. Without it the clock starts at the
     /// wall clock's time.
     pub fn new(last_known: Option<TimestampMs>) -> SettledClock {
-        let (monotonic, wall) = (monotonic(), super::now());
+        let monotonic = monotonic();
+        let wall = super::now();
         let mut offsets = Offsets::new(monotonic, last_known.map_or(wall, |known| known.min(wall)));
         offsets.observe(monotonic, wall);
         SettledClock(Mutex::new(offsets))
@@ -57,7 +58,8 @@ impl SettledClock {
     /// The forward jump that the clock has not followed yet.
     pub fn pending_jump(&self) -> Option<PendingJump> {
         let mut offsets = self.0.lock();
-        let (monotonic, wall) = (monotonic(), super::now());
+        let monotonic = monotonic();
+        let wall = super::now();
         let settled = offsets.observe(monotonic, wall);
         let since = offsets.jumps.back()?.since;
         let left = DurationMs((since + SETTLING - monotonic).0.max(0));
@@ -168,7 +170,8 @@ mod tests {
     fn the_settled_clock_is_never_ahead_and_its_memory_is_bounded() {
         let mut random = 7_u64;
         let mut offsets = Offsets::new(TimestampMs(0), TimestampMs(0));
-        let (mut running, mut wall_ahead) = (0, 0);
+        let mut running = 0;
+        let mut wall_ahead = 0;
         for _ in 0..100_000 {
             random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
             let draw = i64::try_from(random >> 40).unwrap();

@@ -27,7 +27,8 @@ impl Metrics {
 impl Collector for MachineMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
         let now = ConstGauge::new(clock::now().0 as f64 / 1000.0);
-        let (name, help) = ("narthex_clock_timestamp_seconds", "Time of the clock of this machine");
+        let name = "narthex_clock_timestamp_seconds";
+        let help = "Time of the clock of this machine";
         now.encode(encoder.encode_descriptor(name, help, None, now.metric_type())?)?;
         // Without a value nothing is exported, because a disk without free space would be an alarm.
         let Some(Ok(disk)) = self.storage.as_ref().map(rustix::fs::statvfs) else { return Ok(()) };
@@ -53,11 +54,13 @@ mod tests {
     #[test]
     fn the_clock_and_the_space_for_the_data_directory_are_exported() {
         let folder = tempfile::tempdir().unwrap();
-        let (metrics, without_disk) = (Metrics::default(), Metrics::default());
+        let metrics = Metrics::default();
+        let without_disk = Metrics::default();
         metrics.register_machine(Some(folder.path()));
         without_disk.register_machine(None);
         let body = metrics.encode();
-        let (free, size) = (value(&body, "narthex_storage_free_bytes"), value(&body, "narthex_storage_size_bytes"));
+        let free = value(&body, "narthex_storage_free_bytes");
+        let size = value(&body, "narthex_storage_size_bytes");
         assert!(free.unwrap() <= size.unwrap() && size.unwrap() > 1e6, "{body}");
         let behind = clock::now().0 as f64 / 1000.0 - value(&body, "narthex_clock_timestamp_seconds").unwrap();
         assert!((0.0..60.0).contains(&behind), "{behind}");

@@ -102,7 +102,8 @@ mod tests {
     fn metrics() -> Metrics {
         let metrics = Metrics::default();
         metrics.register(|r| {
-            let (requests, duration) = (Counter::<u64>::default(), Histogram::new([0.5]));
+            let requests = Counter::<u64>::default();
+            let duration = Histogram::new([0.5]);
             requests.inc_by(3);
             duration.observe(0.25);
             r.register("requests", "Requests, \"all\" of them", requests);
@@ -118,7 +119,8 @@ mod tests {
         let request = headers.iter().map(|(name, value)| (name.clone(), HeaderValue::from_static(value))).collect();
         let response = metrics().answer(&request);
         let header = |name| response.headers().get(name).map_or("", |value| value.to_str().unwrap()).to_owned();
-        let (kind, is_packed) = (header(header::CONTENT_TYPE), header(header::CONTENT_ENCODING) == "gzip");
+        let kind = header(header::CONTENT_TYPE);
+        let is_packed = header(header::CONTENT_ENCODING) == "gzip";
         let body = axum::body::to_bytes(response.into_body(), 1 << 20).await.unwrap();
         let mut text = String::new();
         if is_packed {

@@ -143,7 +143,8 @@ interval_seconds_count{{interval=\"a\\\"b\"}} 0
 
     #[test]
     fn a_summary_without_labels_has_no_empty_braces() {
-        let (family, mut body) = (SummaryFamily::new("s", "Seconds", &[0.9]), String::new());
+        let family = SummaryFamily::new("s", "Seconds", &[0.9]);
+        let mut body = String::new();
         family.alone().observe(0.5);
         family.encode(&mut body);
         assert_eq!(body, "# HELP s Seconds.\n# TYPE s summary\ns{quantile=\"0.9\"} 0.5\ns_sum 0.5\ns_count 1\n");

@@ -43,7 +43,8 @@ impl Passwords {
         if let Some(is_valid) = self.results.lock().get(&claim) {
             return *is_valid;
         }
-        let (password, hash) = (claim.2.clone(), claim.1.clone());
+        let password = claim.2.clone();
+        let hash = claim.1.clone();
         let compared = tokio::task::spawn_blocking(move || bcrypt::verify(password, &hash)).await;
         let is_valid = known.is_some() && matches!(compared, Ok(Ok(true)));
         let mut results = self.results.lock();

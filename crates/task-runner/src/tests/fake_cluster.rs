@@ -108,7 +108,8 @@ impl World {
             first_lags: false,
             stores_are_cut_off: false,
         };
-        let (cluster, partition_count) = (ClusterId(7), PARTITIONS);
+        let cluster = ClusterId(7);
+        let partition_count = PARTITIONS;
         world.decide(&Command::CreateCluster {
             cluster,
             partition_count,
@@ -122,7 +123,8 @@ impl World {
         for group in 0..2 {
             let members: Vec<Replica> = (0..3).map(|number| replica(group, number)).collect();
             for (number, Replica { node, incarnation }) in members.iter().cloned().enumerate() {
-                let (zone, address) = (Zone::new(&format!("z{number}")).unwrap(), Address::new("host:1").unwrap());
+                let zone = Zone::new(&format!("z{number}")).unwrap();
+                let address = Address::new("host:1").unwrap();
                 world.decide(&Command::Join { node, roles: Roles::one(Role::Ingester), zone, address, incarnation });
             }
             world.decide(&Command::CreateGroup { group: GroupId(group as u32), members });
@@ -174,7 +176,9 @@ impl World {
 
     /// Merges all blocks that begin in this range, of both groups.
     pub(super) fn compact(&mut self, within: TimeRange) {
-        let (name, mut held, mut range) = (self.blocks.len() as BlockName, Held::new(), None);
+        let name = self.blocks.len() as BlockName;
+        let mut held = Held::new();
+        let mut range = None;
         for block in self.blocks.iter_mut().filter(|block| block.merged.is_none() && within.contains(block.range.mint))
         {
             block.merged = Some(name);
@@ -214,7 +218,8 @@ impl World {
             }
             let mut encoder = XorEncoder::new();
             within.iter().for_each(|t| encoder.append(*t, (t / HOUR) as f64));
-            let (mint, maxt) = (TimestampMs(within[0]), TimestampMs(within[within.len() - 1]));
+            let mint = TimestampMs(within[0]);
+            let maxt = TimestampMs(within[within.len() - 1]);
             let chunk = Chunk { encoding: ChunkEncoding::Xor, mint, maxt, data: encoder.into_bytes().into() };
             all.push(Series { id: *id, labels, chunks: vec![chunk] });
         }
@@ -271,7 +276,8 @@ impl Fake {
     /// Starts again with all samples in the heads. The runners and their threads stay.
     pub(super) fn reset(&self, seed: u64) {
         let mut world = self.world();
-        let (map, blocks) = (world.map.clone(), std::mem::take(&mut world.blocks));
+        let map = world.map.clone();
+        let blocks = std::mem::take(&mut world.blocks);
         // Names of blocks are never used again.
         let gone = |block: Block| Block { held: Held::new(), range: block.range, origin: None, merged: Some(0) };
         *world = World { map, blocks: blocks.into_iter().map(gone).collect(), ..World::new(seed) };
@@ -284,7 +290,8 @@ impl Fake {
 
     pub(super) fn cluster(&self) -> Cluster {
         // No node is slow, however busy the machine is.
-        let (never, fake) = (Duration::from_secs(600), Arc::new(self.clone()));
+        let never = Duration::from_secs(600);
+        let fake = Arc::new(self.clone());
         let timing = Timing { hedge_after: never, give_up_after: never, silence_max: never, ..Timing::default() };
         let clock = Arc::new(|| TimestampMs(HOURS * HOUR));
         Cluster::new(self.map(), fake.clone(), fake, timing, clock, fanout::Metrics::default())
@@ -336,7 +343,8 @@ struct FakeMember {
 impl FakeMember {
     fn answer(&self, entry: &Entry, request: &SelectRequest, is_alone: bool) -> Answer<SelectReply> {
         let mut world = self.fake.call("select");
-        let (reply, lags) = (world.reply(self.group, entry, request.range), world.first_lags && self.number == 0);
+        let reply = world.reply(self.group, entry, request.range);
+        let lags = world.first_lags && self.number == 0;
         let peer = (replica(self.group, (self.number + 1) % 3), reply.clone());
         let held = if lags { Held::new() } else { world.heads[self.group].held.clone() };
         let vouched = if is_alone && !lags { vec![peer] } else { Vec::new() };
@@ -413,7 +421,8 @@ impl Members for Fake {
 
 impl Store for Fake {
     fn select(&self, blocks: Vec<BlockName>, request: SelectRequest) -> Answer<StoreSeries> {
-        let (mut world, mut held) = (self.call("select blocks"), Held::new());
+        let mut world = self.call("select blocks");
+        let mut held = Held::new();
         for (id, samples) in blocks.iter().flat_map(|name| &world.served(*name).held) {
             held.entry(*id).or_default().extend(samples);
         }

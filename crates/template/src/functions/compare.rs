@@ -56,7 +56,8 @@ fn incompatible(a: &Value, b: &Value) -> String {
 const INVALID_TYPE: &str = "invalid type for comparison";
 
 fn equal(a: &Value, b: &Value) -> Result<bool, String> {
-    let (a, b) = (a.inner(), b.inner());
+    let a = a.inner();
+    let b = b.inner();
     let kinds = (kind(a), kind(b));
     if kinds.0 != kinds.1 && !integers(kinds.0, kinds.1) {
         return if a.kind().is_some() && b.kind().is_some() { Err(incompatible(a, b)) } else { Ok(false) };
@@ -112,7 +113,8 @@ fn class(value: &Value) -> u8 {
 }
 
 fn less(a: &Value, b: &Value) -> Result<bool, String> {
-    let (a, b) = (a.inner(), b.inner());
+    let a = a.inner();
+    let b = b.inner();
     let kinds = (kind(a), kind(b));
     if kinds.0 == Kind::Other || kinds.1 == Kind::Other {
         return Err(INVALID_TYPE.to_owned());

@@ -63,7 +63,8 @@ pub(super) fn strvalue(context: &mut Context<'_>, args: &[Value]) -> Returned {
 
 /// Sorts the vector in place.
 pub(super) fn sort_by_label(context: &mut Context<'_>, args: &[Value]) -> Returned {
-    let (name, samples) = (text(args, 0), samples(args, 1));
+    let name = text(args, 0);
+    let samples = samples(args, 1);
     context.spend(samples.len())?;
     samples.sort_by_key(|value| match value.indirect() {
         Value::Sample(sample) => sample.labels.get(&name).unwrap_or_default().to_owned(),
@@ -94,7 +95,8 @@ pub(super) fn re_replace_all(context: &mut Context<'_>, args: &[Value]) -> Retur
         };
         format!("regexp: Compile({quoted}): {e}")
     })?;
-    let (template, text) = (text(args, 1), text(args, 2));
+    let template = text(args, 1);
+    let text = text(args, 2);
     // Every character can match, and each match is replaced by the whole replacement.
     context.read(text.len())?;
     context.read(text.len().saturating_mul(template.len()) / 64)?;
@@ -207,7 +209,9 @@ pub(super) fn humanize_duration(_: &mut Context<'_>, args: &[Value]) -> Returned
     }
     let sign = if v < 0.0 { "-" } else { "" };
     let seconds = to_i64(v.abs());
-    let (days, hours, minutes) = (seconds / 86_400, seconds / 3600 % 24, seconds / 60 % 60);
+    let days = seconds / 86_400;
+    let hours = seconds / 3600 % 24;
+    let minutes = seconds / 60 % 60;
     let rest = seconds % 60;
     Ok(Value::text(match (days, hours, minutes) {
         (0, 0, 0) => format!("{sign}{}s", short(v.abs())),

@@ -124,7 +124,8 @@ fn run(case: &Json) -> Result<String, String> {
 #[test]
 fn all_cases_of_texts_end_as_in_prometheus() {
     let Some(cases) = harness::conformance::cases("template/cases.jsonl") else { return };
-    let (mut checked, mut wrong) = (0, Vec::new());
+    let mut checked = 0;
+    let mut wrong = Vec::new();
     for case in cases {
         // HTML is for the pages of consoles, which we have not.
         if case["html"] == true {

@@ -50,7 +50,8 @@ pub fn run(analysis: &Analysis, now: TimestampMs, send: Client<'_>, console: &mu
         console.out,
         "Populated buckets as min/avg/max. A fourth number is that of all buckets, if there are more.\n"
     )?;
-    let (mut native, mut classic) = (Vec::new(), Vec::new());
+    let mut native = Vec::new();
+    let mut classic = Vec::new();
     for selector in &analysis.matches {
         let fields = vec![("query", format!("{selector}[{}]", analysis.duration)), ("time", time.clone())];
         let (found, warnings) = match matrix(&analysis.url, "/api/v1/query", &fields, send) {

@@ -154,7 +154,8 @@ fn histogram_text(at: f64, histogram: &Histogram) -> String {
         format!("{open}{},{}{close}:{}", format_g(lower.0), format_g(upper.0), format_f(count.0))
     };
     let buckets: Vec<String> = histogram.buckets.iter().flatten().map(bucket).collect();
-    let (count, sum) = (six_places(histogram.count.0), six_places(histogram.sum.0));
+    let count = six_places(histogram.count.0);
+    let sum = six_places(histogram.sum.0);
     format!("Count: {count}, Sum: {sum}, Buckets: [{}] @[{}]", buckets.join(" "), time_text(at))
 }
 
@@ -209,7 +210,8 @@ fn histogram_json(at: f64, histogram: &Histogram) -> String {
         format!("[{bounds},\"{}\",\"{}\",\"{}\"]", format_f(lower.0), format_f(upper.0), format_f(count.0))
     };
     let buckets = histogram.buckets.as_ref().map_or_else(|| "null".to_owned(), |buckets| list(buckets, bucket));
-    let (count, sum) = (format_f(histogram.count.0), format_f(histogram.sum.0));
+    let count = format_f(histogram.count.0);
+    let sum = format_f(histogram.sum.0);
     format!("[{},{{\"count\":\"{count}\",\"sum\":\"{sum}\",\"buckets\":{buckets}}}]", time_text(at))
 }
 

@@ -11,7 +11,8 @@ fn run_with(question: &Question, format: Format, status: u16, body: &str) -> (Ou
         calls.borrow_mut().push(call.clone());
         Ok(Reply { status, body: body.as_bytes().to_vec() })
     };
-    let (mut out, mut err) = (Vec::new(), Vec::new());
+    let mut out = Vec::new();
+    let mut err = Vec::new();
     let mut console = Console { out: &mut out, err: &mut err };
     let outcome = run(SERVER, question, format, NOW, &send, &mut console).unwrap();
     (outcome, calls.into_inner(), String::from_utf8(out).unwrap(), String::from_utf8(err).unwrap())
@@ -46,7 +47,8 @@ fn questions_become_requests() {
     assert_eq!(sent(instant(), &vector), post("query", "query=a%7Bb%3D%22c+d%22%7D&time=1700000000.5"));
     let range = Question::Range { expr: "a".to_owned(), start: String::new(), end: String::new(), step_seconds: None };
     assert_eq!(sent(range, &vector), post("query_range", "query=a&start=1699999700.5&end=1700000000.5&step=1"));
-    let (start, end) = ("1970-01-01T00:00:01Z".to_owned(), "1001".to_owned());
+    let start = "1970-01-01T00:00:01Z".to_owned();
+    let end = "1001".to_owned();
     let range = Question::Range { expr: "a".to_owned(), start: start.clone(), end: end.clone(), step_seconds: None };
     assert_eq!(sent(range, &vector), post("query_range", "query=a&start=1&end=1001&step=4"));
     let series =
@@ -117,7 +119,8 @@ fn errors_are_those_of_promtool() {
     assert_eq!(problem(instant(), 200, &text), "query error: unexpected value type \"string\"\n");
     let soon = Question::Instant { expr: "a".to_owned(), time: "soon".to_owned() };
     assert_eq!(problem(soon, 200, ""), "error parsing evaluation time: cannot parse \"soon\" to a valid timestamp\n");
-    let (start, end) = ("2".to_owned(), "1".to_owned());
+    let start = "2".to_owned();
+    let end = "1".to_owned();
     let backwards = Question::Range { expr: "a".to_owned(), start, end, step_seconds: None };
     assert_eq!(problem(backwards, 200, ""), "start time is not before end time\n");
 }

@@ -55,7 +55,8 @@ struct Writer {
 pub(super) fn alerts(expected: &[Fired], fired: &[Fired]) -> String {
     let nothing = [Fired::default()];
     let or_nothing = |alerts| if <[Fired]>::is_empty(alerts) { &nothing[..] } else { alerts };
-    let (expected, fired) = (or_nothing(expected), or_nothing(fired));
+    let expected = or_nothing(expected);
+    let fired = or_nothing(fired);
     let pairs = (0..expected.len().max(fired.len())).map(|at| (None, expected.get(at), fired.get(at)));
     let pairs = pairs.map(|(key, a, b)| (key, a.map(Json::of), b.map(Json::of))).collect();
     let mut writer = Writer { out: String::new(), level: 0, mark: Mark::None };
@@ -127,7 +128,8 @@ impl Writer {
             (Json::Text(a), Json::Text(b)) if a == b => self.text(a),
             (Json::Object(a), Json::Object(b)) => {
                 let keys: BTreeSet<&str> = a.iter().chain(&b).map(|(key, _)| *key).collect();
-                let (mut a, mut b) = (a.into_iter().peekable(), b.into_iter().peekable());
+                let mut a = a.into_iter().peekable();
+                let mut b = b.into_iter().peekable();
                 let pairs = keys.into_iter().map(|key| {
                     let of_a = a.next_if(|(name, _)| *name == key).map(|(_, value)| value);
                     let of_b = b.next_if(|(name, _)| *name == key).map(|(_, value)| value);

@@ -156,8 +156,10 @@ fn top(title: &str, mut lines: Vec<(&str, u64)>, limit: usize, out: &mut dyn Wri
 
 /// Prints how many samples and bytes chunks have.
 fn chunks(block: &Block, found: &[SeriesRef], out: &mut dyn Write) -> Result<(), Stop> {
-    let (mut samples, mut bytes) = ([Vec::new(), Vec::new()], [Vec::new(), Vec::new()]);
-    let (mut buckets, mut total) = (Vec::new(), 0);
+    let mut samples = [Vec::new(), Vec::new()];
+    let mut bytes = [Vec::new(), Vec::new()];
+    let mut buckets = Vec::new();
+    let mut total = 0;
     let mut progress = Progress::new("reading chunks", found.len() as u64);
     for series in found {
         progress.step();
@@ -173,7 +175,8 @@ fn chunks(block: &Block, found: &[SeriesRef], out: &mut dyn Write) -> Result<(),
         }
     }
     drop(progress);
-    let ([floats, histograms], [float_bytes, histogram_bytes]) = (samples, bytes);
+    let [floats, histograms] = samples;
+    let [float_bytes, histogram_bytes] = bytes;
     writeln!(out, "\nCompaction analysis:\n")?;
     for (title, sizes) in [
         ("samples per float chunk", floats),
@@ -204,15 +207,18 @@ fn distribution(title: &str, sizes: &[usize], total: usize, out: &mut dyn Write)
     while step < (max - min) / 10 && step <= 10_000 {
         step *= 10;
     }
-    let (start, end) = (min - min % step, max - max % step + step);
+    let start = min - min % step;
+    let end = max - max % step + step;
     let mut counts = vec![0; (end - start) / step + 1];
     sizes.iter().for_each(|size| counts[(size - start) / step] += 1);
     writeln!(out, "{title} (min/avg/max): {min}/{}/{max}", sizes.iter().sum::<usize>() / sizes.len())?;
     let digits = |n: usize| n.to_string().len();
-    let (left, right) = (digits(end), digits(end + step));
+    let left = digits(end);
+    let right = digits(end + step);
     let width = digits(counts.iter().copied().max().unwrap_or_default());
     for (at, count) in counts.iter().enumerate() {
-        let (from, to) = (at * step + start + 1, (at + 1) * step + start);
+        let from = at * step + start + 1;
+        let to = (at + 1) * step + start;
         writeln!(out, "[{from:left$}, {to:right$}]: {count:width$} {}", "#".repeat(100 * count / total))?;
     }
     writeln!(out)

@@ -54,16 +54,21 @@ pub fn run(
 
 impl Backfill {
     fn create(&self, send: Client<'_>, name: &mut dyn FnMut() -> Ulid, console: &mut Console<'_>) -> Result<(), Stop> {
-        let (whole, groups) = (self.range()?, self.groups()?);
+        let whole = self.range()?;
+        let groups = self.groups()?;
         let all = groups.iter().flat_map(|group| group.rules.iter().map(move |rule| (group, rule)));
         let mut rules: Vec<_> = all.filter(|(_, rule)| rule.alerting().is_none()).collect();
         let rule_count = rules.len();
         let refused = |e| Stop::Said(format!("create output dir: mkdir {}: {}", self.output.display(), reason(&e)));
         fs::create_dir_all(&self.output).map_err(refused)?;
-        let (folder, range_ms, mut with_header) = (folder_of(&self.output), range_ms(self.block_duration_max), true);
+        let folder = folder_of(&self.output);
+        let range_ms = range_ms(self.block_duration_max);
+        let mut with_header = true;
         for number in whole.mint.0.div_euclid(range_ms)..=(whole.maxt.0 - 1).div_euclid(range_ms) {
-            let (start, end) = (TimestampMs(number * range_ms), TimestampMs((number + 1) * range_ms));
-            let (range, mut series) = (TimeRange::new(start.max(whole.mint), end.min(whole.maxt)), BySeries::new());
+            let start = TimestampMs(number * range_ms);
+            let end = TimestampMs((number + 1) * range_ms);
+            let range = TimeRange::new(start.max(whole.mint), end.min(whole.maxt));
+            let mut series = BySeries::new();
             for (group, rule) in std::mem::take(&mut rules) {
                 match self.evaluate(group, rule, range, send, &mut series, console) {
                     Ok(()) => rules.push((group, rule)),
@@ -76,7 +81,8 @@ impl Backfill {
             if series.is_empty() {
                 continue;
             }
-            let (name, mut progress) = (name(), Progress::of_output("writing a block", series.len() as u64));
+            let name = name();
+            let mut progress = Progress::of_output("writing a block", series.len() as u64);
             write(&folder, name, series, &mut progress)?;
             if !self.quiet {
                 let folder = folder.join(name.to_string());
@@ -89,7 +95,8 @@ impl Backfill {
 
     fn range(&self) -> Result<TimeRange, Stop> {
         let time = |text, what| time_or(text, seconds((self.now - END_AGO).0), what).map_err(Stop::Said);
-        let (start, end) = (time(&self.start, "start")?.millis(), time(&self.end, "end")?.millis());
+        let start = time(&self.start, "start")?.millis();
+        let end = time(&self.end, "end")?.millis();
         if start >= end {
             return Err(Stop::Said("start time is not before end time".to_owned()));
         }
@@ -126,7 +133,8 @@ impl Backfill {
         let mut start = if before < range.mint.0 { before + step } else { before };
         while start < range.maxt.0 {
             let last = (start + (STEPS_MAX - 1) * step).min(range.maxt.0 - 1);
-            let (from, to) = (shown(seconds(start)), shown(seconds(last)));
+            let from = shown(seconds(start));
+            let to = shown(seconds(last));
             let fields =
                 vec![("query", rule.query.to_string()), ("start", from), ("end", to), ("step", format!("{step}ms"))];
             let (found, warnings) = matrix(&self.url, "/api/v1/query_range", &fields, send).map_err(Stop::Said)?;

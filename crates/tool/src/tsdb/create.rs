@@ -91,7 +91,8 @@ fn read(text: &[u8], creation: &Creation) -> Result<BTreeMap<i64, BySeries>, Str
     let range_ms = range_ms(creation.block_duration_max);
     let next = |what: String| format!("getting min and max timestamp: {what}");
     let mut blocks: BTreeMap<i64, BySeries> = BTreeMap::new();
-    let (mut parser, mut scratch) = (Parser::new(Format::OpenMetrics, text), LabelsScratch::new());
+    let mut parser = Parser::new(Format::OpenMetrics, text);
+    let mut scratch = LabelsScratch::new();
     let mut progress = Progress::new("reading samples", text.iter().filter(|b| **b == b'\n').count() as u64);
     while let Some(entry) = parser.next().map_err(|e| next(format!("next: {e} (line {})", e.line)))? {
         progress.step();
@@ -121,7 +122,8 @@ fn with_labels(labels: Labels, more: &[(String, String)]) -> Labels {
 
 pub(super) fn write(folder: &Path, name: Ulid, mut series: BySeries, progress: &mut Progress) -> Result<(), Stop> {
     let mut symbols = SymbolsBuilder::new();
-    let (mut first, mut last) = (i64::MAX, i64::MIN);
+    let mut first = i64::MAX;
+    let mut last = i64::MIN;
     for (labels, samples) in &mut series {
         symbols.add_labels(labels)?;
         // If samples have the same timestamp, the first one counts.

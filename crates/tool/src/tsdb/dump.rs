@@ -157,7 +157,8 @@ fn write_series(
             (SampleValue::FloatHistogram(h), _) => format_histogram(&h),
         };
         if form == Form::OpenMetrics {
-            let (sign, ms) = (if at < 0 { "-" } else { "" }, at.unsigned_abs());
+            let sign = if at < 0 { "-" } else { "" };
+            let ms = at.unsigned_abs();
             writeln!(console.out, "{series} {value} {sign}{}.{:03}", ms / 1000, ms % 1000)?;
         } else {
             writeln!(console.out, "{series} {value} {at}")?;

@@ -18,7 +18,8 @@ up{job="x"} NaN 1609994636
 
 /// The output of a command, with numbers instead of block names.
 fn said(run: impl FnOnce(&mut Console<'_>) -> io::Result<Outcome>) -> (Outcome, String) {
-    let (mut out, mut err) = (Vec::new(), Vec::new());
+    let mut out = Vec::new();
+    let mut err = Vec::new();
     let outcome = run(&mut Console { out: &mut out, err: &mut err }).unwrap();
     out.append(&mut err);
     (outcome, String::from_utf8(out).unwrap())

@@ -251,7 +251,8 @@ async fn tenants_do_not_share_a_batch() {
     let fixture = one_group(3, 2 * MS, Limits::default());
     let tenants: Vec<_> = ["a", "b"].map(|name| TenantId::new(name).unwrap()).into();
     let write = |n: u32| {
-        let (writer, tenant) = (&fixture.writer, &tenants[n as usize % 2]);
+        let writer = &fixture.writer;
+        let tenant = &tenants[n as usize % 2];
         async move { writer.write(tenant, &one(n / 2), NOW).await }
     };
     let written = stream::iter((0..9).map(write)).buffered(9).collect::<Vec<_>>().await;
@@ -304,7 +305,8 @@ async fn an_invalid_request_fails_alone() {
         .boxed()
     };
     let writer = Writer::new(7, receiver, Arc::new(Only(Arc::new(PushOnly(push)))), Limits::default());
-    let (tenant, writer) = (&TenantId::anonymous(), &writer);
+    let tenant = &TenantId::anonymous();
+    let writer = &writer;
     let write = |n: u32| async move { writer.write(tenant, &one(n), NOW).await };
     let written = stream::iter((0..10).map(write)).buffered(10).collect::<Vec<_>>().await;
     for (n, written) in written.into_iter().enumerate() {
@@ -415,7 +417,8 @@ async fn pending_batches_count_as_in_flight() {
     let coalesce = CoalesceLimits { wait: DurationMs::secs(60), requests_max: 10_000, ..Limits::default().coalesce };
     let fixture = one_group(3, Duration::from_secs(1), Limits { in_flight, coalesce, ..Limits::default() });
     let many = |n: u32| Samples((0..700).map(|i| (n * 1000 + i, NOW.0)).collect());
-    let (mut begun, mut most) = (Vec::new(), 0);
+    let mut begun = Vec::new();
+    let mut most = 0;
     for n in 0..100 {
         begun.push(begin(&fixture, many(n)));
         settle().await;
@@ -423,7 +426,8 @@ async fn pending_batches_count_as_in_flight() {
     }
     assert!(most <= 2 << 20, "{most}");
     assert!(most > 1 << 20, "the limit was not reached: {most}");
-    let (mut stored, mut refused) = (0, 0);
+    let mut stored = 0;
+    let mut refused = 0;
     for written in ended(begun).await {
         match written.unwrap() {
             Ok(outcome) => stored += outcome.stored_samples,
@@ -531,7 +535,8 @@ async fn run(seed: u64) -> (u64, u64) {
 
 #[tokio::test(start_paused = true)]
 async fn acknowledged_samples_are_on_two_members_under_random_faults() {
-    let (mut acked, mut joined) = (0, 0);
+    let mut acked = 0;
+    let mut joined = 0;
     for seed in 1..=60 {
         let (a, j) = run(seed).await;
         acked += a;

@@ -30,7 +30,8 @@ async fn run(seed: u64) -> (u32, u32) {
     let groups = 1 + u32::try_from(random.below(2)).unwrap();
     let mut fixture = Fixture::new(groups, 3, Limits::default());
     let mut next_node = groups * 3;
-    let (mut acked, mut refused) = (0, 0);
+    let mut acked = 0;
+    let mut refused = 0;
     for round in 0..40_i64 {
         let node = usize::try_from(random.below(u64::from(next_node))).unwrap();
         match random.below(8) {
@@ -91,7 +92,8 @@ async fn run(seed: u64) -> (u32, u32) {
 
 #[tokio::test(start_paused = true)]
 async fn acknowledged_samples_are_on_two_members_whatever_fails() {
-    let (mut acked, mut refused) = (0, 0);
+    let mut acked = 0;
+    let mut refused = 0;
     for seed in 1..=60 {
         let (a, r) = run(seed).await;
         acked += a;

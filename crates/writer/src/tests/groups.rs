@@ -94,7 +94,8 @@ async fn acknowledgements_of_two_generations_do_not_add_up() {
     let mut fixture = Fixture::new(1, 3, Limits::default());
     fixture.nodes.set(1, Mode::Stopped);
     fixture.nodes.set(2, Mode::Stopped);
-    let (writer, samples) = (fixture.writer.clone(), one(1, 0));
+    let writer = fixture.writer.clone();
+    let samples = one(1, 0);
     let written = tokio::spawn(async move { writer.write(&TenantId::anonymous(), &samples, NOW).await });
     settle().await;
     assert_eq!(fixture.nodes.node(0).lock().unwrap().log.len(), 1, "the first member has acknowledged at generation 1");

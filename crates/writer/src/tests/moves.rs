@@ -41,11 +41,13 @@ async fn each_sample_goes_to_the_owner_at_its_time() {
     follows_map().await;
     assert_eq!(fixture.write(&all(0..80)).await.unwrap().stored_samples, 80 * 6);
     let mut owners: BTreeMap<bool, BTreeSet<bool>> = BTreeMap::new();
-    let ((first, _), (second, known)) = (held(&fixture, 0), held(&fixture, 1));
+    let (first, _) = held(&fixture, 0);
+    let (second, known) = held(&fixture, 1);
     for n in 40..80 {
         let is_moved = id(n).partition(64).0.is_multiple_of(2);
         for at in times.map(|at| NOW.0 + at) {
-            let (in_first, in_second) = (first.contains(&(id(n), at)), second.contains(&(id(n), at)));
+            let in_first = first.contains(&(id(n), at));
+            let in_second = second.contains(&(id(n), at));
             assert_eq!((in_first, in_second), (is_moved && at < SINCE.0, !is_moved || at >= SINCE.0), "{n} {at}");
             owners.entry(is_moved).or_default().insert(in_first);
         }
@@ -95,7 +97,8 @@ async fn definitions_that_a_group_asks_for_go_to_that_group() {
     (0..3).for_each(|n| fixture.nodes.node(n).lock().unwrap().labels.clear());
     fixture.write(&samples(NOW.0 + 1)).await.unwrap();
     let moved: Vec<SeriesId> = (0..40).map(id).filter(|id| id.partition(64).0 % 2 == 0).collect();
-    let ((late, again), (new, known)) = (held(&fixture, 0), held(&fixture, 1));
+    let (late, again) = held(&fixture, 0);
+    let (new, known) = held(&fixture, 1);
     for id in moved {
         assert!(again.contains(&id) && late.contains(&(id, NOW.0 + 1)));
         assert!(known.contains(&id) && new.contains(&(id, SINCE.0)));

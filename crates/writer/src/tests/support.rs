@@ -184,10 +184,12 @@ pub(super) fn samples_of(batch: &Batch) -> Vec<(SeriesId, i64)> {
 
 impl Members for Nodes {
     fn member(&self, replica: &ReplicaId) -> Option<Arc<dyn Member>> {
-        let (node, me) = (self.by_name(&replica.node), replica.clone());
+        let node = self.by_name(&replica.node);
+        let me = replica.clone();
         let push = move |entry: Entry, batch: Batch| -> Answer<PushReply> {
             let open = Open::new(&node, batch.bytes().len());
-            let (node, me) = (node.clone(), me.clone());
+            let node = node.clone();
+            let me = me.clone();
             async move {
                 let _open = open;
                 let mode = node.lock().unwrap().mode.clone();

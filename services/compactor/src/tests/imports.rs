@@ -8,7 +8,9 @@ use super::*;
 /// A cluster map with deletions of all series, requested at these hours.
 fn map_with_requests(hours: &[i64]) -> Arc<ClusterMap> {
     let mut state = State::default();
-    let (partition_count, replication_factor, bootstrap_ingesters) = (1, 1, 1);
+    let partition_count = 1;
+    let replication_factor = 1;
+    let bootstrap_ingesters = 1;
     let mut index = 1..;
     let mut apply = |state: &mut State, command| drop(state.apply(index.next().unwrap(), &command));
     apply(
@@ -20,9 +22,11 @@ fn map_with_requests(hours: &[i64]) -> Arc<ClusterMap> {
         apply(&mut state, Command::EnableFeature { feature, seen });
     }
     for hour in hours {
-        let (range, requested) =
-            (TimeRange::new(TimestampMs(0), TimestampMs(8 * HOUR)), Some(TimestampMs(hour * HOUR)));
-        let (id, tenant, selector) = (hour.unsigned_abs(), TenantId::anonymous(), "m".to_owned());
+        let range = TimeRange::new(TimestampMs(0), TimestampMs(8 * HOUR));
+        let requested = Some(TimestampMs(hour * HOUR));
+        let id = hour.unsigned_abs();
+        let tenant = TenantId::anonymous();
+        let selector = "m".to_owned();
         apply(&mut state, Command::DeleteSeries(Deletion { id, tenant, selector, range, requested }));
     }
     Arc::new(state.map().clone())
@@ -92,7 +96,8 @@ async fn a_deletion_stays_in_force_while_a_block_cannot_be_looked_into() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_block_that_is_being_deleted_is_no_part_of_a_snapshot() {
-    let (mut place, root) = (Place::new(), tempfile::tempdir().unwrap());
+    let mut place = Place::new();
+    let root = tempfile::tempdir().unwrap();
     let [bucket, _, _] = ["bucket", "a", "b"].map(|name| Bucket::local(&root.path().join(name)).unwrap());
     let ulid = place.put_into(&bucket, cut(0, 0)).await;
     assert!(bucket.link_out(ulid, &root.path().join("a")).await.unwrap());
@@ -102,7 +107,8 @@ async fn a_block_that_is_being_deleted_is_no_part_of_a_snapshot() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn copies_of_blocks_lose_their_deleted_samples_and_the_originals_do_not_change() {
-    let (mut place, root) = (Place::new(), tempfile::tempdir().unwrap());
+    let mut place = Place::new();
+    let root = tempfile::tempdir().unwrap();
     let [bucket, copy] = ["bucket", "copy"].map(|name| Bucket::local(&root.path().join(name)).unwrap());
     for cut in [cut(0, 0), cut(0, 1)] {
         bucket.link_out(place.put_into(&bucket, cut).await, &root.path().join("copy")).await.unwrap();

@@ -33,7 +33,9 @@ struct Shared {
 
 impl Store {
     pub(crate) fn new(inner: Arc<InMemory>) -> Store {
-        let (writes, stop_at, stopped) = (AtomicU64::new(0), AtomicU64::new(NEVER), Notify::new());
+        let writes = AtomicU64::new(0);
+        let stop_at = AtomicU64::new(NEVER);
+        let stopped = Notify::new();
         Store(Arc::new(Shared { inner, writes, stop_at, stopped }))
     }
 

@@ -79,7 +79,8 @@ struct Server {
 impl Server {
     /// `flags` is any text with the names of features.
     fn new(flags: &str, config: &str, limits: Limits) -> Server {
-        let (stored, metrics) = (Arc::<Mutex<Stored>>::default(), Metrics::default());
+        let stored = Arc::<Mutex<Stored>>::default();
+        let metrics = Metrics::default();
         let replica = stored.clone();
         let take = move |batch: &Batch| {
             replica.lock().take(batch);
@@ -251,7 +252,8 @@ async fn no_zero_is_put_between_samples_or_outside_the_window() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_point_without_a_time_is_rejected_and_does_not_stretch_target_info() {
-    let (server, resource) = (Server::with(""), json!([attribute("service.name", "s"), attribute("Zone", "a")]));
+    let server = Server::with("");
+    let resource = json!([attribute("service.name", "s"), attribute("Zone", "a")]);
     let points = [json!({"asInt": 1}), point(0, 0, json!({"asInt": 2}))];
     let (status, text) = server.metric_of(resource, "gauge", json!({"dataPoints": points})).await;
     assert!(status == 400 && text.starts_with("out of bounds: 1 samples refused"), "{text}");
@@ -265,7 +267,8 @@ async fn a_point_without_a_time_is_rejected_and_does_not_stretch_target_info() {
 async fn otlp_is_limited_by_what_it_becomes() {
     let limits = Limits { request_memory_bytes_max: 1 << 20, ..Limits::default() };
     let server = Server::new("", "otlp: {promote_all_resource_attributes: true}", limits);
-    let (resource, one) = (json!([attribute("long", &"x".repeat(10_000))]), point(0, 0, json!({})));
+    let resource = json!([attribute("long", &"x".repeat(10_000))]);
+    let one = point(0, 0, json!({}));
     let (status, text) = server.metric_of(resource.clone(), "gauge", json!({"dataPoints": vec![&one; 100]})).await;
     assert!(status == 413 && text.contains("more than 1048576"), "{text}");
     assert_eq!(server.lines().len(), 0);
@@ -286,7 +289,8 @@ async fn points_beyond_a_limit_are_left_out_and_the_others_are_stored() {
         (json!({"attributes": [{"key": "a", "value": nested}]}), "more than 32 levels"),
         (json!({"exemplars": vec![json!({"asInt": 1}); 1025]}), "more than 1024 exemplars"),
     ] {
-        let (server, points) = (Server::with(""), [point(0, 0, fields), point(0, 1, json!({"asInt": 1}))]);
+        let server = Server::with("");
+        let points = [point(0, 0, fields), point(0, 1, json!({"asInt": 1}))];
         let (status, text) = server.metric("sum", json!({"aggregationTemporality": 2, "dataPoints": points})).await;
         assert!(status == 500 && text.starts_with(error), "{text}");
         assert!(text.ends_with("\n(1 samples of the request are stored)\n"), "{text}");

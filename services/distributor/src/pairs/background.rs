@@ -39,7 +39,8 @@ impl Distributor {
         leader: PairsLeader,
         mut stopped: watch::Receiver<bool>,
     ) -> Router {
-        let (this, router) = (self.clone(), status::router(map.clone(), self.tenancy.tenants.clone()));
+        let this = self.clone();
+        let router = status::router(map.clone(), self.tenancy.tenants.clone());
         self.follow(&mut map);
         let work = async move {
             if map.wait_for(|map| map.features().contains(Feature::HaPairs)).await.is_ok() {
@@ -64,7 +65,8 @@ impl Distributor {
     }
 
     fn follow(&self, map: &mut watch::Receiver<Arc<ClusterMap>>) {
-        let (map, pairs) = (map.borrow_and_update().clone(), &self.pairs);
+        let map = map.borrow_and_update().clone();
+        let pairs = &self.pairs;
         let failovers = pairs.tracker.lock().follow(&map);
         if !failovers.is_empty() {
             pairs.tracker.lock().review(clock::now());
@@ -72,8 +74,10 @@ impl Distributor {
         pairs.followed.send_replace(());
         pairs.metrics.pairs.set(map.pairs().iter().len() as i64);
         for Failover { key, from, to, since } in failovers {
-            let (file, since) = (self.tenancy.tenants.current(), model::date::format(since));
-            let (tenant, cluster) = (file.name(&key.tenant), key.cluster.as_str());
+            let file = self.tenancy.tenants.current();
+            let since = model::date::format(since);
+            let tenant = file.name(&key.tenant);
+            let cluster = key.cluster.as_str();
             tracing::info!(
                 tenant,
                 cluster,
@@ -87,7 +91,8 @@ impl Distributor {
     }
 
     async fn report(&self, leader: PairsLeader) {
-        let (pairs, mut followed) = (&self.pairs, self.pairs.followed.subscribe());
+        let pairs = &self.pairs;
+        let mut followed = self.pairs.followed.subscribe();
         loop {
             let reports = pairs.tracker.lock().reports(clock::now());
             let reply = leader(reports).await;
@@ -128,12 +133,16 @@ impl Distributor {
     }
 
     async fn write_due(self: &Arc<Distributor>, due: &Due<HeldRequest>) -> Result<(), Refusal> {
-        let (HeldRequest { message, body }, plan) = (due.request.clone(), due.plan.clone());
+        let HeldRequest { message, body } = due.request.clone();
+        let plan = due.plan.clone();
         let malformed = |error: remote_write::SnappyError| AppendError::Malformed(error.to_string());
-        let (mut share, len) = (Share::of(&due.tenant), remote_write::decompressed_len(&body).map_err(malformed)?);
+        let mut share = Share::of(&due.tenant);
+        let len = remote_write::decompressed_len(&body).map_err(malformed)?;
         self.budget.grow(&mut share, USUAL_EXPANSION * len).await?;
         let work = move |this: &Distributor, tenant: &TenantState, runtime: &tokio::runtime::Handle| {
-            let (bytes, now, plan) = (remote_write::decompress(&body).map_err(malformed)?, clock::now(), Some(&plan));
+            let bytes = remote_write::decompress(&body).map_err(malformed)?;
+            let now = clock::now();
+            let plan = Some(&plan);
             let mut reserve = |more: usize| runtime.block_on(this.budget.grow(&mut share, bytes.len() + more));
             let outcome = match message {
                 Message::V1 => {

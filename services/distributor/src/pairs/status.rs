@@ -14,7 +14,8 @@ use tokio::sync::watch;
 
 pub(super) fn router(map: watch::Receiver<Arc<ClusterMap>>, tenants: Tenants) -> Router {
     let answer = move |caller: Caller| async move {
-        let (pairs, file) = (map.borrow().pairs().clone(), tenants.current());
+        let pairs = map.borrow().pairs().clone();
+        let file = tenants.current();
         let shown = pairs.iter().filter(|(key, _)| {
             (caller.is_operator() && file.enabled) || caller.tenants().binary_search(&key.tenant).is_ok()
         });

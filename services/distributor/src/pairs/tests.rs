@@ -18,12 +18,14 @@ use crate::{Options, Tenancy};
 
 /// A distributor with pairs and a rate of one sample per second, its status route, and the handle that stops it.
 fn distributor(has_leader: bool) -> (Arc<Distributor>, Router, watch::Sender<bool>) {
-    let (cluster_label, replica_label) = ("cluster".to_owned(), "__replica__".to_owned());
+    let cluster_label = "cluster".to_owned();
+    let replica_label = "__replica__".to_owned();
     let ha_pairs = Some(PairLabels { cluster_label, replica_label, failover_timeout: DurationMs::secs(30) });
     let mut tenant = Tenant { ha_pairs, ..Tenant::default() };
     tenant.limits.max_samples_per_second = Some(1);
     let file = TenantsFile { enabled: true, tenants: [(TenantId::anonymous(), tenant)].into(), ..Default::default() };
-    let (writer, tenancy) = (replying(|_| ACCEPTED, writer::Limits::default()), Tenancy::alone(Tenants::new(file)));
+    let writer = replying(|_| ACCEPTED, writer::Limits::default());
+    let tenancy = Tenancy::alone(Tenants::new(file));
     let distributor = Distributor::with_options(
         Arc::new(writer),
         Limits::default(),
@@ -32,7 +34,8 @@ fn distributor(has_leader: bool) -> (Arc<Distributor>, Router, watch::Sender<boo
         &Metrics::default(),
     );
 
-    let (mut state, cluster) = (State::default(), ClusterId(1));
+    let mut state = State::default();
+    let cluster = ClusterId(1);
     state.apply(
         1,
         &Command::CreateCluster { cluster, partition_count: 1, replication_factor: 1, bootstrap_ingesters: 1 },

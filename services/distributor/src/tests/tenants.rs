@@ -17,8 +17,10 @@ pub(crate) fn two_tenants(max_samples_per_second: Option<u64>) -> Tenants {
 
 /// A distributor whose replica records the tenant of each batch, and replies after a permit of `may`.
 fn recording(tenancy: Tenancy, may: usize) -> (Arc<Distributor>, Arc<parking_lot::Mutex<Vec<String>>>, Arc<Semaphore>) {
-    let (seen, may) = (Arc::<parking_lot::Mutex<Vec<String>>>::default(), Arc::new(Semaphore::new(may)));
-    let (record, gate) = (seen.clone(), may.clone());
+    let seen = Arc::<parking_lot::Mutex<Vec<String>>>::default();
+    let may = Arc::new(Semaphore::new(may));
+    let record = seen.clone();
+    let gate = may.clone();
     let push = move |_: Entry, batch: Batch| -> Answer<PushReply> {
         record.lock().push(batch.tenant().to_string());
         gate.clone().acquire_owned().map(|_| Ok(ACCEPTED)).boxed()

@@ -82,7 +82,8 @@ impl Attempt<'_> {
         let tenants = tenants.take_while(|_| !has_failed.load(Ordering::Relaxed));
         let mut running =
             futures::stream::iter(tenants).map(|tenant| self.cut(tenant)).buffer_unordered(BLOCKS_AT_ONCE);
-        let (mut all, mut first_error) = (Uploaded::default(), None);
+        let mut all = Uploaded::default();
+        let mut first_error = None;
         while let Some(cut) = running.next().await {
             match cut {
                 Ok(Uploaded { blocks, holes }) => {
@@ -103,8 +104,11 @@ impl Attempt<'_> {
         let Attempt { closer, range, skip_damaged, .. } = *self;
         let permit = self.cuts.acquire().await.expect("it is never closed");
         let ulid = Ulid::new();
-        let (head, owner, scratch) = (closer.ingester.head().clone(), tenant.clone(), self.folder.to_owned());
-        let (partition_count, extensions) = (closer.ingester.partition_count, closer.extensions(range.mint));
+        let head = closer.ingester.head().clone();
+        let owner = tenant.clone();
+        let scratch = self.folder.to_owned();
+        let partition_count = closer.ingester.partition_count;
+        let extensions = closer.extensions(range.mint);
         let cut = tokio::task::spawn_blocking(move || {
             Cut { head: &head, tenant: &owner, range, skip_damaged, partition_count, extensions }.write(&scratch, ulid)
         });
@@ -118,7 +122,8 @@ impl Attempt<'_> {
             uploaded.blocks.insert(ulid.0, ManifestBlock { ulid: ulid.to_string(), tenant: tenant.to_string(), bytes });
         }
         if written.skipped_chunks > 0 {
-            let (start, chunks) = (range.mint.0, written.skipped_chunks);
+            let start = range.mint.0;
+            let chunks = written.skipped_chunks;
             error!(%tenant, start, chunks, "chunks cannot be read on any member; the range has a hole");
             uploaded.holes.push(tenant);
         }

@@ -26,7 +26,8 @@ const FLUSH_DEADLINE: Duration = Duration::from_secs(5);
 impl Context {
     /// Waits until the cluster map names this ingester as a member, and runs it as one.
     pub(super) async fn wait_and_run(self: Arc<Context>) -> Result<(), NodeError> {
-        let (mut map, mut stop) = (self.config.map.clone(), self.stopped());
+        let mut map = self.config.map.clone();
+        let mut stop = self.stopped();
         let replica = self.config.replica.clone();
         tokio::select! {
             // Cancel-safe because all of them only wait.
@@ -63,7 +64,8 @@ impl Context {
         let map = self.config.map.borrow().clone();
         let entry = entry_of(&map, &self.config.replica).ok_or(NodeError::NoMember)?;
         let storage = &self.config.storage;
-        let (group, cluster) = (entry.id(), map.cluster().ok_or(NodeError::NoMember)?);
+        let group = entry.id();
+        let cluster = map.cluster().ok_or(NodeError::NoMember)?;
         // Without peers, nothing can replace lost samples: the member continues with what it has.
         let has_peers = entry.newest().members.len() > 1;
         let boot_id = unsynced::boot_id()?;

@@ -31,7 +31,8 @@ pub(super) fn drained(map: &ClusterMap, replica: &Replica) -> Option<String> {
 
 /// After a restart, a member is not ready until it has pulled from each peer that answers.
 pub(super) fn not_ready_reasons(ingester: &Ingester, log_bytes_max: u64) -> Vec<String> {
-    let (mut reasons, status) = (Vec::new(), ingester.status());
+    let mut reasons = Vec::new();
+    let status = ingester.status();
     if let Some(error) = status.log_failure {
         reasons.push(format!("the log takes no samples: {error}"));
     }
@@ -56,7 +57,8 @@ pub(crate) fn notes(slot: &MemberSlot, map: &ClusterMap) -> Vec<String> {
     let Some(ingester) = slot.ingester() else { return vec!["this ingester is a member of no group".to_owned()] };
     let now = ingester.now();
     let mut notes = Vec::from_iter(slot.unrecorded_loss(ALL_TIME));
-    let (entry, status) = (ingester.entry(), ingester.status());
+    let entry = ingester.entry();
+    let status = ingester.status();
     let is_learner = entry.is_learner(ingester.replica());
     if let Some(learner) = entry.learner().filter(|_| is_learner) {
         let when = awaited_store(slot, map).map_or("soon".to_owned(), |url| {
@@ -71,7 +73,8 @@ pub(crate) fn notes(slot: &MemberSlot, map: &ClusterMap) -> Vec<String> {
         notes.push(format!("group {}: a member is not filled yet", entry.id()));
     }
     if let Some(copying) = &status.copying {
-        let (node, percent) = (&copying.from.node, percent(copying));
+        let node = &copying.from.node;
+        let percent = percent(copying);
         notes.push(format!("group {}: copying the samples of {node}: {percent} %", entry.id()));
     }
     notes.extend(status.fill_error.map(|error| format!("group {}: {error}", entry.id())));
@@ -110,7 +113,8 @@ fn percent(copying: &CopyStatus) -> u32 {
 
 /// What a member reports with its heartbeats.
 pub(super) fn member_status(ingester: &Ingester, slot: &MemberSlot, map: &ClusterMap) -> MemberStatus {
-    let (status, notes) = (ingester.status(), notes(slot, map));
+    let status = ingester.status();
+    let notes = notes(slot, map);
     let repaired = notes == [REPAIRED];
     let open = ingester.open_time(ingester.now());
     let problem = status.log_failure.or(status.fill_error).or_else(|| notes.first().filter(|_| !repaired).cloned());

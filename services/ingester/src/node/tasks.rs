@@ -34,8 +34,10 @@ pub(super) struct MemberTasks {
 
 impl MemberTasks {
     pub(super) async fn run(self) -> Result<(), NodeError> {
-        let (ingester, context) = (self.ingester.clone(), self.context.clone());
-        let (members, stopped) = (context.config.members.clone(), context.stopped());
+        let ingester = self.ingester.clone();
+        let context = self.context.clone();
+        let members = context.config.members.clone();
+        let stopped = context.stopped();
         let mut tasks = vec![
             tokio::spawn(ingester.clone().snapshot_loop(SNAPSHOT_INTERVAL, stopped.clone())),
             tokio::spawn(ingester.clone().pull_loop(members.clone(), PullLimits::default(), stopped.clone())),
@@ -57,7 +59,9 @@ impl MemberTasks {
 
     fn group_member(&self) -> GroupMember {
         let config = &self.context.config;
-        let (ingester, members, map) = (self.ingester.clone(), config.members.clone(), config.map.clone());
+        let ingester = self.ingester.clone();
+        let members = config.members.clone();
+        let map = config.map.clone();
         GroupMember {
             replica: config.replica.clone(),
             group: Arc::new(SendingGroup { ingester, members, map }),
@@ -68,14 +72,16 @@ impl MemberTasks {
 
     /// Reports that this new member holds everything that was acknowledged before a generation.
     fn report_filled(&self) -> ReportFilled {
-        let (report, group) = (self.context.config.report.clone(), self.ingester.entry().id());
+        let report = self.context.config.report.clone();
+        let group = self.ingester.entry().id();
         let replica = self.context.config.replica.clone();
         Arc::new(move |seen| report(Command::ReportFilled { group, seen, replica: replica.clone() }))
     }
 
     /// Records a loss in the cluster map.
     fn record_loss(&self) -> RecordLoss {
-        let (report, group) = (self.context.config.report.clone(), self.ingester.entry().id());
+        let report = self.context.config.report.clone();
+        let group = self.ingester.entry().id();
         Arc::new(move |range| report(Command::RecordHole(Hole { group, range })))
     }
 
@@ -84,7 +90,8 @@ impl MemberTasks {
         let record_loss = self.record_loss();
         let MemberTasks { ingester, cluster, context, .. } = self;
         let Context { config: node, bucket, bucket_status, .. } = &*context;
-        let (mut bucket, mut stop) = (bucket.clone(), context.stopped());
+        let mut bucket = bucket.clone();
+        let mut stop = context.stopped();
         let bucket = loop {
             if let Some(bucket) = bucket {
                 break bucket;
@@ -96,18 +103,23 @@ impl MemberTasks {
             }
             bucket = bucket_status.record((node.open_bucket)());
         };
-        let (blocks, scratch) = (Arc::new(Blocks::new(bucket)), node.storage.join("cut"));
+        let blocks = Arc::new(Blocks::new(bucket));
+        let scratch = node.storage.join("cut");
         let closer = Closer::new(ingester, node.members.clone(), blocks.clone(), scratch, cluster, record_loss);
         let metrics = UpkeepMetrics::new(&node.metrics, &blocks, &node.config);
-        let (config, bucket_status) = (node.config.clone(), bucket_status.clone());
+        let config = node.config.clone();
+        let bucket_status = bucket_status.clone();
         Upkeep { closer, config, blocks, compact: None, bucket_status, metrics }.run(stop).await;
     }
 
     /// Reports a loss until the cluster map has it. Then the ingester answers queries for that time again.
     fn report_loss(&self, lost: TimeRange) -> impl Future<Output = ()> + use<> {
-        let (record, slot, ingester) = (self.record_loss(), self.context.slot.clone(), self.ingester.clone());
+        let record = self.record_loss();
+        let slot = self.context.slot.clone();
+        let ingester = self.ingester.clone();
         let group = ingester.entry().id();
-        let (mut map, mut stop) = (self.context.config.map.clone(), self.context.stopped());
+        let mut map = self.context.config.map.clone();
+        let mut stop = self.context.stopped();
         let recorded = async move {
             let mut is_logged = false;
             while let Err(error) = record(lost).await {
@@ -135,7 +147,8 @@ impl MemberTasks {
 /// Stops the node if a peer shows that this log has lost its end. The directory goes to quarantine when the node has
 /// stopped.
 async fn watch_for_damage(ingester: Arc<Ingester>, context: Arc<Context>) {
-    let (mut lost_end, mut is_stopped) = (ingester.lost_end(), context.stopped());
+    let mut lost_end = ingester.lost_end();
+    let mut is_stopped = context.stopped();
     tokio::select! {
         // Cancel-safe because both only wait.
         damage = lost_end.wait_for(Option::is_some) => if let Ok(Some(damage)) = damage.as_deref() {
@@ -148,7 +161,8 @@ async fn watch_for_damage(ingester: Arc<Ingester>, context: Arc<Context>) {
 
 /// Passes newer entries of the ingester's group to it. Ends the node when the group does not need it any more.
 async fn follow_map(ingester: Arc<Ingester>, context: Arc<Context>) {
-    let (mut map, mut stop) = (context.config.map.clone(), context.stopped());
+    let mut map = context.config.map.clone();
+    let mut stop = context.stopped();
     let group = ingester.entry().id();
     loop {
         let held = map.borrow_and_update().clone();

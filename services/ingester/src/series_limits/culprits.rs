@@ -151,7 +151,8 @@ impl OfTenant {
 
 /// Describes the metric of `first`, from refused series like it and from those that the head has of it.
 fn examine(head: &Head, tenant: &TenantId, first: &Labels, like: &[&Labels]) -> RefusedMetric {
-    let (job, metric) = (first.get("job").unwrap_or_default(), first.metric_name().unwrap_or_default());
+    let job = first.get("job").unwrap_or_default();
+    let metric = first.metric_name().unwrap_or_default();
     let held =
         head.some_series(tenant, &[Matcher::equal(METRIC_NAME, metric), Matcher::equal("job", job)], EXAMINED_MAX);
     let mut values: BTreeMap<&str, HashSet<&str>> = BTreeMap::new();

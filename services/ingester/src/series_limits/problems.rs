@@ -58,7 +58,8 @@ impl Ingester {
     }
 
     fn tenants_near_limit(&self) -> Vec<Problem> {
-        let (shares, file) = (&self.admission.shares, self.admission.shares.tenants.current());
+        let shares = &self.admission.shares;
+        let file = self.admission.shares.tenants.current();
         let problem = |tenant| {
             let max = file.limits(tenant).max_series?;
             let used = shares.usage_of(self.head(), tenant).series_in_partitions;

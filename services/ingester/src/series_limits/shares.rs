@@ -48,7 +48,8 @@ impl Shares {
         head.limit_tenants(move |tenant| {
             let share = |max: Option<u64>| usize::try_from(this.of(max?).max(1)).ok();
             let limits = this.tenants.limits(tenant);
-            let (exemplars_max, metadata_families_max) = (share(limits.max_exemplars), share(limits.max_metadata));
+            let exemplars_max = share(limits.max_exemplars);
+            let metadata_families_max = share(limits.max_metadata);
             head::TenantLimits { exemplars_max, metadata_families_max }
         });
     }

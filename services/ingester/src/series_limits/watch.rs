@@ -101,7 +101,8 @@ impl Ingester {
     }
 
     async fn free_deleted_series(self: &Arc<Ingester>, deletions: Deletions) {
-        let (mut done, mut seen) = (HashSet::new(), None);
+        let mut done = HashSet::new();
+        let mut seen = None;
         loop {
             tokio::time::sleep(INTERVAL).await;
             // A member that is new, or was behind, may have got deleted series since.

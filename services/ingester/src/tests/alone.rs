@@ -17,7 +17,8 @@ async fn read_alone(group: &TestGroup, n: usize) -> (Vec<cluster::Replica>, BTre
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_answer_that_is_vouched_for_has_all_that_was_acknowledged() {
-    let (mut group, mut random) = (TestGroup::new(), Random::new(7));
+    let mut group = TestGroup::new();
+    let mut random = Random::new(7);
     (0..3).for_each(|n| group.pull(n));
     let mut acknowledged = BTreeMap::new();
     let mut vouched = 0;

@@ -390,7 +390,9 @@ async fn a_member_that_was_down_reads_the_manifests_of_series_without_definition
     closers.group.settled().await;
     closers.group.crash(2);
     let (last, _) = closers.written.last_key_value().unwrap();
-    let (last, next, open) = (*last, *last + RANGE, *last + RANGE + RANGE);
+    let next = *last + RANGE;
+    let open = *last + RANGE + RANGE;
+    let last = *last;
     for (series, start) in [(3, last), (3, next), (1, open)] {
         assert!(closers.group.write(&[0, 1], &[(series, start.0 + RANGE.0 - 1, 1.0)]).await);
         if start < open {

@@ -76,7 +76,8 @@ async fn with_a_new_member(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_member_is_filled_although_the_logs_are_truncated() {
-    let (mut random, mut acknowledged) = (Random::new(1), Samples::new());
+    let mut random = Random::new(1);
+    let mut acknowledged = Samples::new();
     let (mut group, control) = with_a_new_member(&mut random, &mut acknowledged).await;
     let batch = group.batch(true, &[(1, NOW, 1.0)]);
     assert_eq!(group.push(&[3], &batch).await, [PushReply::NotNow(NotNow::Unfilled)]);
@@ -106,7 +107,8 @@ async fn a_new_member_is_filled_although_the_logs_are_truncated() {
 #[tokio::test(flavor = "multi_thread")]
 async fn crashes_and_a_bad_network_do_not_make_a_new_member_lose_samples() {
     for seed in 0..4 {
-        let (mut random, mut acknowledged) = (Random::new(seed), Samples::new());
+        let mut random = Random::new(seed);
+        let mut acknowledged = Samples::new();
         let (mut group, control) = with_a_new_member(&mut random, &mut acknowledged).await;
         for round in 0..12 {
             for peer in 0..2 {
@@ -141,7 +143,9 @@ async fn crashes_and_a_bad_network_do_not_make_a_new_member_lose_samples() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_acknowledges_until_its_learner_takes_over_which_then_copies_nothing() {
-    let (mut random, mut acknowledged, mut group) = (Random::new(1), Samples::new(), TestGroup::new());
+    let mut random = Random::new(1);
+    let mut acknowledged = Samples::new();
+    let mut group = TestGroup::new();
     (0..3).for_each(|n| group.pull(n));
     write_some(&mut group, &mut random, &[0, 1, 2], 0, &mut acknowledged).await;
     group.settled().await;
@@ -177,7 +181,8 @@ async fn a_member_acknowledges_until_its_learner_takes_over_which_then_copies_no
 
 #[tokio::test(flavor = "multi_thread")]
 async fn readers_of_the_log_of_a_new_member_get_the_copied_samples() {
-    let (mut random, mut acknowledged) = (Random::new(1), Samples::new());
+    let mut random = Random::new(1);
+    let mut acknowledged = Samples::new();
     let (mut group, control) = with_a_new_member(&mut random, &mut acknowledged).await;
     group.fill(3, &control);
     until_filled(&group, 3).await;
@@ -189,7 +194,8 @@ async fn readers_of_the_log_of_a_new_member_get_the_copied_samples() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_that_is_away_for_longer_than_the_log_lasts_stops_no_writes_and_copies_a_snapshot() {
     const LOG_BYTES_MAX: u64 = 32_000;
-    let (mut random, mut acknowledged) = (Random::new(1), Samples::new());
+    let mut random = Random::new(1);
+    let mut acknowledged = Samples::new();
     let mut group = TestGroup::configured(|config| Config {
         log: wal::Limits { segment_bytes: LOG_BYTES_MAX / 16 },
         log_bytes_max: LOG_BYTES_MAX,
@@ -199,7 +205,8 @@ async fn a_member_that_is_away_for_longer_than_the_log_lasts_stops_no_writes_and
     write_some(&mut group, &mut random, &[0, 1, 2], 0, &mut acknowledged).await;
     group.settled().await;
     group.crash(2);
-    let (first, second) = (group.node(0), group.node(1));
+    let first = group.node(0);
+    let second = group.node(1);
     [&first, &second].iter().for_each(|node| node.limit_log_for_peers());
     for round in 0..100 {
         let samples: Vec<_> = (0..30).map(|n| (n, NOW + 100_000 + round, 1.0)).collect();

@@ -19,7 +19,8 @@ const OK: PushReply = PushReply::Ok(GenerationNumber(1));
 #[tokio::test(flavor = "multi_thread")]
 async fn the_third_member_pulls_what_the_other_two_accepted() {
     for seed in 0..4 {
-        let (mut group, mut random) = (TestGroup::new(), Random::new(seed));
+        let mut group = TestGroup::new();
+        let mut random = Random::new(seed);
         (0..3).for_each(|n| group.pull(n));
         let mut expected = BTreeMap::new();
         for i in 0..120 {
@@ -67,7 +68,8 @@ async fn the_third_member_pulls_what_the_other_two_accepted() {
 #[tokio::test(flavor = "multi_thread")]
 async fn crashes_lose_no_sample_that_two_members_acknowledged() {
     for seed in 100..110 {
-        let (mut group, mut random) = (TestGroup::new(), Random::new(seed));
+        let mut group = TestGroup::new();
+        let mut random = Random::new(seed);
         (0..3).for_each(|n| group.pull(n));
         let mut acknowledged = BTreeMap::new();
         let mut crashes = [0; 3];
@@ -135,7 +137,8 @@ async fn a_replica_whose_log_lost_its_end_stops_serving() {
 #[tokio::test(flavor = "multi_thread")]
 async fn batches_with_unknown_series_need_definitions_and_are_stored_once() {
     let mut group = TestGroup::new();
-    let (undefined, defined) = (group.batch(false, &[(1, NOW, 1.0)]), group.batch(true, &[(1, NOW, 1.0)]));
+    let undefined = group.batch(false, &[(1, NOW, 1.0)]);
+    let defined = group.batch(true, &[(1, NOW, 1.0)]);
     let replies = group.push(&[0], &undefined).await;
     assert_eq!(needed(&replies[0]), [series(1)].into());
     assert_eq!(group.push(&[0], &defined).await, [OK]);
@@ -382,7 +385,8 @@ async fn seals_wait_for_the_window_and_labels_are_returned() {
         ..config
     });
     assert!(group.write(&[0, 1], &[(1, NOW, 1.0), (2, NOW, 1.0)]).await);
-    let (start, entry) = (range_of(TimestampMs(NOW)), group.entry.clone());
+    let start = range_of(TimestampMs(NOW));
+    let entry = group.entry.clone();
     let early = group.node(0).seal(entry.clone(), start + RANGE + RANGE + RANGE).await;
     assert_eq!(early, Ok(SealReply::Early));
     let sealed = group.node(0).seal(entry.clone(), start).await;

@@ -76,7 +76,8 @@ struct Growing {
 
 impl Growing {
     fn new(seed: u64) -> Growing {
-        let (network, objects) = (Arc::new(Network::default()), Arc::<InMemory>::default());
+        let network = Arc::new(Network::default());
+        let objects = Arc::<InMemory>::default();
         *network.random.lock() = Some(Random::new(seed + 1000));
         let mut growing = Growing {
             random: Random::new(seed),
@@ -92,7 +93,9 @@ impl Growing {
             acked: BTreeSet::new(),
         };
         let cluster = ClusterId(7);
-        let (partition_count, replication_factor, bootstrap_ingesters) = (16, 3, 3);
+        let partition_count = 16;
+        let replication_factor = 3;
+        let bootstrap_ingesters = 3;
         growing.decide(&Command::CreateCluster { cluster, partition_count, replication_factor, bootstrap_ingesters });
         growing.decide(&Command::EnableFeature { feature: Feature::PartitionMoves, seen: growing.map().version() });
         growing.add_ingesters(0);
@@ -120,7 +123,8 @@ impl Growing {
     fn add_ingesters(&mut self, first: usize) {
         for n in first..first + 3 {
             let ReplicaId { node, incarnation } = id(n);
-            let (roles, zone) = (Roles::one(Role::Ingester), Zone::new(&format!("z{}", n % 3)).unwrap());
+            let roles = Roles::one(Role::Ingester);
+            let zone = Zone::new(&format!("z{}", n % 3)).unwrap();
             self.decide(&Command::Join { node, roles, zone, address: Address::new("host:1").unwrap(), incarnation });
         }
         while let Some(command) = next_growth(&self.map()) {
@@ -133,7 +137,8 @@ impl Growing {
 
     fn start(&mut self, replica: ReplicaId, disk: SimDisk, map: &Arc<ClusterMap>) {
         let entry = Arc::new(map.groups().iter().find(|group| group.involves(&replica.node)).unwrap().clone());
-        let (clock, skew) = (self.now.clone(), self.random.between(-25_000, 25_001));
+        let clock = self.now.clone();
+        let skew = self.random.between(-25_000, 25_001);
         let config = Config {
             disk: Arc::new(disk.clone()),
             replica: replica.clone(),
@@ -166,11 +171,14 @@ impl Growing {
             1 => -self.random.between(0, 300_000),
             _ => self.random.between(0, 60_000),
         };
-        let (series, at) = (self.random.below(u64::from(SERIES)) as u32, self.now().0 - back);
-        let (gets_map, map) = (self.random.one_in(2), self.map());
+        let series = self.random.below(u64::from(SERIES)) as u32;
+        let at = self.now().0 - back;
+        let gets_map = self.random.one_in(2);
+        let map = self.map();
         let now = self.now() + DurationMs(self.random.between(-30_000, 30_001));
         let (maps, writer) = &self.writers[writer];
-        let (tenant, samples) = (TenantId::anonymous(), Samples(vec![(series, at, at as f64)]));
+        let tenant = TenantId::anonymous();
+        let samples = Samples(vec![(series, at, at as f64)]);
         let written = tokio::select! {
             written = writer.write(&tenant, &samples, now) => written.ok(),
             () = async {

@@ -104,7 +104,8 @@ async fn histograms_survive_a_restart_and_are_the_same_in_the_block() {
 
     let folder = tempfile::tempdir().unwrap();
     let range = TimeRange::new(TimestampMs(start), TimestampMs(start + 7_200_000));
-    let (ulid, tenant) = (Ulid::from_parts(1, 2), TenantId::anonymous());
+    let ulid = Ulid::from_parts(1, 2);
+    let tenant = TenantId::anonymous();
     let extensions = serde_json::Value::Null;
     let cut = Cut { head: after.head(), tenant: &tenant, range, skip_damaged: false, partition_count: 16, extensions };
     let meta = cut.write(folder.path(), ulid).unwrap().block.unwrap();

@@ -14,7 +14,8 @@ fn open_small(disk: &SimDisk) -> (Arc<Ingester>, Writer) {
 
 /// Reads from `first` on in small pieces. Returns the position of the first batch, and the number of samples.
 fn read_all(ingester: &Ingester, first: u64) -> (u64, usize) {
-    let (mut next, mut batches) = (first, Vec::new());
+    let mut next = first;
+    let mut batches = Vec::new();
     while next <= *ingester.applied_position().borrow() {
         let read = ingester.read_log(next, 500).unwrap();
         assert!(read.next > next);

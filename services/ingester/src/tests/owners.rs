@@ -20,11 +20,14 @@ pub(super) fn moved(count: u32) -> std::sync::Arc<cluster::ClusterMap> {
         assert!(matches!(outcome, Outcome::Changed(_)), "{command}: {outcome:?}");
         state.map().clone()
     };
-    let (cluster, partition_count) = (cluster::ClusterId(7), 16);
+    let cluster = cluster::ClusterId(7);
+    let partition_count = 16;
     decide(Command::CreateCluster { cluster, partition_count, replication_factor: 3, bootstrap_ingesters: 3 });
     for n in 0..6 {
-        let (cluster::Replica { node, incarnation }, zone) = (id(n), Zone::new(&format!("z{}", n % 3)).unwrap());
-        let (roles, address) = (Roles::one(Role::Ingester), cluster::Address::new("host:1").unwrap());
+        let cluster::Replica { node, incarnation } = id(n);
+        let zone = Zone::new(&format!("z{}", n % 3)).unwrap();
+        let roles = Roles::one(Role::Ingester);
+        let address = cluster::Address::new("host:1").unwrap();
         decide(Command::Join { node, roles, zone, address, incarnation });
     }
     for group in 0..2 {
@@ -43,7 +46,8 @@ pub(super) fn moved(count: u32) -> std::sync::Arc<cluster::ClusterMap> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_group_without_samples_is_empty_when_it_takes_no_late_ones_any_more() {
     let group = TestGroup::new();
-    let (node, nothing) = (group.node(3 - 1), BTreeSet::new());
+    let node = group.node(3 - 1);
+    let nothing = BTreeSet::new();
     let is_empty = |now: TimestampMs| {
         node.set_held_ranges(&nothing, now);
         node.closed_ranges().unwrap().is_empty

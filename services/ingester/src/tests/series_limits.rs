@@ -160,7 +160,8 @@ async fn a_new_member_frees_deleted_series_that_it_has_copied() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_that_is_out_of_memory_takes_no_writes_and_is_not_repaired() {
     let mut group = with_80_series(|config| third_has(1 << 20, config)).await;
-    let (slot, map) = (MemberSlot::default(), cluster::ClusterMap::default());
+    let slot = MemberSlot::default();
+    let map = cluster::ClusterMap::default();
     slot.fill(group.node(2), None);
     until("it is repaired", || notes(&slot, &map) == ["repaired"]).await;
     let _running = watch_limits(&group, 2, Deletions::new(watch::channel(Arc::default()).1));

@@ -24,7 +24,8 @@ fn file(max_series: Option<u64>) -> TenantsFile {
 }
 
 fn open(tenants: &Tenants, series_limits: SeriesLimits) -> Arc<Ingester> {
-    let (disk, tenants) = (Arc::new(SimDisk::new()), tenants.clone());
+    let disk = Arc::new(SimDisk::new());
+    let tenants = tenants.clone();
     Ingester::open(Config { disk, tenants, series_limits, ..Config::new("/data".into()) }).unwrap()
 }
 
@@ -36,7 +37,8 @@ async fn write(ingester: &Ingester, tenant: &str, job: &str, numbers: Range<u32>
         numbers.map(labels).map(|l| (SeriesId::compute(&tenant, &l, &mut Vec::new()), l)).collect();
     let mut refusal = String::new();
     while !series.is_empty() {
-        let (mut builder, mut bytes) = (BatchBuilder::new(), Vec::new());
+        let mut builder = BatchBuilder::new();
+        let mut bytes = Vec::new();
         for (id, labels) in &series {
             builder.define(id.partition(16), *id, labels.as_packed());
             builder.push(id.partition(16), *id, NOW, 1.0);
@@ -104,13 +106,15 @@ async fn a_group_has_the_share_of_its_partitions_and_counts_only_these() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn exemplars_and_metadata_follow_the_share_of_their_tenant() {
-    let (tenant, mut file) = (named("other"), file(None));
+    let tenant = named("other");
+    let mut file = file(None);
     let limits = TenantLimits { max_exemplars: Some(8), max_metadata: Some(12), ..TenantLimits::default() };
     file.tenants.insert(tenant.clone(), Tenant { limits, ..Tenant::default() });
     let ingester = open(&Tenants::new(file), SeriesLimits::default());
     ingester.follow_owners(super::owners::moved(12));
-    let (labels, mut builder, mut bytes) =
-        (Labels::from_pairs([("__name__", "m")]).unwrap(), BatchBuilder::new(), vec![]);
+    let labels = Labels::from_pairs([("__name__", "m")]).unwrap();
+    let mut builder = BatchBuilder::new();
+    let mut bytes = vec![];
     let id = SeriesId::compute(&tenant, &labels, &mut Vec::new());
     builder.define(id.partition(16), id, labels.as_packed());
     for n in 0..20 {

@@ -58,7 +58,8 @@ impl ControlPlaneModel {
         });
         for n in 0..4 {
             let ReplicaId { node, incarnation } = id(n);
-            let (roles, zone) = (Roles::one(Role::Ingester), Zone::new(&format!("z{}", n.min(2))).unwrap());
+            let roles = Roles::one(Role::Ingester);
+            let zone = Zone::new(&format!("z{}", n.min(2))).unwrap();
             control.decide(&Command::Join { node, roles, zone, address: Address::new("host:1").unwrap(), incarnation });
         }
         control.decide(&Command::CreateGroup { group: GroupId(0), members: (0..3).map(id).collect() });
@@ -72,20 +73,23 @@ impl ControlPlaneModel {
 
     pub(super) fn replace(&mut self, leaving: usize, joining: usize) {
         let seen = self.entry().newest().number;
-        let (leaving, joining) = (id(leaving), id(joining));
+        let leaving = id(leaving);
+        let joining = id(joining);
         self.decide(&Command::ReplaceMember { group: GroupId(0), seen, leaving, joining });
     }
 
     pub(super) fn set_learner(&mut self, leaving: usize, joining: usize) {
         self.decide(&Command::EnableFeature { feature: Feature::Learners, seen: self.0.map().version() });
-        let (seen, learner) = (self.entry().newest().number, Learner { replica: id(joining), leaving: id(leaving) });
+        let seen = self.entry().newest().number;
+        let learner = Learner { replica: id(joining), leaving: id(leaving) };
         self.decide(&Command::SetLearner { group: GroupId(0), seen, learner: Some(learner) });
     }
 
     /// Deletes all samples of the metric `m` up to [`NOW`].
     pub(super) fn delete(&mut self) -> Deletions {
         self.decide(&Command::EnableFeature { feature: Feature::Compaction, seen: self.0.map().version() });
-        let (tenant, range) = (TenantId::anonymous(), TimeRange::new(TimestampMs(0), TimestampMs(NOW + 1)));
+        let tenant = TenantId::anonymous();
+        let range = TimeRange::new(TimestampMs(0), TimestampMs(NOW + 1));
         let selector = "m".to_owned();
         self.decide(&Command::DeleteSeries(cluster::Deletion { id: 1, tenant, selector, range, requested: None }));
         Deletions::new(watch::channel(Arc::new(self.0.map().clone())).1)
@@ -247,7 +251,8 @@ impl TestGroup {
         let mut builder = BatchBuilder::new();
         let tenant = TenantId::anonymous();
         for (n, at, value) in samples {
-            let (id, labels) = (series_of(metric, *n), labels_of(metric, *n));
+            let id = series_of(metric, *n);
+            let labels = labels_of(metric, *n);
             if define {
                 builder.define(id.partition(16), id, labels.as_packed());
             }

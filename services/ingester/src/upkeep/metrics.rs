@@ -45,7 +45,8 @@ impl UpkeepMetrics {
             r.register("prometheus_tsdb_reloads", "Listings of the blocks", all.listings.clone());
             let help = "Listings of the blocks that failed";
             r.register("prometheus_tsdb_reloads_failures", help, all.failed_listings.clone());
-            let (blocks, config) = (blocks.clone(), config.clone());
+            let blocks = blocks.clone();
+            let config = config.clone();
             r.register_collector(Box::new(BlockMetrics { blocks, config }));
         });
         all
@@ -76,7 +77,8 @@ impl Collector for BlockMetrics {
         let size = config.storage.retention_size.map_or(0, |size| size.0);
         gauge("prometheus_tsdb_retention_limit_bytes", "Maximum size of blocks; 0 is no limit", size)?;
         let share = ConstGauge::new(config.storage.retention_percentage.unwrap_or(0.0));
-        let (name, help) = ("prometheus_tsdb_retention_limit_percentage", "Part of the disk for blocks; 0 is no limit");
+        let name = "prometheus_tsdb_retention_limit_percentage";
+        let help = "Part of the disk for blocks; 0 is no limit";
         share.encode(encoder.encode_descriptor(name, help, None, share.metric_type())?)
     }
 }

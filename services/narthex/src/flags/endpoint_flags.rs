@@ -65,7 +65,8 @@ impl EndpointFlags {
             replica_labels: self.replica_labels.clone(),
             limits: endpoints::Limits::default(),
         };
-        let (deletions, memory) = (Some(Deletions::new(map)), evaluator.memory().clone());
+        let deletions = Some(Deletions::new(map));
+        let memory = evaluator.memory().clone();
         Endpoints::new(
             options,
             Dependencies { discovery: environment::discovery(), deletions, memory, oldest_block },
@@ -121,7 +122,8 @@ fn name_and_value(label: &str) -> (&str, &str) {
 
 impl RawReadFlags {
     pub(crate) fn remote_read(&self) -> RemoteReadLimits {
-        let (concurrency_max, frame_bytes_max) = (self.read_concurrent_limit, self.read_max_bytes_in_frame);
+        let concurrency_max = self.read_concurrent_limit;
+        let frame_bytes_max = self.read_max_bytes_in_frame;
         RemoteReadLimits { samples_max: self.read_sample_limit, concurrency_max, frame_bytes_max }
     }
 

@@ -31,7 +31,8 @@ impl ForeignFlags {
         metrics: &server::Metrics,
     ) -> anyhow::Result<Foreign> {
         let Some(file) = &self.objstore_foreign_config_file else { return Ok(Foreign(None)) };
-        let (own_metrics, limits) = (foreign_buckets::Metrics::default(), Limits::within(memory.bytes()));
+        let own_metrics = foreign_buckets::Metrics::default();
+        let limits = Limits::within(memory.bytes());
         metrics.register(|registry| own_metrics.register(registry));
         let buckets = ForeignBuckets::from_file(file, &environment::variable, cache, limits, &own_metrics)?;
         buckets.report_to(metrics.health());

@@ -22,7 +22,8 @@ impl TenantFlags {
 
 /// Makes each reload of the configuration, also that of `/-/reload`, include the tenants file.
 pub(crate) fn reload_together(config: &ActiveConfig, access: &Access) {
-    let (access, watched) = (access.clone(), access.clone());
+    let watched = access.clone();
+    let access = access.clone();
     config.reload_tenants_first(
         move || {
             let access = access.clone();

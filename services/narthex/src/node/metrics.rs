@@ -53,8 +53,8 @@ impl Collector for NodeMetrics {
         let help = "Ingesters that hold each sample; /-/ready says what that promises";
         gauge("narthex_cluster_replication_factor", help, u64::from(map.replication_factor()))?;
         let age = ConstGauge::new(self.held.age().map_or(f64::NAN, |age| age.as_secs_f64()));
-        let (name, help) =
-            ("narthex_cluster_map_age_seconds", "Time since the control plane is known to have held the map");
+        let name = "narthex_cluster_map_age_seconds";
+        let help = "Time since the control plane is known to have held the map";
         age.encode(encoder.encode_descriptor(name, help, None, age.metric_type())?)
     }
 }

@@ -28,7 +28,8 @@ struct Cluster {
 
 impl Cluster {
     async fn start() -> Cluster {
-        let (dirs, addresses) = (TempDir::new().unwrap(), Vec::from_iter((0..3).map(|_| free_address().unwrap())));
+        let dirs = TempDir::new().unwrap();
+        let addresses = Vec::from_iter((0..3).map(|_| free_address().unwrap()));
         let mut rulers = Vec::new();
         for (i, address) in (0..).zip(&addresses) {
             let config = control_plane::Config {
@@ -82,7 +83,8 @@ impl Cluster {
 
     /// Waits until the control plane has the node in this state.
     async fn wait_for_state(&self, name: &str, state: NodeState) -> Incarnation {
-        let (mut map, name) = (self.rulers[0].node().map(), NodeId::new(name).unwrap());
+        let mut map = self.rulers[0].node().map();
+        let name = NodeId::new(name).unwrap();
         let reached = map.wait_for(|map| map.node(&name).is_some_and(|node| node.state == state));
         let map = tokio::time::timeout(TIMEOUT, reached).await.expect("in time").unwrap();
         map.node(&name).unwrap().incarnation
@@ -141,13 +143,17 @@ async fn run_idle(kind: Kind, flags: NodeFlags, stop: oneshot::Receiver<()>) -> 
 async fn a_node_joins_serves_its_pages_passes_the_map_on_and_leaves() {
     let cluster = Cluster::start().await;
     let flags = cluster.flags("n");
-    let (http, grpc) = (flags.web.listen_addresses[0].clone(), flags.grpc_listen_address.clone().unwrap());
+    let http = flags.web.listen_addresses[0].clone();
+    let grpc = flags.grpc_listen_address.clone().unwrap();
     let (stop, stop_signal) = oneshot::channel::<()>();
-    let (steps, is_blocked) = (Arc::new(Mutex::new(Vec::new())), Arc::new(AtomicBool::new(false)));
+    let steps = Arc::new(Mutex::new(Vec::new()));
+    let is_blocked = Arc::new(AtomicBool::new(false));
     let start_role = async |node: &Node| {
         assert_eq!(node.own.replica.node.as_str(), "n");
         assert!(node.map.borrow().node(&node.own.replica.node).is_none(), "the role starts before the node joins");
-        let (first, second, is_blocked) = (steps.clone(), steps.clone(), is_blocked.clone());
+        let first = steps.clone();
+        let second = steps.clone();
+        let is_blocked = is_blocked.clone();
         let reasons =
             move || if is_blocked.load(Ordering::SeqCst) { vec!["the role is blocked".into()] } else { vec![] };
         Ok(RunningRole {
@@ -178,7 +184,8 @@ async fn a_node_joins_serves_its_pages_passes_the_map_on_and_leaves() {
         let metrics = wait_for_text(&http, "/metrics", "narthex_cluster_joined 1\n").await;
         assert!(metrics.contains("narthex_cluster_shortcomings 2\n"), "{metrics}");
         // Other nodes can follow the cluster map through this one.
-        let (own, peers) = (NodeId::new("f").unwrap(), [grpc]);
+        let own = NodeId::new("f").unwrap();
+        let peers = [grpc];
         let follower = Follower::start("c", own, &peers, Dialer::default(), None, clock::now).await;
         let mut map = follower.held().map();
         let name = NodeId::new("n").unwrap();
@@ -204,7 +211,8 @@ async fn a_node_that_finds_no_control_plane_says_nothing_about_the_cluster() {
     let cluster = Cluster::start().await;
     let flags = cluster.flags("n");
     cluster.stop().await;
-    let (http, (stop, stop_signal)) = (flags.web.listen_addresses[0].clone(), oneshot::channel());
+    let http = flags.web.listen_addresses[0].clone();
+    let (stop, stop_signal) = oneshot::channel();
     let checks = async {
         let ready = wait_for_status(&http, "/-/ready", 503).await;
         assert!(ready.contains("\nno address of --cluster.control-plane has sent the cluster map yet\n"), "{ready}");
@@ -218,10 +226,12 @@ async fn a_node_that_finds_no_control_plane_says_nothing_about_the_cluster() {
 async fn an_ingester_keeps_its_incarnation_and_other_roles_leave_when_they_stop() {
     let cluster = Cluster::start().await;
     for (kind, name, state) in [(INGESTER, "i", NodeState::Up), (DISTRIBUTOR, "d", NodeState::Left)] {
-        let (mut incarnations, flags) = (Vec::new(), cluster.flags(name));
+        let mut incarnations = Vec::new();
+        let flags = cluster.flags(name);
         for _ in 0..2 {
             let flags = flags.clone();
-            let (http, (stop, stop_signal)) = (flags.web.listen_addresses[0].clone(), oneshot::channel());
+            let http = flags.web.listen_addresses[0].clone();
+            let (stop, stop_signal) = oneshot::channel();
             let checks = async {
                 wait_for_status(&http, "/-/ready", 200).await;
                 incarnations.push(cluster.wait_for_state(name, NodeState::Up).await);
@@ -245,7 +255,8 @@ async fn an_ingester_keeps_its_incarnation_and_other_roles_leave_when_they_stop(
 async fn a_node_that_the_cluster_refuses_permanently_ends_with_the_reason() {
     let cluster = Cluster::start().await;
     let flags = cluster.flags("i");
-    let (http, (stop, stop_signal)) = (flags.web.listen_addresses[0].clone(), oneshot::channel());
+    let http = flags.web.listen_addresses[0].clone();
+    let (stop, stop_signal) = oneshot::channel();
     // An ingester that joins in one zone and restarts in another.
     let joined = async {
         wait_for_status(&http, "/-/ready", 200).await;
@@ -261,7 +272,8 @@ async fn a_node_that_the_cluster_refuses_permanently_ends_with_the_reason() {
     let refusals = async {
         wait_for_status(&running_http, "/-/ready", 200).await;
         cluster.wait_for_state("n", NodeState::Up).await;
-        let (mut stops, mut runs) = (Vec::new(), Vec::new());
+        let mut stops = Vec::new();
+        let mut runs = Vec::new();
         for (kind, flags) in [(INGESTER, moved), (DISTRIBUTOR, cluster.flags("n")), (DISTRIBUTOR, other_cluster)] {
             let (stop, stop_signal) = oneshot::channel();
             stops.push(stop);
@@ -291,7 +303,8 @@ async fn a_node_that_the_cluster_refuses_permanently_ends_with_the_reason() {
 async fn readiness_is_answered_while_the_map_changes_and_a_source_of_problems_reads_it() {
     let cluster = Cluster::start().await;
     let flags = cluster.flags("n");
-    let (http, (stop, stop_signal)) = (flags.web.listen_addresses[0].clone(), oneshot::channel::<()>());
+    let http = flags.web.listen_addresses[0].clone();
+    let (stop, stop_signal) = oneshot::channel::<()>();
     let start_role = async |node: &Node| {
         let map = node.map.clone();
         node.metrics.health().add_source(move || {

@@ -56,7 +56,8 @@ async fn serve(flags: &AllFlags, values: FlagValues) -> anyhow::Result<()> {
         if flags.is_agent() { "none: agent mode".to_owned() } else { retention_text(&active_config.config()) };
     info!(retention = if retention.is_empty() { "for ever" } else { &retention }, "configuration loaded");
     let data = DataDir::open(&flags.storage.path)?;
-    let (incarnation, bucket) = (data.incarnation, flags.bucket.open(&flags.storage)?);
+    let incarnation = data.incarnation;
+    let bucket = flags.bucket.open(&flags.storage)?;
     let cache = flags.page_cache.open(&flags.storage, bucket.is_remote() || flags.foreign.is_given(), metrics);
     let foreign = flags.foreign.open(Some(&cache), &flags.query.memory, metrics)?;
     let bucket = bucket.with_cache(&cache);
@@ -136,7 +137,9 @@ fn enable_features(voter: &Arc<raft::Node>) -> tenant_access::EnableFeatures {
 }
 
 fn recent(storage: &LocalStorage) -> RecentSamples {
-    let (ingester, bucket, time) = (storage.ingester.clone(), storage.bucket_status.clone(), storage.time.clone());
+    let ingester = storage.ingester.clone();
+    let bucket = storage.bucket_status.clone();
+    let time = storage.time.clone();
     RecentSamples::Local { ingester, blocks: storage.blocks.clone(), bucket, time }
 }
 
@@ -190,7 +193,8 @@ impl Roles {
             metrics,
         };
         let rules = Manager::open(flags.rules.options(&flags.web, &flags.query, &queries), components);
-        let (limits, options) = (flags.query.memory.for_writes(), flags.receiver_options()?);
+        let limits = flags.query.memory.for_writes();
+        let options = flags.receiver_options()?;
         let tenancy = distributor::Tenancy::alone(access.tenants().clone());
         let distributor = Distributor::with_options(storage.writer.clone(), limits, options, tenancy, metrics);
         Ok(Roles {
@@ -226,7 +230,8 @@ impl Roles {
         status: &Arc<QueryApiStatus>,
         metrics: &Metrics,
     ) -> anyhow::Result<(Router, Arc<Api>)> {
-        let (scraper, rules) = (self.scraper.clone(), self.rules.clone());
+        let scraper = self.scraper.clone();
+        let rules = self.rules.clone();
         let local = Arc::new(LocalSources { scraper, ingester: storage.ingester.clone(), rules });
         let sources = ApiSources {
             status: status.clone(),

@@ -70,9 +70,12 @@ async fn start_role(node: &Node, flags: &CompactorFlags, values: FlagValues) -> 
     let metrics = Metrics::default();
     node.metrics.register(|registry| metrics.register(registry));
     info!(retention = %flags.retention.time(), size = %flags.retention.size, "retention of blocks; 0 is no limit");
-    let (map, own) = (node.map.clone(), node.own.replica.clone());
-    let (scratch, clock) = (storage.join("merging"), time.clone());
-    let (mut stopped, reporter) = (node.stopped.clone(), node.reporter.clone());
+    let map = node.map.clone();
+    let own = node.own.replica.clone();
+    let scratch = storage.join("merging");
+    let clock = time.clone();
+    let mut stopped = node.stopped.clone();
+    let reporter = node.reporter.clone();
     let progress = Progress::default();
     progress.report_to(node.metrics.health());
     let shown = progress.clone();
@@ -107,7 +110,8 @@ async fn start_role(node: &Node, flags: &CompactorFlags, values: FlagValues) -> 
         };
         Compactor::new(config).run(stopped).await;
     };
-    let (compacting, keeping_time) = (tokio::spawn(compact), tokio::spawn(time.keep(node.stopped.clone())));
+    let compacting = tokio::spawn(compact);
+    let keeping_time = tokio::spawn(time.keep(node.stopped.clone()));
     Ok(RunningRole {
         router: process_routes(values, None),
         status: Arc::new(move || RoleStatus { compactor: Some(shown.status()), ..RoleStatus::default() }),

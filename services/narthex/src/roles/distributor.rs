@@ -37,7 +37,8 @@ async fn start_role(node: &Node, flags: &DistributorFlags, values: FlagValues) -
     reload_together(&active_config, &node.access);
     let writer = cluster_writer(node, &active_config, &flags.memory);
     let options = flags.receiver.of_node(&flags.features.enable_feature, querier::ApiOptions::default().lookback)?;
-    let (limits, tenancy) = (flags.memory.for_writes(), receiver_tenancy(node, Role::Distributor));
+    let limits = flags.memory.for_writes();
+    let tenancy = receiver_tenancy(node, Role::Distributor);
     let distributor = Distributor::with_options(writer.clone(), limits, options, tenancy, &node.metrics);
     active_config.start(receiver_reloaders(&writer, &distributor), node.stopped.clone()).await?;
     let lifecycle = config_routes(values, active_config, node.stop.clone(), flags.config.enable_lifecycle);

@@ -64,7 +64,8 @@ async fn start_role(node: &Node, flags: &IngesterFlags, values: FlagValues) -> a
     let (reloaded, config) = watch::channel(active_config.config());
     let ingester = Arc::new(ingester::Node::start(node_config(node, flags, config)).await?);
     active_config.start(Reloaders::default().with_channel("storage", reloaded), node.stopped.clone()).await?;
-    let (mut services, refused) = (Routes::builder(), RefusedBatches::default());
+    let mut services = Routes::builder();
+    let refused = RefusedBatches::default();
     node.metrics.register(|registry| registry.register_collector(Box::new(refused.clone())));
     services.add_service(IngesterService::server(node.own.clone(), ingester.member(), Some(node.map.clone()), refused));
     let source = task_runner::Source::Head { replica: node.own.replica.clone(), member: ingester.member() };
@@ -88,8 +89,11 @@ async fn start_role(node: &Node, flags: &IngesterFlags, values: FlagValues) -> a
 }
 
 fn node_config(node: &Node, flags: &IngesterFlags, config: watch::Receiver<Arc<config::Config>>) -> NodeConfig {
-    let (bucket, storage) = (flags.bucket.clone(), flags.node.storage.clone());
-    let (held, reporter, connections) = (node.held.clone(), node.reporter.clone(), node.connections.clone());
+    let bucket = flags.bucket.clone();
+    let storage = flags.node.storage.clone();
+    let held = node.held.clone();
+    let reporter = node.reporter.clone();
+    let connections = node.connections.clone();
     NodeConfig {
         storage: storage.path.clone(),
         replica: node.own.replica.clone(),

@@ -57,7 +57,8 @@ async fn start_role(node: &Node, flags: &QuerierFlags, values: FlagValues) -> an
     expect_scraper(node.map.clone(), &node.metrics, &active_config);
     let writer = cluster_writer(node, &active_config, &flags.query.memory);
     let receiver = flags.receiver.of_node(&flags.query.enable_feature, flags.query.lookback_delta)?;
-    let (limits, tenancy) = (flags.query.memory.for_writes(), receiver_tenancy(node, Role::Querier));
+    let limits = flags.query.memory.for_writes();
+    let tenancy = receiver_tenancy(node, Role::Querier);
     let distributor = Distributor::with_options(writer.clone(), limits, receiver, tenancy, &node.metrics);
     let recent = RecentSamples::Cluster(cluster.clone());
     let rules_api = ClusterRulesApi::new(node.connections.clone());
@@ -88,7 +89,8 @@ async fn start_role(node: &Node, flags: &QuerierFlags, values: FlagValues) -> an
         tenants: node.access.tenants().clone(),
     };
     let administration = flags.api.enable_admin_api.then(|| Arc::new(administration) as Arc<dyn Administration>);
-    let (cors_origin, lifecycle_enabled) = (flags.api.cors_origin()?, flags.config.enable_lifecycle);
+    let cors_origin = flags.api.cors_origin()?;
+    let lifecycle_enabled = flags.config.enable_lifecycle;
     let cache = flags.api.cache(&flags.query.memory, Runs::Alone);
     let options =
         ApiOptions { cache, cors_origin, administration, lifecycle_enabled, ..flags.query.api_options(&active_config) };

@@ -48,7 +48,9 @@ async fn start_role(node: &Node, flags: &StoreFlags, values: FlagValues) -> anyh
         metrics,
     };
     let store = BlockStore::new(config).context("start the store")?;
-    let (listing, map, mut stopped) = (store.clone(), node.map.clone(), node.stopped.clone());
+    let listing = store.clone();
+    let map = node.map.clone();
+    let mut stopped = node.stopped.clone();
     let task = tokio::spawn(async move {
         tokio::select! {
             // Cancel-safe because a cancelled listing keeps the previous list.
@@ -56,7 +58,8 @@ async fn start_role(node: &Node, flags: &StoreFlags, values: FlagValues) -> anyh
             () = server::stopped(&mut stopped) => {}
         }
     });
-    let (listed, started) = (store.clone(), tokio::time::Instant::now());
+    let listed = store.clone();
+    let started = tokio::time::Instant::now();
     let age = move || listed.age().unwrap_or_else(|| started.elapsed());
     node.metrics.health().add_source(move || listing_problem(age(), Timing::default().index_age_max));
     let mut services = Routes::builder();
@@ -82,7 +85,9 @@ async fn start_role(node: &Node, flags: &StoreFlags, values: FlagValues) -> anyh
 
 /// A task on a store also reads heads, and blocks that are placed on other stores.
 fn task_source(node: &Node, store: &BlockStore) -> task_runner::Source {
-    let (connections, store, clock) = (node.connections.clone(), store.clone(), Arc::new(server::clock::now));
+    let connections = node.connections.clone();
+    let store = store.clone();
+    let clock = Arc::new(server::clock::now);
     let metrics = fanout::Metrics::default();
     task_runner::Source::Blocks {
         node: node.own.replica.node.clone(),

@@ -48,7 +48,8 @@ pub(crate) fn tenancy(
     map: watch::Receiver<Arc<ClusterMap>>,
 ) -> impl Fn() -> bucket::Tenancy + Send + Sync + 'static {
     move || {
-        let (file, is_recorded) = (tenants.current(), map.borrow().features().contains(cluster::Feature::Tenants));
+        let file = tenants.current();
+        let is_recorded = map.borrow().features().contains(cluster::Feature::Tenants);
         if is_recorded || file.enabled || file.pause.is_some() { bucket::Tenancy::On } else { bucket::Tenancy::Off }
     }
 }

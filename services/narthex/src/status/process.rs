@@ -58,7 +58,8 @@ struct BuildLabels {
 pub(crate) fn register_process(metrics: &Metrics, storage: Option<&Path>) {
     metrics.register_machine(storage);
     let BuildInfo { version, revision, branch, compiler_version, .. } = build_info();
-    let (goarch, goos) = (std::env::consts::ARCH, std::env::consts::OS);
+    let goarch = std::env::consts::ARCH;
+    let goos = std::env::consts::OS;
     let labels = BuildLabels { branch, goarch, goos, goversion: compiler_version, revision, tags: "", version };
     let family: Family<BuildLabels, Gauge> = Family::default();
     family.get_or_create(&labels).set(1);

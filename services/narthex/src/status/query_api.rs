@@ -136,7 +136,8 @@ impl StatusSource for QueryApiStatus {
                 futures::future::ready(WithWarnings { value: blocks.described(tenant), warnings }).boxed()
             }
             RecentSamples::Cluster(cluster) => {
-                let (cluster, tenant) = (cluster.clone(), tenant.clone());
+                let cluster = cluster.clone();
+                let tenant = tenant.clone();
                 async move { cluster.blocks(tenant).await }
                     .map(|(value, warnings)| WithWarnings { value, warnings })
                     .boxed()

@@ -61,7 +61,8 @@ impl ImportFlags {
     pub(super) fn run(&self) -> anyhow::Result<()> {
         let tenant = TenantId::new(&self.tenant).with_context(|| format!("{:?} cannot name a tenant", self.tenant))?;
         startup::block_on(async {
-            let (bucket, cluster) = (self.target.bucket()?, self.target.cluster);
+            let bucket = self.target.bucket()?;
+            let cluster = self.target.cluster;
             let imported =
                 prometheus_import::into_bucket(&self.from, bucket, &tenant, cluster, print_progress()).await?;
             let mut out = io::stderr();

@@ -144,20 +144,24 @@ impl Query {
                 (server, headers, Question::Instant { expr: expr.clone(), time: time.clone() })
             }
             QueryKind::Range(Range { expression: Expression { server, expr, headers }, span, step }) => {
-                let (start, end) = (span.start.clone(), span.end.clone());
+                let start = span.start.clone();
+                let end = span.end.clone();
                 let step_seconds = step.map(|step| step.as_secs_f64());
                 (server, headers, Question::Range { expr: expr.clone(), start, end, step_seconds })
             }
             QueryKind::Series(Series { server, selectors, span }) => {
-                let (start, end) = (span.start.clone(), span.end.clone());
+                let start = span.start.clone();
+                let end = span.end.clone();
                 (server, &[], Question::Series { matches: selectors.matches.clone(), start, end })
             }
             QueryKind::Labels(Labels { server, name, matches, span }) => {
-                let (start, end) = (span.start.clone(), span.end.clone());
+                let start = span.start.clone();
+                let end = span.end.clone();
                 (server, &[], Question::Labels { name: name.clone(), matches: matches.clone(), start, end })
             }
             QueryKind::Analyze(Analyze { server, duration, time, selectors, .. }) => {
-                let (url, matches) = (server.clone(), selectors.matches.clone());
+                let url = server.clone();
+                let matches = selectors.matches.clone();
                 let analysis = Analysis { url, matches, duration: *duration, time: time.clone() };
                 return self.connection.with(&[], QUERY_TIMEOUT, console, |connection, console| {
                     analyze::run(&analysis, clock::now(), &|call| connection.send(call), console)

@@ -165,7 +165,9 @@ impl Tsdb {
         match self {
             Tsdb::List(List { path, human_readable }) => list(path, *human_readable, console),
             Tsdb::Analyze(Analyze { path, block, limit, extended, selector }) => {
-                let (path, block, selector) = (path.clone(), block.clone(), selector.clone());
+                let path = path.clone();
+                let block = block.clone();
+                let selector = selector.clone();
                 analyze::run(&Analysis { path, block, limit: *limit, extended: *extended, selector }, console)
             }
             Tsdb::Dump(DumpSamples { selection, format }) => {

@@ -38,7 +38,8 @@ pub(crate) async fn exemplars(
     sets: Vec<Vec<Matcher>>,
 ) -> Result<Vec<ExemplarSeries>, ApiError> {
     let Some(tenants) = several(api, caller) else { return Ok(source.exemplars(caller.tenant()?, range, sets).await?) };
-    let (mut all, memory) = (Vec::new(), api.reservation(caller));
+    let mut all = Vec::new();
+    let memory = api.reservation(caller);
     let ask = |tenant: NamedTenant| {
         let answer = source.exemplars(&tenant.id, range, tenant.stored_sets(&sets)?);
         Some(answer.map_ok(move |found| (tenant, found)).boxed())

@@ -20,7 +20,8 @@ fn check(form: &Form) -> Result<(), ApiError> {
 
 /// `admin/tsdb/delete_series`
 pub(crate) async fn delete_series(api: &Api, form: &Form) -> ApiResult {
-    let (administration, tenant) = (enabled(api)?, form.caller.tenant()?);
+    let administration = enabled(api)?;
+    let tenant = form.caller.tenant()?;
     check(form)?;
     if form.all("match[]").next().is_none() {
         return Err(ApiError::bad_data("no match[] parameter provided"));

@@ -40,7 +40,8 @@ impl Admission {
     pub(crate) fn new(tenants: &Tenants, concurrency_max: usize, threads: usize) -> Admission {
         let [lookups, parsers, deletions] =
             [concurrency_max, threads, 1].map(|count| Turns::new(count, tenants.clone()));
-        let (requests, requests_max) = (Mutex::default(), concurrency_max.saturating_add(WAITING_MAX));
+        let requests = Mutex::default();
+        let requests_max = concurrency_max.saturating_add(WAITING_MAX);
         Admission { tenants: tenants.clone(), requests, requests_max, lookups, parsers, deletions }
     }
 
@@ -48,7 +49,8 @@ impl Admission {
         if !self.tenants.are_enabled() {
             return Ok(None);
         }
-        let (tenant, mut requests) = (account(caller), self.requests.lock());
+        let tenant = account(caller);
+        let mut requests = self.requests.lock();
         let count = requests.entry(tenant.clone()).or_default();
         if *count >= self.requests_max {
             let text = format!(

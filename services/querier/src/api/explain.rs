@@ -39,9 +39,11 @@ pub(crate) async fn explain(api: &Api, form: &Form) -> ApiResult {
         return Err(ApiError::bad_data(format!("the expression has more than {PARTS_MAX} parts")));
     }
     let text = form.get("query");
-    let (mut explained, mut warnings) = (Vec::with_capacity(parts.len()), Vec::new());
+    let mut explained = Vec::with_capacity(parts.len());
+    let mut warnings = Vec::new();
     for part in parts {
-        let (view, sources) = (View::of(api, form)?, Sources::new());
+        let view = View::of(api, form)?;
+        let sources = Sources::new();
         let store = Arc::new(Counting { store: view.store().clone(), sources: sources.clone() });
         let params = query::query_params(api, form, QueryParams::instant(at))?;
         let timeout = deadline.saturating_duration_since(Instant::now());

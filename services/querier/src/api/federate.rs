@@ -133,7 +133,8 @@ async fn respond(
     encoding: Encoding,
 ) -> Result<Response, ApiError> {
     let now = clock::now();
-    let (mut newest, memory) = (Vec::new(), api.reservation(caller));
+    let mut newest = Vec::new();
+    let memory = api.reservation(caller);
     for set in sets {
         newest.extend(select(api, caller, set, now, &memory).await?);
     }
@@ -225,13 +226,16 @@ fn samples(chunk: &Chunk, range: TimeRange) -> Result<Vec<(i64, Sample)>, chunke
     };
     match chunk.encoding {
         ChunkEncoding::Xor => {
-            let (mut times, mut values) = (Vec::new(), Vec::new());
+            let mut times = Vec::new();
+            let mut values = Vec::new();
             chunkenc::decode_xor(&chunk.data, &mut times, &mut values)?;
             let all = times.into_iter().zip(values.into_iter().map(Sample::Float));
             Ok(all.filter(|(t, _)| range.contains(TimestampMs(*t))).collect())
         }
         ChunkEncoding::Xor2 => {
-            let (mut starts, mut times, mut values) = (Vec::new(), Vec::new(), Vec::new());
+            let mut starts = Vec::new();
+            let mut times = Vec::new();
+            let mut values = Vec::new();
             chunkenc::decode_xor2(&chunk.data, &mut starts, &mut times, &mut values)?;
             let all = times.into_iter().zip(values.into_iter().map(Sample::Float));
             Ok(all.filter(|(t, _)| range.contains(TimestampMs(*t))).collect())
@@ -271,7 +275,8 @@ fn write_body(
     }
     let mut family = None;
     for one in &all {
-        let (name, metric_type) = (&escaped(&one.name, escaping), one.sample.metric_type());
+        let name = &escaped(&one.name, escaping);
+        let metric_type = one.sample.metric_type();
         if let Body::Text(encoder) = &mut body
             && family != Some((&one.name, metric_type))
         {

@@ -59,7 +59,8 @@ impl Form {
 
     /// Parses the query string and the body of a form. `path` is the raw path. Handlers use [`Form::of_request`].
     pub(crate) fn parse(path: &str, query: &str, body: Option<&[u8]>) -> Form {
-        let (path, caller) = (path.to_owned(), Caller::of(&Extensions::new()));
+        let path = path.to_owned();
+        let caller = Caller::of(&Extensions::new());
         let mut form = Form { pairs: Vec::new(), url: 0..0, problem: None, path, no_store: false, caller };
         if let Some(body) = body {
             form.add(body);
@@ -78,7 +79,8 @@ impl Form {
         loop {
             let Ok(part) = parts.next_field().await else { return };
             let Some(part) = part else { break };
-            let (name, is_file) = (part.name().unwrap_or("").as_bytes().to_vec(), part.file_name().is_some());
+            let name = part.name().unwrap_or("").as_bytes().to_vec();
+            let is_file = part.file_name().is_some();
             let Ok(value) = part.bytes().await else { return };
             if !name.is_empty() && !is_file {
                 pairs.push((name, value.to_vec()));

@@ -33,7 +33,8 @@ impl View {
             Some(global) => Arc::new(global.clone()),
             None => api.evaluator.store().clone(),
         };
-        let (store, caller) = (across::store(api, &form.caller, store), form.caller.clone());
+        let store = across::store(api, &form.caller, store);
+        let caller = form.caller.clone();
         Ok(View { store, caller, global, allows_missing: is_on(form, "partial_response")? })
     }
 

@@ -15,10 +15,12 @@ use super::form::Form;
 const REFUSED_MAX: usize = 10;
 
 pub(crate) async fn limits(api: &Api, form: &Form) -> ApiResult {
-    let (file, is_operator) = (api.evaluator.tenants().current(), form.caller.is_operator());
+    let file = api.evaluator.tenants().current();
+    let is_operator = form.caller.is_operator();
     let groups = if is_operator { api.sources.status.limits().await } else { Vec::new().into() };
     let memory = Some(api.evaluator.memory()).filter(|_| is_operator);
-    let (mut warnings, mut tenants) = (groups.warnings, Vec::new());
+    let mut warnings = groups.warnings;
+    let mut tenants = Vec::new();
     if file.enabled {
         let own = if is_operator { Vec::new() } else { form.caller.tenants().to_vec() };
         let held = api.sources.status.tenant_limits(own.clone()).await;

@@ -79,9 +79,11 @@ impl Queries {
         progress: Progress,
         evaluation: impl Future<Output = T>,
     ) -> Option<T> {
-        let (text, cancel) = (text[..text.floor_char_boundary(TEXT_BYTES_MAX)].into(), Arc::new(Notify::new()));
+        let text = text[..text.floor_char_boundary(TEXT_BYTES_MAX)].into();
+        let cancel = Arc::new(Notify::new());
         let query = Query { text, tenants: caller.tenants().into() };
-        let (started_at, started) = (server::clock::now(), Instant::now());
+        let started_at = server::clock::now();
+        let started = Instant::now();
         let _entry = {
             let mut lists = self.lists.lock();
             lists.last_number += 1;
@@ -107,7 +109,8 @@ impl Queries {
     }
 
     fn put(&self, out: &mut Vec<u8>, caller: &Caller) {
-        let (file, lists) = (self.tenants.current(), self.lists.lock());
+        let file = self.tenants.current();
+        let lists = self.lists.lock();
         let running = lists.running.values().filter(|running| running.query.is_shown_to(caller));
         let rankings = lists.rankings(LISTED_MAX, |query| query.is_shown_to(caller));
         out.extend_from_slice(b"{\"running\":");
@@ -178,7 +181,8 @@ impl Drop for Entry<'_> {
         if lists.totals.len() >= TEXTS_MAX {
             lists.totals = lists.rankings(TEXTS_MAX / 4, |_| true).into_iter().flatten().collect();
         }
-        let (elapsed, totals) = (started.elapsed(), lists.totals.entry(query).or_default());
+        let elapsed = started.elapsed();
+        let totals = lists.totals.entry(query).or_default();
         *totals =
             Totals { count: totals.count + 1, longest: totals.longest.max(elapsed), total: totals.total + elapsed };
     }
@@ -214,7 +218,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_running_query_is_listed_can_be_cancelled_and_counts_afterwards() {
-        let (queries, caller) = (Queries::new(Tenants::default()), &Caller::for_tests(&["anonymous"], true));
+        let queries = Queries::new(Tenants::default());
+        let caller = &Caller::for_tests(&["anonymous"], true);
         let cancel = async {
             tokio::time::sleep(Duration::from_secs(3)).await;
             assert_eq!(listed(&queries, caller)["running"][0]["query"], "slow");

@@ -33,7 +33,8 @@ async fn with_query<T: Send + 'static>(
     form: &Form,
     then: fn(Expr) -> T,
 ) -> Result<Result<T, ParseErrors>, ApiError> {
-    let (text, options) = (form.get("query").to_vec(), api.options.parse);
+    let text = form.get("query").to_vec();
+    let options = api.options.parse;
     api.parse(&form.caller, move || promql::parse_expr(text, &options).map(then)).await
 }
 
@@ -112,7 +113,8 @@ async fn evaluate(api: &Api, form: &Form, query: QueryParams, limit: Option<usiz
     let params = query_params(api, form, query)?;
     let times = (params.start.0, params.step.0);
     let expr = parse_query(api, form).await?;
-    let (tenant, text) = (account(&form.caller), params.text.clone());
+    let tenant = account(&form.caller);
+    let text = params.text.clone();
     let progress = evaluator::Progress::default();
     let view = View::of(api, form)?;
     let evaluator = view.evaluator(&evaluator(api, form)?).counting(progress.clone());

@@ -55,9 +55,11 @@ impl<'a> RawReader<'a> {
             series_max: self.api.evaluator.limits().series_max,
             deadline: None,
         };
-        let (store, mut attempts) = (across::store(self.api, self.caller, self.api.evaluator.store().clone()), 1);
+        let store = across::store(self.api, self.caller, self.api.evaluator.store().clone());
+        let mut attempts = 1;
         'attempts: loop {
-            let (mut found, mut selection) = (Vec::new(), store.select(request.clone()));
+            let mut found = Vec::new();
+            let mut selection = store.select(request.clone());
             while let Some(batch) = selection.next().await {
                 if matches!(batch, Err(SelectError::Unreadable { .. })) && attempts < ATTEMPTS_MAX {
                     attempts += 1;

@@ -103,8 +103,10 @@ async fn answer_queries(
     queries: Vec<Query>,
     response_type: ResponseType,
 ) -> Result<Response, ApiError> {
-    let (external, limits) = (api.sources.status.external_labels(), api.options.remote_read);
-    let (mut reader, mut results) = (RawReader::new(api, caller), Vec::new());
+    let external = api.sources.status.external_labels();
+    let limits = api.options.remote_read;
+    let mut reader = RawReader::new(api, caller);
+    let mut results = Vec::new();
     for Query { range, matchers, is_labels_only } in queries {
         // A series without chunks has no frame.
         let skips_samples = is_labels_only && response_type == ResponseType::Samples;
@@ -117,7 +119,8 @@ async fn answer_queries(
         let external = external.clone();
         results.push(api.compute(move || prepare(found, (range, samples), &external)).await??);
     }
-    let (memory, missing) = (reader.memory, reader.missing);
+    let memory = reader.memory;
+    let missing = reader.missing;
     if !missing.temporary().is_empty() {
         return Err(incomplete(&missing.temporary()));
     }

@@ -28,7 +28,8 @@ async fn status(api: &Api, form: &Form) -> Result<WithWarnings<Vec<RulerStatus>>
 /// The caller's groups, sorted by tenant, file and name.
 async fn groups(api: &Api, form: &Form) -> Result<WithWarnings<Vec<TenantGroup>>, ApiError> {
     let WithWarnings { value, warnings } = status(api, form).await?;
-    let (tenants, file) = (form.caller.tenants(), api.evaluator.tenants().current());
+    let tenants = form.caller.tenants();
+    let file = api.evaluator.tenants().current();
     let groups = tenants.iter().zip(value).flat_map(|(tenant, status)| {
         let name = (tenants.len() > 1).then(|| file.name(tenant).to_owned());
         status.groups.into_iter().map(move |group| (name.clone(), group))
@@ -188,7 +189,8 @@ pub(crate) async fn alerts(api: &Api, form: &Form) -> ApiResult {
 
 pub(crate) async fn alertmanagers(api: &Api, form: &Form) -> ApiResult {
     let WithWarnings { value, warnings } = status(api, form).await?;
-    let (mut active, mut dropped) = (Vec::new(), Vec::new());
+    let mut active = Vec::new();
+    let mut dropped = Vec::new();
     for RulerStatus { alertmanagers, .. } in value {
         let AlertmanagerUrls { active: own_active, dropped: own_dropped } = alertmanagers;
         // Tenants may share Alertmanagers.

@@ -30,7 +30,8 @@ pub(crate) async fn series(api: &Api, form: &Form) -> ApiResult {
     let (start, end) = params::start_and_end(form)?;
     let sets = params::matcher_sets(api, form, |problem| ApiError::parameter("match[]", problem)).await?;
     let mut found = Found { series: Vec::new(), bytes: 0, memory: api.reservation(&form.caller) };
-    let (view, mut missing) = (View::of(api, form)?, BTreeSet::new());
+    let view = View::of(api, form)?;
+    let mut missing = BTreeSet::new();
     let range = params::range(start, end);
     // One more than the limit, to know whether there are more.
     let most = limit.map_or(usize::MAX, |limit| limit.saturating_add(1));

@@ -122,7 +122,8 @@ impl StoreApi {
         request: HttpRequest,
         compression: Compression,
     ) -> Result<Messages, Failure> {
-        let (api, (parts, body)) = (&*self.api, request.into_parts());
+        let api = &*self.api;
+        let (parts, body) = request.into_parts();
         // The announcement is the same for all tenants, and Thanos asks for it without one.
         let need = if method.is_some() { Need::Right(Right::Read) } else { Need::Nothing };
         let caller =
@@ -186,13 +187,16 @@ impl StoreApi {
         request: Request,
         compression: Compression,
     ) -> Result<(Messages, Vec<String>), ApiError> {
-        let (api, mut reader) = (&*self.api, RawReader::new(&self.api, caller));
+        let api = &*self.api;
+        let mut reader = RawReader::new(&self.api, caller);
         let samples = if request.skip_chunks { WantedSamples::None } else { WantedSamples::All };
         let found = match self.stored(&request.matchers) {
             Some(matchers) => reader.select(request.range, matchers, samples).await?,
             None => Vec::new(),
         };
-        let (labels, batch_size, missing) = (self.labels.clone(), request.batch_size as usize, reader.missing.to_vec());
+        let labels = self.labels.clone();
+        let batch_size = request.batch_size as usize;
+        let missing = reader.missing.to_vec();
         let found = api.compute(move || prepare(found, &labels, &request)).await??;
         let mut warnings = Vec::new();
         for warning in &missing {
@@ -224,7 +228,8 @@ impl StoreApi {
         if request.limit > 0 {
             values.truncate(request.limit as usize);
         }
-        let (memory, missing) = (self.api.reservation(caller), warnings.clone());
+        let memory = self.api.reservation(caller);
+        let missing = warnings.clone();
         memory.keep(values.iter().map(|value| 2 * held::text_bytes(value)).sum())?;
         let encode = move || {
             let mut message = Vec::new();
@@ -243,10 +248,8 @@ impl StoreApi {
             return Ok(LabelQueryAnswer::default());
         };
         let matcher_sets = if matchers.is_empty() { Vec::new() } else { vec![with_name(matchers)] };
-        let (query, store) = (
-            LabelQuery { tenant: account(caller).clone(), range: request.range, matcher_sets },
-            across::store(&self.api, caller, self.api.evaluator.store().clone()),
-        );
+        let query = LabelQuery { tenant: account(caller).clone(), range: request.range, matcher_sets };
+        let store = across::store(&self.api, caller, self.api.evaluator.store().clone());
         let announced = self.labels.get(&request.label);
         if !is_names && announced.is_none() {
             return Ok(store.label_values(&request.label, query).await?);
@@ -311,7 +314,8 @@ fn prepare(mut found: Vec<RawSeries>, announced: &Labels, request: &Request) -> 
 }
 
 fn take_batch(rest: &mut impl Iterator<Item = RawSeries>, series_max: usize) -> Vec<RawSeries> {
-    let (mut batch, mut bytes) = (Vec::new(), 0);
+    let mut batch = Vec::new();
+    let mut bytes = 0;
     for series in rest.take(series_max) {
         bytes += series.memory_bytes();
         batch.push(series);

@@ -37,7 +37,9 @@ impl EvaluatingNodes for Rulers {
 fn ruler(groups: &[(&str, i64)], alertmanager: &str) -> Result<RulerStatus, Unanswered> {
     let group = |(name, started): &(&str, i64)| {
         let timing = Some(Timing { started: TimestampMs(*started), seconds: 0.0 });
-        let (file, name, interval) = ("r.yml".to_owned(), (*name).to_owned(), DurationMs::mins(1));
+        let file = "r.yml".to_owned();
+        let name = (*name).to_owned();
+        let interval = DurationMs::mins(1);
         Arc::new(GroupStatus { file, name, interval, limit: 0, timing, rules: Vec::new() })
     };
     let alertmanagers = AlertmanagerUrls { active: vec![alertmanager.to_owned()], dropped: Vec::new() };

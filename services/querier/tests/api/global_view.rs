@@ -34,7 +34,8 @@ pub(crate) const ALL_TIME: TimeRange = TimeRange { mint: TimestampMs::MIN, maxt:
 /// Serves until the test ends.
 pub(crate) async fn serve(router: Router) -> SocketAddr {
     let server = Server::bind("127.0.0.1:0", None, server::Limits::default()).await.unwrap();
-    let (address, (running, stop)) = (server.address().unwrap(), watch::channel(false));
+    let address = server.address().unwrap();
+    let (running, stop) = watch::channel(false);
     drop(tokio::spawn(server.serve(router, stop).map(move |()| drop(running))));
     address
 }
@@ -100,10 +101,13 @@ impl Fake {
                 messages.insert(0, message);
             }
         }
-        let (mood, calls) = (Arc::new(Mutex::new(Mood::Answers)), Arc::new(AtomicUsize::new(0)));
-        let (shared, counted) = (mood.clone(), calls.clone());
+        let mood = Arc::new(Mutex::new(Mood::Answers));
+        let calls = Arc::new(AtomicUsize::new(0));
+        let shared = mood.clone();
+        let counted = calls.clone();
         let router = Router::new().fallback(move |uri: Uri| async move {
-            let (is_info, mut mood) = (uri.path() == INFO_PATH, shared.lock().unwrap());
+            let is_info = uri.path() == INFO_PATH;
+            let mut mood = shared.lock().unwrap();
             counted.fetch_add(usize::from(!is_info), Ordering::Relaxed);
             let (messages, status) = match *mood {
                 Mood::IsDown => (Vec::new(), Some("13")),
@@ -120,7 +124,8 @@ impl Fake {
                 }
                 Mood::SendsGarbage => (vec![vec![10, 3, 10, 1, 0xff]], Some("0")),
             };
-            let (mut body, mut trailers) = (Vec::new(), HeaderMap::new());
+            let mut body = Vec::new();
+            let mut trailers = HeaderMap::new();
             messages.iter().for_each(|message| grpc::put_frame(&mut body, message, Compression::Identity));
             trailers.insert("grpc-message", HeaderValue::from_static("out of %C3%A9"));
             status
@@ -255,11 +260,9 @@ async fn unsorted_series_in_several_frames_are_merged_with_the_own_and_equal_tim
 async fn an_endpoint_that_cannot_match_gets_no_call_and_lets_the_query_be_cached() {
     let now = server::clock::now();
     let until = |maxt| TimeRange::new(TimestampMs(5_000_000), maxt);
-    let (eu, old, recent) = (
-        Fake::start("region=eu", &EU).await,
-        Fake::start_with("", until(TimestampMs(6_000_000)), &[]).await,
-        Fake::start_with("", until(now + model::DurationMs::hours(1)), &[]).await,
-    );
+    let eu = Fake::start("region=eu", &EU).await;
+    let old = Fake::start_with("", until(TimestampMs(6_000_000)), &[]).await;
+    let recent = Fake::start_with("", until(now + model::DurationMs::hours(1)), &[]).await;
     let querier = Querier::start(&[], options(&[&eu.address, &old.address, &recent.address])).await;
     assert!(querier.samples(r#"x{region=~"us|asia"}"#, &[]).await.is_empty());
     assert_eq!([eu.calls(), old.calls(), recent.calls()], [0, 0, 0]);
@@ -268,8 +271,8 @@ async fn an_endpoint_that_cannot_match_gets_no_call_and_lets_the_query_be_cached
     assert_eq!([eu.calls(), old.calls(), recent.calls()], [1, 0, 1]);
 
     for (region, is_cacheable) in [("eu", false), ("us", true)] {
-        let (range, selectors) =
-            (TimeRange::new(TimestampMs(0), TimestampMs(1000)), vec![vec![Matcher::equal("region", region)]]);
+        let range = TimeRange::new(TimestampMs(0), TimestampMs(1000));
+        let selectors = vec![vec![Matcher::equal("region", region)]];
         let request = RevisionRequest { tenant: TenantId::anonymous(), range, selectors, since: Vec::new() };
         let view = querier.endpoints.view(Arc::new(storage::Union::new(Vec::new())), Replicas::Merged).unwrap();
         assert_eq!(view.revision(&request).await.is_some(), is_cacheable);
@@ -306,7 +309,8 @@ async fn an_endpoint_that_fails_is_named_with_its_address_labels_and_time() {
 
 #[tokio::test]
 async fn a_silent_endpoint_fails() {
-    let (fake, mut options) = (Fake::start("region=eu", &EU).await, options(&[]));
+    let fake = Fake::start("region=eu", &EU).await;
+    let mut options = options(&[]);
     fake.set(Mood::Hangs);
     (options.addresses, options.limits.silence_max) = (vec![fake.address.clone()], Duration::from_millis(100));
     // On a slow machine `Info` is late, too, with the same result.
@@ -329,8 +333,8 @@ async fn an_endpoint_that_has_never_answered_could_match_everything() {
 async fn the_warning_of_an_endpoint_counts_as_missing_data() {
     let fake = Fake::start("region=eu", &EU).await;
     fake.set(Mood::Warns);
-    let (querier, warning) =
-        (Querier::start(&[], options(&[&fake.address])).await, format!("endpoint {}: a lost disk", fake.address));
+    let querier = Querier::start(&[], options(&[&fake.address])).await;
+    let warning = format!("endpoint {}: a lost disk", fake.address);
     assert_eq!(querier.samples("x", &[]).await, ["region=eu: 0=1 10=2".to_owned(), format!("warning: {warning}")]);
     assert_eq!(
         querier.samples("x", &[("partial_response", "0")]).await,
@@ -385,8 +389,8 @@ async fn a_failed_endpoint_is_an_info_if_its_replica_answers_and_covers_the_time
         ("region=us replica=b", ALL_TIME, "true", "warning: "),
         ("region=eu replica=a", ALL_TIME, "true", "warning: "),
     ] {
-        let (failed, other) =
-            (Fake::start("region=eu replica=a", &[]).await, Fake::start_with(other, range, &[]).await);
+        let failed = Fake::start("region=eu replica=a", &[]).await;
+        let other = Fake::start_with(other, range, &[]).await;
         let querier = Querier::start(&[], with_replicas(&[&failed.address, &other.address])).await;
         failed.set(Mood::Fails);
         let found = querier.samples("x", &[("dedup", dedup)]).await;
@@ -439,13 +443,15 @@ impl Discovery {
 
 #[tokio::test]
 async fn an_endpoint_that_discovery_drops_has_failed_until_another_announces_its_labels_or_time_passes() {
-    let (first, second, us) =
-        (Fake::start("region=eu", &EU).await, Fake::start("region=eu", &EU).await, Fake::start("region=us", &[]).await);
+    let first = Fake::start("region=eu", &EU).await;
+    let second = Fake::start("region=eu", &EU).await;
+    let us = Fake::start("region=us", &[]).await;
     let discovery = Discovery::start().await;
     discovery.list(&[&first]);
     let mut forgetful = discovery.options();
     forgetful.limits.dropped_for = Duration::from_millis(50);
-    let (querier, forgetful) = (Querier::start(&[], discovery.options()).await, Querier::start(&[], forgetful).await);
+    let querier = Querier::start(&[], discovery.options()).await;
+    let forgetful = Querier::start(&[], forgetful).await;
     querier.until(|health| health == "up").await;
     forgetful.until(|health| health == "up").await;
 
@@ -462,7 +468,8 @@ async fn an_endpoint_that_discovery_drops_has_failed_until_another_announces_its
 
 #[tokio::test]
 async fn discovery_that_fails_keeps_its_last_list_and_warns_without_one() {
-    let (fake, discovery) = (Fake::start("region=eu", &EU).await, Discovery::start().await);
+    let fake = Fake::start("region=eu", &EU).await;
+    let discovery = Discovery::start().await;
     let querier = Querier::start(&[], discovery.options()).await;
     querier.until(|health| health.contains("http_sd_configs")).await;
     let found = querier.samples("x", &[]).await;
@@ -478,8 +485,9 @@ async fn discovery_that_fails_keeps_its_last_list_and_warns_without_one() {
 
 #[tokio::test]
 async fn one_member_of_a_group_is_asked_and_a_reload_changes_the_endpoints() {
-    let (a, b, discovery) =
-        (Fake::start("region=eu", &EU).await, Fake::start("region=eu", &EU).await, Discovery::start().await);
+    let a = Fake::start("region=eu", &EU).await;
+    let b = Fake::start("region=eu", &EU).await;
+    let discovery = Discovery::start().await;
     let file = format!("endpoints: [{{group: eu, addresses: ['{}', 'dns+{}']}}]", a.address, b.address);
     let querier = Querier::start(&[], discovery.write(&file)).await;
     querier.until(|health| health == "up up").await;
@@ -502,7 +510,9 @@ async fn one_member_of_a_group_is_asked_and_a_reload_changes_the_endpoints() {
 
 #[tokio::test]
 async fn endpoints_beyond_the_limit_of_a_list_are_a_warning() {
-    let (a, b, discovery) = (Fake::start("", &[]).await, Fake::start("", &[]).await, Discovery::start().await);
+    let a = Fake::start("", &[]).await;
+    let b = Fake::start("", &[]).await;
+    let discovery = Discovery::start().await;
     let mut options =
         discovery.write(&format!("endpoints: [{{static_configs: [{{targets: ['{}', '{}']}}]}}]", a.address, b.address));
     options.limits.listed_max = 1;
@@ -512,7 +522,8 @@ async fn endpoints_beyond_the_limit_of_a_list_are_a_warning() {
 
 #[tokio::test]
 async fn responses_of_endpoints_beyond_the_limits_fail_the_query_and_release_their_memory() {
-    let (small, large) = (Fake::start("region=eu", &EU).await, Fake::start("region=us", &["x 0+1x2000"]).await);
+    let small = Fake::start("region=eu", &EU).await;
+    let large = Fake::start("region=us", &["x 0+1x2000"]).await;
     for (query_bytes_max, all_bytes_max, words) in
         [(2000, 1 << 20, "select fewer series"), (1 << 20, 2000, "for all running queries")]
     {

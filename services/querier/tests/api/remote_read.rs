@@ -99,7 +99,8 @@ fn check_samples(case: &Value, answer: &HttpAnswer) {
 }
 
 fn check_chunks(case: &Value, answer: &HttpAnswer) {
-    let (mut expected, mut counts) = (Vec::new(), 0);
+    let mut expected = Vec::new();
+    let mut counts = 0;
     for frame in list(&case["frames"]) {
         for series in list(&frame["series"]) {
             counts += list(&series["chunks"]).map(|chunk| chunk["count"].as_u64().unwrap() as usize).sum::<usize>();
@@ -107,7 +108,8 @@ fn check_chunks(case: &Value, answer: &HttpAnswer) {
             expected.push((frame["query_index"].as_u64().unwrap(), labels(series), points));
         }
     }
-    let (parts, expected) = (received(answer), joined(expected));
+    let parts = received(answer);
+    let expected = joined(expected);
     assert!(case["id"] != "frames-small-long" || parts.len() > 1, "the series fills several frames");
     let mut found = joined(parts);
     assert_eq!(found.iter().map(|series| series.2.len()).sum::<usize>(), counts, "{}", case["id"]);
@@ -136,7 +138,8 @@ async fn the_recorded_answers_of_remote_read_hold() {
         let (address, _) =
             start_process(store.clone(), options, FakeProcess { external_labels, ..FakeProcess::default() }).await;
         (case["path"], case["method"]) = (json!("/api/v1/read"), json!(case["method"].as_str().unwrap_or("POST")));
-        let (answer, id) = (client::send_case(address, case).await, &case["id"]);
+        let answer = client::send_case(address, case).await;
+        let id = &case["id"];
         assert_eq!(case["status"], answer.status, "{id}: {}", answer.text());
         for name in ["Content-Type", "Content-Encoding", "X-Content-Type-Options"] {
             let expected = list(&case["answer_headers"]).find(|pair| pair[0] == name).and_then(|pair| pair[1].as_str());
@@ -154,7 +157,8 @@ type Asked = Arc<Mutex<Vec<(Uri, HeaderMap, Bytes)>>>;
 
 /// A server that answers as the case says, whatever it is asked.
 async fn start_remote(case: &Value) -> (SocketAddr, Asked) {
-    let (mut store, mut body) = (MemoryStore::default(), Vec::new());
+    let mut store = MemoryStore::default();
+    let mut body = Vec::new();
     load(&mut store, list(&case["remote_series"]));
     remote_read::put_result(&mut body, |out| {
         for series in store.all_series() {
@@ -181,7 +185,8 @@ async fn start_remote(case: &Value) -> (SocketAddr, Asked) {
 /// Of the hints, only the times and the function `series` are sent. Matchers have no order.
 fn check_requests(case: &Value, asked: &Asked) {
     let of_record = |request: &Value| {
-        let (query, hints) = (&request["request"]["queries"][0], &request["request"]["queries"][0]["hints"]);
+        let query = &request["request"]["queries"][0];
+        let hints = &request["request"]["queries"][0]["hints"];
         let end = hints["end_ms"].as_i64().min(query["end_ms"].as_i64());
         let matchers = harness::conformance::sorted(list(&query["matchers"]).cloned().collect());
         json!([request["path"], hints["start_ms"], end, matchers, hints["func"] == "series"])
@@ -214,7 +219,8 @@ async fn entries_of_remote_read_are_asked_as_prometheus_asks_them() {
     assert!(cases.len() > 15);
     for case in &mut cases {
         let (remote, asked) = start_remote(case).await;
-        let (mut store, blocks) = (MemoryStore::default(), case["blocks"].as_str().unwrap_or("# EOF\n"));
+        let mut store = MemoryStore::default();
+        let blocks = case["blocks"].as_str().unwrap_or("# EOF\n");
         store.load_openmetrics(blocks.as_bytes());
         let oldest_block: Option<TimestampMs> = store.all_series().iter().map(|series| series.chunks[0].mint).min();
         load(&mut store, list(&case["write"]));

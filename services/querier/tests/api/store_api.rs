@@ -28,7 +28,8 @@ use crate::sources::FakeProcess;
 fn api(store: impl Queryable, options: ApiOptions) -> Arc<Api> {
     let evaluator = Evaluator::new(Arc::new(store), ComputePool::start(1, 64).unwrap(), evaluator::Limits::default());
     let process = Arc::new(FakeProcess::default());
-    let (status, metrics) = (process.clone(), Metrics::default());
+    let status = process.clone();
+    let metrics = Metrics::default();
     let sources =
         ApiSources { status, lifecycle: process, targets: None, metadata: None, exemplars: None, rules: None, metrics };
     Arc::new(Api::new(evaluator, sources, options))
@@ -43,7 +44,8 @@ async fn call(router: &Router, request: &Request) -> Vec<String> {
     if let Some(status) = parts.headers.get("grpc-status") {
         return vec![format!("{}: {}", status.to_str().unwrap(), parts.headers["grpc-message"].to_str().unwrap())];
     }
-    let (body, mut lines) = (body.collect().await.unwrap(), Vec::new());
+    let body = body.collect().await.unwrap();
+    let mut lines = Vec::new();
     assert_eq!(body.trailers().unwrap()["grpc-status"], "0");
     let each = |item| {
         lines.push(match item {
@@ -104,7 +106,8 @@ impl Queryable for Incomplete {
             |times: &[i64]| replicas::encode(times.iter().map(|at| (at * 1000, SampleValue::Float(1.0))).collect());
         let mut with_starts = chunkenc::Xor2Encoder::new();
         with_starts.append(1000, 50_000, 1.0);
-        let (at, data) = (TimestampMs(50_000), Bytes::from(with_starts.into_bytes()));
+        let at = TimestampMs(50_000);
+        let data = Bytes::from(with_starts.into_bytes());
         let chunks =
             [floats(&[10, 30]), floats(&[20]), vec![Chunk { encoding: ChunkEncoding::Xor2, mint: at, maxt: at, data }]]
                 .concat();
@@ -124,8 +127,8 @@ impl Queryable for Incomplete {
 #[tokio::test]
 async fn missing_data_is_a_warning_or_an_error_and_chunks_are_plain_and_do_not_overlap() {
     let api = api(Incomplete, ApiOptions::default());
-    let (router, incomplete) =
-        (api.store_api(labels(""), Access::default()), "the answer would be incomplete: group 1 is down");
+    let router = api.store_api(labels(""), Access::default());
+    let incomplete = "the answer would be incomplete: group 1 is down";
     assert_eq!(call(&router, &request(Method::Series, &[])).await, ["warning: group 1 is down", "10-30 50-50"]);
     assert_eq!(call(&router, &request(Method::LabelNames, &[])).await, ["warning: group 1 is down"]);
     for method in Method::ALL {

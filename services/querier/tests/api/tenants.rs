@@ -61,7 +61,8 @@ impl Queryable for Stores {
     fn select(&self, request: SelectRequest) -> Selection {
         assert!(!request.matchers.iter().all(Matcher::matches_empty));
         self.selected.lock().push(request.tenant.to_string());
-        let (tenant, gate) = (request.tenant.clone(), self.gate.clone());
+        let tenant = request.tenant.clone();
+        let gate = self.gate.clone();
         let missing = Missing::from_iter((tenant.as_str() == "lossy").then_some("a block of lossy"));
         let found = self.get(&tenant).select(request);
         let batch = async move {
@@ -113,7 +114,8 @@ fn tenants() -> Tenants {
         limits: TenantLimits { max_samples_per_query: Some(20), ..TenantLimits::default() },
         ..Tenant::default()
     };
-    let (default_tenant, tenants) = (Some(id("main")), [(id("small"), small)].into());
+    let default_tenant = Some(id("main"));
+    let tenants = [(id("small"), small)].into();
     Tenants::new(TenantsFile { enabled: true, default_tenant, tenants, ..TenantsFile::default() })
 }
 
@@ -284,8 +286,9 @@ async fn many_tenants_are_read_in_rounds_with_sorted_ids_and_one_limit_for_serie
     let stores = Arc::new(Stores { by_tenant, ..Stores::default() });
     let across = AcrossTenants::new(stores.clone(), NamedTenant::all(&ids, &TenantsFile::default()));
     let select = |series_max| {
-        let (matchers, samples, labels) =
-            (vec![Matcher::equal("__name__", "x")], WantedSamples::All, WantedLabels::All);
+        let matchers = vec![Matcher::equal("__name__", "x")];
+        let samples = WantedSamples::All;
+        let labels = WantedLabels::All;
         across.select(SelectRequest {
             tenant: id("t0"),
             range: ALL_TIME,
@@ -306,9 +309,10 @@ async fn many_tenants_are_read_in_rounds_with_sorted_ids_and_one_limit_for_serie
 
 #[tokio::test]
 async fn the_strictest_limit_for_samples_applies_and_the_query_log_names_the_tenants() {
-    let (stores, folder) =
-        (Arc::new(Stores::of(&[("a", &["x 1+1x30"]), ("small", &["y 1+1x30"])])), tempfile::tempdir().unwrap());
-    let (file, logged) = (folder.path().join("log"), folder.path().join("log"));
+    let stores = Arc::new(Stores::of(&[("a", &["x 1+1x30"]), ("small", &["y 1+1x30"])]));
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("log");
+    let logged = folder.path().join("log");
     let evaluator = evaluator(&stores, 4).with_query_log(QueryLog::new(move || Some(logged.clone())));
     let router = api(&stores, evaluator, ApiOptions::default()).router();
     let refused = "query processing would load too many samples into memory in query execution: max_samples_per_query of tenant small is 20";

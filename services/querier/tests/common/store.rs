@@ -133,7 +133,8 @@ fn float_chunks(run: &[(i64, &Sample)]) -> Vec<Chunk> {
             let Sample::Float(v) = sample else { continue };
             encoder.append(*t, *v);
         }
-        let (mint, maxt) = (TimestampMs(part[0].0), TimestampMs(part[part.len() - 1].0));
+        let mint = TimestampMs(part[0].0);
+        let maxt = TimestampMs(part[part.len() - 1].0);
         Chunk { encoding: ChunkEncoding::Xor, mint, maxt, data: encoder.into_bytes().into() }
     };
     run.chunks(CHUNK_SAMPLES).map(of_part).collect()
@@ -150,7 +151,8 @@ fn histogram_chunks(run: &[(i64, &Sample)]) -> Vec<Chunk> {
             builder = FloatHistogramBuilder::new(counter_reset);
             builder.push(*t, h).unwrap();
         }
-        let (encoding, at) = (ChunkEncoding::FloatHistogram, TimestampMs(*t));
+        let encoding = ChunkEncoding::FloatHistogram;
+        let at = TimestampMs(*t);
         if chunks.is_empty() || fits.is_err() {
             chunks.push(Chunk { encoding, mint: at, maxt: at, data: Bytes::new() });
         }

@@ -62,7 +62,8 @@ fn with_start_zeros(format: Format, bodies: &[(i64, Vec<u8>)]) -> Vec<(i64, f64)
     assert_eq!(config.scrape_configs[0].scrape_protocols, exposition::PROTO_FIRST_SCRAPE_PROTOCOLS);
     let job = JobSettings::new(&config.scrape_configs[0], &crate::EnvironmentProxy::default(), "x", 1 << 20).unwrap();
     let rules = SampleRules { job, target_labels: Labels::empty() };
-    let (mut memory, mut found) = (Memory::new(&rules), Vec::new());
+    let mut memory = Memory::new(&rules);
+    let mut found = Vec::new();
     for (second, body) in bodies {
         let choice = exposition::HistogramChoice { native: true, ..Default::default() };
         let context = Context {
@@ -96,7 +97,10 @@ fn a_zero_is_added_once_for_each_start_and_never_between_samples() {
 #[test]
 fn counters_and_native_histograms_in_protobuf_get_a_zero() {
     let family = |name: &str, kind: u64, (field, start_field): (u64, u64), mut value: Vec<u8>| {
-        let (mut start, mut metric, mut family, mut body) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+        let mut start = Vec::new();
+        let mut metric = Vec::new();
+        let mut family = Vec::new();
+        let mut body = Vec::new();
         put_whole(&mut start, 1, 190);
         put_bytes(&mut value, start_field, &start);
         put_bytes(&mut metric, field, &value);
@@ -106,7 +110,8 @@ fn counters_and_native_histograms_in_protobuf_get_a_zero() {
         put_varint(&mut body, family.len() as u64);
         [body, family].concat()
     };
-    let (mut counter, mut histogram) = (Vec::new(), Vec::new());
+    let mut counter = Vec::new();
+    let mut histogram = Vec::new();
     put_double(&mut counter, 1, 3.0);
     put_whole(&mut histogram, 1, 2);
     put_whole(&mut histogram, 7, 2);

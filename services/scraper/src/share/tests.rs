@@ -46,7 +46,8 @@ fn adding_or_removing_a_scraper_only_moves_its_share() {
 
 #[test]
 fn a_share_only_changes_with_the_live_scrapers() {
-    let (me, mut control_plane) = (node("s0"), TestControlPlane::of(&[]));
+    let me = node("s0");
+    let mut control_plane = TestControlPlane::of(&[]);
     let nothing = Share::of(&me, control_plane.map());
     assert!(!nothing.is_mine(7) && nothing.updated(&me, &ClusterMap::default()).is_none());
     control_plane.join("s1");

@@ -177,8 +177,8 @@ async fn a_failed_scrape_leaves_no_series_and_a_line_in_the_failure_log() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn too_many_targets_fail_all_of_them() {
-    let (one, two) =
-        (TestServer::start(|_| Reply::text("a 1\n")).await, TestServer::start(|_| Reply::text("a 1\n")).await);
+    let one = TestServer::start(|_| Reply::text("a 1\n")).await;
+    let two = TestServer::start(|_| Reply::text("a 1\n")).await;
     let fixture = ScraperFixture::start(&job("    target_limit: 1\n", &[&one.address, &two.address])).await;
     assert_eq!(fixture.failure().await, "target_limit exceeded (number of targets: 2, limit: 1)");
     until("both down", || fixture.replica.values(&[("__name__", "up")]).len() >= 2).await;

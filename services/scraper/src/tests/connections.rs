@@ -222,7 +222,8 @@ async fn errors_have_the_texts_of_prometheus() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_log_of_failed_scrapes_has_no_tokens() {
-    let (server, folder) = (TestServer::start(|_| Reply::hang()).await, tempfile::tempdir().unwrap());
+    let server = TestServer::start(|_| Reply::hang()).await;
+    let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("failures.log");
     let lines = format!("    scrape_failure_log_file: {}\n    params: {{token: [s3cret]}}\n", file.display());
     let _fixture = ScraperFixture::start(&job(&lines, &[&server.address])).await;

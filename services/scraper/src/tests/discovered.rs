@@ -13,7 +13,8 @@ fn body(_: &super::support::Request) -> Reply {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_target_added_to_a_file_is_scraped_within_an_interval_and_the_others_miss_nothing() {
-    let (old, new) = (TestServer::start(body).await, TestServer::start(body).await);
+    let old = TestServer::start(body).await;
+    let new = TestServer::start(body).await;
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("targets.json");
     let list = |sites: &[&TestServer]| {
@@ -53,13 +54,15 @@ async fn a_target_added_to_a_file_is_scraped_within_an_interval_and_the_others_m
     assert!(times.windows(2).all(|w| (w[1] - w[0] - 500).abs() <= 250), "{times:?}");
     // The staleness marker has the time of the next scrape that did not happen.
     let ended = of(&new, "a");
-    let (last, end) = (ended[ended.len() - 2].0, ended[ended.len() - 1].0);
+    let last = ended[ended.len() - 2].0;
+    let end = ended[ended.len() - 1].0;
     assert!((end - last - 500).abs() <= 250, "{ended:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn removing_a_target_does_not_end_series_that_another_one_writes() {
-    let (old, new) = (TestServer::start(body).await, TestServer::start(|_| Reply::text("a 1\nb 1\n")).await);
+    let old = TestServer::start(body).await;
+    let new = TestServer::start(|_| Reply::text("a 1\nb 1\n")).await;
     let dir = tempfile::tempdir().unwrap();
     let list = |sites: &[&TestServer]| {
         let targets: Vec<_> = sites.iter().map(|s| s.address.as_str()).collect();
@@ -86,7 +89,8 @@ async fn removing_a_target_does_not_end_series_that_another_one_writes() {
 async fn http_discovery_keeps_the_last_good_list() {
     let target = TestServer::start(body).await;
     let is_bad = Arc::new(AtomicBool::new(false));
-    let (bad, address) = (is_bad.clone(), target.address.clone());
+    let bad = is_bad.clone();
+    let address = target.address.clone();
     let list = TestServer::start(move |request| {
         assert_eq!(request.headers["x-prometheus-refresh-interval-seconds"], "0.1");
         assert_eq!(request.headers["accept"], "application/json");
@@ -109,13 +113,15 @@ async fn http_discovery_keeps_the_last_good_list() {
     assert_eq!(active.labels.get("x"), Some("y"));
     assert_eq!(active.discovered_labels.get("__meta_url"), Some(format!("http://{}/sd", list.address).as_str()));
     is_bad.store(true, Ordering::SeqCst);
-    let (asked, scraped) = (list.hits(), target.hits());
+    let asked = list.hits();
+    let scraped = target.hits();
     until("more of both", || list.hits() > asked + 2 && target.hits() > scraped + 2).await;
     assert_eq!(fixture.pool().active.len(), 1);
     // No samples are lost when other targets of the job change.
     let other = TestServer::start(body).await;
     fixture.apply(&format!("{yaml}  static_configs: [{{targets: ['{}']}}]\n", other.address)).await;
-    let (asked, scraped) = (list.hits(), target.hits());
+    let asked = list.hits();
+    let scraped = target.hits();
     until("more of all", || list.hits() > asked + 2 && target.hits() > scraped + 2 && other.hits() > 2).await;
     assert_eq!(fixture.pool().active.len(), 2);
 }

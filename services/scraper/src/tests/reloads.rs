@@ -4,7 +4,8 @@ use super::support::{Reply, ScraperFixture, TestServer, job, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unchanged_jobs_are_not_affected() {
-    let (a, b) = (TestServer::start(|_| Reply::text("a 1\n")).await, TestServer::start(|_| Reply::text("b 1\n")).await);
+    let a = TestServer::start(|_| Reply::text("a 1\n")).await;
+    let b = TestServer::start(|_| Reply::text("b 1\n")).await;
     let other = |name: &str, server: &TestServer| {
         job("", &[&server.address])
             .replace("job_name: j", &format!("job_name: {name}"))
@@ -95,7 +96,8 @@ async fn a_stop_ends_scrapes_but_no_series() {
     until("both", || fixture.replica.values(&[("__name__", "up"), ("instance", &hanging.address)]).len() > 1).await;
     until("up", || fixture.replica.values(&[("__name__", "up"), ("instance", &server.address)]).len() > 1).await;
     fixture.scraper.stop().await;
-    let (hits, samples) = (server.hits(), fixture.replica.0.lock().samples.len());
+    let hits = server.hits();
+    let samples = fixture.replica.0.lock().samples.len();
     // Longer than two intervals and a tenth. Nothing more may be written.
     tokio::time::sleep(std::time::Duration::from_millis(400)).await;
     assert_eq!((server.hits(), fixture.replica.0.lock().samples.len()), (hits, samples));

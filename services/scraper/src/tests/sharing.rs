@@ -36,11 +36,13 @@ struct Stalls {
 
 impl Stalls {
     fn watch() -> Stalls {
-        let (longest_ms, is_over) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicBool::new(false)));
+        let longest_ms = Arc::new(AtomicU64::new(0));
+        let is_over = Arc::new(AtomicBool::new(false));
         let note = |longest: &AtomicU64, since: Instant| {
             longest.fetch_max(u64::try_from(since.elapsed().as_millis()).unwrap(), Ordering::SeqCst);
         };
-        let (longest, over) = (longest_ms.clone(), is_over.clone());
+        let longest = longest_ms.clone();
+        let over = is_over.clone();
         drop(std::thread::spawn(move || {
             while !over.load(Ordering::SeqCst) {
                 let before = Instant::now();
@@ -228,7 +230,8 @@ async fn each_target_is_scraped_by_exactly_one_scraper() {
         }
         let scrapes = cluster.scrapes.lock().clone();
         for n in 0..TARGETS {
-            let (scraped, written) = (scrapes[&format!("/{n}")], cluster.ticks(n).len());
+            let scraped = scrapes[&format!("/{n}")];
+            let written = cluster.ticks(n).len();
             check(scraped == written, || format!("{scraped} scrapes of {n}, {written} written"))?;
         }
         cluster.check_no_gap()

@@ -210,7 +210,8 @@ impl ReplicaState {
             }
         }
         let mut unknown = Vec::new();
-        let (mut samples, mut histograms) = (Vec::new(), Vec::new());
+        let mut samples = Vec::new();
+        let mut histograms = Vec::new();
         for column in columns() {
             match column {
                 Column::Definitions(_) => {}

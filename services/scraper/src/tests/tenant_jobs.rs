@@ -32,7 +32,8 @@ fn written(fixture: &ScraperFixture) -> String {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_job_writes_only_as_its_tenant_and_ends_its_series_when_it_moves() {
     let server = TestServer::start(|_| Reply::text("# HELP m help\nm 1\n")).await;
-    let (fixture, own) = (ScraperFixture::idle(), job("", &[&server.address]));
+    let fixture = ScraperFixture::idle();
+    let own = job("", &[&server.address]);
     let other = own.replace("job_name: j", "job_name: k").replace("scrape_configs:\n", "");
     fixture.tenants.set(Arc::new(TenantsFile { pause: Some(Pause::FileMissing), ..TenantsFile::default() }));
     fixture.apply(&format!("{own}{other}")).await;
@@ -48,7 +49,8 @@ async fn a_job_writes_only_as_its_tenant_and_ends_its_series_when_it_moves() {
     assert_eq!(fixture.replica.0.lock().metadata.len(), 3, "each tenant gets the metadata");
 
     for (tenant, jobs) in [("a", vec![]), ("b", vec!["j"]), ("anonymous", vec!["k"])] {
-        let (scraper, tenants) = (&fixture.scraper, &[id(tenant)]);
+        let scraper = &fixture.scraper;
+        let tenants = &[id(tenant)];
         let targets = scraper.targets(tenants, &TargetFilter::all());
         assert_eq!(scraper.scrape_pools(tenants), jobs);
         assert_eq!(Vec::from_iter(targets.dropped_counts.keys()), jobs);

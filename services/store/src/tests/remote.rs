@@ -17,7 +17,8 @@ impl Remote {
     fn new() -> Remote {
         // Another test of this process may have installed it already.
         rustls::crypto::aws_lc_rs::default_provider().install_default().ok();
-        let (place, mock) = (TestBucket::new(), MockS3::start().unwrap());
+        let place = TestBucket::new();
+        let mock = MockS3::start().unwrap();
         let file = place.folder.path().join("bucket.yml");
         std::fs::write(&file, mock.config("region: test")).unwrap();
         let cache = PageCache::open(&place.folder.path().join("cache"), 1 << 30);
@@ -27,7 +28,8 @@ impl Remote {
 
     /// A bucket that is not listed whole at each refresh, with one old block.
     fn large() -> (Remote, Ulid) {
-        let (remote, old) = (Remote::new(), Ulid(1));
+        let remote = Remote::new();
+        let old = Ulid(1);
         (0..5000).for_each(|n| remote.mock.put(&format!("closed/{n}.json"), *b"{}"));
         let meta = format!(r#"{{"ulid":"{old}","minTime":0,"maxTime":1,"version":1}}"#);
         remote.mock.put(&format!("{old}/meta.json"), meta.into_bytes());
@@ -64,7 +66,8 @@ async fn concurrent_queries_fetch_each_byte_once_and_later_ones_none() {
     let remote = Remote::new();
     // Each of several batches has series from all over the block.
     let ulid = remote.cut(9000).await;
-    let ((store, metrics), blocks) = (remote.store(), [ulid]);
+    let (store, metrics) = remote.store();
+    let blocks = [ulid];
     let expected = directly(&remote.place, &blocks, &all()).await;
     let (first, second) = tokio::join!(ask(&store, &blocks, all()), ask(&store, &blocks, all()));
     assert!(first.1.unwrap() == expected && second.1.unwrap() == expected);
@@ -89,7 +92,8 @@ async fn a_query_learns_its_bytes_from_bucket_and_cache() {
     let block = Arc::new(readers.run(move || Block::open(source).unwrap()).await.unwrap());
     let chunk_bytes = remote.len(ulid, "chunks/000001");
     for from_bucket in [chunk_bytes, 0] {
-        let (bytes, failed) = (BytesRead::default(), Arc::new(|e: block::ReadError| e.into_select_error("")));
+        let bytes = BytesRead::default();
+        let failed = Arc::new(|e: block::ReadError| e.into_select_error(""));
         assert_eq!(stream_block(block.clone(), all(), readers.counting(bytes.clone()), failed).count().await, 1);
         assert!(bytes.bucket() == from_bucket && bytes.bucket() + bytes.cache() > chunk_bytes, "{bytes:?}");
     }
@@ -140,13 +144,16 @@ async fn a_listed_block_that_is_not_found_makes_the_store_list_a_large_bucket_wh
 #[tokio::test(flavor = "multi_thread")]
 async fn while_a_deletion_is_in_force_a_mark_without_a_change_notice_is_found() {
     let mut state = State::default();
-    let (partition_count, replication_factor, bootstrap_ingesters) = (1, 1, 1);
+    let partition_count = 1;
+    let replication_factor = 1;
+    let bootstrap_ingesters = 1;
     state.apply(
         1,
         &Command::CreateCluster { cluster: ClusterId(7), partition_count, replication_factor, bootstrap_ingesters },
     );
     state.apply(2, &Command::EnableFeature { feature: Feature::Compaction, seen: state.map().version() });
-    let (tenant, selector) = (TenantId::anonymous(), "m".to_owned());
+    let tenant = TenantId::anonymous();
+    let selector = "m".to_owned();
     state.apply(3, &Command::DeleteSeries(Deletion { id: 5, tenant, selector, range: all().range, requested: None }));
     let map = tokio::sync::watch::Sender::new(Arc::new(state.map().clone()));
     let (remote, old) = Remote::large();

@@ -34,11 +34,13 @@ async fn with_tenants_the_index_names_no_block_of_another() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_block_has_expired_only_by_the_retention_of_its_tenant() {
-    let (place, lost) = (TestBucket::new(), Ulid::new());
+    let place = TestBucket::new();
+    let lost = Ulid::new();
     let block =
         |ulid: Ulid, tenant: &str| ManifestBlock { ulid: ulid.to_string(), tenant: tenant.to_owned(), bytes: 1 };
-    let (cluster, blocks, holes) =
-        (CLUSTER.to_owned(), vec![block(lost, "b"), block(Ulid::new(), "a")], vec!["b".to_owned()]);
+    let cluster = CLUSTER.to_owned();
+    let blocks = vec![block(lost, "b"), block(Ulid::new(), "a")];
+    let holes = vec!["b".to_owned()];
     let manifest = Manifest { cluster, group: 3, generation: 1, start: 0, end: HOURS_2, sealed: vec![], blocks, holes };
     place.bucket.create_manifest(&manifest).await.unwrap();
     let mut expired = Expired::default();

@@ -173,7 +173,8 @@ pub(crate) fn difference(ours: &Answer, theirs: &Answer, strictness: Strictness)
     if strictness.texts && ours.annotations() != theirs.annotations() {
         return Some(format!("annotations: {:?} and {:?}", ours.annotations(), theirs.annotations()));
     }
-    let (a, b) = (&ours.body["data"], &theirs.body["data"]);
+    let a = &ours.body["data"];
+    let b = &theirs.body["data"];
     if a["resultType"] != b["resultType"] {
         return Some("types".to_owned());
     }
@@ -256,7 +257,8 @@ pub(crate) fn same_counts(ours: &Answer, theirs: &Answer) -> bool {
 
 /// Whether both have the same values at the same times, even if they belong to different series.
 pub(crate) fn same_values(ours: &Answer, theirs: &Answer) -> bool {
-    let (ours, theirs) = (ours.values_by_time(), theirs.values_by_time());
+    let ours = ours.values_by_time();
+    let theirs = theirs.values_by_time();
     let alike = |a: &[f64], b: &[f64]| a.len() == b.len() && a.iter().zip(b).all(|(a, b)| equal(*a, *b));
     ours.len() == theirs.len() && ours.iter().zip(&theirs).all(|(a, b)| a.0 == b.0 && alike(a.1, b.1))
 }

@@ -59,14 +59,16 @@ struct Times {
 fn times(random: &mut Random) -> Times {
     let phase = if random.below(2) == 0 { 0 } else { random.below(15_000) as i64 };
     let jitter = if random.below(3) == 0 { 400 } else { 1 };
-    let (mut from, mut until) = (0, LENGTH_MS);
+    let mut from = 0;
+    let mut until = LENGTH_MS;
     if random.below(5) == 0 {
         from = random.below(50) as i64 * 60_000;
     }
     if random.below(5) == 0 {
         until = from + 10 * 60_000 + random.below(60) as i64 * 60_000;
     }
-    let (mut all, mut stale) = (Vec::new(), Vec::new());
+    let mut all = Vec::new();
+    let mut stale = Vec::new();
     let mut at = from + phase;
     while at < until.min(LENGTH_MS) {
         all.push(BASE_MS + at + random.below(jitter) as i64);

@@ -30,7 +30,8 @@ type Reading = (f64, i64);
 
 /// The readings of one counter on all pages. It is reset with and without a new start timestamp, and is sometimes missing.
 fn readings(random: &mut Random, base_ms: i64) -> Vec<Option<Reading>> {
-    let (mut value, mut start_ms) = (0.0, base_ms - random.below(60_000).cast_signed());
+    let mut value = 0.0;
+    let mut start_ms = base_ms - random.below(60_000).cast_signed();
     let one = |page: usize| {
         let at_ms = base_ms + page as i64 * STEP_MS;
         match random.below(100) {
@@ -59,7 +60,9 @@ fn page(readings: &[Option<Reading>], at_ms: i64) -> Vec<u8> {
         let mut start = Vec::new();
         put_whole(&mut start, 1, start_ms.cast_unsigned() / 1000);
         put_whole(&mut start, 2, start_ms.cast_unsigned() % 1000 * 1_000_000);
-        let (mut counter, mut histogram, mut span) = (Vec::new(), Vec::new(), Vec::new());
+        let mut counter = Vec::new();
+        let mut histogram = Vec::new();
+        let mut span = Vec::new();
         put_double(&mut counter, 1, value);
         let count = value as i64 + 1;
         put_whole(&mut histogram, 1, count.cast_unsigned());
@@ -143,7 +146,8 @@ fn start_timestamps_give_the_same_results_as_in_prometheus() -> Result<()> {
         ensure!(blocks::copy(&snapshot, &data)? > 0, "no blocks in {}", snapshot.display());
     }
     server.stop()?;
-    let (mut ours, mut theirs) = (ours.start()?, theirs.start()?);
+    let mut ours = ours.start()?;
+    let mut theirs = theirs.start()?;
     let end_ms = base_ms + PAGES as i64 * STEP_MS;
     let range = |start_ms, step_ms| When::Over(Range { start_ms, end_ms, step_ms });
     let whens = [range(base_ms - 60_000, 15_000), range(base_ms + 3_300, 37_000), range(base_ms + 1000, 300_000)];

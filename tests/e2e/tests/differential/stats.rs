@@ -63,7 +63,8 @@ pub(crate) fn compare(ours: &mut Server, theirs: &mut Server, whens: &[When]) ->
     let mut different = Vec::new();
     for expr in EXPRESSIONS {
         for when in whens {
-            let (a, b) = (counts(ours, expr, *when)?, counts(theirs, expr, *when)?);
+            let a = counts(ours, expr, *when)?;
+            let b = counts(theirs, expr, *when)?;
             if a != b {
                 different.push(format!("{expr} {}\n  ours:   {a}\n  theirs: {b}", when.text()));
             }

@@ -29,10 +29,15 @@ impl Protocol {
     /// One sample of `metric`, which has the same labels for all tenants. Its value, its exemplar and its help text
     /// are secrets.
     pub(super) fn write(self, tenant: &Tenant, metric: &str) -> Body {
-        let (value, at_ms) = (f64::from(tenant.value), now_ms());
-        let (help, trace) = (tenant.fill("Written by WORD."), tenant.fill("trace-WORD"));
-        let (mut request, mut series, mut sample) = (Vec::new(), Vec::new(), Vec::new());
-        let (mut exemplar, mut metadata) = (Vec::new(), Vec::new());
+        let value = f64::from(tenant.value);
+        let at_ms = now_ms();
+        let help = tenant.fill("Written by WORD.");
+        let trace = tenant.fill("trace-WORD");
+        let mut request = Vec::new();
+        let mut series = Vec::new();
+        let mut sample = Vec::new();
+        let mut exemplar = Vec::new();
+        let mut metadata = Vec::new();
         put_double(&mut sample, 1, value);
         put_whole(&mut sample, 2, at_ms.cast_unsigned());
         put_double(&mut exemplar, 2, value);
@@ -85,7 +90,8 @@ pub(super) fn series(tenant: &Tenant, prefix: &str, times_ms: &[i64]) -> Body {
         samples: samples.clone(),
         ..Series::new(&tenant.fill(&format!("{prefix}{name}")), labels)
     };
-    let (name, value) = (tenant.fill("label_WORD"), tenant.fill("value-WORD"));
+    let name = tenant.fill("label_WORD");
+    let value = tenant.fill("value-WORD");
     let all = [one("equal", &[]), one("doomed", &[]), one("only_WORD", &[(&name, "x"), ("secret", &value)])];
     compressed(PROTOBUF, &write::encode(&all))
 }
@@ -109,7 +115,8 @@ pub(super) fn any_name() -> Vec<u8> {
 
 /// Asks for all series. The type of the response is 0 for samples, and 1 for chunks.
 pub(super) fn remote_read(response_type: u8) -> Body {
-    let (mut request, mut query) = (Vec::new(), Vec::new());
+    let mut request = Vec::new();
+    let mut query = Vec::new();
     put_whole(&mut query, 2, (now_ms() + 3_600_000).cast_unsigned());
     put_bytes(&mut query, 3, &any_name());
     put_bytes(&mut request, 1, &query);

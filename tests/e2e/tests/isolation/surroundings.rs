@@ -48,7 +48,8 @@ impl Surroundings {
     /// `settings` are top-level keys of the tenants' file.
     pub(super) fn start(folder: &Path, tenants: &[Tenant; 3], settings: &str) -> Result<Surroundings> {
         let requests = Requests::default();
-        let (received, scraped) = (requests.clone(), tenants.clone());
+        let received = requests.clone();
+        let scraped = tenants.clone();
         let address = fake_server::listen(move |head, body| {
             received.lock().unwrap_or_else(PoisonError::into_inner).push((head.to_owned(), body.to_vec()));
             let owner = scraped.iter().find(|tenant| head.starts_with(&tenant.fill("get /metrics/WORD")));
@@ -63,7 +64,8 @@ impl Surroundings {
         for tenant in tenants {
             let rules = folder.join(tenant.fill("rules-WORD.yml"));
             std::fs::write(&rules, tenant.fill(RULE_FILE))?;
-            let (rules, alertmanagers) = (rules.display(), tenant.fill(ALERTMANAGERS));
+            let rules = rules.display();
+            let alertmanagers = tenant.fill(ALERTMANAGERS);
             jobs.push_str(&tenant.fill(JOB));
             writeln!(file, "  {}:\n    tokens: {}", tenant.name, tenant.tokens())?;
             if tenant.is_default() {

@@ -37,7 +37,8 @@ impl Tenant {
     /// Two named tenants, and the default tenant.
     pub(super) fn three(default_name: &str, logins: [Login; 3]) -> [Tenant; 3] {
         let tenant = |name: &str, stored_name: &str, word, value, login| {
-            let (name, stored_name) = (name.to_owned(), stored_name.to_owned());
+            let name = name.to_owned();
+            let stored_name = stored_name.to_owned();
             Tenant { name, stored_name, word, value, blocks: Vec::new(), login }
         };
         [
@@ -58,7 +59,8 @@ impl Tenant {
 
     /// The credentials with all rights.
     pub(super) fn headers(&self) -> Headers {
-        let (token, header) = (self.token("all"), ("X-Scope-OrgID", self.name.clone()));
+        let token = self.token("all");
+        let header = ("X-Scope-OrgID", self.name.clone());
         match self.login {
             Login::Bearer => vec![bearer(&token)],
             Login::BearerAndHeader => vec![bearer(&token), header],
@@ -84,7 +86,8 @@ impl Tenant {
 
     /// Whether a response has the value: as text, in protobuf, or as the first value of a chunk.
     pub(super) fn has_value_in(&self, response: &[u8]) -> bool {
-        let (text, float) = (self.value.to_string(), f64::from(self.value));
+        let text = self.value.to_string();
+        let float = f64::from(self.value);
         let forms = [text.into_bytes(), float.to_le_bytes().into(), float.to_be_bytes().into()];
         // Annotations and the format of `/federate` may have an exponent.
         let digits = format!("{float:e}").replace("e8", "e").into_bytes();

@@ -108,7 +108,8 @@ impl Nodes {
         nodes.start_role("distributor", &[])?;
         nodes.start_role("querier", &["--query.max-samples=1000000000", "--query.timeout=10m"])?;
         nodes.until_ready("/-/ready")?;
-        let (mut probe, mut client) = (Query::over("nothing", History::recent(15)), nodes.client()?);
+        let mut probe = Query::over("nothing", History::recent(15));
+        let mut client = nodes.client()?;
         nodes.until(|_| probe.request(&mut client, Mode::Plain).map(drop))?;
         Ok(nodes)
     }
@@ -120,7 +121,8 @@ impl Nodes {
 
     fn start_role(&mut self, role: &'static str, flags: &[&str]) -> Result<()> {
         let (program, bucket) = self.narthex.clone().context("no cluster")?;
-        let (ruler, config) = (self.grpc_address("ruler").ok(), self.folder.join("config.yml"));
+        let ruler = self.grpc_address("ruler").ok();
+        let config = self.folder.join("config.yml");
         self.start(role, &program, |command, name, folder, [http, grpc]| {
             command.args([role, "--cluster.zone=z", &format!("--cluster.node-id={name}")]).args(flags);
             command.arg(format!("--cluster.control-plane={}", ruler.as_ref().unwrap_or(&grpc)));
@@ -142,7 +144,8 @@ impl Nodes {
         program: &Path,
         add_arguments: impl FnOnce(&mut Command, &str, &Path, [String; 2]),
     ) -> Result<()> {
-        let (name, ports) = (format!("{role}-{}", self.count(role) + 1), [free_port()?, free_port()?]);
+        let name = format!("{role}-{}", self.count(role) + 1);
+        let ports = [free_port()?, free_port()?];
         let mut command = Command::new(program);
         add_arguments(&mut command, &name, &self.folder.join(&name), ports.map(address));
         let process = Process::start(&command, &self.folder.join(format!("{name}.log")))?;
@@ -181,7 +184,8 @@ impl Nodes {
 
     /// Waits until `check` succeeds. Fails if a process ends.
     pub(super) fn until(&mut self, mut check: impl FnMut(&Nodes) -> Result<()>) -> Result<()> {
-        let (began, logs) = (Instant::now(), self.folder.display().to_string());
+        let began = Instant::now();
+        let logs = self.folder.display().to_string();
         while let Err(error) = check(self) {
             for node in &mut self.nodes {
                 node.process.ensure_running().with_context(|| format!("{}, whose log is in {logs}", node.name))?;
@@ -209,7 +213,8 @@ impl Nodes {
     /// The mean cost of `ask`, which gets the number of its turn.
     pub(super) fn cost(&self, turns: usize, ask: impl FnMut(usize) -> Result<()>) -> Result<Cost> {
         let ports = self.of("ingester").chain(self.of("store")).map(|node| node.ports[1]).collect();
-        let (traffic, before) = (Traffic::read(&ports)?, self.cpu_times()?);
+        let traffic = Traffic::read(&ports)?;
+        let before = self.cpu_times()?;
         (0..turns).try_for_each(ask)?;
         let spent = self.cpu_times()?.into_iter().zip(&before).map(|(now, before)| now.ms_since(before) / turns as f64);
         let cpu_ms = self.nodes.iter().map(|node| node.role).zip(spent).collect();

@@ -25,7 +25,9 @@ impl Bucket {
 
 /// An empty bucket in MinIO, or in a folder if `NARTHEX_MINIO` names no program.
 pub(super) fn start_bucket(folder: &Path) -> Result<Bucket> {
-    let (mut nodes, file, objects) = (Nodes::new(folder)?, folder.join("bucket.yml"), folder.join("objects"));
+    let mut nodes = Nodes::new(folder)?;
+    let file = folder.join("bucket.yml");
+    let objects = folder.join("objects");
     // MinIO takes a folder for a bucket.
     std::fs::create_dir_all(objects.join("blocks")).context("create the bucket")?;
     let Some(minio) = harness::variable("NARTHEX_MINIO") else {

@@ -43,7 +43,8 @@ struct Warnings {
 
 impl Query {
     pub(super) fn over(text: &str, history: History) -> Query {
-        let (start_ms, end_ms) = (history.start_ms + FIRST_STEP_MS, history.end_ms());
+        let start_ms = history.start_ms + FIRST_STEP_MS;
+        let end_ms = history.end_ms();
         Query { text: text.to_owned(), start_ms, end_ms, first_answer: None, latency: Duration::ZERO }
     }
 

@@ -6,7 +6,8 @@ use super::*;
 const WITH_STARTS: &str = include_str!("../../../tests/histogram_starts_vectors.txt");
 
 fn encode_with_starts<H: ChunkHistogram>(samples: &[(i64, H)], starts: &[i64], cut: u16) -> Vec<Vec<u8>> {
-    let (mut chunks, mut open) = (Vec::new(), Builder::<H>::with_starts(CounterReset::Unknown));
+    let mut chunks = Vec::new();
+    let mut open = Builder::<H>::with_starts(CounterReset::Unknown);
     for ((t, h), start) in samples.iter().zip(starts) {
         if cut > 0 && open.sample_count() == cut {
             let next = Builder::with_starts(open.counter_reset_before(h));

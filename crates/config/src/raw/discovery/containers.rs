@@ -141,7 +141,8 @@ impl MarathonSd {
         if self.servers.is_empty() {
             return refuse("marathon_sd: must contain at least one Marathon server");
         }
-        let (token, file) = (!self.auth_token.is_empty(), !self.auth_token_file.is_empty());
+        let token = !self.auth_token.is_empty();
+        let file = !self.auth_token_file.is_empty();
         if token && file {
             return refuse_at(
                 "auth_token",

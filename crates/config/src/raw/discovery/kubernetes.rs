@@ -64,7 +64,8 @@ impl KubernetesSd {
         }
         self.http_client.check()?;
         let custom_client = !prints_like(&self.http_client, &RawHttpClient::defaults());
-        let (server, file) = (self.api_server.is_some(), !self.kubeconfig_file.is_empty());
+        let server = self.api_server.is_some();
+        let file = !self.kubeconfig_file.is_empty();
         if server && file {
             return refuse_at("api_server", "cannot use 'kubeconfig_file' and 'api_server' simultaneously");
         }

@@ -76,7 +76,8 @@ impl Analysis {
 
 /// Whether the text contains syntax characters within `[]`, and outside.
 fn indicators(text: &str) -> (bool, bool) {
-    let (mut flow, mut block) = (false, false);
+    let mut flow = false;
+    let mut block = false;
     if text.starts_with("---") || text.starts_with("...") {
         (flow, block) = (true, true);
     }

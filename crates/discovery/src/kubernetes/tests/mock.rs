@@ -83,7 +83,8 @@ impl MockApi {
     pub(crate) async fn resume(&mut self) {
         let listener = TcpListener::bind(self.address).await.unwrap();
         self.address = listener.local_addr().unwrap();
-        let (served, version) = (self.served.clone(), self.version.clone());
+        let served = self.served.clone();
+        let version = self.version.clone();
         self.tasks.spawn(async move {
             let mut connections = JoinSet::new();
             loop {
@@ -286,7 +287,8 @@ fn unescaped(text: &str) -> String {
 
 /// The terms of a selector. Commas within brackets do not separate them.
 fn terms(selector: &str) -> Vec<String> {
-    let (mut terms, mut depth) = (vec![String::new()], 0);
+    let mut terms = vec![String::new()];
+    let mut depth = 0;
     for c in selector.chars() {
         depth += i32::from(c == '(') - i32::from(c == ')');
         match c {

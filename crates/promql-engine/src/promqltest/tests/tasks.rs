@@ -103,7 +103,8 @@ impl Check<'_> {
     }
 
     fn compare(&mut self, params: &QueryParams, random: &mut Random) {
-        let (shift, tasks) = (random.below(64), u128::from(1 + random.below(4)));
+        let shift = random.below(64);
+        let tasks = u128::from(1 + random.below(4));
         let division = Division { shift, tasks, workers: 2, is_sent: true };
         let context =
             format!("{} from {} to {} step {:?}, {division:?}", params.text, params.start, params.end, params.step);
@@ -133,8 +134,8 @@ fn shown(outcome: &Result<QueryResult, QueryError>, text: &str) -> (String, Stri
     let value = match &result.value {
         Value::Matrix(all) => {
             let points = |one: &crate::RangeSeries| {
-                let (floats, histograms): (Vec<_>, Vec<_>) =
-                    (one.points.iter().collect(), one.points.histograms().collect());
+                let floats: Vec<_> = one.points.iter().collect();
+                let histograms: Vec<_> = one.points.histograms().collect();
                 format!("{} {floats:?} {histograms:?}\n", one.labels)
             };
             all.iter().map(points).collect()
@@ -150,7 +151,8 @@ fn shown(outcome: &Result<QueryResult, QueryError>, text: &str) -> (String, Stri
 #[test]
 fn scripts_have_the_same_results_in_tasks_and_slices() {
     let Some(folder) = conformance::path("promqltest") else { return };
-    let (mut random, mut covered) = (Random::new(1), Covered::default());
+    let mut random = Random::new(1);
+    let mut covered = Covered::default();
     let of_scripts = Options { delayed_name_removal: true, start_timestamps: true, ..Options::default() };
     for name in FILES {
         let mut store = Store::default();
@@ -189,7 +191,9 @@ fn random_expressions_have_the_same_results_in_tasks_and_slices() {
         let mut random = Random::new(seed);
         let is_instant = random.one_in(3);
         let mut grammar = Grammar { random: &mut random, several_names: is_instant, in_subquery: false };
-        let (series, text, mut store) = (grammar.series(), grammar.expression(), Store::default());
+        let series = grammar.series();
+        let text = grammar.expression();
+        let mut store = Store::default();
         for (labels, samples) in series {
             samples.iter().for_each(|(t, v)| store.insert(labels.clone(), TimestampMs(*t), SampleValue::Float(*v)));
         }

@@ -26,8 +26,10 @@ impl Notes<'_> {
         t: i64,
         is_counter: bool,
     ) -> WindowResult<FloatHistogram> {
-        let (t1, t2) = (samples.ts[at], samples.ts[at + 1]);
-        let (a, b) = (&samples.hists[at], &samples.hists[at + 1]);
+        let t1 = samples.ts[at];
+        let t2 = samples.ts[at + 1];
+        let a = &samples.hists[at];
+        let b = &samples.hists[at + 1];
         if t == t1 || t == t2 {
             return Ok(FloatHistogram::clone(if t == t1 { a } else { b }));
         }
@@ -114,7 +116,8 @@ impl Range<'_> {
         let HistSamples { ts, hists, .. } = self.samples;
         // `left` stands for the first sample. If its interpolation already crossed a reset, the comparison starts
         // with the next sample.
-        let (mut from, mut before) = (first + 1, left);
+        let mut from = first + 1;
+        let mut before = left;
         if self.is_smoothed && ts[first] < self.start && hists[from].is_reset_after(&hists[first]) {
             before = &hists[from];
             from += 1;
@@ -172,12 +175,14 @@ impl Histograms<'_> {
 /// `start`.
 fn anchored<'a>(window: &Window<'a>, start: i64) -> Option<Window<'a>> {
     let up_to = |ts: &[i64]| ts.partition_point(|t| *t <= start);
-    let (mut float, mut hist) = (up_to(window.float_ts), up_to(window.hists.ts));
+    let mut float = up_to(window.float_ts);
+    let mut hist = up_to(window.hists.ts);
     if float == window.float_ts.len() && hist == window.hists.ts.len() {
         return None;
     }
     let anchor = |ts: &[i64], after: usize| after.checked_sub(1).map(|at| ts[at]);
-    let (of_floats, of_hists) = (anchor(window.float_ts, float), anchor(window.hists.ts, hist));
+    let of_floats = anchor(window.float_ts, float);
+    let of_hists = anchor(window.hists.ts, hist);
     if of_floats.is_some() && of_floats >= of_hists {
         float -= 1;
     } else if of_hists.is_some() {

@@ -127,7 +127,8 @@ impl Histograms<'_> {
 /// The change from the first to the last of at least two histograms. For counters, `resets` is set, and the values
 /// lost in resets are added.
 fn change(resets: Option<&[bool]>, samples: HistSamples<'_>, notes: &mut Notes<'_>) -> WindowResult<FloatHistogram> {
-    let (hists, is_counter) = (samples.hists, resets.is_some());
+    let hists = samples.hists;
+    let is_counter = resets.is_some();
     let [first, .., last] = hists else { return Err(NoResult::Empty) };
     let mut own_annotations = Annotations::default();
     if is_counter && (is_gauge(first) || is_gauge(last)) {
@@ -165,7 +166,8 @@ fn summed<'a>(
     notes: &mut Notes<'_>,
 ) -> WindowResult<FloatHistogram> {
     let hists = samples.hists;
-    let (first, last) = (&hists[0], &hists[hists.len() - 1]);
+    let first = &hists[0];
+    let last = &hists[hists.len() - 1];
     let mut schema = last.schema.min(before.schema);
     for h in hists[1..hists.len() - 1].iter().filter(|_| resets.is_some()) {
         notes.ticker.tick(1)?;
@@ -190,7 +192,8 @@ fn summed<'a>(
     for (at, h) in hists.iter().enumerate().skip(1) {
         notes.ticker.tick(1)?;
         let stamp = |at| stamp(samples.starts, samples.ts, at);
-        let (earlier, now) = (stamp(at - 1), stamp(at));
+        let earlier = stamp(at - 1);
+        let now = stamp(at);
         has_overlap |= now.overlaps(earlier);
         // The caller has handled the reset before the first histogram, and `before` may replace it.
         let is_reset = if at == 1 { now.is_reset_after(earlier) || h.is_reset_after(before) } else { resets[at] };

@@ -11,9 +11,11 @@ const CLUSTER: &str = "00000000000000000000000000000007";
 /// Writes a sample for each of the tenants `t0`, `t1`, … into the first range.
 async fn write_tenants(closers: &mut Closers, count: u64) {
     for n in 0..count {
-        let (tenant, labels) = (TenantId::new(&format!("t{n}")).unwrap(), labels(1));
+        let tenant = TenantId::new(&format!("t{n}")).unwrap();
+        let labels = labels(1);
         let id = SeriesId::compute(&tenant, &labels, &mut Vec::new());
-        let (mut builder, mut bytes) = (BatchBuilder::new(), Vec::new());
+        let mut builder = BatchBuilder::new();
+        let mut bytes = Vec::new();
         builder.define(id.partition(16), id, labels.as_packed());
         builder.push(id.partition(16), id, NOW, 1.0);
         builder.finish(BatchHeader { group: 0, generation: 1, writer: 98, seq: n + 1 }, &tenant, &mut bytes);
@@ -57,7 +59,8 @@ async fn a_lost_block_does_not_count_as_expired_by_the_retention_of_another_tena
     let mut closers = Closers::new().await;
     write_tenants(&mut closers, 2).await;
     closers.close_all(&[0]).await;
-    let (bucket, first) = (Bucket::of_store(closers.objects.clone()), *closers.written.keys().next().unwrap());
+    let bucket = Bucket::of_store(closers.objects.clone());
+    let first = *closers.written.keys().next().unwrap();
     let manifest = bucket.manifest(CLUSTER, 0, first.0).await.unwrap().unwrap();
     let block = manifest.blocks.iter().find(|block| block.tenant == "t1").unwrap();
     bucket.delete(block.ulid.parse().unwrap()).await.unwrap();

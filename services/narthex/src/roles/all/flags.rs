@@ -109,7 +109,8 @@ impl AllFlags {
     pub(crate) fn config_source(&self) -> Source {
         let source = self.config.source();
         let by_feature = self.query.enables("auto-reload-config").then_some(self.config.auto_reload_interval);
-        let (retention, retention_size) = (self.retention.time(), self.retention.size);
+        let retention = self.retention.time();
+        let retention_size = self.retention.size;
         let scrape_features = scrape_features(&self.query.enable_feature);
         Source { retention, retention_size, scrape_features, auto_reload: source.auto_reload.or(by_feature), ..source }
     }

@@ -56,7 +56,8 @@ impl LocalAdministration {
         let deletions = Deletions::new(self.control_plane.map()).current();
         std::fs::create_dir_all(folder)?;
         if head == SnapshotHead::Include {
-            let (ingester, folder) = (self.ingester.clone(), folder.to_owned());
+            let ingester = self.ingester.clone();
+            let folder = folder.to_owned();
             tokio::task::spawn_blocking(move || ingester.write_open_ranges(&folder)).await??;
         }
         self.blocks.refresh().await?;
@@ -67,7 +68,8 @@ impl LocalAdministration {
             }
         }
         let cluster = self.control_plane.map().borrow().cluster().context("the cluster map has no cluster id")?;
-        let (folder, cluster) = (folder.to_owned(), cluster.to_string());
+        let folder = folder.to_owned();
+        let cluster = cluster.to_string();
         tokio::task::spawn_blocking(move || compactor::remove_deleted(&folder, &cluster, &deletions)).await??;
         Ok(true)
     }

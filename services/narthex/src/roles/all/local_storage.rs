@@ -71,16 +71,19 @@ impl LocalStorage {
     /// Replays the log, and imports the data of a Prometheus if the directory has some.
     pub(super) async fn open(inputs: StorageInputs<'_>) -> anyhow::Result<LocalStorage> {
         let StorageInputs { flags, metrics, .. } = inputs;
-        let (storage, time) = (&flags.storage.path, SettledTime::open(&flags.storage.path)?);
+        let storage = &flags.storage.path;
+        let time = SettledTime::open(&flags.storage.path)?;
         let features = Features::default();
         let features = if flags.rules.enable_rules_api { features.with(Feature::Rules) } else { features };
         let control_plane = single::open(storage, inputs.incarnation, features).await?;
         inputs.access.follow_own_map(control_plane.map(), enable_features(&control_plane)).await?;
         let cluster = control_plane.map().borrow().cluster().context("the cluster map has no cluster id")?;
         let ingester = start_ingester(&inputs, &control_plane, &time).await?;
-        let (options, transport) = (flags.remote_write.options(), remote_write_transport());
+        let options = flags.remote_write.options();
+        let transport = remote_write_transport();
         let sender = ingester::open_sender(&ingester, storage, options, transport, metrics).await?;
-        let (member, voter) = (Arc::new(SingleMember(ingester.clone())), control_plane.clone());
+        let member = Arc::new(SingleMember(ingester.clone()));
+        let voter = control_plane.clone();
         let propose = move |command| {
             let voter = voter.clone();
             async move { single::propose(&voter, command).await.map_err(|e| Unanswered(storage::chain(&e))) }.boxed()
@@ -93,7 +96,8 @@ impl LocalStorage {
         let writer = Arc::new(writer.with_settled_clock(time.clock()).with_health(metrics.health()));
         metrics.register(|registry| writer.register(registry));
         let bucket = inputs.bucket.clone().with_tenancy(tenancy(inputs.access.tenants().clone(), control_plane.map()));
-        let (blocks, replay) = (Blocks::load(bucket).await?, inputs.replay.clone());
+        let blocks = Blocks::load(bucket).await?;
+        let replay = inputs.replay.clone();
         let on_log_read = move |done, total| replay.set(done, total);
         let map = control_plane.map().borrow().clone();
         let uploads = prometheus_import::at_start(storage, &blocks, &writer, cluster, &map, on_log_read).await?;
@@ -145,12 +149,17 @@ impl LocalStorage {
     }
 
     fn compactor(&self, inputs: &StorageInputs<'_>, cluster: ClusterId) -> Compactor {
-        let (storage, location) = (inputs.flags.storage.path.clone(), inputs.flags.block_location());
-        let (config, voter, metrics) =
-            (inputs.config.clone(), self.control_plane.clone(), compactor::Metrics::default());
+        let storage = inputs.flags.storage.path.clone();
+        let location = inputs.flags.block_location();
+        let config = inputs.config.clone();
+        let voter = self.control_plane.clone();
+        let metrics = compactor::Metrics::default();
         inputs.metrics.register(|registry| metrics.register(registry));
-        let (ingester, uploads, folder) = (self.ingester.clone(), self.uploads.clone(), storage.clone());
-        let (has_endpoints, reloaded) = (inputs.flags.query.endpoints.name_endpoints(), config.clone());
+        let ingester = self.ingester.clone();
+        let uploads = self.uploads.clone();
+        let folder = storage.clone();
+        let has_endpoints = inputs.flags.query.endpoints.name_endpoints();
+        let reloaded = config.clone();
         Compactor::new(compactor::Config {
             blocks: self.blocks.clone(),
             scratch: storage.join("merging"),
@@ -174,7 +183,8 @@ impl LocalStorage {
                 if ids.is_empty() || is_uploading || has_endpoints || prometheus_import::may_return(&folder) {
                     return futures::future::ready(Ok(())).boxed();
                 }
-                let (voter, forget) = (voter.clone(), Command::ForgetDeletions { ids });
+                let voter = voter.clone();
+                let forget = Command::ForgetDeletions { ids };
                 async move { single::propose(&voter, forget).await.map_err(|e| storage::chain(&e)) }.boxed()
             }),
             is_own_task: Arc::new(|_| true),
@@ -196,7 +206,8 @@ impl LocalStorage {
             tokio::spawn(self.time.clone().keep(stopped.clone())),
         ];
         if let Some(uploads) = self.uploads.clone() {
-            let (storage, blocks) = (flags.storage.path.clone(), self.blocks.clone());
+            let storage = flags.storage.path.clone();
+            let blocks = self.blocks.clone();
             self.tasks.push(tokio::spawn(prometheus_import::upload(storage, uploads, blocks, stopped.clone())));
         }
     }

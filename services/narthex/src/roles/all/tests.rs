@@ -34,7 +34,8 @@ async fn the_storage_stops_at_once_while_the_bucket_does_not_answer() {
     rustls::crypto::aws_lc_rs::default_provider().install_default().ok();
     let folder = tempfile::tempdir().unwrap();
     let silent_bucket = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (file, endpoint) = (folder.path().join("bucket.yml"), silent_bucket.local_addr().unwrap());
+    let file = folder.path().join("bucket.yml");
+    let endpoint = silent_bucket.local_addr().unwrap();
     let keys = "access_key: a, secret_key: b, insecure: true";
     std::fs::write(&file, format!("type: S3\nconfig: {{bucket: blocks, endpoint: '{endpoint}', {keys}}}")).unwrap();
     let flags = flags(folder.path(), &[format!("--objstore.config-file={}", file.display())]);
@@ -50,7 +51,8 @@ async fn the_storage_stops_at_once_while_the_bucket_does_not_answer() {
 #[tokio::test(flavor = "multi_thread")]
 async fn later_starts_do_not_record_a_loss_again() {
     let folder = tempfile::tempdir().unwrap();
-    let (flags, now) = (flags(folder.path(), &[]), clock::now());
+    let flags = flags(folder.path(), &[]);
+    let now = clock::now();
     open(&flags, now).await.stop().await.unwrap();
     let segment = folder.path().join("log/00000000000000000001");
     let mut bytes = std::fs::read(&segment).unwrap();

@@ -13,7 +13,8 @@ pub(super) struct ClusterSources(pub(super) Cluster);
 
 impl MetadataSource for ClusterSources {
     fn metadata(&self, tenant: &TenantId, family: Option<&str>) -> BoxFuture<'_, BTreeMap<String, Vec<Metadata>>> {
-        let (tenant, family) = (tenant.clone(), family.map(str::to_owned));
+        let tenant = tenant.clone();
+        let family = family.map(str::to_owned);
         async move {
             let all = self.0.metadata(tenant).await.into_iter();
             all.filter(|(name, _)| family.as_ref().is_none_or(|f| f == name)).map(|(name, m)| (name, vec![m])).collect()
@@ -29,7 +30,8 @@ impl ExemplarSource for ClusterSources {
         range: TimeRange,
         matcher_sets: Vec<Vec<Matcher>>,
     ) -> BoxFuture<'static, Result<Vec<ExemplarSeries>, SelectError>> {
-        let (cluster, tenant) = (self.0.clone(), tenant.clone());
+        let cluster = self.0.clone();
+        let tenant = tenant.clone();
         async move { Ok(cluster.exemplars(tenant, range, matcher_sets).await) }.boxed()
     }
 }

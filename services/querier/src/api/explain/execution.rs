@@ -21,7 +21,8 @@ pub(super) async fn execution(
     times: QueryParams,
     deadline: Instant,
 ) -> Result<(Value, Vec<String>), ApiError> {
-    let (params, trace) = (query::query_params(api, form, times)?, Trace::default());
+    let params = query::query_params(api, form, times)?;
+    let trace = Trace::default();
     let steps = params.end.0.saturating_sub(params.start.0).checked_div(params.step.0).unwrap_or(0) + 1;
     let view = View::of(api, form)?;
     let evaluator = view.evaluator(&query::evaluator(api, form)?).tracing(trace.clone());

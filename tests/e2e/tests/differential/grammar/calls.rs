@@ -219,7 +219,8 @@ impl Grammar<'_> {
                 format!("histogram_quantiles({buckets}, {label}, {}{more})", self.ratio())
             }
             "histogram_fraction" => {
-                let (lower, upper) = (self.below(16) as f64 / 16.0, self.below(80) as f64 / 16.0);
+                let lower = self.below(16) as f64 / 16.0;
+                let upper = self.below(80) as f64 / 16.0;
                 format!("histogram_fraction({lower}, {upper}, {buckets})")
             }
             name => {

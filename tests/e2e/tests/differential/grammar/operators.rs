@@ -78,7 +78,8 @@ impl Grammar<'_> {
             }
             _ => {
                 let op = self.noted(&["+", "-"]);
-                let (matching, fill) = (self.matching(), self.fill());
+                let matching = self.matching();
+                let fill = self.fill();
                 format!("({vector} {op}{matching}{fill} {})", self.vector(depth - 1, Kind::Histograms))
             }
         }
@@ -141,7 +142,8 @@ impl Grammar<'_> {
             }
             _ => (self.vector(depth - 1, Kind::Floats), self.vector(depth - 1, Kind::Floats)),
         };
-        let (matching, fill) = (self.matching(), self.fill());
+        let matching = self.matching();
+        let fill = self.fill();
         format!("({left} {op}{bool}{matching}{fill} {right})")
     }
 

@@ -93,7 +93,8 @@ impl Walk {
     /// While a query of a tenant runs, the others neither see it nor can they cancel it.
     fn check_cancellation(&self, node: &Node, route: &str) -> Result<()> {
         for owner in &self.tenants {
-            let (address, headers) = (node.address.clone(), owner.headers());
+            let address = node.address.clone();
+            let headers = owner.headers();
             let slow = Request::new("GET", &owner.fill(SLOW_QUERY));
             let querier = Node { name: String::new(), address, routes: Vec::new() };
             let running = std::thread::spawn(move || querier.send(&headers, &slow));

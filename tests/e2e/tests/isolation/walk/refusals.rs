@@ -101,7 +101,8 @@ impl Walk {
     fn check_refused(&self, node: &Node, right: Option<&str>, request: &Request) -> Result<()> {
         for Refusal { headers, status, reason } in self.refusals(right) {
             let response = node.send(&headers, request)?;
-            let (method, text) = (request.method, response.excerpt());
+            let method = request.method;
+            let text = response.excerpt();
             let is_refused = response.status == status && text.contains(&reason);
             ensure!(is_refused, "{method} with {headers:?}: not {status} with {reason:?}: {} {text}", response.status);
             self.ensure_no_data(&request.target, &response.body)?;

@@ -26,7 +26,8 @@ fn operator_at(term: &str) -> Option<usize> {
 
 fn split_unescaped(selector: &str) -> Vec<&str> {
     let mut terms = Vec::new();
-    let (mut start, mut escaped) = (0, false);
+    let mut start = 0;
+    let mut escaped = false;
     for (i, c) in selector.char_indices() {
         if escaped {
             escaped = false;
