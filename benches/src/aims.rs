@@ -138,10 +138,11 @@ mod tests {
         let mut report = Report::create(&path).unwrap();
         let system = |kind| System { kind, binary: "x".into(), version: "1".into(), year: "2026".into() };
         let systems = [system(Kind::Narthex), system(Kind::Prometheus)];
-        let metric = ("restart", "until a query answers after kill -9");
-        report.note(0, &systems[0], metric, 0.9, Unit::Seconds).unwrap();
+        let phase = "restart";
+        let metric = "until a query answers after kill -9";
+        report.note(0, &systems[0], phase, metric, 0.9, Unit::Seconds).unwrap();
         assert!(!judge(&report, &systems, &[Phase::Restart]).1);
-        report.note(0, &systems[1], metric, 5.0, Unit::Seconds).unwrap();
+        report.note(0, &systems[1], phase, metric, 5.0, Unit::Seconds).unwrap();
         let (text, met) = judge(&report, &systems, &[Phase::Restart]);
         assert!(met && text.contains("0.180, aim at most 0.200"), "{text}");
         assert!(!judge(&report, &systems, &[Phase::Restart, Phase::Window]).1);
@@ -155,9 +156,10 @@ mod tests {
         let mut report = Report::create(&path).unwrap();
         let system = |kind| System { kind, binary: "x".into(), version: "1".into(), year: "2026".into() };
         let systems = [system(Kind::Narthex), system(Kind::NarthexInterval)];
-        let metric = ("window", "VmRSS, long history to short");
-        report.note(0, &systems[0], metric, 1.0347201875183123, Unit::Number).unwrap();
-        report.note(0, &systems[1], metric, 1.3171528325261854, Unit::Number).unwrap();
+        let phase = "window";
+        let metric = "VmRSS, long history to short";
+        report.note(0, &systems[0], phase, metric, 1.0347201875183123, Unit::Number).unwrap();
+        report.note(0, &systems[1], phase, metric, 1.3171528325261854, Unit::Number).unwrap();
         let (text, met) = judge(&report, &systems, &[Phase::Window]);
         let verdicts: Vec<_> = text.lines().map(|line| line.split(':').next().unwrap()).collect();
         assert_eq!((verdicts, met), (vec!["met", "not met"], false), "{text}");

@@ -60,7 +60,7 @@ pub enum Reply {
 }
 
 /// Runs a range query, or without a step an instant query at the end of the range. A refusal is no error.
-pub fn ask(client: &mut Client, query: &str, (start_ms, end_ms): (i64, i64), step_ms: Option<i64>) -> Result<Reply> {
+pub fn ask(client: &mut Client, query: &str, start_ms: i64, end_ms: i64, step_ms: Option<i64>) -> Result<Reply> {
     let start = seconds(start_ms);
     let end = seconds(end_ms);
     let step = seconds(step_ms.unwrap_or_default());

@@ -75,7 +75,8 @@ impl Report {
         &mut self,
         run: usize,
         system: &System,
-        (phase, metric): (&'static str, &str),
+        phase: &'static str,
+        metric: &str,
         value: f64,
         unit: Unit,
     ) -> Result<()> {
@@ -192,8 +193,8 @@ mod tests {
         let ours = system(Kind::Narthex);
         let theirs = system(Kind::Prometheus);
         for (run, (a, b)) in [(100.0, 50.0), (90.0, 30.0), (10.0, 10.0)].into_iter().enumerate() {
-            report.note(run, &ours, ("write1", "speed"), a, Unit::SamplesPerCpuSecond).unwrap();
-            report.note(run, &theirs, ("write1", "speed"), b, Unit::SamplesPerCpuSecond).unwrap();
+            report.note(run, &ours, "write1", "speed", a, Unit::SamplesPerCpuSecond).unwrap();
+            report.note(run, &theirs, "write1", "speed", b, Unit::SamplesPerCpuSecond).unwrap();
         }
         assert_eq!(report.median("write1", "speed", Kind::Narthex), Some(90.0));
         assert_eq!(report.median_ratio("write1", "speed", Kind::Narthex, Kind::Prometheus), Some(2.0));

@@ -35,22 +35,22 @@ fn a_cluster_whose_ingesters_are_killed_in_turn_keeps_what_it_acknowledged() -> 
 
 #[test]
 fn a_cluster_of_a_released_version_is_upgraded_under_load_and_keeps_what_it_acknowledged() -> Result<()> {
-    with_each_released_version("41-cluster-upgrade")
+    from_newest_version("41-cluster-upgrade")
 }
 
 #[test]
 fn a_cluster_that_was_upgraded_goes_back_under_load_and_keeps_what_it_acknowledged() -> Result<()> {
-    with_each_released_version("42-cluster-downgrade")
+    from_newest_version("42-cluster-downgrade")
 }
 
-fn with_each_released_version(name: &str) -> Result<()> {
-    for released in released::all()? {
-        let folder = tempfile::tempdir()?;
-        let mut scenario = load(name)?;
-        scenario.released = Some(released.unpack_program(folder.path())?);
-        let row = run(&scenario, folder.path()).with_context(|| released.version.clone())?;
-        ensure!(!row.failed && row.verdict == "holds", "{}: {row:?}", released.version);
-    }
+/// `make chaos` runs the scenario from the older versions, too.
+fn from_newest_version(name: &str) -> Result<()> {
+    let Some(released) = released::newest()? else { return Ok(()) };
+    let folder = tempfile::tempdir()?;
+    let mut scenario = load(name)?;
+    scenario.released = Some(released.unpack_program(folder.path())?);
+    let row = run(&scenario, folder.path()).with_context(|| released.version.clone())?;
+    ensure!(!row.failed && row.verdict == "holds", "{}: {row:?}", released.version);
     Ok(())
 }
 

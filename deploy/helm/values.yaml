@@ -1,7 +1,7 @@
 # A cluster in three zones in the place of one pod.
 cluster: false
 
-# The size of each volume with samples. Kubernetes refuses an upgrade that changes this or storageClass; docs/kubernetes.md
+# The size of each volume with samples. Kubernetes refuses an upgrade that changes this or storageClass; docs/start/kubernetes.md
 # says how to enlarge volumes.
 storage: 50Gi
 # Empty for the default class.
@@ -28,7 +28,7 @@ ingress:
   # A secret with the certificate of the host.
   tlsSecret: ""
 
-# Whether HTTP needs passwords, from the secret `web`. docs/kubernetes.md says how to make it.
+# Whether HTTP needs passwords, from the secret `web`. docs/start/kubernetes.md says how to make it.
 users: false
 
 # TLS between the nodes of a cluster.
@@ -37,7 +37,7 @@ tls:
   # A secret of your own with tls.crt, tls.key and ca.crt, for the name narthex-node. Empty: the chart makes one when it is
   # installed, and keeps it. Tools that only render charts, such as Argo CD, need one of your own.
   secret: ""
-  # Allows an upgrade to make the certificate. Read "From a cluster without TLS" in docs/kubernetes.md first.
+  # Allows an upgrade to make the certificate. Read "From a cluster without TLS" in docs/start/kubernetes.md first.
   createOnUpgrade: false
 
 # Whether to take jobs and rules from objects of the Prometheus Operator.

@@ -219,7 +219,7 @@ mod tests {
         for kind in [Kind::Narthex, Kind::Prometheus, Kind::VictoriaMetrics] {
             let system = System { kind, binary: "x".into(), version: "1".into(), year: "2026".into() };
             let mut note =
-                |metric: &str, value, unit| report.note(0, &system, (PHASE.id(), metric), value, unit).unwrap();
+                |metric: &str, value, unit| report.note(0, &system, PHASE.id(), metric, value, unit).unwrap();
             for (name, form, class) in classes() {
                 if let Some(ms) = times(kind, name, form, class) {
                     note(&metric(name, form), ms, Unit::Millis);

@@ -108,7 +108,9 @@ fn main() -> Result<ExitCode> {
     if phases == [Phase::Groups] {
         shown.clear();
     }
-    shown.extend(phases.contains(&Phase::Groups).then(|| bench.narthex.of_kind(Kind::Groups)));
+    if phases.contains(&Phase::Groups) {
+        shown.push(bench.narthex.of_kind(Kind::Groups));
+    }
     for run in 0..runs {
         bench.run(run, &phases, &mut report)?;
     }

@@ -40,7 +40,7 @@ pub(super) fn measure(bench: &Bench, run: usize, system: &System, history: Histo
         }
         steady_blocks(&running.folder.join("storage"), 1, CUT_TIME_MAX)?
     };
-    let mut note = |metric, value, unit| report.note(run, system, (Phase::Blocks.id(), metric), value, unit);
+    let mut note = |metric, value, unit| report.note(run, system, Phase::Blocks.id(), metric, value, unit);
     note("bytes per sample", bytes as f64 / samples as f64, Unit::Bytes)?;
     note("share of the samples", samples as f64 / sent.samples as f64, Unit::Number)?;
     let verdict = bench.verify(&running.address, targets, history, 1)?;

@@ -49,7 +49,7 @@ pub(super) fn measure(bench: &Bench, run: usize, system: &System, report: &mut R
     }
     let highest: Vec<f64> =
         memory.chunks(memory.len() / 4).map(|six| six.iter().copied().fold(0.0, f64::max)).collect();
-    let mut note = |metric: &str, value, unit| report.note(run, system, (Phase::Churn.id(), metric), value, unit);
+    let mut note = |metric: &str, value, unit| report.note(run, system, Phase::Churn.id(), metric, value, unit);
     for (hour, bytes) in (6..).step_by(6).zip(&highest) {
         note(&format!("highest RssAnon per active series, six hours until hour {hour}"), *bytes, Unit::Bytes)?;
     }

@@ -194,7 +194,7 @@ impl Steady {
 
 impl Subject<'_> {
     fn note(&self, metric: &str, value: f64, unit: Unit) -> Result<()> {
-        self.report.borrow_mut().note(self.run, self.system, (self.phase.id(), metric), value, unit)
+        self.report.borrow_mut().note(self.run, self.system, self.phase.id(), metric, value, unit)
     }
 
     fn is_cluster(&self) -> bool {

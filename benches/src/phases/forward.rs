@@ -43,7 +43,7 @@ pub(super) fn measure(bench: &Bench, run: usize, system: &System, report: &mut R
     })?;
     let seconds = began.elapsed().as_secs_f64();
     let cpu = sender.process.cpu_seconds()? - cpu_before;
-    let mut note = |metric, value, unit| report.note(run, system, (Phase::Forward.id(), metric), value, unit);
+    let mut note = |metric, value, unit| report.note(run, system, Phase::Forward.id(), metric, value, unit);
     note("samples per second", samples / seconds, Unit::SamplesPerSecond)?;
     note("samples per CPU-second of the sender", samples / cpu, Unit::SamplesPerCpuSecond)
 }

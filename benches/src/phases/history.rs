@@ -63,7 +63,7 @@ fn write(
     let cpu = running.process.cpu_seconds()? - cpu_before;
     let [rss, rss_peak, rss_anon] = running.memory_per_series()?;
     let samples = sent.samples as f64;
-    let mut note = |metric, value, unit| report.note(run, system, (phase.id(), metric), value, unit);
+    let mut note = |metric, value, unit| report.note(run, system, phase.id(), metric, value, unit);
     note("samples per CPU-second", samples / cpu, Unit::SamplesPerCpuSecond)?;
     note("samples per second", samples / sent.seconds, Unit::SamplesPerSecond)?;
     note("VmRSS per series at the end", rss, Unit::Bytes)?;
@@ -111,11 +111,11 @@ fn query(
         }
         let time_ms = median(&times_ms);
         logarithms.push(time_ms.ln());
-        report.note(run, running.system, (Phase::Query.id(), name), time_ms, Unit::Millis)?;
+        report.note(run, running.system, Phase::Query.id(), name, time_ms, Unit::Millis)?;
         answers.push(Some(answer));
     }
     let mean_ms = (logarithms.iter().sum::<f64>() / logarithms.len().max(1) as f64).exp();
-    report.note(run, running.system, (Phase::Query.id(), "geometric mean"), mean_ms, Unit::Millis)?;
+    report.note(run, running.system, Phase::Query.id(), "geometric mean", mean_ms, Unit::Millis)?;
     Ok(answers)
 }
 
@@ -145,8 +145,8 @@ fn compare_answers(
             }
         }
         if let Some(system) = bench.systems.iter().find(|system| system.kind == *kind) {
-            let metric = (Phase::Query.id(), "answers that differ from Prometheus'");
-            report.note(run, system, metric, f64::from(differing), Unit::Number)?;
+            let metric = "answers that differ from Prometheus'";
+            report.note(run, system, Phase::Query.id(), metric, f64::from(differing), Unit::Number)?;
         }
     }
     Ok(())
@@ -165,7 +165,7 @@ fn restart(
     std::thread::sleep(running.system.unwritten_time());
     let query = format!("node_load1{{instance=\"{}\"}}", fleet.instance(fleet.targets() / 2));
     let took = running.kill_and_restart(&Purpose::default(), &query, history.end_ms())?;
-    let mut note = |metric, value, unit| report.note(run, running.system, (Phase::Restart.id(), metric), value, unit);
+    let mut note = |metric, value, unit| report.note(run, running.system, Phase::Restart.id(), metric, value, unit);
     note("until a query answers after kill -9", took.as_secs_f64(), Unit::Seconds)?;
     running.process.settle(super::SETTLE_TIME_MAX)?;
     note("CPU until quiet again", running.process.cpu_seconds()?, Unit::Seconds)?;

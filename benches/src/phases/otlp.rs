@@ -50,7 +50,7 @@ pub(super) fn measure(bench: &Bench, run: usize, system: &System, report: &mut R
     ensure!(!parse(&number(&expected)?)?.is_empty(), "not true: {expected}");
 
     let micros = cpu * 1e6 / (services * SERIES * STEPS as usize) as f64;
-    report.note(run, system, (Phase::Otlp.id(), "CPU per sample"), micros, Unit::CpuMicrosPerSample)
+    report.note(run, system, Phase::Otlp.id(), "CPU per sample", micros, Unit::CpuMicrosPerSample)
 }
 
 fn send(running: &Running<'_>, services: usize, start_ms: i64, steps: std::ops::Range<u64>) -> Result<()> {

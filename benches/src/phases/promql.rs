@@ -90,10 +90,10 @@ pub(super) fn measure(bench: &Bench, run: usize, phase: Phase, report: &mut Repo
             for _ in 0..more_turns {
                 with_each(&mut |subject, _| subject.time(&query));
             }
-            with_each(&mut |subject, report| subject.note((run, phase), (&shape, form), report));
+            with_each(&mut |subject, report| subject.note(run, phase, &shape, form, report));
         }
     }
-    with_each(&mut |subject, report| subject.finish((run, phase), bounds, report));
+    with_each(&mut |subject, report| subject.finish(run, phase, bounds, report));
     let answers: Vec<(&System, Answers)> =
         subjects.into_iter().map(|subject| (subject.running.system, subject.answers)).collect();
     compare_answers(run, phase, &fleet, &answers, report)
@@ -186,13 +186,13 @@ impl Subject<'_> {
     }
 
     /// Notes the measurements of the current query.
-    fn note(&mut self, (run, phase): (usize, Phase), (shape, form): (&Shape, Form), report: &mut Report) -> Result<()> {
+    fn note(&mut self, run: usize, phase: Phase, shape: &Shape, form: Form, report: &mut Report) -> Result<()> {
         let Some(measured) = self.current.take() else { return Ok(()) };
         let system = self.running.system;
         let name = shape.name;
         let cpu_ms = measured.cpu_seconds * 1e3 / measured.times_ms.len() as f64;
         let above_bytes = measured.peak_bytes.saturating_sub(measured.before_bytes);
-        let mut note = |metric: String, value, unit| report.note(run, system, (phase.id(), &metric), value, unit);
+        let mut note = |metric: String, value, unit| report.note(run, system, phase.id(), &metric, value, unit);
         note(metric(name, form), median(&measured.times_ms), Unit::Millis)?;
         note(cpu_metric(name, form), cpu_ms, Unit::Millis)?;
         note(memory_metric(name, form), above_bytes as f64, Unit::Bytes)?;
@@ -201,14 +201,14 @@ impl Subject<'_> {
     }
 
     /// Notes the figures for all queries together.
-    fn finish(&self, (run, phase): (usize, Phase), bounds: (i64, i64), report: &mut Report) -> Result<()> {
+    fn finish(&self, run: usize, phase: Phase, bounds: (i64, i64), report: &mut Report) -> Result<()> {
         let running = &self.running;
         let system = self.running.system;
         let above_bytes = self.peak_bytes - self.first_bytes;
-        report.note(run, system, (phase.id(), MEMORY_METRIC), above_bytes as f64, Unit::Bytes)?;
+        report.note(run, system, phase.id(), MEMORY_METRIC, above_bytes as f64, Unit::Bytes)?;
         if system.kind.is_narthex() {
-            let stopped_ms = cancel::measure(&running.address, &running.process, bounds)?;
-            report.note(run, system, (phase.id(), cancel::METRIC), stopped_ms, Unit::Millis)?;
+            let stopped_ms = cancel::measure(&running.address, &running.process, bounds.0, bounds.1)?;
+            report.note(run, system, phase.id(), cancel::METRIC, stopped_ms, Unit::Millis)?;
         }
         Ok(())
     }
@@ -268,7 +268,7 @@ impl Measurement {
 
 impl Query<'_> {
     fn ask(&self, client: &mut Client) -> Result<Reply> {
-        ask(client, self.text, self.bounds, self.form.step_ms())
+        ask(client, self.text, self.bounds.0, self.bounds.1, self.form.step_ms())
     }
 }
 
@@ -331,7 +331,7 @@ fn compare_answers(
             }
         }
         let mut note =
-            |metric, value: i32| report.note(run, system, (phase.id(), metric), f64::from(value), Unit::Number);
+            |metric, value: i32| report.note(run, system, phase.id(), metric, f64::from(value), Unit::Number);
         note("answers that differ from Prometheus'", differing)?;
         note("queries that it cannot answer", refused)?;
     }

@@ -91,7 +91,7 @@ pub(super) fn measure(bench: &Bench, run: usize, system: &System, report: &mut R
     let cpu = running.process.cpu_seconds()? - cpu_before;
     let rules = (fleet.targets() * COUNTERS.len() * 2) as f64;
     let rounds = (evaluated.rules - evaluated_before.rules) / rules;
-    let mut note = |metric, value, unit| report.note(run, system, (Phase::Rules.id(), metric), value, unit);
+    let mut note = |metric, value, unit| report.note(run, system, Phase::Rules.id(), metric, value, unit);
     note(CPU, cpu / rounds, Unit::Seconds)?;
     note("evaluations of all rules", rounds, Unit::Number)?;
     note("series of all rules", evaluated.series, Unit::Number)?;

@@ -73,7 +73,7 @@ pub(super) fn measure(bench: &Bench, run: usize, system: &System, report: &mut R
     let samples = (served.samples - served_before.samples) as f64;
     let [rss, rss_peak, _] = running.memory_per_series()?;
     let due = bench.scale.scrape_s as f64 / f64::from(INTERVAL_S) * (fleet.targets() * 1_000) as f64;
-    let mut note = |metric, value, unit| report.note(run, system, (Phase::Scrape.id(), metric), value, unit);
+    let mut note = |metric, value, unit| report.note(run, system, Phase::Scrape.id(), metric, value, unit);
     note("CPU per scraped sample", cpu / samples * 1e6, Unit::CpuMicrosPerSample)?;
     note("samples per CPU-second", samples / cpu, Unit::SamplesPerCpuSecond)?;
     note("scraped of what was due", samples / due, Unit::Number)?;

@@ -33,7 +33,7 @@ pub(super) fn measure(bench: &Bench, run: usize, report: &mut Report) -> Result<
             costs.push((system.kind, (series as f64 / 1e6, cost)));
             let first = costs.iter().find(|(kind, _)| *kind == system.kind).map_or(cost, |(_, first)| first.1);
             if bench.scale.sizes.last() == Some(&targets) {
-                report.note(run, system, (Phase::Sizes.id(), CPU_GROWTH), cost / first, Unit::Number)?;
+                report.note(run, system, Phase::Sizes.id(), CPU_GROWTH, cost / first, Unit::Number)?;
             }
             Ok(())
         });
@@ -67,13 +67,7 @@ fn measure_size(bench: &Bench, run: usize, system: &System, targets: usize, repo
     let written = (running.process.written_bytes()? - written_before) as f64 / sent.samples as f64;
     let [_, rss_peak, rss_anon] = running.memory_per_series()?;
     let mut note = |metric: &str, value, unit| {
-        report.note(
-            run,
-            system,
-            (Phase::Sizes.id(), &format!("{} million series: {metric}", series / 1e6)),
-            value,
-            unit,
-        )
+        report.note(run, system, Phase::Sizes.id(), &format!("{} million series: {metric}", series / 1e6), value, unit)
     };
     note("CPU per new series", cpu_before * 1e6 / series, Unit::CpuMicrosPerSample)?;
     note("CPU per sample", cost, Unit::CpuMicrosPerSample)?;

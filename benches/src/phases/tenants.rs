@@ -139,7 +139,7 @@ pub(super) fn measure(bench: &Bench, run: usize, system: &System, report: &mut R
     let after = cpu_when_quiet()?;
 
     let samples = (fleet.targets() * SERIES_PER_TARGET) as f64 * steps as f64;
-    let mut note = |metric: &str, value, unit| report.note(run, system, (Phase::Tenants.id(), metric), value, unit);
+    let mut note = |metric: &str, value, unit| report.note(run, system, Phase::Tenants.id(), metric, value, unit);
     let mut cpu = [0.0; 4];
     let mut memory = [0.0; 4];
     for (n, (mode, running)) in all.iter().enumerate() {

@@ -23,7 +23,7 @@ pub(super) fn measure(bench: &Bench, run: usize, system: &System, history: Histo
     bench.send(&running.address, targets, rest, 10)?;
     running.finish_writing(bench)?;
     let [rss_long, _, anon_long] = running.memory_per_series()?;
-    let mut note = |metric, value, unit| report.note(run, system, (Phase::Window.id(), metric), value, unit);
+    let mut note = |metric, value, unit| report.note(run, system, Phase::Window.id(), metric, value, unit);
     note("VmRSS per series, short history", rss_short, Unit::Bytes)?;
     note("VmRSS per series, long history", rss_long, Unit::Bytes)?;
     note("VmRSS, long history to short", rss_long / rss_short, Unit::Number)?;

@@ -12,7 +12,7 @@ use chaos::scenario::Scenario;
 use chaos::table::{self, Row};
 use chaos::{run, system};
 use clap::Parser;
-use e2e::released;
+use e2e::released::{self, Released};
 
 /// Runs scenarios and prints a table of the results.
 #[derive(Parser)]
@@ -37,18 +37,19 @@ fn main() -> Result<ExitCode> {
     };
     let ledger = system::built_binary("chaos-ledger")?;
     let mut rows = Vec::new();
-    for file in files(&arguments.scenarios)? {
+    for (file, released) in runs(&arguments.scenarios)? {
         let mut scenario = Scenario::load(&file)?;
         scenario.seed = arguments.seed.unwrap_or(scenario.seed);
-        let name = file.file_stem().unwrap_or_default().to_string_lossy().into_owned();
+        let mut name = file.file_stem().unwrap_or_default().to_string_lossy().into_owned();
+        if let Some(released) = &released {
+            name = format!("{name}-{}", released.version);
+        }
         let folder = work.join(&name);
         if folder.exists() {
             std::fs::remove_dir_all(&folder).with_context(|| format!("empty {}", folder.display()))?;
         }
         println!("== {name}: {}, seed {}", scenario.title, scenario.seed);
-        if scenario.upgrades() {
-            // The tests run the scenario with each released version.
-            let Some(released) = released::all()?.pop() else { continue };
+        if let Some(released) = released {
             std::fs::create_dir_all(&folder).with_context(|| format!("create {}", folder.display()))?;
             scenario.released = Some(released.unpack_program(&folder)?);
         }
@@ -67,6 +68,19 @@ fn main() -> Result<ExitCode> {
     println!("{}", machine::describe());
     println!("{}", table::render(&rows));
     Ok(if rows.iter().any(|row| row.failed) { ExitCode::FAILURE } else { ExitCode::SUCCESS })
+}
+
+/// The file of each scenario. One that upgrades a cluster runs once from each released version.
+fn runs(paths: &[PathBuf]) -> Result<Vec<(PathBuf, Option<Released>)>> {
+    let mut runs = Vec::new();
+    for file in files(paths)? {
+        if Scenario::load(&file)?.upgrades() {
+            runs.extend(released::all()?.into_iter().map(|released| (file.clone(), Some(released))));
+        } else {
+            runs.push((file, None));
+        }
+    }
+    Ok(runs)
 }
 
 /// The files, and those of folders in the order of their names.

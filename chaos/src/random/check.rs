@@ -1,4 +1,4 @@
-//! One checker for each promise of `docs/guarantees.md`. Each is a pure function of the history.
+//! One checker for each promise of `docs/concepts/guarantees.md`. Each is a pure function of the history.
 //!
 //! No checker measures how quick the cluster is. What must happen sooner or later is reported as
 //! [pending](Violation::is_pending), and the run waits for it.

@@ -143,7 +143,7 @@ impl Shared {
     fn write_old_and_unordered(&self, mut random: Random) {
         let began_ms = self.recorder.lock().began_ms;
         self.write(&mut random, Stream::Old, old_times(began_ms));
-        while self.pause(Duration::from_secs(10)) {
+        while self.pause(Duration::from_secs(3)) {
             let at_ms = now_ms() - random.between(0, HOUR_MS / 2);
             self.write(&mut random, Stream::Unordered, vec![at_ms]);
         }

@@ -21,7 +21,7 @@ use crate::objects::Refusals;
 use crate::problems::{RELOAD_FAILED, problems};
 use crate::support::unsupported;
 use crate::triggers::Fingerprint;
-use crate::{Cause, Reloaders, Source, Supported};
+use crate::{Cause, Reloaders, Source, SupportedParts};
 
 /// Why a configuration is not in force.
 #[derive(Debug, thiserror::Error)]
@@ -65,7 +65,7 @@ pub(crate) struct TenantsFile {
 /// The configuration of a process, with its last reload.
 pub struct ActiveConfig {
     pub(crate) source: Source,
-    supported: Supported,
+    supported: SupportedParts,
     config: ArcSwap<Config>,
     /// Held during a reload, so that there is one at a time.
     pub(crate) reloaders: tokio::sync::Mutex<Reloaders>,
@@ -86,7 +86,11 @@ pub struct ActiveConfig {
 
 impl ActiveConfig {
     /// Loads the file. [`ActiveConfig::start`] applies it.
-    pub fn load(source: Source, supported: Supported, metrics: &Metrics) -> Result<Arc<ActiveConfig>, ReloadError> {
+    pub fn load(
+        source: Source,
+        supported: SupportedParts,
+        metrics: &Metrics,
+    ) -> Result<Arc<ActiveConfig>, ReloadError> {
         // Before the file is read, so that no later change is missed.
         let first_seen = source.auto_reload.map(|_| Fingerprint::take(&source));
         let hang_ups = signal(SignalKind::hangup()).map_err(ReloadError::Signal)?;
@@ -169,6 +173,12 @@ impl ActiveConfig {
         is_refused: impl Fn() -> bool + Send + Sync + 'static,
     ) {
         self.tenants_file.get_or_init(|| TenantsFile { reload: Box::new(reload), is_refused: Box::new(is_refused) });
+    }
+
+    /// Reloads in a task of its own, so that the reload finishes if the client that asked for it disconnects.
+    pub fn spawn_reload(self: Arc<Self>) -> BoxFuture<'static, Result<(), ReloadError>> {
+        let task = tokio::spawn(async move { self.reload().await });
+        task.map(|joined| joined.unwrap_or(Err(ReloadError::Panicked))).boxed()
     }
 
     /// Reads the file again and applies it. If it is invalid, the previous configuration stays active.

@@ -17,4 +17,4 @@ mod triggers;
 pub use active::{ActiveConfig, LastReload, Notice, ReloadError};
 pub use reloader::{Cause, Commit, Reloader, Reloaders, Report};
 pub use source::{Source, files};
-pub use support::{Supported, UnusableBlock, check_clients, check_remote_write, unsupported};
+pub use support::{SupportedParts, UnusableBlock, check_clients, check_remote_write, unsupported};

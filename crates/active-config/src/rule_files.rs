@@ -10,10 +10,10 @@ use crate::files;
 
 #[derive(Debug, thiserror::Error)]
 #[error("rule_files: {0} matches no file")]
-pub(crate) struct Unmatched(String);
+pub(crate) struct UnmatchedPattern(String);
 
 /// The entries that look like mistakes. A wildcard in a folder that exists may wait for files, and is only logged.
-pub(crate) fn unmatched(config: &Config) -> Vec<Unmatched> {
+pub(crate) fn unmatched(config: &Config) -> Vec<UnmatchedPattern> {
     let mut mistakes = Vec::new();
     for pattern in config.rule_files.iter().filter(|pattern| files(pattern).is_empty()) {
         let fixed = pattern.find(['*', '?', '[']).map(|wildcard| &pattern[..wildcard]);
@@ -21,7 +21,7 @@ pub(crate) fn unmatched(config: &Config) -> Vec<Unmatched> {
         if folder.is_some_and(|folder| Path::new(folder).is_dir()) {
             info!(pattern, "this entry of rule_files matches no file");
         } else {
-            mistakes.push(Unmatched(pattern.clone()));
+            mistakes.push(UnmatchedPattern(pattern.clone()));
         }
     }
     mistakes

@@ -47,7 +47,7 @@ fn check_client(block: String, client: &HttpClientConfig, proxies: &EnvironmentP
 
 /// Parts of the configuration that have an effect in some processes only.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Supported {
+pub struct SupportedParts {
     /// Rules and alerts.
     pub rules: bool,
     /// The retention of blocks.
@@ -57,7 +57,7 @@ pub struct Supported {
 }
 
 /// Blocks of the configuration that are valid but have no effect in this process.
-pub fn unsupported(config: &Config, supported: Supported) -> Vec<UnsupportedBlock> {
+pub fn unsupported(config: &Config, supported: SupportedParts) -> Vec<UnsupportedBlock> {
     let mut blocks = config.unsupported.clone();
     // In a cluster, rulers act on `alerting` and `rule_files` of the shared file, and report what they do not support.
     blocks.retain(|b| if supported.rules { b.block != "alerting" } else { !b.block.starts_with("alerting") });
@@ -109,7 +109,7 @@ mod tests {
         let text = "rule_files: [a]\nalerting: {alertmanagers: [{static_configs: [{targets: ['a:1']}]}]}";
         let config = config::parse(text, "", &Defaults::default(), &|_| None).unwrap();
         for rules in [true, false] {
-            let found = unsupported(&config, Supported { rules, retention: true, retention_by_disk: true });
+            let found = unsupported(&config, SupportedParts { rules, retention: true, retention_by_disk: true });
             assert!(found.is_empty(), "{found:?}");
         }
     }

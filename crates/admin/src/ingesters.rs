@@ -21,7 +21,7 @@ pub(crate) struct Snapshot {
     pub(crate) map: std::sync::Arc<ClusterMap>,
     age: Option<Duration>,
     pub(crate) replication: Replication,
-    problems: Vec<health::Listed>,
+    problems: Vec<health::ListedProblem>,
 }
 
 impl ControlPlane {

@@ -1,6 +1,6 @@
 //! The problems that `narthex admin status` shows.
 
-use health::Listed;
+use health::ListedProblem;
 use membership::decode_problems;
 use server::clock;
 
@@ -19,7 +19,7 @@ impl ControlPlane {
 }
 
 /// A paragraph with a line for each problem; empty if there is none.
-pub(crate) fn as_text(problems: &[Listed]) -> String {
+pub(crate) fn as_text(problems: &[ListedProblem]) -> String {
     let lines = problems.iter().map(|problem| format!("{problem}\n"));
     lines.chain(problems.first().map(|_| "\n".to_owned())).collect()
 }

@@ -17,7 +17,7 @@ pub struct FloatColumn<'a> {
 }
 
 /// Properties of a checked column.
-pub(crate) struct Checked {
+pub(crate) struct ColumnSummary {
     pub(crate) sample_count: usize,
     pub(crate) mint: i64,
     pub(crate) maxt: i64,
@@ -90,7 +90,7 @@ impl<'a> FloatColumn<'a> {
     }
 
     /// Checks timestamps as well.
-    pub(crate) fn check(bytes: &[u8], base: i64) -> Option<Checked> {
+    pub(crate) fn check(bytes: &[u8], base: i64) -> Option<ColumnSummary> {
         let column = FloatColumn::read(bytes, base)?;
         let sample_count = column.sample_count();
         let mut left = sample_count as u64;
@@ -103,7 +103,7 @@ impl<'a> FloatColumn<'a> {
             mint = mint.min(at);
             maxt = maxt.max(at);
         }
-        timestamps.bytes.is_empty().then_some(Checked { sample_count, mint, maxt })
+        timestamps.bytes.is_empty().then_some(ColumnSummary { sample_count, mint, maxt })
     }
 
     /// Number of runs, which is at least the number of series.

@@ -30,7 +30,7 @@ use crate::{
 };
 
 pub use self::matches::MatchCache;
-pub use self::select::Matched;
+pub use self::select::MatchedSeries;
 use self::table::PostingsTable;
 
 /// Refers to a series of one block: its offset in the index, divided by 16. References are in the order of labels.

@@ -203,7 +203,7 @@ impl OpenFile {
     /// Reads the bytes from `start` to `end` into memory. Returns the same file, whose reads use these bytes.
     pub(crate) fn prefetch(&self, start: u64, end: u64) -> Result<OpenFile, ReadError> {
         let bytes = self.read(start, end - start)?;
-        let reader = Arc::new(Prefetched { rest: self.reader.clone(), start, bytes });
+        let reader = Arc::new(PrefetchedFile { rest: self.reader.clone(), start, bytes });
         Ok(OpenFile { name: self.name, len: self.len, checksums: self.checksums, reader })
     }
 
@@ -221,13 +221,13 @@ impl OpenFile {
 }
 
 /// A file of which one part is in memory.
-struct Prefetched {
+struct PrefetchedFile {
     rest: Arc<dyn RangeRead>,
     start: u64,
     bytes: Bytes,
 }
 
-impl RangeRead for Prefetched {
+impl RangeRead for PrefetchedFile {
     fn len(&self) -> io::Result<u64> {
         self.rest.len()
     }

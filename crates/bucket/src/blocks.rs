@@ -61,14 +61,14 @@ struct Inner {
     matches: Arc<MatchCache>,
     readers: Arc<Readers>,
     /// Held by a refresh, so that two at the same time do not both read each `meta.json`.
-    refreshing: tokio::sync::Mutex<Searched>,
+    refreshing: tokio::sync::Mutex<FolderSearch>,
     /// Whether a refresh has completed.
     is_refreshed: watch::Sender<bool>,
 }
 
 /// The folders of other systems that were last searched for blocks, and the refreshes since.
 #[derive(Default)]
-struct Searched {
+struct FolderSearch {
     folders: Vec<String>,
     refreshes: u32,
 }
@@ -140,7 +140,7 @@ impl Blocks {
         if searched.folders != folders || searched.refreshes >= FOLDER_REFRESHES {
             let found = bucket.foreign_folders(&folders).await;
             known.write().folders = found;
-            *searched = Searched { folders, refreshes: 0 };
+            *searched = FolderSearch { folders, refreshes: 0 };
         }
         let tenancy = bucket.tenancy();
         known.write().find_foreign(tenancy);

@@ -45,7 +45,7 @@ pub struct Follower {
 
 #[derive(Default)]
 struct State {
-    blocks: BTreeMap<Ulid, Followed>,
+    blocks: BTreeMap<Ulid, FollowState>,
     folders: ForeignFolders,
     /// Number of objects, by the last whole listing or sweep. `None` before the first.
     objects: Option<usize>,
@@ -58,7 +58,7 @@ struct State {
     sweep: Sweep,
 }
 
-struct Followed {
+struct FollowState {
     is_marked: bool,
     /// The last sweep during which it was listed.
     seen: u64,
@@ -124,7 +124,7 @@ impl Follower {
         }
         state.refreshed_ms = began_ms;
         let listed =
-            |(ulid, block): (&Ulid, &Followed)| ListedBlock { ulid: *ulid, marked_for_deletion: block.is_marked };
+            |(ulid, block): (&Ulid, &FollowState)| ListedBlock { ulid: *ulid, marked_for_deletion: block.is_marked };
         Ok((state.blocks.iter().map(listed).collect(), state.folders.clone()))
     }
 }
@@ -142,7 +142,7 @@ impl State {
     /// A known block gets its mark at the end of a sweep.
     fn add(&mut self, ListedBlock { ulid, marked_for_deletion: is_marked }: ListedBlock) {
         let sweep = self.sweep.number;
-        let block = self.blocks.entry(ulid).or_insert(Followed { is_marked, seen: sweep, seen_unmarked: sweep });
+        let block = self.blocks.entry(ulid).or_insert(FollowState { is_marked, seen: sweep, seen_unmarked: sweep });
         block.seen = sweep;
         if !is_marked {
             (block.is_marked, block.seen_unmarked) = (false, sweep);

@@ -5,7 +5,7 @@ use std::fmt::Debug;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::{Expired, Manifest, Partitions, Retentions};
+use crate::{ExpiryTimes, Manifest, Partitions, Retentions};
 
 /// Decodes a manifest, and checks that it is equal after encoding it again.
 pub fn fuzz_manifest(bytes: &[u8]) {
@@ -27,6 +27,6 @@ pub fn fuzz_retention(bytes: &[u8]) {
         let written = serde_json::to_vec(&read).expect("it is plain data");
         assert_eq!(serde_json::from_slice::<T>(&written).expect("we wrote it"), read);
     }
-    check::<Expired>(bytes);
+    check::<ExpiryTimes>(bytes);
     check::<Retentions>(bytes);
 }

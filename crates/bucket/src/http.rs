@@ -55,7 +55,7 @@ pub(crate) struct Region {
 
 #[derive(Debug, thiserror::Error)]
 #[error("no answer to {tries} requests")]
-struct Stalled {
+struct StallError {
     tries: u32,
 }
 
@@ -141,7 +141,7 @@ impl Service {
                         continue;
                     }
                     if tries == TRIES_MAX {
-                        return Err(HttpError::new(HttpErrorKind::Timeout, Stalled { tries }));
+                        return Err(HttpError::new(HttpErrorKind::Timeout, StallError { tries }));
                     }
                     tries += 1;
                     running.push(self.read_once(request.clone(), &progress).boxed());

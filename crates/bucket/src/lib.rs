@@ -54,17 +54,17 @@ pub use follow::Follower;
 pub use foreign::{Foreign, ForeignFolders};
 pub use imports::{Owner, import_owner, imported_again, imported_block, imported_for};
 pub use known::{applied_deletions, belongs, foreign_labels, is_downsampled, merged_by, tenant_of, written_by};
-pub use manifest::{Created, Manifest, ManifestBlock};
+pub use manifest::{CreateOutcome, Manifest, ManifestBlock};
 pub use marks::{BegunUpload, DeletionMark};
 pub use open::OpenError;
 pub use partitions::{Partitions, partitions, without_partitions};
 pub use read_only::ReadOnlyBucket;
 pub use remote::may_pass;
-pub use retention::{Expired, PendingRetention, Retentions, TenantRetention};
+pub use retention::{ExpiryTimes, PendingRetention, Retentions, TenantRetention};
 pub use store::{Bucket, Error, Tenancy};
 pub use stream::{OnFailure, Readers, merged, stream_block};
 pub use superseded::{sources, substitutes, superseded};
-pub use survey::{Listed, ListedBlock};
+pub use survey::{BlockObjects, ListedBlock};
 
 #[cfg(test)]
 mod tests;

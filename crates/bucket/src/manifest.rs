@@ -44,7 +44,7 @@ pub struct ManifestBlock {
 
 /// The result of an attempt to create a manifest.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Created {
+pub enum CreateOutcome {
     /// This call created it.
     Ours,
     /// Another replica had created it before.

@@ -17,7 +17,7 @@ pub enum OpenError {
     Read(PathBuf, #[source] std::io::Error),
     /// The file is invalid.
     #[error("parse {}", .0.display())]
-    Parse(PathBuf, #[source] config::Refused),
+    Parse(PathBuf, #[source] config::TextError),
     /// The settings of the client cannot be used.
     #[error("use {}", .0.display())]
     Client(PathBuf, #[source] Box<ClientError>),

@@ -12,7 +12,7 @@ use crate::{Bucket, Error};
 /// How far the history of a cluster has expired. Blocks that end by these times, in milliseconds since 1970, may have been
 /// deleted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Expired {
+pub struct ExpiryTimes {
     /// Of the default tenant. Versions without tenants read only this.
     before: i64,
     /// Of the other tenants.
@@ -20,13 +20,13 @@ pub struct Expired {
     tenants: BTreeMap<String, i64>,
 }
 
-impl Default for Expired {
-    fn default() -> Expired {
-        Expired { before: i64::MIN, tenants: BTreeMap::new() }
+impl Default for ExpiryTimes {
+    fn default() -> ExpiryTimes {
+        ExpiryTimes { before: i64::MIN, tenants: BTreeMap::new() }
     }
 }
 
-impl Expired {
+impl ExpiryTimes {
     /// Whether a block of the tenant that ends at `maxt` may have been deleted.
     pub fn covers(&self, tenant: &str, maxt: i64) -> bool {
         let before = if tenant == TenantId::ANONYMOUS { Some(&self.before) } else { self.tenants.get(tenant) };
@@ -45,7 +45,7 @@ impl Expired {
         }
     }
 
-    pub fn merge(&mut self, other: &Expired) {
+    pub fn merge(&mut self, other: &ExpiryTimes) {
         self.add(TenantId::ANONYMOUS, other.before);
         other.tenants.iter().for_each(|(tenant, before)| self.add(tenant, *before));
     }
@@ -96,12 +96,12 @@ impl Bucket {
         Ok(self.expired(cluster).await?.covers(tenant, maxt) || self.is_emptied(cluster, ulid).await?)
     }
 
-    pub async fn expired(&self, cluster: &str) -> Result<Expired, Error> {
+    pub async fn expired(&self, cluster: &str) -> Result<ExpiryTimes, Error> {
         Ok(self.read_json(&expired_key(cluster)).await?.unwrap_or_default())
     }
 
     /// To be called before such blocks are deleted.
-    pub async fn set_expired(&self, cluster: &str, expired: &Expired) -> Result<(), Error> {
+    pub async fn set_expired(&self, cluster: &str, expired: &ExpiryTimes) -> Result<(), Error> {
         self.write_json(&expired_key(cluster), expired).await
     }
 
@@ -121,7 +121,7 @@ mod tests {
 
     #[test]
     fn each_tenant_expires_by_itself_and_the_default_tenant_as_in_versions_without_tenants() {
-        let mut expired: Expired = serde_json::from_str(r#"{"before":7}"#).unwrap();
+        let mut expired: ExpiryTimes = serde_json::from_str(r#"{"before":7}"#).unwrap();
         assert_eq!(serde_json::to_string(&expired).unwrap(), r#"{"before":7}"#);
         expired.add("a", 20);
         expired.add("a", 10);

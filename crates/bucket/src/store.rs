@@ -19,7 +19,7 @@ use crate::client::{ClientError, Stores};
 use crate::create;
 use crate::marks::DELETION_MARK;
 use crate::remote::{RemoteReads, is_absent};
-use crate::{Created, Manifest, PageCache, s3};
+use crate::{CreateOutcome, Manifest, PageCache, s3};
 
 /// Size of a read and of an uploaded part. Longer files are uploaded in parts.
 const PART_BYTES: usize = 8 << 20;
@@ -373,20 +373,20 @@ impl Bucket {
 
     /// Creates the manifest of a range, unless it exists: the first replica to close a range decides. If this returns
     /// no error, the manifest exists.
-    pub async fn create_manifest(&self, manifest: &Manifest) -> Result<Created, Error> {
+    pub async fn create_manifest(&self, manifest: &Manifest) -> Result<CreateOutcome, Error> {
         let key = Bucket::manifest_key(&manifest.cluster, manifest.group, manifest.start);
         let mut attempt = 1;
         loop {
             let refused = match self.create(&key, manifest.write()).await {
-                Ok(_) => return Ok(Created::Ours),
+                Ok(_) => return Ok(CreateOutcome::Ours),
                 Err(e @ object_store::Error::AlreadyExists { .. }) => e,
                 Err(e) => return Err(fail("create", &key)(e)),
             };
             match self.manifest(&manifest.cluster, manifest.group, manifest.start).await? {
                 // An earlier attempt of this call succeeded, but its response was lost. Equal manifests are the same
                 // one, because block names are unique.
-                Some(there) if there == *manifest => return Ok(Created::Ours),
-                Some(there) => return Ok(Created::Theirs(there)),
+                Some(there) if there == *manifest => return Ok(CreateOutcome::Ours),
+                Some(there) => return Ok(CreateOutcome::Theirs(there)),
                 // S3 answers 409 while another operation on the key is in progress, and stores nothing. The client
                 // reports that as "already exists", too.
                 None if attempt < CREATE_ATTEMPTS_MAX => {

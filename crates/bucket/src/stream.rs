@@ -7,7 +7,7 @@
 
 use std::sync::Arc;
 
-use block::{Block, Matched, ReadError};
+use block::{Block, MatchedSeries, ReadError};
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use storage::{Merge, SelectError, SelectRequest, SeriesBatch, SourceError};
@@ -20,7 +20,7 @@ use crate::threads::Threads;
 pub type OnFailure = Arc<dyn Fn(ReadError) -> SelectError + Send + Sync>;
 
 /// The result of one read: a batch, and the position to continue from.
-type Step = Result<Option<(SeriesBatch, Matched)>, SelectError>;
+type Step = Result<Option<(SeriesBatch, MatchedSeries)>, SelectError>;
 
 /// Approximate bytes of chunks in the batches of all streams. Each stream has two batches: one that is being merged,
 /// and one read ahead.
@@ -64,7 +64,7 @@ impl Readers {
     }
 }
 
-struct Reading {
+struct BlockRead {
     block: Arc<Block>,
     readers: Arc<Readers>,
     /// Counts this stream until its last batch was merged.
@@ -72,9 +72,9 @@ struct Reading {
     failed: OnFailure,
 }
 
-impl Reading {
+impl BlockRead {
     /// Starts to read the next batch on a thread that may block.
-    fn begin(&self, from: Result<Matched, SelectRequest>) -> oneshot::Receiver<Step> {
+    fn begin(&self, from: Result<MatchedSeries, SelectRequest>) -> oneshot::Receiver<Step> {
         let block = self.block.clone();
         let readers = self.readers.clone();
         let failed = self.failed.clone();
@@ -100,7 +100,7 @@ pub fn stream_block(
     if block.lacks(&request.matchers) {
         return futures::stream::empty().boxed();
     }
-    let reading = Reading { block, _stream: readers.expect_stream(), readers, failed };
+    let reading = BlockRead { block, _stream: readers.expect_stream(), readers, failed };
     let first = reading.begin(Err(request));
     futures::stream::unfold((reading, Some(first)), |(reading, step)| async {
         match step?.await {

@@ -14,7 +14,7 @@ const FOLDER_OBJECTS_MAX: usize = 10_000;
 
 /// The objects under the name of a block.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Listed {
+pub struct BlockObjects {
     /// Whether there is a `meta.json`. Otherwise the block is being uploaded or deleted.
     pub is_complete: bool,
     /// Whether it is going to be deleted.
@@ -37,7 +37,7 @@ pub struct ListedBlock {
 
 /// One listing of the whole bucket.
 pub(crate) struct WholeListing {
-    found: BTreeMap<Ulid, Listed>,
+    found: BTreeMap<Ulid, BlockObjects>,
     pub(crate) folders: ForeignFolders,
     pub(crate) objects: usize,
     /// Whether the keys came in order.
@@ -53,7 +53,7 @@ impl WholeListing {
 
 impl Bucket {
     /// Everything under the names of blocks, from one listing of the whole bucket.
-    pub async fn inventory(&self) -> Result<BTreeMap<Ulid, Listed>, Error> {
+    pub async fn inventory(&self) -> Result<BTreeMap<Ulid, BlockObjects>, Error> {
         Ok(self.list_all().await?.found)
     }
 
@@ -64,7 +64,7 @@ impl Bucket {
         let mut folders = ForeignFolders::default();
         let failed = |source| Error::Store { action: "list", key: "blocks".to_owned(), source };
         let mut objects = self.objects().list(None);
-        let mut found: BTreeMap<Ulid, Listed> = BTreeMap::new();
+        let mut found: BTreeMap<Ulid, BlockObjects> = BTreeMap::new();
         while let Some(object) = objects.try_next().await.map_err(failed)? {
             count += 1;
             is_ordered &= std::mem::replace(&mut last, object.location.clone()) < object.location;

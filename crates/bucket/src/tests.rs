@@ -32,7 +32,7 @@ use tempfile::TempDir;
 use tokio::sync::watch;
 use ulid::Ulid;
 
-use crate::{Blocks, Bucket, Created, Manifest, ManifestBlock};
+use crate::{Blocks, Bucket, CreateOutcome, Manifest, ManifestBlock};
 
 mod clouds;
 mod following;
@@ -266,9 +266,9 @@ async fn check_bucket(bucket: &Bucket) {
     let ours = manifest(0, &[Ulid::new()]);
     let theirs = manifest(0, &[]);
     assert_eq!(bucket.manifest("c", 1, 0).await.unwrap(), None);
-    assert_eq!(bucket.create_manifest(&ours).await.unwrap(), Created::Ours);
-    assert_eq!(bucket.create_manifest(&theirs).await.unwrap(), Created::Theirs(ours.clone()));
-    assert_eq!(bucket.create_manifest(&ours).await.unwrap(), Created::Ours);
+    assert_eq!(bucket.create_manifest(&ours).await.unwrap(), CreateOutcome::Ours);
+    assert_eq!(bucket.create_manifest(&theirs).await.unwrap(), CreateOutcome::Theirs(ours.clone()));
+    assert_eq!(bucket.create_manifest(&ours).await.unwrap(), CreateOutcome::Ours);
     assert_eq!(bucket.manifest("c", 1, 0).await.unwrap(), Some(ours));
     // Blocks are uploaded, read and deleted.
     let blocks = Blocks::new(bucket.clone());
@@ -304,13 +304,13 @@ async fn only_one_of_two_concurrent_creations_of_a_manifest_succeeds() {
             };
             let (a, b) = tokio::join!(create(both[0].clone()), create(both[1].clone()));
             let expected = match a.unwrap() {
-                Created::Ours => (&both[0], b.unwrap()),
-                Created::Theirs(theirs) => {
-                    assert_eq!(b.unwrap(), Created::Ours);
-                    (&both[1], Created::Theirs(theirs))
+                CreateOutcome::Ours => (&both[0], b.unwrap()),
+                CreateOutcome::Theirs(theirs) => {
+                    assert_eq!(b.unwrap(), CreateOutcome::Ours);
+                    (&both[1], CreateOutcome::Theirs(theirs))
                 }
             };
-            assert_eq!(expected.1, Created::Theirs(expected.0.clone()));
+            assert_eq!(expected.1, CreateOutcome::Theirs(expected.0.clone()));
             assert_eq!(bucket.manifest("c", 1, start).await.unwrap().as_ref(), Some(expected.0));
         }
     }

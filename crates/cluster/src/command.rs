@@ -297,7 +297,9 @@ impl Command {
                 if group.needs_tenants() {
                     e.text(group.tenant.as_str());
                     e.bool(group.groups_max.is_some());
-                    group.groups_max.iter().for_each(|max| e.u64(*max));
+                    if let Some(max) = &group.groups_max {
+                        e.u64(*max);
+                    }
                 }
                 e.text(&group.namespace);
                 e.text(&group.name);
@@ -307,7 +309,9 @@ impl Command {
                 put_kind_of_tenant(&mut e, tenant, 14, 56);
                 e.text(namespace);
                 e.bool(name.is_some());
-                name.iter().for_each(|name| e.text(name));
+                if let Some(name) = name {
+                    e.text(name);
+                }
             }
             Command::ReportRuleGroups { ruler, report } => {
                 e.u8(11);

@@ -5,7 +5,7 @@
 //! that time.
 
 use crate::replacement::{is_gone, is_up};
-use crate::{Blocked, ClusterMap, Command, Group, Learner, Replacements, Replica};
+use crate::{ClusterMap, Command, Group, Learner, Obstacle, Replacements, Replica};
 
 /// The next learner that becomes a member, and why others wait. `has_caught_up` says whether a learner holds the log of a
 /// member, and can pull from it.
@@ -26,7 +26,7 @@ fn handover(
     group: &Group,
     learner: &Learner,
     has_caught_up: &dyn Fn(&Replica) -> bool,
-) -> Result<Option<Command>, Blocked> {
+) -> Result<Option<Command>, Obstacle> {
     let Learner { replica: joining, leaving } = learner.clone();
     let members = || group.newest().members.iter().map(|member| &member.replica);
     let is_source = |member: &Replica| is_up(map, member) && has_caught_up(member);
@@ -38,7 +38,7 @@ fn handover(
     match members().find(|member| **member != leaving && !is_source(member) && !is_gone(map, member)) {
         None => Ok(Some(Command::ReplaceMember { group: group.id(), seen: group.newest().number, leaving, joining })),
         Some(behind) if is_up(map, behind) => Ok(None),
-        Some(missing) => Err(Blocked::MemberMissing { group: group.id(), leaving, missing: missing.clone() }),
+        Some(missing) => Err(Obstacle::MemberMissing { group: group.id(), leaving, missing: missing.clone() }),
     }
 }
 

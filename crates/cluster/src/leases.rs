@@ -32,7 +32,7 @@ impl Default for LeaseTimes {
 
 /// What a node reports about itself when it joins.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Joining {
+pub struct JoiningNode {
     pub node: NodeId,
     pub roles: Roles,
     /// Nodes in one zone can fail together.
@@ -42,10 +42,10 @@ pub struct Joining {
     pub program: Program,
 }
 
-impl Joining {
+impl JoiningNode {
     /// The command that records the node.
     pub fn command(&self) -> Command {
-        let Joining { node, roles, zone, address, incarnation, .. } = self.clone();
+        let JoiningNode { node, roles, zone, address, incarnation, .. } = self.clone();
         Command::Join { node, roles, zone, address, incarnation }
     }
 }
@@ -115,7 +115,7 @@ impl Leases {
     }
 
     /// Checks whether a node may join, as far as heartbeats show.
-    pub fn check_join(&self, map: &ClusterMap, joining: &Joining, now: Duration) -> Result<(), JoinRefusal> {
+    pub fn check_join(&self, map: &ClusterMap, joining: &JoiningNode, now: Duration) -> Result<(), JoinRefusal> {
         let Some(known) = map.node(&joining.node).filter(|known| known.state != NodeState::Left) else {
             return Ok(());
         };
@@ -136,7 +136,7 @@ impl Leases {
     }
 
     /// A node has joined. This counts as a heartbeat.
-    pub fn on_join(&mut self, joining: &Joining, now: Duration) {
+    pub fn on_join(&mut self, joining: &JoiningNode, now: Duration) {
         let heartbeat = LastHeartbeat { incarnation: joining.incarnation, at: now, received: true };
         self.last.insert(joining.node.clone(), heartbeat);
     }

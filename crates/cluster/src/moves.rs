@@ -13,7 +13,7 @@ use model::{DurationMs, PartitionId, TimestampMs};
 
 use crate::replacement::{check_missing, is_up};
 use crate::ring::partition_hash;
-use crate::{Blocked, ClusterMap, Command, Feature, Group, GroupDrain, GroupId, Replica};
+use crate::{ClusterMap, Command, Feature, Group, GroupDrain, GroupId, Obstacle, Replica};
 
 /// The part of all partitions that move at once. Their new owners have to learn the labels of all series.
 const PART_AT_ONCE: usize = 16;
@@ -26,7 +26,7 @@ const STEPS: i64 = 8;
 pub enum MovesBlocked {
     /// Too many ingesters are missing.
     #[error("partitions do not move: {0}")]
-    Missing(Blocked),
+    Missing(Obstacle),
     /// The group that should get partitions is not complete.
     #[error("partitions do not move to group {group}: {member} is not ready")]
     Incomplete { group: GroupId, member: Replica },
@@ -167,7 +167,7 @@ pub fn next_forgotten(
 
 /// Partitions that move from one group to another, or have moved while the samples of before are not in blocks yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Moved {
+pub struct MovedPartitions {
     pub from: GroupId,
     pub to: GroupId,
     pub partitions: usize,
@@ -178,13 +178,13 @@ pub struct Moved {
 }
 
 /// The moves that are in the map, by their groups.
-pub fn moves(map: &ClusterMap) -> impl Iterator<Item = Moved> + use<> {
-    let mut moves = BTreeMap::<(GroupId, GroupId), Moved>::new();
+pub fn moves(map: &ClusterMap) -> impl Iterator<Item = MovedPartitions> + use<> {
+    let mut moves = BTreeMap::<(GroupId, GroupId), MovedPartitions>::new();
     for pair in map.placement.iter().flat_map(|owners| owners.windows(2)) {
         let from = pair[0].group;
         let to = pair[1].group;
         let at = pair[1].since;
-        let moved = moves.entry((from, to)).or_insert(Moved { from, to, partitions: 0, first: at, last: at });
+        let moved = moves.entry((from, to)).or_insert(MovedPartitions { from, to, partitions: 0, first: at, last: at });
         moved.partitions += 1;
         (moved.first, moved.last) = (moved.first.min(at), moved.last.max(at));
     }

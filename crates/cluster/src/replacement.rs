@@ -15,7 +15,7 @@ use crate::{
 
 /// Why a member that has to be replaced is not.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Blocked {
+pub enum Obstacle {
     /// The feature that replacements need is not enabled.
     #[error("no ingester is replaced: {0}")]
     NotEnabled(PendingFeature),
@@ -87,7 +87,7 @@ pub enum Drain {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Replacements {
     pub next: Option<Command>,
-    pub blocked: Vec<Blocked>,
+    pub blocked: Vec<Obstacle>,
 }
 
 /// The next replacement. `may_join` says which nodes may become members now. If the member of one group cannot be
@@ -115,7 +115,7 @@ pub fn next_replacement(map: &ClusterMap, may_join: &dyn Fn(&NodeId) -> bool) ->
 }
 
 /// The replacement of a member that an operator names. If it has begun already, the command changes nothing.
-pub fn drain(map: &ClusterMap, node: &NodeId, how: Drain) -> Result<Command, Blocked> {
+pub fn drain(map: &ClusterMap, node: &NodeId, how: Drain) -> Result<Command, Obstacle> {
     if let Some((group, learner)) = map.group_of(node).and_then(|group| Some((group, group.learner()?))) {
         let id = group.id();
         let newest = group.newest();
@@ -123,7 +123,7 @@ pub fn drain(map: &ClusterMap, node: &NodeId, how: Drain) -> Result<Command, Blo
         if let Some(member) = other {
             let leaving = member.replica.clone();
             let learner = Box::new(learner.clone());
-            return Err(Blocked::OtherLearner { group: id, leaving, learner });
+            return Err(Obstacle::OtherLearner { group: id, leaving, learner });
         }
         let learner = (learner.replica.node != *node).then(|| learner.clone());
         return Ok(Command::SetLearner { group: id, seen: newest.number, learner });
@@ -134,8 +134,8 @@ pub fn drain(map: &ClusterMap, node: &NodeId, how: Drain) -> Result<Command, Blo
     };
     let found = map.groups_in_use().find_map(|group| Some((group, member(group)?)));
     let (group, leaving) = found.ok_or_else(|| match map.group_of(node) {
-        Some(group) => Blocked::Leaving { group: group.id(), node: node.clone() },
-        None => Blocked::NoMember(node.clone()),
+        Some(group) => Obstacle::Leaving { group: group.id(), node: node.clone() },
+        None => Obstacle::NoMember(node.clone()),
     })?;
     replace(map, group, &leaving, &|id| id != node, how)
 }
@@ -172,7 +172,7 @@ pub(crate) fn is_up(map: &ClusterMap, replica: &Replica) -> bool {
     node.is_some_and(|node| node.state == NodeState::Up && node.incarnation == replica.incarnation)
 }
 
-pub(crate) fn check_missing(map: &ClusterMap) -> Result<(), Blocked> {
+pub(crate) fn check_missing(map: &ClusterMap) -> Result<(), Obstacle> {
     let is_member = |id: &NodeId| {
         map.group_of(id).is_some_and(|group| group.newest().members.iter().any(|m| m.replica.node == *id))
     };
@@ -188,10 +188,10 @@ pub(crate) fn check_missing(map: &ClusterMap) -> Result<(), Blocked> {
     let up = ingesters.iter().filter(|node| node.state == NodeState::Up).count();
     let is_missing = |zone: &Zone| ingesters.iter().all(|node| node.zone != *zone || node.state != NodeState::Up);
     if let Some(node) = ingesters.iter().find(|node| is_missing(&node.zone)) {
-        return Err(Blocked::ZoneMissing(node.zone.clone()));
+        return Err(Obstacle::ZoneMissing(node.zone.clone()));
     }
     let missing = all - up;
-    if missing * 3 > all { Err(Blocked::TooMany { missing, all }) } else { Ok(()) }
+    if missing * 3 > all { Err(Obstacle::TooMany { missing, all }) } else { Ok(()) }
 }
 
 fn replace(
@@ -200,7 +200,7 @@ fn replace(
     leaving: &Replica,
     may_join: &dyn Fn(&NodeId) -> bool,
     how: Drain,
-) -> Result<Command, Blocked> {
+) -> Result<Command, Obstacle> {
     let id = group.id();
     check_sources(map, group, leaving, how)?;
     let node = map.node(&leaving.node).expect("a member is a recorded node");
@@ -211,7 +211,7 @@ fn replace(
         is_wiped && node.state == NodeState::Up && may_join(&itself.node) && !map.is_node_drained(&itself.node);
     let spare = || spares(map).get(&node.zone)?.iter().find(|spare| may_join(&spare.node)).cloned();
     let joining = if follows { Some(itself) } else { spare() };
-    let no_spare = || Blocked::NoSpare { group: id, zone: node.zone.clone(), leaving: leaving.clone() };
+    let no_spare = || Obstacle::NoSpare { group: id, zone: node.zone.clone(), leaving: leaving.clone() };
     let joining = joining.ok_or_else(no_spare)?;
     let seen = group.newest().number;
     // A learner is of use if the member that leaves may still acknowledge writes.
@@ -222,18 +222,18 @@ fn replace(
             Ok(Command::SetLearner { group: id, seen, learner })
         }
         Ok(_) => Ok(Command::ReplaceMember { group: id, seen, leaving: leaving.clone(), joining }),
-        Err(reason) => Err(Blocked::Group { group: id, leaving: leaving.clone(), reason }),
+        Err(reason) => Err(Obstacle::Group { group: id, leaving: leaving.clone(), reason }),
     }
 }
 
 /// Checks that the new member can copy the samples. All other members must be up: only they acknowledge writes until
 /// the new one is filled.
-fn check_sources(map: &ClusterMap, group: &Group, leaving: &Replica, how: Drain) -> Result<(), Blocked> {
+fn check_sources(map: &ClusterMap, group: &Group, leaving: &Replica, how: Drain) -> Result<(), Obstacle> {
     let members = &group.newest().members;
     let group = group.id();
     let leaving_is_up = is_up(map, leaving);
     if members.len() == 1 && !leaving_is_up {
-        return Err(Blocked::OnlyCopy { group, leaving: leaving.clone() });
+        return Err(Obstacle::OnlyCopy { group, leaving: leaving.clone() });
     }
     let others = members.iter().map(|member| &member.replica).filter(|replica| *replica != leaving);
     let missing: Vec<&Replica> = others.filter(|replica| !is_up(map, replica)).collect();
@@ -241,7 +241,7 @@ fn check_sources(map: &ClusterMap, group: &Group, leaving: &Replica, how: Drain)
     let is_accepted = how == Drain::Forced && leaving_is_up && missing.len() * 2 <= members.len();
     match missing.first() {
         Some(missing) if !is_accepted => {
-            Err(Blocked::MemberMissing { group, leaving: leaving.clone(), missing: (*missing).clone() })
+            Err(Obstacle::MemberMissing { group, leaving: leaving.clone(), missing: (*missing).clone() })
         }
         _ => Ok(()),
     }

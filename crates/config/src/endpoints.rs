@@ -1,7 +1,7 @@
 //! The file of `--endpoint.config-file`: which servers of Thanos' StoreAPI queries read.
 
 use crate::discovery::ServiceDiscovery;
-use crate::error::Refused;
+use crate::error::TextError;
 use crate::http_client::HttpClientConfig;
 use crate::raw::discovery::{BUILT, RawDiscoveries};
 use crate::raw::http_client::RawHttpClient;
@@ -36,12 +36,12 @@ impl EndpointConfig {
 }
 
 /// Parses the file. File names in it are relative to `dir`.
-pub fn parse_endpoints(text: &str, dir: &str) -> Result<Vec<EndpointConfig>, Refused> {
+pub fn parse_endpoints(text: &str, dir: &str) -> Result<Vec<EndpointConfig>, TextError> {
     let mut raw = RawEndpoints::default();
     read_into(text, &mut raw)?;
     raw.set_directory(dir);
     let entry = |raw: &RawEndpoint| {
-        raw.to_config().map_err(|e| Refused::Value { at: e.at().unwrap_or(raw.at), text: e.into_text() })
+        raw.to_config().map_err(|e| TextError::Value { at: e.at().unwrap_or(raw.at), text: e.into_text() })
     };
     raw.endpoints.iter().flatten().map(entry).collect()
 }

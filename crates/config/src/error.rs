@@ -40,7 +40,7 @@ pub struct TypeError {
 
 /// Why a text is rejected.
 #[derive(Debug)]
-pub enum Refused {
+pub enum TextError {
     /// The text is not valid JSON.
     Json {
         /// Where parsing stopped.
@@ -66,30 +66,30 @@ pub enum Refused {
     },
 }
 
-impl Refused {
+impl TextError {
     /// The position of the first error.
     pub fn at(&self) -> Position {
         match self {
-            Refused::Json { at, .. } | Refused::Syntax { at, .. } | Refused::Value { at, .. } => *at,
-            Refused::Types(errors) => errors.first().map(|e| e.at).unwrap_or_default(),
+            TextError::Json { at, .. } | TextError::Syntax { at, .. } | TextError::Value { at, .. } => *at,
+            TextError::Types(errors) => errors.first().map(|e| e.at).unwrap_or_default(),
         }
     }
 }
 
-impl fmt::Display for Refused {
+impl fmt::Display for TextError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Refused::Syntax { at, text } => write!(f, "yaml: line {}: {text}", at.line),
-            Refused::Types(errors) => {
+            TextError::Syntax { at, text } => write!(f, "yaml: line {}: {text}", at.line),
+            TextError::Types(errors) => {
                 f.write_str("yaml: unmarshal errors:")?;
                 errors.iter().try_for_each(|e| write!(f, "\n  line {}: {}", e.at.line, e.text))
             }
-            Refused::Json { text, .. } | Refused::Value { text, .. } => f.write_str(text),
+            TextError::Json { text, .. } | TextError::Value { text, .. } => f.write_str(text),
         }
     }
 }
 
-impl std::error::Error for Refused {}
+impl std::error::Error for TextError {}
 
 /// Why a configuration file or an imported file could not be loaded. `Display` prints Prometheus' text, followed by the
 /// position, such as `parsing YAML file a.yml: job_name is empty (a.yml:3:5)`.
@@ -105,7 +105,7 @@ pub enum LoadError {
     Main {
         /// The name as given.
         file: String,
-        source: Refused,
+        source: TextError,
     },
     /// An entry of `scrape_config_files` is not a valid pattern.
     Pattern { pattern: String, source: BadPattern },
@@ -119,7 +119,7 @@ pub enum LoadError {
     Imported {
         /// The absolute path.
         file: String,
-        source: Refused,
+        source: TextError,
     },
 }
 
@@ -136,8 +136,8 @@ impl LoadError {
     /// What to do, if Prometheus' text does not say it.
     fn advice(&self) -> Option<&'static str> {
         match self {
-            LoadError::Main { source: Refused::Value { text, .. }, .. }
-            | LoadError::Imported { source: Refused::Value { text, .. }, .. }
+            LoadError::Main { source: TextError::Value { text, .. }, .. }
+            | LoadError::Imported { source: TextError::Value { text, .. }, .. }
                 if text.ends_with(NO_HOSTNAME) =>
             {
                 Some(

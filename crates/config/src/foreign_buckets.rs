@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use model::{DurationMs, METRIC_NAME, TenantId};
 
-use crate::error::Refused;
+use crate::error::TextError;
 use crate::read::read_into;
 use crate::yaml::{Refusal, record, refuse, refuse_at};
 
@@ -71,7 +71,7 @@ record! {
 }
 
 /// Parses and validates the text of the file.
-pub fn parse_foreign_buckets(text: &str) -> Result<Vec<ForeignBucket>, Refused> {
+pub fn parse_foreign_buckets(text: &str) -> Result<Vec<ForeignBucket>, TextError> {
     let mut raw = RawFile::default();
     read_into(text, &mut raw)?;
     let tenant = |raw: RawTenant| ForeignTenant { source: raw.source, labels: raw.labels };

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::error::Refused;
+use crate::error::TextError;
 use crate::raw::http_client::{
     RawAuthorization, RawBasicAuth, RawHttpClient, RawHttpClientFile, RawOAuth2, RawProxy, RawTls,
 };
@@ -200,7 +200,7 @@ pub struct HeaderValues {
 
 impl HttpClientConfig {
     /// Parses a file that only contains client settings. File names in it are relative to `dir`.
-    pub fn parse(text: &str, dir: &str) -> Result<HttpClientConfig, Refused> {
+    pub fn parse(text: &str, dir: &str) -> Result<HttpClientConfig, TextError> {
         let mut raw = RawHttpClientFile { client: RawHttpClient::defaults(), ..RawHttpClientFile::default() };
         read_into(text, &mut raw)?;
         raw.client.set_directory(dir);

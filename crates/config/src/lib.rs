@@ -50,7 +50,7 @@ pub use discovery::{
 };
 pub use encoding::text_of;
 pub use endpoints::{EndpointConfig, parse_endpoints};
-pub use error::{LoadError, Position, Refused, TypeError};
+pub use error::{LoadError, Position, TextError, TypeError};
 pub use http_client::HttpClientConfig;
 pub use load::{Config, Defaults, FileAccess, GlobalConfig, NotForAgent, StorageConfig, UnsupportedBlock, load, parse};
 pub use object_store::{ObjectStoreConfig, parse_object_store};

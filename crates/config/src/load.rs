@@ -8,7 +8,7 @@ use exposition::Escaping;
 use model::{DurationMs, Labels};
 
 use crate::alerting::AlertingConfig;
-use crate::error::{LoadError, Position, Refused};
+use crate::error::{LoadError, Position, TextError};
 use crate::glob::Pattern;
 use crate::go;
 use crate::otlp::OtlpConfig;
@@ -133,7 +133,7 @@ pub struct NotForAgent(&'static str);
 pub fn load(file: &str, defaults: &Defaults, outside: &FileAccess<'_>) -> Result<Config, LoadError> {
     let text = (outside.read)(Path::new(file)).map_err(|source| LoadError::Read { file: file.to_owned(), source })?;
     let main = |source| LoadError::Main { file: file.to_owned(), source };
-    let loading = Loading::of_text(&text, &go::dir_of(file), defaults, outside).map_err(main)?;
+    let loading = MainFile::of_text(&text, &go::dir_of(file), defaults, outside).map_err(main)?;
     let imported = loading.imported(outside)?;
     loading.finish(imported).map_err(|refusal| main(unplaced(refusal)))
 }
@@ -144,30 +144,30 @@ pub fn parse(
     dir: &str,
     defaults: &Defaults,
     variable: &dyn Fn(&str) -> Option<String>,
-) -> Result<Config, Refused> {
+) -> Result<Config, TextError> {
     let outside = FileAccess {
         read: &|_| Err(io::ErrorKind::Unsupported.into()),
         glob: &|_| Vec::new(),
         variable,
         working_directory: "",
     };
-    Loading::of_text(text, dir, defaults, &outside)?.finish(Vec::new()).map_err(unplaced)
+    MainFile::of_text(text, dir, defaults, &outside)?.finish(Vec::new()).map_err(unplaced)
 }
 
-fn unplaced(refusal: Refusal) -> Refused {
-    Refused::Value { at: refusal.at().unwrap_or(Position { line: 1, column: 1 }), text: refusal.into_text() }
+fn unplaced(refusal: Refusal) -> TextError {
+    TextError::Value { at: refusal.at().unwrap_or(Position { line: 1, column: 1 }), text: refusal.into_text() }
 }
 
 /// A valid main file before its imports.
-struct Loading {
+struct MainFile {
     raw: RawConfig,
     runtime_given: bool,
     empty_variables: Vec<String>,
     scrape_features: ScrapeFeatures,
 }
 
-impl Loading {
-    fn of_text(text: &str, dir: &str, defaults: &Defaults, outside: &FileAccess<'_>) -> Result<Loading, Refused> {
+impl MainFile {
+    fn of_text(text: &str, dir: &str, defaults: &Defaults, outside: &FileAccess<'_>) -> Result<MainFile, TextError> {
         let mut raw = RawConfig::defaults();
         read_into(text, &mut raw)?;
         // A null document resets all values, including intervals. It is treated like an empty file.
@@ -179,7 +179,7 @@ impl Loading {
         let empty_variables = expand_labels(&mut raw.global, outside.variable);
         raw.otlp.check_strategy(raw.global.metric_name_validation_scheme).map_err(unplaced)?;
         raw.set_directory(dir);
-        Ok(Loading { raw, runtime_given, empty_variables, scrape_features: defaults.scrape_features })
+        Ok(MainFile { raw, runtime_given, empty_variables, scrape_features: defaults.scrape_features })
     }
 
     /// Loads the jobs of the files in `scrape_config_files`.
@@ -204,7 +204,7 @@ impl Loading {
                         let name = go::quote(&job.job_name);
                         let text =
                             format!("found multiple scrape configs with job name {name}, first found in {first}");
-                        return Err(refused(Refused::Value { at: job.at, text }));
+                        return Err(refused(TextError::Value { at: job.at, text }));
                     }
                     first_in.insert(job.job_name.clone(), go::quote(&absolute));
                     job.set_directory(&go::dir_of(&file));
@@ -216,7 +216,7 @@ impl Loading {
     }
 
     fn finish(self, imported: Vec<RawScrapeConfig>) -> Result<Config, Refusal> {
-        let Loading { raw, runtime_given, empty_variables, scrape_features } = self;
+        let MainFile { raw, runtime_given, empty_variables, scrape_features } = self;
         let jobs = || raw.scrape_configs.iter().flatten().chain(&imported);
         let scrape_configs =
             jobs().map(|job| ScrapeConfig::from_raw(job, scrape_features)).collect::<Result<Vec<_>, _>>()?;
@@ -259,7 +259,7 @@ impl Config {
 
     /// Reads more jobs, as in a file of `scrape_config_files`, with the defaults of this configuration. Refuses
     /// mechanisms that Narthex does not have.
-    pub fn more_jobs(&self, text: &str) -> Result<Vec<ScrapeConfig>, Refused> {
+    pub fn more_jobs(&self, text: &str) -> Result<Vec<ScrapeConfig>, TextError> {
         Ok(self.read_jobs(text)?.into_iter().map(|(_, job)| job).collect())
     }
 
@@ -274,7 +274,7 @@ impl Config {
         blocks.into_iter().find(|(_, is_set)| *is_set).map_or(Ok(()), |(block, _)| Err(NotForAgent(block)))
     }
 
-    fn read_jobs(&self, text: &str) -> Result<Vec<(RawScrapeConfig, ScrapeConfig)>, Refused> {
+    fn read_jobs(&self, text: &str) -> Result<Vec<(RawScrapeConfig, ScrapeConfig)>, TextError> {
         let mut jobs = RawScrapeConfigs::default();
         read_into(text, &mut jobs)?;
         let jobs = jobs.scrape_configs.iter_mut().map(|job| {

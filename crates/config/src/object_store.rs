@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use model::DurationMs;
 
-use crate::error::{Position, Refused};
+use crate::error::{Position, TextError};
 use crate::raw::text::checked_string;
 use crate::secret::Secret;
 use crate::yaml::decode::Uint64;
@@ -228,10 +228,10 @@ impl Encode for Later {
 no_paths!(Later);
 
 /// Parses and validates the text of the file.
-pub fn parse_object_store(text: &str) -> Result<ObjectStoreConfig, Refused> {
-    let doc = Document::parse(text).map_err(|e| Refused::Syntax { at: e.at, text: e.text })?;
+pub fn parse_object_store(text: &str) -> Result<ObjectStoreConfig, TextError> {
+    let doc = Document::parse(text).map_err(|e| TextError::Syntax { at: e.at, text: e.text })?;
     let mut decoder = Decoder::new(&doc);
-    let refused = |fail: Fail| Refused::Value { at: fail.at, text: fail.text };
+    let refused = |fail: Fail| TextError::Value { at: fail.at, text: fail.text };
     let mut raw = RawStore::default();
     if let Some(root) = doc.root() {
         decoder.fill(root, &mut raw).map_err(refused)?;
@@ -240,13 +240,13 @@ pub fn parse_object_store(text: &str) -> Result<ObjectStoreConfig, Refused> {
     let bucket = read(&mut decoder).map_err(refused)?;
     let errors = decoder.into_errors();
     if !errors.is_empty() {
-        return Err(Refused::Types(errors));
+        return Err(TextError::Types(errors));
     }
     let start = Position { line: 1, column: 1 };
     let at = raw.config.0.map_or(start, |id| doc.node(id).at);
     let bucket = bucket
         .validate(&raw.kind)
-        .map_err(|refusal| Refused::Value { at: refusal.at().unwrap_or(at), text: refusal.into_text() })?;
+        .map_err(|refusal| TextError::Value { at: refusal.at().unwrap_or(at), text: refusal.into_text() })?;
     Ok(ObjectStoreConfig { bucket, prefix: raw.prefix.trim_matches('/').to_owned() })
 }
 

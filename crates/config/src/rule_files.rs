@@ -11,12 +11,12 @@ use std::fmt;
 
 use model::{DurationMs, METRIC_NAME};
 
-use crate::error::{Position, Refused};
+use crate::error::{Position, TextError};
 use crate::go;
 use crate::scheme::NameValidation;
 pub use crate::yaml::UnknownKeys;
 pub use print::print_namespaces;
-use read::{Located, RawGroup, RawRule};
+use read::{LocatedText, RawGroup, RawRule};
 
 /// How to check names, keys, expressions and templates.
 #[derive(Clone, Copy)]
@@ -156,12 +156,12 @@ pub fn parse_rule_group(file: &str, text: &str, checks: &RuleChecks<'_>) -> Resu
     if found.errors.is_empty() { Ok(raw.checked()) } else { Err(found.errors) }
 }
 
-fn unreadable(file: &str, refused: &Refused) -> Vec<RuleFileError> {
+fn unreadable(file: &str, refused: &TextError) -> Vec<RuleFileError> {
     let error = RuleFileError { file: file.to_owned(), at: refused.at(), text: refused.to_string(), is_placed: false };
     match refused {
         // Prometheus reads each file twice. An invalid value ends both reads, and is reported by both.
-        Refused::Value { .. } => vec![error.clone(), error],
-        Refused::Json { .. } | Refused::Syntax { .. } | Refused::Types(_) => vec![error],
+        TextError::Value { .. } => vec![error.clone(), error],
+        TextError::Json { .. } | TextError::Syntax { .. } | TextError::Types(_) => vec![error],
     }
 }
 
@@ -264,7 +264,7 @@ impl Errors<'_> {
     }
 
     /// Adds an error whose text starts with the positions of `values`. Missing values have the position 0:0.
-    fn add_placed(&mut self, rule: &RawRule, values: &[&Located], prefix: &str, text: &str) {
+    fn add_placed(&mut self, rule: &RawRule, values: &[&LocatedText], prefix: &str, text: &str) {
         let places: String = values.iter().map(|value| format!("{}: ", value.at.unwrap_or_default())).collect();
         let first = values.iter().find_map(|value| value.at);
         self.errors.push(RuleFileError {

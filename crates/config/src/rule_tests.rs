@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use model::DurationMs;
 
-use crate::error::Refused;
+use crate::error::TextError;
 use crate::read::read_into;
 use crate::yaml::record;
 
@@ -132,7 +132,7 @@ record! {
 }
 
 /// Parses a test file.
-pub fn parse_rule_tests(text: &str) -> Result<RuleTests, Refused> {
+pub fn parse_rule_tests(text: &str) -> Result<RuleTests, TextError> {
     let mut raw = RawTests::default();
     read_into(text, &mut raw)?;
     Ok(RuleTests {

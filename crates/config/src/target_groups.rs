@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-use crate::error::{Position, Refused};
+use crate::error::{Position, TextError};
 use crate::go;
 use crate::raw::text::LabelSet;
 use crate::yaml::{Decode, Decoder, Encode, Fail, NodeId, Out, Refusal, record};
@@ -44,25 +44,25 @@ const EMPTY_NAME: &str = "\"\" is not a valid label name";
 
 /// Parses a list of target groups. As in Prometheus, unknown keys, null groups and invalid label names are errors. An
 /// empty text is an empty list in YAML and an error in JSON.
-pub fn parse_target_groups(text: &str, format: TargetFormat) -> Result<Vec<TargetGroup>, Refused> {
+pub fn parse_target_groups(text: &str, format: TargetFormat) -> Result<Vec<TargetGroup>, TextError> {
     match format {
         TargetFormat::Json => parse_json(text),
         TargetFormat::Yaml => parse_yaml(text),
     }
 }
 
-fn parse_yaml(text: &str) -> Result<Vec<TargetGroup>, Refused> {
+fn parse_yaml(text: &str) -> Result<Vec<TargetGroup>, TextError> {
     let mut groups: Vec<Option<TargetGroup>> = Vec::new();
     crate::read::read_into(text, &mut groups)?;
     let at = Position { line: 1, column: 1 };
-    groups.into_iter().map(|g| g.ok_or_else(|| Refused::Value { at, text: NULL_GROUP.to_owned() })).collect()
+    groups.into_iter().map(|g| g.ok_or_else(|| TextError::Value { at, text: NULL_GROUP.to_owned() })).collect()
 }
 
-fn parse_json(text: &str) -> Result<Vec<TargetGroup>, Refused> {
+fn parse_json(text: &str) -> Result<Vec<TargetGroup>, TextError> {
     let value: Value = serde_json::from_str(text)
-        .map_err(|e| Refused::Syntax { at: Position { line: e.line(), column: e.column() }, text: e.to_string() })?;
+        .map_err(|e| TextError::Syntax { at: Position { line: e.line(), column: e.column() }, text: e.to_string() })?;
     // Values of serde_json have no positions.
-    let refused = |text: String| Refused::Value { at: Position { line: 1, column: 1 }, text };
+    let refused = |text: String| TextError::Value { at: Position { line: 1, column: 1 }, text };
     match value {
         Value::Null => Ok(Vec::new()),
         Value::Array(items) => items.iter().map(|item| json_group(item).map_err(refused)).collect(),

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::error::Refused;
+use crate::error::TextError;
 use crate::go;
 use crate::http_client::{Source, TlsVersion};
 use crate::raw::text::{MaybeList, checked_string};
@@ -171,7 +171,7 @@ impl Curve {
 }
 
 /// Parses and validates the text of the file. File names in it are relative to `dir`.
-pub fn parse_web(text: &str, dir: &str) -> Result<WebConfig, Refused> {
+pub fn parse_web(text: &str, dir: &str) -> Result<WebConfig, TextError> {
     let mut raw = RawWeb {
         tls_server_config: RawServerTls {
             min_version: VersionName("TLS12".to_owned()),
@@ -187,7 +187,7 @@ pub fn parse_web(text: &str, dir: &str) -> Result<WebConfig, Refused> {
     let at = |block: crate::Position| {
         if block == crate::Position::default() { crate::Position { line: 1, column: 1 } } else { block }
     };
-    let refused = |block, refusal: Refusal| Refused::Value { at: at(block), text: refusal.into_text() };
+    let refused = |block, refusal: Refusal| TextError::Value { at: at(block), text: refusal.into_text() };
     let http = &raw.http_server_config;
     check_headers(&http.headers).map_err(|e| refused(http.at, e))?;
     raw.basic_auth_users.values().try_for_each(|hash| check_bcrypt(hash.reveal())).map_err(|e| refused(raw.at, e))?;

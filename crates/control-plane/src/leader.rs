@@ -7,9 +7,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use cluster::{
-    Address, Blocked, ClusterId, ClusterMap, Command, Drain, Feature, Features, HeartbeatOutcome, JoinRefusal, Joining,
-    Learner, LeaseTimes, Leases, MapVersion, NodeId, NodeState, NotRecovered, Outcome, PendingFeature, Program,
-    Programs, Recovery, Refusal, Replica, RuleGroupId, next_growth_among,
+    Address, ClusterId, ClusterMap, Command, Drain, Feature, Features, HeartbeatOutcome, JoinRefusal, JoiningNode,
+    Learner, LeaseTimes, Leases, MapVersion, NodeId, NodeState, NotRecovered, Obstacle, Outcome, PendingFeature,
+    Program, Programs, Recovery, Refusal, Replica, RuleGroupId, next_growth_among,
 };
 use membership::wire::Sender;
 use model::{DurationMs, TimeRange, TimestampMs};
@@ -60,7 +60,7 @@ pub(crate) enum DecisionError {
     Join(#[from] JoinRefusal),
     /// A member cannot be replaced.
     #[error(transparent)]
-    Blocked(#[from] Blocked),
+    Blocked(#[from] Obstacle),
     /// A group cannot continue from a member.
     #[error(transparent)]
     NotRecovered(#[from] NotRecovered),
@@ -555,7 +555,7 @@ impl Leader {
     }
 
     /// Handles a request to join.
-    pub(crate) async fn join(&self, joining: &Joining) -> Result<(), DecisionError> {
+    pub(crate) async fn join(&self, joining: &JoiningNode) -> Result<(), DecisionError> {
         self.confirm().await?;
         self.check_program(joining.node.as_str(), &joining.program)?;
         {

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use cluster::{Address, ClusterMap, Command, Incarnation, Joining, LeaseTimes, NodeId, Program, Role, Roles, Zone};
+use cluster::{Address, ClusterMap, Command, Incarnation, JoiningNode, LeaseTimes, NodeId, Program, Role, Roles, Zone};
 use membership::{
-    Caller, Identity, JoinState, MapService, MapSource, Noticed, Own, Presence, Reporter, log_changes, read_map,
+    Caller, Identity, JoinState, MapService, MapSource, Own, Presence, Reporter, ShortcomingTimes, log_changes,
+    read_map,
 };
 use model::DurationMs;
 use proto::{ClientTls, Dialer};
@@ -143,7 +144,7 @@ impl ControlPlaneNode {
         let listed = config.control_plane.clone();
         let admission = VoterAdmission { cluster, node: node.clone(), dialer, caller: caller.clone(), listed };
         let admission = threads.spawn(admission.run(publish));
-        let noticed = Noticed::default();
+        let noticed = ShortcomingTimes::default();
         let logging = threads.spawn(log_changes(node.map(), noticed.clone()));
         let leading = threads.spawn(async move {
             tokio::select! {
@@ -258,7 +259,7 @@ async fn restore_map(leader: Arc<Leader>, dialer: Dialer, cluster: String) {
 }
 
 fn identity(config: &Config) -> Identity {
-    let joining = Joining {
+    let joining = JoiningNode {
         node: config.node.clone(),
         roles: Roles::one(Role::Ruler),
         zone: config.zone.clone(),

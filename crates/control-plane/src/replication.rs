@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use cluster::{
-    Blocked, ClusterMap, Command, Feature, Group, Incarnation, MapVersion, NodeId, PendingFeature, RecentJoins,
+    ClusterMap, Command, Feature, Group, Incarnation, MapVersion, NodeId, Obstacle, PendingFeature, RecentJoins,
     Replacements, Replica, members_to_replace, next_handover, next_replacement,
 };
 use model::{TimeRange, TimestampMs};
@@ -23,7 +23,7 @@ pub(crate) struct ReplicationReports {
     /// The version of the map that each of them has reported with its last heartbeat.
     map_versions: BTreeMap<Replica, MapVersion>,
     joins: RecentJoins,
-    blocked: Vec<Blocked>,
+    blocked: Vec<Obstacle>,
     /// Why partitions do not move that should.
     moves_blocked: Option<String>,
 }
@@ -62,7 +62,7 @@ impl ReplicationReports {
         self.ingesters.retain(|id, _| map.node(id).is_some());
         self.map_versions.retain(|of, _| map.node(&of.node).is_some_and(|node| node.incarnation == of.incarnation));
         let found = self.replacements(map, pending, now);
-        let is_new = |reason: &&Blocked| !self.blocked.iter().any(|known| known.to_string() == reason.to_string());
+        let is_new = |reason: &&Obstacle| !self.blocked.iter().any(|known| known.to_string() == reason.to_string());
         for reason in found.blocked.iter().filter(is_new) {
             tracing::warn!(%reason, "an ingester is not replaced yet");
         }
@@ -74,7 +74,7 @@ impl ReplicationReports {
         if !map.features().contains(Feature::MemberReplacement) {
             let needed = |pending: &&PendingFeature| pending.feature == Feature::MemberReplacement;
             let waits = pending.iter().filter(needed).filter(|_| members_to_replace(map) > 0);
-            return Replacements { next: None, blocked: waits.cloned().map(Blocked::NotEnabled).collect() };
+            return Replacements { next: None, blocked: waits.cloned().map(Obstacle::NotEnabled).collect() };
         }
         let has_caught_up = |learner: &Replica, member: &Replica| {
             self.status_of(learner)

@@ -10,7 +10,9 @@ use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use cluster::{ClusterMap, Feature, NodeId, NodeState, RuleGroups, RulerReport};
-use membership::{JoinState, Noticed, Own, add_compactors, add_replication, add_status, map_as_json, promise_in_force};
+use membership::{
+    JoinState, Own, ShortcomingTimes, add_compactors, add_replication, add_status, map_as_json, promise_in_force,
+};
 use proto::v1::{CompactorReport, Replication, Upgrade};
 use raft::Node;
 use serde_json::{Value, json};
@@ -24,7 +26,7 @@ use crate::metrics::has_leader;
 pub(crate) struct StatusRoutes {
     pub(crate) node: Arc<Node>,
     pub(crate) own: Own,
-    pub(crate) noticed: Noticed,
+    pub(crate) noticed: ShortcomingTimes,
     pub(crate) voter_status: watch::Receiver<VoterStatus>,
     pub(crate) join_state: watch::Receiver<JoinState>,
     pub(crate) upgrade: watch::Receiver<Option<Upgrade>>,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cluster::{
-    Address, ClusterMap, GroupId, Incarnation, Joining, LeaseTimes, NodeId, NodeState, Program, Role, Roles, Zone,
+    Address, ClusterMap, GroupId, Incarnation, JoiningNode, LeaseTimes, NodeId, NodeState, Program, Role, Roles, Zone,
 };
 use control_plane::{Config, ControlPlaneNode};
 use harness::free_address;
@@ -123,7 +123,7 @@ fn clock() -> TimestampMs {
 
 async fn member(rulers: &Rulers, cluster: &str, name: &str, zone: &str, address: &str, incarnation: u64) -> Member {
     let node = NodeId::new(name).unwrap();
-    let joining = Joining {
+    let joining = JoiningNode {
         node: node.clone(),
         roles: Roles::one(Role::Ingester),
         zone: Zone::new(zone).unwrap(),

@@ -7,7 +7,7 @@ use compaction::without_deleted;
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
 use model::TimeRange;
-use storage::{Divided, Division, Size};
+use storage::{DividedSelection, Division, Size};
 use storage::{
     ImportedBlocks, LabelQuery, LabelQueryAnswer, Missing, Queryable, SelectError, SelectRequest, Selection,
     SeriesBatch, Sources, WantedLabels, WantedSamples,
@@ -15,7 +15,7 @@ use storage::{
 use storage::{Part, Revision, RevisionRequest};
 
 use crate::tasks::without_deleted_tasks;
-use crate::{Deleted, DeletedSeries, Deletions};
+use crate::{DeletedRange, DeletedSeries, Deletions};
 
 /// Filters the responses of a store. Names and values of labels are not filtered: as in Prometheus, they disappear with the samples
 /// themselves.
@@ -40,13 +40,13 @@ impl WithoutDeleted {
     }
 
     /// The deletions that may concern the response.
-    fn matching(&self, request: &SelectRequest) -> Arc<[Deleted]> {
-        let may_match = |deleted: &&Deleted| deleted.may_match(&request.tenant, request.range, &request.matchers);
+    fn matching(&self, request: &SelectRequest) -> Arc<[DeletedRange]> {
+        let may_match = |deleted: &&DeletedRange| deleted.may_match(&request.tenant, request.range, &request.matchers);
         self.deletions.current().iter().filter(may_match).cloned().collect()
     }
 
     /// Whether one of `deleted` may spare a block of the response.
-    async fn may_spare(&self, deleted: &[Deleted], request: &SelectRequest) -> bool {
+    async fn may_spare(&self, deleted: &[DeletedRange], request: &SelectRequest) -> bool {
         let missing = Missing::new();
         for blocks in &self.imports {
             let listed = blocks.list(&request.tenant, request.range, &missing).await;
@@ -77,7 +77,7 @@ impl WithoutDeleted {
 /// The series of the blocks that some of `deleted` spare, without the samples of the others.
 fn spared(
     blocks: Arc<dyn ImportedBlocks>,
-    deleted: Arc<[Deleted]>,
+    deleted: Arc<[DeletedRange]>,
     request: SelectRequest,
     samples: WantedSamples,
 ) -> Selection {
@@ -150,7 +150,10 @@ impl Queryable for WithoutDeleted {
         let this = self.clone();
         async move {
             if this.may_spare(&deleted, &request).await {
-                return Divided::Whole { series: this.select(request), reason: "a deletion spares imported blocks" };
+                return DividedSelection::Whole {
+                    series: this.select(request),
+                    reason: "a deletion spares imported blocks",
+                };
             }
             let range = request.range;
             let samples = request.samples;
@@ -165,11 +168,11 @@ impl Queryable for WithoutDeleted {
     }
 
     fn revision(&self, request: &RevisionRequest) -> BoxFuture<'static, Option<Revision>> {
-        let may_match = |deleted: &&Deleted| {
+        let may_match = |deleted: &&DeletedRange| {
             request.selectors.iter().any(|matchers| deleted.may_match(&request.tenant, request.range, matchers))
         };
         let part =
-            |deleted: &Deleted| Part { kind: "deletion", id: deleted.id.into(), version: 0, range: deleted.range };
+            |deleted: &DeletedRange| Part { kind: "deletion", id: deleted.id.into(), version: 0, range: deleted.range };
         let parts: Vec<Part> = self.deletions.current().iter().filter(may_match).map(part).collect();
         let of_store = self.store.revision(request);
         async move {

@@ -4,6 +4,7 @@
 //! samples out when it writes blocks. A deletion spares blocks that were imported after it.
 
 mod filter;
+mod forget;
 mod request;
 mod tasks;
 
@@ -18,12 +19,13 @@ use tokio::sync::watch;
 use tracing::error;
 
 pub use filter::WithoutDeleted;
-pub use request::{SelectorTooLong, ShareExceeded, check_share, cover_imports, new_deletion};
+pub use forget::OtherCopies;
+pub use request::{DeletionRequest, RequestError, SelectorTooLong, ShareExceeded};
 pub use tasks::select_without;
 
 /// Samples of some series that were deleted.
 #[derive(Clone, Debug)]
-pub struct Deleted {
+pub struct DeletedRange {
     /// The name of the deletion in the cluster map.
     pub id: u64,
     /// Owner of the series.
@@ -36,7 +38,7 @@ pub struct Deleted {
     pub requested: Option<TimestampMs>,
 }
 
-impl Deleted {
+impl DeletedRange {
     /// Whether samples of a series were deleted.
     pub fn matches(&self, labels: &Labels) -> bool {
         self.matchers.iter().all(|matcher| matcher.matches_labels(labels))
@@ -59,8 +61,8 @@ impl Deleted {
 /// Deletions by the metric that they name, so that a series is compared with few of a thousand.
 #[derive(Default)]
 pub struct DeletedSeries {
-    by_metric: HashMap<String, Vec<Deleted>>,
-    others: Vec<Deleted>,
+    by_metric: HashMap<String, Vec<DeletedRange>>,
+    others: Vec<DeletedRange>,
 }
 
 impl DeletedSeries {
@@ -72,8 +74,8 @@ impl DeletedSeries {
     }
 }
 
-impl<'a> FromIterator<&'a Deleted> for DeletedSeries {
-    fn from_iter<T: IntoIterator<Item = &'a Deleted>>(deletions: T) -> DeletedSeries {
+impl<'a> FromIterator<&'a DeletedRange> for DeletedSeries {
+    fn from_iter<T: IntoIterator<Item = &'a DeletedRange>>(deletions: T) -> DeletedSeries {
         let mut all = DeletedSeries::default();
         for deleted in deletions {
             match deleted.matchers.iter().find(|m| m.name() == METRIC_NAME && m.op() == MatchOp::Equal) {
@@ -101,7 +103,7 @@ pub fn selector(matchers: &[Matcher]) -> String {
 pub struct Deletions {
     map: watch::Receiver<Arc<ClusterMap>>,
     /// Of a version of the map. Held for a moment by each query.
-    parsed: Arc<Mutex<(MapVersion, Arc<Vec<Deleted>>)>>,
+    parsed: Arc<Mutex<(MapVersion, Arc<Vec<DeletedRange>>)>>,
 }
 
 impl Deletions {
@@ -111,7 +113,7 @@ impl Deletions {
     }
 
     /// All deletions whose samples some node or block may have.
-    pub fn current(&self) -> Arc<Vec<Deleted>> {
+    pub fn current(&self) -> Arc<Vec<DeletedRange>> {
         let map = self.map.borrow().clone();
         let mut parsed = self.parsed.lock();
         let (version, known) = &*parsed;
@@ -125,14 +127,14 @@ impl Deletions {
 }
 
 /// `known` are not parsed again. They are sorted by id, as those of a map.
-fn parse(map: &ClusterMap, known: &[Deleted]) -> Vec<Deleted> {
+fn parse(map: &ClusterMap, known: &[DeletedRange]) -> Vec<DeletedRange> {
     let parse = |deletion: &cluster::Deletion| {
         if let Ok(at) = known.binary_search_by_key(&deletion.id, |deleted| deleted.id) {
             return Some(known[at].clone());
         }
         let cluster::Deletion { id, tenant, selector, range, requested } = deletion.clone();
         match promql::parse_selector(&selector) {
-            Ok(matchers) => Some(Deleted { id, tenant, matchers: matchers.into(), range, requested }),
+            Ok(matchers) => Some(DeletedRange { id, tenant, matchers: matchers.into(), range, requested }),
             Err(e) => {
                 error!(selector, error = %e, "a deletion cannot be read, its samples are shown");
                 None
@@ -164,7 +166,7 @@ mod tests {
     fn queries_for_other_series_are_not_filtered() {
         let range = |mint, maxt| TimeRange::new(TimestampMs(mint), TimestampMs(maxt));
         let tenant = TenantId::anonymous();
-        let deleted = Deleted {
+        let deleted = DeletedRange {
             id: 1,
             tenant: tenant.clone(),
             matchers: matchers(r#"m{a=~"x.*"}"#).into(),

@@ -2,12 +2,57 @@
 
 use std::time::Duration;
 
-use cluster::Deletion;
+use cluster::{ClusterMap, Deletion, Feature, Features};
 use model::{Matcher, TenantId, TimeRange, TimestampMs};
 use storage::{ImportedBlocks, Missing};
+use tenants::Tenants;
 
 /// How long a request waits for the list of imported blocks.
 const LIST_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A request to delete the samples of some series in a range.
+pub struct DeletionRequest {
+    pub tenant: TenantId,
+    pub matchers: Vec<Matcher>,
+    pub range: TimeRange,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum RequestError {
+    #[error(transparent)]
+    SelectorTooLong(#[from] SelectorTooLong),
+    #[error(transparent)]
+    ShareExceeded(#[from] ShareExceeded),
+    #[error("some node runs a version that shows deleted series; /-/ready of a ruler says which")]
+    NotEnabled,
+}
+
+impl DeletionRequest {
+    /// Returns the entry for the cluster map, or `None` if the range lies in the future. `features` are those that
+    /// will be enabled when the entry is proposed.
+    pub async fn prepare(
+        self,
+        map: &ClusterMap,
+        features: Features,
+        tenants: &Tenants,
+        blocks: &dyn ImportedBlocks,
+        now: TimestampMs,
+    ) -> Result<Option<Deletion>, RequestError> {
+        let Some(mut deletion) = new_deletion(self.tenant, &self.matchers, self.range, now)? else { return Ok(None) };
+        if tenants.are_enabled() {
+            check_share(map.deletions(), &deletion)?;
+        }
+        if !features.contains(Feature::Compaction) {
+            return Err(RequestError::NotEnabled);
+        }
+        if features.contains(Feature::DatedDeletions) {
+            cover_imports(&mut deletion, blocks).await;
+        } else {
+            deletion.requested = None;
+        }
+        Ok(Some(deletion))
+    }
+}
 
 /// The selector of a deletion does not fit into the cluster map.
 #[derive(Debug, thiserror::Error)]
@@ -27,8 +72,8 @@ pub struct ShareExceeded {
     max: usize,
 }
 
-/// Checks that `new` leaves room for the deletions of other tenants. For use while tenants are on.
-pub fn check_share<'a>(in_force: impl Iterator<Item = &'a Deletion>, new: &'a Deletion) -> Result<(), ShareExceeded> {
+/// Checks that `new` leaves room for the deletions of other tenants.
+fn check_share<'a>(in_force: impl Iterator<Item = &'a Deletion>, new: &'a Deletion) -> Result<(), ShareExceeded> {
     let own = in_force.filter(|deletion| deletion.tenant == new.tenant).chain([new]);
     let (count, bytes) = own.fold((0, 0), |(count, bytes), deletion| (count + 1, bytes + deletion.selector.len()));
     let limits = [
@@ -41,7 +86,7 @@ pub fn check_share<'a>(in_force: impl Iterator<Item = &'a Deletion>, new: &'a De
 }
 
 /// Samples that come later are not deleted, so the range ends now. `None` if nothing is left of it.
-pub fn new_deletion(
+fn new_deletion(
     tenant: TenantId,
     matchers: &[Matcher],
     range: TimeRange,
@@ -57,7 +102,7 @@ pub fn new_deletion(
 }
 
 /// Makes a deletion apply to all blocks that are known now, also if they were imported by a clock that was ahead.
-pub async fn cover_imports(deletion: &mut Deletion, blocks: &dyn ImportedBlocks) {
+async fn cover_imports(deletion: &mut Deletion, blocks: &dyn ImportedBlocks) {
     let listing = blocks.list(&deletion.tenant, deletion.range, &Missing::new());
     let listed = tokio::time::timeout(LIST_TIMEOUT, listing).await.unwrap_or_default();
     let cover = |requested| listed.iter().map(|block| block.imported).fold(requested, TimestampMs::max);

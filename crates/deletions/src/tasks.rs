@@ -5,11 +5,11 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use model::{Matcher, TenantId, TimeRange};
 use storage::{
-    Divided, SelectRequest, Selection, Task, TaskResult, TaskSources, Tasks, WantedLabels, WantedSamples, Work,
+    DividedSelection, SelectRequest, Selection, Task, TaskResult, TaskSources, Tasks, WantedLabels, WantedSamples, Work,
 };
 
 use crate::filter::filter;
-use crate::{Deleted, DeletedSeries};
+use crate::{DeletedRange, DeletedSeries};
 
 /// For the node that runs a task: the series of `select` without the samples that the task lists as deleted.
 pub async fn select_without<F: Future<Output = Result<Selection, E>>, E>(
@@ -28,7 +28,7 @@ pub async fn select_without<F: Future<Output = Result<Selection, E>>, E>(
 }
 
 fn series_of(tenant: &TenantId, deleted: Vec<(Vec<Matcher>, TimeRange)>) -> DeletedSeries {
-    let one = |(matchers, range): (Vec<Matcher>, TimeRange)| Deleted {
+    let one = |(matchers, range): (Vec<Matcher>, TimeRange)| DeletedRange {
         id: 0,
         tenant: tenant.clone(),
         matchers: matchers.into(),
@@ -44,28 +44,28 @@ fn filtered(all: Selection, series: Arc<DeletedSeries>, range: TimeRange, sample
 
 /// Applies deletions that spare no block to a selection with all labels and samples.
 pub(crate) fn without_deleted_tasks(
-    divided: Divided,
-    deleted: &Arc<[Deleted]>,
+    divided: DividedSelection,
+    deleted: &Arc<[DeletedRange]>,
     range: TimeRange,
     samples: WantedSamples,
-) -> Divided {
+) -> DividedSelection {
     let of_deleted: Arc<DeletedSeries> = Arc::new(deleted.iter().collect());
     match divided {
-        Divided::Whole { series, reason } => {
-            Divided::Whole { series: filtered(series, of_deleted, range, samples), reason }
+        DividedSelection::Whole { series, reason } => {
+            DividedSelection::Whole { series: filtered(series, of_deleted, range, samples), reason }
         }
-        Divided::Tasks(Tasks { tasks, missing, cuts }) => {
+        DividedSelection::Tasks(Tasks { tasks, missing, cuts }) => {
             let wrap = |task| -> Arc<dyn Task> {
                 Arc::new(FilteredTask { task, deleted: deleted.clone(), series: of_deleted.clone(), range, samples })
             };
-            Divided::Tasks(Tasks { tasks: tasks.into_iter().map(wrap).collect(), missing, cuts })
+            DividedSelection::Tasks(Tasks { tasks: tasks.into_iter().map(wrap).collect(), missing, cuts })
         }
     }
 }
 
 struct FilteredTask {
     task: Arc<dyn Task>,
-    deleted: Arc<[Deleted]>,
+    deleted: Arc<[DeletedRange]>,
     series: Arc<DeletedSeries>,
     range: TimeRange,
     samples: WantedSamples,

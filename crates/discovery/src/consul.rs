@@ -157,9 +157,15 @@ impl Consul {
         let index_text: String = index.to_string();
         let wait = format!("{}ms", WAIT.as_millis());
         let mut parameters = vec![("wait", wait.as_str())];
-        parameters.extend((index > 0).then_some(("index", index_text.as_str())));
-        parameters.extend(self.discovery.allow_stale.then_some(("stale", "")));
-        parameters.extend((!filter.is_empty()).then_some(("filter", filter)));
+        if index > 0 {
+            parameters.push(("index", index_text.as_str()));
+        }
+        if self.discovery.allow_stale {
+            parameters.push(("stale", ""));
+        }
+        if !filter.is_empty() {
+            parameters.push(("filter", filter));
+        }
         parameters.extend(node_meta.iter().map(|meta| ("node-meta", meta.as_str())));
         parameters.extend(tags.iter().map(|tag| ("tag", tag.as_str())));
         self.get(path, &parameters).await

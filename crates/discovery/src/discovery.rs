@@ -20,7 +20,7 @@ use crate::group::{Group, Sources, Update, groups_of};
 use crate::http;
 use crate::kubernetes::{Identity, Kubernetes, ServiceAccount, Watches};
 use crate::metrics::DiscoveryMetrics;
-use crate::poll::Polling;
+use crate::poll::Poller;
 use crate::problems::Problems;
 
 /// Capacity of the channel for updates. When it is full, mechanisms wait.
@@ -133,7 +133,7 @@ impl Discovery {
             let slot = |name| dependencies.shared.problems.slot(dependencies.subject(name));
             let polling = |name: &'static str, interval| {
                 let failures = failures(name.trim_end_matches("_sd_configs"));
-                Polling { name, mechanism: number, interval, updates: updates.clone(), failures, problem: slot(name) }
+                Poller { name, mechanism: number, interval, updates: updates.clone(), failures, problem: slot(name) }
             };
             match mechanism {
                 ServiceDiscovery::Static(groups) => {

@@ -92,7 +92,7 @@ impl Docker {
                 let tasks: Vec<Task> = api.get("/tasks", filtered).await?;
                 let services: Vec<Service> = api.get("/services", "").await?;
                 let nodes: Vec<Node> = api.get("/nodes", "").await?;
-                targets::of_tasks(&tasks, (&services, &nodes), &api.networks().await?, *port)
+                targets::of_tasks(&tasks, &services, &nodes, &api.networks().await?, *port)
             }
         })
     }
@@ -154,6 +154,6 @@ pub(crate) fn targets_in(body: &[u8]) -> Vec<Labels> {
     let mut all = targets::of_containers(&list(body), &networks, &rules);
     all.extend(targets::of_nodes(&list(body), 80));
     all.extend(targets::of_services(&list(body), &networks, 80));
-    all.extend(targets::of_tasks(&list(body), (&list(body), &list(body)), &networks, 80));
+    all.extend(targets::of_tasks(&list(body), &list(body), &list(body), &networks, 80));
     all
 }

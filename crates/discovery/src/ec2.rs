@@ -94,7 +94,9 @@ impl Ec2 {
         let mut page = String::new();
         for _ in 0..PAGES_MAX {
             let mut parameters = filters(&self.discovery.filters);
-            parameters.extend((!page.is_empty()).then(|| ("NextToken".to_owned(), page.clone())));
+            if !page.is_empty() {
+                parameters.push(("NextToken".to_owned(), page.clone()));
+            }
             let instances: Instances = service.post("DescribeInstances", &parameters).await?;
             for reservation in &instances.reservation_set.item {
                 let of_reservation = reservation.instances_set.item.iter();

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use config::glob::Pattern;
-use config::{FileDiscovery, Refused, TargetFormat, parse_target_groups};
+use config::{FileDiscovery, TargetFormat, TextError, parse_target_groups};
 use notify::event::ModifyKind;
 use notify::{EventKind, RecommendedWatcher, RecursiveMode, Watcher};
 use tokio::sync::mpsc;
@@ -29,7 +29,7 @@ pub(crate) enum ReadError {
     #[error(transparent)]
     Io(#[from] io::Error),
     #[error(transparent)]
-    Refused(#[from] Refused),
+    Refused(#[from] TextError),
     #[error("the file has more than {FILE_BYTES_MAX} bytes")]
     TooLong,
     #[error("the name ends neither in .json nor in .yml nor in .yaml")]

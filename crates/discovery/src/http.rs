@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use config::{HttpDiscovery, Refused, TargetFormat, parse_target_groups};
+use config::{HttpDiscovery, TargetFormat, TextError, parse_target_groups};
 use httpclient::header::ACCEPT;
 use httpclient::{BodyError, Client, FetchError, HeaderMap, HeaderName, HeaderValue, without_password};
 use prometheus_client::metrics::counter::Counter;
@@ -25,7 +25,7 @@ pub(crate) enum AskError {
     #[error(transparent)]
     Body(#[from] BodyError),
     #[error(transparent)]
-    Refused(#[from] Refused),
+    Refused(#[from] TextError),
     #[error("server returned HTTP status {0}")]
     Status(String),
     #[error("unsupported content type {0:?}")]

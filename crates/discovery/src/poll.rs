@@ -21,7 +21,7 @@ pub(crate) struct OriginTargets {
 }
 
 /// How a mechanism is asked.
-pub(crate) struct Polling {
+pub(crate) struct Poller {
     /// Its key in the configuration.
     pub(crate) name: &'static str,
     pub(crate) mechanism: usize,
@@ -32,10 +32,10 @@ pub(crate) struct Polling {
     pub(crate) problem: ProblemSlot,
 }
 
-impl Polling {
+impl Poller {
     /// Runs until the job's task is gone. What an origin had last stays while there is no answer for it.
     pub(crate) async fn run<E: Display>(self, mut ask: impl AsyncFnMut() -> Result<Vec<OriginTargets>, E>) {
-        let Polling { name, mechanism, interval, updates, failures, problem } = self;
+        let Poller { name, mechanism, interval, updates, failures, problem } = self;
         let mut refresh = tokio::time::interval(interval.to_std().max(Duration::from_millis(1)));
         refresh.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {

@@ -59,7 +59,8 @@ impl Reply {
     pub(crate) async fn post(
         &mut self,
         client: &Client,
-        (url, headers): (&str, &HeaderMap),
+        url: &str,
+        headers: &HeaderMap,
         request: Bytes,
         silence_max: Duration,
     ) -> Result<(Response, Bytes), CallError> {
@@ -95,7 +96,11 @@ impl Reply {
                 self.charge.add(2 * size_of::<String>() + text.len())?;
                 self.texts.push(text);
             }
-            Item::Warning(text) => self.warnings.extend((self.warnings.len() < WARNINGS_MAX).then(|| clipped(&text))),
+            Item::Warning(text) => {
+                if self.warnings.len() < WARNINGS_MAX {
+                    self.warnings.push(clipped(&text));
+                }
+            }
         }
         Ok(())
     }

@@ -65,7 +65,9 @@ impl Collector {
                         .warnings
                         .iter()
                         .for_each(|text| self.missing.add(format!("endpoint {}: {text}", endpoint.address)));
-                    complete.extend(reply.warnings.is_empty().then_some(endpoint));
+                    if reply.warnings.is_empty() {
+                        complete.push(endpoint);
+                    }
                     replies.push(reply);
                 }
                 Outcome::Failed(members) => failed.push(members),
@@ -73,7 +75,7 @@ impl Collector {
         }
         for members in failed {
             let replica =
-                members.iter().find_map(|(member, _)| self.replica_of(member, &complete, (needed, &request.matchers)));
+                members.iter().find_map(|(member, _)| self.replica_of(member, &complete, needed, &request.matchers));
             for (endpoint, error) in members {
                 match replica {
                     None => self.missing.add(format!("{endpoint} has failed, its samples are missing: {error}")),
@@ -107,11 +109,12 @@ impl Collector {
         &self,
         failed: &Endpoint,
         complete: &'a [Arc<Endpoint>],
-        selector: (TimeRange, &[Matcher]),
+        range: TimeRange,
+        matchers: &[Matcher],
     ) -> Option<&'a Arc<Endpoint>> {
         let failed = failed.announced()?;
         complete.iter().find(|other| {
-            other.announced().is_some_and(|other| is_replica(&other, &failed, selector, &self.replica_labels))
+            other.announced().is_some_and(|other| is_replica(&other, &failed, range, matchers, &self.replica_labels))
         })
     }
 

@@ -2,7 +2,7 @@
 
 use model::{Labels, Matcher, TimeRange};
 
-use crate::endpoint::{Announced, Endpoint};
+use crate::endpoint::{Endpoint, EndpointScope};
 
 /// Whether `other` has taken the place of an endpoint that discovery has dropped.
 pub(crate) fn replaces(other: &Endpoint, dropped: &Endpoint, is_same_source: bool) -> bool {
@@ -20,9 +20,10 @@ pub(crate) fn replaces(other: &Endpoint, dropped: &Endpoint, is_same_source: boo
 
 /// Whether `other` is a replica of `failed` for a selector, and has all of its time there.
 pub(crate) fn is_replica(
-    other: &Announced,
-    failed: &Announced,
-    (range, matchers): (TimeRange, &[Matcher]),
+    other: &EndpointScope,
+    failed: &EndpointScope,
+    range: TimeRange,
+    matchers: &[Matcher],
     replica_labels: &[String],
 ) -> bool {
     let mint = range.mint.max(failed.range.mint);

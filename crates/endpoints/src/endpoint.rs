@@ -39,7 +39,7 @@ pub(crate) struct Endpoint {
 #[derive(Clone, Default)]
 pub(crate) struct State {
     /// The last answer to `Info`, and when it came.
-    pub(crate) announced: Option<(Arc<Announced>, TimestampMs)>,
+    pub(crate) announced: Option<(Arc<EndpointScope>, TimestampMs)>,
     /// Why the last `Info` failed.
     pub(crate) error: Option<String>,
     /// When discovery dropped the endpoint.
@@ -47,7 +47,7 @@ pub(crate) struct State {
 }
 
 #[derive(Debug, PartialEq)]
-pub(crate) struct Announced {
+pub(crate) struct EndpointScope {
     pub(crate) component: String,
     /// Sorted, and none is empty.
     pub(crate) label_sets: Vec<Labels>,
@@ -61,7 +61,7 @@ impl State {
     }
 }
 
-impl Announced {
+impl EndpointScope {
     /// The label sets that no matcher contradicts.
     pub(crate) fn matching_sets<'a>(&'a self, matchers: &'a [Matcher]) -> impl Iterator<Item = &'a Labels> {
         let allows = |labels: &Labels, matcher: &Matcher| labels.get(matcher.name()).is_none_or(|v| matcher.matches(v));
@@ -86,7 +86,7 @@ impl Endpoint {
         self.state.lock().clone()
     }
 
-    pub(crate) fn announced(&self) -> Option<Arc<Announced>> {
+    pub(crate) fn announced(&self) -> Option<Arc<EndpointScope>> {
         self.state.lock().announced.as_ref().map(|(announced, _)| announced.clone())
     }
 
@@ -107,7 +107,7 @@ impl Endpoint {
         }
     }
 
-    async fn ask_for_announcement(&self) -> Result<Announced, CallError> {
+    async fn ask_for_announcement(&self) -> Result<EndpointScope, CallError> {
         let mut reply = Reply::new(Budget::of(INFO_BYTES_MAX).charge());
         let body = match self.post(&mut reply, INFO_PATH, &[]).await {
             Err(CallError::Broken(_)) => self.post(&mut reply, INFO_PATH, &[]).await?,
@@ -123,10 +123,10 @@ impl Endpoint {
             label_sets.clear();
         }
         label_sets.sort();
-        Ok(Announced { component: clipped(&component), label_sets, range })
+        Ok(EndpointScope { component: clipped(&component), label_sets, range })
     }
 
-    fn note(&self, answer: Result<Announced, CallError>) {
+    fn note(&self, answer: Result<EndpointScope, CallError>) {
         let mut state = self.state.lock();
         match answer {
             Ok(announced) => {
@@ -168,7 +168,7 @@ impl Endpoint {
         let mut request = Vec::new();
         grpc::put_frame(&mut request, message, Compression::Identity);
         let (response, body) =
-            reply.post(&self.client, (&url, &headers), request.into(), self.limits.silence_max).await?;
+            reply.post(&self.client, &url, &headers, request.into(), self.limits.silence_max).await?;
         if !response.status().is_success() {
             return Err(CallError::Refused(format!("HTTP status {}", response.status_text())));
         }
@@ -203,7 +203,7 @@ impl fmt::Display for Endpoint {
     }
 }
 
-impl Announced {
+impl EndpointScope {
     /// The first and the last timestamp; `None` for an open end, for which Thanos has several extreme values.
     pub(crate) fn bounds(&self) -> [Option<TimestampMs>; 2] {
         const YEAR_10000_MS: i64 = 253_402_300_800_000;
@@ -220,7 +220,7 @@ mod tests {
     fn a_sidecar_gets_a_matcher_besides_those_of_its_external_labels() {
         let range = TimeRange::new(TimestampMs(0), TimestampMs(1));
         let label_sets = vec![Labels::from_pairs([("region", "eu")]).unwrap()];
-        let sidecar = Announced { component: "sidecar".to_owned(), label_sets, range };
+        let sidecar = EndpointScope { component: "sidecar".to_owned(), label_sets, range };
         let mut request = Request::new(Method::Series, range, vec![Matcher::equal("region", "eu")]);
         let has_name = Matcher::new(METRIC_NAME, MatchOp::NotEqual, "").unwrap();
         assert_eq!(sidecar.adapted(&request).unwrap().matchers, [Matcher::equal("region", "eu"), has_name]);

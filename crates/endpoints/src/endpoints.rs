@@ -81,13 +81,13 @@ pub struct Endpoints {
     pub(crate) dependencies: Dependencies,
     pub(crate) all_responses: Pool,
     metrics: CallMetrics,
-    configured: Mutex<Arc<Configured>>,
+    configured: Mutex<Arc<ConfiguredSources>>,
     /// Spreads calls over the members of a group.
     turn: AtomicUsize,
 }
 
 #[derive(Default)]
-pub(crate) struct Configured {
+pub(crate) struct ConfiguredSources {
     pub(crate) sources: Vec<Arc<Source>>,
     pub(crate) remotes: Vec<Arc<Remote>>,
 }
@@ -124,7 +124,7 @@ impl Endpoints {
         endpoints
     }
 
-    pub(crate) fn configured(&self) -> Arc<Configured> {
+    pub(crate) fn configured(&self) -> Arc<ConfiguredSources> {
         self.configured.lock().clone()
     }
 
@@ -157,9 +157,9 @@ impl Endpoints {
     }
 
     /// Starts what is new, and keeps the rest with all that it knows.
-    fn configure(&self, config: &Config) -> Result<(Configured, Report), Cause> {
+    fn configure(&self, config: &Config) -> Result<(ConfiguredSources, Report), Cause> {
         let before = self.configured();
-        let mut next = Configured::default();
+        let mut next = ConfiguredSources::default();
         let discovery = &self.dependencies.discovery;
         for (name, entry) in self.entries()? {
             for (name, settings) in Settings::of_entry(entry, &name)? {
@@ -169,12 +169,8 @@ impl Endpoints {
                 next.sources.push(match before.sources.iter().find(|source| source.settings == settings) {
                     Some(source) => source.clone(),
                     None => {
-                        let started = Source::start(
-                            (name.clone(), settings),
-                            discovery,
-                            self.options.limits,
-                            self.metrics.clone(),
-                        );
+                        let started =
+                            Source::start(name.clone(), settings, discovery, self.options.limits, self.metrics.clone());
                         Arc::new(started.map_err(|e| format!("{name}: {e}"))?)
                     }
                 });
@@ -217,7 +213,7 @@ impl Endpoints {
     }
 }
 
-impl Configured {
+impl ConfiguredSources {
     /// All servers of StoreAPI. Forgets those that discovery has dropped and that others have replaced.
     pub(crate) fn stores(&self) -> Vec<Arc<Endpoint>> {
         let of_source = |(at, source): (usize, &Arc<Source>)| source.list.endpoints().into_iter().map(move |e| (at, e));
@@ -245,7 +241,7 @@ impl Reloader for Endpoints {
         config: &'a Arc<Config>,
         _: &'a [MonitoringObject],
     ) -> BoxFuture<'a, Result<Commit<'a>, Cause>> {
-        let commit = move |(next, report): (Configured, Report)| {
+        let commit = move |(next, report): (ConfiguredSources, Report)| {
             async move {
                 *self.configured.lock() = Arc::new(next);
                 report

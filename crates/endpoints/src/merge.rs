@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use deletions::{Deleted, DeletedSeries};
+use deletions::{DeletedRange, DeletedSeries};
 use futures::stream::BoxStream;
 use futures::{StreamExt, stream};
 use model::{Labels, SeriesId};
@@ -25,20 +25,20 @@ struct Part {
 }
 
 /// What endpoints have returned for a selector.
-pub(crate) struct Collected {
+pub(crate) struct EndpointSeries {
     /// Sorted by id, and then by replica.
     parts: VecDeque<Part>,
     _charges: Vec<Charge>,
 }
 
-impl Collected {
+impl EndpointSeries {
     /// Removes deleted samples and replica labels, and sorts. Nothing depends on the order of a response.
     pub(crate) fn new(
         [of_endpoints, own]: [Vec<Reply>; 2],
         request: &SelectRequest,
         replica_labels: &[String],
-        deleted: &[Deleted],
-    ) -> Result<Collected, SelectError> {
+        deleted: &[DeletedRange],
+    ) -> Result<EndpointSeries, SelectError> {
         let deleted: DeletedSeries = deleted.iter().collect();
         let none = DeletedSeries::default();
         let mut parts = Vec::new();
@@ -65,7 +65,7 @@ impl Collected {
             }
         }
         parts.sort_unstable_by(|a, b| a.series.id.cmp(&b.series.id).then_with(|| a.replica.cmp(&b.replica)));
-        Ok(Collected { parts: parts.into(), _charges: charges })
+        Ok(EndpointSeries { parts: parts.into(), _charges: charges })
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -98,7 +98,7 @@ impl Collected {
 }
 
 struct Merger {
-    collected: Collected,
+    collected: EndpointSeries,
     /// `None` after its end.
     own: Option<Selection>,
     /// Series of `own` that are not merged yet.
@@ -169,7 +169,9 @@ fn join(mut parts: Vec<Part>, request: &SelectRequest) -> Result<SeriesBatch, Se
         let mut chunks = replicas::merge(replicas).map_err(|e| unreadable(&labels, &e))?;
         chunks.retain(|chunk| chunk.mint < request.range.maxt && request.range.mint <= chunk.maxt);
         if request.samples == WantedSamples::None {
-            batch.extend((!has_chunks || !chunks.is_empty()).then(|| Series { id, labels, chunks: Vec::new() }));
+            if !has_chunks || !chunks.is_empty() {
+                batch.push(Series { id, labels, chunks: Vec::new() });
+            }
         } else if !chunks.is_empty() {
             batch.push(Series { id, labels, chunks });
         }

@@ -85,7 +85,7 @@ impl Remote {
         let timeout = self.config.timeout.to_std();
         let mut reply = Reply::new(budget.charge());
         let (response, body) =
-            within(timeout, reply.post(&self.client, (&url, &self.headers), request, timeout)).await??;
+            within(timeout, reply.post(&self.client, &url, &self.headers, request, timeout)).await??;
         if !response.status().is_success() {
             let status = response.status_text();
             let text = clipped(&String::from_utf8_lossy(&body[..body.len().min(4096)]));

@@ -99,11 +99,11 @@ pub(crate) struct List {
     limits: Limits,
     metrics: CallMetrics,
     /// Taken before the lock of an endpoint.
-    found: Mutex<Found>,
+    found: Mutex<EndpointList>,
 }
 
 #[derive(Default)]
-struct Found {
+struct EndpointList {
     /// By address, each with the task that follows it unless it was dropped.
     endpoints: BTreeMap<String, (Arc<Endpoint>, JoinSet<()>)>,
     has_list: bool,
@@ -115,7 +115,8 @@ struct Found {
 impl Source {
     /// Fixed addresses are known when this returns.
     pub(crate) fn start(
-        (name, settings): (String, Settings),
+        name: String,
+        settings: Settings,
         dependencies: &discovery::Dependencies,
         limits: Limits,
         metrics: CallMetrics,

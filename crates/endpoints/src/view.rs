@@ -12,15 +12,15 @@ use parking_lot::Mutex;
 use promql_engine::{MemoryBudget, Precedence};
 use read_protocol::store_api::{Method, Request};
 use storage::{
-    Divided, Division, LabelQuery, LabelQueryAnswer, Missing, Queryable, Revision, RevisionRequest, SelectError,
-    SelectRequest, Selection, Size, Sources, WantedLabels, WantedSamples,
+    DividedSelection, Division, LabelQuery, LabelQueryAnswer, Missing, Queryable, Revision, RevisionRequest,
+    SelectError, SelectRequest, Selection, Size, Sources, WantedLabels, WantedSamples,
 };
 
 use crate::Endpoints;
 use crate::budget::{Budget, Pool};
 use crate::collect::Collector;
 use crate::endpoints::Targets;
-use crate::merge::{Collected, blocking};
+use crate::merge::{EndpointSeries, blocking};
 
 /// Series that an endpoint may put into one message.
 const RESPONSE_BATCH_SERIES: u32 = 64;
@@ -141,12 +141,13 @@ impl GlobalView {
         collector: &Collector,
         targets: Targets,
         request: &SelectRequest,
-    ) -> Result<Collected, SelectError> {
+    ) -> Result<EndpointSeries, SelectError> {
         let wide = self.widened(request);
         let all_deleted =
             self.endpoints.dependencies.deletions.as_ref().map(|deletions| deletions.current()).unwrap_or_default();
-        let applies =
-            |deleted: &&deletions::Deleted| deleted.tenant == request.tenant && deleted.range.overlaps(&wide.range);
+        let applies = |deleted: &&deletions::DeletedRange| {
+            deleted.tenant == request.tenant && deleted.range.overlaps(&wide.range)
+        };
         let deleted: Vec<_> = all_deleted.iter().filter(applies).cloned().collect();
         let call = Request {
             // Only its samples tell whether something is left of a series.
@@ -162,7 +163,7 @@ impl GlobalView {
         .await?;
         replies.extend(of_remotes);
         let replica_labels = collector.replica_labels.clone();
-        blocking(move || Collected::new([replies, own], &wide, &replica_labels, &deleted)).await
+        blocking(move || EndpointSeries::new([replies, own], &wide, &replica_labels, &deleted)).await
     }
 
     fn select_own(&self, request: SelectRequest, sources: Option<Sources>) -> Selection {
@@ -172,7 +173,7 @@ impl GlobalView {
         }
     }
 
-    fn merged(&self, collected: Collected, request: SelectRequest, collector: Collector) -> Selection {
+    fn merged(&self, collected: EndpointSeries, request: SelectRequest, collector: Collector) -> Selection {
         let Collector { replica_labels, missing, sources, .. } = collector;
         let own = if collected.has_replicas() {
             self.select_own(self.widened(&request), sources).map_batches(move |mut batch| {
@@ -205,7 +206,8 @@ impl GlobalView {
     /// Adds the names or values of endpoints to `own`. Replica labels stay, because matchers can use them.
     fn labels(
         &self,
-        (method, label): (Method, &str),
+        method: Method,
+        label: &str,
         query: &LabelQuery,
         own: BoxFuture<'static, Result<LabelQueryAnswer, SelectError>>,
     ) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
@@ -257,7 +259,9 @@ impl Queryable for GlobalView {
         if request.selectors.iter().any(|matchers| self.targets(&request.tenant, request.range, matchers).is_some()) {
             return ready(None).boxed();
         }
-        self.query.iter().for_each(|query| query.is_local.store(true, Ordering::Relaxed));
+        if let Some(query) = &self.query {
+            query.is_local.store(true, Ordering::Relaxed);
+        }
         self.own.revision(request)
     }
 
@@ -278,29 +282,29 @@ impl Queryable for GlobalView {
                 Ok(collected) if !collected.is_empty() => view.merged(collected, request, collector),
                 Ok(_) => return with_missing(view.own.divide(request, size).await, collector.missing),
             };
-            Divided::Whole { series, reason: "endpoints or replicas have series of this selector" }
+            DividedSelection::Whole { series, reason: "endpoints or replicas have series of this selector" }
         }
         .boxed()
     }
 
     fn label_names(&self, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
-        self.labels((Method::LabelNames, ""), &query, self.own.label_names(query.clone()))
+        self.labels(Method::LabelNames, "", &query, self.own.label_names(query.clone()))
     }
 
     fn label_values(&self, name: &str, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
-        self.labels((Method::LabelValues, name), &query, self.own.label_values(name, query.clone()))
+        self.labels(Method::LabelValues, name, &query, self.own.label_values(name, query.clone()))
     }
 }
 
-fn with_missing(divided: Divided, missing: Missing) -> Divided {
+fn with_missing(divided: DividedSelection, missing: Missing) -> DividedSelection {
     match divided {
-        Divided::Whole { series, reason } => Divided::Whole {
+        DividedSelection::Whole { series, reason } => DividedSelection::Whole {
             series: Selection::merged([series, Selection::new(stream::empty().boxed(), missing)]),
             reason,
         },
-        Divided::Tasks(tasks) => {
+        DividedSelection::Tasks(tasks) => {
             tasks.missing.add_all(&missing);
-            Divided::Tasks(tasks)
+            DividedSelection::Tasks(tasks)
         }
     }
 }

@@ -11,8 +11,8 @@ use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use model::{Labels, METRIC_NAME, MatchOp, Matcher, SeriesId, TenantId};
 use storage::{
-    Divided, Division, LabelQuery, LabelQueryAnswer, Missing, Queryable, SelectError, SelectRequest, Selection,
-    SeriesBatch, Shard, Size, Sources, WantedLabels,
+    DividedSelection, Division, LabelQuery, LabelQueryAnswer, Missing, Queryable, SelectError, SelectRequest,
+    Selection, SeriesBatch, Shard, Size, Sources, WantedLabels,
 };
 use tenants::TenantsFile;
 
@@ -138,7 +138,8 @@ impl Queryable for AcrossTenants {
     }
 
     fn divide(&self, request: SelectRequest, _: Size) -> Division {
-        ready(Divided::Whole { series: self.select(request), reason: "the query reads several tenants" }).boxed()
+        ready(DividedSelection::Whole { series: self.select(request), reason: "the query reads several tenants" })
+            .boxed()
     }
 
     fn label_names(&self, query: LabelQuery) -> Answer {

@@ -14,7 +14,7 @@ use promql_engine::{self as engine, Interrupt, Plan, QueryError, QueryParams, Qu
 use promql_engine::{MemoryBudget, Precedence, Reservation};
 use server::{ComputePool, Metrics, Priority};
 use storage::{Queryable, SelectError};
-use tenants::{Tenants, Turns};
+use tenants::{FairSemaphore, Tenants};
 use tokio::time::Instant;
 
 use crate::metrics::QueryMetrics;
@@ -79,7 +79,7 @@ pub struct Evaluator {
     tenants: Tenants,
     /// The tenants of a query across several; `None` for other queries.
     across: Option<Arc<[TenantId]>>,
-    running: Turns,
+    running: FairSemaphore,
     metrics: QueryMetrics,
     active: Option<ActiveQueries>,
     memory: (MemoryBudget, Precedence),
@@ -101,7 +101,7 @@ pub struct Timings {
 
 /// The result of a query.
 #[derive(Clone, Debug)]
-pub struct Evaluated {
+pub struct QueryOutcome {
     pub result: QueryResult,
     pub timings: Timings,
     /// Nodes and blocks that could not be read, as texts for `warnings`. Empty if the result is complete.
@@ -114,7 +114,7 @@ pub struct Evaluated {
     pub memory: Reservation,
 }
 
-impl Evaluated {
+impl QueryOutcome {
     /// What is missing, then the engine's warnings.
     pub fn warnings(&self) -> Vec<String> {
         let mut warnings = self.missing.clone();
@@ -150,16 +150,16 @@ impl Drop for CancelOnDrop {
 }
 
 /// Counts a query until it is dropped.
-struct Counted<'a>(&'a Gauge);
+struct GaugeGuard<'a>(&'a Gauge);
 
-impl Counted<'_> {
-    fn new(queries: &Gauge) -> Counted<'_> {
+impl GaugeGuard<'_> {
+    fn new(queries: &Gauge) -> GaugeGuard<'_> {
         queries.inc();
-        Counted(queries)
+        GaugeGuard(queries)
     }
 }
 
-impl Drop for Counted<'_> {
+impl Drop for GaugeGuard<'_> {
     fn drop(&mut self) {
         self.0.dec();
     }
@@ -173,7 +173,7 @@ impl Evaluator {
             store,
             pool,
             limits,
-            running: Turns::new(limits.concurrency_max, tenants.clone()),
+            running: FairSemaphore::new(limits.concurrency_max, tenants.clone()),
             tenants,
             across: None,
             metrics: QueryMetrics::default(),
@@ -229,7 +229,9 @@ impl Evaluator {
     /// Registers the metrics of queries. To be called once.
     pub fn register(&self, metrics: &Metrics) {
         self.metrics.register(metrics, &self.limits);
-        self.log.iter().for_each(|log| log.report_to(metrics));
+        if let Some(log) = &self.log {
+            log.report_to(metrics);
+        }
         crate::metrics::register_memory(metrics, self.memory().clone());
     }
 
@@ -252,8 +254,10 @@ impl Evaluator {
         Evaluator { log: None, ..self.clone() }
     }
 
-    pub fn log_query(&self, tenant: &TenantId, params: &QueryParams, outcome: &Result<Evaluated, EvaluateError>) {
-        self.log.iter().for_each(|log| log.record(|| self.tenant_names(tenant), params, outcome));
+    pub fn log_query(&self, tenant: &TenantId, params: &QueryParams, outcome: &Result<QueryOutcome, EvaluateError>) {
+        if let Some(log) = &self.log {
+            log.record(|| self.tenant_names(tenant), params, outcome);
+        }
     }
 
     pub fn memory(&self) -> &MemoryBudget {
@@ -282,7 +286,7 @@ impl Evaluator {
         expr: &Expr,
         params: QueryParams,
         timeout: Duration,
-    ) -> Result<Evaluated, EvaluateError> {
+    ) -> Result<QueryOutcome, EvaluateError> {
         let is_divisible = engine::can_slice(expr, &params);
         let memory = self.memory_of(tenant).reservation(self.memory.1);
         let params = self.within_tenant_limits(tenant, QueryParams { is_divisible, memory, ..params });
@@ -298,11 +302,11 @@ impl Evaluator {
         expr: &Expr,
         params: QueryParams,
         timeout: Duration,
-    ) -> Result<Evaluated, EvaluateError> {
+    ) -> Result<QueryOutcome, EvaluateError> {
         let memory = params.memory.clone();
         let interrupt = params.interrupt.clone();
         let _cancel = CancelOnDrop(interrupt.clone());
-        let _counted = Counted::new(&self.metrics.queries);
+        let _counted = GaugeGuard::new(&self.metrics.queries);
         let text = Arc::clone(&params.text);
         let received = Instant::now();
         let deadline = received + timeout;
@@ -332,7 +336,7 @@ impl Evaluator {
                     evaluation: planned.elapsed(),
                 };
                 self.metrics.evaluated(&timings, result.stats.samples_decoded);
-                Ok(Evaluated {
+                Ok(QueryOutcome {
                     result,
                     timings,
                     missing: missing.to_vec(),

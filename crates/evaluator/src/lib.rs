@@ -1,7 +1,7 @@
 //! Runs PromQL queries over a `storage::Queryable`: queriers for HTTP requests, rulers for rules.
 //!
 //! A rule is evaluated as an instant query ([`promql_engine::QueryParams::instant`]) with [`Evaluator::evaluate`]. Its
-//! result is in [`Evaluated::result`]; [`Evaluated::warnings`] lists what is missing from it.
+//! result is in [`QueryOutcome::result`]; [`QueryOutcome::warnings`] lists what is missing from it.
 //!
 //! If the store has tasks, other nodes evaluate the series of large selectors, each with a [`PlannedTask`].
 
@@ -18,9 +18,9 @@ mod trace;
 
 pub use across::{AcrossTenants, NamedTenant};
 pub use active::{ActiveQueries, ActiveQuery};
-pub use evaluate::{EvaluateError, Evaluated, Evaluator, Limits, Pushdown, Timings};
+pub use evaluate::{EvaluateError, Evaluator, Limits, Pushdown, QueryOutcome, Timings};
 pub use progress::{CpuTime, Progress};
 pub use query_log::QueryLog;
 pub use shared_reads::SharedReads;
-pub use task::{Declined, PlannedTask};
+pub use task::{PlannedTask, TaskRefusal};
 pub use trace::{Place, SliceTrace, TaskTrace, Trace};

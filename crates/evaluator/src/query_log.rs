@@ -7,7 +7,7 @@ use model::date;
 use promql_engine::QueryParams;
 use server::{LineLog, Metrics};
 
-use crate::{EvaluateError, Evaluated};
+use crate::{EvaluateError, QueryOutcome};
 
 /// Writes to the file that the current configuration names, if any.
 pub struct QueryLog {
@@ -29,7 +29,7 @@ impl QueryLog {
         &self,
         tenant: impl FnOnce() -> Option<String>,
         params: &QueryParams,
-        outcome: &Result<Evaluated, EvaluateError>,
+        outcome: &Result<QueryOutcome, EvaluateError>,
     ) {
         let Some(file) = (self.file)() else { return };
         let mut out = Vec::new();
@@ -52,7 +52,7 @@ impl QueryLog {
         put_uint(&mut out, params.step.0.unsigned_abs() / 1000);
         match outcome {
             Err(error) => text(&mut out, "},\"error\":", &error.to_string()),
-            Ok(Evaluated { timings, result, .. }) => {
+            Ok(QueryOutcome { timings, result, .. }) => {
                 let evaluation = timings.preparation + timings.evaluation;
                 for (before, time) in [
                     ("},\"stats\":{\"timings\":{\"evalTotalTime\":", evaluation),

@@ -9,8 +9,8 @@ use futures::stream::{self, BoxStream};
 use futures::{FutureExt, StreamExt};
 use model::{Matcher, TenantId, TimeRange};
 use storage::{
-    Divided, Division, LabelQuery, LabelQueryAnswer, Missing, Queryable, SelectError, SelectRequest, Selection,
-    SeriesBatch, Size, Sources, WantedLabels, WantedSamples,
+    DividedSelection, Division, LabelQuery, LabelQueryAnswer, Missing, Queryable, SelectError, SelectRequest,
+    Selection, SeriesBatch, Size, Sources, WantedLabels, WantedSamples,
 };
 
 /// Maximum number of series that [`SharedReads`] keeps. Protects memory: a series takes about 150 bytes, and its chunks
@@ -127,14 +127,14 @@ impl Queryable for SharingStore {
                 }
                 Read::Unread => {
                     match store.divide(SelectRequest { labels: WantedLabels::All, ..request }, size).await {
-                        Divided::Whole { series, reason } => {
+                        DividedSelection::Whole { series, reason } => {
                             (keep(&reads, &mut read, series, missing.clone()).await, reason)
                         }
-                        tasks @ Divided::Tasks(_) => return tasks,
+                        tasks @ DividedSelection::Tasks(_) => return tasks,
                     }
                 }
             };
-            Divided::Whole { series: Selection::new(series, missing), reason }
+            DividedSelection::Whole { series: Selection::new(series, missing), reason }
         }
         .boxed()
     }

@@ -15,7 +15,7 @@ use crate::{CpuTime, EvaluateError, Progress};
 
 /// Why a node does not complete a task.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Declined {
+pub enum TaskRefusal {
     /// The node has no thread or memory for it now.
     Busy,
     /// Another node may complete it.
@@ -24,11 +24,11 @@ pub enum Declined {
     Everywhere(String),
 }
 
-impl From<TaskError> for Declined {
-    fn from(error: TaskError) -> Declined {
+impl From<TaskError> for TaskRefusal {
+    fn from(error: TaskError) -> TaskRefusal {
         match error {
-            TaskError::Version => Declined::Here(error.to_string()),
-            _ => Declined::Everywhere(error.to_string()),
+            TaskError::Version => TaskRefusal::Here(error.to_string()),
+            _ => TaskRefusal::Everywhere(error.to_string()),
         }
     }
 }
@@ -47,8 +47,9 @@ impl PlannedTask {
         query: Bytes,
         pool: ComputePool,
         memory: Reservation,
-        (progress, cpu): (Progress, CpuTime),
-    ) -> Result<PlannedTask, Declined> {
+        progress: Progress,
+        cpu: CpuTime,
+    ) -> Result<PlannedTask, TaskRefusal> {
         let feeder = Feeder { pool, progress: Some(progress), cpu: Some(cpu) };
         let interrupt = Interrupt::default();
         let cancel = CancelOnDrop(interrupt.clone());
@@ -64,30 +65,30 @@ impl PlannedTask {
 
     /// Returns the encoded result, and the descriptions of data that is lost for good. A task that lacks other data is
     /// declined, because the querier may reach what this node does not.
-    pub async fn evaluate(self, series: Selection) -> Result<(Bytes, Vec<String>), Declined> {
+    pub async fn evaluate(self, series: Selection) -> Result<(Bytes, Vec<String>), TaskRefusal> {
         let (outcome, lost) = match self.feeder.feed(&self.plan, self.leaf, series).await {
             Ok(fed) => match fed.missing.temporary().into_iter().next() {
-                Some(missing) => return Err(Declined::Everywhere(missing)),
+                Some(missing) => return Err(TaskRefusal::Everywhere(missing)),
                 None => (Ok(fed.workers), fed.missing.to_vec()),
             },
             Err(EvaluateError::Query(
                 QueryError::MemoryInUse { .. } | QueryError::MemoryExhausted | QueryError::TooMuchMemory { .. },
-            )) => return Err(Declined::Busy),
+            )) => return Err(TaskRefusal::Busy),
             Err(EvaluateError::Query(error)) => (Err(error), Vec::new()),
             Err(EvaluateError::Select(error)) if error.class() != ErrorClass::Caller => {
-                return Err(Declined::Here(error.to_string()));
+                return Err(TaskRefusal::Here(error.to_string()));
             }
-            Err(error) => return Err(Declined::Everywhere(error.to_string())),
+            Err(error) => return Err(TaskRefusal::Everywhere(error.to_string())),
         };
         let plan = Arc::clone(&self.plan);
         let leaf = self.leaf;
         let encoded = self.feeder.pool.run(self.feeder.timed(move || plan.encode_result(leaf, outcome))).await;
         let state = encoded.ok_or_else(panicked)??;
-        self.plan.params().memory.grow_to(state.len() as u64).map_err(|_| Declined::Busy)?;
+        self.plan.params().memory.grow_to(state.len() as u64).map_err(|_| TaskRefusal::Busy)?;
         Ok((state.into(), lost))
     }
 }
 
-fn panicked() -> Declined {
-    Declined::Everywhere(EvaluateError::Panicked.to_string())
+fn panicked() -> TaskRefusal {
+    TaskRefusal::Everywhere(EvaluateError::Panicked.to_string())
 }

@@ -33,7 +33,7 @@ pub fn annotate(format: Format, mut lines: Lines, annotations: Annotations) -> L
     let mut rewrite = Rewrite {
         out: LinesWriter::new(format, LINES_BYTES_MAX),
         annotations: Annotations { starts_from, ..annotations },
-        added: Added::default(),
+        added: AddedLabels::default(),
         waiting: Vec::new(),
         removed: Vec::new(),
         scratch: Default::default(),
@@ -53,7 +53,7 @@ pub fn annotate(format: Format, mut lines: Lines, annotations: Annotations) -> L
 struct Rewrite<'a> {
     out: LinesWriter,
     annotations: Annotations,
-    added: Added,
+    added: AddedLabels,
     /// The lines since the last `_created` or metadata line, with their new numbers.
     waiting: Vec<(u64, Series<'a>)>,
     /// The old numbers of the removed lines.
@@ -63,14 +63,14 @@ struct Rewrite<'a> {
 
 /// The labels that the following series get.
 #[derive(Default)]
-struct Added {
+struct AddedLabels {
     metric_type: MetricType,
     unit: String,
     /// `{__type__="counter"`, or nothing.
     text: Vec<u8>,
 }
 
-impl Added {
+impl AddedLabels {
     fn labels(&self) -> impl Iterator<Item = (&str, &str)> {
         let metric_type = if self.metric_type == MetricType::Unknown { "" } else { self.metric_type.as_str() };
         [("__type__", metric_type), ("__unit__", self.unit.as_str())].into_iter().filter(|(_, value)| !value.is_empty())

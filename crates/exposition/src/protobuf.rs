@@ -195,7 +195,7 @@ fn metric(
         Kind::Untyped => out.sample(head.name, labels(), metric.untyped, metric.timestamp()),
         Kind::Counter => {
             out.sample(head.name, labels(), metric.counter, metric.timestamp())?;
-            exemplars(metric.counter_exemplar, Undated::Keep, out)
+            exemplars(metric.counter_exemplar, UndatedExemplars::Keep, out)
         }
         Kind::Summary => summary(head.name, scratch, out),
         Kind::Histogram | Kind::GaugeHistogram => histogram(head, choice, scratch, out),
@@ -204,7 +204,7 @@ fn metric(
 
 /// How to treat exemplars without a timestamp.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Undated {
+enum UndatedExemplars {
     /// Use the timestamp of the sample.
     Keep,
     /// Drop them. This applies to native histograms, because such exemplars cannot be distinguished from those of the
@@ -214,12 +214,12 @@ enum Undated {
 
 fn exemplars<'a>(
     messages: impl IntoIterator<Item = &'a [u8]>,
-    undated: Undated,
+    undated: UndatedExemplars,
     out: &mut LinesWriter,
 ) -> Result<(), LinesError> {
     for message in messages {
         let exemplar = message::exemplar(message)?;
-        let is_kept = |e: &model::Exemplar| e.timestamp.is_some() || undated == Undated::Keep;
+        let is_kept = |e: &model::Exemplar| e.timestamp.is_some() || undated == UndatedExemplars::Keep;
         if let Some(exemplar) = exemplar.filter(is_kept) {
             out.exemplar(exemplar);
         }
@@ -276,9 +276,9 @@ fn histogram_line(
     out.histogram(head.name, metric.labels.iter().copied(), value, metric.timestamp())?;
     let histogram = &metric.histogram;
     if histogram.exemplars.is_empty() {
-        return exemplars(histogram.buckets.iter().filter_map(|b| b.exemplar), Undated::Drop, out);
+        return exemplars(histogram.buckets.iter().filter_map(|b| b.exemplar), UndatedExemplars::Drop, out);
     }
-    exemplars(histogram.exemplars.iter().copied(), Undated::Drop, out)
+    exemplars(histogram.exemplars.iter().copied(), UndatedExemplars::Drop, out)
 }
 
 /// Writes count, sum and buckets, and adds the last bucket if it is missing.
@@ -293,7 +293,7 @@ fn classic(head: Head<'_>, scratch: &mut Scratch<'_>, out: &mut LinesWriter) -> 
     for bucket in &histogram.buckets {
         let le = ("le", openmetrics_float(bound, bucket.upper));
         out.sample(name, labels().chain([le]), bucket.count(), at)?;
-        exemplars(bucket.exemplar, Undated::Keep, out)?;
+        exemplars(bucket.exemplar, UndatedExemplars::Keep, out)?;
         if bucket.upper == f64::INFINITY {
             return Ok(());
         }

@@ -16,25 +16,25 @@ use replication::Entry;
 use replication::manifest::BlockName;
 use replication::replica::ReadReply;
 use role_api::{Answer, Member, Store};
-use storage::{Cut, Divided, Missing, PartitionSet, SelectRequest, Size, Task, Tasks};
+use storage::{Cut, DividedSelection, Missing, PartitionSet, SelectRequest, Size, Task, Tasks};
 use tokio::sync::Notify;
 
 use crate::cluster::Shared;
 use crate::few::select_if_few;
-use crate::gather::{Gathered, gather};
+use crate::gather::{AnswerSources, gather};
 use crate::placement::{Placement, day_of};
 use crate::request::{Replies, Request};
 use crate::stream::{self, ChosenSources};
-use crate::task::{ClusterTask, Dropped};
+use crate::task::{ClusterTask, DroppedRanges};
 
 /// If the sources are not known after this time, some group or store is silent. Tasks would wait for it once more.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-pub(crate) async fn divide(shared: Arc<Shared>, request: SelectRequest, size: Size) -> Divided {
+pub(crate) async fn divide(shared: Arc<Shared>, request: SelectRequest, size: Size) -> DividedSelection {
     if size == Size::Unknown
         && let Some(series) = select_if_few(&shared, &request).await
     {
-        return Divided::Whole { series, reason: "few series match" };
+        return DividedSelection::Whole { series, reason: "few series match" };
     }
     let survey = Survey { tenant: request.tenant.clone(), range: request.range, is_unknown: Arc::default() };
     // Cancel-safe because the selection starts again.
@@ -44,8 +44,8 @@ pub(crate) async fn divide(shared: Arc<Shared>, request: SelectRequest, size: Si
         () = tokio::time::sleep(TIMEOUT) => Err("a group or store is slow to answer"),
     };
     match gathered {
-        Ok(gathered) => Divided::Tasks(tasks_of(&shared, &request, gathered)),
-        Err(reason) => Divided::Whole { series: stream::select(shared, request, None), reason },
+        Ok(gathered) => DividedSelection::Tasks(tasks_of(&shared, &request, gathered)),
+        Err(reason) => DividedSelection::Whole { series: stream::select(shared, request, None), reason },
     }
 }
 
@@ -59,10 +59,10 @@ struct Survey {
 }
 
 /// What a replica has said about its head. `None` for stores.
-type Held = Option<(ReadReply, PartitionSet)>;
+type HeadReply = Option<(ReadReply, PartitionSet)>;
 
 impl Request for Survey {
-    type Part = Held;
+    type Part = HeadReply;
 
     fn tenant(&self) -> &TenantId {
         &self.tenant
@@ -74,7 +74,7 @@ impl Request for Survey {
 
     const ALONE: bool = false;
 
-    fn send_to_member(&self, member: &dyn Member, entry: Entry, _: bool) -> Answer<(Replies, Held)> {
+    fn send_to_member(&self, member: &dyn Member, entry: Entry, _: bool) -> Answer<(Replies, HeadReply)> {
         let answer = member.partitions(entry, self.tenant.clone(), self.range);
         let is_unknown = self.is_unknown.clone();
         async move {
@@ -88,21 +88,21 @@ impl Request for Survey {
     }
 
     /// Each block goes to a task, which reports it if it cannot be read.
-    fn send_to_store(&self, _: &dyn Store, blocks: Vec<BlockName>) -> Answer<(Vec<BlockName>, Held)> {
+    fn send_to_store(&self, _: &dyn Store, blocks: Vec<BlockName>) -> Answer<(Vec<BlockName>, HeadReply)> {
         std::future::ready(Ok((blocks, None))).boxed()
     }
 }
 
 /// Sources that share partitions.
 #[derive(Default)]
-struct Joined {
+struct SourceSet {
     partitions: PartitionSet,
     groups: Vec<GroupId>,
     blocks: Placement,
 }
 
 /// Adds a source. No two of `all` share a partition.
-fn join(all: &mut Vec<Joined>, mut source: Joined) {
+fn join(all: &mut Vec<SourceSet>, mut source: SourceSet) {
     if source.partitions.lowest().is_none() {
         return;
     }
@@ -116,12 +116,12 @@ fn join(all: &mut Vec<Joined>, mut source: Joined) {
     all.push(source);
 }
 
-fn tasks_of(shared: &Arc<Shared>, request: &SelectRequest, gathered: Gathered<Held>) -> Tasks {
+fn tasks_of(shared: &Arc<Shared>, request: &SelectRequest, gathered: AnswerSources<HeadReply>) -> Tasks {
     let missing = Missing::new();
     gathered.missing.iter().for_each(|data| data.add_to(&missing));
     gathered.foreign.iter().for_each(|blocks| missing.add_permanent(blocks.to_string()));
     shared.metrics.answered(!missing.to_vec().is_empty());
-    let mut heads: BTreeMap<GroupId, (PartitionSet, Dropped)> = BTreeMap::new();
+    let mut heads: BTreeMap<GroupId, (PartitionSet, DroppedRanges)> = BTreeMap::new();
     for (group, _, held) in &gathered.members {
         let Some((reply, partitions)) = held else { continue };
         let (of_group, dropped) = heads.entry(*group).or_default();
@@ -130,15 +130,15 @@ fn tasks_of(shared: &Arc<Shared>, request: &SelectRequest, gathered: Gathered<He
     }
     let mut joined = Vec::new();
     for (group, (partitions, _)) in &heads {
-        join(&mut joined, Joined { partitions: partitions.clone(), groups: vec![*group], ..Joined::default() });
+        join(&mut joined, SourceSet { partitions: partitions.clone(), groups: vec![*group], ..SourceSet::default() });
     }
     for (store, block) in gathered.stores.iter().flat_map(|(store, blocks, _)| blocks.iter().map(move |b| (store, b))) {
         let partitions = gathered.outlines.get(block).map_or_else(PartitionSet::all, |known| known.partitions.clone());
-        join(&mut joined, Joined { partitions, groups: Vec::new(), blocks: [(*block, store.clone())].into() });
+        join(&mut joined, SourceSet { partitions, groups: Vec::new(), blocks: [(*block, store.clone())].into() });
     }
     joined.sort_by_key(|task| task.partitions.lowest());
     let turn = shared.task_turn.fetch_add(1, Ordering::Relaxed);
-    let task = |Joined { partitions, mut groups, blocks }| -> Arc<dyn Task> {
+    let task = |SourceSet { partitions, mut groups, blocks }| -> Arc<dyn Task> {
         groups.sort_unstable();
         let samples = |block: &BlockName| gathered.outlines.get(block).map_or(0, |outline| outline.samples);
         let contents =
@@ -160,7 +160,7 @@ fn tasks_of(shared: &Arc<Shared>, request: &SelectRequest, gathered: Gathered<He
 
 /// Between the blocks of different days, where heads alone have the samples, and around moves of partitions. Cuts only
 /// change the speed, so the map may tell the moves.
-fn cuts(map: &ClusterMap, range: TimeRange, gathered: &Gathered<Held>) -> Vec<Cut> {
+fn cuts(map: &ClusterMap, range: TimeRange, gathered: &AnswerSources<HeadReply>) -> Vec<Cut> {
     let mut days: BTreeMap<i64, TimestampMs> = BTreeMap::new();
     for outline in gathered.outlines.values() {
         let first = days.entry(day_of(outline)).or_insert(outline.range.mint);

@@ -13,7 +13,7 @@ use role_api::{Index, MapSummary, groups_to_read, new_groups};
 use storage::ForeignBlocks;
 
 use crate::cluster::Shared;
-use crate::imports::{Listed, list_blocks};
+use crate::imports::{ImportListing, list_blocks};
 use crate::members::{GroupReplies, query_group, query_new_group};
 use crate::missing::{MissingData, Reason};
 use crate::placement::{Outlines, Placement};
@@ -21,7 +21,7 @@ use crate::request::Request;
 use crate::stores::{Failures, StoreClients, read_blocks};
 
 /// The sources of an answer.
-pub(crate) struct Gathered<P> {
+pub(crate) struct AnswerSources<P> {
     /// Data held by replicas.
     pub(crate) members: Vec<(GroupId, ReplicaId, P)>,
     /// Data in blocks, with the store that serves them.
@@ -49,7 +49,7 @@ pub(crate) enum BlockList {
     Read(Arc<Index>),
 }
 
-impl<P> Gathered<P> {
+impl<P> AnswerSources<P> {
     pub(crate) fn parts(self) -> impl Iterator<Item = P> {
         self.members.into_iter().map(|(_, _, part)| part).chain(self.stores.into_iter().map(|(_, _, part)| part))
     }
@@ -62,7 +62,7 @@ pub(crate) fn without_block(contents: &BlockContents, block: BlockName) -> impl 
 }
 
 /// Queries all groups, and then the stores.
-pub(crate) async fn gather<Q: Request>(shared: &Shared, request: &Q) -> Gathered<Q::Part> {
+pub(crate) async fn gather<Q: Request>(shared: &Shared, request: &Q) -> AnswerSources<Q::Part> {
     let mut map = shared.map();
     let mut round = query_groups(shared, request, &map).await;
     // The age of the map proves nothing: it grows without a control plane, and a process that stood still reads old
@@ -76,11 +76,11 @@ pub(crate) async fn gather<Q: Request>(shared: &Shared, request: &Q) -> Gathered
         }
     }
     let Round { groups, clients, index, open_since, foreign } = round;
-    let mut gathering = Gathering { shared, request, map: &map, clients, missing: Vec::new(), index };
+    let mut gathering = SourceCollector { shared, request, map: &map, clients, missing: Vec::new(), index };
     gathering.check_map(newer.as_deref());
     gathering.check_drained();
     gathering.check_index(open_since);
-    Gathered { foreign, ..gathering.finish(groups, ImportedBlocks::Include, &BTreeSet::new()).await }
+    AnswerSources { foreign, ..gathering.finish(groups, ImportedBlocks::Include, &BTreeSet::new()).await }
 }
 
 fn group_ids(map: &ClusterMap) -> BTreeSet<GroupId> {
@@ -122,7 +122,7 @@ async fn query_groups<Q: Request>(shared: &Shared, request: &Q, map: &ClusterMap
         answered
     };
     let listed = list_blocks(shared, &clients, request.tenant(), range, open_since);
-    let (groups, Listed { index, open_since, foreign }) = futures::future::join(groups, listed).await;
+    let (groups, ImportListing { index, open_since, foreign }) = futures::future::join(groups, listed).await;
     Round { groups, clients, index, open_since, foreign }
 }
 
@@ -134,14 +134,14 @@ pub(crate) async fn gather_group<Q: Request>(
     avoid: &[ReplicaId],
     index: BlockList,
     streaming: &BTreeSet<BlockName>,
-) -> Gathered<Q::Part> {
+) -> AnswerSources<Q::Part> {
     let map = shared.map();
     let answered = match map.group(group) {
         Some(entry) => vec![query_group(shared, Arc::new(entry.clone()), request, avoid).await],
         None => Vec::new(),
     };
     let clients = StoreClients::live(shared);
-    let gathering = Gathering { shared, request, map: &map, clients, missing: Vec::new(), index };
+    let gathering = SourceCollector { shared, request, map: &map, clients, missing: Vec::new(), index };
     gathering.finish(answered, ImportedBlocks::Exclude, streaming).await
 }
 
@@ -160,7 +160,7 @@ enum ImportedBlocks {
 }
 
 /// A query while its sources are being collected.
-struct Gathering<'a, Q: Request> {
+struct SourceCollector<'a, Q: Request> {
     shared: &'a Shared,
     request: &'a Q,
     map: &'a ClusterMap,
@@ -169,7 +169,7 @@ struct Gathering<'a, Q: Request> {
     index: BlockList,
 }
 
-impl<Q: Request> Gathering<'_, Q> {
+impl<Q: Request> SourceCollector<'_, Q> {
     fn add_missing(&mut self, range: TimeRange, reason: Reason) {
         self.missing.push(MissingData { group: None, range, reason });
     }
@@ -229,7 +229,7 @@ impl<Q: Request> Gathering<'_, Q> {
         groups: Vec<GroupReplies<Q::Part>>,
         imported: ImportedBlocks,
         streaming: &BTreeSet<BlockName>,
-    ) -> Gathered<Q::Part> {
+    ) -> AnswerSources<Q::Part> {
         let mut members = Vec::new();
         let mut readers: Vec<Reader> = Vec::new();
         for group in groups {
@@ -254,7 +254,7 @@ impl<Q: Request> Gathering<'_, Q> {
         let of_imported = served.unserved.iter().flat_map(|block| without_block(&contents, *block));
         // The readers report the blocks of other groups.
         self.missing.extend(of_imported.filter(|missing| missing.group.is_none_or(|group| self.map.is_drained(group))));
-        Gathered {
+        AnswerSources {
             members,
             stores: served.parts,
             missing: self.missing,

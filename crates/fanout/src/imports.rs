@@ -67,7 +67,7 @@ impl RecentBlocks {
 }
 
 /// The list of blocks, if the range of a query needs it.
-pub(crate) struct Listed {
+pub(crate) struct ImportListing {
     pub(crate) index: BlockList,
     /// Only ingesters have samples from this time on.
     pub(crate) open_since: TimestampMs,
@@ -81,7 +81,7 @@ pub(crate) async fn list_blocks(
     tenant: &TenantId,
     range: TimeRange,
     mut open_since: TimestampMs,
-) -> Listed {
+) -> ImportListing {
     if open_since <= range.mint {
         let since = (shared.clock)() - shared.timing.recent;
         let Recent { imported_until, mut foreign, .. } = shared.recent_blocks.get(shared, clients, tenant, since).await;
@@ -89,12 +89,14 @@ pub(crate) async fn list_blocks(
         if open_since <= range.mint {
             foreign.retain(|blocks| blocks.range.overlaps(&range));
             shared.seen_imported.note(tenant, range, []);
-            return Listed { index: BlockList::NotNeeded, open_since, foreign };
+            return ImportListing { index: BlockList::NotNeeded, open_since, foreign };
         }
     }
     match clients.index(shared, tenant, range).await {
-        Some(index) => Listed { foreign: index.foreign.clone(), index: BlockList::Read(Arc::new(index)), open_since },
-        None => Listed { index: BlockList::Unavailable, open_since, foreign: Vec::new() },
+        Some(index) => {
+            ImportListing { foreign: index.foreign.clone(), index: BlockList::Read(Arc::new(index)), open_since }
+        }
+        None => ImportListing { index: BlockList::Unavailable, open_since, foreign: Vec::new() },
     }
 }
 
@@ -123,7 +125,8 @@ impl ImportedBlocks for Cluster {
         async move {
             let clients = StoreClients::live(&shared);
             let open_since = (shared.clock)() - shared.timing.recent;
-            let Listed { index, open_since, .. } = list_blocks(&shared, &clients, &tenant, range, open_since).await;
+            let ImportListing { index, open_since, .. } =
+                list_blocks(&shared, &clients, &tenant, range, open_since).await;
             match index {
                 BlockList::Read(index) => return index.imported.clone(),
                 BlockList::NotNeeded => {}

@@ -5,7 +5,7 @@ use std::fmt;
 use cluster::GroupId;
 use model::TimeRange;
 use replication::manifest::BlockName;
-use replication::reader::{Cause, Missing};
+use replication::reader::{Cause, MissingRange};
 use role_api::IndexEntry;
 use ulid::Ulid;
 
@@ -76,8 +76,8 @@ impl fmt::Display for MissingData {
     }
 }
 
-impl From<Missing> for MissingData {
-    fn from(missing: Missing) -> MissingData {
+impl From<MissingRange> for MissingData {
+    fn from(missing: MissingRange) -> MissingData {
         let reason = match missing.cause {
             Cause::Replicas => Reason::Replicas,
             Cause::Manifest => Reason::Manifest,

@@ -130,7 +130,7 @@ impl StoreClients {
 }
 
 /// Blocks served by stores.
-pub(crate) struct Served<P> {
+pub(crate) struct ServedBlocks<P> {
     /// Store, blocks, and their data.
     pub(crate) parts: Vec<(NodeId, Vec<BlockName>, P)>,
     /// Blocks that no store could serve.
@@ -224,7 +224,7 @@ pub(crate) async fn read_blocks<Q: Request>(
     request: &Q,
     blocks: &BTreeSet<BlockName>,
     failures: &Failures,
-) -> Served<Q::Part> {
+) -> ServedBlocks<Q::Part> {
     let wanted = blocks.iter().map(|block| (*block, clients.order_of_block(*block, failures))).collect();
     let calls = BTreeMap::new();
     let replies = FuturesUnordered::new();
@@ -244,5 +244,5 @@ pub(crate) async fn read_blocks<Q: Request>(
             }
         }
     }
-    Served { parts, unserved: requests.wanted.into_keys().collect() }
+    ServedBlocks { parts, unserved: requests.wanted.into_keys().collect() }
 }

@@ -12,7 +12,7 @@ use storage::{Merge, Missing, SelectError, SelectRequest, Selection, SeriesBatch
 use tracing::warn;
 
 use crate::cluster::Shared;
-use crate::gather::{BlockContents, BlockList, Gathered, gather, gather_group, without_block};
+use crate::gather::{AnswerSources, BlockContents, BlockList, gather, gather_group, without_block};
 use crate::missing::{MissingData, Reason};
 use crate::placement::Placement;
 use crate::request::{Request, Select};
@@ -31,7 +31,7 @@ enum Origin {
 }
 
 /// An answer that is being returned.
-struct Streaming {
+struct AnswerStream {
     shared: Arc<Shared>,
     request: Select,
     missing: Missing,
@@ -64,8 +64,8 @@ enum State {
     Start(Arc<Shared>, Select, Missing, Option<Sources>),
     /// Of these blocks alone.
     StartBlocks(Arc<Shared>, Select, Missing, Vec<BlockName>),
-    StartChosen(Box<Streaming>, Vec<GroupId>),
-    Streaming(Box<Streaming>),
+    StartChosen(Box<AnswerStream>, Vec<GroupId>),
+    Streaming(Box<AnswerStream>),
 }
 
 /// Starts when it is first polled. Dropping it cancels all requests.
@@ -79,10 +79,10 @@ pub(crate) fn select(shared: Arc<Shared>, request: SelectRequest, sources: Optio
 pub(crate) fn select_gathered(
     shared: Arc<Shared>,
     request: SelectRequest,
-    gathered: Gathered<SeriesStream>,
+    gathered: AnswerSources<SeriesStream>,
 ) -> Selection {
     let missing = Missing::new();
-    let streaming = Streaming::of(shared, Select(request), missing.clone(), None, gathered);
+    let streaming = AnswerStream::of(shared, Select(request), missing.clone(), None, gathered);
     Selection::new(series(State::Streaming(Box::new(streaming))), missing)
 }
 
@@ -95,8 +95,8 @@ pub(crate) fn select_chosen(
 ) -> Selection {
     let missing = Missing::new();
     let ChosenSources { groups, blocks, contents, index, own } = chosen;
-    let streaming = Streaming::new(shared, Select(request), missing.clone(), sources, index);
-    let streaming = Box::new(Streaming { placement: blocks, contents, own, ..streaming });
+    let streaming = AnswerStream::new(shared, Select(request), missing.clone(), sources, index);
+    let streaming = Box::new(AnswerStream { placement: blocks, contents, own, ..streaming });
     Selection::new(series(State::StartChosen(streaming, groups)), missing)
 }
 
@@ -114,10 +114,10 @@ fn series(start: State) -> SeriesStream {
     let series = futures::stream::unfold(Some(start), |state| async {
         let mut streaming = match state? {
             State::Start(shared, request, missing, sources) => {
-                Box::new(Streaming::begin(shared, request, missing, sources).await)
+                Box::new(AnswerStream::begin(shared, request, missing, sources).await)
             }
             State::StartBlocks(shared, request, missing, blocks) => {
-                let mut streaming = Box::new(Streaming::new(shared, request, missing, None, BlockList::NotNeeded));
+                let mut streaming = Box::new(AnswerStream::new(shared, request, missing, None, BlockList::NotNeeded));
                 let range = streaming.request.range();
                 streaming.contents = blocks.iter().map(|block| (*block, vec![(None, range)])).collect();
                 streaming.add_blocks(&blocks.into_iter().collect()).await;
@@ -141,10 +141,10 @@ fn series(start: State) -> SeriesStream {
     series.boxed()
 }
 
-impl Streaming {
-    async fn begin(shared: Arc<Shared>, request: Select, missing: Missing, sources: Option<Sources>) -> Streaming {
+impl AnswerStream {
+    async fn begin(shared: Arc<Shared>, request: Select, missing: Missing, sources: Option<Sources>) -> AnswerStream {
         let gathered = gather(&shared, &request).await;
-        Streaming::of(shared, request, missing, sources, gathered)
+        AnswerStream::of(shared, request, missing, sources, gathered)
     }
 
     fn of(
@@ -152,10 +152,10 @@ impl Streaming {
         request: Select,
         missing: Missing,
         sources: Option<Sources>,
-        gathered: Gathered<SeriesStream>,
-    ) -> Streaming {
+        gathered: AnswerSources<SeriesStream>,
+    ) -> AnswerStream {
         gathered.foreign.iter().for_each(|blocks| missing.add_permanent(blocks.to_string()));
-        let mut streaming = Streaming::new(shared, request, missing, sources, gathered.index.clone());
+        let mut streaming = AnswerStream::new(shared, request, missing, sources, gathered.index.clone());
         streaming.add_sources(gathered);
         streaming
     }
@@ -166,8 +166,8 @@ impl Streaming {
         missing: Missing,
         sources: Option<Sources>,
         index: BlockList,
-    ) -> Streaming {
-        Streaming {
+    ) -> AnswerStream {
+        AnswerStream {
             shared,
             request,
             missing,
@@ -213,7 +213,7 @@ impl Streaming {
         answered.into_iter().for_each(|gathered| self.add_sources(gathered));
     }
 
-    fn add_sources(&mut self, gathered: Gathered<<Select as Request>::Part>) {
+    fn add_sources(&mut self, gathered: AnswerSources<<Select as Request>::Part>) {
         for (group, replica, series) in gathered.members {
             let series = self.counted(&replica.node, series);
             self.merge.add(Origin::Member { group, replica }, series);

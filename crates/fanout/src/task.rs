@@ -27,18 +27,18 @@ const NODES_MAX: usize = 2;
 
 /// The ranges that the replicas of a group had dropped when the tasks were made.
 #[derive(Clone)]
-pub(crate) struct Dropped {
+pub(crate) struct DroppedRanges {
     starts: BTreeSet<TimestampMs>,
     watermark: TimestampMs,
 }
 
-impl Default for Dropped {
-    fn default() -> Dropped {
-        Dropped { starts: BTreeSet::new(), watermark: TimestampMs::MIN }
+impl Default for DroppedRanges {
+    fn default() -> DroppedRanges {
+        DroppedRanges { starts: BTreeSet::new(), watermark: TimestampMs::MIN }
     }
 }
 
-impl Dropped {
+impl DroppedRanges {
     pub(crate) fn add(&mut self, reply: &ReadReply) {
         if let ReadReply::Held { dropped, watermark, .. } = reply {
             self.starts.extend(dropped.iter().map(|(start, _)| *start));
@@ -55,7 +55,7 @@ pub(crate) struct ClusterTask {
     /// The block with the most samples.
     pub(crate) largest: Option<BlockName>,
     /// Of its first group.
-    pub(crate) dropped: Dropped,
+    pub(crate) dropped: DroppedRanges,
     /// Selects the replica that is asked first.
     pub(crate) turn: usize,
 }
@@ -140,7 +140,8 @@ fn only(series: Selection, partitions: PartitionSet) -> Selection {
 
 /// For an ingester: the series of a task from its own head. Fails unless the head has all their samples.
 pub async fn select_of_head(
-    (replica, member): (&ReplicaId, &dyn Member),
+    replica: &ReplicaId,
+    member: &dyn Member,
     input: HeadInput,
     partitions: PartitionSet,
     request: SelectRequest,
@@ -153,7 +154,7 @@ pub async fn select_of_head(
     if !reader.on_reply(replica, &reply, &vouched) || !reader.replicas_done() {
         return Err(Unanswered("it cannot answer for a quorum of its group".to_owned()));
     }
-    let mut now = Dropped::default();
+    let mut now = DroppedRanges::default();
     vouched.iter().map(|(_, reply)| reply).chain([&reply]).for_each(|reply| now.add(reply));
     let was_dropped = |start: &TimestampMs| *start < input.watermark || input.dropped.contains(start);
     if now.watermark > input.watermark.max(range.mint) || !now.starts.iter().all(was_dropped) {
@@ -168,7 +169,8 @@ impl Cluster {
     pub fn select_of_task(
         &self,
         own: (NodeId, Arc<dyn Store>),
-        (blocks, groups): (Vec<(BlockName, NodeId)>, Vec<GroupId>),
+        blocks: Vec<(BlockName, NodeId)>,
+        groups: Vec<GroupId>,
         partitions: PartitionSet,
         request: SelectRequest,
         sources: Sources,

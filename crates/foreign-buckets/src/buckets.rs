@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 use crate::collect::Budget;
 use crate::labels::Mapping;
 use crate::listing::ForeignBlock;
-use crate::reading::{Located, Reader};
+use crate::reading::{Reader, SourceBlock};
 use crate::source::Source;
 use crate::{Limits, Metrics};
 
@@ -27,7 +27,7 @@ pub enum OpenError {
     #[error("read {}", .0.display())]
     Read(PathBuf, #[source] std::io::Error),
     #[error("parse {}, line {}", .0.display(), .1.at().line)]
-    Parse(PathBuf, #[source] config::Refused),
+    Parse(PathBuf, #[source] config::TextError),
     #[error("open the foreign bucket {0}")]
     Bucket(String, #[source] Box<bucket::OpenError>),
 }
@@ -43,7 +43,7 @@ pub struct ForeignBuckets {
 /// What a query has to read, and what it will lack.
 #[derive(Default)]
 pub(crate) struct Plan {
-    pub(crate) blocks: Vec<Located>,
+    pub(crate) blocks: Vec<SourceBlock>,
     pub(crate) warnings: Vec<String>,
 }
 
@@ -122,7 +122,7 @@ impl ForeignBuckets {
                     && (sets.is_empty() || sets.iter().any(|set| block.labels.satisfy(set)))
             };
             let blocks = source.blocks(is_wanted, &mut plan.warnings);
-            plan.blocks.extend(blocks.into_iter().map(|block| Located { source: source.clone(), block, range }));
+            plan.blocks.extend(blocks.into_iter().map(|block| SourceBlock { source: source.clone(), block, range }));
         }
         plan
     }

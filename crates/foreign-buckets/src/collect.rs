@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use storage::{Chunk, SelectError, SelectRequest, SeriesBatch, Shard, Sources, WantedLabels, WantedSamples};
 
-use crate::reading::{Failure, Located, Reader};
+use crate::reading::{Failure, Reader, SourceBlock};
 
 /// Memory of a collected series besides its labels and chunks.
 const SERIES_BYTES: usize = 256;
@@ -52,14 +52,14 @@ struct Reservation {
 }
 
 /// A series without its replica labels.
-pub(crate) struct Replicated {
+pub(crate) struct ReplicatedSeries {
     pub(crate) labels: Labels,
     /// Chunks by replica labels, the preferred replica first.
     pub(crate) replicas: Vec<(Labels, Vec<Chunk>)>,
 }
 
-pub(crate) struct Collected {
-    pub(crate) series: BTreeMap<SeriesId, Replicated>,
+pub(crate) struct SeriesCollector {
+    pub(crate) series: BTreeMap<SeriesId, ReplicatedSeries>,
     reservation: Reservation,
 }
 
@@ -91,7 +91,7 @@ impl Drop for Reservation {
     }
 }
 
-impl Replicated {
+impl ReplicatedSeries {
     /// The chunks of a replica.
     pub(crate) fn of(&mut self, replica: Labels) -> &mut Vec<Chunk> {
         let at = self.replicas.binary_search_by(|(of, _)| of.cmp(&replica)).unwrap_or_else(|at| {
@@ -106,11 +106,12 @@ impl Replicated {
 pub(crate) async fn collect(
     reader: Arc<Reader>,
     budget: Arc<Budget>,
-    blocks: Vec<Located>,
+    blocks: Vec<SourceBlock>,
     request: SelectRequest,
     sources: Option<Sources>,
-) -> Result<(Collected, Vec<String>), SelectError> {
-    let empty = || Collected { series: BTreeMap::new(), reservation: Reservation { budget: budget.clone(), bytes: 0 } };
+) -> Result<(SeriesCollector, Vec<String>), SelectError> {
+    let empty =
+        || SeriesCollector { series: BTreeMap::new(), reservation: Reservation { budget: budget.clone(), bytes: 0 } };
     let collected = Arc::new(Mutex::new(empty()));
     // Threads stop when the query is dropped.
     let collector = Collector { request, sources, collected: Arc::downgrade(&collected) };
@@ -122,11 +123,11 @@ pub(crate) async fn collect(
 struct Collector {
     request: SelectRequest,
     sources: Option<Sources>,
-    collected: Weak<Mutex<Collected>>,
+    collected: Weak<Mutex<SeriesCollector>>,
 }
 
 impl Collector {
-    fn read(&self, located: &Located, block: &Block) -> Result<(), Failure> {
+    fn read(&self, located: &SourceBlock, block: &Block) -> Result<(), Failure> {
         let has_replicas = !located.source.replica_labels.is_empty();
         let request = SelectRequest {
             range: located.range,
@@ -151,7 +152,7 @@ impl Collector {
         added.map_err(Failure::Query)
     }
 
-    fn add(&self, Located { source, block, .. }: &Located, batch: SeriesBatch) -> Result<(), SelectError> {
+    fn add(&self, SourceBlock { source, block, .. }: &SourceBlock, batch: SeriesBatch) -> Result<(), SelectError> {
         if let Some(sources) = &self.sources {
             sources.add(&format!("bucket {}", source.name), &batch);
         }
@@ -171,7 +172,7 @@ impl Collector {
             bytes += chunks.iter().map(|chunk| size_of::<Chunk>() + chunk.data.len()).sum::<usize>();
             let series = collected.series.entry(id).or_insert_with(|| {
                 bytes += SERIES_BYTES + labels.as_packed().len();
-                Replicated { labels, replicas: Vec::with_capacity(1) }
+                ReplicatedSeries { labels, replicas: Vec::with_capacity(1) }
             });
             series.of(replica).extend(chunks);
         }

@@ -10,14 +10,15 @@ use futures::{FutureExt, StreamExt, TryFutureExt};
 use model::{Labels, Matcher, SeriesId, TimeRange};
 use parking_lot::Mutex;
 use storage::{
-    Chunk, Divided, Division, LabelQuery, LabelQueryAnswer, Missing, Part, Queryable, Revision, RevisionRequest,
-    SelectError, SelectRequest, Selection, Series, SeriesBatch, Size, Sources, WantedSamples, divide_beside,
+    Chunk, DividedSelection, Division, LabelQuery, LabelQueryAnswer, Missing, Part, Queryable, Revision,
+    RevisionRequest, SelectError, SelectRequest, Selection, Series, SeriesBatch, Size, Sources, WantedSamples,
+    divide_beside,
 };
 
 use crate::ForeignBuckets;
 use crate::buckets::{Margin, Plan};
-use crate::collect::{Collected, Replicated, collect};
-use crate::reading::Located;
+use crate::collect::{ReplicatedSeries, SeriesCollector, collect};
+use crate::reading::SourceBlock;
 
 /// Maximum number of series in a batch.
 const BATCH_SERIES: usize = 512;
@@ -54,7 +55,7 @@ impl WithForeign {
         let missing = Missing::new();
         let collecting = self.collect(plan, &request, sources, &missing);
         let reported = missing.clone();
-        let series = collecting.map_ok(|foreign| Joining::stream(foreign, select_own, request, missing));
+        let series = collecting.map_ok(|foreign| SeriesMerger::stream(foreign, select_own, request, missing));
         Selection::new(series.try_flatten_stream().boxed(), reported)
     }
 
@@ -65,11 +66,11 @@ impl WithForeign {
         request: &SelectRequest,
         sources: Option<Sources>,
         missing: &Missing,
-    ) -> BoxFuture<'static, Result<Collected, SelectError>> {
+    ) -> BoxFuture<'static, Result<SeriesCollector, SelectError>> {
         let reader = self.buckets.reader.clone();
         let budget = self.buckets.budget.clone();
         let missing = missing.clone();
-        let report = move |(foreign, warnings): (Collected, Vec<String>)| {
+        let report = move |(foreign, warnings): (SeriesCollector, Vec<String>)| {
             plan.warnings.into_iter().chain(warnings).for_each(|warning| missing.add_permanent(warning));
             foreign
         };
@@ -81,7 +82,7 @@ impl WithForeign {
         &self,
         own: Answer,
         query: LabelQuery,
-        read: impl Fn(&Located, &Block, &[Vec<Matcher>]) -> Result<Vec<String>, ReadError> + Send + Sync + 'static,
+        read: impl Fn(&SourceBlock, &Block, &[Vec<Matcher>]) -> Result<Vec<String>, ReadError> + Send + Sync + 'static,
     ) -> Answer {
         let plan = self.buckets.plan(&query.tenant, query.range, &query.matcher_sets, Margin::None);
         if plan.is_empty() {
@@ -136,10 +137,10 @@ impl Queryable for WithForeign {
                     let nothing = Selection::new(futures::stream::empty().boxed(), missing);
                     return divide_beside(own, nothing, request, size).await;
                 }
-                Ok(foreign) => Joining::stream(foreign, |request| own.select(request), request, missing.clone()),
+                Ok(foreign) => SeriesMerger::stream(foreign, |request| own.select(request), request, missing.clone()),
                 Err(e) => futures::stream::iter([Err(e)]).boxed(),
             };
-            Divided::Whole {
+            DividedSelection::Whole {
                 series: Selection::new(series, missing),
                 reason: "a foreign bucket has series of this selector",
             }
@@ -158,7 +159,7 @@ impl Queryable for WithForeign {
         let own = self.own.revision(&RevisionRequest { range: reach(request.range), ..request.clone() });
         async move {
             let own = own.await?;
-            let foreign = plan.blocks.iter().map(|Located { block, .. }| Part {
+            let foreign = plan.blocks.iter().map(|SourceBlock { block, .. }| Part {
                 kind: "foreign block",
                 id: block.meta.ulid.0,
                 version: 0,
@@ -194,32 +195,32 @@ impl Queryable for WithForeign {
 }
 
 /// Merges the own series, as they arrive, with the collected ones.
-struct Joining {
+struct SeriesMerger {
     /// `None` after its end.
     own: Option<Selection>,
     /// The rest of the last own batch.
     read: std::vec::IntoIter<Series>,
-    foreign: Collected,
+    foreign: SeriesCollector,
     missing: Missing,
     request: SelectRequest,
     returned: usize,
 }
 
 /// A series with the chunks of each replica, the preferred one first.
-struct Unmerged {
+struct UnmergedSeries {
     id: SeriesId,
     labels: Labels,
     replicas: Vec<Vec<Chunk>>,
 }
 
-impl Joining {
+impl SeriesMerger {
     fn stream(
-        foreign: Collected,
+        foreign: SeriesCollector,
         select_own: impl FnOnce(SelectRequest) -> Selection,
         request: SelectRequest,
         missing: Missing,
     ) -> BoxStream<'static, Result<SeriesBatch, SelectError>> {
-        let is_replicated = |series: &Replicated| series.replicas.iter().any(|(replica, _)| !replica.is_empty());
+        let is_replicated = |series: &ReplicatedSeries| series.replicas.iter().any(|(replica, _)| !replica.is_empty());
         let mut of_own = request.clone();
         if request.samples != WantedSamples::None && foreign.series.values().any(is_replicated) {
             // The gaps that replicas fill must be known.
@@ -227,8 +228,8 @@ impl Joining {
         }
         let own = Some(select_own(of_own));
         let read = Vec::new().into_iter();
-        let next = |mut this: Joining| async move { Ok(this.next_batch().await?.map(|batch| (batch, this))) };
-        futures::stream::try_unfold(Joining { own, read, foreign, missing, request, returned: 0 }, next).boxed()
+        let next = |mut this: SeriesMerger| async move { Ok(this.next_batch().await?.map(|batch| (batch, this))) };
+        futures::stream::try_unfold(SeriesMerger { own, read, foreign, missing, request, returned: 0 }, next).boxed()
     }
 
     async fn next_batch(&mut self) -> Result<Option<SeriesBatch>, SelectError> {
@@ -272,14 +273,14 @@ impl Joining {
     }
 
     /// The next series by id, as far as no own series can come before them.
-    fn take(&mut self) -> Vec<Unmerged> {
+    fn take(&mut self) -> Vec<UnmergedSeries> {
         let mut taken = Vec::new();
         while taken.len() < BATCH_SERIES && (self.own.is_none() || !self.read.as_slice().is_empty()) {
             let own_id = self.read.as_slice().first().map(|series| series.id);
             let foreign = self.foreign.series.first_entry().filter(|first| own_id.is_none_or(|id| *first.key() <= id));
             let Some((id, mut series)) = foreign.map(|first| first.remove_entry()) else {
                 let Some(Series { id, labels, chunks }) = self.read.next() else { break };
-                taken.push(Unmerged { id, labels, replicas: vec![chunks] });
+                taken.push(UnmergedSeries { id, labels, replicas: vec![chunks] });
                 continue;
             };
             // The own series has no replica labels. So it is the first replica, with all that have none either.
@@ -287,16 +288,16 @@ impl Joining {
                 series.of(Labels::empty()).extend(self.read.next().into_iter().flat_map(|own| own.chunks));
             }
             let replicas = series.replicas.into_iter().map(|(_, chunks)| chunks).collect();
-            taken.push(Unmerged { id, labels: series.labels, replicas });
+            taken.push(UnmergedSeries { id, labels: series.labels, replicas });
         }
         taken
     }
 }
 
 /// Leaves out what only lies in the margin around `range`.
-fn merge(unmerged: Vec<Unmerged>, range: TimeRange, samples: WantedSamples) -> Result<SeriesBatch, SelectError> {
+fn merge(unmerged: Vec<UnmergedSeries>, range: TimeRange, samples: WantedSamples) -> Result<SeriesBatch, SelectError> {
     let mut batch = Vec::with_capacity(unmerged.len());
-    for Unmerged { id, labels, mut replicas } in unmerged {
+    for UnmergedSeries { id, labels, mut replicas } in unmerged {
         if samples == WantedSamples::None {
             batch.push(Series { id, labels, chunks: Vec::new() });
             continue;

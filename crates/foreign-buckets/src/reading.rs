@@ -26,7 +26,7 @@ const OPEN_BLOCKS_EXPECTED: usize = 1024;
 
 /// A block that a query reads.
 #[derive(Clone)]
-pub(crate) struct Located {
+pub(crate) struct SourceBlock {
     pub(crate) source: Arc<Source>,
     pub(crate) block: Arc<ForeignBlock>,
     /// The time to read.
@@ -71,13 +71,13 @@ impl Reader {
     /// Runs `read` on each block. Returns one warning for each source with blocks that cannot be read.
     pub(crate) async fn read_all(
         self: Arc<Reader>,
-        blocks: Vec<Located>,
-        read: impl Fn(&Located, &Block) -> Result<(), Failure> + Send + Sync + 'static,
+        blocks: Vec<SourceBlock>,
+        read: impl Fn(&SourceBlock, &Block) -> Result<(), Failure> + Send + Sync + 'static,
     ) -> Result<Vec<String>, SelectError> {
         // After one block has used up its retries, the query does not wait for the others of that source.
         let read = Arc::new(read);
         let unreachable = Arc::new(Mutex::new(BTreeSet::<String>::new()));
-        let begin = |located: Located| {
+        let begin = |located: SourceBlock| {
             let this = self.clone();
             let read = read.clone();
             let unreachable = unreachable.clone();
@@ -90,7 +90,9 @@ impl Reader {
                     Ok(()) => Ok(None),
                     Err(Failure::Query(e)) => Err(e),
                     Err(Failure::Block(e)) => {
-                        unreachable.lock().extend(may_pass(&e).then(|| located.source.name.clone()));
+                        if may_pass(&e) {
+                            unreachable.lock().insert(located.source.name.clone());
+                        }
                         Ok(Some(this.note_failure(&located, &e)))
                     }
                 };
@@ -101,7 +103,7 @@ impl Reader {
             })
         };
         let mut reads = futures::stream::iter(blocks).map(begin).buffer_unordered(THREADS_OF_SELECTOR_MAX);
-        let mut failed: BTreeMap<String, Vec<(Located, String)>> = BTreeMap::new();
+        let mut failed: BTreeMap<String, Vec<(SourceBlock, String)>> = BTreeMap::new();
         while let Some(done) = reads.next().await {
             let (located, cause) = done.map_err(|_| SelectError::Unavailable("the reader of blocks".to_owned()))?;
             if let Some(cause) = cause? {
@@ -111,7 +113,7 @@ impl Reader {
         Ok(failed.values().filter_map(|blocks| warning(blocks)).collect())
     }
 
-    fn open(&self, Located { source, block, .. }: &Located) -> Result<Arc<Block>, ReadError> {
+    fn open(&self, SourceBlock { source, block, .. }: &SourceBlock) -> Result<Arc<Block>, ReadError> {
         let key = (source.name.clone(), block.meta.ulid);
         let _opening = block.opening.lock();
         if let Some(open) = self.open.lock().get(&key) {
@@ -123,7 +125,7 @@ impl Reader {
     }
 
     /// Returns the cause for the warning. The next query opens the block again.
-    fn note_failure(&self, Located { source, block, .. }: &Located, error: &ReadError) -> String {
+    fn note_failure(&self, SourceBlock { source, block, .. }: &SourceBlock, error: &ReadError) -> String {
         let ulid = block.meta.ulid;
         let cause = chain(error);
         source.metrics.failed_reads.get_or_create(&source.label()).inc();
@@ -139,9 +141,9 @@ impl Reader {
 }
 
 /// The warning about blocks of one source. Those that were not tried have an empty cause.
-fn warning(blocks: &[(Located, String)]) -> Option<String> {
+fn warning(blocks: &[(SourceBlock, String)]) -> Option<String> {
     let range = span(blocks.iter().map(|(located, _)| located.block.meta.range()))?;
-    let (Located { source, block, .. }, cause) = blocks.iter().find(|(_, cause)| !cause.is_empty())?;
+    let (SourceBlock { source, block, .. }, cause) = blocks.iter().find(|(_, cause)| !cause.is_empty())?;
     let cause = format!("{} of its blocks cannot be read, such as {}: {cause}", blocks.len(), block.meta.ulid);
     Some(source.missing(range, &cause))
 }

@@ -36,7 +36,7 @@ pub(crate) struct Source {
     /// Locked for a moment.
     pub(crate) state: Mutex<State>,
     /// Held during a refresh.
-    pub(crate) known: tokio::sync::Mutex<Known>,
+    pub(crate) known: tokio::sync::Mutex<KnownBlocks>,
     /// Asks for a listing before its time, because a block could not be read. It may have been deleted.
     pub(crate) outdated: Notify,
 }
@@ -50,7 +50,7 @@ pub(crate) struct State {
 }
 
 #[derive(Default)]
-pub(crate) struct Known {
+pub(crate) struct KnownBlocks {
     /// `None` for blocks of tenants that are not read.
     blocks: BTreeMap<Ulid, Option<Arc<ForeignBlock>>>,
     marked: BTreeSet<Ulid>,

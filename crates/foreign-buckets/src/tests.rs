@@ -368,7 +368,7 @@ async fn the_own_store_divides_only_selections_without_foreign_series() {
     let store = setup.open("layout: thanos").await;
     for (selector, is_foreign) in [("m", true), (r#"m{site="us"}"#, false), (r#"m{n="2"}"#, false)] {
         let divided = store.divide(request(selector), storage::Size::Large).await;
-        let storage::Divided::Whole { series, reason } = divided else { panic!("blocks have no tasks") };
+        let storage::DividedSelection::Whole { series, reason } = divided else { panic!("blocks have no tasks") };
         assert_eq!((reason.contains("foreign"), series.count().await), (is_foreign, usize::from(is_foreign)));
     }
 }

@@ -155,7 +155,7 @@ impl Link {
         self: Arc<Link>,
         timeout: Duration,
         call: impl Future<Output = Result<Response<Streaming<PeerReply>>, Status>>,
-    ) -> Result<Option<(H, Reading)>, Unanswered> {
+    ) -> Result<Option<(H, ResponseReader)>, Unanswered> {
         let mut is_unknown = false;
         let call = async {
             let response = call.await;
@@ -171,7 +171,7 @@ impl Link {
         self: Arc<Link>,
         timeout: Duration,
         call: impl Future<Output = Result<Response<Streaming<PeerReply>>, Status>>,
-    ) -> Result<(H, Reading), Unanswered> {
+    ) -> Result<(H, ResponseReader), Unanswered> {
         let deadline = Instant::now() + timeout;
         let opened = async {
             let called = tokio::time::timeout_at(deadline, call).await.map_err(|_| ReadError::Late)?;
@@ -186,7 +186,7 @@ impl Link {
             }
         };
         match opened.await {
-            Ok((head, messages)) => Ok((head, Reading { link: self, messages })),
+            Ok((head, messages)) => Ok((head, ResponseReader { link: self, messages })),
             Err(error) => Err(self.unanswered(&error)),
         }
     }
@@ -208,12 +208,12 @@ impl Messages {
 }
 
 /// A streamed response after its head.
-pub(crate) struct Reading {
+pub(crate) struct ResponseReader {
     link: Arc<Link>,
     messages: Messages,
 }
 
-impl Reading {
+impl ResponseReader {
     /// Returns all items. Fails if they exceed the limit.
     pub(crate) async fn collect<T: Record>(mut self) -> Result<Vec<T>, Unanswered> {
         let bytes_max = self.link.limits.collected_bytes_max;

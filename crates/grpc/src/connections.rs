@@ -39,12 +39,12 @@ pub struct Connections {
 struct Pool {
     /// Version of the map with which the connections were last compared.
     version: Option<MapVersion>,
-    nodes: BTreeMap<NodeId, Connected>,
+    nodes: BTreeMap<NodeId, NodeConnection>,
     /// The member in this process, which is called directly.
     own: Option<(Replica, Arc<dyn Member>)>,
 }
 
-struct Connected {
+struct NodeConnection {
     address: Address,
     channel: Channel,
     /// Members by incarnation. They contain what is known about the replica.
@@ -71,7 +71,7 @@ impl Connections {
         self.pool.lock().own = Some((replica, member));
     }
 
-    fn link(&self, replica: &Replica, connected: &Connected) -> Arc<Link> {
+    fn link(&self, replica: &Replica, connected: &NodeConnection) -> Arc<Link> {
         let address = &connected.address;
         let channel = connected.channel.clone();
         Arc::new(Link::new(&self.cluster, replica, address, channel, self.limits, self.newest_map.clone()))
@@ -107,20 +107,20 @@ impl Pool {
         if self.version == Some(map.version()) {
             return;
         }
-        let stays = |id: &NodeId, connected: &mut Connected| {
+        let stays = |id: &NodeId, connected: &mut NodeConnection| {
             map.node(id).is_some_and(|node| node.state != NodeState::Left && node.address == connected.address)
         };
         self.nodes.retain(stays);
         self.version = Some(map.version());
     }
 
-    fn connect(&mut self, with: &Connections, map: &ClusterMap, id: &NodeId) -> Option<&mut Connected> {
+    fn connect(&mut self, with: &Connections, map: &ClusterMap, id: &NodeId) -> Option<&mut NodeConnection> {
         if !self.nodes.contains_key(id) {
             let node = map.node(id).filter(|node| node.state != NodeState::Left)?;
             let _on_its_runtime = with.runtime.enter();
             // Calls have timeouts of their own, which are at most this long.
             let channel = with.dialer.dial(node.address.as_str(), with.limits.stream_timeout).ok()?;
-            let connected = Connected { address: node.address.clone(), channel, members: BTreeMap::new() };
+            let connected = NodeConnection { address: node.address.clone(), channel, members: BTreeMap::new() };
             self.nodes.insert(id.clone(), connected);
         }
         self.nodes.get_mut(id)

@@ -28,16 +28,16 @@ pub(crate) struct EntryName {
 
 /// An entry with its name and encoding.
 #[derive(Debug)]
-pub(crate) struct Named {
+pub(crate) struct NamedEntry {
     pub(crate) name: EntryName,
     pub(crate) frame: Frame,
     entry: Entry,
 }
 
-impl Named {
-    pub(crate) fn of(entry: &Entry) -> Named {
+impl NamedEntry {
+    pub(crate) fn of(entry: &Entry) -> NamedEntry {
         let frame = proto::seal(Bytes::from(entry.encode()));
-        Named { name: name_of(entry, frame.crc32c), frame, entry: entry.clone() }
+        NamedEntry { name: name_of(entry, frame.crc32c), frame, entry: entry.clone() }
     }
 }
 
@@ -50,19 +50,19 @@ fn name_of(entry: &Group, crc32c: u32) -> EntryName {
 pub(crate) struct SentEntry {
     /// The last entry that was sent, and whether the receiver has it. The lock guards a pointer and is never held
     /// across an await.
-    last: Mutex<Option<(Arc<Named>, bool)>>,
+    last: Mutex<Option<(Arc<NamedEntry>, bool)>>,
 }
 
 impl SentEntry {
     /// Returns the name of the entry, and whether the receiver has it.
-    pub(crate) fn name(&self, entry: &Entry) -> (Arc<Named>, bool) {
+    pub(crate) fn name(&self, entry: &Entry) -> (Arc<NamedEntry>, bool) {
         let mut last = self.last.lock();
         match &*last {
             Some((named, is_known)) if Arc::ptr_eq(&named.entry, entry) || named.entry == *entry => {
                 (named.clone(), *is_known)
             }
             _ => {
-                let named = Arc::new(Named::of(entry));
+                let named = Arc::new(NamedEntry::of(entry));
                 *last = Some((named.clone(), false));
                 (named, false)
             }

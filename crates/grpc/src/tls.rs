@@ -29,7 +29,7 @@ pub enum Error {
     #[error("read {}", .0.display())]
     Read(PathBuf, #[source] std::io::Error),
     #[error("parse {}", .0.display())]
-    Parse(PathBuf, #[source] config::Refused),
+    Parse(PathBuf, #[source] config::TextError),
     #[error("{}: passwords, headers and rate limits have no meaning between nodes", .0.display())]
     WebSettings(PathBuf),
     #[error("{} has no tls_server_config", .0.display())]

@@ -30,13 +30,13 @@ const STEADY_AFTER_MAX: DurationMs = DurationMs::mins(5);
 #[derive(Debug, Default)]
 pub struct Election {
     /// Pairs of the map.
-    pairs: BTreeMap<PairKey, Watched>,
+    pairs: BTreeMap<PairKey, WatchedPair>,
     /// Pairs that wait for their first owner, with the replica that is furthest.
     new_pairs: BTreeMap<PairKey, (TimestampMs, PairName)>,
 }
 
 #[derive(Debug)]
-struct Watched {
+struct WatchedPair {
     timeout: DurationMs,
     /// When this leader first saw the pair, or last saw it paused. The next failover begins a timeout later at the
     /// earliest, so that distributors can report the owner's progress first.
@@ -119,8 +119,8 @@ impl Election {
         }
     }
 
-    fn watch(&mut self, key: &PairKey, pair: &Pair, now: Duration) -> &mut Watched {
-        let watched = self.pairs.entry(key.clone()).or_insert_with(|| Watched {
+    fn watch(&mut self, key: &PairKey, pair: &Pair, now: Duration) -> &mut WatchedPair {
+        let watched = self.pairs.entry(key.clone()).or_insert_with(|| WatchedPair {
             timeout: DurationMs::ZERO,
             settled: now,
             last_request: now,
@@ -149,13 +149,15 @@ impl Election {
         while changes.len() < Pairs::CHANGES_MAX
             && let Some((key, (at, owner))) = self.new_pairs.pop_first()
         {
-            changes.extend(pairs.get(&key).is_none().then_some(PairChange { key, step: PairStep::Add { owner, at } }));
+            if pairs.get(&key).is_none() {
+                changes.push(PairChange { key, step: PairStep::Add { owner, at } });
+            }
         }
         (!changes.is_empty()).then_some(Command::ChangePairs(changes))
     }
 }
 
-impl Watched {
+impl WatchedPair {
     fn on_report(&mut self, pair: &Pair, from: &NodeId, report: &PairReport, now: Duration) {
         if report.timeout > DurationMs::ZERO {
             (self.timeout, self.last_request) = (report.timeout, now);

@@ -14,7 +14,7 @@ pub struct Settings<'a> {
 }
 
 /// The labels of a pair within packed labels.
-pub(crate) struct Found<'a> {
+pub(crate) struct PairLabelMatch<'a> {
     pub(crate) cluster: &'a [u8],
     pub(crate) replica: &'a [u8],
     /// The bytes of the replica label, name included.
@@ -22,7 +22,7 @@ pub(crate) struct Found<'a> {
 }
 
 /// `None` unless the series has both labels. With two replica labels it is invalid, and is left to the writer.
-pub(crate) fn find<'a>(packed: &'a [u8], cluster_label: &str, replica_label: &str) -> Option<Found<'a>> {
+pub(crate) fn find<'a>(packed: &'a [u8], cluster_label: &str, replica_label: &str) -> Option<PairLabelMatch<'a>> {
     let mut rest = packed;
     let mut cluster = None;
     let mut replica = None;
@@ -39,10 +39,10 @@ pub(crate) fn find<'a>(packed: &'a [u8], cluster_label: &str, replica_label: &st
         }
     }
     let (replica, replica_label) = replica?;
-    Some(Found { cluster: cluster?, replica, replica_label })
+    Some(PairLabelMatch { cluster: cluster?, replica, replica_label })
 }
 
-impl Found<'_> {
+impl PairLabelMatch<'_> {
     /// Writes bytes that identify the replica within a tenant.
     pub(crate) fn write_key(&self, key: &mut Vec<u8>) {
         key.clear();

@@ -24,7 +24,7 @@ mod tracker;
 
 pub use election::Election;
 pub use labels::Settings;
-pub use plan::{Filtered, Plan};
+pub use plan::{FilteredRequest, Plan};
 pub use report::{OwnerProgress, PairReport, REPLICAS_MAX, ReplicaReport};
 pub use survey::{Counts, Survey};
 pub use tracker::{Due, Failover, Tracker, Wait};

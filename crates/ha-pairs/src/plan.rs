@@ -7,7 +7,7 @@ use cluster::{PairName, Pairs};
 use model::{Labels, Metadata, SampleValue, SeriesId, TimeRange, TimestampMs};
 use storage::{Appender, RejectReason, SampleSource};
 
-use crate::labels::{self, Found};
+use crate::labels::{self, PairLabelMatch};
 use crate::survey::{Counts, SENDERS_MAX, Survey};
 
 /// What is written of one request.
@@ -77,13 +77,13 @@ impl Plan {
 }
 
 /// A request as its plan leaves it.
-pub struct Filtered<'a, S> {
+pub struct FilteredRequest<'a, S> {
     pub source: &'a S,
     /// `None` leaves the request as it is.
     pub plan: Option<&'a Plan>,
 }
 
-impl<S: SampleSource> SampleSource for Filtered<'_, S> {
+impl<S: SampleSource> SampleSource for FilteredRequest<'_, S> {
     fn walk(&self, appender: &mut impl Appender) -> Result<(), String> {
         let Some(plan) = self.plan else { return self.source.walk(appender) };
         if plan.writes_nothing() {
@@ -210,7 +210,7 @@ impl<A: Appender> Appender for Filter<'_, A> {
     }
 }
 
-fn no_room(found: &Found<'_>) -> String {
+fn no_room(found: &PairLabelMatch<'_>) -> String {
     format!(
         "too many HA pairs: there is no room for {:?}. All tenants share {}, and a pair is forgotten after an idle hour",
         String::from_utf8_lossy(found.cluster),
@@ -219,7 +219,7 @@ fn no_room(found: &Found<'_>) -> String {
 }
 
 /// Why [`Survey`] has made no sender of these labels.
-fn unusable(Senders { cluster_label, replica_label, .. }: &Senders, found: &Found<'_>) -> String {
+fn unusable(Senders { cluster_label, replica_label, .. }: &Senders, found: &PairLabelMatch<'_>) -> String {
     let is_name = |value| std::str::from_utf8(value).is_ok_and(|value| PairName::new(value).is_some());
     let labels = [(cluster_label, found.cluster), (replica_label, found.replica)];
     let Some((label, value)) = labels.into_iter().find(|(_, value)| !is_name(value)) else {

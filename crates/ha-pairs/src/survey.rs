@@ -6,7 +6,7 @@ use cluster::{PairName, Pairs};
 use model::{DurationMs, Labels, Metadata, SampleValue, SeriesId, TimeRange, TimestampMs};
 use storage::{Appender, RejectReason, SampleSource};
 
-use crate::labels::{self, Found, Settings};
+use crate::labels::{self, PairLabelMatch, Settings};
 
 /// Limit of replicas in one request. Protects memory; the series of further ones are rejected.
 pub(crate) const SENDERS_MAX: usize = 2 * Pairs::PAIRS_MAX;
@@ -19,7 +19,7 @@ pub struct Survey<'a> {
     pub(crate) accepted: TimeRange,
     pub(crate) now: TimestampMs,
     pub(crate) senders: Vec<Sender>,
-    /// Places in `senders`, by [`Found::write_key`].
+    /// Places in `senders`, by [`PairLabelMatch::write_key`].
     pub(crate) places: HashMap<Vec<u8>, usize>,
     /// Whether a series belongs to no sender, or is invalid.
     pub(crate) has_others: bool,
@@ -111,7 +111,7 @@ impl<'a> Survey<'a> {
         self.key.is_empty()
     }
 
-    fn place_of(&mut self, found: &Found<'_>) -> Option<usize> {
+    fn place_of(&mut self, found: &PairLabelMatch<'_>) -> Option<usize> {
         found.write_key(&mut self.key);
         if self.key != self.last_key {
             self.last_place = match self.places.get(&self.key) {
@@ -123,7 +123,7 @@ impl<'a> Survey<'a> {
         Some(self.last_place)
     }
 
-    fn add_sender(&mut self, found: &Found<'_>) -> Option<usize> {
+    fn add_sender(&mut self, found: &PairLabelMatch<'_>) -> Option<usize> {
         if self.senders.len() == SENDERS_MAX {
             return None;
         }

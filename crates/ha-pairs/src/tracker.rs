@@ -12,7 +12,7 @@ use model::{DurationMs, TenantId, TimeRange, TimestampMs};
 use crate::plan::{Pass, Plan, Rule, Senders};
 use crate::report::{OwnerProgress, PairReport};
 use crate::survey::{Sender, Survey};
-use held::{Content, Held, Part};
+use held::{Content, HeldRequest, Part};
 use seen::SeenPair;
 
 /// Limit of a tenant's pairs that wait for their first owner. Further ones wait without being reported.
@@ -33,7 +33,7 @@ pub struct Tracker<R> {
     /// By tenant: pairs in `seen` that had no owner when they were last counted.
     new_pairs: HashMap<TenantId, usize>,
     /// In the order of arrival.
-    held: BTreeMap<u64, Held<R>>,
+    held: BTreeMap<u64, HeldRequest<R>>,
     held_bytes: usize,
     held_bytes_max: usize,
     next_id: u64,
@@ -163,8 +163,10 @@ impl<R: Clone> Tracker<R> {
         if !parts.is_empty() {
             let senders = senders.clone();
             let sender_count = rules.len();
-            self.held
-                .insert(self.next_id, Held { request: request(), bytes, arrived: now, senders, sender_count, parts });
+            self.held.insert(
+                self.next_id,
+                HeldRequest { request: request(), bytes, arrived: now, senders, sender_count, parts },
+            );
             (self.next_id, self.held_bytes) = (self.next_id + 1, self.held_bytes + bytes);
         }
         let Survey { accepted, counts, has_others, .. } = *survey;
@@ -315,7 +317,7 @@ impl<R: Clone> Tracker<R> {
 
     /// Drops the held requests that are not needed any more. To be called about once a second.
     pub fn review(&mut self, now: TimestampMs) {
-        self.held.retain(|_, Held { parts, arrived, bytes, .. }| {
+        self.held.retain(|_, HeldRequest { parts, arrived, bytes, .. }| {
             parts.retain_mut(|part| match (self.pairs.get(&part.key), self.seen.get_mut(&part.key)) {
                 (Some(pair), Some(seen)) => now - *arrived < HELD_FOR && part.review(pair, seen, *arrived, now),
                 _ => false,

@@ -124,9 +124,9 @@ impl ChunkData {
 }
 
 /// Owns the mapping behind a `Bytes`.
-struct Mapped(Arc<dyn File>);
+struct MappedFile(Arc<dyn File>);
 
-impl AsRef<[u8]> for Mapped {
+impl AsRef<[u8]> for MappedFile {
     fn as_ref(&self) -> &[u8] {
         self.0.mapped().unwrap_or_default()
     }
@@ -261,7 +261,7 @@ impl ChunkFiles {
         const PAGE_BYTES_MIN: usize = 4096;
         // Each call has its own reference counter, so that threads that evaluate other chunks of the file do not
         // write to it.
-        let owned = |file: &Arc<dyn File>| file.mapped().map(|_| Bytes::from_owner(Mapped(file.clone())));
+        let owned = |file: &Arc<dyn File>| file.mapped().map(|_| Bytes::from_owner(MappedFile(file.clone())));
         let mapped: Vec<Option<Bytes>> = files.iter().map(|(_, file)| owned(file)).collect();
         let fetch = |(number, file): &(usize, usize)| {
             let at = usize::try_from(chunks[*number].offset()).ok()?;

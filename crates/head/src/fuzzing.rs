@@ -58,7 +58,7 @@ fn put(disk: &SimDisk, path: &str, bytes: &[u8]) {
     file.write_at(bytes, 0).expect("a new disk has room");
 }
 
-fn open(disk: &SimDisk, folder: &Path) -> (Arc<Head>, crate::Recovered) {
+fn open(disk: &SimDisk, folder: &Path) -> (Arc<Head>, crate::RecoveredState) {
     let (head, recovered) = Head::open(Arc::new(disk.clone()), folder, LIMITS).expect("the disk works");
     (Arc::new(head), recovered)
 }

@@ -11,11 +11,11 @@ use model::{Exemplar, ExemplarSeries, Matcher, Metadata, SeriesId, TenantId, Tim
 use parking_lot::{Mutex, RwLock};
 
 use crate::chunk_files::ChunkFiles;
-use crate::partition::Removed;
+use crate::partition::RemovedCounts;
 use crate::snapshot_files::SnapshotFiles;
 use crate::tenant::{SHARED_SERIES_MAX, Tenant};
 use crate::usage::Usage;
-use crate::{Error, Recovered, snapshot};
+use crate::{Error, RecoveredState, snapshot};
 
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
@@ -62,7 +62,7 @@ pub struct Head {
     /// Of all tenants together.
     pub(crate) usage: Mutex<Usage>,
     /// What was removed of tenants that are forgotten.
-    pub(crate) forgotten: Mutex<Removed>,
+    pub(crate) forgotten: Mutex<RemovedCounts>,
     pub(crate) limits_of: std::sync::OnceLock<LimitsOf>,
     /// Metadata that was not stored because its tenant has too many metric families.
     pub(crate) dropped_metadata: AtomicU64,
@@ -78,16 +78,16 @@ pub type Keep<'a> = &'a dyn Fn(TimestampMs) -> bool;
 
 /// Problems found while a batch was applied.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Applied {
+pub struct ApplyOutcome {
     /// Samples of unknown series. They only occur after damage to the log.
     pub unknown_series_samples: u64,
     /// Definitions whose labels differ from the known ones of the same id.
     pub conflicting_definitions: u64,
 }
 
-impl Applied {
+impl ApplyOutcome {
     /// Adds the counts of another part.
-    pub fn add(&mut self, other: Applied) {
+    pub fn add(&mut self, other: ApplyOutcome) {
         self.unknown_series_samples += other.unknown_series_samples;
         self.conflicting_definitions += other.conflicting_definitions;
     }
@@ -95,7 +95,7 @@ impl Applied {
 
 impl Head {
     /// Opens the head in `folder`, which contains `chunks/`, from its newest valid snapshot.
-    pub fn open(disk: Arc<dyn Disk>, folder: &Path, limits: Limits) -> Result<(Head, Recovered), Error> {
+    pub fn open(disk: Arc<dyn Disk>, folder: &Path, limits: Limits) -> Result<(Head, RecoveredState), Error> {
         assert!(limits.partition_count.is_power_of_two());
         snapshot::open(disk, folder, limits)
     }
@@ -249,7 +249,7 @@ impl Head {
 
     /// Applies a logged batch. Readers see all of it or nothing. After an error, the batch can be applied again
     /// without duplicating samples.
-    pub fn apply(&self, position: u64, batch: &Batch, refs: &Refs) -> Result<Applied, Error> {
+    pub fn apply(&self, position: u64, batch: &Batch, refs: &Refs) -> Result<ApplyOutcome, Error> {
         self.apply_kept(position, batch, refs, None)
     }
 
@@ -260,10 +260,10 @@ impl Head {
         batch: &Batch,
         refs: &Refs,
         keep: Option<Keep<'_>>,
-    ) -> Result<Applied, Error> {
+    ) -> Result<ApplyOutcome, Error> {
         let mut gate = self.gate.lock();
         assert!(position > *gate, "batch {position} after {}", *gate);
-        let mut applied = Applied::default();
+        let mut applied = ApplyOutcome::default();
         let mut refs = &refs.0[..];
         let tenant = self.tenant_or_new(batch.tenant());
         for section in batch.sections() {
@@ -281,7 +281,7 @@ impl Head {
         position: u64,
         section: Section<'_>,
         keep: Option<Keep<'_>>,
-    ) -> Result<Applied, Error> {
+    ) -> Result<ApplyOutcome, Error> {
         let tenant = self.tenant_or_new(section.tenant);
         self.apply_section(position, &tenant, section, &mut &[][..], keep)
     }
@@ -308,8 +308,8 @@ impl Head {
         section: Section<'_>,
         refs: &mut &[u32],
         keep: Option<Keep<'_>>,
-    ) -> Result<Applied, Error> {
-        let mut applied = Applied::default();
+    ) -> Result<ApplyOutcome, Error> {
+        let mut applied = ApplyOutcome::default();
         let Some(mut partition) = tenant.get(section.partition) else {
             // Only possible in a log with another partition count.
             return Ok(applied);
@@ -324,7 +324,9 @@ impl Head {
                     for d in definitions {
                         let before = partition.series().len();
                         applied.conflicting_definitions += u64::from(!partition.define(d.id, d.labels));
-                        new.extend((partition.series().len() > before).then_some(d));
+                        if partition.series().len() > before {
+                            new.push(d);
+                        }
                     }
                     for usage in [&tenant.usage, &self.usage] {
                         let mut usage = usage.lock();

@@ -1,11 +1,11 @@
 //! Sorts selected series by their labels, without a copy of the labels of each.
 
-use crate::partition::Selected;
+use crate::partition::SelectedSeries;
 use crate::symbols::{Symbol, Symbols, part};
 use crate::tenant::Tenant;
 
 /// Sorts series, each with its partition, like [`model::Labels`]. Series that were removed meanwhile come first.
-pub(crate) fn sorted_by_labels(tenant: &Tenant, series: &[(u32, Selected)]) -> Vec<(u32, Selected)> {
+pub(crate) fn sorted_by_labels(tenant: &Tenant, series: &[(u32, SelectedSeries)]) -> Vec<(u32, SelectedSeries)> {
     // Each partition has its own symbols. These are common to all.
     let mut common = Symbols::default();
     let mut keys = Vec::new();

@@ -29,9 +29,9 @@ mod values;
 
 use std::path::{Path, PathBuf};
 
-pub use head::{Applied, Head, Keep, Limits, Refs, TenantLimits};
+pub use head::{ApplyOutcome, Head, Keep, Limits, Refs, TenantLimits};
 pub use select::{Order, Selection};
-pub use snapshot::Recovered;
+pub use snapshot::RecoveredState;
 pub use snapshot_files::{SNAPSHOTS_FOLDER, inherit_directory};
 pub use stats::{HeadStats, TenantStats, ValueCounts};
 pub use usage::{Size, TenantUsage, UsageKey};

@@ -29,12 +29,12 @@ pub(crate) struct Partition {
     postings: Postings,
     /// Incremented when series get new numbers.
     epoch: u64,
-    removed: Removed,
+    removed: RemovedCounts,
 }
 
 /// What was removed since the process started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Removed {
+pub(crate) struct RemovedCounts {
     pub(crate) series: u64,
     /// Chunks of removed series.
     pub(crate) chunks: u64,
@@ -49,7 +49,7 @@ pub(crate) struct Bounds {
 
 /// A selected series, and the part of it that the reader may see.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Selected {
+pub(crate) struct SelectedSeries {
     pub(crate) id: SeriesId,
     r: SeriesRef,
     pub(crate) visible: Visible,
@@ -100,7 +100,7 @@ impl Partition {
         self.retiring_count == 0 || !self.series[r as usize].retiring
     }
 
-    pub(crate) fn removed(&self) -> Removed {
+    pub(crate) fn removed(&self) -> RemovedCounts {
         self.removed
     }
 
@@ -225,24 +225,24 @@ impl Partition {
     }
 
     /// Returns the part of `refs` that is visible now, sorted by id. `None` if series got new numbers since `bounds`.
-    pub(crate) fn visible(&self, refs: &[SeriesRef], bounds: Bounds) -> Option<Vec<Selected>> {
+    pub(crate) fn visible(&self, refs: &[SeriesRef], bounds: Bounds) -> Option<Vec<SelectedSeries>> {
         if self.epoch != bounds.epoch {
             return None;
         }
         let selected = |r: &SeriesRef| {
             let s = &self.series[*r as usize];
-            Selected { id: self.ids[*r as usize], r: *r, visible: s.visible() }
+            SelectedSeries { id: self.ids[*r as usize], r: *r, visible: s.visible() }
         };
         Some(refs.iter().map(selected).collect())
     }
 
     /// Finds a selected series, which may have moved. `None` if it was removed.
-    pub(crate) fn position(&self, s: &Selected) -> Option<SeriesRef> {
+    pub(crate) fn position(&self, s: &SelectedSeries) -> Option<SeriesRef> {
         let here = self.ids.get(s.r as usize) == Some(&s.id);
         if here { Some(s.r) } else { self.find(s.id) }
     }
 
-    pub(crate) fn selected(&self, s: &Selected) -> Option<&MemSeries> {
+    pub(crate) fn selected(&self, s: &SelectedSeries) -> Option<&MemSeries> {
         self.position(s).map(|r| self.get(r))
     }
 
@@ -256,7 +256,7 @@ impl Partition {
 
     /// Prefetches these series with their labels and, if `samples` is set, their open chunks. They are scattered in
     /// memory. A loop that does nothing else loads many at once.
-    pub(crate) fn fetch<'a>(&self, selected: impl Iterator<Item = &'a Selected> + Clone, samples: bool) {
+    pub(crate) fn fetch<'a>(&self, selected: impl Iterator<Item = &'a SelectedSeries> + Clone, samples: bool) {
         let refs = || selected.clone().filter_map(|s| self.position(s));
         let counts = refs().fold(0, |all, r| all ^ self.get(r).open.sample_count());
         let labels = refs().filter_map(|r| self.postings.symbols_of(r).last()).fold(0, |a, b| a ^ b);

@@ -15,7 +15,7 @@ use crate::Error;
 use crate::chunk_files::{ChunkData, ChunkFiles, SealedChunk};
 use crate::head::Head;
 use crate::label_order::sorted_by_labels;
-use crate::partition::{Bounds, Partition, Selected};
+use crate::partition::{Bounds, Partition, SelectedSeries};
 use crate::postings::SeriesRef;
 use crate::series::{CHUNK_ALIGN_MS, MemSeries, Visible, encode_sorted};
 use crate::tenant::Tenant;
@@ -60,7 +60,7 @@ pub struct Selection {
     range: TimeRange,
     samples: WantedSamples,
     /// (partition, series), in the order of the selection.
-    series: VecDeque<(u32, Selected)>,
+    series: VecDeque<(u32, SelectedSeries)>,
     /// Maximum number of series in the next batch.
     batch_series: usize,
     /// Expected size of the next batch in bytes, from the last one.
@@ -127,7 +127,7 @@ impl Head {
         tenant: &Tenant,
         request: &SelectRequest,
         order: Order,
-    ) -> Result<VecDeque<(u32, Selected)>, SelectError> {
+    ) -> Result<VecDeque<(u32, SelectedSeries)>, SelectError> {
         let in_shard = |p: &u32| {
             let count = request.shard.count;
             let partitions = self.limits.partition_count;
@@ -162,7 +162,7 @@ impl Head {
         partitions: &[u32],
         request: &SelectRequest,
         order: Order,
-    ) -> Result<Option<Vec<(u32, Selected)>>, SelectError> {
+    ) -> Result<Option<Vec<(u32, SelectedSeries)>>, SelectError> {
         let partition = |p: &u32| tenant.lock(*p);
         // Series created later are invisible. Otherwise a part of a target's first scrape could be seen.
         let gate = self.gate.lock();
@@ -186,7 +186,7 @@ impl Head {
         }
         let mut found = Vec::with_capacity(count);
         let gate = self.gate.lock();
-        let bytes = count * size_of::<(u32, Selected)>();
+        let bytes = count * size_of::<(u32, SelectedSeries)>();
         if order == Order::Id && bytes > LIST_BYTES_FREE && self.has_room.get().is_some_and(|has| !has(bytes)) {
             return Err(SelectError::Unavailable(format!("memory for {count} series (--memory.limit)")));
         }
@@ -323,7 +323,7 @@ fn spans(s: &MemSeries) -> impl Iterator<Item = (i64, i64)> {
 /// The data of a batch. All copied bytes are in one allocation. So the threads that evaluate series do not write to a
 /// reference counter that the selecting thread uses.
 #[derive(Default)]
-struct Gathered {
+struct BatchBuffer {
     series: Vec<Series>,
     /// Chunks with the index of their series, in the order of series.
     parts: Vec<(usize, Part)>,
@@ -382,7 +382,7 @@ impl Selection {
             let n = self.series.len().min(self.batch_series.min((self.series.len() / 4).max(BATCH_SERIES_FIRST)));
             let grows = self.batch_series < BATCH_SERIES;
             self.batch_series = (2 * self.batch_series).min(BATCH_SERIES);
-            let mut gathered = Gathered::default();
+            let mut gathered = BatchBuffer::default();
             gathered.series.reserve_exact(n);
             gathered.data.reserve(self.batch_bytes);
             let mut at = 0;
@@ -426,10 +426,10 @@ impl Selection {
     }
 
     /// Adds the chunks of the next series. Returns whether it has samples in the range.
-    fn gather(&self, partition: &Partition, r: SeriesRef, v: Visible, gathered: &mut Gathered) -> bool {
+    fn gather(&self, partition: &Partition, r: SeriesRef, v: Visible, gathered: &mut BatchBuffer) -> bool {
         let range = self.range;
         let s = partition.get(r);
-        let Gathered { series, parts, sealed, data } = gathered;
+        let BatchBuffer { series, parts, sealed, data } = gathered;
         let number = series.len();
         let before = parts.len();
         if let Some(newest) = self.newest(s, v) {
@@ -513,7 +513,7 @@ fn newest_in_open_chunk(s: &MemSeries, visible: Visible) -> Option<i64> {
     s.open.last().filter(|_| is_last).map(|(newest, _)| newest)
 }
 
-impl Gathered {
+impl BatchBuffer {
     /// Removes sealed chunks that cannot be read. Returns their number.
     fn skip_damaged(&mut self, files: &ChunkFiles) -> usize {
         let mut data = Vec::new();
@@ -540,7 +540,7 @@ impl Gathered {
     }
 
     fn resolve(self, files: &ChunkFiles, batch_bytes: &mut usize) -> Result<SeriesBatch, Error> {
-        let Gathered { mut series, parts, sealed, mut data } = self;
+        let BatchBuffer { mut series, parts, sealed, mut data } = self;
         let mut read = files.read(&sealed, &mut data)?;
         for (_, part) in &parts {
             if let Place::Sealed(at, Some(first)) = part.place {

@@ -64,7 +64,7 @@ mod kind {
 
 /// The state from which a head was opened.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Recovered {
+pub struct RecoveredState {
     /// The log is needed from the position after this one.
     pub position: u64,
     /// The owner's state at `position`; empty without a snapshot.
@@ -151,7 +151,7 @@ impl Writer {
 impl Head {
     /// Writes a snapshot of everything applied so far, and deletes all but the newest two. Calls `extra` while no
     /// batch is applied. Returns the position from which the log is needed, whichever of the kept snapshots a restart
-    /// can use. `covered` is returned in [`Recovered`].
+    /// can use. `covered` is returned in [`RecoveredState`].
     pub fn write_snapshot(&self, covered: u64, extra: impl FnOnce() -> Vec<u8>) -> Result<u64, Error> {
         let (position, extra) = {
             let gate = self.gate.lock();
@@ -311,7 +311,7 @@ fn put_exemplars(out: &mut Vec<u8>, id: &TenantId, tenant: &Tenant) {
     }
 }
 
-pub(crate) fn open(disk: Arc<dyn Disk>, folder: &Path, limits: Limits) -> Result<(Head, Recovered), Error> {
+pub(crate) fn open(disk: Arc<dyn Disk>, folder: &Path, limits: Limits) -> Result<(Head, RecoveredState), Error> {
     let snapshots = SnapshotFiles::new(disk.clone(), folder);
     let chunks = folder.join("chunks");
     // This check comes first, because the following steps delete all files that no snapshot of this version refers
@@ -329,7 +329,7 @@ pub(crate) fn open(disk: Arc<dyn Disk>, folder: &Path, limits: Limits) -> Result
         match load(&disk, &path, position, &chunks, &snapshots, limits)? {
             Ok((head, recovered)) => {
                 *head.damaged_snapshots.lock() = damaged_paths;
-                return Ok((head, Recovered { damaged, ..recovered }));
+                return Ok((head, RecoveredState { damaged, ..recovered }));
             }
             Err(what) => {
                 damaged.push(format!("{}: {what}", path.display()));
@@ -340,7 +340,7 @@ pub(crate) fn open(disk: Arc<dyn Disk>, folder: &Path, limits: Limits) -> Result
     let files = ChunkFiles::open(disk.clone(), &chunks, &BTreeMap::new())?;
     let head = empty_head(disk, snapshots, limits, files, 0);
     *head.damaged_snapshots.lock() = damaged_paths;
-    Ok((head, Recovered { damaged, ..Recovered::default() }))
+    Ok((head, RecoveredState { damaged, ..RecoveredState::default() }))
 }
 
 /// Whether a file starts like a snapshot of another version.
@@ -421,7 +421,7 @@ fn load(
     chunks: &Path,
     snapshots: &SnapshotFiles,
     limits: Limits,
-) -> Result<Result<(Head, Recovered), Damage>, Error> {
+) -> Result<Result<(Head, RecoveredState), Damage>, Error> {
     let file = disk.open(path).map_err(Error::io("open", path))?;
     // The read also fails if the file is shorter than the magic.
     if !file.bytes(0, MAGIC.len()).is_ok_and(|start| start[..] == MAGIC[..]) {
@@ -454,7 +454,7 @@ fn load(
     head.snapshot_bytes.store(file.len().map_err(Error::io("read", path))?, Ordering::Relaxed);
     head.mint.store(begin.mint, Ordering::Relaxed);
     head.maxt.store(begin.maxt, Ordering::Relaxed);
-    let recovered = Recovered { position, extra: begin.extra, covered: begin.covered, damaged: Vec::new() };
+    let recovered = RecoveredState { position, extra: begin.extra, covered: begin.covered, damaged: Vec::new() };
     Ok(load_frames(&head, &*file, &contents.starts[1..], begin.read_open).map(|()| (head, recovered)))
 }
 

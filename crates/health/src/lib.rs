@@ -36,7 +36,7 @@ mod problem;
 mod ready;
 mod registry;
 
-pub use list::{Listed, Onsets, sort_and_fold};
+pub use list::{ListedProblem, Onsets, sort_and_fold};
 pub use problem::{Problem, Severity};
 pub use ready::{not_ready_text, ready_text};
 pub use registry::Registry;

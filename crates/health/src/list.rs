@@ -14,7 +14,7 @@ const OTHERS: &str = "others";
 
 /// A problem in a list.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Listed {
+pub struct ListedProblem {
     pub problem: Problem,
     /// The node that has it. `None` for problems of the whole cluster, and in a single process.
     pub node: Option<String>,
@@ -22,7 +22,7 @@ pub struct Listed {
 }
 
 /// One line for people.
-impl fmt::Display for Listed {
+impl fmt::Display for ListedProblem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Problem { name, severity, description, advice, .. } = &self.problem;
         write!(f, "{}: {name}", severity.as_str())?;
@@ -41,7 +41,7 @@ pub struct Onsets(BTreeMap<(String, String), TimestampMs>);
 impl Onsets {
     /// Lists the problems that exist `now`, and forgets all others. Of problems with the same name and subject, the
     /// first counts.
-    pub fn update(&mut self, problems: impl IntoIterator<Item = Problem>, now: TimestampMs) -> Vec<Listed> {
+    pub fn update(&mut self, problems: impl IntoIterator<Item = Problem>, now: TimestampMs) -> Vec<ListedProblem> {
         let before = std::mem::take(&mut self.0);
         let mut list = Vec::new();
         for problem in problems.into_iter().map(Problem::clipped) {
@@ -49,7 +49,7 @@ impl Onsets {
             // The clock may have been set back.
             let since = before.get(&key).map_or(now, |since| now.min(*since));
             if self.0.insert(key, since).is_none() {
-                list.push(Listed { problem, node: None, since });
+                list.push(ListedProblem { problem, node: None, since });
             }
         }
         list
@@ -57,8 +57,8 @@ impl Onsets {
 }
 
 /// Sorts worst first, then by name. Problems beyond the limit for one name become one, which is like the worst of them.
-pub fn sort_and_fold(mut list: Vec<Listed>) -> Vec<Listed> {
-    fn order(listed: &Listed) -> impl Ord {
+pub fn sort_and_fold(mut list: Vec<ListedProblem>) -> Vec<ListedProblem> {
+    fn order(listed: &ListedProblem) -> impl Ord {
         let Problem { severity, name, subject, .. } = &listed.problem;
         (*severity, name, subject == OTHERS, &listed.node, subject)
     }
@@ -101,7 +101,7 @@ mod tests {
     #[test]
     fn a_line_says_what_where_since_when_and_what_to_do() {
         let problem = Problem::warning("NarthexX", "s", "It fails.", "Mend it.");
-        let line = Listed { problem, node: Some("a".into()), since: TimestampMs(61_500) }.to_string();
+        let line = ListedProblem { problem, node: Some("a".into()), since: TimestampMs(61_500) }.to_string();
         assert_eq!(line, "warning: NarthexX on a since 1970-01-01T00:01:01Z: It fails. Mend it.");
     }
 }

@@ -1,23 +1,23 @@
 //! The text of `/-/ready`.
 
-use crate::{Listed, Severity};
+use crate::{ListedProblem, Severity};
 
 /// Probes look for these words in the text of an ingester. Problems can be those of other nodes.
 const OF_A_SPARE: &str = "of no group";
 
 /// The text of a process that can do its job. Critical problems and warnings come before its `lines`, so that it does
 /// not begin with "ready" while something fails.
-pub fn ready_text(lines: &[String], problems: &[Listed]) -> String {
+pub fn ready_text(lines: &[String], problems: &[ListedProblem]) -> String {
     let (serious, infos) = problems.split_at(problems.partition_point(|one| one.problem.severity < Severity::Info));
     text(serious.iter().map(line).chain(lines.iter().cloned()).chain(infos.iter().map(line)))
 }
 
 /// The text of a process that cannot do its job. Its `lines` say why.
-pub fn not_ready_text(lines: &[String], problems: &[Listed]) -> String {
+pub fn not_ready_text(lines: &[String], problems: &[ListedProblem]) -> String {
     text(lines.iter().cloned().chain(problems.iter().map(line)))
 }
 
-fn line(problem: &Listed) -> String {
+fn line(problem: &ListedProblem) -> String {
     problem.to_string().replace(OF_A_SPARE, "without a group")
 }
 

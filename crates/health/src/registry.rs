@@ -7,13 +7,13 @@ use std::sync::{Arc, OnceLock};
 use model::{DurationMs, TimestampMs};
 use parking_lot::Mutex;
 
-use crate::{Listed, Onsets, Problem, sort_and_fold};
+use crate::{ListedProblem, Onsets, Problem, sort_and_fold};
 
 /// Limit of reported events with one name. Their subjects can come from input, such as the names of jobs.
 const EVENTS_PER_NAME_MAX: usize = 100;
 
 type Source = Arc<dyn Fn() -> Vec<Problem> + Send + Sync>;
-type ClusterSource = Box<dyn Fn(TimestampMs) -> Vec<Listed> + Send + Sync>;
+type ClusterSource = Box<dyn Fn(TimestampMs) -> Vec<ListedProblem> + Send + Sync>;
 
 /// Collects the problems of a process from its components. Clones share it.
 #[derive(Clone, Default)]
@@ -72,12 +72,12 @@ impl Registry {
 
     /// Makes the process the node `node` of a cluster. `others` returns the problems of the cluster and of its other
     /// nodes. Later calls have no effect.
-    pub fn join(&self, node: &str, others: impl Fn(TimestampMs) -> Vec<Listed> + Send + Sync + 'static) {
+    pub fn join(&self, node: &str, others: impl Fn(TimestampMs) -> Vec<ListedProblem> + Send + Sync + 'static) {
         drop(self.0.cluster.set((node.to_owned(), Box::new(others))));
     }
 
     /// The problems of this process, worst first. A problem lasts since the first call that has found it.
-    pub fn own(&self, now: TimestampMs) -> Vec<Listed> {
+    pub fn own(&self, now: TimestampMs) -> Vec<ListedProblem> {
         let sources = self.0.sources.lock().clone();
         let mut problems: Vec<Problem> = sources.iter().flat_map(|source| source()).collect();
         for of_name in self.0.events.lock().values_mut() {
@@ -92,7 +92,7 @@ impl Registry {
     }
 
     /// The problems of this process and of its cluster, worst first.
-    pub fn all(&self, now: TimestampMs) -> Vec<Listed> {
+    pub fn all(&self, now: TimestampMs) -> Vec<ListedProblem> {
         let mut list = self.own(now);
         list.extend(self.0.cluster.get().into_iter().flat_map(|(_, others)| others(now)));
         sort_and_fold(list)
@@ -111,7 +111,7 @@ mod tests {
 
     use super::*;
 
-    fn names(list: &[Listed]) -> Vec<(&str, i64)> {
+    fn names(list: &[ListedProblem]) -> Vec<(&str, i64)> {
         list.iter().map(|listed| (listed.problem.name.as_str(), listed.since.0)).collect()
     }
 
@@ -152,7 +152,7 @@ mod tests {
         let registry = Registry::default();
         registry.add_source(|| Some(Problem::warning("Own", "", "", "")));
         let problem = Problem::critical("Other", "", "", "");
-        registry.join("a", move |since| vec![Listed { problem: problem.clone(), node: None, since }]);
+        registry.join("a", move |since| vec![ListedProblem { problem: problem.clone(), node: None, since }]);
         assert_eq!(names(&registry.all(TimestampMs(1))), [("Other", 1), ("Own", 1)]);
         let own = registry.own(TimestampMs(2));
         assert_eq!((own.len(), own[0].node.as_deref()), (1, Some("a")));

@@ -25,18 +25,18 @@ pub struct Inflate {
 }
 
 enum Inner {
-    Plain(Bounded),
-    Gzip(Box<MultiGzDecoder<Bounded>>),
+    Plain(BoundedBuffer),
+    Gzip(Box<MultiGzDecoder<BoundedBuffer>>),
 }
 
 /// A buffer that returns an error at `limit_bytes`. The decoder writes into it 32 KiB at a time.
-struct Bounded {
+struct BoundedBuffer {
     out: Vec<u8>,
     limit_bytes: usize,
     reached: bool,
 }
 
-impl Write for Bounded {
+impl Write for BoundedBuffer {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if self.out.len() + bytes.len() >= self.limit_bytes {
             self.reached = true;
@@ -56,7 +56,7 @@ impl Inflate {
     /// As in Prometheus, a body of exactly `limit_bytes` is already too long.
     pub fn new(content_encoding: &str, limit_bytes: usize, expected_bytes: usize) -> Inflate {
         let out = Vec::with_capacity(expected_bytes.min(limit_bytes).min(16 << 20));
-        let bounded = Bounded { out, limit_bytes, reached: false };
+        let bounded = BoundedBuffer { out, limit_bytes, reached: false };
         let inner = match content_encoding {
             "gzip" => Inner::Gzip(Box::new(MultiGzDecoder::new(bounded))),
             _ => Inner::Plain(bounded),
@@ -89,7 +89,7 @@ impl Inflate {
         }
     }
 
-    fn bounded(&self) -> &Bounded {
+    fn bounded(&self) -> &BoundedBuffer {
         match &self.inner {
             Inner::Plain(bounded) => bounded,
             Inner::Gzip(decoder) => decoder.get_ref(),

@@ -23,7 +23,7 @@ use tower::util::BoxCloneSyncService;
 
 use crate::address::{host_and_port, uri_of};
 use crate::body::{BodyError, Inflate};
-use crate::connect::{Cleaned, ConnectError, Connector, Used, proxy_authorization};
+use crate::connect::{CleanedStream, ConnectError, Connector, ReuseFlag, proxy_authorization};
 use crate::oauth2::Tokens;
 use crate::proxy::{EnvironmentProxy, ProxyRule};
 use crate::redirect;
@@ -128,7 +128,7 @@ fn root_text(error: &legacy::Error) -> String {
     text
 }
 
-type HyperClient = legacy::Client<BoxCloneSyncService<Uri, TokioIo<Cleaned>, ConnectError>, Full<Bytes>>;
+type HyperClient = legacy::Client<BoxCloneSyncService<Uri, TokioIo<CleanedStream>, ConnectError>, Full<Bytes>>;
 
 /// An HTTP client with its connections. Each job has one.
 pub struct Client {
@@ -415,7 +415,7 @@ async fn send_once(
     let sent = client.request(request).await;
     let mut extras = hyper::http::Extensions::new();
     connection.connection_metadata().iter().for_each(|connected| connected.get_extras(&mut extras));
-    let Some(used) = extras.remove::<Used>() else { return (sent, false) };
+    let Some(used) = extras.remove::<ReuseFlag>() else { return (sent, false) };
     let was_used = used.is_noted();
     if sent.is_ok() {
         used.note();

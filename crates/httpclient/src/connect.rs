@@ -87,11 +87,14 @@ pub(crate) struct Connector {
 }
 
 impl Connector {
-    pub(crate) async fn connect(self: Arc<Self>, target: Uri) -> Result<TokioIo<Cleaned>, ConnectError> {
+    pub(crate) async fn connect(self: Arc<Self>, target: Uri) -> Result<TokioIo<CleanedStream>, ConnectError> {
         if let Some(path) = &self.socket {
             let connected = UnixStream::connect(path).await;
             let stream = connected.map_err(|source| ConnectError::DialSocket { path: path.clone(), source })?;
-            return Ok(TokioIo::new(Cleaned { stream: Stream::Unix(stream), status_line: StatusLine::default() }));
+            return Ok(TokioIo::new(CleanedStream {
+                stream: Stream::Unix(stream),
+                status_line: StatusLine::default(),
+            }));
         }
         let is_https = target.scheme_str() == Some("https");
         let proxy = self.proxy.proxy_of(&target);
@@ -118,7 +121,7 @@ impl Connector {
             };
         }
         let stream = if is_forwarded { Stream::Forwarded(Box::new(stream)) } else { stream };
-        Ok(TokioIo::new(Cleaned { stream, status_line: StatusLine::default() }))
+        Ok(TokioIo::new(CleanedStream { stream, status_line: StatusLine::default() }))
     }
 
     async fn handshake<S: AsyncRead + AsyncWrite + Unpin>(
@@ -216,9 +219,9 @@ fn dial_error(address: SocketAddr, error: &io::Error) -> ConnectError {
 
 /// Whether a connection has already returned a response.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Used(Arc<AtomicBool>);
+pub(crate) struct ReuseFlag(Arc<AtomicBool>);
 
-impl Used {
+impl ReuseFlag {
     pub(crate) fn note(&self) {
         self.0.store(true, Ordering::Relaxed);
     }
@@ -229,18 +232,18 @@ impl Used {
 }
 
 /// A connection whose status lines have no extra spaces.
-pub(crate) struct Cleaned {
+pub(crate) struct CleanedStream {
     stream: Stream,
     status_line: StatusLine,
 }
 
-impl Connection for Cleaned {
+impl Connection for CleanedStream {
     fn connected(&self) -> Connected {
         self.stream.connected()
     }
 }
 
-impl AsyncRead for Cleaned {
+impl AsyncRead for CleanedStream {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         let before = buf.filled().len();
@@ -257,7 +260,7 @@ impl AsyncRead for Cleaned {
     }
 }
 
-impl AsyncWrite for Cleaned {
+impl AsyncWrite for CleanedStream {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
         if bytes.starts_with(b"PRI * HTTP/2.0\r\n") {
@@ -298,7 +301,7 @@ impl Connection for Stream {
             Stream::Nested(tls) => by_alpn(tls.get_ref().1.alpn_protocol()),
             Stream::Forwarded(_) => Connected::new().proxy(true),
         };
-        connected.extra(Used::default())
+        connected.extra(ReuseFlag::default())
     }
 }
 

@@ -88,7 +88,9 @@ impl Tls {
             }
             Some(ca) => {
                 let listed = certificates("CA cert", &text("CA cert", ca, |t| t.clone())?)?;
-                builder.dangerous().with_custom_certificate_verifier(Arc::new(Listed::new(listed, provider.clone())?))
+                builder
+                    .dangerous()
+                    .with_custom_certificate_verifier(Arc::new(CaFileVerifier::new(listed, provider.clone())?))
             }
             None => builder.with_root_certificates(system_roots()?),
         };
@@ -154,23 +156,23 @@ fn system_roots() -> Result<Arc<RootCertStore>, TlsError> {
 /// Verifies servers with `ca_file`: the certificate must be issued by one of its authorities or, as in Go, be listed
 /// itself. Webpki rejects a listed certificate of an authority, and `openssl req -x509` creates no others.
 #[derive(Debug)]
-struct Listed {
+struct CaFileVerifier {
     by_authority: Arc<WebPkiServerVerifier>,
     listed: Vec<CertificateDer<'static>>,
 }
 
-impl Listed {
-    fn new(listed: Vec<CertificateDer<'static>>, provider: Arc<CryptoProvider>) -> Result<Listed, TlsError> {
+impl CaFileVerifier {
+    fn new(listed: Vec<CertificateDer<'static>>, provider: Arc<CryptoProvider>) -> Result<CaFileVerifier, TlsError> {
         let mut roots = RootCertStore::empty();
         for certificate in &listed {
             roots.add(certificate.clone())?;
         }
         let by_authority = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider).build();
-        Ok(Listed { by_authority: by_authority.expect("there are roots and no revocation lists"), listed })
+        Ok(CaFileVerifier { by_authority: by_authority.expect("there are roots and no revocation lists"), listed })
     }
 }
 
-impl ServerCertVerifier for Listed {
+impl ServerCertVerifier for CaFileVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,

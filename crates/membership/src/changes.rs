@@ -10,9 +10,9 @@ use tokio::time::Instant;
 
 /// When this node noticed each shortcoming of the cluster. Clones share the record.
 #[derive(Clone, Debug, Default)]
-pub struct Noticed(Arc<Mutex<Vec<(Shortcoming, Instant)>>>);
+pub struct ShortcomingTimes(Arc<Mutex<Vec<(Shortcoming, Instant)>>>);
 
-impl Noticed {
+impl ShortcomingTimes {
     /// How long ago this node noticed `shortcoming`. `None` if it was there before the node started.
     pub fn age(&self, shortcoming: &Shortcoming) -> Option<Duration> {
         let noticed = self.0.lock();
@@ -33,7 +33,7 @@ impl Noticed {
 }
 
 /// Logs each change, and records it in `noticed`, until no one updates the map any more.
-pub async fn log_changes(mut map: watch::Receiver<Arc<ClusterMap>>, noticed: Noticed) {
+pub async fn log_changes(mut map: watch::Receiver<Arc<ClusterMap>>, noticed: ShortcomingTimes) {
     let mut last_logged = LastLogged::default();
     loop {
         let current = map.borrow_and_update().clone();

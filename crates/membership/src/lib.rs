@@ -22,7 +22,7 @@ mod upgrade;
 pub mod wire;
 
 pub use caller::{CallError, Caller};
-pub use changes::{Noticed, log_changes};
+pub use changes::{ShortcomingTimes, log_changes};
 pub use clock::{CLOCK_OFFSET_MAX, ClusterClock};
 pub use follow::{Follower, ReadMapError, read_map};
 pub use held::{AdoptError, HeldMap, MapSource};

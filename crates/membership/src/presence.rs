@@ -4,7 +4,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster::{Command, Joining, Replica, RuleGroupId, TenantsReport};
+use cluster::{Command, JoiningNode, Replica, RuleGroupId, TenantsReport};
 use proto::v1::{
     CompactorReport, CompactorStatus, HeartbeatRequest, IngesterStatus, JoinRequest, LeaveRequest, Replication,
     ReportReply, ReportRequest, Upgrade,
@@ -37,12 +37,12 @@ const _: () = assert!(3 * ANSWER_TIMEOUT.as_millis() < CALL_TIMEOUT.as_millis(),
 pub struct Identity {
     /// `--cluster.name`.
     pub cluster: String,
-    pub joining: Joining,
+    pub joining: JoiningNode,
 }
 
 impl Identity {
     pub(crate) fn sender(&self) -> Sender {
-        let Joining { node, incarnation, address, program, .. } = self.joining.clone();
+        let JoiningNode { node, incarnation, address, program, .. } = self.joining.clone();
         Sender { replica: Replica { node, incarnation }, address, program }
     }
 }

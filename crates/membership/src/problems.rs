@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::{ClusterMap, NodeId};
-use health::{Listed, Onsets, Problem, Registry, Severity};
+use health::{ListedProblem, Onsets, Problem, Registry, Severity};
 use model::{DurationMs, TimestampMs};
 use parking_lot::Mutex;
 use proto::v1;
@@ -50,7 +50,7 @@ struct View {
 struct State {
     /// When a leader last answered, or the node started.
     answered: Instant,
-    of_others: Vec<Listed>,
+    of_others: Vec<ListedProblem>,
     onsets: Onsets,
 }
 
@@ -89,7 +89,7 @@ impl ClusterProblems {
 }
 
 impl View {
-    fn problems(&self, now: TimestampMs) -> Vec<Listed> {
+    fn problems(&self, now: TimestampMs) -> Vec<ListedProblem> {
         let map = self.map.borrow().clone();
         let judged = judge::problems_of(&map);
         let mut state = self.state.lock();
@@ -125,7 +125,7 @@ fn clock_wrong(offset: DurationMs) -> Problem {
 }
 
 /// The worst problems that fit into a message. It has ages, not times, because clocks may differ.
-pub fn encode_problems(list: &[Listed], now: TimestampMs) -> Vec<v1::Problem> {
+pub fn encode_problems(list: &[ListedProblem], now: TimestampMs) -> Vec<v1::Problem> {
     let mut bytes = 0;
     let messages = list.iter().take(PROBLEMS_MAX).map_while(|listed| {
         let Problem { name, severity, subject, description, advice } = listed.problem.clone();
@@ -139,10 +139,10 @@ pub fn encode_problems(list: &[Listed], now: TimestampMs) -> Vec<v1::Problem> {
 }
 
 /// Severities of later programs count as warnings.
-pub fn decode_problems(messages: Vec<v1::Problem>, now: TimestampMs) -> Vec<Listed> {
+pub fn decode_problems(messages: Vec<v1::Problem>, now: TimestampMs) -> Vec<ListedProblem> {
     let decode = |v1::Problem { name, severity, subject, description, advice, node, age_ms }| {
         let severity = Severity::from_name(&severity).unwrap_or(Severity::Warning);
-        Listed {
+        ListedProblem {
             problem: Problem { name, severity, subject, description, advice }.clipped(),
             node: NodeId::new(&node).map(|_| node),
             since: (now - DurationMs(age_ms.max(0))).max(TimestampMs(0)),
@@ -152,8 +152,8 @@ pub fn decode_problems(messages: Vec<v1::Problem>, now: TimestampMs) -> Vec<List
 }
 
 /// The data of `/api/v1/status/problems`.
-pub fn problems_as_json(list: &[Listed]) -> Value {
-    let one = |Listed { problem, node, since }: &Listed| {
+pub fn problems_as_json(list: &[ListedProblem]) -> Value {
+    let one = |ListedProblem { problem, node, since }: &ListedProblem| {
         json!({
             "name": problem.name,
             "severity": problem.severity.as_str(),

@@ -10,7 +10,7 @@ use model::TimestampMs;
 use proto::v1::CompactorReport;
 use serde_json::{Value, json};
 
-use crate::Noticed;
+use crate::ShortcomingTimes;
 use crate::upgrade::features_as_json;
 
 /// The node that serves the status.
@@ -21,7 +21,7 @@ pub struct Own {
 }
 
 /// Adds the node that serves the status, and each shortcoming as an object.
-pub fn add_status(data: &mut Value, map: &ClusterMap, noticed: &Noticed, now: TimestampMs, own: &Own) {
+pub fn add_status(data: &mut Value, map: &ClusterMap, noticed: &ShortcomingTimes, now: TimestampMs, own: &Own) {
     let problem = |shortcoming: &Shortcoming| {
         let since = noticed.age(shortcoming).map(|age| now.0 as f64 / 1000.0 - age.as_secs_f64());
         json!({
@@ -133,7 +133,7 @@ pub fn map_as_json(map: &ClusterMap, age: Option<Duration>, upgrade: Option<&pro
 }
 
 /// Partitions that get another owner, or got one while older samples are not in blocks yet.
-fn moved(moved: cluster::Moved) -> Value {
+fn moved(moved: cluster::MovedPartitions) -> Value {
     json!({
         "from": moved.from.0,
         "to": moved.to.0,
@@ -248,7 +248,7 @@ mod tests {
         let own = Own { node: NodeId::new("q").unwrap(), roles: Roles::one(Role::Querier) };
         let map = crate::held::tests::map(3);
         let mut status = map_as_json(&map, None, None);
-        add_status(&mut status, &map, &Noticed::default(), TimestampMs(0), &own);
+        add_status(&mut status, &map, &ShortcomingTimes::default(), TimestampMs(0), &own);
         assert_eq!(status["mode"], "cluster");
         assert_eq!(status["self"], json!({ "name": "q", "roles": ["querier"], "queries": true }));
         let text = &status["shortcomings"][0];

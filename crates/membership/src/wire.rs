@@ -1,7 +1,7 @@
 //! Converts between messages and checked values, for nodes and for the control plane.
 
 use cluster::{
-    Address, Command, Features, Incarnation, Joining, NodeId, Program, ProgramVersion, Replica, Role, Roles, Zone,
+    Address, Command, Features, Incarnation, JoiningNode, NodeId, Program, ProgramVersion, Replica, Role, Roles, Zone,
 };
 use proto::v1;
 use tonic::Status;
@@ -60,15 +60,15 @@ pub fn node_message(sender: &Sender) -> v1::Node {
 }
 
 /// Decodes a request to join. The caller has checked the cluster's name.
-pub fn joining(request: v1::JoinRequest) -> Result<Joining, Status> {
+pub fn joining(request: v1::JoinRequest) -> Result<JoiningNode, Status> {
     let Sender { replica, address, program } = sender(request.node)?;
     let zone = Zone::new(&request.zone).ok_or_else(|| invalid("the zone"))?;
     let roles = request.roles.iter().map(|name| Role::from_name(name).ok_or_else(|| invalid("a role")));
     let roles = Roles::of(roles.collect::<Result<Vec<_>, _>>()?).ok_or_else(|| invalid("the list of roles"))?;
-    Ok(Joining { node: replica.node, roles, zone, address, incarnation: replica.incarnation, program })
+    Ok(JoiningNode { node: replica.node, roles, zone, address, incarnation: replica.incarnation, program })
 }
 
-pub fn join_request(cluster: &str, joining: &Joining) -> v1::JoinRequest {
+pub fn join_request(cluster: &str, joining: &JoiningNode) -> v1::JoinRequest {
     let replica = Replica { node: joining.node.clone(), incarnation: joining.incarnation };
     v1::JoinRequest {
         cluster: cluster.to_owned(),
@@ -106,7 +106,7 @@ mod tests {
 
     #[test]
     fn a_request_to_join_reads_back() {
-        let asked = Joining {
+        let asked = JoiningNode {
             node: NodeId::new("a").unwrap(),
             roles: Roles::one(Role::Ingester).with(Role::Ruler),
             zone: Zone::new("z").unwrap(),
@@ -118,7 +118,7 @@ mod tests {
         assert_eq!(joining(request.clone()).unwrap(), asked);
         let mut released = request.clone();
         released.node.as_mut().unwrap().program = None;
-        assert_eq!(joining(released).unwrap(), Joining { program: Program::default(), ..asked });
+        assert_eq!(joining(released).unwrap(), JoiningNode { program: Program::default(), ..asked });
         for damage in [
             |r: &mut v1::JoinRequest| r.node = None,
             |r: &mut v1::JoinRequest| r.zone = String::new(),

@@ -11,7 +11,7 @@ mod reset;
 pub(crate) mod side;
 mod trim;
 
-pub use add::{Combined, MixedSchemas};
+pub use add::{CombineOutcome, MixedSchemas};
 pub use buckets::Bucket;
 pub use compensated::{HistogramSum, kahan};
 

@@ -26,7 +26,7 @@ mod time;
 
 pub use exemplar::{Exemplar, ExemplarSeries};
 pub use histogram::{
-    Bucket, Combined, CounterResetHint, FloatHistogram, HistogramSum, MixedSchemas, Span, kahan, spans_match,
+    Bucket, CombineOutcome, CounterResetHint, FloatHistogram, HistogramSum, MixedSchemas, Span, kahan, spans_match,
 };
 pub use histogram_resolution::{BucketCount, reduce_resolution};
 pub use histogram_validation::{BUCKETS_MAX, HistogramError, Observations, SpanSide, check_layout};

@@ -66,7 +66,7 @@ impl Alertmanager {
         let metrics = Arc::clone(&settings.metrics);
         let (changes, changed) = watch::channel(0);
         let (is_running, done) = watch::channel(());
-        let sending = Sending { settings, outbox: Arc::clone(&outbox) };
+        let sending = SendState { settings, outbox: Arc::clone(&outbox) };
         tokio::spawn(async move {
             sending.run(changed).await;
             drop(is_running);
@@ -113,12 +113,12 @@ impl Alertmanager {
     }
 }
 
-struct Sending {
+struct SendState {
     settings: Settings,
     outbox: Arc<Mutex<Outbox>>,
 }
 
-impl Sending {
+impl SendState {
     async fn run(self, mut changed: watch::Receiver<u64>) {
         while changed.changed().await.is_ok() {
             while self.send_next().await {

@@ -19,5 +19,5 @@ mod transport;
 
 pub use alertmanager::Failure;
 pub use metrics::NotifierMetrics;
-pub use notifier::{Alertmanagers, Notifier, Options, Prepared, RefusedAlerting};
+pub use notifier::{Alertmanagers, Notifier, Options, PreparedConfig, RefusedAlerting};
 pub use transport::{HttpTransport, Post, Transport};

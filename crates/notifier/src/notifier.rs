@@ -92,7 +92,7 @@ struct State {
 }
 
 /// A checked configuration, for [`Notifier::commit`]. Dropping it changes nothing.
-pub struct Prepared {
+pub struct PreparedConfig {
     external_labels: Labels,
     alert_rules: Vec<Rule>,
     entries: Vec<PreparedEntry>,
@@ -108,7 +108,7 @@ enum PreparedEntry {
 struct NewEntry {
     alert_rules: Vec<Rule>,
     discovery: Discovery,
-    following: Following,
+    following: DiscoveryFollower,
 }
 
 /// The Alertmanagers of one entry of `alertmanagers`.
@@ -153,10 +153,14 @@ impl Notifier {
 
     /// Checks a configuration and starts discovery for its new entries, without changing where alerts are sent. Must be
     /// called within a Tokio runtime.
-    pub fn prepare(&self, config: &AlertingConfig, external_labels: Labels) -> Result<Prepared, RefusedAlerting> {
+    pub fn prepare(&self, config: &AlertingConfig, external_labels: Labels) -> Result<PreparedConfig, RefusedAlerting> {
         let alert_rules = relabel::compile(&config.alert_relabel_configs).map_err(RefusedAlerting::Relabel)?;
         let old = self.state.lock().sets.clone();
-        Ok(Prepared { external_labels, alert_rules, entries: self.prepare_entries(None, &config.alertmanagers, old)? })
+        Ok(PreparedConfig {
+            external_labels,
+            alert_rules,
+            entries: self.prepare_entries(None, &config.alertmanagers, old)?,
+        })
     }
 
     /// `owner` is `None` for the entries of `prometheus.yml`.
@@ -191,7 +195,7 @@ impl Notifier {
         let name = format!("{}config-{}", owner.map(|owner| format!("{owner}/")).unwrap_or_default(), entry - 1);
         let dependencies = discovery::Dependencies { config: name, ..self.discovery.clone() };
         let discovery = Discovery::start(&config.service_discoveries, &dependencies, before).map_err(refused)?;
-        let following = Following {
+        let following = DiscoveryFollower {
             config: config.clone(),
             rules: relabel::compile(&config.relabel_configs).map_err(RefusedAlerting::Relabel)?,
             post,
@@ -207,8 +211,8 @@ impl Notifier {
     /// Applies a prepared configuration. Must be called within a Tokio runtime, and before another configuration is
     /// prepared. Unchanged entries keep their Alertmanagers and queues. Removed Alertmanagers send their queued alerts
     /// and end.
-    pub fn commit(&self, prepared: Prepared) {
-        let Prepared { external_labels, alert_rules, entries } = prepared;
+    pub fn commit(&self, prepared: PreparedConfig) {
+        let PreparedConfig { external_labels, alert_rules, entries } = prepared;
         let sets = start(entries);
         let before = {
             let mut state = self.state.lock();
@@ -368,7 +372,7 @@ impl Set {
 }
 
 /// Applies the results of an entry's discovery.
-struct Following {
+struct DiscoveryFollower {
     config: AlertmanagerConfig,
     rules: Vec<Rule>,
     post: Arc<dyn Post>,
@@ -379,7 +383,7 @@ struct Following {
     found: Arc<Mutex<AlertmanagerSet>>,
 }
 
-impl Following {
+impl DiscoveryFollower {
     async fn run(self, mut known: watch::Receiver<TargetGroups>) {
         while known.changed().await.is_ok() {
             let now = known.borrow_and_update().clone();

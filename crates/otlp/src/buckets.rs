@@ -117,7 +117,9 @@ fn absolute(spans: &[Span], deltas: &[i64]) -> Vec<(i64, u64)> {
         index += i64::from(span.offset);
         for delta in deltas.by_ref().take(span.length as usize) {
             count = count.wrapping_add(*delta);
-            buckets.extend((count != 0).then_some((index, count.cast_unsigned())));
+            if count != 0 {
+                buckets.push((index, count.cast_unsigned()));
+            }
             index += 1;
         }
     }

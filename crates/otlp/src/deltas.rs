@@ -20,7 +20,7 @@ const TENANT_FACTOR: usize = 4;
 
 /// Whether a tenant has to leave room for the totals of others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Sharing {
+pub enum ShareMode {
     Alone,
     WithOthers,
 }
@@ -50,14 +50,14 @@ struct OfTenant {
 struct Room {
     bytes_max: usize,
     used_by_others: usize,
-    sharing: Sharing,
+    sharing: ShareMode,
 }
 
 impl Room {
     /// Whether the tenant may have `bytes` while all together stay within `max`.
     fn fits(self, bytes: usize, max: usize) -> bool {
         let free = max.checked_sub(self.used_by_others + bytes);
-        free.is_some_and(|free| self.sharing == Sharing::Alone || bytes <= free.saturating_mul(TENANT_FACTOR))
+        free.is_some_and(|free| self.sharing == ShareMode::Alone || bytes <= free.saturating_mul(TENANT_FACTOR))
     }
 }
 
@@ -81,7 +81,7 @@ impl Totals {
         &self,
         samples: &mut Samples<'_>,
         tenant: &TenantId,
-        sharing: Sharing,
+        sharing: ShareMode,
         accepted: TimeRange,
         now: TimestampMs,
     ) {
@@ -114,7 +114,9 @@ impl Totals {
             }
         }
         *bytes = room.used_by_others + own.bytes;
-        first_error.iter().for_each(|error| report.add_error(error));
+        if let Some(error) = &first_error {
+            report.add_error(error);
+        }
     }
 }
 

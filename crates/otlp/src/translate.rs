@@ -248,7 +248,7 @@ impl<'a> Translation<'a, '_, '_> {
             self.classic(stream, point, labels, exemplars)?;
         } else {
             let value = histogram.unwrap_or_else(|| float(point, point.values.number));
-            self.row(point, labels, (stream.names[0], Part::default()), value)?;
+            self.row(point, labels, stream.names[0], Part::default(), value)?;
             self.samples.exemplars.extend(exemplars.into_iter().map(|exemplar| (first_row, exemplar)));
         }
         if stream.temporality == Temporality::Delta && self.settings.deltas == Deltas::Summed {
@@ -298,13 +298,13 @@ impl<'a> Translation<'a, '_, '_> {
         let [plain, sum, count, bucket] = stream.names;
         let values = &point.values;
         if values.sum.is_some() || stream.kind == Kind::Summary {
-            self.row(point, labels, (sum, Part::default()), float(point, values.sum.unwrap_or(0.0)))?;
+            self.row(point, labels, sum, Part::default(), float(point, values.sum.unwrap_or(0.0)))?;
         }
-        self.row(point, labels, (count, Part::default()), float(point, values.count as f64))?;
+        self.row(point, labels, count, Part::default(), float(point, values.count as f64))?;
         if stream.kind == Kind::Summary {
             for (index, (quantile, value)) in point.quantiles.iter().enumerate() {
                 let bound = self.bound_label(Kind::Summary, index, *quantile);
-                self.row(point, labels, (plain, bound), float(point, *value))?;
+                self.row(point, labels, plain, bound, float(point, *value))?;
             }
             return Ok(());
         }
@@ -327,7 +327,7 @@ impl<'a> Translation<'a, '_, '_> {
                 }
             }
             let bound = self.bound_label(Kind::Histogram, index, upper);
-            self.row(point, labels, (bucket, bound), float(point, count as f64))?;
+            self.row(point, labels, bucket, bound, float(point, count as f64))?;
         }
         Ok(())
     }
@@ -356,7 +356,8 @@ impl<'a> Translation<'a, '_, '_> {
         &mut self,
         point: &Point<'_>,
         labels: PointLabels,
-        (name, bound): (Part, Part),
+        name: Part,
+        bound: Part,
         value: SampleValue,
     ) -> Result<(), RequestError> {
         // If the series is new, a batch has its labels.
@@ -388,7 +389,7 @@ impl<'a> Translation<'a, '_, '_> {
         let mut point = Point::default();
         for at_ms in (first..last).step_by(step).chain([last]) {
             point.values.at_ms = at_ms;
-            self.row(&point, labels, (name, Part::default()), SampleValue::Float(1.0))?;
+            self.row(&point, labels, name, Part::default(), SampleValue::Float(1.0))?;
         }
         Ok(self.family(MetricType::Gauge, b"Target metadata")?)
     }

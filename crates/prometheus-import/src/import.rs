@@ -13,7 +13,7 @@ use ulid::Ulid;
 use crate::blocks::{self, SourceBlocks, sources};
 use crate::log::FOLDERS;
 use crate::segment::{self, Checksums};
-use crate::unwritten::{Lost, Unwritten};
+use crate::unwritten::{LostCounts, Unwritten};
 use crate::{Error, Log, chunk_files};
 
 /// Bytes of a log between two reports of the progress.
@@ -57,7 +57,7 @@ pub struct Import {
     pub from: PathBuf,
     /// A folder for blocks until they are stored. Nothing else uses it.
     pub scratch: PathBuf,
-    /// What earlier imports have finished, from [`Imported::names`]. It is left out, even if the store has it no more.
+    /// What earlier imports have finished, from [`ImportSummary::names`]. It is left out, even if the store has it no more.
     pub finished: BTreeSet<String>,
     /// The sources of the blocks in the store (see [`crate::sources`]). Blocks with no others are left out.
     pub held: BTreeSet<Ulid>,
@@ -86,7 +86,7 @@ pub enum Progress {
 
 /// The result of an import.
 #[derive(Debug, Default)]
-pub struct Imported {
+pub struct ImportSummary {
     /// Number of stored blocks.
     pub blocks: usize,
     /// Number of samples in those that were written from the logs.
@@ -108,10 +108,11 @@ pub type Store<'a> = dyn FnMut(&Path, BlockMeta) -> Result<(), Box<dyn StdError 
 
 impl Import {
     /// Blocks the thread. After an error, the import can be started again.
-    pub fn run(&self, store: &mut Store<'_>, progress: &mut dyn FnMut(Progress)) -> Result<Imported, Error> {
+    pub fn run(&self, store: &mut Store<'_>, progress: &mut dyn FnMut(Progress)) -> Result<ImportSummary, Error> {
         let contents = Contents::find(&self.from)?;
         let found = SourceBlocks::open(&self.from, &contents.blocks);
-        let mut imported = Imported { names: contents.names(), removable: contents.folders(), ..Imported::default() };
+        let mut imported =
+            ImportSummary { names: contents.names(), removable: contents.folders(), ..ImportSummary::default() };
         for (name, error) in &found.unreadable {
             let name = name.to_string();
             imported.problems.push(format!("block {name} cannot be read: {}", storage::chain(error)));
@@ -151,7 +152,7 @@ impl Import {
         log: &Log,
         since: Option<TimestampMs>,
         held: &BTreeSet<Ulid>,
-        imported: &mut Imported,
+        imported: &mut ImportSummary,
         store: &mut Store<'_>,
         progress: &mut dyn FnMut(Progress),
     ) -> Result<(), Error> {
@@ -175,7 +176,7 @@ impl Import {
                 self.store(&self.scratch.join(name.to_string()), meta, store)?;
             }
         }
-        let Lost { unknown_series_samples, chunks } = unwritten.lost;
+        let LostCounts { unknown_series_samples, chunks } = unwritten.lost;
         if unknown_series_samples > 0 {
             let what = "samples in the write-ahead log belong to series that it does not define";
             imported.problems.push(format!("{unknown_series_samples} {what}"));

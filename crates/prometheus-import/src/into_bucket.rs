@@ -26,7 +26,7 @@ use tracing::{info, warn};
 use writer::Writer;
 
 use crate::adopt::owner;
-use crate::{Contents, Import, Imported, Links, Progress, sources};
+use crate::{Contents, Import, ImportSummary, Links, Progress, sources};
 
 /// Names what is imported, a line each.
 const FILE: &str = "imported";
@@ -218,7 +218,7 @@ pub async fn into_bucket(
     tenant: &TenantId,
     cluster: Option<ClusterId>,
     report: impl FnMut(Progress) + Send + 'static,
-) -> Result<Imported, ImportError> {
+) -> Result<ImportSummary, ImportError> {
     let _lock = lock_existing(from)?;
     if is_written(&from.join("wal")) {
         return Err(DirError::InUse(from.into()).into());
@@ -288,7 +288,7 @@ pub(crate) async fn import_into(
     blocks: &Blocks,
     import: Import,
     mut report: impl FnMut(Progress) + Send + 'static,
-) -> Result<Imported, ImportError> {
+) -> Result<ImportSummary, ImportError> {
     let bucket = blocks.bucket().clone();
     let links = import.links;
     let metas = blocks.metas();

@@ -21,7 +21,7 @@ mod unwritten;
 pub use adopt::adopt;
 pub use below::point_out_data_below;
 pub use blocks::sources;
-pub use import::{Contents, Import, Imported, Links, Progress, Store};
+pub use import::{Contents, Import, ImportSummary, Links, Progress, Store};
 pub use into_bucket::{ImportError, at_start, into_bucket, may_return, upload};
 pub use moved_in::MovedIn;
 

@@ -17,7 +17,7 @@ use crate::fuzzing::{
     segment_of, series_record,
 };
 use crate::unwritten::BLOCK_MS;
-use crate::{Contents, Error, Import, Imported, Links, sources};
+use crate::{Contents, Error, Import, ImportSummary, Links, sources};
 
 /// Floats by series and timestamp.
 type Floats = BTreeMap<String, Vec<(i64, f64)>>;
@@ -61,12 +61,12 @@ impl Folders {
         entries.map(|entry| Block::open(Arc::new(LocalBlock::new(entry.unwrap().path()))).unwrap()).collect()
     }
 
-    fn import(&self, finished: BTreeSet<String>) -> Result<Imported, Error> {
+    fn import(&self, finished: BTreeSet<String>) -> Result<ImportSummary, Error> {
         self.import_up_to(usize::MAX, finished)
     }
 
     /// Fails at the block with this number.
-    fn import_up_to(&self, blocks_max: usize, finished: BTreeSet<String>) -> Result<Imported, Error> {
+    fn import_up_to(&self, blocks_max: usize, finished: BTreeSet<String>) -> Result<ImportSummary, Error> {
         let import = Import {
             from: self.data(),
             scratch: self.root.path().join("scratch"),

@@ -41,12 +41,12 @@ pub(crate) struct Unwritten {
     /// By metric name.
     pub(crate) metadata: BTreeMap<String, Metadata>,
     /// What could not be read.
-    pub(crate) lost: Lost,
+    pub(crate) lost: LostCounts,
 }
 
 /// Counts what could not be read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Lost {
+pub(crate) struct LostCounts {
     /// Samples whose series is not defined: its definition was in a damaged part of the log.
     pub(crate) unknown_series_samples: u64,
     pub(crate) chunks: u64,

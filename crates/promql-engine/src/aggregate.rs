@@ -434,7 +434,7 @@ impl Aggregator {
         let name = if is_unnamed { "" } else { key.labels.metric_name().unwrap_or("") };
         let mut notes = Notes { annotations: &mut self.annotations, pos: self.pos };
         let Totals { columns, hists: totals, .. } = &mut self.groups[at];
-        totals.add((self.op, columns, self.n), hists, name, &mut notes)
+        totals.add(self.op, columns, self.n, hists, name, &mut notes)
     }
 
     /// Merges the groups of another thread.

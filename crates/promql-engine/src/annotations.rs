@@ -9,7 +9,7 @@ use std::collections::HashMap;
 use promql::ast::Pos;
 
 pub(crate) use histograms::HistogramOperation;
-pub(crate) use monotonicity::{Corrections, Forced};
+pub(crate) use monotonicity::{BucketCorrections, Corrections};
 
 use super::format::{go_g, go_quote};
 use super::wire::{Reader, TaskError, Writer};
@@ -333,7 +333,7 @@ mod tests {
         for (start, at, (bucket_min, bucket_max, diff_max)) in [(3, 60_000, (1.0, 2.0, 0.5)), (8, 0, (0.5, 1.0, 12.25))]
         {
             let mut corrections = Corrections::new(Pos { start, end: start + 1 }, Grid::new(at, at, 1));
-            corrections.note("", 0, Forced { bucket_min, bucket_max, diff_max });
+            corrections.note("", 0, BucketCorrections { bucket_min, bucket_max, diff_max });
             all.forced_monotonicity(corrections);
         }
         let text = all.render(Severity::Info, "abcd + efgh", 10).remove(0);

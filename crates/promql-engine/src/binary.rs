@@ -320,7 +320,7 @@ impl Sides {
             }
             binary_columns(node.op, work.keep, &lhs.values, &rhs.values, &mut work.column);
         } else {
-            matched = mixed_columns(node, (lhs, rhs), work, &mut hists);
+            matched = mixed_columns(node, lhs, rhs, work, &mut hists);
         }
         if let Some(matches) = matches {
             matches.note(group, &labels, matched.iter().copied())?;
@@ -362,7 +362,7 @@ fn operand(row: &Row, i: usize) -> Operand<'_> {
 
 /// Applies an operator to rows of which one has histograms, step by step. Returns the steps at which the operands
 /// matched.
-fn mixed_columns(node: &BinaryNode, (lhs, rhs): (&Row, &Row), work: &mut JoinOutput, hists: &mut Hists) -> Vec<bool> {
+fn mixed_columns(node: &BinaryNode, lhs: &Row, rhs: &Row, work: &mut JoinOutput, hists: &mut Hists) -> Vec<bool> {
     let n = work.column.len();
     binary_columns(node.op, work.keep, &lhs.values, &rhs.values, &mut work.column);
     let is_float = |row: &Row, i: usize| !is_absent(row.values[i]);

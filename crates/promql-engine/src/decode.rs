@@ -22,7 +22,7 @@ const TOGETHER_BYTES_MAX: usize = 4096;
 
 /// The decoded samples of the current series. Its buffers are reused for the next series.
 #[derive(Debug, Default)]
-pub(crate) struct Decoded {
+pub(crate) struct DecodedSeries {
     ts: Vec<i64>,
     values: Vec<f64>,
     /// One start timestamp per sample if any chunk has some, else empty.
@@ -38,7 +38,7 @@ pub(crate) struct Decoded {
     hists: DecodedHists,
 }
 
-impl Decoded {
+impl DecodedSeries {
     /// Decodes the chunks of `series` that overlap `range`. Returns the number of decoded samples. Set `wants_stats`
     /// if the query only needs counts and sums of histograms.
     pub(crate) fn fill(
@@ -90,7 +90,7 @@ impl Decoded {
     }
 
     /// Removes samples outside of the range, to keep the rest in memory.
-    pub(crate) fn trimmed(mut self) -> Decoded {
+    pub(crate) fn trimmed(mut self) -> DecodedSeries {
         let from = self.from;
         let to = self.to;
         for list in [&mut self.ts, &mut self.starts] {
@@ -101,7 +101,7 @@ impl Decoded {
         self.values.truncate(to);
         self.values.drain(..from);
         self.values.shrink_to_fit();
-        Decoded { from: 0, to: to - from, ..self }
+        DecodedSeries { from: 0, to: to - from, ..self }
     }
 
     /// Cost of the samples in the range.
@@ -142,7 +142,7 @@ impl Decoded {
             }
             ChunkEncoding::Xor2 => {
                 self.starts.resize(self.ts.len(), 0);
-                let Decoded { starts, ts, values, .. } = self;
+                let DecodedSeries { starts, ts, values, .. } = self;
                 return chunkenc::decode_xor2(&chunk.data, starts, ts, values).map_err(corrupt);
             }
             ChunkEncoding::Histogram => HistogramSamples::new(false, &chunk.data),
@@ -266,12 +266,12 @@ impl Decoded {
         self.hists.without_markers(stats_only)
     }
 
-    /// The start timestamps for [`Decoded::with_markers`], if there are any.
+    /// The start timestamps for [`DecodedSeries::with_markers`], if there are any.
     pub(crate) fn starts_with_markers(&self) -> Option<Starts<'_>> {
         (!self.starts.is_empty()).then(|| &self.starts[self.from..self.to])
     }
 
-    /// The start timestamps for [`Decoded::without_markers`], if there are any.
+    /// The start timestamps for [`DecodedSeries::without_markers`], if there are any.
     pub(crate) fn starts(&self) -> Option<Starts<'_>> {
         match (self.starts.is_empty(), self.has_markers) {
             (true, _) => None,

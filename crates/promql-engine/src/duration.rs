@@ -7,7 +7,7 @@ use promql::duration::{NS_PER_MS, seconds};
 
 use super::error::{DurationProblem, QueryError};
 use super::math::{go_max, go_min};
-use super::window::{Ending, WindowSpec};
+use super::window::{ExactEnd, WindowSpec};
 
 /// The times that duration expressions can refer to, in milliseconds.
 #[derive(Clone, Copy, Debug)]
@@ -80,7 +80,7 @@ impl QueryTimes {
     }
 
     /// The windows of a range selector.
-    pub(crate) fn window(self, range: &DurationExpr, ending: Ending) -> Result<WindowSpec, QueryError> {
+    pub(crate) fn window(self, range: &DurationExpr, ending: ExactEnd) -> Result<WindowSpec, QueryError> {
         let fraction_ns = if let DurationExpr::Literal(ns) = range { ns % NS_PER_MS } else { 0 };
         let range = self.positive(range)?;
         let ns_per_ms = i128::from(NS_PER_MS);

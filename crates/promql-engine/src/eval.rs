@@ -23,7 +23,7 @@ use super::load::{Count, Load};
 use super::map::{self, Work};
 use super::merge_sort::sort_by_labels;
 use super::node::{BinaryNode, HistogramFn, HistogramNode, MapOp, Node, Root, Scalar, ScalarNode, SinkSpec, Step};
-use super::plan::Planned;
+use super::plan::PlanTree;
 use super::result::{Points, RangeSeries, Value, VectorSample};
 use super::row::{Key, Row, Uniqueness, check_unique, cost_of, merge_kinds, merge_rows, sort_in_storage_order};
 use super::sink::{Sink, SinkOutput};
@@ -245,7 +245,7 @@ impl<'a> Evaluator<'a> {
                 let lhs = self.rows(&node.lhs)?;
                 let left = self.load;
                 let rhs = self.rows(&node.rhs)?;
-                self.binary(node, in_order, left, (lhs, rhs))
+                self.binary(node, in_order, left, lhs, rhs)
             }
             Node::Histogram(node) => {
                 // Annotations of this node depend on those of its operands, so others are taken out meanwhile.
@@ -436,7 +436,8 @@ impl<'a> Evaluator<'a> {
         node: &BinaryNode,
         in_order: [bool; 2],
         left: Load,
-        (lhs, rhs): (Vec<Row>, Vec<Row>),
+        lhs: Vec<Row>,
+        rhs: Vec<Row>,
     ) -> Result<Vec<Row>, QueryError> {
         let right = self.load;
         let held = cost_of(&lhs, self.ticker)? + cost_of(&rhs, self.ticker)?;
@@ -489,7 +490,7 @@ impl<'a> Evaluator<'a> {
 }
 
 /// Whether the rows of a node are in Prometheus' order already. Others must be sorted into storage order.
-pub(crate) fn is_in_order(planned: &Planned, node: &Node) -> bool {
+pub(crate) fn is_in_order(planned: &PlanTree, node: &Node) -> bool {
     match node {
         Node::Sort { .. } | Node::LimitRatio { .. } | Node::Vector(..) => true,
         Node::Reduce { spec, grid, .. } => is_ordered_sink(spec, *grid),

@@ -11,7 +11,7 @@ use super::error::QueryError;
 use super::eval::{Evaluator, Pipelines};
 use super::limits::{QueryStats, Ticker};
 use super::load::{Count, Load};
-use super::partition::{Partitioned, Partitioner};
+use super::partition::{PartitionedNode, Partitioner};
 use super::result::QueryResult;
 use super::row::Row;
 use super::sink::{Sink, SinkOutput};
@@ -44,7 +44,7 @@ impl Diagnostics {
 
 /// A query that has received all its series.
 #[derive(Debug)]
-pub struct Gathered {
+pub struct QueryFinisher {
     plan: Arc<PlanState>,
     pipelines: Pipelines,
     diagnostics: Diagnostics,
@@ -61,7 +61,7 @@ pub struct Partitions {
 
 /// The output of one thread that joined partitions.
 #[derive(Debug)]
-pub struct Joined {
+pub struct JoinOutput {
     parts: Vec<JoinedPart>,
     diagnostics: Diagnostics,
 }
@@ -152,7 +152,7 @@ fn finish_sinks(
 pub(super) fn gather(
     plan: &Arc<PlanState>,
     workers: impl IntoIterator<Item = LeafWorker>,
-) -> Result<(Gathered, Partitions), QueryError> {
+) -> Result<(QueryFinisher, Partitions), QueryError> {
     let mut ticker = Ticker::new(&plan.params.interrupt);
     let mut diagnostics = Diagnostics::new(plan);
     let mut buffered = Vec::new();
@@ -170,16 +170,17 @@ pub(super) fn gather(
     for (at, part) in plan.planned.partitioned.iter().enumerate() {
         let (own, others) = buffered.into_iter().partition(|(leaf, _)| part.leaves.contains(leaf));
         buffered = others;
-        partitions.extend(divide(plan, (at, part), own, &mut pipelines, &mut ticker)?);
+        partitions.extend(divide(plan, at, part, own, &mut pipelines, &mut ticker)?);
     }
-    let gathered = Gathered { plan: Arc::clone(plan), pipelines, diagnostics, ticker };
+    let gathered = QueryFinisher { plan: Arc::clone(plan), pipelines, diagnostics, ticker };
     Ok((gathered, Partitions { plan: Arc::clone(plan), rest: Mutex::new(partitions.into_iter()) }))
 }
 
 /// Divides the input of one part of the tree into partitions.
 fn divide(
     plan: &PlanState,
-    (at, part): (usize, &Partitioned),
+    at: usize,
+    part: &PartitionedNode,
     own: Vec<(usize, Vec<BufferedBatch>)>,
     pipelines: &mut Pipelines,
     ticker: &mut Ticker,
@@ -229,10 +230,10 @@ impl Partitions {
     }
 
     /// Evaluates partitions until none is left. Several threads may call this concurrently.
-    pub fn join(&self) -> Result<Joined, QueryError> {
+    pub fn join(&self) -> Result<JoinOutput, QueryError> {
         let plan = &self.plan;
         let mut ticker = Ticker::new(&plan.params.interrupt);
-        let mut joined = Joined::new(plan);
+        let mut joined = JoinOutput::new(plan);
         loop {
             let next = self.rest().next();
             let Some(partition) = next else { return Ok(joined) };
@@ -245,15 +246,15 @@ impl Partitions {
     }
 }
 
-impl Joined {
-    fn new(plan: &PlanState) -> Joined {
+impl JoinOutput {
+    fn new(plan: &PlanState) -> JoinOutput {
         let delayed = plan.params.options.delayed_name_removal;
-        let part = |part: &Partitioned| JoinedPart {
+        let part = |part: &PartitionedNode| JoinedPart {
             sink: Sink::new(&part.sink, part.grid, delayed),
             load: Load::default(),
             corrections: None,
         };
-        Joined { parts: plan.planned.partitioned.iter().map(part).collect(), diagnostics: Diagnostics::new(plan) }
+        JoinOutput { parts: plan.planned.partitioned.iter().map(part).collect(), diagnostics: Diagnostics::new(plan) }
     }
 
     /// Evaluates a partition and adds its rows to the sink.
@@ -285,7 +286,7 @@ impl Joined {
         Ok(())
     }
 
-    fn merge(&mut self, other: Joined, plan: &PlanState, ticker: &mut Ticker) -> Result<(), QueryError> {
+    fn merge(&mut self, other: JoinOutput, plan: &PlanState, ticker: &mut Ticker) -> Result<(), QueryError> {
         self.diagnostics.merge(other.diagnostics);
         for (part, other) in self.parts.iter_mut().zip(other.parts) {
             part.sink.merge(other.sink, &plan.budget, ticker)?;
@@ -295,12 +296,12 @@ impl Joined {
     }
 }
 
-impl Gathered {
+impl QueryFinisher {
     /// Evaluates the rest of the tree over the results of all partitions.
-    pub fn finish(mut self, joined: impl IntoIterator<Item = Joined>) -> Result<QueryResult, QueryError> {
+    pub fn finish(mut self, joined: impl IntoIterator<Item = JoinOutput>) -> Result<QueryResult, QueryError> {
         let plan = self.plan.as_ref();
         let ticker = &mut self.ticker;
-        let mut all = Joined::new(plan);
+        let mut all = JoinOutput::new(plan);
         for one in joined {
             all.merge(one, plan, ticker)?;
         }

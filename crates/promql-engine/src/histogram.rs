@@ -13,7 +13,7 @@ use promql::ast::Pos;
 
 pub(crate) use native::HistogramStat;
 
-use super::annotations::{Annotations, Corrections, Forced, Parameter};
+use super::annotations::{Annotations, BucketCorrections, Corrections, Parameter};
 use super::column::{ABSENT, Grid, NORMAL_NAN, any_present, is_absent};
 use super::error::QueryError;
 use super::format::go_g;
@@ -170,11 +170,11 @@ impl Call<'_> {
                     let values = self.quantiles(histogram, &qs, annotations, &mut corrections, ticker)?;
                     by_number.resize_with(qs.len(), Vec::new);
                     for ((q, values), rows) in qs.into_iter().zip(values).zip(&mut by_number) {
-                        rows.extend(self.by_quantile(histogram, (label, q), &values, &mut cost, ticker)?);
+                        rows.extend(self.by_quantile(histogram, label, q, &values, &mut cost, ticker)?);
                     }
                 }
                 HistogramFn::Fraction(lower, upper) => {
-                    let values = self.fractions(histogram, (lower.numbers(), upper.numbers()), annotations, ticker)?;
+                    let values = self.fractions(histogram, lower.numbers(), upper.numbers(), annotations, ticker)?;
                     out.push(dropped(histogram.key.labels.clone(), values));
                 }
             }
@@ -191,7 +191,8 @@ impl Call<'_> {
     fn by_quantile(
         &self,
         histogram: &Histogram,
-        (label, q): (&str, &Scalar),
+        label: &str,
+        q: &Scalar,
         values: &[f64],
         cost: &mut usize,
         ticker: &mut Ticker,
@@ -258,7 +259,8 @@ impl Call<'_> {
     fn fractions(
         &self,
         histogram: &Histogram,
-        (lower, upper): (Number<'_>, Number<'_>),
+        lower: Number<'_>,
+        upper: Number<'_>,
         annotations: &mut Annotations,
         ticker: &mut Ticker,
     ) -> Result<Box<[f64]>, QueryError> {
@@ -342,7 +344,7 @@ fn each_step(
 ///
 /// As Prometheus: buckets with the same bound are merged in place, and what remains at the end of the list is merged
 /// again for the next quantile of the same buckets.
-fn quantile(q: f64, buckets: &mut [Bucket]) -> (f64, Option<Forced>) {
+fn quantile(q: f64, buckets: &mut [Bucket]) -> (f64, Option<BucketCorrections>) {
     if q.is_nan() {
         return (NORMAL_NAN, None);
     }
@@ -364,7 +366,7 @@ fn quantile(q: f64, buckets: &mut [Bucket]) -> (f64, Option<Forced>) {
 }
 
 /// The quantile of buckets with distinct bounds. The last bound must be infinite.
-fn quantile_of_unique(q: f64, buckets: &mut [Bucket]) -> (f64, Option<Forced>) {
+fn quantile_of_unique(q: f64, buckets: &mut [Bucket]) -> (f64, Option<BucketCorrections>) {
     let forced = make_monotonic(buckets);
     let n = buckets.len();
     let observations = buckets[n - 1].count;
@@ -418,8 +420,8 @@ fn coalesce(buckets: &mut [Bucket]) -> usize {
     last + 1
 }
 
-fn make_monotonic(buckets: &mut [Bucket]) -> Option<Forced> {
-    let mut forced: Option<Forced> = None;
+fn make_monotonic(buckets: &mut [Bucket]) -> Option<BucketCorrections> {
+    let mut forced: Option<BucketCorrections> = None;
     let mut before = buckets[0].count;
     for b in &mut buckets[1..] {
         let count = b.count;
@@ -432,7 +434,7 @@ fn make_monotonic(buckets: &mut [Bucket]) -> Option<Forced> {
         }
         if count < before {
             b.count = before;
-            let f = forced.get_or_insert(Forced {
+            let f = forced.get_or_insert(BucketCorrections {
                 bucket_min: f64::INFINITY,
                 bucket_max: f64::NEG_INFINITY,
                 diff_max: 0.0,
@@ -521,7 +523,7 @@ mod tests {
         assert!(quantile(0.5, &mut buckets(&[(1.0, 0.0), (inf, 0.0)])).0.is_nan(), "no observations");
         let (value, forced) = quantile(0.5, &mut buckets(&[(1.0, 5.0), (2.0, 3.0), (inf, 10.0)]));
         assert_eq!(value, 1.0);
-        assert_eq!(forced, Some(Forced { bucket_min: 2.0, bucket_max: 2.0, diff_max: 2.0 }));
+        assert_eq!(forced, Some(BucketCorrections { bucket_min: 2.0, bucket_max: 2.0, diff_max: 2.0 }));
         let mut with_twins = buckets(&[(1.0, 5.0), (1.0, 5.0), (2.0, 30.0), (inf, 40.0)]);
         let values = [0.1, 0.5, 0.5].map(|q| quantile(q, &mut with_twins).0);
         // Of 40 observations, of 80, of 120.

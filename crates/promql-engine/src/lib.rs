@@ -8,7 +8,7 @@
 //! 2. For each leaf, one or more [`LeafWorker`]s receive the series ([`LeafWorker::push`]), each on a thread of its
 //!    own.
 //! 3. [`Plan::finish`] merges the output of the workers and computes the value. Joins of vectors can also run on
-//!    several threads, with [`Plan::gather`], [`Partitions::join`] and [`Gathered::finish`].
+//!    several threads, with [`Plan::gather`], [`Partitions::join`] and [`QueryFinisher::finish`].
 //!
 //! The workers of a leaf can run on other nodes: [`Plan::encode_task`], [`plan_task`], [`Plan::encode_result`] and
 //! [`Plan::decode_result`].
@@ -77,7 +77,7 @@ use storage::{WantedLabels, WantedSamples};
 
 pub use annotations::{Annotation, Annotations, Severity};
 pub use error::{DurationProblem, QueryError};
-pub use finish::{Gathered, Joined, Partitions};
+pub use finish::{JoinOutput, Partitions, QueryFinisher};
 pub(crate) use histogram::almost_equal;
 pub use limits::{Interrupt, Limits, QueryStats};
 pub use memory::{MemoryBudget, Precedence, Reservation};
@@ -90,7 +90,7 @@ pub use wire::TaskError;
 pub use worker::LeafWorker;
 
 use limits::Budget;
-use plan::Planned;
+use plan::PlanTree;
 
 /// Time range, limits and options of a query.
 #[derive(Clone, Debug)]
@@ -195,7 +195,7 @@ pub struct Leaf {
 #[derive(Debug)]
 pub(crate) struct PlanState {
     params: QueryParams,
-    planned: Planned,
+    planned: PlanTree,
     budget: Budget,
 }
 
@@ -269,7 +269,10 @@ impl Plan {
     }
 
     /// The first step of [`Plan::finish`]. Afterwards several threads can join partitions.
-    pub fn gather(&self, workers: impl IntoIterator<Item = LeafWorker>) -> Result<(Gathered, Partitions), QueryError> {
+    pub fn gather(
+        &self,
+        workers: impl IntoIterator<Item = LeafWorker>,
+    ) -> Result<(QueryFinisher, Partitions), QueryError> {
         finish::gather(&self.state, workers)
     }
 

@@ -93,7 +93,9 @@ impl MemoryBudget {
         let Some(tenant) = &self.tenant else { return 0 };
         let mut by_tenant = self.all.by_tenant.lock().unwrap_or_else(PoisonError::into_inner);
         let bytes = change(by_tenant.remove(tenant).unwrap_or(0));
-        by_tenant.extend((bytes > 0).then(|| (tenant.clone(), bytes)));
+        if bytes > 0 {
+            by_tenant.insert(tenant.clone(), bytes);
+        }
         bytes
     }
 }

@@ -11,12 +11,12 @@ use super::aggregate::put_labels;
 use super::column::Grid;
 use super::eval::is_in_order;
 use super::node::{Groups, HistogramFn, MapOp, Node, Pipeline, Root, Scalar, SinkSpec};
-use super::plan::Planned;
+use super::plan::PlanTree;
 use super::row::METADATA_LABELS;
 
 /// A part of the tree that is evaluated partition by partition.
 #[derive(Debug)]
-pub(crate) struct Partitioned {
+pub(crate) struct PartitionedNode {
     pub(crate) node: Node,
     /// Consumes the rows of all partitions.
     pub(crate) sink: SinkSpec,
@@ -31,7 +31,7 @@ pub(crate) struct Partitioned {
 }
 
 /// Moves the parts that can be partitioned out of the tree, and puts [`Node::Partitioned`] in their place.
-pub(super) fn extract(planned: &mut Planned) {
+pub(super) fn extract(planned: &mut PlanTree) {
     let mut root = std::mem::replace(&mut planned.root, Root::String(String::new()));
     if let Root::Vector { node, .. } | Root::Subquery { node, .. } = &mut root {
         extract_from(node, planned);
@@ -39,7 +39,7 @@ pub(super) fn extract(planned: &mut Planned) {
     planned.root = root;
 }
 
-fn extract_from(node: &mut Node, planned: &mut Planned) {
+fn extract_from(node: &mut Node, planned: &mut PlanTree) {
     if let Some(part) = part(node, planned) {
         let at = planned.partitioned.len();
         for leaf in &part.leaves {
@@ -71,7 +71,7 @@ fn extract_from(node: &mut Node, planned: &mut Planned) {
 }
 
 /// Returns the part with `node` at its top, if it can be partitioned and has series to buffer.
-fn part(node: &Node, planned: &Planned) -> Option<Partitioned> {
+fn part(node: &Node, planned: &PlanTree) -> Option<PartitionedNode> {
     let (rows, sink, grid) = match node {
         Node::Reduce { input, spec, grid } if is_ready(spec) => (input.as_ref(), spec.as_ref().clone(), *grid),
         Node::Map { step, .. } => (node, SinkSpec::Collect, step.grid),
@@ -106,7 +106,7 @@ fn part(node: &Node, planned: &Planned) -> Option<Partitioned> {
     pipelines.dedup();
     pipelines.retain(|at| !leaves.contains(&planned.pipelines[*at].leaf));
     let key = key(common.on, common.except)?;
-    (!leaves.is_empty()).then(|| Partitioned { node: rows.clone(), sink, grid, key, leaves, pipelines })
+    (!leaves.is_empty()).then(|| PartitionedNode { node: rows.clone(), sink, grid, key, leaves, pipelines })
 }
 
 /// Whether the parameters of the sink are known before storage returns series.

@@ -22,7 +22,7 @@ use super::extended::Extension;
 use super::invariant::{Invariants, unparen};
 use super::limits::Ticker;
 use super::node::{LeafPlan, MapOp, Node, Pipeline, Root, SinkSpec, Source, Step};
-use super::partition::{self, Partitioned};
+use super::partition::{self, PartitionedNode};
 use super::row::{METADATA_LABELS, Uniqueness};
 use super::steps::Readers;
 use super::window::WindowEnd;
@@ -30,14 +30,14 @@ use super::{Leaf, QueryParams};
 use selector::{Instant, samples_of};
 
 #[derive(Debug)]
-pub(crate) struct Planned {
+pub(crate) struct PlanTree {
     pub(crate) root: Root,
     pub(crate) grid: Grid,
     pub(crate) leaves: Vec<Leaf>,
     pub(crate) leaf_plans: Vec<LeafPlan>,
     pub(crate) pipelines: Vec<Pipeline>,
     /// Subtrees that are evaluated partition by partition.
-    pub(crate) partitioned: Vec<Partitioned>,
+    pub(crate) partitioned: Vec<PartitionedNode>,
     /// Steps of all vectors and scalars, including the subquery steps that windows read.
     pub(crate) cells: usize,
     /// The plan is only valid as long as no series has `__type__` or `__unit__`.
@@ -47,7 +47,7 @@ pub(crate) struct Planned {
 }
 
 /// A vector during planning: either still evaluated series by series, or a node that needs all rows.
-struct Built {
+struct PlannedVector {
     kind: BuiltKind,
     /// Its steps.
     grid: Grid,
@@ -55,9 +55,9 @@ struct Built {
     names_vary: bool,
 }
 
-impl Built {
+impl PlannedVector {
     /// For results of label replacement and negation, see [`Uniqueness::OneSample`].
-    fn with_one_sample_each(mut self) -> Built {
+    fn with_one_sample_each(mut self) -> PlannedVector {
         let last = match &mut self.kind {
             BuiltKind::Stream(pipeline) => pipeline.steps.last_mut(),
             BuiltKind::Node(node) => match node.as_mut() {
@@ -140,16 +140,16 @@ struct Planner<'a> {
     cells: usize,
     /// Scalars computed so far. All are held until the query ends.
     numbers: usize,
-    /// See [`Planned::assumes_one_type`].
+    /// See [`PlanTree::assumes_one_type`].
     assumes_one_type: bool,
-    /// See [`Planned::checks_whole_series`].
+    /// See [`PlanTree::checks_whole_series`].
     checks_whole_series: bool,
     /// Total size of the regular expressions of `label_replace`.
     regexp_bytes: usize,
     ticker: Ticker,
 }
 
-pub(crate) fn plan(expr: &Expr, params: &QueryParams) -> Result<Planned, QueryError> {
+pub(crate) fn plan(expr: &Expr, params: &QueryParams) -> Result<PlanTree, QueryError> {
     let start = params.start.0;
     let end = params.end.0;
     let is_instant = params.is_instant();
@@ -185,7 +185,7 @@ pub(crate) fn plan(expr: &Expr, params: &QueryParams) -> Result<Planned, QueryEr
         }
         leaf.labels = labels::wanted(plan.pipelines.iter().map(|at| &pipelines[*at]));
     }
-    let mut planned = Planned {
+    let mut planned = PlanTree {
         root,
         grid,
         leaves,
@@ -260,7 +260,7 @@ impl Planner<'_> {
             (ValueType::Matrix, ExprKind::Subquery(subquery)) => {
                 let (inner, until, _) = self.subquery_windows(subquery, grid)?;
                 let scope = Scope { needs_buckets: true, ..scope };
-                let built = self.within(subquery, (grid, inner), until, scope)?;
+                let built = self.within(subquery, grid, inner, until, scope)?;
                 let mut node = self.close(built);
                 keep_both_kinds(&mut node);
                 Ok(Root::Subquery { node, grid: inner, is_single: is_in_parentheses && subquery.at.is_some() })
@@ -304,7 +304,7 @@ impl Planner<'_> {
     }
 
     /// Plans a vector. If it has the same value at all steps, it is evaluated once.
-    fn vector(&mut self, expr: &Expr, grid: Grid, scope: Scope) -> Result<Built, QueryError> {
+    fn vector(&mut self, expr: &Expr, grid: Grid, scope: Scope) -> Result<PlannedVector, QueryError> {
         let expr = unparen(expr);
         self.cells = self.cells.saturating_add(grid.count);
         if grid.count < 2 || !self.invariants.contains(expr) {
@@ -326,19 +326,19 @@ impl Planner<'_> {
     /// Plans a vector at all steps. As Prometheus: some errors are raised only when the node is evaluated, after
     /// those of earlier nodes.
     #[inline(never)]
-    fn vector_each(&mut self, expr: &Expr, grid: Grid, scope: Scope) -> Result<Built, QueryError> {
+    fn vector_each(&mut self, expr: &Expr, grid: Grid, scope: Scope) -> Result<PlannedVector, QueryError> {
         match self.vector_of(expr, grid, scope) {
             Err(error) if error.is_raised_during_evaluation() => {
                 let node = Node::Fail(Box::new(error), grid.count);
-                Ok(Built { kind: BuiltKind::Node(Box::new(node)), grid, names_vary: true })
+                Ok(PlannedVector { kind: BuiltKind::Node(Box::new(node)), grid, names_vary: true })
             }
             planned => planned,
         }
     }
 
-    fn vector_of(&mut self, expr: &Expr, grid: Grid, scope: Scope) -> Result<Built, QueryError> {
+    fn vector_of(&mut self, expr: &Expr, grid: Grid, scope: Scope) -> Result<PlannedVector, QueryError> {
         match &expr.kind {
-            ExprKind::Vector(selector) => self.instant((selector, expr.pos), grid, scope, Instant::Value),
+            ExprKind::Vector(selector) => self.instant(selector, expr.pos, grid, scope, Instant::Value),
             ExprKind::Aggregate(aggregate) => self.aggregate(expr, aggregate, grid, scope),
             ExprKind::Binary(binary) if binary.matching.is_some() => self.join(expr, binary, grid, scope),
             ExprKind::Binary(binary) => self.binary(expr, binary, grid, scope),
@@ -419,7 +419,7 @@ impl Planner<'_> {
     }
 
     /// Turns a vector into a node.
-    fn close(&mut self, built: Built) -> Node {
+    fn close(&mut self, built: PlannedVector) -> Node {
         match built.kind {
             BuiltKind::Stream(pipeline) => {
                 let known = self.pipelines.iter().position(|known| known.is_same_selector(&pipeline));
@@ -434,7 +434,7 @@ impl Planner<'_> {
 
     /// Adds an operation on single rows.
     #[inline(never)]
-    fn map(&mut self, built: Built, op: MapOp, grid: Grid, changes: Changes) -> Built {
+    fn map(&mut self, built: PlannedVector, op: MapOp, grid: Grid, changes: Changes) -> PlannedVector {
         let strict = matches!(op, MapOp::Subquery { .. });
         let (unique, mut names_vary) = self.uniqueness(&changes, built.names_vary, strict);
         // `histogram_count` and related functions only drop the name. Series with different types remain distinct.
@@ -450,7 +450,7 @@ impl Planner<'_> {
                 BuiltKind::Stream(pipeline)
             }
             other => {
-                let mut input = self.close(Built { kind: other, grid: from, names_vary });
+                let mut input = self.close(PlannedVector { kind: other, grid: from, names_vary });
                 let mut step = step;
                 if step.op.runs_on_whole_series() && keep_both_kinds(&mut input) {
                     // As Prometheus: its result has only one of float and histogram at a step.
@@ -459,12 +459,12 @@ impl Planner<'_> {
                 BuiltKind::Node(Box::new(Node::Map { input: Box::new(input), from, step: Box::new(step) }))
             }
         };
-        Built { kind, grid, names_vary }
+        PlannedVector { kind, grid, names_vary }
     }
 
     /// Adds the operation that consumes the rows.
     #[inline(never)]
-    fn reduce(&mut self, built: Built, spec: SinkSpec, names_vary: bool) -> Built {
+    fn reduce(&mut self, built: PlannedVector, spec: SinkSpec, names_vary: bool) -> PlannedVector {
         let is_deferred = match &spec {
             SinkSpec::Aggregate { param, .. } => param.is_deferred(),
             SinkSpec::TopK { k, .. } => k.is_deferred(),
@@ -477,11 +477,11 @@ impl Planner<'_> {
                 Node::Pipeline(self.register(*pipeline))
             }
             other => {
-                let input = self.close(Built { kind: other, grid, names_vary });
+                let input = self.close(PlannedVector { kind: other, grid, names_vary });
                 Node::Reduce { input: Box::new(input), spec: Box::new(spec), grid }
             }
         };
-        Built { kind: BuiltKind::Node(Box::new(node)), grid, names_vary }
+        PlannedVector { kind: BuiltKind::Node(Box::new(node)), grid, names_vary }
     }
 
     /// Plans a vector whose consumer needs all rows.

@@ -65,8 +65,14 @@ pub(crate) fn extrapolated(
         }
         if resets.is_empty() {
             let (steps, stride) = call.windows.same_shape(i);
-            let ends = (&values[lo..], &values[last..]);
-            changes(&shape, is_counter.then_some(divisor), ends, stride, &mut out[i..i + steps]);
+            changes(
+                &shape,
+                is_counter.then_some(divisor),
+                &values[lo..],
+                &values[last..],
+                stride,
+                &mut out[i..i + steps],
+            );
             i += steps;
             window_end = window_end.wrapping_add(step.wrapping_mul(i64::try_from(steps).unwrap_or(0)));
             continue;
@@ -98,7 +104,7 @@ pub(crate) fn extrapolated(
 /// The changes over windows without resets whose samples have the same positions. `firsts` and `lasts` begin with the
 /// first and the last value of the first window, and the next window's are `stride` further. `counter` contains the
 /// divisor for counters.
-fn changes(shape: &Shape, counter: Option<f64>, (firsts, lasts): (&[f64], &[f64]), stride: usize, out: &mut [f64]) {
+fn changes(shape: &Shape, counter: Option<f64>, firsts: &[f64], lasts: &[f64], stride: usize, out: &mut [f64]) {
     // Nearly always, all counters are far from zero. The loop assumes this first, so that it can be vectorised.
     let mut all_far = true;
     if stride == 1 {

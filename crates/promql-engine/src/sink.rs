@@ -8,7 +8,7 @@ use promql::ast::AggregateOp;
 use super::aggregate::{Absence, Aggregator, CountValues, Single, TopK};
 use super::annotations::Annotations;
 use super::column::Grid;
-use super::decode::Decoded;
+use super::decode::DecodedSeries;
 use super::error::QueryError;
 use super::extended::{self, Extension};
 use super::hists::{View, weight};
@@ -43,7 +43,7 @@ pub(crate) enum State {
 #[derive(Debug)]
 pub(crate) struct RawSeries {
     pub(crate) labels: Labels,
-    pub(crate) samples: Arc<Decoded>,
+    pub(crate) samples: Arc<DecodedSeries>,
 }
 
 /// The samples of a series in one window.
@@ -74,7 +74,7 @@ impl Sink {
             SinkSpec::Aggregate { op, groups, pos, .. } => {
                 State::Aggregate(Aggregator::new(*op, groups, *pos, delayed, n))
             }
-            SinkSpec::TopK { op, groups, k, pos } => State::TopK(TopK::new((*op, *pos), groups, k, delayed, n)),
+            SinkSpec::TopK { op, groups, k, pos } => State::TopK(TopK::new(*op, *pos, groups, k, delayed, n)),
             SinkSpec::CountValues { groups, label } => State::CountValues(CountValues::new(groups, label, delayed, n)),
             SinkSpec::Absent { .. } => State::Absent(Absence::new(n)),
             SinkSpec::ScalarOf => State::ScalarOf(Single::new(n)),

@@ -7,7 +7,7 @@ use promql::ast::Pos;
 
 use super::annotations::{Annotations, Parameter};
 use super::column::{ABSENT, Grid, any_present, is_absent, ms, secs};
-use super::decode::Decoded;
+use super::decode::DecodedSeries;
 use super::error::QueryError;
 use super::even::{Counts, Even};
 use super::extended;
@@ -19,7 +19,7 @@ use super::node::{Source, WindowCall};
 use super::regression;
 use super::row::Key;
 use super::starts::{self, Starts, stamp};
-use super::steps::{Counted, weight_of};
+use super::steps::{StepSamples, weight_of};
 use super::window::{
     self, Call, HistSamples, Histograms, Notes, Number, Samples, Scratch, WindowEnd, WindowSpec, Windows,
 };
@@ -43,7 +43,7 @@ pub(crate) struct Buffers {
     hist_windows: Windows,
     scratch: Scratch,
     /// Samples that the last operation read, per step. Only filled with `Env::counts_steps`.
-    pub(crate) counted: Counted,
+    pub(crate) counted: StepSamples,
     pub(crate) ts: Vec<i64>,
     pub(crate) values: Vec<f64>,
 }
@@ -62,12 +62,13 @@ pub(crate) struct SamplesSeen {
 /// Fills the column of `work` from the samples of a series. Returns false if the result is empty.
 pub(crate) fn run(
     source: &Source,
-    decoded: (&Decoded, bool),
+    decoded: &DecodedSeries,
+    stats_only: bool,
     grid: Grid,
     work: &mut Work,
     env: &mut Env<'_>,
 ) -> Result<(bool, SamplesSeen), QueryError> {
-    let ran = run_uncounted(source, decoded, grid, work, env)?;
+    let ran = run_uncounted(source, decoded, stats_only, grid, work, env)?;
     if env.counts_steps {
         match source {
             Source::Window(_) => {}
@@ -83,7 +84,8 @@ pub(crate) fn run(
 
 fn run_uncounted(
     source: &Source,
-    (decoded, stats_only): (&Decoded, bool),
+    decoded: &DecodedSeries,
+    stats_only: bool,
     grid: Grid,
     work: &mut Work,
     env: &mut Env<'_>,
@@ -98,7 +100,7 @@ fn run_uncounted(
         Source::Start { end, lookback } => (*end, *lookback, SampleField::Start),
         Source::Info { lookback, .. } => (WindowEnd::Before(0), *lookback, SampleField::InfoTime),
         Source::Smoothed { end, lookback, pos } => {
-            return smoothed((*end, *lookback, *pos), (decoded, stats_only), grid, work, env);
+            return smoothed(Reach { end: *end, lookback: *lookback }, *pos, decoded, stats_only, grid, work, env);
         }
         Source::Window(call) => {
             let wants_starts = env.start_timestamps && starts::applies_to(call.function);
@@ -121,7 +123,7 @@ fn run_uncounted(
     let starts = decoded.starts_with_markers().unwrap_or(&[]);
     let column = &mut work.column;
     if !hists.ts.is_empty() {
-        let seen = mixed_instant((samples, starts), hists, grid, (end, lookback, field), work);
+        let seen = mixed_instant(samples, starts, hists, grid, Reach { end, lookback }, field, work);
         let out = Count::of(work.view(), 0);
         return Ok((seen > 0, SamplesSeen { seen, read: seen, out }));
     }
@@ -138,8 +140,10 @@ fn run_uncounted(
 
 /// Evaluates a selector with `smoothed`.
 fn smoothed(
-    (end, lookback, pos): (WindowEnd, i64, Pos),
-    (decoded, stats_only): (&Decoded, bool),
+    reach: Reach,
+    pos: Pos,
+    decoded: &DecodedSeries,
+    stats_only: bool,
     grid: Grid,
     work: &mut Work,
     env: &mut Env<'_>,
@@ -147,16 +151,22 @@ fn smoothed(
     let column = &mut work.column;
     let floats = decoded.without_markers();
     let hists = decoded.hists(stats_only);
-    let seen = extended::smooth(floats, grid, end, lookback, column);
+    let seen = extended::smooth(floats, grid, reach.end, reach.lookback, column);
     if hists.ts.is_empty() {
         return Ok((seen > 0, SamplesSeen { seen: 0, read: 0, ..floats_seen(seen, column) }));
     }
     let name = work.key.labels.metric_name().unwrap_or("");
     let mut notes = Notes { annotations: env.annotations, ticker: env.ticker, pos, name };
-    let out = (column.as_mut_slice(), &mut work.hists);
-    window::smooth_histograms((floats, hists), grid, (end, lookback), out, &mut notes)?;
+    window::smooth_histograms(floats, hists, grid, reach, column, &mut work.hists, &mut notes)?;
     let out = Count::of(work.view(), 0);
     Ok((out.points > 0, SamplesSeen { out, ..SamplesSeen::default() }))
+}
+
+/// Where a selector looks for samples at each step.
+#[derive(Clone, Copy)]
+pub(crate) struct Reach {
+    pub(crate) end: WindowEnd,
+    pub(crate) lookback: i64,
 }
 
 /// What a selector returns of the newest sample.
@@ -174,10 +184,12 @@ enum SampleField {
 /// Like [`instant`], for series with histograms. Returns the number of samples read, with histograms counted by
 /// weight.
 fn mixed_instant(
-    (floats, float_starts): (Samples<'_>, Starts<'_>),
+    floats: Samples<'_>,
+    float_starts: Starts<'_>,
     hists: HistSamples<'_>,
     grid: Grid,
-    (end, lookback, field): (WindowEnd, i64, SampleField),
+    Reach { end, lookback }: Reach,
+    field: SampleField,
     work: &mut Work,
 ) -> u64 {
     let mut float = 0;

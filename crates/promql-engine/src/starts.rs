@@ -82,8 +82,7 @@ pub(crate) fn run(
                 let change = change(samples, starts, ticker)?;
                 overlaps += u64::from(change.has_overlap);
                 let divisor = if function == WindowFn::Rate { call.spec.secs() } else { 1.0 };
-                increase(samples, starts, change.value, (end, call.spec.reach))
-                    .map(|(change, f)| change * (f / divisor))
+                increase(samples, starts, change.value, end, call.spec.reach).map(|(change, f)| change * (f / divisor))
             }
             _ => return Err(QueryError::Malformed("start timestamps for a function that does not use them")),
         };
@@ -142,7 +141,7 @@ fn change(samples: Samples<'_>, starts: Starts<'_>, ticker: &mut Ticker) -> Resu
 
 /// The increase over one window, and the factor that extrapolates it to the edges. It is not extrapolated to the left
 /// if the start timestamp of the first sample shows that the counter was zero within the window.
-fn increase(samples: Samples<'_>, starts: Starts<'_>, change: f64, (end, range): (i64, i64)) -> Option<(f64, f64)> {
+fn increase(samples: Samples<'_>, starts: Starts<'_>, change: f64, end: i64, range: i64) -> Option<(f64, f64)> {
     let Samples { ts, values } = samples;
     let first = *values.first()?;
     let last = ts.len() - 1;

@@ -71,7 +71,8 @@ pub(crate) struct Readers {
 impl Readers {
     /// `None` if every point is read and the query does not count samples per step.
     pub(crate) fn new(
-        (inner, outer): (Grid, Grid),
+        inner: Grid,
+        outer: Grid,
         window: (i64, i64),
         around: Option<Arc<Readers>>,
         counts_steps: bool,
@@ -106,12 +107,12 @@ impl Readers {
 
 /// Samples that a source or subquery read at each of its steps.
 #[derive(Debug, Default)]
-pub(crate) struct Counted {
+pub(crate) struct StepSamples {
     pub(crate) seen: Vec<u64>,
     pub(crate) read: Vec<u64>,
 }
 
-impl Counted {
+impl StepSamples {
     /// Resets to zero at `n` steps.
     pub(crate) fn clear(&mut self, n: usize) {
         for list in [&mut self.seen, &mut self.read] {

@@ -17,8 +17,10 @@ use crate::{Interrupt, LeafWorker, Limits, Options, Plan, QueryError, QueryParam
 /// Maximum length of an encoded result. Protects the querier, which holds a result whole before it merges it.
 pub const RESULT_BYTES_MAX: usize = 64 << 20;
 
-/// See `build.rs`.
-const VERSION: &str = env!("ENGINE_VERSION");
+/// Nodes exchange the state of the engine, so they run tasks only for queriers with the same version. Raise it with every
+/// change of plans, states or results; `tests/task_version.rs` fails if a recorded one changes. It travels as text,
+/// which earlier versions read and refuse.
+pub(crate) const VERSION: &str = "1";
 
 /// Up to this step, the chunks of a series are smaller than its row.
 const ROWS_LARGER_UP_TO: DurationMs = DurationMs::mins(1);

@@ -95,4 +95,5 @@ mod order;
 mod partition;
 mod property;
 mod step_local;
+mod task_version;
 mod work;

@@ -73,7 +73,7 @@ impl WindowEnd {
 
 /// The end of a selector's windows, with the exact offset.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Ending {
+pub(crate) struct ExactEnd {
     pub(crate) end: WindowEnd,
     /// Distance from the first step back to the end of its window, in nanoseconds.
     pub(crate) offset_ns: i128,

@@ -11,7 +11,7 @@ use storage::Series;
 
 use super::PlanState;
 use super::column::Grid;
-use super::decode::Decoded;
+use super::decode::DecodedSeries;
 use super::error::QueryError;
 use super::finish::Diagnostics;
 use super::limits::{Budget, QueryStats, Ticker, column_cost};
@@ -22,7 +22,7 @@ use super::partition::Partitioner;
 use super::row::{Key, METADATA_LABELS, SeenLabels};
 use super::sink::{RawSeries, Sink, State};
 use super::source::{self, Buffers, Env, Input};
-use super::steps::{Counted, StepStats};
+use super::steps::{StepSamples, StepStats};
 
 /// Series whose chunks are prefetched together, so that they fit into the L1 cache.
 const FETCHED_SERIES: usize = 32;
@@ -133,7 +133,7 @@ pub struct LeafWorker {
     plan: Arc<PlanState>,
     leaf: usize,
     states: Vec<PipelineState>,
-    decoded: Decoded,
+    decoded: DecodedSeries,
     buffers: Buffers,
     work: Work,
     /// Cost of the worker's columns in the sample budget.
@@ -142,12 +142,12 @@ pub struct LeafWorker {
     steps_and_points: (u64, u64),
     ticker: Ticker,
     diagnostics: Diagnostics,
-    buffered: Option<Buffered>,
+    buffered: Option<JoinBuffer>,
 }
 
 /// Encoded series that are kept until all series of their join have arrived.
 #[derive(Debug)]
-struct Buffered {
+struct JoinBuffer {
     partitioner: Partitioner,
     batches: Vec<BufferedBatch>,
 }
@@ -176,7 +176,7 @@ impl LeafWorker {
         let ticker = Ticker::new(&plan.params.interrupt);
         let work = Work::new(Key::new(Labels::empty()));
         let diagnostics = Diagnostics::new(&plan);
-        let decoded = Decoded::default();
+        let decoded = DecodedSeries::default();
         let buffers = Buffers::default();
         LeafWorker {
             plan,
@@ -196,7 +196,7 @@ impl LeafWorker {
     /// Creates a worker that buffers its series if the plan requires it.
     pub(crate) fn buffering(plan: Arc<PlanState>, leaf: usize) -> LeafWorker {
         let part = plan.planned.leaf_plans[leaf].buffered_for.map(|part| &plan.planned.partitioned[part]);
-        let buffered = part.map(|part| Buffered { partitioner: Partitioner::new(&part.key), batches: Vec::new() });
+        let buffered = part.map(|part| JoinBuffer { partitioner: Partitioner::new(&part.key), batches: Vec::new() });
         LeafWorker { buffered, ..LeafWorker::new(plan, leaf) }
     }
 
@@ -328,11 +328,21 @@ impl LeafWorker {
                     continue;
                 }
             };
-            count_source(pipeline, samples_seen, &env.buffers.counted, (stats, steps));
+            count_source(pipeline, samples_seen, &env.buffers.counted, stats, steps);
             state.source_count.add(samples_seen.out);
             self.steps_and_points.0 += u64::from(any) * grid.count as u64;
             self.steps_and_points.1 += samples_seen.out.points;
-            if any && run_steps(pipeline, samples_seen.out, state, &mut self.work, &mut env, budget, (stats, steps))? {
+            if any
+                && run_steps(
+                    pipeline,
+                    samples_seen.out,
+                    state,
+                    &mut self.work,
+                    &mut env,
+                    budget,
+                    StatsSink { stats, steps },
+                )?
+            {
                 state.sink.add(&self.work.key, self.work.view(), env.delayed, budget)?;
             }
         }
@@ -360,7 +370,7 @@ impl LeafWorker {
 
     /// Releases buffers after the last series.
     pub fn end(&mut self) {
-        (self.decoded, self.buffers) = (Decoded::default(), Buffers::default());
+        (self.decoded, self.buffers) = (DecodedSeries::default(), Buffers::default());
         self.work = Work::new(Key::new(Labels::empty()));
         self.plan.budget.release(std::mem::take(&mut self.columns_held));
     }
@@ -396,14 +406,14 @@ impl Run<'_> {
     /// Computes the row of a series. Returns false if it is empty.
     pub(crate) fn source(
         &self,
-        decoded: &Decoded,
+        decoded: &DecodedSeries,
         work: &mut Work,
         seen: &mut SeenLabels,
         env: &mut Env<'_>,
         budget: &Budget,
     ) -> Result<(bool, source::SamplesSeen), QueryError> {
         budget.limits().check_column(self.grid.count)?;
-        let (any, samples_seen) = source::run(self.source, (decoded, self.stats_only), self.grid, work, env)?;
+        let (any, samples_seen) = source::run(self.source, decoded, self.stats_only, self.grid, work, env)?;
         if let (true, Some(mode)) = (any, self.unique) {
             if !env.delayed {
                 work.key.apply_name_drop();
@@ -418,8 +428,9 @@ impl Run<'_> {
 pub(crate) fn count_source(
     pipeline: &Pipeline,
     samples_seen: source::SamplesSeen,
-    counted: &Counted,
-    (stats, steps): (&mut QueryStats, &mut Option<StepStats>),
+    counted: &StepSamples,
+    stats: &mut QueryStats,
+    steps: &mut Option<StepStats>,
 ) {
     let uses = pipeline.uses as u64;
     let repeat = if pipeline.counts { pipeline.repeat.saturating_mul(uses) } else { 0 };
@@ -432,6 +443,12 @@ pub(crate) fn count_source(
     }
 }
 
+/// The statistics that the steps of a pipeline add to.
+struct StatsSink<'a> {
+    stats: &'a mut QueryStats,
+    steps: &'a mut Option<StepStats>,
+}
+
 /// Runs the operations of a pipeline on the current row. Returns false if the row is empty afterwards.
 fn run_steps(
     pipeline: &Pipeline,
@@ -440,7 +457,7 @@ fn run_steps(
     work: &mut Work,
     env: &mut Env<'_>,
     budget: &Budget,
-    (stats, step_stats): (&mut QueryStats, &mut Option<StepStats>),
+    StatsSink { stats, steps: step_stats }: StatsSink<'_>,
 ) -> Result<bool, QueryError> {
     let mut from = pipeline.grid;
     let mut count = Count { window: 0, ..source_count };

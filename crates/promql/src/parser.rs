@@ -131,7 +131,7 @@ enum Unwind {
     Abort,
 }
 
-type Parsed<T> = Result<T, Unwind>;
+type ParseResult<T> = Result<T, Unwind>;
 
 /// Number of valid tokens after an error before the next error is reported.
 const RECOVERY_TOKENS: u8 = 3;
@@ -172,7 +172,7 @@ impl<'a> Parser<'a> {
     }
 
     /// Runs the top-level rule, and then expects the end of the input.
-    fn start<T>(&mut self, rule: impl FnOnce(&mut Parser<'a>) -> Parsed<T>) -> Option<T> {
+    fn start<T>(&mut self, rule: impl FnOnce(&mut Parser<'a>) -> ParseResult<T>) -> Option<T> {
         let mut result = match rule(self) {
             Ok(value) => Some(value),
             Err(Unwind::ToErrorRule) => {
@@ -259,7 +259,7 @@ impl<'a> Parser<'a> {
     /// Handles a token that does not match. Shortly after another error it is dropped, and the caller tries the next
     /// one. Otherwise the caller leaves its rule.
     #[cold]
-    fn stuck(&mut self) -> Parsed<()> {
+    fn stuck(&mut self) -> ParseResult<()> {
         if self.recovery < RECOVERY_TOKENS {
             self.recovery = RECOVERY_TOKENS;
             return Err(Unwind::ToErrorRule);
@@ -273,7 +273,7 @@ impl<'a> Parser<'a> {
 
     /// Like [`Parser::stuck`], in a rule with an error branch. Returns true if the caller must take that branch.
     #[cold]
-    fn stuck_at_error_rule(&mut self) -> Parsed<bool> {
+    fn stuck_at_error_rule(&mut self) -> ParseResult<bool> {
         match self.stuck() {
             Ok(()) => Ok(false),
             Err(Unwind::ToErrorRule) => Ok(true),
@@ -282,7 +282,7 @@ impl<'a> Parser<'a> {
     }
 
     /// Consumes a token of this kind, which is the only valid one.
-    fn expect(&mut self, kind: Kind) -> Parsed<Token> {
+    fn expect(&mut self, kind: Kind) -> ParseResult<Token> {
         while self.peek() != kind {
             self.stuck()?;
         }
@@ -334,12 +334,12 @@ impl<'a> Parser<'a> {
     }
 
     /// Enters a nesting level. The caller leaves it.
-    fn descend(&mut self) -> Parsed<()> {
+    fn descend(&mut self) -> ParseResult<()> {
         self.depth += 1;
         self.check_depth(self.depth)
     }
 
-    fn check_depth(&mut self, depth: usize) -> Parsed<()> {
+    fn check_depth(&mut self, depth: usize) -> ParseResult<()> {
         if depth > DEPTH_MAX {
             self.error(self.item_pos(), format!("expression is nested too deeply, the limit is {DEPTH_MAX} levels"));
             return Err(Unwind::Abort);
@@ -349,7 +349,7 @@ impl<'a> Parser<'a> {
 }
 
 /// Passes on [`Unwind::Abort`]. `None` means that the caller must take its error branch.
-fn caught<T>(parsed: Parsed<T>) -> Parsed<Option<T>> {
+fn caught<T>(parsed: ParseResult<T>) -> ParseResult<Option<T>> {
     match parsed {
         Ok(value) => Ok(Some(value)),
         Err(Unwind::ToErrorRule) => Ok(None),

@@ -141,26 +141,26 @@ fn millis(duration: Option<&DurationExpr>) -> i64 {
 
 fn computed(duration: Option<&DurationExpr>) -> Value {
     match duration {
-        Some(DurationExpr::Computed(node)) => duration_node(node, Wrapped::No),
+        Some(DurationExpr::Computed(node)) => duration_node(node, Parentheses::No),
         Some(DurationExpr::Literal(_)) | None => Value::Null,
     }
 }
 
 /// Whether a duration is in parentheses.
 #[derive(Clone, Copy, PartialEq)]
-enum Wrapped {
+enum Parentheses {
     No,
     Yes,
 }
 
-fn duration_node(node: &DurationNode, wrapped: Wrapped) -> Value {
-    let tree = |n: &DurationNode| duration_node(n, Wrapped::No);
+fn duration_node(node: &DurationNode, wrapped: Parentheses) -> Value {
+    let tree = |n: &DurationNode| duration_node(n, Parentheses::No);
     let (op, lhs, rhs) = match &node.kind {
         DurationNodeKind::Number(n) => {
             let val = numbers::format_f(n.value);
             return json!({ "type": "numberLiteral", "val": val, "duration": n.is_duration });
         }
-        DurationNodeKind::Paren(inner) => return duration_node(inner, Wrapped::Yes),
+        DurationNodeKind::Paren(inner) => return duration_node(inner, Parentheses::Yes),
         DurationNodeKind::Step => ("step", Value::Null, Value::Null),
         DurationNodeKind::Range => ("range", Value::Null, Value::Null),
         DurationNodeKind::MinOf(a, b) => ("min_of", tree(a), tree(b)),
@@ -173,7 +173,7 @@ fn duration_node(node: &DurationNode, wrapped: Wrapped) -> Value {
         ("op", json!(op)),
         ("lhs", lhs),
         ("rhs", rhs),
-        ("wrapped", json!(wrapped == Wrapped::Yes)),
+        ("wrapped", json!(wrapped == Parentheses::Yes)),
     ])
 }
 

@@ -38,7 +38,7 @@ pub enum Bootstrap {
 }
 
 #[derive(Debug)]
-struct Described {
+struct PeerDescription {
     peer: Peer,
     initialized: bool,
 }
@@ -103,14 +103,14 @@ fn decide(peers: &[Peer], own: VoterId) -> Bootstrap {
     }
 }
 
-async fn describe(dialer: &Dialer, address: &str, cluster: &str, own: Peer) -> Result<Described, Status> {
+async fn describe(dialer: &Dialer, address: &str, cluster: &str, own: Peer) -> Result<PeerDescription, Status> {
     let channel = dialer.dial(address, DESCRIBE_TIMEOUT).map_err(|e| Status::unavailable(e.to_string()))?;
     let mut client = RaftClient::new(channel).max_decoding_message_size(DESCRIBE_BYTES_MAX);
     let request = Request::new(DescribeRequest { cluster: cluster.to_owned(), sender: Some(own.into()) });
     let described = tokio::time::timeout(DESCRIBE_TIMEOUT, client.describe(request)).await;
     let reply = described.map_err(|_| Status::deadline_exceeded("no reply in time"))??.into_inner();
     let voter = reply.voter.ok_or_else(|| Status::data_loss("the reply names no voter"))?;
-    Ok(Described { peer: voter.into(), initialized: reply.initialized })
+    Ok(PeerDescription { peer: voter.into(), initialized: reply.initialized })
 }
 
 #[cfg(test)]

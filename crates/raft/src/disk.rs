@@ -126,7 +126,7 @@ impl Db {
     pub(crate) fn open_existing(directory: Arc<Directory>) -> Result<Db, OpenError> {
         let dir = &directory.path;
         check_room(dir)?;
-        let rocks = open_rocks(&dir.join("db"), Existing::Must).map_err(|e| classify(dir, e))?;
+        let rocks = open_rocks(&dir.join("db"), Existence::Must).map_err(|e| classify(dir, e))?;
         let id = identify(dir, &rocks)?;
         Ok(Db { rocks, id, directory })
     }
@@ -245,7 +245,7 @@ fn log(rocks: &DB) -> &ColumnFamily {
     rocks.cf_handle(LOG).expect("the database was opened with this column family")
 }
 
-enum Existing {
+enum Existence {
     Must,
     MustNot,
 }
@@ -257,9 +257,9 @@ fn check_room(dir: &Path) -> Result<(), OpenError> {
     written.and(fs::remove_file(&path)).map_err(|source| OpenError::Io { dir: dir.into(), source })
 }
 
-fn open_rocks(path: &Path, existing: Existing) -> Result<DB, rocksdb::Error> {
+fn open_rocks(path: &Path, existing: Existence) -> Result<DB, rocksdb::Error> {
     let mut options = Options::default();
-    let create = matches!(existing, Existing::MustNot);
+    let create = matches!(existing, Existence::MustNot);
     options.create_if_missing(create);
     options.create_missing_column_families(create);
     options.set_error_if_exists(create);
@@ -295,7 +295,7 @@ fn create(dir: &Path, path: &Path, id: VoterId) -> Result<(), OpenError> {
         fs::remove_dir_all(&unfinished).map_err(fail)?;
     }
     check_room(dir)?;
-    let rocks = open_rocks(&unfinished, Existing::MustNot).map_err(|e| classify(dir, e))?;
+    let rocks = open_rocks(&unfinished, Existence::MustNot).map_err(|e| classify(dir, e))?;
     let mut batch = WriteBatch::default();
     batch.put_cf(meta(&rocks), KEY_FORMAT, [FORMAT]);
     batch.put_cf(meta(&rocks), KEY_ID, id.0.to_le_bytes());

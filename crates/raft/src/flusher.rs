@@ -8,7 +8,7 @@ use openraft::type_config::TypeConfigExt as _;
 use tokio::sync::mpsc;
 
 use crate::disk::Batch;
-use crate::store::{Store, Written};
+use crate::store::{Store, WriteOutcome};
 use crate::types::{IoFlushed, TypeConfig};
 
 /// Writes that may wait for an fsync at once. More writers wait until there is room.
@@ -32,8 +32,8 @@ impl Flusher {
     /// Returns when the changes can be read. If the disk has failed, that is when they are durable.
     pub(crate) async fn write(&self, batch: Batch) -> io::Result<()> {
         match self.store.write(batch).await {
-            Written::Readable => Ok(()),
-            Written::Deferred => self.flush().await,
+            WriteOutcome::Readable => Ok(()),
+            WriteOutcome::Deferred => self.flush().await,
         }
     }
 

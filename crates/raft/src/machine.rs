@@ -24,11 +24,11 @@ pub(crate) struct Machine {
     last_applied: Option<LogId>,
     membership: StoredMembership,
     snapshots: Snapshots,
-    published: Published,
+    published: StateWatches,
 }
 
 /// What the node shows of the state, with a notification of each change.
-pub(crate) struct Published {
+pub(crate) struct StateWatches {
     /// The state itself, without notifications. The lock is never held over an await.
     pub(crate) state: Arc<std::sync::Mutex<State>>,
     pub(crate) map: watch::Sender<Arc<ClusterMap>>,
@@ -39,7 +39,7 @@ pub(crate) struct Published {
 
 impl Machine {
     /// A state machine that has applied nothing. openraft passes it the newest snapshot and the log.
-    pub(crate) fn new(store: Arc<Store>, flusher: Flusher, published: Published) -> Machine {
+    pub(crate) fn new(store: Arc<Store>, flusher: Flusher, published: StateWatches) -> Machine {
         Machine {
             last_applied: None,
             membership: StoredMembership::default(),

@@ -22,7 +22,7 @@ use tokio::sync::{oneshot, watch};
 use crate::disk::{Db, OpenError};
 use crate::flusher::Flusher;
 use crate::log::Log;
-use crate::machine::{self, Machine, Published};
+use crate::machine::{self, Machine, StateWatches};
 use crate::network::{self, Network};
 use crate::store::{DiskError, DiskStatus, Store};
 use crate::transport::{Call, Peer, Transport, VoterId};
@@ -79,11 +79,11 @@ pub struct Node {
     /// held over an await.
     last_leader_contact: Mutex<Option<Instant>>,
     /// Taken by the first call that stops the node. The lock is never held over an await.
-    running: Mutex<Option<Running>>,
+    running: Mutex<Option<NodeResources>>,
 }
 
 /// What ends with the node.
-struct Running {
+struct NodeResources {
     runtime: OwnRuntime,
     store: Arc<Store>,
     flush_thread: JoinHandle<()>,
@@ -218,7 +218,7 @@ impl Node {
         let (publish_stored_rules, stored_rules) = watch::channel(Arc::new(StoredRules::default()));
         let (publish_rule_groups, rule_groups) = watch::channel(Arc::new(RuleGroups::default()));
         let state = Arc::<Mutex<State>>::default();
-        let published = Published {
+        let published = StateWatches {
             state: Arc::clone(&state),
             map: publish_map,
             rule_groups: publish_rule_groups,
@@ -245,7 +245,7 @@ impl Node {
             Err(other) => return Err(start(other.into())),
         };
         tracing::debug!(dir = %options.dir.display(), voter = %id, "raft node opened");
-        let running = Mutex::new(Some(Running { runtime, store, flush_thread }));
+        let running = Mutex::new(Some(NodeResources { runtime, store, flush_thread }));
         let last_leader_contact = Mutex::default();
         Ok(Node {
             raft,
@@ -416,7 +416,7 @@ impl Node {
     pub async fn shutdown(&self) {
         let raft = self.raft.clone();
         let running = self.running.lock().unwrap_or_else(PoisonError::into_inner).take();
-        let Some(Running { runtime, store, flush_thread }) = running else { return };
+        let Some(NodeResources { runtime, store, flush_thread }) = running else { return };
         store.stop_waiting();
         drop(store);
         if let Err(error) = self.threads.spawn(async move { raft.shutdown().await }).await {

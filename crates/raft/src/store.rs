@@ -55,7 +55,7 @@ pub(crate) struct Store {
 
 /// What became of a write.
 #[must_use]
-pub(crate) enum Written {
+pub(crate) enum WriteOutcome {
     Readable,
     /// The disk has failed. The next sync repeats the write.
     Deferred,
@@ -82,9 +82,9 @@ impl Store {
         }
     }
 
-    pub(crate) async fn write(&self, batch: Batch) -> Written {
+    pub(crate) async fn write(&self, batch: Batch) -> WriteOutcome {
         let mut unsynced = self.unsynced.lock().await;
-        let written = if self.attempt(|db| db.apply(&batch)) { Written::Readable } else { Written::Deferred };
+        let written = if self.attempt(|db| db.apply(&batch)) { WriteOutcome::Readable } else { WriteOutcome::Deferred };
         unsynced.append(batch);
         written
     }

@@ -116,7 +116,11 @@ impl Request {
                 (2, types) => types.varints(|number| match number {
                     0 => known = known.or(Some(ResponseType::Samples)),
                     1 => known = known.or(Some(ResponseType::Chunks)),
-                    _ => unknown.extend((unknown.len() < 10).then_some(number)),
+                    _ => {
+                        if unknown.len() < 10 {
+                            unknown.push(number);
+                        }
+                    }
                 })?,
                 _ => {}
             }

@@ -26,41 +26,41 @@ use regex_automata::util::primitives::NonMaxUsize;
 use regex_automata::{Anchored, Input};
 
 pub use error::{Error, ErrorKind};
-use pattern::Compiled;
+use pattern::CompiledPattern;
 use template::Piece;
 
 /// A compiled regular expression. Clones share memory. Threads that match with clones share a pool of scratch memory,
 /// from which each takes its own without waiting.
 #[derive(Clone)]
-pub struct Regexp(Arc<Compiled>);
+pub struct Regexp(Arc<CompiledPattern>);
 
 impl Regexp {
     /// Compiles the regular expression of a label matcher (`=~`). `pattern` is parsed first and then anchored at both
     /// ends. `.` matches newlines.
     pub fn matcher(pattern: &str) -> Result<Regexp, Error> {
-        Compiled::matcher(pattern).map(Regexp::new)
+        CompiledPattern::matcher(pattern).map(Regexp::new)
     }
 
     /// Like [`Regexp::matcher`], for a pattern that may not be UTF-8. As Prometheus, which does not parse patterns
     /// without special characters other than `
     /// `: only these are accepted.
     pub fn matcher_of_bytes(pattern: &[u8]) -> Result<Regexp, Error> {
-        Compiled::matcher_of_bytes(pattern).map(Regexp::new)
+        CompiledPattern::matcher_of_bytes(pattern).map(Regexp::new)
     }
 
     /// Compiles the regular expression of a relabelling rule or of `label_replace`. As Prometheus: the text
     /// `^(?s:pattern)$` is parsed as a whole, so `a)
     /// (b` is valid. Each half of that example is only anchored at one end.
     pub fn wrapped(pattern: &str) -> Result<Regexp, Error> {
-        Compiled::wrapped(pattern).map(Regexp::new)
+        CompiledPattern::wrapped(pattern).map(Regexp::new)
     }
 
     /// Compiles an unanchored expression, for `reReplaceAll` and `match` in templates.
     pub fn unanchored(pattern: &str) -> Result<Regexp, Error> {
-        Compiled::unanchored(pattern).map(Regexp::new)
+        CompiledPattern::unanchored(pattern).map(Regexp::new)
     }
 
-    fn new(compiled: Compiled) -> Regexp {
+    fn new(compiled: CompiledPattern) -> Regexp {
         Regexp(Arc::new(compiled))
     }
 

@@ -36,7 +36,7 @@ const DOT_ALL: Flags = Flags { fold: false, multi_line: false, dot_all: true, la
 const PLAIN: Flags = Flags { dot_all: false, ..DOT_ALL };
 
 /// A compiled pattern with its properties.
-pub(crate) struct Compiled {
+pub(crate) struct CompiledPattern {
     pub(crate) pattern: String,
     pub(crate) decider: Decider,
     pub(crate) prefix: String,
@@ -61,19 +61,19 @@ enum Use {
     Replacing,
 }
 
-impl Compiled {
-    pub(crate) fn matcher(pattern: &str) -> Result<Compiled, Error> {
+impl CompiledPattern {
+    pub(crate) fn matcher(pattern: &str) -> Result<CompiledPattern, Error> {
         let parsed = syntax::parse(pattern.as_bytes(), DOT_ALL, ClassNames::Exact)?;
         if parsed.too_deep_to_enclose {
             // As Prometheus: the parsed pattern is printed between the anchors and parsed again, which adds a level.
             return Err(Error::new(ErrorKind::NestingDepth, format!("^(?s:{pattern})$").as_bytes()));
         }
-        Compiled::anchored(pattern.to_owned(), pattern.as_bytes(), parsed.hir, parsed.names, Use::Testing)
+        CompiledPattern::anchored(pattern.to_owned(), pattern.as_bytes(), parsed.hir, parsed.names, Use::Testing)
     }
 
-    pub(crate) fn matcher_of_bytes(pattern: &[u8]) -> Result<Compiled, Error> {
+    pub(crate) fn matcher_of_bytes(pattern: &[u8]) -> Result<CompiledPattern, Error> {
         if let Ok(pattern) = std::str::from_utf8(pattern) {
-            return Compiled::matcher(pattern);
+            return CompiledPattern::matcher(pattern);
         }
         if pattern.iter().any(|b| br"\.+*?()[]{}^$".contains(b)) {
             syntax::parse(pattern, DOT_ALL, ClassNames::Exact)?;
@@ -82,21 +82,23 @@ impl Compiled {
         let texts = pattern.split(|&b| b == b'|').filter_map(|text| std::str::from_utf8(text).ok());
         let hir = Hir::alternation(texts.map(|text| Hir::literal(text.as_bytes())).collect());
         let shown = String::from_utf8_lossy(pattern).into_owned();
-        Compiled::anchored(shown, pattern, hir, vec![None], Use::Testing)
+        CompiledPattern::anchored(shown, pattern, hir, vec![None], Use::Testing)
     }
 
-    pub(crate) fn wrapped(pattern: &str) -> Result<Compiled, Error> {
+    pub(crate) fn wrapped(pattern: &str) -> Result<CompiledPattern, Error> {
         let whole = format!("^(?s:{pattern})$");
         let parsed = syntax::parse(whole.as_bytes(), PLAIN, ClassNames::Loose)?;
         match body(parsed.hir) {
-            Ok(body) => Compiled::anchored(pattern.to_owned(), whole.as_bytes(), body, parsed.names, Use::Replacing),
-            Err(hir) => Compiled::floating(pattern.to_owned(), whole.as_bytes(), hir, parsed.names),
+            Ok(body) => {
+                CompiledPattern::anchored(pattern.to_owned(), whole.as_bytes(), body, parsed.names, Use::Replacing)
+            }
+            Err(hir) => CompiledPattern::floating(pattern.to_owned(), whole.as_bytes(), hir, parsed.names),
         }
     }
 
-    pub(crate) fn unanchored(pattern: &str) -> Result<Compiled, Error> {
+    pub(crate) fn unanchored(pattern: &str) -> Result<CompiledPattern, Error> {
         let parsed = syntax::parse(pattern.as_bytes(), PLAIN, ClassNames::Loose)?;
-        Compiled::floating(pattern.to_owned(), pattern.as_bytes(), parsed.hir, parsed.names)
+        CompiledPattern::floating(pattern.to_owned(), pattern.as_bytes(), parsed.hir, parsed.names)
     }
 
     /// `body` must match the whole text. Errors show `source`.
@@ -106,7 +108,7 @@ impl Compiled {
         body: Hir,
         names: Vec<Option<Box<str>>>,
         purpose: Use,
-    ) -> Result<Compiled, Error> {
+    ) -> Result<CompiledPattern, Error> {
         let body = shape::without_anchors(body);
         let prefix = shape::prefix(&body);
         let groups_are_whole = match body.kind() {
@@ -139,8 +141,17 @@ impl Compiled {
         let matches_empty = known_empty.unwrap_or_else(|| decider.is_match(""));
         let engine = LazyEngine::new();
         let anchored = true;
-        let compiled =
-            Compiled { pattern, decider, prefix, matches_empty, anchored, groups_are_whole, names, hir: whole, engine };
+        let compiled = CompiledPattern {
+            pattern,
+            decider,
+            prefix,
+            matches_empty,
+            anchored,
+            groups_are_whole,
+            names,
+            hir: whole,
+            engine,
+        };
         if purpose == Use::Replacing && !is_small && compiled.hir.is_some() && compiled.engine().is_none() {
             return Err(too_large(source));
         }
@@ -148,7 +159,12 @@ impl Compiled {
     }
 
     /// `hir` can match anywhere.
-    fn floating(pattern: String, source: &[u8], hir: Hir, names: Vec<Option<Box<str>>>) -> Result<Compiled, Error> {
+    fn floating(
+        pattern: String,
+        source: &[u8],
+        hir: Hir,
+        names: Vec<Option<Box<str>>>,
+    ) -> Result<CompiledPattern, Error> {
         let engine = build_with_groups(&hir, names.len()).ok_or_else(|| too_large(source))?;
         let same = engine.clone();
         let anywhere =
@@ -159,7 +175,17 @@ impl Compiled {
         let engine = LazyEngine::from(Some(engine));
         let anchored = false;
         let groups_are_whole = false;
-        Ok(Compiled { pattern, decider, prefix, matches_empty, anchored, groups_are_whole, names, hir: None, engine })
+        Ok(CompiledPattern {
+            pattern,
+            decider,
+            prefix,
+            matches_empty,
+            anchored,
+            groups_are_whole,
+            names,
+            hir: None,
+            engine,
+        })
     }
 
     /// Returns the automaton that finds groups. `None` if it would be too large, which is only possible for

@@ -44,7 +44,7 @@ pub(crate) struct Flags {
 }
 
 #[derive(Debug)]
-pub(crate) struct Parsed {
+pub(crate) struct ParsedPattern {
     /// The expression. Its groups have no names, because Go allows duplicates.
     pub(crate) hir: Hir,
     /// Names of the groups by index. Group 0, the whole match, has none.
@@ -107,7 +107,7 @@ struct Parser<'p> {
     moves: usize,
 }
 
-pub(crate) fn parse(pattern: &[u8], flags: Flags, class_names: ClassNames) -> Result<Parsed, Error> {
+pub(crate) fn parse(pattern: &[u8], flags: Flags, class_names: ClassNames) -> Result<ParsedPattern, Error> {
     let frames = vec![Frame::new(flags, None)];
     let mut parser =
         Parser { whole: pattern, flags, class_names, frames, names: vec![None], class_ranges: 0, moves: 0 };
@@ -120,7 +120,7 @@ pub(crate) fn parse(pattern: &[u8], flags: Flags, class_names: ClassNames) -> Re
     let item = Item::alternate(outermost.branches);
     check_limits(&item, pattern)?;
     let too_deep_to_enclose = item.height_enclosed() > HEIGHT_MAX;
-    Ok(Parsed { hir: item.into_hir(), names: parser.names, too_deep_to_enclose })
+    Ok(ParsedPattern { hir: item.into_hir(), names: parser.names, too_deep_to_enclose })
 }
 
 fn check_limits(item: &Item, whole: &[u8]) -> Result<(), Error> {

@@ -20,7 +20,7 @@ mod shard;
 pub use counts::Counts;
 pub use queue::{Now, Queue, Report, Request};
 pub use response::{Backoff, Outcome, Response};
-pub use selector::{Dropped, Selected, Selection, Selector};
+pub use selector::{DroppedCounts, SelectedItems, Selection, Selector};
 pub use shard::QueuedItem;
 
 /// Number of a record in the log.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use foldhash::fast::FixedState;
 
 use crate::Position;
-use crate::shard::{QueuedItem, Tag, Waiting};
+use crate::shard::{QueueEntry, QueuedItem, Tag};
 
 /// Maximum number of samples that are held back. It bounds the memory, and how far a backlog is searched for older
 /// samples.
@@ -20,7 +20,7 @@ const FORGET_AFTER: Duration = Duration::from_secs(3600);
 pub(crate) struct Sorter {
     delay: Duration,
     /// Samples with the time at which they were read.
-    held: VecDeque<(Duration, Waiting)>,
+    held: VecDeque<(Duration, QueueEntry)>,
     series: HashMap<u64, Series, FixedState>,
     /// Keys of series whose held samples are not sorted.
     unsorted: HashSet<u64, FixedState>,
@@ -74,7 +74,7 @@ impl Sorter {
             self.series.retain(|_, series| std::mem::take(&mut series.is_active));
         }
         let QueuedItem { key, item } = queued;
-        let mut waiting = Waiting { tag: Tag { position, key, at: item.timestamp, is_late: false }, item };
+        let mut waiting = QueueEntry { tag: Tag { position, key, at: item.timestamp, is_late: false }, item };
         let series = self.series.entry(key).or_default();
         series.is_active = true;
         if !waiting.is_exemplar() {
@@ -99,7 +99,7 @@ impl Sorter {
     }
 
     /// The next sample that need not wait any longer.
-    pub(crate) fn pop(&mut self) -> Option<Waiting> {
+    pub(crate) fn pop(&mut self) -> Option<QueueEntry> {
         let (read_at, first) = self.held.front()?;
         let is_due = *read_at + self.delay <= self.complete_at || self.held.len() > self.capacity();
         // An exemplar follows its sample at once.
@@ -129,7 +129,7 @@ impl Sorter {
             }
         }
         for (key, places) in places {
-            let mut sorted: Vec<Waiting> = places.iter().map(|place| self.held[*place].1.clone()).collect();
+            let mut sorted: Vec<QueueEntry> = places.iter().map(|place| self.held[*place].1.clone()).collect();
             // Stable, so that exemplars stay behind their samples.
             sorted.sort_by_key(|waiting| waiting.tag.at);
             if let Some(newest) = sorted.last() {

@@ -11,7 +11,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use crate::shard::Waiting;
+use crate::shard::QueueEntry;
 
 /// Samples that are this much older than the newest of their request go first, in a request of their own.
 const OLD_AFTER_MS: i64 = 30 * 60_000;
@@ -28,7 +28,7 @@ const UNSPLIT_SAMPLES_MAX: usize = 32;
 /// The samples of one request.
 pub(crate) struct Part {
     pub(crate) kind: Kind,
-    pub(crate) samples: Vec<Waiting>,
+    pub(crate) samples: Vec<QueueEntry>,
     /// Whether the samples were in a refused request.
     pub(crate) is_repeated: bool,
 }
@@ -49,7 +49,7 @@ pub(crate) enum Kind {
 pub(crate) enum Next {
     Send(Part),
     /// The store has refused these samples.
-    Drop(Vec<Waiting>),
+    Drop(Vec<QueueEntry>),
 }
 
 /// The splits that the shards of a queue may still make.
@@ -85,7 +85,7 @@ pub(crate) struct Parts {
 }
 
 impl Parts {
-    pub(crate) fn new(samples: Vec<Waiting>) -> Parts {
+    pub(crate) fn new(samples: Vec<QueueEntry>) -> Parts {
         let newest = samples.iter().map(|waiting| waiting.tag.at).max().unwrap_or(i64::MIN);
         let mut old = Vec::new();
         let mut current = Vec::with_capacity(samples.len());
@@ -133,7 +133,7 @@ impl Parts {
     }
 
     /// The store has refused a part as a whole. Returns the samples that are not tried again.
-    pub(crate) fn refused(&mut self, part: Part, budget: &mut Budget, now: Duration) -> Vec<Waiting> {
+    pub(crate) fn refused(&mut self, part: Part, budget: &mut Budget, now: Duration) -> Vec<QueueEntry> {
         let Part { kind, mut samples, .. } = part;
         if kind == Kind::Late || samples.iter().filter(|waiting| !waiting.is_exemplar()).count() < 2 {
             return samples;
@@ -164,7 +164,7 @@ impl Parts {
         Vec::new()
     }
 
-    fn push_front(&mut self, kind: Kind, samples: Vec<Waiting>) {
+    fn push_front(&mut self, kind: Kind, samples: Vec<QueueEntry>) {
         if !samples.is_empty() {
             self.parts.push_front(Part { kind, samples, is_repeated: true });
         }
@@ -172,7 +172,7 @@ impl Parts {
 }
 
 /// Cuts in front of the middle sample, so never between a sample and its exemplar.
-fn halves(mut samples: Vec<Waiting>) -> (Vec<Waiting>, Vec<Waiting>) {
+fn halves(mut samples: Vec<QueueEntry>) -> (Vec<QueueEntry>, Vec<QueueEntry>) {
     let starts: Vec<usize> = (0..samples.len()).filter(|at| !samples[*at].is_exemplar()).collect();
     let newer = samples.split_off(starts.get(starts.len() / 2).copied().unwrap_or(0));
     (samples, newer)

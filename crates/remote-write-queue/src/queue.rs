@@ -12,7 +12,7 @@ use crate::load::{self, Load, next_shards};
 use crate::order::Sorter;
 use crate::parts::{Budget, Next};
 use crate::response::{Outcome, Response};
-use crate::shard::{QueuedItem, Shard, Tag, Waiting};
+use crate::shard::{QueueEntry, QueuedItem, Shard, Tag};
 use crate::{Counts, Position};
 
 /// Minimum of `batch_send_deadline`, for which the configuration allows zero.
@@ -264,7 +264,7 @@ impl Queue {
         }
     }
 
-    fn assign(&mut self, now: Duration, item: Waiting) {
+    fn assign(&mut self, now: Duration, item: QueueEntry) {
         let shard = item.tag.key % self.shards.len() as u64;
         self.shards[usize::try_from(shard).expect("less than the number of shards")].push(now, self.deadline, item);
     }
@@ -323,19 +323,19 @@ impl Queue {
         }
     }
 
-    fn drop_old(&mut self, samples: &[Waiting]) {
+    fn drop_old(&mut self, samples: &[QueueEntry]) {
         let counts = self.discard(samples);
         self.report.too_old += counts;
     }
 
-    fn drop_refused(&mut self, samples: &[Waiting]) {
+    fn drop_refused(&mut self, samples: &[QueueEntry]) {
         let counts = self.discard(samples);
         self.report.failed += counts;
         let newest = samples.iter().map(|waiting| waiting.item.timestamp).max();
         self.report.newest_sent = self.report.newest_sent.max(newest);
     }
 
-    fn discard(&mut self, samples: &[Waiting]) -> Counts {
+    fn discard(&mut self, samples: &[QueueEntry]) -> Counts {
         let mut counts = Counts::default();
         samples.iter().for_each(|waiting| counts += Counts::of(&waiting.item));
         self.finish(counts, samples.iter().map(|waiting| waiting.tag));

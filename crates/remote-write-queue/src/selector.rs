@@ -60,7 +60,7 @@ impl Selection {
 
 /// Samples that are not sent, by reason.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Dropped {
+pub struct DroppedCounts {
     /// A rule drops their series.
     pub by_rules: Counts,
     /// The labels of their series are no longer known.
@@ -71,11 +71,11 @@ pub struct Dropped {
 
 /// The result for a batch.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Selected {
+pub struct SelectedItems {
     pub items: Vec<QueuedItem>,
     /// Everything in the batch, sent or not.
     pub read: Counts,
-    pub dropped: Dropped,
+    pub dropped: DroppedCounts,
 }
 
 /// A series whose labels are known.
@@ -114,8 +114,12 @@ impl Selector {
 
     /// Selects what is sent of a batch. `definitions` returns the labels of series that the batch does not define, as
     /// far as they are known. Only the tenant without a name has samples to send.
-    pub fn select(&mut self, batch: &Batch, definitions: impl Fn(&[SeriesId]) -> Vec<(SeriesId, Labels)>) -> Selected {
-        let mut selected = Selected::default();
+    pub fn select(
+        &mut self,
+        batch: &Batch,
+        definitions: impl Fn(&[SeriesId]) -> Vec<(SeriesId, Labels)>,
+    ) -> SelectedItems {
+        let mut selected = SelectedItems::default();
         if batch.tenant().as_str() != TenantId::ANONYMOUS {
             return selected;
         }
@@ -156,7 +160,7 @@ impl Selector {
         id: SeriesId,
         timestamp: i64,
         value: SentValue,
-        selected: &mut Selected,
+        selected: &mut SelectedItems,
         ranked: &mut Vec<(u64, QueuedItem)>,
     ) {
         let is_custom = match &value {

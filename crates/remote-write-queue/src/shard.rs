@@ -21,7 +21,7 @@ pub struct QueuedItem {
 
 /// A sample in a queue.
 #[derive(Clone)]
-pub(crate) struct Waiting {
+pub(crate) struct QueueEntry {
     pub(crate) tag: Tag,
     pub(crate) item: SentItem,
 }
@@ -37,14 +37,14 @@ pub(crate) struct Tag {
     pub(crate) is_late: bool,
 }
 
-impl Waiting {
+impl QueueEntry {
     pub(crate) fn is_exemplar(&self) -> bool {
         matches!(self.item.value, SentValue::Exemplar { .. })
     }
 }
 
 pub(crate) struct Shard {
-    pub(crate) waiting: VecDeque<Waiting>,
+    pub(crate) waiting: VecDeque<QueueEntry>,
     pub(crate) request: Option<OpenRequest>,
     /// Requests that follow the open one at once.
     pub(crate) parts: Parts,
@@ -80,7 +80,7 @@ impl Shard {
         self.request.is_none() && self.parts.is_empty()
     }
 
-    pub(crate) fn push(&mut self, now: Duration, deadline: Duration, item: Waiting) {
+    pub(crate) fn push(&mut self, now: Duration, deadline: Duration, item: QueueEntry) {
         if self.waiting.is_empty() && self.is_idle() {
             let passed = now.saturating_sub(self.ticked).as_nanos();
             let interval = deadline.as_nanos();
@@ -122,7 +122,7 @@ impl Shard {
     /// Number of samples in the next request. An exemplar is not separated from the sample in front of it, because
     /// receivers of remote write 2.0 refuse exemplars without a sample.
     fn count_of_next(&self, max: usize) -> usize {
-        let is_exemplar = |at: usize| self.waiting.get(at).is_some_and(Waiting::is_exemplar);
+        let is_exemplar = |at: usize| self.waiting.get(at).is_some_and(QueueEntry::is_exemplar);
         let full = max.min(self.waiting.len());
         (1..=full).rev().find(|count| !is_exemplar(*count)).unwrap_or(full)
     }
@@ -135,7 +135,7 @@ impl Shard {
 
 impl OpenRequest {
     /// Removes and returns the samples for which `keep` is false.
-    pub(crate) fn retain(&mut self, keep: impl Fn(&SentItem) -> bool) -> Vec<Waiting> {
+    pub(crate) fn retain(&mut self, keep: impl Fn(&SentItem) -> bool) -> Vec<QueueEntry> {
         if self.items.iter().all(&keep) {
             return Vec::new();
         }
@@ -149,8 +149,8 @@ impl OpenRequest {
         Part { kind: self.kind, samples: self.take_samples(), is_repeated: self.is_repeated }
     }
 
-    fn take_samples(&mut self) -> Vec<Waiting> {
+    fn take_samples(&mut self) -> Vec<QueueEntry> {
         let items = Arc::unwrap_or_clone(std::mem::take(&mut self.items));
-        self.tags.drain(..).zip(items).map(|(tag, item)| Waiting { tag, item }).collect()
+        self.tags.drain(..).zip(items).map(|(tag, item)| QueueEntry { tag, item }).collect()
     }
 }

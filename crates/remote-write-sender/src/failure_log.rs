@@ -57,13 +57,13 @@ pub(crate) struct FailureLog {
 
 #[derive(Default)]
 struct State {
-    failing: Option<Failing>,
+    failing: Option<OngoingFailure>,
     /// The last response with which the store refused something.
     refusal: String,
     drops: BTreeMap<Loss, Drops>,
 }
 
-struct Failing {
+struct OngoingFailure {
     since: Instant,
     error: String,
     logged_at: Instant,
@@ -87,7 +87,7 @@ impl FailureLog {
         let known = state.failing.as_ref();
         if known.is_none_or(|known| known.error != error || now - known.logged_at >= REPEAT_INTERVAL) {
             let since = known.map_or(now, |known| known.since);
-            state.failing = Some(Failing { since, error: error.to_owned(), logged_at: now });
+            state.failing = Some(OngoingFailure { since, error: error.to_owned(), logged_at: now });
             let FailureLog { remote_name, url, .. } = self;
             warn!(remote_name, url, error, "remote write failed, it is tried again; samples wait in the log");
         }
@@ -141,7 +141,7 @@ impl FailureLog {
         let state = self.state.lock();
         let url = &self.url;
         let failing = state.failing.as_ref().filter(|failing| failing.since.elapsed() >= FAILING_AFTER);
-        let failing = failing.map(|Failing { error, .. }| Problem {
+        let failing = failing.map(|OngoingFailure { error, .. }| Problem {
             name: "NarthexRemoteWriteFailing".to_owned(),
             severity: Severity::Warning,
             subject: self.remote_name.clone(),

@@ -22,5 +22,5 @@ pub use group_sender::{Group, GroupMember, Membership, Statuses, first_member_up
 pub use metrics::SenderMetrics;
 pub use sample_log::{Batches, SampleLog};
 pub use sender::{Clock, Dependencies, Options, RefusedEntry, Sender};
-pub use transport::{HttpTransport, Post, PostError, Posted, Transport};
+pub use transport::{HttpTransport, Post, PostError, PostOutcome, Transport};
 pub use turn::Coverage;

@@ -9,7 +9,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
-use remote_write_queue::{Counts, Dropped, Position, Report};
+use remote_write_queue::{Counts, DroppedCounts, Position, Report};
 
 /// Upper bounds of the duration buckets, in seconds: Prometheus' default, and some for slow stores.
 const DURATION_BOUNDS: [f64; 15] =
@@ -253,7 +253,7 @@ impl EntryMetrics {
         self.histograms_pending.set(number(counts.histograms));
     }
 
-    pub(crate) fn selected(&self, dropped: Dropped) {
+    pub(crate) fn selected(&self, dropped: DroppedCounts) {
         self.dropped(Reason::ByRules, dropped.by_rules);
         self.dropped(Reason::UnknownSeries, dropped.unknown_series);
         self.dropped(Reason::CustomBuckets, dropped.custom_buckets);

@@ -24,8 +24,8 @@ use crate::positions::{EntryId, Positions, SavedPosition};
 use crate::reader::{Read, Reader, limit};
 use crate::sample_log::SampleLog;
 use crate::sender::{Clock, Options};
-use crate::standby::{Skipped, stand_by};
-use crate::transport::{Post, PostError, Posted};
+use crate::standby::{SkippedSamples, stand_by};
+use crate::transport::{Post, PostError, PostOutcome};
 use crate::turn::Turn;
 
 /// Minimum time between two reads of the log, so that many small batches are read together.
@@ -101,7 +101,7 @@ pub(crate) async fn run(
     mut orders: watch::Receiver<Order>,
     mut turns: watch::Receiver<Turn>,
 ) {
-    let mut skipped = Skipped::default();
+    let mut skipped = SkippedSamples::default();
     let mut last = None::<Arc<Settings>>;
     loop {
         let order = orders.borrow_and_update().clone();
@@ -130,7 +130,7 @@ pub(crate) async fn run(
             shared.forget(&old);
         }
         if stand_by(&shared, &mut remembered, &mut skipped, &mut orders, &mut turns).await {
-            let sending = Sending::new(&shared, &settings, remembered, turns.borrow().has_peers);
+            let sending = SendState::new(&shared, &settings, remembered, turns.borrow().has_peers);
             sending.entry.dropped_backlog(std::mem::take(&mut skipped).samples);
             remembered = sending.run(&mut orders, &mut turns).await;
         }
@@ -143,7 +143,7 @@ pub(crate) fn holder(id: &EntryId) -> String {
     format!("remote_write {} {} {}", id.index, id.name, id.url)
 }
 
-pub(crate) fn describe(posted: &Result<Posted, PostError>) -> String {
+pub(crate) fn describe(posted: &Result<PostOutcome, PostError>) -> String {
     match posted {
         Ok(posted) => posted.text.clone(),
         Err(e) => e.to_string(),
@@ -173,7 +173,7 @@ impl Entry {
         message: RemoteWriteMessage,
         attempt: u32,
         body: Bytes,
-    ) -> Result<Posted, PostError> {
+    ) -> Result<PostOutcome, PostError> {
         let (version, content_type) = match message {
             RemoteWriteMessage::V1 => ("0.1.0", "application/x-protobuf"),
             RemoteWriteMessage::V2 => ("2.0.0", "application/x-protobuf;proto=io.prometheus.write.v2.Request"),
@@ -194,7 +194,7 @@ impl Entry {
     }
 
     /// Encodes the samples of a request and sends them once.
-    async fn send(&self, request: &Request) -> Result<Posted, PostError> {
+    async fn send(&self, request: &Request) -> Result<PostOutcome, PostError> {
         let items = Arc::clone(&request.items);
         let message = self.config.message;
         let log = self.config.metadata.is_some().then(|| self.log.clone());
@@ -213,12 +213,12 @@ impl Entry {
 }
 
 /// A read in progress. The reader comes back with the result.
-type Reading = JoinHandle<(Reader, Option<u64>, Option<Read>)>;
+type ReadHandle = JoinHandle<(Reader, Option<u64>, Option<Read>)>;
 /// Requests in progress, with their shard.
-type Requests = FuturesUnordered<BoxFuture<'static, (usize, Result<Posted, PostError>)>>;
+type Requests = FuturesUnordered<BoxFuture<'static, (usize, Result<PostOutcome, PostError>)>>;
 
 /// The state of an entry while its settings stay the same.
-struct Sending {
+struct SendState {
     shared: Shared,
     entry: Arc<Entry>,
     remembered: SavedPosition,
@@ -226,7 +226,7 @@ struct Sending {
     started: Instant,
     /// `None` while a read is in progress.
     reader: Option<Reader>,
-    reading: Option<Reading>,
+    reading: Option<ReadHandle>,
     /// When the last read began, and where the log ended then.
     read_began: (Duration, Position),
     next_read: Instant,
@@ -241,8 +241,8 @@ struct Sending {
     has_last_read: bool,
 }
 
-impl Sending {
-    fn new(shared: &Shared, settings: &Settings, remembered: SavedPosition, has_peers: bool) -> Sending {
+impl SendState {
+    fn new(shared: &Shared, settings: &Settings, remembered: SavedPosition, has_peers: bool) -> SendState {
         let Settings { remote_name, config, .. } = settings;
         let url = config.url.to_string();
         let metrics = shared.metrics.of(remote_name, &url);
@@ -271,7 +271,7 @@ impl Sending {
                 "no running member knows which of the samples that this one has copied were sent: it sends them all"
             );
         }
-        Sending {
+        SendState {
             queue: Queue::new(config.queue.clone(), config.message, remembered.next, now).with_sorting_delay(delay),
             reader: Some(Reader { log: shared.log.clone(), selector }),
             shared: shared.clone(),
@@ -442,7 +442,7 @@ impl Sending {
         }
     }
 
-    fn answered(&mut self, shard: usize, posted: &Result<Posted, PostError>) {
+    fn answered(&mut self, shard: usize, posted: &Result<PostOutcome, PostError>) {
         let now = self.now();
         let outcome = self.queue.answered(now, shard, posted.as_ref().ok().map(|posted| &posted.response));
         let report = self.queue.take_report();

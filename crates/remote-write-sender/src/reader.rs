@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use remote_write_queue::{Counts, Position, Selected, Selector};
+use remote_write_queue::{Counts, Position, SelectedItems, Selector};
 
 use crate::sample_log::SampleLog;
 
@@ -20,7 +20,7 @@ pub(crate) struct Reader {
 pub(crate) enum Read {
     Samples {
         /// The samples of each batch.
-        batches: Vec<(Position, Selected)>,
+        batches: Vec<(Position, SelectedItems)>,
         next: Position,
         /// Number of records that are damaged or were deleted.
         lost_records: u64,

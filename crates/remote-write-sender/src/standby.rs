@@ -17,7 +17,7 @@ const LIMIT_INTERVAL: Duration = Duration::from_secs(10);
 /// Samples that a member has skipped because of the limit, and that the sender has not passed yet. The sender usually
 /// drops and counts them, too. If this member takes over before, they are its to count.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Skipped {
+pub(crate) struct SkippedSamples {
     pub(crate) samples: Counts,
     before: Position,
 }
@@ -26,7 +26,7 @@ pub(crate) struct Skipped {
 pub(crate) async fn stand_by(
     shared: &Shared,
     own: &mut SavedPosition,
-    skipped: &mut Skipped,
+    skipped: &mut SkippedSamples,
     orders: &mut watch::Receiver<Order>,
     turns: &mut watch::Receiver<Turn>,
 ) -> bool {
@@ -37,7 +37,7 @@ pub(crate) async fn stand_by(
         turn.follow(own);
         // What this member skipped is settled when the sender has come as far, or has reached the same limit.
         if turn.reports.iter().any(|report| report.next >= skipped.before) {
-            *skipped = Skipped::default();
+            *skipped = SkippedSamples::default();
         }
         shared.remember(own);
         if turn.sends {
@@ -54,7 +54,7 @@ pub(crate) async fn stand_by(
                 let limited = tokio::task::spawn_blocking(move || limit(&*log, first, bytes_max)).await;
                 if let Ok((_, Some(Read::Skipped { next, samples }))) = limited {
                     if turn.reports.iter().any(|report| report.next >= first) {
-                        *skipped = Skipped::default();
+                        *skipped = SkippedSamples::default();
                     }
                     skipped.samples += samples;
                     (skipped.before, own.next) = (next, next);

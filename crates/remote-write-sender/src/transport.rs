@@ -25,7 +25,7 @@ pub trait Transport: Send + Sync + 'static {
 
 /// A response, and its status with the first line of its text for the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Posted {
+pub struct PostOutcome {
     pub response: Response,
     pub text: String,
 }
@@ -37,7 +37,11 @@ pub struct PostError(pub String);
 
 pub trait Post: Send + Sync + 'static {
     /// Sends a compressed body with these headers, in addition to those of the configuration.
-    fn post(&self, headers: BTreeMap<&'static str, String>, body: Bytes) -> BoxFuture<'_, Result<Posted, PostError>>;
+    fn post(
+        &self,
+        headers: BTreeMap<&'static str, String>,
+        body: Bytes,
+    ) -> BoxFuture<'_, Result<PostOutcome, PostError>>;
 }
 
 /// Sends requests over HTTP.
@@ -73,7 +77,11 @@ impl Transport for HttpTransport {
 }
 
 impl Post for HttpPost {
-    fn post(&self, headers: BTreeMap<&'static str, String>, body: Bytes) -> BoxFuture<'_, Result<Posted, PostError>> {
+    fn post(
+        &self,
+        headers: BTreeMap<&'static str, String>,
+        body: Bytes,
+    ) -> BoxFuture<'_, Result<PostOutcome, PostError>> {
         async move {
             let mut all = self.headers.clone();
             for (name, value) in headers {
@@ -99,7 +107,7 @@ impl Post for HttpPost {
             let body = String::from_utf8_lossy(&body);
             let line: String = body.lines().next().unwrap_or("").chars().take(ERROR_CHARS_MAX).collect();
             let text = format!("server returned HTTP status {status}: {line}");
-            Ok(Posted { response: found, text })
+            Ok(PostOutcome { response: found, text })
         }
         .boxed()
     }

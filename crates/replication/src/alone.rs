@@ -13,7 +13,7 @@ use cluster::Replica as ReplicaId;
 
 use crate::quorum::{Flags, Purpose, Replies, has_quorum};
 use crate::replica::{ReadReply, Replica};
-use crate::state::Listed;
+use crate::state::PositionContent;
 use crate::{Entry, Payload, Position, Rules};
 
 /// The answer of a member that vouches for another replica.
@@ -22,7 +22,7 @@ pub struct Voucher {
     /// How the member would reply to the reader.
     pub reply: ReadReply,
     /// What its log holds after the position asked for. `None` if that part is too long for one answer, or truncated.
-    pub holds: Option<Vec<Listed>>,
+    pub holds: Option<Vec<PositionContent>>,
 }
 
 /// A read that one replica answers for a quorum.

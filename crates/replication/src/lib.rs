@@ -1,7 +1,7 @@
 //! The replication protocol as values and pure functions: a state machine each for the writer, replica, puller, closer
 //! and reader.
 //!
-//! `docs/replication.md` describes the protocol. Comments cite its sections in italics (*Write*, step 2) and its rules
+//! `docs/internals/replication.md` describes the protocol. Comments cite its sections in italics (*Write*, step 2) and its rules
 //! by [`Rule`].
 //!
 //! Nothing here does I/O, reads a clock or starts a task. Times, random ids and results of I/O are arguments. Each
@@ -28,7 +28,7 @@ pub mod writer;
 pub use entry::{Entry, acks_needed, is_live, is_newer, live_members, takes_part};
 pub use payload::{BatchKey, Payload};
 pub use rule::{Rule, Rules};
-pub use state::{Drop, Listed, ManifestName, Merged, Record, State};
+pub use state::{Drop, ManifestName, MergedSnapshot, PositionContent, Record, State};
 
 /// Number of a record in a replica's log. The first is 1; 0 means "before all records".
 pub type Position = u64;

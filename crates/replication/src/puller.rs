@@ -21,7 +21,7 @@ use model::{SeriesId, TimestampMs};
 
 use crate::entry::live_members;
 use crate::replica::{Effects, ListReply, Replica, SnapshotHead};
-use crate::state::Listed;
+use crate::state::PositionContent;
 use crate::{Payload, Position};
 
 /// How often a pull stops at a merged snapshot that the replica does not hold, before it asks for a snapshot.
@@ -141,9 +141,9 @@ impl Puller {
         let mut whole_to = to;
         for (position, listed) in items {
             match listed {
-                Listed::Batch { key, bounds } if !replica.has(key, bounds) => positions.push(position),
-                Listed::Batch { .. } => {}
-                Listed::Merged { of, position: merged } if !replica.has_merged(&of, merged) => {
+                PositionContent::Batch { key, bounds } if !replica.has(key, bounds) => positions.push(position),
+                PositionContent::Batch { .. } => {}
+                PositionContent::Merged { of, position: merged } if !replica.has_merged(&of, merged) => {
                     let alive = live_members(&replica.durable().entry).contains(&of);
                     if !alive || pull.deferred >= DEFERRALS_MAX {
                         return pull.ask_for_snapshot(next);
@@ -152,7 +152,7 @@ impl Puller {
                     whole_to = position - 1;
                     break;
                 }
-                Listed::Merged { .. } => {}
+                PositionContent::Merged { .. } => {}
             }
         }
         if whole_to == to {

@@ -46,7 +46,7 @@ pub enum Ask {
 
 /// A reason why the answer is not complete.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Missing {
+pub struct MissingRange {
     pub group: GroupId,
     /// The time range in which samples may be missing.
     pub range: TimeRange,
@@ -306,9 +306,9 @@ impl Reader {
 
     /// What may be missing. Empty if the answer is complete. `holes` are the recorded holes of this group, quarantined
     /// blocks included.
-    pub fn missing(&self, holes: &[TimeRange]) -> Vec<Missing> {
+    pub fn missing(&self, holes: &[TimeRange]) -> Vec<MissingRange> {
         let group = self.entry.id();
-        let part = |range: TimeRange, cause: Cause| Missing { group, range: within(range, self.range), cause };
+        let part = |range: TimeRange, cause: Cause| MissingRange { group, range: within(range, self.range), cause };
         let mut missing = Vec::new();
         if !self.replicas_done {
             missing.push(part(self.range, Cause::Replicas));

@@ -18,7 +18,7 @@ use model::{DurationMs, SeriesId, TimestampMs};
 
 use crate::entry::is_newer;
 use crate::range::{CONSENT_TOLERANCE, due_at, end_of};
-use crate::state::{Listed, ManifestName, Record, State};
+use crate::state::{ManifestName, PositionContent, Record, State};
 use crate::{BatchKey, Entry, Payload, Position, Rule, Rules};
 
 pub use peers::{ListReply, SnapshotHead};
@@ -112,7 +112,7 @@ pub struct Replica<P> {
     /// Last data position that was truncated.
     floor_data: Position,
     /// The data positions after the floor.
-    index: VecDeque<(Position, Listed)>,
+    index: VecDeque<(Position, PositionContent)>,
     /// Positions of the batches that this replica holds: all batches in the log, and some older ones.
     recent: HashMap<BatchKey, Position>,
     /// Names of truncated batches that may be forgotten, oldest first.
@@ -386,11 +386,11 @@ impl<P: Payload> Replica<P> {
 
     /// Adds a record with samples to the index, and the name of its batch to the remembered ones.
     fn remember(&mut self, position: Position, record: &Record<P>) {
-        let Some(listed) = Listed::of(record) else { return };
-        if matches!(listed, Listed::Merged { .. }) && !self.rules.enforces(Rule::MergesAreLogged) {
+        let Some(listed) = PositionContent::of(record) else { return };
+        if matches!(listed, PositionContent::Merged { .. }) && !self.rules.enforces(Rule::MergesAreLogged) {
             return;
         }
-        if let Listed::Batch { key, .. } = &listed {
+        if let PositionContent::Batch { key, .. } = &listed {
             self.recent.insert(*key, position);
         }
         self.index.push_back((position, listed));

@@ -2,7 +2,7 @@
 //!
 //! The program only uses [`Rules::ALL`]. Leaving out a rule is a shortcut that looks safe and is not.
 
-/// A rule that the simulation can leave out. `docs/replication.md` lists the rules with their sections.
+/// A rule that the simulation can leave out. `docs/internals/replication.md` lists the rules with their sections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Rule {
     /// Only a quorum can answer a read, never one replica alone.

@@ -21,10 +21,10 @@ pub enum Record<P> {
     /// A batch, from a writer or a peer.
     Batch(P),
     /// Some samples of another replica's snapshot that is being copied. Peers do not list it: they learn about the
-    /// samples from the `Merged` that follows the last part.
+    /// samples from the `MergedSnapshot` that follows the last part.
     Part(P),
     /// A merged snapshot of another replica. All parts with its samples are logged before.
-    Merged(Merged),
+    Merged(MergedSnapshot),
     /// The replica adopted this entry.
     Adopted(Entry),
     /// The replica holds every batch that was acknowledged before this generation.
@@ -46,7 +46,7 @@ pub type ManifestName = std::sync::Arc<str>;
 
 /// The state that came with a merged snapshot.
 #[derive(Clone, Debug)]
-pub struct Merged {
+pub struct MergedSnapshot {
     /// The replica that sent the snapshot.
     pub of: ReplicaId,
     /// The last data position in the snapshot, in the log of the sender.
@@ -171,7 +171,7 @@ impl State {
         }
     }
 
-    fn merge(&mut self, me: &ReplicaId, merged: &Merged, rules: Rules) {
+    fn merge(&mut self, me: &ReplicaId, merged: &MergedSnapshot, rules: Rules) {
         for (of, position) in merged.covers.iter().filter(|(of, _)| *of != me) {
             self.cover(of, *position);
         }
@@ -223,7 +223,7 @@ impl State {
 
 /// What a data position of a log holds, as peers list it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Listed {
+pub enum PositionContent {
     /// A batch, with its least and greatest timestamp.
     Batch { key: BatchKey, bounds: Option<(TimestampMs, TimestampMs)> },
     /// A merged snapshot of `of`, up to `position` of that replica's log. A peer can only get its samples with a
@@ -231,12 +231,14 @@ pub enum Listed {
     Merged { of: ReplicaId, position: Position },
 }
 
-impl Listed {
+impl PositionContent {
     /// The item for a record. `None` if the record holds no samples.
-    pub(crate) fn of<P: Payload>(record: &Record<P>) -> Option<Listed> {
+    pub(crate) fn of<P: Payload>(record: &Record<P>) -> Option<PositionContent> {
         match record {
-            Record::Batch(batch) => Some(Listed::Batch { key: batch.key(), bounds: batch.bounds() }),
-            Record::Merged(merged) => Some(Listed::Merged { of: merged.of.clone(), position: merged.position }),
+            Record::Batch(batch) => Some(PositionContent::Batch { key: batch.key(), bounds: batch.bounds() }),
+            Record::Merged(merged) => {
+                Some(PositionContent::Merged { of: merged.of.clone(), position: merged.position })
+            }
             Record::Part(_)
             | Record::Adopted(_)
             | Record::Filled(_)

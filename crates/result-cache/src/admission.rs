@@ -15,14 +15,14 @@ const VERDICTS_MAX: usize = 16_384;
 
 /// What the last evaluation of each query has shown: `None` if it is worth caching, else why not. A collision of hashes
 /// only costs time.
-pub(crate) struct Admission {
+pub(crate) struct CachePolicy {
     verdicts: Mutex<Cache<u64, Option<Reuse>>>,
     hasher: RandomState,
 }
 
-impl Admission {
-    pub(crate) fn new() -> Admission {
-        Admission { verdicts: Mutex::new(Cache::new(VERDICTS_MAX)), hasher: RandomState::new() }
+impl CachePolicy {
+    pub(crate) fn new() -> CachePolicy {
+        CachePolicy { verdicts: Mutex::new(Cache::new(VERDICTS_MAX)), hasher: RandomState::new() }
     }
 
     /// `None` for a query that has not been seen.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use evaluator::{EvaluateError, Evaluated, Evaluator};
+use evaluator::{EvaluateError, Evaluator, QueryOutcome};
 use model::{DurationMs, TenantId};
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
@@ -13,7 +13,7 @@ use quick_cache::unsync::Cache;
 use storage::{Revision, RevisionRequest};
 use tokio::time::{Instant, timeout_at};
 
-use crate::admission::{Admission, combines_series};
+use crate::admission::{CachePolicy, combines_series};
 use crate::entry::{Entry, Key, Usage, is_storable, series_bytes};
 use crate::metrics::Metrics;
 use crate::reads::Reads;
@@ -93,12 +93,12 @@ impl Reuse {
 pub struct ResultCache {
     options: Options,
     /// Held for one look-up or insertion.
-    entries: Mutex<Cache<Key, Weighed, ByBytes>>,
-    admission: Admission,
+    entries: Mutex<Cache<Key, SizedEntry, ByBytes>>,
+    admission: CachePolicy,
     metrics: Metrics,
 }
 
-struct Weighed {
+struct SizedEntry {
     entry: Arc<Entry>,
     bytes: u64,
 }
@@ -106,19 +106,19 @@ struct Weighed {
 #[derive(Clone)]
 struct ByBytes;
 
-impl quick_cache::Weighter<Key, Weighed> for ByBytes {
-    fn weight(&self, key: &Key, weighed: &Weighed) -> u64 {
+impl quick_cache::Weighter<Key, SizedEntry> for ByBytes {
+    fn weight(&self, key: &Key, weighed: &SizedEntry) -> u64 {
         key.text.len() as u64 + weighed.bytes
     }
 }
 
-type Outcome = Result<(Evaluated, Reuse), EvaluateError>;
+type Outcome = Result<(QueryOutcome, Reuse), EvaluateError>;
 
 impl ResultCache {
     pub fn new(options: Options) -> ResultCache {
         let expected = usize::try_from(options.bytes_max / USUAL_ENTRY_BYTES).unwrap_or(usize::MAX).clamp(16, 1 << 16);
         let entries = Mutex::new(Cache::with_weighter(expected, options.bytes_max, ByBytes));
-        ResultCache { options, entries, admission: Admission::new(), metrics: Metrics::default() }
+        ResultCache { options, entries, admission: CachePolicy::new(), metrics: Metrics::default() }
     }
 
     pub fn register(&self, registry: &mut Registry) {
@@ -149,7 +149,7 @@ impl ResultCache {
     }
 
     fn insert(&self, key: &Key, entry: Entry) {
-        let weighed = Weighed { bytes: entry.memory_bytes(), entry: Arc::new(entry) };
+        let weighed = SizedEntry { bytes: entry.memory_bytes(), entry: Arc::new(entry) };
         let mut entries = self.entries.lock();
         let expected = entries.len() + usize::from(!entries.contains_key(key));
         entries.insert(key.clone(), weighed);
@@ -247,7 +247,7 @@ impl Run<'_> {
         entry: Arc<Entry>,
         reads: &Reads,
         revision: &Revision,
-    ) -> Result<Result<(Evaluated, Reuse), Reuse>, EvaluateError> {
+    ) -> Result<Result<(QueryOutcome, Reuse), Reuse>, EvaluateError> {
         let reused = entry.reusable_steps(&self.params, reads, revision);
         if reused == 0 {
             return Ok(Err(Reuse::Changed));
@@ -281,7 +281,7 @@ impl Run<'_> {
     }
 
     /// Notes whether the query is worth caching next time. Returns whether this result of all steps can be stored.
-    fn judge(&self, evaluated: &Evaluated) -> bool {
+    fn judge(&self, evaluated: &QueryOutcome) -> bool {
         if !evaluated.missing.is_empty() {
             return false;
         }
@@ -296,18 +296,18 @@ impl Run<'_> {
         verdict.is_none()
     }
 
-    fn fits(&self, evaluated: &Evaluated) -> bool {
+    fn fits(&self, evaluated: &QueryOutcome) -> bool {
         series_bytes(matrix(evaluated)) <= self.cache.options.bytes_max / ENTRY_SHARE_MAX
     }
 
     /// Stores a copy of the result. `before` is the usage of its reused steps.
     async fn store(
         &self,
-        evaluated: Evaluated,
+        evaluated: QueryOutcome,
         reads: &Reads,
         revision: Revision,
         before: Usage,
-    ) -> Result<Evaluated, EvaluateError> {
+    ) -> Result<QueryOutcome, EvaluateError> {
         let (series, evaluated) = if series_bytes(matrix(&evaluated)) <= INLINE_BYTES_MAX {
             (matrix(&evaluated).to_vec(), evaluated)
         } else {
@@ -321,7 +321,7 @@ impl Run<'_> {
     }
 
     /// Each evaluation gets an interrupt of its own, because the evaluator cancels it at the end.
-    async fn run(&self, params: QueryParams) -> Result<Evaluated, EvaluateError> {
+    async fn run(&self, params: QueryParams) -> Result<QueryOutcome, EvaluateError> {
         let params = QueryParams { interrupt: Interrupt::default(), ..params };
         self.evaluator.evaluate(&self.key.tenant, self.expr, params, self.remaining()).await
     }
@@ -339,7 +339,7 @@ impl Run<'_> {
     }
 }
 
-fn matrix(evaluated: &Evaluated) -> &[RangeSeries] {
+fn matrix(evaluated: &QueryOutcome) -> &[RangeSeries] {
     match &evaluated.result.value {
         Value::Matrix(series) => series,
         Value::Vector { .. } | Value::Scalar { .. } | Value::String { .. } => {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use evaluator::Evaluated;
+use evaluator::QueryOutcome;
 use model::{DurationMs, TenantId, TimeRange, TimestampMs};
 use promql_engine::{self as engine, Annotations, QueryParams, QueryStats, RangeSeries, Severity};
 use storage::{Part, Revision};
@@ -95,7 +95,7 @@ impl Entry {
 
     /// Whether `later` has the warnings and infos of a query that also has steps of this entry. Nothing says which
     /// steps an info came from, so the later steps must cause each again.
-    pub(crate) fn is_continued_by(&self, later: &Evaluated) -> bool {
+    pub(crate) fn is_continued_by(&self, later: &QueryOutcome) -> bool {
         later.missing.is_empty() && is_storable(later) && later.result.annotations.includes(&self.infos)
     }
 
@@ -106,7 +106,7 @@ impl Entry {
 }
 
 /// Whether the engine's annotations hold for any query with these steps. Warnings and counts depend on all steps.
-pub(crate) fn is_storable(evaluated: &Evaluated) -> bool {
+pub(crate) fn is_storable(evaluated: &QueryOutcome) -> bool {
     let annotations = &evaluated.result.annotations;
     annotations.of(Severity::Warning).is_empty() && !annotations.has_summary()
 }

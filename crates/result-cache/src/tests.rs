@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chunkenc::XorEncoder;
-use evaluator::{EvaluateError, Evaluated, Evaluator};
+use evaluator::{EvaluateError, Evaluator, QueryOutcome};
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
 use harness::Random;
@@ -151,7 +151,7 @@ impl Dashboard {
     }
 }
 
-fn shown(outcome: Result<Evaluated, EvaluateError>) -> String {
+fn shown(outcome: Result<QueryOutcome, EvaluateError>) -> String {
     let evaluated = match outcome {
         Ok(evaluated) => evaluated,
         Err(error) => return error.to_string(),

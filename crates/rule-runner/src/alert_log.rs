@@ -38,9 +38,18 @@ const QUEUE_MAX: usize = 256;
 #[error("open the log of alerts")]
 pub struct AlertLogError(#[from] wal::Error);
 
+/// Why changes of alerts are not durable.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum CommitError {
+    #[error("the log of alerts is closed")]
+    Closed,
+    #[error(transparent)]
+    Write(Arc<wal::Error>),
+}
+
 /// The stored state of a previous process.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Saved {
+pub struct SavedStates {
     pub states: AlertStates,
     /// The time until which groups were evaluated. `None` if there was no previous process.
     pub alive_at: Option<TimeNs>,
@@ -53,7 +62,7 @@ pub struct AlertLog {
 }
 
 enum Command {
-    Commit(Vec<AlertChange>, oneshot::Sender<Result<(), String>>),
+    Commit(Vec<AlertChange>, oneshot::Sender<Result<(), CommitError>>),
     /// Deletes the alerts of all other rules.
     Retain(Vec<RuleKey>),
     Alive(TimeNs),
@@ -61,7 +70,7 @@ enum Command {
 
 impl AlertLog {
     /// Opens the log in `folder` and reads the stored state. Damaged records are skipped, so the state may be older.
-    pub fn open(disk: Arc<dyn Disk>, folder: &Path) -> Result<(AlertLog, Saved), AlertLogError> {
+    pub fn open(disk: Arc<dyn Disk>, folder: &Path) -> Result<(AlertLog, SavedStates), AlertLogError> {
         let mut replay = Replay::default();
         let limits = wal::Limits { segment_bytes: SEGMENT_BYTES };
         let log = Log::open(disk, folder, limits, 1, |event| replay.take(event))?;
@@ -74,10 +83,10 @@ impl AlertLog {
     }
 
     /// Writes changes and waits until they are durable.
-    pub async fn commit(&self, changes: Vec<AlertChange>) -> Result<(), String> {
+    pub async fn commit(&self, changes: Vec<AlertChange>) -> Result<(), CommitError> {
         let (done, committed) = oneshot::channel();
         self.send(Command::Commit(changes, done)).await;
-        committed.await.unwrap_or_else(|_| Err("the log of alerts is closed".to_owned()))
+        committed.await.unwrap_or(Err(CommitError::Closed))
     }
 
     /// Deletes the alerts of all other rules.
@@ -112,7 +121,7 @@ impl AlertLog {
 /// Reads the stored state from the log.
 #[derive(Default)]
 pub(crate) struct Replay {
-    pub(crate) saved: Saved,
+    pub(crate) saved: SavedStates,
     /// A complete state whose end was not read yet.
     part: Option<AlertStates>,
 }
@@ -201,7 +210,7 @@ impl Keeper {
                     "writing the state of alerts failed; alerts go on, and may begin anew after a restart"
                 );
             }
-            let result = written.map_err(|e| storage::chain(&e));
+            let result = written.map_err(|e| CommitError::Write(Arc::new(e)));
             waiting.into_iter().for_each(|done| drop(done.send(result.clone())));
             if self.log.bytes() > LOG_BYTES_MIN.max(LOG_BYTES_PER_STATE_BYTE * self.state_bytes) {
                 self.write_state();

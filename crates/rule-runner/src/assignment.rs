@@ -18,7 +18,7 @@ use crate::commits::{Commits, Propose};
 use crate::gaps::Recorders;
 use crate::group_loop::Term;
 use crate::outages::Outages;
-use crate::runner::{Assigned, GroupKey, Runner, key_of};
+use crate::runner::{AssignedGroup, GroupKey, Runner, key_of};
 
 /// How often the ruler checks whether it still follows the control plane, and whether its clock is right.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -183,7 +183,7 @@ impl ClusterGroups {
         RulerReport { process: self.ruler.process, is_leaving: false, digest: defined.digest, groups }
     }
 
-    fn assigned(&self, defined: &Definitions, groups: &RuleGroups) -> Vec<Assigned> {
+    fn assigned(&self, defined: &Definitions, groups: &RuleGroups) -> Vec<AssignedGroup> {
         let ClusterRuler { replica, process, .. } = &self.ruler;
         let own = defined.groups.iter().filter_map(|(id, definition)| {
             let group = groups.group(*id)?;
@@ -196,7 +196,7 @@ impl ClusterGroups {
             let states = states_of(group);
             let deletions = states.deletions(definition);
             let term = Term { group: id, number, commits, evaluated_at, takes_over: true, deletions };
-            Assigned { definition: definition.clone(), term, states }
+            AssignedGroup { definition: definition.clone(), term, states }
         });
         assigned.collect()
     }

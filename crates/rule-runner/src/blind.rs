@@ -14,7 +14,7 @@ type RuleId = (String, u64, usize);
 
 /// A rule that has failed in more than one evaluation.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Failing {
+pub(crate) struct FailingRule {
     pub(crate) group: String,
     pub(crate) rule: String,
     pub(crate) error: String,
@@ -52,12 +52,12 @@ impl BlindRules {
     }
 
     /// The number of rules that have failed in more than one evaluation, and the first of them.
-    pub(crate) fn failing(&self) -> Option<(usize, Failing)> {
+    pub(crate) fn failing(&self) -> Option<(usize, FailingRule)> {
         let rules = self.rules.lock();
         let mut failing = rules.iter().filter(|(_, blind)| blind.until > blind.since);
         let ((rule, ..), Blind { group, error, .. }) = failing.next()?;
         let group = group_name(&group.tenant, &group.name);
-        Some((1 + failing.count(), Failing { group, rule: rule.clone(), error: error.clone() }))
+        Some((1 + failing.count(), FailingRule { group, rule: rule.clone(), error: error.clone() }))
     }
 }
 

@@ -49,7 +49,7 @@ pub type Propose = Arc<dyn Fn(Command) -> BoxFuture<'static, Result<Vec<RuleGrou
 
 /// What became of an evaluation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Committed {
+pub(crate) enum CommitOutcome {
     Yes,
     /// There is no leader, or no space for the alerts. The ruler continues with what it has in memory.
     NotYet,
@@ -70,7 +70,7 @@ pub(crate) struct Evaluation {
 }
 
 enum Message {
-    Evaluated(Evaluation, Option<oneshot::Sender<Committed>>),
+    Evaluated(Evaluation, Option<oneshot::Sender<CommitOutcome>>),
     /// Answered after one attempt to send everything.
     Flush(oneshot::Sender<()>),
 }
@@ -95,10 +95,10 @@ impl Commits {
 
     /// Commits an evaluation. Waits only if alerts have changed, and not for long. If `at` is `before`, nothing was
     /// evaluated, and the caller wants to know whether it still may: then it waits, too.
-    pub(crate) async fn commit(&self, evaluation: Evaluation) -> Committed {
+    pub(crate) async fn commit(&self, evaluation: Evaluation) -> CommitOutcome {
         if evaluation.changes.is_empty() && evaluation.at != evaluation.before {
             drop(self.inbox.send(Message::Evaluated(evaluation, None)).await);
-            return Committed::Yes;
+            return CommitOutcome::Yes;
         }
         let (done, mut committed) = oneshot::channel();
         drop(self.inbox.send(Message::Evaluated(evaluation, Some(done))).await);
@@ -107,10 +107,10 @@ impl Commits {
             let wait = if self.has_leader.load(Ordering::Relaxed) { WAIT_MAX } else { Duration::ZERO };
             // Cancel-safe because the task keeps the changes.
             match timeout(wait, &mut committed).await {
-                Ok(committed) => return committed.unwrap_or(Committed::NotYet),
+                Ok(committed) => return committed.unwrap_or(CommitOutcome::NotYet),
                 // The process stood still. Another ruler may have taken over the group, so its alerts must not be sent.
                 Err(_) if started.elapsed() > wait + SUSPENDED_MIN => {}
-                Err(_) => return Committed::NotYet,
+                Err(_) => return CommitOutcome::NotYet,
             }
         }
     }
@@ -133,11 +133,11 @@ struct Pending {
     before: i64,
     /// The newest state of each changed alert.
     changes: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
-    waiting: Vec<oneshot::Sender<Committed>>,
+    waiting: Vec<oneshot::Sender<CommitOutcome>>,
 }
 
 impl Pending {
-    fn finish(self, committed: Committed) {
+    fn finish(self, committed: CommitOutcome) {
         // A group that has stopped waiting has continued without the commit.
         self.waiting.into_iter().for_each(|waiting| _ = waiting.send(committed));
     }
@@ -201,18 +201,18 @@ impl Committer {
         }
     }
 
-    fn add(&mut self, evaluation: Evaluation, waiting: Option<oneshot::Sender<Committed>>) {
+    fn add(&mut self, evaluation: Evaluation, waiting: Option<oneshot::Sender<CommitOutcome>>) {
         let Evaluation { tenant, group, term, at, before, changes } = evaluation;
         // The task of an earlier term completes its evaluation while that of the next term runs already. If it displaced
         // the newer commit, the newer task would end, and no ruler would evaluate the group.
         if self.pending.get(&group).is_some_and(|pending| pending.term > term) {
-            waiting.into_iter().for_each(|waiting| _ = waiting.send(Committed::Superseded));
+            waiting.into_iter().for_each(|waiting| _ = waiting.send(CommitOutcome::Superseded));
             return;
         }
         if self.pending.get(&group).is_some_and(|pending| pending.term != term)
             && let Some(old) = self.pending.remove(&group)
         {
-            old.finish(Committed::Superseded);
+            old.finish(CommitOutcome::Superseded);
         }
         let new = || Pending { tenant, term, at, before, changes: BTreeMap::new(), waiting: Vec::new() };
         let pending = self.pending.entry(group).or_insert_with(new);
@@ -252,7 +252,7 @@ impl Committer {
                         if !self.pending.get(&commit.group).is_some_and(is_at_fault) {
                             continue;
                         }
-                        self.pending.remove(&commit.group).into_iter().for_each(|p| p.finish(Committed::NotYet));
+                        self.pending.remove(&commit.group).into_iter().for_each(|p| p.finish(CommitOutcome::NotYet));
                     }
                 }
             }
@@ -297,7 +297,7 @@ impl Committer {
                 changes.iter().for_each(|(key, _)| drop(pending.changes.remove(key)));
             }
             if is_refused || pending.changes.is_empty() {
-                let committed = if is_refused { Committed::Superseded } else { Committed::Yes };
+                let committed = if is_refused { CommitOutcome::Superseded } else { CommitOutcome::Yes };
                 self.pending.remove(group).into_iter().for_each(|pending| pending.finish(committed));
             }
         }

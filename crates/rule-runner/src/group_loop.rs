@@ -24,7 +24,7 @@ use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
 use crate::blind::BlindGroup;
-use crate::commits::{Commits, Committed, Evaluation};
+use crate::commits::{CommitOutcome, Commits, Evaluation};
 use crate::gaps::GroupGaps;
 use crate::keep_firing::KeepFiring;
 use crate::metrics::GroupMetrics;
@@ -111,14 +111,14 @@ pub(crate) struct GroupLoop {
 }
 
 /// What is left of a group that has stopped.
-pub(crate) struct Stopped {
+pub(crate) struct StoppedGroup {
     pub(crate) group: Group,
     /// Time of the last evaluation, in nanoseconds.
     pub(crate) evaluated_at: i64,
 }
 
 /// The result of a rule's query.
-struct Answered {
+struct RuleAnswer {
     rule: usize,
     result: Result<Value, StorageError>,
     started_at: TimeNs,
@@ -174,7 +174,7 @@ impl GroupLoop {
     }
 
     /// Runs until it is stopped or another ruler evaluates the group. Completes the current evaluation.
-    pub(crate) async fn run(mut self) -> Stopped {
+    pub(crate) async fn run(mut self) -> StoppedGroup {
         (0..self.reads.len()).filter(|rule| self.group.gap(*rule).is_some()).for_each(|rule| self.show_gap(rule));
         let keep_firing = self.keep_firing.clone().run(self.tenant.clone(), self.stop.clone());
         tokio::select! {
@@ -184,7 +184,7 @@ impl GroupLoop {
             () = keep_firing => {}
         }
         let evaluated_at = self.term.map_or(RuleGroup::NEVER, |term| term.evaluated_at);
-        Stopped { group: self.group, evaluated_at }
+        StoppedGroup { group: self.group, evaluated_at }
     }
 
     async fn follow_schedule(&mut self) {
@@ -243,7 +243,7 @@ impl GroupLoop {
             Evaluation { tenant: self.tenant.clone(), group: term.group, term: term.number, at, before, changes };
         let committed = term.commits.commit(nothing).await;
         self.add_delay(began);
-        committed != Committed::Superseded
+        committed != CommitOutcome::Superseded
     }
 
     /// Counts the time since `began` as a delay.
@@ -385,7 +385,7 @@ impl GroupLoop {
         let started = self.shared.now();
         let committed = term.commits.commit(evaluation).await;
         self.add_delay(started);
-        if committed == Committed::Superseded {
+        if committed == CommitOutcome::Superseded {
             let GroupDefinition { file, name, .. } = &**self.group.definition();
             info!(tenant = named(&self.tenant), file, group = name, "another ruler evaluates this rule group");
             return false;
@@ -460,7 +460,7 @@ impl GroupLoop {
     }
 
     /// Runs the query of a rule.
-    fn query(&self, rule: usize, at: TimeNs) -> impl Future<Output = Answered> + use<> {
+    fn query(&self, rule: usize, at: TimeNs) -> impl Future<Output = RuleAnswer> + use<> {
         let shared = Arc::clone(&self.shared);
         let definition = Arc::clone(self.group.definition());
         let reads = Arc::clone(&self.shared_reads);
@@ -482,13 +482,13 @@ impl GroupLoop {
                     "evaluating a rule failed"
                 );
             }
-            Answered { rule, result, started_at, seconds: started.elapsed().as_secs_f64() }
+            RuleAnswer { rule, result, started_at, seconds: started.elapsed().as_secs_f64() }
         }
     }
 
     /// Processes the result of a rule's query. Returns the duration of the rule's evaluation in seconds.
-    async fn act_on_answer(&mut self, answered: Answered, at: TimeNs) -> f64 {
-        let Answered { rule, result, started_at, seconds } = answered;
+    async fn act_on_answer(&mut self, answered: RuleAnswer, at: TimeNs) -> f64 {
+        let RuleAnswer { rule, result, started_at, seconds } = answered;
         let started = Instant::now();
         self.metrics.evaluations.inc();
         let has_queries = self.has_queries(rule);
@@ -499,7 +499,7 @@ impl GroupLoop {
             Ok(_) => self.find_gaps(rule, at),
             Err(error) => self.failed(rule, at, error),
         }
-        self.act_on(rule, at, result.map_err(|error| error.to_string()), has_queries).await;
+        self.act_on(rule, at, result, has_queries).await;
         let timing = Timing { started: started_at.to_ms(), seconds: seconds + started.elapsed().as_secs_f64() };
         self.group.rule_took(rule, timing);
         self.metrics.rule_duration.observe(timing.seconds);
@@ -508,7 +508,7 @@ impl GroupLoop {
 
     /// Processes the result of a query: stores changes of alerts, adds samples to the pending writes, and sends alerts.
     /// In a cluster, alerts are sent at the end of the evaluation.
-    async fn act_on(&mut self, rule: usize, at: TimeNs, result: Result<Value, String>, has_queries: bool) {
+    async fn act_on(&mut self, rule: usize, at: TimeNs, result: Result<Value, StorageError>, has_queries: bool) {
         let decision = if has_queries {
             self.decide_with_queries(rule, at, result).await
         } else {
@@ -539,8 +539,13 @@ impl GroupLoop {
     }
 
     /// Queries in templates block the thread, so this runs on a thread that may block.
-    async fn decide_with_queries(&mut self, rule: usize, at: TimeNs, result: Result<Value, String>) -> rules::Decision {
-        let _turn = match self.tenant.is_anonymous() {
+    async fn decide_with_queries(
+        &mut self,
+        rule: usize,
+        at: TimeNs,
+        result: Result<Value, StorageError>,
+    ) -> rules::Decision {
+        let _permit = match self.tenant.is_anonymous() {
             true => None,
             false => Some(self.shared.template_threads.acquire(&self.tenant, 1).await),
         };
@@ -577,7 +582,7 @@ impl GroupLoop {
             self.shared_reads.forget(&selector.matchers);
         }
         if writes.iter().all(|write| write.samples.is_empty() && write.ended.is_empty()) {
-            writes.into_iter().for_each(|write| self.group.written(write, Ok(Vec::new())));
+            writes.into_iter().for_each(|write| self.group.written(write, Vec::new()));
             return;
         }
         match self.retries.run(|| self.storage.write(&writes)).await {
@@ -586,7 +591,7 @@ impl GroupLoop {
                     if let Some(last) = refused.last() {
                         debug!(error = last.error, "storage refused samples of a rule");
                     }
-                    self.group.written(write, Ok(refused));
+                    self.group.written(write, refused);
                 }
             }
             Err(error) => {
@@ -602,7 +607,7 @@ impl GroupLoop {
                     self.metrics.failures.inc();
                     // The storage probably takes no scraped samples either.
                     self.failed(write.rule(), at, &error);
-                    self.group.written(write, Err(error.to_string()));
+                    self.group.write_failed(write, &error);
                 }
             }
         }
@@ -632,7 +637,7 @@ impl GroupLoop {
                     let changes = self.group.restore(rule, &before, now, grace_period);
                     self.store(changes).await;
                 }
-                Err(error) => warn!(rule = name, error, "restoring alerts failed; they begin anew"),
+                Err(error) => warn!(rule = name, error = error.to_string(), "restoring alerts failed; they begin anew"),
             }
         }
         self.group.end_restoring();
@@ -648,7 +653,7 @@ impl Shared {
         storage: &dyn Storage,
         alert: &str,
         now: TimestampMs,
-    ) -> Result<Vec<ForState>, String> {
+    ) -> Result<Vec<ForState>, StorageError> {
         let selector = format!("ALERTS_FOR_STATE{{alertname={}}}", quoted(alert.as_bytes()));
         let since = self.newest(storage, &selector, now).await?;
         let at = self.newest(storage, &format!("timestamp({selector})"), now).await?;
@@ -661,10 +666,14 @@ impl Shared {
     }
 
     /// Returns the newest values within `for_outage_tolerance`, with labels without the metric name.
-    async fn newest(&self, storage: &dyn Storage, text: &str, now: TimestampMs) -> Result<Vec<(Labels, f64)>, String> {
-        let expr = parse_expr(text, &self.settings.parse).map_err(|e| e.to_string())?;
-        let found = storage.query(&expr, &text.into(), now, Some(self.settings.for_outage_tolerance)).await;
-        let value = found.map_err(|e| e.to_string())?;
+    async fn newest(
+        &self,
+        storage: &dyn Storage,
+        text: &str,
+        now: TimestampMs,
+    ) -> Result<Vec<(Labels, f64)>, StorageError> {
+        let expr = parse_expr(text, &self.settings.parse).map_err(|e| StorageError::Failed(e.to_string()))?;
+        let value = storage.query(&expr, &text.into(), now, Some(self.settings.for_outage_tolerance)).await?;
         let Value::Vector { samples, .. } = value else { return Ok(Vec::new()) };
         Ok(samples.into_iter().map(|sample| (sample.labels.without_metric_name(), sample.value)).collect())
     }

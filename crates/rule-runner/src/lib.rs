@@ -28,7 +28,7 @@ mod runner;
 mod sources;
 mod storage;
 
-pub use alert_log::{AlertLog, AlertLogError, Saved};
+pub use alert_log::{AlertLog, AlertLogError, CommitError, SavedStates};
 pub use assignment::{ClusterGroups, ClusterRuler, ControlPlane};
 pub use commits::{Propose, ProposeError};
 pub use manager::{AlertState, Components, Manager, Options};

@@ -30,8 +30,8 @@ use crate::problem_alerts::ProblemAlerts;
 use crate::problems;
 use crate::sources::{self, LoadError, Sources};
 use crate::{
-    AlertLog, AlertLogError, ClusterGroups, ClusterRuler, Dependencies, EvaluatorStorage, QueryOptions, Runner, Saved,
-    Settings,
+    AlertLog, AlertLogError, ClusterGroups, ClusterRuler, Dependencies, EvaluatorStorage, QueryOptions, Runner,
+    SavedStates, Settings,
 };
 
 /// Evaluates the rules of the configuration and those that users have created over the API. Sends their alerts.
@@ -103,7 +103,7 @@ impl Manager {
                 let (log, saved) = AlertLog::open(Arc::new(RealDisk), folder)?;
                 (Some(log), saved, None)
             }
-            AlertState::Cluster(ruler) => (None, Saved::default(), Some(ClusterGroups::new(ruler))),
+            AlertState::Cluster(ruler) => (None, SavedStates::default(), Some(ClusterGroups::new(ruler))),
         };
         let environment = discovery.environment.clone();
         let user_agent = discovery.user_agent.clone();
@@ -157,7 +157,7 @@ impl Manager {
     }
 
     /// Checks what a configuration says about rules and alerts, and reads its rule files, without changing anything.
-    async fn check(&self, config: &Config) -> Result<(ConfiguredRules, notifier::Prepared), Cause> {
+    async fn check(&self, config: &Config) -> Result<(ConfiguredRules, notifier::PreparedConfig), Cause> {
         let patterns = config.rule_files.clone();
         let options = self.load_options(config);
         let before =
@@ -304,7 +304,7 @@ impl Reloader for Manager {
         config: &'a Arc<Config>,
         objects: &'a [MonitoringObject],
     ) -> BoxFuture<'a, Result<Commit<'a>, Cause>> {
-        let commit = move |(mut rules, alerting): (ConfiguredRules, notifier::Prepared)| {
+        let commit = move |(mut rules, alerting): (ConfiguredRules, notifier::PreparedConfig)| {
             async move {
                 Arc::make_mut(&mut rules.sources).set_objects(objects);
                 let mut configured = self.configured.lock().await;

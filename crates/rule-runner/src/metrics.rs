@@ -191,6 +191,8 @@ impl AlerterMetrics {
 
 fn label(GroupDefinition { tenant, file, name, .. }: &GroupDefinition) -> GroupLabel {
     let mut label = vec![("rule_group", format!("{file};{name}"))];
-    label.extend((!tenant.is_anonymous()).then(|| ("tenant", tenant.to_string())));
+    if !tenant.is_anonymous() {
+        label.push(("tenant", tenant.to_string()));
+    }
     label
 }

@@ -10,11 +10,11 @@ use model::{DurationMs, Labels, TimestampMs};
 use parking_lot::Mutex;
 use promql::ast::Expr;
 use promql_engine::Value;
-use rules::{Gap, LoadOptions, Notification, Refused, TimeNs, Write, load};
+use rules::{Gap, LoadOptions, Notification, RejectedSample, TimeNs, Write, load};
 use server::Metrics;
 use tokio::time::{Instant, sleep};
 
-use crate::{Dependencies, Runner, Saved, Settings, Storage, StorageError};
+use crate::{Dependencies, Runner, SavedStates, Settings, Storage, StorageError};
 
 /// What the storage does with a query.
 #[derive(Clone)]
@@ -79,7 +79,7 @@ impl Storage for Outside {
         }
     }
 
-    fn write<'a>(&'a self, writes: &'a [Write]) -> BoxFuture<'a, Result<Vec<Vec<Refused>>, StorageError>> {
+    fn write<'a>(&'a self, writes: &'a [Write]) -> BoxFuture<'a, Result<Vec<Vec<RejectedSample>>, StorageError>> {
         ready(self.takes_writes.lock().then(|| vec![Vec::new(); writes.len()]).ok_or_else(no_quorum)).boxed()
     }
 
@@ -116,7 +116,7 @@ async fn start(groups: &str) -> (Arc<Outside>, Runner, Metrics) {
         window: Box::new(|| DurationMs::ZERO),
     };
     let metrics = Metrics::default();
-    let runner = Runner::new(Settings::default(), dependencies, Saved::default(), &metrics);
+    let runner = Runner::new(Settings::default(), dependencies, SavedStates::default(), &metrics);
     let options = LoadOptions { interval: DurationMs::secs(15), ..LoadOptions::default() };
     runner.apply(load("r.yml", &format!("groups: [{groups}]"), &options).unwrap().groups, DurationMs::ZERO).await;
     sleep(Duration::from_secs(60)).await;

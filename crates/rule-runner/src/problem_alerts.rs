@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use health::{Listed, Registry, Severity};
+use health::{ListedProblem, Registry, Severity};
 use membership::{ClusterClock, NO_LEADER};
 use model::{DurationMs, Labels, TimestampMs};
 use notifier::Notifier;
@@ -36,13 +36,17 @@ pub(crate) struct ProblemAlerts {
 
 impl ProblemAlerts {
     pub(crate) async fn run(&self, mut stopped: watch::Receiver<bool>) {
-        let mut firing = Firing { alerts: BTreeMap::new(), link: format!("{}/status", self.external_url).into() };
+        let mut firing =
+            FiringProblems { alerts: BTreeMap::new(), link: format!("{}/status", self.external_url).into() };
         loop {
             // By a clock that is behind, an alert would arrive as one that has ended.
             let wall = self.clock.wall();
             let offset = self.clock.offset().unwrap_or(DurationMs::ZERO);
-            let list =
-                self.health.all(wall).into_iter().map(|listed| Listed { since: listed.since - offset, ..listed });
+            let list = self
+                .health
+                .all(wall)
+                .into_iter()
+                .map(|listed| ListedProblem { since: listed.since - offset, ..listed });
             let due = firing.update(list.collect(), wall - offset);
             if let Some(notifier) = self.notifier.as_ref().filter(|_| !due.is_empty()) {
                 notifier.send(due);
@@ -56,21 +60,21 @@ impl ProblemAlerts {
     }
 }
 
-struct Firing {
+struct FiringProblems {
     alerts: BTreeMap<Labels, Alert>,
     link: Arc<str>,
 }
 
 struct Alert {
-    listed: Listed,
+    listed: ListedProblem,
     starts_at: TimestampMs,
     seen_at: TimestampMs,
     sent_at: TimestampMs,
 }
 
-impl Firing {
+impl FiringProblems {
     /// Returns what has to be sent now.
-    fn update(&mut self, list: Vec<Listed>, now: TimestampMs) -> Vec<Notification> {
+    fn update(&mut self, list: Vec<ListedProblem>, now: TimestampMs) -> Vec<Notification> {
         let is_blind = list.iter().any(|listed| listed.problem.name == NO_LEADER);
         list.into_iter().for_each(|listed| self.observe(listed, now));
         let mut due = Vec::new();
@@ -81,7 +85,7 @@ impl Firing {
             }
             let has_ended = has_passed(RESOLVED_AFTER, alert.seen_at, now);
             if has_ended {
-                let Listed { problem, node, .. } = &alert.listed;
+                let ListedProblem { problem, node, .. } = &alert.listed;
                 info!(name = problem.name, subject = problem.subject, node, "a problem has ended");
             }
             if has_ended || has_passed(RESEND_INTERVAL, alert.sent_at, now) {
@@ -93,7 +97,7 @@ impl Firing {
         due
     }
 
-    fn observe(&mut self, listed: Listed, now: TimestampMs) {
+    fn observe(&mut self, listed: ListedProblem, now: TimestampMs) {
         let after = match listed.problem.severity {
             Severity::Critical => CRITICAL_AFTER,
             Severity::Warning => WARNING_AFTER,
@@ -103,7 +107,7 @@ impl Firing {
         if let Some(alert) = self.alerts.get_mut(&labels) {
             (alert.listed, alert.seen_at) = (listed, now);
         } else if now - listed.since >= after {
-            let Listed { problem, node, since } = &listed;
+            let ListedProblem { problem, node, since } = &listed;
             warn!(name = problem.name, node, description = problem.description, "a problem lasts");
             self.alerts.insert(labels, Alert { starts_at: *since, listed, seen_at: now, sent_at: TimestampMs::MIN });
         }
@@ -115,7 +119,7 @@ fn has_passed(time: DurationMs, since: TimestampMs, now: TimestampMs) -> bool {
     now < since || now - since >= time
 }
 
-fn labels(Listed { problem, node, .. }: &Listed) -> Option<Labels> {
+fn labels(ListedProblem { problem, node, .. }: &ListedProblem) -> Option<Labels> {
     let pairs = [
         ("alertname", problem.name.as_str()),
         ("node", node.as_deref().unwrap_or_default()),
@@ -151,7 +155,7 @@ mod tests {
 
     /// Each problem is listed for a range of seconds. Returns what is sent within ten minutes: when, and when it ends.
     fn sent(problems: &[(Problem, std::ops::Range<i64>)]) -> Vec<String> {
-        let mut firing = Firing { alerts: BTreeMap::new(), link: "".into() };
+        let mut firing = FiringProblems { alerts: BTreeMap::new(), link: "".into() };
         let mut onsets = Onsets::default();
         let mut sent = Vec::new();
         for second in 0..600 {

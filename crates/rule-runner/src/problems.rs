@@ -9,7 +9,7 @@ use notifier::Failure;
 use rules::GroupStatus;
 use tracing::warn;
 
-use crate::blind::Failing;
+use crate::blind::FailingRule;
 
 /// The field `tenant` of a log line, which the default tenant does not have.
 pub(crate) fn named(tenant: &TenantId) -> Option<&str> {
@@ -29,7 +29,7 @@ pub(crate) fn not_loaded(tenant: &str, why: impl Display) -> Problem {
     Problem::warning("NarthexTenantRulesNotLoaded", tenant, format!("Tenant {tenant}: {why}."), advice)
 }
 
-pub(crate) fn rules_lack_data((count, Failing { group, rule, error }): (usize, Failing)) -> Problem {
+pub(crate) fn rules_lack_data((count, FailingRule { group, rule, error }): (usize, FailingRule)) -> Problem {
     let rules = if count == 1 { "1 rule fails".to_owned() } else { format!("{count} rules fail") };
     Problem::critical(
         "NarthexRulesLackData",

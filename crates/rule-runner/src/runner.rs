@@ -8,18 +8,18 @@ use cluster::RuleGroup;
 use model::{DurationMs, Labels, TenantId};
 use parking_lot::{Mutex, RwLock};
 use promql::ParseOptions;
-use rules::{AlertChange, AlertStates, Group, GroupDefinition, GroupStatus, Notification, Sending, TimeNs};
+use rules::{AlertChange, AlertStates, Group, GroupDefinition, GroupStatus, Notification, SendSettings, TimeNs};
 use server::Metrics;
 use template::ExternalUrl;
-use tenants::{Tenants, TenantsFile, Turns};
+use tenants::{FairSemaphore, Tenants, TenantsFile};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinHandle;
 use tracing::{info, warn};
 
-use crate::alert_log::{AlertLog, Saved};
+use crate::alert_log::{AlertLog, SavedStates};
 use crate::blind::BlindRules;
 use crate::gaps::{Gaps, Recorders};
-use crate::group_loop::{GroupLoop, MISSED_ALERTS_MAX, Stopped, Term, external_url};
+use crate::group_loop::{GroupLoop, MISSED_ALERTS_MAX, StoppedGroup, Term, external_url};
 use crate::metrics::AlerterMetrics;
 use crate::problems::{self, named};
 use crate::storage::Storage;
@@ -99,7 +99,7 @@ pub(crate) struct Shared {
     /// Permits for rules that are evaluated beside others of their group.
     pub(crate) concurrent_rules: Arc<Semaphore>,
     /// See [`TEMPLATE_THREADS_MAX`].
-    pub(crate) template_threads: Turns,
+    pub(crate) template_threads: FairSemaphore,
     log: Option<AlertLog>,
     clock: Box<dyn Fn() -> TimeNs + Send + Sync>,
     /// `rule_query_offset` of the configuration.
@@ -122,15 +122,16 @@ impl Shared {
         *self.query_offset.lock()
     }
 
-    /// See [`Sending::period`].
+    /// See [`SendSettings::period`].
     pub(crate) fn period(&self, interval: DurationMs) -> DurationMs {
-        Sending { resend_delay: self.settings.resend_delay, external_url: "" }.period(interval)
+        SendSettings { resend_delay: self.settings.resend_delay, external_url: "" }.period(interval)
     }
 
     /// Sends the notifications that `make` returns.
-    pub(crate) fn notify(&self, tenant: &TenantId, make: impl FnOnce(&Sending<'_>) -> Vec<Notification>) {
+    pub(crate) fn notify(&self, tenant: &TenantId, make: impl FnOnce(&SendSettings<'_>) -> Vec<Notification>) {
         let link_url = Arc::clone(&self.link_url.lock());
-        let mut notifications = make(&Sending { resend_delay: self.settings.resend_delay, external_url: &link_url });
+        let mut notifications =
+            make(&SendSettings { resend_delay: self.settings.resend_delay, external_url: &link_url });
         // The page shows the expression in this tenant. Names need no escaping.
         for notification in notifications.iter_mut().filter(|_| !tenant.is_anonymous()) {
             notification.generator_url = format!("{}&tenant={tenant}", notification.generator_url).into();
@@ -145,7 +146,7 @@ impl Shared {
         if let Some(log) = &self.log
             && let Err(error) = log.commit(changes).await
         {
-            warn!(error, "alerts go on, and may begin anew after a restart");
+            warn!(error = storage::chain(&error), "alerts go on, and may begin anew after a restart");
         }
     }
 }
@@ -158,35 +159,35 @@ pub(crate) fn key_of(group: &GroupDefinition) -> GroupKey {
 }
 
 /// A group that a ruler evaluates from now on.
-pub(crate) struct Assigned {
+pub(crate) struct AssignedGroup {
     pub(crate) definition: GroupDefinition,
     pub(crate) term: Term,
     /// The state of the group when the term began.
     pub(crate) states: AlertStates,
 }
 
-struct Running {
+struct RunningGroup {
     definition: Arc<GroupDefinition>,
     /// The number of the term in a cluster, otherwise 0.
     term: u64,
     status: Arc<Mutex<Arc<GroupStatus>>>,
     stop: watch::Sender<bool>,
-    task: JoinHandle<Stopped>,
+    task: JoinHandle<StoppedGroup>,
 }
 
 pub struct Runner {
     shared: Arc<Shared>,
     /// The lock is held only briefly, and never across an await.
-    groups: RwLock<BTreeMap<GroupKey, Running>>,
+    groups: RwLock<BTreeMap<GroupKey, RunningGroup>>,
     /// The stored state of a previous process, until the first call of [`Runner::apply`].
-    saved: Mutex<Option<Saved>>,
+    saved: Mutex<Option<SavedStates>>,
     /// Becomes true when the process stops.
     stopped: watch::Sender<bool>,
 }
 
 impl Runner {
     /// Creates a runner without groups. [`AlertLog::open`] returns `saved`.
-    pub fn new(settings: Settings, dependencies: Dependencies, saved: Saved, metrics: &Metrics) -> Runner {
+    pub fn new(settings: Settings, dependencies: Dependencies, saved: SavedStates, metrics: &Metrics) -> Runner {
         let blind = BlindRules::default();
         let reported = blind.clone();
         metrics.health().add_source(move || reported.failing().map(problems::rules_lack_data));
@@ -198,7 +199,7 @@ impl Runner {
             started_at: (dependencies.now)(),
             external_url: external_url(&settings.external_url),
             concurrent_rules: Arc::new(Semaphore::new(settings.concurrent_rules_max)),
-            template_threads: Turns::new(TEMPLATE_THREADS_MAX, with_shares),
+            template_threads: FairSemaphore::new(TEMPLATE_THREADS_MAX, with_shares),
             settings,
             storage: dependencies.storage,
             send: dependencies.send,
@@ -270,10 +271,10 @@ impl Runner {
 
     /// Replaces all groups by those that a cluster has assigned to this ruler. `is_defined` returns whether the rule
     /// files have a group. If they do, another ruler continues its series.
-    pub(crate) fn assign(&self, assigned: Vec<Assigned>, is_defined: impl Fn(&GroupKey) -> bool) {
+    pub(crate) fn assign(&self, assigned: Vec<AssignedGroup>, is_defined: impl Fn(&GroupKey) -> bool) {
         let mut old = std::mem::take(&mut *self.groups.write());
         let mut groups = BTreeMap::new();
-        for Assigned { definition, term, states } in assigned {
+        for AssignedGroup { definition, term, states } in assigned {
             let key = key_of(&definition);
             let mut before = old.remove(&key);
             // The state from an earlier term is outdated.
@@ -317,7 +318,7 @@ impl Runner {
     }
 
     /// Starts the task of a group. `before` is the same group before a reload.
-    fn start(&self, first: Group, before: Option<Running>, mut term: Option<Term>) -> Running {
+    fn start(&self, first: Group, before: Option<RunningGroup>, mut term: Option<Term>) -> RunningGroup {
         let (stop, stopping) = watch::channel(false);
         let definition = Arc::clone(first.definition());
         let number = term.as_ref().map_or(0, |term| term.number);
@@ -342,11 +343,11 @@ impl Runner {
             }
             GroupLoop::new(group, shared, own_status, term, stopping).run().await
         });
-        Running { definition, term: number, status, stop, task }
+        RunningGroup { definition, term: number, status, stop, task }
     }
 
     /// Creates a group at the start of the process.
-    fn first(&self, definition: &Arc<GroupDefinition>, saved: &Saved) -> Group {
+    fn first(&self, definition: &Arc<GroupDefinition>, saved: &SavedStates) -> Group {
         let now = self.shared.now();
         let Settings { for_outage_tolerance, for_grace_period, .. } = self.shared.settings;
         match saved.alive_at {
@@ -359,7 +360,7 @@ impl Runner {
     }
 
     /// Stops a removed group. Its series end two intervals later, because another group may continue them until then.
-    fn end(&self, running: Running) {
+    fn end(&self, running: RunningGroup) {
         let GroupDefinition { tenant, file, name, .. } = &*running.definition;
         info!(tenant = named(tenant), file, group = name, "a rule group is gone");
         let storage = (self.shared.storage)(tenant);
@@ -368,7 +369,7 @@ impl Runner {
         tokio::spawn(async move {
             let removed_at = shared.now();
             running.stop.send_replace(true);
-            let Ok(Stopped { group, .. }) = running.task.await else { return };
+            let Ok(StoppedGroup { group, .. }) = running.task.await else { return };
             let at = group.query_time(removed_at, shared.query_offset());
             let wait = running.definition.interval.to_std() * 2;
             let series: Vec<Labels> = group.into_series();

@@ -11,7 +11,7 @@ use model::{DurationMs, Labels, METRIC_NAME, SampleValue, TenantId, TimestampMs,
 use promql::ast::Expr;
 use promql::{ParseOptions, parse_expr, quoted};
 use promql_engine::{QueryError, QueryParams, Value};
-use rules::{Refused, RuleSample, Write};
+use rules::{RejectedSample, RuleSample, Write};
 use storage::{AppendError, AppendOutcome, Appender, ErrorClass, SampleSource};
 use writer::Writer;
 
@@ -86,7 +86,7 @@ pub trait Storage: Send + Sync + 'static {
     }
 
     /// Stores the samples of rules. Returns the rejected samples of each write.
-    fn write<'a>(&'a self, writes: &'a [Write]) -> BoxFuture<'a, Result<Vec<Vec<Refused>>, StorageError>>;
+    fn write<'a>(&'a self, writes: &'a [Write]) -> BoxFuture<'a, Result<Vec<Vec<RejectedSample>>, StorageError>>;
 
     /// Writes staleness markers for series without samples after `at`.
     fn end<'a>(&'a self, series: &'a [Labels], at: TimestampMs) -> BoxFuture<'a, Result<(), StorageError>>;
@@ -138,7 +138,7 @@ impl Storage for EvaluatorStorage {
         self.evaluate(self.evaluator.sharing(reads), expr, text, at, None).boxed()
     }
 
-    fn write<'a>(&'a self, writes: &'a [Write]) -> BoxFuture<'a, Result<Vec<Vec<Refused>>, StorageError>> {
+    fn write<'a>(&'a self, writes: &'a [Write]) -> BoxFuture<'a, Result<Vec<Vec<RejectedSample>>, StorageError>> {
         async move {
             let outcome = self.write_all(writes).await?;
             if outcome.rejections.is_empty() {
@@ -149,7 +149,7 @@ impl Storage for EvaluatorStorage {
             let mut refused = Vec::with_capacity(writes.len());
             for write in writes {
                 let outcome = self.write_all(std::slice::from_ref(write)).await?;
-                let errors = outcome.rejections.into_iter().map(|r| Refused { sample: None, error: r.example });
+                let errors = outcome.rejections.into_iter().map(|r| RejectedSample { sample: None, error: r.example });
                 refused.push(errors.collect());
             }
             Ok(refused)

@@ -22,11 +22,11 @@ use promql::ast::Expr;
 use promql_engine::Value;
 use proto::v1::Clocks;
 use rule_runner::{
-    ClusterGroups, ClusterRuler, ControlPlane, Dependencies, Propose, ProposeError, Runner, Saved, Settings, Storage,
-    StorageError,
+    ClusterGroups, ClusterRuler, ControlPlane, Dependencies, Propose, ProposeError, Runner, SavedStates, Settings,
+    Storage, StorageError,
 };
-use rules::simulation::{Done, Settings as SimulationSettings, Simulation};
-use rules::{GroupDefinition, LoadOptions, Notification, Refused, TimeNs, Write, load};
+use rules::simulation::{EvaluationOutput, Settings as SimulationSettings, Simulation};
+use rules::{GroupDefinition, LoadOptions, Notification, RejectedSample, TimeNs, Write, load};
 use server::Metrics;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -228,7 +228,7 @@ impl Storage for Connection {
         .boxed()
     }
 
-    fn write<'a>(&'a self, writes: &'a [Write]) -> BoxFuture<'a, Result<Vec<Vec<Refused>>, StorageError>> {
+    fn write<'a>(&'a self, writes: &'a [Write]) -> BoxFuture<'a, Result<Vec<Vec<RejectedSample>>, StorageError>> {
         async move {
             self.answer().await?;
             for write in writes {
@@ -249,7 +249,7 @@ impl Storage for Connection {
     }
 
     fn end<'a>(&'a self, series: &'a [Labels], at: TimestampMs) -> BoxFuture<'a, Result<(), StorageError>> {
-        let mut done = Done::default();
+        let mut done = EvaluationOutput::default();
         self.simulated.simulation.lock().unwrap().end(series, at, &mut done);
         done.written.iter().for_each(|stored| self.written(&stored.labels, stored.at, &stored.value));
         async { Ok(()) }.boxed()
@@ -355,7 +355,7 @@ fn start_with_clock(simulated: &Arc<SimulatedCluster>, name: &str, offset: Durat
         window: Box::new(|| DurationMs::hours(3)),
     };
     let settings = Settings { resend_delay: DurationMs::secs(30), ..Settings::default() };
-    let runner = Runner::new(settings, dependencies, Saved::default(), &Metrics::default());
+    let runner = Runner::new(settings, dependencies, SavedStates::default(), &Metrics::default());
     let groups_of_ruler = ClusterGroups::new(ruler);
     groups_of_ruler.define(simulated.groups.clone(), Arc::default());
     drop(tokio::spawn(async move {

@@ -20,9 +20,9 @@ use model::{DurationMs, Labels, SampleValue, TimestampMs};
 use notifier::{Notifier, NotifierMetrics, Options, Post, Transport};
 use promql::ast::Expr;
 use promql_engine::Value as Answer;
-use rule_runner::{Dependencies, Runner, Saved, Settings, Storage, StorageError};
-use rules::simulation::{Done, Settings as SimulationSettings, Simulation, Stored};
-use rules::{GroupDefinition, GroupStatus, LoadOptions, Notification, Refused, TimeNs, Write, load};
+use rule_runner::{Dependencies, Runner, SavedStates, Settings, Storage, StorageError};
+use rules::simulation::{EvaluationOutput, Settings as SimulationSettings, Simulation, StoredSample};
+use rules::{GroupDefinition, GroupStatus, LoadOptions, Notification, RejectedSample, TimeNs, Write, load};
 use serde_json::{Value, json};
 use server::Metrics;
 use tokio::time::Instant;
@@ -31,7 +31,7 @@ use tokio::time::Instant;
 struct Fixture {
     began: Instant,
     simulation: Mutex<Simulation>,
-    written: Mutex<Vec<Stored>>,
+    written: Mutex<Vec<StoredSample>>,
     sent: Mutex<Vec<Notification>>,
     posts: Mutex<Vec<String>>,
     /// Durations of slow evaluations, by the offset of the group in its interval and the number of the evaluation,
@@ -57,7 +57,7 @@ impl Fixture {
 
     fn store(&self, labels: &Labels, at: TimestampMs, value: SampleValue) -> Result<(), String> {
         if self.simulation.lock().unwrap().append(labels, at, value.clone())? {
-            self.written.lock().unwrap().push(Stored { labels: labels.clone(), at, value });
+            self.written.lock().unwrap().push(StoredSample { labels: labels.clone(), at, value });
         }
         Ok(())
     }
@@ -89,14 +89,14 @@ impl Storage for InMemory {
         .boxed()
     }
 
-    fn write<'a>(&'a self, writes: &'a [Write]) -> BoxFuture<'a, Result<Vec<Vec<Refused>>, StorageError>> {
+    fn write<'a>(&'a self, writes: &'a [Write]) -> BoxFuture<'a, Result<Vec<Vec<RejectedSample>>, StorageError>> {
         async move {
             let mut all = Vec::new();
             for write in writes {
                 let mut refused = Vec::new();
                 for (index, sample) in write.samples.iter().enumerate() {
                     if let Err(error) = self.0.store(&sample.labels, write.at, sample.value.clone()) {
-                        refused.push(Refused { sample: Some(index), error });
+                        refused.push(RejectedSample { sample: Some(index), error });
                     }
                 }
                 all.push(refused);
@@ -111,7 +111,7 @@ impl Storage for InMemory {
     }
 
     fn end<'a>(&'a self, series: &'a [Labels], at: TimestampMs) -> BoxFuture<'a, Result<(), StorageError>> {
-        let mut done = Done::default();
+        let mut done = EvaluationOutput::default();
         self.0.simulation.lock().unwrap().end(series, at, &mut done);
         self.0.written.lock().unwrap().extend(done.written);
         async { Ok(()) }.boxed()
@@ -187,7 +187,7 @@ fn start(
         window: Box::new(|| DurationMs::hours(3)),
     };
     let metrics = Metrics::default();
-    let runner = Arc::new(Runner::new(settings, dependencies, Saved::default(), &metrics));
+    let runner = Arc::new(Runner::new(settings, dependencies, SavedStates::default(), &metrics));
     *fixture.runner.lock().unwrap() = Arc::downgrade(&runner);
     Running { runner, metrics }
 }

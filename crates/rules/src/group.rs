@@ -3,6 +3,7 @@
 mod status;
 
 use std::collections::HashSet;
+use std::error::Error;
 use std::sync::Arc;
 
 use model::{DurationMs, Labels, SampleValue, TimestampMs};
@@ -15,7 +16,7 @@ use crate::definition::{GroupDefinition, RuleDefinition};
 use crate::error::RuleError;
 use crate::gap::GapState;
 use crate::recording;
-use crate::sending::Sending;
+use crate::sending::SendSettings;
 use crate::state::AlertChange;
 use crate::time::TimeNs;
 
@@ -84,7 +85,7 @@ pub struct Write {
 
 /// Data that the storage rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Refused {
+pub struct RejectedSample {
     /// Index in [`Write::samples`], if known.
     pub sample: Option<usize>,
     pub error: String,
@@ -156,12 +157,12 @@ impl Group {
         &self,
         rule: usize,
         at: TimeNs,
-        result: Result<Value, String>,
+        result: Result<Value, impl Error>,
         outside: TemplateContext<'_>,
     ) -> Decision {
         let definition = &self.definition.rules[rule];
         let mut decision = Decision { rule, at, changes: Vec::new(), alerts: None, samples: Ok(Vec::new()) };
-        let elements = match result.map_err(RuleError::Query).and_then(elements_of) {
+        let elements = match result.map_err(|error| RuleError::Query(error.to_string())).and_then(elements_of) {
             Ok(elements) => elements,
             Err(error) => return Decision { samples: Err(error), ..decision },
         };
@@ -215,8 +216,8 @@ impl Group {
         Ok(())
     }
 
-    /// Applies a decision. Returns what to write to the storage; pass it to [`Group::written`] afterwards. Returns
-    /// `None` if the evaluation failed.
+    /// Applies a decision. Returns what to write to the storage; pass it to [`Group::written`] or
+    /// [`Group::write_failed`] afterwards. Returns `None` if the evaluation failed.
     pub fn apply(&mut self, decision: Decision, default_offset: DurationMs) -> Option<Write> {
         let at = self.query_time(decision.at, default_offset);
         let state = &mut self.rules[decision.rule];
@@ -246,14 +247,9 @@ impl Group {
         Some(Write { rule: decision.rule, at, samples, ended })
     }
 
-    /// Records the outcome of a write: the rejected data, or the error if the whole write failed.
-    pub fn written(&mut self, write: Write, outcome: Result<Vec<Refused>, String>) {
+    /// Records the outcome of a write: the samples that the storage rejected.
+    pub fn written(&mut self, write: Write, refused: Vec<RejectedSample>) {
         let state = &mut self.rules[write.rule];
-        let refused = match outcome {
-            Ok(refused) => refused,
-            // The next evaluation ends the same series.
-            Err(error) => return state.status.fail(error),
-        };
         let lost: HashSet<usize> = refused.iter().filter_map(|refused| refused.sample).collect();
         let stored = write.samples.into_iter().enumerate().filter(|(index, _)| !lost.contains(index));
         state.series = stored.map(|(_, sample)| sample.labels).collect();
@@ -262,9 +258,14 @@ impl Group {
         }
     }
 
+    /// Records that a whole write failed. The next evaluation ends the same series.
+    pub fn write_failed(&mut self, write: Write, error: &impl Error) {
+        self.rules[write.rule].status.fail(error.to_string());
+    }
+
     /// Returns the alerts that must be sent after the evaluation of a rule at `at`, and marks them as sent. As in
     /// Prometheus, returns none if the evaluation failed, unless it failed [for missing data](Group::lacks_data).
-    pub fn notify(&mut self, rule: usize, at: TimeNs, sending: &Sending<'_>) -> Vec<Notification> {
+    pub fn notify(&mut self, rule: usize, at: TimeNs, sending: &SendSettings<'_>) -> Vec<Notification> {
         let RuleState { alerts, evaluated_at, gap, .. } = &mut self.rules[rule];
         let definition = &self.definition.rules[rule];
         if definition.alerting().is_none() || *evaluated_at != Some(at) && !gap.is_open() {

@@ -39,11 +39,13 @@ pub use definition::{AlertingDefinition, GroupDefinition, RuleDefinition, RuleKi
 pub use dependencies::{SharedSelector, batches, reads, shared_selectors};
 pub use error::RuleError;
 pub use gap::Gap;
-pub use group::{AlertingStatus, Decision, Group, GroupStatus, Health, Refused, RuleSample, RuleStatus, Timing, Write};
-pub use load::{LoadOptions, Loaded, load, load_group};
+pub use group::{
+    AlertingStatus, Decision, Group, GroupStatus, Health, RejectedSample, RuleSample, RuleStatus, Timing, Write,
+};
+pub use load::{LoadOptions, LoadedFile, load, load_group};
 pub use restore::ForState;
 pub use schedule::{Schedule, Slot};
-pub use sending::Sending;
+pub use sending::SendSettings;
 pub use state::{AlertChange, AlertStates, BadChanges, RuleKey};
 pub use time::TimeNs;
 

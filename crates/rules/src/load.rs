@@ -43,7 +43,7 @@ impl Default for LoadOptions {
 
 /// The content of a rule file.
 #[derive(Clone, Debug)]
-pub struct Loaded {
+pub struct LoadedFile {
     /// The groups, in the order of the file.
     pub groups: Vec<GroupDefinition>,
     /// Whether the file has more YAML documents after the first, which are ignored.
@@ -51,10 +51,10 @@ pub struct Loaded {
 }
 
 /// Loads `text`, the content of `file`. Returns all errors of the file.
-pub fn load(file: &str, text: &str, options: &LoadOptions) -> Result<Loaded, Vec<RuleFileError>> {
+pub fn load(file: &str, text: &str, options: &LoadOptions) -> Result<LoadedFile, Vec<RuleFileError>> {
     let parsed = with_checks(options, |checks| parse_rules(file, text, checks))?;
     let groups = parsed.groups.into_iter().map(|group| group_of(file, group, options)).collect();
-    Ok(Loaded { groups, has_ignored_documents: parsed.has_ignored_documents })
+    Ok(LoadedFile { groups, has_ignored_documents: parsed.has_ignored_documents })
 }
 
 /// Loads a group without a file around it. Its namespace takes the place of the file. Also returns the group as it is

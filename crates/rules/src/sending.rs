@@ -11,14 +11,14 @@ use crate::time::TimeNs;
 
 /// Settings for notifications.
 #[derive(Clone, Copy, Debug)]
-pub struct Sending<'a> {
+pub struct SendSettings<'a> {
     /// Minimum time between two notifications of the same firing alert.
     pub resend_delay: DurationMs,
     /// The URL of the server for users, without a slash at the end.
     pub external_url: &'a str,
 }
 
-impl Sending<'_> {
+impl SendSettings<'_> {
     /// The time within which the firing alerts of a group with this interval are sent again, roughly.
     pub fn period(&self, interval: DurationMs) -> DurationMs {
         interval.max(self.resend_delay)

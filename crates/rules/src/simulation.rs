@@ -13,8 +13,8 @@ use template::{ExternalUrl, Sample};
 use crate::alert::Notification;
 use crate::alerting::{TemplateContext, template_samples};
 use crate::collisions::duplicate_error;
-use crate::group::{Group, Refused};
-use crate::sending::Sending;
+use crate::group::{Group, RejectedSample};
+use crate::sending::SendSettings;
 use crate::state::AlertChange;
 use crate::time::TimeNs;
 
@@ -54,11 +54,11 @@ pub struct Simulation {
     pub settings: Settings,
     store: Store,
     /// Later samples, sorted by time.
-    coming: VecDeque<Stored>,
+    coming: VecDeque<StoredSample>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub struct Stored {
+pub struct StoredSample {
     /// Labels of the series.
     pub labels: Labels,
     pub at: TimestampMs,
@@ -67,9 +67,9 @@ pub struct Stored {
 
 /// The results of an evaluation.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Done {
+pub struct EvaluationOutput {
     /// New samples in the storage.
-    pub written: Vec<Stored>,
+    pub written: Vec<StoredSample>,
     /// Alerts to send.
     pub notifications: Vec<Notification>,
     /// Changes of alerts that a server would store.
@@ -80,10 +80,10 @@ impl Simulation {
     /// Loads the series of `script`, which must contain only `load` commands. Its times are relative to `start`.
     pub fn new(settings: Settings, script: &str, start: TimestampMs) -> Result<Simulation, ScriptError> {
         let loaded = promqltest::load(script)?;
-        let mut coming: Vec<Stored> = loaded
+        let mut coming: Vec<StoredSample> = loaded
             .samples()
             .filter(|(_, at, _)| at.0 <= settings.duration.0)
-            .map(|(labels, at, value)| Stored { labels: labels.clone(), at: TimestampMs(start.0 + at.0), value })
+            .map(|(labels, at, value)| StoredSample { labels: labels.clone(), at: TimestampMs(start.0 + at.0), value })
             .collect();
         coming.sort_by_key(|sample| sample.at);
         Ok(Simulation { settings, store: Store::default(), coming: coming.into() })
@@ -123,13 +123,13 @@ impl Simulation {
     }
 
     /// Advances the time to `at` and evaluates all rules of the group.
-    pub fn evaluate(&mut self, group: &mut Group, at: TimeNs) -> Done {
+    pub fn evaluate(&mut self, group: &mut Group, at: TimeNs) -> EvaluationOutput {
         self.advance(at.to_ms());
-        let mut done = Done::default();
+        let mut done = EvaluationOutput::default();
         let external_url = self.settings.external_url.clone();
         for rule in 0..group.definition().rules.len() {
             self.evaluate_rule(group, rule, at, &mut done);
-            let sending = Sending { resend_delay: self.settings.resend_delay, external_url: &external_url };
+            let sending = SendSettings { resend_delay: self.settings.resend_delay, external_url: &external_url };
             done.notifications.extend(group.notify(rule, at, &sending));
         }
         let ended = group.removed_series().to_vec();
@@ -138,10 +138,10 @@ impl Simulation {
         done
     }
 
-    fn evaluate_rule(&mut self, group: &mut Group, rule: usize, at: TimeNs, done: &mut Done) {
+    fn evaluate_rule(&mut self, group: &mut Group, rule: usize, at: TimeNs, done: &mut EvaluationOutput) {
         let asked_at = group.query_time(at, self.settings.query_offset);
         let result = self.query(&group.definition().rules[rule].expr, asked_at);
-        let result = result.map(|result| result.value).map_err(|e| e.to_string());
+        let result = result.map(|result| result.value);
         let query = |text: &str| self.answer_template(text, at.to_ms());
         let external_url = ExternalUrl::new(&self.settings.external_url);
         let decision = group.decide(
@@ -156,24 +156,24 @@ impl Simulation {
         for (index, sample) in write.samples.iter().enumerate() {
             match self.append(&sample.labels, write.at, sample.value.clone()) {
                 Ok(false) => {}
-                Ok(true) => done.written.push(Stored {
+                Ok(true) => done.written.push(StoredSample {
                     labels: sample.labels.clone(),
                     at: write.at,
                     value: sample.value.clone(),
                 }),
-                Err(error) => refused.push(Refused { sample: Some(index), error }),
+                Err(error) => refused.push(RejectedSample { sample: Some(index), error }),
             }
         }
         self.end(&write.ended, write.at, done);
-        group.written(write, Ok(refused));
+        group.written(write, refused);
     }
 
     /// Writes staleness markers, except for series that another rule has continued.
-    pub fn end(&mut self, series: &[Labels], at: TimestampMs, done: &mut Done) {
+    pub fn end(&mut self, series: &[Labels], at: TimestampMs, done: &mut EvaluationOutput) {
         for labels in series {
             let marker = SampleValue::Float(stale_nan());
             if self.append(labels, at, marker.clone()) == Ok(true) {
-                done.written.push(Stored { labels: labels.clone(), at, value: marker });
+                done.written.push(StoredSample { labels: labels.clone(), at, value: marker });
             }
         }
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use model::{DurationMs, Labels, TimestampMs};
 use template::ExternalUrl;
 
-use crate::simulation::{Done, Settings, Simulation};
+use crate::simulation::{EvaluationOutput, Settings, Simulation};
 use crate::{
     Alert, AlertChange, AlertState, AlertStates, Gap, Group, GroupDefinition, LoadOptions, Schedule, Slot,
     TemplateContext, TimeNs, load, shared_selectors,
@@ -36,7 +36,7 @@ impl Fixture {
         Fixture { simulation: simulation.unwrap(), group, committed: AlertStates::default() }
     }
 
-    fn evaluate(&mut self, minutes: i64) -> Done {
+    fn evaluate(&mut self, minutes: i64) -> EvaluationOutput {
         let done = self.simulation.evaluate(&mut self.group, at(minutes));
         let mut bytes = Vec::new();
         AlertChange::encode_all(done.changes.iter(), &mut bytes);
@@ -128,7 +128,7 @@ fn a_failed_evaluation_changes_no_alert_and_ends_no_series() {
     let before = fixture.alerts();
     let url = ExternalUrl::default();
     let outside = TemplateContext { external_url: &url, query: &|_| Err(String::new()), on_expanded: &drop };
-    let decision = fixture.group.decide(0, at(4), Err("data is missing".to_owned()), outside);
+    let decision = fixture.group.decide(0, at(4), Err(std::io::Error::other("data is missing")), outside);
     assert_eq!(decision.changes, []);
     assert_eq!(fixture.group.apply(decision, DurationMs::ZERO), None);
     let rule = fixture.group.status().rules.remove(0);

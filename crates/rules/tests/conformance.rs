@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 
 /// Cases in which a template reads the first of several series, or an error names one. Prometheus returns series in the
 /// order of their first samples. Narthex returns them in the order of their labels, which is the same on every node of a
-/// cluster; see docs/compatibility.md, "Order and last digits".
+/// cluster; see docs/reference/compatibility.md, "Order and last digits".
 const ORDER_OF_STORAGE: [&str; 2] = ["eval-185", "eval-195"];
 
 /// Runs `check` for all cases of a file, and prints those that fail.

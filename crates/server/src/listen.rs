@@ -28,7 +28,7 @@ use tracing::{Instrument, Span, debug, error, warn};
 
 use crate::body::ReadTimeout;
 use crate::connections::{Connections, ListenerMetrics, Slot};
-use crate::raw_target::Escaped;
+use crate::raw_target::EscapedStream;
 use crate::stall::Stall;
 use crate::{Login, Tokens, Web, bind};
 
@@ -253,7 +253,7 @@ impl Connection {
             .max_frame_size(FRAME_BYTES_MAX)
             .keep_alive_interval(PING_INTERVAL)
             .keep_alive_timeout(PING_TIMEOUT);
-        let stream = TokioIo::new(Escaped::new(stream, read_timeout));
+        let stream = TokioIo::new(EscapedStream::new(stream, read_timeout));
         let connection = builder.serve_connection_with_upgrades(stream, service).into_owned();
         if let Err(e) = watcher.watch(connection).await {
             debug!(%peer, error = %e, "connection ended");
@@ -284,7 +284,7 @@ impl Connection {
         }
         // Streamed bodies, such as the series of a query, are produced within the span, too.
         let is_complete = response.body().size_hint().exact().is_some();
-        Ok(if is_complete { response } else { response.map(|body| Body::new(Spanned { body, span })) })
+        Ok(if is_complete { response } else { response.map(|body| Body::new(SpannedBody { body, span })) })
     }
 
     async fn admit(&self, mut request: hyper::Request<Incoming>) -> Result<Response, Infallible> {
@@ -324,12 +324,12 @@ pub fn status_only(mut response: Response) -> Response {
 }
 
 /// A body that is produced within a span.
-struct Spanned {
+struct SpannedBody {
     body: Body,
     span: Span,
 }
 
-impl hyper::body::Body for Spanned {
+impl hyper::body::Body for SpannedBody {
     type Data = Bytes;
     type Error = axum::Error;
 

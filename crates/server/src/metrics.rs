@@ -19,12 +19,12 @@ const END: &str = "# EOF\n";
 /// The registry of the process: roles add metrics at their start, and `/metrics` reads them. Clones share it.
 #[derive(Clone, Default)]
 pub struct Metrics {
-    registered: Arc<Mutex<Registered>>,
+    registered: Arc<Mutex<Registries>>,
     health: health::Registry,
 }
 
 #[derive(Default)]
-struct Registered {
+struct Registries {
     registry: Registry,
     summaries: Vec<SummaryFamily>,
 }

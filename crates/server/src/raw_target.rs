@@ -121,7 +121,7 @@ impl RequestLines {
 }
 
 /// A connection whose request lines are escaped as they are read.
-pub(crate) struct Escaped<S> {
+pub(crate) struct EscapedStream<S> {
     stream: S,
     lines: RequestLines,
     /// Escaped bytes that did not fit into the reader's buffer yet.
@@ -131,15 +131,15 @@ pub(crate) struct Escaped<S> {
     first_byte_timeout: Option<Pin<Box<Sleep>>>,
 }
 
-impl<S> Escaped<S> {
+impl<S> EscapedStream<S> {
     /// Reads fail if nothing arrives within `timeout`.
-    pub(crate) fn new(stream: S, timeout: Duration) -> Escaped<S> {
+    pub(crate) fn new(stream: S, timeout: Duration) -> EscapedStream<S> {
         let first_byte_timeout = Some(Box::pin(tokio::time::sleep(timeout)));
-        Escaped { stream, lines: RequestLines::new(), pending: Vec::new(), first_byte_timeout }
+        EscapedStream { stream, lines: RequestLines::new(), pending: Vec::new(), first_byte_timeout }
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Escaped<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for EscapedStream<S> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let this = &mut *self;
         if this.pending.is_empty() {
@@ -161,7 +161,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Escaped<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Escaped<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for EscapedStream<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.stream).poll_write(cx, buf)
     }

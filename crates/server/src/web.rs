@@ -40,7 +40,7 @@ pub enum WebError {
     Parse {
         path: PathBuf,
         #[source]
-        source: config::Refused,
+        source: config::TextError,
     },
     #[error("{path}: {what} is not supported by this version")]
     Unsupported { path: PathBuf, what: String },

@@ -77,11 +77,11 @@ pub struct StartZeros<'a> {
     tenant: TenantId,
     accepted: TimeRange,
     /// What the last walk with samples found. Never locked while `stored` is.
-    found: Mutex<Found>,
+    found: Mutex<ZeroCandidates>,
 }
 
 #[derive(Default)]
-struct Found {
+struct ZeroCandidates {
     newest: HashMap<u64, i64>,
     zeros: u64,
     /// How many of the zeros are histograms.
@@ -96,7 +96,7 @@ impl<'a> StartZeros<'a> {
 
     /// Begins a walk over the samples of the request.
     pub fn walk(&self) -> Walk<'_> {
-        Walk { request: self, found: Found::default() }
+        Walk { request: self, found: ZeroCandidates::default() }
     }
 
     /// Remembers the samples of a request that was written, and takes the zeros out of its counts.
@@ -114,7 +114,7 @@ impl<'a> StartZeros<'a> {
 /// One walk over the samples of a request.
 pub struct Walk<'a> {
     request: &'a StartZeros<'a>,
-    found: Found,
+    found: ZeroCandidates,
 }
 
 impl Walk<'_> {

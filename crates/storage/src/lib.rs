@@ -32,5 +32,7 @@ pub use select::{
     Selection, Series, SeriesBatch, Shard, WantedLabels, WantedSamples, fetch, sum_of_lines,
 };
 pub use sources::{SourceCounts, Sources};
-pub use tasks::{Cut, Divided, Division, Size, Task, TaskCost, TaskResult, TaskSources, Tasks, Work, divide_beside};
+pub use tasks::{
+    Cut, DividedSelection, Division, Size, Task, TaskCost, TaskResult, TaskSources, Tasks, Work, divide_beside,
+};
 pub use union::Union;

@@ -16,10 +16,10 @@ const BLOCKS_MAX: usize = 1 << 18;
 
 /// Notes lists of blocks.
 #[derive(Debug, Default)]
-pub struct SeenBlocks(Mutex<Seen>);
+pub struct SeenBlocks(Mutex<BlockSummaries>);
 
 #[derive(Debug, Default)]
-struct Seen {
+struct BlockSummaries {
     /// By the end of a block first, so that a recent query looks at few.
     by_tenant: BTreeMap<TenantId, BTreeMap<(TimestampMs, u128, TimestampMs), Presence>>,
     count: usize,
@@ -41,7 +41,7 @@ impl SeenBlocks {
         let mut listed: HashSet<_> = blocks.into_iter().map(|(name, of)| (of.maxt, name, of.mint)).collect();
         let seen = &mut *self.lock();
         if seen.count + listed.len() > BLOCKS_MAX {
-            *seen = Seen { version: seen.version, resets: seen.resets + 1, ..Seen::default() };
+            *seen = BlockSummaries { version: seen.version, resets: seen.resets + 1, ..BlockSummaries::default() };
         }
         if listed.is_empty() && !seen.by_tenant.contains_key(tenant) {
             return;
@@ -78,7 +78,7 @@ impl SeenBlocks {
         blocks.filter(|part| part.range.overlaps(&range)).chain(reset).collect()
     }
 
-    fn lock(&self) -> MutexGuard<'_, Seen> {
+    fn lock(&self) -> MutexGuard<'_, BlockSummaries> {
         // Each entry is consistent even if a thread panicked while it held the lock.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -12,7 +12,7 @@ use futures::stream::BoxStream;
 use futures::{Stream, StreamExt};
 use model::{Labels, Matcher, SeriesId, TenantId, TimeRange, TimestampMs};
 
-use crate::{Divided, Division, ErrorClass, Revision, RevisionRequest, Size, Sources};
+use crate::{DividedSelection, Division, ErrorClass, Revision, RevisionRequest, Size, Sources};
 
 /// The encoding of a chunk. The numbers are those of Prometheus' chunk files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -396,7 +396,7 @@ pub trait Queryable: Send + Sync + 'static {
     /// to the series of another, or changes them, must not pass this call on unless its tasks do the same.
     fn divide(&self, request: SelectRequest, _size: Size) -> Division {
         let series = self.select(request);
-        Box::pin(std::future::ready(Divided::Whole { series, reason: "no other node has the series" }))
+        Box::pin(std::future::ready(DividedSelection::Whole { series, reason: "no other node has the series" }))
     }
 
     /// Returns label names.

@@ -20,10 +20,10 @@ pub enum Size {
 }
 
 /// The pending result of [`Queryable::divide`].
-pub type Division = BoxFuture<'static, Divided>;
+pub type Division = BoxFuture<'static, DividedSelection>;
 
 /// A selection as series, or as tasks.
-pub enum Divided {
+pub enum DividedSelection {
     /// The caller evaluates all series.
     Whole {
         /// What [`Queryable::select`] returns.
@@ -130,18 +130,20 @@ pub fn divide_beside(own: Arc<dyn Queryable>, mut foreign: Selection, request: S
         let (divided, first) = futures::future::join(own.divide(request.clone(), size), first_series).await;
         let (rest, missing) = foreign.into_parts();
         let (series, reason) = match (divided, &first) {
-            (Divided::Whole { series, reason }, _) => (series, reason),
-            (Divided::Tasks(_), Some(_)) => (own.select(request), "another system has series of this selector"),
-            (Divided::Tasks(tasks), None) => {
+            (DividedSelection::Whole { series, reason }, _) => (series, reason),
+            (DividedSelection::Tasks(_), Some(_)) => {
+                (own.select(request), "another system has series of this selector")
+            }
+            (DividedSelection::Tasks(tasks), None) => {
                 missing.iter().for_each(|missing| tasks.missing.add_all(missing));
-                return Divided::Tasks(tasks);
+                return DividedSelection::Tasks(tasks);
             }
         };
         let foreign = match first {
             Some(first) => futures::stream::iter([first]).chain(rest).boxed(),
             None => futures::stream::empty().boxed(),
         };
-        Divided::Whole { series: Selection::merged([series, Selection::of_parts(foreign, missing)]), reason }
+        DividedSelection::Whole { series: Selection::merged([series, Selection::of_parts(foreign, missing)]), reason }
     }
     .boxed()
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
 
-use crate::{Divided, Division, Size, divide_beside};
+use crate::{DividedSelection, Division, Size, divide_beside};
 use crate::{LabelQuery, LabelQueryAnswer, Merge, Queryable, SelectError, SelectRequest, Selection, SourceError};
 use crate::{Revision, RevisionRequest};
 
@@ -87,7 +87,8 @@ impl Queryable for Union {
     fn divide(&self, request: SelectRequest, size: Size) -> Division {
         let Some(own) = self.stores.iter().position(|store| store.has_tasks()) else {
             let series = self.select(request);
-            return std::future::ready(Divided::Whole { series, reason: "no other node has the series" }).boxed();
+            return std::future::ready(DividedSelection::Whole { series, reason: "no other node has the series" })
+                .boxed();
         };
         let others = self.stores.iter().enumerate().filter(|(at, _)| *at != own);
         let foreign = Selection::merged(others.map(|(_, store)| store.select(request.clone())));

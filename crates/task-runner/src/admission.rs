@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use model::TenantId;
-use tenants::{Tenants, Turn, Turns};
+use tenants::{FairSemaphore, Permit, Tenants};
 
 /// How long a task waits for its turn. A rule has a short time, and must not spend it here.
 const QUERY_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -33,30 +33,30 @@ impl Limits {
     }
 }
 
-pub(crate) struct Admission {
+pub(crate) struct TaskSlots {
     queries: Queue,
     rules: Queue,
 }
 
 struct Queue {
-    running: Turns,
+    running: FairSemaphore,
     /// A task is refused at once if it gets none of these permits. One tenant cannot take all.
-    waiting: Turns,
+    waiting: FairSemaphore,
     wait_max: Duration,
 }
 
-impl Admission {
-    pub(crate) fn new(limits: Limits, tenants: &Tenants) -> Admission {
+impl TaskSlots {
+    pub(crate) fn new(limits: Limits, tenants: &Tenants) -> TaskSlots {
         let queue = |wait_max| Queue {
-            running: Turns::new(limits.running_max, tenants.clone()),
-            waiting: Turns::new(limits.waiting_max, tenants.clone()),
+            running: FairSemaphore::new(limits.running_max, tenants.clone()),
+            waiting: FairSemaphore::new(limits.waiting_max, tenants.clone()),
             wait_max,
         };
-        Admission { queries: queue(QUERY_WAIT_MAX), rules: queue(RULE_WAIT_MAX) }
+        TaskSlots { queries: queue(QUERY_WAIT_MAX), rules: queue(RULE_WAIT_MAX) }
     }
 
     /// Waits for the turn of a task. `None` if the node is busy.
-    pub(crate) async fn admit(&self, tenant: &TenantId, is_rule: bool) -> Option<Turn> {
+    pub(crate) async fn admit(&self, tenant: &TenantId, is_rule: bool) -> Option<Permit> {
         let queue = if is_rule { &self.rules } else { &self.queries };
         if let Some(permit) = queue.running.try_acquire(tenant, 1) {
             return Some(permit);
@@ -75,7 +75,7 @@ mod tests {
 
     #[tokio::test]
     async fn tasks_beyond_the_queue_are_refused_and_rules_do_not_wait_for_queries() {
-        let admission = Admission::new(Limits { threads: 1, running_max: 1, waiting_max: 1 }, &Tenants::default());
+        let admission = TaskSlots::new(Limits { threads: 1, running_max: 1, waiting_max: 1 }, &Tenants::default());
         let tenant = &TenantId::anonymous();
         let running = admission.admit(tenant, false).await;
         let mut waiting = Box::pin(admission.admit(tenant, false));
@@ -89,7 +89,7 @@ mod tests {
     #[tokio::test]
     async fn the_tasks_of_one_tenant_neither_fill_the_queue_nor_all_come_first() {
         let tenants = Tenants::new(TenantsFile { enabled: true, ..TenantsFile::default() });
-        let admission = Admission::new(Limits { threads: 1, running_max: 1, waiting_max: 4 }, &tenants);
+        let admission = TaskSlots::new(Limits { threads: 1, running_max: 1, waiting_max: 4 }, &tenants);
         let [a, b] = &["a", "b"].map(|name| TenantId::new(name).unwrap());
         let running = admission.admit(a, false).await;
         let mut waiting = [a, a, a].map(|tenant| Box::pin(admission.admit(tenant, false)));

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bucket::BytesRead;
 use bytes::Bytes;
 use cluster::{NodeId, Replica};
-use evaluator::{CpuTime, Declined, PlannedTask, Progress};
+use evaluator::{CpuTime, PlannedTask, Progress, TaskRefusal};
 use fanout::Cluster;
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream};
@@ -18,7 +18,7 @@ use server::ComputePool;
 use storage::{PartitionSet, SelectRequest, Selection, Sources, TaskCost};
 use tenants::Tenants;
 
-use crate::admission::Admission;
+use crate::admission::TaskSlots;
 use crate::{Limits, Metrics};
 
 /// Time between two reports of progress.
@@ -50,7 +50,7 @@ struct Shared {
     pool: ComputePool,
     memory: MemoryBudget,
     tenants: Tenants,
-    admission: Admission,
+    admission: TaskSlots,
     metrics: Metrics,
 }
 
@@ -85,7 +85,7 @@ impl Runner {
         metrics: Metrics,
     ) -> std::io::Result<Runner> {
         let pool = ComputePool::start(limits.threads, COMPUTE_QUEUE_MAX)?;
-        let admission = Admission::new(limits, &tenants);
+        let admission = TaskSlots::new(limits, &tenants);
         Ok(Runner(Arc::new(Shared { source, pool, memory, tenants, admission, metrics })))
     }
 }
@@ -133,9 +133,9 @@ impl Shared {
                 let pieces = (0..state_bytes).step_by(PIECE_BYTES).map(piece);
                 return stream::iter(pieces.chain([TaskMessage::End { state_bytes, cost, lost }])).boxed();
             }
-            Err(Declined::Busy) => (&self.metrics.busy, TaskMessage::Refused("busy".to_owned())),
-            Err(Declined::Here(reason)) => (&self.metrics.declined, TaskMessage::Refused(reason)),
-            Err(Declined::Everywhere(reason)) => (&self.metrics.declined, TaskMessage::Failed(reason)),
+            Err(TaskRefusal::Busy) => (&self.metrics.busy, TaskMessage::Refused("busy".to_owned())),
+            Err(TaskRefusal::Here(reason)) => (&self.metrics.declined, TaskMessage::Refused(reason)),
+            Err(TaskRefusal::Everywhere(reason)) => (&self.metrics.declined, TaskMessage::Failed(reason)),
         };
         counter.inc();
         stream::iter([message]).boxed()
@@ -146,12 +146,11 @@ impl Shared {
         request: TaskRequest,
         memory: Reservation,
         usage: &Usage,
-    ) -> Result<(Bytes, Vec<String>), Declined> {
+    ) -> Result<(Bytes, Vec<String>), TaskRefusal> {
         let TaskRequest { tenant, query, partitions, input, deleted, series_max, is_rule, deadline } = request;
-        let _permit = self.admission.admit(&tenant, is_rule).await.ok_or(Declined::Busy)?;
+        let _permit = self.admission.admit(&tenant, is_rule).await.ok_or(TaskRefusal::Busy)?;
         usage.is_admitted.store(true, Ordering::Relaxed);
-        let task =
-            PlannedTask::plan(query, self.pool.clone(), memory, (usage.series.clone(), usage.cpu.clone())).await?;
+        let task = PlannedTask::plan(query, self.pool.clone(), memory, usage.series.clone(), usage.cpu.clone()).await?;
         let select = |request| self.select(input, partitions, request, usage);
         let series = deletions::select_without(deleted, task.request(&tenant, series_max, deadline), select).await?;
         task.evaluate(series).await
@@ -163,18 +162,18 @@ impl Shared {
         partitions: PartitionSet,
         request: SelectRequest,
         usage: &Usage,
-    ) -> Result<Selection, Declined> {
+    ) -> Result<Selection, TaskRefusal> {
         match (&self.source, input) {
             (Source::Head { replica, member }, TaskInput::Head(head)) => {
-                let series = fanout::select_of_head((replica, &**member), head, partitions, request).await;
-                series.map_err(|unanswered| Declined::Here(unanswered.0))
+                let series = fanout::select_of_head(replica, &**member, head, partitions, request).await;
+                series.map_err(|unanswered| TaskRefusal::Here(unanswered.0))
             }
             (Source::Blocks { node, store, cluster }, TaskInput::Blocks { blocks, groups }) => {
                 let own = (node.clone(), store(usage.blocks.clone()));
-                Ok(cluster.select_of_task(own, (blocks, groups), partitions, request, usage.sources.clone()))
+                Ok(cluster.select_of_task(own, blocks, groups, partitions, request, usage.sources.clone()))
             }
             (Source::Head { .. }, TaskInput::Blocks { .. }) | (Source::Blocks { .. }, TaskInput::Head(_)) => {
-                Err(Declined::Here("the task is for a node of another role".to_owned()))
+                Err(TaskRefusal::Here("the task is for a node of another role".to_owned()))
             }
         }
     }

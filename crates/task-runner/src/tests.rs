@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use cluster::{Command, Deletion};
 use deletions::{Deletions, WithoutDeleted};
-use evaluator::{EvaluateError, Evaluated, Evaluator, Place, Pushdown, SharedReads, Trace};
+use evaluator::{EvaluateError, Evaluator, Place, Pushdown, QueryOutcome, SharedReads, Trace};
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use model::{DurationMs, Labels, Matcher, SeriesId, TenantId, TimeRange, TimestampMs};
@@ -42,7 +42,7 @@ fn params(text: &str) -> QueryParams {
 }
 
 /// The outcome, and for each slice where its tasks ran: the role of the node, or why the querier ran it.
-async fn run(evaluator: &Evaluator, params: QueryParams) -> (Result<Evaluated, EvaluateError>, Vec<Vec<String>>) {
+async fn run(evaluator: &Evaluator, params: QueryParams) -> (Result<QueryOutcome, EvaluateError>, Vec<Vec<String>>) {
     let expr = parse_expr(&*params.text, &ParseOptions::ALL).unwrap();
     let trace = Trace::default();
     let evaluator = evaluator.tracing(trace.clone());
@@ -54,7 +54,7 @@ async fn run(evaluator: &Evaluator, params: QueryParams) -> (Result<Evaluated, E
     (outcome, trace.slices().into_iter().map(|slice| slice.tasks.into_iter().map(place).collect()).collect())
 }
 
-fn values(evaluated: &Evaluated) -> Vec<f64> {
+fn values(evaluated: &QueryOutcome) -> Vec<f64> {
     let Value::Matrix(series) = &evaluated.result.value else { panic!("{:?}", evaluated.result.value) };
     series.iter().flat_map(|series| series.points.iter().map(|(_, value)| value)).collect()
 }

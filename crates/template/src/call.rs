@@ -1,6 +1,6 @@
 //! Calls functions and methods: checks the number of arguments and converts them to the parameter types.
 
-use crate::execute::{Evaluated, Machine, Place};
+use crate::execute::{ExecResult, Machine, Place};
 use crate::functions::{Call, Function};
 use crate::literal::Number;
 use crate::methods::Method;
@@ -29,7 +29,7 @@ impl<'t> Machine<'t, '_, '_> {
         place: Place<'t>,
         args: &'t [Operand],
         last: Option<Value>,
-    ) -> Evaluated<Value> {
+    ) -> ExecResult<Value> {
         self.check_count(
             function.name,
             function.parameters.len(),
@@ -70,7 +70,7 @@ impl<'t> Machine<'t, '_, '_> {
         operand: &'t Operand,
         args: &'t [Operand],
         last: Option<Value>,
-    ) -> Evaluated<Value> {
+    ) -> ExecResult<Value> {
         self.check_count(name, method.parameters.len(), false, args.len(), last.is_some())?;
         if let Some(why) = method.refused {
             return self.error("%w", &[Value::text(why)]);
@@ -84,14 +84,14 @@ impl<'t> Machine<'t, '_, '_> {
         name: &str,
         place: Place<'t>,
         call: impl FnOnce(&mut Self) -> Result<Value, String>,
-    ) -> Evaluated<Value> {
+    ) -> ExecResult<Value> {
         call(self).or_else(|e| {
             self.at(place);
             self.error("error calling %s: %w", &[Value::text(name), Value::text(e)])
         })
     }
 
-    fn check_count(&self, name: &str, fixed: usize, has_rest: bool, args: usize, has_last: bool) -> Evaluated<()> {
+    fn check_count(&self, name: &str, fixed: usize, has_rest: bool, args: usize, has_last: bool) -> ExecResult<()> {
         let given = args + usize::from(has_last);
         let name = Value::text(name);
         if has_rest {
@@ -113,7 +113,7 @@ impl<'t> Machine<'t, '_, '_> {
         rest: Option<Type>,
         args: &'t [Operand],
         last: Option<Value>,
-    ) -> Evaluated<Vec<Value>> {
+    ) -> ExecResult<Vec<Value>> {
         let kind = |at: usize| parameters.get(at).copied().or(rest);
         let mut values = Vec::with_capacity(args.len() + 1);
         for (at, arg) in args.iter().enumerate() {
@@ -126,7 +126,7 @@ impl<'t> Machine<'t, '_, '_> {
     }
 
     /// Evaluates an argument for a parameter of type `kind`. `None` accepts any type.
-    pub(crate) fn argument(&mut self, dot: &Value, kind: Option<Type>, arg: &'t Operand) -> Evaluated<Value> {
+    pub(crate) fn argument(&mut self, dot: &Value, kind: Option<Type>, arg: &'t Operand) -> ExecResult<Value> {
         self.at(Place::Operand(arg));
         self.spend(1)?;
         let value = match &arg.term {
@@ -148,7 +148,7 @@ impl<'t> Machine<'t, '_, '_> {
     }
 
     /// Converts a literal to the type of the parameter.
-    fn literal(&mut self, kind: Option<Type>, arg: &'t Operand) -> Evaluated<Value> {
+    fn literal(&mut self, kind: Option<Type>, arg: &'t Operand) -> ExecResult<Value> {
         let number = |value: fn(&Number, Type) -> Option<Value>, kind: Type| match &arg.term {
             Term::Number(number) => value(number, kind),
             _ => None,
@@ -174,7 +174,7 @@ impl<'t> Machine<'t, '_, '_> {
     }
 
     /// Converts a value to the type `kind`, if possible.
-    fn convert(&self, value: Value, kind: Option<Type>) -> Evaluated<Value> {
+    fn convert(&self, value: Value, kind: Option<Type>) -> ExecResult<Value> {
         let Some(kind) = kind else { return Ok(value) };
         let Some(given) = value.kind() else {
             if kind.can_be_nil() {

@@ -113,7 +113,7 @@ impl Display for Place<'_> {
 }
 
 /// A value, or an error with Go's text.
-pub(crate) type Evaluated<T> = Result<T, String>;
+pub(crate) type ExecResult<T> = Result<T, String>;
 
 struct Variable<'t> {
     name: &'t str,
@@ -216,7 +216,7 @@ impl<'t> Machine<'t, '_, '_> {
     }
 
     /// Creates an error. As in Go, the name of the template becomes part of the format, so a `%` in it is interpreted.
-    pub(crate) fn error<T>(&self, format: &str, args: &[Value]) -> Evaluated<T> {
+    pub(crate) fn error<T>(&self, format: &str, args: &[Value]) -> ExecResult<T> {
         let escape = |text: &str| text.replace('%', "%%");
         let name = escape(&crate::functions::lossy(&self.tree.name));
         let format = match self.place {
@@ -234,16 +234,16 @@ impl<'t> Machine<'t, '_, '_> {
     }
 
     /// Creates an error without arguments. `message` must not contain `%`.
-    fn fail<T>(&self, message: &str) -> Evaluated<T> {
+    fn fail<T>(&self, message: &str) -> ExecResult<T> {
         self.error(message, &[])
     }
 
-    pub(crate) fn spend(&mut self, units: usize) -> Evaluated<()> {
+    pub(crate) fn spend(&mut self, units: usize) -> ExecResult<()> {
         let spent = self.context.spend(units);
         spent.or_else(|e| self.fail(&e))
     }
 
-    fn run(&mut self) -> Evaluated<()> {
+    fn run(&mut self) -> ExecResult<()> {
         while let Some(frame) = self.frames.last_mut() {
             let Some(node) = frame.nodes.get(frame.next) else {
                 self.end_list()?;
@@ -258,7 +258,7 @@ impl<'t> Machine<'t, '_, '_> {
     }
 
     /// Ends the innermost list.
-    fn end_list(&mut self) -> Evaluated<()> {
+    fn end_list(&mut self) -> ExecResult<()> {
         let Some(mut frame) = self.frames.pop() else { return Ok(()) };
         match &mut frame.kind {
             FrameKind::Block => self.variables.truncate(frame.variables),
@@ -286,7 +286,7 @@ impl<'t> Machine<'t, '_, '_> {
         Ok(())
     }
 
-    fn push(&mut self, frame: Frame<'t>) -> Evaluated<()> {
+    fn push(&mut self, frame: Frame<'t>) -> ExecResult<()> {
         if self.frames.len() == FRAMES_MAX {
             return self.fail(&format!("more than {FRAMES_MAX} blocks within each other"));
         }
@@ -294,7 +294,7 @@ impl<'t> Machine<'t, '_, '_> {
         Ok(())
     }
 
-    fn node(&mut self, node: &'t Node, dot: Value) -> Evaluated<()> {
+    fn node(&mut self, node: &'t Node, dot: Value) -> ExecResult<()> {
         match node {
             Node::Text(text) => self.write(|out| {
                 out.extend_from_slice(text.as_bytes());
@@ -337,7 +337,7 @@ impl<'t> Machine<'t, '_, '_> {
         }
     }
 
-    fn write(&mut self, write: impl FnOnce(&mut Vec<u8>) -> Result<(), TooLong>) -> Evaluated<()> {
+    fn write(&mut self, write: impl FnOnce(&mut Vec<u8>) -> Result<(), TooLong>) -> ExecResult<()> {
         let before = self.out.len();
         if let Err(e) = write(&mut self.out) {
             return self.fail(&e.to_string());
@@ -345,7 +345,14 @@ impl<'t> Machine<'t, '_, '_> {
         self.spend((self.out.len() - before) / BYTES_PER_UNIT)
     }
 
-    fn branch(&mut self, branch: &'t Branch, truth: bool, dot: Value, outer: Value, variables: usize) -> Evaluated<()> {
+    fn branch(
+        &mut self,
+        branch: &'t Branch,
+        truth: bool,
+        dot: Value,
+        outer: Value,
+        variables: usize,
+    ) -> ExecResult<()> {
         let (nodes, dot) = match (truth, &branch.otherwise) {
             (true, _) => (&branch.body, dot),
             (false, Some(otherwise)) => (otherwise, outer),
@@ -368,7 +375,7 @@ impl<'t> Machine<'t, '_, '_> {
         None
     }
 
-    fn range(&mut self, branch: &'t Branch, dot: Value) -> Evaluated<()> {
+    fn range(&mut self, branch: &'t Branch, dot: Value) -> ExecResult<()> {
         let variables = self.variables.len();
         let value = self.pipe(&dot, &branch.pipe)?;
         let value = value.indirect();
@@ -400,7 +407,7 @@ impl<'t> Machine<'t, '_, '_> {
         self.push(Frame { nodes, next: nodes.len(), dot, variables, kind: FrameKind::Range(Box::new(range)) })
     }
 
-    fn set_range_variables(&mut self, pipe: &'t Pipe, key: Value, value: &Value) -> Evaluated<()> {
+    fn set_range_variables(&mut self, pipe: &'t Pipe, key: Value, value: &Value) -> ExecResult<()> {
         let (first, second) = match pipe.variables.as_slice() {
             [] => return Ok(()),
             [name] => ((name, value.clone()), None),
@@ -417,7 +424,7 @@ impl<'t> Machine<'t, '_, '_> {
         Ok(())
     }
 
-    fn call_template(&mut self, call: &'t Call, dot: &Value) -> Evaluated<()> {
+    fn call_template(&mut self, call: &'t Call, dot: &Value) -> ExecResult<()> {
         self.at(Place::Call(call));
         let Some(tree) = self.source.trees.get(&call.name) else {
             return self.error("template %q not defined", &[Value::text(&call.name)]);
@@ -439,7 +446,7 @@ impl<'t> Machine<'t, '_, '_> {
         self.push(Frame { nodes: &tree.body, next: 0, dot, variables, kind })
     }
 
-    fn assign(&mut self, name: &str, value: Value) -> Evaluated<()> {
+    fn assign(&mut self, name: &str, value: Value) -> ExecResult<()> {
         let first = self.first_variable;
         match self.variables[first..].iter_mut().rev().find(|variable| variable.name == name) {
             Some(variable) => {
@@ -450,7 +457,7 @@ impl<'t> Machine<'t, '_, '_> {
         }
     }
 
-    fn variable(&mut self, name: &str) -> Evaluated<Value> {
+    fn variable(&mut self, name: &str) -> ExecResult<Value> {
         let variables = &self.variables[self.first_variable..];
         match variables.iter().rev().position(|variable| variable.name == name) {
             Some(back) => {
@@ -463,7 +470,7 @@ impl<'t> Machine<'t, '_, '_> {
     }
 
     /// Evaluates a pipeline. Its variables exist until the end of the block.
-    pub(crate) fn pipe(&mut self, dot: &Value, pipe: &'t Pipe) -> Evaluated<Value> {
+    pub(crate) fn pipe(&mut self, dot: &Value, pipe: &'t Pipe) -> ExecResult<Value> {
         self.at(Place::Pipe(pipe));
         let mut value = None;
         for command in &pipe.commands {
@@ -486,7 +493,7 @@ impl<'t> Machine<'t, '_, '_> {
     }
 
     /// Evaluates a command. `last` is the result of the previous command, and becomes the last argument.
-    fn command(&mut self, dot: &Value, command: &'t Command, last: Option<Value>) -> Evaluated<Value> {
+    fn command(&mut self, dot: &Value, command: &'t Command, last: Option<Value>) -> ExecResult<Value> {
         let (first, args) = command.words.split_first().expect("a command has a word");
         match &first.term {
             Term::Function(function) => {
@@ -509,7 +516,7 @@ impl<'t> Machine<'t, '_, '_> {
         }
     }
 
-    fn not_a_function(&self, first: &Operand, args: &[Operand], last: Option<&Value>) -> Evaluated<()> {
+    fn not_a_function(&self, first: &Operand, args: &[Operand], last: Option<&Value>) -> ExecResult<()> {
         if args.is_empty() && last.is_none() {
             return Ok(());
         }
@@ -517,7 +524,7 @@ impl<'t> Machine<'t, '_, '_> {
     }
 
     /// Evaluates a literal without an expected type.
-    pub(crate) fn constant(&mut self, operand: &'t Operand) -> Evaluated<Value> {
+    pub(crate) fn constant(&mut self, operand: &'t Operand) -> ExecResult<Value> {
         self.at(Place::Operand(operand));
         let number = match &operand.term {
             Term::Bool(b) => return Ok(Value::Bool(*b)),
@@ -546,7 +553,7 @@ impl<'t> Machine<'t, '_, '_> {
         operand: &'t Operand,
         args: &'t [Operand],
         last: Option<Value>,
-    ) -> Evaluated<Value> {
+    ) -> ExecResult<Value> {
         self.at(Place::Operand(operand));
         let (mut receiver, fields) = match &operand.term {
             Term::Field(fields) => (dot.clone(), fields),
@@ -577,7 +584,7 @@ impl<'t> Machine<'t, '_, '_> {
         args: &'t [Operand],
         last: Option<Value>,
         receiver: &Value,
-    ) -> Evaluated<Value> {
+    ) -> ExecResult<Value> {
         let name_value = || Value::text(name);
         if matches!(receiver, Value::Invalid) {
             if self.source.missing_key == MissingKey::Error {

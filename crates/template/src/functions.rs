@@ -13,7 +13,7 @@ use crate::execute::Context;
 use crate::value::{Type, Value};
 
 /// The result of a function. The text of an error follows `error calling NAME: `.
-pub(crate) type Returned = Result<Value, String>;
+pub(crate) type CallResult = Result<Value, String>;
 
 #[derive(Debug)]
 pub(crate) struct Function {
@@ -31,7 +31,7 @@ pub(crate) enum Call {
     /// Evaluates arguments up to the first true one.
     Or,
     /// Evaluates all arguments and converts them to the types of the parameters.
-    Plain(fn(&mut Context<'_>, &[Value]) -> Returned),
+    Plain(fn(&mut Context<'_>, &[Value]) -> CallResult),
 }
 
 impl Function {
@@ -43,7 +43,7 @@ impl Function {
 const fn fixed(
     name: &'static str,
     parameters: &'static [Type],
-    call: fn(&mut Context<'_>, &[Value]) -> Returned,
+    call: fn(&mut Context<'_>, &[Value]) -> CallResult,
 ) -> Function {
     Function { name, parameters, rest: None, call: Call::Plain(call) }
 }
@@ -52,7 +52,7 @@ const fn any_number(
     name: &'static str,
     parameters: &'static [Type],
     rest: Type,
-    call: fn(&mut Context<'_>, &[Value]) -> Returned,
+    call: fn(&mut Context<'_>, &[Value]) -> CallResult,
 ) -> Function {
     Function { name, parameters, rest: Some(rest), call: Call::Plain(call) }
 }

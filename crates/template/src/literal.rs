@@ -118,17 +118,17 @@ fn parse_unsigned(text: &str) -> Option<u64> {
 
 /// The meaning of an escape or character.
 #[derive(Clone, Copy, Debug)]
-enum Unquoted {
+enum LiteralUnit {
     Char(char),
     /// `\xff` or `\377`, which is a byte within a text.
     Byte(u8),
 }
 
-impl Unquoted {
+impl LiteralUnit {
     fn code(self) -> u32 {
         match self {
-            Unquoted::Char(c) => c.into(),
-            Unquoted::Byte(b) => b.into(),
+            LiteralUnit::Char(c) => c.into(),
+            LiteralUnit::Byte(b) => b.into(),
         }
     }
 }
@@ -149,8 +149,8 @@ pub(crate) fn unquote(text: &str) -> Result<Text, String> {
     while !rest.is_empty() {
         let (c, after) = character(rest, '"')?;
         match c {
-            Unquoted::Char(c) => out.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes()),
-            Unquoted::Byte(b) => out.push(b),
+            LiteralUnit::Char(c) => out.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes()),
+            LiteralUnit::Byte(b) => out.push(b),
         }
         rest = after;
     }
@@ -158,11 +158,11 @@ pub(crate) fn unquote(text: &str) -> Result<Text, String> {
 }
 
 /// Reads a character or escape from a text in these quotes.
-fn character(text: &str, quote: char) -> Result<(Unquoted, &str), String> {
+fn character(text: &str, quote: char) -> Result<(LiteralUnit, &str), String> {
     let mut chars = text.chars();
     let first = chars.next().filter(|c| *c != quote).ok_or(INVALID)?;
     if first != '\\' {
-        return Ok((Unquoted::Char(first), chars.as_str()));
+        return Ok((LiteralUnit::Char(first), chars.as_str()));
     }
     let escape = chars.next().ok_or(INVALID)?;
     let rest = chars.as_str();
@@ -176,15 +176,15 @@ fn character(text: &str, quote: char) -> Result<(Unquoted, &str), String> {
         'v' => '\u{b}',
         '\\' => '\\',
         c if c == quote => c,
-        'x' => return code(rest, 2, 16).and_then(|(n, rest)| Ok((Unquoted::Byte(byte(n)?), rest))),
-        '0'..='7' => return code(&text[1..], 3, 8).and_then(|(n, rest)| Ok((Unquoted::Byte(byte(n)?), rest))),
+        'x' => return code(rest, 2, 16).and_then(|(n, rest)| Ok((LiteralUnit::Byte(byte(n)?), rest))),
+        '0'..='7' => return code(&text[1..], 3, 8).and_then(|(n, rest)| Ok((LiteralUnit::Byte(byte(n)?), rest))),
         'u' | 'U' => {
             let (n, rest) = code(rest, if escape == 'u' { 4 } else { 8 }, 16)?;
-            return Ok((Unquoted::Char(char::from_u32(n).ok_or(INVALID)?), rest));
+            return Ok((LiteralUnit::Char(char::from_u32(n).ok_or(INVALID)?), rest));
         }
         _ => return Err(INVALID.to_owned()),
     };
-    Ok((Unquoted::Char(plain), rest))
+    Ok((LiteralUnit::Char(plain), rest))
 }
 
 fn byte(n: u32) -> Result<u8, String> {

@@ -11,10 +11,10 @@ use crate::nodes::{Branch, Call, Command, Node, Operand, Pipe, Term, Tree};
 use crate::printf::errorf;
 use crate::value::{Text, Value};
 
-type Parsed<T> = Result<T, ParseError>;
+type ParseResult<T> = Result<T, ParseError>;
 
 /// Parses a text. Returns all templates by name. The text itself has the name `name`.
-pub(crate) fn parse(name: &str, text: &str) -> Parsed<HashMap<Text, Tree>> {
+pub(crate) fn parse(name: &str, text: &str) -> ParseResult<HashMap<Text, Tree>> {
     let mut parser = Parser {
         name,
         text,
@@ -158,16 +158,16 @@ impl<'t> Parser<'t> {
     }
 
     /// Creates an error. As in Go, the name of the template becomes part of the format.
-    fn error<T>(&self, format: &str, args: &[&str]) -> Parsed<T> {
+    fn error<T>(&self, format: &str, args: &[&str]) -> ParseResult<T> {
         self.error_with(format, &args.iter().map(Value::text).collect::<Vec<_>>())
     }
 
-    fn error_with<T>(&self, format: &str, args: &[Value]) -> Parsed<T> {
+    fn error_with<T>(&self, format: &str, args: &[Value]) -> ParseResult<T> {
         let format = format!("template: {}:{}: {format}", self.name, self.line(self.scope.last));
         Err(ParseError(errorf(&format, args)))
     }
 
-    fn unexpected<T>(&self, token: &Token<'t>, context: &str) -> Parsed<T> {
+    fn unexpected<T>(&self, token: &Token<'t>, context: &str) -> ParseResult<T> {
         let shown = token.shown();
         if token.kind != Kind::Error {
             return self.error("unexpected %s in %s", &[&shown, context]);
@@ -180,13 +180,13 @@ impl<'t> Parser<'t> {
         self.error("%s%s", &[&shown, &started])
     }
 
-    fn expect(&mut self, kind: Kind, context: &str) -> Parsed<()> {
+    fn expect(&mut self, kind: Kind, context: &str) -> ParseResult<()> {
         let token = self.next_but_space();
         if token.kind == kind { Ok(()) } else { self.unexpected(&token, context) }
     }
 
     /// Calls `parse` at a deeper nesting level. Levels use stack, so their number is limited.
-    fn deeper<T>(&mut self, parse: impl FnOnce(&mut Self) -> Parsed<T>) -> Parsed<T> {
+    fn deeper<T>(&mut self, parse: impl FnOnce(&mut Self) -> ParseResult<T>) -> ParseResult<T> {
         if self.levels == NESTING_MAX {
             return self.error("max expression depth exceeded", &[]);
         }
@@ -196,7 +196,7 @@ impl<'t> Parser<'t> {
         parsed
     }
 
-    fn add(&mut self, tree: Tree) -> Parsed<()> {
+    fn add(&mut self, tree: Tree) -> ParseResult<()> {
         let known = self.trees.get(&tree.name).filter(|known| !is_empty(&known.body));
         if known.is_none() {
             self.trees.insert(tree.name.clone(), tree);
@@ -209,7 +209,7 @@ impl<'t> Parser<'t> {
     }
 
     /// Parses the whole text. `define` is only allowed at this level.
-    fn top(&mut self) -> Parsed<Vec<Node>> {
+    fn top(&mut self) -> ParseResult<Vec<Node>> {
         let mut body = Vec::new();
         loop {
             match self.peek().0 {
@@ -234,7 +234,7 @@ impl<'t> Parser<'t> {
     }
 
     /// Parses `{{define "name"}} … {{end}}` after the keyword.
-    fn definition(&mut self) -> Parsed<()> {
+    fn definition(&mut self) -> ParseResult<()> {
         const CONTEXT: &str = "define clause";
         let outer = std::mem::take(&mut self.scope);
         self.scope.last = outer.last;
@@ -250,19 +250,19 @@ impl<'t> Parser<'t> {
         Ok(())
     }
 
-    fn template_name(&mut self, token: &Token<'t>, context: &str) -> Parsed<Text> {
+    fn template_name(&mut self, token: &Token<'t>, context: &str) -> ParseResult<Text> {
         match token.kind {
             Kind::Quoted | Kind::Raw => self.unquoted(token.text),
             _ => self.unexpected(token, context),
         }
     }
 
-    fn unquoted(&self, text: &str) -> Parsed<Text> {
+    fn unquoted(&self, text: &str) -> ParseResult<Text> {
         unquote(text).or_else(|e| self.error("%s", &[&e]))
     }
 
     /// Parses nodes up to `end` or `else`.
-    fn list(&mut self) -> Parsed<(Vec<Node>, End)> {
+    fn list(&mut self) -> ParseResult<(Vec<Node>, End)> {
         let mut nodes = Vec::new();
         while self.peek_but_space().0 != Kind::End {
             match self.item()? {
@@ -274,7 +274,7 @@ impl<'t> Parser<'t> {
     }
 
     /// Parses text or an action.
-    fn item(&mut self) -> Parsed<Item> {
+    fn item(&mut self) -> ParseResult<Item> {
         let token = self.next_but_space();
         match token.kind {
             Kind::Text => Ok(Item::Node(Node::Text(token.text.into()))),
@@ -288,7 +288,7 @@ impl<'t> Parser<'t> {
         }
     }
 
-    fn action(&mut self) -> Parsed<Item> {
+    fn action(&mut self) -> ParseResult<Item> {
         let token = self.next_but_space();
         let Kind::Keyword(keyword) = token.kind else {
             self.give_back(token);
@@ -322,7 +322,7 @@ impl<'t> Parser<'t> {
         Ok(Item::Node(node))
     }
 
-    fn jump(&mut self, shown: &str, node: Node) -> Parsed<Node> {
+    fn jump(&mut self, shown: &str, node: Node) -> ParseResult<Node> {
         self.expect(Kind::Close, shown)?;
         if self.scope.ranges == 0 {
             return self.error(&format!("{shown} outside {{{{range}}}}"), &[]);
@@ -331,7 +331,7 @@ impl<'t> Parser<'t> {
     }
 
     /// Parses `if`, `with` or `range` after the keyword, up to the common `end` of all its branches.
-    fn control(&mut self, control: Control) -> Parsed<Node> {
+    fn control(&mut self, control: Control) -> ParseResult<Node> {
         let variables = self.scope.variables.len();
         let mut branches = Vec::new();
         let otherwise = loop {
@@ -364,7 +364,7 @@ impl<'t> Parser<'t> {
     }
 
     /// Parses `{{block "name" pipe}} … {{end}}` after the keyword: defines a template and calls it.
-    fn block(&mut self) -> Parsed<Node> {
+    fn block(&mut self) -> ParseResult<Node> {
         const CONTEXT: &str = "block clause";
         let token = self.next_but_space();
         let name = self.template_name(&token, CONTEXT)?;
@@ -381,7 +381,7 @@ impl<'t> Parser<'t> {
     }
 
     /// Parses `{{template "name" pipe}}` after the keyword.
-    fn call(&mut self) -> Parsed<Node> {
+    fn call(&mut self) -> ParseResult<Node> {
         const CONTEXT: &str = "template clause";
         let token = self.next_but_space();
         let name = self.template_name(&token, CONTEXT)?;
@@ -410,7 +410,7 @@ impl<'t> Parser<'t> {
     }
 
     /// Parses `$x := command | command` up to `end`.
-    fn pipeline(&mut self, context: &str, end: Kind) -> Parsed<Pipe> {
+    fn pipeline(&mut self, context: &str, end: Kind) -> ParseResult<Pipe> {
         let (_, at) = self.peek_but_space();
         let (variables, assigns) = self.declarations(context)?;
         let mut commands: Vec<Command> = Vec::new();
@@ -449,7 +449,7 @@ impl<'t> Parser<'t> {
     }
 
     /// Parses the variables of a pipeline. Also returns whether they are assigned instead of declared.
-    fn declarations(&mut self, context: &str) -> Parsed<(Vec<Box<str>>, bool)> {
+    fn declarations(&mut self, context: &str) -> ParseResult<(Vec<Box<str>>, bool)> {
         let mut variables: Vec<Box<str>> = Vec::new();
         while self.peek_but_space().0 == Kind::Variable {
             let variable = self.next();
@@ -480,7 +480,7 @@ impl<'t> Parser<'t> {
     }
 
     /// Parses operands up to `|` or the end of the pipeline. Consumes only `|`.
-    fn command(&mut self) -> Parsed<Command> {
+    fn command(&mut self) -> ParseResult<Command> {
         let (_, at) = self.peek_but_space();
         let mut words = Vec::new();
         loop {
@@ -499,7 +499,7 @@ impl<'t> Parser<'t> {
     }
 
     /// Parses a term with its fields. Returns `None` if there is no term.
-    fn operand(&mut self) -> Parsed<Option<Operand>> {
+    fn operand(&mut self) -> ParseResult<Option<Operand>> {
         let Some(operand) = self.term()? else { return Ok(None) };
         let (next, at) = self.peek();
         if next != Kind::Field {
@@ -526,7 +526,7 @@ impl<'t> Parser<'t> {
         Ok(Some(Operand { at, term }))
     }
 
-    fn term(&mut self) -> Parsed<Option<Operand>> {
+    fn term(&mut self) -> ParseResult<Option<Operand>> {
         let token = self.next_but_space();
         let number = |number: Result<Number, String>| match number {
             Ok(number) => Ok(Term::Number(number)),

@@ -10,11 +10,11 @@ use tenants::{Pause, Right, Tenants, TenantsFile};
 use tokio::sync::watch;
 use tracing::{error, info};
 
-use crate::file::Loaded;
+use crate::file::LoadedFile;
 use crate::identity::{self, Identity};
 use crate::metrics::AccessMetrics;
 use crate::reload::Source;
-use crate::{Caller, Denied};
+use crate::{Caller, Denial};
 
 /// What a route requires of its callers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,7 +43,7 @@ pub(crate) struct Shared {
 
 #[derive(Clone, Default)]
 pub(crate) struct InForce {
-    pub(crate) loaded: Arc<Loaded>,
+    pub(crate) loaded: Arc<LoadedFile>,
     pub(crate) mode: Mode,
 }
 
@@ -71,7 +71,7 @@ impl Mode {
 }
 
 impl Access {
-    pub(crate) fn new(source: Source, loaded: Loaded, metrics: AccessMetrics) -> Access {
+    pub(crate) fn new(source: Source, loaded: LoadedFile, metrics: AccessMetrics) -> Access {
         let access = Access(Arc::new(Shared { source: Some(source), metrics, ..Shared::default() }));
         access.publish(Some(Arc::new(loaded)));
         access
@@ -83,12 +83,12 @@ impl Access {
 
     /// For listeners that are not behind the guard. They know no operators, so a header needs a token or
     /// `trust_header`.
-    pub fn identify(&self, headers: &HeaderMap, need: Need) -> Result<Caller, Denied> {
+    pub fn identify(&self, headers: &HeaderMap, need: Need) -> Result<Caller, Denial> {
         self.identify_after(Login::NotNeeded, headers, need)
     }
 
     /// The same for a listener with users, who may name any tenant.
-    pub fn identify_after(&self, login: Login, headers: &HeaderMap, need: Need) -> Result<Caller, Denied> {
+    pub fn identify_after(&self, login: Login, headers: &HeaderMap, need: Need) -> Result<Caller, Denial> {
         let in_force = self.in_force();
         let caller = Identity::of(&in_force, headers, login).and_then(|identity| identity.admit(need));
         caller.inspect_err(|denied| self.0.metrics.count(denied))
@@ -101,8 +101,8 @@ impl Access {
     }
 
     /// Why this process refuses all reads and writes, if it does.
-    pub fn refusal(&self) -> Option<Denied> {
-        (self.in_force().mode == Mode::Paused(Pause::FileMissing)).then_some(Denied::FileMissing)
+    pub fn refusal(&self) -> Option<Denial> {
+        (self.in_force().mode == Mode::Paused(Pause::FileMissing)).then_some(Denial::FileMissing)
     }
 
     /// The settings by the newest map. A request does not wait for the task that follows the map.
@@ -112,7 +112,7 @@ impl Access {
     }
 
     /// Applies a new file, or the current one to a new map.
-    pub(crate) fn publish(&self, new: Option<Arc<Loaded>>) -> InForce {
+    pub(crate) fn publish(&self, new: Option<Arc<LoadedFile>>) -> InForce {
         let mut in_force = self.0.in_force.write();
         let before = in_force.mode;
         let mut is_new = new.is_some();
@@ -141,7 +141,7 @@ impl Access {
             _ if mode == before => {}
             Mode::On => info!("tenants are on"),
             Mode::Off if file.switched_off => info!("tenants are switched off"),
-            Mode::Paused(Pause::FileMissing) => error!("{}: it refuses reads and writes", Denied::FileMissing),
+            Mode::Paused(Pause::FileMissing) => error!("{}: it refuses reads and writes", Denial::FileMissing),
             Mode::Off | Mode::NoMap | Mode::Paused(Pause::Waiting) => {}
         }
         in_force.clone()

@@ -8,7 +8,7 @@ use axum::http::Extensions;
 use axum::http::request::Parts;
 use model::TenantId;
 
-use crate::Denied;
+use crate::Denial;
 
 /// The tenants of a request whose rights were checked. Also an extractor.
 #[derive(Clone, Debug)]
@@ -44,10 +44,10 @@ impl Caller {
     }
 
     /// The tenant of a request that is for one.
-    pub fn tenant(&self) -> Result<&TenantId, Denied> {
+    pub fn tenant(&self) -> Result<&TenantId, Denial> {
         match &*self.tenants {
             [tenant] => Ok(tenant),
-            _ => Err(Denied::SeveralTenants),
+            _ => Err(Denial::SeveralTenants),
         }
     }
 

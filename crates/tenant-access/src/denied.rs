@@ -8,7 +8,7 @@ use crate::identity::TENANTS_MAX;
 
 /// Why a request is refused. Only callers who may name any tenant learn whether one exists.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Denied {
+pub enum Denial {
     #[error("X-Scope-OrgID names several tenants, but this request is for one: only queries read across tenants")]
     SeveralTenants,
     #[error("X-Scope-OrgID names more than {TENANTS_MAX} tenants")]
@@ -44,10 +44,10 @@ pub enum Denied {
     FileMissing,
 }
 
-impl Denied {
+impl Denial {
     /// 503 is for what ends without the caller's doing, so that senders keep their samples.
     pub fn status(&self) -> StatusCode {
-        use Denied::*;
+        use Denial::*;
         match self {
             SeveralTenants | TooManyTenants | MalformedName | RepeatedHeader(_) => StatusCode::BAD_REQUEST,
             WrongCredentials | NoCredentials | UntrustedHeader | NoTenant => StatusCode::UNAUTHORIZED,

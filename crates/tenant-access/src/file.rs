@@ -6,7 +6,7 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use config::Refused;
+use config::TextError;
 use config::tenants::{parse_next_tenants, parse_tenants};
 use model::TenantId;
 use sha2::{Digest, Sha256};
@@ -23,26 +23,26 @@ pub enum FileError {
     #[error("{path} has more than {} MiB", FILE_BYTES_MAX >> 20)]
     TooLarge { path: PathBuf },
     #[error("{path}:{}: {cause}", .cause.at())]
-    Refused { path: PathBuf, cause: Refused },
+    Refused { path: PathBuf, cause: TextError },
 }
 
 /// Reads and checks a file as a process does at its start.
 pub fn check_file(path: &Path) -> Result<Arc<TenantsFile>, FileError> {
-    Ok(Loaded::parse(path, &read(path)?, None)?.file)
+    Ok(LoadedFile::parse(path, &read(path)?, None)?.file)
 }
 
 /// A valid file. The default is that of a process without one.
 #[derive(Default)]
-pub(crate) struct Loaded {
+pub(crate) struct LoadedFile {
     pub(crate) file: Arc<TenantsFile>,
     /// By hash. The time of a look-up can reveal only parts of a hash, which lead to no token.
     pub(crate) tokens: HashMap<[u8; 32], (TenantId, Token)>,
     pub(crate) checksum: u64,
 }
 
-impl Loaded {
+impl LoadedFile {
     /// `in_force` is the previous file, if tenants are on.
-    pub(crate) fn parse(path: &Path, text: &str, in_force: Option<&TenantsFile>) -> Result<Loaded, FileError> {
+    pub(crate) fn parse(path: &Path, text: &str, in_force: Option<&TenantsFile>) -> Result<LoadedFile, FileError> {
         let dir = path.parent().unwrap_or(Path::new("")).to_string_lossy();
         let parsed = in_force.map_or_else(|| parse_tenants(text, &dir), |old| parse_next_tenants(text, &dir, old));
         let file = parsed.map_err(|cause| FileError::Refused { path: path.to_owned(), cause })?;
@@ -50,7 +50,7 @@ impl Loaded {
         for (id, tenant) in &file.tenants {
             tokens.extend(tenant.tokens.iter().map(|token| (token.sha256, (id.clone(), token.clone()))));
         }
-        Ok(Loaded { file: Arc::new(file), tokens, checksum: checksum(text) })
+        Ok(LoadedFile { file: Arc::new(file), tokens, checksum: checksum(text) })
     }
 }
 

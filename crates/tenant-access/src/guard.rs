@@ -15,7 +15,7 @@ use tracing::debug;
 use crate::access::{InForce, Mode};
 use crate::identity::{Identity, TENANT_HEADER};
 use crate::routes::{self, Route};
-use crate::{Access, Caller, Denied, Need};
+use crate::{Access, Caller, Denial, Need};
 
 /// A path without a handler, for which the query API answers preflight requests as for any other.
 const PREFLIGHT_PATH: &str = "/api/v1/preflight";
@@ -109,7 +109,7 @@ impl Guard {
         response
     }
 
-    fn refusal(&self, denied: &Denied, headers: &HeaderMap, login: Login) -> Response {
+    fn refusal(&self, denied: &Denial, headers: &HeaderMap, login: Login) -> Response {
         debug!(reason = %denied, "request denied");
         self.access.0.metrics.count(denied);
         let body = json!({ "status": "error", "errorType": denied.error_type(), "error": denied.to_string() });
@@ -129,7 +129,7 @@ impl Guard {
     }
 }
 
-fn admit(in_force: &InForce, route: Option<Route>, headers: &HeaderMap, login: Login) -> Result<Caller, Denied> {
+fn admit(in_force: &InForce, route: Option<Route>, headers: &HeaderMap, login: Login) -> Result<Caller, Denial> {
     let identity = match Identity::of(in_force, headers, login) {
         Err(_) if route == Some(Route::Probe) && login == Login::NotNeeded => {
             return Ok(Caller::new(Vec::new(), false));
@@ -147,15 +147,15 @@ fn admit(in_force: &InForce, route: Option<Route>, headers: &HeaderMap, login: L
 }
 
 /// The tenants that the credentials of a request may use.
-fn list_tenants(in_force: &InForce, headers: &HeaderMap, login: Login) -> Result<Value, Denied> {
+fn list_tenants(in_force: &InForce, headers: &HeaderMap, login: Login) -> Result<Value, Denial> {
     let file = &*in_force.loaded.file;
     let default = TenantId::anonymous();
     if in_force.mode == Mode::Paused(Pause::FileMissing) {
-        return Err(Denied::FileMissing);
+        return Err(Denial::FileMissing);
     }
     let enabled = in_force.mode == Mode::On;
     let identity = match Identity::of(in_force, headers, login) {
-        Err(Denied::NoCredentials) => {
+        Err(Denial::NoCredentials) => {
             return Ok(json!({ "enabled": enabled, "operator": false, "default": TenantId::ANONYMOUS, "tenants": [] }));
         }
         identity => identity?,

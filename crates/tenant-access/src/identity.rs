@@ -9,8 +9,8 @@ use sha2::{Digest, Sha256};
 use tenants::{Pause, Right, TenantsFile, Token};
 
 use crate::access::{InForce, Mode};
-use crate::file::Loaded;
-use crate::{Caller, Denied, Need};
+use crate::file::LoadedFile;
+use crate::{Caller, Denial, Need};
 
 /// Names the tenants of a request, as in Mimir.
 pub const TENANT_HEADER: &str = "X-Scope-OrgID";
@@ -36,7 +36,7 @@ pub(crate) struct Identity<'a> {
 }
 
 impl<'a> Identity<'a> {
-    pub(crate) fn of(in_force: &'a InForce, headers: &HeaderMap, login: Login) -> Result<Identity<'a>, Denied> {
+    pub(crate) fn of(in_force: &'a InForce, headers: &HeaderMap, login: Login) -> Result<Identity<'a>, Denial> {
         let file = &*in_force.loaded.file;
         let mode = in_force.mode;
         let operator = Identity { file, mode, named: Vec::new(), token: None, is_operator: true, is_undecided: false };
@@ -45,8 +45,8 @@ impl<'a> Identity<'a> {
             let is_undecided = mode != Mode::Off && (has_token || headers.contains_key(TENANT_HEADER));
             let is_missing = mode == Mode::Paused(Pause::FileMissing);
             return match login {
-                Login::Missing if is_missing && has_token => Err(Denied::FileMissing),
-                Login::Missing => Err(Denied::NoCredentials),
+                Login::Missing if is_missing && has_token => Err(Denial::FileMissing),
+                Login::Missing => Err(Denial::NoCredentials),
                 Login::User => Ok(Identity { is_undecided, ..operator }),
                 Login::NotNeeded => {
                     Ok(Identity { is_undecided, is_operator: !(is_missing && is_undecided), ..operator })
@@ -61,15 +61,15 @@ impl<'a> Identity<'a> {
         let only = |id: &TenantId| names.iter().all(|name| name.as_str() == file.name(id));
         match token(&in_force.loaded, headers)? {
             Some((id, token)) if only(id) => Ok(Identity { named: vec![id.clone()], token: Some(token), ..tenant }),
-            Some(_) => Err(Denied::OtherTenant),
+            Some(_) => Err(Denial::OtherTenant),
             // `trust_header` does not replace the passwords of the listener.
-            None if login == Login::Missing => Err(Denied::NoCredentials),
+            None if login == Login::Missing => Err(Denial::NoCredentials),
             None if names.is_empty() => Ok(Identity { is_operator: true, ..tenant }),
             // To name the default tenant gives no more than to name none.
             None if file.trust_header || (only(&TenantId::anonymous()) && !file.require_tenant) => {
                 Ok(Identity { named: stored(file, names)?, ..tenant })
             }
-            None => Err(Denied::UntrustedHeader),
+            None => Err(Denial::UntrustedHeader),
         }
     }
 
@@ -78,33 +78,33 @@ impl<'a> Identity<'a> {
     }
 
     /// The caller, if it may use a route.
-    pub(crate) fn admit(self, need: Need) -> Result<Caller, Denied> {
+    pub(crate) fn admit(self, need: Need) -> Result<Caller, Denial> {
         match need {
             Need::Nothing => {}
             Need::Operator if self.is_operator => {}
-            Need::Operator => return Err(Denied::NotOperator),
+            Need::Operator => return Err(Denial::NotOperator),
             Need::Right(right) => self.check(right)?,
         }
         Ok(Caller::new(self.named, self.is_operator))
     }
 
-    fn check(&self, right: Right) -> Result<(), Denied> {
+    fn check(&self, right: Right) -> Result<(), Denial> {
         match self.mode {
             Mode::Off => Ok(()),
-            Mode::NoMap if self.is_undecided => Err(Denied::NoMap),
+            Mode::NoMap if self.is_undecided => Err(Denial::NoMap),
             Mode::NoMap => Ok(()),
-            Mode::Paused(Pause::FileMissing) => Err(Denied::FileMissing),
-            _ if self.named.is_empty() && self.file.require_tenant => Err(Denied::NoTenant),
-            _ if !self.has(right) => Err(Denied::MissingRight(right)),
-            _ if self.named.len() > 1 && right != Right::Read => Err(Denied::SeveralTenants),
-            Mode::Paused(Pause::Waiting) if !self.named.iter().all(TenantId::is_anonymous) => Err(Denied::NotOnYet),
+            Mode::Paused(Pause::FileMissing) => Err(Denial::FileMissing),
+            _ if self.named.is_empty() && self.file.require_tenant => Err(Denial::NoTenant),
+            _ if !self.has(right) => Err(Denial::MissingRight(right)),
+            _ if self.named.len() > 1 && right != Right::Read => Err(Denial::SeveralTenants),
+            Mode::Paused(Pause::Waiting) if !self.named.iter().all(TenantId::is_anonymous) => Err(Denial::NotOnYet),
             Mode::Paused(Pause::Waiting) | Mode::On => Ok(()),
         }
     }
 }
 
 /// The token of a request, sent as bearer token or as password. The user name does not matter.
-pub(crate) fn token<'a>(loaded: &'a Loaded, headers: &HeaderMap) -> Result<Option<&'a (TenantId, Token)>, Denied> {
+pub(crate) fn token<'a>(loaded: &'a LoadedFile, headers: &HeaderMap) -> Result<Option<&'a (TenantId, Token)>, Denial> {
     let Some(value) = one_value(headers, AUTHORIZATION)? else { return Ok(None) };
     let find = |token: &[u8]| loaded.tokens.get(&token_hash(token)).filter(|_| !token.is_empty());
     let found = value.to_str().ok().and_then(|value| value.split_once(' ')).and_then(|(scheme, rest)| {
@@ -114,32 +114,32 @@ pub(crate) fn token<'a>(loaded: &'a Loaded, headers: &HeaderMap) -> Result<Optio
         let pair = BASE64_STANDARD.decode(rest.trim()).ok().filter(|_| scheme.eq_ignore_ascii_case("basic"))?;
         find(pair.splitn(2, |byte| *byte == b':').nth(1)?)
     });
-    found.map(Some).ok_or(Denied::WrongCredentials)
+    found.map(Some).ok_or(Denial::WrongCredentials)
 }
 
 /// The tenants in the header, as the request calls them.
-fn names(headers: &HeaderMap) -> Result<Vec<TenantId>, Denied> {
+fn names(headers: &HeaderMap) -> Result<Vec<TenantId>, Denial> {
     let Some(value) = one_value(headers, TENANT_HEADER)? else { return Ok(Vec::new()) };
-    let names = value.to_str().map_err(|_| Denied::MalformedName)?.split('|');
+    let names = value.to_str().map_err(|_| Denial::MalformedName)?.split('|');
     if names.clone().count() > TENANTS_MAX {
-        return Err(Denied::TooManyTenants);
+        return Err(Denial::TooManyTenants);
     }
-    names.map(|name| TenantId::new(name.trim()).ok_or(Denied::MalformedName)).collect()
+    names.map(|name| TenantId::new(name.trim()).ok_or(Denial::MalformedName)).collect()
 }
 
 /// A proxy that appends its header to the client's must not leave the choice to the client.
-fn one_value<'a>(headers: &'a HeaderMap, name: &'static str) -> Result<Option<&'a HeaderValue>, Denied> {
+fn one_value<'a>(headers: &'a HeaderMap, name: &'static str) -> Result<Option<&'a HeaderValue>, Denial> {
     let mut values = headers.get_all(name).iter();
     let first = values.next();
-    if values.all(|value| Some(value) == first) { Ok(first) } else { Err(Denied::RepeatedHeader(name)) }
+    if values.all(|value| Some(value) == first) { Ok(first) } else { Err(Denial::RepeatedHeader(name)) }
 }
 
 /// The names under which the data of these tenants is stored.
-fn stored(file: &TenantsFile, names: Vec<TenantId>) -> Result<Vec<TenantId>, Denied> {
+fn stored(file: &TenantsFile, names: Vec<TenantId>) -> Result<Vec<TenantId>, Denial> {
     let stored = |name: TenantId| match &file.default_tenant {
         Some(default) if *default == name => Ok(TenantId::anonymous()),
         _ if file.tenants.contains_key(&name) && file.name(&name) == name.as_str() => Ok(name),
-        _ => Err(Denied::UnknownTenant(name)),
+        _ => Err(Denial::UnknownTenant(name)),
     };
     let mut ids = names.into_iter().map(stored).collect::<Result<Vec<_>, _>>()?;
     ids.sort();

@@ -20,7 +20,7 @@ mod tests;
 
 pub use access::{Access, Need};
 pub use caller::Caller;
-pub use denied::Denied;
+pub use denied::Denial;
 pub use file::{FileError, check_file};
 pub use identity::{TENANT_HEADER, token_hash};
 pub use reload::{EnableFeatures, ReloadError};

@@ -5,7 +5,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use server::Metrics;
 
-use crate::Denied;
+use crate::Denial;
 
 #[derive(Default)]
 pub(crate) struct AccessMetrics {
@@ -26,7 +26,7 @@ impl AccessMetrics {
         all
     }
 
-    pub(crate) fn count(&self, denied: &Denied) {
+    pub(crate) fn count(&self, denied: &Denial) {
         self.denied.get_or_create(&[("code", denied.status().as_u16())]).inc();
     }
 }

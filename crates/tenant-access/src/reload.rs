@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use tracing::{error, info};
 
 use crate::access::{Mode, wanted_features};
-use crate::file::{self, Loaded};
+use crate::file::{self, LoadedFile};
 use crate::metrics::AccessMetrics;
 use crate::{Access, FileError, problems};
 
@@ -46,7 +46,7 @@ pub(crate) struct Source {
     reloading: tokio::sync::Mutex<()>,
     enable: OnceLock<EnableFeatures>,
     /// The accepted file whose features are being enabled. Locked after the settings in force.
-    pub(crate) next: Mutex<Option<Arc<Loaded>>>,
+    pub(crate) next: Mutex<Option<Arc<LoadedFile>>>,
     /// Why the last reload failed.
     pub(crate) error: Mutex<Option<String>>,
 }
@@ -59,7 +59,7 @@ impl Access {
             None => Access::default(),
             Some(path) => {
                 let hang_ups = signal(SignalKind::hangup()).map_err(ReloadError::Signal)?;
-                let loaded = file::read(path).and_then(|text| Loaded::parse(path, &text, None));
+                let loaded = file::read(path).and_then(|text| LoadedFile::parse(path, &text, None));
                 let loaded = loaded.map_err(ReloadError::File)?;
                 let (reloading, enable, next, error) = Default::default();
                 let source = Source { path: path.to_owned(), reloading, enable, next, error };
@@ -129,7 +129,7 @@ impl Access {
         let parse = move || {
             let text = file::read(&path)?;
             let is_new = file::checksum(&text) != in_force.loaded.checksum;
-            is_new.then(|| Loaded::parse(&path, &text, may_be_on.then_some(&in_force.loaded.file))).transpose()
+            is_new.then(|| LoadedFile::parse(&path, &text, may_be_on.then_some(&in_force.loaded.file))).transpose()
         };
         let parsed = tokio::task::spawn_blocking(parse).await.map_err(|_| ReloadError::Panicked)?;
         let Some(loaded) = parsed.map_err(ReloadError::File)? else { return Ok(()) };
@@ -171,7 +171,7 @@ impl Access {
 }
 
 impl Source {
-    async fn enable_for(&self, loaded: &Loaded) -> Result<(), ReloadError> {
+    async fn enable_for(&self, loaded: &LoadedFile) -> Result<(), ReloadError> {
         let Some(enable) = self.enable.get() else { return Ok(()) };
         enable(wanted_features(&loaded.file).iter().collect()).await.map_err(ReloadError::Enable)
     }

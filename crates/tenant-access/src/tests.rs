@@ -19,7 +19,7 @@ use tenants::{Pause, Right};
 use tokio::sync::watch;
 use tower::ServiceExt;
 
-use crate::{Access, Caller, Denied, FileError, Need, check_file, token_hash};
+use crate::{Access, Caller, Denial, FileError, Need, check_file, token_hash};
 
 const ORG: &str = "x-scope-orgid";
 const AUTH: &str = "authorization";
@@ -224,7 +224,7 @@ async fn a_header_alone_counts_only_if_it_is_trusted() {
     trusted.check(Missing, &[(QUERY, &[(ORG, "main")], 401, "needs a token"), ("GET /", &[], 200, "")]).await;
     let nothing = json!({ "enabled": true, "operator": false, "default": "anonymous", "tenants": [] });
     assert_eq!(trusted.listed(Missing, &[(ORG, "a")]).await, nothing);
-    assert_eq!(trusted.access.identify(&HeaderMap::new(), Need::Right(Right::Read)).err(), Some(Denied::NoTenant));
+    assert_eq!(trusted.access.identify(&HeaderMap::new(), Need::Right(Right::Read)).err(), Some(Denial::NoTenant));
 }
 
 #[tokio::test]

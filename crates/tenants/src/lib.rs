@@ -2,14 +2,14 @@
 //!
 //! It reads no file and knows no request: `tenant-access` does both.
 
-mod turns;
+mod semaphore;
 
 use std::sync::Arc;
 
 pub use config::tenants::{PairLabels, Pause, Right, Tenant, TenantLimits, TenantsFile, Token};
 use model::TenantId;
+pub use semaphore::{FairSemaphore, Permit};
 use tokio::sync::watch;
-pub use turns::{Turn, Turns};
 
 /// A handle to the settings in force. The default has tenants off.
 ///

@@ -66,7 +66,7 @@ pub fn run(
             Err(error) => {
                 writeln!(console.err, "  FAILED: {error}")?;
                 findings = Findings { any: true, errors: true };
-                Named::default()
+                ConfigReferences::default()
             }
         };
         writeln!(console.out)?;
@@ -80,7 +80,7 @@ pub fn run(
 
 /// Files and jobs of a valid configuration.
 #[derive(Debug, Default)]
-struct Named {
+struct ConfigReferences {
     rule_files: Vec<String>,
     jobs: Vec<ScrapeConfig>,
 }
@@ -105,7 +105,7 @@ fn check(
     checks: &ConfigChecks,
     targets: TargetChecks<'_>,
     warnings: &mut Vec<String>,
-) -> Result<Named, String> {
+) -> Result<ConfigReferences, String> {
     let config = load(file, checks.syntax_only, targets.variable)?;
     if checks.for_agent {
         config.check_for_agent().map_err(|e| e.to_string())?;
@@ -127,7 +127,7 @@ fn check(
         let of_jobs = if jobs.is_empty() { String::new() } else { format!(" (jobs: {})", jobs.join(", ")) };
         warnings.push(format!("{block}{of_jobs} is not supported by Narthex and has no effect"));
     }
-    Ok(Named { rule_files, jobs: config.scrape_configs })
+    Ok(ConfigReferences { rule_files, jobs: config.scrape_configs })
 }
 
 pub(crate) fn load(file: &str, syntax_only: bool, variable: &dyn Fn(&str) -> Option<String>) -> Result<Config, String> {

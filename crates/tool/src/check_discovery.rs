@@ -12,7 +12,7 @@ use crate::console::{Console, Outcome};
 
 /// A discovered target.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Found {
+pub struct DiscoveredTarget {
     pub discovered: Labels,
     /// Empty if relabelling has dropped the target, or if it is invalid.
     pub relabeled: Labels,
@@ -22,7 +22,7 @@ pub struct Found {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Printed<'a> {
+struct PrintedTarget<'a> {
     discovered_labels: BTreeMap<&'a str, &'a str>,
     labels: BTreeMap<&'a str, &'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -50,13 +50,13 @@ pub fn job(
 }
 
 /// Prints each target once, as JSON.
-pub fn print(mut targets: Vec<Found>, console: &mut Console<'_>) -> io::Result<Outcome> {
+pub fn print(mut targets: Vec<DiscoveredTarget>, console: &mut Console<'_>) -> io::Result<Outcome> {
     fn map(labels: &Labels) -> BTreeMap<&str, &str> {
         labels.iter().map(|label| (label.name, label.value)).collect()
     }
     targets.sort_unstable();
     targets.dedup();
-    let printed = targets.iter().map(|Found { discovered, relabeled, error }| Printed {
+    let printed = targets.iter().map(|DiscoveredTarget { discovered, relabeled, error }| PrintedTarget {
         discovered_labels: map(discovered),
         labels: map(relabeled),
         error: error.as_deref(),

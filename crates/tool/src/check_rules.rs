@@ -5,7 +5,7 @@ use std::io::{self, Read};
 
 use config::rule_files::UnknownKeys;
 use model::quote::Quoted;
-use rules::{GroupDefinition, LoadOptions, Loaded, load};
+use rules::{GroupDefinition, LoadOptions, LoadedFile, load};
 
 use crate::console::{Console, Outcome};
 use crate::files;
@@ -99,18 +99,18 @@ pub(crate) fn check_files(
     Ok(())
 }
 
-fn load_groups(file: &str, text: &str, lint: &RuleLint) -> Result<Loaded, Vec<String>> {
+fn load_groups(file: &str, text: &str, lint: &RuleLint) -> Result<LoadedFile, Vec<String>> {
     load(file, text, &lint.load).map_err(|errors| errors.iter().map(|e| e.prometheus_text()).collect())
 }
 
 /// Prints the result for a file.
 fn report(
-    loaded: Result<Loaded, Vec<String>>,
+    loaded: Result<LoadedFile, Vec<String>>,
     lint: &RuleLint,
     findings: &mut Findings,
     console: &mut Console<'_>,
 ) -> io::Result<()> {
-    let Loaded { groups, has_ignored_documents } = match loaded {
+    let LoadedFile { groups, has_ignored_documents } = match loaded {
         Ok(loaded) => loaded,
         Err(errors) => {
             writeln!(console.err, "  FAILED:")?;

@@ -177,7 +177,7 @@ fn bytes_text(bytes: u64) -> String {
     let mut left = bytes;
     let mut parts = Vec::new();
     for (at, unit) in UNITS.iter().enumerate() {
-        if left % 1024 != 0 || (at == 0 && left == 0) {
+        if !left.is_multiple_of(1024) || (at == 0 && left == 0) {
             parts.push(format!("{}{unit}", left % 1024));
         }
         left /= 1024;

@@ -16,7 +16,7 @@ use replication::writer::{FailureReason, Outcome, RequestId, SubmitError};
 use storage::{AppendError, RejectReason, Rejection};
 
 use crate::encode::EncodedBatch;
-use crate::outgoing::{CallResult, CallerCalls, Coalesce, Event, EventQueue, LimitedSeries, Outgoing, Submitted};
+use crate::outgoing::{CallResult, CallerCalls, Coalesce, Event, EventQueue, LimitedSeries, Outgoing, Submission};
 use crate::routing::Routing;
 use crate::split::split;
 
@@ -31,26 +31,26 @@ impl<F: Fn(GroupId, &[SeriesId]) -> Option<Vec<Batch>> + Sync> Define for F {}
 
 /// The result of a request.
 #[derive(Debug, Default)]
-pub(crate) struct Delivered {
+pub(crate) struct DeliveryOutcome {
     /// Samples that are durable.
     pub(crate) sample_count: u64,
     /// Those of them that are histograms.
     pub(crate) histogram_count: u64,
     /// Samples that were rejected because their time range is sealed.
-    pub(crate) closed: Option<Closed>,
+    pub(crate) closed: Option<ClosedRangeSamples>,
     /// Series that the replicas have no room for, and the number of their samples.
     pub(crate) limited: (LimitedSeries, u64),
 }
 
 /// Samples that were rejected because their time range is sealed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Closed {
+pub(crate) struct ClosedRangeSamples {
     /// The first timestamp that is accepted.
     pub(crate) before: TimestampMs,
     pub(crate) sample_count: u64,
 }
 
-impl Closed {
+impl ClosedRangeSamples {
     /// The rejection, with a message for the sender.
     pub(crate) fn rejection(self, now: TimestampMs) -> Rejection {
         let until = model::date::format(self.before);
@@ -98,7 +98,7 @@ pub(crate) struct Delivery<'a> {
     /// Calls that this request polls itself.
     calls: FuturesUnordered<BoxFuture<'static, CallResult>>,
     parts: Vec<Part>,
-    closed: Option<Closed>,
+    closed: Option<ClosedRangeSamples>,
     limited: (LimitedSeries, u64),
     /// The latest definitions that were encoded: several replicas may ask for the same.
     encoded: Option<(GroupId, Vec<SeriesId>, Vec<Batch>)>,
@@ -129,7 +129,7 @@ impl<'a> Delivery<'a> {
         }
         let mut caller_calls = CallerCalls::default();
         let submitted = outgoing.submit(batches, coalesce, &mut caller_calls);
-        let Submitted { request, events, open_parts } = submitted.map_err(|e| match e {
+        let Submission { request, events, open_parts } = submitted.map_err(|e| match e {
             SubmitError::Full { max, .. } => AppendError::Overload { limit_bytes: max },
             SubmitError::UnknownGroup(_) => AppendError::Unavailable(e.to_string()),
         })?;
@@ -161,7 +161,7 @@ impl<'a> Delivery<'a> {
     }
 
     /// Resolves when all parts have ended. If it is dropped before, the request is abandoned.
-    pub(crate) async fn run(mut self, define: &impl Define) -> Result<Delivered, NotDelivered> {
+    pub(crate) async fn run(mut self, define: &impl Define) -> Result<DeliveryOutcome, NotDelivered> {
         loop {
             for event in self.events.take() {
                 match event {
@@ -226,7 +226,7 @@ impl<'a> Delivery<'a> {
         let before = self.parts.swap_remove(at);
         let rest = split(batch, sealed_before, &limited.ids, || self.outgoing.next_header(group));
         if limited.ids.is_empty() {
-            let closed = self.closed.get_or_insert(Closed { before: sealed_before, sample_count: 0 });
+            let closed = self.closed.get_or_insert(ClosedRangeSamples { before: sealed_before, sample_count: 0 });
             closed.before = closed.before.max(sealed_before);
             closed.sample_count += rest.sample_count;
         } else {
@@ -246,7 +246,7 @@ impl<'a> Delivery<'a> {
             }
         };
         let mut caller_calls = CallerCalls::default();
-        self.outgoing.rest((self.request, group), batch, sealed_before, &mut caller_calls);
+        self.outgoing.rest(self.request, group, batch, sealed_before, &mut caller_calls);
         self.poll_calls(caller_calls);
         Ok(())
     }
@@ -260,7 +260,7 @@ impl<'a> Delivery<'a> {
         }
     }
 
-    fn result(mut self) -> Result<Delivered, NotDelivered> {
+    fn result(mut self) -> Result<DeliveryOutcome, NotDelivered> {
         let failures = self.events.take_failures();
         let limits = &self.outgoing.limits;
         // Report retryable errors before permanent ones.
@@ -274,7 +274,7 @@ impl<'a> Delivery<'a> {
                 defined.filter(|id| !limited.0.ids.contains(id)).for_each(|id| self.routing.known.insert(*id));
                 let sample_count = self.parts.iter().map(|part| part.sample_count).sum();
                 let histogram_count = self.parts.iter().map(|part| part.histogram_count).sum();
-                return Ok(Delivered { sample_count, histogram_count, closed: self.closed.take(), limited });
+                return Ok(DeliveryOutcome { sample_count, histogram_count, closed: self.closed.take(), limited });
             }
             Some(_) if self.is_undefined => return Err(NotDelivered::Undefined),
             Some(FailureReason::Moved) => return Err(NotDelivered::Moved),
@@ -314,7 +314,7 @@ mod tests {
 
     #[test]
     fn a_range_that_was_closed_before_its_end_has_its_own_message() {
-        let closed = Closed { before: TimestampMs(1_000_000_000_000), sample_count: 3 };
+        let closed = ClosedRangeSamples { before: TimestampMs(1_000_000_000_000), sample_count: 3 };
         for (now, expected) in [
             (999_999_999_999, "the time range before 2001-09-09T01:46:40Z was closed too early"),
             (1_000_000_000_000, "the time range before 2001-09-09T01:46:40Z is closed"),

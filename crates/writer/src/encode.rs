@@ -21,7 +21,7 @@ const _: () = assert!(HISTOGRAM_BYTES_MAX <= LABELS_BYTES_MAX);
 
 /// The time range in which samples are accepted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Admission {
+pub struct AcceptedRange {
     /// Older samples are rejected.
     pub oldest: TimestampMs,
     /// Newer samples are rejected.
@@ -80,7 +80,7 @@ pub(crate) enum Pass {
 pub(crate) struct SampleSink<'a> {
     tenant: &'a TenantId,
     routing: &'a Routing,
-    admission: Admission,
+    admission: AcceptedRange,
     pass: Pass,
     /// The writer's epoch when the pass began.
     epoch: u64,
@@ -114,7 +114,7 @@ pub(crate) struct EncodedBatch {
 }
 
 /// The result of admission and encoding.
-pub(crate) struct Encoded {
+pub(crate) struct EncodedRequest {
     pub(crate) batches: Vec<EncodedBatch>,
     pub(crate) rejections: Vec<Rejection>,
     pub(crate) exemplar_count: u64,
@@ -278,8 +278,9 @@ impl<'a> SampleSink<'a> {
     pub(crate) fn new(
         tenant: &'a TenantId,
         routing: &'a Routing,
-        admission: Admission,
-        (pass, epoch): (Pass, u64),
+        admission: AcceptedRange,
+        pass: Pass,
+        epoch: u64,
         next_header: &'a mut dyn FnMut(GroupId) -> BatchHeader,
         mut buffers: Buffers,
     ) -> SampleSink<'a> {
@@ -376,7 +377,7 @@ impl<'a> SampleSink<'a> {
 
     #[cold]
     fn reject_time(&mut self, timestamp: i64) {
-        let Admission { oldest, newest } = self.admission;
+        let AcceptedRange { oldest, newest } = self.admission;
         let at = TimestampMs(timestamp);
         let date = model::date::format;
         if timestamp < oldest.0 {
@@ -424,9 +425,9 @@ impl<'a> SampleSink<'a> {
         self.finished.push(EncodedBatch { header, bytes, sample_count, histogram_count, defined });
     }
 
-    pub(crate) fn finish(mut self) -> (Encoded, Buffers) {
+    pub(crate) fn finish(mut self) -> (EncodedRequest, Buffers) {
         (0..self.open.len()).for_each(|slot| self.close(slot));
-        let encoded = Encoded {
+        let encoded = EncodedRequest {
             batches: self.finished,
             rejections: self.rejections.into_values().collect(),
             exemplar_count: self.exemplar_count,

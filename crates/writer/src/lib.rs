@@ -24,7 +24,7 @@ pub mod testing;
 mod write;
 
 pub use batch::histogram_bytes_max;
-pub use encode::Admission;
+pub use encode::AcceptedRange;
 pub use outgoing::Stats;
 pub use refusals::Refusal;
 pub use write::{CoalesceLimits, Limits, SettledClock, Writer};

@@ -33,7 +33,7 @@ use crate::refusals::{Refusal, Refusals};
 use crate::routing::{NoRouting, Routing};
 use crate::write::Limits;
 pub(crate) use coalescing::Coalesce;
-use coalescing::Coalescing;
+use coalescing::Coalescer;
 pub(crate) use events::{Event, EventQueue};
 use limited::LimitReplies;
 pub(crate) use limited::LimitedSeries;
@@ -76,7 +76,7 @@ struct Request {
 }
 
 /// A request that was submitted.
-pub(crate) struct Submitted {
+pub(crate) struct Submission {
     pub(crate) request: RequestId,
     pub(crate) events: Arc<EventQueue>,
     /// How many events will each end a part of it.
@@ -87,7 +87,7 @@ struct Inner {
     core: Core<Batch>,
     next_request: u64,
     requests: HashMap<RequestId, Request>,
-    coalescing: Coalescing,
+    coalescing: Coalescer,
     next_call: u64,
     calls: HashMap<Key, Vec<Call>>,
     /// For batches that are not acknowledged yet, and have replies.
@@ -95,9 +95,9 @@ struct Inner {
 }
 
 /// Reserved bytes for definitions in flight; dropping this releases them.
-pub(crate) struct Reserved(Arc<AtomicUsize>, usize);
+pub(crate) struct DefinitionReservation(Arc<AtomicUsize>, usize);
 
-impl Drop for Reserved {
+impl Drop for DefinitionReservation {
     fn drop(&mut self) {
         self.0.fetch_sub(self.1, Ordering::Relaxed);
     }
@@ -109,7 +109,7 @@ pub(crate) struct PushCall {
     to: ReplicaId,
     entry: Entry,
     batch: Batch,
-    definitions: Option<(Vec<Batch>, Reserved)>,
+    definitions: Option<(Vec<Batch>, DefinitionReservation)>,
     number: u64,
 }
 
@@ -149,7 +149,7 @@ impl PushCall {
 #[derive(Default)]
 pub(crate) struct CallerCalls {
     pub(crate) calls: Vec<PushCall>,
-    pub(crate) definitions: Option<(Vec<Batch>, Reserved)>,
+    pub(crate) definitions: Option<(Vec<Batch>, DefinitionReservation)>,
 }
 
 /// Counters and gauges of a writer.
@@ -197,7 +197,7 @@ impl Outgoing {
     pub(crate) fn new(id: u64, members: Arc<dyn Members>, limits: Limits, runtime: Handle) -> Outgoing {
         let core = Core::new(id, limits.in_flight, Rules::ALL);
         let requests = HashMap::new();
-        let coalescing = Coalescing::new(limits.coalesce);
+        let coalescing = Coalescer::new(limits.coalesce);
         let calls = HashMap::new();
         let inner =
             Inner { core, next_request: 1, requests, coalescing, next_call: 1, calls, limit_replies: HashMap::new() };
@@ -263,7 +263,7 @@ impl Outgoing {
         parts: Vec<(GroupId, Batch)>,
         coalesce: Coalesce,
         caller_calls: &mut CallerCalls,
-    ) -> Result<Submitted, SubmitError> {
+    ) -> Result<Submission, SubmitError> {
         let now = self.now();
         let mut inner = self.inner.lock();
         let mut pending = Vec::new();
@@ -275,7 +275,9 @@ impl Outgoing {
             if can_coalesce && inner.coalescing.expects_others(&key) {
                 pending.push((group, batch));
             } else {
-                not_coalesced.extend(can_coalesce.then_some(key));
+                if can_coalesce {
+                    not_coalesced.push(key);
+                }
                 immediate.push((group, batch));
             }
         }
@@ -297,9 +299,11 @@ impl Outgoing {
         let open_parts = pending.len() + usize::from(!is_all_pending);
         not_coalesced.iter().for_each(|key| _ = inner.coalescing.request_started(key, now));
         inner.requests.insert(request, Request { events: events.clone(), open_parts, not_coalesced });
-        pending.into_iter().for_each(|part| self.add_pending(&mut inner, request, part));
+        for (group, batch) in pending {
+            self.add_pending(&mut inner, request, group, batch);
+        }
         self.carry_out(&mut inner, effects, Some(caller_calls));
-        Ok(Submitted { request, events, open_parts })
+        Ok(Submission { request, events, open_parts })
     }
 
     /// Sends a replica the definitions that it asked for, and the batch again.
@@ -319,7 +323,8 @@ impl Outgoing {
     /// Sends what remains of a batch after a split, if anything.
     pub(crate) fn rest(
         self: &Arc<Outgoing>,
-        (request, group): (RequestId, GroupId),
+        request: RequestId,
+        group: GroupId,
         rest: Option<Batch>,
         sealed_before: TimestampMs,
         caller_calls: &mut CallerCalls,
@@ -340,8 +345,8 @@ impl Outgoing {
     }
 
     /// Reserves memory for definitions in flight; `None` if the limit is reached.
-    pub(crate) fn reserve(&self, bytes: usize) -> Option<Reserved> {
-        let reserved = Reserved(self.definition_bytes.clone(), bytes);
+    pub(crate) fn reserve(&self, bytes: usize) -> Option<DefinitionReservation> {
+        let reserved = DefinitionReservation(self.definition_bytes.clone(), bytes);
         let held = self.definition_bytes.fetch_add(bytes, Ordering::Relaxed);
         (held + bytes <= self.limits.definition_bytes_max).then_some(reserved)
     }

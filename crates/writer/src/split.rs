@@ -28,7 +28,7 @@ pub(crate) fn split(
         builder: BatchBuilder::new(),
         sealed_before: sealed_before.0,
         used: HashSet::new(),
-        removed: Removed::default(),
+        removed: RemovedCounts::default(),
     };
     splitter.take_samples(batch, limited);
     let defined = splitter.take_definitions(batch);
@@ -52,12 +52,12 @@ struct Splitter {
     builder: BatchBuilder,
     sealed_before: i64,
     used: HashSet<SeriesId>,
-    removed: Removed,
+    removed: RemovedCounts,
 }
 
 /// Counts of removed samples; histograms are samples, too.
 #[derive(Default)]
-struct Removed {
+struct RemovedCounts {
     samples: u64,
     histograms: u64,
 }

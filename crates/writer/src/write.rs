@@ -17,7 +17,7 @@ use tokio::task::AbortHandle;
 use tokio::time::MissedTickBehavior;
 
 use crate::delivery::{Delivery, NotDelivered, parse};
-use crate::encode::{Admission, Buffers, Encoded, EncodedBatch, Pass, SampleSink};
+use crate::encode::{AcceptedRange, Buffers, EncodedBatch, EncodedRequest, Pass, SampleSink};
 use crate::known::WhenFull;
 use crate::outgoing::{Coalesce, LimitedSeries, Outgoing, Stats};
 use crate::routing::Routing;
@@ -181,10 +181,10 @@ impl Writer {
     }
 
     /// The time range in which samples are accepted at `now`.
-    pub fn admission(&self, now: TimestampMs) -> Admission {
+    pub fn admission(&self, now: TimestampMs) -> AcceptedRange {
         let window = DurationMs(self.window_ms.load(Ordering::Relaxed));
         let settled = self.settled.as_ref().map_or(now, |settled| settled().min(now));
-        Admission { oldest: settled - window, newest: now + self.limits.ahead }
+        AcceptedRange { oldest: settled - window, newest: now + self.limits.ahead }
     }
 
     pub fn stats(&self) -> Stats {
@@ -210,7 +210,7 @@ impl Writer {
         &self,
         tenant: &TenantId,
         source: &(impl SampleSource + Sync + ?Sized),
-        admission: Admission,
+        admission: AcceptedRange,
     ) -> Result<AppendOutcome, AppendError> {
         let mut coalesce = Coalesce::Yes;
         let mut when_full = WhenFull::AssumeKnown;
@@ -281,9 +281,9 @@ impl Writer {
         routing: &Routing,
         tenant: &TenantId,
         source: &(impl SampleSource + ?Sized),
-        admission: Admission,
+        admission: AcceptedRange,
         when_full: WhenFull,
-    ) -> Result<Encoded, AppendError> {
+    ) -> Result<EncodedRequest, AppendError> {
         let buffers = self.buffers.lock().pop().unwrap_or_default();
         let (encoded, buffers) = self.walk(routing, tenant, source, admission, Pass::AssumeKnown, buffers)?;
         let unknown = routing.known.unknown(&buffers.seen, when_full);
@@ -309,7 +309,7 @@ impl Writer {
         let slot = routing.groups().iter().position(|owner| *owner == group)?;
         let buffers = self.buffers.lock().pop().unwrap_or_default();
         let pass = Pass::DefinitionsOnly(ids.iter().copied().collect(), slot);
-        let everything = Admission { oldest: TimestampMs::MIN, newest: TimestampMs::MAX };
+        let everything = AcceptedRange { oldest: TimestampMs::MIN, newest: TimestampMs::MAX };
         let (encoded, buffers) = self.walk(routing, tenant, source, everything, pass, buffers).ok()?;
         self.return_buffers(buffers);
         let batches = encoded.batches.into_iter().map(|batch| parse(batch.bytes).ok());
@@ -328,13 +328,13 @@ impl Writer {
         routing: &Routing,
         tenant: &TenantId,
         source: &(impl SampleSource + ?Sized),
-        admission: Admission,
+        admission: AcceptedRange,
         pass: Pass,
         buffers: Buffers,
-    ) -> Result<(Encoded, Buffers), AppendError> {
+    ) -> Result<(EncodedRequest, Buffers), AppendError> {
         let mut next_header = |group| self.outgoing.next_header(group);
-        let pass = (pass, routing.known.epoch());
-        let mut sink = SampleSink::new(tenant, routing, admission, pass, &mut next_header, buffers);
+        let epoch = routing.known.epoch();
+        let mut sink = SampleSink::new(tenant, routing, admission, pass, epoch, &mut next_header, buffers);
         source.walk(&mut sink).map_err(AppendError::Malformed)?;
         Ok(sink.finish())
     }

@@ -3,7 +3,7 @@
 {{- if not $data }}
 {{- /* Nodes with a new certificate cannot reach those that run. */}}
 {{- if and .Release.IsUpgrade (not .Values.tls.createOnUpgrade) }}
-{{- fail "this release has no certificate for TLS between nodes. Follow \"From a cluster without TLS\" in docs/kubernetes.md, or set tls.enabled=false" }}
+{{- fail "this release has no certificate for TLS between nodes. Follow \"From a cluster without TLS\" in docs/start/kubernetes.md, or set tls.enabled=false" }}
 {{- end }}
 {{- $authority := genCA "narthex" 3650 }}
 {{- $node := genSignedCert "narthex-node" nil (list "narthex-node") 3650 $authority }}

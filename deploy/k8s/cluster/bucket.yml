@@ -1,4 +1,4 @@
-# Where blocks are stored: docs/storage.md
+# Where blocks are stored: docs/guides/storage.md
 type: S3
 config:
   bucket: narthex

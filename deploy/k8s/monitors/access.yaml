@@ -23,7 +23,7 @@ rules:
 - apiGroups: [""]
   resources: [events]
   verbs: [create]
-# Secrets are left out. docs/kubernetes.md says how to allow those that your objects name.
+# Secrets are left out. docs/start/kubernetes.md says how to allow those that your objects name.
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

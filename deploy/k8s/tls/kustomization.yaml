@@ -1,4 +1,4 @@
-# TLS between nodes. Pods wait for the secret node-tls with tls.crt, tls.key and ca.crt; docs/kubernetes.md says how to make it.
+# TLS between nodes. Pods wait for the secret node-tls with tls.crt, tls.key and ca.crt; docs/start/kubernetes.md says how to make it.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 configMapGenerator:

@@ -1,4 +1,4 @@
-# Passwords for HTTP, from the secret `web`. docs/kubernetes.md says how to make it.
+# Passwords for HTTP, from the secret `web`. docs/start/kubernetes.md says how to make it.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 patches:

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use block::{Block, BlockMeta};
 use bucket::{applied_deletions, may_pass, tenant_of};
 use compaction::Job;
-use deletions::Deleted;
+use deletions::DeletedRange;
 use model::{DurationMs, TimeRange, TimestampMs};
 use storage::chain;
 use tracing::warn;
@@ -30,7 +30,7 @@ impl Compactor {
         }
         let young = deletions.iter().filter(|deleted| view.now < deleted.range.maxt + IN_FORCE_AFTER);
         let mut in_force: BTreeSet<u64> = young.map(|deleted| deleted.id).collect();
-        let mut waiting = HashMap::<&str, Vec<Deleted>>::new();
+        let mut waiting = HashMap::<&str, Vec<DeletedRange>>::new();
         let mut has_rewritten = false;
         deletions.iter().for_each(|deleted| waiting.entry(deleted.tenant.as_str()).or_default().push(deleted.clone()));
         for meta in view.metas.values().filter(|meta| !bucket::is_downsampled(meta)) {
@@ -69,14 +69,14 @@ impl Compactor {
 
     /// The deletions of which a block still has samples. Those of a block that was just deleted stay in force for
     /// another round, because others may still read it.
-    async fn affected(&mut self, view: &View, meta: &Arc<BlockMeta>, deletions: &[Deleted]) -> Vec<Deleted> {
+    async fn affected(&mut self, view: &View, meta: &Arc<BlockMeta>, deletions: &[DeletedRange]) -> Vec<DeletedRange> {
         let applied = applied_deletions(meta);
-        let is_open = |deleted: &&Deleted| {
+        let is_open = |deleted: &&DeletedRange| {
             !applied.contains(&deleted.id)
                 && !self.unaffected.contains(&(meta.ulid, deleted.id))
                 && applies(deleted, meta)
         };
-        let open: Vec<Deleted> = deletions.iter().filter(is_open).cloned().collect();
+        let open: Vec<DeletedRange> = deletions.iter().filter(is_open).cloned().collect();
         if open.is_empty() || view.deleted.contains(&meta.ulid) {
             return open;
         }
@@ -85,7 +85,8 @@ impl Compactor {
         let asked = open.clone();
         let find = move || {
             let block = Block::open_known(source, opened)?;
-            let has_series = |deleted: &Deleted| block.postings(&deleted.matchers).map(|series| !series.is_empty());
+            let has_series =
+                |deleted: &DeletedRange| block.postings(&deleted.matchers).map(|series| !series.is_empty());
             asked.iter().map(has_series).collect::<Result<Vec<bool>, _>>()
         };
         let found = match tokio::task::spawn_blocking(find).await {
@@ -104,7 +105,7 @@ impl Compactor {
     }
 
     /// `deletions` are those that no block of `view` needs.
-    async fn forget_deletions(&self, view: &View, mut deletions: Vec<&Deleted>) -> Result<(), Error> {
+    async fn forget_deletions(&self, view: &View, mut deletions: Vec<&DeletedRange>) -> Result<(), Error> {
         if deletions.is_empty() {
             return Ok(());
         }

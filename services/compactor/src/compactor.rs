@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use block::BlockMeta;
-use bucket::{Bucket, DeletionMark, Expired, Listed, Owner};
+use bucket::{BlockObjects, Bucket, DeletionMark, ExpiryTimes, Owner};
 use compaction::MergeError;
 use model::{DurationMs, TimestampMs};
 use tenants::TenantsFile;
@@ -15,7 +15,7 @@ use tracing::{info, warn};
 use ulid::Ulid;
 
 use crate::tenancy::TenancyState;
-use crate::{Config, Expiring, Policy};
+use crate::{Config, ExpiryScope, Policy};
 
 /// Time between rounds if nothing is due.
 const INTERVAL: Duration = Duration::from_secs(60);
@@ -74,9 +74,9 @@ pub struct Compactor {
     /// Old blocks of others that the log has named.
     pub(crate) kept: BTreeSet<Ulid>,
     /// How far history has expired, also before this process started.
-    pub(crate) expired: Expired,
+    pub(crate) expired: ExpiryTimes,
     /// What the bucket says of it; `None` before it was read.
-    pub(crate) expired_written: Option<Expired>,
+    pub(crate) expired_written: Option<ExpiryTimes>,
     pub(crate) tenancy: TenancyState,
 }
 
@@ -85,7 +85,7 @@ pub(crate) struct View {
     pub(crate) now: TimestampMs,
     pub(crate) policy: Policy,
     pub(crate) tenants: Arc<TenantsFile>,
-    pub(crate) listed: BTreeMap<Ulid, Listed>,
+    pub(crate) listed: BTreeMap<Ulid, BlockObjects>,
     pub(crate) metas: BTreeMap<Ulid, Arc<BlockMeta>>,
     /// Blocks that are not read any more, each with the merged block that has their samples.
     pub(crate) superseded: BTreeMap<Ulid, Ulid>,
@@ -105,7 +105,7 @@ impl Compactor {
             unaffected: BTreeSet::new(),
             postponed: BTreeMap::new(),
             kept: BTreeSet::new(),
-            expired: Expired::default(),
+            expired: ExpiryTimes::default(),
             expired_written: None,
             tenancy: TenancyState::default(),
         }
@@ -223,6 +223,6 @@ impl Compactor {
 
     /// Whether a block may be deleted.
     pub(crate) fn expires(&self, view: &View, meta: &BlockMeta) -> bool {
-        view.policy.expiring == Expiring::All || self.is_own(meta)
+        view.policy.expiring == ExpiryScope::All || self.is_own(meta)
     }
 }

@@ -20,7 +20,7 @@ pub type ForgetDeletions = Arc<dyn Fn(Vec<u64>) -> BoxFuture<'static, Result<(),
 
 /// Which blocks of a bucket expire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Expiring {
+pub enum ExpiryScope {
     /// All: the bucket is a folder of this process alone.
     All,
     /// Those that this cluster wrote: others may keep theirs in the same bucket.
@@ -45,7 +45,7 @@ pub struct Policy {
     /// Age from which blocks are written anew without deleted samples. Ingesters of a cluster name younger ones.
     pub rewrites_after: DurationMs,
     /// Which blocks expire.
-    pub expiring: Expiring,
+    pub expiring: ExpiryScope,
     /// Time from marking a block that was merged to deleting it. Readers may still use it.
     pub merged_delay: DurationMs,
     /// The same for a block that has expired.

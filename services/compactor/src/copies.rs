@@ -6,15 +6,15 @@ use std::sync::Arc;
 
 use block::{Block, LocalBlock};
 use compaction::{Merge, MergeError};
-use deletions::Deleted;
+use deletions::DeletedRange;
 use ulid::Ulid;
 
 use crate::Error;
-use crate::sparing::{Applied, applies};
+use crate::sparing::{AppliedDeletions, applies};
 
 /// Writes those blocks in `folder` anew that have deleted samples. Changes no file, so the blocks may be hard links.
 /// Blocks the thread.
-pub fn remove_deleted(folder: &Path, cluster: &str, deletions: &[Deleted]) -> Result<(), Error> {
+pub fn remove_deleted(folder: &Path, cluster: &str, deletions: &[DeletedRange]) -> Result<(), Error> {
     if deletions.is_empty() {
         return Ok(());
     }
@@ -33,7 +33,7 @@ pub fn remove_deleted(folder: &Path, cluster: &str, deletions: &[Deleted]) -> Re
         if !is_affected || bucket::is_downsampled(&meta) {
             continue;
         }
-        let applied = Applied::new(cluster, deletions, &[meta]);
+        let applied = AppliedDeletions::new(cluster, deletions, &[meta]);
         let merge = Merge {
             blocks: &[Arc::new(block)],
             ulid: Ulid::new(),

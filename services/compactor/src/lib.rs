@@ -23,7 +23,7 @@ mod status;
 mod tenancy;
 
 pub use compactor::{Compactor, Error};
-pub use config::{Clock, Config, Expiring, ForgetDeletions, Policy};
+pub use config::{Clock, Config, ExpiryScope, ForgetDeletions, Policy};
 pub use copies::remove_deleted;
 pub use metrics::Metrics;
 pub use policy::{BlockLocation, RetentionTooShort};

@@ -16,7 +16,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::compactor::View;
 use crate::retention::stored_value;
-use crate::sparing::Applied;
+use crate::sparing::AppliedDeletions;
 use crate::{Compactor, Error};
 
 /// Ranges are closed three hours after they have ended, and ingesters name their blocks for another day. Later blocks
@@ -168,7 +168,7 @@ impl Compactor {
     async fn write_merged(&self, metas: Vec<Arc<BlockMeta>>) -> Result<Option<BlockMeta>, Error> {
         let bucket = self.bucket().clone();
         let folder = self.config.scratch.clone();
-        let applied = Applied::new(&self.config.cluster, &self.config.deletions.current(), &metas);
+        let applied = AppliedDeletions::new(&self.config.cluster, &self.config.deletions.current(), &metas);
         let series = self.config.metrics.merged_series.clone();
         let shown = self.config.progress.clone();
         let is_stopped = Arc::new(AtomicBool::new(false));

@@ -7,7 +7,7 @@ use std::path::Path;
 use config::{ByteSize, StorageConfig};
 use model::DurationMs;
 
-use crate::{Expiring, Policy};
+use crate::{ExpiryScope, Policy};
 
 /// Ingesters name the blocks of a closed range for a day, so younger blocks of a cluster must not expire.
 const CLUSTER_RETENTION_MIN: DurationMs = DurationMs::hours(48);
@@ -61,7 +61,7 @@ impl Policy {
             other_bytes: 0,
             kept_at_least: CLUSTER_RETENTION_MIN,
             rewrites_after: CLUSTER_RETENTION_MIN,
-            expiring: Expiring::OwnCluster,
+            expiring: ExpiryScope::OwnCluster,
             merged_delay: delete_delay,
             expired_delay: delete_delay,
             keeps_deletions: false,
@@ -84,7 +84,7 @@ impl Policy {
             kept_at_least: DurationMs::ZERO,
             rewrites_after: DurationMs::ZERO,
             // The folder `bucket` of the data directory is this process' own; an object store may be shared.
-            expiring: if is_shared { Expiring::OwnCluster } else { Expiring::All },
+            expiring: if is_shared { ExpiryScope::OwnCluster } else { ExpiryScope::All },
             merged_delay: if is_shared { DELETE_DELAY } else { LOCAL_DELETE_DELAY },
             expired_delay: DurationMs::ZERO,
             keeps_deletions: false,

@@ -4,34 +4,34 @@ use std::sync::Arc;
 
 use block::BlockMeta;
 use bucket::{Partitions, belongs, imported_block};
-use deletions::{Deleted, DeletedSeries};
+use deletions::{DeletedRange, DeletedSeries};
 use model::{Labels, TimeRange};
 
 /// Whether a block may have samples that a deletion removes.
-pub(crate) fn applies(deleted: &Deleted, meta: &BlockMeta) -> bool {
+pub(crate) fn applies(deleted: &DeletedRange, meta: &BlockMeta) -> bool {
     concerns(deleted, meta) && !imported_block(meta).is_some_and(|block| deleted.spares(&block))
 }
 
-fn concerns(deleted: &Deleted, meta: &BlockMeta) -> bool {
+fn concerns(deleted: &DeletedRange, meta: &BlockMeta) -> bool {
     deleted.range.overlaps(&meta.range()) && belongs(meta, &deleted.tenant)
 }
 
 /// The deletions of a merge.
-pub(crate) struct Applied {
+pub(crate) struct AppliedDeletions {
     /// For each block.
     series: Vec<DeletedSeries>,
     /// `thanos.extensions` of the merged block.
     pub(crate) extensions: serde_json::Value,
 }
 
-impl Applied {
-    pub(crate) fn new(cluster: &str, deletions: &[Deleted], metas: &[Arc<BlockMeta>]) -> Applied {
+impl AppliedDeletions {
+    pub(crate) fn new(cluster: &str, deletions: &[DeletedRange], metas: &[Arc<BlockMeta>]) -> AppliedDeletions {
         let mut series = Vec::new();
         let mut spared_by = Vec::new();
         for meta in metas {
             let imported = imported_block(meta);
             let concerned = deletions.iter().filter(|deleted| concerns(deleted, meta));
-            let (sparing, applied): (Vec<&Deleted>, Vec<_>) =
+            let (sparing, applied): (Vec<&DeletedRange>, Vec<_>) =
                 concerned.partition(|deleted| imported.as_ref().is_some_and(|block| deleted.spares(block)));
             spared_by.extend(sparing.iter().map(|deleted| deleted.id));
             series.push(applied.into_iter().collect());
@@ -44,7 +44,7 @@ impl Applied {
         if let Some(partitions) = Partitions::of_merged(metas.iter().map(|meta| &**meta)) {
             partitions.write_to(&mut extensions);
         }
-        Applied { series, extensions }
+        AppliedDeletions { series, extensions }
     }
 
     /// See [`compaction::Merge::deleted`].

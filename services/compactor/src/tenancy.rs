@@ -33,7 +33,7 @@ pub(crate) struct TenancyState {
 type BlockEnds<'a> = BTreeMap<&'a str, Vec<i64>>;
 
 /// A shorter retention that is not in force yet, for the log and the list of problems.
-struct Shortening {
+struct ShorterRetention {
     pending: PendingRetention,
     old: Option<DurationMs>,
     new: Option<DurationMs>,
@@ -115,13 +115,13 @@ impl Compactor {
         self.config.progress.set_retention_problems(vec![problem]);
     }
 
-    fn log_pending(&mut self, view: &View, retentions: &Retentions, shortenings: &BTreeMap<&str, Shortening>) {
+    fn log_pending(&mut self, view: &View, retentions: &Retentions, shortenings: &BTreeMap<&str, ShorterRetention>) {
         let pending = shortenings.iter().map(|(tenant, shortening)| ((*tenant).to_owned(), shortening.pending));
         let before = std::mem::replace(&mut self.tenancy.announced, pending.collect());
         for (tenant, of) in &retentions.tenants {
             let in_force = || length_text(view.policy.retention_of(of.in_force_ms));
             match (shortenings.get(tenant.as_str()), before.get(tenant)) {
-                (Some(Shortening { pending, new, .. }), before) if before != Some(pending) => {
+                (Some(ShorterRetention { pending, new, .. }), before) if before != Some(pending) => {
                     let retention = length_text(*new);
                     let from = time_text(*pending);
                     let tenant = shown_name(view, tenant);
@@ -148,7 +148,11 @@ impl Compactor {
 
 /// The pending retentions that delete blocks, or concern blocks from before the change. Each new tenant has a pending
 /// retention, which is no news.
-fn shortenings<'a>(view: &View, retentions: &'a Retentions, ends: &BlockEnds<'_>) -> BTreeMap<&'a str, Shortening> {
+fn shortenings<'a>(
+    view: &View,
+    retentions: &'a Retentions,
+    ends: &BlockEnds<'_>,
+) -> BTreeMap<&'a str, ShorterRetention> {
     let mut shortenings = BTreeMap::new();
     for (tenant, of) in &retentions.tenants {
         let (Some(pending), Some(ends)) = (of.pending, ends.get(tenant.as_str())) else { continue };
@@ -158,7 +162,7 @@ fn shortenings<'a>(view: &View, retentions: &'a Retentions, ends: &BlockEnds<'_>
         };
         let blocks = ends.iter().filter(|end| is_older(**end, new) && !is_older(**end, old)).count();
         if blocks > 0 || ends.iter().any(|end| is_older(*end, Some(SHORTENING_DELAY))) {
-            shortenings.insert(tenant.as_str(), Shortening { pending, old, new, blocks });
+            shortenings.insert(tenant.as_str(), ShorterRetention { pending, old, new, blocks });
         }
     }
     shortenings
@@ -168,10 +172,10 @@ fn problems(
     view: &View,
     retentions: &Retentions,
     ends: &BlockEnds<'_>,
-    shortenings: &BTreeMap<&str, Shortening>,
+    shortenings: &BTreeMap<&str, ShorterRetention>,
 ) -> Vec<Problem> {
     let mut problems = Vec::new();
-    for (tenant, &Shortening { pending, old, new, blocks }) in shortenings {
+    for (tenant, &ShorterRetention { pending, old, new, blocks }) in shortenings {
         let name = shown_name(view, tenant);
         let old = length_text(old);
         let new = length_text(new);

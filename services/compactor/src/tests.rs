@@ -24,7 +24,7 @@ use tokio::sync::{Notify, watch};
 use ulid::Ulid;
 
 use self::store::Store;
-use crate::{Compactor, Config, CurrentMerge, Expiring, Metrics, Policy, Progress};
+use crate::{Compactor, Config, CurrentMerge, ExpiryScope, Metrics, Policy, Progress};
 
 const HOUR: i64 = 3_600_000;
 const CLUSTER: &str = "00000000000000000000000000000007";
@@ -42,7 +42,7 @@ fn policy() -> Policy {
         other_bytes: 0,
         kept_at_least: DurationMs::ZERO,
         rewrites_after: DurationMs::ZERO,
-        expiring: Expiring::OwnCluster,
+        expiring: ExpiryScope::OwnCluster,
         merged_delay: DELAY,
         expired_delay: DELAY,
         keeps_deletions: false,
@@ -397,7 +397,7 @@ async fn only_blocks_of_the_cluster_expire_in_a_shared_bucket() {
     let retention = Some(DurationMs::hours(24));
     place.compact(Policy { merges: false, retention, ..policy() }).await;
     assert_eq!(place.names().await, [foreign, newest], "{old} is gone");
-    place.compact(Policy { merges: false, retention, expiring: Expiring::All, ..policy() }).await;
+    place.compact(Policy { merges: false, retention, expiring: ExpiryScope::All, ..policy() }).await;
     assert_eq!(place.names().await, [newest]);
 }
 

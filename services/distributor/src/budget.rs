@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use model::TenantId;
-use tenants::{Tenants, Turn, Turns};
+use tenants::{FairSemaphore, Permit, Tenants};
 use tokio::sync::Notify;
 
 pub(crate) struct Budget {
     bytes_max: usize,
     /// One permit for each byte.
-    free: Turns,
+    free: FairSemaphore,
     tenants: Tenants,
     wait_max: Duration,
     /// Notified when a request has to wait.
@@ -20,26 +20,32 @@ pub(crate) struct Budget {
 pub(crate) struct Share {
     tenant: TenantId,
     bytes: usize,
-    turns: Vec<Turn>,
+    permits: Vec<Permit>,
 }
 
 impl Share {
     pub(crate) fn of(tenant: &TenantId) -> Share {
-        Share { tenant: tenant.clone(), bytes: 0, turns: Vec::new() }
+        Share { tenant: tenant.clone(), bytes: 0, permits: Vec::new() }
     }
 }
 
 /// Other requests held the budget for the whole wait.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Exhausted;
+pub(crate) struct BudgetExhausted;
 
 impl Budget {
     pub(crate) fn new(bytes_max: usize, wait_max: Duration, tenants: Tenants) -> Budget {
-        Budget { bytes_max, free: Turns::new(bytes_max, tenants.clone()), tenants, wait_max, shortage: Notify::new() }
+        Budget {
+            bytes_max,
+            free: FairSemaphore::new(bytes_max, tenants.clone()),
+            tenants,
+            wait_max,
+            shortage: Notify::new(),
+        }
     }
 
     /// Raises a share to `bytes`, or to all that its tenant may hold if that is less.
-    pub(crate) async fn grow(&self, share: &mut Share, bytes: usize) -> Result<(), Exhausted> {
+    pub(crate) async fn grow(&self, share: &mut Share, bytes: usize) -> Result<(), BudgetExhausted> {
         if bytes <= share.bytes {
             return Ok(());
         }
@@ -48,15 +54,15 @@ impl Budget {
         if more == 0 {
             return Ok(());
         }
-        let turn = if let Some(turn) = self.free.try_acquire(&share.tenant, more) {
-            turn
+        let permit = if let Some(permit) = self.free.try_acquire(&share.tenant, more) {
+            permit
         } else {
             self.shortage.notify_waiters();
             let waited = tokio::time::timeout(self.wait_max, self.free.acquire(&share.tenant, more)).await;
-            waited.map_err(|_| Exhausted)?
+            waited.map_err(|_| BudgetExhausted)?
         };
         share.bytes += more;
-        share.turns.push(turn);
+        share.permits.push(permit);
         Ok(())
     }
 

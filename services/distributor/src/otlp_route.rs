@@ -12,7 +12,7 @@ use axum::routing::post;
 use config::OtlpConfig;
 use flate2::bufread::MultiGzDecoder;
 use model::{DurationMs, TenantId};
-use otlp::{Deltas, Report, RequestError, Room, Settings, Sharing, Totals};
+use otlp::{Deltas, Report, RequestError, Room, Settings, ShareMode, Totals};
 use parking_lot::Mutex;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
@@ -115,7 +115,9 @@ impl OtlpReceiver {
             }
             None => {
                 let stored = outcome.stored_samples;
-                lines.extend((stored > 0).then(|| format!("({stored} samples of the request are stored)")));
+                if stored > 0 {
+                    lines.push(format!("({stored} samples of the request are stored)"));
+                }
                 StatusCode::INTERNAL_SERVER_ERROR
             }
         };
@@ -141,7 +143,7 @@ impl OtlpReceiver {
         let work = move |distributor: &Distributor, tenant: &TenantState, runtime: &Handle| {
             let mut reserve = |bytes| Ok(runtime.block_on(distributor.budget.grow(&mut share, bytes))?);
             let body = if encoding.is_gzip { gunzip(body, &mut reserve)? } else { body };
-            self.write(distributor, tenant, runtime, (&body, encoding), &mut reserve)
+            self.write(distributor, tenant, runtime, &body, encoding, &mut reserve)
         };
         distributor.on_thread(tenant, work).await
     }
@@ -152,7 +154,8 @@ impl OtlpReceiver {
         distributor: &Distributor,
         tenant: &TenantState,
         runtime: &Handle,
-        (body, encoding): (&[u8], Encoding),
+        body: &[u8],
+        encoding: Encoding,
         reserve: &mut dyn FnMut(usize) -> Result<(), Refusal>,
     ) -> Result<(AppendOutcome, Report), Refusal> {
         let now = clock::now();
@@ -180,7 +183,7 @@ impl OtlpReceiver {
         let malformed = |error: RequestError| AppendError::Malformed(error.to_string()).into();
         let mut samples = translated.map_err(|error| refusal.unwrap_or_else(|| malformed(error)))?;
 
-        let sharing = if distributor.tenancy.tenants.are_enabled() { Sharing::WithOthers } else { Sharing::Alone };
+        let sharing = if distributor.tenancy.tenants.are_enabled() { ShareMode::WithOthers } else { ShareMode::Alone };
         self.totals.add(&mut samples, &tenant.id, sharing, accepted, now);
         if let Some(zeros) = &zeros {
             samples.add_zeros(zeros);

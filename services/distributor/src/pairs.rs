@@ -6,7 +6,7 @@ mod status;
 
 use std::sync::Arc;
 
-use ha_pairs::{Counts, Filtered, Plan, Settings, Survey, Tracker, Wait};
+use ha_pairs::{Counts, FilteredRequest, Plan, Settings, Survey, Tracker, Wait};
 use model::{DurationMs, TenantId, TimestampMs};
 use parking_lot::Mutex;
 use server::Metrics;
@@ -52,13 +52,13 @@ pub(crate) struct PairRequest<'a> {
 }
 
 /// The result of a request.
-pub(crate) struct Received {
+pub(crate) struct ReceiveOutcome {
     pub(crate) outcome: AppendOutcome,
     /// All items of the request, if some were dropped or held. The sender must take them as written.
     pub(crate) accepted: Option<Counts>,
 }
 
-impl Received {
+impl ReceiveOutcome {
     /// The floats, histograms and exemplars that count as written.
     pub(crate) fn written(&self) -> [u64; 3] {
         let AppendOutcome { stored_samples, stored_histograms, stored_exemplars, .. } = self.outcome;
@@ -128,11 +128,11 @@ impl<'a> PairRequest<'a> {
         }
     }
 
-    pub(crate) fn filter<'s, S>(&'s self, source: &'s S) -> Filtered<'s, S> {
-        Filtered { source, plan: self.plan.as_ref() }
+    pub(crate) fn filter<'s, S>(&'s self, source: &'s S) -> FilteredRequest<'s, S> {
+        FilteredRequest { source, plan: self.plan.as_ref() }
     }
 
-    pub(crate) fn finish(self, distributor: &Distributor, outcome: AppendOutcome) -> Received {
+    pub(crate) fn finish(self, distributor: &Distributor, outcome: AppendOutcome) -> ReceiveOutcome {
         let counts = self.plan.and_then(|plan| plan.counts_if_dropping());
         let accepted = counts.map(|counts| {
             let rejected = outcome.rejections.iter().map(|rejection| rejection.sample_count).sum();
@@ -140,7 +140,7 @@ impl<'a> PairRequest<'a> {
             distributor.pairs.metrics.dropped.inc_by(samples.saturating_sub(outcome.stored_samples));
             Counts { samples, histograms: counts.histograms.min(samples), ..counts }
         });
-        Received { outcome, accepted }
+        ReceiveOutcome { outcome, accepted }
     }
 }
 

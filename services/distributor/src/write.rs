@@ -18,15 +18,15 @@ use server::{BodyError, BodyReader, Metrics, clock};
 use start_zeros::{NewestSamples, StartZeros};
 use storage::{AppendError, AppendOutcome, ErrorClass, RejectReason, Rejection, SampleSource};
 use tenant_access::Caller;
-use tenants::Turns;
+use tenants::FairSemaphore;
 use tokio::runtime::Handle;
 use tokio::time::{sleep, timeout};
 use writer::Writer;
 
-use crate::budget::{Budget, Exhausted, Share};
+use crate::budget::{Budget, BudgetExhausted, Share};
 use crate::content::{self, Message};
 use crate::otlp_route::{OtlpOptions, OtlpReceiver};
-use crate::pairs::{PairRequest, Pairs, Received};
+use crate::pairs::{PairRequest, Pairs, ReceiveOutcome};
 use crate::tenancy::{Tenancy, TenantState, TenantStates};
 
 /// Headers of a response to 2.0, with the numbers of stored samples, histograms and exemplars.
@@ -140,8 +140,8 @@ fn share_text(max: u64, share: f64) -> String {
     if share < max as f64 { format!(", of which this node admits {share:.1}") } else { String::new() }
 }
 
-impl From<Exhausted> for Refusal {
-    fn from(_: Exhausted) -> Refusal {
+impl From<BudgetExhausted> for Refusal {
+    fn from(_: BudgetExhausted) -> Refusal {
         Refusal::Memory
     }
 }
@@ -151,7 +151,7 @@ pub struct Distributor {
     pub(crate) writer: Arc<Writer>,
     pub(crate) limits: Limits,
     pub(crate) options: Options,
-    running: Turns,
+    running: FairSemaphore,
     pub(crate) budget: Budget,
     pub(crate) tenancy: Tenancy,
     pub(crate) states: TenantStates,
@@ -189,7 +189,7 @@ impl Distributor {
             let name = "narthex_distributor_rejected_samples";
             r.register(name, "Samples that were refused for good, by reason", rejected.clone());
         });
-        let running = Turns::new(limits.requests_max, tenancy.tenants.clone());
+        let running = FairSemaphore::new(limits.requests_max, tenancy.tenants.clone());
         let budget = Budget::new(limits.memory_bytes_max, limits.wait_max, tenancy.tenants.clone());
         Arc::new(Distributor {
             writer,
@@ -216,7 +216,9 @@ impl Distributor {
 
     /// Applies the `otlp` block to the requests that follow.
     pub fn apply(&self, config: &config::Config) {
-        self.otlp.iter().for_each(|otlp| otlp.apply(&config.otlp));
+        if let Some(otlp) = &self.otlp {
+            otlp.apply(&config.otlp);
+        }
     }
 
     /// The tenant of a request, or the response that refuses it.
@@ -232,7 +234,7 @@ impl Distributor {
         tenant: Arc<TenantState>,
         message: Message,
         request: Request,
-    ) -> Result<Received, Refusal> {
+    ) -> Result<ReceiveOutcome, Refusal> {
         let mut share = Share::of(&tenant.id);
         let body = self.upload(request, &mut share).await?;
         self.states.check_rate(&tenant)?;
@@ -310,7 +312,7 @@ impl Distributor {
         message: Message,
         body: Vec<u8>,
         share: &mut Share,
-    ) -> Result<Received, Refusal> {
+    ) -> Result<ReceiveOutcome, Refusal> {
         let decompressed = remote_write::decompress(&body).map_err(|e| AppendError::Malformed(e.to_string()))?;
         let file = self.tenancy.tenants.current();
         let mut pairs = PairRequest::new(&file, &tenant.id, message, body);
@@ -460,7 +462,7 @@ async fn answer_write(distributor: &Arc<Distributor>, request: Request) -> Respo
 
 /// The response to a write. Permanently rejected samples give a 400, so that the sender does not retry; the others are
 /// stored. As in Prometheus, samples with invalid labels are only counted in 1.0, but reported in 2.0.
-fn answer(message: Message, received: &Received) -> Response {
+fn answer(message: Message, received: &ReceiveOutcome) -> Response {
     match rejections_text(message, &received.outcome) {
         None if received.accepted.is_some() => StatusCode::ACCEPTED.into_response(),
         None => StatusCode::NO_CONTENT.into_response(),

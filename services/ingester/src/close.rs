@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bucket::{Blocks, Created, Manifest as Stored, ManifestBlock};
+use bucket::{Blocks, CreateOutcome, Manifest as Stored, ManifestBlock};
 use cluster::{ClusterId, GenerationNumber, GroupId, Incarnation, Member, NodeId, Replica as ReplicaId};
 use futures::{StreamExt, TryStreamExt};
 use model::{DurationMs, TenantId, TimeRange, TimestampMs};
@@ -32,7 +32,7 @@ use crate::cut::CutError;
 use crate::group::Core;
 use crate::ingester::{LogFailed, log_failed};
 use crate::recent::ClosedBlocks;
-use crate::{Closed, Ingester};
+use crate::{ClosedInHead, Ingester};
 
 /// Timeout for a seal on another member.
 const SEAL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -103,14 +103,14 @@ pub struct Closer {
     scratch: PathBuf,
     cluster: ClusterId,
     record_loss: RecordLoss,
-    closed: Arc<Closed>,
+    closed: Arc<ClosedInHead>,
     /// Whether the samples of a range are deleted instead of cut into blocks.
     discards: bool,
     /// Held during a run, so that there is one at a time. The lock is asynchronous, because a run waits for the bucket.
-    state: Mutex<Closing>,
+    state: Mutex<CloseState>,
 }
 
-struct Closing {
+struct CloseState {
     core: closer::Closer,
     /// The blocks of the last cut, with the details that a manifest needs and the core does not keep.
     cut: BTreeMap<BlockName, ManifestBlock>,
@@ -132,7 +132,7 @@ impl Closer {
     ) -> Closer {
         let identity = closer::Identity { cluster, window: (ingester.window)() };
         let core = closer::Closer::new(identity, Rules::ALL);
-        let state = Mutex::new(Closing { core, cut: BTreeMap::new(), closed: 0, unclosed_since: None });
+        let state = Mutex::new(CloseState { core, cut: BTreeMap::new(), closed: 0, unclosed_since: None });
         Closer {
             ingester,
             members,
@@ -153,7 +153,7 @@ impl Closer {
     }
 
     /// The closed ranges that are still in the head.
-    pub fn closed(&self) -> Arc<Closed> {
+    pub fn closed(&self) -> Arc<ClosedInHead> {
         self.closed.clone()
     }
 
@@ -198,7 +198,7 @@ impl Closer {
         Ok(())
     }
 
-    async fn close_all(&self, closing: &mut Closing, held: &BTreeSet<TimestampMs>) -> Result<(), CloseError> {
+    async fn close_all(&self, closing: &mut CloseState, held: &BTreeSet<TimestampMs>) -> Result<(), CloseError> {
         loop {
             let oldest = self.oldest(held);
             let now = self.now();
@@ -236,7 +236,7 @@ impl Closer {
     }
 
     /// Whether this member leaves a range that is due to the members before it. See [`OVERDUE_DELAY`].
-    fn leaves_to_others(&self, closing: &mut Closing) -> bool {
+    fn leaves_to_others(&self, closing: &mut CloseState) -> bool {
         let entry = self.ingester.entry();
         let peers = self.ingester.peers();
         let now = self.now();
@@ -248,7 +248,7 @@ impl Closer {
     }
 
     /// Performs a step and passes the result to the core. Returns the next steps and the number of their attempt.
-    async fn perform(&self, closing: &mut Closing, attempt: u64, ask: Ask) -> Result<(Vec<Ask>, u64), CloseError> {
+    async fn perform(&self, closing: &mut CloseState, attempt: u64, ask: Ask) -> Result<(Vec<Ask>, u64), CloseError> {
         debug!(?ask, attempt, "closing");
         match ask {
             Ask::ReadManifest { start } => {
@@ -286,7 +286,7 @@ impl Closer {
                 if matches!(&cut, Err(CloseError::Cut { source, .. }) if source.is_damage()) {
                     closing.core.damaged(start, self.now());
                 }
-                let uploads::Uploaded { blocks, holes } = cut?;
+                let uploads::UploadedRange { blocks, holes } = cut?;
                 let names = blocks.keys().copied().collect();
                 closing.cut = blocks;
                 let now = self.now();
@@ -295,8 +295,8 @@ impl Closer {
             Ask::Create(manifest) => {
                 let stored = to_stored(&manifest, &closing.cut);
                 let created = match self.blocks.bucket().create_manifest(&stored).await? {
-                    Created::Ours => manifest,
-                    Created::Theirs(theirs) => {
+                    CreateOutcome::Ours => manifest,
+                    CreateOutcome::Theirs(theirs) => {
                         closing.unclosed_since = None;
                         from_stored(&theirs)?
                     }

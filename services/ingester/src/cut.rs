@@ -49,7 +49,7 @@ pub(crate) struct Cut<'a> {
 }
 
 /// The result of a cut.
-pub(crate) struct Written {
+pub(crate) struct CutOutcome {
     /// `None` if the tenant has no samples in the range.
     pub(crate) block: Option<BlockMeta>,
     pub(crate) skipped_chunks: usize,
@@ -79,7 +79,7 @@ impl Ingester {
 impl Cut<'_> {
     /// Writes the block `ulid` into `folder`. Memory holds the distinct labels, the references of all series, and the chunks of a
     /// few hundred.
-    pub(crate) fn write(&self, folder: &Path, ulid: Ulid) -> Result<Written, CutError> {
+    pub(crate) fn write(&self, folder: &Path, ulid: Ulid) -> Result<CutOutcome, CutError> {
         let mut symbols = SymbolsBuilder::default();
         let mut known = Vec::new();
         self.for_each_series(WantedSamples::None, Order::Any, |s| {
@@ -88,7 +88,7 @@ impl Cut<'_> {
             Ok(())
         })?;
         if known.is_empty() {
-            return Ok(Written { block: None, skipped_chunks: 0 });
+            return Ok(CutOutcome { block: None, skipped_chunks: 0 });
         }
         known.sort_unstable();
         let disk = Arc::new(LocalDirectory);
@@ -123,7 +123,7 @@ impl Cut<'_> {
         };
         if written == 0 {
             writer.abort()?;
-            return Ok(Written { block: None, skipped_chunks });
+            return Ok(CutOutcome { block: None, skipped_chunks });
         }
         let mut extensions = self.extensions.clone();
         if let Some(partitions) = bucket::Partitions::of_series(self.partition_count, known) {
@@ -135,7 +135,7 @@ impl Cut<'_> {
             extensions: Some(extensions),
             ..Origin::default()
         };
-        Ok(Written { block: Some(writer.finish(origin)?), skipped_chunks })
+        Ok(CutOutcome { block: Some(writer.finish(origin)?), skipped_chunks })
     }
 
     /// Returns the number of damaged chunks that were skipped.

@@ -25,7 +25,7 @@ use crate::pipeline::{Failures, Pipeline, Shared};
 use crate::pull::{PeerStatus, Pulls};
 use crate::records::{self, RecordError};
 use crate::recover::{self, Damage, Recovery};
-use crate::series_limits::{Admission, Shares};
+use crate::series_limits::{SeriesLimiter, Shares};
 
 /// Maximum distance of a timestamp from 1970, in ms. Chunk references store timestamps in 48 bits.
 pub(crate) const TIME_MAX: i64 = 1 << 46;
@@ -112,7 +112,7 @@ pub struct Ingester {
     /// The owners of partitions by the newest cluster map. Locked for reading while a batch is accepted, so that none
     /// is accepted by an older map once [`Ingester::follow_owners`] has returned.
     pub(crate) owners: RwLock<Option<Owners>>,
-    pub(crate) admission: Admission,
+    pub(crate) admission: SeriesLimiter,
     closed: Mutex<Option<ClosedRanges>>,
 }
 
@@ -200,7 +200,7 @@ impl Ingester {
             snapshot: Mutex::default(),
             freed_before: Mutex::new(opened.freed_before),
             owners: RwLock::default(),
-            admission: Admission::new(config.series_limits, shares),
+            admission: SeriesLimiter::new(config.series_limits, shares),
             closed: Mutex::default(),
         }))
     }

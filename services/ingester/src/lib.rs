@@ -48,7 +48,7 @@ pub use log_reader::LoggedBatches;
 pub use node::{Node, NodeConfig, NodeError};
 pub use progress::ReplayProgress;
 pub use pull::{PeerStatus, PullLimits};
-pub use recent::{Closed, Recent};
+pub use recent::{ClosedInHead, Recent};
 pub use records::RecordError;
 pub use recover::{Damage, Recovery};
 pub use replication::range::RANGE;

@@ -51,7 +51,10 @@ impl Owners {
         let mut over = None;
         for section in batch.sections() {
             let owners = self.map.ownership(section.partition);
-            let verdict = |at: i64| self.verdict(owners, TimestampMs(at), time());
+            let verdict = |at: i64| {
+                let (now, window) = time();
+                self.verdict(owners, TimestampMs(at), now, window)
+            };
             // Most batches lie between two changes of owners.
             let is_own = match owners {
                 // The writer has a newer map: partitions get their first owners just now.
@@ -76,7 +79,7 @@ impl Owners {
         over.map(PushReply::Sealed)
     }
 
-    fn verdict(&self, owners: &[Ownership], at: TimestampMs, (now, window): (TimestampMs, DurationMs)) -> Verdict {
+    fn verdict(&self, owners: &[Ownership], at: TimestampMs, now: TimestampMs, window: DurationMs) -> Verdict {
         let index = index_at(owners, at);
         if owners[index].group != self.group {
             return Verdict::Foreign;

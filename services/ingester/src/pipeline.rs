@@ -8,7 +8,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use batch::Batch;
-use head::{Applied, Head, Refs};
+use head::{ApplyOutcome, Head, Refs};
 use model::{TimeRange, TimestampMs};
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use replication::replica::{Effects, Token};
@@ -199,7 +199,7 @@ impl Commit {
                     }
                 };
                 shared.changes.note(entry.position, batch);
-                if applied != Applied::default() {
+                if applied != ApplyOutcome::default() {
                     error!(?applied, position = entry.position, "BUG: a checked batch did not apply whole");
                 }
             }

@@ -24,9 +24,9 @@ pub(crate) type ClosedBlocks = HashMap<String, Option<Vec<Ulid>>>;
 /// The closed ranges that are still in the head, by start, with their blocks. `None` if these are unknown.
 /// [`crate::Closer`] updates this.
 #[derive(Default)]
-pub struct Closed(Mutex<BTreeMap<TimestampMs, Option<Arc<ClosedBlocks>>>>);
+pub struct ClosedInHead(Mutex<BTreeMap<TimestampMs, Option<Arc<ClosedBlocks>>>>);
 
-impl Closed {
+impl ClosedInHead {
     pub(crate) fn get(&self, start: TimestampMs) -> Option<Arc<ClosedBlocks>> {
         self.0.lock().get(&start).cloned().flatten()
     }
@@ -52,7 +52,7 @@ pub struct Recent {
     pub ingester: Arc<Ingester>,
     pub blocks: Arc<Blocks>,
     /// From [`crate::Closer::closed`] of the ingester's closer.
-    pub closed: Arc<Closed>,
+    pub closed: Arc<ClosedInHead>,
 }
 
 impl Queryable for Recent {

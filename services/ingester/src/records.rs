@@ -28,7 +28,7 @@ use bytes::Bytes;
 use cluster::codec::{Decoder, Encoder};
 use cluster::{DecodeError, GenerationNumber, Group, Incarnation, NodeId, Replica as ReplicaId};
 use model::TimestampMs;
-use replication::{Drop, ManifestName, Merged, Position, State};
+use replication::{Drop, ManifestName, MergedSnapshot, Position, State};
 
 pub(crate) type Record = replication::Record<Arc<Batch>>;
 
@@ -150,8 +150,8 @@ pub(crate) fn decode(payload: &[u8]) -> Result<Record, RecordError> {
     Ok(record)
 }
 
-fn put_merged(e: &mut Encoder, merged: &Merged) {
-    let Merged { of, position, covers, sealed_before, dropped, watermark, at } = merged;
+fn put_merged(e: &mut Encoder, merged: &MergedSnapshot) {
+    let MergedSnapshot { of, position, covers, sealed_before, dropped, watermark, at } = merged;
     put_replica(e, of);
     e.u64(*position);
     put_covers(e, covers);
@@ -165,7 +165,7 @@ fn put_merged(e: &mut Encoder, merged: &Merged) {
     e.i64(at.0);
 }
 
-fn get_merged(d: &mut Decoder<'_>) -> Result<Merged, DecodeError> {
+fn get_merged(d: &mut Decoder<'_>) -> Result<MergedSnapshot, DecodeError> {
     let of = get_replica(d)?;
     let position = d.u64()?;
     let covers = get_covers(d)?;
@@ -178,7 +178,7 @@ fn get_merged(d: &mut Decoder<'_>) -> Result<Merged, DecodeError> {
     }
     let watermark = TimestampMs(d.i64()?);
     let at = TimestampMs(d.i64()?);
-    Ok(Merged { of, position, covers, sealed_before, dropped, watermark, at })
+    Ok(MergedSnapshot { of, position, covers, sealed_before, dropped, watermark, at })
 }
 
 fn put_covers(e: &mut Encoder, covers: &BTreeMap<ReplicaId, Position>) {
@@ -304,7 +304,7 @@ mod tests {
             Record::Freed { start: TimestampMs(7_200_000) },
             Record::Watermark { before: TimestampMs(14_400_000) },
             Record::Part(batch()),
-            Record::Merged(Merged {
+            Record::Merged(MergedSnapshot {
                 of: replica("b", 2),
                 position: 77,
                 covers: [(replica("a", 1), 5), (replica("c", 1), 0)].into(),

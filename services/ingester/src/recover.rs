@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{SyncSender, sync_channel};
 
 use batch::Batch;
-use head::{Applied, Head};
+use head::{ApplyOutcome, Head};
 use model::TimestampMs;
 use replication::replica::{Base, Effects, Limits, Recovery as CoreRecovery, Replica};
 use replication::{Record, Rules, State};
@@ -47,7 +47,7 @@ pub struct Recovery {
     /// as lost.
     pub refused_records: u64,
     /// Problems found while batches were applied.
-    pub applied: Applied,
+    pub applied: ApplyOutcome,
 }
 
 /// Damage to the data directory of a member of a larger group. The member may have lost data that it acknowledged, so
@@ -74,7 +74,7 @@ pub enum Damage {
     LostEnd { last: u64, held: u64 },
 }
 
-pub(crate) struct Opened {
+pub(crate) struct OpenedStorage {
     pub(crate) head: Head,
     pub(crate) core: Core,
     /// The first records to log.
@@ -85,7 +85,7 @@ pub(crate) struct Opened {
     pub(crate) recovery: Recovery,
 }
 
-pub(crate) fn open(config: &Config, limits: Limits, shares: &Shares) -> Result<Opened, OpenError> {
+pub(crate) fn open(config: &Config, limits: Limits, shares: &Shares) -> Result<OpenedStorage, OpenError> {
     let head_limits = head::Limits {
         partition_count: config.partition_count,
         exemplars_max: config.exemplars_max,
@@ -109,7 +109,7 @@ pub(crate) fn open(config: &Config, limits: Limits, shares: &Shares) -> Result<O
     config.progress.begin(wal::bytes_from(&*config.disk, &folder.join("log"), read_from)?);
     let mut log = std::thread::scope(|scope| -> Result<Log, OpenError> {
         let mut workers = Vec::new();
-        let mut senders: Vec<SyncSender<Replayed>> = Vec::new();
+        let mut senders: Vec<SyncSender<ReplayedBatch>> = Vec::new();
         for worker in 0..worker_count {
             let (sender, batches) = sync_channel(QUEUE_MAX);
             senders.push(sender);
@@ -184,7 +184,7 @@ pub(crate) fn open(config: &Config, limits: Limits, shares: &Shares) -> Result<O
     if freed_before > TimestampMs::MIN {
         head.collect_garbage(freed_before);
     }
-    Ok(Opened { head, core, effects, log, freed_before, recovery })
+    Ok(OpenedStorage { head, core, effects, log, freed_before, recovery })
 }
 
 /// Returns the time before which the head may delete everything, because all its ranges before that are freed.
@@ -202,11 +202,11 @@ pub(crate) fn collectable(state: &State, head: &Head) -> Option<TimestampMs> {
 }
 
 /// A batch with its position, and the state that decides which samples are discarded; `None` if all are kept.
-type Replayed = (u64, Arc<Batch>, Option<Arc<State>>);
+type ReplayedBatch = (u64, Arc<Batch>, Option<Arc<State>>);
 
 struct Replayer<'a> {
     head: &'a Head,
-    senders: Vec<SyncSender<Replayed>>,
+    senders: Vec<SyncSender<ReplayedBatch>>,
     config: &'a Config,
     limits: Limits,
     alone: bool,
@@ -283,9 +283,9 @@ impl Replayer<'_> {
 fn replay(
     head: &Head,
     is_own: impl Fn(usize) -> bool,
-    batches: std::sync::mpsc::Receiver<Replayed>,
-) -> Result<Applied, head::Error> {
-    let mut applied = Applied::default();
+    batches: std::sync::mpsc::Receiver<ReplayedBatch>,
+) -> Result<ApplyOutcome, head::Error> {
+    let mut applied = ApplyOutcome::default();
     for (position, batch, state) in batches {
         let keep = |at: TimestampMs| state.as_ref().is_none_or(|state| !state.discards(at));
         let keep: Option<head::Keep<'_>> = if state.is_some() { Some(&keep) } else { None };

@@ -51,7 +51,7 @@ impl SeriesLimits {
 }
 
 /// The state of an ingester's limits.
-pub(crate) struct Admission {
+pub(crate) struct SeriesLimiter {
     limits: SeriesLimits,
     pub(crate) shares: Shares,
     /// Series that are admitted and not applied yet. Locked while a batch with new series is decided.
@@ -68,9 +68,9 @@ pub(crate) struct Admission {
     pub(crate) refused_series: AtomicU64,
 }
 
-impl Admission {
-    pub(crate) fn new(limits: SeriesLimits, shares: Shares) -> Admission {
-        Admission {
+impl SeriesLimiter {
+    pub(crate) fn new(limits: SeriesLimits, shares: Shares) -> SeriesLimiter {
+        SeriesLimiter {
             limits,
             shares,
             pending: Arc::default(),
@@ -127,7 +127,7 @@ struct Budget {
 
 /// What the metric and the job of a new series hold.
 #[derive(Clone, Copy)]
-struct Held {
+struct SeriesCounts {
     metric: Size,
     job: Size,
     /// A job or tenant that has filled its part must still show whether its targets are up, and which alerts fire.
@@ -142,7 +142,7 @@ impl Budget {
     }
 
     /// `added` are the series of the same batch that were admitted before.
-    fn admits(&self, added: Size, held: Held) -> bool {
+    fn admits(&self, added: Size, held: SeriesCounts) -> bool {
         let unit = self.unit;
         let added = (self.unit)(added);
         let used = self.used + added;
@@ -183,7 +183,7 @@ impl Ingester {
         let mut pending = admission.pending.lock();
         let own_pending = pending.by_tenant.get(tenant).copied().unwrap_or_default();
         let (budgets, held) = self.budgets(tenant, pending.all, own_pending);
-        let everything = Held { metric: held + size, job: held + size, is_vital: false };
+        let everything = SeriesCounts { metric: held + size, job: held + size, is_vital: false };
         if !budgets.iter().all(|budget| budget.admits(size, everything)) {
             let labels = new.iter().map(|(id, labels)| (*id, labels.to_labels()));
             if let Some((limit, refused)) = refused(head, tenant, &budgets, own_pending, labels) {
@@ -209,7 +209,7 @@ impl Ingester {
     /// The budgets for new series of a tenant, and the size of all its series.
     fn budgets(&self, tenant: &TenantId, pending: Size, own_pending: Size) -> (Vec<Budget>, Size) {
         let LimitStatus { series, series_max, bytes, bytes_max, .. } = self.usage();
-        let Admission { limits, shares, .. } = &self.admission;
+        let SeriesLimiter { limits, shares, .. } = &self.admission;
         let own = shares.usage_of(self.head(), tenant);
         let is_shared = shares.tenants.are_enabled();
         let own_size = own.size + own_pending;
@@ -232,7 +232,7 @@ impl Ingester {
     }
 
     fn usage(&self) -> LimitStatus {
-        let Admission { limits, shares, .. } = &self.admission;
+        let SeriesLimiter { limits, shares, .. } = &self.admission;
         let head = &self.shared.head;
         LimitStatus {
             series: head.series_in(&shares.owned()),
@@ -299,7 +299,7 @@ fn refused(
         let keys = [UsageKey::of_metric(&labels), UsageKey::of_job(&labels)];
         let [metric, job] = keys.map(|key| *sizes.entry(key).or_insert_with(|| head.size_of(tenant, key) + pending));
         let is_vital = matches!(labels.metric_name(), Some("up" | "ALERTS" | "ALERTS_FOR_STATE"));
-        match budgets.iter().find(|budget| !budget.admits(added, Held { metric, job, is_vital })) {
+        match budgets.iter().find(|budget| !budget.admits(added, SeriesCounts { metric, job, is_vital })) {
             Some(budget) => {
                 limit = Some(budget.limit);
                 refused.push((id, labels));

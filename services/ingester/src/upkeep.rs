@@ -91,7 +91,11 @@ impl Upkeep {
             }
             match closed {
                 Ok(0) => {}
-                Ok(_) => compact.iter().for_each(|compact| compact.notify_one()),
+                Ok(_) => {
+                    if let Some(compact) = &compact {
+                        compact.notify_one();
+                    }
+                }
                 // `bucket_status` has logged it.
                 Err(CloseError::Bucket(_)) if !is_reachable => {}
                 Err(e) => error!(error = chain(&e), "close range failed"),

@@ -20,8 +20,7 @@ use crate::roles::ruler::RulerFlags;
 use crate::roles::scraper::ScraperFlags;
 use crate::roles::store::StoreFlags;
 use crate::tool::Tool;
-pub(crate) use accepted::Accepted;
-pub(crate) use given::GivenFlags;
+pub(crate) use accepted::IgnoredFlag;
 
 /// Narthex, a clustered Prometheus.
 #[derive(Parser, Debug)]
@@ -37,7 +36,7 @@ pub(crate) struct CommandLine {
 impl CommandLine {
     /// Reads the arguments of the process, and returns those that have no effect, too. Ends the process after `--help`,
     /// and if a flag is wrong.
-    pub(crate) fn read() -> (CommandLine, Vec<Accepted>) {
+    pub(crate) fn read() -> (CommandLine, Vec<IgnoredFlag>) {
         let arguments: Vec<OsString> = std::env::args_os().collect();
         let is_tool = arguments.get(1).is_some_and(|command| command == "tool");
         accepted::parse(arguments).unwrap_or_else(|e| {
@@ -119,11 +118,12 @@ mod tests {
         text.split('`').skip(1).step_by(2).collect()
     }
 
-    /// A row of a table in docs/flags.md: the name of the flag and its default.
+    /// A row of a table in docs/reference/flags.md: the name of the flag and its default.
     type Row<'a> = (&'a str, &'a str);
 
     fn documented<'a>(page: &'a str, heading: &str) -> Vec<Row<'a>> {
-        let (_, section) = page.split_once(heading).unwrap_or_else(|| panic!("docs/flags.md has no {heading}"));
+        let (_, section) =
+            page.split_once(heading).unwrap_or_else(|| panic!("docs/reference/flags.md has no {heading}"));
         let rows = section.lines().take_while(|line| !line.starts_with("## ")).filter(|line| line.starts_with("| `--"));
         rows.map(|row| {
             let cells: Vec<&str> = row.split('|').map(str::trim).collect();
@@ -145,18 +145,18 @@ mod tests {
             let name = format!("--{name}");
             surplus.retain(|documented| *documented != name);
             let row = rows.iter().find(|(documented, _)| *documented == name);
-            let (_, default) = row.unwrap_or_else(|| panic!("docs/flags.md lacks {name} of {role}"));
+            let (_, default) = row.unwrap_or_else(|| panic!("docs/reference/flags.md lacks {name} of {role}"));
             assert_eq!(*default == "required", flag.is_required_set(), "{name} of {role}");
             if let [default] = quoted(default)[..] {
                 assert_eq!(flag.get_default_values(), [default], "{name} of {role}");
             }
         }
-        assert_eq!(surplus, Vec::<&str>::new(), "docs/flags.md has flags that {role} does not have");
+        assert_eq!(surplus, Vec::<&str>::new(), "docs/reference/flags.md has flags that {role} does not have");
     }
 
     #[test]
     fn the_documentation_lists_exactly_the_flags_of_each_role_with_their_defaults() {
-        let page = include_str!("../../../docs/flags.md");
+        let page = include_str!("../../../docs/reference/flags.md");
         let command = <CommandLine as clap::CommandFactory>::command();
         for role in command.get_subcommands().filter(|role| role.get_name() != "help") {
             let name = role.get_name();

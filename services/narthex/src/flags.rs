@@ -27,7 +27,7 @@ pub(crate) use endpoint_flags::{EndpointFlags, RawReadFlags};
 pub(crate) use foreign_flags::ForeignFlags;
 pub(crate) use kubernetes_flags::KubernetesFlags;
 pub(crate) use log_flags::{LogFlags, LogFormat, LogLevel};
-pub(crate) use memory_flags::{MemoryFlags, Runs, SeriesFlags};
+pub(crate) use memory_flags::{MemoryFlags, Placement, SeriesFlags};
 pub(crate) use node_flags::{NodeFlags, node_id};
 pub(crate) use query_flags::{ApiFlags, QueryFlags, features_without_effect};
 pub(crate) use remote_write_flags::RemoteWriteFlags;
@@ -36,7 +36,7 @@ pub(crate) use rule_flags::{RULES_API_FLAG, RuleFlags};
 pub(crate) use storage_flags::WalSync;
 pub(crate) use storage_flags::{BucketFlags, PageCacheFlags, RetentionFlags, StorageFlags, WalFlags, required_bucket};
 pub(crate) use tenant_flags::{TenantFlags, reload_together};
-pub(crate) use web_flags::WebFlags;
+pub(crate) use web_flags::{GivenFlags, WebFlags};
 pub(crate) use write_flags::{FeatureFlags, ReceiverFlags, scrape_features, shown_features};
 
 /// The flags of a role by name, with their values as text.

@@ -61,7 +61,7 @@ fn main() -> std::process::ExitCode {
         Command::Compactor(flags) => roles::compactor::run(&flags, values),
         Command::Scraper(flags) => roles::scraper::run(&flags, values),
         Command::Admin(admin) => admin::run(*admin),
-        Command::Tool(tool) => match tool::run(&tool) {
+        Command::Tool(tool) => match tool::run(&tool, <CommandLine as clap::CommandFactory>::command) {
             Ok(code) => return code,
             Err(e) => Err(e),
         },

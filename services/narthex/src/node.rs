@@ -13,14 +13,14 @@ use std::time::Duration;
 
 use anyhow::bail;
 use axum::Router;
-use cluster::{ClusterMap, Incarnation, Joining, Program, Replica, Role, Roles};
+use cluster::{ClusterMap, Incarnation, JoiningNode, Program, Replica, Role, Roles};
 use data_dir::DataDir;
 use futures::future::BoxFuture;
 use grpc::{Connections, Own};
 use ingester::ReplayProgress;
 use membership::{
-    Caller, Follower, HeldMap, Identity, JoinState, MapFile, MapService, MapSource, Noticed, Presence, Reporter,
-    RoleStatus, StatusSource, log_changes,
+    Caller, Follower, HeldMap, Identity, JoinState, MapFile, MapService, MapSource, Presence, Reporter, RoleStatus,
+    ShortcomingTimes, StatusSource, log_changes,
 };
 use proto::Dialer;
 use server::{Metrics, Server, clock};
@@ -165,7 +165,7 @@ async fn run_until(
         Some(zone) => zone,
         None => flags.zone().await?,
     };
-    let joining = Joining {
+    let joining = JoiningNode {
         node: flags.node_id.clone(),
         roles: Roles::one(kind.role),
         zone,
@@ -175,7 +175,7 @@ async fn run_until(
     };
     let identity = Identity { cluster: flags.cluster_name.clone(), joining };
     let caller = Caller::new(dialer.clone(), &flags.control_plane, held.map());
-    let noticed = Noticed::default();
+    let noticed = ShortcomingTimes::default();
     drop(tokio::spawn(log_changes(held.map(), noticed.clone())));
     let own = Own { cluster: name.clone(), replica: Replica { node: flags.node_id.clone(), incarnation } };
     let node = Node {

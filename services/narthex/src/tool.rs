@@ -15,7 +15,7 @@ use std::io::{self, Read};
 use std::path::Path;
 use std::process::ExitCode;
 
-use active_config::Supported;
+use active_config::SupportedParts;
 use clap::{Args, Subcommand, ValueEnum};
 use config::rule_files::UnknownKeys;
 use model::DurationMs;
@@ -197,7 +197,7 @@ struct TestRules {
 }
 
 /// Runs the command, and returns promtool's exit code.
-pub(crate) fn run(tool: &Tool) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(tool: &Tool, program: fn() -> clap::Command) -> anyhow::Result<ExitCode> {
     if let Task::Import(import) = &tool.task {
         return import.run().map(|()| ExitCode::SUCCESS);
     }
@@ -207,7 +207,7 @@ pub(crate) fn run(tool: &Tool) -> anyhow::Result<ExitCode> {
     let mut out = io::stdout().lock();
     let mut err = io::stderr().lock();
     let mut console = Console { out: &mut out, err: &mut err };
-    match tool.run(&mut io::stdin().lock(), &mut console) {
+    match tool.run(program, &mut io::stdin().lock(), &mut console) {
         Ok(outcome) => Ok(outcome.exit_code().into()),
         // The reader has closed standard output, as in `narthex tool … | head`.
         Err(e) if e.kind() == io::ErrorKind::BrokenPipe => Ok(ExitCode::SUCCESS),
@@ -216,7 +216,12 @@ pub(crate) fn run(tool: &Tool) -> anyhow::Result<ExitCode> {
 }
 
 impl Tool {
-    fn run(&self, stdin: &mut dyn Read, console: &mut Console<'_>) -> io::Result<Outcome> {
+    fn run(
+        &self,
+        program: fn() -> clap::Command,
+        stdin: &mut dyn Read,
+        console: &mut Console<'_>,
+    ) -> io::Result<Outcome> {
         let promql = self.promql(console)?;
         match &self.task {
             Task::Check(Check::Config(check)) => check.run(promql, console),
@@ -234,7 +239,7 @@ impl Tool {
             Task::Check(Check::Ready(check)) => check.run(Probe::Ready, console),
             Task::Check(Check::ServiceDiscovery(check)) => check.run(console),
             Task::Adopt(_) | Task::Import(_) => unreachable!("`run` handles it, because its errors are not promtool's"),
-            Task::Manual(manual) => manual.run(console.out).map(|()| Outcome::Good),
+            Task::Manual(manual) => manual.run(program(), console.out).map(|()| Outcome::Good),
             Task::Promql(edit) => edit.run(&promql, console),
             Task::Push(push) => push.run(stdin, console),
             Task::Query(query) => query.run(console),
@@ -299,10 +304,13 @@ impl CheckConfig {
                 checked.and_then(|()| active_config::check_remote_write(config, &proxies)).map_err(|e| e.to_string())
             },
             without_effect: &|config| {
-                active_config::unsupported(config, Supported { rules: true, retention: true, retention_by_disk: true })
-                    .into_iter()
-                    .filter(|block| block.block != "remote_write")
-                    .collect()
+                active_config::unsupported(
+                    config,
+                    SupportedParts { rules: true, retention: true, retention_by_disk: true },
+                )
+                .into_iter()
+                .filter(|block| block.block != "remote_write")
+                .collect()
             },
             variable: &environment::variable,
         };

@@ -174,7 +174,7 @@ fn links_between_documents_lead_to_pages_and_headings_that_exist() {
     let found: Vec<String> = checked.iter().filter_map(|(path, link)| broken(path, link, &documents)).collect();
     assert!(checked.len() > 50 && found.is_empty(), "broken links: {found:#?} of {}", checked.len());
     let readme = root.join("README.md");
-    for bad in ["docs/no-such-page.md", "docs/flags.md#no-such-heading", "#no-such-heading"] {
+    for bad in ["docs/no-such-page.md", "docs/reference/flags.md#no-such-heading", "#no-such-heading"] {
         assert!(broken(&readme, bad, &documents).is_some(), "{bad} is not found to be broken");
     }
 }
@@ -188,7 +188,7 @@ fn with_commas(n: u64) -> String {
 
 #[test]
 fn the_page_of_limits_has_those_of_queries() {
-    let page = page("docs/limits.md");
+    let page = page("docs/reference/limits.md");
     let Limits { samples_max, series_max, chunk_bytes_max, steps_max } = Limits::default();
     for (limit, value) in [
         ("points per series of a range query", with_commas(steps_max)),
@@ -197,7 +197,7 @@ fn the_page_of_limits_has_those_of_queries() {
         ("bytes of encoded chunks that a query reads", format!("{} GiB", chunk_bytes_max >> 30)),
     ] {
         let row = format!("| {limit} | {value} |");
-        assert!(page.contains(&row), "docs/limits.md does not have {row}");
+        assert!(page.contains(&row), "docs/reference/limits.md does not have {row}");
     }
 }
 
@@ -223,15 +223,15 @@ fn exported_metrics() -> BTreeSet<String> {
 
 #[test]
 fn the_page_of_metrics_lists_what_the_program_exports_and_nothing_else() {
-    let page = page("docs/metrics.md");
+    let page = page("docs/reference/metrics.md");
     let rows = page.lines().filter(|line| line.starts_with("| `")).filter_map(|row| quoted(row).next());
     let documented: BTreeSet<String> =
         rows.map(|name| name.strip_suffix("_total").unwrap_or(name).to_owned()).collect();
     let exported = exported_metrics();
     let missing: Vec<&String> = exported.difference(&documented).collect();
     let surplus: Vec<&String> = documented.difference(&exported).collect();
-    assert!(missing.is_empty(), "docs/metrics.md lacks {missing:?}: add a row for each");
-    assert!(surplus.is_empty(), "docs/metrics.md has metrics that the program does not export: {surplus:?}");
+    assert!(missing.is_empty(), "docs/reference/metrics.md lacks {missing:?}: add a row for each");
+    assert!(surplus.is_empty(), "docs/reference/metrics.md has metrics that the program does not export: {surplus:?}");
     assert!(exported.len() > 50, "{exported:?}");
 }
 
@@ -266,7 +266,7 @@ const READ_BY_PUBLISHED_ALERTS: &str = "prometheus_template_text_expansion_failu
 
 #[test]
 fn metrics_of_the_prometheus_mixin_are_exported_or_listed_as_missing() {
-    let page = page("docs/metrics.md");
+    let page = page("docs/reference/metrics.md");
     let (_, missing) = page.split_once("## Not exported").unwrap();
     let (groups, missing): (Vec<&str>, Vec<&str>) = quoted(missing).partition(|name| name.ends_with('…'));
     let exported = exported_metrics();
@@ -280,9 +280,12 @@ fn metrics_of_the_prometheus_mixin_are_exported_or_listed_as_missing() {
         rules.transpose().unwrap().unwrap_or_default()
     ));
     let unknown: Vec<&String> = read.iter().filter(|name| !exported.contains(*name) && !is_missing(name)).collect();
-    assert!(unknown.is_empty(), "export these metrics, or list them in docs/metrics.md as not exported: {unknown:?}");
+    assert!(
+        unknown.is_empty(),
+        "export these metrics, or list them in docs/reference/metrics.md as not exported: {unknown:?}"
+    );
     let stale: Vec<&String> = exported.iter().filter(|name| is_missing(name)).collect();
-    assert!(stale.is_empty(), "docs/metrics.md lists metrics as not exported that are exported: {stale:?}");
+    assert!(stale.is_empty(), "docs/reference/metrics.md lists metrics as not exported that are exported: {stale:?}");
 }
 
 const RUNBOOKS: &str = "docs/runbooks.md";
@@ -297,7 +300,7 @@ fn dashboards() -> BTreeMap<PathBuf, String> {
 
 #[test]
 fn metrics_that_alerts_dashboards_and_runbooks_name_exist() {
-    let metrics = page("docs/metrics.md");
+    let metrics = page("docs/reference/metrics.md");
     let (metrics, _) = metrics.split_once("## Not exported").unwrap();
     let is_metric = |name: &str| metrics.contains(&format!("| `{name}` |"));
     let mut texts = dashboards();
@@ -311,7 +314,7 @@ fn metrics_that_alerts_dashboards_and_runbooks_name_exist() {
         for name in words.filter(|word| prefixes.iter().any(|prefix| word.starts_with(prefix))) {
             let histogram = ["_bucket", "_sum", "_count"].into_iter().find_map(|suffix| name.strip_suffix(suffix));
             let exists = is_metric(name) || histogram.is_some_and(is_metric);
-            assert!(exists, "{}: docs/metrics.md has no {name}", path.display());
+            assert!(exists, "{}: docs/reference/metrics.md has no {name}", path.display());
             checked += 1;
         }
     }
@@ -372,7 +375,7 @@ fn panels_of_dashboards_have_a_description_and_a_unit() {
 #[test]
 fn the_page_of_the_protocol_lists_the_rules_that_can_be_left_out() {
     let code = page("crates/replication/src/rule.rs");
-    let page = page("docs/replication.md");
+    let page = page("docs/internals/replication.md");
     let (_, variants) = code.split_once("pub enum Rule {").unwrap();
     let (variants, _) = variants.split_once('}').unwrap();
     let rules: BTreeSet<&str> = variants.lines().filter_map(|line| line.trim().strip_suffix(',')).collect();
@@ -384,7 +387,7 @@ fn the_page_of_the_protocol_lists_the_rules_that_can_be_left_out() {
 /// `limits.txt` has a line for each row of the page: the beginning of its first cell, `|`, and its tests.
 #[test]
 fn each_limit_has_a_test() {
-    let page = page("docs/limits.md");
+    let page = page("docs/reference/limits.md");
     let all = sources();
     let lines: Vec<&str> = page.lines().chain([""]).collect();
     let is_row = |pair: &&[&str]| pair[0].starts_with("| ") && !pair[1].starts_with("|-");
@@ -396,7 +399,7 @@ fn each_limit_has_a_test() {
         "name their tests in services/narthex/tests/limits.txt: {untested:#?}"
     );
     for (start, tests) in listed {
-        assert!(rows.iter().any(|row| row.starts_with(start)), "docs/limits.md has no row {start:?}");
+        assert!(rows.iter().any(|row| row.starts_with(start)), "docs/reference/limits.md has no row {start:?}");
         for test in tests.split(' ') {
             let function = format!("fn {test}(");
             assert!(all.values().any(|text| text.contains(&function)), "{start}: there is no test {test}");

@@ -9,7 +9,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use cluster::{Address, Incarnation, Joining, NodeId, Program, Role, Roles, Zone};
+use cluster::{Address, Incarnation, JoiningNode, NodeId, Program, Role, Roles, Zone};
 use harness::free_address;
 use membership::{Caller, Follower, Identity, MapFile, MapSource as _, Presence};
 use proto::{ClientTls, Dialer};
@@ -121,8 +121,8 @@ impl Rulers {
     }
 }
 
-fn joining(name: &str) -> Joining {
-    Joining {
+fn joining(name: &str) -> JoiningNode {
+    JoiningNode {
         node: NodeId::new(name).unwrap(),
         roles: Roles::one(Role::Querier),
         zone: Zone::new("z").unwrap(),

@@ -48,7 +48,7 @@ use regexp::Regexp;
 use result_cache::ResultCache;
 use server::{BodyError, ComputePool, Metrics, Priority};
 use tenant_access::Caller;
-use tenants::Turns;
+use tenants::FairSemaphore;
 use tokio::time::Instant;
 use tracing::error;
 
@@ -137,10 +137,10 @@ pub struct Api {
     options: ApiOptions,
     metrics: HttpMetrics,
     admission: Admission,
-    remote_reads: Turns,
+    remote_reads: FairSemaphore,
     queries: queries::Queries,
     /// Held while the label values of the heads are counted, which copies all of them.
-    counting: Turns,
+    counting: FairSemaphore,
 }
 
 type Endpoint = for<'a> fn(&'a Api, &'a Form) -> BoxFuture<'a, ApiResult>;
@@ -167,7 +167,7 @@ macro_rules! async_endpoint {
     };
 }
 
-/// An endpoint that evaluates PromQL, or that waits for something else than a turn of the API.
+/// An endpoint that evaluates PromQL, or that waits for something else than a permit of the API.
 macro_rules! query_endpoint {
     ($f:path) => {
         |api, form| Box::pin(api.admitted(&form.caller, $f(api, form)))
@@ -210,7 +210,7 @@ impl Api {
     pub fn new(evaluator: Evaluator, sources: ApiSources, options: ApiOptions) -> Api {
         let tenants = evaluator.tenants().clone();
         let slots = Some(options.remote_read.concurrency_max).filter(|slots| *slots > 0);
-        let remote_reads = Turns::new(slots.unwrap_or(usize::MAX), tenants.clone());
+        let remote_reads = FairSemaphore::new(slots.unwrap_or(usize::MAX), tenants.clone());
         let admission = Admission::new(&tenants, evaluator.limits().concurrency_max, evaluator.pool().threads());
         let metrics = HttpMetrics::register(&sources.metrics);
         evaluator.register(&sources.metrics);
@@ -225,7 +225,7 @@ impl Api {
             admission,
             remote_reads,
             queries: queries::Queries::new(tenants.clone()),
-            counting: Turns::new(1, tenants),
+            counting: FairSemaphore::new(1, tenants),
         }
     }
 
@@ -382,10 +382,10 @@ impl Api {
         caller: &Caller,
         f: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, ApiError> {
-        let turn = self.admission.parser(caller).await;
-        // The job keeps the turn if the client leaves.
+        let permit = self.admission.parser(caller).await;
+        // The job keeps the permit if the client leaves.
         let parse = move || {
-            let _turn = turn;
+            let _permit = permit;
             f()
         };
         run_on(&self.evaluator.pool().with_priority(Priority::Parsing), parse).await

@@ -15,7 +15,7 @@ pub use rulers::ClusterRules;
 pub use rules_api::ClusterRulesApi;
 pub use scrapers::ClusterScrapers;
 pub use sources::{
-    ActiveTarget, Administration, AlertmanagerUrls, BuildInfo, DroppedTarget, ExemplarSource, Lifecycle,
+    ActiveTarget, AdminError, Administration, AlertmanagerUrls, BuildInfo, DroppedTarget, ExemplarSource, Lifecycle,
     MetadataSource, Notification, ProcessSource, Ranking, Readiness, RuleSource, RulerStatus, RuntimeInfo,
     SnapshotHead, StatusSource, TargetFilter, TargetHealth, TargetMetadata, TargetSource, TargetsSnapshot, TsdbStatus,
     WalReplay, WithWarnings,

@@ -25,7 +25,7 @@ pub struct ClusterScrapers {
 }
 
 /// The name of a scraper and its reply.
-type Named<T> = (String, T);
+type ScraperReply<T> = (String, T);
 
 /// Calls one scraper with an argument.
 type Call<A, T> = fn(&Arc<dyn ScrapingNode>, A) -> Answer<T>;
@@ -43,7 +43,11 @@ impl ClusterScrapers {
     }
 
     /// The replies of all scrapers, with their names, and a warning for each that did not answer.
-    async fn query_all<A: Clone + Send, T: Send>(&self, call: Call<A, T>, argument: A) -> WithWarnings<Vec<Named<T>>> {
+    async fn query_all<A: Clone + Send, T: Send>(
+        &self,
+        call: Call<A, T>,
+        argument: A,
+    ) -> WithWarnings<Vec<ScraperReply<T>>> {
         let scrapers = self.scrapers.scrapers();
         let mut replies = WithWarnings::from(Vec::with_capacity(scrapers.len()));
         if scrapers.is_empty() {
@@ -82,7 +86,7 @@ async fn query_scraper<A, T>(
     call: Call<A, T>,
     argument: A,
     timeout: Duration,
-) -> Named<Result<T, String>> {
+) -> ScraperReply<Result<T, String>> {
     // Cancel-safe because the request changes nothing.
     let answer = match tokio::time::timeout(timeout, call(&scraper, argument)).await {
         Ok(answer) => answer.map_err(|e| e.to_string()),

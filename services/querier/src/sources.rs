@@ -3,6 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use active_config::ReloadError;
+use deletions::DeletionRequest;
 use futures::future::BoxFuture;
 use model::{ExemplarSeries, Labels, Matcher, Metadata, TenantId, TimeRange, TimestampMs};
 use relabel::Rule;
@@ -202,26 +204,36 @@ pub enum SnapshotHead {
     Skip,
 }
 
-/// Changes and copies what is stored, for `/api/v1/admin/tsdb/…`. Errors are texts for the client.
+/// Why a request to the admin API failed.
+#[derive(Debug, thiserror::Error)]
+pub enum AdminError {
+    #[error(transparent)]
+    Deletion(#[from] deletions::RequestError),
+    #[error("{}", storage::chain(.0.as_ref()))]
+    ControlPlane(Box<dyn std::error::Error + Send + Sync>),
+    #[error("the node is stopping")]
+    Stopping,
+    #[error("create snapshot {}: {}", folder.display(), storage::chain(cause.as_ref()))]
+    Snapshot { folder: std::path::PathBuf, cause: Box<dyn std::error::Error + Send + Sync> },
+    #[error("the blocks of a cluster are in its bucket: copy them from there")]
+    SnapshotOfCluster,
+}
+
+/// Changes and copies what is stored, for `/api/v1/admin/tsdb/…`.
 pub trait Administration: Send + Sync + 'static {
     /// Deletes the samples of a range. They are gone from all later responses.
-    fn delete_series(
-        &self,
-        tenant: TenantId,
-        matchers: Vec<Matcher>,
-        range: TimeRange,
-    ) -> BoxFuture<'_, Result<(), String>>;
+    fn delete_series(&self, request: DeletionRequest) -> BoxFuture<'_, Result<(), AdminError>>;
     /// Starts to remove deleted samples from the blocks.
-    fn clean_tombstones(&self) -> BoxFuture<'_, Result<(), String>>;
+    fn clean_tombstones(&self);
     /// Copies all blocks into a new folder, and returns its name.
-    fn snapshot(&self, head: SnapshotHead) -> BoxFuture<'_, Result<String, String>>;
+    fn snapshot(&self, head: SnapshotHead) -> BoxFuture<'_, Result<String, AdminError>>;
 }
 
 /// Controls the process.
 pub trait Lifecycle: Send + Sync + 'static {
     fn readiness(&self) -> Readiness;
     /// Reloads the configuration. If that fails, the old one stays in use and the error is returned.
-    fn reload(&self) -> BoxFuture<'static, Result<(), String>>;
+    fn reload(&self) -> BoxFuture<'static, Result<(), ReloadError>>;
     /// Starts the shutdown. Returns false if it has already started.
     fn quit(&self) -> bool;
 }

@@ -33,7 +33,7 @@ use querier::{
 };
 use relabel::{Draft, Fields, NameValidation};
 use rules::GroupStatus;
-use rules::simulation::Stored;
+use rules::simulation::StoredSample;
 use serde_json::{Value, json};
 use server::{ComputePool, Metrics};
 use sources::FakeProcess;
@@ -585,7 +585,7 @@ async fn the_recorded_answers_of_a_fresh_server_hold() {
     let (groups, written) =
         evaluated_rules::evaluate(&root, &["fresh.rules.yml"], DurationMs::secs(5), series, TimestampMs(now_ms));
     let mut store = fresh_store(&root, now_ms);
-    for Stored { labels, at, value } in written {
+    for StoredSample { labels, at, value } in written {
         let SampleValue::Float(value) = value else { panic!("{labels}: the rules write floats") };
         store.load_extra(&json!({"labels": pairs(&labels), "samples": [[at.0, value.to_string()]]}).to_string());
     }

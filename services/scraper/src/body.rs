@@ -13,7 +13,7 @@ use exposition::{Sample, Staleness};
 use model::{
     DurationMs, Exemplar, HistogramError, Labels, Metadata, MetricType, SampleValue, SeriesId, TenantId, TimestampMs,
 };
-use writer::Admission;
+use writer::AcceptedRange;
 
 use crate::families::Families;
 use crate::histograms::{FitError, HistogramRules};
@@ -211,7 +211,7 @@ impl Memory {
 pub(crate) struct Context<'a> {
     pub(crate) rules: &'a SampleRules,
     pub(crate) tenant: &'a TenantId,
-    pub(crate) admission: Admission,
+    pub(crate) admission: AcceptedRange,
     /// Time of samples without a timestamp.
     pub(crate) at: TimestampMs,
     pub(crate) histograms: HistogramRules,

@@ -41,7 +41,7 @@ pub(crate) struct PendingWrites {
 #[derive(Default)]
 struct PendingWrite {
     scrapes: Vec<Scrape>,
-    waiters: Vec<oneshot::Sender<Option<Written>>>,
+    waiters: Vec<oneshot::Sender<Option<WriteOutcome>>>,
     bytes: usize,
     deadline: Option<Instant>,
     /// Number of earlier writes of this interval. A timer compares it to find out whether its write was already
@@ -50,7 +50,7 @@ struct PendingWrite {
 }
 
 impl PendingWrite {
-    fn add(&mut self, scrape: Scrape, deadline: Instant) -> oneshot::Receiver<Option<Written>> {
+    fn add(&mut self, scrape: Scrape, deadline: Instant) -> oneshot::Receiver<Option<WriteOutcome>> {
         let (sender, outcome) = oneshot::channel();
         self.bytes += scrape.bytes();
         self.scrapes.push(scrape);
@@ -68,9 +68,9 @@ impl PendingWrite {
         let Some(deadline) = self.deadline else { return };
         let outcome = write(shared, &self.scrapes, deadline).await;
         for (waiter, scrape) in self.waiters.into_iter().zip(&self.scrapes) {
-            let of_scrape = |written: &Written| {
+            let of_scrape = |written: &WriteOutcome| {
                 let refused = written.refused.clone().filter(|refused| scrape.has_any(&refused.0));
-                Written { refused, ..*written }
+                WriteOutcome { refused, ..*written }
             };
             // The loop may have ended.
             waiter.send(outcome.as_ref().map(of_scrape)).ok();
@@ -80,7 +80,7 @@ impl PendingWrite {
 
 /// A successful write.
 #[derive(Clone, Debug)]
-pub(crate) struct Written {
+pub(crate) struct WriteOutcome {
     /// The writer's epoch before it.
     pub(crate) epoch: u64,
     /// New series that the ingesters have no room for, and why.
@@ -94,7 +94,7 @@ pub(crate) async fn write_coalesced(
     scrape: Scrape,
     interval: DurationMs,
     deadline: Instant,
-) -> Option<Written> {
+) -> Option<WriteOutcome> {
     let key = (interval, scrape.tenant.clone());
     let (outcome, full, timer) = {
         let mut by_interval = shared.pending_writes.by_interval.lock();
@@ -135,7 +135,7 @@ pub(crate) async fn write_coalesced(
 }
 
 /// Writes scrapes, with retries until `deadline`. If all attempts fail, the samples are lost and counted.
-pub(crate) async fn write(shared: &Shared, scrapes: &[Scrape], deadline: Instant) -> Option<Written> {
+pub(crate) async fn write(shared: &Shared, scrapes: &[Scrape], deadline: Instant) -> Option<WriteOutcome> {
     let first = scrapes.first()?;
     debug_assert!(scrapes.iter().all(|scrape| scrape.tenant == first.tenant));
     let source = CoalescedScrapes(scrapes);
@@ -162,7 +162,7 @@ pub(crate) async fn write(shared: &Shared, scrapes: &[Scrape], deadline: Instant
                         reason = rejection.reason.as_str(), count = rejection.sample_count,
                         example = %rejection.example, "samples refused");
                 }
-                return Some(Written { epoch, refused });
+                return Some(WriteOutcome { epoch, refused });
             }
             Ok(Err(e)) => last_error = Some(e),
             Err(_) => break,

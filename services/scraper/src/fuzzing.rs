@@ -4,7 +4,7 @@ use std::sync::{Arc, LazyLock};
 
 use exposition::{Format, HistogramChoice};
 use model::{Labels, SeriesId, TenantId, TimestampMs};
-use writer::Admission;
+use writer::AcceptedRange;
 
 use crate::EnvironmentProxy;
 use crate::body::{self, Context, Counts, HistogramRow, Memory};
@@ -40,8 +40,8 @@ pub fn fuzz_bodies(bytes: &[u8]) {
     let has_types = bytes.windows(4).any(|w| w == b"TYPE");
     let mut memory = Memory::new(&rules);
     for body in bytes.get(1..).unwrap_or_default().split(|b| *b == 0xff).take(8) {
-        let mut with_memory = read(&mut memory, &rules, body, (format, choice));
-        let mut first = read(&mut Memory::new(&rules), &rules, body, (format, choice));
+        let mut with_memory = read(&mut memory, &rules, body, format, choice);
+        let mut first = read(&mut Memory::new(&rules), &rules, body, format, choice);
         if has_types {
             with_memory.0.iter_mut().chain(&mut first.0).for_each(|sample| sample.0 = SeriesId(0));
         }
@@ -58,8 +58,8 @@ pub fn fuzz_messages(bytes: &[u8]) {
     let choice =
         HistogramChoice { to_custom_buckets: first & 1 > 0, classic_too: first & 2 > 0, native: first & 4 > 0 };
     let mut memory = Memory::new(&rules);
-    let first = read(&mut memory, &rules, body, (Format::Protobuf, choice));
-    let second = read(&mut memory, &rules, body, (Format::Protobuf, choice));
+    let first = read(&mut memory, &rules, body, Format::Protobuf, choice);
+    let second = read(&mut memory, &rules, body, Format::Protobuf, choice);
     assert_eq!(first, second);
 }
 
@@ -100,16 +100,11 @@ pub fn fuzz_targets(bytes: &[u8]) {
 /// The samples of a body, its counts, and its error.
 type BodyResult = (Vec<(SeriesId, i64, String)>, [u64; 3], Option<String>);
 
-fn read(
-    memory: &mut Memory,
-    rules: &SampleRules,
-    body: &[u8],
-    (format, choice): (Format, HistogramChoice),
-) -> BodyResult {
+fn read(memory: &mut Memory, rules: &SampleRules, body: &[u8], format: Format, choice: HistogramChoice) -> BodyResult {
     let context = Context {
         rules,
         tenant: &TenantId::anonymous(),
-        admission: Admission { oldest: TimestampMs(-1_000_000), newest: TimestampMs(1_000_000) },
+        admission: AcceptedRange { oldest: TimestampMs(-1_000_000), newest: TimestampMs(1_000_000) },
         at: TimestampMs(5),
         histograms: HistogramRules::new(&rules.job.config, choice),
     };

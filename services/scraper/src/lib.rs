@@ -7,7 +7,7 @@
 //!
 //! Each job writes as one tenant (`owners`). If that changes, its loops end and others start.
 //!
-//! In a cluster each scraper discovers all targets and scrapes its share ([`Sharing`]): `share` decides which these
+//! In a cluster each scraper discovers all targets and scrapes its share ([`ShareInputs`]): `share` decides which these
 //! are, and `pool` starts loops and hands others over. The new scraper of a target does not know which series the old
 //! one wrote. If a series vanishes during the handover, it gets no staleness marker and ends with the lookback, as
 //! after a crash of Prometheus. Configurations are not compared. While scrapers have different ones, a target that only
@@ -45,7 +45,7 @@ mod url;
 pub use httpclient::EnvironmentProxy;
 pub use scraper::{Limits, ProcessSettings, Scraper};
 pub use settings::JobError;
-pub use share::Sharing;
+pub use share::ShareInputs;
 pub use snapshot::PoolSnapshot;
 pub use target::{check_group, relabel_target};
 

@@ -23,7 +23,7 @@ use crate::scrape_loop::{ScrapeLoop, Shared, Stop};
 use crate::settings::JobSettings;
 use crate::share::Share;
 use crate::snapshot::PoolSnapshot;
-use crate::target::{self, Dropped, Relabeling, Target};
+use crate::target::{self, DroppedAddress, Relabeling, Target};
 
 pub(crate) struct Pool {
     shared: Arc<Shared>,
@@ -33,13 +33,13 @@ pub(crate) struct Pool {
     /// The groups from which the current targets were created.
     groups: Arc<Vec<Arc<Group>>>,
     /// Loops of the targets of this scraper, by hash.
-    loops: HashMap<u64, Running>,
+    loops: HashMap<u64, RunningTarget>,
     /// Loops whose targets now belong to another scraper. They run until that scraper must have taken over.
-    handed_over: HashMap<u64, Running>,
+    handed_over: HashMap<u64, RunningTarget>,
     /// Targets of other scrapers: the hash of each, and the hash of the labels of its series.
     remote: HashMap<u64, u64>,
     /// Targets that relabelling drops. Each scraper reports its share of them.
-    dropped: Vec<Dropped>,
+    dropped: Vec<DroppedAddress>,
     dropped_count: usize,
     /// Counts configurations, so that results of discovery for an earlier one are ignored.
     epoch: Epoch,
@@ -49,7 +49,7 @@ pub(crate) struct Pool {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Epoch(u64);
 
-struct Running {
+struct RunningTarget {
     scrape_loop: Arc<ScrapeLoop>,
     /// The labels before relabelling. They may change while the target stays the same.
     discovered: Labels,
@@ -58,7 +58,7 @@ struct Running {
 
 /// A loop that another one replaces.
 struct Predecessor {
-    running: Running,
+    running: RunningTarget,
     /// Whether the new loop continues its series, because the rules for bodies are the same.
     continues_series: bool,
     /// Whether the target had been handed over before. Another scraper has then scraped the ticks since.
@@ -184,7 +184,7 @@ impl Pool {
             }
             match running {
                 Some(running) if existing == ExistingLoops::Keep => {
-                    self.loops.insert(hash, Running { discovered: target.discovered, ..running });
+                    self.loops.insert(hash, RunningTarget { discovered: target.discovered, ..running });
                 }
                 running => {
                     let predecessor = running.or_else(|| handed_over.remove(&hash)).map(|r| self.predecessor(r));
@@ -200,7 +200,7 @@ impl Pool {
 
     /// Hands a target over to another scraper. That scraper may not know the new map yet, so the loop continues for a
     /// while.
-    fn hand_over(&mut self, running: Running) {
+    fn hand_over(&mut self, running: RunningTarget) {
         let scrape_loop = &running.scrape_loop;
         let last = self.shared.overlap.last_tick_max(server::clock::now(), scrape_loop.schedule.interval());
         scrape_loop.stop.send_replace(Stop::After(last));
@@ -209,11 +209,11 @@ impl Pool {
     }
 
     /// Ends a loop whose target was handed over.
-    fn end_handed_over(running: Running) {
+    fn end_handed_over(running: RunningTarget) {
         running.scrape_loop.stop.send_replace(Stop::Now);
     }
 
-    fn predecessor(&self, running: Running) -> Predecessor {
+    fn predecessor(&self, running: RunningTarget) -> Predecessor {
         let continues_series = self.settings.reads_bodies_like(&running.scrape_loop.rules.job);
         Predecessor { continues_series, was_handed_over: running.task.is_finished(), running }
     }
@@ -311,7 +311,7 @@ impl Pool {
         });
         self.shared.loops.add(&scrape_loop);
         let task = self.shared.spawn(run_after(predecessor, scrape_loop.clone()));
-        self.loops.insert(hash, Running { scrape_loop, discovered, task });
+        self.loops.insert(hash, RunningTarget { scrape_loop, discovered, task });
     }
 
     fn schedule(&self, target: &Target) -> Schedule {
@@ -323,8 +323,8 @@ impl Pool {
     }
 
     /// Ends a loop because its target is gone. The current scrape is finished, and the series are ended later.
-    fn end(running: Running) {
-        let Running { scrape_loop, task, .. } = running;
+    fn end(running: RunningTarget) {
+        let RunningTarget { scrape_loop, task, .. } = running;
         scrape_loop.stop.send_replace(Stop::Now);
         let shared = scrape_loop.shared.clone();
         drop(shared.spawn(async move {
@@ -374,7 +374,7 @@ impl Pool {
     }
 }
 
-impl Running {
+impl RunningTarget {
     fn snapshot(&self, pool: &str) -> ActiveTarget {
         let target = &self.scrape_loop.target;
         let status = self.scrape_loop.status.lock().clone();

@@ -121,7 +121,7 @@ pub(crate) struct ScrapeLoop {
     /// If set, every scrape fails with this error. Never held across an await.
     pub(crate) forced_error: Mutex<Option<Arc<str>>>,
     /// The last write, if it succeeded.
-    pub(crate) last_write: Mutex<Option<coalesce::Written>>,
+    pub(crate) last_write: Mutex<Option<coalesce::WriteOutcome>>,
     /// Metric families whose metadata is known.
     pub(crate) metadata_entries: GaugePart,
     /// Increases with each new loop.

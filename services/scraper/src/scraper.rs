@@ -27,7 +27,7 @@ use crate::remote_targets::RemoteTargets;
 use crate::room::Room;
 use crate::scrape_loop::Shared;
 use crate::settings::{JobError, JobSettings};
-use crate::share::{Overlap, Share, Sharing};
+use crate::share::{Overlap, Share, ShareInputs};
 use crate::snapshot::PoolSnapshot;
 use crate::threads::Threads;
 
@@ -130,7 +130,7 @@ impl Scraper {
         process: ProcessSettings,
         limits: Limits,
         metrics: &Metrics,
-        mut sharing: Sharing,
+        mut sharing: ShareInputs,
     ) -> std::io::Result<Scraper> {
         let first = Share::of(&sharing.me, &sharing.map.borrow_and_update());
         let scraper = Scraper::build(writer, process, limits, metrics, first, Some(sharing.map.clone()))?;
@@ -358,10 +358,10 @@ type Jobs = OwnedMutexGuard<BTreeMap<String, Job>>;
 async fn follow_map(
     shared: Arc<Shared>,
     jobs: Arc<tokio::sync::Mutex<BTreeMap<String, Job>>>,
-    sharing: Sharing,
+    sharing: ShareInputs,
     mut left: watch::Receiver<bool>,
 ) {
-    let Sharing { me, mut map } = sharing;
+    let ShareInputs { me, mut map } = sharing;
     let mut has_handed_over = false;
     loop {
         tokio::select! {

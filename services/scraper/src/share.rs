@@ -14,7 +14,7 @@ use tokio::sync::watch;
 
 /// What a scraper needs to share the targets with others.
 #[derive(Clone, Debug)]
-pub struct Sharing {
+pub struct ShareInputs {
     /// The name of this node in the map.
     pub me: NodeId,
     /// The newest cluster map.

@@ -82,12 +82,12 @@ impl TargetError {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Relabeling {
     Target(Box<Target>),
-    Dropped(Dropped),
+    Dropped(DroppedAddress),
 }
 
 /// An address that relabelling dropped.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Dropped {
+pub(crate) struct DroppedAddress {
     pub(crate) discovered: Labels,
     /// Index of the rule that dropped it.
     pub(crate) rule: usize,
@@ -144,7 +144,7 @@ pub(crate) fn find(
 fn find_with(builder: &mut LabelsBuilder, job: &ScrapeConfig, rules: &[Rule]) -> Result<Relabeling, TargetError> {
     let before = builder.build();
     if let Some(rule) = relabel::dropping_rule(rules, builder) {
-        return Ok(Relabeling::Dropped(Dropped { discovered: before, rule }));
+        return Ok(Relabeling::Dropped(DroppedAddress { discovered: before, rule }));
     }
     let address = builder.get(ADDRESS).to_owned();
     if address.is_empty() {

@@ -53,14 +53,14 @@ pub(crate) struct Catalog {
 }
 
 /// An open block, and the requested blocks whose data it holds.
-pub(crate) struct Serving {
+pub(crate) struct ServedBlock {
     pub(crate) block: Arc<Block>,
     pub(crate) names: Vec<Ulid>,
 }
 
 /// The requested blocks that are not missing.
-pub(crate) struct Opened {
-    pub(crate) serving: Vec<Serving>,
+pub(crate) struct OpenBlocks {
+    pub(crate) serving: Vec<ServedBlock>,
     /// They have no samples any more.
     pub(crate) deleted: Vec<Ulid>,
 }
@@ -253,21 +253,23 @@ impl Catalog {
     }
 
     /// Opens the requested blocks. If one was compacted, the compacted block replaces it.
-    pub(crate) async fn open_all(&self, tenant: &TenantId, names: Vec<Ulid>) -> Opened {
+    pub(crate) async fn open_all(&self, tenant: &TenantId, names: Vec<Ulid>) -> OpenBlocks {
         let open = |name| async move {
             let block = self.open_or_substitute(tenant, name).await;
             (name, block.is_none() && self.was_just_deleted(tenant, name).await, block)
         };
         let mut opening = futures::stream::iter(names).map(open).buffer_unordered(OPENING_MAX);
-        let mut opened = BTreeMap::<Ulid, Serving>::new();
+        let mut opened = BTreeMap::<Ulid, ServedBlock>::new();
         let mut deleted = Vec::new();
         while let Some((name, is_deleted, block)) = opening.next().await {
-            deleted.extend(is_deleted.then_some(name));
+            if is_deleted {
+                deleted.push(name);
+            }
             let Some(block) = block else { continue };
-            let new = || Serving { block: block.clone(), names: Vec::new() };
+            let new = || ServedBlock { block: block.clone(), names: Vec::new() };
             opened.entry(block.meta().ulid).or_insert_with(new).names.push(name);
         }
-        Opened { serving: opened.into_values().collect(), deleted }
+        OpenBlocks { serving: opened.into_values().collect(), deleted }
     }
 
     async fn open_or_substitute(&self, tenant: &TenantId, name: Ulid) -> Option<Arc<Block>> {

@@ -20,7 +20,7 @@ use tracing::{info, warn};
 use ulid::Ulid;
 
 use crate::Metrics;
-use crate::catalog::{Catalog, ClusterName, Opened};
+use crate::catalog::{Catalog, ClusterName, OpenBlocks};
 use crate::manifests::{ManifestCache, blocks_of};
 
 /// Blocks that are read at the same time: enough to keep the bucket busy.
@@ -149,7 +149,7 @@ impl BlockStore {
         &self,
         tenant: &TenantId,
         blocks: Vec<BlockName>,
-    ) -> Result<(Opened, OwnedSemaphorePermit), Unanswered> {
+    ) -> Result<(OpenBlocks, OwnedSemaphorePermit), Unanswered> {
         if blocks.len() > BLOCKS_PER_REQUEST_MAX {
             return Err(Unanswered(format!("more than {BLOCKS_PER_REQUEST_MAX} blocks in one request")));
         }
@@ -188,7 +188,7 @@ impl BlockStore {
 
 type Item = Result<SeriesBatch, SelectError>;
 
-fn names(opened: &Opened) -> Vec<BlockName> {
+fn names(opened: &OpenBlocks) -> Vec<BlockName> {
     opened.serving.iter().flat_map(|serving| &serving.names).chain(&opened.deleted).map(|ulid| ulid.0).collect()
 }
 

@@ -411,7 +411,7 @@ async fn blocks_that_expired_or_were_emptied_are_not_missing_and_lost_ones_are()
         blocks.push(ulid);
     }
     store.refresh().await.unwrap();
-    let mut expired = bucket::Expired::default();
+    let mut expired = bucket::ExpiryTimes::default();
     expired.add(TenantId::ANONYMOUS, HOURS_2);
     place.bucket.set_expired(CLUSTER, &expired).await.unwrap();
     place.bucket.note_emptied(CLUSTER, blocks[1]).await.unwrap();

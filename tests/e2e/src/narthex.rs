@@ -25,7 +25,7 @@ pub fn binary() -> Result<PathBuf> {
     let path = test.ancestors().nth(2).context("this test lies in no target folder")?.join("narthex");
     ensure!(
         path.is_file(),
-        "{} is not there: build it with `cargo build -p narthex`, or name it in NARTHEX_BIN",
+        "{} is not there: build it with `cargo build --bin narthex`, or name it in NARTHEX_BIN",
         path.display()
     );
     Ok(path)

@@ -2,7 +2,8 @@
 //!
 //! The folder that `NARTHEX_RELEASED` names has a folder for each version with the program (`narthex.xz`), a data directory and
 //! configuration file (`data.tar.xz`), recorded answers of the program about this data (`answers.json`), and the help of its
-//! sub-commands (`flags.txt`). If the data has rule groups from the rules API, `rules.yml` is that API's list of them.
+//! sub-commands (`flags.txt`). If the data has rule groups from the rules API, `rules.yml` is that API's list of them. A version
+//! with tenants also has data of several tenants (`tenants.tar.xz`), with flags and answers (`tenants-answers.json`).
 
 use std::fs::File;
 use std::os::unix::fs::PermissionsExt as _;
@@ -24,7 +25,17 @@ pub struct Released {
 pub struct Answered {
     /// Path and query of a GET request.
     pub request: String,
+    pub headers: Vec<(String, String)>,
+    /// A text, if the response is no JSON.
     pub answer: Value,
+}
+
+/// Data of several tenants.
+#[derive(Clone, Debug)]
+pub struct TenantData {
+    /// The flags of the program that answered. They name files relative to the data.
+    pub flags: Vec<String>,
+    pub answers: Vec<Answered>,
 }
 
 /// All released versions, oldest first. Without `NARTHEX_RELEASED`, it reports the test as skipped.
@@ -50,6 +61,23 @@ pub fn all() -> Result<Vec<Released>> {
     Ok(versions)
 }
 
+/// The newest version, if there are any.
+pub fn newest() -> Result<Option<Released>> {
+    Ok(all()?.pop())
+}
+
+/// The newest version that does not know `flag`, if there are any versions.
+pub fn newest_without(flag: &str) -> Result<Option<Released>> {
+    let versions = all()?;
+    for released in versions.iter().rev() {
+        if !released.help()?.split_whitespace().any(|word| word == flag) {
+            return Ok(Some(released.clone()));
+        }
+    }
+    ensure!(versions.is_empty(), "every released version has {flag}");
+    Ok(None)
+}
+
 impl Released {
     /// Unpacks the program into a folder, and returns its path.
     pub fn unpack_program(&self, into: &Path) -> Result<PathBuf> {
@@ -63,18 +91,23 @@ impl Released {
 
     /// Unpacks `data/` and `prometheus.yml` into a folder.
     pub fn unpack_data(&self, into: &Path) -> Result<()> {
-        let mut command = Command::new("tar");
-        run(command.arg("-xJf").arg(self.folder.join("data.tar.xz")).arg("-C").arg(into).arg("--no-same-owner"))
+        self.unpack("data.tar.xz", into)
+    }
+
+    /// Unpacks the data of several tenants into a folder. `None` if the version has none.
+    pub fn unpack_tenants(&self, into: &Path) -> Result<Option<TenantData>> {
+        if !self.folder.join("tenants.tar.xz").is_file() {
+            return Ok(None);
+        }
+        self.unpack("tenants.tar.xz", into)?;
+        let recorded = self.read_json("tenants-answers.json")?;
+        let flags = serde_json::from_value(recorded["flags"].clone()).context("the flags of tenants-answers.json")?;
+        Ok(Some(TenantData { flags, answers: parse_answers(&recorded["answers"])? }))
     }
 
     /// The recorded answers about its data.
     pub fn answers(&self) -> Result<Vec<Answered>> {
-        let answers: Value = serde_json::from_str(&self.read("answers.json")?).context("read answers.json")?;
-        let answered = |one: &Value| {
-            let request = one["request"].as_str().context("answers.json: an answer without its request")?.to_owned();
-            Ok(Answered { request, answer: one["answer"].clone() })
-        };
-        answers.as_array().context("answers.json is no list")?.iter().map(answered).collect()
+        parse_answers(&self.read_json("answers.json")?)
     }
 
     /// The help texts of its sub-commands, each after a line `== NAME`.
@@ -87,10 +120,28 @@ impl Released {
         self.folder.join("rules.yml").is_file().then(|| self.read("rules.yml")).transpose()
     }
 
+    fn unpack(&self, archive: &str, into: &Path) -> Result<()> {
+        run(Command::new("tar").arg("-xJf").arg(self.folder.join(archive)).arg("-C").arg(into).arg("--no-same-owner"))
+    }
+
+    fn read_json(&self, file: &str) -> Result<Value> {
+        serde_json::from_str(&self.read(file)?).with_context(|| format!("read {file}"))
+    }
+
     fn read(&self, file: &str) -> Result<String> {
         let path = self.folder.join(file);
         std::fs::read_to_string(&path).with_context(|| format!("read {}", path.display()))
     }
+}
+
+fn parse_answers(list: &Value) -> Result<Vec<Answered>> {
+    let answered = |one: &Value| {
+        let request = one["request"].as_str().context("an answer without its request")?.to_owned();
+        let headers = one["headers"].as_object().into_iter().flatten();
+        let headers = headers.map(|(name, value)| (name.clone(), value.as_str().unwrap_or_default().to_owned()));
+        Ok(Answered { request, headers: headers.collect(), answer: one["answer"].clone() })
+    };
+    list.as_array().context("the answers are no list")?.iter().map(answered).collect()
 }
 
 fn run(command: &mut Command) -> Result<()> {

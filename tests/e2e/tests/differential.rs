@@ -49,7 +49,7 @@ const FEATURES: &str = "promql-experimental-functions,promql-extended-range-sele
     promql-per-step-stats";
 /// Expressions that had a wrong answer once, one per line. Lines that begin with `-- ` are comments.
 const FIXED: &str = include_str!("differential/fixed.txt");
-/// Expressions with the differences that docs/compatibility.md lists. Some lines end with the time of the query in milliseconds.
+/// Expressions with the differences that docs/reference/compatibility.md lists. Some lines end with the time of the query in milliseconds.
 const DIFFERING: &str = include_str!("differential/differing.txt");
 
 /// Enabled in every other round.
@@ -532,7 +532,10 @@ impl Tally {
         if language.is_newer() {
             let alike: Vec<&str> =
                 DIFFERING.lines().filter(|line| !line.starts_with("-- ") && !self.differing.contains(line)).collect();
-            ensure!(alike.is_empty(), "docs/compatibility.md lists differences that do not exist: {alike:#?}");
+            ensure!(
+                alike.is_empty(),
+                "docs/reference/compatibility.md lists differences that do not exist: {alike:#?}"
+            );
             ensure!(*errors > 0 && *annotated > 0 && *histograms > 0, "no errors, annotations or histograms");
         }
         let missing = self.missing(language);

@@ -1,4 +1,4 @@
-//! Runs the script of `docs/cluster.md` that starts a cluster, and compares the metrics of its nodes with `docs/metrics.md`.
+//! Runs the script of `docs/start/cluster.md` that starts a cluster, and compares the metrics of its nodes with `docs/reference/metrics.md`.
 
 use std::path::Path;
 use std::process::Command;
@@ -9,8 +9,8 @@ use e2e::narthex::binary;
 use e2e::{api, wait};
 use harness::{Client, now_ms};
 
-const PAGE: &str = include_str!("../../../docs/cluster.md");
-const METRICS: &str = include_str!("../../../docs/metrics.md");
+const PAGE: &str = include_str!("../../../docs/start/cluster.md");
+const METRICS: &str = include_str!("../../../docs/reference/metrics.md");
 /// The first digits of all ports in the script. The test replaces them, because other tests run at the same time.
 const PORTS: &str = "19";
 
@@ -20,7 +20,7 @@ const STOP: &str = "kill $(cat data/*.pid) && \
 
 /// The script that follows a name in the page.
 fn script(name: &str) -> Result<&'static str> {
-    let (_, behind) = PAGE.split_once(name).with_context(|| format!("docs/cluster.md has no {name}"))?;
+    let (_, behind) = PAGE.split_once(name).with_context(|| format!("docs/start/cluster.md has no {name}"))?;
     let (_, code) = behind.split_once("```sh\n").context("no script follows")?;
     code.split_once("```").map(|(code, _)| code).context("the script does not end")
 }
@@ -58,7 +58,7 @@ fn check_metrics(http: &str) -> Result<()> {
         .collect();
     ensure!(names.len() > 10, "{http} exports {names:?}");
     let missing: Vec<&String> = names.iter().filter(|name| !METRICS.contains(&format!("| `{name}` |"))).collect();
-    ensure!(missing.is_empty(), "docs/metrics.md lacks {missing:?} of {http}");
+    ensure!(missing.is_empty(), "docs/reference/metrics.md lacks {missing:?} of {http}");
     Ok(())
 }
 

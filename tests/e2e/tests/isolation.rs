@@ -58,9 +58,14 @@ fn one_process_keeps_tenants_apart_on_every_route() -> Result<()> {
     walk.check_blocks()?;
 
     server.kill()?;
-    walk.damage_blocks()?;
+    walk.damage_block(0, "index")?;
+    let server = setup.start()?;
+    walk.check_beside_damaged_index()?;
+
+    server.kill()?;
+    walk.damage_block(1, "meta.json")?;
     let _server = setup.start()?;
-    walk.check_beside_damaged_blocks()
+    walk.check_beside_damaged_meta()
 }
 
 #[test]
@@ -100,9 +105,14 @@ fn a_cluster_keeps_tenants_apart_on_every_route_of_every_role() -> Result<()> {
     walk.check_blocks()?;
 
     cluster.stop("store-1")?;
-    walk.damage_blocks()?;
+    walk.damage_block(0, "index")?;
     cluster.start("store-1")?;
-    walk.check_beside_damaged_blocks()
+    walk.check_beside_damaged_index()?;
+
+    cluster.stop("store-1")?;
+    walk.damage_block(1, "meta.json")?;
+    cluster.start("store-1")?;
+    walk.check_beside_damaged_meta()
 }
 
 /// The ids of the complete blocks of a tenant, by its stored name.

@@ -89,13 +89,7 @@ fn two_prometheus_servers_are_stored_once_and_without_a_gap_when_the_owner_is_ki
 }
 
 /// A request of remote write 2.0 with one sample of the counter `m`, and its start time.
-fn send(
-    server: &mut Server,
-    tenant: &str,
-    replica: &str,
-    (at_ms, value): (i64, f64),
-    start_ms: i64,
-) -> Result<Response> {
+fn send(server: &mut Server, tenant: &str, replica: &str, at_ms: i64, value: f64, start_ms: i64) -> Result<Response> {
     let mut message = Vec::new();
     let mut series = Vec::new();
     let mut sample = Vec::new();
@@ -137,7 +131,7 @@ fn tenants_have_their_own_pairs_whose_owners_survive_a_restart() -> Result<()> {
     // The replicas disagree about the start time, as collectors do that take it from their first scrape.
     let status = |server: &mut Server, tenant, replica, offset_ms: i64| {
         let start_ms = t - if replica == "a" { 2000 } else { 500 };
-        send(server, tenant, replica, (t + offset_ms, (offset_ms + 2000) as f64), start_ms)
+        send(server, tenant, replica, t + offset_ms, (offset_ms + 2000) as f64, start_ms)
             .map(|response| response.status)
     };
     let until_stored = |server: &mut Server, tenant, replica, offset_ms| {
@@ -150,9 +144,9 @@ fn tenants_have_their_own_pairs_whose_owners_survive_a_restart() -> Result<()> {
     ensure!(
         [status(server, "x", "a", 0)?, status(server, "plain", "a", 0)?, status(server, "plain", "b", 0)?] == [204; 3]
     );
-    let standby = send(server, "x", "b", (t + 1500, 3500.0), t - 500)?;
+    let standby = send(server, "x", "b", t + 1500, 3500.0, t - 500)?;
     ensure!(standby.status == 202, "{}", standby.excerpt());
-    let ahead = send(server, "x", "b", (t + 3000, 5000.0), t - 500)?;
+    let ahead = send(server, "x", "b", t + 3000, 5000.0, t - 500)?;
     ensure!(ahead.status == 503 && ahead.excerpt().contains("HA pair"), "{}", ahead.excerpt());
     until_stored(server, "x", "b", 3000)?;
 
@@ -191,8 +185,7 @@ fn the_backlog_of_the_standby_is_stored_when_the_owner_and_narthex_have_restarte
     let setup = Setup::narthex(&folder.path().join("narthex"))?.with_flag(&tenants_flag(folder.path(), file)?);
     let server = &mut setup.start()?;
     let start_ms = now_ms() - 60_000;
-    let send_at =
-        |server: &mut Server, replica, at_ms: i64| send(server, "x", replica, (at_ms, at_ms as f64), start_ms);
+    let send_at = |server: &mut Server, replica, at_ms: i64| send(server, "x", replica, at_ms, at_ms as f64, start_ms);
     let until_accepted = |server: &mut Server, replica, at_ms| {
         wait::until_ok("the sample is accepted", PATIENCE, || send_at(server, replica, at_ms)?.success("write"))
     };

@@ -141,7 +141,7 @@ fn check(prometheus: Setup) -> Result<()> {
     server.client.post_form("/api/v1/admin/tsdb/delete_series", &[("match[]", "secret")])?.success("delete")?;
     server.stop()?;
 
-    // Prometheus finds its data unchanged, gets the blocks back as docs/storage.md says, and adds to them.
+    // Prometheus finds its data unchanged, gets the blocks back as docs/guides/storage.md says, and adds to them.
     let script = "for b in bucket/0*; do [ -e \"${b#bucket/}\" ] || mv \"$b\" .; done";
     let moved = Command::new("sh").args(["-c", script]).current_dir(&data).status()?;
     ensure!(moved.success(), "{script}: {moved}");
@@ -178,7 +178,7 @@ fn narthex_takes_over_the_directory_of_a_prometheus() -> Result<()> {
     Setup::every_prometheus(folder.path())?.into_iter().try_for_each(check)
 }
 
-/// Runs the commands of docs/storage.md below a folder that stands for `/`, and starts Narthex as its unit would.
+/// Runs the commands of docs/guides/storage.md below a folder that stands for `/`, and starts Narthex as its unit would.
 #[test]
 fn the_documented_takeover_on_debian_keeps_data_flags_and_user() -> Result<()> {
     let folder = tempfile::tempdir()?;
@@ -199,7 +199,7 @@ fn the_documented_takeover_on_debian_keeps_data_flags_and_user() -> Result<()> {
     let flags = format!("ARGS=\"--storage.tsdb.retention.time=1y --web.listen-address={}\"\n", narthex.address());
     std::fs::write(folder.path().join("etc/default/prometheus"), flags)?;
 
-    let page = include_str!("../../../docs/storage.md");
+    let page = include_str!("../../../docs/guides/storage.md");
     let commands = page.split_once("### On Debian").and_then(|(_, rest)| rest.split("```").nth(1)?.strip_prefix("sh"));
     let commands = commands.context("the commands")?.replace("/etc/", "ROOT/etc/").replace("/var/", "ROOT/var/");
     let script = format!("set -e; systemctl() {{ :; }}; {} . ROOT/etc/default/narthex; exec \"$0\" $ARGS", commands);

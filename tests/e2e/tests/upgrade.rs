@@ -44,10 +44,14 @@ fn in_order(values: &[Value]) -> Vec<&Value> {
 }
 
 pub(crate) fn check_answers(server: &mut Server, answers: &[Answered]) -> Result<()> {
-    for Answered { request, answer } in answers {
-        let response = server.client.get(request)?.success(request)?;
-        let found: Value = serde_json::from_slice(&response.body).with_context(|| request.clone())?;
-        ensure!(same(&found, answer), "{request}\n  now:      {found}\n  released: {answer}");
+    for Answered { request, headers, answer } in answers {
+        let headers: Vec<_> = headers.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
+        let response = server.client.request("GET", request, &headers, &[])?.success(request)?;
+        let found = match answer {
+            Value::String(_) => Value::from(String::from_utf8_lossy(&response.body)),
+            _ => serde_json::from_slice(&response.body).with_context(|| request.clone())?,
+        };
+        ensure!(same(&found, answer), "{request} {headers:?}\n  now:      {found}\n  released: {answer}");
     }
     Ok(())
 }
@@ -185,8 +189,17 @@ fn features_of(program: &Path) -> Result<BTreeSet<String>> {
 }
 
 #[test]
-fn a_released_version_takes_its_directory_back_and_the_user_may_empty_the_folder_of_snapshots() -> Result<()> {
-    let Some(released) = released::all()?.pop() else { return Ok(()) };
+fn a_released_version_takes_its_directory_back() -> Result<()> {
+    released::newest()?.map_or(Ok(()), |released| check_way_back(&released))
+}
+
+/// Versions before tenants keep the snapshots of the head in `snapshots/`, which now belongs to the admin API.
+#[test]
+fn an_older_version_takes_its_directory_back_and_the_user_may_empty_the_folder_of_snapshots() -> Result<()> {
+    released::newest_without("--tenants.file")?.map_or(Ok(()), |released| check_way_back(&released))
+}
+
+fn check_way_back(released: &Released) -> Result<()> {
     let folder = tempfile::tempdir()?;
     let now = now_ms();
     let current = Setup::narthex(folder.path())?;
@@ -213,8 +226,12 @@ fn a_released_version_takes_its_directory_back_and_the_user_may_empty_the_folder
     ensure!(server.number("count(orders)", now)? == 1.0, "back in the released version");
     push(&mut server, "orders", "after")?;
     server.stop()?;
+    let snapshots = current.data().join("snapshots");
+    let has_snapshots = snapshots.exists();
     let mut server = current.start()?;
-    std::fs::remove_dir_all(current.data().join("snapshots"))?;
+    if has_snapshots {
+        std::fs::remove_dir_all(snapshots)?;
+    }
     server.replace()?;
     ensure!(server.number("count(orders)", now)? == 2.0, "without the folder of snapshots");
     server.stop()
@@ -267,7 +284,9 @@ struct Role {
 /// A valid value for flags without a default.
 fn example(kind: &str) -> Result<&'static str> {
     Ok(match kind {
-        "HOST:PORT" | "HOST:PORT,…" => "127.0.0.1:1",
+        "HOST:PORT" | "HOST:PORT,…" | "ADDRESS" => "127.0.0.1:1",
+        "NAME=VALUE" | "SELECTOR" => "a=b",
+        "SIZE" => "1GiB",
         "NAME" | "NAMES" | "DIR" | "FILE" | "REGEX" => "a",
         "URL" => "http://127.0.0.1:1/",
         "N" | "BYTES" => "3",

@@ -62,7 +62,7 @@ fn check_default_tenant(released: &Released) -> Result<()> {
     check_answers(&mut server, &answers).context("without a header")?;
     check_stored_rules(&mut server, released)?;
     check_metrics(&address, Some("team-a"), &[])?;
-    for Answered { request, answer } in &answers {
+    for Answered { request, answer, .. } in &answers {
         let found = get(&address, Some("main"), request)?;
         ensure!(same(&found, answer), "{request}\n  main:     {found}\n  released: {answer}");
     }
@@ -82,8 +82,31 @@ fn the_data_of_a_released_version_is_the_default_tenant() -> Result<()> {
 }
 
 #[test]
+fn each_tenant_of_a_released_version_gets_the_same_answers() -> Result<()> {
+    let versions = released::all()?;
+    let mut checked = 0;
+    for released in &versions {
+        let folder = tempfile::tempdir()?;
+        let Some(data) = released.unpack_tenants(folder.path())? else { continue };
+        let config = std::fs::read_to_string(folder.path().join("prometheus.yml"))?;
+        let mut setup = Setup::narthex(folder.path())?.with_config(&config);
+        let in_folder = format!(".file={}/", folder.path().display());
+        setup.flags.extend(data.flags.iter().map(|flag| flag.replace(".file=", &in_folder)));
+        for start in ["first", "second"] {
+            let mut server = setup.start()?;
+            check_answers(&mut server, &data.answers)
+                .with_context(|| format!("{}, {start} start", released.version))?;
+            server.stop()?;
+        }
+        checked += data.answers.len();
+    }
+    ensure!(versions.is_empty() || checked > 0, "no released version has data of tenants");
+    Ok(())
+}
+
+#[test]
 fn while_tenants_are_off_the_header_is_ignored_and_a_released_version_takes_the_directory_back() -> Result<()> {
-    let Some(released) = released::all()?.pop() else { return Ok(()) };
+    let Some(released) = released::newest_without("--tenants.file")? else { return Ok(()) };
     let folder = tempfile::tempdir()?;
     let setup = Setup::narthex(folder.path())?.with_flag("--web.enable-rules-api");
     let address = setup.address();
@@ -102,7 +125,7 @@ fn while_tenants_are_off_the_header_is_ignored_and_a_released_version_takes_the_
 
 #[test]
 fn a_cluster_enables_tenants_when_its_last_released_node_is_upgraded() -> Result<()> {
-    let Some(released) = released::all()?.pop() else { return Ok(()) };
+    let Some(released) = released::newest_without("--tenants.file")? else { return Ok(()) };
     let folder = tempfile::tempdir()?;
     let mut cluster = Cluster::of_factor(folder.path(), 1)?;
     cluster.add("store", "z1")?;

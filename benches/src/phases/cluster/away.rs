@@ -44,7 +44,7 @@ pub(super) fn measure(bench: &Bench, run: usize, report: &mut Report) -> Result<
         ensure!(began.elapsed() < COPY_TIME_MAX, "{AWAY} has appended {} samples", appended(&processes)?);
         std::thread::sleep(Duration::from_secs(1));
     }
-    let mut note = |metric, value, unit| report.note(run, &system, (Phase::Away.id(), metric), value, unit);
+    let mut note = |metric, value, unit| report.note(run, &system, Phase::Away.id(), metric, value, unit);
     note(FAILED_WRITES, sent.repeats as f64, Unit::Number)?;
     note("samples that it missed", sent.samples as f64, Unit::Number)?;
     note("from its start until it has copied them", began.elapsed().as_secs_f64(), Unit::Seconds)?;

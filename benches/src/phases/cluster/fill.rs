@@ -22,7 +22,7 @@ pub(super) fn measure(bench: &Bench, run: usize, report: &mut Report) -> Result<
     let sent = bench.send(processes.write_address(), fleet.targets(), history, 10)?;
     processes.finish_writing()?;
     let seconds = processes.replace_disk(LOST)?;
-    let mut note = |metric, value, unit| report.note(run, &system, (Phase::Fill.id(), metric), value, unit);
+    let mut note = |metric, value, unit| report.note(run, &system, Phase::Fill.id(), metric, value, unit);
     note(FILLED, seconds, Unit::Seconds)?;
     note(FILL_RATE, sent.samples as f64 / seconds, Unit::SamplesPerSecond)?;
     note("samples", sent.samples as f64, Unit::Number)?;

@@ -62,7 +62,7 @@ pub(super) fn measure(bench: &Bench, number: usize, report: &mut Report) -> Resu
         run.measure_size(*size)?;
     }
     for (metric, (value, unit)) in &run.worst {
-        run.report.note(number, &run.system, (Phase::Groups.id(), metric), *value, *unit)?;
+        run.report.note(number, &run.system, Phase::Groups.id(), metric, *value, *unit)?;
     }
     // After a failure the logs stay.
     std::fs::remove_dir_all(&run.folder).context("remove the data")
@@ -217,7 +217,7 @@ impl Run<'_> {
         let metric = format!("{}: {figure}", self.title);
         ensure!(value.is_finite(), "{metric} is {value}");
         aim.into_iter().for_each(|aim| self.keep_worst(aim, value, unit));
-        self.report.note(self.number, &self.system, (Phase::Groups.id(), &metric), value, unit)
+        self.report.note(self.number, &self.system, Phase::Groups.id(), &metric, value, unit)
     }
 
     fn keep_worst(&mut self, aim: &'static str, value: f64, unit: Unit) {

@@ -49,7 +49,7 @@ pub(super) fn measure(bench: &Bench, run: usize, report: &mut Report) -> Result<
         let samples = send(bench, &processes, measured)?;
         let per_sample = (processes.cpu()? - before) / samples as f64 * 1e6;
         let mut note = |metric: &str, value: f64, unit: Unit| {
-            report.note(run, &system, (Phase::Growth.id(), &format!("{metric}, {ingesters} ingesters")), value, unit)
+            report.note(run, &system, Phase::Growth.id(), &format!("{metric}, {ingesters} ingesters"), value, unit)
         };
         note("seconds until all partitions have moved", grown_s, Unit::Seconds)?;
         note("CPU per sample", per_sample, Unit::CpuMicrosPerSample)?;

@@ -23,7 +23,7 @@ const QUIET: Duration = Duration::from_millis(20);
 const PAUSE: Duration = Duration::from_millis(1);
 
 /// Returns milliseconds.
-pub(super) fn measure(address: &str, process: &Process, (start_ms, end_ms): (i64, i64)) -> Result<f64> {
+pub(super) fn measure(address: &str, process: &Process, start_ms: i64, end_ms: i64) -> Result<f64> {
     let mut longest = Duration::ZERO;
     for _ in 0..REPEATS {
         let mut stream = TcpStream::connect(address).context("connect")?;

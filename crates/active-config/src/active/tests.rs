@@ -31,7 +31,7 @@ fn counting() -> (Reloaders, watch::Receiver<u32>) {
 
 async fn start(source: Source, text: &str, reloaders: Reloaders) -> (Arc<ActiveConfig>, watch::Sender<bool>) {
     std::fs::write(&source.file, text).unwrap();
-    let active = ActiveConfig::load(source, Supported::default(), &Metrics::default()).unwrap();
+    let active = ActiveConfig::load(source, SupportedParts::default(), &Metrics::default()).unwrap();
     let (stop, stopped) = watch::channel(false);
     active.start(reloaders, stopped).await.unwrap();
     (active, stop)
@@ -113,7 +113,7 @@ async fn a_change_while_the_process_starts_is_reloaded() {
     let folder = tempfile::tempdir().unwrap();
     let source = Source { auto_reload: Some(Duration::from_secs(30)), ..source(folder.path()) };
     std::fs::write(&source.file, "").unwrap();
-    let active = ActiveConfig::load(source, Supported::default(), &Metrics::default()).unwrap();
+    let active = ActiveConfig::load(source, SupportedParts::default(), &Metrics::default()).unwrap();
     std::fs::write(&active.source.file, "scrape_configs: [{job_name: a}]").unwrap();
     let (_stop, stopped) = watch::channel(false);
     active.start(Reloaders::default(), stopped).await.unwrap();
@@ -151,7 +151,7 @@ async fn rule_files_that_match_nothing_are_pointed_out() {
     let source = source(folder.path());
     std::fs::write(folder.path().join("a.yml"), "").unwrap();
     std::fs::write(&source.file, "rule_files: [a.yml, a.yaml, '*.rules', 'missing/*.yml']").unwrap();
-    let supported = Supported { rules: true, ..Supported::default() };
+    let supported = SupportedParts { rules: true, ..SupportedParts::default() };
     let active = ActiveConfig::load(source, supported, &Metrics::default()).unwrap();
     active.reload().await.unwrap();
     let text =

@@ -28,7 +28,7 @@ pub(super) struct BatchBuilder<'a> {
 }
 
 /// A chunk whose samples were copied.
-struct Copied {
+struct CopiedChunk {
     at: usize,
     /// The chunk without its data.
     chunk: Chunk,
@@ -110,7 +110,7 @@ impl<'a> BatchBuilder<'a> {
                     add(at, chunk);
                 } else {
                     data.extend_from_slice(&std::mem::take(&mut chunk.data));
-                    copied.push(Copied { at, chunk, end: data.len() });
+                    copied.push(CopiedChunk { at, chunk, end: data.len() });
                 }
             })
         })?;
@@ -118,7 +118,7 @@ impl<'a> BatchBuilder<'a> {
         data.shrink_to_fit();
         let data = Bytes::from(data);
         let mut start = 0;
-        for Copied { at, chunk, end } in copied {
+        for CopiedChunk { at, chunk, end } in copied {
             add(at, Chunk { data: data.slice(start..end), ..chunk });
             start = end;
         }

@@ -40,7 +40,7 @@ impl MatchingSeries {
 }
 
 /// The series that satisfy the matchers of a request, and how many of them were returned.
-pub struct Matched {
+pub struct MatchedSeries {
     request: SelectRequest,
     /// Sorted by id.
     found: Arc<[MatchingSeries]>,
@@ -56,7 +56,7 @@ pub struct Matched {
     series_bytes: usize,
 }
 
-impl Matched {
+impl MatchedSeries {
     /// Whether all series were processed.
     pub fn is_at_end(&self) -> bool {
         self.processed == self.found.len()
@@ -96,7 +96,7 @@ impl Block {
     }
 
     /// Finds the series that satisfy the matchers, whether they have samples in the range or not.
-    pub fn find_matching(&self, request: &SelectRequest) -> Result<Matched, ReadError> {
+    pub fn find_matching(&self, request: &SelectRequest) -> Result<MatchedSeries, ReadError> {
         let known = self.matches.as_ref().and_then(|matches| matches.get(self.meta.ulid, request));
         let (found, entries) = match known {
             Some(found) => (found, None),
@@ -104,11 +104,11 @@ impl Block {
         };
         let request = request.clone();
         let batch_series = self.sizes.batch_series_first;
-        Ok(Matched { request, found, entries, processed: 0, returned: 0, batch_series, series_bytes: 0 })
+        Ok(MatchedSeries { request, found, entries, processed: 0, returned: 0, batch_series, series_bytes: 0 })
     }
 
     /// Checks each candidate. Also returns their index entries if there are few.
-    #[expect(clippy::type_complexity, reason = "two fields of `Matched`")]
+    #[expect(clippy::type_complexity, reason = "two fields of `MatchedSeries`")]
     fn find(&self, request: &SelectRequest) -> Result<(Arc<[MatchingSeries]>, Option<Vec<Box<[u8]>>>), ReadError> {
         let candidates = self.candidates(&request.matchers)?;
         let mut found: Vec<(MatchingSeries, usize)> = Vec::new();
@@ -144,7 +144,7 @@ impl Block {
     }
 
     /// Returns the next batch, or `None` at the end.
-    pub fn next_batch(&self, matched: &mut Matched) -> Result<Option<SeriesBatch>, ReadError> {
+    pub fn next_batch(&self, matched: &mut MatchedSeries) -> Result<Option<SeriesBatch>, ReadError> {
         while !matched.is_at_end() {
             // The last batches are smaller, so that all threads finish at about the same time.
             let left = matched.found.len() - matched.processed;
@@ -167,7 +167,7 @@ impl Block {
     }
 
     /// Reads a part of the matching series. Also returns the size of their chunks.
-    fn read_batch(&self, matched: &Matched, part: Range<usize>) -> Result<(SeriesBatch, usize), ReadError> {
+    fn read_batch(&self, matched: &MatchedSeries, part: Range<usize>) -> Result<(SeriesBatch, usize), ReadError> {
         let found = &matched.found[part.clone()];
         let mut builder = BatchBuilder::new(self, &matched.request, matched.returned, found);
         match &matched.entries {

@@ -23,7 +23,7 @@ struct ListOffset {
 }
 
 /// Sizes of the finished index.
-pub(super) struct Finished {
+pub(super) struct IndexSizes {
     pub(super) bytes: u64,
     pub(super) series_max_bytes: u64,
 }
@@ -132,7 +132,7 @@ impl IndexWriter {
     }
 
     /// Writes the postings, their offset table and the table of contents, and makes the file durable.
-    pub(super) fn finish(mut self, disk: &Arc<dyn Directory>) -> Result<Finished, WriteError> {
+    pub(super) fn finish(mut self, disk: &Arc<dyn Directory>) -> Result<IndexSizes, WriteError> {
         let series_end = self.out.position();
         self.out.pad(4)?;
         let all = std::mem::take(&mut self.series);
@@ -149,7 +149,7 @@ impl IndexWriter {
         put_crc(&mut self.scratch, 0);
         self.out.append(&self.scratch)?;
         let bytes = self.out.finish()?;
-        Ok(Finished { bytes, series_max_bytes: self.series_max_bytes })
+        Ok(IndexSizes { bytes, series_max_bytes: self.series_max_bytes })
     }
 
     /// Writes the postings lists of all label pairs. Reads the written series again for this, once for as many names as

@@ -48,7 +48,7 @@ struct Part {
 }
 
 /// The pages that a reader has to fetch. Dropping it ends the wait of others, also after a panic.
-struct Claimed<'a> {
+struct ClaimedPages<'a> {
     file: &'a CachedFile,
     /// Sorted by page.
     fetches: Vec<(u64, Fetch)>,
@@ -166,7 +166,7 @@ impl CachedFile {
             if wanted.is_empty() {
                 break;
             }
-            let mut claimed = Claimed { file: self, fetches: Vec::new() };
+            let mut claimed = ClaimedPages { file: self, fetches: Vec::new() };
             let mut awaited = Vec::new();
             let mut state = self.cache.0.state.lock();
             wanted.retain(|page| {
@@ -203,7 +203,7 @@ impl CachedFile {
     }
 }
 
-impl Claimed<'_> {
+impl ClaimedPages<'_> {
     /// Fetches the pages, adds them to `pages`, and stores them.
     fn fetch(self, pages: &mut BTreeMap<u64, Bytes>) -> io::Result<()> {
         let CachedFile { cache, remote, .. } = self.file;
@@ -236,7 +236,7 @@ impl Claimed<'_> {
     }
 }
 
-impl Drop for Claimed<'_> {
+impl Drop for ClaimedPages<'_> {
     fn drop(&mut self) {
         self.fail(&io::ErrorKind::Interrupted.into());
         let mut state = self.file.cache.0.state.lock();

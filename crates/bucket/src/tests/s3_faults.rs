@@ -49,10 +49,10 @@ async fn after_a_conflict_creating_a_manifest_is_retried() {
     let ours = manifest(0, &[Ulid::new()]);
     let theirs = manifest(0, &[]);
     mock.doom(Trouble::Conflict, 2, |request| request.method == "PUT");
-    assert_eq!(bucket.create_manifest(&ours).await.unwrap(), Created::Ours);
+    assert_eq!(bucket.create_manifest(&ours).await.unwrap(), CreateOutcome::Ours);
     assert_eq!(bucket.manifest("c", 1, 0).await.unwrap().as_ref(), Some(&ours));
     mock.doom(Trouble::Conflict, 1, |request| request.method == "PUT");
-    assert_eq!(bucket.create_manifest(&theirs).await.unwrap(), Created::Theirs(ours));
+    assert_eq!(bucket.create_manifest(&theirs).await.unwrap(), CreateOutcome::Theirs(ours));
     // It lasts: the manifest is not created, so the range is not closed.
     mock.doom(Trouble::Conflict, usize::MAX, |request| request.method == "PUT");
     let error = bucket.create_manifest(&manifest(HOURS_2, &[])).await.unwrap_err();
@@ -65,7 +65,7 @@ async fn a_lost_response_does_not_change_who_created_a_manifest() {
     let mock = MockS3::start().unwrap();
     let bucket = bucket(&mock, "");
     mock.doom(Trouble::LoseAnswer, 1, |request| request.method == "PUT");
-    assert_eq!(bucket.create_manifest(&manifest(0, &[])).await.unwrap(), Created::Ours);
+    assert_eq!(bucket.create_manifest(&manifest(0, &[])).await.unwrap(), CreateOutcome::Ours);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -152,7 +152,7 @@ async fn stores_that_cannot_delete_in_bulk_or_want_checksums_are_used() {
     });
     let bucket = bucket(&mock, "");
     let ulid = put(&bucket, 0, "a").await;
-    assert_eq!(bucket.create_manifest(&manifest(0, &[])).await.unwrap(), Created::Ours);
+    assert_eq!(bucket.create_manifest(&manifest(0, &[])).await.unwrap(), CreateOutcome::Ours);
     check_upload_in_parts(&bucket, 64 << 20).await;
     bucket.delete(ulid).await.unwrap();
     assert!(mock.keys().iter().all(|key| !key.starts_with(&ulid.to_string())));

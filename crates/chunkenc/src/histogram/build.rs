@@ -8,7 +8,7 @@ use model::{CUSTOM_BUCKETS_SCHEMA, CounterResetHint, FloatHistogram, Histogram, 
 use super::decode::Reader;
 use super::layout::Layout;
 use super::sample::{ChunkHistogram, Counts, LayoutRef, State, absolute, stored};
-use super::spans::{Missing, bucket_count, compare, compare_layouts, spread, union};
+use super::spans::{MissingBuckets, bucket_count, compare, compare_layouts, spread, union};
 use super::starts::{Header, Starts};
 use super::value::{Field, FloatField};
 use super::{CounterReset, HEADER_BYTES};
@@ -47,7 +47,7 @@ pub struct Builder<H: ChunkHistogram> {
 
 /// Whether a histogram can be appended, and which buckets are missing on either side.
 enum Fit {
-    Fits { positive: Missing, negative: Missing },
+    Fits { positive: MissingBuckets, negative: MissingBuckets },
     Not { counter_reset: CounterReset },
 }
 
@@ -231,7 +231,7 @@ impl<H: ChunkHistogram> Builder<H> {
             return not(CounterReset::Reset);
         }
         if new.is_stale() {
-            return Fit::Fits { positive: Missing::default(), negative: Missing::default() };
+            return Fit::Fits { positive: MissingBuckets::default(), negative: MissingBuckets::default() };
         }
         if model::is_stale(state.sum()) {
             return not(CounterReset::Unknown);
@@ -265,7 +265,7 @@ impl<H: ChunkHistogram> Builder<H> {
             return not;
         }
         if histogram.counts().is_stale() {
-            return Fit::Fits { positive: Missing::default(), negative: Missing::default() };
+            return Fit::Fits { positive: MissingBuckets::default(), negative: MissingBuckets::default() };
         }
         let layout = histogram.layout();
         if model::is_stale(state.sum()) || !self.same_resolution(&layout) || !self.same_bounds(&layout) {
@@ -287,14 +287,19 @@ impl<H: ChunkHistogram> Builder<H> {
 
     /// The union of the spans of the chunk and of the new histogram, for positive and negative buckets. `None` if no
     /// layout can represent it.
-    fn join<'a>(&self, histogram: &'a H, positive: Missing, negative: Missing) -> Option<(Spans<'a>, Spans<'a>)> {
+    fn join<'a>(
+        &self,
+        histogram: &'a H,
+        positive: MissingBuckets,
+        negative: MissingBuckets,
+    ) -> Option<(Spans<'a>, Spans<'a>)> {
         let layout = histogram.layout();
         if !positive.in_new && !negative.in_new {
             return Some((Cow::Borrowed(layout.positive), Cow::Borrowed(layout.negative)));
         }
         let gauge = histogram.hint() == CounterResetHint::Gauge;
         let in_chunk = positive.in_chunk || negative.in_chunk;
-        let join = |chunk: &[Span], new: &[Span], missing: Missing| match (gauge, in_chunk) {
+        let join = |chunk: &[Span], new: &[Span], missing: MissingBuckets| match (gauge, in_chunk) {
             (false, false) => Some(Cow::Owned(chunk.to_vec())),
             (false, true) if !missing.in_new => Some(Cow::Owned(new.to_vec())),
             (false, true) | (true, _) => union(chunk, new).map(Cow::Owned),

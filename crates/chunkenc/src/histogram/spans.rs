@@ -22,7 +22,7 @@ pub(crate) fn bucket_count(spans: &[Span]) -> usize {
 
 /// Which of two layouts lacks buckets of the other.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Missing {
+pub(crate) struct MissingBuckets {
     /// The chunk lacks buckets of the new histogram.
     pub(crate) in_chunk: bool,
     /// The new histogram lacks buckets of the chunk.
@@ -55,8 +55,8 @@ fn walk<A, B>(
 pub(crate) fn compare<V: Copy + Default + PartialOrd>(
     chunk: (&[Span], impl Iterator<Item = V>),
     new: (&[Span], impl Iterator<Item = V>),
-) -> Option<Missing> {
-    let mut missing = Missing::default();
+) -> Option<MissingBuckets> {
+    let mut missing = MissingBuckets::default();
     for (_, before, now) in walk(indexes(chunk.0).zip(chunk.1), indexes(new.0).zip(new.1)) {
         match (before, now) {
             (Some(before), Some(now)) if before > now => return None,
@@ -70,7 +70,7 @@ pub(crate) fn compare<V: Copy + Default + PartialOrd>(
 }
 
 /// Compares only layouts, for gauges.
-pub(crate) fn compare_layouts(chunk: &[Span], new: &[Span]) -> Missing {
+pub(crate) fn compare_layouts(chunk: &[Span], new: &[Span]) -> MissingBuckets {
     let zeros = std::iter::repeat(0);
     compare((chunk, zeros.clone()), (new, zeros)).expect("equal counts are no reset")
 }

@@ -273,7 +273,7 @@ impl<'a> XorDecoder<'a> {
 /// Appends all samples of a chunk to two columns and returns their number. On an error nothing is appended.
 pub fn decode_xor(bytes: &[u8], timestamps: &mut Vec<i64>, values: &mut Vec<f64>) -> Result<usize, DecodeError> {
     let count = count(bytes)?;
-    append(count, (timestamps, values), |columns| columns.fill(bytes)).ok_or_else(|| first_error(bytes))
+    append(count, timestamps, values, |columns| columns.fill(bytes)).ok_or_else(|| first_error(bytes))
 }
 
 /// Appends all samples of several chunks and returns their number. If one is damaged, returns `None` and appends
@@ -285,13 +285,14 @@ pub fn decode_many_xor<'a>(
     values: &mut Vec<f64>,
 ) -> Option<usize> {
     let total = chunks.clone().try_fold(0, |sum, chunk| Some(sum + count(chunk).ok()?))?;
-    append(total, (timestamps, values), |columns| fill_alternately(chunks, columns))
+    append(total, timestamps, values, |columns| fill_alternately(chunks, columns))
 }
 
 /// Reserves space for `count` samples and lets `fill` write them. Removes it again on an error.
 fn append(
     count: usize,
-    (timestamps, values): (&mut Vec<i64>, &mut Vec<f64>),
+    timestamps: &mut Vec<i64>,
+    values: &mut Vec<f64>,
     fill: impl FnOnce(Columns<'_>) -> Result<(), Fault>,
 ) -> Option<usize> {
     let timestamps_before = timestamps.len();

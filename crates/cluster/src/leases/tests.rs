@@ -119,8 +119,8 @@ fn a_heartbeat_of_another_process_does_not_count() {
     assert_eq!(beat(&mut leases, &cluster, "a", 1, 11), HeartbeatOutcome::MustJoin);
 }
 
-fn joining(name: &str, zone: &str, address: &str, incarnation: u64) -> Joining {
-    Joining {
+fn joining(name: &str, zone: &str, address: &str, incarnation: u64) -> JoiningNode {
+    JoiningNode {
         node: node(name),
         roles: Roles::one(Role::Ingester),
         zone: Zone::new(zone).unwrap(),
@@ -130,7 +130,7 @@ fn joining(name: &str, zone: &str, address: &str, incarnation: u64) -> Joining {
     }
 }
 
-fn check_join(leases: &Leases, cluster: &TestCluster, joining: &Joining, now: u64) -> String {
+fn check_join(leases: &Leases, cluster: &TestCluster, joining: &JoiningNode, now: u64) -> String {
     leases.check_join(cluster.map(), joining, at(now)).map_or_else(|e| e.to_string(), |()| "ok".into())
 }
 

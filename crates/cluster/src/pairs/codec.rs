@@ -17,7 +17,9 @@ impl Pairs {
             e.i64(pair.since.0);
             e.i64(pair.added.0);
             e.bool(pair.paused.is_some());
-            pair.paused.iter().for_each(|version| e.u64(version.0));
+            if let Some(version) = &pair.paused {
+                e.u64(version.0);
+            }
             e.bool(pair.in_sync.is_some());
             pair.in_sync.iter().for_each(|name_hash| e.u64(*name_hash));
             e.count(pair.past.len());

@@ -5,7 +5,7 @@ use crate::test_cluster::{TestCluster, join, node};
 use crate::{LeaseTimes, Leases, Roles};
 
 /// Short ids, and the last reason if there is no command.
-fn text(result: Result<&Command, Option<&Blocked>>) -> String {
+fn text(result: Result<&Command, Option<&Obstacle>>) -> String {
     let text = match result {
         Ok(command) => command.to_string(),
         Err(Some(blocked)) => blocked.to_string(),

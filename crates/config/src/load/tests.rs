@@ -8,7 +8,7 @@ use model::DurationMs;
 
 use super::{Config, Defaults, FileAccess, load, parse};
 use crate::discovery::ServiceDiscovery;
-use crate::error::{LoadError, Refused};
+use crate::error::{LoadError, TextError};
 use crate::http_client::{Authentication, Source};
 use crate::scheme::NameValidation;
 use crate::size::ByteSize;
@@ -17,7 +17,7 @@ fn loaded(text: &str) -> Config {
     parse(text, "/etc/p", &Defaults::default(), &|_| None).unwrap()
 }
 
-fn refused(text: &str) -> Refused {
+fn refused(text: &str) -> TextError {
     parse(text, "/etc/p", &Defaults::default(), &|_| None).unwrap_err()
 }
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use model::DurationMs;
 
-use crate::error::{Position, Refused};
+use crate::error::{Position, TextError};
 use crate::go;
 use crate::yaml::scalar::Scalar;
 use crate::yaml::tree::Kind;
@@ -33,9 +33,9 @@ pub(super) struct RawGroup {
 #[derive(Default)]
 pub(super) struct RawRule {
     pub(super) at: Position,
-    pub(super) record: Located,
-    pub(super) alert: Located,
-    pub(super) expr: Located,
+    pub(super) record: LocatedText,
+    pub(super) alert: LocatedText,
+    pub(super) expr: LocatedText,
     pub(super) hold: DurationMs,
     pub(super) keep_firing_for: DurationMs,
     pub(super) labels: Texts,
@@ -44,7 +44,7 @@ pub(super) struct RawRule {
 
 /// A text with its position, if the file contains it.
 #[derive(Default)]
-pub(super) struct Located {
+pub(super) struct LocatedText {
     pub(super) text: String,
     pub(super) at: Option<Position>,
 }
@@ -57,13 +57,13 @@ pub(super) struct Texts(pub(super) BTreeMap<String, String>);
 pub(super) struct List<T>(pub(super) Vec<T>);
 
 /// Decodes the groups of a file. Also returns whether there are more documents after the first.
-pub(super) fn read(text: &str, unknown_keys: UnknownKeys) -> Result<(Vec<RawGroup>, bool), Refused> {
+pub(super) fn read(text: &str, unknown_keys: UnknownKeys) -> Result<(Vec<RawGroup>, bool), TextError> {
     let (file, has_more) = decode::<RawFile>(text, unknown_keys, usize::MAX)?;
     Ok((file.groups.0, has_more))
 }
 
 /// Decodes a group without a file around it.
-pub(super) fn read_group(text: &str, unknown_keys: UnknownKeys) -> Result<RawGroup, Refused> {
+pub(super) fn read_group(text: &str, unknown_keys: UnknownKeys) -> Result<RawGroup, TextError> {
     decode(text, unknown_keys, GROUP_ALIAS_BYTES_MAX).map(|(group, _)| group)
 }
 
@@ -72,15 +72,15 @@ fn decode<T: Decode + Default>(
     text: &str,
     unknown_keys: UnknownKeys,
     alias_bytes_max: usize,
-) -> Result<(T, bool), Refused> {
-    let doc = Document::parse(text).map_err(|e| Refused::Syntax { at: e.at, text: e.text })?;
+) -> Result<(T, bool), TextError> {
+    let doc = Document::parse(text).map_err(|e| TextError::Syntax { at: e.at, text: e.text })?;
     let mut value = T::default();
     if let Some(root) = doc.root() {
         let mut decoder = Decoder::new(&doc).with_unknown_keys(unknown_keys).with_alias_bytes_max(alias_bytes_max);
-        decoder.fill(root, &mut value).map_err(|fail| Refused::Value { at: fail.at, text: fail.text })?;
+        decoder.fill(root, &mut value).map_err(|fail| TextError::Value { at: fail.at, text: fail.text })?;
         let errors = decoder.into_errors();
         if !errors.is_empty() {
-            return Err(Refused::Types(errors));
+            return Err(TextError::Types(errors));
         }
     }
     Ok((value, doc.has_more()))
@@ -148,7 +148,7 @@ impl Decode for RawRule {
     }
 }
 
-impl Located {
+impl LocatedText {
     fn fill(&mut self, d: &mut Decoder<'_>, id: NodeId) -> Result<bool, Fail> {
         self.at = Some(d.doc().node(id).at);
         d.fill(id, &mut self.text)
@@ -209,19 +209,19 @@ struct Entry {
 
 /// The entries of a mapping, followed by merged ones.
 fn entries(d: &mut Decoder<'_>, pairs: &[(NodeId, NodeId)]) -> Result<Vec<Entry>, Fail> {
-    let mut merged = Merged::default();
+    let mut merged = MergedMapping::default();
     merged.add(d, pairs)?;
     Ok(merged.entries)
 }
 
 /// Collects the entries of a mapping and of the mappings merged into it. If a name is repeated, the first entry counts.
 #[derive(Default)]
-struct Merged {
+struct MergedMapping {
     entries: Vec<Entry>,
     names: HashSet<String>,
 }
 
-impl Merged {
+impl MergedMapping {
     fn add(&mut self, d: &mut Decoder<'_>, pairs: &[(NodeId, NodeId)]) -> Result<(), Fail> {
         let mut keys: HashMap<String, NodeId> = HashMap::new();
         let (merged, own): (Vec<_>, Vec<_>) = pairs.iter().copied().partition(|(key, _)| d.is_merge(*key));

@@ -6,7 +6,7 @@ use model::{DurationMs, METRIC_NAME, TenantId};
 
 use super::values::{Count, Text};
 use super::{PairLabels, Right, Tenant, TenantLimits, TenantsFile, Token};
-use crate::error::{Position, Refused};
+use crate::error::{Position, TextError};
 use crate::glob::Pattern;
 use crate::raw::alerting::{RawAlerting, RawAlertmanager};
 use crate::raw::discovery::BUILT;
@@ -18,13 +18,13 @@ use crate::{AlertingConfig, AlertmanagerConfig, NameValidation, go};
 const START: Position = Position { line: 1, column: 1 };
 
 /// Parses the text of the file. File names in it are relative to `dir`.
-pub fn parse_tenants(text: &str, dir: &str) -> Result<TenantsFile, Refused> {
+pub fn parse_tenants(text: &str, dir: &str) -> Result<TenantsFile, TextError> {
     read(text)?.check(dir)
 }
 
 /// The same for a text that replaces `in_force`, with which tenants are on. It also refuses omissions that would show
 /// data to others: a file that is cut off is often valid YAML.
-pub fn parse_next_tenants(text: &str, dir: &str, in_force: &TenantsFile) -> Result<TenantsFile, Refused> {
+pub fn parse_next_tenants(text: &str, dir: &str, in_force: &TenantsFile) -> Result<TenantsFile, TextError> {
     let raw = read(text)?;
     let file = raw.check(dir)?;
     if in_force.enabled && !file.switched_off {
@@ -99,12 +99,12 @@ impl Encode for BTreeMap<Text, RawTenant> {
 impl Paths for BTreeMap<Text, RawTenant> {}
 
 /// A null has no position, so errors name the first of `places` that has one.
-fn refuse<T>(places: &[Position], text: impl Into<String>) -> Result<T, Refused> {
-    Err(Refused::Value { at: places.iter().copied().find(|at| at.line > 0).unwrap_or(START), text: text.into() })
+fn refuse<T>(places: &[Position], text: impl Into<String>) -> Result<T, TextError> {
+    Err(TextError::Value { at: places.iter().copied().find(|at| at.line > 0).unwrap_or(START), text: text.into() })
 }
 
-fn read(text: &str) -> Result<RawFile, Refused> {
-    let doc = Document::parse(text).map_err(|e| Refused::Syntax { at: e.at, text: e.text })?;
+fn read(text: &str) -> Result<RawFile, TextError> {
+    let doc = Document::parse(text).map_err(|e| TextError::Syntax { at: e.at, text: e.text })?;
     let mut raw: Option<RawFile> = None;
     read_document(&doc, &mut raw)?;
     if doc.has_more() {
@@ -118,7 +118,7 @@ fn read(text: &str) -> Result<RawFile, Refused> {
 }
 
 impl RawFile {
-    fn check(&self, dir: &str) -> Result<TenantsFile, Refused> {
+    fn check(&self, dir: &str) -> Result<TenantsFile, TextError> {
         let default_tenant = self.default_tenant.as_ref().map(|name| self.tenant_id(name)).transpose()?;
         let default_tenant = default_tenant.filter(|name| !name.is_anonymous());
         let unlisted = RawTenant::default().check(self.at, &self.defaults, dir)?;
@@ -151,7 +151,7 @@ impl RawFile {
         })
     }
 
-    fn tenant_id(&self, name: &Text) -> Result<TenantId, Refused> {
+    fn tenant_id(&self, name: &Text) -> Result<TenantId, TextError> {
         let text = &name.text;
         let max = TenantId::BYTES_MAX;
         let problem = || format!("{text:?} is not the name of a tenant: use 1 to {max} of a-z A-Z 0-9 ! - _ . * ' ( )");
@@ -159,7 +159,7 @@ impl RawFile {
     }
 
     /// A token and a job each name one tenant.
-    fn check_unique(&self) -> Result<(), Refused> {
+    fn check_unique(&self) -> Result<(), TextError> {
         let mut hashes = HashMap::new();
         let mut jobs = HashMap::new();
         for (name, tenant) in &self.tenants {
@@ -180,7 +180,7 @@ impl RawFile {
         Ok(())
     }
 
-    fn check_change(&self, old: &TenantsFile, new: &TenantsFile) -> Result<(), Refused> {
+    fn check_change(&self, old: &TenantsFile, new: &TenantsFile) -> Result<(), TextError> {
         if !new.enabled {
             let text = "tenants are on, and the file lacks `enabled: true`. To switch them off, remove all tenants \
                         and write `switched_off: true`";
@@ -217,7 +217,7 @@ impl RawFile {
 
 impl RawTenant {
     /// `at` is the position of its name.
-    fn check(&self, at: Position, defaults: &RawSettings, dir: &str) -> Result<Tenant, Refused> {
+    fn check(&self, at: Position, defaults: &RawSettings, dir: &str) -> Result<Tenant, TextError> {
         if self.scrape_jobs.iter().chain(&self.rule_files).any(|entry| entry.text.is_empty()) {
             return refuse(&[at], "scrape_jobs and rule_files cannot have an empty entry");
         }
@@ -238,7 +238,7 @@ impl RawTenant {
         })
     }
 
-    fn alertmanagers(&self, at: Position, dir: &str) -> Result<Vec<AlertmanagerConfig>, Refused> {
+    fn alertmanagers(&self, at: Position, dir: &str) -> Result<Vec<AlertmanagerConfig>, TextError> {
         for entry in self.alertmanagers.iter().flatten() {
             if let Some(mechanism) = entry.discoveries.used().into_iter().find(|key| !BUILT.contains(key)) {
                 return refuse(&[entry.at], format!("{mechanism} is not supported yet"));
@@ -270,7 +270,7 @@ impl RawSettings {
 }
 
 impl RawPairs {
-    fn check(&self, defaults: &RawPairs) -> Result<Option<PairLabels>, Refused> {
+    fn check(&self, defaults: &RawPairs) -> Result<Option<PairLabels>, TextError> {
         let label = |own: &Option<Text>, default: &Option<Text>, usual: &str| match own.as_ref().or(default.as_ref()) {
             Some(Text { text, at }) if text.is_empty() || text == METRIC_NAME => {
                 refuse(&[*at], "a label of ha_pairs cannot be empty or the name of the metric")
@@ -293,7 +293,7 @@ impl RawPairs {
 }
 
 impl RawToken {
-    fn check(&self) -> Result<Token, Refused> {
+    fn check(&self) -> Result<Token, TextError> {
         // The message does not show the value, which may be the token itself.
         let Some(sha256) = from_hex(&self.sha256.text) else {
             let text = "sha256 must be the hash of a token, as 64 hexadecimal digits: `narthex tool token` makes both";

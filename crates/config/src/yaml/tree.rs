@@ -86,7 +86,7 @@ impl Document {
 
     /// Parses `text`, which has the lines of `written`. `is_widened` says whether it went through [`widen_tabs`].
     fn build(text: &str, written: &str, is_widened: bool) -> Result<Document, SyntaxError> {
-        let mut building = Building {
+        let mut building = TreeBuilder {
             lines: written.lines().collect(),
             is_widened,
             nodes: Vec::new(),
@@ -193,7 +193,7 @@ fn no_break_space(lines: &[&str], line: usize) -> Option<usize> {
     numbers.find(|number| number.checked_sub(1).and_then(|i| lines.get(i)).is_some_and(|text| is_misplaced(text)))
 }
 
-struct Building<'t> {
+struct TreeBuilder<'t> {
     /// The original lines.
     lines: Vec<&'t str>,
     /// Whether the parser reads the text with replaced tabs.
@@ -206,7 +206,7 @@ struct Building<'t> {
     scalar_end: Position,
 }
 
-impl Building<'_> {
+impl TreeBuilder<'_> {
     fn take(&mut self, event: Event<'_>, span: Span) -> Result<(), SyntaxError> {
         // A node starts with its tag or anchor.
         let start = span.tag_start.unwrap_or(span.start);

@@ -61,8 +61,8 @@ async fn wait_for_leader(rulers: &[Arc<Leader>]) -> Arc<Leader> {
     tokio::time::timeout(PATIENCE, leads).await.unwrap()
 }
 
-fn joining(address: &str, incarnation: u64) -> Joining {
-    Joining {
+fn joining(address: &str, incarnation: u64) -> JoiningNode {
+    JoiningNode {
         node: NodeId::new("x").unwrap(),
         roles: Roles::one(Role::Ingester),
         zone: Zone::new("z").unwrap(),
@@ -174,7 +174,7 @@ async fn missing(leader: &Leader) -> Vec<String> {
 
 async fn join(leader: &Leader, name: &str, program: Program) -> Result<(), DecisionError> {
     let node = NodeId::new(name).unwrap();
-    leader.join(&Joining { node, program, ..joining(&format!("{name}:1"), 1) }).await
+    leader.join(&JoiningNode { node, program, ..joining(&format!("{name}:1"), 1) }).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -210,7 +210,8 @@ pub(super) fn of_services(services: &[Service], known: &[Network], port: i64) ->
 
 pub(super) fn of_tasks(
     tasks: &[Task],
-    (services, nodes): (&[Service], &[Node]),
+    services: &[Service],
+    nodes: &[Node],
     known: &[Network],
     port: i64,
 ) -> Vec<Labels> {

@@ -52,14 +52,14 @@ impl fmt::Debug for Data {
 
 /// An object as the API server sent it.
 #[derive(Debug)]
-pub(crate) struct Decoded {
+pub(crate) struct VersionedObject {
     pub(crate) object: Object,
     /// `resourceVersion`
     pub(crate) version: Box<str>,
 }
 
 /// Decodes an object of a known kind.
-pub(crate) fn decode(kind: Kind, json: &[u8]) -> Result<Decoded, serde_json::Error> {
+pub(crate) fn decode(kind: Kind, json: &[u8]) -> Result<VersionedObject, serde_json::Error> {
     fn body<'a, T: Deserialize<'a>>(json: &'a [u8]) -> Result<T, serde_json::Error> {
         serde_json::from_slice(json)
     }
@@ -82,7 +82,7 @@ pub(crate) fn decode(kind: Kind, json: &[u8]) -> Result<Decoded, serde_json::Err
             String::from_utf8(BASE64_STANDARD.decode(text).ok()?).ok()
         })),
     };
-    Ok(Decoded { object: Object { metadata, body }, version })
+    Ok(VersionedObject { object: Object { metadata, body }, version })
 }
 
 fn data(entries: WithData, text: impl Fn(&str) -> Option<String>) -> Data {

@@ -381,7 +381,7 @@ fn endpoints_targets(metadata: &Metadata, endpoints: &Endpoints, lookup: &mut Lo
         for port in subset.ports.iter() {
             let ready = subset.addresses.iter().map(|address| (address, true));
             for (address, is_ready) in ready.chain(subset.not_ready_addresses.iter().map(|address| (address, false))) {
-                targets.push(endpoint(&common, (address, is_ready), port, lookup, &mut pods));
+                targets.push(endpoint(&common, address, is_ready, port, lookup, &mut pods));
             }
         }
     }
@@ -391,7 +391,8 @@ fn endpoints_targets(metadata: &Metadata, endpoints: &Endpoints, lookup: &mut Lo
 
 fn endpoint<'a>(
     common: &LabelsBuilder,
-    (address, is_ready): (&EndpointAddress, bool),
+    address: &EndpointAddress,
+    is_ready: bool,
     port: &Port,
     lookup: &mut Lookup<'a>,
     pods: &mut Pods<'a>,
@@ -445,7 +446,7 @@ fn slice_targets(metadata: &Metadata, slice: &EndpointSlice, lookup: &mut Lookup
     for endpoint in slice.endpoints.iter() {
         for port in slice.ports.iter() {
             for address in endpoint.addresses.iter() {
-                targets.push(slice_endpoint(&common, (address, endpoint), port, lookup, &mut pods));
+                targets.push(slice_endpoint(&common, address, endpoint, port, lookup, &mut pods));
             }
         }
     }
@@ -461,7 +462,8 @@ fn is_secondary(service: &Service, slice: &EndpointSlice) -> bool {
 
 fn slice_endpoint<'a>(
     common: &LabelsBuilder,
-    (address, endpoint): (&str, &Endpoint),
+    address: &str,
+    endpoint: &Endpoint,
     port: &SlicePort,
     lookup: &mut Lookup<'a>,
     pods: &mut Pods<'a>,

@@ -22,7 +22,7 @@ use tracing::{info, warn};
 
 use super::api::{Api, ApiError, Identity, Selection, Verb};
 use super::list::{LineSplitter, ListMetadata, ListSplitter, SplitError};
-use super::objects::{Decoded, decode};
+use super::objects::{VersionedObject, decode};
 use super::store::{Change, Objects};
 use crate::Delays;
 use crate::metrics::DiscoveryMetrics;
@@ -297,7 +297,7 @@ impl Reflector {
                 version.clone_from(&last.version);
             }
             let apply = |known: &mut Objects| {
-                let changes = events.into_iter().filter_map(|(event, Decoded { object, .. })| match event {
+                let changes = events.into_iter().filter_map(|(event, VersionedObject { object, .. })| match event {
                     EventKind::Bookmark => None,
                     EventKind::Changed => known.insert(object),
                     EventKind::Deleted => known.remove(&object),
@@ -312,7 +312,7 @@ impl Reflector {
     }
 
     /// `None` for events that say nothing.
-    fn event(&self, line: &[u8]) -> Result<Option<(EventKind, Decoded)>, ApiError> {
+    fn event(&self, line: &[u8]) -> Result<Option<(EventKind, VersionedObject)>, ApiError> {
         let event: Event<'_> = serde_json::from_slice(line).map_err(SplitError::from)?;
         let kind = match event.kind {
             "ADDED" | "MODIFIED" => EventKind::Changed,
@@ -327,7 +327,7 @@ impl Reflector {
         Ok(self.decoded(event.object.get().as_bytes()).map(|decoded| (kind, decoded)))
     }
 
-    fn decoded(&self, json: &[u8]) -> Option<Decoded> {
+    fn decoded(&self, json: &[u8]) -> Option<VersionedObject> {
         match decode(self.selection.kind, json) {
             Ok(decoded) => Some(decoded),
             Err(error) => {

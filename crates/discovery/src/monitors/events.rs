@@ -42,7 +42,7 @@ impl Monitors {
             let objects = watch.objects();
             let Some(entry) = objects.get(name) else { continue };
             let metadata = &entry.object.metadata;
-            let event = event((*kind, kind_name), metadata, reason, now);
+            let event = event(*kind, kind_name, metadata, reason, now);
             let namespace = Some(metadata.namespace.to_string());
             let events = Selection { kind: Kind::Events, namespace, selector: KubernetesSelector::default() };
             match self.api.create(&events, &event).await {
@@ -56,7 +56,7 @@ impl Monitors {
     }
 }
 
-fn event((kind, kind_name): (Kind, &str), metadata: &Metadata, reason: &str, now: TimestampMs) -> Value {
+fn event(kind: Kind, kind_name: &str, metadata: &Metadata, reason: &str, now: TimestampMs) -> Value {
     let Metadata { name, namespace, uid, .. } = metadata;
     let digest = digest(&SHA256, format!("{kind_name} {uid} {reason}").as_bytes());
     let id: String = digest.as_ref()[..8].iter().map(|byte| format!("{byte:02x}")).collect();

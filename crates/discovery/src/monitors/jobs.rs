@@ -125,7 +125,9 @@ impl Monitor<'_> {
         job.insert("params".to_owned(), Value::Object(parameters));
         let mut rules = first_rules();
         let job_name = text(&spec["jobName"]);
-        rules.extend((!job_name.is_empty()).then(|| fixed("job", job_name)));
+        if !job_name.is_empty() {
+            rules.push(fixed("job", job_name));
+        }
         let fixed_targets = &spec["targets"]["staticConfig"];
         let ingress = &spec["targets"]["ingress"];
         let targets = if fixed_targets.is_null() { ingress } else { fixed_targets };
@@ -168,7 +170,9 @@ impl Monitor<'_> {
         }
         let mut rules = first_rules();
         let job_name = text(&self.spec["jobName"]);
-        rules.extend((!job_name.is_empty()).then(|| fixed("job", job_name)));
+        if !job_name.is_empty() {
+            rules.push(fixed("job", job_name));
+        }
         finish(job, rules, self.spec, self.spec)
     }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::StreamExt;
 use promql_engine::{LeafWorker, Plan, Precedence, QueryError, RESULT_BYTES_MAX, Reservation, TaskError};
-use storage::{Divided, Missing, SelectError, Selection, Size, Task, TaskCost, TaskResult, Work};
+use storage::{DividedSelection, Missing, SelectError, Selection, Size, Task, TaskCost, TaskResult, Work};
 use tokio::time::Instant;
 
 use super::run::{Run, Stop};
@@ -38,7 +38,7 @@ struct Response {
 }
 
 /// The number of series in the result of a task, or why the result cannot be used.
-type Decoded = Result<usize, String>;
+type DecodeResult = Result<usize, String>;
 
 impl Evaluator {
     pub(super) async fn evaluate_leaf(
@@ -54,12 +54,14 @@ impl Evaluator {
         let is_large = self.pushdown == Pushdown::Always || run.large == Some(&wanted.matchers[..]);
         let size = if is_large { Size::Large } else { Size::Unknown };
         let divided = match self.why_no_tasks(plan, leaf) {
-            Some(reason) => Divided::Whole { series: self.store.select(request), reason },
+            Some(reason) => DividedSelection::Whole { series: self.store.select(request), reason },
             None => self.store.divide(request, size).await,
         };
         let tasks = match divided {
-            Divided::Whole { series, reason } => return Ok(self.run_whole(plan, leaf, series, reason, began).await?),
-            Divided::Tasks(tasks) => tasks,
+            DividedSelection::Whole { series, reason } => {
+                return Ok(self.run_whole(plan, leaf, series, reason, began).await?);
+            }
+            DividedSelection::Tasks(tasks) => tasks,
         };
         // A leaf without tasks would be read for the whole range before this is known.
         if run.may_cut && (0..plan.leaves().len()).all(|leaf| plan.why_no_tasks(leaf).is_none()) {
@@ -220,7 +222,7 @@ fn merge(
     leaf: usize,
     merged: Option<LeafWorker>,
     state: &[u8],
-) -> Result<(Option<LeafWorker>, Decoded), QueryError> {
+) -> Result<(Option<LeafWorker>, DecodeResult), QueryError> {
     let worker = match plan.decode_result(leaf, state) {
         Ok(worker) => worker,
         Err(TaskError::Query(error)) => return Err(error),

@@ -65,7 +65,7 @@ impl Stop {
 }
 
 /// A result, and what is missing from it.
-type Done = (QueryResult, Missing);
+type RunOutput = (QueryResult, Missing);
 
 impl Evaluator {
     pub(super) async fn run_query(
@@ -74,7 +74,7 @@ impl Evaluator {
         expr: &Expr,
         plan: Arc<Plan>,
         deadline: Instant,
-    ) -> Result<Done, EvaluateError> {
+    ) -> Result<RunOutput, EvaluateError> {
         let whole = plan.params().clone();
         let may_cut = matches!(self.pushdown, Pushdown::Sliced | Pushdown::Always);
         let run = Run { tenant, expr, deadline, may_cut, large: None, chunk_bytes: None };
@@ -100,7 +100,7 @@ impl Evaluator {
         run: Run<'_>,
         whole: &QueryParams,
         slices: Vec<QueryParams>,
-    ) -> Result<Option<Done>, EvaluateError> {
+    ) -> Result<Option<RunOutput>, EvaluateError> {
         let chunk_bytes = AtomicU64::new(0);
         let run = Run { chunk_bytes: Some(&chunk_bytes), ..run };
         let run_slice = |slice: QueryParams| async move {
@@ -129,7 +129,7 @@ impl Evaluator {
     }
 
     /// Runs the plan, in slices of time one after another if the engine asks for that.
-    async fn run_in_slices(&self, run: Run<'_>, plan: Arc<Plan>) -> Result<Done, Stop> {
+    async fn run_in_slices(&self, run: Run<'_>, plan: Arc<Plan>) -> Result<RunOutput, Stop> {
         let whole = plan.params().clone();
         let mut slices = match self.run_with_retries(run, plan).await {
             Err(Stop::Failed(EvaluateError::Query(QueryError::Sparse))) => Slices::new(whole),
@@ -153,7 +153,7 @@ impl Evaluator {
 
     /// Runs the plan. Repeats it with other parameters if the engine asks for that, and without damaged blocks if the
     /// store found any.
-    async fn run_with_retries(&self, run: Run<'_>, mut plan: Arc<Plan>) -> Result<Done, Stop> {
+    async fn run_with_retries(&self, run: Run<'_>, mut plan: Arc<Plan>) -> Result<RunOutput, Stop> {
         let mut attempts = 1;
         loop {
             let params = match self.run(run, Arc::clone(&plan)).await {
@@ -168,7 +168,7 @@ impl Evaluator {
         }
     }
 
-    async fn run(&self, run: Run<'_>, plan: Arc<Plan>) -> Result<Done, Stop> {
+    async fn run(&self, run: Run<'_>, plan: Arc<Plan>) -> Result<RunOutput, Stop> {
         let leaves = futures::stream::iter(0..plan.leaves().len()).map(|leaf| self.evaluate_leaf(run, &plan, leaf));
         let leaves: Vec<EvaluatedLeaf> = leaves.buffered(CONCURRENT_LEAVES_MAX).try_collect().await?;
         let mut workers = Vec::new();

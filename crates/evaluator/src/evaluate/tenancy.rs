@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use model::TenantId;
 use promql_engine::{MemoryBudget, QueryError, QueryParams};
-use tenants::{Tenants, Turns};
+use tenants::{FairSemaphore, Tenants};
 
 use super::{EvaluateError, Evaluator};
 
 impl Evaluator {
     /// Serves tenants in turn and applies their limits. The queue is a new one, which earlier clones do not share.
     pub fn with_tenants(self, tenants: Tenants) -> Evaluator {
-        Evaluator { running: Turns::new(self.limits.concurrency_max, tenants.clone()), tenants, ..self }
+        Evaluator { running: FairSemaphore::new(self.limits.concurrency_max, tenants.clone()), tenants, ..self }
     }
 
     pub fn tenants(&self) -> &Tenants {

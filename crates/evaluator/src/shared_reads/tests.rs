@@ -1,5 +1,6 @@
 //! Queries with shared reads have the same results, and the store is read less often.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -18,14 +19,14 @@ struct CountingStore {
     count: usize,
     selections: AtomicUsize,
     /// Whether the next selection fails at its end.
-    fails: Mutex<bool>,
+    fails: AtomicBool,
     missing: Missing,
 }
 
 impl CountingStore {
     fn of(count: usize) -> Arc<CountingStore> {
         let selections = AtomicUsize::new(0);
-        let fails = Mutex::new(false);
+        let fails = AtomicBool::new(false);
         let missing = Missing::new();
         missing.add_permanent("node a".to_owned());
         Arc::new(CountingStore { count, selections, fails, missing })
@@ -52,7 +53,7 @@ impl Queryable for CountingStore {
         let mut all: Vec<Series> = (0..self.count).map(series).collect();
         all.sort_by_key(|series| series.id);
         let mut batches: Vec<_> = all.chunks(1000).map(|batch| Ok(batch.to_vec())).collect();
-        if std::mem::take(&mut *self.fails.lock().unwrap()) {
+        if self.fails.swap(false, Ordering::Relaxed) {
             batches.push(Err(SelectError::TooManySeries { limit: 1 }));
         }
         Selection::new(stream::iter(batches).boxed(), self.missing.clone())
@@ -138,7 +139,7 @@ async fn queries_at_the_same_time_wait_for_the_first() {
 async fn a_failed_read_is_repeated_and_a_large_one_is_not_kept() {
     let store = CountingStore::of(10);
     let reads = Arc::new(SharedReads::new([x()]));
-    *store.fails.lock().unwrap() = true;
+    store.fails.store(true, Ordering::Relaxed);
     let of_few = evaluator(&store, &reads);
     assert!(evaluate(&of_few, "x").await.is_err());
     assert!(evaluate(&of_few, "x").await.is_ok());

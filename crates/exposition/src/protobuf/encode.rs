@@ -21,7 +21,7 @@ pub struct MessageEncoder {
 impl MessageEncoder {
     /// Writes an untyped sample.
     pub fn float(&mut self, name: &str, labels: &[(&str, &str)], value: f64, at: TimestampMs) {
-        self.metric((name, Kind::Untyped), labels, at, |out| put_message(out, 5, |out| put_double(out, 1, value)));
+        self.metric(name, Kind::Untyped, labels, at, |out| put_message(out, 5, |out| put_double(out, 1, value)));
     }
 
     /// Writes a native histogram. One with custom buckets becomes a classic one.
@@ -33,7 +33,7 @@ impl MessageEncoder {
             put_double(out, 4, histogram.count);
             if histogram.is_custom() { put_classic(out, histogram) } else { put_native(out, histogram) }
         };
-        self.metric((name, kind), labels, at, |out| put_message(out, 7, put));
+        self.metric(name, kind, labels, at, |out| put_message(out, 7, put));
     }
 
     /// Roughly the number of bytes written.
@@ -48,7 +48,8 @@ impl MessageEncoder {
 
     fn metric(
         &mut self,
-        (name, kind): (&str, Kind),
+        name: &str,
+        kind: Kind,
         labels: &[(&str, &str)],
         at: TimestampMs,
         put_value: impl FnOnce(&mut Vec<u8>),

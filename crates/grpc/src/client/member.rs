@@ -21,7 +21,7 @@ use storage::{PartitionSet, SelectRequest};
 
 use super::Link;
 use crate::MESSAGE_BYTES_MAX;
-use crate::entries::{Named, SentEntry};
+use crate::entries::{NamedEntry, SentEntry};
 use crate::record::{PushResponse, ReadReplies, merge_neighbours};
 
 /// Calls the service `Ingester` of one replica. Clones share their state.
@@ -71,7 +71,7 @@ impl Remote {
         }
     }
 
-    async fn push_once(&self, named: &Named, with_entry: bool, batch: Frame) -> Result<PushResponse, Unanswered> {
+    async fn push_once(&self, named: &NamedEntry, with_entry: bool, batch: Frame) -> Result<PushResponse, Unanswered> {
         let request = PushRequest {
             to: Some(self.link.to.clone()),
             group: named.name.group,

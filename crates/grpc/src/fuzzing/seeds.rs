@@ -14,7 +14,7 @@ use model::{
 use replication::alone::Voucher;
 use replication::quorum::Flags;
 use replication::replica::{ListReply, NotNow, PushReply, ReadReply, SealReply, SnapshotHead};
-use replication::{BatchKey, Entry, Listed};
+use replication::{BatchKey, Entry, PositionContent};
 use role_api::{FetchRequest, IndexEntry, LabelRequest, ManifestReply, SnapshotReply};
 use storage::{
     Chunk, ChunkEncoding, LabelQuery, SelectError, SelectRequest, Series, Shard, WantedLabels, WantedSamples,
@@ -147,9 +147,9 @@ pub fn answers() -> Vec<Seed> {
     let flags = Flags { generation: GenerationNumber(4), filled: false };
     let key = BatchKey { writer: 1, seq: 2 };
     let items = vec![
-        (1, Listed::Batch { key, bounds: Some((TimestampMs(1), TimestampMs(2))) }),
-        (2, Listed::Batch { key, bounds: None }),
-        (9, Listed::Merged { of: replica("b", 1), position: 3 }),
+        (1, PositionContent::Batch { key, bounds: Some((TimestampMs(1), TimestampMs(2))) }),
+        (2, PositionContent::Batch { key, bounds: None }),
+        (9, PositionContent::Merged { of: replica("b", 1), position: 3 }),
     ];
     let head = SnapshotHead {
         of: replica("b", 1),

@@ -7,7 +7,7 @@ use model::{Exemplar, ExemplarSeries, Labels, Metadata, MetricType};
 use replication::alone::Voucher;
 use replication::quorum::Flags;
 use replication::replica::{ListReply, NotNow, PushReply, ReadReply, SealReply, SnapshotHead};
-use replication::{BatchKey, Entry, Listed};
+use replication::{BatchKey, Entry, PositionContent};
 use role_api::{ChangesReply, ChangesRequest, IndexEntry, ManifestReply, SnapshotReply};
 use storage::{ForeignBlocks, ForeignCause, HeadChanges, ImportedBlock, LogMark, SelectError};
 
@@ -86,7 +86,7 @@ variants!(ReadReply, "a reply to a read", {
 
 variants!(ListReply, "a reply to a list", { 0 => ListReply::Listed { to, items }, 1 => ListReply::Truncated });
 
-variants!(Listed, "a listed position", { 0 => Listed::Batch { key, bounds }, 1 => Listed::Merged { of, position } });
+variants!(PositionContent, "a listed position", { 0 => PositionContent::Batch { key, bounds }, 1 => PositionContent::Merged { of, position } });
 
 variants!(Result<SnapshotHead, Entry>, "a reply to a member that copies", { 0 => Ok(head), 1 => Err(newer) });
 

@@ -9,7 +9,7 @@ use harness::Random;
 use model::{SeriesId, TimestampMs};
 use replication::alone::Voucher;
 use replication::replica::{ListReply, PushReply, SealReply};
-use replication::{BatchKey, Listed};
+use replication::{BatchKey, PositionContent};
 use role_api::{FetchRequest, IndexEntry, ManifestReply};
 use storage::{SeriesBatch, WantedLabels};
 
@@ -31,8 +31,8 @@ fn seeds() -> Vec<Bytes> {
     let select = select_request();
     let key = BatchKey { writer: 1, seq: 2 };
     let items = vec![
-        (1, Listed::Batch { key, bounds: Some((TimestampMs(1), TimestampMs(2))) }),
-        (2, Listed::Merged { of: replica("b", 1), position: 3 }),
+        (1, PositionContent::Batch { key, bounds: Some((TimestampMs(1), TimestampMs(2))) }),
+        (2, PositionContent::Merged { of: replica("b", 1), position: 3 }),
     ];
     let range = select.range;
     let entries = vec![
@@ -54,7 +54,10 @@ fn seeds() -> Vec<Bytes> {
         encode(&ListReply::Listed { to: 9, items }),
         encode(&SealReply::Stale(entry.clone())),
         encode(&held()),
-        encode(&Voucher { reply: held(), holds: Some(vec![Listed::Merged { of: replica("b", 1), position: 3 }]) }),
+        encode(&Voucher {
+            reply: held(),
+            holds: Some(vec![PositionContent::Merged { of: replica("b", 1), position: 3 }]),
+        }),
         encode(&ManifestReply { start: TimestampMs(1), blocks: vec![1, 2], hole: false }),
         Bytes::from(entry.encode()),
     ];
@@ -178,5 +181,5 @@ fn equal_entries_have_equal_names() {
     let (_, one) = group_of_a("x:1");
     let (_, two) = group_of_a("y:1");
     assert!(!Arc::ptr_eq(&one, &two));
-    assert_eq!(crate::entries::Named::of(&one).name, crate::entries::Named::of(&two).name);
+    assert_eq!(crate::entries::NamedEntry::of(&one).name, crate::entries::NamedEntry::of(&two).name);
 }

@@ -15,7 +15,7 @@ use tonic::Code;
 use super::support::{
     Fake, TIMEOUT, TestCluster, TestNode, batch, connections, group_of_a, labels, replica, select_request,
 };
-use crate::entries::Named;
+use crate::entries::NamedEntry;
 use crate::record::{PushResponse, decode, encode};
 use crate::{Connections, Limits};
 
@@ -61,7 +61,7 @@ fn to_a() -> Option<Recipient> {
 /// A valid push.
 fn good() -> PushRequest {
     let (_, entry) = group_of_a("x:1");
-    let named = Named::of(&entry);
+    let named = NamedEntry::of(&entry);
     PushRequest {
         to: to_a(),
         group: named.name.group,

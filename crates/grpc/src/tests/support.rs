@@ -24,7 +24,7 @@ use replication::alone::Voucher;
 use replication::manifest::BlockName;
 use replication::quorum::Flags;
 use replication::replica::{ListReply, PushReply, ReadReply, SealReply, SnapshotHead};
-use replication::{BatchKey, Entry, Listed, Position};
+use replication::{BatchKey, Entry, Position, PositionContent};
 use role_api::{
     Answer, Cardinality, FetchReply, FetchRequest, Index, IndexEntry, LabelReply, LabelRequest, ManifestReply, Member,
     Members, ScrapingNode, SelectReply, SnapshotReply, Store, StoreLabels, StoreSeries, Unanswered,
@@ -259,10 +259,12 @@ impl Member for Fake {
     }
 
     fn list(&self, puller: Replica, entry: Entry, after: Position) -> Answer<ListReply> {
-        let batch =
-            Listed::Batch { key: BatchKey { writer: 7, seq: 9 }, bounds: Some((TimestampMs(1), TimestampMs(2))) };
-        let merged = Listed::Merged { of: puller.clone(), position: 11 };
-        let unbounded = Listed::Batch { key: BatchKey { writer: 7, seq: 10 }, bounds: None };
+        let batch = PositionContent::Batch {
+            key: BatchKey { writer: 7, seq: 9 },
+            bounds: Some((TimestampMs(1), TimestampMs(2))),
+        };
+        let merged = PositionContent::Merged { of: puller.clone(), position: 11 };
+        let unbounded = PositionContent::Batch { key: BatchKey { writer: 7, seq: 10 }, bounds: None };
         let reply = match after {
             0 => ListReply::Truncated,
             _ => ListReply::Listed { to: after + 3, items: vec![(1, batch), (2, merged), (3, unbounded)] },
@@ -313,7 +315,7 @@ impl Member for Fake {
     }
 
     fn vouch(&self, entry: Entry, range: TimeRange, after: Position) -> Answer<Voucher> {
-        let listed = Listed::Batch { key: BatchKey { writer: 7, seq: after }, bounds: None };
+        let listed = PositionContent::Batch { key: BatchKey { writer: 7, seq: after }, bounds: None };
         let voucher = Voucher { reply: held(), holds: (after > 0).then(|| vec![listed]) };
         self.answer(format!("vouch {entry:?} {range:?} {after}"), voucher)
     }

@@ -9,7 +9,7 @@ use super::seen::SeenPair;
 use crate::plan::{Pass, Plan, Rule, Senders};
 use crate::survey::Times;
 
-pub(super) struct Held<R> {
+pub(super) struct HeldRequest<R> {
     pub(super) request: R,
     pub(super) bytes: usize,
     pub(super) arrived: TimestampMs,
@@ -72,7 +72,7 @@ impl Part {
     }
 }
 
-impl<R> Held<R> {
+impl<R> HeldRequest<R> {
     /// The plan that writes the parts which are due, if there are any.
     pub(super) fn plan(&self) -> Option<Plan> {
         let mut rules = None;

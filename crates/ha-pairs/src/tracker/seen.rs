@@ -44,7 +44,7 @@ pub(super) struct SeenReplica {
     newest_ahead: TimestampMs,
     /// The current period and the one before.
     periods: [Period; 2],
-    waiting: Option<Waiting>,
+    waiting: Option<PendingRetries>,
 }
 
 /// The samples of half a timeout. The clock of a replica is ahead if most samples are: single targets may have
@@ -59,7 +59,7 @@ struct Period {
 
 /// Requests that the replica has to send again.
 #[derive(Clone, Copy)]
-struct Waiting {
+struct PendingRetries {
     began: TimestampMs,
     last_attempt: TimestampMs,
     oldest_sample: TimestampMs,
@@ -190,9 +190,15 @@ impl SeenReplica {
     /// Records that a request has to be sent again.
     pub(super) fn on_wait(&mut self, oldest: TimestampMs, owner: TimestampMs, is_full: bool, now: TimestampMs) {
         let progress = self.progress;
-        let new = Waiting { began: now, last_attempt: now, oldest_sample: oldest, progress, stalled: DurationMs::ZERO };
+        let new = PendingRetries {
+            began: now,
+            last_attempt: now,
+            oldest_sample: oldest,
+            progress,
+            stalled: DurationMs::ZERO,
+        };
         let earlier = self.waiting(owner, now).unwrap_or(new);
-        self.waiting = Some(Waiting {
+        self.waiting = Some(PendingRetries {
             last_attempt: now,
             oldest_sample: earlier.oldest_sample.min(oldest),
             stalled: if is_full { now - earlier.began } else { earlier.stalled },
@@ -200,7 +206,7 @@ impl SeenReplica {
         });
     }
 
-    fn waiting(&self, owner: TimestampMs, now: TimestampMs) -> Option<Waiting> {
+    fn waiting(&self, owner: TimestampMs, now: TimestampMs) -> Option<PendingRetries> {
         self.waiting.filter(|waiting| owner < waiting.progress && now - waiting.last_attempt < RETRY_WITHIN)
     }
 

@@ -2,7 +2,7 @@ use cluster::{
     Address, ClusterId, Command, Feature, Incarnation, NodeId, Outcome, Pair, PairKey, PairName, Role, Roles, State,
     Zone,
 };
-use ha_pairs::{Filtered, Plan, Settings, Survey, Tracker, Wait};
+use ha_pairs::{FilteredRequest, Plan, Settings, Survey, Tracker, Wait};
 use model::{DurationMs, Labels, Metadata, PackedLabels, SampleValue, SeriesId, TenantId, TimeRange, TimestampMs};
 use storage::{Appender, RejectReason, SampleSource};
 
@@ -60,7 +60,7 @@ pub(crate) struct Written {
 impl Written {
     pub(crate) fn of(source: &Request, plan: &Plan) -> Written {
         let mut written = Written::default();
-        Filtered { source, plan: Some(plan) }.walk(&mut written).expect("valid input");
+        FilteredRequest { source, plan: Some(plan) }.walk(&mut written).expect("valid input");
         written
     }
 }

@@ -67,7 +67,7 @@ async fn a_shortcoming_has_an_age_if_it_was_noticed_and_none_if_it_was_there_bef
     cluster.create();
     cluster.join("1");
     let (sender, map) = watch::channel(Arc::new(cluster.state.map().clone()));
-    let noticed = Noticed::default();
+    let noticed = ShortcomingTimes::default();
     let logging = tokio::spawn(log_changes(map, noticed.clone()));
     tokio::time::sleep(Duration::from_secs(1)).await;
     let before = shortcomings(&sender.borrow());

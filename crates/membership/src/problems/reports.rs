@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cluster::NodeId;
-use health::{Listed, sort_and_fold};
+use health::{ListedProblem, sort_and_fold};
 use model::TimestampMs;
 use parking_lot::Mutex;
 use proto::v1;
@@ -23,8 +23,8 @@ pub struct ProblemReports(Mutex<Reports>);
 #[derive(Default)]
 struct Reports {
     /// Only nodes of the cluster map, each with the time of its report.
-    nodes: BTreeMap<NodeId, (Instant, Vec<Listed>)>,
-    list: Vec<Listed>,
+    nodes: BTreeMap<NodeId, (Instant, Vec<ListedProblem>)>,
+    list: Vec<ListedProblem>,
     listed_at: Option<Instant>,
 }
 

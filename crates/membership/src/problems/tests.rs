@@ -64,7 +64,7 @@ fn brief(problem: &Problem) -> String {
 }
 
 fn listed(node: &ClusterProblems) -> Vec<String> {
-    let on = |listed: &Listed| listed.node.as_ref().map(|node| format!(" on {node}")).unwrap_or_default();
+    let on = |listed: &ListedProblem| listed.node.as_ref().map(|node| format!(" on {node}")).unwrap_or_default();
     node.registry.all(node.clock.wall()).iter().map(|listed| brief(&listed.problem) + &on(listed)).collect()
 }
 

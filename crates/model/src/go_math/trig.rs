@@ -75,8 +75,8 @@ fn octant_of_huge(x: f64) -> (u64, f64) {
         (((both << shift) >> 64) & u128::from(u64::MAX)) * mantissa
     };
     let sum = (product(digit) << 64).wrapping_add(product(digit + 1)).wrapping_add(product(digit + 2) >> 64);
-    #[expect(clippy::cast_possible_truncation, reason = "the two halves")]
     let high = (sum >> 64) as u64;
+    #[expect(clippy::cast_possible_truncation, reason = "the lower half")]
     let low = sum as u64;
     let j = high >> 61;
     let fraction = (high << 3) | (low >> 61);

@@ -12,7 +12,7 @@ pub struct MixedSchemas;
 
 /// Notable properties of an operation on two histograms.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Combined {
+pub struct CombineOutcome {
     /// One of them reports a counter reset, the other that there was none.
     pub resets_collide: bool,
     /// Custom bounds differed. Only the common ones were kept.
@@ -21,16 +21,16 @@ pub struct Combined {
 
 impl FloatHistogram {
     /// Adds `other`. An error leaves the histogram unchanged.
-    pub fn add(&mut self, other: &FloatHistogram) -> Result<Combined, MixedSchemas> {
+    pub fn add(&mut self, other: &FloatHistogram) -> Result<CombineOutcome, MixedSchemas> {
         self.combine(other, false)
     }
 
     /// Subtracts `other`. An error leaves the histogram unchanged.
-    pub fn sub(&mut self, other: &FloatHistogram) -> Result<Combined, MixedSchemas> {
+    pub fn sub(&mut self, other: &FloatHistogram) -> Result<CombineOutcome, MixedSchemas> {
         self.combine(other, true)
     }
 
-    fn combine(&mut self, other: &FloatHistogram, negative: bool) -> Result<Combined, MixedSchemas> {
+    fn combine(&mut self, other: &FloatHistogram, negative: bool) -> Result<CombineOutcome, MixedSchemas> {
         let mut parts: Parts<f64> = Parts::of(self);
         let combined = parts.combine(other, negative)?;
         *self = parts.map(|v| *v);
@@ -92,7 +92,7 @@ impl<C: Cell> Parts<C> {
         self.negative.cells.iter_mut().for_each(&f);
     }
 
-    pub(super) fn add(&mut self, other: &FloatHistogram) -> Result<Combined, MixedSchemas> {
+    pub(super) fn add(&mut self, other: &FloatHistogram) -> Result<CombineOutcome, MixedSchemas> {
         self.combine(other, false)
     }
 
@@ -100,7 +100,7 @@ impl<C: Cell> Parts<C> {
         self.schema == crate::CUSTOM_BUCKETS_SCHEMA
     }
 
-    fn combine(&mut self, other: &FloatHistogram, negative: bool) -> Result<Combined, MixedSchemas> {
+    fn combine(&mut self, other: &FloatHistogram, negative: bool) -> Result<CombineOutcome, MixedSchemas> {
         if self.is_custom() != other.is_custom() {
             return Err(MixedSchemas);
         }
@@ -114,7 +114,7 @@ impl<C: Cell> Parts<C> {
         self.sum.add(signed(other.sum));
         if self.is_custom() {
             let bounds_reconciled = self.combine_custom(other, &signed);
-            return Ok(Combined { resets_collide, bounds_reconciled });
+            return Ok(CombineOutcome { resets_collide, bounds_reconciled });
         }
         if other.schema < self.schema {
             for side in [&mut self.positive, &mut self.negative] {
@@ -142,7 +142,7 @@ impl<C: Cell> Parts<C> {
             let new = side::indexed(spans, buckets).skip_while(|(index, _)| !beyond_zero(*index));
             side.add(new.map(|(index, v)| (index, signed(v))));
         }
-        Ok(Combined { resets_collide, bounds_reconciled: false })
+        Ok(CombineOutcome { resets_collide, bounds_reconciled: false })
     }
 
     /// Merges the hint of the added histogram. Returns true if the two contradict each other.

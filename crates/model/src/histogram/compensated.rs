@@ -2,7 +2,7 @@
 //!
 //! Source: Prometheus `util/kahansum`, and `KahanAdd` of `model/histogram/float_histogram.go`.
 
-use super::add::{Combined, MixedSchemas, Parts};
+use super::add::{CombineOutcome, MixedSchemas, Parts};
 use super::side::Cell;
 use super::{CounterResetHint, FloatHistogram};
 
@@ -22,18 +22,18 @@ pub fn kahan(inc: f64, sum: f64, c: f64) -> (f64, f64) {
 
 /// A count and its compensation.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Compensated {
+pub(super) struct CompensatedCount {
     sum: f64,
     c: f64,
 }
 
-impl Cell for Compensated {
-    fn of(count: f64) -> Compensated {
+impl Cell for CompensatedCount {
+    fn of(count: f64) -> CompensatedCount {
         // Adding negative zero never changes a value, not even the sign of zero.
-        Compensated { sum: count, c: -0.0 }
+        CompensatedCount { sum: count, c: -0.0 }
     }
 
-    fn add(&mut self, other: Compensated) {
+    fn add(&mut self, other: CompensatedCount) {
         (self.sum, self.c) = kahan(other.sum, self.sum, self.c);
         if other.c != 0.0 {
             (self.sum, self.c) = kahan(other.c, self.sum, self.c);
@@ -48,7 +48,7 @@ impl Cell for Compensated {
 /// A sum of histograms.
 #[derive(Clone, Debug)]
 pub struct HistogramSum {
-    parts: Parts<Compensated>,
+    parts: Parts<CompensatedCount>,
 }
 
 impl HistogramSum {
@@ -58,12 +58,12 @@ impl HistogramSum {
     }
 
     /// Adds a histogram. An error leaves the sum unchanged.
-    pub fn add(&mut self, other: &FloatHistogram) -> Result<Combined, MixedSchemas> {
+    pub fn add(&mut self, other: &FloatHistogram) -> Result<CombineOutcome, MixedSchemas> {
         self.parts.add(other)
     }
 
     /// Adds another sum with its compensation. An error leaves the sum unchanged.
-    pub fn merge(&mut self, other: &HistogramSum) -> Result<Combined, MixedSchemas> {
+    pub fn merge(&mut self, other: &HistogramSum) -> Result<CombineOutcome, MixedSchemas> {
         let combined = self.parts.add(&other.parts.map(|cell| cell.sum))?;
         let mut lost = other.parts.map(|cell| cell.c);
         lost.counter_reset_hint = self.parts.hint;
@@ -105,7 +105,7 @@ impl HistogramSum {
 
     /// The inverse of [`HistogramSum::to_terms`]. The layout is that of `sums`.
     pub fn of_terms(sums: &FloatHistogram, lost: &FloatHistogram) -> HistogramSum {
-        let mut parts: Parts<Compensated> = Parts::of(sums);
+        let mut parts: Parts<CompensatedCount> = Parts::of(sums);
         (parts.zero.c, parts.count.c, parts.sum.c) = (lost.zero_count, lost.count, lost.sum);
         parts.positive.cells.iter_mut().zip(&lost.positive_buckets).for_each(|(cell, c)| cell.c = *c);
         parts.negative.cells.iter_mut().zip(&lost.negative_buckets).for_each(|(cell, c)| cell.c = *c);

@@ -98,7 +98,9 @@ impl HistTotals {
     /// sample budget.
     pub(super) fn add(
         &mut self,
-        (op, columns, n): (AggregateOp, &Columns, usize),
+        op: AggregateOp,
+        columns: &Columns,
+        n: usize,
         hists: &Hists,
         name: &str,
         notes: &mut Notes<'_>,

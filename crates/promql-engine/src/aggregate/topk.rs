@@ -82,7 +82,7 @@ fn held_by_heaps(n: usize) -> usize {
 }
 
 impl TopK {
-    pub(crate) fn new((op, pos): (AggregateOp, Pos), groups: &Groups, k: &Scalar, delayed: bool, n: usize) -> TopK {
+    pub(crate) fn new(op: AggregateOp, pos: Pos, groups: &Groups, k: &Scalar, delayed: bool, n: usize) -> TopK {
         TopK {
             op,
             kept: Some(Vec::new()),

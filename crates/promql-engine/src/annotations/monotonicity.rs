@@ -10,14 +10,14 @@ use crate::format::{go_g, go_g2};
 
 /// The corrections to the buckets of a histogram.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) struct Forced {
+pub(crate) struct BucketCorrections {
     pub(crate) bucket_min: f64,
     pub(crate) bucket_max: f64,
     pub(crate) diff_max: f64,
 }
 
-impl Forced {
-    fn merge(&mut self, other: Forced) {
+impl BucketCorrections {
+    fn merge(&mut self, other: BucketCorrections) {
         self.bucket_min = self.bucket_min.min(other.bucket_min);
         self.bucket_max = self.bucket_max.max(other.bucket_max);
         self.diff_max = self.diff_max.max(other.diff_max);
@@ -29,7 +29,7 @@ impl Forced {
 pub(crate) struct Corrections {
     pos: Pos,
     grid: Grid,
-    by_name: HashMap<String, (Forced, Box<[i64]>)>,
+    by_name: HashMap<String, (BucketCorrections, Box<[i64]>)>,
 }
 
 impl Corrections {
@@ -39,7 +39,7 @@ impl Corrections {
     }
 
     /// Records the correction of a histogram at step `i`.
-    pub(crate) fn note(&mut self, name: &str, i: usize, forced: Forced) {
+    pub(crate) fn note(&mut self, name: &str, i: usize, forced: BucketCorrections) {
         let none = || (forced, vec![0; self.grid.count].into());
         let (all, at_steps) = self.by_name.entry_ref(name).or_insert_with(none);
         all.merge(forced);
@@ -62,7 +62,7 @@ impl Corrections {
 pub(super) struct Monotonicity {
     mint: i64,
     maxt: i64,
-    forced: Forced,
+    forced: BucketCorrections,
     /// As Prometheus: see [`count`].
     count: i64,
 }

@@ -139,7 +139,9 @@ impl DecodedHists {
                 _ => {
                     self.ts.push(t);
                     self.hists.push(h);
-                    self.starts.extend(has_starts.then_some(start));
+                    if has_starts {
+                        self.starts.push(start);
+                    }
                 }
             }
         }

@@ -92,7 +92,8 @@ impl Evaluator<'_> {
                 kept,
                 samples_seen,
                 &env.buffers.counted,
-                (&mut self.diagnostics.stats, &mut self.diagnostics.steps),
+                &mut self.diagnostics.stats,
+                &mut self.diagnostics.steps,
             );
             count.add(samples_seen.out);
             if any {

@@ -2,7 +2,7 @@
 
 use promql::ast::{Aggregate, AggregateOp, Expr, ExprKind};
 
-use super::{Built, BuiltKind, Changes, Planner, Scope};
+use super::{BuiltKind, Changes, PlannedVector, Planner, Scope};
 use crate::annotations::Parameter;
 use crate::column::Grid;
 use crate::error::QueryError;
@@ -19,7 +19,7 @@ impl Planner<'_> {
         aggregate: &Aggregate,
         grid: Grid,
         scope: Scope,
-    ) -> Result<Built, QueryError> {
+    ) -> Result<PlannedVector, QueryError> {
         let input = unparen(&aggregate.expr);
         let mut names = aggregate.grouping.labels.clone();
         names.sort_unstable();
@@ -28,7 +28,7 @@ impl Planner<'_> {
         let types_vary = self.types_vary();
         let by_name = names.iter().any(|n| METADATA_LABELS.contains(&n.as_str()));
         let without = aggregate.grouping.without;
-        let names_vary = |built: &Built| if without { types_vary || built.names_vary } else { by_name };
+        let names_vary = |built: &PlannedVector| if without { types_vary || built.names_vary } else { by_name };
         let groups = Groups { without: aggregate.grouping.without, names };
         let param = aggregate.param.as_deref().map(unparen);
         if aggregate.op == AggregateOp::CountValues {
@@ -74,22 +74,22 @@ impl Planner<'_> {
     }
 
     #[inline(never)]
-    pub(super) fn with_warning(&mut self, built: Built, warning: Option<Warning>) -> Built {
+    pub(super) fn with_warning(&mut self, built: PlannedVector, warning: Option<Warning>) -> PlannedVector {
         // As Prometheus: without steps there is no warning.
         let Some(warning) = warning.filter(|_| built.grid.count > 0) else { return built };
         let grid = built.grid;
         let names_vary = built.names_vary;
         let node = Node::WithWarning(Box::new(warning), Box::new(self.close(built)));
-        Built { kind: BuiltKind::Node(Box::new(node)), grid, names_vary }
+        PlannedVector { kind: BuiltKind::Node(Box::new(node)), grid, names_vary }
     }
 
     /// As Prometheus: at a single step the result has an order of its own, which needs a separate node.
-    fn limit_ratio(&mut self, built: Built, ratio: Scalar, groups: Groups, grid: Grid) -> Built {
+    fn limit_ratio(&mut self, built: PlannedVector, ratio: Scalar, groups: Groups, grid: Grid) -> PlannedVector {
         if grid.count != 1 {
             return self.map(built, MapOp::LimitRatio(ratio), grid, Changes::Nothing);
         }
         let names_vary = built.names_vary;
         let input = Box::new(self.close(built));
-        Built { kind: BuiltKind::Node(Box::new(Node::LimitRatio { input, ratio, groups })), grid, names_vary }
+        PlannedVector { kind: BuiltKind::Node(Box::new(Node::LimitRatio { input, ratio, groups })), grid, names_vary }
     }
 }

@@ -2,7 +2,7 @@
 
 use promql::ast::{Binary, Expr, ValueType};
 
-use super::{Built, BuiltKind, Changes, Planner, Scope};
+use super::{BuiltKind, Changes, PlannedVector, Planner, Scope};
 use crate::column::Grid;
 use crate::error::QueryError;
 use crate::invariant::unparen;
@@ -17,7 +17,7 @@ impl Planner<'_> {
         binary: &Binary,
         grid: Grid,
         scope: Scope,
-    ) -> Result<Built, QueryError> {
+    ) -> Result<PlannedVector, QueryError> {
         let lhs = unparen(&binary.lhs);
         let rhs = unparen(&binary.rhs);
         let op = binary.op;
@@ -41,12 +41,18 @@ impl Planner<'_> {
     }
 
     #[inline(never)]
-    pub(super) fn join(&mut self, expr: &Expr, binary: &Binary, grid: Grid, scope: Scope) -> Result<Built, QueryError> {
+    pub(super) fn join(
+        &mut self,
+        expr: &Expr,
+        binary: &Binary,
+        grid: Grid,
+        scope: Scope,
+    ) -> Result<PlannedVector, QueryError> {
         let scope = Scope { needs_buckets: scope.needs_buckets || math::is_trim(binary.op), ..scope };
         let lhs = self.vector_node(&binary.lhs, grid, scope)?;
         let rhs = self.vector_node(&binary.rhs, grid, scope)?;
         let kind = BuiltKind::Node(join_of(expr, binary, lhs, rhs, grid));
-        Ok(Built { kind, grid, names_vary: true })
+        Ok(PlannedVector { kind, grid, names_vary: true })
     }
 }
 

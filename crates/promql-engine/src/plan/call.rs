@@ -7,7 +7,7 @@ use promql::ast::{Call, Expr, ExprKind, Pos};
 use regexp::Regexp;
 
 use super::selector::{Instant, samples_of};
-use super::{Built, BuiltKind, Changes, Planner, Scope, absent_labels, keep_both_kinds};
+use super::{BuiltKind, Changes, PlannedVector, Planner, Scope, absent_labels, keep_both_kinds};
 use crate::annotations::Parameter;
 use crate::column::Grid;
 use crate::error::QueryError;
@@ -43,9 +43,15 @@ fn is_utf8(call: &Call, at: usize) -> bool {
 
 impl Planner<'_> {
     #[inline(never)]
-    pub(super) fn call(&mut self, expr: &Expr, call: &Call, grid: Grid, scope: Scope) -> Result<Built, QueryError> {
+    pub(super) fn call(
+        &mut self,
+        expr: &Expr,
+        call: &Call,
+        grid: Grid,
+        scope: Scope,
+    ) -> Result<PlannedVector, QueryError> {
         if let Some(function) = WindowFn::of_name(call.function) {
-            return self.window((expr, call), function, grid, scope);
+            return self.window(expr, call, function, grid, scope);
         }
         if let Some(function) = MathFn::of_name(call.function) {
             return self.map_first(call, MapOp::Math(function), grid, scope);
@@ -66,7 +72,7 @@ impl Planner<'_> {
     }
 
     #[inline(never)]
-    fn other(&mut self, expr: &Expr, call: &Call, grid: Grid, scope: Scope) -> Result<Built, QueryError> {
+    fn other(&mut self, expr: &Expr, call: &Call, grid: Grid, scope: Scope) -> Result<PlannedVector, QueryError> {
         let inf = Scalar::Const(f64::INFINITY);
         let neg_inf = Scalar::Const(f64::NEG_INFINITY);
         match call.function {
@@ -91,13 +97,13 @@ impl Planner<'_> {
                 self.map_first(call, MapOp::Clamp { min: neg_inf, max }, grid, scope)
             }
             "timestamp" => match &self.written(call, 0)?.kind {
-                ExprKind::Vector(selector) => self.instant((selector, expr.pos), grid, scope, Instant::Timestamp),
+                ExprKind::Vector(selector) => self.instant(selector, expr.pos, grid, scope, Instant::Timestamp),
                 _ => self.map_first(call, MapOp::StepTime, grid, scope),
             },
             // Only stored samples have start timestamps. The results of other expressions do not.
             "start_timestamp" => match &self.written(call, 0)?.kind {
                 ExprKind::Vector(selector) if self.params.options.start_timestamps => {
-                    self.instant((selector, expr.pos), grid, scope, Instant::Start)
+                    self.instant(selector, expr.pos, grid, scope, Instant::Start)
                 }
                 _ => self.map_first(call, MapOp::Nothing, grid, scope),
             },
@@ -164,7 +170,7 @@ impl Planner<'_> {
 
     /// Applies an operation to each row of the first argument, and drops the metric name.
     #[inline(never)]
-    fn map_first(&mut self, call: &Call, op: MapOp, grid: Grid, scope: Scope) -> Result<Built, QueryError> {
+    fn map_first(&mut self, call: &Call, op: MapOp, grid: Grid, scope: Scope) -> Result<PlannedVector, QueryError> {
         let built = self.vector(arg(call, 0)?, grid, scope)?;
         Ok(self.map(built, op, grid, Changes::DropsName))
     }
@@ -173,11 +179,12 @@ impl Planner<'_> {
     #[inline(never)]
     fn window(
         &mut self,
-        (expr, call): (&Expr, &Call),
+        expr: &Expr,
+        call: &Call,
         function: WindowFn,
         grid: Grid,
         scope: Scope,
-    ) -> Result<Built, QueryError> {
+    ) -> Result<PlannedVector, QueryError> {
         let whole = expr.pos;
         let is_range = |e: &&Expr| matches!(unparen(e).kind, ExprKind::Matrix(_) | ExprKind::Subquery(_));
         let Some(written) = call.args.iter().find(is_range) else {
@@ -208,7 +215,7 @@ impl Planner<'_> {
                 return Err(QueryError::HiddenRange { function: call.function });
             }
             ExprKind::Matrix(matrix) if is_lost => {
-                let built = self.instant((&matrix.selector, expr.pos), grid, scope, Instant::Value)?;
+                let built = self.instant(&matrix.selector, expr.pos, grid, scope, Instant::Value)?;
                 (self.map(built, MapOp::Nothing, grid, Changes::Nothing), model::Labels::empty())
             }
             ExprKind::Matrix(matrix) => {
@@ -230,7 +237,7 @@ impl Planner<'_> {
                 let offset = self.times.offset(subquery.offset.as_ref())?;
                 let reads = self.record_readers(from, grid, (offset, spec.range), scope.reads);
                 let within = Scope { reads, counts: false, needs_buckets: true, ..scope };
-                let mut inner = self.within(subquery, (grid, from), until, within)?;
+                let mut inner = self.within(subquery, grid, from, until, within)?;
                 if let BuiltKind::Node(node) = &mut inner.kind {
                     keep_both_kinds(node);
                 }
@@ -260,7 +267,7 @@ impl Planner<'_> {
     }
 
     #[inline(never)]
-    fn absent(&mut self, vector: &Expr, grid: Grid, scope: Scope) -> Result<Built, QueryError> {
+    fn absent(&mut self, vector: &Expr, grid: Grid, scope: Scope) -> Result<PlannedVector, QueryError> {
         let labels = match &vector.kind {
             ExprKind::Vector(selector) => absent_labels(&selector.matchers),
             _ => model::Labels::empty(),
@@ -270,7 +277,7 @@ impl Planner<'_> {
     }
 
     #[inline(never)]
-    fn label_replace(&mut self, call: &Call, grid: Grid, scope: Scope) -> Result<Built, QueryError> {
+    fn label_replace(&mut self, call: &Call, grid: Grid, scope: Scope) -> Result<PlannedVector, QueryError> {
         let dst = text(call, 1)?;
         let replacement = text(call, 2)?;
         let src = text(call, 3)?;
@@ -288,7 +295,7 @@ impl Planner<'_> {
     }
 
     #[inline(never)]
-    fn label_join(&mut self, call: &Call, grid: Grid, scope: Scope) -> Result<Built, QueryError> {
+    fn label_join(&mut self, call: &Call, grid: Grid, scope: Scope) -> Result<PlannedVector, QueryError> {
         let dst = text(call, 1)?;
         let separator = text(call, 2)?;
         let mut srcs = Vec::new();
@@ -326,7 +333,7 @@ impl Planner<'_> {
         descending: bool,
         grid: Grid,
         scope: Scope,
-    ) -> Result<Built, QueryError> {
+    ) -> Result<PlannedVector, QueryError> {
         let mut built = self.vector(arg(call, 0)?, grid, scope)?;
         if matches!(by, SortBy::Value) {
             built = self.map(built, MapOp::FloatsOnly, grid, Changes::Nothing);
@@ -337,7 +344,7 @@ impl Planner<'_> {
         let names_vary = built.names_vary;
         let input = Box::new(self.close(built));
         let kind = BuiltKind::Node(Box::new(Node::Sort { input, by, descending }));
-        Ok(Built { kind, grid, names_vary })
+        Ok(PlannedVector { kind, grid, names_vary })
     }
 
     #[inline(never)]
@@ -348,7 +355,7 @@ impl Planner<'_> {
         vector: usize,
         grid: Grid,
         scope: Scope,
-    ) -> Result<Built, QueryError> {
+    ) -> Result<PlannedVector, QueryError> {
         let pos = self.arg_pos(call, vector)?;
         let first_pos = self.arg_pos(call, 0)?;
         let built = self.vector(arg(call, vector)?, grid, Scope { needs_buckets: true, ..scope })?;
@@ -358,6 +365,6 @@ impl Planner<'_> {
 }
 
 /// Wraps a node whose rows never differ in the name only, or that checks for duplicates itself.
-fn node(node: Node, grid: Grid) -> Built {
-    Built { kind: BuiltKind::Node(Box::new(node)), grid, names_vary: true }
+fn node(node: Node, grid: Grid) -> PlannedVector {
+    PlannedVector { kind: BuiltKind::Node(Box::new(node)), grid, names_vary: true }
 }

@@ -6,7 +6,7 @@ use model::{METRIC_NAME, MatchOp, Matcher, TimeRange, TimestampMs};
 use promql::ast::{AtModifier, Call, DurationExpr, Expr, ExprKind};
 
 use super::selector::window_range;
-use super::{Built, BuiltKind, Planner, Scope};
+use super::{BuiltKind, PlannedVector, Planner, Scope};
 use crate::column::Grid;
 use crate::error::QueryError;
 use crate::info::{InfoNode, name_matchers};
@@ -16,7 +16,7 @@ use crate::window::WindowEnd;
 
 impl Planner<'_> {
     #[inline(never)]
-    pub(super) fn info(&mut self, call: &Call, grid: Grid, scope: Scope) -> Result<Built, QueryError> {
+    pub(super) fn info(&mut self, call: &Call, grid: Grid, scope: Scope) -> Result<PlannedVector, QueryError> {
         let Some(vector) = call.args.first() else { return Err(QueryError::Malformed("info() without arguments")) };
         let written = match call.args.get(1).map(|arg| &unparen(arg).kind) {
             None => Vec::new(),
@@ -53,7 +53,7 @@ impl Planner<'_> {
             uses: 1,
         });
         let node = InfoNode { input, pipeline, names, data, grid };
-        Ok(Built { kind: BuiltKind::Node(Box::new(Node::Info(Box::new(node)))), grid, names_vary: true })
+        Ok(PlannedVector { kind: BuiltKind::Node(Box::new(Node::Info(Box::new(node)))), grid, names_vary: true })
     }
 
     /// The time range of the samples of info series. As Prometheus: `@` and offset of the first selector in `vector`

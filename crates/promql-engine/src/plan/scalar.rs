@@ -42,7 +42,8 @@ impl Planner<'_> {
     /// Applies `f` to two scalars per step, at once if both are known.
     fn combine(
         &mut self,
-        (a, b): (Scalar, Scalar),
+        a: Scalar,
+        b: Scalar,
         f: impl Fn(f64, f64) -> f64,
         deferred: impl FnOnce(Scalar, Scalar) -> ScalarNode,
     ) -> Result<Scalar, QueryError> {
@@ -60,7 +61,7 @@ impl Planner<'_> {
             ExprKind::Unary(UnaryOp::Plus, inner) => self.scalar(inner, grid, scope),
             ExprKind::Unary(UnaryOp::Minus, inner) => {
                 let inner = self.scalar(inner, grid, scope)?;
-                self.combine((inner, Scalar::Const(0.0)), |v, _| -v, |deferred, _| ScalarNode::Negate(deferred))
+                self.combine(inner, Scalar::Const(0.0), |v, _| -v, |deferred, _| ScalarNode::Negate(deferred))
             }
             ExprKind::Binary(binary) => {
                 let a = self.scalar(&binary.lhs, grid, scope)?;
@@ -69,7 +70,7 @@ impl Planner<'_> {
                 if math::is_trim(op) {
                     return Err(QueryError::NotForScalars { operator: op.as_str() });
                 }
-                self.combine((a, b), |a, b| math::scalar_binary(op, a, b), |a, b| ScalarNode::Binary(op, a, b))
+                self.combine(a, b, |a, b| math::scalar_binary(op, a, b), |a, b| ScalarNode::Binary(op, a, b))
             }
             ExprKind::Call(call) => {
                 let two = |planner: &mut Self| match call.args.as_slice() {
@@ -84,8 +85,8 @@ impl Planner<'_> {
                     "range" => Scalar::Const(self.times.range_secs()),
                     "step" if self.times.start == self.times.end => Scalar::Const(0.0),
                     "step" => Scalar::Const(self.times.step_secs()),
-                    "max_of" => two(self).and_then(|both| self.combine(both, math::go_max, ScalarNode::Max))?,
-                    "min_of" => two(self).and_then(|both| self.combine(both, math::go_min, ScalarNode::Min))?,
+                    "max_of" => two(self).and_then(|(a, b)| self.combine(a, b, math::go_max, ScalarNode::Max))?,
+                    "min_of" => two(self).and_then(|(a, b)| self.combine(a, b, math::go_min, ScalarNode::Min))?,
                     "scalar" => {
                         let arg = call.args.first().ok_or(QueryError::Malformed("scalar() without arguments"))?;
                         let built = self.vector(arg, grid, scope)?;

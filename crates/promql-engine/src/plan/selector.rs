@@ -6,14 +6,14 @@ use model::{METRIC_NAME, MatchOp, Matcher, TimeRange, TimestampMs};
 use promql::ast::{AtModifier, Edges, Expr, Pos, Subquery, VectorSelector};
 use promql::duration::NS_PER_MS;
 
-use super::{Built, BuiltKind, Changes, Planner, Scope, StorageRange};
+use super::{BuiltKind, Changes, PlannedVector, Planner, Scope, StorageRange};
 use crate::column::Grid;
 use crate::error::QueryError;
 use crate::extended::Extension;
 use crate::invariant::unparen;
 use crate::node::{Node, Pipeline, SinkSpec, Source};
 use crate::steps::Readers;
-use crate::window::{Ending, WindowEnd, WindowSpec};
+use crate::window::{ExactEnd, WindowEnd, WindowSpec};
 
 /// What a selector returns of a sample.
 #[derive(Clone, Copy)]
@@ -29,7 +29,7 @@ impl Planner<'_> {
         &mut self,
         selector: &VectorSelector,
         grid: Grid,
-    ) -> Result<(Ending, Vec<Matcher>), QueryError> {
+    ) -> Result<(ExactEnd, Vec<Matcher>), QueryError> {
         let offset = self.times.offset_ns(selector.offset.as_ref())?;
         let ending = self.ending(selector.at, offset, grid, self.moved_ns);
         if let Some(at) = self.at_timestamp(selector.at) {
@@ -49,16 +49,16 @@ impl Planner<'_> {
 
     /// The window end for an offset of `offset_ns`. As Prometheus: `@` is converted to an offset from the first step,
     /// shifted by `moved_ns` and truncated to milliseconds.
-    fn ending(&self, at: Option<AtModifier>, offset_ns: i64, grid: Grid, moved_ns: i64) -> Ending {
+    fn ending(&self, at: Option<AtModifier>, offset_ns: i64, grid: Grid, moved_ns: i64) -> ExactEnd {
         let Some(at) = self.at_timestamp(at) else {
-            return Ending { end: WindowEnd::Before(offset_ns / NS_PER_MS), offset_ns: i128::from(offset_ns) };
+            return ExactEnd { end: WindowEnd::Before(offset_ns / NS_PER_MS), offset_ns: i128::from(offset_ns) };
         };
         let to_first = (i128::from(grid.start) - i128::from(at)) * i128::from(NS_PER_MS);
         let offset_ns = to_first + i128::from(offset_ns) - i128::from(moved_ns);
         let offset = offset_ns / i128::from(NS_PER_MS);
         let offset = i64::try_from(offset).unwrap_or(if offset < 0 { i64::MIN } else { i64::MAX });
         let pinned = || WindowEnd::At(grid.start.saturating_sub(offset));
-        Ending { end: if self.within_param { WindowEnd::Before(offset) } else { pinned() }, offset_ns }
+        ExactEnd { end: if self.within_param { WindowEnd::Before(offset) } else { pinned() }, offset_ns }
     }
 
     /// As Prometheus: in the parameter of an aggregation, the samples of an expression with `@` are read once, for
@@ -84,12 +84,13 @@ impl Planner<'_> {
     #[inline(never)]
     pub(super) fn instant(
         &mut self,
-        (selector, pos): (&VectorSelector, Pos),
+        selector: &VectorSelector,
+        pos: Pos,
         grid: Grid,
         scope: Scope,
         what: Instant,
-    ) -> Result<Built, QueryError> {
-        let (Ending { end, .. }, matchers) = self.selector(selector, grid)?;
+    ) -> Result<PlannedVector, QueryError> {
+        let (ExactEnd { end, .. }, matchers) = self.selector(selector, grid)?;
         let (end, lookback) = match what {
             Instant::Value => (end, self.params.lookback.0),
             Instant::Timestamp | Instant::Start => self.timestamp_window(selector, end)?,
@@ -139,7 +140,7 @@ impl Planner<'_> {
         grid: Grid,
         scope: Scope,
         changes: Changes,
-    ) -> Built {
+    ) -> PlannedVector {
         let names_vary =
             self.types_vary() || !matchers.iter().any(|m| m.name() == METRIC_NAME && m.op() == MatchOp::Equal);
         let strict = matches!(source, Source::Window(_));
@@ -159,19 +160,19 @@ impl Planner<'_> {
             uses: 1,
         };
         if pipeline.source.is_ready() {
-            return Built { kind: BuiltKind::Stream(Box::new(pipeline)), grid, names_vary };
+            return PlannedVector { kind: BuiltKind::Stream(Box::new(pipeline)), grid, names_vary };
         }
         pipeline.sink = SinkSpec::Raw;
         let source = pipeline.source.clone();
         let node = Node::Deferred { pipeline: self.register(pipeline), source: Box::new(source), grid, unique };
-        Built { kind: BuiltKind::Node(Box::new(node)), grid, names_vary }
+        PlannedVector { kind: BuiltKind::Node(Box::new(node)), grid, names_vary }
     }
 
     /// Records which steps of the query read the points of a subquery with the steps `from`. Returns the index in
     /// `reads`.
     pub(super) fn record_readers(&mut self, from: Grid, grid: Grid, window: (i64, i64), outer_reads: usize) -> usize {
         let around = self.reads[outer_reads].clone();
-        let Some(readers) = Readers::new((from, grid), window, around, self.params.counts_steps) else { return 0 };
+        let Some(readers) = Readers::new(from, grid, window, around, self.params.counts_steps) else { return 0 };
         self.reads.push(Some(Arc::new(readers)));
         self.reads.len() - 1
     }
@@ -181,10 +182,11 @@ impl Planner<'_> {
     pub(super) fn within(
         &mut self,
         subquery: &Subquery,
-        (outer, grid): (Grid, Grid),
+        outer: Grid,
+        grid: Grid,
         until: i64,
         scope: Scope,
-    ) -> Result<Built, QueryError> {
+    ) -> Result<PlannedVector, QueryError> {
         let mut moved_ns = 0;
         if grid.start == outer.start {
             moved_ns =

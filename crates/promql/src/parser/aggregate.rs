@@ -1,7 +1,7 @@
 //! Aggregations, and the label lists of aggregations and binary operators.
 
 use super::expr::Tree;
-use super::{Parsed, Parser, caught, pos};
+use super::{ParseResult, Parser, caught, pos};
 use crate::ast::{Aggregate, AggregateOp, Expr, ExprKind, Grouping, Pos};
 use crate::quote;
 use crate::token::{Kind, Token};
@@ -49,7 +49,7 @@ fn no_grouping() -> Grouping {
 
 impl Parser<'_> {
     /// Parses the rest of an aggregation. Its name was consumed, and a parenthesis, `by` or `without` follows.
-    pub(super) fn aggregate(&mut self, name: Token, op: AggregateOp) -> Parsed<Tree> {
+    pub(super) fn aggregate(&mut self, name: Token, op: AggregateOp) -> ParseResult<Tree> {
         match caught(self.aggregate_body())? {
             Some(body) => self.new_aggregate(name, op, *body),
             None => {
@@ -60,7 +60,7 @@ impl Parser<'_> {
         }
     }
 
-    fn aggregate_body(&mut self) -> Parsed<Box<Body>> {
+    fn aggregate_body(&mut self) -> ParseResult<Box<Body>> {
         if self.peek() != Kind::LeftParen {
             let grouping = self.aggregate_modifier()?;
             let (args, height) = self.call_args()?;
@@ -72,14 +72,14 @@ impl Parser<'_> {
         Ok(Box::new(Body { grouping, args, height, overread }))
     }
 
-    fn aggregate_modifier(&mut self) -> Parsed<Grouping> {
+    fn aggregate_modifier(&mut self) -> ParseResult<Grouping> {
         let without = self.peek() == Kind::Without;
         self.take();
         Ok(Grouping { without, labels: self.grouping_labels()? })
     }
 
     #[inline(never)]
-    fn new_aggregate(&mut self, name: Token, op: AggregateOp, body: Body) -> Parsed<Tree> {
+    fn new_aggregate(&mut self, name: Token, op: AggregateOp, body: Body) -> ParseResult<Tree> {
         let Body { grouping, args, height, overread } = body;
         let closing = self.last_closing;
         let end = if overread { self.lexer.find_previous_right_paren(closing) } else { closing };
@@ -111,7 +111,7 @@ impl Parser<'_> {
     }
 
     /// `(a, "b c")`
-    pub(super) fn grouping_labels(&mut self) -> Parsed<Vec<String>> {
+    pub(super) fn grouping_labels(&mut self) -> ParseResult<Vec<String>> {
         while self.peek() != Kind::LeftParen {
             if self.stuck_at_error_rule()? {
                 self.unexpected("grouping opts", "\"(\"");
@@ -145,7 +145,7 @@ impl Parser<'_> {
         Ok(labels)
     }
 
-    fn grouping_label(&mut self) -> Parsed<String> {
+    fn grouping_label(&mut self) -> ParseResult<String> {
         loop {
             let kind = self.peek();
             if kind == Kind::String {

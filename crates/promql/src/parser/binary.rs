@@ -1,7 +1,7 @@
 //! Binary operators and the matching of vectors: `a + on (x) group_left (y) fill (0) b`.
 
 use super::expr::Tree;
-use super::{Parsed, Parser};
+use super::{ParseResult, Parser};
 use crate::ast::{Binary, Cardinality, ExprKind, Pos, VectorMatching};
 use crate::token::Kind;
 
@@ -15,7 +15,7 @@ struct Modifiers {
 impl Parser<'_> {
     /// Parses the rest of `left op …` after the operator. Operators in the right operand have at least precedence
     /// `min`.
-    pub(super) fn binary(&mut self, left: Tree, op: Kind, min: u8) -> Parsed<Tree> {
+    pub(super) fn binary(&mut self, left: Tree, op: Kind, min: u8) -> ParseResult<Tree> {
         let modifiers = self.modifiers()?;
         let right = self.expr(min)?;
         let height = left.height.max(right.height);
@@ -42,7 +42,7 @@ impl Parser<'_> {
     }
 
     #[inline(never)]
-    fn modifiers(&mut self) -> Parsed<Box<Modifiers>> {
+    fn modifiers(&mut self) -> ParseResult<Box<Modifiers>> {
         let mut modifiers = Box::<Modifiers>::default();
         if self.peek() == Kind::Bool {
             self.take();
@@ -60,7 +60,7 @@ impl Parser<'_> {
     }
 
     /// `group_left`, `group_right`, with or without labels.
-    fn group_modifier(&mut self, matching: &mut VectorMatching) -> Parsed<()> {
+    fn group_modifier(&mut self, matching: &mut VectorMatching) -> ParseResult<()> {
         matching.cardinality = match self.peek() {
             Kind::GroupLeft => Cardinality::ManyToOne,
             Kind::GroupRight => Cardinality::OneToMany,
@@ -76,7 +76,7 @@ impl Parser<'_> {
     }
 
     /// `fill`, or `fill_left` and `fill_right` in any order.
-    fn fill_modifiers(&mut self, matching: &mut VectorMatching) -> Parsed<()> {
+    fn fill_modifiers(&mut self, matching: &mut VectorMatching) -> ParseResult<()> {
         match self.peek() {
             Kind::Fill => {
                 let value = self.fill_value()?;
@@ -101,7 +101,7 @@ impl Parser<'_> {
     }
 
     /// `fill (-1)`
-    fn fill_value(&mut self) -> Parsed<f64> {
+    fn fill_value(&mut self) -> ParseResult<f64> {
         self.take();
         self.expect(Kind::LeftParen)?;
         let mut negative = false;

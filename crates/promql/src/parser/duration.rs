@@ -2,7 +2,7 @@
 //!
 //! As Prometheus: the position of a node extends from its first to its last operand, so without `max_of(` and `)`.
 
-use super::{Parsed, Parser, pos};
+use super::{ParseResult, Parser, pos};
 use crate::ast::{BinaryOp, DurationNode, DurationNodeKind, NumberLiteral, Pos, UnaryOp};
 use crate::token::{Kind, Token};
 
@@ -49,7 +49,7 @@ fn out_of_range(seconds: f64) -> bool {
 
 impl Parser<'_> {
     /// Parses the width of a range or the step of a subquery.
-    pub(super) fn positive_duration(&mut self) -> Parsed<Duration> {
+    pub(super) fn positive_duration(&mut self) -> ParseResult<Duration> {
         let duration = self.duration(0)?;
         match duration.node.kind {
             DurationNodeKind::Number(n) if n.value <= 0.0 => {
@@ -61,7 +61,7 @@ impl Parser<'_> {
     }
 
     /// Parses arithmetic whose operators have at least precedence `min`.
-    fn duration(&mut self, min: u8) -> Parsed<Duration> {
+    fn duration(&mut self, min: u8) -> ParseResult<Duration> {
         self.descend()?;
         let duration = match self.duration_operand() {
             Ok(left) => self.duration_operators(left, min),
@@ -71,7 +71,7 @@ impl Parser<'_> {
         duration
     }
 
-    fn duration_operators(&mut self, mut left: Duration, min: u8) -> Parsed<Duration> {
+    fn duration_operators(&mut self, mut left: Duration, min: u8) -> ParseResult<Duration> {
         loop {
             let next = self.peek();
             let Some((op, precedence)) = precedence(next).filter(|p| p.1 >= min) else { return Ok(left) };
@@ -98,7 +98,7 @@ impl Parser<'_> {
         node(DurationNodeKind::Binary(op, Box::new(left.node), Box::new(right.node)), pos, height)
     }
 
-    fn duration_operand(&mut self) -> Parsed<Duration> {
+    fn duration_operand(&mut self) -> ParseResult<Duration> {
         loop {
             match self.peek() {
                 Kind::Number | Kind::Duration => return Ok(self.duration_literal()),
@@ -126,7 +126,7 @@ impl Parser<'_> {
     }
 
     /// Parses `step()` or `range()`. After `offset`, a sign may come before it.
-    fn duration_name(&mut self, sign: Option<(Kind, Token)>) -> Parsed<Duration> {
+    fn duration_name(&mut self, sign: Option<(Kind, Token)>) -> ParseResult<Duration> {
         let kind = if self.peek() == Kind::Step { DurationNodeKind::Step } else { DurationNodeKind::Range };
         let start = self.take().start;
         self.expect(Kind::LeftParen)?;
@@ -137,7 +137,7 @@ impl Parser<'_> {
     }
 
     /// Parses `max_of(a, b)` or `min_of(a, b)`. After `offset`, a sign may come before it.
-    fn duration_max_min(&mut self, sign: Option<(Kind, Token)>) -> Parsed<Duration> {
+    fn duration_max_min(&mut self, sign: Option<(Kind, Token)>) -> ParseResult<Duration> {
         let is_max = self.peek() == Kind::MaxOf;
         self.take();
         self.expect(Kind::LeftParen)?;
@@ -155,7 +155,7 @@ impl Parser<'_> {
         Ok(duration)
     }
 
-    fn duration_paren(&mut self) -> Parsed<Duration> {
+    fn duration_paren(&mut self) -> ParseResult<Duration> {
         self.take();
         let inner = self.duration(0)?;
         self.expect(Kind::RightParen)?;
@@ -183,7 +183,7 @@ impl Parser<'_> {
 
     /// Parses the duration after `offset`. Arithmetic requires parentheses: `offset 5m + 1` adds 1 to the vector. But
     /// after a parenthesis or a second sign, the operators that follow belong to the duration.
-    pub(super) fn offset_duration(&mut self) -> Parsed<Duration> {
+    pub(super) fn offset_duration(&mut self) -> ParseResult<Duration> {
         loop {
             match self.peek() {
                 Kind::Number | Kind::Duration => return Ok(self.duration_literal()),
@@ -202,7 +202,7 @@ impl Parser<'_> {
         }
     }
 
-    fn signed_offset(&mut self, sign: Kind, token: Token) -> Parsed<Duration> {
+    fn signed_offset(&mut self, sign: Kind, token: Token) -> ParseResult<Duration> {
         loop {
             match self.peek() {
                 Kind::Number | Kind::Duration => {

@@ -1,6 +1,6 @@
 //! Expressions: operators by precedence, and their operands.
 
-use super::{Parsed, Parser, pos};
+use super::{ParseResult, Parser, pos};
 use crate::ast::{Call, Expr, ExprKind, NumberLiteral, Pos, StringLiteral, UnaryOp};
 use crate::duration;
 use crate::functions;
@@ -43,7 +43,7 @@ impl Tree {
 }
 
 impl Parser<'_> {
-    pub(super) fn start_expr(&mut self) -> Parsed<Box<Expr>> {
+    pub(super) fn start_expr(&mut self) -> ParseResult<Box<Expr>> {
         if self.peek() == Kind::Eof {
             self.take();
             self.error(Pos::default(), "no expression found in input");
@@ -53,7 +53,7 @@ impl Parser<'_> {
     }
 
     /// Parses an expression whose operators have at least precedence `min`.
-    pub(super) fn expr(&mut self, min: u8) -> Parsed<Tree> {
+    pub(super) fn expr(&mut self, min: u8) -> ParseResult<Tree> {
         self.descend()?;
         let tree = match self.operand() {
             Ok(left) => self.operators(left, min),
@@ -64,12 +64,12 @@ impl Parser<'_> {
     }
 
     /// Continues with an existing expression, after tokens behind it were dropped.
-    fn resume(&mut self, left: Tree) -> Parsed<Tree> {
+    fn resume(&mut self, left: Tree) -> ParseResult<Tree> {
         let left = self.postfix(left)?;
         self.operators(left, 0)
     }
 
-    fn operators(&mut self, mut left: Tree, min: u8) -> Parsed<Tree> {
+    fn operators(&mut self, mut left: Tree, min: u8) -> ParseResult<Tree> {
         loop {
             let kind = self.peek();
             let Some(precedence) = precedence(kind).filter(|p| *p >= min) else { return Ok(left) };
@@ -80,7 +80,7 @@ impl Parser<'_> {
         }
     }
 
-    fn operand(&mut self) -> Parsed<Tree> {
+    fn operand(&mut self) -> ParseResult<Tree> {
         loop {
             match self.peek() {
                 Kind::Add => return self.unary(UnaryOp::Plus),
@@ -94,7 +94,7 @@ impl Parser<'_> {
         }
     }
 
-    fn unary(&mut self, op: UnaryOp) -> Parsed<Tree> {
+    fn unary(&mut self, op: UnaryOp) -> ParseResult<Tree> {
         let start = self.take().start;
         let mut tree = self.expr(POW)?;
         let end = tree.expr.pos.end;
@@ -109,12 +109,12 @@ impl Parser<'_> {
     }
 
     /// Creates a node above subtrees of at most `height`.
-    pub(super) fn node(&mut self, kind: ExprKind, pos: Pos, height: usize) -> Parsed<Tree> {
+    pub(super) fn node(&mut self, kind: ExprKind, pos: Pos, height: usize) -> ParseResult<Tree> {
         self.check_depth(height + 1)?;
         Ok(Tree { expr: Box::new(Expr { kind, pos }), height: height + 1 })
     }
 
-    fn primary(&mut self, kind: Kind) -> Parsed<Tree> {
+    fn primary(&mut self, kind: Kind) -> ParseResult<Tree> {
         match kind {
             Kind::Number | Kind::Duration => {
                 let token = self.take();
@@ -181,7 +181,7 @@ impl Parser<'_> {
         Tree::leaf(ExprKind::String(literal), pos(token))
     }
 
-    fn paren(&mut self) -> Parsed<Tree> {
+    fn paren(&mut self) -> ParseResult<Tree> {
         let start = self.take().start;
         let mut inner = self.expr(0)?;
         while self.peek() != Kind::RightParen {
@@ -192,7 +192,7 @@ impl Parser<'_> {
         self.node(ExprKind::Paren(inner.expr), Pos { start, end }, inner.height)
     }
 
-    fn call(&mut self, name: Token) -> Parsed<Tree> {
+    fn call(&mut self, name: Token) -> ParseResult<Tree> {
         let (args, height) = self.call_args()?;
         let pos = Pos { start: name.start, end: self.last_closing };
         match self.function(name) {
@@ -214,7 +214,7 @@ impl Parser<'_> {
     }
 
     /// Parses `(a, b)`. Returns the arguments and the depth of the deepest. The parenthesis was peeked.
-    pub(super) fn call_args(&mut self) -> Parsed<(Vec<Expr>, usize)> {
+    pub(super) fn call_args(&mut self) -> ParseResult<(Vec<Expr>, usize)> {
         self.expect(Kind::LeftParen)?;
         if self.peek() == Kind::RightParen {
             self.take();

@@ -4,7 +4,7 @@ use std::fmt::{self, Display, Formatter};
 
 use model::{Labels, METRIC_NAME, is_legacy_label_name};
 
-use super::{Parsed, Parser};
+use super::{ParseResult, Parser};
 use crate::quote;
 use crate::token::Kind;
 
@@ -62,7 +62,7 @@ impl Display for MetricDesc {
 
 impl Parser<'_> {
     /// Parses a metric. Its name or its braces may be missing.
-    pub(super) fn metric(&mut self) -> Parsed<MetricDesc> {
+    pub(super) fn metric(&mut self) -> ParseResult<MetricDesc> {
         let name = if self.peek().is_metric_identifier() { Some(self.take()) } else { None };
         let mut labels = MetricDesc::default();
         if self.peek() == Kind::LeftBrace {
@@ -76,7 +76,7 @@ impl Parser<'_> {
     }
 
     /// `{a="b", "c d"="e"}`
-    fn label_set(&mut self, labels: &mut MetricDesc) -> Parsed<()> {
+    fn label_set(&mut self, labels: &mut MetricDesc) -> ParseResult<()> {
         self.take();
         if self.peek() == Kind::RightBrace {
             self.take();
@@ -104,7 +104,7 @@ impl Parser<'_> {
         Ok(())
     }
 
-    fn label(&mut self, labels: &mut MetricDesc) -> Parsed<()> {
+    fn label(&mut self, labels: &mut MetricDesc) -> ParseResult<()> {
         let name = loop {
             match self.peek() {
                 Kind::Identifier => {
@@ -147,7 +147,7 @@ impl Parser<'_> {
     }
 
     /// Consumes `=`. Returns false after reporting another token.
-    fn label_equals(&mut self) -> Parsed<bool> {
+    fn label_equals(&mut self) -> ParseResult<bool> {
         while self.peek() != Kind::Eql {
             if self.stuck_at_error_rule()? {
                 self.unexpected("label set", "\"=\"");

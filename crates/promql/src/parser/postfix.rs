@@ -2,7 +2,7 @@
 
 use super::duration::Duration;
 use super::expr::Tree;
-use super::{Parsed, Parser, caught};
+use super::{ParseResult, Parser, caught};
 use crate::ast::{
     AtModifier, DurationExpr, DurationNodeKind, Edges, ExprKind, MatrixSelector, Pos, Subquery, VectorSelector,
 };
@@ -49,7 +49,7 @@ const ONLY_FOR_VECTORS: &str = "ranges only allowed for vector selectors";
 impl Parser<'_> {
     /// Parses all modifiers after `tree`.
     #[inline(never)]
-    pub(super) fn postfix(&mut self, tree: Tree) -> Parsed<Tree> {
+    pub(super) fn postfix(&mut self, tree: Tree) -> ParseResult<Tree> {
         let mut subject = Subject { tree, invalid_range: false, both_edges: false };
         loop {
             match self.peek() {
@@ -64,7 +64,7 @@ impl Parser<'_> {
     }
 
     /// `[5m]`, `[5m:]`, `[5m:1m]`
-    fn brackets(&mut self, subject: Subject) -> Parsed<Subject> {
+    fn brackets(&mut self, subject: Subject) -> ParseResult<Subject> {
         let left = self.take();
         let Some(range) = caught(self.positive_duration())? else {
             self.unexpected("subquery or range selector", "number, duration, step(), or range()");
@@ -103,7 +103,7 @@ impl Parser<'_> {
 
     /// Parses the step between the colon and `]`, and leaves `]` for the caller. The outer `None` means that an
     /// invalid token was reported.
-    fn subquery_step(&mut self) -> Parsed<Option<Option<Duration>>> {
+    fn subquery_step(&mut self) -> ParseResult<Option<Option<Duration>>> {
         const EXPECTED: &str = "number, duration, step(), range(), or \"]\"";
         let step = loop {
             let kind = self.peek();
@@ -129,7 +129,7 @@ impl Parser<'_> {
         Ok(Some(Some(step)))
     }
 
-    fn range(&mut self, subject: Subject, range: Duration, brackets: Pos) -> Parsed<Subject> {
+    fn range(&mut self, subject: Subject, range: Duration, brackets: Pos) -> ParseResult<Subject> {
         let Subject { tree, both_edges, .. } = subject;
         let selector_pos = tree.expr.pos;
         let pos = Pos { start: selector_pos.start, end: self.last_closing };
@@ -152,7 +152,7 @@ impl Parser<'_> {
         Ok(Subject { tree, invalid_range: problem == Some(ONLY_FOR_VECTORS), both_edges })
     }
 
-    fn offset(&mut self, subject: &mut Subject) -> Parsed<()> {
+    fn offset(&mut self, subject: &mut Subject) -> ParseResult<()> {
         self.take();
         let Some(duration) = caught(self.offset_duration())? else {
             self.unexpected("offset", "number, duration, step(), or range()");
@@ -179,7 +179,7 @@ impl Parser<'_> {
         self.check_depth(subject.tree.height)
     }
 
-    fn at(&mut self, subject: &mut Subject) -> Parsed<()> {
+    fn at(&mut self, subject: &mut Subject) -> ParseResult<()> {
         self.take();
         let Some(at) = caught(self.at_value())? else {
             self.unexpected("@", "timestamp");
@@ -217,7 +217,7 @@ impl Parser<'_> {
     }
 
     /// Parses `12.5` or `start()`. `Err` contains seconds.
-    fn at_value(&mut self) -> Parsed<Result<AtModifier, f64>> {
+    fn at_value(&mut self) -> ParseResult<Result<AtModifier, f64>> {
         let keyword = loop {
             match self.peek() {
                 Kind::Number | Kind::Duration => {
@@ -242,7 +242,7 @@ impl Parser<'_> {
     }
 
     /// Consumes a number or duration.
-    pub(super) fn expect_number(&mut self) -> Parsed<Token> {
+    pub(super) fn expect_number(&mut self) -> ParseResult<Token> {
         while !matches!(self.peek(), Kind::Number | Kind::Duration) {
             self.stuck()?;
         }

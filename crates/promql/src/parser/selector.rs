@@ -4,7 +4,7 @@ use model::{METRIC_NAME, MatchOp, Matcher};
 use regexp::Regexp;
 
 use super::expr::Tree;
-use super::{Parsed, Parser, REGEXP_BYTES_MAX};
+use super::{ParseResult, Parser, REGEXP_BYTES_MAX};
 use crate::ast::{Edges, ExprKind, Pos, VectorSelector};
 use crate::quote;
 use crate::token::{Kind, Token};
@@ -47,7 +47,7 @@ impl MatcherList {
 
 impl Parser<'_> {
     /// Parses a selector.
-    pub(super) fn vector_selector(&mut self) -> Parsed<(VectorSelector, Pos)> {
+    pub(super) fn vector_selector(&mut self) -> ParseResult<(VectorSelector, Pos)> {
         loop {
             let kind = self.peek();
             if kind == Kind::LeftBrace {
@@ -62,7 +62,7 @@ impl Parser<'_> {
         }
     }
 
-    fn named_vector_selector(&mut self, name: Token) -> Parsed<(VectorSelector, Pos)> {
+    fn named_vector_selector(&mut self, name: Token) -> ParseResult<(VectorSelector, Pos)> {
         let mut list = MatcherList::default();
         let mut pos = super::pos(name);
         if self.peek() == Kind::LeftBrace {
@@ -73,19 +73,19 @@ impl Parser<'_> {
     }
 
     #[inline(never)]
-    pub(super) fn vector_tree(&mut self) -> Parsed<Tree> {
+    pub(super) fn vector_tree(&mut self) -> ParseResult<Tree> {
         let (selector, pos) = self.vector_selector()?;
         Ok(Tree::leaf(ExprKind::Vector(selector), pos))
     }
 
     /// Parses the rest of a selector after its name.
     #[inline(never)]
-    pub(super) fn named_vector_tree(&mut self, name: Token) -> Parsed<Tree> {
+    pub(super) fn named_vector_tree(&mut self, name: Token) -> ParseResult<Tree> {
         let (selector, pos) = self.named_vector_selector(name)?;
         Ok(Tree::leaf(ExprKind::Vector(selector), pos))
     }
 
-    fn label_matchers(&mut self) -> Parsed<(MatcherList, Pos)> {
+    fn label_matchers(&mut self) -> ParseResult<(MatcherList, Pos)> {
         let start = self.take().start;
         let mut list = MatcherList::default();
         if self.peek() != Kind::RightBrace {
@@ -112,7 +112,7 @@ impl Parser<'_> {
         Ok((list, Pos { start, end }))
     }
 
-    fn label_matcher(&mut self, list: &mut MatcherList) -> Parsed<()> {
+    fn label_matcher(&mut self, list: &mut MatcherList) -> ParseResult<()> {
         let (label, name, op) = loop {
             match self.peek() {
                 Kind::Identifier => {
@@ -151,7 +151,7 @@ impl Parser<'_> {
     }
 
     /// Consumes the operator. Returns `None` after reporting another token.
-    fn label_match_op(&mut self) -> Parsed<Option<MatchOp>> {
+    fn label_match_op(&mut self) -> ParseResult<Option<MatchOp>> {
         loop {
             if let Some(op) = match_op(self.peek()) {
                 self.take();

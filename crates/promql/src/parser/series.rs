@@ -9,7 +9,7 @@ use std::sync::Arc;
 use model::{FloatHistogram, Labels, LabelsBuilder, stale_nan};
 
 use super::labels::MetricDesc;
-use super::{Parsed, Parser, caught};
+use super::{ParseResult, Parser, caught};
 use crate::numbers;
 use crate::token::Kind;
 
@@ -58,7 +58,7 @@ const VALUES_MAX: u64 = 20_000_000;
 const HISTOGRAM_WEIGHT: u64 = 20;
 
 impl Parser<'_> {
-    pub(super) fn series_description(&mut self, combine: &CombineHistograms<'_>) -> Parsed<SeriesDesc> {
+    pub(super) fn series_description(&mut self, combine: &CombineHistograms<'_>) -> ParseResult<SeriesDesc> {
         let metric = self.metric()?;
         let mut values = Vec::new();
         while !matches!(self.peek(), Kind::Space | Kind::Eof | Kind::End) {
@@ -82,7 +82,7 @@ impl Parser<'_> {
     }
 
     /// Parses a value or repetition. Adds nothing if another space follows.
-    fn series_item(&mut self, values: &mut Vec<SequenceValue>, combine: &CombineHistograms<'_>) -> Parsed<()> {
+    fn series_item(&mut self, values: &mut Vec<SequenceValue>, combine: &CombineHistograms<'_>) -> ParseResult<()> {
         match self.peek() {
             Kind::Blank => {
                 self.take();
@@ -96,7 +96,7 @@ impl Parser<'_> {
     }
 
     /// Parses `x5`, if present.
-    fn repetitions(&mut self) -> Parsed<Option<u64>> {
+    fn repetitions(&mut self) -> ParseResult<Option<u64>> {
         if self.peek() != Kind::Times {
             return Ok(None);
         }
@@ -104,7 +104,7 @@ impl Parser<'_> {
         self.uint().map(Some)
     }
 
-    fn uint(&mut self) -> Parsed<u64> {
+    fn uint(&mut self) -> ParseResult<u64> {
         let token = self.expect(Kind::Number)?;
         Ok(numbers::parse_uint(self.word(token)).unwrap_or_else(|e| {
             self.error(super::pos(token), format!("invalid repetition in series values: {e}"));
@@ -112,7 +112,7 @@ impl Parser<'_> {
         }))
     }
 
-    fn repeat(&mut self, values: &mut Vec<SequenceValue>, value: &SequenceValue, count: u64) -> Parsed<()> {
+    fn repeat(&mut self, values: &mut Vec<SequenceValue>, value: &SequenceValue, count: u64) -> ParseResult<()> {
         for _ in 0..self.check_count(values, count)? {
             values.push(value.clone());
         }
@@ -120,7 +120,7 @@ impl Parser<'_> {
     }
 
     /// Returns `count` if so many values can be added.
-    fn check_count(&mut self, values: &[SequenceValue], count: u64) -> Parsed<u64> {
+    fn check_count(&mut self, values: &[SequenceValue], count: u64) -> ParseResult<u64> {
         let present = u64::try_from(values.len()).unwrap_or(u64::MAX);
         if count.saturating_add(present) > VALUES_MAX {
             self.error(self.item_pos(), format!("too many series values, the limit is {VALUES_MAX}"));
@@ -130,7 +130,7 @@ impl Parser<'_> {
     }
 
     /// Parses `1`, `1x2` or `1+2x3`. A repetition has one value more than its count, for time zero.
-    fn float_item(&mut self, values: &mut Vec<SequenceValue>) -> Parsed<()> {
+    fn float_item(&mut self, values: &mut Vec<SequenceValue>) -> ParseResult<()> {
         let mut value = self.series_value()?;
         match self.peek() {
             Kind::Times => {
@@ -151,7 +151,7 @@ impl Parser<'_> {
         }
     }
 
-    fn series_value(&mut self) -> Parsed<f64> {
+    fn series_value(&mut self) -> ParseResult<f64> {
         if self.peek() != Kind::Identifier {
             return self.signed_number();
         }
@@ -163,7 +163,7 @@ impl Parser<'_> {
     }
 
     /// Parses a number with an optional sign.
-    fn signed_number(&mut self) -> Parsed<f64> {
+    fn signed_number(&mut self) -> ParseResult<f64> {
         let sign = loop {
             match self.peek() {
                 Kind::Add | Kind::Number | Kind::Duration => break Sign::Plus,
@@ -178,13 +178,13 @@ impl Parser<'_> {
         Ok(if sign == Sign::Minus { -number } else { number })
     }
 
-    fn unsigned_number(&mut self) -> Parsed<f64> {
+    fn unsigned_number(&mut self) -> ParseResult<f64> {
         let token = self.expect_number()?;
         Ok(self.number_or_duration(token).value)
     }
 
     /// `{{…}}`, `{{…}}x2`, `{{…}}+{{…}}x3`
-    fn histogram_item(&mut self, values: &mut Vec<SequenceValue>, combine: &CombineHistograms<'_>) -> Parsed<()> {
+    fn histogram_item(&mut self, values: &mut Vec<SequenceValue>, combine: &CombineHistograms<'_>) -> ParseResult<()> {
         let (base, hint_set) = self.histogram()?;
         let base = Arc::new(base);
         let sign = match self.peek() {

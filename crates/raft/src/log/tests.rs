@@ -9,7 +9,7 @@ use tokio::sync::watch;
 
 use super::*;
 use crate::disk::Db;
-use crate::machine::{Machine, Published};
+use crate::machine::{Machine, StateWatches};
 use crate::transport::VoterId;
 use crate::types::{LeaderId, Payload};
 
@@ -26,7 +26,7 @@ impl StoreBuilder<TypeConfig, Log, Machine, TempDir> for Builder {
 fn open(dir: &TempDir) -> (Log, Machine) {
     let store = Arc::new(Store::new(Db::open(dir.path(), VoterId(1)).unwrap()));
     let (flusher, _) = Flusher::start(Arc::clone(&store)).unwrap();
-    let published = Published {
+    let published = StateWatches {
         state: Arc::default(),
         map: watch::Sender::default(),
         rule_groups: watch::Sender::default(),

@@ -42,7 +42,7 @@ fn known<'a>(known: &'a [&'a str]) -> impl Fn(&[SeriesId]) -> Vec<(SeriesId, Lab
     }
 }
 
-fn texts(selected: &Selected) -> Vec<String> {
+fn texts(selected: &SelectedItems) -> Vec<String> {
     selected.items.iter().map(|queued| format!("{} @{}", queued.item.labels, queued.item.timestamp)).collect()
 }
 
@@ -74,11 +74,11 @@ fn samples_of_any_age_are_sent_but_not_those_of_other_tenants() {
     let mut selector = selector("");
     let selected = selector.select(&floats(&[("__name__=a", 9), ("__name__=a", 10)]), known(&["__name__=a"]));
     assert_eq!(texts(&selected), [r#"{__name__="a", zone="eu"} @9"#, r#"{__name__="a", zone="eu"} @10"#]);
-    assert_eq!((selected.read.samples, selected.dropped), (2, Dropped::default()));
+    assert_eq!((selected.read.samples, selected.dropped), (2, DroppedCounts::default()));
     let mut builder = BatchBuilder::new();
     builder.push(PartitionId(0), id(&labels("__name__=a")), 10, 1.0);
     let other = finish(&mut builder, &TenantId::new("team").unwrap());
-    assert_eq!(selector.select(&other, known(&["__name__=a"])), Selected::default());
+    assert_eq!(selector.select(&other, known(&["__name__=a"])), SelectedItems::default());
 }
 
 #[test]

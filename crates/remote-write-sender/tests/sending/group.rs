@@ -24,9 +24,8 @@ use crate::store::{FakeTransport, Store};
 
 const START: i64 = 1_700_000_000_000;
 const SERIES: usize = 3;
-/// Limit of samples that are sent again when the sender changes. Their number varies with the order of timers. A refused
-/// sample counts some six times, once for each halving of its request, so two minutes of history would be over 2,000.
-const REPEATED_MAX: usize = 900;
+/// Limit of samples that are sent again when the sender changes: those of half a minute, a quarter of the history.
+const REPEATED_MAX: usize = 30 * SERIES;
 
 struct Member {
     log: Arc<FakeLog>,
@@ -278,7 +277,8 @@ impl Cluster {
         }
     }
 
-    /// The store has every sample, and the members have released their logs. Returns how many were sent again.
+    /// The store has every sample, and the members have released their logs. Returns how many samples were sent
+    /// more than once. Each counts once: how often a refused request is halved depends on how timers have cut it.
     async fn check(&mut self, case: &str) -> usize {
         self.open_store(true);
         self.run(20).await;
@@ -290,7 +290,14 @@ impl Cluster {
         for member in self.members.lock().unwrap().iter().filter(|member| member.is_reachable() && member.has_room) {
             assert_eq!(member.log.held_from(), Some(member.end() + 1), "{case}");
         }
-        self.store.values().len() - SERIES * self.times.len()
+        let seen = self.store.seen.lock().unwrap();
+        let mut sends = BTreeMap::<_, usize>::new();
+        for sample in seen.iter().flat_map(|request| &request.samples) {
+            *sends.entry((&sample.series, sample.at)).or_default() += 1;
+        }
+        let repeated = sends.values().filter(|count| **count > 1).count();
+        eprintln!("REPEATED {repeated} {case}");
+        repeated
     }
 }
 

@@ -11,7 +11,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use httpclient::UnsupportedOption;
 use remote_write_queue::Response;
-use remote_write_sender::{Post, PostError, Posted, Transport};
+use remote_write_sender::{Post, PostError, PostOutcome, Transport};
 use tokio::time::Instant;
 
 use crate::decode::{Sample, decode};
@@ -82,7 +82,11 @@ impl Store {
 }
 
 impl Post for Store {
-    fn post(&self, headers: BTreeMap<&'static str, String>, body: Bytes) -> BoxFuture<'_, Result<Posted, PostError>> {
+    fn post(
+        &self,
+        headers: BTreeMap<&'static str, String>,
+        body: Bytes,
+    ) -> BoxFuture<'_, Result<PostOutcome, PostError>> {
         async move {
             if !self.is_open.load(Ordering::Relaxed) {
                 return Err(PostError("connection refused".to_owned()));
@@ -105,7 +109,7 @@ impl Post for Store {
                 response.samples_written = (samples.len() - histograms).to_string();
                 response.histograms_written = histograms.to_string();
             }
-            Ok(Posted { text: format!("status {}", response.status), response })
+            Ok(PostOutcome { text: format!("status {}", response.status), response })
         }
         .boxed()
     }

@@ -15,12 +15,12 @@ fn member() -> (Replica<Batch>, Puller) {
     (replica, Puller::default())
 }
 
-fn item(position: Position, seq: u64) -> (Position, Listed) {
+fn item(position: Position, seq: u64) -> (Position, PositionContent) {
     let batch = batch(seq, &[10]);
-    (position, Listed::Batch { key: batch.key(), bounds: batch.bounds() })
+    (position, PositionContent::Batch { key: batch.key(), bounds: batch.bounds() })
 }
 
-fn list(to: Position, items: Vec<(Position, Listed)>) -> ListReply {
+fn list(to: Position, items: Vec<(Position, PositionContent)>) -> ListReply {
     ListReply::Listed { to, items }
 }
 
@@ -146,7 +146,7 @@ fn a_truncated_log_is_replaced_by_a_snapshot() {
 #[test]
 fn a_merged_snapshot_at_the_peer_waits_for_a_pull_from_its_owner() {
     let (mut replica, mut puller) = member();
-    let merged = |of, position| (4, Listed::Merged { of: id(of), position });
+    let merged = |of, position| (4, PositionContent::Merged { of: id(of), position });
     let mut listed = |replica: &mut Replica<Batch>, item| {
         let (first, _) = puller.start(replica, &id(2));
         let step = puller.listed(replica, &id(2), first, list(6, vec![item]));

@@ -83,7 +83,7 @@ fn without_a_quorum_the_replicas_are_missing() {
     reader.begin(&[]);
     reader.on_reply(&id(1), &plain(1), &[]);
     assert!(reader.tick(at(1)).1);
-    let missing = Missing { group: GroupId(0), range: TimeRange::new(at(0), at(600)), cause: Cause::Replicas };
+    let missing = MissingRange { group: GroupId(0), range: TimeRange::new(at(0), at(600)), cause: Cause::Replicas };
     assert_eq!(reader.missing(&[]), [missing]);
 }
 
@@ -141,7 +141,7 @@ fn dropped_ranges_are_answered_by_the_blocks_of_their_manifests() {
     reader.block_read(8);
     assert_eq!(asked(&reader.blocks_wanted()), ["manifest m4", "block 7"]);
     let missing =
-        |start, cause| Missing { group: GroupId(0), range: TimeRange::new(at(start), at(start + 120)), cause };
+        |start, cause| MissingRange { group: GroupId(0), range: TimeRange::new(at(start), at(start + 120)), cause };
     assert_eq!(reader.missing(&[]), [missing(240, Cause::Manifest), missing(120, Cause::Block(7))]);
     reader.block_read(7);
     reader.manifest_read(&manifest(240, &[], vec![]));
@@ -158,7 +158,7 @@ fn ranges_before_the_watermark_need_the_index() {
     reader.begin(&[]);
     reader.on_reply(&id(1), &held(1, true, &[], at(120)), &[]);
     reader.on_reply(&id(2), &plain(1), &[]);
-    let missing = Missing { group: GroupId(0), range: TimeRange::new(at(0), at(120)), cause: Cause::Index };
+    let missing = MissingRange { group: GroupId(0), range: TimeRange::new(at(0), at(120)), cause: Cause::Index };
     assert_eq!(reader.missing(&[]), std::slice::from_ref(&missing));
     assert_eq!(asked(&reader.blocks_wanted()), ["index"]);
     reader.index_read(Index { blocks: vec![(at(0), 5), (at(120), 6)], is_young: false });

@@ -8,7 +8,7 @@ use model::TimestampMs;
 use super::{Base, Effects, Replica, Request, Token};
 use crate::entry::{is_live, live_members, takes_part};
 use crate::quorum::Flags;
-use crate::state::{Listed, ManifestName, Merged, Record};
+use crate::state::{ManifestName, MergedSnapshot, PositionContent, Record};
 use crate::{BatchKey, Entry, Payload, Position, Rule};
 
 /// The part of a replica's log after a position.
@@ -18,7 +18,7 @@ pub enum ListReply {
     Listed {
         /// The list is complete up to this position. That is the last durable data position, unless the list is full.
         to: Position,
-        items: Vec<(Position, Listed)>,
+        items: Vec<(Position, PositionContent)>,
     },
     /// That part of the log was truncated. A snapshot holds it.
     Truncated,
@@ -94,15 +94,15 @@ impl<P: Payload> Replica<P> {
 
     /// The position up to which this replica must apply its log to hold all of `listed`. `None` if something is not
     /// even logged.
-    pub fn holds(&self, listed: &[Listed]) -> Option<Position> {
+    pub fn holds(&self, listed: &[PositionContent]) -> Option<Position> {
         if !self.rules.enforces(Rule::VouchedWhenHeld) {
             return Some(0);
         }
-        let held = |listed: &Listed| match listed {
-            Listed::Batch { key, bounds } => {
+        let held = |listed: &PositionContent| match listed {
+            PositionContent::Batch { key, bounds } => {
                 self.recent.get(key).copied().or_else(|| self.state.discards_all(*bounds).then_some(self.last_control))
             }
-            Listed::Merged { of, position } => (*of == self.me || self.cover_of(of) >= *position).then_some(0),
+            PositionContent::Merged { of, position } => (*of == self.me || self.cover_of(of) >= *position).then_some(0),
         };
         listed.iter().try_fold(0, |until, listed| Some(until.max(held(listed)?)))
     }
@@ -191,7 +191,7 @@ impl<P: Payload> Replica<P> {
     pub fn merge(&mut self, head: SnapshotHead, at: TimestampMs) -> (Position, Effects<P>) {
         let mut effects = Effects::default();
         let SnapshotHead { of, position, covers, sealed_before, dropped, watermark, flags: _ } = head;
-        let merged = Merged { of, position, covers, sealed_before, dropped, watermark, at };
+        let merged = MergedSnapshot { of, position, covers, sealed_before, dropped, watermark, at };
         let at = self.append(Record::Merged(merged), &mut effects);
         (at, effects)
     }
@@ -228,7 +228,7 @@ impl<P: Payload> Replica<P> {
         while self.index.front().is_some_and(|(position, _)| *position <= to) {
             let Some((position, listed)) = self.index.pop_front() else { break };
             self.floor_data = position;
-            if let Listed::Batch { key, .. } = listed {
+            if let PositionContent::Batch { key, .. } = listed {
                 self.forgettable.push_back((position, key));
             }
         }

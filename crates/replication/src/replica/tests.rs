@@ -137,7 +137,7 @@ fn pulled_batches_are_listed_and_covers_are_not() {
     assert_eq!((replica.cover_of(&id(2)), replica.durable().data_position), (7, 3));
     let effects = replica.list(Token(1), &id(3), &group, 2);
     let item = |position, seq, minute| {
-        (position, Listed::Batch { key: batch(seq, &[]).key(), bounds: Some((at(minute), at(minute))) })
+        (position, PositionContent::Batch { key: batch(seq, &[]).key(), bounds: Some((at(minute), at(minute))) })
     };
     let listed = |items| Reply::List(ListReply::Listed { to: 3, items });
     assert_eq!(effects.replies, [(Token(1), listed(vec![item(3, 2, 20)]))]);

@@ -7,7 +7,7 @@ use disk::{Disk, SimDisk};
 use model::Labels;
 use rules::{Alert, AlertChange, AlertState, RuleKey, TimeNs};
 
-use super::{AlertLog, Saved};
+use super::{AlertLog, SavedStates};
 
 const FOLDER: &str = "/alerts";
 
@@ -27,7 +27,7 @@ fn change(rule: u128, instance: &str, state: Option<AlertState>) -> AlertChange 
     AlertChange { rule: RuleKey(rule), labels, alert }
 }
 
-fn open(disk: &SimDisk) -> (AlertLog, Saved) {
+fn open(disk: &SimDisk) -> (AlertLog, SavedStates) {
     AlertLog::open(Arc::new(disk.clone()), Path::new(FOLDER)).unwrap()
 }
 
@@ -41,7 +41,7 @@ fn saved_count(disk: &SimDisk) -> usize {
 async fn committed_changes_survive_power_loss() {
     let disk = SimDisk::new();
     let (log, saved) = open(&disk);
-    assert_eq!(saved, Saved::default());
+    assert_eq!(saved, SavedStates::default());
     log.alive(TimeNs(5)).await;
     log.commit(vec![change(1, "a", Some(AlertState::Pending)), change(2, "a", Some(AlertState::Firing))])
         .await

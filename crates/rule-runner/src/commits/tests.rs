@@ -78,11 +78,11 @@ fn evaluation(group: u64, at: i64, alerts: usize) -> Evaluation {
 async fn changes_are_committed_at_once_and_evaluations_without_changes_together() {
     let (control_plane, commits) = ControlPlane::start();
     let start = Instant::now();
-    assert_eq!(commits.commit(evaluation(1, 20, 2)).await, Committed::Yes);
+    assert_eq!(commits.commit(evaluation(1, 20, 2)).await, CommitOutcome::Yes);
     assert_eq!((control_plane.take(), start.elapsed()), (vec![vec![(1, 20, 2)]], Duration::ZERO));
     for at in [30, 40] {
         for group in 1..4 {
-            assert_eq!(commits.commit(evaluation(group, at, 0)).await, Committed::Yes);
+            assert_eq!(commits.commit(evaluation(group, at, 0)).await, CommitOutcome::Yes);
         }
     }
     tokio::time::sleep(Duration::from_millis(1100)).await;
@@ -92,7 +92,7 @@ async fn changes_are_committed_at_once_and_evaluations_without_changes_together(
 #[tokio::test(start_paused = true)]
 async fn an_evaluation_with_many_changes_is_complete_with_its_last_command() {
     let (control_plane, commits) = ControlPlane::start();
-    assert_eq!(commits.commit(evaluation(1, 20, 500)).await, Committed::Yes);
+    assert_eq!(commits.commit(evaluation(1, 20, 500)).await, CommitOutcome::Yes);
     let commands = control_plane.take().concat();
     let (last, first) = commands.split_last().unwrap();
     assert!(first.len() > 1 && first.iter().all(|(_, at, _)| *at == 10), "{commands:?}");
@@ -106,8 +106,8 @@ async fn a_group_that_another_ruler_evaluates_is_told_so() {
     let first = commits.clone();
     let second = commits.clone();
     let first = tokio::spawn(async move { first.commit(evaluation(1, 20, 1)).await });
-    assert_eq!(second.commit(evaluation(2, 20, 1)).await, Committed::Superseded);
-    assert_eq!(first.await.unwrap(), Committed::Yes);
+    assert_eq!(second.commit(evaluation(2, 20, 1)).await, CommitOutcome::Superseded);
+    assert_eq!(first.await.unwrap(), CommitOutcome::Yes);
 }
 
 #[tokio::test(start_paused = true)]
@@ -115,16 +115,16 @@ async fn without_a_leader_alerts_wait_ten_seconds_once_and_their_state_is_commit
     let (control_plane, commits) = ControlPlane::start();
     control_plane.answer(Err(ProposeError::NoLeader(String::new())));
     let start = Instant::now();
-    assert_eq!(commits.commit(evaluation(1, 20, 1)).await, Committed::NotYet);
+    assert_eq!(commits.commit(evaluation(1, 20, 1)).await, CommitOutcome::NotYet);
     assert_eq!(start.elapsed(), WAIT_MAX);
     tokio::time::sleep(Duration::from_secs(1)).await;
     let start = Instant::now();
-    assert_eq!(commits.commit(evaluation(1, 30, 2)).await, Committed::NotYet);
+    assert_eq!(commits.commit(evaluation(1, 30, 2)).await, CommitOutcome::NotYet);
     assert!(start.elapsed() < Duration::from_millis(10), "{:?}", start.elapsed());
     control_plane.answer(Ok(Vec::new()));
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert_eq!(control_plane.take().concat().last(), Some(&(1, 30, 2)));
-    assert_eq!(commits.commit(evaluation(1, 40, 1)).await, Committed::Yes);
+    assert_eq!(commits.commit(evaluation(1, 40, 1)).await, CommitOutcome::Yes);
 }
 
 #[tokio::test(start_paused = true)]
@@ -132,7 +132,7 @@ async fn a_late_evaluation_of_an_earlier_term_does_not_supersede_the_current_ter
     let (control_plane, commits) = ControlPlane::start();
     let current = commits.commit(Evaluation { term: 2, ..evaluation(1, 30, 1) });
     let late = commits.commit(evaluation(1, 20, 1));
-    assert_eq!(tokio::join!(current, late), (Committed::Yes, Committed::Superseded));
+    assert_eq!(tokio::join!(current, late), (CommitOutcome::Yes, CommitOutcome::Superseded));
     assert_eq!(control_plane.take(), [[(1, 30, 1)]]);
 }
 
@@ -150,5 +150,5 @@ async fn a_tenant_over_its_share_costs_no_commit_of_another() {
         commits.commit(Evaluation { tenant, group, term: 1, at: 1, before: 1, changes: changes(alerts) })
     };
     let committed = tokio::join!(commit("large", 1, 3), commit("small", 2, 1), commit("quiet", 3, 0));
-    assert_eq!(committed, (Committed::NotYet, Committed::Yes, Committed::Yes));
+    assert_eq!(committed, (CommitOutcome::NotYet, CommitOutcome::Yes, CommitOutcome::Yes));
 }

@@ -9,10 +9,10 @@ use model::{DurationMs, Labels, TimestampMs};
 use parking_lot::Mutex;
 use promql::ast::Expr;
 use promql_engine::Value;
-use rules::{LoadOptions, Refused, TimeNs, Write, load};
+use rules::{LoadOptions, RejectedSample, TimeNs, Write, load};
 use server::Metrics;
 
-use crate::{Dependencies, Runner, Saved, Settings, Storage, StorageError};
+use crate::{Dependencies, Runner, SavedStates, Settings, Storage, StorageError};
 
 /// Answers after a second, and records how many queries were running when each began.
 #[derive(Clone, Default)]
@@ -40,7 +40,7 @@ impl Storage for SlowStorage {
         .boxed()
     }
 
-    fn write<'a>(&'a self, writes: &'a [Write]) -> BoxFuture<'a, Result<Vec<Vec<Refused>>, StorageError>> {
+    fn write<'a>(&'a self, writes: &'a [Write]) -> BoxFuture<'a, Result<Vec<Vec<RejectedSample>>, StorageError>> {
         futures::future::ready(Ok(vec![Vec::new(); writes.len()])).boxed()
     }
 
@@ -65,7 +65,7 @@ async fn evaluate(concurrent_rules_max: usize) -> Vec<(String, usize)> {
         window: Box::new(|| DurationMs::ZERO),
     };
     let settings = Settings { concurrent_rules_max, ..Settings::default() };
-    let runner = Runner::new(settings, dependencies, Saved::default(), &Metrics::default());
+    let runner = Runner::new(settings, dependencies, SavedStates::default(), &Metrics::default());
     runner.apply(groups, DurationMs::ZERO).await;
     while storage.seen.lock().len() < 4 {
         tokio::time::sleep(Duration::from_secs(1)).await;

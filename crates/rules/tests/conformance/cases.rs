@@ -5,7 +5,7 @@ use harness::conformance::sorted;
 use model::{CounterResetHint, DurationMs, FloatHistogram, Labels, SampleValue, TimestampMs, is_stale};
 use promql::numbers::{format_e, json_float, parse_time};
 use promql::test_expression;
-use rules::simulation::Stored;
+use rules::simulation::StoredSample;
 use rules::{Notification, RuleStatus, TimeNs};
 use serde_json::{Value, json};
 
@@ -34,7 +34,7 @@ fn labels_json(labels: &Labels) -> Value {
     labels.iter().map(|l| (l.name.to_owned(), Value::from(l.value))).collect::<serde_json::Map<_, _>>().into()
 }
 
-pub(crate) fn sample_json(sample: &Stored) -> Value {
+pub(crate) fn sample_json(sample: &StoredSample) -> Value {
     let value = match &sample.value {
         SampleValue::Float(v) if is_stale(*v) => "stale".to_owned(),
         SampleValue::Float(v) => json_float(*v).trim_matches('"').to_owned(),

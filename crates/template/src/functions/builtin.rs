@@ -1,11 +1,11 @@
 //! The functions of Go's package, except comparisons.
 
-use super::{Returned, bytes, escape};
+use super::{CallResult, bytes, escape};
 use crate::execute::Context;
 use crate::printf::{self, printable};
 use crate::value::{Type, Value};
 
-pub(super) fn call(_: &mut Context<'_>, args: &[Value]) -> Returned {
+pub(super) fn call(_: &mut Context<'_>, args: &[Value]) -> CallResult {
     // The first argument is the source text of the callee.
     match args.get(1).map(Value::inner) {
         None | Some(Value::Invalid) => Err("call of nil".to_owned()),
@@ -13,7 +13,7 @@ pub(super) fn call(_: &mut Context<'_>, args: &[Value]) -> Returned {
     }
 }
 
-pub(super) fn not(_: &mut Context<'_>, args: &[Value]) -> Returned {
+pub(super) fn not(_: &mut Context<'_>, args: &[Value]) -> CallResult {
     Ok(Value::Bool(!args.first().is_some_and(Value::is_true)))
 }
 
@@ -22,7 +22,7 @@ fn is_nil(value: &Value) -> bool {
     !matches!(value, Value::Invalid) && matches!(value.indirect(), Value::Invalid)
 }
 
-pub(super) fn len(_: &mut Context<'_>, args: &[Value]) -> Returned {
+pub(super) fn len(_: &mut Context<'_>, args: &[Value]) -> CallResult {
     let value = args.first().unwrap_or(&Value::Invalid);
     if is_nil(value) {
         return Err("len of nil pointer".to_owned());
@@ -59,7 +59,7 @@ fn key(index: &Value) -> Result<&[u8], String> {
     }
 }
 
-pub(super) fn index(_: &mut Context<'_>, args: &[Value]) -> Returned {
+pub(super) fn index(_: &mut Context<'_>, args: &[Value]) -> CallResult {
     let (item, indexes) = args.split_first().ok_or("index of untyped nil")?;
     let mut item = item.inner().clone();
     if matches!(item, Value::Invalid) {
@@ -89,7 +89,7 @@ pub(super) fn index(_: &mut Context<'_>, args: &[Value]) -> Returned {
     Ok(item)
 }
 
-pub(super) fn slice(_: &mut Context<'_>, args: &[Value]) -> Returned {
+pub(super) fn slice(_: &mut Context<'_>, args: &[Value]) -> CallResult {
     let (item, indexes) = args.split_first().ok_or("slice of untyped nil")?;
     let item = item.inner();
     if matches!(item, Value::Invalid) {
@@ -123,15 +123,15 @@ pub(super) fn slice(_: &mut Context<'_>, args: &[Value]) -> Returned {
     })
 }
 
-pub(super) fn print(context: &mut Context<'_>, args: &[Value]) -> Returned {
+pub(super) fn print(context: &mut Context<'_>, args: &[Value]) -> CallResult {
     context.text(printf::sprint(args))
 }
 
-pub(super) fn println(context: &mut Context<'_>, args: &[Value]) -> Returned {
+pub(super) fn println(context: &mut Context<'_>, args: &[Value]) -> CallResult {
     context.text(printf::sprintln(args))
 }
 
-pub(super) fn printf(context: &mut Context<'_>, args: &[Value]) -> Returned {
+pub(super) fn printf(context: &mut Context<'_>, args: &[Value]) -> CallResult {
     context.text(printf::sprintf(bytes(args, 0), args.get(1..).unwrap_or_default()))
 }
 
@@ -143,17 +143,17 @@ fn joined(context: &mut Context<'_>, args: &[Value]) -> Result<Vec<u8>, String> 
     Ok(text)
 }
 
-pub(super) fn html(context: &mut Context<'_>, args: &[Value]) -> Returned {
+pub(super) fn html(context: &mut Context<'_>, args: &[Value]) -> CallResult {
     let text = joined(context, args)?;
     context.text(Ok(escape::html(&text)))
 }
 
-pub(super) fn js(context: &mut Context<'_>, args: &[Value]) -> Returned {
+pub(super) fn js(context: &mut Context<'_>, args: &[Value]) -> CallResult {
     let text = joined(context, args)?;
     context.text(Ok(escape::js(&text)))
 }
 
-pub(super) fn urlquery(context: &mut Context<'_>, args: &[Value]) -> Returned {
+pub(super) fn urlquery(context: &mut Context<'_>, args: &[Value]) -> CallResult {
     let text = joined(context, args)?;
     context.text(Ok(escape::url_query(&text)))
 }

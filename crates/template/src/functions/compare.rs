@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 use std::rc::Rc;
 
-use super::Returned;
+use super::CallResult;
 use crate::execute::Context;
 use crate::printf::errorf;
 use crate::value::{Type, Value};
@@ -134,7 +134,7 @@ fn pair(args: &[Value]) -> (&Value, &Value) {
 }
 
 /// Whether the first argument equals any of the others.
-pub(super) fn eq(_: &mut Context<'_>, args: &[Value]) -> Returned {
+pub(super) fn eq(_: &mut Context<'_>, args: &[Value]) -> CallResult {
     let Some((first, others)) = args.split_first().filter(|(_, others)| !others.is_empty()) else {
         return Err("missing argument for comparison".to_owned());
     };
@@ -146,27 +146,27 @@ pub(super) fn eq(_: &mut Context<'_>, args: &[Value]) -> Returned {
     Ok(Value::Bool(false))
 }
 
-pub(super) fn ne(_: &mut Context<'_>, args: &[Value]) -> Returned {
+pub(super) fn ne(_: &mut Context<'_>, args: &[Value]) -> CallResult {
     let (a, b) = pair(args);
     Ok(Value::Bool(!equal(a, b)?))
 }
 
-pub(super) fn lt(_: &mut Context<'_>, args: &[Value]) -> Returned {
+pub(super) fn lt(_: &mut Context<'_>, args: &[Value]) -> CallResult {
     let (a, b) = pair(args);
     Ok(Value::Bool(less(a, b)?))
 }
 
-pub(super) fn le(_: &mut Context<'_>, args: &[Value]) -> Returned {
+pub(super) fn le(_: &mut Context<'_>, args: &[Value]) -> CallResult {
     let (a, b) = pair(args);
     Ok(Value::Bool(less(a, b)? || equal(a, b)?))
 }
 
-pub(super) fn gt(_: &mut Context<'_>, args: &[Value]) -> Returned {
+pub(super) fn gt(_: &mut Context<'_>, args: &[Value]) -> CallResult {
     let (a, b) = pair(args);
     Ok(Value::Bool(!(less(a, b)? || equal(a, b)?)))
 }
 
-pub(super) fn ge(_: &mut Context<'_>, args: &[Value]) -> Returned {
+pub(super) fn ge(_: &mut Context<'_>, args: &[Value]) -> CallResult {
     let (a, b) = pair(args);
     Ok(Value::Bool(!less(a, b)?))
 }

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use super::{Returned, text};
+use super::{CallResult, text};
 use crate::execute::Context;
 use crate::value::Value;
 
@@ -18,14 +18,14 @@ fn split(address: &str) -> Option<(&str, &str)> {
 }
 
 /// Removes the port from addresses such as `example.com:80`.
-pub(super) fn strip_port(context: &mut Context<'_>, args: &[Value]) -> Returned {
+pub(super) fn strip_port(context: &mut Context<'_>, args: &[Value]) -> CallResult {
     let address = text(args, 0);
     let host = split(&address).map_or(&*address, |(host, _)| host);
     context.text(Ok(host.as_bytes().to_vec()))
 }
 
 /// Returns the first part of a host name, with the port if there is one. IP addresses do not change.
-pub(super) fn strip_domain(context: &mut Context<'_>, args: &[Value]) -> Returned {
+pub(super) fn strip_domain(context: &mut Context<'_>, args: &[Value]) -> CallResult {
     let address = text(args, 0);
     let (host, port) = split(&address).unwrap_or((&address, ""));
     if host.parse::<IpAddr>().is_ok() {

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use model::DurationMs;
 
 use super::convert::{self, NoTime};
-use super::{Returned, bytes, escape, text};
+use super::{CallResult, bytes, escape, text};
 use crate::environment::Sample;
 use crate::execute::Context;
 use crate::float::{self, to_i64};
@@ -35,7 +35,7 @@ fn samples(args: &[Value], index: usize) -> Slice {
     }
 }
 
-pub(super) fn query(context: &mut Context<'_>, args: &[Value]) -> Returned {
+pub(super) fn query(context: &mut Context<'_>, args: &[Value]) -> CallResult {
     context.spend(QUERY_WORK)?;
     let found = (context.environment.query)(&text(args, 0))?;
     context.spend(found.len())?;
@@ -43,26 +43,26 @@ pub(super) fn query(context: &mut Context<'_>, args: &[Value]) -> Returned {
     Ok(Value::Slice(Slice::new(Type::Samples, samples)))
 }
 
-pub(super) fn first(_: &mut Context<'_>, args: &[Value]) -> Returned {
+pub(super) fn first(_: &mut Context<'_>, args: &[Value]) -> CallResult {
     samples(args, 0).get(0).ok_or_else(|| "first() called on vector with no elements".to_owned())
 }
 
-pub(super) fn label(context: &mut Context<'_>, args: &[Value]) -> Returned {
+pub(super) fn label(context: &mut Context<'_>, args: &[Value]) -> CallResult {
     let value = sample(args, 1)?.labels.get(&text(args, 0)).unwrap_or_default();
     context.text(Ok(value.as_bytes().to_vec()))
 }
 
-pub(super) fn value(_: &mut Context<'_>, args: &[Value]) -> Returned {
+pub(super) fn value(_: &mut Context<'_>, args: &[Value]) -> CallResult {
     Ok(Value::any(Value::of_sample(&sample(args, 0)?.value)))
 }
 
-pub(super) fn strvalue(context: &mut Context<'_>, args: &[Value]) -> Returned {
+pub(super) fn strvalue(context: &mut Context<'_>, args: &[Value]) -> CallResult {
     let value = sample(args, 0)?.labels.get("__value__").unwrap_or_default();
     context.text(Ok(value.as_bytes().to_vec()))
 }
 
 /// Sorts the vector in place.
-pub(super) fn sort_by_label(context: &mut Context<'_>, args: &[Value]) -> Returned {
+pub(super) fn sort_by_label(context: &mut Context<'_>, args: &[Value]) -> CallResult {
     let name = text(args, 0);
     let samples = samples(args, 1);
     context.spend(samples.len())?;
@@ -73,7 +73,7 @@ pub(super) fn sort_by_label(context: &mut Context<'_>, args: &[Value]) -> Return
     Ok(Value::Slice(samples))
 }
 
-pub(super) fn args(context: &mut Context<'_>, args: &[Value]) -> Returned {
+pub(super) fn args(context: &mut Context<'_>, args: &[Value]) -> CallResult {
     let depth = |value: &Value| if let Value::Map(map) = value.indirect() { map.depth } else { 0 };
     let depth = 1 + args.iter().map(depth).max().unwrap_or(0);
     if depth > MAP_DEPTH_MAX {
@@ -85,7 +85,7 @@ pub(super) fn args(context: &mut Context<'_>, args: &[Value]) -> Returned {
     Ok(Value::Map(Rc::new(Map { entries: entries.collect::<BTreeMap<_, _>>(), depth })))
 }
 
-pub(super) fn re_replace_all(context: &mut Context<'_>, args: &[Value]) -> Returned {
+pub(super) fn re_replace_all(context: &mut Context<'_>, args: &[Value]) -> CallResult {
     let pattern = text(args, 0);
     let regexp = context.regexp(&pattern)?.map_err(|e| {
         let quoted = if can_stand_in_backquotes(&pattern) {
@@ -103,30 +103,30 @@ pub(super) fn re_replace_all(context: &mut Context<'_>, args: &[Value]) -> Retur
     context.text(Ok(regexp.replace_all(&text, &template).into_bytes()))
 }
 
-pub(super) fn match_string(context: &mut Context<'_>, args: &[Value]) -> Returned {
+pub(super) fn match_string(context: &mut Context<'_>, args: &[Value]) -> CallResult {
     let regexp = context.regexp(&text(args, 0))?.map_err(|e| e.to_string())?;
     let text = text(args, 1);
     context.read(text.len())?;
     Ok(Value::Bool(regexp.is_match(&text)))
 }
 
-pub(super) fn safe_html(_: &mut Context<'_>, args: &[Value]) -> Returned {
+pub(super) fn safe_html(_: &mut Context<'_>, args: &[Value]) -> CallResult {
     Ok(Value::Text(Type::Html, bytes(args, 0).into()))
 }
 
-pub(super) fn title(context: &mut Context<'_>, args: &[Value]) -> Returned {
+pub(super) fn title(context: &mut Context<'_>, args: &[Value]) -> CallResult {
     context.text(Ok(title::title(&text(args, 0)).into_bytes()))
 }
 
-pub(super) fn to_upper(context: &mut Context<'_>, args: &[Value]) -> Returned {
+pub(super) fn to_upper(context: &mut Context<'_>, args: &[Value]) -> CallResult {
     context.text(Ok(title::upper(&text(args, 0)).into_bytes()))
 }
 
-pub(super) fn to_lower(context: &mut Context<'_>, args: &[Value]) -> Returned {
+pub(super) fn to_lower(context: &mut Context<'_>, args: &[Value]) -> CallResult {
     context.text(Ok(title::lower(&text(args, 0)).into_bytes()))
 }
 
-fn link(context: &mut Context<'_>, args: &[Value], tab: u8) -> Returned {
+fn link(context: &mut Context<'_>, args: &[Value], tab: u8) -> CallResult {
     let mut link = b"/graph?g0.expr=".to_vec();
     link.extend(escape::url_query(bytes(args, 0)));
     link.extend(b"&g0.tab=");
@@ -134,11 +134,11 @@ fn link(context: &mut Context<'_>, args: &[Value], tab: u8) -> Returned {
     context.text(Ok(link))
 }
 
-pub(super) fn graph_link(context: &mut Context<'_>, args: &[Value]) -> Returned {
+pub(super) fn graph_link(context: &mut Context<'_>, args: &[Value]) -> CallResult {
     link(context, args, b'0')
 }
 
-pub(super) fn table_link(context: &mut Context<'_>, args: &[Value]) -> Returned {
+pub(super) fn table_link(context: &mut Context<'_>, args: &[Value]) -> CallResult {
     link(context, args, b'1')
 }
 
@@ -176,7 +176,7 @@ fn scaled_up(mut v: f64) -> (f64, &'static str) {
     (v, prefix)
 }
 
-pub(super) fn humanize(_: &mut Context<'_>, args: &[Value]) -> Returned {
+pub(super) fn humanize(_: &mut Context<'_>, args: &[Value]) -> CallResult {
     let v = convert::float(args)?;
     if v == 0.0 || !v.is_finite() {
         return Ok(Value::text(short(v)));
@@ -185,7 +185,7 @@ pub(super) fn humanize(_: &mut Context<'_>, args: &[Value]) -> Returned {
     Ok(Value::text(short(v) + prefix))
 }
 
-pub(super) fn humanize1024(_: &mut Context<'_>, args: &[Value]) -> Returned {
+pub(super) fn humanize1024(_: &mut Context<'_>, args: &[Value]) -> CallResult {
     let v = convert::float(args)?;
     if v.abs() <= 1.0 || !v.is_finite() {
         return Ok(Value::text(short(v)));
@@ -195,7 +195,7 @@ pub(super) fn humanize1024(_: &mut Context<'_>, args: &[Value]) -> Returned {
     Ok(Value::text(short(v) + prefix + unit))
 }
 
-pub(super) fn humanize_duration(_: &mut Context<'_>, args: &[Value]) -> Returned {
+pub(super) fn humanize_duration(_: &mut Context<'_>, args: &[Value]) -> CallResult {
     let v = convert::float(args)?;
     if !v.is_finite() {
         return Ok(Value::text(short(v)));
@@ -221,11 +221,11 @@ pub(super) fn humanize_duration(_: &mut Context<'_>, args: &[Value]) -> Returned
     }))
 }
 
-pub(super) fn humanize_percentage(_: &mut Context<'_>, args: &[Value]) -> Returned {
+pub(super) fn humanize_percentage(_: &mut Context<'_>, args: &[Value]) -> CallResult {
     Ok(Value::text(short(convert::float(args)? * 100.0) + "%"))
 }
 
-pub(super) fn humanize_timestamp(_: &mut Context<'_>, args: &[Value]) -> Returned {
+pub(super) fn humanize_timestamp(_: &mut Context<'_>, args: &[Value]) -> CallResult {
     let v = convert::float(args)?;
     match convert::time(v) {
         Ok(time) => Ok(Value::text(time.string())),
@@ -234,30 +234,30 @@ pub(super) fn humanize_timestamp(_: &mut Context<'_>, args: &[Value]) -> Returne
     }
 }
 
-pub(super) fn to_time(_: &mut Context<'_>, args: &[Value]) -> Returned {
+pub(super) fn to_time(_: &mut Context<'_>, args: &[Value]) -> CallResult {
     let time = convert::time(convert::float(args)?).map_err(|e| e.message())?;
     Ok(Value::pointer(Value::Time(time)))
 }
 
-pub(super) fn to_duration(_: &mut Context<'_>, args: &[Value]) -> Returned {
+pub(super) fn to_duration(_: &mut Context<'_>, args: &[Value]) -> CallResult {
     Ok(Value::pointer(Value::duration(to_i64(convert::float(args)? * 1e9))))
 }
 
 #[expect(clippy::cast_precision_loss, reason = "Go loses the same")]
-pub(super) fn now(context: &mut Context<'_>, _: &[Value]) -> Returned {
+pub(super) fn now(context: &mut Context<'_>, _: &[Value]) -> CallResult {
     Ok(Value::Float(context.environment.now.0 as f64 / 1000.0))
 }
 
-pub(super) fn path_prefix(context: &mut Context<'_>, _: &[Value]) -> Returned {
+pub(super) fn path_prefix(context: &mut Context<'_>, _: &[Value]) -> CallResult {
     Ok(Value::text(context.environment.external_url.path()))
 }
 
-pub(super) fn external_url(context: &mut Context<'_>, _: &[Value]) -> Returned {
+pub(super) fn external_url(context: &mut Context<'_>, _: &[Value]) -> CallResult {
     Ok(Value::text(context.environment.external_url.as_str()))
 }
 
 #[expect(clippy::cast_precision_loss, reason = "Go loses the same")]
-pub(super) fn parse_duration(_: &mut Context<'_>, args: &[Value]) -> Returned {
+pub(super) fn parse_duration(_: &mut Context<'_>, args: &[Value]) -> CallResult {
     let text = text(args, 0);
     let (sign, duration) = match text.strip_prefix('-') {
         Some(rest) => (-1, rest),
@@ -267,6 +267,6 @@ pub(super) fn parse_duration(_: &mut Context<'_>, args: &[Value]) -> Returned {
     Ok(Value::Float((sign * ms * 1_000_000) as f64 / 1e9))
 }
 
-pub(super) fn url_query_escape(context: &mut Context<'_>, args: &[Value]) -> Returned {
+pub(super) fn url_query_escape(context: &mut Context<'_>, args: &[Value]) -> CallResult {
     context.text(Ok(escape::url_query(bytes(args, 0))))
 }

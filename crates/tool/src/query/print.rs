@@ -53,7 +53,7 @@ pub(crate) struct Series {
 }
 
 #[derive(Deserialize)]
-struct Queried {
+struct QueryData {
     #[serde(rename = "resultType")]
     kind: String,
     result: Value,
@@ -65,7 +65,7 @@ fn read<T: serde::de::DeserializeOwned>(json: &Value) -> Result<T, String> {
 
 /// The series in the `data` of a response.
 pub(super) fn matrix(data: &Value) -> Result<Vec<Series>, String> {
-    let Queried { kind, result } = read(data)?;
+    let QueryData { kind, result } = read(data)?;
     if kind != "matrix" {
         return Err(format!("the result is a {kind}, not a matrix"));
     }
@@ -85,7 +85,7 @@ pub(super) fn text(question: &Question, data: &Value, format: Format) -> Result<
         }
         (Question::Series { .. } | Question::Labels { .. }, Format::Json) => json_text(data),
         (Question::Instant { .. } | Question::Range { .. }, _) => {
-            let queried: Queried = read(data)?;
+            let queried: QueryData = read(data)?;
             match (queried.kind.as_str(), format) {
                 ("scalar", Format::Promql) => {
                     let At(at, value) = read(&queried.result)?;

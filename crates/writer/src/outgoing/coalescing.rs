@@ -93,7 +93,7 @@ struct Concurrency {
 }
 
 /// Pending and combined batches of a writer.
-pub(super) struct Coalescing {
+pub(super) struct Coalescer {
     limits: CoalesceLimits,
     concurrency: BTreeMap<Key, Concurrency>,
     /// Number of requests that are being encoded.
@@ -110,9 +110,9 @@ pub(super) struct Coalescing {
     pub(super) requests: u64,
 }
 
-impl Coalescing {
-    pub(super) fn new(limits: CoalesceLimits) -> Coalescing {
-        Coalescing {
+impl Coalescer {
+    pub(super) fn new(limits: CoalesceLimits) -> Coalescer {
+        Coalescer {
             limits,
             concurrency: BTreeMap::new(),
             encoding: BTreeMap::new(),
@@ -351,7 +351,8 @@ impl Outgoing {
         self: &Arc<Outgoing>,
         inner: &mut Inner,
         request: RequestId,
-        (group, batch): (GroupId, Batch),
+        group: GroupId,
+        batch: Batch,
     ) {
         let complete = inner.coalescing.add(group, PendingPart { request, batch }, self.now(), |number| {
             let this = Arc::downgrade(self);

@@ -7,7 +7,7 @@ use axum::Router;
 use cluster::{ClusterMap, Feature};
 use futures::StreamExt;
 use futures::future::BoxFuture;
-use ha_pairs::{Due, Failover, Filtered, OwnerProgress, PairReport};
+use ha_pairs::{Due, Failover, FilteredRequest, OwnerProgress, PairReport};
 use remote_write::{WriteRequest, v2};
 use server::clock;
 use storage::AppendError;
@@ -148,7 +148,7 @@ impl Distributor {
                 Message::V1 => {
                     let source = &WriteRequest::new(&bytes);
                     reserve(source.memory_bytes())?;
-                    runtime.block_on(this.store(tenant, &Filtered { source, plan }, now))?
+                    runtime.block_on(this.store(tenant, &FilteredRequest { source, plan }, now))?
                 }
                 Message::V2 => {
                     let zeros = this.start_zeros(&tenant.id, now);
@@ -159,7 +159,7 @@ impl Distributor {
                     reserve(request.memory_bytes())?;
                     zeros.iter().for_each(|zeros| request.add_zeros(zeros));
                     let mut outcome =
-                        runtime.block_on(this.store(tenant, &Filtered { source: &request, plan }, now))?;
+                        runtime.block_on(this.store(tenant, &FilteredRequest { source: &request, plan }, now))?;
                     zeros.iter().for_each(|zeros| zeros.finish(&mut outcome));
                     outcome
                 }

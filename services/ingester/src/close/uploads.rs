@@ -21,7 +21,7 @@ const CUTS_AT_ONCE: usize = 2;
 
 /// The result of cutting a range.
 #[derive(Default)]
-pub(super) struct Uploaded {
+pub(super) struct UploadedRange {
     pub(super) blocks: BTreeMap<BlockName, ManifestBlock>,
     /// Tenants with damaged chunks that were skipped.
     pub(super) holes: Vec<TenantId>,
@@ -38,9 +38,9 @@ struct Attempt<'a> {
 
 impl Closer {
     /// Cuts and uploads a block for each tenant that has samples.
-    pub(super) async fn cut_all(&self, range: TimeRange, skip_damaged: bool) -> Result<Uploaded, CloseError> {
+    pub(super) async fn cut_all(&self, range: TimeRange, skip_damaged: bool) -> Result<UploadedRange, CloseError> {
         if self.discards {
-            return Ok(Uploaded::default());
+            return Ok(UploadedRange::default());
         }
         let folder = self.scratch_of(range.mint);
         let failed = |source| CloseError::Scratch { path: folder.clone(), source };
@@ -76,17 +76,17 @@ impl Closer {
 
 impl Attempt<'_> {
     /// After an error it starts no further tenant, but waits for those under way: their threads write into the folder.
-    async fn run(&self) -> Result<Uploaded, CloseError> {
+    async fn run(&self) -> Result<UploadedRange, CloseError> {
         let has_failed = AtomicBool::new(false);
         let tenants = self.closer.ingester.head().tenants().into_iter();
         let tenants = tenants.take_while(|_| !has_failed.load(Ordering::Relaxed));
         let mut running =
             futures::stream::iter(tenants).map(|tenant| self.cut(tenant)).buffer_unordered(BLOCKS_AT_ONCE);
-        let mut all = Uploaded::default();
+        let mut all = UploadedRange::default();
         let mut first_error = None;
         while let Some(cut) = running.next().await {
             match cut {
-                Ok(Uploaded { blocks, holes }) => {
+                Ok(UploadedRange { blocks, holes }) => {
                     all.blocks.extend(blocks);
                     all.holes.extend(holes);
                 }
@@ -100,7 +100,7 @@ impl Attempt<'_> {
         first_error.map_or(Ok(all), Err)
     }
 
-    async fn cut(&self, tenant: TenantId) -> Result<Uploaded, CloseError> {
+    async fn cut(&self, tenant: TenantId) -> Result<UploadedRange, CloseError> {
         let Attempt { closer, range, skip_damaged, .. } = *self;
         let permit = self.cuts.acquire().await.expect("it is never closed");
         let ulid = Ulid::new();
@@ -114,7 +114,7 @@ impl Attempt<'_> {
         });
         let written = cut.await?.map_err(|source| CloseError::Cut { tenant: tenant.clone(), source })?;
         drop(permit);
-        let mut uploaded = Uploaded::default();
+        let mut uploaded = UploadedRange::default();
         if let Some(meta) = written.block {
             let path = self.folder.join(ulid.to_string());
             let bytes = closer.blocks.upload(&path, meta).await?;

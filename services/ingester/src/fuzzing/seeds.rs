@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use cluster::{GenerationNumber, Incarnation, NodeId, Replica as ReplicaId};
 use model::TimestampMs;
-use replication::{Drop, Merged, State};
+use replication::{Drop, MergedSnapshot, State};
 
 use crate::config::{Config, alone};
 use crate::records::{self, Record};
@@ -17,7 +17,7 @@ fn replica(name: &str, incarnation: u64) -> ReplicaId {
 pub fn changes() -> Vec<(&'static str, Vec<u8>)> {
     let range = |n: i64| TimestampMs(n * 7_200_000);
     let dropped = |start, manifest: &str| Record::Dropped { start, manifest: manifest.into(), at: TimestampMs(9) };
-    let merged = Merged {
+    let merged = MergedSnapshot {
         of: replica("b", 1),
         position: 77,
         covers: [(replica("c", 1), 5)].into(),

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use batch::Batch;
-use deletions::{Deleted, Deletions};
+use deletions::{DeletedRange, Deletions};
 use head::Size;
 use replication::Position;
 use server::ProcessStats;
@@ -113,7 +113,8 @@ impl Ingester {
                 done.clear();
             }
             let current = deletions.current();
-            let new: Vec<Deleted> = current.iter().filter(|deleted| !done.contains(&deleted.id)).cloned().collect();
+            let new: Vec<DeletedRange> =
+                current.iter().filter(|deleted| !done.contains(&deleted.id)).cloned().collect();
             if new.is_empty() || self.free(new).await.is_some() {
                 done = current.iter().map(|deleted| deleted.id).collect();
             }
@@ -121,7 +122,7 @@ impl Ingester {
     }
 
     /// Removes the series that have only deleted samples. `None` if it has to be repeated.
-    pub(crate) async fn free(self: &Arc<Ingester>, deleted: Vec<Deleted>) -> Option<()> {
+    pub(crate) async fn free(self: &Arc<Ingester>, deleted: Vec<DeletedRange>) -> Option<()> {
         self.until_peers_have_the_log().await?;
         let head = self.head().clone();
         let empty = move || deleted.iter().map(|d| head.empty_series(&d.tenant, &d.matchers, d.range)).sum::<usize>();

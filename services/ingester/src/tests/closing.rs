@@ -559,7 +559,7 @@ async fn a_range_whose_blocks_were_merged_or_have_expired_is_dropped() {
                 if is_merged {
                     put_merged(&closers.objects, ulid).await;
                 } else {
-                    let mut expired = bucket::Expired::default();
+                    let mut expired = bucket::ExpiryTimes::default();
                     expired.add(&block.tenant, start.0 + RANGE.0);
                     bucket.set_expired(&format!("{:032x}", 7), &expired).await.unwrap();
                 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use deletions::{Deleted, Deletions};
+use deletions::{DeletedRange, Deletions};
 use model::{Matcher, TenantId, TimeRange, TimestampMs};
 use parking_lot::Mutex;
 use replication::replica::{NotNow, PushReply};
@@ -88,7 +88,7 @@ async fn a_deletion_gives_the_room_back_also_after_a_restart() {
     assert!(!group.write(&[0], &samples_of(80..90, NOW + 1)).await);
     let range = TimeRange::new(TimestampMs::MIN, TimestampMs::MAX);
     let matchers = [Matcher::equal("__name__", "m")].into();
-    let deleted = Deleted { id: 1, tenant: TenantId::anonymous(), matchers, range, requested: None };
+    let deleted = DeletedRange { id: 1, tenant: TenantId::anonymous(), matchers, range, requested: None };
     for n in 0..3 {
         group.node(n).free(vec![deleted.clone()]).await.unwrap();
     }

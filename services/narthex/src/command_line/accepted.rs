@@ -22,7 +22,7 @@ use Form::{Switch, Value};
 
 /// A flag without effect.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Accepted {
+pub(crate) struct IgnoredFlag {
     pub(crate) name: &'static str,
     form: Form,
     pub(crate) reason: &'static str,
@@ -104,15 +104,15 @@ fn form(flag: &Arg) -> Form {
 }
 
 /// The flags without effect in a role: those of Prometheus, and in a cluster those that other roles need.
-fn accepted(role: &str) -> Vec<Accepted> {
+fn accepted(role: &str) -> Vec<IgnoredFlag> {
     let own: Vec<&str> = flags_of(role).flat_map(names).collect();
-    let of_prometheus = OF_PROMETHEUS.iter().map(|&(name, form, reason)| Accepted { name, form, reason });
+    let of_prometheus = OF_PROMETHEUS.iter().map(|&(name, form, reason)| IgnoredFlag { name, form, reason });
     let of_all = flags_of("all").flat_map(|flag| names(flag).map(move |name| (name, form(flag))));
-    let of_others = of_all.map(|(name, form)| Accepted { name, form, reason: OTHER_ROLE });
+    let of_others = of_all.map(|(name, form)| IgnoredFlag { name, form, reason: OTHER_ROLE });
     of_prometheus.chain(of_others).filter(|flag| !own.contains(&flag.name)).collect()
 }
 
-fn hidden(flag: &Accepted) -> Arg {
+fn hidden(flag: &IgnoredFlag) -> Arg {
     let arg = Arg::new(flag.name).long(flag.name).hide(true).action(ArgAction::Append);
     match flag.form {
         Switch => arg.num_args(0..=1).require_equals(true).default_missing_value("true"),
@@ -121,7 +121,7 @@ fn hidden(flag: &Accepted) -> Arg {
 }
 
 /// Parses a command line. Returns the flags on it that have no effect, too.
-pub(super) fn parse(arguments: Vec<OsString>) -> Result<(CommandLine, Vec<Accepted>), clap::Error> {
+pub(super) fn parse(arguments: Vec<OsString>) -> Result<(CommandLine, Vec<IgnoredFlag>), clap::Error> {
     let mut arguments = with_role(with_files(arguments)?);
     let role = arguments.get(1).and_then(|role| role.to_str()).filter(|role| ROLES.contains(role)).map(str::to_owned);
     let mut command = CommandLine::command();
@@ -141,7 +141,7 @@ pub(super) fn parse(arguments: Vec<OsString>) -> Result<(CommandLine, Vec<Accept
     let given = matches.subcommand().map(|(_, matches)| matches);
     without_effect.retain(|flag| given.is_some_and(|given| is_given(given, flag.name)));
     if matches!(&line.command, super::Command::All(all) if all.agent_path.is_some() && !all.is_agent()) {
-        without_effect.push(Accepted { name: "storage.agent.path", form: Value, reason: NO_AGENT });
+        without_effect.push(IgnoredFlag { name: "storage.agent.path", form: Value, reason: NO_AGENT });
     }
     if let Some((role, given)) = role.zip(given) {
         line.values = values::read(&role, flags_of(&role), given);
@@ -190,7 +190,7 @@ fn with_role(mut arguments: Vec<OsString>) -> Vec<OsString> {
 }
 
 /// Translates `--no-NAME`, `--NAME=true` and `--NAME=false` of switches that only exist as `--NAME`.
-fn with_plain_switches(arguments: Vec<OsString>, role: &str, without_effect: &[Accepted]) -> Vec<OsString> {
+fn with_plain_switches(arguments: Vec<OsString>, role: &str, without_effect: &[IgnoredFlag]) -> Vec<OsString> {
     let is_plain = |name: &str| {
         let mut plain = flags_of(role).filter(|flag| matches!(flag.get_action(), ArgAction::SetTrue));
         plain.any(|flag| names(flag).any(|own| own == name))
@@ -279,7 +279,11 @@ mod tests {
         let own: Vec<&str> = flags_of("all").flat_map(names).collect();
         let listed: Vec<&str> =
             OF_PROMETHEUS.iter().map(|(name, ..)| *name).filter(|name| own.contains(name)).collect();
-        assert_eq!(listed, Vec::<&str>::new(), "remove them from OF_PROMETHEUS, and their row in docs/flags.md");
+        assert_eq!(
+            listed,
+            Vec::<&str>::new(),
+            "remove them from OF_PROMETHEUS, and their row in docs/reference/flags.md"
+        );
     }
 
     #[test]
@@ -373,7 +377,7 @@ mod tests {
 
     #[test]
     fn the_documentation_lists_the_flags_without_effect() {
-        let page = include_str!("../../../../docs/flags.md");
+        let page = include_str!("../../../../docs/reference/flags.md");
         let (_, section) = page.split_once("\n## Flags without effect\n").expect("the section");
         let rows = section.lines().take_while(|line| !line.starts_with("## ")).filter(|line| line.starts_with("| `--"));
         let documented: Vec<&str> =

@@ -4,17 +4,8 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches};
 use tracing::info;
 
-use super::{Accepted, Command, CommandLine};
-use crate::flags::features_without_effect;
-
-/// The flags that are on the command line.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct GivenFlags {
-    /// Those with an effect, by their names in `/api/v1/status/flags`.
-    pub(crate) names: Vec<String>,
-    /// The others as they are written, each with the reason.
-    pub(crate) without_effect: Vec<(String, &'static str)>,
-}
+use super::{Command, CommandLine, IgnoredFlag};
+use crate::flags::{GivenFlags, features_without_effect};
 
 impl CommandLine {
     /// Tells the role which of its `flags` are given.
@@ -22,7 +13,7 @@ impl CommandLine {
         &mut self,
         flags: impl Iterator<Item = &'a Arg>,
         given: &ArgMatches,
-        without_effect: &[Accepted],
+        without_effect: &[IgnoredFlag],
     ) {
         let is_given = |flag: &&Arg| given.value_source(flag.get_id().as_str()) == Some(ValueSource::CommandLine);
         let shown = |flag: &Arg| {

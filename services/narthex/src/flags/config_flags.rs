@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use active_config::{ActiveConfig, ReloadError, Source, Supported};
+use active_config::{ActiveConfig, ReloadError, Source, SupportedParts};
 use clap::Args;
 use config::LoadError;
 use server::Metrics;
@@ -43,12 +43,12 @@ impl ConfigFlags {
 
     /// Loads the configuration of a node that evaluates no rules.
     pub(crate) fn load(&self, metrics: &Metrics) -> anyhow::Result<Arc<ActiveConfig>> {
-        ConfigFlags::load_source(self.source(), Supported::default(), metrics)
+        ConfigFlags::load_source(self.source(), SupportedParts::default(), metrics)
     }
 
     pub(crate) fn load_source(
         source: Source,
-        supported: Supported,
+        supported: SupportedParts,
         metrics: &Metrics,
     ) -> anyhow::Result<Arc<ActiveConfig>> {
         ActiveConfig::load(source, supported, metrics).map_err(|e| match e {

@@ -24,7 +24,7 @@ fn memory_size(text: &str) -> Result<ByteSize, String> {
 
 /// Whether queries or scrapes share the process with series.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Runs {
+pub(crate) enum Placement {
     BesideSeries,
     Alone,
 }
@@ -35,18 +35,18 @@ impl MemoryFlags {
     }
 
     /// The largest scraped body. New series take some thirteen times the size of their lines until they are stored.
-    pub(crate) fn for_scraped_body(&self, runs: Runs) -> usize {
+    pub(crate) fn for_scraped_body(&self, runs: Placement) -> usize {
         let parts = match runs {
-            Runs::BesideSeries => 32,
-            Runs::Alone => 16,
+            Placement::BesideSeries => 32,
+            Placement::Alone => 16,
         };
         self.bytes().and_then(|bytes| usize::try_from(bytes / parts).ok()).unwrap_or(usize::MAX)
     }
 
-    pub(crate) fn for_cached_results(&self, runs: Runs) -> u64 {
+    pub(crate) fn for_cached_results(&self, runs: Placement) -> u64 {
         let parts = match runs {
-            Runs::BesideSeries => 32,
-            Runs::Alone => 16,
+            Placement::BesideSeries => 32,
+            Placement::Alone => 16,
         };
         self.bytes().map_or(u64::MAX, |bytes| bytes / parts)
     }
@@ -55,11 +55,11 @@ impl MemoryFlags {
         distributor::Limits::within(self.bytes())
     }
 
-    pub(crate) fn for_queries(&self, runs: Runs) -> MemoryBudget {
+    pub(crate) fn for_queries(&self, runs: Placement) -> MemoryBudget {
         // Queries are refused before writes are.
         let (percent, process_percent) = match runs {
-            Runs::BesideSeries => (25, 80),
-            Runs::Alone => (70, 90),
+            Placement::BesideSeries => (25, 80),
+            Placement::Alone => (70, 90),
         };
         self.bytes().map_or_else(MemoryBudget::default, |bytes| {
             let measure = server::ProcessStats::anonymous_bytes;

@@ -18,7 +18,7 @@ use storage::Queryable;
 use tracing::{info, warn};
 
 use super::write_flags::WRITE_FEATURES;
-use super::{EndpointFlags, MemoryFlags, RawReadFlags, Runs, byte_size, duration, model_duration};
+use super::{EndpointFlags, MemoryFlags, Placement, RawReadFlags, byte_size, duration, model_duration};
 
 /// Computations that wait for a thread.
 const COMPUTE_QUEUE_MAX: usize = 256;
@@ -50,7 +50,7 @@ pub(crate) struct ApiFlags {
 }
 
 impl ApiFlags {
-    pub(crate) fn cache(&self, memory: &MemoryFlags, runs: Runs) -> result_cache::Options {
+    pub(crate) fn cache(&self, memory: &MemoryFlags, runs: Placement) -> result_cache::Options {
         let usual = result_cache::Options::default().bytes_max.min(memory.for_cached_results(runs));
         let bytes_max = self.cache_size.map_or(usual, |size| size.as_limit().unwrap_or(0));
         result_cache::Options { bytes_max, samples_min: self.cache_min_samples }
@@ -108,7 +108,7 @@ impl QueryFlags {
         store: Arc<dyn Queryable>,
         folder: &Path,
         active_config: &Arc<ActiveConfig>,
-        queries: Runs,
+        queries: Placement,
     ) -> anyhow::Result<Evaluator> {
         let threads = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
         let pool = ComputePool::start(threads, COMPUTE_QUEUE_MAX).context("start compute pool")?;

@@ -6,7 +6,6 @@ use std::time::Duration;
 use clap::Args;
 
 use super::duration;
-use crate::command_line::GivenFlags;
 
 #[derive(Args, Debug, Clone)]
 pub(crate) struct WebFlags {
@@ -38,6 +37,15 @@ pub(crate) struct WebFlags {
     /// For the status pages.
     #[arg(skip)]
     pub(crate) given: GivenFlags,
+}
+
+/// The flags that are on the command line.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct GivenFlags {
+    /// Those with an effect, by their names in `/api/v1/status/flags`.
+    pub(crate) names: Vec<String>,
+    /// The others as they are written, each with the reason.
+    pub(crate) without_effect: Vec<(String, &'static str)>,
 }
 
 impl WebFlags {

@@ -9,7 +9,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use cluster::{Replica, Role, Roles};
 use membership::{
-    HeldMap, JoinState, MapSource, Noticed, Own, add_compactors, add_replication, add_status, map_as_json,
+    HeldMap, JoinState, MapSource, Own, ShortcomingTimes, add_compactors, add_replication, add_status, map_as_json,
     promise_in_force,
 };
 use proto::v1::{CompactorReport, Replication, Upgrade};
@@ -24,7 +24,7 @@ pub(super) struct StatusRoutes {
     pub(super) role: Role,
     pub(super) own: Replica,
     pub(super) held: Arc<HeldMap>,
-    pub(super) noticed: Noticed,
+    pub(super) noticed: ShortcomingTimes,
     pub(super) join_state: watch::Receiver<JoinState>,
     pub(super) upgrade: watch::Receiver<Option<Upgrade>>,
     pub(super) replication: watch::Receiver<Option<Replication>>,

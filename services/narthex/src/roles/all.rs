@@ -9,7 +9,7 @@ mod local_storage;
 use std::sync::Arc;
 use std::time::Duration;
 
-use active_config::{ActiveConfig, Cause, Reloaders, Supported};
+use active_config::{ActiveConfig, Cause, Reloaders, SupportedParts};
 use anyhow::Context;
 use axum::Router;
 use compactor::BlockLocation;
@@ -30,7 +30,7 @@ use tracing::info;
 
 use super::wiring::{receiver_reloaders, scraper_environment, scraper_limits};
 use crate::environment;
-use crate::flags::{ConfigFlags, FlagValues, Runs, reload_together};
+use crate::flags::{ConfigFlags, FlagValues, Placement, reload_together};
 use crate::startup::{CloseListeners, RunningProcess, block_on, listen_http, stop_signal};
 use crate::startup_router::StartupRouter;
 use crate::status::{QueryApiStatus, RecentSamples, problem_routes, register_process, retention_text};
@@ -115,25 +115,13 @@ async fn serve(flags: &AllFlags, values: FlagValues) -> anyhow::Result<()> {
 fn load_config(flags: &AllFlags, metrics: &Metrics) -> anyhow::Result<Arc<ActiveConfig>> {
     flags.receiver_options()?;
     let retention_by_disk = flags.block_location() == BlockLocation::Disk;
-    let supported = Supported { rules: true, retention: true, retention_by_disk };
+    let supported = SupportedParts { rules: true, retention: true, retention_by_disk };
     let active_config = ConfigFlags::load_source(flags.config_source(), supported, metrics)?;
     active_config::check_clients(&active_config.config(), &environment::proxies())?;
     if flags.is_agent() {
         active_config.config().check_for_agent()?;
     }
     Ok(active_config)
-}
-
-/// Lets the tenants file enable features in the data directory. Holds no reference that would delay the stop.
-fn enable_features(voter: &Arc<raft::Node>) -> tenant_access::EnableFeatures {
-    let voter = Arc::downgrade(voter);
-    Box::new(move |features| {
-        let voter = voter.upgrade();
-        Box::pin(async move {
-            let voter = voter.ok_or("the process stops")?;
-            Ok(control_plane::single::enable(&voter, &features).await?)
-        })
-    })
 }
 
 fn recent(storage: &LocalStorage) -> RecentSamples {
@@ -167,12 +155,16 @@ impl Roles {
         let scraper = Scraper::new(
             storage.writer.clone(),
             settings.clone(),
-            scraper_limits(&flags.query.memory, Runs::BesideSeries),
+            scraper_limits(&flags.query.memory, Placement::BesideSeries),
             metrics,
         );
         let scraper = Arc::new(scraper.context("start the scraper")?);
-        let evaluator =
-            flags.query.evaluator(storage.queryable.clone(), &flags.storage.path, active_config, Runs::BesideSeries)?;
+        let evaluator = flags.query.evaluator(
+            storage.queryable.clone(),
+            &flags.storage.path,
+            active_config,
+            Placement::BesideSeries,
+        )?;
         let evaluator = evaluator.with_tenants(access.tenants().clone());
         let queries = flags.query.api_options(active_config);
         let blocks = storage.blocks.clone();
@@ -252,7 +244,7 @@ impl Roles {
         };
         let options = ApiOptions {
             administration: flags.api.enable_admin_api.then(|| Arc::new(administration) as Arc<dyn Administration>),
-            cache: flags.api.cache(&flags.query.memory, Runs::BesideSeries),
+            cache: flags.api.cache(&flags.query.memory, Placement::BesideSeries),
             cors_origin: flags.api.cors_origin()?,
             lifecycle_enabled: flags.config.enable_lifecycle,
             endpoints: Some(self.endpoints.clone()),

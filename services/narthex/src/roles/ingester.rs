@@ -69,7 +69,7 @@ async fn start_role(node: &Node, flags: &IngesterFlags, values: FlagValues) -> a
     node.metrics.register(|registry| registry.register_collector(Box::new(refused.clone())));
     services.add_service(IngesterService::server(node.own.clone(), ingester.member(), Some(node.map.clone()), refused));
     let source = task_runner::Source::Head { replica: node.own.replica.clone(), member: ingester.member() };
-    let memory = flags.memory.for_queries(crate::flags::Runs::BesideSeries);
+    let memory = flags.memory.for_queries(crate::flags::Placement::BesideSeries);
     super::wiring::add_task_service(node, &mut services, source, task_runner::Limits::of_ingester, memory)?;
     let [for_reasons, for_notes, for_status, for_leaving] = [(); 4].map(|()| ingester.clone());
     let stays_spare = flags.spare;

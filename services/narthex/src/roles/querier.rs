@@ -15,7 +15,7 @@ use super::wiring::{
     unplaced_partitions, without_deleted,
 };
 use crate::flags::{
-    ApiFlags, ConfigFlags, FlagValues, ForeignFlags, NodeFlags, PageCacheFlags, QueryFlags, ReceiverFlags, Runs,
+    ApiFlags, ConfigFlags, FlagValues, ForeignFlags, NodeFlags, PageCacheFlags, Placement, QueryFlags, ReceiverFlags,
     reload_together,
 };
 use crate::node::{self, Kind, Node, RunningRole};
@@ -78,7 +78,7 @@ async fn start_role(node: &Node, flags: &QuerierFlags, values: FlagValues) -> an
     let cache = flags.foreign.is_given().then(|| flags.page_cache.open(&flags.node.storage, true, &node.metrics));
     let foreign = flags.foreign.open(cache.as_ref(), &flags.query.memory, &node.metrics)?;
     let store = foreign.beside(Arc::new(without_deleted(cluster.clone(), node.map.clone()))).await;
-    let evaluator = flags.query.evaluator(store, &flags.node.storage.path, &active_config, Runs::Alone)?;
+    let evaluator = flags.query.evaluator(store, &flags.node.storage.path, &active_config, Placement::Alone)?;
     let evaluator = evaluator.with_tenants(node.access.tenants().clone());
     let endpoints =
         flags.query.endpoints.open(&evaluator, node.map.clone(), oldest_block(cluster.clone()), &node.metrics);
@@ -91,7 +91,7 @@ async fn start_role(node: &Node, flags: &QuerierFlags, values: FlagValues) -> an
     let administration = flags.api.enable_admin_api.then(|| Arc::new(administration) as Arc<dyn Administration>);
     let cors_origin = flags.api.cors_origin()?;
     let lifecycle_enabled = flags.config.enable_lifecycle;
-    let cache = flags.api.cache(&flags.query.memory, Runs::Alone);
+    let cache = flags.api.cache(&flags.query.memory, Placement::Alone);
     let options =
         ApiOptions { cache, cors_origin, administration, lifecycle_enabled, ..flags.query.api_options(&active_config) };
     let options =

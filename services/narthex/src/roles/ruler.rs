@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use active_config::{ActiveConfig, Supported};
+use active_config::{ActiveConfig, SupportedParts};
 use anyhow::{Context, bail};
 use clap::Args;
 use cluster::{ClusterMap, Incarnation, LeaseTimes};
@@ -21,7 +21,7 @@ use tracing::info;
 use super::wiring::{cluster_reader, expect_scraper, oldest_block, without_deleted, writer_reloader, writer_to};
 use crate::environment;
 use crate::flags::{
-    ConfigFlags, FlagValues, ForeignFlags, KubernetesFlags, NodeFlags, QueryFlags, RuleFlags, Runs, duration,
+    ConfigFlags, FlagValues, ForeignFlags, KubernetesFlags, NodeFlags, Placement, QueryFlags, RuleFlags, duration,
     duration_text, reload_together,
 };
 use crate::route_log::log_routes;
@@ -86,7 +86,7 @@ pub(crate) fn run(flags: &RulerFlags, values: FlagValues) -> anyhow::Result<()> 
 
 async fn serve(flags: &RulerFlags, values: FlagValues) -> anyhow::Result<()> {
     let metrics = Metrics::default();
-    let supported = Supported { rules: true, ..Supported::default() };
+    let supported = SupportedParts { rules: true, ..SupportedParts::default() };
     let load = |_| ConfigFlags::load_source(flags.config.source(), supported, &metrics);
     let active_config = flags.config.config_file.as_ref().map(load).transpose()?;
     let access = flags.node.tenants.open(&metrics)?;
@@ -183,7 +183,7 @@ async fn start_rules(
     discovery.report_problems(metrics.health());
     flags.kubernetes.follow(active_config, &discovery).await?;
     let options = flags.rules.options(&flags.node.web, &flags.query, &flags.query.api_options(active_config));
-    let evaluator = flags.query.evaluator(store, &flags.node.storage.path, active_config, Runs::Alone)?;
+    let evaluator = flags.query.evaluator(store, &flags.node.storage.path, active_config, Placement::Alone)?;
     let evaluator = evaluator.with_tenants(access.tenants().clone());
     let endpoints = flags.query.endpoints.open(&evaluator, ruler.map(), oldest_block(cluster), metrics);
     let components = Components {

@@ -3,18 +3,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use active_config::{Source, Supported};
+use active_config::{Source, SupportedParts};
 use anyhow::Context;
 use clap::Args;
 use cluster::Role;
 use grpc::ScraperService;
-use scraper::{Scraper, Sharing};
+use scraper::{Scraper, ShareInputs};
 use tonic::service::Routes;
 use tracing::warn;
 
 use super::wiring::{cluster_writer, scraper_environment, scraper_limits, unplaced_partitions, writer_reloader};
 use crate::flags::{
-    ConfigFlags, FeatureFlags, FlagValues, KubernetesFlags, MemoryFlags, NodeFlags, Runs, reload_together,
+    ConfigFlags, FeatureFlags, FlagValues, KubernetesFlags, MemoryFlags, NodeFlags, Placement, reload_together,
     scrape_features,
 };
 use crate::node::{self, Kind, Node, RunningRole};
@@ -47,13 +47,13 @@ pub(crate) fn run(flags: &ScraperFlags, values: FlagValues) -> anyhow::Result<()
 
 async fn start_role(node: &Node, flags: &ScraperFlags, values: FlagValues) -> anyhow::Result<RunningRole> {
     let source = Source { scrape_features: scrape_features(&flags.features.enable_feature), ..flags.config.source() };
-    let active_config = ConfigFlags::load_source(source, Supported::default(), &node.metrics)?;
+    let active_config = ConfigFlags::load_source(source, SupportedParts::default(), &node.metrics)?;
     reload_together(&active_config, &node.access);
     let writer = cluster_writer(node, &active_config, &flags.memory);
-    let sharing = Sharing { me: node.own.replica.node.clone(), map: node.map.clone() };
+    let sharing = ShareInputs { me: node.own.replica.node.clone(), map: node.map.clone() };
     let settings = scraper_environment(node.access.tenants());
     flags.kubernetes.follow(&active_config, &settings.discovery).await?;
-    let limits = scraper_limits(&flags.memory, Runs::Alone);
+    let limits = scraper_limits(&flags.memory, Placement::Alone);
     let scraper = Scraper::of_cluster(writer.clone(), settings, limits, &node.metrics, sharing);
     let scraper = Arc::new(scraper.context("start the scraper")?);
     active_config.start(writer_reloader(&writer).with("scrape_configs", scraper.clone()), node.stopped.clone()).await?;

@@ -19,7 +19,7 @@ use tokio::sync::watch;
 use writer::Writer;
 
 use crate::environment;
-use crate::flags::{MemoryFlags, Runs};
+use crate::flags::{MemoryFlags, Placement};
 use crate::node::{Node, StatusLines};
 
 /// Reads series from the ingesters and stores of a map.
@@ -149,7 +149,7 @@ pub(crate) fn expect_scraper(map: watch::Receiver<Arc<ClusterMap>>, metrics: &Me
 }
 
 /// Half of the cores scrape. One thread reads about 800,000 samples per second; the other cores store and query them.
-pub(crate) fn scraper_limits(memory: &MemoryFlags, runs: Runs) -> scraper::Limits {
+pub(crate) fn scraper_limits(memory: &MemoryFlags, runs: Placement) -> scraper::Limits {
     let threads = std::thread::available_parallelism().map_or(1, |cores| cores.get().div_ceil(2));
     let usual = scraper::Limits::default();
     let body_bytes_max = usual.body_bytes_max.min(memory.for_scraped_body(runs));

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use active_config::ActiveConfig;
 use axum::Router;
 use axum::http::StatusCode;
-use axum::response::{IntoResponse, Response};
+use axum::response::IntoResponse;
 use axum::routing::any;
 use tokio::sync::watch;
 
@@ -32,11 +32,11 @@ fn lifecycle_routes(active_config: Arc<ActiveConfig>, stop: watch::Sender<bool>,
     let reload = move || {
         let active_config = active_config.clone();
         async move {
-            // In its own task, so that a reload finishes if the client disconnects.
-            match tokio::spawn(async move { active_config.reload().await }).await {
-                Ok(Ok(())) => StatusCode::OK.into_response(),
-                Ok(Err(e)) => reload_failed(&e.to_string()),
-                Err(e) => reload_failed(&e.to_string()),
+            match active_config.spawn_reload().await {
+                Ok(()) => StatusCode::OK.into_response(),
+                Err(e) => {
+                    (StatusCode::INTERNAL_SERVER_ERROR, format!("failed to reload config: {e}\n")).into_response()
+                }
             }
         }
     };
@@ -49,8 +49,4 @@ fn lifecycle_routes(active_config: Arc<ActiveConfig>, stop: watch::Sender<bool>,
     };
     let router = Router::new().route("/-/reload", axum::routing::post(reload.clone()).put(reload));
     server::refuse_foreign_pages(router.route("/-/quit", axum::routing::post(quit.clone()).put(quit)), |_| false)
-}
-
-fn reload_failed(error: &str) -> Response {
-    (StatusCode::INTERNAL_SERVER_ERROR, format!("failed to reload config: {error}\n")).into_response()
 }

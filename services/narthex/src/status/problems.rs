@@ -15,7 +15,7 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use serde_json::{Value, json};
 use server::{Metrics, clock};
 
-use crate::command_line::GivenFlags;
+use crate::flags::GivenFlags;
 
 /// Registers `narthex_problems`. Returns the routes of the problems and of the flags that the user has given.
 pub(crate) fn problem_routes(metrics: &Metrics, given: &GivenFlags) -> Router {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use active_config::ActiveConfig;
+use active_config::{ActiveConfig, ReloadError};
 use bucket::Blocks;
 use data_dir::SettledTime;
 use fanout::Cluster;
@@ -204,10 +204,8 @@ impl Lifecycle for QueryApiStatus {
         }
     }
 
-    fn reload(&self) -> BoxFuture<'static, Result<(), String>> {
-        let active_config = self.active_config.clone();
-        let task = tokio::spawn(async move { active_config.reload().await.map_err(|e| e.to_string()) });
-        async move { task.await.unwrap_or_else(|e| Err(e.to_string())) }.boxed()
+    fn reload(&self) -> BoxFuture<'static, Result<(), ReloadError>> {
+        self.active_config.clone().spawn_reload()
     }
 
     fn quit(&self) -> bool {

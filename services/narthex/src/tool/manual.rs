@@ -3,10 +3,8 @@
 use std::io::{self, Write};
 use std::path::PathBuf;
 
-use clap::{CommandFactory, Subcommand};
+use clap::{Command, Subcommand};
 use clap_complete::Shell;
-
-use crate::command_line::CommandLine;
 
 #[derive(Subcommand, Debug, Clone)]
 pub(super) enum Manual {
@@ -20,8 +18,7 @@ pub(super) enum Manual {
 }
 
 impl Manual {
-    pub(super) fn run(&self, out: &mut dyn Write) -> io::Result<()> {
-        let mut command = CommandLine::command();
+    pub(super) fn run(&self, mut command: Command, out: &mut dyn Write) -> io::Result<()> {
         match self {
             Manual::Completions { shell } => {
                 // The generator panics if a write fails, as it does when the reader has closed the pipe.

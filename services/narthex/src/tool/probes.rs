@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::Args;
 use config::ScrapeConfig;
 use discovery::{Discovery, TargetGroups};
-use tool::check_discovery::{self, Found};
+use tool::check_discovery::{self, DiscoveredTarget};
 use tool::check_server::{self, Probe};
 use tool::{Console, Outcome};
 
@@ -69,7 +69,7 @@ impl CheckDiscovery {
         let found = targets.map(|(target, group)| {
             let (discovered, relabeled) = scraper::relabel_target(target, group, &job, &rules);
             let error = relabeled.as_ref().err().map(ToString::to_string);
-            Found { discovered, relabeled: relabeled.unwrap_or_default(), error }
+            DiscoveredTarget { discovered, relabeled: relabeled.unwrap_or_default(), error }
         });
         check_discovery::print(found.collect(), console)
     }

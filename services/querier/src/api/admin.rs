@@ -1,5 +1,6 @@
 //! `admin/tsdb/…`: deleting series, and copying blocks.
 
+use deletions::DeletionRequest;
 use json::put_text;
 
 use super::Api;
@@ -30,8 +31,8 @@ pub(crate) async fn delete_series(api: &Api, form: &Form) -> ApiResult {
     let range = params::range(start, end);
     // Unlike queries, a deletion may select all series.
     for matchers in params::selectors(api, form, |problem| ApiError::parameter("match[]", problem)).await? {
-        let _turn = api.admission.deletion(&form.caller).await;
-        let deleted = administration.delete_series(tenant.clone(), matchers, range).await;
+        let _permit = api.admission.deletion(&form.caller).await;
+        let deleted = administration.delete_series(DeletionRequest { tenant: tenant.clone(), matchers, range }).await;
         deleted.map_err(ApiError::unavailable)?;
     }
     Ok(Answer::Nothing)
@@ -39,7 +40,7 @@ pub(crate) async fn delete_series(api: &Api, form: &Form) -> ApiResult {
 
 /// `admin/tsdb/clean_tombstones`
 pub(crate) async fn clean_tombstones(api: &Api, _form: &Form) -> ApiResult {
-    enabled(api)?.clean_tombstones().await.map_err(ApiError::unavailable)?;
+    enabled(api)?.clean_tombstones();
     Ok(Answer::Nothing)
 }
 

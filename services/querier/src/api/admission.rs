@@ -1,4 +1,4 @@
-//! Keeps the requests of one tenant from delaying those of others. The evaluator has the turns of PromQL queries.
+//! Keeps the requests of one tenant from delaying those of others. The evaluator has the permits of PromQL queries.
 //!
 //! A request across tenants counts as one of the first of them.
 
@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use model::TenantId;
 use parking_lot::Mutex;
 use tenant_access::Caller;
-use tenants::{Tenants, Turn, Turns};
+use tenants::{FairSemaphore, Permit, Tenants};
 
 use super::Api;
 use super::error::{ApiError, ErrorType};
@@ -22,16 +22,16 @@ pub(crate) struct Admission {
     requests: Mutex<HashMap<TenantId, usize>>,
     requests_max: usize,
     /// For series, labels, exemplars, metadata and federation.
-    lookups: Turns,
-    parsers: Turns,
+    lookups: FairSemaphore,
+    parsers: FairSemaphore,
     /// One at a time, so that each sees the earlier ones in the share of its tenant.
-    deletions: Turns,
+    deletions: FairSemaphore,
 }
 
 /// Counts a request until it is dropped.
-pub(crate) struct Admitted<'a>(&'a Admission, &'a TenantId);
+pub(crate) struct AdmissionGuard<'a>(&'a Admission, &'a TenantId);
 
-/// The tenant whose turns and memory a request takes.
+/// The tenant whose permits and memory a request takes.
 pub(crate) fn account(caller: &Caller) -> &TenantId {
     &caller.tenants()[0]
 }
@@ -39,13 +39,13 @@ pub(crate) fn account(caller: &Caller) -> &TenantId {
 impl Admission {
     pub(crate) fn new(tenants: &Tenants, concurrency_max: usize, threads: usize) -> Admission {
         let [lookups, parsers, deletions] =
-            [concurrency_max, threads, 1].map(|count| Turns::new(count, tenants.clone()));
+            [concurrency_max, threads, 1].map(|count| FairSemaphore::new(count, tenants.clone()));
         let requests = Mutex::default();
         let requests_max = concurrency_max.saturating_add(WAITING_MAX);
         Admission { tenants: tenants.clone(), requests, requests_max, lookups, parsers, deletions }
     }
 
-    pub(crate) fn admit<'a>(&'a self, caller: &'a Caller) -> Result<Option<Admitted<'a>>, ApiError> {
+    pub(crate) fn admit<'a>(&'a self, caller: &'a Caller) -> Result<Option<AdmissionGuard<'a>>, ApiError> {
         if !self.tenants.are_enabled() {
             return Ok(None);
         }
@@ -60,23 +60,23 @@ impl Admission {
             return Err(ApiError::new(ErrorType::Overloaded, text));
         }
         *count += 1;
-        Ok(Some(Admitted(self, tenant)))
+        Ok(Some(AdmissionGuard(self, tenant)))
     }
 
-    pub(crate) async fn parser(&self, caller: &Caller) -> Option<Turn> {
-        self.turn(&self.parsers, caller).await
+    pub(crate) async fn parser(&self, caller: &Caller) -> Option<Permit> {
+        self.permit(&self.parsers, caller).await
     }
 
-    pub(crate) async fn deletion(&self, caller: &Caller) -> Option<Turn> {
-        self.turn(&self.deletions, caller).await
+    pub(crate) async fn deletion(&self, caller: &Caller) -> Option<Permit> {
+        self.permit(&self.deletions, caller).await
     }
 
-    async fn turn(&self, turns: &Turns, caller: &Caller) -> Option<Turn> {
-        if self.tenants.are_enabled() { Some(turns.acquire(account(caller), 1).await) } else { None }
+    async fn permit(&self, semaphore: &FairSemaphore, caller: &Caller) -> Option<Permit> {
+        if self.tenants.are_enabled() { Some(semaphore.acquire(account(caller), 1).await) } else { None }
     }
 }
 
-impl Drop for Admitted<'_> {
+impl Drop for AdmissionGuard<'_> {
     fn drop(&mut self) {
         let mut requests = self.0.requests.lock();
         match requests.get_mut(self.1) {
@@ -97,7 +97,7 @@ impl Api {
         work.await
     }
 
-    /// The same for a read that is no PromQL query. While tenants are on, it waits for its turn.
+    /// The same for a read that is no PromQL query. While tenants are on, it waits for its permit.
     pub(crate) async fn lookup<T>(
         &self,
         caller: &Caller,
@@ -109,15 +109,15 @@ impl Api {
         }
     }
 
-    /// Waits for a turn, and then for `work`, both within `--query.timeout`.
+    /// Waits for a permit, and then for `work`, both within `--query.timeout`.
     pub(crate) async fn in_turn<T>(
         &self,
-        turns: &Turns,
+        semaphore: &FairSemaphore,
         caller: &Caller,
         work: impl Future<Output = Result<T, ApiError>>,
     ) -> Result<T, ApiError> {
         let in_turn = async {
-            let _turn = turns.acquire(account(caller), 1).await;
+            let _permit = semaphore.acquire(account(caller), 1).await;
             work.await
         };
         let late = |_| ApiError::new(ErrorType::Timeout, "the request took longer than --query.timeout");

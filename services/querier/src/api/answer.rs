@@ -148,13 +148,13 @@ impl Compressor {
 }
 
 /// The value of a query while it is being sent.
-struct Outgoing {
+struct ValueStream {
     result: Box<ResultJson>,
     compressor: Compressor,
     more: More,
 }
 
-impl Outgoing {
+impl ValueStream {
     /// The next bytes; empty only at the end.
     fn next(&mut self) -> std::io::Result<Bytes> {
         loop {
@@ -178,7 +178,7 @@ pub(crate) async fn respond(result: ApiResult, encoding: Encoding, pool: &Comput
     let (status, json, memory) = match result {
         Ok(Answer::Nothing) => return empty(StatusCode::NO_CONTENT),
         Ok(Answer::Result(result)) => {
-            let outgoing = Outgoing { result, compressor: Compressor::new(encoding), more: More::Follows };
+            let outgoing = ValueStream { result, compressor: Compressor::new(encoding), more: More::Follows };
             let Some(body) = stream_result(outgoing, pool.clone()).await else { return failed() };
             return json_response(StatusCode::OK, encoding, body);
         }
@@ -207,10 +207,10 @@ pub(crate) fn respond_short(result: Result<Vec<u8>, ApiError>) -> Response {
 
 /// A body that fits into one piece has a length. Larger ones are streamed, and each piece is created when the one
 /// before was sent.
-async fn stream_result(mut outgoing: Outgoing, pool: ComputePool) -> Option<Body> {
+async fn stream_result(mut outgoing: ValueStream, pool: ComputePool) -> Option<Body> {
     // Writing a small result takes less time than waking another thread.
     let is_small = outgoing.result.has_at_most(SAMPLES_INLINE_MAX);
-    let step = |mut outgoing: Outgoing| move || (outgoing.next(), outgoing);
+    let step = |mut outgoing: ValueStream| move || (outgoing.next(), outgoing);
     let first = step(outgoing);
     let (first, rest) = if is_small { pool.run_here(first) } else { pool.run(first).await }?;
     outgoing = rest;

@@ -1,7 +1,7 @@
 //! Decides which requests go through the result cache.
 
 use axum::http::{HeaderMap, header};
-use evaluator::{EvaluateError, Evaluated, Evaluator};
+use evaluator::{EvaluateError, Evaluator, QueryOutcome};
 use result_cache::{Query, Reuse};
 
 use super::Api;
@@ -19,7 +19,7 @@ pub(crate) async fn evaluate(
     form: &Form,
     evaluator: &Evaluator,
     query: Query<'_>,
-) -> Result<(Evaluated, Reuse), EvaluateError> {
+) -> Result<(QueryOutcome, Reuse), EvaluateError> {
     // Statistics count all steps, and the other two change how series are read.
     let is_switched_off = |name| matches!(form.get(name).first(), Some(b'0' | b'f' | b'F'));
     // A cached result belongs to one tenant.

@@ -5,7 +5,7 @@ use evaluator::EvaluateError;
 use promql::numbers;
 use promql_engine::QueryError;
 use storage::SelectError;
-use tenant_access::Denied;
+use tenant_access::Denial;
 
 /// The `errorType` of a response, which determines the status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -136,8 +136,8 @@ impl From<SelectError> for ApiError {
     }
 }
 
-impl From<Denied> for ApiError {
-    fn from(denied: Denied) -> ApiError {
+impl From<Denial> for ApiError {
+    fn from(denied: Denial) -> ApiError {
         let is_malformed = denied.status() == StatusCode::BAD_REQUEST;
         ApiError::new(if is_malformed { ErrorType::BadData } else { ErrorType::Forbidden }, denied)
     }

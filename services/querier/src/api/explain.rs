@@ -7,7 +7,7 @@ mod execution;
 
 use std::sync::Arc;
 
-use evaluator::Evaluated;
+use evaluator::QueryOutcome;
 use futures::future::BoxFuture;
 use json::put_tree;
 use model::TimestampMs;
@@ -44,7 +44,7 @@ pub(crate) async fn explain(api: &Api, form: &Form) -> ApiResult {
     for part in parts {
         let view = View::of(api, form)?;
         let sources = Sources::new();
-        let store = Arc::new(Counting { store: view.store().clone(), sources: sources.clone() });
+        let store = Arc::new(CountingStore { store: view.store().clone(), sources: sources.clone() });
         let params = query::query_params(api, form, QueryParams::instant(at))?;
         let timeout = deadline.saturating_duration_since(Instant::now());
         let evaluated =
@@ -62,12 +62,12 @@ pub(crate) async fn explain(api: &Api, form: &Form) -> ApiResult {
 }
 
 /// A store that counts the series that each node returns.
-struct Counting {
+struct CountingStore {
     store: Arc<dyn Queryable>,
     sources: Sources,
 }
 
-impl Queryable for Counting {
+impl Queryable for CountingStore {
     fn select(&self, request: SelectRequest) -> Selection {
         self.store.select_counted(request, self.sources.clone())
     }
@@ -135,7 +135,7 @@ impl Part<'_> {
         Expr { kind: ExprKind::Call(Call { function: "last_over_time", args: vec![range] }), pos }
     }
 
-    fn as_json(&self, text: &[u8], evaluated: &Evaluated, sources: &Sources) -> serde_json::Value {
+    fn as_json(&self, text: &[u8], evaluated: &QueryOutcome, sources: &Sources) -> serde_json::Value {
         let Pos { start, end } = self.expr.pos;
         let series = match &evaluated.result.value {
             Value::Vector { samples, .. } => samples.len(),

@@ -28,7 +28,9 @@ pub(crate) fn list<T>(
     let json = enveloped(warnings, |out| {
         out.push(b'[');
         outcome = items.into_iter().enumerate().try_for_each(|(i, item)| {
-            out.extend((i > 0).then_some(b','));
+            if i > 0 {
+                out.push(b',');
+            }
             put(out, item);
             memory.grow_to(out.len() as u64)
         });

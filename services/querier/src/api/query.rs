@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use evaluator::{Evaluated, Evaluator, Pushdown, Timings};
+use evaluator::{Evaluator, Pushdown, QueryOutcome, Timings};
 use json::{put_labels, put_list, put_number, put_text, put_timestamp, put_tree, put_uint, put_value};
 use model::{DurationMs, ExemplarSeries, Matcher, TimestampMs};
 use promql::ast::{Expr, ExprKind};
@@ -121,7 +121,7 @@ async fn evaluate(api: &Api, form: &Form, query: QueryParams, limit: Option<usiz
     let query = result_cache::Query { tenant, expr: &expr, params, timeout };
     let evaluated =
         api.queries.run(&form.caller, &text, progress, super::cached::evaluate(api, form, &evaluator, query)).await;
-    let (Evaluated { mut result, timings, missing, memory, .. }, _) = evaluated.ok_or(QueryError::Canceled)??;
+    let (QueryOutcome { mut result, timings, missing, memory, .. }, _) = evaluated.ok_or(QueryError::Canceled)??;
 
     view.check(&missing)?;
     // Missing data comes first, so that the limit for annotations does not cut it off.
@@ -193,13 +193,13 @@ fn put_stats(out: &mut Vec<u8>, timings: &Timings, stats: &QueryStats, steps: Op
     });
     out.extend_from_slice(b",\"samples\":");
     out.push(b'{');
-    if let Some((steps, times)) = steps {
-        put_step_counts(out, "totalQueryableSamplesPerStep", &steps.total, times);
+    if let Some((steps, (start, step))) = steps {
+        put_step_counts(out, "totalQueryableSamplesPerStep", &steps.total, start, step);
     }
     put_count(out, "totalQueryableSamples", stats.total_queryable_samples);
     out.push(b',');
-    if let Some((steps, times)) = steps {
-        put_step_counts(out, "samplesReadPerStep", &steps.read, times);
+    if let Some((steps, (start, step))) = steps {
+        put_step_counts(out, "samplesReadPerStep", &steps.read, start, step);
     }
     put_count(out, "samplesRead", stats.samples_read);
     out.push(b',');
@@ -215,7 +215,7 @@ fn put_count(out: &mut Vec<u8>, name: &str, count: u64) {
 
 /// Writes counts with their times, and a comma.
 #[expect(clippy::cast_precision_loss, reason = "2^53 ms are 285,000 years")]
-fn put_step_counts(out: &mut Vec<u8>, name: &str, counts: &[u64], (start, step): (i64, i64)) {
+fn put_step_counts(out: &mut Vec<u8>, name: &str, counts: &[u64], start: i64, step: i64) {
     put_text(out, name);
     out.push(b':');
     put_list(out, b"[]", (0i64..).zip(counts), |out, (i, count)| {

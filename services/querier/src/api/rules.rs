@@ -217,7 +217,9 @@ fn put_group(out: &mut Vec<u8>, (tenant, group): &TenantGroup, rules: &[&RuleSta
     out.extend_from_slice(b"{\"name\":");
     put_text(out, &group.name);
     put_member(out, "file", &group.file);
-    tenant.iter().for_each(|tenant| put_member(out, "tenant", tenant));
+    if let Some(tenant) = tenant {
+        put_member(out, "tenant", tenant);
+    }
     out.extend_from_slice(b",\"rules\":");
     put_list(out, b"[]", rules, |out, rule| put_rule(out, rule, with_alerts));
     out.extend_from_slice(b",\"interval\":");
@@ -276,7 +278,9 @@ fn put_alert(out: &mut Vec<u8>, tenant: Option<&str>, alert: &Alert) {
         put_member(out, "keepFiringSince", &model::date::format_ns(since.0));
     }
     put_member(out, "value", &format_e(alert.value));
-    tenant.iter().for_each(|tenant| put_member(out, "tenant", tenant));
+    if let Some(tenant) = tenant {
+        put_member(out, "tenant", tenant);
+    }
     out.push(b'}');
 }
 

@@ -29,7 +29,7 @@ pub(crate) async fn series(api: &Api, form: &Form) -> ApiResult {
     let limit = params::limit(form)?;
     let (start, end) = params::start_and_end(form)?;
     let sets = params::matcher_sets(api, form, |problem| ApiError::parameter("match[]", problem)).await?;
-    let mut found = Found { series: Vec::new(), bytes: 0, memory: api.reservation(&form.caller) };
+    let mut found = SelectedSeries { series: Vec::new(), bytes: 0, memory: api.reservation(&form.caller) };
     let view = View::of(api, form)?;
     let mut missing = BTreeSet::new();
     let range = params::range(start, end);
@@ -42,27 +42,29 @@ pub(crate) async fn series(api: &Api, form: &Form) -> ApiResult {
         }
     }
     let sort = move || {
-        let Found { series: mut found, bytes, memory } = found;
+        let SelectedSeries { series: mut found, bytes, memory } = found;
         memory.keep(bytes)?;
         found.sort_unstable();
         found.dedup();
         let truncated = limit.is_some_and(|limit| found.len() > limit);
         found.truncate(limit.unwrap_or(usize::MAX));
         let mut warnings: Vec<String> = missing.into_iter().collect();
-        warnings.extend(truncated.then(|| TRUNCATED.to_owned()));
+        if truncated {
+            warnings.push(TRUNCATED.to_owned());
+        }
         held::list(&found, &warnings, memory, put_labels)
     };
     api.compute(sort).await?
 }
 
 /// The series that were selected so far.
-struct Found {
+struct SelectedSeries {
     series: Vec<Labels>,
     bytes: u64,
     memory: Reservation,
 }
 
-impl Found {
+impl SelectedSeries {
     fn truncate(&mut self, len: usize) {
         self.series.truncate(len);
         self.bytes = self.series.iter().map(held::labels_bytes).sum();
@@ -86,7 +88,7 @@ async fn select(
     matchers: Vec<Matcher>,
     range: TimeRange,
     truncation: Truncation,
-    found: &mut Found,
+    found: &mut SelectedSeries,
 ) -> Result<Vec<String>, ApiError> {
     let mut batches = view.store().select(SelectRequest {
         tenant: view.tenant().clone(),

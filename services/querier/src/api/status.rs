@@ -139,13 +139,13 @@ pub(crate) async fn tsdb(api: &Api, form: &Form) -> ApiResult {
         return Err(ApiError::bad_data(format!("limit must not exceed {LIMIT_MAX}")));
     }
     let tenant = form.caller.tenant()?;
-    let turn = api.counting.acquire(tenant, 1).await;
+    let permit = api.counting.acquire(tenant, 1).await;
     let counting = api.sources.status.cardinality(tenant);
-    // A task of its own keeps the turn if the client leaves: the heads go on counting.
-    let counted = tokio::spawn(async move { (counting.await, turn) }).await.map_err(ApiError::internal)?;
-    let (WithWarnings { value: groups, warnings }, turn) = counted;
+    // A task of its own keeps the permit if the client leaves: the heads go on counting.
+    let counted = tokio::spawn(async move { (counting.await, permit) }).await.map_err(ApiError::internal)?;
+    let (WithWarnings { value: groups, warnings }, permit) = counted;
     // Counting iterates over all label values, so it runs on the pool.
-    let (status, _turn) = api.compute(move || (TsdbStatus::of(&groups, limit), turn)).await?;
+    let (status, _permit) = api.compute(move || (TsdbStatus::of(&groups, limit), permit)).await?;
     // Without samples, Prometheus returns a maximum that is below the minimum.
     let head = [
         ("numSeries", Member::Uint(status.series_count)),

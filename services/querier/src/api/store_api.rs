@@ -19,8 +19,8 @@ use read_protocol::grpc::{self, Code, Compression};
 use read_protocol::store_api::{self, Announcement, ENCODINGS, INFO_PATH, Method, Request};
 use server::Login;
 use storage::{LabelQuery, LabelQueryAnswer, WantedSamples};
-use tenant_access::{Access, Caller, Denied, Need, TENANT_HEADER};
-use tenants::{Right, Turns};
+use tenant_access::{Access, Caller, Denial, Need, TENANT_HEADER};
+use tenants::{FairSemaphore, Right};
 use tokio::time::Instant;
 
 use super::admission::account;
@@ -46,7 +46,7 @@ struct StoreApi {
     /// They are announced, and each series gets them.
     labels: Labels,
     access: Access,
-    slots: Turns,
+    slots: FairSemaphore,
 }
 
 /// A call has failed. It has the status that an HTTP request would have, for metrics.
@@ -66,8 +66,8 @@ impl From<ApiError> for Failure {
     }
 }
 
-impl From<Denied> for Failure {
-    fn from(denied: Denied) -> Failure {
+impl From<Denial> for Failure {
+    fn from(denied: Denial) -> Failure {
         let code = match denied.status() {
             StatusCode::BAD_REQUEST => Code::InvalidArgument,
             StatusCode::UNAUTHORIZED => Code::Unauthenticated,
@@ -81,7 +81,7 @@ impl From<Denied> for Failure {
 impl Api {
     /// The routes of `--thanos.listen-address`. They are not behind the guard.
     pub fn store_api(self: &Arc<Api>, labels: Labels, access: Access) -> Router {
-        let slots = Turns::new(self.evaluator.limits().concurrency_max, self.evaluator.tenants().clone());
+        let slots = FairSemaphore::new(self.evaluator.limits().concurrency_max, self.evaluator.tenants().clone());
         let service = Arc::new(StoreApi { api: self.clone(), labels, access, slots });
         Router::new().fallback(move |request: HttpRequest| async move { service.respond(request).await })
     }
@@ -148,7 +148,7 @@ impl StoreApi {
     }
 
     /// Thanos' header stands for `X-Scope-OrgID` if a call lacks that. Its default names no tenant, unless the file has it.
-    fn identify(&self, login: Login, mut headers: HeaderMap, need: Need) -> Result<Caller, Denied> {
+    fn identify(&self, login: Login, mut headers: HeaderMap, need: Need) -> Result<Caller, Denial> {
         let file = self.access.tenants().current();
         let is_default_listed = || {
             model::TenantId::new(THANOS_DEFAULT_TENANT)

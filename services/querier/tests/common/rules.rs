@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use model::{DurationMs, Labels, TimestampMs};
-use rules::simulation::{Settings, Simulation, Stored};
+use rules::simulation::{Settings, Simulation, StoredSample};
 use rules::{Group, GroupStatus, LoadOptions, TimeNs, load};
 
 /// Enough for rules that read what others have written.
@@ -18,7 +18,7 @@ pub(crate) fn evaluate(
     interval: DurationMs,
     series: &str,
     now: TimestampMs,
-) -> (Vec<Arc<GroupStatus>>, Vec<Stored>) {
+) -> (Vec<Arc<GroupStatus>>, Vec<StoredSample>) {
     let external_labels = Labels::from_pairs([("cluster", "golden"), ("replica", "a")]).unwrap();
     let options = LoadOptions { interval, external_labels, ..LoadOptions::default() };
     let text = |file: &str| std::fs::read_to_string(folder.join(file)).unwrap();

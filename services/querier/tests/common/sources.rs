@@ -133,8 +133,9 @@ impl Lifecycle for FakeProcess {
         if self.stopping.load(Ordering::SeqCst) { Readiness::Stopping } else { Readiness::Ready }
     }
 
-    fn reload(&self) -> BoxFuture<'static, Result<(), String>> {
-        let result = self.reload_error.lock().unwrap().clone().map_or(Ok(()), Err);
+    fn reload(&self) -> BoxFuture<'static, Result<(), active_config::ReloadError>> {
+        let refused = |text: String| active_config::ReloadError::Refused { reloader: "test", cause: text.into() };
+        let result = self.reload_error.lock().unwrap().clone().map(refused).map_or(Ok(()), Err);
         Box::pin(async move { result })
     }
 

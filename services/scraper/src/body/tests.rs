@@ -69,7 +69,7 @@ fn with_start_zeros(format: Format, bodies: &[(i64, Vec<u8>)]) -> Vec<(i64, f64)
         let context = Context {
             rules: &rules,
             tenant: &TenantId::anonymous(),
-            admission: Admission { oldest: TimestampMs(0), newest: TimestampMs::MAX },
+            admission: AcceptedRange { oldest: TimestampMs(0), newest: TimestampMs::MAX },
             at: TimestampMs(second * 1000),
             histograms: HistogramRules::new(&rules.job.config, choice),
         };

@@ -17,7 +17,7 @@ use tokio::sync::watch;
 
 use super::control_plane::{TestControlPlane, node};
 use super::support::{Reply, ScraperFixture, TestServer};
-use crate::{Limits, Scraper, Sharing};
+use crate::{Limits, Scraper, ShareInputs};
 
 const INTERVAL_MS: i64 = 1000;
 /// So many that each of three scrapers gets some, whatever the hashes of their ports.
@@ -141,7 +141,7 @@ impl Cluster {
     async fn add(&mut self, name: &str) {
         let map = watch::channel(Arc::new(self.control_plane.map().clone())).0;
         let limits = Limits { propagation: Duration::from_millis(500), ..Limits::default() };
-        let sharing = Sharing { me: node(name), map: map.subscribe() };
+        let sharing = ShareInputs { me: node(name), map: map.subscribe() };
         let fixture = ScraperFixture::with(|writer, process, metrics| {
             Scraper::of_cluster(writer, process, limits, metrics, sharing).unwrap()
         });

@@ -1,6 +1,6 @@
 //! A store with the blocks of several tenants.
 
-use bucket::{Expired, Tenancy};
+use bucket::{ExpiryTimes, Tenancy};
 use role_api::IndexEntry;
 
 use super::*;
@@ -43,7 +43,7 @@ async fn a_block_has_expired_only_by_the_retention_of_its_tenant() {
     let holes = vec!["b".to_owned()];
     let manifest = Manifest { cluster, group: 3, generation: 1, start: 0, end: HOURS_2, sealed: vec![], blocks, holes };
     place.bucket.create_manifest(&manifest).await.unwrap();
-    let mut expired = Expired::default();
+    let mut expired = ExpiryTimes::default();
     ["anonymous", "a"].into_iter().for_each(|tenant| expired.add(tenant, HOURS_2));
     place.bucket.set_expired(CLUSTER, &expired).await.unwrap();
     let (store, _) = place.store(Limits::default());

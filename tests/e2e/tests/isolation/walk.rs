@@ -19,6 +19,8 @@ use super::tenant::{Headers, Tenant, contains};
 use super::{blocks_of, store_api};
 use crate::object_store::HOUR_MS;
 
+const OLD_SAMPLES: &str = "/api/v1/query?query=max_over_time(old_equal[7d])";
+
 /// The word of a tenant that does not exist.
 const NOBODY: &str = "dunes";
 
@@ -43,7 +45,9 @@ impl Node {
         ensure!(paths.contains("/-/ready"), "{name} has logged {routers:#?}");
         // The guard in front of the routers answers one path itself, and maps Mimir's paths to theirs.
         paths.insert("/api/v1/status/tenants".to_owned());
-        paths.extend(paths.contains("/api/v1/write").then(|| "/api/v1/push".to_owned()));
+        if paths.contains("/api/v1/write") {
+            paths.insert("/api/v1/push".to_owned());
+        }
         let is_mapped =
             |path: &&String| path.starts_with("/api/v1/") && *path != "/api/v1/push" || *path == "/federate";
         let of_api = paths.iter().filter(is_mapped);
@@ -161,23 +165,29 @@ impl Walk {
         Ok(())
     }
 
-    /// Damages the index of one block of the second tenant, and `meta.json` of the other.
-    pub(super) fn damage_blocks(&self) -> Result<()> {
-        let mut files = self.tenants[1].blocks.iter().zip(["index", "meta.json"]);
-        files.try_for_each(|(block, file)| Ok(std::fs::write(self.bucket.join(block).join(file), "damaged")?))
+    /// Damages a file of one of the two blocks of the second tenant.
+    pub(super) fn damage_block(&self, block: usize, file: &str) -> Result<()> {
+        Ok(std::fs::write(self.bucket.join(&self.tenants[1].blocks[block]).join(file), "damaged")?)
     }
 
-    /// The owner gets a warning, and no response to the other tenants names the blocks. Such a response may be
-    /// a refusal: a block without `meta.json` may be anybody's, and remote read has no warnings.
-    pub(super) fn check_beside_damaged_blocks(&self) -> Result<()> {
+    /// The owner gets a warning, and the other tenants read their data as before.
+    pub(super) fn check_beside_damaged_index(&self) -> Result<()> {
         let [first, owner, default] = &self.tenants;
-        let request = Request::new("GET", "/api/v1/query?query=max_over_time(old_equal[7d])");
-        wait::until("the owner is told of the damage", PATIENCE, || {
+        let request = Request::new("GET", OLD_SAMPLES);
+        wait::until("the owner gets a warning", PATIENCE, || {
             let response = self.send(self.querier(), owner, &request)?;
-            Ok(owner.blocks.iter().any(|block| contains(&response.body, block.as_bytes())).then_some(()))
+            Ok(contains(&response.body, owner.blocks[0].as_bytes()).then_some(()))
         })?;
+        [first, default].into_iter().try_for_each(|tenant| self.check_reads(tenant))
+    }
+
+    /// A block without a readable `meta.json` may be any tenant's, so no answer about its time is known to be complete.
+    /// PromQL warns; remote read has no warnings and refuses. No response to the other tenants names the block.
+    pub(super) fn check_beside_damaged_meta(&self) -> Result<()> {
+        let [first, _, default] = &self.tenants;
+        let request = Request::new("GET", OLD_SAMPLES);
         for tenant in [first, default] {
-            self.until_shown(self.querier(), tenant, &request, &["VALUE"])?;
+            self.until_shown(self.querier(), tenant, &request, &["VALUE", "warnings"])?;
             self.each_route(|node, route, check| {
                 let requests = match check {
                     Check::Reads(reads) => reads.iter().map(|read| self.request_of(route, read, tenant.word)).collect(),

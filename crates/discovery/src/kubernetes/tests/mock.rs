@@ -150,7 +150,9 @@ async fn serve(mut stream: TcpStream, served: Arc<Mutex<Served>>, mut version: w
             let is_new = {
                 let created = &mut served.lock().created;
                 let is_new = created.iter().all(|other| other["metadata"]["name"] != object["metadata"]["name"]);
-                created.extend(is_new.then_some(object));
+                if is_new {
+                    created.push(object);
+                }
                 is_new
             };
             let status = if is_new { "201 Created" } else { "409 Conflict" };
@@ -256,7 +258,9 @@ impl Request {
                 (true, false) => "DELETED",
             };
             known.retain(|other| *other != uid(object));
-            known.extend(is_selected.then(|| uid(object)));
+            if is_selected {
+                known.push(uid(object));
+            }
             lines += &format!("{}\n", json!({"type": kind, "object": object}));
         }
         (lines, false)

@@ -14,7 +14,8 @@ use crate::column::{ABSENT, Grid, ms};
 use crate::error::QueryError;
 use crate::extended::Extension;
 use crate::hists::Hists;
-use crate::window::{Samples, WindowEnd, WindowFn};
+use crate::source::Reach;
+use crate::window::{Samples, WindowFn};
 
 impl Notes<'_> {
     /// Interpolates a histogram at `t` between samples `at` and `at + 1`. If a counter was reset between them, it
@@ -193,10 +194,12 @@ fn anchored<'a>(window: &Window<'a>, start: i64) -> Option<Window<'a>> {
 
 /// Evaluates `x smoothed` at steps with histograms in reach. `column` already contains the results of floats.
 pub(crate) fn smooth(
-    (floats, samples): (Samples<'_>, HistSamples<'_>),
+    floats: Samples<'_>,
+    samples: HistSamples<'_>,
     grid: Grid,
-    (end, lookback): (WindowEnd, i64),
-    (column, hists): (&mut [f64], &mut Hists),
+    Reach { end, lookback }: Reach,
+    column: &mut [f64],
+    hists: &mut Hists,
     notes: &mut Notes<'_>,
 ) -> Result<(), QueryError> {
     let n = column.len();

@@ -1,6 +1,6 @@
 //! Annotations of histogram functions, and the reasons why they return nothing.
 
-use model::{Combined, FloatHistogram, MixedSchemas};
+use model::{CombineOutcome, FloatHistogram, MixedSchemas};
 use promql::ast::Pos;
 
 use crate::annotations::{Annotations, HistogramOperation};
@@ -62,7 +62,7 @@ impl Notes<'_> {
 
     fn combined(
         &mut self,
-        combined: Result<Combined, MixedSchemas>,
+        combined: Result<CombineOutcome, MixedSchemas>,
         operation: HistogramOperation,
     ) -> WindowResult<()> {
         if self.unmixed(combined)?.bounds_reconciled {

@@ -2,7 +2,7 @@
 
 use model::{CounterResetHint, FloatHistogram, Span};
 
-use super::super::{Parsed, Parser, caught};
+use super::super::{ParseResult, Parser, caught};
 use crate::ast::Pos;
 use crate::token::Kind;
 
@@ -24,7 +24,7 @@ struct Description {
 
 impl Parser<'_> {
     /// Parses a histogram. Also returns whether its counter reset hint was given. `{{` was peeked.
-    pub(super) fn histogram(&mut self) -> Parsed<(FloatHistogram, bool)> {
+    pub(super) fn histogram(&mut self) -> ParseResult<(FloatHistogram, bool)> {
         self.take();
         let mut description = Description::default();
         match self.peek() {
@@ -64,7 +64,7 @@ impl Parser<'_> {
     }
 
     /// Parses a `key:value`.
-    fn histogram_value(&mut self, into: &mut Description) -> Parsed<()> {
+    fn histogram_value(&mut self, into: &mut Description) -> ParseResult<()> {
         while !(Kind::SumDesc..=Kind::CounterResetHintDesc).contains(&self.peek()) {
             self.stuck()?;
         }
@@ -91,7 +91,7 @@ impl Parser<'_> {
     }
 
     /// Parses an integer with an optional `-`.
-    fn int(&mut self) -> Parsed<i64> {
+    fn int(&mut self) -> ParseResult<i64> {
         let negative = loop {
             match self.peek() {
                 Kind::Sub => break true,
@@ -108,7 +108,7 @@ impl Parser<'_> {
         Ok(if negative { n.wrapping_neg() } else { n })
     }
 
-    fn hint(&mut self) -> Parsed<CounterResetHint> {
+    fn hint(&mut self) -> ParseResult<CounterResetHint> {
         let hint = loop {
             match self.peek() {
                 Kind::UnknownCounterReset => break CounterResetHint::Unknown,
@@ -123,7 +123,7 @@ impl Parser<'_> {
     }
 
     /// `[1 2 3]`
-    fn buckets(&mut self) -> Parsed<Vec<f64>> {
+    fn buckets(&mut self) -> ParseResult<Vec<f64>> {
         self.expect(Kind::LeftBracket)?;
         let mut buckets = vec![self.signed_number()?];
         loop {

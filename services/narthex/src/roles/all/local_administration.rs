@@ -5,14 +5,14 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use bucket::Blocks;
-use cluster::{Command, Feature};
+use cluster::{Command, Feature, Features};
 use control_plane::single;
-use deletions::{Deletions, check_share, cover_imports, new_deletion};
+use deletions::{DeletionRequest, Deletions};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use ingester::Ingester;
-use model::{Matcher, TenantId, TimeRange, TimestampMs, date};
-use querier::{Administration, SnapshotHead};
+use model::{TimestampMs, date};
+use querier::{AdminError, Administration, SnapshotHead};
 use raft::Node;
 use server::clock;
 use tenants::Tenants;
@@ -76,41 +76,34 @@ impl LocalAdministration {
 }
 
 impl Administration for LocalAdministration {
-    fn delete_series(
-        &self,
-        tenant: TenantId,
-        matchers: Vec<Matcher>,
-        range: TimeRange,
-    ) -> BoxFuture<'_, Result<(), String>> {
+    fn delete_series(&self, request: DeletionRequest) -> BoxFuture<'_, Result<(), AdminError>> {
         async move {
-            let deletion = new_deletion(tenant, &matchers, range, clock::now()).map_err(|e| e.to_string())?;
-            let Some(mut deletion) = deletion else { return Ok(()) };
-            if self.tenants.are_enabled() {
-                check_share(self.control_plane.map().borrow().deletions(), &deletion).map_err(|e| e.to_string())?;
-            }
-            cover_imports(&mut deletion, &*self.blocks).await;
+            let map = self.control_plane.map().borrow().clone();
+            // One process enables the features that a deletion needs together with it.
             let features = [Feature::Compaction, Feature::DatedDeletions];
+            let enabled = features.into_iter().fold(map.features(), Features::with);
+            let deletion = request.prepare(&map, enabled, &self.tenants, &*self.blocks, clock::now()).await?;
+            let Some(deletion) = deletion else { return Ok(()) };
             let proposed = single::propose_with(&self.control_plane, &features, Command::DeleteSeries(deletion));
-            proposed.await.map_err(|e| storage::chain(&e))?;
+            proposed.await.map_err(|e| AdminError::ControlPlane(e.into()))?;
             self.compact.notify_one();
             Ok(())
         }
         .boxed()
     }
 
-    fn clean_tombstones(&self) -> BoxFuture<'_, Result<(), String>> {
+    fn clean_tombstones(&self) {
         self.compact.notify_one();
-        futures::future::ready(Ok(())).boxed()
     }
 
-    fn snapshot(&self, head: SnapshotHead) -> BoxFuture<'_, Result<String, String>> {
+    fn snapshot(&self, head: SnapshotHead) -> BoxFuture<'_, Result<String, AdminError>> {
         async move {
             let name = snapshot_name(clock::now());
             let folder = self.snapshots.join(&name);
             if let Err(e) = self.write_snapshot(&folder, head).await {
                 // A part of a snapshot must not be taken for a backup.
                 drop(std::fs::remove_dir_all(&folder));
-                return Err(format!("create snapshot {}: {e:#}", folder.display()));
+                return Err(AdminError::Snapshot { folder, cause: e.into() });
             }
             Ok(name)
         }

@@ -9,7 +9,7 @@ use compactor::{Compactor, Policy, Progress};
 use config::Config;
 use control_plane::single;
 use data_dir::SettledTime;
-use deletions::{Deletions, WithoutDeleted};
+use deletions::{Deletions, OtherCopies, WithoutDeleted};
 use futures::FutureExt;
 use ingester::{
     BucketStatus, Closer, Ingester, Recent, ReplayProgress, SNAPSHOT_INTERVAL, SingleMember, StartOptions, Upkeep,
@@ -27,7 +27,6 @@ use tokio::task::JoinHandle;
 use writer::Writer;
 
 use super::AllFlags;
-use super::enable_features;
 use crate::roles::wiring::{remote_write_transport, tenancy};
 
 /// Maximum size of the log without what waits for `remote_write`.
@@ -175,12 +174,14 @@ impl LocalStorage {
             }),
             deletions: Deletions::new(self.control_plane.map()),
             forget_deletions: Arc::new(move |ids| {
-                let ids = voter.map().borrow().deletions_not_held(&ids, &|_| ingester.closed_ranges());
-                // The compactor sees neither blocks that wait for their upload, nor the files of a Prometheus.
-                let is_uploading = uploads.as_ref().is_some_and(|uploads| !uploads.metas().is_empty());
-                // Endpoints keep their samples, so only the deletion hides them.
-                let has_endpoints = has_endpoints || !reloaded.borrow().remote_read.is_empty();
-                if ids.is_empty() || is_uploading || has_endpoints || prometheus_import::may_return(&folder) {
+                let copies = OtherCopies {
+                    closed: ingester.closed_ranges(),
+                    is_uploading: uploads.as_ref().is_some_and(|uploads| !uploads.metas().is_empty()),
+                    may_import: prometheus_import::may_return(&folder),
+                    has_endpoints: has_endpoints || !reloaded.borrow().remote_read.is_empty(),
+                };
+                let ids = copies.forgettable(&voter.map().borrow(), &ids);
+                if ids.is_empty() {
                     return futures::future::ready(Ok(())).boxed();
                 }
                 let voter = voter.clone();
@@ -220,6 +221,18 @@ impl LocalStorage {
         self.control_plane.shutdown().await;
         Ok(())
     }
+}
+
+/// Lets the tenants file enable features in the data directory. Holds no reference that would delay the stop.
+fn enable_features(voter: &Arc<raft::Node>) -> tenant_access::EnableFeatures {
+    let voter = Arc::downgrade(voter);
+    Box::new(move |features| {
+        let voter = voter.upgrade();
+        Box::pin(async move {
+            let voter = voter.ok_or("the process stops")?;
+            Ok(control_plane::single::enable(&voter, &features).await?)
+        })
+    })
 }
 
 async fn start_ingester(

@@ -1,0 +1,26 @@
+//! When a single process may forget a deletion.
+
+use cluster::{ClosedRanges, ClusterMap};
+
+/// The places outside of the bucket in which a single process may have deleted samples. The compactor sees none of them.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct OtherCopies {
+    /// The ranges that have left the head. `None` if the ingester cannot tell.
+    pub closed: Option<ClosedRanges>,
+    /// Imported blocks wait for their upload.
+    pub is_uploading: bool,
+    /// The data directory has files of a Prometheus that a start may import.
+    pub may_import: bool,
+    /// Queries read other systems. Those keep their samples, so only the deletion hides them.
+    pub has_endpoints: bool,
+}
+
+impl OtherCopies {
+    /// Of the deletions whose samples have left the bucket, returns those that hide nothing any more.
+    pub fn forgettable(&self, map: &ClusterMap, ids: &[u64]) -> Vec<u64> {
+        if self.is_uploading || self.may_import || self.has_endpoints {
+            return Vec::new();
+        }
+        map.deletions_not_held(ids, &|_| self.closed)
+    }
+}

@@ -1,0 +1,3 @@
+//! Exists so that cargo also selects the features of build dependencies.
+
+fn main() {}
