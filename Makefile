@@ -1,8 +1,9 @@
 # Narthex. `make` lists the targets.
 SHELL := /bin/bash
-TARGET := $(if $(XDG_CACHE_HOME),$(XDG_CACHE_HOME),$(HOME)/.cache)/narthex-target
+CACHE := $(if $(XDG_CACHE_HOME),$(XDG_CACHE_HOME),$(HOME)/.cache)
+TARGET := $(CACHE)/narthex-target
 
-.PHONY: help build build-profiling install deb archive run setup setup-tests check check-dependencies test just-test check-skipped test-e2e doc differential overload chaos fmt fuzz sim bench bench-check bench-check-process bench-check-promql bench-instructions bench-check-cluster test-compose test-k8s test-portable test-debian13
+.PHONY: help build build-profiling install deb archive run setup setup-tests check check-dependencies test just-test test-changed check-skipped test-e2e doc differential overload chaos fmt fuzz sim bench bench-check bench-check-process bench-check-promql bench-instructions bench-check-cluster test-compose test-k8s test-portable test-debian13
 
 # Lists the targets that have a description behind `##`.
 help:
@@ -46,8 +47,10 @@ setup:
 setup-tests:
 	@tools/setup.sh --tests
 
-check: setup-tests check-ui ## format and lints, warnings as errors
+check: setup-tests check-ui ## format, lints and unused dependencies, warnings as errors
 	cargo fmt --all --check
+	@tools/check-features.sh
+	@PATH="$$PATH:$(CACHE)/narthex-tools/bin"; ! command -v cargo-machete >/dev/null || cargo-machete
 	cargo clippy --workspace --all-targets --quiet -- -D warnings
 
 check-dependencies: ## licences, sources and duplicate versions of crates, by deny.toml
@@ -63,15 +66,19 @@ RELEASED := $(or $(NARTHEX_RELEASED),$(realpath ../shared/released))
 
 SKIPPED := $(TARGET)/skipped-tests
 TEST_DATA := $(if $(CONFORMANCE),NARTHEX_CONFORMANCE=$(CONFORMANCE)) $(if $(RELEASED),NARTHEX_RELEASED=$(RELEASED))
-# Runs `cargo test` with these arguments, and ends with the tests that were skipped, also after a failure.
-cargo-test = : >$(SKIPPED); $(TEST_DATA) NARTHEX_SKIPPED=$(SKIPPED) cargo test --quiet $(1); status=$$?; \
-	tools/skipped.sh $(SKIPPED); exit $$status
+# Selects the same features as the tests do, so that nothing is compiled twice.
+BUILD := cargo build --quiet --workspace
 
 # The end-to-end tests run the binary, which cargo builds for the tests of its own package before any test begins, beside the programs
 # that tools/peers.sh unpacks; it says which of them cannot be had.
 just-test: setup-tests
 	@tools/peers.sh | grep '^#'
-	@$(call cargo-test,--workspace)
+	@$(TEST_DATA) tools/test.sh --workspace
+
+BASE := main
+test-changed: setup-tests ## the tests of crates that have changed since BASE=main, and of their users
+	@crates=$$(tools/changed.sh $(BASE)) || exit; [ -n "$$crates" ] || { echo "no crate has changed since $(BASE)"; exit; }; \
+		echo "testing $$crates"; tools/peers.sh >/dev/null; $(TEST_DATA) tools/test.sh $$crates
 
 # Fails if the last run skipped a test that has to run in CI.
 check-skipped:
@@ -79,12 +86,12 @@ check-skipped:
 
 test-e2e: setup-tests ## end-to-end tests only: the program beside Prometheus and others
 	@tools/peers.sh | grep '^#'
-	cargo build --quiet -p narthex
-	@$(call cargo-test,-p e2e)
+	$(BUILD) --bin narthex
+	@$(TEST_DATA) tools/test.sh -p e2e
 
 # The feature `portable` turns off the code that only Linux has.
 test-portable: setup-tests ## test on Linux the code that macOS gets
-	@$(call cargo-test,--features narthex/portable -p narthex -p server -p data-dir -p prometheus-import)
+	@$(TEST_DATA) tools/test.sh --features narthex/portable -p narthex -p server -p data-dir -p prometheus-import
 
 test-debian13: ## make run and make test in a fresh Debian 13, as root
 	@root=$$(mktemp -d -p /var/tmp) && trap 'rm -rf --one-file-system "$$root"' EXIT && \
@@ -98,11 +105,11 @@ doc: setup ## documentation of the code, as HTML
 # whose program PROMETHEUS names; and the memory of a sum over a million series. 25 minutes. `make test` compares with Debian's 2.42.
 differential: setup ## random queries against a Prometheus 3: PROMETHEUS=<its program>
 	@[ -x "$(PROMETHEUS)" ] || { echo "say which: make differential PROMETHEUS=<the program of a Prometheus 3>"; exit 1; }
-	cargo build --quiet -p narthex
+	$(BUILD) --bin narthex
 	NARTHEX_FULL=1 NARTHEX_PROMETHEUS=$(realpath $(PROMETHEUS)) cargo test --quiet -p e2e --test e2e -- --nocapture --test-threads=1 differential errors agree native memory
 
 overload: setup ## five million new series at 512 MiB, large targets, and rules beside heavy queries
-	cargo build --quiet -p narthex
+	$(BUILD) --bin narthex
 	NARTHEX_FULL=1 cargo test --quiet -p e2e --test e2e -- --nocapture --test-threads=1 overload::
 
 # All scenarios of chaos/scenarios, Debian's Prometheus and VictoriaMetrics among them; about ten minutes. Then random
@@ -112,7 +119,7 @@ ROUNDS := 36
 JOBS := 2
 chaos: setup ## make it fail under load, and check its promises: SEEDS=1-4 ROUNDS=36 JOBS=2
 	tools/peers.sh prometheus victoria-metrics alertmanager libfaketime >/dev/null
-	cargo build --quiet -p narthex -p chaos
+	$(BUILD) --bins
 	$(if $(RELEASED),NARTHEX_RELEASED=$(RELEASED)) $(TARGET)/debug/chaos-run chaos/scenarios
 	$(TARGET)/debug/chaos-random --seeds $(SEEDS) --rounds $(ROUNDS) --jobs $(JOBS)
 
@@ -137,7 +144,7 @@ fuzz: setup ## fuzz every decoder: SECONDS=60 TARGETS="…"
 FIRST := $(shell date +%s)0000
 COUNT := 10000
 sim: setup ## the replication protocol under random faults: FIRST=… COUNT=…
-	cargo build --quiet -p simulation
+	$(BUILD) --bin simulation
 	@echo "seeds $(FIRST) and on"
 	$(TARGET)/debug/simulation $(FIRST) $(COUNT)
 
@@ -187,7 +194,7 @@ test-compose: setup ## test the cluster of deploy/compose, as root
 	cargo build --release --quiet -p narthex -p chaos
 	tools/test-compose.sh $(TARGET)/release/narthex $(TARGET)/release/chaos-ledger
 
-# deploy/k8s on a Kubernetes with three nodes, which it starts: pods are deleted, and a node loses power. docs/kubernetes.md says more.
+# deploy/k8s on a Kubernetes with three nodes, which it starts: pods are deleted, and a node loses power. docs/start/kubernetes.md says more.
 test-k8s: setup ## test the manifests of deploy/k8s, as root
 	cargo build --profile quick --quiet -p narthex -p chaos
 	tools/test-k8s.sh $(TARGET)/quick/narthex $(TARGET)/quick/chaos-ledger
@@ -205,7 +212,6 @@ check-ui:
 	@tools/ui-setup.sh || { [ $$? -eq 3 ] && exit 0; exit 1; }; ui/check.sh
 
 # The page in Debian's Chromium before the binary. A minute or two.
-# CI has built the program before, as its tests need it: building it alone would build all dependencies again.
 test-ui: setup
 	@tools/ui-setup.sh --browser || { [ $$? -eq 3 ] && exit 0; exit 1; }; \
-		{ [ -n "$$CI" ] || cargo build --quiet -p narthex; } && cd ui && npm test --silent
+		{ [ -n "$$CI" ] || $(BUILD) --bin narthex; } && cd ui && npm test --silent

@@ -100,8 +100,18 @@ rustflags = [\"-C\", \"link-arg=-fuse-ld=mold\"]"
   if [ "$(cat .cargo/config.toml 2>/dev/null)" != "$config" ]; then echo "$config" >.cargo/config.toml; fi
 }
 
+# Tests run without them, only slower and with one lint less. Compiling them would take longer than they save.
+fetch_test_tools() {
+  local tools=${target%/*}/narthex-tools
+  if has cargo-nextest || [ -x "$tools/bin/cargo-nextest" ] || ! has micromamba; then return 0; fi
+  echo "Fetching from conda-forge into $tools: cargo-nextest cargo-machete"
+  micromamba create --quiet --yes --prefix "$tools" --channel conda-forge cargo-nextest=0.9 cargo-machete=0.9 >/dev/null ||
+    echo "That failed; tests run with cargo test." >&2
+}
+
 check_rust
 if has apt-get && has dpkg-query; then install_with_apt; else name_what_is_missing; fi
 mkdir -p .cargo "$target"
 write_cargo_config
+if $tests; then fetch_test_tools; fi
 tools/rocksdb.sh "$libraries"

@@ -5,7 +5,7 @@
 #   tools/skipped.sh --judge FILE   exits 1 if a test was skipped that has to run in CI
 set -euo pipefail
 
-# The tests that CI may skip: Debian 12 has no Prometheus 3, Thanos or Azurite.
+# The tests that CI may skip where it lacks their program: Debian 12 has no Prometheus 3, Thanos or Azurite.
 excused='
 bucket tests::clouds::azurite_satisfies_the_contract
 e2e agent::scraped_series_with_types_and_zeros_are_those_of_prometheus
@@ -27,6 +27,14 @@ summarize() {
   sort -u -t $'\t' -k 2 -k 1,1 "$1" | awk -F '\t' '$2 != reason { reason = $2; print "  These need " reason ":" } { print "    " $1 }'
 }
 
+lacks_program() {
+  local variable
+  for variable in NARTHEX_AZURITE NARTHEX_PROMETHEUS NARTHEX_THANOS; do
+    [[ $1 != *$variable* ]] || [ -n "${!variable:-}" ] || return 0
+  done
+  return 1
+}
+
 # Data from outside the repository excuses a test only if its variable is unset.
 judge() {
   local test reason status=0
@@ -34,7 +42,8 @@ judge() {
     case $reason in
       *NARTHEX_CONFORMANCE*) [ -n "${NARTHEX_CONFORMANCE:-}" ] || continue ;;
       *NARTHEX_RELEASED*) [ -n "${NARTHEX_RELEASED:-}" ] || continue ;;
-      *NARTHEX_AZURITE* | *NARTHEX_PROMETHEUS* | *NARTHEX_THANOS*) ! grep -qxF "$test" <<<"$excused" || continue ;;
+      *NARTHEX_AZURITE* | *NARTHEX_PROMETHEUS* | *NARTHEX_THANOS*)
+        if lacks_program "$reason" && grep -qxF "$test" <<<"$excused"; then continue; fi ;;
     esac
     echo "$test must run in CI, but needs $reason" >&2
     status=1

@@ -25,6 +25,30 @@ jobs:
       - uses: actions/setup-node@v4
         with:
           node-version: 20
+      - uses: taiki-e/install-action@v2
+        with:
+          tool: cargo-nextest,cargo-machete
+      - uses: actions/cache@v4
+        with:
+          path: |
+            /usr/local/cargo/registry
+            ~/.cache/narthex-target
+          key: build-${{ runner.arch }}-1.95-${{ hashFiles('Cargo.lock', 'Cargo.toml') }}
+          restore-keys: build-${{ runner.arch }}-1.95-
+      - name: Download the releases of Prometheus and Thanos that tests compare with
+        shell: bash
+        run: |
+          for release in prometheus/prometheus:3.14.0 thanos-io/thanos:0.42.4; do
+            repository=${release%:*} version=${release#*:}
+            name=${repository#*/}
+            archive=$name-$version.linux-amd64.tar.gz
+            url=https://github.com/$repository/releases/download/v$version
+            mkdir "/opt/$name" && cd "/opt/$name"
+            curl --fail --silent --show-error --location --remote-name-all "$url/$archive" "$url/sha256sums.txt"
+            sha256sum --check --ignore-missing sha256sums.txt
+            tar -xzf "$archive" --strip-components 1
+            echo "NARTHEX_${name^^}=/opt/$name/$name" >>"$GITHUB_ENV"
+          done
       - run: .ci/run
 
   build:

@@ -1,0 +1,37 @@
+#!/usr/bin/env bash
+# Prints, as arguments of cargo, the crates with changes since BASE and all crates that use them. Changes that are not
+# committed count too.
+#
+#   tools/changed.sh [BASE]    default: main
+set -euo pipefail
+cd "$(dirname "$0")/.."
+base=$(git merge-base "${1:-main}" HEAD)
+
+crate_of() {
+  local folder=$1
+  while [ "$folder" != . ]; do
+    folder=$(dirname "$folder")
+    [ ! -f "$folder/Cargo.toml" ] || break
+  done
+  case $folder:$1 in
+    .:Cargo.* | .:.config/* | tests/features:*) echo --workspace ;;
+    .:ui/dist/*) echo web-ui ;;
+    fuzz:*) echo corpus ;;
+    # The tests of the program check documents and what is in deploy/.
+    .:*.md | .:deploy/* | .:tools/*) echo narthex ;;
+    .:*) ;;
+    *) sed -n '/^name = /{s/.*"\(.*\)"/\1/p;q;}' "$folder/Cargo.toml" ;;
+  esac
+}
+
+changed=$({ git diff --name-only "$base" && git ls-files --others --exclude-standard; } |
+  while read -r file; do crate_of "$file"; done | sort -u)
+[ -n "$changed" ] || exit 0
+case $changed in *--workspace*) echo --workspace && exit ;; esac
+
+# shellcheck disable=SC2046,SC2086  # lists of words
+users=$(cargo tree --quiet --workspace --prefix none --format '{p}' $(printf -- '--invert=%s ' $changed) | cut -d ' ' -f 1)
+# These run the program without depending on its crate.
+! grep -qx narthex <<<"$users" || users="$users e2e chaos"
+# shellcheck disable=SC2086
+printf -- '-p %s\n' $users | sort -u | paste -sd ' ' -
