@@ -5,9 +5,11 @@ use promql::{ParseOptions, parse_expr};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::*;
+use crate::limits::KEEPS_NO_ROWS;
 use crate::task::VERSION;
 
 /// The version, and then a line for each query: the hashes of its plan and of its state, and its text.
+/// A state must not have several entries of a hash table: their order is random.
 const RECORDED: &str = include_str!("task_version.txt");
 
 fn storage() -> FakeStorage {
@@ -42,9 +44,13 @@ fn record(text: &str, storage: &FakeStorage) -> String {
         assert_eq!(planned.why_no_tasks(at), None, "{text}");
         plans.extend(planned.encode_task(&expr, at));
         plans.extend([leaf.range.mint, leaf.range.maxt].iter().flat_map(|time| time.0.to_le_bytes()));
-        let mut worker = planned.worker(at);
-        worker.push(storage.select(leaf)).unwrap();
-        states.extend(planned.encode_result(at, Ok(vec![worker])).unwrap());
+        // A worker keeps the rows of few series, and adds those of many to their groups.
+        for keeps_no_rows in [true, false] {
+            KEEPS_NO_ROWS.set(keeps_no_rows);
+            let mut worker = planned.worker(at);
+            worker.push(storage.select(leaf)).unwrap();
+            states.extend(planned.encode_result(at, Ok(vec![worker])).unwrap());
+        }
     }
     format!("{:016x} {:016x} {text}", xxh3_64(&plans), xxh3_64(&states))
 }

@@ -295,9 +295,7 @@ impl Cluster {
         for sample in seen.iter().flat_map(|request| &request.samples) {
             *sends.entry((&sample.series, sample.at)).or_default() += 1;
         }
-        let repeated = sends.values().filter(|count| **count > 1).count();
-        eprintln!("REPEATED {repeated} {case}");
-        repeated
+        sends.values().filter(|count| **count > 1).count()
     }
 }
 

@@ -215,7 +215,7 @@ async fn errors_have_the_texts_of_prometheus() {
     let server = TestServer::start(|_| Reply::hang()).await;
     let fixture = ScraperFixture::start(&job("", &[&server.address])).await;
     assert_eq!(
-        fixture.failure().await,
+        fixture.first_error(|error| !error.is_empty()).await,
         format!("Get \"http://{}/metrics\": context deadline exceeded", server.address)
     );
 }

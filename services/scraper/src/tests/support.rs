@@ -351,8 +351,18 @@ impl ScraperFixture {
 
     /// Waits until a scrape of the only target fails, and returns its error.
     pub(super) async fn failure(&self) -> String {
-        until("a failed scrape", || self.pool().active.iter().any(|t| !t.last_error.is_empty())).await;
-        self.pool().active.into_iter().map(|t| t.last_error).find(|e| !e.is_empty()).unwrap()
+        // On a busy machine, any scrape may miss a timeout of 100 ms.
+        self.first_error(|error| !error.is_empty() && !error.ends_with("context deadline exceeded")).await
+    }
+
+    pub(super) async fn first_error(&self, is_wanted: impl Fn(&str) -> bool) -> String {
+        let found = std::sync::OnceLock::new();
+        until("a failed scrape", || {
+            let mut errors = self.pool().active.into_iter().map(|target| target.last_error);
+            errors.find(|error| is_wanted(error)).is_some_and(|error| found.set(error).is_ok())
+        })
+        .await;
+        found.into_inner().unwrap()
     }
 
     pub(super) async fn until_up(&self) {

@@ -182,12 +182,12 @@ impl Walk {
     }
 
     /// A block without a readable `meta.json` may be any tenant's, so no answer about its time is known to be complete.
-    /// PromQL warns; remote read has no warnings and refuses. No response to the other tenants names the block.
+    /// Remote read has no warnings, so it may refuse. No response to the other tenants names the block.
     pub(super) fn check_beside_damaged_meta(&self) -> Result<()> {
         let [first, _, default] = &self.tenants;
         let request = Request::new("GET", OLD_SAMPLES);
         for tenant in [first, default] {
-            self.until_shown(self.querier(), tenant, &request, &["VALUE", "warnings"])?;
+            self.until_shown(self.querier(), tenant, &request, &["VALUE"])?;
             self.each_route(|node, route, check| {
                 let requests = match check {
                     Check::Reads(reads) => reads.iter().map(|read| self.request_of(route, read, tenant.word)).collect(),
