@@ -10,7 +10,6 @@ pub mod machine;
 pub mod native;
 pub mod phases;
 pub mod plot;
-pub mod process;
 pub mod queries;
 pub mod report;
 pub mod scale;

@@ -1,9 +1,10 @@
 //! The machine that runs the benchmarks, and folders on it.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use harness::variable;
+use rig::process::field;
 
 /// The user's cache folder.
 pub fn cache_folder() -> Result<PathBuf> {
@@ -37,8 +38,20 @@ pub fn memory_bytes() -> u64 {
     field(&std::fs::read_to_string("/proc/meminfo").unwrap_or_default(), "MemTotal").unwrap_or_default() << 10
 }
 
-/// Reads the number in a line such as `Name:   123 kB`.
-pub(crate) fn field(text: &str, name: &str) -> Option<u64> {
-    let line = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))?;
-    line.split_whitespace().next()?.parse().ok()
+/// The size of all files below a folder. Files that are removed meanwhile are ignored.
+pub fn folder_bytes(folder: &Path) -> Result<u64> {
+    let entries = match std::fs::read_dir(folder) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(0),
+        entries => entries.with_context(|| format!("list {}", folder.display()))?,
+    };
+    let mut bytes = 0;
+    for entry in entries {
+        let entry = entry.context("list a folder")?;
+        bytes += match entry.metadata() {
+            Ok(metadata) if metadata.is_dir() => folder_bytes(&entry.path())?,
+            Ok(metadata) => metadata.len(),
+            Err(_) => 0,
+        };
+    }
+    Ok(bytes)
 }

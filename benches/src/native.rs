@@ -1,10 +1,10 @@
 //! Native histograms for the query phases, sent by Remote Write 1.0. They are not part of the fleet, because its check supports
 //! floats only. They have other labels, so that selectors for the fleet do not match them.
-//! Source of the format: prometheus/prompb/types.proto, message Histogram.
 
 use anyhow::Result;
 use harness::Client;
-use harness::protobuf::{put_bytes, put_double, put_label, put_varint, put_whole, zigzag};
+use rig::histogram::{Buckets, Hint, Histogram};
+use rig::write::{self, Series};
 
 use crate::fleet::{Fleet, mix};
 use crate::writer;
@@ -17,7 +17,7 @@ const BUCKETS: u32 = 24;
 /// The time at which all counts were 0, recent enough for realistic numbers.
 const START_MS: i64 = 1_700_000_000_000;
 /// Eight buckets per power of two.
-const SCHEMA: i64 = 3;
+const SCHEMA: i32 = 3;
 
 #[derive(Clone, Copy, Debug)]
 pub struct Span {
@@ -31,45 +31,35 @@ pub struct Span {
 pub fn send(fleet: &Fleet, client: &mut Client, span: Span) -> Result<u64> {
     let series: Vec<(usize, usize)> =
         (0..fleet.targets()).flat_map(|target| (0..SERIES_PER_TARGET).map(move |number| (target, number))).collect();
-    let mut encoder = snap::raw::Encoder::new();
     let mut sent = 0;
     for first in (0..span.steps).step_by(span.per_request.max(1) as usize) {
         let steps = first..span.steps.min(first + span.per_request.max(1));
         for members in series.chunks(SERIES_PER_REQUEST) {
-            let mut body = Vec::new();
-            for &(target, number) in members {
-                let times = steps.clone().map(|step| span.start_ms + step as i64 * span.step_ms);
-                put_bytes(&mut body, 1, &series_message(fleet, target, number, times));
-            }
-            writer::post(client, "/api/v1/write", &encoder.compress_vec(&body)?)?;
+            let times = steps.clone().map(|step| span.start_ms + step as i64 * span.step_ms);
+            let all = members.iter().map(|&(target, number)| series_of(fleet, target, number, times.clone()));
+            writer::post(client, "/api/v1/write", &write::body(&Vec::from_iter(all)))?;
             sent += members.len() as u64 * (steps.end - steps.start);
         }
     }
     Ok(sent)
 }
 
-/// A TimeSeries with its labels, sorted by name, and a histogram at each time.
-fn series_message(fleet: &Fleet, target: usize, number: usize, times: impl Iterator<Item = i64>) -> Vec<u8> {
+/// A series with a histogram at each time.
+fn series_of(fleet: &Fleet, target: usize, number: usize, times: impl Iterator<Item = i64>) -> Series {
     let labels = fleet.target_labels(target);
     let of_target = |name: &str| labels.iter().find(|(n, _)| *n == name).map_or("", |(_, value)| value.as_str());
     let host = of_target("instance");
     let method = format!("Method{number}");
-    let mut message = Vec::new();
-    for (name, value) in [
-        ("__name__", NAME),
+    let labels = [
         ("host", host),
         ("job", "grpc"),
         ("method", &method),
         ("region", of_target("region")),
         ("team", of_target("team")),
-    ] {
-        put_label(&mut message, name, value);
-    }
+    ];
     let stream = mix((target * SERIES_PER_TARGET + number) as u64);
-    for at_ms in times {
-        put_bytes(&mut message, 4, &histogram_message(&counts(stream, at_ms), at_ms));
-    }
-    message
+    let histograms = times.map(|at_ms| histogram(&counts(stream, at_ms), at_ms)).collect();
+    Series { histograms, ..Series::new(NAME, &labels) }
 }
 
 /// The observations in each bucket at a time. Each bucket grows at its own rate.
@@ -81,27 +71,19 @@ fn counts(stream: u64, at_ms: i64) -> [u64; BUCKETS as usize] {
     })
 }
 
-fn histogram_message(counts: &[u64], at_ms: i64) -> Vec<u8> {
-    let mut out = Vec::new();
-    let total = counts.iter().sum::<u64>();
-    put_whole(&mut out, 1, total);
-    put_double(&mut out, 3, total as f64 * 0.25);
-    put_whole(&mut out, 4, zigzag(SCHEMA));
-    put_double(&mut out, 5, 1e-128);
-    put_whole(&mut out, 6, 0);
-    let mut span = Vec::new();
-    put_whole(&mut span, 1, zigzag(-30));
-    put_whole(&mut span, 2, counts.len() as u64);
-    put_bytes(&mut out, 11, &span);
-    let mut deltas = Vec::new();
-    let mut before = 0;
-    for &count in counts {
-        put_varint(&mut deltas, zigzag(count as i64 - before));
-        before = count as i64;
+fn histogram(counts: &[u64], at_ms: i64) -> Histogram {
+    Histogram {
+        at_ms,
+        schema: SCHEMA,
+        floats: false,
+        hint: Hint::Unknown,
+        sum: counts.iter().sum::<u64>() as f64 * 0.25,
+        zero_threshold: 1e-128,
+        zero_count: 0.0,
+        positive: Buckets { first: -30, counts: counts.iter().map(|count| *count as f64).collect() },
+        negative: Buckets::default(),
+        bounds: Vec::new(),
     }
-    put_bytes(&mut out, 12, &deltas);
-    put_whole(&mut out, 15, at_ms as u64);
-    out
 }
 
 #[cfg(test)]
@@ -118,12 +100,14 @@ mod tests {
             &[0x29],    // zero threshold
             &1e-128f64.to_le_bytes(),
             &[0x30, 0],                    // zero count 0
+            &[0x4a, 0],                    // no negative deltas
             &[0x5a, 4, 0x08, 59, 0x10, 2], // span: offset -30, two buckets
             &[0x62, 2, 0x06, 0x01],        // deltas 3, -1
+            &[0x70, 0],                    // no hint
             &[0x78, 0x80, 0x10],           // time 2048
         ]
         .concat();
-        assert_eq!(histogram_message(&[3, 2], 2_048), expected);
+        assert_eq!(histogram(&[3, 2], 2_048).encode(), expected);
     }
 
     #[test]
@@ -137,7 +121,7 @@ mod tests {
 
     #[test]
     fn labels_are_sorted_and_differ_from_the_fleets() {
-        let message = series_message(&Fleet::new(1, 2, 0.01), 1, 3, [1_700_000_000_000].into_iter());
+        let message = write::encode(&[series_of(&Fleet::new(1, 2, 0.01), 1, 3, [1_700_000_000_000].into_iter())]);
         let text = String::from_utf8_lossy(&message);
         let at = |name: &str| text.find(name).unwrap_or_else(|| panic!("{name} in {text}"));
         let places = ["__name__", "host", "job", "Method3", "region", "team"].map(at);

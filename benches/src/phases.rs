@@ -10,7 +10,6 @@ use anyhow::{Context, Result, bail, ensure};
 use serde::de::DeserializeOwned;
 
 use crate::fleet::{Fleet, GENERATION_GRID_MS};
-use crate::process::tied_to_parent;
 use crate::report::Report;
 use crate::scale::Scale;
 use crate::system::System;
@@ -308,7 +307,7 @@ impl Bench {
     }
 
     fn generator_with_churn(&self, targets: usize, mode: &str, churn: f64) -> Command {
-        let mut command = Command::new(&self.loadgen);
+        let mut command = rig::process::command(&self.loadgen);
         let seed = self.seed.to_string();
         let targets = targets.to_string();
         let churn = churn.to_string();
@@ -321,7 +320,7 @@ impl Bench {
         let mut command = self.generator(targets, "remote-write");
         let per_request = samples_per_request.to_string();
         add_history(&mut command, address, history).args(["--samples-per-request", &per_request]);
-        let sent: Sent = answer_of(&command)?;
+        let sent: Sent = answer_of(command)?;
         ensure!(sent.samples == history.steps * targets as u64 * 1_000, "the generator sent {sent:?}");
         Ok(sent)
     }
@@ -329,7 +328,7 @@ impl Bench {
     fn verify(&self, address: &str, targets: usize, history: History, raw_targets: usize) -> Result<Verdict> {
         let mut command = self.generator(targets, "verify");
         add_history(&mut command, address, history).args(["--raw-targets", &raw_targets.to_string()]);
-        answer_of(&command)
+        answer_of(command)
     }
 }
 
@@ -341,8 +340,8 @@ fn add_history<'a>(command: &'a mut Command, address: &str, history: History) ->
 }
 
 /// Runs the generator and parses its line of JSON. The exit status is ignored, because a failed check has a line, too.
-fn answer_of<T: DeserializeOwned>(command: &Command) -> Result<T> {
-    let output = tied_to_parent(command).output().with_context(|| format!("run {command:?}"))?;
+fn answer_of<T: DeserializeOwned>(mut command: Command) -> Result<T> {
+    let output = command.output().with_context(|| format!("run {command:?}"))?;
     let line = String::from_utf8_lossy(&output.stdout);
     match serde_json::from_str(line.trim()) {
         Ok(answer) => Ok(answer),

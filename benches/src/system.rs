@@ -5,6 +5,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
+use rig::process;
 
 use crate::fleet::Fleet;
 use crate::machine;
@@ -167,16 +168,16 @@ impl System {
     }
 
     /// Writes the configuration into `folder` and returns the command that starts the system there.
-    pub fn command(&self, folder: &Path, port: u16, fleet: &Fleet, purpose: &Purpose) -> Result<Command> {
+    pub fn command(&self, folder: &Path, address: &str, fleet: &Fleet, purpose: &Purpose) -> Result<Command> {
         let config = folder.join("config.yml");
         let storage = folder.join("storage");
         std::fs::create_dir_all(&storage).with_context(|| format!("create {}", storage.display()))?;
         std::fs::write(&config, self.configuration(fleet, purpose)).context("write the configuration")?;
         let config = config.display();
         let storage = storage.display();
-        let mut command = Command::new(&self.binary);
+        let mut command = process::command(&self.binary);
         if let Some((library, file)) = &purpose.shifted_clock {
-            command = Command::new("env");
+            command = process::command(Path::new("env"));
             command.arg(format!("LD_PRELOAD={}", library.display()));
             command.arg(format!("FAKETIME_TIMESTAMP_FILE={}", file.display()));
             command.arg("FAKETIME_NO_CACHE=1").arg(&self.binary);
@@ -186,7 +187,7 @@ impl System {
                 command.arg("all");
                 command.arg(format!("--config.file={config}"));
                 command.arg(format!("--storage.path={storage}"));
-                command.arg(format!("--web.listen-address=127.0.0.1:{port}"));
+                command.arg(format!("--web.listen-address={address}"));
                 command.args(["--query.max-samples=1000000000", "--query.timeout=10m"]);
                 if self.kind == Kind::NarthexInterval {
                     command.arg("--wal.sync=interval");
@@ -195,7 +196,7 @@ impl System {
             Kind::Prometheus => {
                 command.arg(format!("--config.file={config}"));
                 command.arg(format!("--storage.tsdb.path={storage}"));
-                command.arg(format!("--web.listen-address=127.0.0.1:{port}"));
+                command.arg(format!("--web.listen-address={address}"));
                 command.args(["--query.max-samples=1000000000", "--query.timeout=10m"]);
                 command.args(["--web.enable-remote-write-receiver", "--log.level=warn"]);
                 if purpose.native_histograms {
@@ -204,7 +205,7 @@ impl System {
             }
             Kind::VictoriaMetrics => {
                 command.arg(format!("-storageDataPath={storage}"));
-                command.arg(format!("-httpListenAddr=127.0.0.1:{port}"));
+                command.arg(format!("-httpListenAddr={address}"));
                 // The check of all samples exceeds the default limits. The default latency offset hides samples for 30
                 // s.
                 command.args(["-retentionPeriod=12", "-search.maxUniqueTimeseries=10000000"]);

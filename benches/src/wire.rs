@@ -1,22 +1,13 @@
-//! Remote Write 1.0 requests that are encoded once and then patched, so that the generator needs little CPU. Only values,
-//! timestamps and the suffix of `pod` change, and these have a fixed length.
-//! Source of the format: prometheus/prompb/remote.proto and types.proto.
+//! The requests of the generator. They are encoded once; only values, timestamps and the suffix of `pod` change.
 
-use anyhow::{Context, Result};
-use harness::protobuf::{put_label, put_varint};
+use rig::write::{ReusableRequest, Slot, encode_labels};
 
 use crate::fleet::{Fleet, Generation, POD_SUFFIX_BYTES};
-
-/// A sample message with its tag and length: `0x12 0x10`, then value (tag and eight bytes) and timestamp (tag and six).
-const SAMPLE_BYTES: usize = 2 + SAMPLE_BODY_BYTES;
-const SAMPLE_BODY_BYTES: usize = 9 + 1 + TIMESTAMP_BYTES;
-/// The length of a varint with a time between 2004 and 2109, in milliseconds.
-const TIMESTAMP_BYTES: usize = 6;
 
 /// A request that is sent repeatedly with new samples of the same series.
 #[derive(Debug)]
 pub struct Batch {
-    body: Vec<u8>,
+    request: ReusableRequest,
     series: Vec<BatchSeries>,
     samples_per_series: usize,
 }
@@ -27,8 +18,9 @@ struct BatchSeries {
     template: usize,
     stream: u64,
     generation: Generation,
-    suffix_at: usize,
-    samples_at: usize,
+    slot: Slot,
+    /// The bytes from the start of the suffix to the end of the labels.
+    suffix_from_end: usize,
 }
 
 impl Batch {
@@ -45,7 +37,11 @@ impl Batch {
         samples_per_series: usize,
         at_ms: i64,
     ) -> Batch {
-        let mut batch = Batch { body: Vec::new(), series: Vec::with_capacity(members.len()), samples_per_series };
+        let mut batch = Batch {
+            request: ReusableRequest::default(),
+            series: Vec::with_capacity(members.len()),
+            samples_per_series,
+        };
         for &(target, template) in members {
             batch.push_series(fleet, target, template, labels, at_ms);
         }
@@ -56,8 +52,9 @@ impl Batch {
         self.series.len() * self.samples_per_series
     }
 
-    pub fn body(&self) -> &[u8] {
-        &self.body
+    /// It has samples after [`Batch::fill`].
+    pub fn request(&self) -> &ReusableRequest {
+        &self.request
     }
 
     /// Replaces the samples. With several steps, `at_ms` must be a multiple of [`crate::fleet::GENERATION_GRID_MS`].
@@ -68,24 +65,14 @@ impl Batch {
             if generation != series.generation {
                 series.generation = generation;
                 let suffix = fleet.pod_suffix(series.target, template.pod, generation);
-                self.body[series.suffix_at..][..POD_SUFFIX_BYTES].copy_from_slice(&suffix);
+                self.request.patch_labels(series.slot, series.suffix_from_end, &suffix);
             }
             for index in 0..self.samples_per_series {
                 let sample_ms = at_ms + index as i64 * step_ms;
                 let value = fleet.value(template, series.stream, generation, sample_ms);
-                let sample = &mut self.body[series.samples_at + index * SAMPLE_BYTES..][..SAMPLE_BYTES];
-                sample[3..11].copy_from_slice(&value.to_bits().to_le_bytes());
-                sample[12..].copy_from_slice(&timestamp(sample_ms));
+                self.request.set_sample(series.slot, index, sample_ms, value);
             }
         }
-    }
-
-    /// Replaces `out` by the compressed request.
-    pub fn compress(&self, encoder: &mut snap::raw::Encoder, out: &mut Vec<u8>) -> Result<()> {
-        out.resize(snap::raw::max_compress_len(self.body.len()), 0);
-        let length = encoder.compress(&self.body, out).context("compress a request")?;
-        out.truncate(length);
-        Ok(())
     }
 
     fn push_series(
@@ -98,38 +85,15 @@ impl Batch {
     ) {
         let template = &fleet.templates()[template_index];
         let generation = fleet.generation(target, template.pod, at_ms);
-        let mut labels = Vec::new();
-        let mut suffix_within = 0;
         let mut all = fleet.labels(target, template, generation);
         all.extend(more.iter().map(|(name, value)| (*name, (*value).to_owned())));
         all.sort_unstable();
-        for (name, value) in all {
-            put_label(&mut labels, name, &value);
-            if name == "pod" {
-                suffix_within = labels.len() - POD_SUFFIX_BYTES;
-            }
-        }
-        self.body.push(0x0a);
-        put_varint(&mut self.body, (labels.len() + self.samples_per_series * SAMPLE_BYTES) as u64);
-        let suffix_at = self.body.len() + suffix_within;
-        self.body.extend_from_slice(&labels);
-        let samples_at = self.body.len();
-        for _ in 0..self.samples_per_series {
-            self.body.extend_from_slice(&[0x12, SAMPLE_BODY_BYTES as u8, 0x09]);
-            self.body.extend_from_slice(&[0; 8]);
-            self.body.push(0x10);
-            self.body.extend_from_slice(&timestamp(at_ms));
-        }
+        let pod = all.iter().position(|(name, _)| *name == "pod").expect("each series of the fleet has a pod");
+        let suffix_from_end = POD_SUFFIX_BYTES + encode_labels(&all[pod + 1..]).len();
+        let slot = self.request.push_series(&encode_labels(&all), self.samples_per_series);
         let stream = fleet.stream(target, template);
-        self.series.push(BatchSeries { target, template: template_index, stream, generation, suffix_at, samples_at });
+        self.series.push(BatchSeries { target, template: template_index, stream, generation, slot, suffix_from_end });
     }
-}
-
-/// A varint of a fixed length.
-fn timestamp(at_ms: i64) -> [u8; TIMESTAMP_BYTES] {
-    assert!((1 << 35..1 << 42).contains(&at_ms), "{at_ms} takes another number of bytes");
-    let group = |index: usize| (at_ms >> (7 * index)) as u8 & 0x7f;
-    std::array::from_fn(|index| if index + 1 < TIMESTAMP_BYTES { group(index) | 0x80 } else { group(index) })
 }
 
 #[cfg(test)]

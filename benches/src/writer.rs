@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use harness::Client;
+use rig::{process, write};
 use serde::{Deserialize, Serialize};
 
 use crate::fleet::{Fleet, GENERATION_GRID_MS, SERIES_PER_TARGET};
-use crate::process;
 use crate::wire::Batch;
 
 /// How many requests a connection may be ahead of the slowest one. Prometheus rejects samples that are an hour older than its
@@ -112,7 +112,7 @@ pub fn send(fleet: &Fleet, plan: &Plan) -> Result<Sent> {
         sent.repeats += share.repeats;
     }
     sent.seconds = started.elapsed().as_secs_f64();
-    sent.cpu_seconds = process::cpu_seconds_of("self")?;
+    sent.cpu_seconds = process::cpu_seconds(std::process::id())?;
     latencies_ms.sort_by(f64::total_cmp);
     sent.latency_ms = [0.5, 0.99, 1.0].map(|share| quantile(&latencies_ms, share));
     Ok(sent)
@@ -173,7 +173,7 @@ fn send_share(fleet: &Fleet, plan: &Plan, connection: usize, pace: &Pace) -> Res
         }
         for batch in &mut batches {
             batch.fill(fleet, plan.start_ms + round as i64 * round_ms, plan.step_ms);
-            batch.compress(&mut encoder, &mut body)?;
+            batch.request().compress(&mut encoder, &mut body)?;
             let (due, late_ms) = schedule.wait(sent.samples);
             sent.repeats += post(&mut client, &plan.path, &body)?;
             latencies_ms.push(due.elapsed().as_secs_f64() * 1e3);
@@ -181,7 +181,7 @@ fn send_share(fleet: &Fleet, plan: &Plan, connection: usize, pace: &Pace) -> Res
             sent.samples += batch.samples() as u64;
             sent.requests += 1;
             sent.bytes += body.len() as u64;
-            sent.bytes_raw += batch.body().len() as u64;
+            sent.bytes_raw += batch.request().message().len() as u64;
         }
     }
     Ok((sent, latencies_ms))
@@ -189,12 +189,7 @@ fn send_share(fleet: &Fleet, plan: &Plan, connection: usize, pace: &Pace) -> Res
 
 /// Sends a request until it is acknowledged and returns the number of retries. As in the protocol, 5xx and 429 are retried.
 pub(crate) fn post(client: &mut Client, path: &str, body: &[u8]) -> Result<u64> {
-    let headers = [
-        ("Content-Type", "application/x-protobuf"),
-        ("Content-Encoding", "snappy"),
-        ("X-Prometheus-Remote-Write-Version", "0.1.0"),
-        ("User-Agent", "narthex-loadgen"),
-    ];
+    let headers = [&write::HEADERS[..], &[("User-Agent", "narthex-loadgen")]].concat();
     let began = Instant::now();
     let mut pause = Duration::from_millis(20);
     let mut repeats = 0;

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use anyhow::{Context, Result, ensure};
+use rig::write;
 use serde_json::json;
 
 use crate::serve::{Reply, Request, Server};
-use crate::wire;
 
 /// The warning of answers that leave out hidden samples.
 pub const WARNING: &str = "some samples cannot be read";
@@ -74,7 +74,7 @@ fn answer(state: &mut State, request: &Request) -> Reply {
 }
 
 fn write(state: &mut State, body: &[u8]) -> Result<Reply> {
-    for series in wire::decode(body)? {
+    for series in write::decode(body)? {
         let samples = state.series.entry(series.labels.into_iter().collect()).or_default();
         samples.extend(series.samples);
     }

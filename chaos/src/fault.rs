@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use harness::{Client, Random};
+use rig::write::{self, Series};
 
 use crate::serve::{Reply, Request, Server};
-use crate::wire::{self, Series};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// The number of idle connections to the system that are kept.
@@ -118,7 +118,7 @@ impl State {
     }
 
     fn change(&self, body: &[u8]) -> Result<Vec<u8>> {
-        let mut all = wire::decode(body)?;
+        let mut all = write::decode(body)?;
         let mut random = self.random.lock().expect("nothing panics while it holds the generator");
         let series = random.below(all.len() as u64) as usize;
         let chosen = all.get_mut(series).context("a request without series")?;
@@ -140,10 +140,10 @@ impl State {
                     .find(|(name, _)| name == "series")
                     .context("a series without the ledger's labels")?;
                 label.1 = format!("x{}", random.below(1000));
-                all.push(Series { labels, samples: vec![sample] });
+                all.push(Series { labels, samples: vec![sample], histograms: Vec::new() });
             }
         }
-        wire::compress(&wire::encode(&all))
+        Ok(write::body(&all))
     }
 
     fn strip_warnings(&self, reply: &mut Reply) -> Result<()> {

@@ -1,15 +1,16 @@
 //! Entry points for fuzzing. No input makes them panic.
 
+use rig::write;
+
 use crate::record::{Account, RECORD_BYTES};
-use crate::wire;
 
 /// Decodes a compressed write request. Encoding and decoding it again gives the same.
 pub fn fuzz_request(bytes: &[u8]) {
-    let Ok(series) = wire::decode(bytes) else { return };
+    let Ok(series) = write::decode(bytes) else { return };
     // Compares bytes, because a value can be NaN.
-    let message = wire::encode(&series);
-    let again = wire::decode(&wire::compress(&message).expect("memory for a request")).expect("written just now");
-    assert_eq!(wire::encode(&again), message);
+    let message = write::encode(&series);
+    let again = write::decode(&write::compress(&message).expect("memory for a request")).expect("written just now");
+    assert_eq!(write::encode(&again), message);
 }
 
 /// Parses the file of a connection.
@@ -26,7 +27,7 @@ mod tests {
     use super::*;
     use crate::plan::tests::plan;
     use crate::record::{self, Outcome, Record, Recorder};
-    use crate::wire::Requests;
+    use crate::requests::Requests;
 
     fn mutate(good: &[u8], target: fn(&[u8])) {
         let mut random = Random::new(1);
@@ -49,7 +50,7 @@ mod tests {
         mutate(&body, fuzz_request);
         // Mutates the message, because damaged compression is mostly rejected before it.
         mutate(&snap::raw::Decoder::new().decompress_vec(&body).unwrap(), |message| {
-            fuzz_request(&wire::compress(message).unwrap());
+            fuzz_request(&write::compress(message).unwrap());
         });
     }
 

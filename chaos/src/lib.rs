@@ -20,13 +20,13 @@ pub mod proxy;
 pub mod random;
 pub mod reconcile;
 pub mod record;
+pub mod requests;
 pub mod run;
 pub mod scenario;
 pub mod serve;
 pub mod system;
 pub mod table;
 pub mod topology;
-pub mod wire;
 
 #[doc(hidden)]
 pub mod fuzzing;

@@ -9,7 +9,7 @@ use harness::{Client, Random, now_ms};
 
 use crate::plan::{PLAN_FILE, Plan};
 use crate::record::{self, Outcome, Record, Recorder};
-use crate::wire::{self, Requests};
+use crate::requests::Requests;
 
 /// The ledger stops when this file is in its folder.
 pub const STOP_FILE: &str = "stop";
@@ -193,7 +193,7 @@ impl<'a> Sender<'a> {
         let mut attempts = 0;
         loop {
             attempts += 1;
-            let answer = self.clients[self.at].request("POST", "/api/v1/write", &wire::HEADERS, body);
+            let answer = self.clients[self.at].request("POST", "/api/v1/write", &rig::write::HEADERS, body);
             match answer.map(|answer| answer.status) {
                 Ok(200..=299) => return (Outcome::Acked, attempts),
                 Ok(429 | 500..) | Err(_) => {}

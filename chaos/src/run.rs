@@ -3,14 +3,13 @@
 use std::collections::BTreeMap;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
-use e2e::process::{self, Process, Signal};
-use e2e::wait;
 use harness::{Client, Random, now_ms};
+use rig::process::{self, Process, Signal};
+use rig::wait;
 
 use crate::block_pass;
 use crate::classes::Summary;
@@ -144,8 +143,8 @@ impl Runner<'_> {
                 ensure!(!succeeds && text.contains(&refused.text), "{text}");
                 Ok(())
             }
-            Step::Pause(name) => self.send_signal(name, "STOP"),
-            Step::Resume(name) => self.send_signal(name, "CONT"),
+            Step::Pause(name) => self.send_signal(name, Signal::Stop),
+            Step::Resume(name) => self.send_signal(name, Signal::Continue),
             Step::Configure(change) => {
                 self.log(&format!("configure {}", change.process));
                 self.configs.insert(change.process.clone(), change.config.clone());
@@ -312,7 +311,7 @@ impl Runner<'_> {
         let address = self.address(&name, MAIN_PORT)?;
         let rest = self.rest();
         let expr = format!("count(count_over_time({METRIC}{{run=\"{}\"}}[1h]))", plan.run);
-        let found = e2e::api::query(&mut Client::new(&address, rest), &expr, now_ms())?;
+        let found = rig::api::query(&mut Client::new(&address, rest), &expr, now_ms())?;
         ensure!(found.annotations.is_empty(), "{name}: {:?}", found.annotations);
         let expected = (plan.connections * plan.series) as f64;
         ensure!(found.answer.number() == Some(expected), "{name}: {:?}, not {expected} series", found.answer);
@@ -367,13 +366,10 @@ impl Runner<'_> {
         Ok((status.success(), text))
     }
 
-    fn send_signal(&mut self, name: &str, signal: &str) -> Result<()> {
+    fn send_signal(&mut self, name: &str, signal: Signal) -> Result<()> {
         let id = self.process(name)?.id();
-        self.log(&format!("SIG{signal} {name} ({id})"));
-        let script = format!("kill -{signal} {id}");
-        let status = Command::new("sh").args(["-c", &script]).status().context("run sh")?;
-        ensure!(status.success(), "{script}: {status}");
-        Ok(())
+        self.log(&format!("SIG{} {name} ({id})", signal.name()));
+        self.process(name)?.signal(signal)
     }
 
     fn process(&mut self, name: &str) -> Result<&mut Process> {

@@ -2,9 +2,8 @@
 
 use std::path::PathBuf;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::Result;
 use benches::system::{Kind, System};
-use harness::variable;
 
 use crate::scenario::Program;
 
@@ -20,9 +19,7 @@ pub struct FoundProgram {
 /// Finds Narthex by `NARTHEX_BIN` or beside this program, and other programs by their variables or `tools/peers.sh`.
 pub fn find(program: Program) -> Result<FoundProgram> {
     let (kind, narthex) = match program {
-        Program::Narthex => {
-            (Kind::Narthex, variable("NARTHEX_BIN").map_or_else(|| built_binary("narthex"), |path| Ok(path.into()))?)
-        }
+        Program::Narthex => (Kind::Narthex, rig::process::binary()?),
         Program::Prometheus => (Kind::Prometheus, PathBuf::new()),
         Program::VictoriaMetrics => (Kind::VictoriaMetrics, PathBuf::new()),
     };
@@ -30,14 +27,4 @@ pub fn find(program: Program) -> Result<FoundProgram> {
     // Narthex is built from this checkout and has no year.
     let title = if kind.is_narthex() { format!("Narthex {}", system.version) } else { system.title() };
     Ok(FoundProgram { path: system.binary, title, is_released: false })
-}
-
-/// A binary in the folder of this program or test.
-pub fn built_binary(name: &str) -> Result<PathBuf> {
-    let this = std::env::current_exe().context("path of this program")?;
-    // <target>/debug/chaos-run, <target>/debug/deps/chaos-0123456789abcdef
-    let candidates: Vec<PathBuf> = this.ancestors().skip(1).take(2).map(|folder| folder.join(name)).collect();
-    let found = candidates.iter().find(|path| path.is_file()).cloned();
-    ensure!(found.is_some(), "{} is not there: build it first", candidates[0].display());
-    found.context("checked")
 }

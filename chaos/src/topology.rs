@@ -3,6 +3,7 @@
 //! A proxy before each node's gRPC port, `{via NAME.grpc}`, carries all calls to the node. Stalling it cuts the node
 //! off.
 
+use rig::node::{Node, zone_in_turn};
 use serde::Deserialize;
 
 use crate::scenario::{ProcessFile, Program};
@@ -95,47 +96,43 @@ impl Topology {
         format!("{jobs}  static_configs:\n  - targets:\n{targets}{}", self.config)
     }
 
-    fn process(&self, role: &str, n: usize) -> ProcessFile {
+    fn process(&self, role: &'static str, n: usize) -> ProcessFile {
         let name = format!("{role}-{n}");
         let mut peers: Vec<String> = (1..=self.rulers).map(|n| format!("{{via ruler-{n}.grpc}}")).collect();
         if role != "ruler" {
             // Without a ruler, nodes get the cluster map from these.
             peers.extend((1..=self.ingesters).map(|n| format!("{{via ingester-{n}.grpc}}")));
         }
-        let mut args = vec![
-            role.to_owned(),
-            "--cluster.name=chaos".to_owned(),
-            format!("--cluster.node-id={name}"),
-            format!("--cluster.zone=z{}", (n - 1) % 3 + 1),
-            format!("--cluster.control-plane={}", peers.join(",")),
-            format!("--web.listen-address={{{name}}}"),
-            format!("--grpc.listen-address={{{name}.grpc}}"),
-            format!("--grpc.advertise-address={{via {name}.grpc}}"),
-            "--storage.path={folder}/data".to_owned(),
-        ];
-        if matches!(role, "ingester" | "store" | "compactor") {
-            args.push("--objstore.config-file={folder}/bucket.yml".to_owned());
-        }
+        let mut flags = vec!["--cluster.name=chaos".to_owned()];
         if role == "compactor" {
-            args.push("--compactor.delete-delay=3s".to_owned());
-        }
-        let is_configured = matches!(role, "ingester" | "distributor" | "querier" | "scraper");
-        if is_configured {
-            args.push("--config.file={folder}/config.yml".to_owned());
+            flags.push("--compactor.delete-delay=3s".to_owned());
         }
         if role == "ruler" {
-            args.push(format!("--cluster.bootstrap-ingesters={}", self.ingesters));
-            args.extend(self.ruler_args.iter().cloned());
+            flags.push(format!("--cluster.bootstrap-ingesters={}", self.ingesters));
+            flags.extend(self.ruler_args.iter().cloned());
         }
         if role == "ingester" {
-            args.extend(self.ingester_args.iter().cloned());
+            flags.extend(self.ingester_args.iter().cloned());
             if (self.ingesters + 1..=self.ingesters + self.spares).contains(&n) {
-                args.push("--cluster.spare".to_owned());
+                flags.push("--cluster.spare".to_owned());
             }
         }
+        let node = Node {
+            role,
+            zone: zone_in_turn(n),
+            http: format!("{{{name}}}"),
+            grpc: format!("{{{name}.grpc}}"),
+            advertised: Some(format!("{{via {name}.grpc}}")),
+            id: name,
+            data: "{folder}/data".into(),
+            bucket_file: "{folder}/bucket.yml".into(),
+            config_file: "{folder}/config.yml".into(),
+            flags,
+        };
+        let args = node.arguments(&peers);
         let config = match role {
             "scraper" => self.scrape_config(),
-            _ if is_configured => self.config.clone(),
+            _ if node.needs_config() => self.config.clone(),
             _ => String::new(),
         };
         let upgraded_args = if role == "ruler" { self.upgraded_ruler_args.clone() } else { Vec::new() };

@@ -10,10 +10,11 @@ use chaos::fault::{Fault, FaultProxy};
 use chaos::load::{self, Options};
 use chaos::plan::Plan;
 use chaos::reconcile;
-use chaos::{record, wire};
-use e2e::process::{self, Process};
-use e2e::wait;
+use chaos::record;
+use chaos::requests::Requests;
 use harness::{Random, now_ms};
+use rig::process::{self, Process};
+use rig::{wait, write};
 
 /// Each seed changes another sample.
 const SEEDS: u64 = 8;
@@ -210,13 +211,8 @@ fn a_killed_ledger_knows_what_it_sent_and_continues() -> Result<()> {
     // The ledger did not send the next request, so its samples are phantoms.
     let plan = Plan::load(&ledger)?;
     let next = record::Account::load(&ledger, 1)?.requests_sent();
-    let body = wire::Requests::new(&plan, 1).compressed(&plan, next)?;
-    harness::Client::new(&server.address(), Duration::from_secs(10)).request(
-        "POST",
-        "/api/v1/write",
-        &wire::HEADERS,
-        &body,
-    )?;
+    let body = Requests::new(&plan, 1).compressed(&plan, next)?;
+    write::post(&mut harness::Client::new(&server.address(), Duration::from_secs(10)), &body)?;
     let summary = reconcile::by_query(&ledger, &server.address())?;
     ensure!(counts(&summary) == [0, 0, 0, 4, 0], "{summary:?}");
     Ok(())

@@ -10,13 +10,13 @@ use anyhow::{Context, Result, ensure};
 use chaos::owner::Owners;
 use chaos::proxy::{Mode, TcpProxy};
 use e2e::alertmanager::Alertmanager;
-use e2e::api::{self, Labels};
-use e2e::cluster::{Cluster, PATIENCE};
 use e2e::narthex::Setup;
-use e2e::process::Signal;
-use e2e::wait;
-use e2e::write::{self, Series};
 use harness::{Client, now_ms};
+use rig::api::{self, Labels};
+use rig::cluster::{Cluster, PATIENCE};
+use rig::process::Signal;
+use rig::wait;
+use rig::write::{self, Series};
 
 const GROUPS: usize = 12;
 /// How long another ruler may take to continue, with a margin for a busy machine.

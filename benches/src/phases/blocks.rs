@@ -8,7 +8,7 @@ use serde::Deserialize;
 
 use super::running::Running;
 use super::{Bench, History, Phase};
-use crate::process::folder_bytes;
+use crate::machine::folder_bytes;
 use crate::report::{Report, Unit};
 use crate::system::{Kind, Purpose, System};
 

@@ -43,7 +43,7 @@ pub(super) fn measure(bench: &Bench, run: usize, system: &System, report: &mut R
         (history, rest) = rest.split(TURN_MINUTES);
         let mut command = bench.generator_with_churn(targets, "remote-write", CHURN_PER_HOUR);
         add_history(&mut command, &running.address, history).args(["--samples-per-request", "10"]);
-        answer_of::<Sent>(&command)?;
+        answer_of::<Sent>(command)?;
         running.process.settle(Duration::from_secs(60))?;
         memory.push(running.memory_per_series()?[2]);
     }

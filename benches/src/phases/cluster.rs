@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use anyhow::{Result, ensure};
 use harness::Client;
+use rig::process::{Memory, Signal};
 
 use self::processes::Processes;
 use super::{Bench, History, Phase, add_history, answer_of};
@@ -215,7 +216,7 @@ impl Subject<'_> {
         if let Some(rate) = rate {
             command.args(["--rate", &rate.to_string()]);
         }
-        let sent: Sent = answer_of(&command)?;
+        let sent: Sent = answer_of(command)?;
         let due = history.steps * (self.fleet.targets() * SERIES_PER_TARGET) as u64;
         ensure!(sent.samples == due, "the generator sent {sent:?}");
         Ok(sent)
@@ -283,7 +284,7 @@ impl Subject<'_> {
         let series = self.series();
         let holder = if self.is_cluster() { "ingester" } else { "all" };
         let held = self.processes.memory(holder)?;
-        let most = |bytes: fn(&crate::process::Memory) -> u64| held.iter().map(bytes).max().unwrap_or_default() as f64;
+        let most = |bytes: fn(&Memory) -> u64| held.iter().map(bytes).max().unwrap_or_default() as f64;
         let rss = most(|memory| memory.rss);
         let peak = most(|memory| memory.rss_peak);
         self.note("VmRSS per series of the process that holds it", rss / series, Unit::Bytes)?;
@@ -320,10 +321,10 @@ impl Subject<'_> {
             // It has no replicas, but needs the same history.
             return self.send(history, SERIES_PER_REQUEST, None).map(drop);
         }
-        self.processes.signal("ingester-1", "STOP")?;
+        self.processes.signal("ingester-1", Signal::Stop)?;
         let latency_ms = self.latency(", one ingester stopped", history);
         let writer = self.processes.memory("distributor")?.pop();
-        self.processes.signal("ingester-1", "CONT")?;
+        self.processes.signal("ingester-1", Signal::Continue)?;
         self.note("acknowledged, 99th: one ingester stopped to healthy", latency_ms? / healthy_ms, Unit::Number)?;
         let peak = writer.map_or(f64::NAN, |memory| memory.rss_peak as f64);
         self.note("VmRSS of the writer, peak with one ingester stopped", peak, Unit::Bytes)?;

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use harness::Client;
+use rig::process::Process;
 
 use super::blocks::steady_blocks;
 use super::running::Running;
@@ -15,7 +16,6 @@ use super::{Bench, History, Phase, SETTLE_TIME_MAX, STEP_MS};
 use crate::answer::{Reply, ask, compare, parse};
 use crate::fleet::{Fleet, SERIES_PER_TARGET};
 use crate::native;
-use crate::process::Process;
 use crate::report::{Report, Unit, median};
 use crate::shapes::{Form, MEMORY_METRIC, Reads, Shape, cpu_metric, memory_metric, metric, shapes};
 use crate::system::{Kind, Purpose, System};

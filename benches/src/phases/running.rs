@@ -1,16 +1,15 @@
 //! A running system with its own folder.
 
-use std::net::TcpListener;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, ensure};
 use harness::Client;
+use rig::process::{Memory, Process};
 
 use super::{Bench, SETTLE_TIME_MAX};
 use crate::answer::{ask_instant, parse};
 use crate::fleet::Fleet;
-use crate::process::{Memory, Process};
 use crate::system::{Purpose, System};
 
 const READY_TIME_MAX: Duration = Duration::from_secs(300);
@@ -23,7 +22,6 @@ pub(super) struct Running<'a> {
     pub(super) process: Process,
     pub(super) address: String,
     pub(super) folder: PathBuf,
-    port: u16,
     fleet: &'a Fleet,
 }
 
@@ -44,10 +42,9 @@ impl<'a> Running<'a> {
             std::fs::remove_dir_all(&folder).with_context(|| format!("empty {}", folder.display()))?;
         }
         std::fs::create_dir_all(&folder).with_context(|| format!("create {}", folder.display()))?;
-        let port =
-            TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr()).context("find a free port")?.port();
-        let process = Process::start(&system.command(&folder, port, fleet, purpose)?, &folder.join("log"))?;
-        let mut running = Running { system, process, address: format!("127.0.0.1:{port}"), folder, port, fleet };
+        let address = harness::free_address()?;
+        let process = Process::start(system.command(&folder, &address, fleet, purpose)?, &folder.join("log"))?;
+        let mut running = Running { system, process, address, folder, fleet };
         running.wait("become ready", READY_TIME_MAX, |running| {
             let ready = running.client().get(system.ready_path());
             ready.is_ok_and(|response| response.status == 200)
@@ -58,9 +55,9 @@ impl<'a> Running<'a> {
     /// Kills the process and starts it again with the same data. Returns the time until `query` has a result at `at_ms`.
     pub(super) fn kill_and_restart(&mut self, purpose: &Purpose, query: &str, at_ms: i64) -> Result<Duration> {
         self.process.kill()?;
-        let command = self.system.command(&self.folder, self.port, self.fleet, purpose)?;
+        let command = self.system.command(&self.folder, &self.address, self.fleet, purpose)?;
         let began = Instant::now();
-        self.process = Process::start(&command, &self.folder.join("log"))?;
+        self.process = Process::start(command, &self.folder.join("log"))?;
         self.wait("answer a query", READY_TIME_MAX, |running| {
             let answer = ask_instant(&mut running.client(), query, at_ms);
             answer.is_ok_and(|body| parse(&body).is_ok_and(|series| !series.is_empty()))
@@ -72,23 +69,12 @@ impl<'a> Running<'a> {
     pub(super) fn wait(&mut self, what: &str, most: Duration, mut holds: impl FnMut(&Self) -> bool) -> Result<()> {
         let began = Instant::now();
         while !holds(self) {
-            let running = self.process.ensure_running();
-            if running.is_err() || began.elapsed() > most {
-                let state = running.err().map_or(format!("not within {most:?}"), |error| error.to_string());
-                bail!(
-                    "{} did not {what}: {state}; its log ends (newest first): {:#?}",
-                    self.system.kind.id(),
-                    self.log_end()
-                );
-            }
+            let failure = || format!("{} did not {what}", self.system.kind.id());
+            self.process.ensure_running().with_context(failure)?;
+            ensure!(began.elapsed() <= most, "{} within {most:?}:\n{}", failure(), self.process.log_tail());
             std::thread::sleep(POLL_PAUSE);
         }
         Ok(())
-    }
-
-    fn log_end(&self) -> Vec<String> {
-        let log = std::fs::read_to_string(self.folder.join("log")).unwrap_or_default();
-        log.lines().rev().take(5).map(str::to_string).collect()
     }
 
     pub(super) fn client(&self) -> Client {
@@ -117,7 +103,7 @@ impl Drop for Running<'_> {
     fn drop(&mut self) {
         // If the process has ended, that explains the failure that is reported next.
         if let Err(ended) = self.process.ensure_running() {
-            eprintln!("{}: {ended}; its log ends (newest first): {:#?}", self.system.kind.id(), self.log_end());
+            eprintln!("{}: {ended}", self.system.kind.id());
         }
         // Errors are ignored: the next start empties the folder.
         self.process.kill().ok();

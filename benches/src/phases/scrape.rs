@@ -11,7 +11,6 @@ use super::running::Running;
 use super::{Bench, Phase, answer_of};
 use crate::answer::{ask_instant, parse};
 use crate::exporter::Served;
-use crate::process::tied_to_parent;
 use crate::report::{Report, Unit};
 use crate::system::{Purpose, System};
 use crate::verify::Verdict;
@@ -26,7 +25,7 @@ struct Exporter {
 
 impl Exporter {
     fn start(bench: &Bench, targets: usize) -> Result<Exporter> {
-        let mut command = tied_to_parent(&bench.generator(targets, "serve"));
+        let mut command = bench.generator(targets, "serve");
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().context("start the exporter")?;
         let mut line = String::new();
         BufReader::new(child.stdout.take().context("its output")?).read_line(&mut line).context("its address")?;
@@ -87,7 +86,7 @@ pub(super) fn measure(bench: &Bench, run: usize, system: &System, report: &mut R
     check.args(["--address", &running.address, "--interval-s", &INTERVAL_S.to_string()]);
     check.args(["--check-targets", &(bench.scale.raw_targets * 4).to_string()]);
     check.args(["--window-s", &bench.scale.scrape_s.min(60).to_string()]);
-    let verdict: Verdict = answer_of(&check)?;
+    let verdict: Verdict = answer_of(check)?;
     note("series that read back wrong", verdict.mismatches as f64, Unit::Number)?;
     verdict.ensure_equal()
 }

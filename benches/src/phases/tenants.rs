@@ -98,7 +98,7 @@ impl Requests {
         let mut encoder = snap::raw::Encoder::new();
         for (batch, compressed) in self.batches.iter_mut().zip(&mut self.compressed) {
             batch.fill(fleet, at_ms, STEP_MS);
-            batch.compress(&mut encoder, compressed)?;
+            batch.request().compress(&mut encoder, compressed)?;
         }
         Ok(())
     }

@@ -15,8 +15,8 @@ use benches::machine;
 use chaos::random::history::History;
 use chaos::random::schedule::{self, Kind};
 use chaos::random::{Programs, Run, check};
-use chaos::system;
 use clap::Parser;
+use rig::process::built_binary;
 
 /// The verdict shows this many violations of each promise; `verdict.txt` has all.
 const SHOWN_MAX: usize = 2;
@@ -62,7 +62,7 @@ fn main() -> Result<ExitCode> {
         print!("{violations}");
         return Ok(if violations.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE });
     }
-    let programs = Programs::find(&arguments.program.clone().map_or_else(|| system::built_binary("narthex"), Ok)?)?;
+    let programs = Programs::find(&arguments.program.clone().map_or_else(|| built_binary("narthex"), Ok)?)?;
     let work = match &arguments.work {
         Some(work) => std::path::absolute(work)?,
         None => machine::cache_folder()?.join("narthex-chaos"),

@@ -8,9 +8,9 @@ use std::process::ExitCode;
 
 use anyhow::{Context, Result};
 use benches::machine;
+use chaos::run;
 use chaos::scenario::Scenario;
 use chaos::table::{self, Row};
-use chaos::{run, system};
 use clap::Parser;
 use e2e::released::{self, Released};
 
@@ -35,7 +35,7 @@ fn main() -> Result<ExitCode> {
         Some(work) => work,
         None => machine::cache_folder()?.join("narthex-chaos"),
     };
-    let ledger = system::built_binary("chaos-ledger")?;
+    let ledger = rig::process::built_binary("chaos-ledger")?;
     let mut rows = Vec::new();
     for (file, released) in runs(&arguments.scenarios)? {
         let mut scenario = Scenario::load(&file)?;

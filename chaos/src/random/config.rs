@@ -18,26 +18,24 @@ const WINDOWS: [&str; 4] = ["10d", "4d", "1d", "1h"];
 /// The queriers' limit. The reads of a run of several hours stay below it.
 pub(super) const QUERY_SAMPLES_MAX: usize = 500_000;
 
-/// The flags of a role, besides names and addresses. Paths are relative to the folder of the run.
+/// The flags of a role, besides names, addresses and the files that it needs. Paths are relative to the folder of the run.
 pub(super) fn flags(role: Role) -> Vec<String> {
-    let configured = "--config.file=prometheus.yml --config.auto-reload --config.auto-reload-interval=2s";
-    let bucket = "--objstore.config-file=bucket.yml";
+    let reload = "--config.auto-reload --config.auto-reload-interval=2s";
     let flags = match role {
         Role::Ruler => format!(
-            "{configured} --cluster.replace-after=15s --cluster.move-after=5s \
+            "--config.file=prometheus.yml {reload} --cluster.replace-after=15s --cluster.move-after=5s \
              --rules.alert.resend-delay={RESEND_DELAY_MS}ms"
         ),
-        Role::Ingester => format!("{configured} {bucket}"),
-        Role::Store => bucket.to_owned(),
+        Role::Store => String::new(),
         Role::Compactor => {
-            format!("{bucket} --compactor.delete-delay=5s --storage.tsdb.retention.time={RETENTION_DAYS}d")
+            format!("--compactor.delete-delay=5s --storage.tsdb.retention.time={RETENTION_DAYS}d")
         }
         Role::Querier => format!(
-            "{configured} --web.enable-admin-api --query.max-samples={QUERY_SAMPLES_MAX} --query.cache-min-samples=0"
+            "{reload} --web.enable-admin-api --query.max-samples={QUERY_SAMPLES_MAX} --query.cache-min-samples=0"
         ),
-        Role::Distributor | Role::Scraper => configured.to_owned(),
+        Role::Ingester | Role::Distributor | Role::Scraper => reload.to_owned(),
     };
-    flags.split(' ').map(str::to_owned).collect()
+    flags.split_whitespace().map(str::to_owned).collect()
 }
 
 /// Writes the configuration, without rules so far.

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use e2e::api::{self, Range};
 use harness::{Client, now_ms};
+use rig::api::{self, Range};
 
 use super::check::overload::REJECTED_SAMPLES;
 use super::history::{Comparison, End, HOUR_MS, Read, Recorder, Stream};

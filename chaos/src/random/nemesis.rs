@@ -5,8 +5,9 @@ use std::io::Write as _;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
-use e2e::process::{Process, Signal};
 use harness::now_ms;
+use rig::node::zone_in_turn;
+use rig::process::{Process, Signal};
 use s3mock::Trouble;
 
 use super::check::{alerts, control_plane, status};
@@ -126,7 +127,7 @@ impl<'a, 'run> Nemesis<'a, 'run> {
             Kind::ShiftClock => self.nodes.shift_clock(name, step.shift_s)?,
             Kind::Drain => self.add_spare(name)?,
             Kind::Resize if self.groups.len() == 1 => {
-                (0..3).try_for_each(|zone| self.nodes.add(Role::Ingester, zone, &[]).map(drop))?;
+                (1..=3).try_for_each(|number| self.nodes.add(Role::Ingester, zone_in_turn(number), &[]).map(drop))?;
             }
             Kind::Resize => {}
             Kind::RulersApart => fault.nodes.iter().for_each(|name| self.nodes.cut(name, &fault.nodes)),

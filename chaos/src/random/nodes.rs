@@ -8,8 +8,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use e2e::process::{self, Process, Signal};
 use harness::{Client, now_ms};
+use rig::cluster::metric_values;
+use rig::node::{Node, control_plane_flag, zone_in_turn};
+use rig::process::{self, Process, Signal};
 use serde_json::Value;
 
 use super::check::answers::{CACHE_HITS, REMOTE_TASKS};
@@ -43,12 +45,9 @@ enum State {
     Off,
 }
 
-struct Node {
+struct Member {
     role: Role,
-    /// From 0.
-    zone: usize,
-    http: String,
-    flags: Vec<String>,
+    description: Node,
     /// Other nodes reach the node through it.
     proxy: TcpProxy,
     process: Option<Process>,
@@ -62,15 +61,15 @@ pub(super) struct Nodes<'a> {
     host: Ipv4Addr,
     recorder: Arc<Recorder>,
     owners: Arc<Owners>,
-    nodes: BTreeMap<String, Node>,
+    nodes: BTreeMap<String, Member>,
 }
 
 impl<'a> Nodes<'a> {
     pub(super) fn start(run: &'a Run, host: Ipv4Addr, recorder: Arc<Recorder>) -> Result<Nodes<'a>> {
         let mut nodes = Nodes { run, host, recorder, owners: Arc::default(), nodes: BTreeMap::new() };
         for (role, count) in Role::COUNTS {
-            for zone in 0..count {
-                nodes.add(role, zone, &[])?;
+            for number in 1..=count {
+                nodes.add(role, zone_in_turn(number), &[])?;
             }
         }
         nodes.supervise()?;
@@ -78,24 +77,28 @@ impl<'a> Nodes<'a> {
     }
 
     /// Adds a node, which the supervisor starts.
-    pub(super) fn add(&mut self, role: Role, zone: usize, more_flags: &[&str]) -> Result<String> {
+    pub(super) fn add(&mut self, role: Role, zone: String, more_flags: &[&str]) -> Result<String> {
         let name = format!("{}-{}", role.name(), self.names(role).len() + 1);
         let port = PORT_FIRST + 2 * self.nodes.len();
-        let http = format!("{}:{port}", self.host);
         let grpc = format!("{}:{}", self.host, port + 1);
         let proxy = TcpProxy::start(&grpc, self.owners.clone())?;
-        let mut flags = vec![
-            format!("--cluster.node-id={name}"),
-            format!("--cluster.zone=z{}", zone + 1),
-            format!("--storage.path={name}"),
-            format!("--tenants.file={name}.tenants"),
-            format!("--web.listen-address={http}"),
-            format!("--grpc.listen-address={grpc}"),
-            format!("--grpc.advertise-address={}", proxy.address()),
-        ];
-        flags.extend(config::flags(role).into_iter().chain(more_flags.iter().map(|flag| (*flag).to_owned())));
+        let mut flags = config::flags(role);
+        flags.push(format!("--tenants.file={name}.tenants"));
+        flags.extend(more_flags.iter().map(|flag| (*flag).to_owned()));
+        let description = Node {
+            role: role.name(),
+            id: name.clone(),
+            zone,
+            http: format!("{}:{port}", self.host),
+            grpc,
+            advertised: Some(proxy.address()),
+            data: name.clone().into(),
+            bucket_file: "bucket.yml".into(),
+            config_file: "prometheus.yml".into(),
+            flags,
+        };
         let state = State::On;
-        let node = Node { role, zone, http, flags, proxy, process: None, state, start_after_ms: 0, is_drained: false };
+        let node = Member { role, description, proxy, process: None, state, start_after_ms: 0, is_drained: false };
         self.nodes.insert(name.clone(), node);
         self.shift_clock(&name, 0)?;
         Ok(name)
@@ -105,12 +108,12 @@ impl<'a> Nodes<'a> {
         self.nodes.iter().filter(|(_, node)| node.role == role).map(|(name, _)| name.clone()).collect()
     }
 
-    pub(super) fn zone(&self, name: &str) -> usize {
-        self.nodes[name].zone
+    pub(super) fn zone(&self, name: &str) -> String {
+        self.nodes[name].description.zone.clone()
     }
 
     pub(super) fn fronts(&self) -> Fronts {
-        let of = |role| self.names(role).into_iter().map(|name| (self.nodes[&name].http.clone(), name));
+        let of = |role| self.names(role).into_iter().map(|name| (self.nodes[&name].description.http.clone(), name));
         let writers = of(Role::Distributor).chain(of(Role::Querier)).map(|(address, _)| address).collect();
         Fronts { writers, queriers: of(Role::Querier).map(|(address, name)| (name, address)).collect() }
     }
@@ -121,7 +124,6 @@ impl<'a> Nodes<'a> {
             let node = self.node(&name);
             if let Some(mut process) = node.process.take_if(|process| process.ensure_running().is_err()) {
                 let status = process.exit(Duration::ZERO)?;
-                forget_clock(&process);
                 node.start_after_ms = now_ms() + RESTART_DELAY_MS;
                 if node.state == State::On {
                     let was_replaced = status.code().is_some() && self.was_replaced(&name);
@@ -156,7 +158,7 @@ impl<'a> Nodes<'a> {
         }
         // Other roles may get the cluster map from ingesters.
         let seeds: &[Role] = if node.role == Role::Ruler { &[Role::Ruler] } else { &[Role::Ruler, Role::Ingester] };
-        command.arg(&self.run.programs.narthex).arg(node.role.name()).arg(self.control_plane(seeds)).args(&node.flags);
+        command.arg(&self.run.programs.narthex).args(node.description.arguments(&self.control_plane(seeds)));
         let process = Process::start(command, &self.run.folder.join(format!("{name}.log")))?;
         self.owners.set(name, process.id());
         let node = self.node(name);
@@ -168,22 +170,19 @@ impl<'a> Nodes<'a> {
         config::replace(&self.run.folder.join(format!("{name}.tenants")), text)
     }
 
-    fn control_plane(&self, roles: &[Role]) -> String {
+    fn control_plane(&self, roles: &[Role]) -> Vec<String> {
         let names = roles.iter().flat_map(|role| self.names(*role).into_iter().take(3));
-        format!(
-            "--cluster.control-plane={}",
-            Vec::from_iter(names.map(|name| self.nodes[&name].proxy.address())).join(",")
-        )
+        names.map(|name| self.nodes[&name].proxy.address()).collect()
     }
 
-    fn node(&mut self, name: &str) -> &mut Node {
+    fn node(&mut self, name: &str) -> &mut Member {
         self.nodes.get_mut(name).expect("names come from this map")
     }
 
     /// Starts `narthex admin`, with its output in `admin.log`.
     pub(super) fn admin(&self, arguments: &[String]) -> Result<Process> {
         let mut command = process::command(&self.run.programs.narthex);
-        command.arg("admin").args(arguments).arg(self.control_plane(&[Role::Ruler]));
+        command.arg("admin").args(arguments).arg(control_plane_flag(&self.control_plane(&[Role::Ruler])));
         Process::start(command, &self.run.folder.join("admin.log"))
     }
 }
@@ -193,10 +192,7 @@ impl Nodes<'_> {
     pub(super) fn kill(&mut self, name: &str) -> Result<()> {
         let node = self.node(name);
         node.state = State::Off;
-        let Some(mut process) = node.process.take() else { return Ok(()) };
-        process.kill()?;
-        forget_clock(&process);
-        Ok(())
+        node.process.take().map_or(Ok(()), |mut process| process.kill())
     }
 
     pub(super) fn stop(&mut self, name: &str) -> Result<()> {
@@ -298,7 +294,7 @@ impl Nodes<'_> {
     pub(super) fn wait_until_recovered(&mut self) -> Result<()> {
         self.wait_for("the cluster to recover", |nodes| {
             let members = nodes.groups()?.concat();
-            let is_needed = |(name, node): &(&String, &Node)| node.role != Role::Ingester || members.contains(name);
+            let is_needed = |(name, node): &(&String, &Member)| node.role != Role::Ingester || members.contains(name);
             for (name, node) in nodes.nodes.iter().filter(is_needed) {
                 ensure!(node.state == State::On, "{name} is {:?}", node.state);
                 let (status, page) = nodes.readiness(name)?;
@@ -319,7 +315,7 @@ impl Nodes<'_> {
     }
 
     pub(super) fn cluster_status(&self) -> Result<Value> {
-        let ask = |name: &String| e2e::api::get(&mut self.client(name), "/api/v1/status/cluster");
+        let ask = |name: &String| rig::api::get(&mut self.client(name), "/api/v1/status/cluster");
         let answers = self.names(Role::Querier).iter().map(ask).collect::<Result<Vec<_>>>()?;
         answers.into_iter().max_by_key(|status| status["version"].as_u64()).context("no querier")
     }
@@ -336,8 +332,7 @@ impl Nodes<'_> {
         for page in self.nodes.keys().filter_map(|name| self.client(name).get("/metrics").ok()) {
             let page = String::from_utf8_lossy(&page.body);
             for name in COUNTERS {
-                let lines = page.lines().filter(|line| line.split(['{', ' ']).next() == Some(name));
-                let sum: f64 = lines.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok()).sum();
+                let sum: f64 = metric_values(&page, name).unwrap_or_default().iter().sum();
                 let mut history = self.recorder.lock();
                 let highest = history.counter(name).max(sum);
                 history.counters.insert(name.to_owned(), highest);
@@ -346,24 +341,7 @@ impl Nodes<'_> {
     }
 
     fn client(&self, name: &str) -> Client {
-        Client::new(&self.nodes[name].http, STATUS_TIMEOUT)
-    }
-}
-
-impl Drop for Nodes<'_> {
-    fn drop(&mut self) {
-        for name in Vec::from_iter(self.nodes.keys().cloned()) {
-            // Fails only if the process has ended.
-            self.kill(&name).ok();
-        }
-    }
-}
-
-/// Deletes the shared memory that libfaketime leaves behind. A later process with the same id would not start.
-fn forget_clock(process: &Process) {
-    for prefix in ["faketime_shm", "sem.faketime_sem"] {
-        // Most processes have none.
-        std::fs::remove_file(format!("/dev/shm/{prefix}_{}", process.id())).ok();
+        Client::new(&self.nodes[name].description.http, STATUS_TIMEOUT)
     }
 }
 

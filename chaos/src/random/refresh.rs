@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use e2e::api::{self, Annotated, Range};
 use harness::{Client, now_ms};
+use rig::api::{self, Annotated, Range};
 
 use super::history::{DAY_MS, Difference, HOUR_MS, RETENTION_DAYS, Refresh, Stream};
 

@@ -69,8 +69,16 @@ impl Role {
         (Role::Scraper, 2),
     ];
 
-    pub fn name(self) -> String {
-        format!("{self:?}").to_lowercase()
+    pub fn name(self) -> &'static str {
+        match self {
+            Role::Ruler => "ruler",
+            Role::Ingester => "ingester",
+            Role::Store => "store",
+            Role::Compactor => "compactor",
+            Role::Distributor => "distributor",
+            Role::Querier => "querier",
+            Role::Scraper => "scraper",
+        }
     }
 }
 

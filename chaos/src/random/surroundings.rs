@@ -7,8 +7,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use anyhow::{Context, Result};
-use e2e::process::{self, Process};
 use harness::{Client, now_ms};
+use rig::process::{self, Process};
+use rig::write;
 use s3mock::MockS3;
 use serde_json::{Value, json};
 
@@ -17,7 +18,6 @@ use super::bucket::ForeignBlock;
 use super::history::{DAY_MS, Forwarded, Notification, Page, Recorder, SampleId, Stream};
 use crate::proxy::TcpProxy;
 use crate::serve::{Reply, Request, Server};
-use crate::wire;
 
 pub(super) struct Surroundings {
     pub(super) s3: MockS3,
@@ -134,12 +134,12 @@ impl Routes {
             return Ok(Reply::text(503, "the receiver is away"));
         }
         let mut samples = Vec::new();
-        for series in wire::decode(body)? {
+        for series in write::decode(body)? {
             let label = |name| series.labels.iter().find(|label| label.0 == name).map_or("", |label| &label.1);
             samples.extend(series.samples.iter().filter_map(|one| SampleId::of(label("__name__"), label("i"), one.0)));
         }
         let mut prometheus = self.prometheus.lock().unwrap_or_else(PoisonError::into_inner);
-        let response = prometheus.request("POST", "/api/v1/write", &wire::HEADERS, body)?;
+        let response = prometheus.request("POST", "/api/v1/write", &write::HEADERS, body)?;
         self.recorder.lock().forwarded.push(Forwarded { samples, status: response.status, received_ms: now_ms() });
         Ok(Reply { status: response.status, body: response.body })
     }

@@ -10,15 +10,15 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use e2e::api::{self, seconds};
 use harness::{Client, Random, Response, now_ms};
+use rig::api::{self, seconds};
+use rig::write::{self, Series};
 
 use super::config::QUERY_SAMPLES_MAX;
 use super::history::{DAY_MS, Deletion, Excess, HOUR_MS, History, Read, Recorder, SERIES, SampleId, Stream, Write};
 use super::nodes::Nodes;
 use super::refresh::{PANELS, refresh};
 use super::tenants;
-use crate::wire::{self, Series};
 
 /// After this time a client tries another node.
 const TIMEOUT: Duration = Duration::from_secs(8);
@@ -240,14 +240,13 @@ fn old_times(began_ms: i64) -> Vec<i64> {
 
 /// A compressed request with samples that are sorted by series and time.
 pub(super) fn encode(metric: &str, samples: impl Iterator<Item = (SampleId, f64)>) -> Vec<u8> {
-    let labels = |i: u32| vec![("__name__".to_owned(), metric.to_owned()), ("i".to_owned(), i.to_string())];
-    let mut series: Vec<Series> = (0..SERIES).map(|i| Series { labels: labels(i), samples: Vec::new() }).collect();
+    let mut series = Vec::from_iter((0..SERIES).map(|i| Series::new(metric, &[("i", &i.to_string())])));
     samples.for_each(|(id, value)| series[id.series as usize].samples.push((id.at_ms, value)));
-    wire::compress(&wire::encode(&series)).expect("Snappy takes up to 4 GiB")
+    write::body(&series)
 }
 
 pub(super) fn post_samples(address: &str, body: &[u8]) -> Result<Response> {
-    Client::new(address, TIMEOUT).request("POST", "/api/v1/write", &wire::HEADERS, body)
+    Client::new(address, TIMEOUT).request("POST", "/api/v1/write", &write::HEADERS, body)
 }
 
 /// Asks a server, given by name and address, for the latest raw samples of a stream.

@@ -4,8 +4,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, bail};
 use harness::Client;
+pub use rig::process::binary;
 
 use crate::process::{self, Process, Signal};
 use crate::{api, peer};
@@ -13,23 +14,6 @@ use crate::{api, peer};
 /// Limit for a start. A debug build on two busy cores may have to replay a log.
 pub const START_TIMEOUT: Duration = Duration::from_secs(60);
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
-
-/// The binary under test: `NARTHEX_BIN`, or the one in the build folder of this test.
-pub fn binary() -> Result<PathBuf> {
-    if let Some(path) = harness::variable("NARTHEX_BIN") {
-        ensure!(Path::new(&path).is_file(), "NARTHEX_BIN={path} is not there");
-        return Ok(PathBuf::from(path));
-    }
-    let test = std::env::current_exe().context("path of this test")?;
-    // <target>/debug/deps/e2e-0123456789abcdef
-    let path = test.ancestors().nth(2).context("this test lies in no target folder")?.join("narthex");
-    ensure!(
-        path.is_file(),
-        "{} is not there: build it with `cargo build --bin narthex`, or name it in NARTHEX_BIN",
-        path.display()
-    );
-    Ok(path)
-}
 
 /// How a server is started.
 #[derive(Clone, Debug)]

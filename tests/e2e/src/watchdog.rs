@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 
-use crate::process::{self, Process};
+use crate::process::{Memory, Process};
 
 const INTERVAL: Duration = Duration::from_millis(5);
 
@@ -32,8 +32,8 @@ impl Watchdog {
         let id = process.id();
         let peak_bytes = self.peak_bytes.clone();
         std::thread::spawn(move || {
-            while let Ok(bytes) = process::memory(id, "RssAnon:") {
-                peak_bytes.fetch_max(bytes, Ordering::Relaxed);
+            while let Ok(memory) = Memory::of(id) {
+                peak_bytes.fetch_max(memory.rss_anon, Ordering::Relaxed);
                 std::thread::sleep(INTERVAL);
             }
         });

@@ -30,18 +30,19 @@ pub(super) fn measure(bench: &Bench, run: usize, report: &mut Report) -> Result<
     let (before, meanwhile) = all.split_steps(10);
     bench.send(processes.write_address(), targets, before, 10)?;
     processes.finish_writing()?;
-    processes.kill(AWAY)?;
+    processes.cluster.kill(AWAY)?;
     let sent = bench.send(processes.write_address(), targets, meanwhile, 1)?;
     let began = Instant::now();
-    while !processes.has_logged("ingester-1", "the log is too long to keep") {
+    while !processes.cluster.log("ingester-1").contains("the log is too long to keep") {
         ensure!(began.elapsed() < Duration::from_secs(60), "the log was not cut; it needs more series");
         std::thread::sleep(Duration::from_millis(100));
     }
     let began = Instant::now();
-    processes.restart(AWAY)?;
-    let appended = |processes: &Processes| processes.metric(AWAY, "prometheus_tsdb_head_samples_appended_total");
-    while appended(&processes)? < sent.samples as f64 || processes.is_copying(AWAY)? {
-        ensure!(began.elapsed() < COPY_TIME_MAX, "{AWAY} has appended {} samples", appended(&processes)?);
+    processes.cluster.start(AWAY)?;
+    let cluster = &processes.cluster;
+    let appended = || cluster.metric(AWAY, "prometheus_tsdb_head_samples_appended_total").map(|values| values[0]);
+    while appended()? < sent.samples as f64 || cluster.text(AWAY, "/-/ready")?.contains("copying") {
+        ensure!(began.elapsed() < COPY_TIME_MAX, "{AWAY} has appended {} samples", appended()?);
         std::thread::sleep(Duration::from_secs(1));
     }
     let mut note = |metric, value, unit| report.note(run, &system, Phase::Away.id(), metric, value, unit);
@@ -49,7 +50,7 @@ pub(super) fn measure(bench: &Bench, run: usize, report: &mut Report) -> Result<
     note("samples that it missed", sent.samples as f64, Unit::Number)?;
     note("from its start until it has copied them", began.elapsed().as_secs_f64(), Unit::Seconds)?;
     // The member that was away and one other answer for the group.
-    processes.remove("ingester-1");
+    processes.cluster.kill("ingester-1")?;
     let written = all.written(processes.query_address(), bench.scale.raw_targets);
     verify::totals(&fleet, &written)?.ensure_equal()?;
     verify::some_targets(&fleet, &written)?.ensure_equal()

@@ -1,6 +1,7 @@
 //! How long an ingester takes to copy all samples from the others after the loss of its disk.
 
 use anyhow::Result;
+use rig::process::Signal;
 
 use super::processes::Processes;
 use crate::phases::{Bench, History, Phase};
@@ -27,8 +28,8 @@ pub(super) fn measure(bench: &Bench, run: usize, report: &mut Report) -> Result<
     note(FILL_RATE, sent.samples as f64 / seconds, Unit::SamplesPerSecond)?;
     note("samples", sent.samples as f64, Unit::Number)?;
     // The new member and one other answer for the group.
-    processes.signal("ingester-1", "STOP")?;
+    processes.signal("ingester-1", Signal::Stop)?;
     let verdict = bench.verify(processes.query_address(), fleet.targets(), history, bench.scale.raw_targets);
-    processes.signal("ingester-1", "CONT")?;
+    processes.signal("ingester-1", Signal::Continue)?;
     verdict?.ensure_equal()
 }

@@ -120,11 +120,11 @@ impl Run<'_> {
         let mut client = nodes.client()?;
         // Each dashboard has other steps, so it has an entry of its own in the result cache.
         let dashboard = |history: History, n: usize| Query::over(AGGREGATION, history).later(n as i64);
-        self.bench.send(&nodes.address("distributor")?, size.targets, early, LATE_STEPS as usize)?;
+        self.bench.send(&nodes.first("distributor")?.http, size.targets, early, LATE_STEPS as usize)?;
         nodes.settle()?;
         dashboard(early, 0).ask(&mut client, Mode::Tasks)?;
         let first = nodes.cost(repeats, |n| dashboard(early, n).ask(&mut client, Mode::Cached))?;
-        self.bench.send(&nodes.address("distributor")?, size.targets, late, LATE_STEPS as usize)?;
+        self.bench.send(&nodes.first("distributor")?.http, size.targets, late, LATE_STEPS as usize)?;
         nodes.settle()?;
         let mut refreshes: Vec<Query> = (0..repeats).map(|n| dashboard(history, n).without_first_steps(2)).collect();
         let refresh = nodes.cost(repeats, |n| refreshes[n].ask(&mut client, Mode::Cached))?;

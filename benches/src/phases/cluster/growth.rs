@@ -32,7 +32,7 @@ pub(super) fn measure(bench: &Bench, run: usize, report: &mut Report) -> Result<
     let mut start_ms = next_grid() - 4 * GENERATION_GRID_MS;
     for ingesters in SIZES {
         let began = Instant::now();
-        processes.add_ingesters(&system, ingesters)?;
+        processes.add_ingesters(ingesters)?;
         wait_for_shares(&processes, ingesters / 3)?;
         let grown_s = began.elapsed().as_secs_f64();
         if ingesters > SIZES[0] {
@@ -88,7 +88,7 @@ fn next_grid() -> i64 {
 fn send(bench: &Bench, processes: &Processes, history: History) -> Result<u64> {
     let mut command = bench.generator(bench.scale.targets, "remote-write");
     add_history(&mut command, processes.write_address(), history);
-    let sent: Sent = answer_of(&command)?;
+    let sent: Sent = answer_of(command)?;
     let due = history.steps * (bench.scale.targets * SERIES_PER_TARGET) as u64;
     ensure!(sent.samples == due, "the generator sent {sent:?}");
     processes.finish_writing()?;

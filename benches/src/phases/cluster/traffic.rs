@@ -2,17 +2,24 @@
 //! directions, without headers of TCP and IP.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::process::Command;
 
 use anyhow::{Context, Result, bail, ensure};
+use rig::node::Node;
 
 /// Bytes since the start of each connection.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Traffic(BTreeMap<String, u64>);
 
 impl Traffic {
-    /// Reads the counters of the connections to these ports.
-    pub(super) fn read(ports: &BTreeSet<u16>) -> Result<Traffic> {
+    /// Reads the counters of the connections to the gRPC ports of nodes.
+    pub(super) fn to<'a>(nodes: impl Iterator<Item = &'a Node>) -> Result<Traffic> {
+        let ports = nodes.map(|node| Ok(node.grpc.parse::<SocketAddr>()?.port()));
+        Traffic::read(&ports.collect::<Result<_>>()?)
+    }
+
+    fn read(ports: &BTreeSet<u16>) -> Result<Traffic> {
         if ports.is_empty() {
             return Ok(Traffic::default());
         }

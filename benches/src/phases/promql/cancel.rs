@@ -6,8 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use harness::percent;
-
-use crate::process::Process;
+use rig::process::Process;
 
 /// The longest of several times from closing the connection until the process is idle.
 pub(crate) const METRIC: &str = "until a cancelled query has stopped";

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use anyhow::Result;
 use harness::{Random, now_ms};
+use rig::write::{self, Series};
 
 use super::{EVERYTHING_MS, Fronts, RETRY_PAUSE, Shared, TIMEOUT, encode, old_times, read_with};
 use crate::random::check::tenants::LIMITED;
 use crate::random::history::{End, Read, Recorder, Refusal, Stream, Write};
 use crate::random::tenants::{SERIES_MAX, Tenant, WITH_LEDGER};
-use crate::wire::{self, Series};
 
 const STREAMS: [Stream; 2] = [Stream::Old, Stream::Doomed];
 const STEP: Duration = Duration::from_secs(2);
@@ -48,7 +48,7 @@ impl Shared {
     pub(super) fn post_as(&self, random: &mut Random, tenant: Tenant, body: &[u8]) -> Option<u16> {
         while !self.is_aborted.load(Ordering::SeqCst) {
             let address = &self.fronts.writers[random.index(self.fronts.writers.len())];
-            match tenant.client(address, TIMEOUT).request("POST", "/api/v1/push", &wire::HEADERS, body) {
+            match tenant.client(address, TIMEOUT).request("POST", "/api/v1/push", &write::HEADERS, body) {
                 Ok(response) if response.status / 100 == 2 => return Some(response.status),
                 Ok(response) if response.status / 100 == 4 && response.status != 429 => {
                     let tenant = tenant.name.to_owned();
@@ -95,8 +95,6 @@ fn read_as(tenant: Tenant, querier: &(String, String), stream: Stream, timeout: 
 }
 
 fn flood() -> Vec<u8> {
-    let labels = |n: usize| vec![("__name__".to_owned(), "chaos_flood".to_owned()), ("n".to_owned(), n.to_string())];
-    let series =
-        Vec::from_iter((0..3 * SERIES_MAX).map(|n| Series { labels: labels(n), samples: vec![(now_ms(), 1.0)] }));
-    wire::compress(&wire::encode(&series)).expect("Snappy takes up to 4 GiB")
+    let series = |n: usize| Series::new("chaos_flood", &[("n", &n.to_string())]).with_sample(now_ms(), 1.0);
+    write::body(&Vec::from_iter((0..3 * SERIES_MAX).map(series)))
 }

@@ -4,13 +4,13 @@ use std::sync::PoisonError;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use e2e::api;
 use harness::{Random, now_ms};
+use rig::api;
+use rig::write::{self, Series};
 
 use super::{EVERYTHING_MS, Fronts, Shared, TIMEOUT};
 use crate::random::history::{PAIR_STEP_MS, Recorder};
 use crate::random::tenants::WITH_PAIR;
-use crate::wire::{self, Series};
 
 const METRIC: &str = "chaos_paired_total";
 const STEP: Duration = Duration::from_millis(PAIR_STEP_MS as u64);
@@ -40,10 +40,8 @@ impl Shared {
             if self.stopped_replica.lock().unwrap_or_else(PoisonError::into_inner).as_deref() == Some(replica.name) {
                 continue;
             }
-            let labels = [("__name__", METRIC), ("__replica__", replica.name), ("cluster", "chaos")];
-            let labels = Vec::from(labels.map(|(name, value)| (name.to_owned(), value.to_owned())));
-            let series = Series { labels, samples: vec![(at_ms, (at_ms - replica.lag_ms - began_ms) as f64)] };
-            let body = wire::compress(&wire::encode(&[series])).expect("Snappy takes up to 4 GiB");
+            let series = Series::new(METRIC, &[("__replica__", replica.name), ("cluster", "chaos")]);
+            let body = write::body(&[series.with_sample(at_ms, (at_ms - replica.lag_ms - began_ms) as f64)]);
             if self.post_as(&mut random, WITH_PAIR, &body).is_some_and(|status| status / 100 == 2 && status != 202) {
                 self.recorder.lock().pair.stored_ms.push(at_ms);
             }

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
+use rig::node::Node;
 
 use super::nodes::Nodes;
 
@@ -25,7 +26,6 @@ impl Bucket {
 
 /// An empty bucket in MinIO, or in a folder if `NARTHEX_MINIO` names no program.
 pub(super) fn start_bucket(folder: &Path) -> Result<Bucket> {
-    let mut nodes = Nodes::new(folder)?;
     let file = folder.join("bucket.yml");
     let objects = folder.join("objects");
     // MinIO takes a folder for a bucket.
@@ -35,13 +35,14 @@ pub(super) fn start_bucket(folder: &Path) -> Result<Bucket> {
         std::fs::write(&file, format!("type: FILESYSTEM\nconfig: {{directory: '{}'}}\n", objects.display()))?;
         return Ok(Bucket { file, server: None });
     };
-    nodes.start("minio", Path::new("env"), |command, _, folder, [http, _]| {
-        command.args(["MINIO_UPDATE=off", "MINIO_BROWSER=off", "MINIO_CALLHOME_ENABLE=off"]);
-        command.args([format!("MINIO_ROOT_USER={CREDENTIAL}"), format!("MINIO_ROOT_PASSWORD={CREDENTIAL}")]);
-        command.arg(minio).args(["server", "--quiet", "--address", &http]).arg("--certs-dir").arg(folder).arg(&objects);
+    let mut nodes = Nodes::new(Path::new(&minio), folder)?;
+    nodes.start("minio", |command, node| {
+        command.envs([("MINIO_UPDATE", "off"), ("MINIO_BROWSER", "off"), ("MINIO_CALLHOME_ENABLE", "off")]);
+        command.envs([("MINIO_ROOT_USER", CREDENTIAL), ("MINIO_ROOT_PASSWORD", CREDENTIAL)]);
+        command.args(["server", "--quiet", "--address", &node.http]).arg("--certs-dir").arg(&node.data).arg(&objects);
     })?;
     nodes.until_ready("/minio/health/cluster")?;
-    let endpoint = nodes.address("minio")?;
+    let endpoint = &nodes.first("minio")?.http;
     let keys = format!("access_key: {CREDENTIAL}, secret_key: {CREDENTIAL}, region: us-east-1");
     std::fs::write(
         &file,
@@ -61,16 +62,16 @@ pub(super) fn start_thanos(folder: &Path, bucket: &Bucket) -> Result<Option<(Nod
     // "thanos, version 0.42.4 (branch: …"
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     let name = format!("Thanos {}", text.split(' ').nth(2).context("the version of Thanos")?);
-    let listen = |[http, grpc]: [String; 2]| [format!("--http-address={http}"), format!("--grpc-address={grpc}")];
-    let mut nodes = Nodes::new(folder)?;
-    nodes.start("store", &thanos, |command, _, folder, addresses| {
-        command.arg("store").args(listen(addresses)).arg(format!("--data-dir={}", folder.display()));
+    let listen = |node: &Node| [format!("--http-address={}", node.http), format!("--grpc-address={}", node.grpc)];
+    let mut nodes = Nodes::new(&thanos, folder)?;
+    nodes.start("store", |command, node| {
+        command.arg("store").args(listen(node)).arg(format!("--data-dir={}", node.data.display()));
         command.arg(format!("--objstore.config-file={}", bucket.file.display()));
     })?;
     nodes.until_ready("/-/ready")?;
-    let endpoint = format!("--endpoint={}", nodes.grpc_address("store")?);
-    nodes.start("querier", &thanos, |command, _, _, addresses| {
-        command.args(["query", "--query.timeout=10m", &endpoint]).args(listen(addresses));
+    let endpoint = format!("--endpoint={}", nodes.first("store")?.grpc);
+    nodes.start("querier", |command, node| {
+        command.args(["query", "--query.timeout=10m", &endpoint]).args(listen(node));
     })?;
     nodes.until(|nodes| {
         let stores = nodes.client()?.get("/api/v1/stores")?.success("stores")?;

@@ -48,7 +48,7 @@ impl Histogram {
     }
 
     /// The protobuf message.
-    pub(crate) fn encode(&self) -> Vec<u8> {
+    pub fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
         if self.floats {
             put_double(&mut out, 2, self.count());

@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use harness::{Client, Response, free_address, now_ms};
 use serde_json::Value;
 
-use crate::narthex::binary;
+use crate::node::Node;
 use crate::process::{self, Process, Signal};
 use crate::write::{self, Series};
 use crate::{api, wait};
@@ -20,13 +21,8 @@ use crate::{api, wait};
 pub const PATIENCE: Duration = Duration::from_secs(240);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(120);
 
-struct Node {
-    role: &'static str,
-    node_id: String,
-    zone: String,
-    http: String,
-    grpc: String,
-    flags: Vec<String>,
+struct Member {
+    node: Node,
     /// Replaces the cluster's program.
     program: Option<PathBuf>,
     process: Option<Process>,
@@ -38,23 +34,32 @@ pub struct Cluster {
     /// gRPC addresses of the first rulers.
     control_plane: Vec<String>,
     /// By name, as `ruler-1`.
-    nodes: BTreeMap<String, Node>,
+    members: BTreeMap<String, Member>,
     /// Additional flags of all nodes.
     pub flags: Vec<String>,
     /// Content of `prometheus.yml`.
     pub config: String,
+    /// Content of `bucket.yml`. By default it names the folder [`Cluster::bucket`].
+    pub bucket_config: String,
 }
 
 impl Cluster {
     /// A cluster with rulers in the zones `z1`, `z2`, …. It starts no process.
     pub fn new(folder: &Path, rulers: usize) -> Result<Cluster> {
-        let config = "global: {}\n".to_owned();
-        let flags = vec!["--cluster.name=c".to_owned()];
-        let folder = folder.to_path_buf();
-        let program = binary()?;
-        let control_plane = Vec::new();
-        let nodes = BTreeMap::new();
-        let mut cluster = Cluster { folder, program, control_plane, nodes, flags, config };
+        Cluster::of_program(&process::binary()?, folder, rulers)
+    }
+
+    /// As [`Cluster::new`], with another program than the one under test.
+    pub fn of_program(program: &Path, folder: &Path, rulers: usize) -> Result<Cluster> {
+        let mut cluster = Cluster {
+            folder: folder.to_owned(),
+            program: program.to_owned(),
+            control_plane: Vec::new(),
+            members: BTreeMap::new(),
+            flags: vec!["--cluster.name=c".to_owned()],
+            config: "global: {}\n".to_owned(),
+            bucket_config: format!("type: FILESYSTEM\nconfig: {{directory: {:?}}}\n", folder.join("bucket")),
+        };
         for n in 1..=rulers {
             let name = cluster.add("ruler", &format!("z{n}"))?;
             cluster.control_plane.push(cluster.grpc(&name).to_owned());
@@ -76,13 +81,20 @@ impl Cluster {
 
     /// Adds a node and returns its name: `ROLE-1`, `ROLE-2`, …
     pub fn add(&mut self, role: &'static str, zone: &str) -> Result<String> {
-        let name = format!("{role}-{}", 1 + self.nodes.values().filter(|node| node.role == role).count());
-        let http = free_address()?;
-        let grpc = free_address()?;
-        let flags = Vec::new();
-        let node_id = name.clone();
-        let zone = zone.to_owned();
-        self.nodes.insert(name.clone(), Node { role, node_id, zone, http, grpc, flags, program: None, process: None });
+        let name = format!("{role}-{}", 1 + self.members.values().filter(|member| member.node.role == role).count());
+        let node = Node {
+            role,
+            id: name.clone(),
+            zone: zone.to_owned(),
+            http: free_address()?,
+            grpc: free_address()?,
+            advertised: None,
+            data: self.data(&name),
+            bucket_file: self.folder.join(&name).join("bucket.yml"),
+            config_file: self.config_file(&name),
+            flags: Vec::new(),
+        };
+        self.members.insert(name.clone(), Member { node, program: None, process: None });
         Ok(name)
     }
 
@@ -96,7 +108,7 @@ impl Cluster {
     pub fn advertise(&mut self, name: &str, address: &str) {
         let own = self.grpc(name).to_owned();
         self.control_plane.iter_mut().filter(|known| **known == own).for_each(|known| address.clone_into(known));
-        self.flag(name, format!("--grpc.advertise-address={address}"));
+        self.node_mut(name).advertised = Some(address.to_owned());
     }
 
     /// The file that [`Cluster::launch`] writes with `config`.
@@ -106,7 +118,7 @@ impl Cluster {
 
     /// Sets the program of a node for its next start.
     pub fn run_by(&mut self, name: &str, program: PathBuf) {
-        self.node_mut(name).program = Some(program);
+        self.member_mut(name).program = Some(program);
     }
 
     /// Sets the zone of a node for its next start.
@@ -116,19 +128,47 @@ impl Cluster {
 
     /// Sets the node id for the next start. It is the name by default.
     pub fn rename(&mut self, name: &str, node_id: &str) {
-        self.node_mut(name).node_id = node_id.to_owned();
+        self.node_mut(name).id = node_id.to_owned();
+    }
+
+    pub fn program(&self) -> &Path {
+        &self.program
     }
 
     pub fn names(&self) -> Vec<String> {
-        self.nodes.keys().cloned().collect()
+        self.members.keys().cloned().collect()
     }
 
-    fn node(&self, name: &str) -> &Node {
-        self.nodes.get(name).unwrap_or_else(|| panic!("there is no node {name}"))
+    /// The nodes that were started, and not stopped or killed since, in the order of their names.
+    pub fn running(&self) -> impl Iterator<Item = (&Node, &Process)> {
+        self.members.values().filter_map(|member| Some((&member.node, member.process.as_ref()?)))
+    }
+
+    /// The same for one role.
+    pub fn running_as(&self, role: &str) -> impl Iterator<Item = (&Node, &Process)> {
+        self.running().filter(move |(node, _)| node.role == role)
+    }
+
+    /// Fails if a process has ended by itself.
+    pub fn ensure_running(&mut self) -> Result<()> {
+        for (name, member) in &mut self.members {
+            if let Some(process) = &mut member.process {
+                process.ensure_running().with_context(|| name.clone())?;
+            }
+        }
+        Ok(())
+    }
+
+    pub fn node(&self, name: &str) -> &Node {
+        &self.members.get(name).unwrap_or_else(|| panic!("there is no node {name}")).node
     }
 
     fn node_mut(&mut self, name: &str) -> &mut Node {
-        self.nodes.get_mut(name).unwrap_or_else(|| panic!("there is no node {name}"))
+        &mut self.member_mut(name).node
+    }
+
+    fn member_mut(&mut self, name: &str) -> &mut Member {
+        self.members.get_mut(name).unwrap_or_else(|| panic!("there is no node {name}"))
     }
 
     /// The host:port for HTTP.
@@ -171,37 +211,30 @@ impl Cluster {
 
     /// Starts a node without waiting.
     pub fn launch(&mut self, name: &str) -> Result<()> {
+        let mut node = self.node(name).clone();
+        node.flags.splice(..0, self.flags.iter().cloned());
+        let mut command = process::command(self.members[name].program.as_ref().unwrap_or(&self.program));
+        command.args(node.arguments(&self.control_plane));
+        self.launch_command(name, command)
+    }
+
+    /// Starts any command as the process of a node, such as that of another system.
+    pub fn launch_command(&mut self, name: &str, command: Command) -> Result<()> {
         let folder = self.folder.join(name);
         std::fs::create_dir_all(&folder).with_context(|| format!("create {}", folder.display()))?;
-        let bucket = format!("type: FILESYSTEM\nconfig: {{directory: {:?}}}\n", self.bucket());
-        for (file, text) in [("bucket.yml", &bucket), ("prometheus.yml", &self.config)] {
-            std::fs::write(folder.join(file), text).with_context(|| format!("write {file}"))?;
-        }
         let node = self.node(name);
-        ensure!(node.process.is_none(), "{name} runs already");
-        let mut command = process::command(node.program.as_ref().unwrap_or(&self.program));
-        command.arg(node.role);
-        command.arg(format!("--cluster.control-plane={}", self.control_plane.join(",")));
-        command.arg(format!("--cluster.node-id={}", node.node_id));
-        command.arg(format!("--cluster.zone={}", node.zone));
-        command.arg(format!("--web.listen-address={}", node.http));
-        command.arg(format!("--grpc.listen-address={}", node.grpc));
-        command.arg(format!("--storage.path={}", self.data(name).display()));
-        if ["ingester", "store", "compactor"].contains(&node.role) {
-            command.arg(format!("--objstore.config-file={}", folder.join("bucket.yml").display()));
+        for (file, text) in [(&node.bucket_file, &self.bucket_config), (&node.config_file, &self.config)] {
+            std::fs::write(file, text).with_context(|| format!("write {}", file.display()))?;
         }
-        if !["ruler", "store", "compactor"].contains(&node.role) {
-            command.arg(format!("--config.file={}", folder.join("prometheus.yml").display()));
-        }
-        command.args(&self.flags).args(&node.flags);
-        let process = Process::start(command, &folder.join("log"))?;
-        self.node_mut(name).process = Some(process);
+        let member = self.member_mut(name);
+        ensure!(member.process.is_none(), "{name} runs already");
+        member.process = Some(Process::start(command, &folder.join("log"))?);
         Ok(())
     }
 
     /// Starts all stopped nodes without waiting.
     pub fn launch_all(&mut self) -> Result<()> {
-        let idle = self.nodes.iter().filter(|(_, node)| node.process.is_none()).map(|(name, _)| name.clone());
+        let idle = self.members.iter().filter(|(_, member)| member.process.is_none()).map(|(name, _)| name.clone());
         idle.collect::<Vec<_>>().iter().try_for_each(|name| self.launch(name))
     }
 
@@ -218,13 +251,13 @@ impl Cluster {
     }
 
     pub fn process(&mut self, name: &str) -> Result<&mut Process> {
-        self.node_mut(name).process.as_mut().with_context(|| format!("{name} does not run"))
+        self.member_mut(name).process.as_mut().with_context(|| format!("{name} does not run"))
     }
 
     /// Kills a node with SIGKILL.
     pub fn kill(&mut self, name: &str) -> Result<()> {
         self.process(name)?.kill()?;
-        self.node_mut(name).process = None;
+        self.member_mut(name).process = None;
         Ok(())
     }
 
@@ -239,7 +272,7 @@ impl Cluster {
     /// Waits until a node ends, and returns its exit code.
     pub fn until_ended(&mut self, name: &str) -> Result<Option<i32>> {
         let status = self.process(name)?.exit(PATIENCE)?;
-        self.node_mut(name).process = None;
+        self.member_mut(name).process = None;
         Ok(status.code())
     }
 
@@ -283,7 +316,8 @@ impl Cluster {
         Ok(answered)
     }
 
-    fn text(&self, name: &str, path: &str) -> Result<String> {
+    /// The body of the response to a GET request, whatever its status.
+    pub fn text(&self, name: &str, path: &str) -> Result<String> {
         self.get(name, path).map(|response| String::from_utf8_lossy(&response.body).into_owned())
     }
 
@@ -315,9 +349,7 @@ impl Cluster {
     /// The values of a metric, for all its labels.
     pub fn metric(&self, name: &str, metric: &str) -> Result<Vec<f64>> {
         let page = self.text(name, "/metrics")?;
-        let lines =
-            page.lines().filter_map(|line| line.strip_prefix(metric)?.strip_prefix([' ', '{'])?.rsplit(' ').next());
-        let found = lines.map(|value| Ok(value.parse()?)).collect::<Result<Vec<f64>>>()?;
+        let found = metric_values(&page, metric)?;
         ensure!(!found.is_empty(), "no {metric} in {page}");
         Ok(found)
     }
@@ -342,8 +374,7 @@ impl Cluster {
 
     /// Sends series once, and returns the status.
     pub fn push(&self, name: &str, series: &[Series]) -> Result<u16> {
-        let body = write::compress(&write::encode(series))?;
-        write::post(&mut Client::new(self.http(name), ANSWER_TIMEOUT), &body)
+        write::post(&mut Client::new(self.http(name), ANSWER_TIMEOUT), &write::body(series))
     }
 
     /// Sends series until they are acknowledged, as a remote write sender does.
@@ -368,4 +399,11 @@ impl Cluster {
     pub fn query(&self, name: &str, expr: &str) -> Result<api::Annotated> {
         api::query(&mut Client::new(self.http(name), ANSWER_TIMEOUT), expr, now_ms())
     }
+}
+
+/// The values of a metric on a page of `/metrics`, for all its labels.
+pub fn metric_values(page: &str, metric: &str) -> Result<Vec<f64>> {
+    let values =
+        page.lines().filter_map(|line| line.strip_prefix(metric)?.strip_prefix([' ', '{'])?.rsplit(' ').next());
+    values.map(|value| Ok(value.parse()?)).collect()
 }

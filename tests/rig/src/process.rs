@@ -1,5 +1,7 @@
 //! Child processes with their own logs. They are killed when dropped, and when the test process ends.
 
+mod usage;
+
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -8,7 +10,23 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use harness::Client;
 
+pub use self::usage::{Memory, cpu_seconds, field};
 use crate::wait;
+
+/// The Narthex under test: `NARTHEX_BIN`, or the one in the build folder.
+pub fn binary() -> Result<PathBuf> {
+    let Some(path) = harness::variable("NARTHEX_BIN") else { return built_binary("narthex") };
+    ensure!(Path::new(&path).is_file(), "NARTHEX_BIN={path} is not there");
+    Ok(PathBuf::from(path))
+}
+
+/// A binary in the build folder of this program or test.
+pub fn built_binary(name: &str) -> Result<PathBuf> {
+    let this = std::env::current_exe().context("path of this program")?;
+    // <target>/debug/chaos-run, <target>/debug/deps/e2e-0123456789abcdef
+    let found = this.ancestors().skip(1).take(2).map(|folder| folder.join(name)).find(|path| path.is_file());
+    found.with_context(|| format!("no {name} beside {}: build it with `cargo build --bin {name}`", this.display()))
+}
 
 /// A command that the kernel kills when the thread that started it ends. `setpriv` execs, so the process id is that of the program.
 pub fn command(program: &Path) -> Command {
@@ -28,6 +46,18 @@ pub enum Signal {
     Hup,
     Stop,
     Continue,
+}
+
+impl Signal {
+    /// The name without `SIG`.
+    pub fn name(self) -> &'static str {
+        match self {
+            Signal::Term => "TERM",
+            Signal::Hup => "HUP",
+            Signal::Stop => "STOP",
+            Signal::Continue => "CONT",
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -70,14 +100,8 @@ impl Process {
     }
 
     pub fn signal(&self, signal: Signal) -> Result<()> {
-        let name = match signal {
-            Signal::Term => "-TERM",
-            Signal::Hup => "-HUP",
-            Signal::Stop => "-STOP",
-            Signal::Continue => "-CONT",
-        };
         // `kill` of the shell, because some machines lack the program.
-        let script = format!("kill {name} {}", self.child.id());
+        let script = format!("kill -{} {}", signal.name(), self.child.id());
         let status = Command::new("sh").args(["-c", &script]).status().context("run sh")?;
         ensure!(status.success(), "{script}: {status}");
         Ok(())
@@ -114,43 +138,18 @@ impl Process {
         ready.with_context(|| self.log_tail()).map(drop)
     }
 
-    /// Resident anonymous memory in bytes.
-    pub fn rss_anon(&self) -> Result<u64> {
-        memory(self.id(), "RssAnon:")
-    }
-
-    /// Resident memory in bytes.
-    pub fn rss(&self) -> Result<u64> {
-        memory(self.id(), "VmRSS:")
-    }
-
-    /// The peak of resident memory since [`Process::forget_rss_peak`].
-    pub fn rss_peak(&self) -> Result<u64> {
-        memory(self.id(), "VmHWM:")
-    }
-
-    /// Resets the peak of resident memory, see proc_pid_clear_refs(5).
-    pub fn forget_rss_peak(&self) -> Result<()> {
-        std::fs::write(format!("/proc/{}/clear_refs", self.child.id()), "5").context("write clear_refs")
-    }
-
     pub fn id(&self) -> u32 {
         self.child.id()
     }
-}
-
-/// A field of the status of a process, in bytes.
-pub(crate) fn memory(id: u32, field: &str) -> Result<u64> {
-    let path = format!("/proc/{id}/status");
-    let status = std::fs::read_to_string(&path).with_context(|| format!("read {path}"))?;
-    let line = status.lines().find_map(|line| line.strip_prefix(field)).with_context(|| format!("no {field}"))?;
-    let kb: u64 = line.trim().trim_end_matches(" kB").parse().with_context(|| format!("{field} {line}"))?;
-    Ok(kb << 10)
 }
 
 impl Drop for Process {
     fn drop(&mut self) {
         // Fails only if the process has ended.
         self.kill().ok();
+        // libfaketime leaves these behind, and a later process with the same id would not start. Most have none.
+        for prefix in ["faketime_shm", "sem.faketime_sem"] {
+            std::fs::remove_file(format!("/dev/shm/{prefix}_{}", self.id())).ok();
+        }
     }
 }

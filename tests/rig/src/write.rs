@@ -1,15 +1,26 @@
-//! Sends remote write 1.0. Source of the format: prometheus/prompb/remote.proto and types.proto.
+//! Encodes, sends and decodes remote write 1.0. Source of the format: prometheus/prompb/remote.proto and types.proto.
+
+mod decode;
+mod reusable;
 
 use anyhow::{Context, Result, ensure};
 use harness::Client;
 use harness::protobuf::{put_bytes, put_double, put_label, put_whole};
 
+pub use self::decode::decode;
+pub use self::reusable::{ReusableRequest, Slot};
 use crate::histogram::Histogram;
+
+pub const HEADERS: [(&str, &str); 3] = [
+    ("Content-Type", "application/x-protobuf"),
+    ("Content-Encoding", "snappy"),
+    ("X-Prometheus-Remote-Write-Version", "0.1.0"),
+];
 
 /// The staleness marker.
 pub const STALE: f64 = f64::from_bits(0x7ff0_0000_0000_0002);
 
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct Series {
     /// All labels with `__name__`, sorted by name.
     pub labels: Vec<(String, String)>,
@@ -27,16 +38,23 @@ impl Series {
         labels.sort();
         Series { labels, samples: Vec::new(), histograms: Vec::new() }
     }
+
+    pub fn with_sample(mut self, at_ms: i64, value: f64) -> Series {
+        self.samples.push((at_ms, value));
+        self
+    }
+}
+
+/// The compressed request.
+pub fn body(series: &[Series]) -> Vec<u8> {
+    compress(&encode(series)).expect("Snappy takes up to 4 GiB")
 }
 
 /// The protobuf message of a request.
 pub fn encode(series: &[Series]) -> Vec<u8> {
     let mut out = Vec::new();
     for one in series {
-        let mut message = Vec::new();
-        for (name, value) in &one.labels {
-            put_label(&mut message, name, value);
-        }
+        let mut message = encode_labels(&one.labels);
         for (at_ms, value) in &one.samples {
             let mut sample = Vec::new();
             put_double(&mut sample, 1, *value);
@@ -51,6 +69,15 @@ pub fn encode(series: &[Series]) -> Vec<u8> {
     out
 }
 
+/// The labels of a series, which must be sorted by name.
+pub fn encode_labels(labels: &[(impl AsRef<str>, String)]) -> Vec<u8> {
+    let mut out = Vec::new();
+    for (name, value) in labels {
+        put_label(&mut out, name.as_ref(), value);
+    }
+    out
+}
+
 /// Compresses with Snappy's block format.
 pub fn compress(message: &[u8]) -> Result<Vec<u8>> {
     snap::raw::Encoder::new().compress_vec(message).context("compress a request")
@@ -58,17 +85,12 @@ pub fn compress(message: &[u8]) -> Result<Vec<u8>> {
 
 /// Sends a request body and returns the status.
 pub fn post(client: &mut Client, body: &[u8]) -> Result<u16> {
-    let headers = [
-        ("Content-Type", "application/x-protobuf"),
-        ("Content-Encoding", "snappy"),
-        ("X-Prometheus-Remote-Write-Version", "0.1.0"),
-    ];
-    Ok(client.request("POST", "/api/v1/write", &headers, body)?.status)
+    Ok(client.request("POST", "/api/v1/write", &HEADERS, body)?.status)
 }
 
 /// Sends series. The status must be 2xx.
 pub fn push(client: &mut Client, series: &[Series]) -> Result<()> {
-    let status = post(client, &compress(&encode(series))?)?;
+    let status = post(client, &body(series))?;
     ensure!(status / 100 == 2, "remote write: status {status}");
     Ok(())
 }
@@ -100,8 +122,7 @@ mod tests {
 
     #[test]
     fn a_request_has_the_bytes_of_its_message() {
-        let mut series = Series::new("a", &[("b", "c")]);
-        series.samples.push((300, 1.0));
+        let series = Series::new("a", &[("b", "c")]).with_sample(300, 1.0);
         let labels = b"\x0a\x0d\x0a\x08__name__\x12\x01a\x0a\x06\x0a\x01b\x12\x01c".to_vec();
         let sample = b"\x12\x0c\x09\0\0\0\0\0\0\xf0\x3f\x10\xac\x02".to_vec();
         let body = [labels, sample].concat();

@@ -1,0 +1,10 @@
+//! Starts processes and clusters for end-to-end tests, chaos and benchmarks, and talks to them by remote write and the
+//! query API. No crate of the program is linked: to the rig, Narthex is a binary with Prometheus' interface.
+
+pub mod api;
+pub mod cluster;
+pub mod histogram;
+pub mod node;
+pub mod process;
+pub mod wait;
+pub mod write;
