@@ -1,9 +1,9 @@
 //! `narthex admin drain NODE`: replaces an ingester with a spare.
 
-use cluster::{Feature, Group, NodeId};
+use cluster::{Feature, Group, GroupId, NodeId, NodeState};
 use proto::v1::{DrainReply, DrainRequest};
 
-use crate::ingesters::{PROGRESS_INTERVAL, Snapshot, samples};
+use crate::ingesters::{PROGRESS_INTERVAL, Snapshot, reported_status, samples};
 use crate::{CallError, ControlPlane, Error, Safety, print};
 
 const WITHOUT_LEARNERS: &str = "the feature `learners` is not enabled yet: writes need all other members until the new \
@@ -12,12 +12,15 @@ const WITHOUT_LEARNERS: &str = "the feature `learners` is not enabled yet: write
 impl ControlPlane {
     /// Replaces an ingester with a spare of its zone, and prints the progress.
     pub async fn drain_node(&self, node: &NodeId, safety: Safety) -> Result<(), Error> {
-        self.begin_drain(node, safety).await?;
+        let id = self.begin_drain(node, safety).await?;
         let mut last = String::new();
         loop {
             let snapshot = self.snapshot().await?;
-            let Some(group) = snapshot.map.group_of(node) else { break };
-            let progress = progress(&snapshot, group, node)?;
+            let progress = match snapshot.map.group_of(node) {
+                Some(group) => Some(progress(&snapshot, group, node)?),
+                None => missing_copies(&snapshot, id),
+            };
+            let Some(progress) = progress else { break };
             if progress != last {
                 print(&progress)?;
                 last = progress;
@@ -44,21 +47,29 @@ impl ControlPlane {
         }
     }
 
-    /// Asks for the replacement, unless it has begun already.
-    async fn begin_drain(&self, leaving: &NodeId, safety: Safety) -> Result<(), Error> {
+    /// Asks for the replacement, unless it has begun already. Returns the group.
+    async fn begin_drain(&self, leaving: &NodeId, safety: Safety) -> Result<GroupId, Error> {
         let node = leaving.to_string();
         let force = safety == Safety::Force;
         let reply = self.request_drain(DrainRequest { node, force, ..DrainRequest::default() }).await?;
         let map = self.snapshot().await?.map;
-        match reply {
-            Ok(reply) if reply.joining.is_empty() => {}
-            Ok(reply) => print(&format!("group {}: {} takes the place of {leaving}", reply.group, reply.joining))?,
+        let group = match reply {
+            Ok(DrainReply { group, joining }) => {
+                if !joining.is_empty() {
+                    print(&format!("group {group}: {joining} takes the place of {leaving}"))?;
+                }
+                GroupId(group)
+            }
             // An earlier request can succeed although its response was lost.
-            Err(_) if map.group_of(leaving).is_some_and(|group| !is_member(group, leaving)) => {}
-            Err(_) if map.group_of(leaving).is_some() && map.is_node_drained(leaving) => {}
-            Err(refused) => return Err(refused.into()),
+            Err(refused) => {
+                let has_begun = |group: &&Group| !is_member(group, leaving) || map.is_node_drained(leaving);
+                map.group_of(leaving).filter(has_begun).ok_or(refused)?.id()
+            }
+        };
+        if !map.features().contains(Feature::Learners) {
+            print(WITHOUT_LEARNERS)?;
         }
-        if map.features().contains(Feature::Learners) { Ok(()) } else { print(WITHOUT_LEARNERS) }
+        Ok(group)
     }
 
     /// The inner error is the refusal of the leader.
@@ -88,4 +99,59 @@ fn progress(snapshot: &Snapshot, group: &Group, node: &NodeId) -> Result<String,
     let waiting = replication.waiting.iter().map(|reason| format!("waiting: {reason}"));
     let lines: Vec<String> = joining.into_iter().chain(waiting).collect();
     Ok(if lines.is_empty() { "waiting for a spare".to_owned() } else { lines.join("\n") })
+}
+
+/// Why the samples of a group are not known to be safe without the node that has left it. `None` if a majority of its
+/// members runs with all of them, and none still copies. The map alone does not show that.
+fn missing_copies(snapshot: &Snapshot, id: GroupId) -> Option<String> {
+    let Snapshot { map, replication, .. } = snapshot;
+    let Some(group) = map.group(id) else { return Some(format!("waiting: the rulers do not know group {id}")) };
+    let mut complete = 0;
+    let mut lines = Vec::new();
+    for member in &group.newest().members {
+        let replica = &member.replica;
+        let Some(node) = map.node(&replica.node) else { continue };
+        let runs = node.state == NodeState::Up && node.incarnation == replica.incarnation;
+        let line = format!("{}: {}", replica.node, samples(map, group, replica, node, replication));
+        match reported_status(replication, replica).filter(|_| runs) {
+            Some(status) if member.filled && status.copies_from.is_empty() => complete += 1,
+            None if !runs => lines.push(line),
+            Some(_) | None => return Some(line),
+        }
+    }
+    (complete < replication::acks_needed(group)).then(|| lines.join("\n"))
+}
+
+#[cfg(test)]
+mod tests {
+    use cluster::{Command, GenerationNumber};
+    use proto::v1::MemberStatus;
+
+    use super::*;
+    use crate::test_cluster::{TestCluster, replica};
+
+    #[test]
+    fn a_drained_machine_is_needed_until_the_other_members_report_the_samples() {
+        let mut cluster = TestCluster::new("a@z1 b@z2 c@z3 d@z1", 3);
+        let group = GroupId(0);
+        let seen = GenerationNumber::FIRST;
+        cluster.apply(&Command::ReplaceMember { group, seen, leaving: replica("a"), joining: replica("d") });
+        cluster.apply(&Command::ReportFilled { group, seen: GenerationNumber(2), replica: replica("d") });
+        let check = |cluster: &TestCluster, expected: Option<&str>| {
+            assert_eq!(missing_copies(&cluster.snapshot(), group).as_deref(), expected);
+        };
+        cluster.report("b", MemberStatus::default());
+        cluster.report("c", MemberStatus::default());
+        check(&cluster, Some("d: not reported"));
+        cluster.report("d", MemberStatus { copies_from: "b".into(), copied_percent: 25, ..Default::default() });
+        check(&cluster, Some("d: copies from b: 25 %"));
+        cluster.report("d", MemberStatus::default());
+        check(&cluster, None);
+        cluster.set("b", NodeState::Down);
+        check(&cluster, None);
+        cluster.set("d", NodeState::Down);
+        check(&cluster, Some("d: unknown\nb: unknown"));
+        let unknown = missing_copies(&cluster.snapshot(), GroupId(1));
+        assert_eq!(unknown.as_deref(), Some("waiting: the rulers do not know group 1"));
+    }
 }

@@ -63,7 +63,12 @@ fn progress(map: &ClusterMap, group: GroupId, replication: &Replication, now: Ti
 
 fn switched_off(map: &ClusterMap, group: GroupId) -> String {
     let members = map.group(group).map(|group| &group.newest().members[..]).unwrap_or_default();
-    let nodes: Vec<&str> = members.iter().map(|member| member.replica.node.as_str()).collect();
+    // With a new data directory, a machine may have joined another group since.
+    let idle = members.iter().map(|member| &member.replica.node).filter(|node| map.group_of(node).is_none());
+    let nodes: Vec<&str> = idle.map(cluster::NodeId::as_str).collect();
+    if nodes.is_empty() {
+        return format!("group {group} is empty, and its machines are in other groups");
+    }
     format!("group {group} is empty: {} can be switched off", nodes.join(", "))
 }
 
@@ -149,5 +154,14 @@ mod tests {
         decide(&mut state, &Command::ForgetOwners { group, before: since });
         check(&state, &replication, since, &[]);
         assert_eq!(switched_off(state.map(), group), "group 1 is empty: b can be switched off");
+
+        let node = NodeId::new("b").unwrap();
+        let incarnation = Incarnation(2);
+        let zone = Zone::new("z").unwrap();
+        let roles = Roles::one(Role::Ingester);
+        let address = Address::new("h:1").unwrap();
+        decide(&mut state, &Command::Join { node: node.clone(), roles, zone, address, incarnation });
+        decide(&mut state, &Command::CreateGroup { group: GroupId(2), members: vec![Replica { node, incarnation }] });
+        assert_eq!(switched_off(state.map(), group), "group 1 is empty, and its machines are in other groups");
     }
 }

@@ -19,9 +19,9 @@ const NOT_ENABLED: &str = "no ingester is replaced until the feature member-repl
 /// The cluster as the leader of the control plane knows it.
 pub(crate) struct Snapshot {
     pub(crate) map: std::sync::Arc<ClusterMap>,
-    age: Option<Duration>,
+    pub(crate) age: Option<Duration>,
     pub(crate) replication: Replication,
-    problems: Vec<health::ListedProblem>,
+    pub(crate) problems: Vec<health::ListedProblem>,
 }
 
 impl ControlPlane {
@@ -87,6 +87,10 @@ fn as_table(snapshot: &Snapshot) -> String {
         let learner = group.learner().map(|learner| learner.replica.clone());
         for replica in replication::live_members(group).into_iter().chain(learner) {
             let Some(node) = map.node(&replica.node) else { continue };
+            // With a new data directory, a machine of an empty group is a spare or a member of another group.
+            if map.is_drained(group.id()) && node.incarnation != replica.incarnation {
+                continue;
+            }
             let samples = samples(map, group, &replica, node, replication);
             rows.push(row(group.id().to_string(), &replica.node, node, samples));
         }
@@ -142,15 +146,18 @@ pub(crate) fn samples(
         // Its last report is outdated.
         return "unknown".to_owned();
     }
-    let reported = replication
-        .members
-        .iter()
-        .find(|member| member.node == replica.node.as_str() && member.incarnation == replica.incarnation.0);
-    match reported.and_then(|member| member.status.as_ref()) {
+    match reported_status(replication, replica) {
         Some(status) => progress(status),
         None if member.is_some_and(|member| member.filled) => "not reported".to_owned(),
         None => "none yet".to_owned(),
     }
+}
+
+/// The last report of a member.
+pub(crate) fn reported_status<'a>(replication: &'a Replication, replica: &Replica) -> Option<&'a MemberStatus> {
+    let mut members = replication.members.iter();
+    let report = members.find(|m| m.node == replica.node.as_str() && m.incarnation == replica.incarnation.0)?;
+    report.status.as_ref()
 }
 
 fn progress(status: &MemberStatus) -> String {

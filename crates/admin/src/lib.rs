@@ -9,6 +9,8 @@ mod groups;
 mod ingesters;
 mod problems;
 mod recovery;
+#[cfg(test)]
+mod test_cluster;
 mod voters;
 
 use std::io::Write as _;

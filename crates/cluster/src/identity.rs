@@ -209,6 +209,17 @@ impl fmt::Display for Roles {
     }
 }
 
+/// Limit of names in a message.
+const NAMES_MAX: usize = 8;
+
+/// The first of these names, for a message.
+pub fn names<'a>(nodes: impl IntoIterator<Item = &'a NodeId>) -> String {
+    let mut nodes = nodes.into_iter();
+    let first: Vec<&str> = nodes.by_ref().take(NAMES_MAX).map(NodeId::as_str).collect();
+    let more = if nodes.next().is_some() { " and more" } else { "" };
+    if first.is_empty() { "none".to_owned() } else { format!("{}{more}", first.join(", ")) }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -48,7 +48,7 @@ pub use group::{ChangeError, Generation, GenerationNumber, Group, GroupId, Learn
 pub use growth::{next_growth, next_growth_among};
 pub use handover::next_handover;
 pub use hole::{Hole, Holes};
-pub use identity::{Address, ClusterId, Incarnation, NodeId, Replica, Role, Roles, Zone};
+pub use identity::{Address, ClusterId, Incarnation, NodeId, Replica, Role, Roles, Zone, names};
 pub use leases::{HeartbeatOutcome, JoinRefusal, JoiningNode, LeaseTimes, Leases};
 pub use map::{ClusterMap, GroupDrain, MapVersion, Node, NodeState, Ownership, owner};
 pub use moves::{ClosedRanges, MovedPartitions, MovesBlocked, moves, next_forgotten, next_move};

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
+use crate::identity::names;
 use crate::{ClusterMap, Command, Feature, Features, Incarnation, NodeId, NodeState, Program, Replica};
 
 /// A feature that is not enabled yet, and why.
@@ -112,9 +113,6 @@ impl PendingFeature {
     }
 }
 
-/// Limit of names in a message.
-const NAMES_MAX: usize = 8;
-
 impl fmt::Display for PendingFeature {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "the feature {} ", self.feature)?;
@@ -122,9 +120,7 @@ impl fmt::Display for PendingFeature {
             let minutes = self.downgrade_left.as_secs().div_ceil(60);
             return write!(f, "is enabled within {minutes} min, when --cluster.downgrade-window has passed");
         }
-        let names: Vec<&str> = self.missing.iter().take(NAMES_MAX).map(NodeId::as_str).collect();
-        let more = if self.missing.len() > NAMES_MAX { " and more" } else { "" };
-        write!(f, "waits for nodes that are silent or run an older version: {}{more}", names.join(", "))
+        write!(f, "waits for nodes that are silent or run an older version: {}", names(&self.missing))
     }
 }
 

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::growth::spares;
+use crate::identity::names;
 use crate::{
     ClusterMap, Command, Feature, Group, GroupId, Learner, Node, NodeId, NodeState, PendingFeature, Replica, Role, Zone,
 };
@@ -66,7 +67,10 @@ pub enum Obstacle {
     /// A group changes one member at a time.
     #[error("group {group}: {leaving} waits until {} has replaced {}", .learner.replica, .learner.leaving)]
     OtherLearner { group: GroupId, leaving: Replica, learner: Box<Learner> },
-    /// The node to drain is in no group.
+    /// The name to drain is that of no ingester. The machine that was meant may still be a member.
+    #[error("there is no ingester {node}; there are: {}", names(.ingesters))]
+    UnknownIngester { node: NodeId, ingesters: Vec<NodeId> },
+    /// The ingester to drain is in no group.
     #[error("{0} is a member of no group, so it can be switched off")]
     NoMember(NodeId),
     /// The node to drain is being replaced. Its samples may still be needed.
@@ -116,6 +120,11 @@ pub fn next_replacement(map: &ClusterMap, may_join: &dyn Fn(&NodeId) -> bool) ->
 
 /// The replacement of a member that an operator names. If it has begun already, the command changes nothing.
 pub fn drain(map: &ClusterMap, node: &NodeId, how: Drain) -> Result<Command, Obstacle> {
+    if !map.node(node).is_some_and(|known| known.roles.contains(Role::Ingester)) {
+        let ingesters = map.nodes().filter(|(_, n)| n.roles.contains(Role::Ingester) && n.state != NodeState::Left);
+        let ingesters = ingesters.map(|(id, _)| id.clone()).collect();
+        return Err(Obstacle::UnknownIngester { node: node.clone(), ingesters });
+    }
     if let Some((group, learner)) = map.group_of(node).and_then(|group| Some((group, group.learner()?))) {
         let id = group.id();
         let newest = group.newest();

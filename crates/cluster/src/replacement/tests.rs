@@ -219,3 +219,12 @@ fn a_flapping_node_causes_no_storm_of_replacements() {
     let empty = replacements_of_a_flapping_node(without_spare, 60, 60, false);
     assert!((5..=10).contains(&empty), "{empty} copies, although its disk was lost 119 times");
 }
+
+#[test]
+fn a_name_that_is_no_ingester_is_not_said_to_be_safe_to_switch_off() {
+    let mut cluster = TestCluster::new(16, 3, 3).grow("a@z1 b@z2 c@z3");
+    cluster.apply(&join("r", "z1", Roles::one(Role::Ruler), 1));
+    check_drain(&cluster, "x", Drain::Safe, "there is no ingester x; there are: a, b, c");
+    check_drain(&cluster, "r", Drain::Forced, "there is no ingester r; there are: a, b, c");
+    check_drain(&TestCluster::new(16, 3, 3), "a", Drain::Safe, "there is no ingester a; there are: none");
+}
