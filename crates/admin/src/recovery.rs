@@ -1,13 +1,25 @@
-//! `narthex admin recover-group`: a group of ingesters continues from its last member.
+//! `narthex admin recover-group` and `restore-map`: the ways on after a group of ingesters or the rulers have lost their
+//! disks.
 
 use cluster::{Group, GroupId, NodeId};
 use model::{TimeRange, TimestampMs};
-use proto::v1::RecoverGroupRequest;
+use proto::v1::{RecoverGroupRequest, RestoreMapRequest};
 
 use crate::ingesters::{PROGRESS_INTERVAL, samples};
 use crate::{ControlPlane, Error, Safety, print};
 
 impl ControlPlane {
+    /// Lets new rulers restore the newest cluster map that they have read.
+    pub async fn restore_map(&self, safety: Safety) -> Result<(), Error> {
+        let request = RestoreMapRequest { cluster: self.cluster.clone(), force: safety == Safety::Force };
+        let restored = self.request(|mut client| {
+            let request = request.clone();
+            async move { client.restore_map(request).await }
+        });
+        let source = restored.await??.source;
+        print(&format!("the cluster map of {source} is restored. Repeat deletions that were made while it was away"))
+    }
+
     /// Lets the group of `survivor` continue from this member, and prints the progress.
     pub async fn recover_group(&self, survivor: &NodeId, safety: Safety) -> Result<(), Error> {
         let id = self.request_recovery(survivor, safety).await?;

@@ -142,6 +142,13 @@ impl ClusterMap {
         self.version
     }
 
+    /// The same map with a version that no map of its control plane has reached. Nodes take only newer versions, so
+    /// new rulers restore this one: a node that they have not heard may hold a later map.
+    #[must_use]
+    pub fn ahead_of_later_versions(self) -> ClusterMap {
+        ClusterMap { version: MapVersion(self.version.0.saturating_add(1 << 32)), ..self }
+    }
+
     /// `None` until the cluster is created.
     pub fn cluster(&self) -> Option<ClusterId> {
         self.fixed.map(|settings| settings.cluster)

@@ -13,7 +13,8 @@ use proto::v1::control_plane_server::{ControlPlane, ControlPlaneServer};
 use proto::v1::{
     AdmitVoterReply, AdmitVoterRequest, DrainReply, DrainRequest, HeartbeatReply, HeartbeatRequest, JoinReply,
     JoinRequest, LeaveReply, LeaveRequest, RecoverGroupReply, RecoverGroupRequest, RemoveVoterReply,
-    RemoveVoterRequest, ReportReply, ReportRequest, StatusReply, StatusRequest, Voter,
+    RemoveVoterRequest, ReportReply, ReportRequest, RestoreMapReply, RestoreMapRequest, StatusReply, StatusRequest,
+    Voter,
 };
 use proto::{LEADER_HEADER, SMALL_BYTES_MAX};
 use raft::{ChangeVotersError, Node, Peer, ProposeError, VoterId};
@@ -23,6 +24,7 @@ use tonic::{Request, Response, Status};
 
 use crate::clocks::NodeClocks;
 use crate::leader::{DecisionError, Leader, joining_replica};
+use crate::restoration::Restoration;
 use crate::tenants_files::TenantsFiles;
 
 /// Limit of concurrent requests. More are refused, and their senders try again.
@@ -107,6 +109,7 @@ fn status(why: &DecisionError) -> Status {
         DecisionError::Refused(_)
         | DecisionError::Blocked(_)
         | DecisionError::NotRecovered(_)
+        | DecisionError::NotRestored(_)
         | DecisionError::Outdated { .. } => Status::failed_precondition(message),
         DecisionError::Join(_) => Status::already_exists(message),
     }
@@ -152,11 +155,11 @@ impl ControlPlane for Control {
         let ingester = request.ingester.clone();
         let held_map = request.held_map.clone();
         let joining = wire::joining(request)?;
-        if joining.roles.contains(Role::Ingester) {
+        let replica = Replica { node: joining.node.clone(), incarnation: joining.incarnation };
+        let is_ingester = joining.roles.contains(Role::Ingester);
+        self.leader.check_held_map(&replica, &joining.address, held_map, is_ingester).map_err(|why| status(&why))?;
+        if is_ingester {
             // Nodes of older versions report nothing, and form groups.
-            let replica = Replica { node: joining.node.clone(), incarnation: joining.incarnation };
-            let checked = self.leader.check_held_map(&replica, &joining.address, held_map.as_ref());
-            checked.map_err(|why| status(&why))?;
             self.leader.on_ingester_status(&replica, ingester.unwrap_or_default());
         }
         self.leader.join(&joining).await.map_err(|why| refusal_status(&joining.node, &why))?;
@@ -167,10 +170,9 @@ impl ControlPlane for Control {
         let request = request.into_inner();
         let _permit = self.start_request(&request.cluster)?;
         let sender = wire::sender(request.node)?;
-        if request.ingester.is_some() {
-            let checked = self.leader.check_held_map(&sender.replica, &sender.address, request.held_map.as_ref());
-            checked.map_err(|why| status(&why))?;
-        }
+        let is_ingester = request.ingester.is_some();
+        let checked = self.leader.check_held_map(&sender.replica, &sender.address, request.held_map, is_ingester);
+        checked.map_err(|why| status(&why))?;
         let outcome = self.leader.on_heartbeat(&sender).map_err(|why| refusal_status(&sender.replica, &why))?;
         if outcome == HeartbeatOutcome::Counted && self.is_ingester(&sender.replica.node) {
             self.leader.on_ingester_status(&sender.replica, request.ingester.unwrap_or_default());
@@ -313,6 +315,14 @@ impl ControlPlane for Control {
             })),
             other => Err(Status::internal(format!("{other} recovers nothing"))),
         }
+    }
+
+    async fn restore_map(&self, request: Request<RestoreMapRequest>) -> Result<Response<RestoreMapReply>, Status> {
+        let request = request.into_inner();
+        let _permit = self.start_request(&request.cluster)?;
+        let how = if request.force { Restoration::Forced } else { Restoration::Safe };
+        let source = self.leader.restore_map(how).await.map_err(|why| status(&why))?;
+        Ok(Response::new(RestoreMapReply { source: source.to_string() }))
     }
 
     async fn status(&self, request: Request<StatusRequest>) -> Result<Response<StatusReply>, Status> {

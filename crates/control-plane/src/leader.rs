@@ -20,6 +20,7 @@ use tokio::sync::{OwnedRwLockReadGuard, RwLock, watch};
 
 use crate::last_ruler::loses_last_ruler;
 use crate::replication::ReplicationReports;
+use crate::restoration::{EarlierMaps, NotRestored, Report};
 
 /// The leader checks the cluster at this interval, and when the map changes.
 const TICK: Duration = Duration::from_millis(500);
@@ -27,8 +28,6 @@ const TICK: Duration = Duration::from_millis(500);
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time to commit a command. A command that times out may still be committed.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time for ingesters to report which map they hold, before the newest one is restored. They try each second.
-const REPORTS_TIMEOUT: Duration = Duration::from_secs(5);
 /// Limit of commands in one check. The next check proposes the rest.
 const COMMANDS_MAX: usize = 64;
 
@@ -64,6 +63,8 @@ pub(crate) enum DecisionError {
     /// A group cannot continue from a member.
     #[error(transparent)]
     NotRecovered(#[from] NotRecovered),
+    #[error(transparent)]
+    NotRestored(#[from] NotRestored),
     /// The node's program cannot read all enabled features.
     #[error(
         "this cluster uses {unread}, which the program of {node} does not read: run a newer version of Narthex there"
@@ -123,20 +124,8 @@ struct LeaderState {
     replication: ReplicationReports,
     /// What compactors have reported with their last heartbeats.
     compactors: BTreeMap<NodeId, v1::CompactorStatus>,
-    /// The newest map of an earlier control plane that an ingester has reported.
-    earlier_map: Option<EarlierMap>,
+    earlier_maps: EarlierMaps,
     election: ha_pairs::Election,
-}
-
-/// A map that an ingester holds, of a cluster that these rulers do not know. They have lost their disks.
-struct EarlierMap {
-    /// When the first ingester reported one.
-    since: Duration,
-    version: u64,
-    /// The address of the ingester.
-    address: Address,
-    /// All ingesters that have reported one. At most as many as the cluster can have.
-    reporters: BTreeSet<Replica>,
 }
 
 impl LeaderState {
@@ -162,7 +151,7 @@ impl LeaderState {
                     pending,
                     replication,
                     compactors: BTreeMap::new(),
-                    earlier_map: None,
+                    earlier_maps: EarlierMaps::default(),
                     election: ha_pairs::Election::default(),
                 });
             }
@@ -256,63 +245,42 @@ impl Leader {
         let map = self.map();
         let state = self.state.lock();
         // The groups of an earlier control plane are restored first.
-        let reports = &state.as_ref().filter(|state| state.earlier_map.is_none())?.replication;
+        let reports = &state.as_ref().filter(|state| state.earlier_maps.cluster().is_none())?.replication;
         next_growth_among(&map, &|node| reports.may_form_groups(&map, node))
     }
 
     /// Checks that an ingester follows this cluster. If these rulers have no groups, but the ingester has a map, they
-    /// have lost their disks and will restore that map.
+    /// have lost their disks and will restore a map. Other roles may have a newer one, and are not held up.
     pub(crate) fn check_held_map(
         &self,
         from: &Replica,
         address: &Address,
-        held: Option<&v1::HeldMap>,
+        held: Option<v1::HeldMap>,
+        is_ingester: bool,
     ) -> Result<(), DecisionError> {
         let map = self.map();
-        let now = self.now();
         let own = map.cluster().map(|id| id.to_string());
         let mut state = self.state.lock();
         let (Some(held), Some(state)) = (held.filter(|held| own.as_ref() != Some(&held.cluster_id)), state.as_mut())
         else {
             return Ok(());
         };
-        if !map.groups().is_empty() {
+        let message = if map.groups().is_empty() {
+            state.earlier_maps.on_report(from, Report { address: address.clone(), held, is_ingester, at: self.now() });
+            "the rulers are restoring the cluster map".to_owned()
+        } else {
             let own = own.unwrap_or_default();
-            let message = format!(
+            format!(
                 "{} belongs to cluster {}, and these rulers to cluster {own}: to use it here, delete its data directory",
                 from.node, held.cluster_id
-            );
-            return Err(DecisionError::Retry(message));
-        }
-        let earlier = state.earlier_map.get_or_insert_with(|| {
-            let cluster = &held.cluster_id;
-            tracing::warn!(cluster, "these rulers have no groups, but ingesters have: restoring their cluster map");
-            EarlierMap { since: now, version: 0, address: address.clone(), reporters: BTreeSet::new() }
-        });
-        if earlier.version < held.version {
-            (earlier.version, earlier.address) = (held.version, address.clone());
-        }
-        if earlier.reporters.len() < ClusterMap::NODES_MAX {
-            earlier.reporters.insert(from.clone());
-        }
-        Err(DecisionError::Retry("the rulers are restoring the cluster map".into()))
+            )
+        };
+        if is_ingester { Err(DecisionError::Retry(message)) } else { Ok(()) }
     }
 
-    /// The address of the ingester whose map has to be restored, and all that have reported one. `None` until they had
-    /// time.
-    pub(crate) fn earlier_map(&self) -> Option<(Address, BTreeSet<Replica>)> {
-        let now = self.now();
-        let state = self.state.lock();
-        let earlier = state.as_ref()?.earlier_map.as_ref()?;
-        let had_time = now.saturating_sub(earlier.since) >= REPORTS_TIMEOUT;
-        had_time.then(|| (earlier.address.clone(), earlier.reporters.clone()))
-    }
-
-    /// The map was restored, or cannot be read. Nodes report theirs again if it was not.
-    pub(crate) fn forget_earlier_map(&self) {
-        if let Some(state) = self.state.lock().as_mut() {
-            state.earlier_map = None;
-        }
+    /// Calls `decide` with the maps of an earlier control plane and the time, if this ruler leads.
+    pub(crate) fn with_earlier_maps<T>(&self, decide: impl FnOnce(&mut EarlierMaps, Duration) -> T) -> Option<T> {
+        self.state.lock().as_mut().map(|state| decide(&mut state.earlier_maps, self.now()))
     }
 
     /// Takes the next step to replace a member that is lost or drained, if that is possible now.

@@ -16,6 +16,7 @@ mod node;
 mod pairs;
 mod problems;
 mod replication;
+mod restoration;
 pub mod single;
 mod status_routes;
 mod tenants_files;

@@ -5,10 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use cluster::{Address, ClusterMap, Command, Incarnation, JoiningNode, LeaseTimes, NodeId, Program, Role, Roles, Zone};
+use cluster::{Address, ClusterMap, Incarnation, JoiningNode, LeaseTimes, NodeId, Program, Role, Roles, Zone};
 use membership::{
     Caller, Identity, JoinState, MapService, MapSource, Own, Presence, Reporter, ShortcomingTimes, log_changes,
-    read_map,
 };
 use model::DurationMs;
 use proto::{ClientTls, Dialer};
@@ -21,10 +20,8 @@ use tonic::service::RoutesBuilder;
 use crate::admission::{VoterAdmission, VoterStatus};
 use crate::control::Control;
 use crate::leader::{ClusterSettings, Leader};
+use crate::restoration;
 use crate::status_routes::StatusRoutes;
-
-/// How often the leader checks whether it has to restore the cluster map.
-const RESTORE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The configuration of a ruler.
 #[derive(Clone)]
@@ -139,7 +136,8 @@ impl ControlPlaneNode {
         let threads = node.threads();
         let caller = Caller::new(dialer.clone(), &config.control_plane, node.map());
         let (publish, voter_status) = watch::channel(VoterStatus::Waiting("starting".into()));
-        let restoring = restore_map(leader.clone(), dialer.clone(), config.cluster.clone());
+        let restoring = restoration::run(leader.clone(), dialer.clone(), config.cluster.clone());
+        restoration::report_awaited(&leader, metrics.health());
         let cluster = config.cluster.clone();
         let listed = config.control_plane.clone();
         let admission = VoterAdmission { cluster, node: node.clone(), dialer, caller: caller.clone(), listed };
@@ -230,31 +228,6 @@ impl ControlPlaneNode {
             }
         }
         self.node.shutdown().await;
-    }
-}
-
-/// Restores the cluster map from an ingester, if all rulers have lost their disks.
-async fn restore_map(leader: Arc<Leader>, dialer: Dialer, cluster: String) {
-    loop {
-        tokio::time::sleep(RESTORE_INTERVAL).await;
-        let Some((address, reporters)) = leader.earlier_map() else { continue };
-        let restored = async {
-            let map = read_map(&dialer, &cluster, address.as_str()).await.map_err(|e| e.to_string())?;
-            // Nodes can have the map of a cluster whose data was deleted.
-            if !map.groups().iter().any(|group| reporters.iter().any(|one| group.newest().position(one).is_some())) {
-                return Err(
-                    "none of its ingesters is there; delete the data directories of all of its nodes".to_owned()
-                );
-            }
-            leader.propose(Command::RestoreMap(Box::new(map))).await.map_err(|e| e.to_string())
-        };
-        match restored.await {
-            Ok(_) => {
-                tracing::warn!(%address, "the cluster map is restored; rule groups of the API have to be created again")
-            }
-            Err(error) => tracing::warn!(%address, error, "cannot restore the cluster map; trying again"),
-        }
-        leader.forget_earlier_map();
     }
 }
 

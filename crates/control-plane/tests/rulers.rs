@@ -10,9 +10,10 @@ use cluster::{
 };
 use control_plane::{Config, ControlPlaneNode};
 use harness::free_address;
-use membership::{Caller, Follower, Identity, JoinState, MapService, MapSource as _, Presence};
+use membership::{CallError, Caller, Follower, Identity, JoinState, MapService, MapSource as _, Presence};
 use model::{DurationMs, TimestampMs};
 use proto::Dialer;
+use proto::v1::RestoreMapRequest;
 use server::{Limits, Metrics, Server};
 use tempfile::TempDir;
 use tokio::sync::watch;
@@ -289,5 +290,44 @@ async fn a_ruler_without_its_disk_restores_the_map_of_the_ingesters() {
         let current = map.wait_for(|map| map.version() >= restored.version());
         tokio::time::timeout(PATIENCE, current).await.unwrap().unwrap();
     }
+    rulers.stop_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_ruler_without_its_disk_waits_for_a_majority_until_an_operator_ends_the_wait() {
+    let mut rulers = Rulers::start(1).await;
+    let address = free_address().unwrap();
+    let left = member(&rulers, "c", "a", "z0", &address, 1).await;
+    let _service = serve_map(&left, &address).await;
+    let lost = [member(&rulers, "c", "b", "z1", "b:1", 1).await, member(&rulers, "c", "c", "z2", "c:1", 1).await];
+    let mut held = left.follower.held().map();
+    let is_placed = held.wait_for(|map| !map.groups().is_empty() && map.unplaced().count() == 0);
+    let before = tokio::time::timeout(PATIENCE, is_placed).await.unwrap().unwrap().clone();
+    drop(lost);
+    rulers.stop(0).await;
+    std::fs::remove_dir_all(rulers.dirs.path().join("0")).unwrap();
+    rulers.open(0).await;
+    let deadline = Instant::now() + PATIENCE;
+    let problems = || rulers.metrics[0].health().own(server::clock::now());
+    while !problems().iter().any(|listed| listed.problem.description.ends_with("they wait for b, c.")) {
+        assert!(Instant::now() < deadline, "{:?}", problems());
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+
+    let caller = Caller::new(Dialer::default(), &rulers.addresses, left.follower.held().map());
+    let restore = async |force| loop {
+        let request = || RestoreMapRequest { cluster: "c".into(), force };
+        match caller.call(|mut client| async move { client.restore_map(request()).await }).await {
+            Err(CallError::Unavailable(last)) => assert!(Instant::now() < deadline, "{last:?}"),
+            reply => break reply.map(|reply| reply.source).map_err(|refused| refused.to_string()),
+        }
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    };
+    assert!(restore(false).await.unwrap_err().contains("the rulers wait for b, c, which may have a newer"));
+    assert_eq!(restore(true).await.as_deref(), Ok("a"));
+    assert!(restore(true).await.unwrap_err().ends_with("there is none to restore"));
+    let restored = rulers.map(0, "the map is restored", |map| map.cluster() == before.cluster()).await;
+    assert!(restored.version().0 > before.version().0 + 1_000_000, "a node with a later map takes it too");
+    assert!(problems().iter().all(|listed| listed.problem.name != "NarthexMapNotRestored"));
     rulers.stop_all().await;
 }

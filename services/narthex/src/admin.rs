@@ -28,6 +28,8 @@ enum Task {
     /// Lets a group of ingesters continue from its last member, after the others are lost for good. What only they had
     /// is lost: answers name the time range in `warnings`.
     RecoverGroup(RecoverGroup),
+    /// Ends the wait of rulers that have lost their disks: they restore the newest cluster map that they have found.
+    RestoreMap(RestoreMap),
     /// Prints who votes in the control plane.
     Voters(ControlPlaneFlags),
     /// Makes a voter of the ruler that answers at an address.
@@ -116,6 +118,15 @@ struct RecoverGroup {
     force: bool,
 }
 
+#[derive(Args, Debug, Clone)]
+struct RestoreMap {
+    #[command(flatten)]
+    flags: ControlPlaneFlags,
+    /// Also while most ingesters of a group are missing: deletions and changes of members that only they know are lost.
+    #[arg(long)]
+    force: bool,
+}
+
 pub(crate) fn run(admin: Admin) -> anyhow::Result<()> {
     let safety = |force| if force { Safety::Force } else { Safety::Check };
     startup::block_on(async move {
@@ -132,6 +143,7 @@ pub(crate) fn run(admin: Admin) -> anyhow::Result<()> {
             Task::RecoverGroup(RecoverGroup { flags, survivor, force }) => {
                 flags.connect()?.recover_group(&survivor, safety(force)).await?;
             }
+            Task::RestoreMap(RestoreMap { flags, force }) => flags.connect()?.restore_map(safety(force)).await?,
             Task::Voters(flags) => flags.connect()?.print_voters().await?,
             Task::AddVoter(AddVoter { flags, address }) => flags.connect()?.add_voter(&address).await?,
             Task::RemoveVoter(RemoveVoter { flags, voter, force }) => {
