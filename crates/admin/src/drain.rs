@@ -1,9 +1,9 @@
 //! `narthex admin drain NODE`: replaces an ingester with a spare.
 
-use cluster::{Feature, Group, GroupId, NodeId, NodeState};
+use cluster::{Feature, Group, GroupId, NodeId};
 use proto::v1::{DrainReply, DrainRequest};
 
-use crate::ingesters::{PROGRESS_INTERVAL, Snapshot, reported_status, samples};
+use crate::ingesters::{PROGRESS_INTERVAL, Snapshot, copy_progress, reported_status, runs, samples};
 use crate::{CallError, ControlPlane, Error, Safety, print};
 
 const WITHOUT_LEARNERS: &str = "the feature `learners` is not enabled yet: writes need all other members until the new \
@@ -89,16 +89,10 @@ fn is_member(group: &Group, node: &NodeId) -> bool {
 
 /// What the drain of a node in this group does, or waits for.
 fn progress(snapshot: &Snapshot, group: &Group, node: &NodeId) -> Result<String, Error> {
-    let Snapshot { map, replication, .. } = snapshot;
-    if is_member(group, node) && !map.is_node_drained(node) {
+    if is_member(group, node) && !snapshot.map.is_node_drained(node) {
         return Err(Error::StaysMember { group: group.id(), node: node.clone() });
     }
-    let joining = group.joining().and_then(|joining| {
-        Some(format!("{}: {}", joining.node, samples(map, group, joining, map.node(&joining.node)?, replication)))
-    });
-    let waiting = replication.waiting.iter().map(|reason| format!("waiting: {reason}"));
-    let lines: Vec<String> = joining.into_iter().chain(waiting).collect();
-    Ok(if lines.is_empty() { "waiting for a spare".to_owned() } else { lines.join("\n") })
+    Ok(copy_progress(snapshot, group))
 }
 
 /// Why the samples of a group are not known to be safe without the node that has left it. `None` if a majority of its
@@ -111,7 +105,7 @@ fn missing_copies(snapshot: &Snapshot, id: GroupId) -> Option<String> {
     for member in &group.newest().members {
         let replica = &member.replica;
         let Some(node) = map.node(&replica.node) else { continue };
-        let runs = node.state == NodeState::Up && node.incarnation == replica.incarnation;
+        let runs = runs(map, replica);
         let line = format!("{}: {}", replica.node, samples(map, group, replica, node, replication));
         match reported_status(replication, replica).filter(|_| runs) {
             Some(status) if member.filled && status.copies_from.is_empty() => complete += 1,
@@ -124,7 +118,7 @@ fn missing_copies(snapshot: &Snapshot, id: GroupId) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use cluster::{Command, GenerationNumber};
+    use cluster::{Command, GenerationNumber, NodeState};
     use proto::v1::MemberStatus;
 
     use super::*;

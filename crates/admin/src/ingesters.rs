@@ -123,6 +123,22 @@ fn as_table(snapshot: &Snapshot) -> String {
     text
 }
 
+/// How far the new member of a group is, and what replacements wait for.
+pub(crate) fn copy_progress(snapshot: &Snapshot, group: &Group) -> String {
+    let Snapshot { map, replication, .. } = snapshot;
+    let joining = group.joining().and_then(|joining| {
+        Some(format!("{}: {}", joining.node, samples(map, group, joining, map.node(&joining.node)?, replication)))
+    });
+    let waiting = replication.waiting.iter().map(|reason| format!("waiting: {reason}"));
+    let lines: Vec<String> = joining.into_iter().chain(waiting).collect();
+    if lines.is_empty() { "waiting for a spare".to_owned() } else { lines.join("\n") }
+}
+
+/// Whether the node is up with the data directory of the member.
+pub(crate) fn runs(map: &ClusterMap, member: &Replica) -> bool {
+    map.node(&member.node).is_some_and(|node| node.state == NodeState::Up && node.incarnation == member.incarnation)
+}
+
 /// What a member holds, in words.
 pub(crate) fn samples(
     map: &ClusterMap,

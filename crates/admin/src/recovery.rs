@@ -1,11 +1,11 @@
 //! `narthex admin recover-group` and `restore-map`: the ways on after a group of ingesters or the rulers have lost their
 //! disks.
 
-use cluster::{Group, GroupId, NodeId};
+use cluster::{Group, GroupId, Member, NodeId};
 use model::{TimeRange, TimestampMs};
 use proto::v1::{RecoverGroupRequest, RestoreMapRequest};
 
-use crate::ingesters::{PROGRESS_INTERVAL, samples};
+use crate::ingesters::{PROGRESS_INTERVAL, Snapshot, copy_progress, runs};
 use crate::{ControlPlane, Error, Safety, print};
 
 impl ControlPlane {
@@ -20,18 +20,14 @@ impl ControlPlane {
         print(&format!("the cluster map of {source} is restored. Repeat deletions that were made while it was away"))
     }
 
-    /// Lets the group of `survivor` continue from this member, and prints the progress.
+    /// Lets the group of `survivor` continue from this member, or from the bucket if no member is left. Prints the
+    /// progress.
     pub async fn recover_group(&self, survivor: &NodeId, safety: Safety) -> Result<(), Error> {
         let id = self.request_recovery(survivor, safety).await?;
         let mut last = String::new();
         loop {
             let snapshot = self.snapshot().await?;
-            let group = snapshot.map.group(id).filter(|group| group.survivor().is_some());
-            let joining = group.and_then(|group| group.newest().members.iter().find(|member| !member.filled));
-            let Some((group, joining)) = group.zip(joining.map(|member| &member.replica)) else { break };
-            let Some(node) = snapshot.map.node(&joining.node) else { break };
-            let progress =
-                format!("{}: {}", joining.node, samples(&snapshot.map, group, joining, node, &snapshot.replication));
+            let Some(progress) = progress(&snapshot, id) else { break };
             if progress != last {
                 print(&progress)?;
                 last = progress;
@@ -55,10 +51,18 @@ impl ControlPlane {
         match recovered.await? {
             Ok(reply) => {
                 let group = reply.group;
+                let first = &reply.first_member;
                 let joining = &reply.joining;
-                print(&format!("group {group} continues from {survivor}; {joining} copies its samples"))?;
                 let hole = TimeRange::new(TimestampMs(reply.hole_mint), TimestampMs(reply.hole_maxt));
-                print(&format!("samples {hole} may be missing; answers for this time say so in `warnings`"))?;
+                if first.is_empty() {
+                    print(&format!("group {group} continues from {survivor}; {joining} copies its samples"))?;
+                    print(&format!("samples {hole} may be missing; answers for this time say so in `warnings`"))?;
+                } else {
+                    print(&format!(
+                        "group {group} has lost all its disks, and continues from the bucket with {first}"
+                    ))?;
+                    print(&format!("its samples {hole} are lost; answers for this time say so in `warnings`"))?;
+                }
                 Ok(GroupId(group))
             }
             // An earlier request can succeed although its response was lost.
@@ -70,4 +74,13 @@ impl ControlPlane {
             }
         }
     }
+}
+
+/// What a group waits for. `None` if it takes writes.
+fn progress(snapshot: &Snapshot, id: GroupId) -> Option<String> {
+    let Snapshot { map, .. } = snapshot;
+    let group = map.group(id)?;
+    let acknowledges = |member: &&Member| member.filled && runs(map, &member.replica);
+    let takes_writes = group.newest().members.iter().filter(acknowledges).count() >= replication::acks_needed(group);
+    (!takes_writes).then(|| copy_progress(snapshot, group))
 }

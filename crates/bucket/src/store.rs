@@ -349,6 +349,16 @@ impl Bucket {
         Manifest::read(&bytes).map(Some).map_err(malformed)
     }
 
+    /// The starts of the closed ranges of a group, in ms.
+    pub async fn closed_ranges(&self, cluster: &str, group: u32) -> Result<BTreeSet<i64>, Error> {
+        let folder = Key::from(format!("closed/{cluster}/{group}"));
+        let starts = self.store.list(Some(&folder)).try_filter_map(|object| {
+            let start = object.location.filename().and_then(|name| name.strip_suffix(".json")?.parse::<i64>().ok());
+            std::future::ready(Ok(start))
+        });
+        starts.try_collect().await.map_err(fail("list", &folder))
+    }
+
     /// Creates an object; fails if it exists.
     async fn create(&self, key: &Key, content: Vec<u8>) -> object_store::Result<()> {
         let options = PutOptions { mode: PutMode::Create, ..PutOptions::default() };

@@ -1,7 +1,8 @@
 //! Decides how a group continues after most of its members are lost for good.
 //!
 //! A group without a majority cannot know what was acknowledged, so it never continues by itself. An operator names the
-//! member whose samples are left. A new member copies them, and then the group takes writes again.
+//! member whose samples are left. A new member copies them, and then the group takes writes again. If no member is
+//! left, [`crate::restart_group`] first makes one.
 
 use model::TimeRange;
 
@@ -17,6 +18,20 @@ pub enum NotRecovered {
     /// The survivor itself is missing, or has lost its disk.
     #[error("{0} does not run with the disk that has the samples of group {1}")]
     SurvivorMissing(NodeId, GroupId),
+    /// An empty ingester is never preferred to one that has the samples.
+    #[error("{survivor} runs with the samples of group {group}, and {named} does not: name {survivor}")]
+    OtherSurvivor { group: GroupId, named: NodeId, survivor: NodeId },
+    #[error(
+        "no running ingester has the samples of group {0}: start one with its disk. If all disks are lost, --force lets \
+         the group continue without the samples that are not in the bucket"
+    )]
+    NoSurvivor(GroupId),
+    /// No ingester can become the first member of a group without a survivor.
+    #[error(
+        "group {group} needs an empty ingester: start one in zone {}, with the name of a lost one or with --cluster.spare",
+        one_of(.zones)
+    )]
+    NoFirstMember { group: GroupId, zones: Vec<Zone> },
     /// The group repairs itself.
     #[error("group {0} has a majority of its members, and loses no samples: a missing member is replaced by a spare")]
     HasMajority(GroupId),
@@ -77,10 +92,21 @@ pub fn recover_group(
     if let Some(member) = members().find(may_come_back).filter(|_| how == Recovery::Safe) {
         return Err(NotRecovered::MayComeBack { node: member.node.clone(), survivor: survivor.clone() });
     }
-    let (leaving, joining) = next_member(map, group, &replica)?;
+    continue_from(map, group, &replica, unclosed)
+}
+
+/// The command that gives the only filled member of a group a second one.
+pub fn continue_from(
+    map: &ClusterMap,
+    group: &Group,
+    survivor: &Replica,
+    hole: TimeRange,
+) -> Result<Command, NotRecovered> {
+    let (leaving, joining) = next_member(map, group, survivor)?;
+    let id = group.id();
     let seen = group.newest().number;
-    match group.recovered(seen, &replica, &leaving, &joining) {
-        Ok(_) => Ok(Command::RecoverGroup { group: id, seen, survivor: replica, leaving, joining, hole: unclosed }),
+    match group.recovered(seen, survivor, &leaving, &joining) {
+        Ok(_) => Ok(Command::RecoverGroup { group: id, seen, survivor: survivor.clone(), leaving, joining, hole }),
         Err(reason) => Err(NotRecovered::Group { group: id, reason }),
     }
 }
@@ -96,7 +122,11 @@ fn has_majority(map: &ClusterMap, generation: &Generation) -> bool {
 }
 
 /// A lost member, and the ingester that takes its place. An unfilled member goes first.
-fn next_member(map: &ClusterMap, group: &Group, survivor: &Replica) -> Result<(Replica, Replica), NotRecovered> {
+pub(crate) fn next_member(
+    map: &ClusterMap,
+    group: &Group,
+    survivor: &Replica,
+) -> Result<(Replica, Replica), NotRecovered> {
     let mut others: Vec<_> = group.newest().members.iter().filter(|member| member.replica != *survivor).collect();
     let zone = |replica: &Replica| map.node(&replica.node).map(|node| node.zone.clone());
     // A member that was being replaced gets its place back from the new one.
@@ -104,19 +134,20 @@ fn next_member(map: &ClusterMap, group: &Group, survivor: &Replica) -> Result<(R
     if others.iter().any(|member| !member.filled) {
         others.retain(|member| !member.filled);
     }
-    let spares = spares(map);
-    let joining = |leaving: &Replica| {
-        let node = map.node(&leaving.node)?;
-        // A learner or an unfilled member that is up goes on, now with the survivor as its only source. A node with a new
-        // disk takes its own place.
-        let itself = (node.state == NodeState::Up).then(|| node.replica(&leaving.node));
-        let learner = group.learner().filter(|learner| learner.leaving == *leaving && is_up(map, &learner.replica));
-        let learner = learner.map(|learner| learner.replica.clone());
-        learner.or(itself).or_else(|| spares.get(&node.zone)?.first().cloned())
-    };
-    let found = others.iter().find_map(|member| Some((member.replica.clone(), joining(&member.replica)?)));
+    let found =
+        others.iter().find_map(|member| Some((member.replica.clone(), substitute(map, group, &member.replica)?)));
     let zones = || others.iter().filter_map(|member| zone(&member.replica)).collect();
     found.ok_or_else(|| NotRecovered::NoSpare { group: group.id(), zones: zones() })
+}
+
+/// The ingester that takes the place of a member. A learner or an unfilled member that is up goes on. A node with a new
+/// disk takes its own place.
+pub(crate) fn substitute(map: &ClusterMap, group: &Group, leaving: &Replica) -> Option<Replica> {
+    let node = map.node(&leaving.node)?;
+    let itself = (node.state == NodeState::Up).then(|| node.replica(&leaving.node));
+    let learner = group.learner().filter(|learner| learner.leaving == *leaving && is_up(map, &learner.replica));
+    let learner = learner.map(|learner| learner.replica.clone());
+    learner.or(itself).or_else(|| spares(map).get(&node.zone)?.first().cloned())
 }
 
 #[cfg(test)]

@@ -306,15 +306,15 @@ impl ControlPlane for Control {
         let survivor =
             NodeId::new(&request.survivor).ok_or_else(|| Status::invalid_argument("this is no name of a node"))?;
         let how = if request.force { Recovery::Forced } else { Recovery::Safe };
-        match self.leader.recover_group(&survivor, how).await.map_err(|why| status(&why))? {
-            Command::RecoverGroup { group, joining, hole, .. } => Ok(Response::new(RecoverGroupReply {
-                group: group.0,
-                joining: joining.node.as_str().to_owned(),
-                hole_mint: hole.mint.0,
-                hole_maxt: hole.maxt.0,
-            })),
-            other => Err(Status::internal(format!("{other} recovers nothing"))),
-        }
+        let recovered = self.leader.recover_group(&survivor, how).await.map_err(|why| status(&why))?;
+        let name = |node: Option<NodeId>| node.map(|node| node.to_string()).unwrap_or_default();
+        Ok(Response::new(RecoverGroupReply {
+            group: recovered.hole.group.0,
+            joining: name(recovered.joining),
+            hole_mint: recovered.hole.range.mint.0,
+            hole_maxt: recovered.hole.range.maxt.0,
+            first_member: name(recovered.first_member),
+        }))
     }
 
     async fn restore_map(&self, request: Request<RestoreMapRequest>) -> Result<Response<RestoreMapReply>, Status> {

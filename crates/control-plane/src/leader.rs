@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 use cluster::{
     Address, ClusterId, ClusterMap, Command, Drain, Feature, Features, HeartbeatOutcome, JoinRefusal, JoiningNode,
     Learner, LeaseTimes, Leases, MapVersion, NodeId, NodeState, NotRecovered, Obstacle, Outcome, PendingFeature,
-    Program, Programs, Recovery, Refusal, Replica, RuleGroupId, next_growth_among,
+    Program, Programs, Refusal, Replica, RuleGroupId, next_growth_among,
 };
 use membership::wire::Sender;
-use model::{DurationMs, TimeRange, TimestampMs};
+use model::DurationMs;
 use parking_lot::Mutex;
 use proto::v1;
 use raft::{Node, Peer, ProposeError};
@@ -333,31 +333,7 @@ impl Leader {
         self.propose(Command::DrainNode { node: node.clone(), drains: false }).await.map(drop)
     }
 
-    /// Lets a group continue from the member that an operator names. Returns the command.
-    pub(crate) async fn recover_group(&self, survivor: &NodeId, how: Recovery) -> Result<Command, DecisionError> {
-        self.confirm().await?;
-        let map = self.map();
-        if !map.features().contains(Feature::MemberReplacement) {
-            return Err(Refusal::NotEnabled(Feature::MemberReplacement).into());
-        }
-        let replica = map.node(survivor).map(|node| node.replica(survivor));
-        let open = {
-            let state = self.state.lock();
-            replica.and_then(|replica| state.as_ref()?.replication.open_time(&replica))
-        };
-        // Without a report there is no member to continue from, which is the better reason.
-        let hole = open.unwrap_or(TimeRange::new(TimestampMs::MIN, TimestampMs::MAX));
-        let command = cluster::recover_group(&map, survivor, hole, how)?;
-        if open.is_none() {
-            return Err(DecisionError::Retry(format!(
-                "{survivor} has not reported to this ruler yet which samples it has"
-            )));
-        }
-        tracing::warn!(%command, "an operator lets a group continue from its last member");
-        self.replace_member(command).await
-    }
-
-    async fn replace_member(&self, command: Command) -> Result<Command, DecisionError> {
+    pub(crate) async fn replace_member(&self, command: Command) -> Result<Command, DecisionError> {
         let before = self.map();
         self.propose(command.clone()).await?;
         // A learner that becomes a member copies nothing again.

@@ -15,6 +15,7 @@ mod moves;
 mod node;
 mod pairs;
 mod problems;
+mod recovery;
 mod replication;
 mod restoration;
 pub mod single;

@@ -7,6 +7,7 @@
 //! deleted only after the manifest was read, because until then a manifest that lists them might still have been
 //! created.
 
+mod inherit;
 mod uploads;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

@@ -28,6 +28,9 @@ pub(crate) struct MemberSlot {
     /// Acknowledged samples of this time were lost, and the cluster map does not have the loss yet. Queries for this
     /// time are refused, because their answers would seem complete.
     unrecorded_loss: Arc<Mutex<Option<TimeRange>>>,
+    /// Set while this is a new member of a group that has lost all its disks: the end of the closed ranges that it has
+    /// taken over from the bucket, or why it could not.
+    pub(crate) inherited: Arc<Mutex<Option<Result<TimestampMs, String>>>>,
     /// How far the members have come with `remote_write`.
     pub(crate) statuses: Arc<Statuses>,
 }

@@ -25,8 +25,8 @@ enum Task {
     /// Replaces an ingester with a spare of its zone, or empties a group of ingesters. Shows the progress, and says
     /// when the machines can be switched off.
     Drain(DrainNode),
-    /// Lets a group of ingesters continue from its last member, after the others are lost for good. What only they had
-    /// is lost: answers name the time range in `warnings`.
+    /// Lets a group of ingesters continue from its last member, after the others are lost for good, or with --force from
+    /// the bucket, after all are. What only they had is lost: answers name the time range in `warnings`.
     RecoverGroup(RecoverGroup),
     /// Ends the wait of rulers that have lost their disks: they restore the newest cluster map that they have found.
     RestoreMap(RestoreMap),
@@ -109,11 +109,11 @@ struct DrainNode {
 struct RecoverGroup {
     #[command(flatten)]
     flags: ControlPlaneFlags,
-    /// The name of the ingester that still has its disk.
+    /// The name of the ingester that still has its disk. If none has, any ingester of the group.
     #[arg(value_name = "NODE", value_parser = node_id)]
     survivor: NodeId,
     /// Also while a missing member may come back: acknowledged samples that only it has can be lost, even if it comes
-    /// back.
+    /// back. Also if no member has its disk: all samples that are not in the bucket are lost.
     #[arg(long)]
     force: bool,
 }

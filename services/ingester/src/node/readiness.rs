@@ -117,7 +117,9 @@ pub(super) fn member_status(ingester: &Ingester, slot: &MemberSlot, map: &Cluste
     let notes = notes(slot, map);
     let repaired = notes == [REPAIRED];
     let open = ingester.open_time(ingester.now());
-    let problem = status.log_failure.or(status.fill_error).or_else(|| notes.first().filter(|_| !repaired).cloned());
+    let inherited = slot.inherited.lock().clone().transpose();
+    let problem = status.log_failure.or(inherited.clone().err()).or(status.fill_error);
+    let problem = problem.or_else(|| notes.first().filter(|_| !repaired).cloned());
     let closed = ingester.closed_ranges();
     let may_take_over = ingester.entry().is_learner(ingester.replica()) && awaited_store(slot, map).is_none();
     let caught_up = status.peers.iter().filter(|(_, peer)| may_take_over && peer.is_held(ingester.now()));
@@ -133,5 +135,6 @@ pub(super) fn member_status(ingester: &Ingester, slot: &MemberSlot, map: &Cluste
         open_mint: open.mint.0,
         open_maxt: open.maxt.0,
         caught_up_with: caught_up.map(|(peer, _)| peer.node.to_string()).collect(),
+        in_bucket_before_ms: inherited.ok().flatten().map(|before| before.0),
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bucket::Blocks;
-use cluster::{ClusterId, Command, Feature, Hole};
+use cluster::{ClusterId, Command, Feature, Hole, has_lost_all_disks};
 use deletions::Deletions;
 use model::TimeRange;
 use remote_write_sender::{GroupMember, Sender, send_for_group};
@@ -105,11 +105,20 @@ impl MemberTasks {
         };
         let blocks = Arc::new(Blocks::new(bucket));
         let scratch = node.storage.join("cut");
-        let closer = Closer::new(ingester, node.members.clone(), blocks.clone(), scratch, cluster, record_loss);
+        let closer = || {
+            let members = node.members.clone();
+            Closer::new(ingester.clone(), members, blocks.clone(), scratch.clone(), cluster, record_loss.clone())
+        };
+        let inheriting = inherit_after_loss(closer(), &ingester, &context);
+        let closer = closer();
         let metrics = UpkeepMetrics::new(&node.metrics, &blocks, &node.config);
         let config = node.config.clone();
         let bucket_status = bucket_status.clone();
-        Upkeep { closer, config, blocks, compact: None, bucket_status, metrics }.run(stop).await;
+        tokio::select! {
+            // Cancel-safe because only the first ends, when the node stops.
+            () = Upkeep { closer, config, blocks, compact: None, bucket_status, metrics }.run(stop) => {}
+            () = inheriting => {}
+        }
     }
 
     /// Reports a loss until the cluster map has it. Then the ingester answers queries for that time again.
@@ -141,6 +150,28 @@ impl MemberTasks {
                 () = stopped(&mut stop) => {}
             }
         }
+    }
+}
+
+/// Takes over the closed ranges from the bucket while this is a new member that no peer can fill. That does not fill it:
+/// only an operator lets the group continue. Never returns.
+async fn inherit_after_loss(closer: Closer, ingester: &Ingester, context: &Context) {
+    let inherited = &context.slot.inherited;
+    loop {
+        let map = context.config.map.borrow().clone();
+        let is_needed = ingester.is_filling() && has_lost_all_disks(&map, &ingester.entry());
+        let last = inherited.lock().clone();
+        if !is_needed {
+            *inherited.lock() = None;
+        } else if !matches!(last, Some(Ok(_))) {
+            let result = closer.inherit_closed_ranges().await.map_err(|e| storage::chain(&e));
+            *inherited.lock() = Some(result.clone());
+            if let Err(error) = result {
+                warn!(error, "cannot take over the closed ranges of the group from the bucket");
+                tokio::time::sleep(BUCKET_RETRY_INTERVAL).await;
+            }
+        }
+        tokio::time::sleep(REPORT_INTERVAL).await;
     }
 }
 
