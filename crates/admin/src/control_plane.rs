@@ -1,6 +1,7 @@
 //! Calls the leader of the control plane.
 
 use std::collections::BTreeSet;
+use std::error::Error as _;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -33,6 +34,25 @@ impl ControlPlane {
         ControlPlane { cluster: cluster.to_owned(), dialer, caller, timeout, addresses: addresses.to_vec() }
     }
 
+    /// Fails with the cause for each address, unless a ruler answers within `timeout`. Later calls wait much longer, for
+    /// an election or a restart, which would only hide a wrong address.
+    pub async fn check_addresses(&self, timeout: Duration) -> Result<(), Error> {
+        let started = Instant::now();
+        loop {
+            let mut causes = Vec::new();
+            for address in &self.addresses {
+                match self.ruler_status(address).await.err().as_ref().and_then(cause) {
+                    Some(cause) => causes.push(format!("{address}: {cause}")),
+                    None => return Ok(()),
+                }
+            }
+            if started.elapsed() >= timeout.min(self.timeout) {
+                return Err(Error::Unreachable(causes));
+            }
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
+    }
+
     /// The status of the Raft group as one ruler reports it.
     pub(crate) async fn ruler_status(&self, address: &str) -> Result<StatusReply, tonic::Status> {
         let channel = self.dialer.dial(address, STATUS_TIMEOUT);
@@ -62,7 +82,9 @@ impl ControlPlane {
                     Err(status) if status.code() == tonic::Code::PermissionDenied => {
                         return Err(Error::Denied(status.message().to_owned()));
                     }
-                    Err(status) => last = Some(status),
+                    Err(status) => {
+                        last = Some(tonic::Status::new(status.code(), format!("{address}: {}", status.message())))
+                    }
                 }
             }
             self.wait_to_retry(started, last).await?;
@@ -96,4 +118,26 @@ impl ControlPlane {
         tokio::time::sleep(RETRY_INTERVAL).await;
         Ok(())
     }
+}
+
+/// Why there is no ruler at an address, and what to do. `None` if there may be one, which is slow or refuses the call.
+fn cause(status: &tonic::Status) -> Option<String> {
+    let Some(source) = status.source() else {
+        return (status.code() == tonic::Code::Unimplemented).then(|| {
+            let found = if status.message().is_empty() { "a node of another role" } else { "an HTTP server" };
+            format!("{found} answers there. Give the gRPC port of a ruler, its --grpc.listen-address")
+        });
+    };
+    let sources = || std::iter::successors(Some(source), |&error| error.source());
+    let root = sources().last()?;
+    if root.is::<tonic::TimeoutExpired>() {
+        return None;
+    }
+    // Tonic has no type for errors from before the connection is open.
+    if ["tcp connect error", "dns error"].contains(&status.message()) {
+        return Some(format!("cannot connect: {root}"));
+    }
+    Some(format!(
+        "TLS or gRPC fails: {root}. If the nodes use TLS, give their file with --grpc.config.file; if not, leave it out"
+    ))
 }

@@ -1,5 +1,6 @@
-//! `narthex admin status`: the groups of ingesters.
+//! `narthex admin status`: the groups of ingesters, and the other nodes.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use cluster::{ClusterMap, Feature, Group, Node, NodeId, NodeState, Replica, Role};
@@ -85,7 +86,10 @@ fn as_table(snapshot: &Snapshot) -> String {
     };
     for group in map.groups() {
         let learner = group.learner().map(|learner| learner.replica.clone());
-        for replica in replication::live_members(group).into_iter().chain(learner) {
+        // A node that replaces itself is in the group with both of its directories. The newer one comes first.
+        let mut listed = BTreeSet::new();
+        let replicas = replication::live_members(group).into_iter().chain(learner);
+        for replica in replicas.filter(|replica| listed.insert(replica.node.clone())) {
             let Some(node) = map.node(&replica.node) else { continue };
             // With a new data directory, a machine of an empty group is a spare or a member of another group.
             if map.is_drained(group.id()) && node.incarnation != replica.incarnation {
@@ -102,12 +106,7 @@ fn as_table(snapshot: &Snapshot) -> String {
         let samples = if map.is_node_drained(id) { "none: drained, can be switched off" } else { "none: a spare" };
         rows.push(row("-".to_owned(), id, node, samples.to_owned()));
     }
-    let widths: Vec<usize> = (0..4).map(|column| rows.iter().map(|row| row[column].len()).max().unwrap_or(0)).collect();
-    let mut text = String::new();
-    for [group, ingester, zone, state, samples] in rows {
-        let [a, b, c, d] = widths[..] else { unreachable!("four columns have a width") };
-        text.push_str(&format!("{group:a$}  {ingester:b$}  {zone:c$}  {state:d$}  {samples}\n"));
-    }
+    let mut text = aligned(&rows);
     for line in groups::lines(map, replication, clock::now()) {
         text.push_str(&format!("{line}\n"));
     }
@@ -120,7 +119,25 @@ fn as_table(snapshot: &Snapshot) -> String {
     for hole in map.holes().iter() {
         text.push_str(&format!("group {}: samples {} may be missing\n", hole.group, hole.range));
     }
-    text
+    text + &other_nodes(map)
+}
+
+/// A paragraph with the nodes that are no ingesters, by role. Empty if there is none.
+fn other_nodes(map: &ClusterMap) -> String {
+    let mut rows = vec![["ROLE", "NODE", "ZONE", "STATE", "ADDRESS"].map(str::to_owned)];
+    for role in Role::ALL.into_iter().filter(|role| *role != Role::Ingester) {
+        for (id, node) in map.nodes().filter(|(_, node)| node.roles.contains(role) && node.state != NodeState::Left) {
+            let cells = [role.as_str(), id.as_str(), node.zone.as_str(), node.state.as_str(), node.address.as_str()];
+            rows.push(cells.map(str::to_owned));
+        }
+    }
+    if rows.len() > 1 { format!("\n{}", aligned(&rows)) } else { String::new() }
+}
+
+fn aligned(rows: &[[String; 5]]) -> String {
+    let [a, b, c, d] = [0, 1, 2, 3].map(|column| rows.iter().map(|row| row[column].len()).max().unwrap_or(0));
+    let line = |row: &[String; 5]| format!("{:a$}  {:b$}  {:c$}  {:d$}  {}\n", row[0], row[1], row[2], row[3], row[4]);
+    rows.iter().map(line).collect()
 }
 
 /// How far the new member of a group is, and what replacements wait for.
@@ -199,6 +216,37 @@ mod tests {
 
     fn replica(name: &str) -> Replica {
         Replica { node: NodeId::new(name).unwrap(), incarnation: Incarnation(1) }
+    }
+
+    #[test]
+    fn the_table_has_a_wiped_ingester_once_and_the_nodes_of_all_roles() {
+        let mut cluster = crate::test_cluster::TestCluster::new("a@z1 b@z2", 2);
+        cluster.apply(&Command::EnableFeature {
+            feature: Feature::MemberReplacement,
+            seen: cluster.snapshot().map.version(),
+        });
+        cluster.join("a", "z1", Role::Ingester, 2);
+        let joining = Replica { incarnation: Incarnation(2), ..replica("a") };
+        let seen = GenerationNumber::FIRST;
+        cluster.apply(&Command::ReplaceMember { group: GroupId(0), seen, leaving: replica("a"), joining });
+        for (name, role) in [("store-1", Role::Store), ("store-2", Role::Store), ("ruler-1", Role::Ruler)] {
+            cluster.join(name, "z1", role, 1);
+        }
+        cluster.set("store-1", NodeState::Down);
+        cluster.set("store-2", NodeState::Left);
+        let table = as_table(&cluster.snapshot());
+        let mut lines: Vec<&str> = table.lines().collect();
+        lines[5..].sort_unstable();
+        let expected = [
+            "GROUP  INGESTER  ZONE  STATE  SAMPLES",
+            "0      a         z1    up     none yet",
+            "0      b         z2    up     not reported",
+            "",
+            "ROLE   NODE     ZONE  STATE  ADDRESS",
+            "ruler  ruler-1  z1    up     ruler-1:1",
+            "store  store-1  z1    down   store-1:1",
+        ];
+        assert_eq!(lines, expected);
     }
 
     #[test]

@@ -37,6 +37,9 @@ pub enum Error {
     Denied(String),
     #[error("the control plane did not do it within {timeout:?}: {last}")]
     Timeout { timeout: Duration, last: String },
+    /// Each address with its cause.
+    #[error("no ruler answers at {}", .0.join("\nnor at "))]
+    Unreachable(Vec<String>),
     #[error("no ruler sent the cluster map")]
     NoMap,
     #[error("ask the ruler at {0}")]

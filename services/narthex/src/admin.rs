@@ -20,7 +20,7 @@ pub(crate) struct Admin {
 
 #[derive(Subcommand, Debug, Clone)]
 enum Task {
-    /// Prints the groups of ingesters: what each member holds, and replacements under way.
+    /// Prints the groups of ingesters: what each member holds, and replacements under way. Then all other nodes.
     Status(Status),
     /// Replaces an ingester with a spare of its zone, or empties a group of ingesters. Shows the progress, and says
     /// when the machines can be switched off.
@@ -52,6 +52,9 @@ struct ControlPlaneFlags {
     /// How long the control plane may take.
     #[arg(long = "timeout", value_name = "DURATION", default_value = "1m", value_parser = duration)]
     timeout: Duration,
+    /// How long to try while no ruler answers at any of the addresses.
+    #[arg(long = "connect-timeout", value_name = "DURATION", default_value = "3s", value_parser = duration)]
+    connect_timeout: Duration,
 }
 
 #[derive(Args, Debug, Clone)]
@@ -131,23 +134,23 @@ pub(crate) fn run(admin: Admin) -> anyhow::Result<()> {
     let safety = |force| if force { Safety::Force } else { Safety::Check };
     startup::block_on(async move {
         match admin.task {
-            Task::Status(Status { flags, json: true }) => flags.connect()?.print_status_as_json().await?,
-            Task::Status(Status { flags, json: false }) => flags.connect()?.print_status().await?,
+            Task::Status(Status { flags, json: true }) => flags.connect().await?.print_status_as_json().await?,
+            Task::Status(Status { flags, json: false }) => flags.connect().await?.print_status().await?,
             Task::Drain(DrainNode { flags, node, group, cancel, force }) => match (node, group.map(GroupId)) {
-                (Some(node), _) if cancel => flags.connect()?.cancel_node_drain(&node).await?,
-                (Some(node), _) => flags.connect()?.drain_node(&node, safety(force)).await?,
-                (None, Some(group)) if cancel => flags.connect()?.cancel_group_drain(group).await?,
-                (None, Some(group)) => flags.connect()?.drain_group(group).await?,
+                (Some(node), _) if cancel => flags.connect().await?.cancel_node_drain(&node).await?,
+                (Some(node), _) => flags.connect().await?.drain_node(&node, safety(force)).await?,
+                (None, Some(group)) if cancel => flags.connect().await?.cancel_group_drain(group).await?,
+                (None, Some(group)) => flags.connect().await?.drain_group(group).await?,
                 (None, None) => bail!("name an ingester or a group"),
             },
             Task::RecoverGroup(RecoverGroup { flags, survivor, force }) => {
-                flags.connect()?.recover_group(&survivor, safety(force)).await?;
+                flags.connect().await?.recover_group(&survivor, safety(force)).await?;
             }
-            Task::RestoreMap(RestoreMap { flags, force }) => flags.connect()?.restore_map(safety(force)).await?,
-            Task::Voters(flags) => flags.connect()?.print_voters().await?,
-            Task::AddVoter(AddVoter { flags, address }) => flags.connect()?.add_voter(&address).await?,
+            Task::RestoreMap(RestoreMap { flags, force }) => flags.connect().await?.restore_map(safety(force)).await?,
+            Task::Voters(flags) => flags.connect().await?.print_voters().await?,
+            Task::AddVoter(AddVoter { flags, address }) => flags.connect().await?.add_voter(&address).await?,
             Task::RemoveVoter(RemoveVoter { flags, voter, force }) => {
-                flags.connect()?.remove_voter(&voter, safety(force)).await?;
+                flags.connect().await?.remove_voter(&voter, safety(force)).await?;
             }
         }
         Ok(())
@@ -155,9 +158,11 @@ pub(crate) fn run(admin: Admin) -> anyhow::Result<()> {
 }
 
 impl ControlPlaneFlags {
-    fn connect(&self) -> anyhow::Result<ControlPlane> {
+    async fn connect(&self) -> anyhow::Result<ControlPlane> {
         let tls = self.grpc_config_file.as_deref().map(grpc::tls::load).transpose()?;
         let dialer = Dialer::new(tls.map(|(_, client)| client));
-        Ok(ControlPlane::new(&self.cluster_name, &self.control_plane, dialer, self.timeout))
+        let control_plane = ControlPlane::new(&self.cluster_name, &self.control_plane, dialer, self.timeout);
+        control_plane.check_addresses(self.connect_timeout).await?;
+        Ok(control_plane)
     }
 }

@@ -1,6 +1,7 @@
 //! The binary: reads the command line and runs a role or a tool.
 
 use std::ffi::{CStr, c_char};
+use std::io::Write as _;
 use std::sync::atomic::AtomicPtr;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -69,10 +70,13 @@ fn main() -> std::process::ExitCode {
     match ran {
         Ok(()) => std::process::ExitCode::SUCCESS,
         Err(e) => {
-            tracing::error!("{}", storage::chain(e.as_ref()));
+            let message = storage::chain(e.as_ref());
             if is_server {
+                tracing::error!("{message}");
                 fail_at_once();
             }
+            // Nothing is left to report to if standard error is closed.
+            drop(writeln!(std::io::stderr(), "{message}"));
             std::process::ExitCode::FAILURE
         }
     }

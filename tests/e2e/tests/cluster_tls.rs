@@ -242,5 +242,7 @@ fn all_six_roles_use_mutual_tls_and_refuse_clients_without_a_certificate() -> Re
     ensure!(shown.status.success() && said.lines().count() == 3 && said.contains(" ruler-3 "), "{shown:?}");
     let hidden = voters(&cluster, &["--timeout=1s".to_owned()])?;
     ensure!(hidden.status.code() == Some(1) && hidden.stdout.is_empty(), "{hidden:?}");
+    let said = String::from_utf8_lossy(&hidden.stderr);
+    ensure!(said.contains(cluster.grpc("ruler-2")) && said.contains("--grpc.config.file"), "{said}");
     Ok(())
 }

@@ -102,3 +102,24 @@ fn an_operator_adds_and_removes_voters_and_a_wiped_ruler_comes_back_as_a_new_one
     }
     Ok(())
 }
+
+#[test]
+fn admin_at_a_wrong_port_names_each_address_and_its_cause_before_the_timeout() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let mut cluster = Cluster::new(folder.path(), 1)?;
+    let querier = cluster.add("querier", "z1")?;
+    cluster.launch_all()?;
+    cluster.until_says(&querier, "NarthexClusterIncomplete")?;
+    let closed = harness::free_address()?;
+    let wrong = [
+        (closed.as_str(), "cannot connect: Connection refused"),
+        (cluster.http("ruler-1"), "an HTTP server answers there"),
+        (cluster.grpc(&querier), "a node of another role answers there"),
+    ];
+    let addresses = format!("--cluster.control-plane={}", wrong.map(|(address, _)| address).join(","));
+    let output = Command::new(binary()?).args(["admin", "status", "--timeout=4m", &addresses]).output()?;
+    let said = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.code() == Some(1) && said.starts_with("no ruler answers at "), "{output:?}");
+    ensure!(wrong.iter().all(|(address, cause)| said.contains(&format!("{address}: {cause}"))), "{said}");
+    Ok(())
+}
