@@ -19,14 +19,14 @@ const STOP: &str = "kill $(cat data/*.pid) && \
     for id in $(cat data/*.pid); do while kill -0 $id 2>/dev/null; do sleep 0.1; done; done";
 
 /// The script that follows a name in the page.
-fn script(name: &str) -> Result<&'static str> {
+pub(crate) fn script(name: &str) -> Result<&'static str> {
     let (_, behind) = PAGE.split_once(name).with_context(|| format!("docs/start/cluster.md has no {name}"))?;
     let (_, code) = behind.split_once("```sh\n").context("no script follows")?;
     code.split_once("```").map(|(code, _)| code).context("the script does not end")
 }
 
 /// Kills the processes of the script when dropped.
-struct KillOnDrop<'a>(&'a Path);
+pub(crate) struct KillOnDrop<'a>(pub(crate) &'a Path);
 
 impl Drop for KillOnDrop<'_> {
     fn drop(&mut self) {

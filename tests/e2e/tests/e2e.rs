@@ -27,6 +27,7 @@ mod cluster_voters;
 mod deleting;
 mod differential;
 mod documents;
+mod drills;
 mod errors;
 mod exporters;
 mod foreign_buckets;
