@@ -46,7 +46,7 @@ impl ControlPlane {
                     None => return Ok(()),
                 }
             }
-            if started.elapsed() >= timeout.min(self.timeout) {
+            if started.elapsed() >= timeout {
                 return Err(Error::Unreachable(causes));
             }
             tokio::time::sleep(RETRY_INTERVAL).await;

@@ -12,6 +12,10 @@ use proto::Dialer;
 use crate::flags::{duration, node_id};
 use crate::startup;
 
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// A person who has mistyped an address should not wait for the whole timeout.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+
 #[derive(Args, Debug, Clone)]
 pub(crate) struct Admin {
     #[command(subcommand)]
@@ -49,12 +53,9 @@ struct ControlPlaneFlags {
     /// TLS between nodes: the file that they have.
     #[arg(long = "grpc.config.file", value_name = "FILE")]
     grpc_config_file: Option<PathBuf>,
-    /// How long the control plane may take.
-    #[arg(long = "timeout", value_name = "DURATION", default_value = "1m", value_parser = duration)]
-    timeout: Duration,
-    /// How long to try while no ruler answers at any of the addresses.
-    #[arg(long = "connect-timeout", value_name = "DURATION", default_value = "3s", value_parser = duration)]
-    connect_timeout: Duration,
+    /// How long the control plane may take. By default a minute, and 3 seconds if no ruler answers at any address.
+    #[arg(long = "timeout", value_name = "DURATION", value_parser = duration)]
+    timeout: Option<Duration>,
 }
 
 #[derive(Args, Debug, Clone)]
@@ -161,8 +162,9 @@ impl ControlPlaneFlags {
     async fn connect(&self) -> anyhow::Result<ControlPlane> {
         let tls = self.grpc_config_file.as_deref().map(grpc::tls::load).transpose()?;
         let dialer = Dialer::new(tls.map(|(_, client)| client));
-        let control_plane = ControlPlane::new(&self.cluster_name, &self.control_plane, dialer, self.timeout);
-        control_plane.check_addresses(self.connect_timeout).await?;
+        let control_plane =
+            ControlPlane::new(&self.cluster_name, &self.control_plane, dialer, self.timeout.unwrap_or(TIMEOUT));
+        control_plane.check_addresses(self.timeout.unwrap_or(CONNECT_TIMEOUT)).await?;
         Ok(control_plane)
     }
 }
