@@ -28,6 +28,7 @@ use crate::commits::{CommitOutcome, Commits, Evaluation};
 use crate::gaps::GroupGaps;
 use crate::keep_firing::KeepFiring;
 use crate::metrics::GroupMetrics;
+use crate::pace::Pace;
 use crate::problems::named;
 use crate::retries::Retries;
 use crate::runner::Shared;
@@ -105,6 +106,7 @@ pub(crate) struct GroupLoop {
     /// How long the group has waited for nodes, for commits and made up evaluations since it was last on time, in
     /// nanoseconds. The evaluations that became due meanwhile are late, but not skipped.
     delay: i64,
+    pace: Pace,
     blind: BlindGroup,
     gaps: GroupGaps,
     keep_firing: KeepFiring,
@@ -150,6 +152,7 @@ impl GroupLoop {
             tenant: definition.tenant.clone(),
             storage: (shared.storage)(&definition.tenant),
             metrics: shared.metrics.of(&definition),
+            pace: shared.late.group(Arc::clone(&definition)),
             blind: shared.blind.group(Arc::clone(&definition)),
             gaps: shared.gaps.group(&definition),
             keep_firing: KeepFiring::new(
@@ -202,26 +205,38 @@ impl GroupLoop {
         let mut evaluations = 0;
         while self.wait_until(slot.at, interval).await {
             // While this process stood still, another ruler may have taken over. Outdated alerts must not be written.
-            let is_late = self.shared.now().is_past(slot.at, CONFIRM_AFTER);
+            let began = self.shared.now();
+            let is_late = began.is_past(slot.at, CONFIRM_AFTER);
             if is_late && !self.confirm(slot.at).await || !self.evaluate(slot, EVERYTHING).await {
                 return;
             }
+            self.record_pace(slot.at, began);
             evaluations += 1;
             if evaluations == EVALUATIONS_BEFORE_RESTORING && self.group.is_restoring() {
                 self.restore(slot.at).await;
             }
             slot = schedule.next(slot.at, self.on_time());
-            if slot.at > self.shared.now() {
+            if slot.at > self.shared.now() || self.pace.is_slow() {
                 self.delay = 0;
             }
+        }
+    }
+
+    /// Records the evaluation for the time `at`, which has just ended.
+    fn record_pace(&mut self, at: TimeNs, began: TimeNs) {
+        let now = self.shared.now();
+        self.metrics.lag.set((now.to_ms() - at.to_ms()).max(DurationMs::ZERO).as_secs_f64());
+        self.pace.record(at, began, now);
+        if self.retries.has_given_up() {
+            self.pace.clear_problem();
         }
     }
 
     /// The time up to which evaluations are not skipped.
     fn on_time(&self) -> TimeNs {
         let now = self.shared.now();
-        // Evaluations that are made up would fail, too.
-        if self.retries.has_given_up() {
+        // Evaluations that are made up would fail, too, or keep the group in the past.
+        if self.retries.has_given_up() || self.pace.is_slow() {
             return now;
         }
         let late_max = if self.term.is_some() { LATE_MAX } else { DurationMs::ZERO };
@@ -253,7 +268,8 @@ impl GroupLoop {
     }
 
     /// Makes up the evaluations since the previous owner's last one, in order. Only the alerts of the newest evaluation
-    /// are sent. Returns the time of the last evaluation, or `None` if the group must stop.
+    /// are sent. A group that does not gain on the present skips to it. Returns the time of the last evaluation, or
+    /// `None` if the group must stop.
     async fn catch_up(&mut self, schedule: &Schedule, last: TimeNs) -> Option<TimeNs> {
         let interval = self.group.definition().interval;
         let started = self.shared.now();
@@ -263,14 +279,17 @@ impl GroupLoop {
         // have to end when they vanish. The clock of the previous owner may be ahead.
         let mut at = schedule.last(last.max(oldest).min(started + interval));
         let mut evaluated = 0_u64;
+        let mut missed = 0;
         loop {
             let scope = Scope { alerts: at > last && !started.is_past(at, MISSED_ALERTS_MAX), notifies: at >= newest };
+            let began = self.shared.now();
             // The first time is before the last evaluation if the group had another interval.
-            if *self.stop.borrow() || at >= last && !self.evaluate(Slot { at, missed: 0 }, scope).await {
+            if *self.stop.borrow() || at >= last && !self.evaluate(Slot { at, missed }, scope).await {
                 return None;
             }
+            self.record_pace(at, began);
             if at >= newest {
-                self.delay = self.shared.now().since(started);
+                self.delay = if missed > 0 { 0 } else { self.shared.now().since(started) };
                 let GroupStatus { file, name, .. } = &**self.status.lock();
                 info!(
                     tenant = named(&self.tenant),
@@ -281,8 +300,14 @@ impl GroupLoop {
                 );
                 return Some(at);
             }
-            // While the storage fails, each evaluation would only wait for its timeouts.
-            at = if self.retries.has_given_up() { newest } else { at + interval };
+            if self.retries.has_given_up() {
+                // While the storage fails, each evaluation would only wait for its timeouts.
+                at = newest;
+            } else if self.pace.is_slow() {
+                Slot { at, missed } = schedule.next(at, self.shared.now());
+            } else {
+                at = at + interval;
+            }
             evaluated += 1;
         }
     }

@@ -20,6 +20,7 @@ mod keep_firing;
 mod manager;
 mod metrics;
 mod outages;
+mod pace;
 mod problem_alerts;
 mod problems;
 mod retries;

@@ -60,6 +60,7 @@ pub(crate) struct AlerterMetrics {
     last_duration: OfGroups<Seconds>,
     last_rule_duration_sum: OfGroups<Seconds>,
     last_evaluation: OfGroups<Seconds>,
+    lag: OfGroups<Seconds>,
     last_restore_duration: OfGroups<Seconds>,
     last_samples: OfGroups<Gauge>,
     rules: OfGroups<Gauge>,
@@ -78,6 +79,7 @@ pub(crate) struct GroupMetrics {
     pub(crate) last_duration: Seconds,
     pub(crate) last_rule_duration_sum: Seconds,
     pub(crate) last_evaluation: Seconds,
+    pub(crate) lag: Seconds,
     pub(crate) last_restore_duration: Seconds,
     pub(crate) last_samples: Gauge,
     pub(crate) templates: Expansions,
@@ -103,6 +105,7 @@ impl AlerterMetrics {
             last_duration: Family::default(),
             last_rule_duration_sum: Family::default(),
             last_evaluation: Family::default(),
+            lag: Family::default(),
             last_restore_duration: Family::default(),
             last_samples: Family::default(),
             rules: Family::default(),
@@ -139,6 +142,8 @@ impl AlerterMetrics {
             );
             let help = "The timestamp of the last rule group evaluation in seconds";
             r.register("prometheus_rule_group_last_evaluation_timestamp_seconds", help, self.last_evaluation.clone());
+            let help = "How old the results of the last evaluation of a group were when it ended";
+            r.register("narthex_ruler_rule_group_lag_seconds", help, self.lag.clone());
             let help = "The duration of the last alert rules alerts restoration using the ALERTS_FOR_STATE series";
             r.register("prometheus_rule_group_last_restore_duration_seconds", help, self.last_restore_duration.clone());
             let help = "The number of samples returned during the last rule group evaluation";
@@ -166,6 +171,7 @@ impl AlerterMetrics {
             last_duration: self.last_duration.get_or_create(&label).clone(),
             last_rule_duration_sum: self.last_rule_duration_sum.get_or_create(&label).clone(),
             last_evaluation: self.last_evaluation.get_or_create(&label).clone(),
+            lag: self.lag.get_or_create(&label).clone(),
             last_restore_duration: self.last_restore_duration.get_or_create(&label).clone(),
             last_samples: self.last_samples.get_or_create(&label).clone(),
             templates: self.templates.clone(),
@@ -183,6 +189,7 @@ impl AlerterMetrics {
         self.last_duration.remove(&label);
         self.last_rule_duration_sum.remove(&label);
         self.last_evaluation.remove(&label);
+        self.lag.remove(&label);
         self.last_restore_duration.remove(&label);
         self.last_samples.remove(&label);
         self.rules.remove(&label);

@@ -4,9 +4,9 @@ use std::fmt::Display;
 use std::sync::Arc;
 
 use health::Problem;
-use model::TenantId;
+use model::{DurationMs, TenantId};
 use notifier::Failure;
-use rules::GroupStatus;
+use rules::{GroupDefinition, GroupStatus};
 use tracing::warn;
 
 use crate::blind::FailingRule;
@@ -52,6 +52,22 @@ pub(crate) fn rules_fail(groups: &[(TenantId, Arc<GroupStatus>)]) -> Option<Prob
     };
     let description = format!("Rule {rule} of group {group}{others} cannot be evaluated: {error}.");
     Some(Problem::warning("NarthexRulesFailing", "", description, "The page Alerts has the error of each rule."))
+}
+
+pub(crate) fn group_is_slow(group: &GroupDefinition, lag: DurationMs) -> Problem {
+    let cause = format!("It takes longer than its interval of {}, and skips evaluations.", group.interval);
+    group_is_behind(group, lag, &cause, "Make its rules cheaper, split it, or raise its interval.")
+}
+
+pub(crate) fn group_catches_up(group: &GroupDefinition, lag: DurationMs) -> Problem {
+    group_is_behind(group, lag, "It makes up the evaluations that it has missed.", "Wait while the lag shrinks.")
+}
+
+fn group_is_behind(group: &GroupDefinition, lag: DurationMs, cause: &str, advice: &str) -> Problem {
+    let name = group_name(&group.tenant, &group.name);
+    let lag = if lag.0 < 1000 { lag } else { DurationMs::secs(lag.0 / 1000) };
+    let description = format!("The results of rule group {name} are {lag} behind. {cause}");
+    Problem::warning("NarthexRulesMissed", format!("{};{name}", group.file), description, advice)
 }
 
 pub(crate) fn notifications_fail(Failure { url, error }: Failure) -> Problem {

@@ -21,6 +21,7 @@ use crate::blind::BlindRules;
 use crate::gaps::{Gaps, Recorders};
 use crate::group_loop::{GroupLoop, MISSED_ALERTS_MAX, StoppedGroup, Term, external_url};
 use crate::metrics::AlerterMetrics;
+use crate::pace::LateGroups;
 use crate::problems::{self, named};
 use crate::storage::Storage;
 
@@ -92,6 +93,7 @@ pub(crate) struct Shared {
     /// The address in the links of alerts.
     link_url: Mutex<Arc<str>>,
     pub(crate) blind: BlindRules,
+    pub(crate) late: LateGroups,
     pub(crate) gaps: Arc<Gaps>,
     /// This process knows no outage before this time.
     pub(crate) started_at: TimeNs,
@@ -191,10 +193,14 @@ impl Runner {
         let blind = BlindRules::default();
         let reported = blind.clone();
         metrics.health().add_source(move || reported.failing().map(problems::rules_lack_data));
+        let late = LateGroups::default();
+        let listed = late.clone();
+        metrics.health().add_source(move || listed.problems());
         let with_shares = Tenants::new(TenantsFile { enabled: true, ..TenantsFile::default() });
         let shared = Shared {
             link_url: Mutex::new(settings.external_url.trim_end_matches('/').into()),
             blind,
+            late,
             gaps: Arc::default(),
             started_at: (dependencies.now)(),
             external_url: external_url(&settings.external_url),

@@ -4,6 +4,8 @@
 
 #[path = "cluster/outages.rs"]
 mod outages;
+#[path = "cluster/pace.rs"]
+mod pace;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -83,6 +85,8 @@ struct SimulatedCluster {
     storage: watch::Sender<StorageState>,
     /// A query that lacks data, while others work.
     failing_query: Mutex<Option<&'static str>>,
+    /// How long each query takes.
+    query_time: Mutex<Duration>,
 }
 
 impl SimulatedCluster {
@@ -106,6 +110,7 @@ impl SimulatedCluster {
             groups,
             storage: watch::Sender::new(StorageState::Works),
             failing_query: Mutex::default(),
+            query_time: Mutex::default(),
         };
         let cluster = ClusterId(1);
         let partition_count = 4;
@@ -217,6 +222,10 @@ impl Storage for Connection {
         let fails = *self.simulated.failing_query.lock().unwrap() == Some(&**text);
         async move {
             self.answer().await?;
+            let query_time = *self.simulated.query_time.lock().unwrap();
+            if !query_time.is_zero() {
+                sleep(query_time).await;
+            }
             if fails {
                 return Err(no_answer());
             }
@@ -315,6 +324,7 @@ impl Connection {
 /// A ruler process. Dropping it kills it.
 struct Ruler {
     cut: watch::Sender<bool>,
+    metrics: Metrics,
 }
 
 impl Drop for Ruler {
@@ -355,14 +365,15 @@ fn start_with_clock(simulated: &Arc<SimulatedCluster>, name: &str, offset: Durat
         window: Box::new(|| DurationMs::hours(3)),
     };
     let settings = Settings { resend_delay: DurationMs::secs(30), ..Settings::default() };
-    let runner = Runner::new(settings, dependencies, SavedStates::default(), &Metrics::default());
+    let metrics = Metrics::default();
+    let runner = Runner::new(settings, dependencies, SavedStates::default(), &metrics);
     let groups_of_ruler = ClusterGroups::new(ruler);
     groups_of_ruler.define(simulated.groups.clone(), Arc::default());
     drop(tokio::spawn(async move {
         let (_running, stopped) = watch::channel(false);
         groups_of_ruler.run(&runner, stopped).await;
     }));
-    Ruler { cut }
+    Ruler { cut, metrics }
 }
 
 /// Does what the leader does when a ruler is silent for `time`.

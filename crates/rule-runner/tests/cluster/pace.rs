@@ -1,0 +1,51 @@
+//! A group makes up what it has missed only if it gains on the present.
+
+use super::*;
+
+/// Starts a ruler again after 300 seconds. Its group has an interval of 2 seconds, and takes `query_time`.
+async fn restart(query_time: Duration) -> (Arc<SimulatedCluster>, Ruler) {
+    let text = "groups: [{name: g, interval: 2s, rules: [{record: r, expr: 'vector(1)'}]}]";
+    let simulated = SimulatedCluster::with(1, SERIES, load("r.yml", text, &LoadOptions::default()).unwrap().groups);
+    *simulated.query_time.lock().unwrap() = query_time;
+    let ruler = start(&simulated, "a");
+    sleep(Duration::from_secs(20)).await;
+    drop(ruler);
+    sleep(Duration::from_secs(300)).await;
+    let ruler = start(&simulated, "a");
+    (simulated, ruler)
+}
+
+/// The seconds for which the group was evaluated.
+fn evaluated(simulated: &SimulatedCluster) -> Vec<u64> {
+    let second = |sample: &String| sample.split_whitespace().next().unwrap().parse().unwrap();
+    simulated.written.lock().unwrap().iter().map(second).collect()
+}
+
+fn problems(ruler: &Ruler) -> String {
+    ruler.metrics.health().own(START).into_iter().map(|listed| listed.problem.description).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_group_that_takes_longer_than_its_interval_skips_to_the_present() {
+    let (simulated, ruler) = restart(Duration::from_secs(3)).await;
+    for _ in 0..10 {
+        sleep(Duration::from_secs(20)).await;
+        let age = simulated.began.elapsed().as_secs() - evaluated(&simulated).last().unwrap();
+        assert!(age <= 9, "the newest result is {age} s old");
+    }
+    assert!(problems(&ruler).ends_with("s behind. It takes longer than its interval of 2s, and skips evaluations."));
+    *simulated.query_time.lock().unwrap() = Duration::ZERO;
+    sleep(Duration::from_secs(20)).await;
+    assert_eq!(problems(&ruler), "");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_group_that_gains_on_the_present_skips_nothing_and_shows_its_lag() {
+    let (simulated, ruler) = restart(Duration::from_secs(1)).await;
+    sleep(Duration::from_secs(30)).await;
+    assert!(problems(&ruler).starts_with("The results of rule group g are 4m"), "{}", problems(&ruler));
+    sleep(Duration::from_secs(500)).await;
+    let evaluated = evaluated(&simulated);
+    assert!(evaluated.len() > 420 && evaluated.windows(2).all(|pair| pair[1] - pair[0] == 2), "{evaluated:?}");
+    assert_eq!(problems(&ruler), "");
+}
