@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use cluster::{ClusterMap, Group, MapVersion, NodeId, Replica as ReplicaId, Ring};
+use cluster::{ClusterMap, Group, MapVersion, NodeId, NodeState, Replica as ReplicaId, Ring};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use model::{DurationMs, TimestampMs};
@@ -184,6 +184,11 @@ impl Queryable for Cluster {
     }
 }
 
+/// Whether the leader does not hear the node. It may still answer this one.
+pub(crate) fn is_down(map: &ClusterMap, node: &NodeId) -> bool {
+    map.node(node).is_some_and(|node| node.state != NodeState::Up)
+}
+
 impl Shared {
     /// The newest map.
     pub(crate) fn map(&self) -> Arc<ClusterMap> {
@@ -206,7 +211,7 @@ impl Shared {
     }
 
     /// The members of a group in the order in which to query them: rotated for each query, then members that are still
-    /// being filled, then unresponsive ones, then those in `avoid`.
+    /// being filled, then unresponsive ones, then those that are down, then those in `avoid`.
     pub(crate) fn preferred(&self, group: &Group, avoid: &[ReplicaId]) -> Vec<ReplicaId> {
         self.preferred_in_turn(group, avoid, self.turn.fetch_add(1, Ordering::Relaxed))
     }
@@ -215,13 +220,15 @@ impl Shared {
         let mut members = live_members(group);
         let turn = turn % members.len().max(1);
         members.rotate_left(turn);
+        let map = self.map();
         let now = Instant::now();
         let unresponsive = self.unresponsive.lock();
         let is_unresponsive =
             |id: &ReplicaId| unresponsive.get(id).is_some_and(|since| now.duration_since(*since) < UNRESPONSIVE_TIME);
         // A quorum of filled members of the newest generation is also a quorum of all earlier ones.
         let is_full = |id: &ReplicaId| group.newest().members.iter().any(|m| m.replica == *id && m.filled);
-        members.sort_by_cached_key(|id| (avoid.contains(id), is_unresponsive(id), !is_full(id)));
+        members
+            .sort_by_cached_key(|id| (avoid.contains(id), is_down(&map, &id.node), is_unresponsive(id), !is_full(id)));
         members
     }
 

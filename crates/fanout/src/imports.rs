@@ -43,7 +43,7 @@ pub(crate) struct Recent {
 }
 
 impl RecentBlocks {
-    async fn get(&self, shared: &Shared, clients: &StoreClients, tenant: &TenantId, since: TimestampMs) -> Recent {
+    async fn get(&self, shared: &Shared, tenant: &TenantId, since: TimestampMs) -> Recent {
         let of_tenant = {
             let mut all = self.0.lock();
             if all.len() >= TENANTS_MAX && !all.contains_key(tenant) {
@@ -53,6 +53,7 @@ impl RecentBlocks {
         };
         let mut recent = of_tenant.lock().await;
         if recent.asked.is_none_or(|asked| asked.elapsed() >= VALID_FOR) {
+            let clients = StoreClients::only_up(shared);
             let listing = clients.index(shared, tenant, TimeRange::new(since, TimestampMs::MAX));
             if let Ok(Some(Index { entries, foreign, .. })) = tokio::time::timeout(TIMEOUT, listing).await {
                 // An entry whose `meta.json` cannot be read spans all time.
@@ -84,7 +85,7 @@ pub(crate) async fn list_blocks(
 ) -> ImportListing {
     if open_since <= range.mint {
         let since = (shared.clock)() - shared.timing.recent;
-        let Recent { imported_until, mut foreign, .. } = shared.recent_blocks.get(shared, clients, tenant, since).await;
+        let Recent { imported_until, mut foreign, .. } = shared.recent_blocks.get(shared, tenant, since).await;
         open_since = imported_until.map_or(open_since, |until| until.max(open_since));
         if open_since <= range.mint {
             foreign.retain(|blocks| blocks.range.overlaps(&range));

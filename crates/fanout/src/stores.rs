@@ -1,7 +1,7 @@
 //! Requests to the stores: manifests, the listing of the bucket, and blocks.
 //!
 //! A block is requested from the store on which it is placed (`placement.rs`). Any store can load any block, so those
-//! after its hash on the ring replace a store that fails or is slow.
+//! after its hash on the ring replace a store that fails or is slow. Stores that count as down come last.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use tracing::debug;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::cluster::Shared;
+use crate::cluster::{Shared, is_down};
 use crate::placement::{Outlines, Placement, place};
 use crate::request::Request;
 
@@ -27,18 +27,27 @@ const TRIES_MAX: usize = 4;
 /// How often each store failed to serve a block during this query.
 pub(crate) type Failures = BTreeMap<BlockName, BTreeMap<NodeId, usize>>;
 
-/// Clients of the live stores.
+/// Clients of the stores.
 pub(crate) struct StoreClients {
     stores: BTreeMap<NodeId, Arc<dyn Store>>,
+    /// The stores that are up.
     ring: Arc<Ring<NodeId>>,
+    down: Vec<NodeId>,
     pub(crate) placement: Placement,
 }
 
 impl StoreClients {
     pub(crate) fn live(shared: &Shared) -> StoreClients {
         let stores: BTreeMap<NodeId, Arc<dyn Store>> = shared.stores.stores().into_iter().collect();
-        let ring = shared.ring(stores.keys());
-        StoreClients { stores, ring, placement: Placement::new() }
+        let map = shared.map();
+        let ring = shared.ring(stores.keys().filter(|store| !is_down(&map, store)));
+        let down = stores.keys().filter(|store| is_down(&map, store)).cloned().collect();
+        StoreClients { stores, ring, down, placement: Placement::new() }
+    }
+
+    /// For requests that can do without an answer, and so must not wait for a store that is down.
+    pub(crate) fn only_up(shared: &Shared) -> StoreClients {
+        StoreClients { down: Vec::new(), ..StoreClients::live(shared) }
     }
 
     /// Calls the store of this process directly.
@@ -51,13 +60,14 @@ impl StoreClients {
     }
 
     fn order(&self, bytes: &[u8]) -> impl Iterator<Item = &NodeId> {
-        self.ring.walk(xxh3_64(bytes)).take(TRIES_MAX)
+        self.ring.walk(xxh3_64(bytes)).chain(&self.down).take(TRIES_MAX)
     }
 
     /// The stores to try for a block; those that failed to serve it come last.
     pub(crate) fn order_of_block(&self, block: BlockName, failures: &Failures) -> VecDeque<NodeId> {
-        let mut order: Vec<NodeId> = self.ring.walk(xxh3_64(&block.to_le_bytes())).cloned().collect();
-        if let Some(first) = self.placement.get(&block).filter(|first| self.stores.contains_key(*first)) {
+        let mut order: Vec<NodeId> = self.ring.walk(xxh3_64(&block.to_le_bytes())).chain(&self.down).cloned().collect();
+        let is_up = |store: &&NodeId| self.stores.contains_key(*store) && !self.down.contains(store);
+        if let Some(first) = self.placement.get(&block).filter(is_up) {
             order.retain(|node| node != first);
             order.insert(0, first.clone());
         }

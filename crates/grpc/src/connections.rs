@@ -161,7 +161,8 @@ impl Members for Connections {
 impl Stores for Connections {
     fn stores(&self) -> Vec<(NodeId, Arc<dyn Store>)> {
         let map = self.map.borrow().clone();
-        let nodes = Connections::up(&map, Role::Store);
+        let stores = map.nodes().filter(|(_, node)| node.state != NodeState::Left && node.roles.contains(Role::Store));
+        let nodes = stores.map(|(id, node)| (id.clone(), node.incarnation)).collect();
         self.each::<dyn Store>(&map, nodes, |link| Arc::new(RemoteStore(link)))
     }
 

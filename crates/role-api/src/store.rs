@@ -106,10 +106,10 @@ pub trait Store: Send + Sync + 'static {
 
 /// Finds stores.
 pub trait Stores: Send + Sync + 'static {
-    /// The stores that are up, sorted by name.
+    /// The stores that have not left, sorted by name. One that is down may still answer.
     fn stores(&self) -> Vec<(NodeId, Arc<dyn Store>)>;
 
-    /// The store as a node that runs tasks, if it is up.
+    /// The store as a node that runs tasks.
     fn task_node(&self, _store: &NodeId) -> Option<Arc<dyn TaskNode>> {
         None
     }

@@ -16,7 +16,7 @@ fn names<T: ?Sized>(found: Vec<(cluster::NodeId, Arc<T>)>) -> String {
 }
 
 #[tokio::test]
-async fn only_live_nodes_are_found_by_role() {
+async fn nodes_are_found_by_role_and_state() {
     let mut cluster = TestCluster::new();
     let (found, say) = connections(cluster.map(), Limits::default());
     assert_eq!((names(found.stores()), names(found.scrapers())), (String::new(), String::new()));
@@ -29,9 +29,10 @@ async fn only_live_nodes_are_found_by_role() {
     assert_eq!((names(found.stores()), names(found.scrapers())), ("s t u".into(), "x".into()));
     cluster.set("t", NodeState::Down);
     cluster.set("u", NodeState::Left);
+    cluster.set("x", NodeState::Down);
     say.send_replace(cluster.map());
-    assert_eq!(names(found.stores()), "s");
-    // A member that is down may still answer. One that left cannot.
+    // A store or member that is down may still answer. One that left cannot.
+    assert_eq!((names(found.stores()), names(found.scrapers())), ("s t".into(), String::new()));
     assert!(found.member(&replica("t", 1)).is_some());
     assert!(found.member(&replica("u", 1)).is_none());
 }

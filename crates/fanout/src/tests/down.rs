@@ -1,0 +1,52 @@
+//! Nodes that count as down are asked last.
+
+use cluster::{Address, Command, Incarnation, NodeId, NodeState, Role, Roles, Zone};
+use tokio::time::Instant;
+
+use super::*;
+
+fn set_store_down(fake_cluster: &mut FakeCluster, name: &str) {
+    let node = NodeId::new(name).unwrap();
+    let roles = Roles::one(Role::Store);
+    let zone = Zone::new("z0").unwrap();
+    let address = Address::new("host:1").unwrap();
+    let incarnation = Incarnation(1);
+    fake_cluster.decide(&Command::Join { node: node.clone(), roles, zone, address, incarnation });
+    fake_cluster.decide(&Command::SetNodeState { node, incarnation, state: NodeState::Down });
+}
+
+#[tokio::test(start_paused = true)]
+async fn recent_queries_wait_for_no_member_or_store_that_is_down() {
+    let mut fake_cluster = FakeCluster::new(1, 1, 1);
+    fault(&mut fake_cluster, 0, Fault::NeverAnswers);
+    let cluster::Replica { node, incarnation } = replica(0, 0);
+    fake_cluster.decide(&Command::SetNodeState { node, incarnation, state: NodeState::Down });
+    fake_cluster.stores.values_mut().for_each(|store| store.fault = Fault::NeverAnswers);
+    set_store_down(&mut fake_cluster, "s0");
+    let map = fake_cluster.map();
+    let (cluster, _, _sender) = cluster(&fake(fake_cluster), map);
+    for _ in 0..3 {
+        let began = Instant::now();
+        let (_, warnings) = read(&cluster, request(RECENT)).await.unwrap();
+        assert!(warnings.is_empty() && began.elapsed() < Timing::default().hedge_after, "{warnings:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_store_that_is_down_is_asked_only_if_no_other_answers() {
+    let mut fake_cluster = FakeCluster::new(1, 1, 2);
+    let range = span(BASE - HOUR, BASE);
+    for n in 1..=20 {
+        let held = Held::from([(n, BTreeSet::from([range.mint.0]))]);
+        fake_cluster.add_block(BlockState { held, origin: None, range, sources: vec![], damaged: false });
+    }
+    set_store_down(&mut fake_cluster, "s0");
+    let map = fake_cluster.map();
+    let fake = fake(fake_cluster);
+    let (cluster, _, _sender) = cluster(&fake, map);
+    for (fault, from_down) in [(Fault::None, 0), (Fault::Fails, 20)] {
+        fake.fake_cluster.lock().stores.last_entry().unwrap().get_mut().fault = fault;
+        let (found, warnings) = read(&cluster, request(range)).await.unwrap();
+        assert_eq!((found.len(), warnings, calls(&fake, "blocks s0")), (20, vec![], from_down));
+    }
+}
