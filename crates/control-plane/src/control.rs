@@ -24,6 +24,7 @@ use tonic::{Request, Response, Status};
 
 use crate::clocks::NodeClocks;
 use crate::leader::{DecisionError, Leader, joining_replica};
+use crate::redirects::Redirects;
 use crate::restoration::Restoration;
 use crate::tenants_files::TenantsFiles;
 
@@ -41,6 +42,7 @@ pub(crate) struct Control {
     health: Registry,
     problems: ProblemReports,
     tenants_files: Arc<TenantsFiles>,
+    redirects: Arc<Redirects>,
 }
 
 impl Control {
@@ -50,6 +52,7 @@ impl Control {
         leader: Arc<Leader>,
         listed: &[String],
         health: Registry,
+        redirects: Arc<Redirects>,
     ) -> ControlPlaneServer<Control> {
         let cluster = cluster.to_owned();
         let listed = listed.to_vec();
@@ -64,6 +67,7 @@ impl Control {
             tenants_files: TenantsFiles::reporting_to(&health),
             health,
             problems: ProblemReports::default(),
+            redirects,
         })
         .max_decoding_message_size(SMALL_BYTES_MAX)
         .max_encoding_message_size(SMALL_BYTES_MAX)
@@ -173,7 +177,11 @@ impl ControlPlane for Control {
         let is_ingester = request.ingester.is_some();
         let checked = self.leader.check_held_map(&sender.replica, &sender.address, request.held_map, is_ingester);
         checked.map_err(|why| status(&why))?;
-        let outcome = self.leader.on_heartbeat(&sender).map_err(|why| refusal_status(&sender.replica, &why))?;
+        let outcome = self.leader.on_heartbeat(&sender);
+        if let Err(DecisionError::NotLeader(Some(_))) = outcome {
+            self.redirects.record(&self.leader.map(), &sender.replica);
+        }
+        let outcome = outcome.map_err(|why| refusal_status(&sender.replica, &why))?;
         if outcome == HeartbeatOutcome::Counted && self.is_ingester(&sender.replica.node) {
             self.leader.on_ingester_status(&sender.replica, request.ingester.unwrap_or_default());
             self.leader.on_ingester_map(&sender.replica, MapVersion(request.map_version));
@@ -181,13 +189,17 @@ impl ControlPlane for Control {
         if let Some(status) = request.compactor {
             self.leader.on_compactor_status(&sender.replica.node, status);
         }
+        let map = self.leader.map();
+        let mut standby = None;
         if outcome == HeartbeatOutcome::Counted {
+            standby = self.leader.with_reachability(|reachability, now| {
+                reachability.on_heartbeat(&map, &sender.replica, request.reach, request.redirected_nodes, now)
+            });
             self.problems.record(&sender.replica.node, request.problems, clock::now());
             self.leader.on_demand(&sender.replica.node, Features::from_bits(request.wanted_features));
             self.tenants_files.record(&sender.replica.node, request.tenants_checksum);
         }
         let upgrade = Some(membership::upgrade(&self.leader.pending()));
-        let map = self.node.map().borrow().clone();
         Ok(Response::new(HeartbeatReply {
             clocks: Some(self.clocks.on_heartbeat(&sender.replica.node, request.clock_ms, &map)),
             join: outcome == HeartbeatOutcome::MustJoin,
@@ -196,6 +208,7 @@ impl ControlPlane for Control {
             replication: self.leader.replication_news(),
             compactors: self.leader.compactors(),
             problems: self.problems.reply(clock::now()),
+            standby,
         }))
     }
 

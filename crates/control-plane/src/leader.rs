@@ -19,6 +19,7 @@ use raft::{Node, Peer, ProposeError};
 use tokio::sync::{OwnedRwLockReadGuard, RwLock, watch};
 
 use crate::last_ruler::loses_last_ruler;
+use crate::reachability::Reachability;
 use crate::replication::ReplicationReports;
 use crate::restoration::{EarlierMaps, NotRestored, Report};
 
@@ -118,6 +119,7 @@ struct LeaderState {
     /// When a majority last confirmed that this node leads.
     confirmed: Duration,
     leases: Leases,
+    reachability: Reachability,
     programs: Programs,
     /// The features that are not enabled, as of the last check.
     pending: Vec<PendingFeature>,
@@ -147,6 +149,7 @@ impl LeaderState {
                     since: now,
                     confirmed: now,
                     leases,
+                    reachability: Reachability::new(now),
                     programs,
                     pending,
                     replication,
@@ -224,6 +227,7 @@ impl Leader {
                 .await?;
             self.created_cluster.store(true, Ordering::Relaxed);
         }
+        self.hand_over_if_cut_off().await?;
         for command in self.node_states_due() {
             self.propose(command).await?;
         }
@@ -460,13 +464,30 @@ impl Leader {
         self.state.lock().as_ref().map(|state| state.pending.clone()).unwrap_or_default()
     }
 
+    /// Calls `decide` with the reports about connections and the time, if this ruler leads.
+    pub(crate) fn with_reachability<T>(&self, decide: impl FnOnce(&mut Reachability, Duration) -> T) -> Option<T> {
+        self.state.lock().as_mut().map(|state| decide(&mut state.reachability, self.now()))
+    }
+
+    /// Lets a ruler lead that hears more nodes than this one, before they count as down.
+    async fn hand_over_if_cut_off(&self) -> Result<(), DecisionError> {
+        let own = self.node.peer().name;
+        let better = self.with_reachability(|reachability, now| reachability.take_better_leader(&own, now));
+        let Some(ruler) = better.flatten() else { return Ok(()) };
+        tracing::warn!(%ruler, "most nodes do not reach this leader; handing over to a ruler that hears them");
+        self.node.transfer_leadership_among(|voter| voter.name == ruler.as_str()).await;
+        self.confirm().await
+    }
+
     /// Changes of node states that are due, because of missing or new heartbeats.
     fn node_states_due(&self) -> Vec<Command> {
         let map = self.map();
         let groups = self.node.rule_groups().borrow().clone();
         let now = self.now();
         let mut state = self.state.lock();
-        let mut due = state.as_mut().map(|state| state.leases.due(&map, now)).unwrap_or_default();
+        let Some(state) = state.as_mut() else { return Vec::new() };
+        let mut due = state.leases.due(&map, now);
+        state.reachability.adjust_states(&map, &mut due);
         due.retain(|command| !loses_last_ruler(command, &map, &groups));
         due.truncate(COMMANDS_MAX);
         due

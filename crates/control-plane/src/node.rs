@@ -7,7 +7,8 @@ use std::time::Duration;
 use axum::Router;
 use cluster::{Address, ClusterMap, Incarnation, JoiningNode, LeaseTimes, NodeId, Program, Role, Roles, Zone};
 use membership::{
-    Caller, Identity, JoinState, MapService, MapSource, Own, Presence, Reporter, ShortcomingTimes, log_changes,
+    Caller, Identity, Job, JoinState, MapService, MapSource, Own, Presence, Reach, Reporter, RoleStatus,
+    ShortcomingTimes, StatusSource, log_changes,
 };
 use model::DurationMs;
 use proto::{ClientTls, Dialer};
@@ -20,8 +21,12 @@ use tonic::service::RoutesBuilder;
 use crate::admission::{VoterAdmission, VoterStatus};
 use crate::control::Control;
 use crate::leader::{ClusterSettings, Leader};
+use crate::redirects::Redirects;
 use crate::restoration;
 use crate::status_routes::StatusRoutes;
+
+/// A ruler without contact to the leader for longer would not receive its request to take over.
+const CONTACT_AGE_MAX: Duration = Duration::from_secs(3);
 
 /// The configuration of a ruler.
 #[derive(Clone)]
@@ -80,6 +85,7 @@ pub enum StartError {
 pub struct ControlPlaneNode {
     node: Arc<Node>,
     presence: Presence,
+    reach: Reach,
     reporter: Reporter,
     router: Router,
     stop: watch::Sender<bool>,
@@ -129,7 +135,8 @@ impl ControlPlaneNode {
             config.move_lead,
         ));
         let (stop, stopped) = watch::channel(false);
-        let listener = listen(&config, services, &node, &leader, metrics, stopped.clone()).await?;
+        let redirects = Arc::new(Redirects::default());
+        let listener = listen(&config, services, &node, &leader, redirects.clone(), metrics, stopped.clone()).await?;
 
         // All of these tasks run on the Raft node's threads, so that a heavy query cannot delay elections or
         // heartbeats.
@@ -138,6 +145,11 @@ impl ControlPlaneNode {
         let (publish, voter_status) = watch::channel(VoterStatus::Waiting("starting".into()));
         let restoring = restoration::run(leader.clone(), dialer.clone(), config.cluster.clone());
         restoration::report_awaited(&leader, metrics.health());
+        let reach = {
+            let _runtime = threads.enter();
+            let job = if config.evaluates_rules { Job::Of(Role::Ruler) } else { Job::Voter };
+            Reach::start(&config.cluster, config.node.clone(), job, node.map(), dialer.clone(), metrics.health())
+        };
         let cluster = config.cluster.clone();
         let listed = config.control_plane.clone();
         let admission = VoterAdmission { cluster, node: node.clone(), dialer, caller: caller.clone(), listed };
@@ -154,8 +166,9 @@ impl ControlPlaneNode {
         let reporter = Reporter::new(identity(&config), caller.clone());
         let presence = {
             let _runtime = threads.enter();
-            Presence::start(identity(&config), caller)
+            Presence::start_with_status(identity(&config), caller, role_status(&node, redirects))
         };
+        presence.report_reach(reach.clone());
         presence.share(metrics.health(), node.map());
         crate::report_problems(&node, metrics.health());
         crate::metrics::register(metrics, &node, config.lease_times.lease);
@@ -175,6 +188,7 @@ impl ControlPlaneNode {
         Ok(ControlPlaneNode {
             node,
             presence,
+            reach,
             reporter,
             router: status_routes.router(),
             stop,
@@ -205,6 +219,11 @@ impl ControlPlaneNode {
         self.presence.report_tenants(source);
     }
 
+    /// What this ruler knows about nodes that are cut off.
+    pub fn reach(&self) -> Reach {
+        self.reach.clone()
+    }
+
     /// The time of the cluster.
     pub fn clock(&self) -> membership::ClusterClock {
         self.presence.clock()
@@ -231,6 +250,16 @@ impl ControlPlaneNode {
     }
 }
 
+/// Reports to the leader how many nodes look for it here.
+fn role_status(node: &Arc<Node>, redirects: Arc<Redirects>) -> StatusSource {
+    let node = Arc::downgrade(node);
+    Arc::new(move || {
+        let count = redirects.count();
+        let hears_leader = node.upgrade().and_then(|node| node.map_age()).is_some_and(|age| age < CONTACT_AGE_MAX);
+        RoleStatus { redirected_nodes: if hears_leader { count } else { 0 }, ..RoleStatus::default() }
+    })
+}
+
 fn identity(config: &Config) -> Identity {
     let joining = JoiningNode {
         node: config.node.clone(),
@@ -249,6 +278,7 @@ async fn listen(
     mut routes: RoutesBuilder,
     node: &Arc<Node>,
     leader: &Arc<Leader>,
+    redirects: Arc<Redirects>,
     metrics: &Metrics,
     stop: watch::Receiver<bool>,
 ) -> Result<JoinHandle<()>, StartError> {
@@ -260,6 +290,7 @@ async fn listen(
         leader.clone(),
         &config.control_plane,
         metrics.health().clone(),
+        redirects,
     ));
     routes.add_service(MapService::server(cluster, Arc::new(NodeMap(node.clone())), stop.clone()));
     let router = routes.routes().into_axum_router();

@@ -1,6 +1,6 @@
 //! Makes a node a member of a cluster. The node joins, sends heartbeats, follows the cluster map through a stream from
 //! any other node, keeps the last map on disk, and serves it to others. Heartbeats also carry the problems of nodes.
-//! All roles use this crate.
+//! The node also probes the nodes that it needs. All roles use this crate.
 //!
 //! The control plane decides everything. This crate knows neither Raft nor the purpose of a role. It reads the wall
 //! clock only for the time of a map on disk and the age of problems, and to compare it with the clocks of other nodes.
@@ -16,6 +16,7 @@ mod map_file;
 mod pairs;
 mod presence;
 mod problems;
+mod reach;
 mod serve;
 mod status_json;
 mod upgrade;
@@ -33,6 +34,7 @@ pub use problems::{
     NO_LEADER, ProblemReports, decode_problems, encode_problems, lacks_quorum, problems_as_json, promise_in_force,
     scraper_missing,
 };
+pub use reach::{Job, Reach};
 pub use serve::{MAP_BYTES_MAX, MapService};
 pub use status_json::{Own, add_compactors, add_replication, add_status, map_as_json};
 pub use upgrade::upgrade;

@@ -15,6 +15,7 @@ use tokio::task::JoinHandle;
 use crate::caller::{CallError, Caller, SlowLeader};
 use crate::clock::ClusterClock;
 use crate::problems::ClusterProblems;
+use crate::reach::Reach;
 use crate::wire::{self, Sender};
 
 /// A lease is longer than three intervals, so one heartbeat may be lost.
@@ -110,6 +111,8 @@ pub struct RoleStatus {
     pub ingester: Option<IngesterStatus>,
     /// `None` for other roles.
     pub compactor: Option<CompactorStatus>,
+    /// For a ruler that does not lead: the nodes that have just looked for the leader there.
+    pub redirected_nodes: u32,
 }
 
 pub type StatusSource = Arc<dyn Fn() -> RoleStatus + Send + Sync>;
@@ -124,6 +127,7 @@ struct News {
     clock: ClusterClock,
     problems: Arc<OnceLock<ClusterProblems>>,
     tenants: Arc<OnceLock<TenantsSource>>,
+    reach: Arc<OnceLock<Reach>>,
 }
 
 /// Keeps a node in the cluster. Dropping it stops the heartbeats.
@@ -136,6 +140,7 @@ pub struct Presence {
     clock: ClusterClock,
     problems: Arc<OnceLock<ClusterProblems>>,
     tenants: Arc<OnceLock<TenantsSource>>,
+    reach: Arc<OnceLock<Reach>>,
     task: JoinHandle<()>,
 }
 
@@ -154,7 +159,9 @@ impl Presence {
         let clock = ClusterClock::new(server::clock::now);
         let problems = Arc::new(OnceLock::new());
         let tenants = Arc::new(OnceLock::new());
+        let reach = Arc::new(OnceLock::new());
         let news = News {
+            reach: reach.clone(),
             tenants: tenants.clone(),
             problems: problems.clone(),
             clock: clock.clone(),
@@ -172,6 +179,7 @@ impl Presence {
             clock,
             problems,
             tenants,
+            reach,
             task,
         }
     }
@@ -185,6 +193,11 @@ impl Presence {
     /// Reports on the node's tenants file with each heartbeat. Later calls have no effect.
     pub fn report_tenants(&self, source: TenantsSource) {
         self.tenants.get_or_init(|| source);
+    }
+
+    /// Reports what the node cannot reach with each heartbeat, and passes the replies on. Later calls have no effect.
+    pub fn report_reach(&self, reach: Reach) {
+        self.reach.get_or_init(|| reach);
     }
 
     /// The node's state, with a notification of each change.
@@ -298,7 +311,7 @@ async fn heartbeat(
         let map_version = caller.map_version();
         let cluster = cluster.clone();
         let node = Some(node.clone());
-        let RoleStatus { ingester, compactor } = status();
+        let RoleStatus { ingester, compactor, redirected_nodes } = status();
         let held_map = caller.held_map();
         let problems = news.problems.get().map(ClusterProblems::report).unwrap_or_default();
         let clock_ms = news.clock.wall().0;
@@ -315,6 +328,8 @@ async fn heartbeat(
             problems,
             wanted_features: tenants.wanted.bits(),
             tenants_checksum: tenants.checksum,
+            reach: news.reach.get().and_then(Reach::report),
+            redirected_nodes,
         };
         let reply = caller.call_within(ANSWER_TIMEOUT, SlowLeader::Skip, |mut client| {
             let request = request.clone();
@@ -333,6 +348,9 @@ async fn heartbeat(
                 news.compactors.send_replace(reply.compactors);
                 if let Some(problems) = news.problems.get() {
                     problems.on_reply(reply.problems);
+                }
+                if let Some(reach) = news.reach.get() {
+                    reach.on_reply(reply.standby);
                 }
                 JoinState::Joined
             }

@@ -25,7 +25,7 @@ pub use reports::ProblemReports;
 pub const NO_LEADER: &str = "NarthexNoLeader";
 
 /// A report of the leader counts for this long. An election and the next heartbeat take less.
-const REPORT_AGE_MAX: Duration = Duration::from_secs(15);
+pub(crate) const REPORT_AGE_MAX: Duration = Duration::from_secs(15);
 /// The default lookback of queries. With a clock that is further off, they miss the newest samples.
 const OFFSET_CRITICAL: DurationMs = DurationMs::mins(5);
 /// Limit of the texts in a message. Protects the leader, which replies to each node every three seconds.

@@ -149,11 +149,17 @@ impl Node {
     /// If this node leads, transfers leadership to the follower with the longest log. Without this, the others elect a
     /// leader a little later.
     pub async fn transfer_leadership(&self) {
+        self.transfer_leadership_among(|_| true).await;
+    }
+
+    /// Like [`Node::transfer_leadership`], to one of the followers that `is_eligible` accepts.
+    pub async fn transfer_leadership_among(&self, is_eligible: impl Fn(&Peer) -> bool) {
         let metrics = self.raft.metrics().borrow_watched().clone();
         if !metrics.state.is_leader() {
             return;
         }
-        let voters: BTreeSet<u64> = metrics.membership_config.membership().voter_ids().collect();
+        let voters: BTreeSet<u64> =
+            self.metrics().voters.into_iter().filter(is_eligible).map(|peer| peer.id.0).collect();
         let replicated = metrics.replication.into_iter().flatten();
         let followers = replicated.filter(|(id, last)| *id != self.id.0 && voters.contains(id) && last.is_some());
         let Some((next, _)) = followers.max_by_key(|(_, last)| last.map(|log_id| log_id.index)) else { return };

@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::{ClusterMap, Command, Feature, NodeState, Replica, RuleGroup, RuleGroupId, RuleGroups, RulerReport};
+use cluster::{
+    ClusterMap, Command, Feature, NodeId, NodeState, Replica, RuleGroup, RuleGroupId, RuleGroups, RulerReport,
+};
 use membership::ClusterClock;
 use rules::{AlertChange, AlertStates, GroupDefinition};
 use tenants::{Pause, TenantsFile};
@@ -35,6 +37,12 @@ pub trait ControlPlane: Send + Sync {
 
     /// What the owner of a group has last committed under `key`.
     fn committed(&self, group: RuleGroupId, key: &[u8]) -> Option<Vec<u8>>;
+
+    /// Whether a ruler is cut off from ingesters or stores that another ruler reaches.
+    fn stands_by(&self, ruler: &NodeId) -> bool;
+
+    /// Whether a scraper that is up cannot store its samples.
+    fn loses_scrapes(&self) -> bool;
 }
 
 /// A ruler and its view of the cluster.
@@ -98,7 +106,8 @@ impl ClusterGroups {
             let groups = rule_groups.borrow_and_update().clone();
             let is_enabled = map.borrow_and_update().features().contains(Feature::Rules);
             let is_current = self.ruler.control_plane.is_current();
-            outages.observe(&map.borrow(), is_current, runner.now(), runner.gaps());
+            let loses_scrapes = self.ruler.control_plane.loses_scrapes();
+            outages.observe(&map.borrow(), is_current, loses_scrapes, runner.now(), runner.gaps());
             let is_paused = defined.as_ref().is_some_and(|defined| defined.tenants.pause == Some(Pause::FileMissing));
             if is_paused {
                 assigned = None;
@@ -113,7 +122,7 @@ impl ClusterGroups {
                     runner.assign(self.assigned(&defined, &groups), |key| defined.keys.contains(key));
                     assigned = Some((Arc::clone(&defined), groups.version()));
                 }
-                let is_leaving = !is_current || self.yields_to_better_clock(&defined, &groups);
+                let is_leaving = !is_current || self.yields_to_better_ruler(&defined, &groups);
                 let report = RulerReport { is_leaving, ..self.report(&defined) };
                 if groups.report_of(&self.ruler.replica.node) != Some(&report) {
                     self.send(report).await;
@@ -144,16 +153,18 @@ impl ClusterGroups {
         }
     }
 
-    /// Whether the clock of this ruler is off, and each of its groups can go to a ruler with a right one. Otherwise the
-    /// ruler continues, by the time of the cluster.
-    fn yields_to_better_clock(&self, defined: &Definitions, groups: &RuleGroups) -> bool {
-        let ClusterRuler { replica, map, clock, .. } = &self.ruler;
-        if clock.offset().is_none() {
+    /// Whether this ruler is cut off or its clock is off, and each of its groups can go to a ruler that does better.
+    /// Otherwise the ruler continues, by the time of the cluster. So a wrong clock is the lesser fault.
+    fn yields_to_better_ruler(&self, defined: &Definitions, groups: &RuleGroups) -> bool {
+        let ClusterRuler { replica, map, clock, control_plane, .. } = &self.ruler;
+        let is_cut_off = control_plane.stands_by(&replica.node);
+        if !is_cut_off && clock.offset().is_none() {
             return false;
         }
         let is_up = |ruler| map.borrow().node(ruler).is_some_and(|node| node.state == NodeState::Up);
+        let is_better = |ruler| !control_plane.stands_by(ruler) && (is_cut_off || !clock.is_wrong(ruler));
         let others = groups.reports().filter(|(ruler, report)| {
-            **ruler != replica.node && !report.is_leaving && is_up(ruler) && !clock.is_wrong(ruler)
+            **ruler != replica.node && !report.is_leaving && is_up(ruler) && is_better(ruler)
         });
         let others: Vec<&RulerReport> = others.map(|(_, report)| report).collect();
         defined.groups.keys().all(|group| others.iter().any(|report| report.groups.binary_search(group).is_ok()))

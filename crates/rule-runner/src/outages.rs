@@ -1,5 +1,5 @@
-//! Reads outages from the cluster map. Every ruler sees them there, also if none of its groups is evaluated meanwhile,
-//! or if its queries only hang.
+//! Reads outages from the cluster map and the leader's replies. Every ruler sees them there, also if none of its groups
+//! is evaluated meanwhile, or if its queries only hang.
 
 use std::collections::BTreeSet;
 
@@ -25,7 +25,15 @@ pub(crate) struct Outages {
 
 impl Outages {
     /// Records in `gaps` what the map shows. If it is not current, ingesters may be back without a change of the map.
-    pub(crate) fn observe(&mut self, map: &ClusterMap, is_current: bool, now: TimeNs, gaps: &Gaps) {
+    /// `loses_scrapes` is the leader's word that a scraper which is up cannot store its samples.
+    pub(crate) fn observe(
+        &mut self,
+        map: &ClusterMap,
+        is_current: bool,
+        loses_scrapes: bool,
+        now: TimeNs,
+        gaps: &Gaps,
+    ) {
         let scrapers = || map.nodes().filter(|(_, node)| node.roles.contains(Role::Scraper));
         let up = scrapers().filter(|(_, node)| node.state == NodeState::Up).map(|(id, _)| id.clone());
         let were_up = std::mem::replace(&mut self.scrapers, up.collect());
@@ -41,7 +49,7 @@ impl Outages {
             gaps.add_outage(Gap::closed(now - LEASE, now));
         }
         let is_unscraped = self.scrapers.is_empty() && (!failed.is_empty() || is_last_stopped);
-        if is_unscraped || is_current && membership::lacks_quorum(map) {
+        if is_unscraped || loses_scrapes || is_current && membership::lacks_quorum(map) {
             gaps.add_outage(Gap::open(now - LEASE));
         } else {
             gaps.end_outage(now);

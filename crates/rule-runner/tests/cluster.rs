@@ -22,7 +22,7 @@ use membership::ClusterClock;
 use model::{DurationMs, Labels, SampleValue, TimestampMs};
 use promql::ast::Expr;
 use promql_engine::Value;
-use proto::v1::Clocks;
+use proto::v1::{Clocks, Standby};
 use rule_runner::{
     ClusterGroups, ClusterRuler, ControlPlane, Dependencies, Propose, ProposeError, Runner, SavedStates, Settings,
     Storage, StorageError,
@@ -36,6 +36,8 @@ use tokio::time::{Instant, sleep};
 const START: TimestampMs = TimestampMs(1_700_000_000_000);
 const RULERS: [&str; 3] = ["a", "b", "c"];
 const LEASE: Duration = Duration::from_secs(10);
+/// The longest time until a node that is cut off stands by.
+const NOTICED_AFTER: Duration = Duration::from_secs(24);
 /// Length of a run, and the time at its end without faults.
 const RUN: Duration = Duration::from_secs(30 * 60);
 const CALM: Duration = Duration::from_secs(150);
@@ -87,6 +89,10 @@ struct SimulatedCluster {
     failing_query: Mutex<Option<&'static str>>,
     /// How long each query takes.
     query_time: Mutex<Duration>,
+    /// A ruler that reaches the leader, but not the storage.
+    without_storage: Mutex<Option<&'static str>>,
+    /// What the leader concludes from the reports of nodes.
+    standby: Mutex<Standby>,
 }
 
 impl SimulatedCluster {
@@ -111,6 +117,8 @@ impl SimulatedCluster {
             storage: watch::Sender::new(StorageState::Works),
             failing_query: Mutex::default(),
             query_time: Mutex::default(),
+            without_storage: Mutex::default(),
+            standby: Mutex::default(),
         };
         let cluster = ClusterId(1);
         let partition_count = 4;
@@ -165,6 +173,7 @@ fn replica(name: &str) -> Replica {
 #[derive(Clone)]
 struct Connection {
     simulated: Arc<SimulatedCluster>,
+    name: String,
     is_cut: watch::Receiver<bool>,
 }
 
@@ -184,6 +193,9 @@ impl Connection {
         let limit = Duration::from_secs(self.simulated.random(1, 10).unsigned_abs());
         let passed = tokio::time::timeout(limit, self.pass()).await;
         passed.map_err(|_| no_answer())?;
+        if *self.simulated.without_storage.lock().unwrap() == Some(&self.name) {
+            return Err(no_answer());
+        }
         let mut storage = self.simulated.storage.subscribe();
         let answered = storage.wait_for(|state| *state != StorageState::Hangs);
         match tokio::time::timeout(Duration::from_secs(30), answered).await {
@@ -208,6 +220,14 @@ impl ControlPlane for Connection {
 
     fn committed(&self, group: RuleGroupId, key: &[u8]) -> Option<Vec<u8>> {
         self.simulated.state.lock().unwrap().rule_groups().group(group)?.alerts.get(key).cloned()
+    }
+
+    fn stands_by(&self, ruler: &NodeId) -> bool {
+        self.simulated.standby.lock().unwrap().nodes.contains(&ruler.to_string())
+    }
+
+    fn loses_scrapes(&self) -> bool {
+        self.simulated.standby.lock().unwrap().loses_scrapes
     }
 }
 
@@ -345,7 +365,7 @@ fn start_with_clock(simulated: &Arc<SimulatedCluster>, name: &str, offset: Durat
     clock
         .on_reply(Some(Clocks { is_pending: false, time_ms: simulated.now().to_ms().0, wrong_rulers }), Instant::now());
     let (cut, is_cut) = watch::channel(false);
-    let connection = Connection { simulated: simulated.clone(), is_cut };
+    let connection = Connection { simulated: simulated.clone(), name: name.to_owned(), is_cut };
     simulated.join(name, Role::Ruler);
     let ruler = ClusterRuler {
         replica: replica(name),
@@ -457,4 +477,27 @@ async fn a_ruler_with_a_wrong_clock_gives_up_its_groups_or_uses_the_time_of_the_
     assert_eq!(Vec::from_iter(owners()), ["c"]);
     compare("samples", 1, &samples, &simulated.written.lock().unwrap());
     compare("alerts", 1, &alerts, &simulated.sent.lock().unwrap());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_ruler_that_is_cut_off_from_the_storage_gives_up_its_groups_even_to_one_with_a_wrong_clock() {
+    let (samples, alerts) = run(1, false).await;
+    for (minutes, wrong_rulers, usual) in [(0, &[][..], &["a", "b"][..]), (10, &["b"], &["a"])] {
+        let simulated = SimulatedCluster::new(1);
+        let owners = || BTreeSet::from_iter(simulated.rule_groups.borrow().groups().map(|(_, g)| g.owner.to_string()));
+        let _rulers = [("a", 0), ("b", minutes)]
+            .map(|(name, minutes)| start_with_clock(&simulated, name, DurationMs::mins(minutes), wrong_rulers));
+        sleep(RUN / 3).await;
+        *simulated.without_storage.lock().unwrap() = Some("a");
+        sleep(NOTICED_AFTER).await;
+        simulated.standby.lock().unwrap().nodes.push("a".to_owned());
+        sleep(RUN / 3 - NOTICED_AFTER).await;
+        assert_eq!(Vec::from_iter(owners()), ["b"]);
+        *simulated.without_storage.lock().unwrap() = None;
+        simulated.standby.lock().unwrap().nodes.clear();
+        sleep(RUN / 3).await;
+        assert_eq!(Vec::from_iter(owners()), usual);
+        compare("samples", 1, &samples, &simulated.written.lock().unwrap());
+        compare("alerts", 1, &alerts, &simulated.sent.lock().unwrap());
+    }
 }

@@ -19,8 +19,8 @@ use futures::future::BoxFuture;
 use grpc::{Connections, Own};
 use ingester::ReplayProgress;
 use membership::{
-    Caller, Follower, HeldMap, Identity, JoinState, MapFile, MapService, MapSource, Presence, Reporter, RoleStatus,
-    ShortcomingTimes, StatusSource, log_changes,
+    Caller, Follower, HeldMap, Identity, Job, JoinState, MapFile, MapService, MapSource, Presence, Reach, Reporter,
+    RoleStatus, ShortcomingTimes, StatusSource, log_changes,
 };
 use proto::Dialer;
 use server::{Metrics, Server, clock};
@@ -183,7 +183,7 @@ async fn run_until(
         map: held.map(),
         held: held.clone(),
         had_map,
-        connections: Connections::new(name, dialer, held.map(), grpc::Limits::default()),
+        connections: Connections::new(name, dialer.clone(), held.map(), grpc::Limits::default()),
         reporter: Reporter::new(identity.clone(), caller.clone()),
         metrics,
         access: access.clone(),
@@ -204,6 +204,9 @@ async fn run_until(
     process.serve(grpc, services.routes().into_axum_router());
     let presence = Presence::start_with_status(identity, caller, status);
     presence.share(node.metrics.health(), held.map());
+    let reach =
+        Reach::start(name, flags.node_id.clone(), Job::Of(kind.role), held.map(), dialer, node.metrics.health());
+    presence.report_reach(reach.clone());
     let reported = access.clone();
     presence.report_tenants(Arc::new(move || reported.report()));
     let storage = kind.has_disk.then_some(flags.storage.path.as_path());
@@ -219,6 +222,7 @@ async fn run_until(
         compactors: presence.compactors(),
         metrics: node.metrics.clone(),
         access,
+        reach,
         not_ready_reasons,
         notes,
         stopped: process.stopped.clone(),

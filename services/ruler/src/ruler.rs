@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use active_config::ActiveConfig;
 use axum::Router;
-use cluster::{ClusterMap, Replica, RuleGroupId, StoredRules};
+use cluster::{ClusterMap, NodeId, Replica, RuleGroupId, StoredRules};
 use control_plane::{Config, ControlPlaneNode, StartError};
 use futures::FutureExt;
 use grpc::{Own, RulesService};
-use membership::{CallError, Reporter};
+use membership::{CallError, Reach, Reporter};
 use rule_runner::{AlertState, ClusterRuler, ControlPlane, Manager, Propose, ProposeError};
 use server::Metrics;
 use tokio::sync::watch;
@@ -68,7 +68,7 @@ impl Ruler {
             process: rand::random(),
             map: node.map(),
             rule_groups: node.rule_groups(),
-            control_plane: Arc::new(Voter(node)),
+            control_plane: Arc::new(Voter { node, reach: self.control_plane.reach() }),
             propose: propose(reporter),
             clock: self.control_plane.clock(),
         })
@@ -112,19 +112,30 @@ impl Ruler {
     }
 }
 
-struct Voter(Arc<raft::Node>);
+struct Voter {
+    node: Arc<raft::Node>,
+    reach: Reach,
+}
 
 impl ControlPlane for Voter {
     fn is_current(&self) -> bool {
-        self.0.map_age().is_some_and(|age| age < MAP_AGE_MAX)
+        self.node.map_age().is_some_and(|age| age < MAP_AGE_MAX)
     }
 
     fn hears_leader(&self) -> bool {
-        self.0.map_age().is_some_and(|age| age < SILENCE_MAX)
+        self.node.map_age().is_some_and(|age| age < SILENCE_MAX)
     }
 
     fn committed(&self, group: RuleGroupId, key: &[u8]) -> Option<Vec<u8>> {
-        self.0.committed_alert(group, key)
+        self.node.committed_alert(group, key)
+    }
+
+    fn stands_by(&self, ruler: &NodeId) -> bool {
+        self.reach.stands_by(ruler)
+    }
+
+    fn loses_scrapes(&self) -> bool {
+        self.reach.loses_scrapes()
     }
 }
 

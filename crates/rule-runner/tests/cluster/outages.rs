@@ -115,6 +115,16 @@ async fn the_loss_of_one_scraper_ends_no_alert() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_scraper_that_is_up_but_cut_off_from_the_ingesters_ends_no_alert() {
+    let scenario = Scenario::of_short_windows("5s", 90).await;
+    seconds(14).await;
+    scenario.simulated.standby.lock().unwrap().loses_scrapes = true;
+    seconds(76).await;
+    scenario.simulated.standby.lock().unwrap().loses_scrapes = false;
+    scenario.check("cut off", AS_USUAL).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_restart_of_all_scrapers_ends_no_alert() {
     let scenario = Scenario::of_short_windows("5s", 30).await;
     let scrapers = ["scraper1", "scraper2"];

@@ -9,8 +9,8 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use cluster::{Replica, Role, Roles};
 use membership::{
-    HeldMap, JoinState, MapSource, Own, ShortcomingTimes, add_compactors, add_replication, add_status, map_as_json,
-    promise_in_force,
+    HeldMap, JoinState, MapSource, Own, Reach, ShortcomingTimes, add_compactors, add_replication, add_status,
+    map_as_json, promise_in_force,
 };
 use proto::v1::{CompactorReport, Replication, Upgrade};
 use serde_json::json;
@@ -31,6 +31,7 @@ pub(super) struct StatusRoutes {
     pub(super) compactors: watch::Receiver<Vec<CompactorReport>>,
     pub(super) metrics: Metrics,
     pub(super) access: Access,
+    pub(super) reach: Reach,
     pub(super) not_ready_reasons: StatusLines,
     pub(super) notes: StatusLines,
     pub(super) stopped: watch::Receiver<bool>,
@@ -78,6 +79,7 @@ impl StatusRoutes {
         if matches!(self.role, Role::Distributor | Role::Querier) {
             reasons.extend(self.access.refusal().map(|denied| denied.to_string()));
         }
+        reasons.extend(self.reach.not_ready_reason());
         reasons.extend((self.not_ready_reasons)());
         reasons
     }

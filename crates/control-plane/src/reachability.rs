@@ -1,0 +1,127 @@
+//! Moves work away from nodes that send heartbeats, but are cut off from the nodes that they need.
+//!
+//! Each node reports what it lacks (`membership/src/reach.rs`). It *stands by* while another node of its role lacks
+//! less: a scraper then counts as down, a ruler gives up its rule groups, and a distributor or querier is not ready. If
+//! all lack the same, nothing moves. Older programs report nothing, so they neither stand by nor make others do so.
+//!
+//! The leader itself is cut off if more nodes look for it at another ruler than it hears (`redirects.rs`). That ruler
+//! then leads. It hears more than this one, so it does not hand back.
+//!
+//! These records are not replicated. Times are those of the leases.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use cluster::{ClusterMap, Command, NodeId, NodeState, Replica, Role, Roles};
+use proto::v1;
+
+/// How long a heartbeat counts. One may be lost.
+const HEARTBEAT_AGE_MAX: Duration = Duration::from_secs(7);
+/// A node begins or ceases to stand by when the reports have called for it this long. Nodes notice and report a failure
+/// that concerns all of them, and its end, within less time of each other.
+const SETTLING_TIME: Duration = Duration::from_secs(10);
+/// Pause after an attempt to hand the leadership over. Each attempt interrupts commits.
+const HANDOVER_PAUSE: Duration = Duration::from_secs(30);
+
+/// What the leader knows about the connections of nodes.
+pub(crate) struct Reachability {
+    nodes: BTreeMap<NodeId, Report>,
+    /// A new leader has heard nobody yet, and other rulers have redirected everybody.
+    no_handover_before: Duration,
+}
+
+/// The last heartbeat of a node.
+struct Report {
+    at: Duration,
+    replica: Replica,
+    roles: Roles,
+    /// Groups, and whether stores are lacking. Less is better.
+    lacking: Option<(u32, bool)>,
+    redirected_nodes: u32,
+    stands_by: bool,
+    /// Since when the reports contradict `stands_by`.
+    contradicted_since: Option<Duration>,
+}
+
+impl Reachability {
+    pub(crate) fn new(now: Duration) -> Reachability {
+        Reachability { nodes: BTreeMap::new(), no_handover_before: now + HEARTBEAT_AGE_MAX }
+    }
+
+    /// Records a heartbeat that counts, and decides whether its sender stands by. Returns the reply.
+    pub(crate) fn on_heartbeat(
+        &mut self,
+        map: &ClusterMap,
+        from: &Replica,
+        reach: Option<v1::Reach>,
+        redirected_nodes: u32,
+        now: Duration,
+    ) -> v1::Standby {
+        let Some(roles) = map.node(&from.node).map(|node| node.roles) else { return v1::Standby::default() };
+        self.forget_silent(now);
+        let before = self.nodes.remove(&from.node).filter(|before| before.replica == *from);
+        let lacking = reach.map(|reach| (reach.lacking_groups, reach.lacks_stores));
+        let does_better = |other: &Report| {
+            other.roles == roles && !other.stands_by && other.lacking.is_some() && other.lacking < lacking
+        };
+        let should_stand_by = self.nodes.values().any(does_better);
+        let mut stands_by = before.as_ref().map_or(reach.is_some_and(|reach| reach.stands_by), |last| last.stands_by);
+        let since = before.and_then(|before| before.contradicted_since).unwrap_or(now);
+        if should_stand_by != stands_by && now.saturating_sub(since) >= SETTLING_TIME {
+            stands_by = should_stand_by;
+            match stands_by {
+                true => tracing::warn!(node = %from.node, "a node is cut off, and leaves its work to others"),
+                false => tracing::info!(node = %from.node, "a node that was cut off takes work again"),
+            }
+        }
+        let contradicted_since = (should_stand_by != stands_by).then_some(since);
+        let replica = from.clone();
+        let report = Report { at: now, replica, roles, lacking, redirected_nodes, stands_by, contradicted_since };
+        self.nodes.insert(from.node.clone(), report);
+        self.reply(map, &from.node)
+    }
+
+    /// Changes the states that leases call for, so that scrapers are down while they stand by. Scrapers of all versions
+    /// share the targets among those that are up.
+    pub(crate) fn adjust_states(&self, map: &ClusterMap, due: &mut Vec<Command>) {
+        for report in self.nodes.values().filter(|report| report.stands_by && report.roles.contains(Role::Scraper)) {
+            let Replica { node, incarnation } = report.replica.clone();
+            let Some(known) = map.node(&node).filter(|known| known.incarnation == incarnation) else { continue };
+            due.retain(|command| !matches!(command, Command::SetNodeState { node: changed, .. } if *changed == node));
+            if known.state == NodeState::Up {
+                due.push(Command::SetNodeState { node, incarnation, state: NodeState::Down });
+            }
+        }
+    }
+
+    /// The ruler that should lead instead of `own`, because it hears more nodes.
+    pub(crate) fn take_better_leader(&mut self, own: &str, now: Duration) -> Option<NodeId> {
+        self.forget_silent(now);
+        let heard = self.nodes.values().filter(|report| !report.roles.contains(Role::Ruler)).count();
+        let others = self.nodes.iter().filter(|(id, _)| id.as_str() != own);
+        let (ruler, report) = others.max_by_key(|(_, report)| report.redirected_nodes)?;
+        if now < self.no_handover_before || report.redirected_nodes as usize <= heard {
+            return None;
+        }
+        self.no_handover_before = now + HANDOVER_PAUSE;
+        Some(ruler.clone())
+    }
+
+    fn forget_silent(&mut self, now: Duration) {
+        self.nodes.retain(|_, report| now.saturating_sub(report.at) < HEARTBEAT_AGE_MAX);
+    }
+
+    fn reply(&self, map: &ClusterMap, to: &NodeId) -> v1::Standby {
+        let listed = self.nodes.iter().filter(|(id, report)| *id == to || report.roles.contains(Role::Ruler));
+        let nodes = listed.filter(|(_, report)| report.stands_by).map(|(id, _)| id.to_string()).collect();
+        let loses_scrapes = self.nodes.iter().any(|(id, report)| {
+            report.roles.contains(Role::Scraper)
+                && report.lacking.is_some_and(|(groups, _)| groups > 0)
+                && map.node(id).is_some_and(|node| node.state == NodeState::Up)
+        });
+        v1::Standby { nodes, loses_scrapes }
+    }
+}
+
+#[cfg(test)]
+mod tests;

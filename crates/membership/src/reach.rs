@@ -1,0 +1,261 @@
+//! Which of the nodes that this node needs it cannot reach.
+//!
+//! The node probes them, also while it has no work, so it notices when they are back. It lists those that are up and do
+//! not answer as a problem, and tells the leader with each heartbeat what it lacks. The leader compares the nodes of
+//! each role, and replies which of them stand by (`control-plane/src/reachability.rs`).
+
+mod probe;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use cluster::{ClusterMap, Group, Member, Node, NodeId, NodeState, Role};
+use health::{Problem, Registry, Severity};
+use parking_lot::Mutex;
+use proto::{Dialer, v1};
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use crate::problems::REPORT_AGE_MAX;
+
+/// A node is unreachable after this many failed probes in a row.
+const UNREACHABLE_AFTER: u32 = 3;
+/// It is a problem after this many. That takes longer than a lease, so that a dead node is only listed as down.
+const LISTED_AFTER: u32 = 8;
+/// Limit of the nodes that a problem names.
+const NAMES_MAX: usize = 8;
+
+const _: () = assert!(probe::INTERVAL.as_secs() * (LISTED_AFTER as u64 - 1) > 10, "longer than a lease");
+
+/// What a node does, and so which nodes it needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Job {
+    Of(Role),
+    /// A ruler that evaluates no rules.
+    Voter,
+}
+
+impl Job {
+    fn role(self) -> Role {
+        match self {
+            Job::Of(role) => role,
+            Job::Voter => Role::Ruler,
+        }
+    }
+
+    /// Every node needs all rulers, because each may lead. Ingesters learn about their peers when they pull.
+    fn needs(self) -> &'static [Role] {
+        match self {
+            Job::Voter | Job::Of(Role::Ingester | Role::Compactor) => &[Role::Ruler],
+            Job::Of(Role::Distributor | Role::Scraper) => &[Role::Ruler, Role::Ingester],
+            Job::Of(Role::Ruler | Role::Store) => &[Role::Ruler, Role::Ingester, Role::Store],
+            Job::Of(Role::Querier) => &[Role::Ruler, Role::Ingester, Role::Store, Role::Scraper],
+        }
+    }
+
+    fn serves_users(self) -> bool {
+        matches!(self, Job::Of(Role::Distributor | Role::Querier))
+    }
+
+    fn can_stand_by(self) -> bool {
+        self.serves_users() || matches!(self, Job::Of(Role::Scraper | Role::Ruler))
+    }
+}
+
+/// What a node knows about its connections. Clones share it, and the probes end with the last one.
+#[derive(Clone)]
+pub struct Reach(Arc<Shared>);
+
+struct Shared {
+    own: NodeId,
+    job: Job,
+    map: watch::Receiver<Arc<ClusterMap>>,
+    /// No other lock is taken while it is held.
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// Rounds of probes so far.
+    rounds: u32,
+    /// The nodes that have not answered their last probe.
+    failures: BTreeMap<NodeId, Failures>,
+    /// The leader's last reply, and when it arrived.
+    standby: Option<(v1::Standby, Instant)>,
+}
+
+/// Failed probes in a row.
+#[derive(Clone, Copy, Default)]
+struct Failures {
+    all: u32,
+    /// Those since the node is up.
+    while_up: u32,
+}
+
+impl Reach {
+    /// Starts to probe, and lists unreachable nodes in `health`. Must be called within a Tokio runtime.
+    pub fn start(
+        cluster: &str,
+        own: NodeId,
+        job: Job,
+        map: watch::Receiver<Arc<ClusterMap>>,
+        dialer: Dialer,
+        health: &Registry,
+    ) -> Reach {
+        let reach = Reach::new(own, job, map);
+        let listed = Arc::downgrade(&reach.0);
+        health.add_source(move || Reach(listed.upgrade()?).problem());
+        drop(tokio::spawn(probe::run(Arc::downgrade(&reach.0), cluster.to_owned(), dialer)));
+        reach
+    }
+
+    fn new(own: NodeId, job: Job, map: watch::Receiver<Arc<ClusterMap>>) -> Reach {
+        Reach(Arc::new(Shared { own, job, map, state: Mutex::default() }))
+    }
+
+    /// Whether this node or a ruler leaves its work to others, which reach more.
+    pub fn stands_by(&self, node: &NodeId) -> bool {
+        self.0.state.lock().standby().is_some_and(|standby| standby.nodes.iter().any(|name| name == node.as_str()))
+    }
+
+    /// Whether some scraper has targets, and cannot store their samples.
+    pub fn loses_scrapes(&self) -> bool {
+        self.0.state.lock().standby().is_some_and(|standby| standby.loses_scrapes)
+    }
+
+    /// Why users should turn to another distributor or querier. If no other does better, this one stays ready: its
+    /// errors explain more than those of a load balancer without backends.
+    pub fn not_ready_reason(&self) -> Option<String> {
+        let lacking = self.report().filter(|_| self.0.job.serves_users())?;
+        let lacking = describe(&lacking).filter(|_| lacking.stands_by || self.is_isolated())?;
+        Some(format!("this node is cut off: it reaches {lacking}; use another {}", self.0.job.role().as_str()))
+    }
+
+    /// What this node sends with a heartbeat. `None` until it can know.
+    pub(crate) fn report(&self) -> Option<v1::Reach> {
+        let map = self.map();
+        let stands_by = self.stands_by(&self.0.own);
+        let state = self.0.state.lock();
+        let is_known = self.0.job.can_stand_by() && state.rounds >= UNREACHABLE_AFTER;
+        is_known.then(|| v1::Reach { stands_by, ..self.lacking(&map, |node| state.reaches(node)) })
+    }
+
+    /// Takes the leader's reply to a heartbeat.
+    pub(crate) fn on_reply(&self, standby: Option<v1::Standby>) {
+        self.0.state.lock().standby = standby.map(|standby| (standby, Instant::now()));
+    }
+
+    fn map(&self) -> Arc<ClusterMap> {
+        self.0.map.borrow().clone()
+    }
+
+    fn needs(&self, map: &ClusterMap, id: &NodeId, node: &Node) -> bool {
+        let is_spare = |role: Role| role == Role::Ingester && map.group_of(id).is_none();
+        self.0.job.needs().iter().any(|role| node.roles.contains(*role) && !is_spare(*role))
+    }
+
+    /// The nodes to probe: those that this one needs, and for [`Reach::is_isolated`] those that users can turn to.
+    fn probed<'a>(&'a self, map: &'a ClusterMap) -> impl Iterator<Item = (&'a NodeId, &'a Node)> {
+        let others = map.nodes().filter(|(id, node)| **id != self.0.own && node.state != NodeState::Left);
+        others.filter(move |(id, node)| self.needs(map, id, node) || self.is_alternative(node))
+    }
+
+    fn is_alternative(&self, node: &Node) -> bool {
+        self.0.job.serves_users() && node.roles.contains(self.0.job.role())
+    }
+
+    /// Records a round of probes of the nodes of `map`.
+    fn record(&self, map: &ClusterMap, failed: Vec<NodeId>) {
+        let mut state = self.0.state.lock();
+        state.rounds = state.rounds.saturating_add(1);
+        let before = std::mem::take(&mut state.failures);
+        for id in failed {
+            let Failures { all, while_up } = before.get(&id).copied().unwrap_or_default();
+            let while_up = if is_up(map, &id) { while_up.saturating_add(1) } else { 0 };
+            state.failures.insert(id, Failures { all: all.saturating_add(1), while_up });
+        }
+    }
+
+    /// Whether this node reaches no other at all, although its role has others. No leader can tell it to stand by.
+    fn is_isolated(&self) -> bool {
+        let map = self.map();
+        let state = self.0.state.lock();
+        self.probed(&map).any(|(_, node)| self.is_alternative(node) && node.state == NodeState::Up)
+            && self.probed(&map).all(|(id, _)| !state.reaches(id))
+    }
+
+    /// What this node lacks if it reaches these nodes.
+    fn lacking(&self, map: &ClusterMap, reaches: impl Fn(&NodeId) -> bool) -> v1::Reach {
+        let answers = |member: &&Member| {
+            let node = map.node(&member.replica.node).filter(|node| node.state != NodeState::Left);
+            node.is_some_and(|node| node.incarnation == member.replica.incarnation) && reaches(&member.replica.node)
+        };
+        let lacks_quorum = |group: &&Group| {
+            let members = &group.newest().members;
+            members.iter().filter(answers).count() <= members.len() / 2
+        };
+        let groups = map.groups_in_use().filter(lacks_quorum).count();
+        let mut stores = self.probed(map).filter(|(_, node)| node.roles.contains(Role::Store)).peekable();
+        let lacks_stores = stores.peek().is_some() && !stores.any(|(id, _)| reaches(id));
+        v1::Reach { lacking_groups: u32::try_from(groups).unwrap_or(u32::MAX), lacks_stores, stands_by: false }
+    }
+
+    fn problem(&self) -> Option<Problem> {
+        let map = self.map();
+        let report = self.report();
+        let state = self.0.state.lock();
+        let is_listed = |id: &NodeId| state.failures.get(id).is_some_and(|failures| failures.while_up >= LISTED_AFTER);
+        let listed =
+            self.probed(&map).filter(|(id, node)| is_listed(id) && is_up(&map, id) && self.needs(&map, id, node));
+        let mut names: Vec<String> = listed.map(|(id, node)| format!("{id} at {}", node.address)).collect();
+        if names.is_empty() {
+            return None;
+        }
+        if names.len() > NAMES_MAX {
+            let more = names.split_off(NAMES_MAX).len();
+            names.push(format!("and {more} more"));
+        }
+        // What it would lack anyway, because nodes are down, is another problem.
+        let anyway = describe(&self.lacking(&map, |node| is_up(&map, node)));
+        let lacking = report.as_ref().and_then(describe).filter(|lacking| Some(lacking) != anyway.as_ref());
+        let role = self.0.job.role().as_str();
+        let (severity, effect) = match lacking {
+            None => (Severity::Warning, String::new()),
+            Some(lacking) if report.is_some_and(|report| report.stands_by) => {
+                (Severity::Warning, format!(" It reaches {lacking}, and leaves its work to another {role}."))
+            }
+            Some(lacking) => (Severity::Critical, format!(" It reaches {lacking}, and no other {role} has its work.")),
+        };
+        let description = format!("The {role} {} cannot reach {}.{effect}", self.0.own, names.join(", "));
+        let advice = "Check the network, firewalls and certificates between these nodes, on the gRPC port.";
+        Some(Problem { severity, ..Problem::warning("NarthexNodesUnreachable", "", description, advice) })
+    }
+}
+
+impl State {
+    fn reaches(&self, node: &NodeId) -> bool {
+        self.failures.get(node).is_none_or(|failures| failures.all < UNREACHABLE_AFTER)
+    }
+
+    fn standby(&self) -> Option<&v1::Standby> {
+        self.standby.as_ref().filter(|(_, at)| at.elapsed() <= REPORT_AGE_MAX).map(|(standby, _)| standby)
+    }
+}
+
+fn is_up(map: &ClusterMap, node: &NodeId) -> bool {
+    map.node(node).is_some_and(|node| node.state == NodeState::Up)
+}
+
+/// Completes "it reaches". `None` if the node lacks nothing.
+fn describe(reach: &v1::Reach) -> Option<String> {
+    let groups = match reach.lacking_groups {
+        0 => return reach.lacks_stores.then(|| "no store".to_owned()),
+        1 => "1 group".to_owned(),
+        count => format!("{count} groups"),
+    };
+    let stores = if reach.lacks_stores { " and no store" } else { "" };
+    Some(format!("no quorum of {groups} of ingesters{stores}"))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,144 @@
+//! What a node concludes from its probes.
+
+use std::time::Duration;
+
+use cluster::{Address, ClusterId, Command, Incarnation, Roles, Zone, next_growth};
+use server::{Limits, Server};
+
+use super::*;
+use crate::{HeldMap, MapService};
+
+const NODES: &str = "ingester1 ingester2 ingester3 ingester4 ruler1 querier1 querier2 scraper1 store1 distributor1";
+
+fn id(name: &str) -> NodeId {
+    NodeId::new(name).unwrap()
+}
+
+fn role(name: &str) -> Role {
+    Role::from_name(name.trim_end_matches(char::is_numeric)).unwrap()
+}
+
+/// The map of [`NODES`], in which `ingester4` is a spare.
+fn map(down: &str) -> watch::Receiver<Arc<ClusterMap>> {
+    let mut state = cluster::State::default();
+    let apply = |state: &mut cluster::State, command| drop(state.apply(state.applied() + 1, &command));
+    let cluster = ClusterId(1);
+    let create = Command::CreateCluster { cluster, partition_count: 4, replication_factor: 3, bootstrap_ingesters: 3 };
+    apply(&mut state, create);
+    let incarnation = Incarnation(1);
+    for name in NODES.split(' ') {
+        let zone = Zone::new(name).unwrap();
+        let address = Address::new("h:1").unwrap();
+        apply(&mut state, Command::Join { node: id(name), roles: Roles::one(role(name)), zone, address, incarnation });
+        while let Some(command) = next_growth(state.map()) {
+            apply(&mut state, command);
+        }
+    }
+    for name in down.split_whitespace() {
+        apply(&mut state, Command::SetNodeState { node: id(name), incarnation, state: NodeState::Down });
+    }
+    watch::channel(Arc::new(state.map().clone())).1
+}
+
+fn probe_rounds(reach: &Reach, cut: &str, rounds: u32) {
+    let map = reach.map();
+    for _ in 0..rounds {
+        let probed = reach.probed(&map).map(|(id, _)| id.clone());
+        reach.record(&map, probed.filter(|id| cut.contains(id.as_str())).collect());
+    }
+}
+
+/// The node `own` after it has long been cut off from the nodes in `cut`.
+fn cut_off(own: &str, cut: &str, down: &str) -> Reach {
+    let reach = Reach::new(id(own), Job::Of(role(own)), map(down));
+    probe_rounds(&reach, cut, LISTED_AFTER);
+    reach
+}
+
+fn stand_by(reach: &Reach) {
+    reach.on_reply(Some(v1::Standby { nodes: vec![reach.0.own.to_string()], loses_scrapes: false }));
+}
+
+fn listed(reach: &Reach) -> String {
+    let text = |problem: Problem| format!("{}: {}", problem.severity.as_str(), problem.description);
+    reach.problem().map(text).unwrap_or_default().replace(" at h:1", "")
+}
+
+#[test]
+fn every_role_names_the_nodes_that_it_needs_and_cannot_reach() {
+    for (own, cut, down, expected) in [
+        ("scraper1", "ingester1 ingester4 store1", "", "warning: The scraper scraper1 cannot reach ingester1."),
+        ("ingester1", NODES, "", "warning: The ingester ingester1 cannot reach ruler1."),
+        ("store1", "ingester1 ingester2", "", "warning: The store store1 cannot reach ingester1, ingester2."),
+        ("querier1", "querier2 scraper1", "", "warning: The querier querier1 cannot reach scraper1."),
+        ("querier1", "ingester1 ingester2", "ingester1 ingester2", ""),
+        ("querier1", "store1 ruler1", "store1", "warning: The querier querier1 cannot reach ruler1."),
+        (
+            "ruler1",
+            "store1",
+            "",
+            "critical: The ruler ruler1 cannot reach store1. It reaches no store, and no other ruler has its work.",
+        ),
+        (
+            "distributor1",
+            "ingester1 ingester2",
+            "ingester2",
+            "critical: The distributor distributor1 cannot reach ingester1. It reaches no quorum of 1 group of \
+             ingesters, and no other distributor has its work.",
+        ),
+    ] {
+        assert_eq!(listed(&cut_off(own, cut, down)), expected);
+    }
+}
+
+#[test]
+fn the_leader_learns_early_what_is_lacking_and_one_answer_ends_it() {
+    let reach = Reach::new(id("scraper1"), Job::Of(Role::Scraper), map(""));
+    let lacking_after = |cut, rounds| {
+        probe_rounds(&reach, cut, rounds);
+        reach.report().map(|report| report.lacking_groups)
+    };
+    assert_eq!(lacking_after(NODES, 2), None);
+    assert_eq!(lacking_after(NODES, 1), Some(1));
+    assert_eq!(listed(&reach), "", "the nodes may be dead, and about to count as down");
+    assert_eq!(lacking_after("ingester1", 1), Some(0));
+    assert_eq!(lacking_after(NODES, 2), Some(0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_querier_is_not_ready_only_if_another_does_better() {
+    let reach = cut_off("querier1", "ingester1 ingester2", "");
+    assert_eq!(reach.not_ready_reason(), None);
+    stand_by(&reach);
+    let reason = "this node is cut off: it reaches no quorum of 1 group of ingesters; use another querier";
+    assert_eq!(reach.not_ready_reason().unwrap(), reason);
+    assert!(listed(&reach).starts_with("warning") && listed(&reach).ends_with("leaves its work to another querier."));
+    tokio::time::advance(REPORT_AGE_MAX + Duration::from_secs(1)).await;
+    assert_eq!(reach.not_ready_reason(), None, "the other may have failed since");
+    stand_by(&reach);
+    probe_rounds(&reach, "", 1);
+    assert_eq!(reach.not_ready_reason(), None);
+
+    assert!(cut_off("querier1", NODES, "").not_ready_reason().is_some(), "it reaches nobody");
+    assert_eq!(cut_off("querier1", &NODES.replace("querier2", ""), "").not_ready_reason(), None);
+    assert_eq!(cut_off("distributor1", NODES, "").not_ready_reason(), None, "it is the only one");
+}
+
+#[tokio::test]
+async fn probes_find_a_node_that_serves_the_map() {
+    let address = harness::free_address().unwrap();
+    let (_publish, map) = watch::channel(Arc::new(crate::held::tests::map_at(2, &address)));
+    let reach = Reach::start("c", id("own"), Job::Voter, map, Dialer::default(), &Registry::default());
+    let wait_for_failures = async |count| {
+        while reach.0.state.lock().failures.len() != count {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    let patience = Duration::from_secs(90);
+    tokio::time::timeout(patience, wait_for_failures(1)).await.unwrap();
+    let (_running, stop) = watch::channel(false);
+    let routes = tonic::service::Routes::new(MapService::server("c", Arc::new(HeldMap::default()), stop.clone()));
+    let server = Server::bind(&address, None, Limits::default()).await.unwrap();
+    drop(tokio::spawn(server.serve(routes.into_axum_router(), stop)));
+    tokio::time::timeout(patience, wait_for_failures(0)).await.unwrap();
+}
