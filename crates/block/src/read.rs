@@ -24,7 +24,7 @@ use crate::cursor::{Cursor, split_crc};
 use crate::source::{BlockSource, Checksums, OpenFile, with_refetch};
 use crate::stream::Stream;
 use crate::symbols::Texts;
-use crate::tombstones::Tombstones;
+use crate::tombstones::{Interval, Tombstones};
 use crate::{
     BlockFile, BlockMeta, CRC_BYTES, Damage, INDEX_HEADER_BYTES, INDEX_MAGIC, INDEX_VERSION, ReadError, TOC_BYTES,
 };
@@ -201,6 +201,16 @@ impl Block {
     /// Lets the block store in `matches` which series satisfy which matchers.
     pub fn with_matches(self, matches: Arc<MatchCache>) -> Block {
         Block { matches: Some(matches), ..self }
+    }
+
+    /// Omits the samples of the matching series in `range`, as if the file `tombstones` had them.
+    pub fn hide(&mut self, matchers: &[Matcher], range: TimeRange) -> Result<(), ReadError> {
+        if range.mint < range.maxt {
+            for series in self.postings(matchers)? {
+                self.tombstones.add(series, Interval { mint: range.mint.0, maxt: range.maxt.0 - 1 });
+            }
+        }
+        Ok(())
     }
 
     /// Reads only `meta.json`.

@@ -42,6 +42,12 @@ impl Tombstones {
         self.0.is_empty()
     }
 
+    pub(crate) fn add(&mut self, series: SeriesRef, interval: Interval) {
+        let intervals = self.0.entry(series).or_default();
+        intervals.push(interval);
+        merge(intervals);
+    }
+
     /// Reads the file. A missing file is like an empty one.
     pub(crate) fn read(source: &dyn BlockSource, checksums: Checksums) -> Result<Tombstones, ReadError> {
         let file = match OpenFile::open(source, BlockFile::Tombstones, checksums) {

@@ -24,7 +24,7 @@ use crate::foreign::FOLDERS_MAX;
 use crate::known::{BlockList, MetaRead, Retry, Unreadable, foreign_labels, not_open_warning, unreadable_warning};
 use crate::remote::{is_absent, may_pass};
 use crate::stream::merged;
-use crate::{Bucket, Error, ForeignFolders, OnFailure, Readers, imported_block, stream_block};
+use crate::{Bucket, Error, ForeignFolders, OnFailure, OtherDeletions, Readers, imported_block, stream_block};
 
 /// Blocks that are read at the same time: enough to keep a disk or an object store busy.
 const THREADS_MAX: usize = 64;
@@ -58,6 +58,7 @@ struct Inner {
     /// Held until the thread that opens a block has ended.
     opening: Vec<Arc<tokio::sync::Mutex<()>>>,
     seen: SeenBlocks,
+    other_deletions: OtherDeletions,
     matches: Arc<MatchCache>,
     readers: Arc<Readers>,
     /// Held by a refresh, so that two at the same time do not both read each `meta.json`.
@@ -95,6 +96,7 @@ impl Blocks {
             open: Mutex::new(open),
             opening: (0..OPENING_LOCKS).map(|_| Arc::default()).collect(),
             seen: SeenBlocks::default(),
+            other_deletions: OtherDeletions::default(),
             matches: Arc::default(),
             readers: Arc::new(Readers::new(THREADS_MAX)),
             refreshing: tokio::sync::Mutex::default(),
@@ -114,12 +116,19 @@ impl Blocks {
         let top = bucket.top_folders().await?;
         let listed = top.iter().filter_map(|name| name.parse().ok()).collect();
         let unread = known.write().list(&listed);
+        let mut followed = BTreeSet::new();
+        self.read_other_deletions(&self.metas(), &mut followed).await?;
         let mut reading = futures::stream::iter(unread)
             .map(|ulid| async move { (ulid, bucket.meta(ulid).await) })
             .buffer_unordered(bucket.meta_reads_max());
         while let Some((ulid, meta)) = reading.next().await {
             let meta_read = match meta {
-                Ok(Some(meta)) => MetaRead::Meta(Arc::new(meta)),
+                Ok(Some(meta)) => {
+                    let meta = Arc::new(meta);
+                    // Before a query can open the block.
+                    self.read_other_deletions(std::slice::from_ref(&meta), &mut followed).await?;
+                    MetaRead::Meta(meta)
+                }
                 Ok(None) => MetaRead::Absent,
                 Err(e) => {
                     let unreadable = Unreadable { meta: None, reason: chain(&e), retry: retry(&e) };
@@ -145,6 +154,21 @@ impl Blocks {
         let tenancy = bucket.tenancy();
         known.write().find_foreign(tenancy);
         self.0.is_refreshed.send_replace(true);
+        Ok(())
+    }
+
+    /// Reads the deletions of the clusters that own these blocks, unless they are in `followed`.
+    async fn read_other_deletions(
+        &self,
+        metas: &[Arc<BlockMeta>],
+        followed: &mut BTreeSet<String>,
+    ) -> Result<(), Error> {
+        let Some(own) = self.0.bucket.reader.as_deref() else { return Ok(()) };
+        for cluster in OtherDeletions::clusters(metas.iter(), Some(own)) {
+            if followed.insert(cluster.clone()) && self.0.other_deletions.read(&self.0.bucket, &cluster).await? {
+                self.0.open.lock().clear();
+            }
+        }
         Ok(())
     }
 
@@ -278,10 +302,15 @@ impl Blocks {
         // The thread finishes even if the query gives up waiting; the next query finds the block open.
         let opening = self.0.readers.run(move || {
             let _held = lock;
-            match Block::open_known(this.0.bucket.cached(ulid, this.0.bucket.source(ulid)), meta.clone()) {
+            let deletions = this.0.other_deletions.current();
+            let opened = Block::open_known(this.0.bucket.cached(ulid, this.0.bucket.source(ulid)), meta.clone());
+            match opened.and_then(|block| deletions.hide(block)) {
                 Ok(block) => {
                     let block = Arc::new(block.with_matches(this.0.matches.clone()));
-                    this.0.open.lock().insert(ulid, block.clone());
+                    let mut open = this.0.open.lock();
+                    if this.0.other_deletions.is_current(&deletions) {
+                        open.insert(ulid, block.clone());
+                    }
                     Ok(Some(block))
                 }
                 Err(e) if is_absent(&e) && this.0.known.read().is_forgotten(ulid) => Ok(None),

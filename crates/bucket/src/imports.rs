@@ -29,14 +29,6 @@ pub enum Owner {
 }
 
 impl Owner {
-    pub fn includes(&self, cluster: &str) -> bool {
-        match self {
-            Owner::Cluster(own) => own == cluster,
-            Owner::AnyCluster => true,
-            Owner::Nobody => false,
-        }
-    }
-
     pub(crate) fn to_json(&self) -> Value {
         match self {
             Owner::Cluster(cluster) => json!({ "cluster": cluster }),

@@ -8,6 +8,8 @@
 //! closed/changed.json                                      written anew after a change of old blocks
 //! closed/<cluster>/expired.json                            how far history was deleted by its age
 //! closed/<cluster>/retention.json                          the retention of each tenant
+//! closed/<cluster>/state.json                              its deletions and stored rule groups
+//! closed/<cluster>/adoption.json                           the cluster that has taken its place
 //! closed/<cluster>/emptied/<ULID>.json                     all samples of a block were deleted
 //! merging/<cluster>/<ULID>.json                            a merged block is being uploaded
 //! ```
@@ -21,6 +23,7 @@ mod by_tenant;
 mod bytes_read;
 mod cache;
 mod client;
+mod clusters;
 mod create;
 mod credentials;
 mod follow;
@@ -34,11 +37,13 @@ mod known;
 mod manifest;
 mod marks;
 mod open;
+mod other_deletions;
 mod partitions;
 mod read_only;
 mod remote;
 mod retention;
 mod s3;
+mod state;
 mod store;
 mod stream;
 mod superseded;
@@ -50,6 +55,7 @@ pub use by_tenant::{BlockState, BlocksByTenant};
 pub use bytes_read::BytesRead;
 pub use cache::PageCache;
 pub use client::ClientError;
+pub use clusters::{Adoption, ClusterObjects, Clusters};
 pub use follow::Follower;
 pub use foreign::{Foreign, ForeignFolders};
 pub use imports::{Owner, import_owner, imported_again, imported_block, imported_for};
@@ -57,10 +63,12 @@ pub use known::{applied_deletions, belongs, foreign_labels, is_downsampled, merg
 pub use manifest::{CreateOutcome, Manifest, ManifestBlock};
 pub use marks::{BegunUpload, DeletionMark};
 pub use open::OpenError;
+pub use other_deletions::{DeletionsByCluster, OtherDeletions};
 pub use partitions::{Partitions, partitions, without_partitions};
 pub use read_only::ReadOnlyBucket;
 pub use remote::may_pass;
 pub use retention::{ExpiryTimes, PendingRetention, Retentions, TenantRetention};
+pub use state::{ClusterState, StoredDeletion, StoredRuleGroup};
 pub use store::{Bucket, Error, Tenancy};
 pub use stream::{OnFailure, Readers, merged, stream_block};
 pub use superseded::{sources, substitutes, superseded};

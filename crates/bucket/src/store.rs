@@ -71,6 +71,8 @@ pub struct Bucket {
     reads: Reads,
     part_bytes: usize,
     tenancy: Arc<dyn Fn() -> Tenancy + Send + Sync>,
+    /// The cluster that answers queries from it.
+    pub(crate) reader: Option<Arc<str>>,
 }
 
 /// Whether tenants share a bucket.
@@ -129,12 +131,17 @@ impl Bucket {
     }
 
     fn new(store: Arc<dyn ObjectStore>, reads: Reads, part_bytes: usize) -> Bucket {
-        Bucket { store, reads, part_bytes, tenancy: Arc::new(|| Tenancy::Off) }
+        Bucket { store, reads, part_bytes, tenancy: Arc::new(|| Tenancy::Off), reader: None }
     }
 
     /// `tenancy` is asked for each query, because tenants are switched on while a process runs.
     pub fn with_tenancy(self, tenancy: impl Fn() -> Tenancy + Send + Sync + 'static) -> Bucket {
         Bucket { tenancy: Arc::new(tenancy), ..self }
+    }
+
+    /// Makes [`crate::Blocks`] hide what other clusters than this one have deleted from their blocks.
+    pub fn read_by(self, cluster: &str) -> Bucket {
+        Bucket { reader: Some(cluster.into()), ..self }
     }
 
     pub fn tenancy(&self) -> Tenancy {

@@ -248,6 +248,17 @@ impl ControlPlane for Control {
         Ok(Response::new(membership::encode_pairs_reply(reply.map_err(|why| status(&why))?)))
     }
 
+    async fn stored_rules(
+        &self,
+        request: Request<proto::v1::StoredRulesRequest>,
+    ) -> Result<Response<proto::v1::StoredRulesReply>, Status> {
+        let request = request.into_inner();
+        let _permit = self.start_request(&request.cluster)?;
+        self.leader.confirm().await.map_err(|why| status(&why))?;
+        let rules = self.node.stored_rules().borrow().clone();
+        Ok(Response::new(membership::stored_rules_page(&rules, request.skip, self.map_version())))
+    }
+
     async fn admit_voter(&self, request: Request<AdmitVoterRequest>) -> Result<Response<AdmitVoterReply>, Status> {
         let request = request.into_inner();
         let _permit = self.start_request(&request.cluster)?;

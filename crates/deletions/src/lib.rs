@@ -39,6 +39,18 @@ pub struct DeletedRange {
 }
 
 impl DeletedRange {
+    /// `None` if the selector cannot be read, which is logged.
+    pub fn parse(deletion: &cluster::Deletion) -> Option<DeletedRange> {
+        let cluster::Deletion { id, tenant, selector, range, requested } = deletion.clone();
+        match promql::parse_selector(&selector) {
+            Ok(matchers) => Some(DeletedRange { id, tenant, matchers: matchers.into(), range, requested }),
+            Err(e) => {
+                error!(selector, error = %e, "a deletion cannot be read, its samples are shown");
+                None
+            }
+        }
+    }
+
     /// Whether samples of a series were deleted.
     pub fn matches(&self, labels: &Labels) -> bool {
         self.matchers.iter().all(|matcher| matcher.matches_labels(labels))
@@ -132,14 +144,7 @@ fn parse(map: &ClusterMap, known: &[DeletedRange]) -> Vec<DeletedRange> {
         if let Ok(at) = known.binary_search_by_key(&deletion.id, |deleted| deleted.id) {
             return Some(known[at].clone());
         }
-        let cluster::Deletion { id, tenant, selector, range, requested } = deletion.clone();
-        match promql::parse_selector(&selector) {
-            Ok(matchers) => Some(DeletedRange { id, tenant, matchers: matchers.into(), range, requested }),
-            Err(e) => {
-                error!(selector, error = %e, "a deletion cannot be read, its samples are shown");
-                None
-            }
-        }
+        DeletedRange::parse(deletion)
     };
     map.deletions().filter_map(parse).collect()
 }

@@ -19,6 +19,7 @@ mod problems;
 mod reach;
 mod serve;
 mod status_json;
+mod stored_rules;
 mod upgrade;
 pub mod wire;
 
@@ -37,4 +38,5 @@ pub use problems::{
 pub use reach::{Job, Reach};
 pub use serve::{MAP_BYTES_MAX, MapService};
 pub use status_json::{Own, add_compactors, add_replication, add_status, map_as_json};
+pub use stored_rules::stored_rules_page;
 pub use upgrade::upgrade;

@@ -73,10 +73,29 @@ pub fn sources(meta: &BlockMeta) -> BTreeSet<Ulid> {
     meta.compaction.sources.iter().copied().collect()
 }
 
+/// Another name for the same samples. Applied twice, it gives the name back. A salt of 0 changes nothing.
+pub(crate) fn salted(name: Ulid, salt: u64) -> Ulid {
+    Ulid(name.0 ^ u128::from(salt))
+}
+
+/// `meta` with other names, so that no block with the old ones replaces it or is replaced by it.
+pub(crate) fn renamed(meta: &BlockMeta, salt: u64) -> BlockMeta {
+    let mut meta = meta.clone();
+    meta.ulid = salted(meta.ulid, salt);
+    for source in &mut meta.compaction.sources {
+        *source = salted(*source, salt);
+    }
+    for parent in &mut meta.compaction.parents {
+        parent.ulid = salted(parent.ulid, salt);
+    }
+    meta
+}
+
 /// Creates the block `meta` in the scratch folder of `import` from the files in `folder`, with another origin. Returns its
 /// folder and the new content of `meta.json`.
 pub(crate) fn link(folder: &Path, meta: &BlockMeta, import: &Import) -> Result<(PathBuf, BlockMeta), Error> {
     let Import { scratch, origin, links, .. } = import;
+    let extensions = import.extensions.get(&meta.ulid).or(origin.extensions.as_ref());
     let new = scratch.join(format!("{}{CREATION_SUFFIX}", meta.ulid));
     remove(&new)?;
     fs::create_dir_all(new.join("chunks")).map_err(Error::write(&new))?;
@@ -104,7 +123,7 @@ pub(crate) fn link(folder: &Path, meta: &BlockMeta, import: &Import) -> Result<(
         source: origin.source.clone(),
         files,
         index_stats: None,
-        extensions: origin.extensions.clone().map(|extensions| bucket::imported_again(extensions, meta)),
+        extensions: extensions.cloned().map(|extensions| bucket::imported_again(extensions, meta)),
     };
     let meta = BlockMeta { thanos: Some(thanos), ..meta.clone() };
     let text = serde_json::to_vec_pretty(&meta).map_err(io::Error::from);
@@ -125,7 +144,7 @@ pub(crate) fn link(folder: &Path, meta: &BlockMeta, import: &Import) -> Result<(
 
 /// The labels of a block that Narthex wrote for another tenant than the default one. It keeps them: a snapshot has the
 /// blocks of all tenants.
-fn named_tenant(meta: &BlockMeta) -> Option<&BTreeMap<String, String>> {
+pub(crate) fn named_tenant(meta: &BlockMeta) -> Option<&BTreeMap<String, String>> {
     let thanos = meta.thanos.as_ref().filter(|thanos| thanos.source == "narthex")?;
     (bucket::tenant_of(meta) != TenantId::ANONYMOUS).then_some(&thanos.labels)
 }

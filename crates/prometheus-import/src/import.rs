@@ -10,7 +10,7 @@ use bytes::Bytes;
 use model::{Exemplar, Labels, Metadata, TimestampMs};
 use ulid::Ulid;
 
-use crate::blocks::{self, SourceBlocks, sources};
+use crate::blocks::{self, SourceBlocks, salted, sources};
 use crate::log::FOLDERS;
 use crate::segment::{self, Checksums};
 use crate::unwritten::{LostCounts, Unwritten};
@@ -22,10 +22,10 @@ const PROGRESS_BYTES: usize = 4 << 20;
 /// What a data directory has.
 #[derive(Debug)]
 pub struct Contents {
-    blocks: BTreeSet<Ulid>,
-    log: Option<Log>,
+    pub(crate) blocks: BTreeSet<Ulid>,
+    pub(crate) log: Option<Log>,
     /// Folders with samples outside of blocks.
-    folders: Vec<&'static str>,
+    pub(crate) folders: Vec<&'static str>,
 }
 
 impl Contents {
@@ -45,11 +45,6 @@ impl Contents {
     pub(crate) fn has_new_log(&self, finished: &BTreeSet<String>) -> bool {
         self.log.as_ref().is_some_and(|log| !finished.contains(&log.name()))
     }
-
-    /// The names of the folders.
-    pub fn folders(&self) -> Vec<String> {
-        self.folders.iter().map(|name| (*name).to_owned()).chain(self.blocks.iter().map(Ulid::to_string)).collect()
-    }
 }
 
 /// An import from a data directory of Prometheus, which the caller has locked.
@@ -64,6 +59,29 @@ pub struct Import {
     /// Labels, source and extensions for `meta.json` of the blocks.
     pub origin: Origin,
     pub links: Links,
+    pub salts: Salts,
+    /// Extensions for some blocks, instead of those of `origin`.
+    pub extensions: BTreeMap<Ulid, serde_json::Value>,
+}
+
+/// Which blocks are stored under other names, because the store has or had blocks with theirs. A *salt* is the
+/// difference between the names.
+#[derive(Clone, Debug, Default)]
+pub struct Salts {
+    /// By the name of a block.
+    pub of_blocks: BTreeMap<Ulid, u64>,
+    /// By one of its sources. Not for blocks that name their own tenant.
+    pub of_sources: BTreeMap<Ulid, u64>,
+    /// For all others. 0 keeps their names.
+    pub rest: u64,
+}
+
+impl Salts {
+    fn of(&self, meta: &BlockMeta) -> u64 {
+        let of_source = sources(meta).iter().find_map(|source| self.of_sources.get(source));
+        let of_source = of_source.filter(|_| blocks::named_tenant(meta).is_none());
+        *self.of_blocks.get(&meta.ulid).or(of_source).unwrap_or(&self.rest)
+    }
 }
 
 /// How the files of a block get into the scratch folder.
@@ -97,8 +115,14 @@ pub struct ImportSummary {
     pub metadata: BTreeMap<String, Metadata>,
     /// What is finished, see [`Contents::names`]. Lacks blocks that could not be read, so that they are tried again.
     pub names: BTreeSet<String>,
-    /// Folders that Narthex no longer needs.
-    pub removable: Vec<String>,
+    /// Number of blocks that were left out, because the store has their sources.
+    pub held: usize,
+    /// Number of stored blocks that have another name now.
+    pub renamed: usize,
+    /// The blocks with the samples of the logs, if these were read.
+    pub log_blocks: Option<BTreeSet<Ulid>>,
+    /// The cluster that merges and expires the blocks, if [`crate::into_bucket`] has found one.
+    pub cluster: Option<String>,
     /// What is missing, for the operator.
     pub problems: Vec<String>,
 }
@@ -110,13 +134,16 @@ impl Import {
     /// Blocks the thread. After an error, the import can be started again.
     pub fn run(&self, store: &mut Store<'_>, progress: &mut dyn FnMut(Progress)) -> Result<ImportSummary, Error> {
         let contents = Contents::find(&self.from)?;
-        let found = SourceBlocks::open(&self.from, &contents.blocks);
-        let mut imported =
-            ImportSummary { names: contents.names(), removable: contents.folders(), ..ImportSummary::default() };
+        // A block that is put back counts, even if one that was compacted from it is there too.
+        let (put_back, others) = contents.blocks.iter().partition(|name| self.salts.of_blocks.contains_key(name));
+        let mut found = SourceBlocks::open(&self.from, &others);
+        let put_back = SourceBlocks::open(&self.from, &put_back);
+        found.blocks.extend(put_back.blocks);
+        found.unreadable.extend(put_back.unreadable);
+        let mut imported = ImportSummary { names: contents.names(), ..ImportSummary::default() };
         for (name, error) in &found.unreadable {
             let name = name.to_string();
             imported.problems.push(format!("block {name} cannot be read: {}", storage::chain(error)));
-            imported.removable.retain(|folder| *folder != name);
             imported.names.remove(&name);
         }
         blocks::remove(&self.scratch)?;
@@ -125,12 +152,20 @@ impl Import {
         let total = found.blocks.len();
         for (done, (folder, meta)) in found.blocks.iter().enumerate() {
             progress(Progress::Blocks { done, total });
-            if !self.finished.contains(&meta.ulid.to_string()) && !sources(meta).is_subset(&held) {
-                let (block, meta) = blocks::link(folder, meta, self)?;
-                held.extend(sources(&meta));
-                self.store(&block, meta, store)?;
-                imported.blocks += 1;
+            if self.finished.contains(&meta.ulid.to_string()) {
+                continue;
             }
+            let salt = self.salts.of(meta);
+            let meta = blocks::renamed(meta, salt);
+            if sources(&meta).is_subset(&held) {
+                imported.held += usize::from(sources(&meta).is_subset(&self.held));
+                continue;
+            }
+            let (block, meta) = blocks::link(folder, &meta, self)?;
+            held.extend(sources(&meta));
+            self.store(&block, meta, store)?;
+            imported.blocks += 1;
+            imported.renamed += usize::from(salt != 0);
         }
         progress(Progress::Blocks { done: total, total });
         if let Some(log) = contents.log.filter(|log| !self.finished.contains(&log.name())) {
@@ -165,12 +200,18 @@ impl Import {
         // The range of the newest block has not ended. A Prometheus that gets this block back would accept no sample
         // before that end, unless it takes the block for one of late samples.
         let origin = Origin { hints: vec![blocks::LATE_HINT.to_owned()], ..self.origin.clone() };
+        let log_blocks = imported.log_blocks.insert(BTreeSet::new());
         for range in unwritten.ranges() {
-            let name = log.block(range);
+            let salt = *self.salts.of_sources.get(&log.block(range)).unwrap_or(&self.salts.rest);
+            let name = salted(log.block(range), salt);
             if held.contains(&name) {
+                imported.held += 1;
+                log_blocks.insert(name);
                 continue;
             }
             if let Some(meta) = unwritten.write(range, &self.scratch, name, origin.clone())? {
+                log_blocks.insert(name);
+                imported.renamed += usize::from(salt != 0);
                 imported.samples += meta.stats.num_samples;
                 imported.blocks += 1;
                 self.store(&self.scratch.join(name.to_string()), meta, store)?;

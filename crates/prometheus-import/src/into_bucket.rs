@@ -1,8 +1,8 @@
 //! Imports the data of a Prometheus: `narthex all` when it starts on its directory, and `narthex tool import` into the
 //! bucket of a cluster. Prometheus' own files are not changed.
 //!
-//! A file in the directory of `narthex all` names what is imported. It is written at the end: after an import that was
-//! broken off, the next one finds in the bucket what it need not repeat.
+//! A file in the directory of `narthex all` names what is imported. An import counts as finished at its end: after one
+//! that was broken off, the next one finds in the bucket what it need not repeat.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{DirEntry, File, TryLockError};
@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use block::{BlockMeta, Origin};
 use bucket::{Blocks, Bucket, Owner, tenant_of};
 use cluster::{ClusterId, ClusterMap};
-use data_dir::{Error as DirError, write_durably};
+use data_dir::Error as DirError;
 use model::{Exemplar, Labels, Metadata, TenantId, TimestampMs};
 use remote_write::v2::family_of;
 use server::stopped;
@@ -23,15 +23,18 @@ use storage::{Appender, SampleSource, chain};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tracing::{info, warn};
+use ulid::Ulid;
 use writer::Writer;
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::adopt::owner;
-use crate::{Contents, Import, ImportSummary, Links, Progress, sources};
+use crate::blocks::salted;
+use crate::put_back::Arrivals;
+use crate::seen::ImportRecord;
+use crate::{Contents, Import, ImportSummary, Links, Progress, Salts, sources};
 
-/// Names what is imported, a line each.
-const FILE: &str = "imported";
 /// Holds imported blocks until they are in the object store.
-const UPLOADS: &str = "uploads";
+pub(crate) const UPLOADS: &str = "uploads";
 /// How often the progress is logged.
 const LOG_INTERVAL: Duration = Duration::from_secs(5);
 /// Exemplars that are written at once.
@@ -46,7 +49,7 @@ pub enum ImportError {
     Directory(#[from] DirError),
     #[error("{} has neither blocks nor a write-ahead log of a Prometheus", .0.display())]
     NoData(PathBuf),
-    #[error("the bucket has blocks of several clusters; name one with --cluster: {}", .0.join(", "))]
+    #[error("the bucket has data of several clusters; name one with --cluster: {}", .0.join(", "))]
     SeveralClusters(Vec<String>),
     #[error(transparent)]
     Bucket(#[from] bucket::Error),
@@ -57,7 +60,7 @@ pub enum ImportError {
 }
 
 #[derive(Debug, thiserror::Error)]
-#[error("the bucket has these samples for the tenant {0}, and they can be imported only once")]
+#[error("the bucket has a block with this name for the tenant {0}; `narthex tool import --again` gives it another")]
 struct OtherTenant(String);
 
 /// Imports what was not imported before. If blocks have to be uploaded to an object store, returns them: until
@@ -71,13 +74,45 @@ pub async fn at_start(
     map: &ClusterMap,
     on_log_read: impl Fn(u64, u64) + Send + 'static,
 ) -> Result<Option<Arc<Blocks>>, ImportError> {
+    let started = Instant::now();
+    let deleted_since = map.deletions().filter_map(|deletion| deletion.requested).min();
+    let (waiting, imported) = import_new(storage, blocks, cluster, deleted_since, log_progress(on_log_read)).await?;
+    if let Some(mut imported) = imported {
+        imported.problems.iter().for_each(|problem| warn!("import: {problem}"));
+        write_annotations(imported.exemplars.make_contiguous(), &imported.metadata, writer).await;
+        let elapsed_ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
+        info!(blocks = imported.blocks, samples_from_log = imported.samples, elapsed_ms, "import finished");
+    }
+    Ok(waiting)
+}
+
+/// Returns the blocks that wait for the object store, and the result if there was something to import. `deleted_since`
+/// is the time of the earliest deletion in force.
+pub(crate) async fn import_new(
+    storage: &Path,
+    blocks: &Arc<Blocks>,
+    cluster: ClusterId,
+    deleted_since: Option<TimestampMs>,
+    report: impl FnMut(Progress) + Send + 'static,
+) -> Result<(Option<Arc<Blocks>>, Option<ImportSummary>), ImportError> {
     let contents = Contents::find(storage)?;
-    let names = contents.names();
-    let finished = read_finished(storage)?;
+    let mut record = ImportRecord::read(storage)?;
     if is_written(&storage.join("wal")) {
         return Err(DirError::InUse(storage.into()).into());
     }
-    let is_finished = names.is_subset(&finished);
+    let last_segment = crate::log::last_segment(storage)?;
+    let is_empty_log_new = contents.log.is_none() && last_segment.is_some() && last_segment != record.last_segment;
+    let arrivals = Arrivals {
+        storage,
+        blocks,
+        cluster: &cluster.to_string(),
+        is_listed: !blocks.bucket().is_remote(),
+        has_prometheus_run: contents.has_new_log(&record.finished) || is_empty_log_new,
+        now: server::clock::now(),
+    };
+    record.forget_removed(storage);
+    let moved = arrivals.note(&contents.blocks, &mut record).await?;
+    let is_finished = contents.names().is_subset(&record.finished);
     let uploads = storage.join(UPLOADS);
     let waiting = if uploads.exists() || !is_finished && blocks.bucket().is_remote() {
         let target = blocks.bucket().clone();
@@ -85,29 +120,25 @@ pub async fn at_start(
     } else {
         None
     };
-    if is_finished {
-        if !names.is_empty() {
-            log_removable(storage, &contents.folders());
+    let mut summary = None;
+    if !is_finished {
+        info!(folder = %storage.display(), "importing the data of a Prometheus");
+        record.write(storage)?;
+        let target = waiting.as_ref().unwrap_or(blocks);
+        let import = arrivals.import(target, &record, &moved, deleted_since);
+        let imported = import_into(target, import, report).await?;
+        target.refresh().await?;
+        // A finished block stays so, even if it cannot be read at the moment.
+        record.finished.retain(|name| name.parse::<Ulid>().is_ok());
+        record.finished.extend(imported.names.iter().cloned());
+        if let Some((log, blocks)) = contents.log.as_ref().zip(imported.log_blocks.clone()) {
+            record.log = Some((log.name(), blocks));
         }
-        return Ok(waiting);
+        summary = Some(imported);
     }
-    info!(folder = %storage.display(), "importing the data of a Prometheus");
-    let started = Instant::now();
-    let target = waiting.as_ref().unwrap_or(blocks);
-    // A Prometheus that has run here knows of no deletion. Its logs and its new blocks may have deleted samples, so they
-    // do not count as imported later.
-    let deleted = map.deletions().filter_map(|deletion| deletion.requested).filter(|_| contents.has_new_log(&finished));
-    let imported_at = deleted.fold(server::clock::now(), TimestampMs::min);
-    let import = of_data_directory(storage, target, cluster, finished, imported_at);
-    let mut imported = import_into(target, import, log_progress(on_log_read)).await?;
-    imported.problems.iter().for_each(|problem| warn!("import: {problem}"));
-    write_annotations(imported.exemplars.make_contiguous(), &imported.metadata, writer).await;
-    target.refresh().await?;
-    write_finished(storage, &imported.names)?;
-    let elapsed_ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
-    info!(blocks = imported.blocks, samples_from_log = imported.samples, elapsed_ms, "import finished");
-    log_removable(storage, &imported.removable);
-    Ok(waiting)
+    record.last_segment = last_segment;
+    record.write(storage)?;
+    Ok((waiting, summary))
 }
 
 /// Whether the data directory has files from which a Prometheus can bring deleted samples back. Deletions stay in force
@@ -116,37 +147,33 @@ pub fn may_return(storage: &Path) -> bool {
     !Contents::find(storage).is_ok_and(|contents| contents.names().is_empty())
 }
 
-/// The import of what is in the data directory of this process.
-pub(crate) fn of_data_directory(
-    storage: &Path,
-    into: &Blocks,
-    cluster: ClusterId,
-    finished: BTreeSet<String>,
-    imported_at: TimestampMs,
-) -> Import {
-    Import {
-        from: storage.to_owned(),
-        scratch: storage.join("cut").join("import"),
-        finished,
-        held: held(into),
-        origin: origin(&TenantId::anonymous(), &Owner::Cluster(cluster.to_string()), imported_at),
-        links: Links::Hard,
+impl Arrivals<'_> {
+    /// The import of what `record` has not finished. `moved` are from [`Arrivals::note`].
+    pub(crate) fn import(
+        &self,
+        into: &Blocks,
+        record: &ImportRecord,
+        moved: &BTreeSet<Ulid>,
+        deleted_since: Option<TimestampMs>,
+    ) -> Import {
+        let owner = Owner::Cluster(self.cluster.to_owned());
+        // A Prometheus that has run here knows of no deletion. Its logs and its new blocks may have deleted samples, and
+        // so may blocks that were moved out of the bucket. They do not count as imported later.
+        let before_deletions = deleted_since.map_or(self.now, |since| since.min(self.now));
+        let imported_at = if self.has_prometheus_run { before_deletions } else { self.now };
+        let renamed = record.blocks.iter().filter(|(_, seen)| seen.salt != 0);
+        let renamed = renamed.filter(|(name, _)| !record.finished.contains(&name.to_string()));
+        Import {
+            from: self.storage.to_owned(),
+            scratch: self.storage.join("cut").join("import"),
+            finished: record.finished.clone(),
+            held: held(into),
+            origin: origin(&TenantId::anonymous(), &owner, imported_at),
+            links: Links::Hard,
+            salts: Salts { of_blocks: renamed.map(|(name, seen)| (*name, seen.salt)).collect(), ..Salts::default() },
+            extensions: moved.iter().map(|name| (*name, bucket::imported_for(&owner, before_deletions))).collect(),
+        }
     }
-}
-
-pub(crate) fn read_finished(storage: &Path) -> Result<BTreeSet<String>, DirError> {
-    let file = storage.join(FILE);
-    match std::fs::read_to_string(&file) {
-        Ok(text) => Ok(text.lines().map(str::to_owned).collect()),
-        Err(e) if e.kind() == ErrorKind::NotFound => Ok(BTreeSet::new()),
-        Err(e) => Err(DirError::io("read", &file)(e)),
-    }
-}
-
-pub(crate) fn write_finished(storage: &Path, names: &BTreeSet<String>) -> Result<(), DirError> {
-    let file = storage.join(FILE);
-    let lines = names.iter().map(|name| format!("{name}\n")).collect::<String>();
-    write_durably(storage, &file, &lines).map_err(DirError::io("write", &file))
 }
 
 /// What blocks cannot have. It goes into the head.
@@ -204,19 +231,36 @@ pub async fn upload(storage: PathBuf, waiting: Arc<Blocks>, blocks: Arc<Blocks>,
 }
 
 async fn upload_one(folder: &Path, meta: &BlockMeta, waiting: &Blocks, blocks: &Blocks) -> Result<(), bucket::Error> {
-    blocks.upload(&folder.join(meta.ulid.to_string()), meta.clone()).await?;
+    // The same block may have been imported for another cluster, which must stay its owner.
+    if !blocks.bucket().has(meta.ulid).await? {
+        blocks.upload(&folder.join(meta.ulid.to_string()), meta.clone()).await?;
+    }
     // Queries find the block in the bucket from now on.
     blocks.refresh().await?;
     waiting.delete(meta.ulid).await
 }
 
-/// Imports the data directory `from` into a bucket, for `cluster` or else the one that uses the bucket. Reports
-/// what it does to `report`.
+/// Where [`into_bucket`] puts blocks.
+pub struct BucketTarget {
+    pub bucket: Bucket,
+    pub tenant: TenantId,
+    /// Owner of the blocks. `None` is the cluster that uses the bucket.
+    pub cluster: Option<ClusterId>,
+    pub held: HeldBlocks,
+}
+
+/// What an import does with blocks that the tenant has already.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HeldBlocks {
+    Skip,
+    /// Stores them under new names, so that samples come back that were deleted or damaged since.
+    ImportAgain,
+}
+
+/// Imports the data directory `from` into a bucket. Reports what it does to `report`.
 pub async fn into_bucket(
     from: &Path,
-    bucket: Bucket,
-    tenant: &TenantId,
-    cluster: Option<ClusterId>,
+    BucketTarget { bucket, tenant, cluster, held }: BucketTarget,
     report: impl FnMut(Progress) + Send + 'static,
 ) -> Result<ImportSummary, ImportError> {
     let _lock = lock_existing(from)?;
@@ -228,16 +272,31 @@ pub async fn into_bucket(
     }
     let blocks = Arc::new(Blocks::new(bucket));
     blocks.refresh().await?;
-    let owner = owner(&blocks, cluster);
-    let of_tenant = blocks.metas().into_iter().filter(|meta| bucket::belongs(meta, tenant));
+    let owner = owner(&blocks, cluster).await;
+    let now = server::clock::now();
+    let (of_tenant, of_others): (Vec<_>, Vec<_>) =
+        blocks.all_metas().into_iter().partition(|meta| bucket::belongs(meta, &tenant));
+    let of_tenant: BTreeSet<Ulid> = of_tenant.iter().flat_map(|meta| sources(meta)).collect();
+    let salts = match held {
+        HeldBlocks::ImportAgain => Salts { rest: xxh3_64(&now.0.to_le_bytes()), ..Salts::default() },
+        HeldBlocks::Skip => {
+            // Names that another tenant has, or had when an earlier import chose others.
+            let salt = xxh3_64(tenant.as_str().as_bytes());
+            let taken = of_others.iter().flat_map(|meta| sources(meta));
+            let taken = taken.chain(of_tenant.iter().map(|name| salted(*name, salt)));
+            Salts { of_sources: taken.map(|name| (name, salt)).collect(), ..Salts::default() }
+        }
+    };
     let scratch = std::env::temp_dir().join(format!("narthex-import-{}", std::process::id()));
     let import = Import {
         from: from.to_owned(),
         scratch: scratch.clone(),
         finished: BTreeSet::new(),
-        held: of_tenant.flat_map(|meta| sources(&meta)).collect(),
-        origin: origin(tenant, owner.as_ref().unwrap_or(&Owner::Nobody), server::clock::now()),
+        held: of_tenant,
+        origin: origin(&tenant, owner.as_ref().unwrap_or(&Owner::Nobody), now),
         links: Links::Symbolic,
+        salts,
+        extensions: BTreeMap::new(),
     };
     let imported = import_into(&blocks, import, report).await;
     if imported.is_err() {
@@ -245,9 +304,18 @@ pub async fn into_bucket(
         std::fs::remove_dir_all(scratch).ok();
     }
     let mut imported = imported?;
-    let unowned =
-        |e| format!("the blocks neither expire nor merge until `narthex tool adopt` gives them to a cluster: {e}");
-    imported.problems.extend(owner.err().map(unowned));
+    if held == HeldBlocks::Skip && imported.renamed > 0 {
+        let what = "blocks were imported for another tenant before, which keeps them until you delete its series";
+        imported.problems.push(format!("{} {what}", imported.renamed));
+    }
+    match owner {
+        Ok(Owner::Cluster(cluster)) => imported.cluster = Some(cluster),
+        Ok(Owner::AnyCluster | Owner::Nobody) => {}
+        Err(e) => {
+            let what = "the blocks neither expire nor merge until `narthex tool adopt` gives them to a cluster";
+            imported.problems.push(format!("{what}: {}", chain(&e)));
+        }
+    }
     Ok(imported)
 }
 
@@ -294,7 +362,7 @@ pub(crate) async fn import_into(
     let metas = blocks.metas();
     let importing = tokio::task::spawn_blocking(move || {
         let runtime = Handle::current();
-        let tenants: BTreeMap<ulid::Ulid, &str> =
+        let tenants: BTreeMap<Ulid, &str> =
             metas.iter().flat_map(|meta| sources(meta).into_iter().map(|name| (name, tenant_of(meta)))).collect();
         import.run(
             &mut |folder, meta| {
@@ -321,14 +389,8 @@ pub(crate) async fn import_into(
 }
 
 /// The blocks that a bucket has, and those they were compacted from.
-fn held(blocks: &Blocks) -> BTreeSet<ulid::Ulid> {
+fn held(blocks: &Blocks) -> BTreeSet<Ulid> {
     blocks.metas().iter().flat_map(|meta| sources(meta)).collect()
-}
-
-pub(crate) fn log_removable(storage: &Path, folders: &[String]) {
-    let folder = storage.display();
-    let names = folders.join(" ");
-    info!(%folder, names, "these folders of a Prometheus are imported and can be removed");
 }
 
 /// What `meta.json` says about the origin of imported blocks: `owner` may merge and delete them like its own.

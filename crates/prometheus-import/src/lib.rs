@@ -14,16 +14,20 @@ mod import;
 mod into_bucket;
 mod log;
 mod moved_in;
+mod put_back;
 mod record;
+mod removable;
+mod seen;
 mod segment;
 mod unwritten;
 
-pub use adopt::adopt;
+pub use adopt::{AdoptError, AdoptedCluster, adopt, adopt_cluster};
 pub use below::point_out_data_below;
 pub use blocks::sources;
-pub use import::{Contents, Import, ImportSummary, Links, Progress, Store};
-pub use into_bucket::{ImportError, at_start, into_bucket, may_return, upload};
+pub use import::{Contents, Import, ImportSummary, Links, Progress, Salts, Store};
+pub use into_bucket::{BucketTarget, HeldBlocks, ImportError, at_start, into_bucket, may_return, upload};
 pub use moved_in::MovedIn;
+pub use removable::{Retention, RetentionOfTenant};
 
 use std::path::{Path, PathBuf};
 

@@ -76,6 +76,11 @@ impl Log {
     }
 }
 
+/// The number of the last segment, even if it is empty. Prometheus begins a new one at each start.
+pub(crate) fn last_segment(folder: &Path) -> Result<Option<u64>, Error> {
+    Ok(numbered(&folder.join(FOLDERS[0]), "")?.pop().map(|(number, _)| number))
+}
+
 /// The files whose names are numbers, in their order.
 fn files(folder: &Path) -> Result<Vec<PathBuf>, Error> {
     Ok(numbered(folder, "")?.into_iter().map(|(_, path)| path).collect())

@@ -1,5 +1,5 @@
 //! Imports blocks that are moved or copied into the data directory while the process runs, as Prometheus' guide to
-//! backfilling says.
+//! backfilling says. Logs which imported folders can be removed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -7,14 +7,17 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use bucket::Blocks;
-use cluster::ClusterId;
+use cluster::{ClusterId, ClusterMap};
 use server::stopped;
 use storage::chain;
 use tokio::sync::watch;
 use tracing::{info, warn};
+use ulid::Ulid;
 
-use crate::into_bucket::{import_into, log_removable, of_data_directory, read_finished, write_finished};
-use crate::{Contents, ImportError, blocks};
+use crate::into_bucket::{UPLOADS, import_into};
+use crate::put_back::Arrivals;
+use crate::seen::ImportRecord;
+use crate::{Contents, ImportError, RetentionOfTenant, blocks, removable};
 
 /// Time between looks. A block is imported when two have found it the same, because a copy may be under way.
 const INTERVAL: Duration = Duration::from_secs(10);
@@ -27,22 +30,46 @@ pub struct MovedIn {
     storage: PathBuf,
     blocks: Arc<Blocks>,
     cluster: ClusterId,
+    /// Has the deletions.
+    map: watch::Receiver<Arc<ClusterMap>>,
     /// The blocks of the last look that are not imported.
-    seen: BTreeMap<String, Files>,
+    seen: BTreeMap<Ulid, Files>,
     /// Those that could not be read. They are tried again when their files change.
-    unreadable: BTreeMap<String, Files>,
+    unreadable: BTreeMap<Ulid, Files>,
+    /// Whether the log has said since the last import which folders can be removed.
+    has_advised: bool,
 }
 
 impl MovedIn {
-    pub fn new(storage: PathBuf, blocks: Arc<Blocks>, cluster: ClusterId) -> MovedIn {
-        MovedIn { storage, blocks, cluster, seen: BTreeMap::new(), unreadable: BTreeMap::new() }
+    pub fn new(
+        storage: PathBuf,
+        blocks: Arc<Blocks>,
+        cluster: ClusterId,
+        map: watch::Receiver<Arc<ClusterMap>>,
+    ) -> MovedIn {
+        MovedIn {
+            storage,
+            blocks,
+            cluster,
+            map,
+            seen: BTreeMap::new(),
+            unreadable: BTreeMap::new(),
+            has_advised: false,
+        }
     }
 
     /// Runs until stopped.
-    pub async fn run(mut self, mut stop: watch::Receiver<bool>) {
+    pub async fn run(mut self, retention: RetentionOfTenant, mut stop: watch::Receiver<bool>) {
         let looking = async {
             let mut was_failing = false;
+            self.blocks.until_refreshed().await;
             loop {
+                if !self.has_advised && !self.storage.join(UPLOADS).exists() {
+                    self.has_advised = true;
+                    if let Err(e) = self.advise(retention.clone()).await {
+                        warn!(error = chain(&e), "check which imported folders are still needed failed");
+                    }
+                }
                 tokio::time::sleep(INTERVAL).await;
                 let looked = self.look().await;
                 if let (Err(e), false) = (&looked, was_failing) {
@@ -58,41 +85,62 @@ impl MovedIn {
         }
     }
 
+    async fn advise(&self, retention: RetentionOfTenant) -> Result<(), ImportError> {
+        let storage = self.storage.clone();
+        let blocks = self.blocks.clone();
+        let cluster = self.cluster.to_string();
+        let check = move || removable::fates(&storage, &blocks, &cluster, &retention, server::clock::now());
+        removable::log(&self.storage, &tokio::task::spawn_blocking(check).await??);
+        Ok(())
+    }
+
     /// Imports the new blocks that have not changed since the last look.
     pub(crate) async fn look(&mut self) -> Result<(), ImportError> {
-        let mut finished = read_finished(&self.storage)?;
-        let names = blocks::names(&self.storage)?.into_iter().map(|ulid| ulid.to_string());
-        let new = names.filter(|name| !finished.contains(name)).map(|name| {
-            let files = files(&self.storage.join(&name));
-            (name, files)
-        });
+        let storage = &self.storage;
+        let mut record = ImportRecord::read(storage)?;
+        // First, so that nothing is forgotten if the whole directory is away.
+        let names = blocks::names(storage)?;
+        record.forget_removed(storage);
+        record.write(storage)?;
+        let new = names.into_iter().filter(|name| !record.is_imported(storage, *name));
+        let new = new.map(|name| (name, files(&storage.join(name.to_string()))));
         let before = std::mem::replace(&mut self.seen, new.collect());
         self.unreadable.retain(|name, files| self.seen.get(name) == Some(files));
-        let is_ready =
-            |name: &&String| before.get(*name) == self.seen.get(*name) && !self.unreadable.contains_key(*name);
-        let ready: BTreeSet<String> = self.seen.keys().filter(is_ready).cloned().collect();
+        let is_ready = |name: &Ulid| before.get(name) == self.seen.get(name) && !self.unreadable.contains_key(name);
+        let ready: BTreeSet<Ulid> = self.seen.keys().copied().filter(is_ready).collect();
         if ready.is_empty() {
             return Ok(());
         }
         self.blocks.refresh().await?;
-        let others = Contents::find(&self.storage)?.names().difference(&ready).cloned().collect();
-        let import = of_data_directory(&self.storage, &self.blocks, self.cluster, others, server::clock::now());
+        let arrivals = Arrivals {
+            storage,
+            blocks: &self.blocks,
+            cluster: &self.cluster.to_string(),
+            is_listed: true,
+            has_prometheus_run: false,
+            now: server::clock::now(),
+        };
+        let moved = arrivals.note(&ready, &mut record).await?;
+        record.write(storage)?;
+        let deleted_since = self.map.borrow().deletions().filter_map(|deletion| deletion.requested).min();
+        let mut import = arrivals.import(&self.blocks, &record, &moved, deleted_since);
+        import.finished = Contents::find(storage)?.names();
+        import.finished.retain(|name| !name.parse().is_ok_and(|name| ready.contains(&name)));
         let imported = import_into(&self.blocks, import, drop).await?;
         self.blocks.refresh().await?;
-        let (done, failed): (Vec<String>, Vec<_>) = ready.into_iter().partition(|name| imported.names.contains(name));
+        let (done, failed): (Vec<Ulid>, Vec<_>) =
+            ready.into_iter().partition(|name| imported.names.contains(&name.to_string()));
         for name in failed {
-            imported
-                .problems
-                .iter()
-                .filter(|problem| problem.contains(&name))
-                .for_each(|problem| warn!("import: {problem}"));
+            for problem in imported.problems.iter().filter(|problem| problem.contains(&name.to_string())) {
+                warn!("import: {problem}");
+            }
             self.unreadable.extend(self.seen.get(&name).cloned().map(|files| (name, files)));
         }
         if !done.is_empty() {
-            finished.extend(done.iter().cloned());
-            write_finished(&self.storage, &finished)?;
+            record.finished.extend(done.iter().map(Ulid::to_string));
+            record.write(storage)?;
             info!(blocks = imported.blocks, "blocks that were moved into the data directory are imported");
-            log_removable(&self.storage, &done);
+            self.has_advised = false;
         }
         Ok(())
     }

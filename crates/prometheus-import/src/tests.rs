@@ -1,5 +1,7 @@
 //! Imports directories as Prometheus leaves them. `tests/e2e/tests/takeover.rs` uses directories of a real one.
 
+mod history;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::ops::ControlFlow;
@@ -74,6 +76,8 @@ impl Folders {
             held: self.stored().iter().flat_map(|block| sources(block.meta())).collect(),
             origin: Origin { source: "test".to_owned(), ..Origin::default() },
             links: Links::Hard,
+            salts: crate::Salts::default(),
+            extensions: BTreeMap::new(),
         };
         let mut left = blocks_max;
         let store = self.root.path().join("store");
@@ -172,7 +176,7 @@ fn chunks_and_logs_become_one_block_per_range() {
     assert_eq!(folders.floats(), expected(&[("a", &of_a), ("b", &[(t - 1, 7.0), (t + 1, 8.0)])]));
     assert_eq!((imported.blocks, imported.samples), (2, 10));
     assert_eq!(imported.problems, ["1 samples in the write-ahead log belong to series that it does not define"]);
-    assert_eq!(imported.removable, ["wal", "wbl", "chunks_head"]);
+    assert_eq!(imported.log_blocks, Some(folders.stored().iter().map(|block| block.meta().ulid).collect()));
     let mut ranges: Vec<_> = folders.stored().iter().map(|block| block.meta().min_time).collect();
     ranges.sort_unstable();
     assert_eq!(ranges, [t - BLOCK_MS, t]);
@@ -279,8 +283,7 @@ fn damage_is_named_and_the_rest_is_imported() {
     assert!(log.ends_with("wal/00000000 is damaged (places: 1); records there are lost"), "{log}");
     assert_eq!(folders.floats()["a"].first(), Some(&(t, 1.0)));
     assert_eq!(folders.floats()["a"].last(), Some(&(t + 2, 3.0)));
-    assert_eq!(imported.removable, ["wal"], "the damaged block is kept");
-    assert_eq!(imported.names.len(), 1, "and tried again");
+    assert_eq!(imported.names.len(), 1, "the damaged block is tried again");
 }
 
 /// All files below a folder with their lengths.
@@ -314,7 +317,8 @@ async fn a_block_that_is_copied_in_is_imported_when_it_is_whole_and_only_once() 
     let folders = Folders::new();
     let name = Ulid(1);
     let blocks = bucket::Blocks::load(bucket::Bucket::local(&folders.data().join("bucket")).unwrap()).await.unwrap();
-    let mut moved_in = crate::MovedIn::new(folders.data(), blocks.clone(), cluster::ClusterId(7));
+    let map = tokio::sync::watch::Sender::default();
+    let mut moved_in = crate::MovedIn::new(folders.data(), blocks.clone(), cluster::ClusterId(7), map.subscribe());
     folders.put_block(name, (0, 10), "a", 5, Origin::default());
     let index = fs::read(folders.data().join(format!("{name}/index"))).unwrap();
     for (written, expected) in [(10, [0, 0, 0]), (index.len(), [0, 1, 1])] {

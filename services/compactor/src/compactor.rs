@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use block::BlockMeta;
-use bucket::{BlockObjects, Bucket, DeletionMark, ExpiryTimes, Owner};
+use bucket::{BlockObjects, Bucket, Clusters, DeletionMark, ExpiryTimes, Owner};
 use compaction::MergeError;
 use model::{DurationMs, TimestampMs};
 use tenants::TenantsFile;
@@ -15,7 +15,7 @@ use tracing::{info, warn};
 use ulid::Ulid;
 
 use crate::tenancy::TenancyState;
-use crate::{Config, ExpiryScope, Policy};
+use crate::{Config, Policy};
 
 /// Time between rounds if nothing is due.
 const INTERVAL: Duration = Duration::from_secs(60);
@@ -62,7 +62,11 @@ pub struct Compactor {
     /// Marks in the bucket that were read or written.
     pub(crate) marks: BTreeMap<Ulid, DeletionMark>,
     /// Owners of imported blocks by their marks.
-    adopted: BTreeMap<Ulid, Owner>,
+    pub(crate) adopted: BTreeMap<Ulid, Owner>,
+    /// The clusters of the bucket. Empty if no block needs them, or they are not known.
+    pub(crate) clusters: Clusters,
+    /// Whether blocks for any cluster are this one's.
+    pub(crate) is_only_cluster: bool,
     /// Blocks that cannot be merged, with the reason.
     pub(crate) skipped: BTreeMap<Ulid, String>,
     /// Merged blocks that were opened and found complete.
@@ -100,6 +104,8 @@ impl Compactor {
             config,
             marks: BTreeMap::new(),
             adopted: BTreeMap::new(),
+            clusters: Clusters::default(),
+            is_only_cluster: false,
             skipped: BTreeMap::new(),
             checked: BTreeSet::new(),
             unaffected: BTreeSet::new(),
@@ -181,7 +187,8 @@ impl Compactor {
         self.marks.retain(|ulid, _| listed.get(ulid).is_some_and(|listed| listed.has_deletion_mark));
         self.adopted.retain(|ulid, _| listed.get(ulid).is_some_and(|listed| listed.has_adoption_mark));
         for (ulid, _) in listed.iter().filter(|(_, listed)| listed.has_adoption_mark) {
-            if !self.adopted.contains_key(ulid) {
+            // A mark that names no cluster may be replaced.
+            if !matches!(self.adopted.get(ulid), Some(Owner::Cluster(_))) {
                 let owner = self.bucket().adopted_by(*ulid).await?;
                 self.adopted.insert(*ulid, owner);
             }
@@ -195,7 +202,9 @@ impl Compactor {
         let policy = (self.config.policy)();
         let superseded = self.config.blocks.superseded();
         let deleted = BTreeSet::new();
-        Ok(View { now, policy, tenants: self.config.tenants.current(), listed, metas, superseded, deleted })
+        let view = View { now, policy, tenants: self.config.tenants.current(), listed, metas, superseded, deleted };
+        self.find_owners(&view).await;
+        Ok(view)
     }
 
     fn metas(&self) -> BTreeMap<Ulid, Arc<BlockMeta>> {
@@ -209,20 +218,5 @@ impl Compactor {
 
     pub(crate) fn bucket(&self) -> &Bucket {
         self.config.blocks.bucket()
-    }
-
-    /// Whether this cluster wrote a block, or the block was imported for it.
-    pub(crate) fn is_own(&self, meta: &BlockMeta) -> bool {
-        let cluster = &self.config.cluster;
-        match bucket::import_owner(meta) {
-            Some(Owner::Nobody) => self.adopted.get(&meta.ulid).is_some_and(|owner| owner.includes(cluster)),
-            Some(owner) => owner.includes(cluster),
-            None => bucket::written_by(meta) == Some(cluster),
-        }
-    }
-
-    /// Whether a block may be deleted.
-    pub(crate) fn expires(&self, view: &View, meta: &BlockMeta) -> bool {
-        view.policy.expiring == ExpiryScope::All || self.is_own(meta)
     }
 }

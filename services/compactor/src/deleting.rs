@@ -125,6 +125,12 @@ impl Compactor {
         format!("narthex {}: ", self.config.cluster)
     }
 
+    /// The reason in a mark of this cluster, or of one that it has adopted.
+    fn signed_reason<'a>(&self, mark: &'a DeletionMark) -> Option<&'a str> {
+        let (cluster, reason) = mark.details.strip_prefix("narthex ")?.split_once(": ")?;
+        self.clusters.is_owner(&self.config.cluster, cluster).then_some(reason)
+    }
+
     /// Returns whether the mark was written. Otherwise the next round tries again.
     pub(crate) async fn mark(&mut self, ulid: Ulid, reason: &str, now: TimestampMs) -> bool {
         let details = self.signature() + reason;
@@ -231,7 +237,7 @@ impl Compactor {
             info!(
                 blocks,
                 named,
-                "blocks are older than the retention and stay: this cluster did not write them. `narthex tool adopt` gives it those that were imported"
+                "blocks are older than the retention and stay: this cluster did not write them. `narthex tool adopt` gives it those that were imported, and with --from-cluster those of a lost cluster"
             );
         }
     }
@@ -242,7 +248,8 @@ impl Compactor {
         marked.extend(self.marks.keys().filter(|ulid| !view.has_mark(**ulid)));
         for ulid in marked {
             let Some(mark) = self.read_mark(ulid).await else { continue };
-            let is_signed = mark.details.starts_with(&self.signature());
+            let reason = self.signed_reason(&mark);
+            let is_signed = reason.is_some();
             let is_complete = view.listed.get(&ulid).is_some_and(|listed| listed.is_complete);
             if !is_complete {
                 if is_signed {
@@ -256,8 +263,7 @@ impl Compactor {
                 continue;
             }
             // The merged block may have expired with it.
-            let is_merged = is_signed
-                && mark.details[self.signature().len()..].starts_with(MERGED)
+            let is_merged = reason.is_some_and(|reason| reason.starts_with(MERGED))
                 && !self.expired.covers(noted_tenant(meta, ages), meta.max_time);
             if is_merged && !view.superseded.contains_key(&ulid) {
                 self.keep(ulid).await;

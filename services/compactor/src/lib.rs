@@ -14,12 +14,15 @@ mod copies;
 mod deleting;
 mod merging;
 mod metrics;
+mod ownership;
 mod policy;
 mod progress;
 mod retention;
 mod sharing;
 mod sparing;
+mod state;
 mod status;
+mod succession;
 mod tenancy;
 
 pub use compactor::{Compactor, Error};
@@ -29,6 +32,7 @@ pub use metrics::Metrics;
 pub use policy::{BlockLocation, RetentionTooShort};
 pub use progress::{CurrentMerge, DamagedBlock, Progress, ProgressReport};
 pub use sharing::{task_owner, wait_for_cluster};
+pub use state::{ControlPlane, StateKeeper};
 
 #[cfg(test)]
 mod tests;

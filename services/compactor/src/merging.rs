@@ -9,13 +9,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use block::{Block, BlockMeta};
 use bucket::{BegunUpload, may_pass, tenant_of};
 use compaction::{Candidate, Job, Limits, Merge, MergeError, length_max, plan};
-use model::{DurationMs, Labels, TenantId, TimestampMs};
+use model::{DurationMs, Labels, TimestampMs};
 use tracing::{info, warn};
 use ulid::Ulid;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::compactor::View;
-use crate::retention::stored_value;
 use crate::sparing::AppliedDeletions;
 use crate::{Compactor, Error};
 
@@ -107,8 +106,7 @@ impl Compactor {
         let is_merged = !is_excluded && is_readable && is_raw && self.is_own(meta);
         let partitions = || bucket::partitions(meta).filter(|list| !list.is_all()).map(|list| list.ids().to_vec());
         // A merge deletes nothing, so a shorter retention counts at once.
-        let own = TenantId::new(tenant_of(meta)).and_then(|tenant| view.tenants.limits(&tenant).retention);
-        let length_max = length_max(view.policy.retention_of(stored_value(own)));
+        let length_max = length_max(view.policy.retention_of_tenant(&view.tenants, tenant_of(meta)));
         is_merged.then(|| Candidate { meta: meta.clone(), bytes: listed.bytes, partitions: partitions(), length_max })
     }
 

@@ -47,6 +47,8 @@ pub struct Progress {
     report: Arc<Mutex<ProgressReport>>,
     /// Retentions that are about to get shorter, or are not applied.
     retention_problems: Arc<Mutex<Vec<Problem>>>,
+    /// Imported blocks that are kept because they have no owner.
+    owner_problem: Arc<Mutex<Option<Problem>>>,
 }
 
 impl Progress {
@@ -87,6 +89,14 @@ impl Progress {
 
     pub(crate) fn set_retention_problems(&self, problems: Vec<Problem>) {
         *self.retention_problems.lock() = problems;
+    }
+
+    pub(crate) fn owner_problem(&self) -> Option<Problem> {
+        self.owner_problem.lock().clone()
+    }
+
+    pub(crate) fn set_owner_problem(&self, problem: Option<Problem>) {
+        *self.owner_problem.lock() = problem;
     }
 
     pub(crate) fn end_round(&self, at: TimestampMs) {

@@ -4,7 +4,7 @@
 //! corrected. A tenant that the file does not list keeps its blocks.
 
 use bucket::{PendingRetention, Retentions, TenantRetention};
-use model::{DurationMs, TimestampMs};
+use model::{DurationMs, TenantId, TimestampMs};
 use tenants::TenantsFile;
 
 use crate::Policy;
@@ -46,6 +46,12 @@ impl Ages {
 }
 
 impl Policy {
+    /// How long the blocks of a tenant are kept once `file` is in force; `None` is for ever.
+    pub fn retention_of_tenant(&self, file: &TenantsFile, tenant: &str) -> Option<DurationMs> {
+        let own = TenantId::new(tenant).and_then(|tenant| file.limits(&tenant).retention);
+        self.retention_of(stored_value(own))
+    }
+
     /// How long blocks are kept with a value of [`TenantRetention`]; `None` is for ever.
     pub(crate) fn retention_of(&self, retention_ms: Option<u64>) -> Option<DurationMs> {
         match retention_ms {

@@ -10,6 +10,8 @@ impl Progress {
         let progress = self.clone();
         health.add_source(move || progress.retention_problems());
         let progress = self.clone();
+        health.add_source(move || progress.owner_problem());
+        let progress = self.clone();
         health.add_source(move || {
             progress.report().damaged.into_iter().map(|block| {
                 let description = format!("Block {} is damaged, and is not merged: {}.", block.ulid, block.problem);

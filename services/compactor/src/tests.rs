@@ -1,6 +1,7 @@
 //! Compactors on a bucket that can stop them at any step, and readers that count each sample.
 
 mod imports;
+mod lost_clusters;
 mod store;
 mod tenants;
 

@@ -47,8 +47,8 @@ pub(crate) struct Tool {
 
 #[derive(Subcommand, Debug, Clone)]
 enum Task {
-    /// Lets a cluster merge and expire the blocks that were imported without an owner.
-    Adopt(import::TargetFlags),
+    /// Lets a cluster merge and expire the blocks that were imported without an owner, or those of a lost cluster.
+    Adopt(import::AdoptFlags),
     /// Checks files, servers and service discovery.
     #[command(subcommand)]
     Check(Check),
@@ -199,10 +199,10 @@ struct TestRules {
 /// Runs the command, and returns promtool's exit code.
 pub(crate) fn run(tool: &Tool, program: fn() -> clap::Command) -> anyhow::Result<ExitCode> {
     if let Task::Import(import) = &tool.task {
-        return import.run().map(|()| ExitCode::SUCCESS);
+        return import::exit_code(import.run());
     }
-    if let Task::Adopt(target) = &tool.task {
-        return target.adopt().map(|()| ExitCode::SUCCESS);
+    if let Task::Adopt(adopt) = &tool.task {
+        return import::exit_code(adopt.run());
     }
     let mut out = io::stdout().lock();
     let mut err = io::stderr().lock();

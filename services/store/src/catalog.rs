@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use block::{Block, BlockMeta, BlockSource, MatchCache, ReadError};
 use bucket::{
-    Bucket, Follower, ManifestBlock, Readers, Tenancy, belongs, foreign_labels, imported_block, is_downsampled,
-    may_pass,
+    Bucket, Follower, ManifestBlock, OtherDeletions, Readers, Tenancy, belongs, foreign_labels, imported_block,
+    is_downsampled, may_pass,
 };
 use cluster::GroupId;
 use futures::StreamExt;
@@ -45,6 +45,7 @@ pub(crate) struct Catalog {
     open_max: usize,
     metrics: Metrics,
     matches: Arc<MatchCache>,
+    other_deletions: OtherDeletions,
     /// Every request takes the lock. It is never held across I/O.
     known: Mutex<Listing>,
     /// Held until the thread that opens a block has ended, so that only one writes its header.
@@ -79,7 +80,20 @@ impl Catalog {
         let known = Mutex::default();
         let follower = Follower::new(bucket.clone());
         let headers = Arc::new(Headers::new(headers, metrics.headers.clone()));
-        Catalog { bucket, follower, headers, cluster, open_max, metrics, matches, known, opening, readers }
+        let other_deletions = OtherDeletions::default();
+        Catalog {
+            bucket,
+            follower,
+            headers,
+            cluster,
+            open_max,
+            metrics,
+            matches,
+            other_deletions,
+            known,
+            opening,
+            readers,
+        }
     }
 
     pub(crate) fn bucket(&self) -> &Bucket {
@@ -124,11 +138,25 @@ impl Catalog {
         // Blocks may have been deleted while the store was stopped.
         let stored = if is_first { self.headers.stored() } else { Vec::new() };
         gone.into_iter().chain(stored).filter(|ulid| !there.contains(ulid)).for_each(|ulid| self.headers.remove(ulid));
+        self.read_other_deletions().await?;
         let tenancy = self.bucket.tenancy();
         let mut known = self.known.lock();
         known.find_foreign(&folders, tenancy);
         known.listed_at = Some(began);
         self.update_metrics(&known);
+        Ok(())
+    }
+
+    /// A listing counts only after this, so that the store never serves what a lost cluster has deleted.
+    async fn read_other_deletions(&self) -> Result<(), bucket::Error> {
+        let own = (self.cluster)();
+        let others = OtherDeletions::clusters(self.known.lock().listed().values(), own.as_deref());
+        for cluster in others {
+            let read = self.other_deletions.read(&self.bucket, &cluster).await;
+            if read? {
+                self.known.lock().open.clear();
+            }
+        }
         Ok(())
     }
 
@@ -303,7 +331,10 @@ impl Catalog {
         let source = self.source(ulid);
         let headers = self.headers.clone();
         // The thread has the lock, because it goes on if the query gives up.
-        let opened = self.readers.run(move || (headers.open_block(ulid, source), lock)).await;
+        let deletions = self.other_deletions.current();
+        let hidden = deletions.clone();
+        let open = move || (headers.open_block(ulid, source).and_then(|block| hidden.hide(block)), lock);
+        let opened = self.readers.run(open).await;
         let Ok((opened, _lock)) = opened else {
             warn!(block_ulid = %ulid, "opening a block panicked");
             return None;
@@ -315,7 +346,13 @@ impl Catalog {
                 self.mark_unreadable(ulid, Unreadable { meta, reason, retry: false });
                 None
             }
-            Ok(block) => Some(self.keep_open(ulid, Arc::new(block.with_matches(self.matches.clone())))),
+            Ok(block) => {
+                let block = self.keep_open(ulid, Arc::new(block.with_matches(self.matches.clone())));
+                if !self.other_deletions.is_current(&deletions) {
+                    self.known.lock().open.remove(&ulid);
+                }
+                Some(block)
+            }
             Err(e) if is_absent(&e) => {
                 self.on_absent(ulid);
                 None

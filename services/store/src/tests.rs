@@ -466,3 +466,25 @@ fn more_blocks_than_threads_are_merged() {
         assert_eq!((served.len(), found.unwrap().len()), (6, 2500));
     });
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_a_lost_cluster_has_deleted_is_not_served_from_its_blocks() {
+    let place = TestBucket::new();
+    let own = place.cut(4, own(0)).await;
+    let lost = place.cut(4, Cut { cluster: "lost", ..Cut::default() }).await;
+    for path in [own, lost].map(|ulid| place.path(ulid, "meta.json")) {
+        let mut meta: serde_json::Value = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
+        meta["thanos"]["source"] = "narthex".into();
+        std::fs::write(path, meta.to_string()).unwrap();
+    }
+    let deletion = serde_json::json!({
+        "id": "1", "tenant": "anonymous", "selector": "{parity=\"odd\"}", "mint": 0, "maxt": HOURS_2
+    });
+    let state = serde_json::json!({ "cluster": "lost", "deletions": [deletion] });
+    place.bucket.set_state(&serde_json::from_value(state).unwrap()).await.unwrap();
+    let (store, _) = place.store(Limits::default());
+    store.refresh().await.unwrap();
+    for (block, series) in [(own, 4), (lost, 2)] {
+        assert_eq!(ask(&store, &[block], all()).await.1.unwrap().len(), series);
+    }
+}

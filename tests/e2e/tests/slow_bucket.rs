@@ -74,7 +74,8 @@ fn ten_thousand_blocks_of_another_cluster_delay_nothing_and_are_kept() -> Result
         Ok(server.process.plain_log().contains("this cluster did not write them").then_some(()))
     })?;
     server.stop()?;
-    ensure!(mock.keys().len() == BLOCKS as usize, "{} objects are left", mock.keys().len());
+    let left = mock.keys().iter().filter(|key| !key.ends_with("/state.json")).count();
+    ensure!(left == BLOCKS as usize, "{left} objects are left");
     Ok(())
 }
 
@@ -92,8 +93,8 @@ fn until_the_bucket_can_be_reached_answers_have_a_warning() -> Result<()> {
     let server = writer.start()?;
     let mut blocks = 0;
     wait::until("ranges are closed", CLOSE_TIMEOUT, || {
-        let before =
-            std::mem::replace(&mut blocks, source.keys().iter().filter(|key| key.starts_with("closed/")).count());
+        let is_manifest = |key: &&String| key.starts_with("closed/") && !key.ends_with("/state.json");
+        let before = std::mem::replace(&mut blocks, source.keys().iter().filter(is_manifest).count());
         Ok((blocks > 1 && before == blocks && server.process.plain_log().contains("range closed")).then_some(()))
     })?;
     server.stop()?;

@@ -69,8 +69,8 @@ fn tenants_keep_their_own_history_through_imports_expiry_and_a_snapshot() -> Res
         backfill(&source, &[now - 100 * DAY_MS, now - 10 * DAY_MS, now - DAY_MS], 1)?;
         ensure!(import(&source, &setup.data(), tenant)?.is_none());
     }
-    let refused = import(&folder.path().join("short"), &setup.data(), "long")?.context("imported twice")?;
-    ensure!(refused.contains("for the tenant short"), "{refused}");
+    let refused = import(folder.path(), &setup.data(), "long")?.context("imported from a folder without blocks")?;
+    ensure!(refused.ends_with("of a Prometheus\n") && !refused.contains("ERROR"), "{refused}");
 
     let mut server = start(&setup, &file, LISTED)?;
     until_samples(&mut server, &[2, 3, 3])?;

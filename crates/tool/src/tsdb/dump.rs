@@ -40,7 +40,8 @@ pub struct Dump {
 
 /// Prints the samples in all blocks, sorted by labels and time.
 pub fn run(dump: &Dump, console: &mut Console<'_>) -> io::Result<Outcome> {
-    let has_log = has_files(&dump.path.join("wal"));
+    // The log of Prometheus, and that of Narthex.
+    let has_log = ["wal", "log"].iter().any(|name| has_files(&dump.path.join(name)));
     if has_log {
         writeln!(console.err, "samples that are not in blocks yet are left out")?;
     }

@@ -181,3 +181,14 @@ fn sizes_are_printed_for_people() {
     assert_eq!([0, 742, 1 << 20, (3 << 30) + 1537].map(bytes_text), ["0B", "742B", "1MiB", "3GiB1KiB513B"]);
     assert_eq!(time_text(1_609_954_636_999), "2021-01-06 17:37:16 +0000 UTC");
 }
+
+#[test]
+fn dump_says_that_it_leaves_out_the_log_of_either_program() {
+    for log in ["wal", "log"] {
+        let folder = tempfile::tempdir().unwrap();
+        fs::create_dir(folder.path().join(log)).unwrap();
+        fs::write(folder.path().join(log).join("00000000"), "x").unwrap();
+        let (_, said) = dump(folder.path().to_owned(), &["up"], Form::Prom);
+        assert_eq!(said, "samples that are not in blocks yet are left out\n", "{log}");
+    }
+}

@@ -6,7 +6,7 @@ use deletions::WithoutDeleted;
 use super::*;
 
 /// A cluster map with deletions of all series, requested at these hours.
-fn map_with_requests(hours: &[i64]) -> Arc<ClusterMap> {
+pub(super) fn map_with_requests(hours: &[i64]) -> Arc<ClusterMap> {
     let mut state = State::default();
     let partition_count = 1;
     let replication_factor = 1;
@@ -33,6 +33,21 @@ fn map_with_requests(hours: &[i64]) -> Arc<ClusterMap> {
 }
 
 impl Place {
+    /// Writes the manifest of the range that begins at `hour`.
+    pub(super) async fn close(&self, cluster: &str, hour: i64) {
+        let manifest = bucket::Manifest {
+            cluster: cluster.to_owned(),
+            group: 0,
+            generation: 1,
+            start: hour * HOUR,
+            end: (hour + 2) * HOUR,
+            sealed: Vec::new(),
+            blocks: Vec::new(),
+            holes: Vec::new(),
+        };
+        self.bucket().create_manifest(&manifest).await.unwrap();
+    }
+
     async fn import(&mut self, hour: i64, group: u32, owner: Owner, at_hour: i64) -> Ulid {
         self.put_with(&self.bucket(), hour, group, imported_for(&owner, TimestampMs(at_hour * HOUR))).await
     }
@@ -51,6 +66,7 @@ impl Place {
 async fn a_deletion_spares_later_imports_in_answers_and_through_merges() {
     let mut place = Place::new();
     place.put(cut(0, 0)).await;
+    place.close(CLUSTER, 0).await;
     place.import(2, 1, Owner::AnyCluster, 50).await;
     place.import(4, 2, Owner::AnyCluster, 70).await;
     place.map.send_replace(map_with_requests(&[60]));
@@ -69,7 +85,6 @@ async fn a_deletion_spares_later_imports_in_answers_and_through_merges() {
 #[tokio::test(flavor = "multi_thread")]
 async fn imports_expire_if_they_are_for_this_cluster_or_were_adopted() {
     let mut place = Place::new();
-    place.import(0, 0, Owner::AnyCluster, 50).await;
     place.import(0, 0, Owner::Cluster(CLUSTER.to_owned()), 50).await;
     let of_another = place.import(0, 0, Owner::Cluster("another".to_owned()), 50).await;
     let of_release = serde_json::json!({ "narthex": { "cluster": null, "imported": true } });
@@ -79,7 +94,7 @@ async fn imports_expire_if_they_are_for_this_cluster_or_were_adopted() {
     let (mut compactor, _) = place.compactor(place.bucket(), "a", expiring);
     place.finish(&mut compactor).await;
     assert_eq!(place.names().await, [of_another, older, newest]);
-    place.bucket().mark_adopted(older, &Owner::AnyCluster).await.unwrap();
+    place.bucket().mark_adopted(older, &Owner::Cluster(CLUSTER.to_owned())).await.unwrap();
     place.finish(&mut compactor).await;
     assert_eq!(place.names().await, [of_another, newest]);
 }
@@ -119,4 +134,32 @@ async fn copies_of_blocks_lose_their_deleted_samples_and_the_originals_do_not_ch
     assert_eq!(read(&*Blocks::load(bucket).await.unwrap()).await.0, place.written);
     place.written.remove("of group 1");
     assert_eq!(read(&*Blocks::load(copy).await.unwrap()).await.0, place.written);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn blocks_for_any_cluster_expire_only_if_the_bucket_has_own_manifests_and_nothing_of_another() {
+    for (case, is_kept) in [("alone", false), ("young", true), ("manifest", true), ("block", true), ("state", true)] {
+        let mut place = Place::new();
+        let imported = place.import(0, 0, Owner::AnyCluster, 50).await;
+        place.put(cut(90, 0)).await;
+        if case != "young" {
+            place.close(CLUSTER, 90).await;
+        }
+        let state = bucket::ClusterState { cluster: "other".to_owned(), ..Default::default() };
+        match case {
+            "manifest" => place.close("other", 90).await,
+            "block" => drop(place.put(Cut { cluster: "other", ..cut(90, 0) }).await),
+            "state" => place.bucket().set_state(&state).await.unwrap(),
+            _ => {}
+        }
+        let expiring = Policy { merges: false, retention: Some(DurationMs::hours(48)), ..policy() };
+        let (mut compactor, _) = place.compactor(place.bucket(), "a", expiring);
+        place.finish(&mut compactor).await;
+        assert_eq!(place.names().await.contains(&imported), is_kept, "{case}");
+        let problem = compactor.config.progress.owner_problem();
+        assert_eq!(problem.is_some_and(|problem| problem.advice.contains("tool adopt")), is_kept, "{case}");
+        place.bucket().mark_adopted(imported, &Owner::Cluster(CLUSTER.to_owned())).await.unwrap();
+        place.finish(&mut compactor).await;
+        assert!(!place.names().await.contains(&imported), "{case}");
+    }
 }

@@ -3,6 +3,7 @@
 mod cluster_status;
 mod flags;
 mod local_administration;
+mod local_control_plane;
 mod local_sources;
 mod local_storage;
 

@@ -4,13 +4,16 @@ use std::sync::Arc;
 
 use bucket::Blocks;
 use clap::{Arg, Args};
-use cluster::{Command, Role};
-use compactor::{Compactor, Config, Metrics, Policy, Progress, task_owner, wait_for_cluster};
+use cluster::{Command, NewRuleGroup, Role};
+use compactor::{
+    Compactor, Config, ControlPlane, Metrics, Policy, Progress, StateKeeper, task_owner, wait_for_cluster,
+};
 use config::ByteSize;
 use data_dir::SettledTime;
 use deletions::Deletions;
+use futures::future::BoxFuture;
 use futures::{FutureExt, TryFutureExt};
-use membership::RoleStatus;
+use membership::{Reporter, RoleStatus};
 use model::DurationMs;
 use tokio::sync::Notify;
 use tracing::info;
@@ -79,6 +82,7 @@ async fn start_role(node: &Node, flags: &CompactorFlags, values: FlagValues) -> 
     let progress = Progress::default();
     progress.report_to(node.metrics.health());
     let shown = progress.clone();
+    let health = node.metrics.health().clone();
     let compact = async move {
         let cluster = tokio::select! {
             // Cancel-safe because both only wait.
@@ -87,8 +91,14 @@ async fn start_role(node: &Node, flags: &CompactorFlags, values: FlagValues) -> 
         };
         let Some(cluster) = cluster else { return };
         info!(%cluster, "looking after the blocks of this cluster");
+        let blocks = Arc::new(Blocks::new(bucket));
+        let wake = Arc::new(Notify::new());
+        let rulers = Box::new(Rulers(reporter.clone()));
+        let wall_clock = Arc::new(server::clock::now);
+        let keeper = StateKeeper::new(blocks.clone(), cluster.to_string(), map.clone(), rulers, wall_clock);
+        keeper.report_to(&health);
         let config = Config {
-            blocks: Arc::new(Blocks::new(bucket)),
+            blocks,
             scratch,
             noted_deletions: None,
             cluster: cluster.to_string(),
@@ -104,11 +114,11 @@ async fn start_role(node: &Node, flags: &CompactorFlags, values: FlagValues) -> 
                 forget.map_err(|e| storage::chain(&e)).boxed()
             }),
             is_own_task: Arc::new(move |hash| task_owner(&map.borrow(), hash).as_ref() == Some(&own.node)),
-            wake: Arc::new(Notify::new()),
+            wake: wake.clone(),
             metrics,
             progress,
         };
-        Compactor::new(config).run(stopped).await;
+        tokio::join!(keeper.run(wake, stopped.clone()), Compactor::new(config).run(stopped));
     };
     let compacting = tokio::spawn(compact);
     let keeping_time = tokio::spawn(time.keep(node.stopped.clone()));
@@ -121,6 +131,18 @@ async fn start_role(node: &Node, flags: &CompactorFlags, values: FlagValues) -> 
         }),
         ..RunningRole::idle()
     })
+}
+
+struct Rulers(Reporter);
+
+impl ControlPlane for Rulers {
+    fn rule_groups(&self) -> BoxFuture<'_, Result<Option<Vec<NewRuleGroup>>, String>> {
+        self.0.stored_rule_groups().map_err(|e| storage::chain(&e)).boxed()
+    }
+
+    fn propose(&self, command: Command) -> BoxFuture<'_, Result<(), String>> {
+        async move { self.0.report(&command).await.map_err(|e| storage::chain(&e)) }.boxed()
+    }
 }
 
 #[cfg(test)]

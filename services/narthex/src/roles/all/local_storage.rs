@@ -5,7 +5,7 @@ use std::sync::Arc;
 use anyhow::Context;
 use bucket::{Blocks, Bucket};
 use cluster::{ClusterId, Command, Feature, Features, Incarnation};
-use compactor::{Compactor, Policy, Progress};
+use compactor::{BlockLocation, Compactor, Policy, Progress, StateKeeper};
 use config::Config;
 use control_plane::single;
 use data_dir::SettledTime;
@@ -16,7 +16,7 @@ use ingester::{
     UpkeepMetrics,
 };
 use model::{DurationMs, TimestampMs};
-use prometheus_import::MovedIn;
+use prometheus_import::{MovedIn, Retention, RetentionOfTenant};
 use remote_write_sender::Sender;
 use role_api::Unanswered;
 use server::Metrics;
@@ -27,6 +27,7 @@ use tokio::task::JoinHandle;
 use writer::Writer;
 
 use super::AllFlags;
+use super::local_control_plane::LocalControlPlane;
 use crate::roles::wiring::{remote_write_transport, tenancy};
 
 /// Maximum size of the log without what waits for `remote_write`.
@@ -62,7 +63,9 @@ pub(super) struct LocalStorage {
     /// Imported blocks that wait for the object store.
     uploads: Option<Arc<Blocks>>,
     /// Taken by [`LocalStorage::start`].
-    loops: Option<(Upkeep, Compactor, MovedIn)>,
+    loops: Option<(Upkeep, Compactor, MovedIn, RetentionOfTenant)>,
+    /// Likewise. Only with an object store.
+    state_keeper: Option<StateKeeper>,
     tasks: Vec<JoinHandle<()>>,
 }
 
@@ -95,7 +98,7 @@ impl LocalStorage {
         let writer = Arc::new(writer.with_settled_clock(time.clock()).with_health(metrics.health()));
         metrics.register(|registry| writer.register(registry));
         let bucket = inputs.bucket.clone().with_tenancy(tenancy(inputs.access.tenants().clone(), control_plane.map()));
-        let blocks = Blocks::load(bucket).await?;
+        let blocks = Blocks::load(bucket.read_by(&cluster.to_string())).await?;
         let replay = inputs.replay.clone();
         let on_log_read = move |done, total| replay.set(done, total);
         let map = control_plane.map().borrow().clone();
@@ -103,6 +106,13 @@ impl LocalStorage {
 
         prometheus_import::point_out_data_below(storage, metrics.health());
 
+        let state_keeper = (flags.block_location() != BlockLocation::Disk && !flags.is_agent()).then(|| {
+            let local = Box::new(LocalControlPlane { voter: control_plane.clone(), record_loss: record_loss.clone() });
+            let clock = Arc::new(server::clock::now);
+            let keeper = StateKeeper::new(blocks.clone(), cluster.to_string(), control_plane.map(), local, clock);
+            keeper.report_to(metrics.health());
+            keeper
+        });
         let closer = Closer::new(ingester.clone(), member, blocks.clone(), storage.join("cut"), cluster, record_loss);
         let closer = if flags.is_agent() { closer.discarding() } else { closer };
         let recent = Recent { ingester: ingester.clone(), blocks: blocks.clone(), closed: closer.closed() };
@@ -124,6 +134,7 @@ impl LocalStorage {
             compaction: Progress::default(),
             uploads,
             loops: None,
+            state_keeper,
             tasks: Vec::new(),
         };
         local.bucket_status.report_to(metrics.health());
@@ -131,8 +142,9 @@ impl LocalStorage {
         local.compaction.report_to(metrics.health());
         local.time.report_to(metrics.health());
         control_plane::report_problems(&local.control_plane, metrics.health());
-        let moved_in = MovedIn::new(storage.clone(), local.blocks.clone(), cluster);
-        local.loops = Some((local.upkeep(&inputs, closer), local.compactor(&inputs, cluster), moved_in));
+        let moved_in = MovedIn::new(storage.clone(), local.blocks.clone(), cluster, local.control_plane.map());
+        local.loops =
+            Some((local.upkeep(&inputs, closer), local.compactor(&inputs, cluster), moved_in, retention(&inputs)));
         Ok(local)
     }
 
@@ -197,15 +209,18 @@ impl LocalStorage {
 
     /// Writes snapshots, closes ranges, merges, expires and uploads blocks until `stopped` is true.
     pub(super) fn start(&mut self, flags: &AllFlags, stopped: &watch::Receiver<bool>) {
-        let (upkeep, compactor, moved_in) = self.loops.take().expect("the storage starts once");
+        let (upkeep, compactor, moved_in, retention) = self.loops.take().expect("the storage starts once");
         self.tasks = vec![
             tokio::spawn(self.ingester.clone().snapshot_loop(SNAPSHOT_INTERVAL, stopped.clone())),
             tokio::spawn(self.ingester.clone().limits_loop(Deletions::new(self.control_plane.map()), stopped.clone())),
             tokio::spawn(upkeep.run(stopped.clone())),
             tokio::spawn(compactor.run(stopped.clone())),
-            tokio::spawn(moved_in.run(stopped.clone())),
+            tokio::spawn(moved_in.run(retention, stopped.clone())),
             tokio::spawn(self.time.clone().keep(stopped.clone())),
         ];
+        if let Some(keeper) = self.state_keeper.take() {
+            self.tasks.push(tokio::spawn(keeper.run(self.compact.clone(), stopped.clone())));
+        }
         if let Some(uploads) = self.uploads.clone() {
             let storage = flags.storage.path.clone();
             let blocks = self.blocks.clone();
@@ -221,6 +236,20 @@ impl LocalStorage {
         self.control_plane.shutdown().await;
         Ok(())
     }
+}
+
+/// What the compactor keeps of imported blocks.
+fn retention(inputs: &StorageInputs<'_>) -> RetentionOfTenant {
+    let storage = inputs.flags.storage.path.clone();
+    let location = inputs.flags.block_location();
+    let config = inputs.config.clone();
+    let tenants = inputs.access.tenants().clone();
+    Arc::new(move |tenant| {
+        let config = config.borrow().clone();
+        let policy = Policy::of_single_process(&config.storage, location, &storage);
+        let bytes = policy.retention_bytes.map(|bytes| bytes.saturating_sub(policy.other_bytes));
+        Retention { time: policy.retention_of_tenant(&tenants.current(), tenant), bytes }
+    })
 }
 
 /// Lets the tenants file enable features in the data directory. Holds no reference that would delay the stop.

@@ -1,0 +1,113 @@
+//! The state of a cluster that the blocks do not have. With it, the bucket alone restores the cluster.
+
+use cluster::{Deletion, NewRuleGroup};
+use model::{DurationMs, TenantId, TimeRange, TimestampMs};
+use object_store::path::Path as Key;
+use serde::{Deserialize, Serialize};
+
+use crate::{Bucket, Error};
+
+/// The file `closed/<cluster>/state.json`. Times are in milliseconds since 1970.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ClusterState {
+    pub cluster: String,
+    /// When the cluster first wrote this file.
+    pub since: i64,
+    /// When it last did.
+    pub written: i64,
+    /// The groups of ingesters that take samples.
+    pub groups: Vec<u32>,
+    /// Start and end of the times in which it has lost samples.
+    pub holes: Vec<(i64, i64)>,
+    pub deletions: Vec<StoredDeletion>,
+    pub rule_groups: Vec<StoredRuleGroup>,
+}
+
+impl ClusterState {
+    /// Time between writes.
+    pub const INTERVAL: DurationMs = DurationMs::mins(1);
+    /// A cluster counts as running for this long after a write.
+    pub const FRESH_FOR: DurationMs = DurationMs::mins(3);
+
+    pub fn is_fresh(&self, now: TimestampMs) -> bool {
+        now < TimestampMs(self.written) + ClusterState::FRESH_FOR
+    }
+}
+
+/// A [`Deletion`] in the file.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoredDeletion {
+    /// 16 hexadecimal digits, as in `meta.json`.
+    pub id: String,
+    pub tenant: String,
+    pub selector: String,
+    pub mint: i64,
+    pub maxt: i64,
+    pub requested: Option<i64>,
+}
+
+impl StoredDeletion {
+    pub fn new(deletion: &Deletion) -> StoredDeletion {
+        StoredDeletion {
+            id: format!("{:016x}", deletion.id),
+            tenant: deletion.tenant.to_string(),
+            selector: deletion.selector.clone(),
+            mint: deletion.range.mint.0,
+            maxt: deletion.range.maxt.0,
+            requested: deletion.requested.map(|requested| requested.0),
+        }
+    }
+
+    /// `None` if no cluster can have written it.
+    pub fn deletion(&self) -> Option<Deletion> {
+        let range = TimeRange { mint: TimestampMs(self.mint), maxt: TimestampMs(self.maxt) };
+        let id = u64::from_str_radix(&self.id, 16).ok()?;
+        let tenant = TenantId::new(&self.tenant)?;
+        let requested = self.requested.map(TimestampMs);
+        let is_valid = self.mint < self.maxt && self.selector.len() <= Deletion::SELECTOR_BYTES_MAX;
+        is_valid.then(|| Deletion { id, tenant, selector: self.selector.clone(), range, requested })
+    }
+}
+
+/// A rule group of the API in the file.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoredRuleGroup {
+    pub tenant: String,
+    pub namespace: String,
+    pub name: String,
+    /// As YAML.
+    pub definition: String,
+}
+
+impl StoredRuleGroup {
+    pub fn new(group: NewRuleGroup) -> StoredRuleGroup {
+        let NewRuleGroup { tenant, namespace, name, definition, .. } = group;
+        StoredRuleGroup { tenant: tenant.to_string(), namespace, name, definition }
+    }
+
+    /// `None` if no cluster can have written it.
+    pub fn group(&self) -> Option<NewRuleGroup> {
+        let StoredRuleGroup { tenant, namespace, name, definition } = self.clone();
+        let is_name = |name: &str| (1..=cluster::StoredRules::NAME_BYTES_MAX).contains(&name.len());
+        let is_valid =
+            is_name(&namespace) && is_name(&name) && definition.len() <= cluster::StoredRules::GROUP_BYTES_MAX;
+        let tenant = TenantId::new(&tenant).filter(|_| is_valid)?;
+        Some(NewRuleGroup { tenant, namespace, name, definition, groups_max: None })
+    }
+}
+
+fn state_key(cluster: &str) -> Key {
+    Key::from(format!("closed/{cluster}/state.json"))
+}
+
+impl Bucket {
+    /// `None` if the cluster has not written one.
+    pub async fn state(&self, cluster: &str) -> Result<Option<ClusterState>, Error> {
+        self.read_json(&state_key(cluster)).await
+    }
+
+    pub async fn set_state(&self, state: &ClusterState) -> Result<(), Error> {
+        self.write_json(&state_key(&state.cluster), state).await
+    }
+}

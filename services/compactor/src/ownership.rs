@@ -1,0 +1,66 @@
+//! Which blocks a compactor may merge and delete: only those that are known to be its cluster's.
+
+use std::sync::Arc;
+
+use block::BlockMeta;
+use bucket::{Clusters, Owner};
+use health::Problem;
+use tracing::warn;
+
+use crate::compactor::View;
+use crate::{Compactor, ExpiryScope};
+
+impl Compactor {
+    /// Whether this cluster wrote a block, or the block was imported for it, or it has adopted the block or its cluster.
+    pub(crate) fn is_own(&self, meta: &BlockMeta) -> bool {
+        match self.owner(meta) {
+            Some(Owner::Cluster(cluster)) => self.clusters.is_owner(&self.config.cluster, &cluster),
+            Some(Owner::AnyCluster) => self.is_only_cluster,
+            Some(Owner::Nobody) | None => false,
+        }
+    }
+
+    /// Whether a block may be deleted.
+    pub(crate) fn expires(&self, view: &View, meta: &BlockMeta) -> bool {
+        view.policy.expiring == ExpiryScope::All || self.is_own(meta)
+    }
+
+    /// `None` if another program wrote the block.
+    fn owner(&self, meta: &BlockMeta) -> Option<Owner> {
+        match bucket::written_by(meta) {
+            Some(cluster) => Some(Owner::Cluster(cluster.to_owned())),
+            None => bucket::import_owner(meta).map(|owner| self.adopted.get(&meta.ulid).cloned().unwrap_or(owner)),
+        }
+    }
+
+    /// Looks which clusters use the bucket, if a block's owner depends on that. After an error such blocks are kept.
+    pub(crate) async fn find_owners(&mut self, view: &View) {
+        let own = Owner::Cluster(self.config.cluster.clone());
+        let metas: Vec<Arc<BlockMeta>> = view.metas.values().cloned().collect();
+        let owners: Vec<Owner> = metas.iter().filter_map(|meta| self.owner(meta)).filter(|by| *by != own).collect();
+        self.clusters = Clusters::default();
+        if !owners.is_empty() {
+            match self.bucket().clusters(&metas).await {
+                Ok(clusters) => self.clusters = clusters,
+                Err(e) => warn!(error = storage::chain(&e), "blocks that may belong to other clusters are kept"),
+            }
+        }
+        let cluster = &self.config.cluster;
+        let is_other = |owner: &Owner| matches!(owner, Owner::Cluster(by) if !self.clusters.is_owner(cluster, by));
+        let is_shared = owners.iter().any(is_other) || self.clusters.in_use().iter().any(|by| by != cluster);
+        let is_certain = self.clusters.is_only(cluster) && !is_shared && !self.config.blocks.has_unknown();
+        self.is_only_cluster = view.policy.expiring == ExpiryScope::All || is_certain;
+
+        let is_unowned = |meta: &&Arc<BlockMeta>| matches!(self.owner(meta), Some(Owner::AnyCluster | Owner::Nobody));
+        let kept = metas.iter().filter(is_unowned).filter(|meta| !self.expires(view, meta)).count();
+        let description = format!("{kept} imported blocks have no owner, so they neither expire nor merge.");
+        let advice = format!(
+            "If they are this cluster's, run `narthex tool adopt --cluster={cluster} --objstore.config-file=FILE`. Its \
+             retention then deletes the old ones."
+        );
+        // The only cluster of a bucket takes them by itself when it has closed its first range.
+        let problem = if is_shared { Problem::warning } else { Problem::info };
+        let problem = (kept > 0).then(|| problem("NarthexBlocksWithoutOwner", "", description, advice));
+        self.config.progress.set_owner_problem(problem);
+    }
+}

@@ -1,0 +1,213 @@
+//! Keeps the state of the cluster in the bucket: its deletions and stored rule groups.
+//!
+//! This runs beside the rounds of the compactor, because a merge may take longer than the state stays fresh.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bucket::{Blocks, ClusterState, StoredDeletion, StoredRuleGroup};
+use cluster::{ClusterMap, Command, NewRuleGroup};
+use futures::future::BoxFuture;
+use health::Problem;
+use model::{TimestampMs, date};
+use parking_lot::Mutex;
+use storage::chain;
+use tokio::sync::{Notify, watch};
+use tracing::warn;
+
+use crate::Clock;
+
+/// What a [`StateKeeper`] needs from the control plane. Errors are texts for the operator.
+pub trait ControlPlane: Send + Sync + 'static {
+    /// All stored rule groups; `None` if it never had one. Fails unless they and the cluster map of this process are
+    /// current.
+    fn rule_groups(&self) -> BoxFuture<'_, Result<Option<Vec<NewRuleGroup>>, String>>;
+    fn propose(&self, command: Command) -> BoxFuture<'_, Result<(), String>>;
+}
+
+/// Writes the state of its cluster, and takes over that of lost clusters.
+pub struct StateKeeper {
+    pub(crate) blocks: Arc<Blocks>,
+    pub(crate) cluster: String,
+    pub(crate) map: watch::Receiver<Arc<ClusterMap>>,
+    pub(crate) control_plane: Box<dyn ControlPlane>,
+    /// The wall clock, which other clusters compare with theirs.
+    pub(crate) clock: Clock,
+    /// Lost clusters whose lost hours are in the cluster map.
+    pub(crate) recorded: BTreeSet<String>,
+    /// Whether new rulers still lack some of the rule groups in the bucket.
+    is_restoring: bool,
+    pub(crate) status: Arc<Mutex<StateStatus>>,
+}
+
+pub(crate) struct StateStatus {
+    /// The last complete write, or the start.
+    current_at: TimestampMs,
+    error: Option<String>,
+    pub(crate) of_others: Vec<Problem>,
+}
+
+/// Why the state is not current.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum StateError {
+    #[error(transparent)]
+    Bucket(#[from] bucket::Error),
+    #[error("{0}")]
+    ControlPlane(String),
+    #[error("its state has an invalid {0}")]
+    Invalid(&'static str),
+}
+
+impl StateKeeper {
+    /// `blocks` are those of the compactor.
+    pub fn new(
+        blocks: Arc<Blocks>,
+        cluster: String,
+        map: watch::Receiver<Arc<ClusterMap>>,
+        control_plane: Box<dyn ControlPlane>,
+        clock: Clock,
+    ) -> StateKeeper {
+        let status = Arc::new(Mutex::new(StateStatus { current_at: clock(), error: None, of_others: Vec::new() }));
+        StateKeeper {
+            blocks,
+            cluster,
+            map,
+            control_plane,
+            clock,
+            recorded: BTreeSet::new(),
+            is_restoring: false,
+            status,
+        }
+    }
+
+    /// Lists a state that is out of date, and clusters that seem lost.
+    pub fn report_to(&self, health: &health::Registry) {
+        let status = self.status.clone();
+        let clock = self.clock.clone();
+        health.add_source(move || status.lock().problems(clock()));
+    }
+
+    /// Runs until `stopped` is true.
+    pub async fn run(mut self, wake_compactor: Arc<Notify>, mut stopped: watch::Receiver<bool>) {
+        let rounds = async {
+            let mut map = self.map.clone();
+            loop {
+                let written = deletion_ids(&map.borrow());
+                if self.run_round().await {
+                    wake_compactor.notify_one();
+                }
+                // A deletion is written at once.
+                let changed = map.wait_for(|map| deletion_ids(map) != written);
+                if let Ok(Err(_closed)) = tokio::time::timeout(ClusterState::INTERVAL.to_std(), changed).await {
+                    return;
+                }
+            }
+        };
+        tokio::select! {
+            // Cancel-safe because each write replaces a whole object, and each command can be repeated.
+            () = rounds => {}
+            _ = stopped.wait_for(|stopped| *stopped) => {}
+        }
+    }
+
+    /// Returns whether the cluster has got the blocks of another one.
+    pub(crate) async fn run_round(&mut self) -> bool {
+        let now = (self.clock)();
+        let error = self.write_state(now).await.err().map(|e| chain(&e));
+        let was_failing = {
+            let mut status = self.status.lock();
+            if error.is_none() {
+                status.current_at = now;
+            }
+            std::mem::replace(&mut status.error, error.clone()).is_some()
+        };
+        if let (Some(error), false) = (&error, was_failing) {
+            warn!(error, "update the state of the cluster in the bucket failed, and is tried again");
+        }
+        match self.follow_others(now).await {
+            Ok(has_adopted) => has_adopted,
+            Err(e) => {
+                if error.is_none() {
+                    warn!(error = chain(&e), "look for other clusters in the bucket failed, and is tried again");
+                }
+                false
+            }
+        }
+    }
+
+    /// Without the control plane the state is written too, because the cluster runs. It then loses nothing that another
+    /// compactor has written.
+    async fn write_state(&mut self, now: TimestampMs) -> Result<(), StateError> {
+        let bucket = self.blocks.bucket().clone();
+        let stored = match bucket.state(&self.cluster).await {
+            Err(bucket::Error::Json { .. }) => None,
+            read => read?,
+        };
+        let mut state = stored.unwrap_or_else(|| ClusterState { since: now.0, ..ClusterState::default() });
+        let rule_groups = self.current_rule_groups(&state.rule_groups).await;
+        let map = self.map.borrow().clone();
+        state.cluster.clone_from(&self.cluster);
+        state.written = (self.clock)().0;
+        state.groups = map.groups_in_use().map(|group| group.id().0).collect();
+        state.holes = map.holes().iter().map(|hole| (hole.range.mint.0, hole.range.maxt.0)).collect();
+        if let Ok(groups) = &rule_groups {
+            state.rule_groups = groups.iter().cloned().map(StoredRuleGroup::new).collect();
+            state.deletions.clear();
+        }
+        let known: BTreeSet<String> = state.deletions.iter().map(|stored| stored.id.clone()).collect();
+        state.deletions.extend(map.deletions().map(StoredDeletion::new).filter(|stored| !known.contains(&stored.id)));
+        bucket.set_state(&state).await?;
+        rule_groups.map(drop)
+    }
+
+    /// Rulers that have all lost their disks get the map from other nodes, but rule groups only from `stored`.
+    async fn current_rule_groups(&mut self, stored: &[StoredRuleGroup]) -> Result<Vec<NewRuleGroup>, StateError> {
+        let mut groups = self.control_plane.rule_groups().await.map_err(StateError::ControlPlane)?;
+        self.is_restoring |= groups.is_none() && !stored.is_empty();
+        if self.is_restoring {
+            self.add_rule_groups(stored).await?;
+            self.is_restoring = false;
+            groups = self.control_plane.rule_groups().await.map_err(StateError::ControlPlane)?;
+        }
+        Ok(groups.unwrap_or_default())
+    }
+
+    /// Replaces no group that exists.
+    pub(crate) async fn add_rule_groups(&self, groups: &[StoredRuleGroup]) -> Result<(), StateError> {
+        let existing = self.control_plane.rule_groups().await.map_err(StateError::ControlPlane)?;
+        let mut added = Ok(());
+        for stored in groups {
+            let group = stored.group().ok_or(StateError::Invalid("rule group"))?;
+            let key = (&group.tenant, &group.namespace, &group.name);
+            if !existing.iter().flatten().any(|own| (&own.tenant, &own.namespace, &own.name) == key) {
+                // One that is refused does not keep the others out.
+                added = added.and(self.propose(Command::SetRuleGroup(group)).await);
+            }
+        }
+        added
+    }
+
+    pub(crate) async fn propose(&self, command: Command) -> Result<(), StateError> {
+        self.control_plane.propose(command).await.map_err(StateError::ControlPlane)
+    }
+}
+
+impl StateStatus {
+    pub(crate) fn problems(&self, now: TimestampMs) -> Vec<Problem> {
+        let mut problems = self.of_others.clone();
+        if self.current_at + ClusterState::FRESH_FOR <= now {
+            let since = date::format(self.current_at);
+            let error = self.error.as_deref().unwrap_or("no answer");
+            let description = format!(
+                "The bucket's copy of deletions and stored rule groups was not updated since {since}: {error}."
+            );
+            let advice = "Check that this process may write to the bucket, and that it reaches the rulers.";
+            problems.push(Problem::warning("NarthexBucketStateOutdated", "", description, advice));
+        }
+        problems
+    }
+}
+
+fn deletion_ids(map: &ClusterMap) -> Vec<u64> {
+    map.deletions().map(|deletion| deletion.id).collect()
+}

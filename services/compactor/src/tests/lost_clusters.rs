@@ -1,0 +1,185 @@
+//! The state in the bucket, and a new cluster on the bucket of a lost one.
+
+use bucket::{Adoption, ClusterState, StoredDeletion, StoredRuleGroup};
+use cluster::NewRuleGroup;
+use futures::future::BoxFuture;
+
+use super::imports::map_with_requests;
+use super::*;
+use crate::{ControlPlane, StateKeeper};
+
+const LOST: &str = "lost";
+
+/// Records commands. Has no rule groups while it is away.
+#[derive(Clone, Default)]
+struct Rulers {
+    groups: Arc<Mutex<Option<Vec<NewRuleGroup>>>>,
+    are_new: Arc<std::sync::atomic::AtomicBool>,
+    commands: Arc<Mutex<Vec<Command>>>,
+}
+
+impl ControlPlane for Rulers {
+    fn rule_groups(&self) -> BoxFuture<'_, Result<Option<Vec<NewRuleGroup>>, String>> {
+        Box::pin(async {
+            let groups = self.groups.lock().clone().ok_or_else(|| "no ruler answers".to_owned())?;
+            Ok((!self.are_new.load(Ordering::SeqCst)).then_some(groups))
+        })
+    }
+
+    fn propose(&self, command: Command) -> BoxFuture<'_, Result<(), String>> {
+        if let (Command::SetRuleGroup(group), Some(groups)) = (&command, &mut *self.groups.lock()) {
+            groups.push(group.clone());
+            self.are_new.store(false, Ordering::SeqCst);
+        }
+        self.commands.lock().push(command);
+        Box::pin(async { Ok(()) })
+    }
+}
+
+fn group(name: &str) -> NewRuleGroup {
+    let tenant = TenantId::anonymous();
+    NewRuleGroup { tenant, namespace: "n".into(), name: name.into(), definition: "rules: []".into(), groups_max: None }
+}
+
+fn deletion() -> Deletion {
+    map_with(r#"{n="of group 1"}"#, 0, 7).deletions().next().unwrap().clone()
+}
+
+impl Place {
+    fn keeper(&self, groups: Vec<NewRuleGroup>) -> (StateKeeper, Rulers) {
+        let rulers = Rulers::default();
+        *rulers.groups.lock() = Some(groups);
+        let now = self.now.clone();
+        let clock = Arc::new(move || TimestampMs(now.load(Ordering::SeqCst)));
+        let blocks = Arc::new(Blocks::new(self.bucket()));
+        (StateKeeper::new(blocks, CLUSTER.to_owned(), self.map.subscribe(), Box::new(rulers.clone()), clock), rulers)
+    }
+
+    fn problems(&self, keeper: &StateKeeper) -> Vec<health::Problem> {
+        keeper.status.lock().problems(TimestampMs(self.now.load(Ordering::SeqCst)))
+    }
+
+    /// The state of a cluster that has written it just now, with a deletion and two rule groups.
+    async fn put_lost_state(&self) -> ClusterState {
+        let state = ClusterState {
+            cluster: LOST.to_owned(),
+            written: self.now.load(Ordering::SeqCst),
+            groups: vec![0],
+            deletions: vec![StoredDeletion::new(&deletion())],
+            rule_groups: ["a", "b"].map(|name| StoredRuleGroup::new(group(name))).into(),
+            ..ClusterState::default()
+        };
+        self.bucket().set_state(&state).await.unwrap();
+        state
+    }
+
+    async fn adopt(&self, state: &ClusterState) {
+        let cluster = CLUSTER.to_owned();
+        let state_written = Some(state.written);
+        let adoption = Adoption { cluster, time: 0, state_written, has_deletions: false, has_rule_groups: false };
+        self.bucket().set_adoption(LOST, &adoption).await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_state_follows_the_control_plane_and_loses_nothing_without_it() {
+    let place = Place::new();
+    let (mut keeper, rulers) = place.keeper(vec![group("a")]);
+    for (hours, groups, expected) in
+        [(&[60], Some(vec![group("a")]), (1, 1, 0)), (&[61], None, (2, 1, 1)), (&[61], Some(Vec::new()), (1, 0, 0))]
+    {
+        let now = place.now.fetch_add(HOUR, Ordering::SeqCst) + HOUR;
+        place.map.send_replace(map_with_requests(hours));
+        *rulers.groups.lock() = groups;
+        keeper.run_round().await;
+        let state = place.bucket().state(CLUSTER).await.unwrap().unwrap();
+        assert_eq!((state.since, state.written), (101 * HOUR, now));
+        assert_eq!((state.deletions.len(), state.rule_groups.len(), place.problems(&keeper).len()), expected);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_deletions_of_another_cluster_hide_samples_of_its_blocks_only() {
+    let mut place = Place::new();
+    place.put(Cut { cluster: LOST, ..cut(0, 1) }).await;
+    place.put(cut(2, 1)).await;
+    let blocks = Blocks::new(place.bucket().read_by(CLUSTER));
+    blocks.refresh().await.unwrap();
+    assert_eq!(read(&blocks).await.0, place.written);
+    place.put_lost_state().await;
+    blocks.refresh().await.unwrap();
+    place.written.get_mut("of group 1").unwrap().retain(|at, _| *at >= 2 * HOUR);
+    assert_eq!(read(&blocks).await.0, place.written);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lost_cluster_is_named_and_nothing_of_it_changes_until_it_is_adopted() {
+    let mut place = Place::new();
+    let old = place.put(Cut { cluster: LOST, ..cut(0, 1) }).await;
+    place.close(LOST, 0).await;
+    place.put(cut(90, 0)).await;
+    let state = place.put_lost_state().await;
+    let (mut keeper, rulers) = place.keeper(vec![group("a")]);
+    keeper.run_round().await;
+    assert_eq!(place.problems(&keeper), [], "it may still run");
+
+    let expiring = Policy { retention: Some(DurationMs::hours(48)), ..policy() };
+    place.compact(expiring).await;
+    keeper.run_round().await;
+    let command = format!("narthex tool adopt --from-cluster={LOST} --cluster={CLUSTER} ");
+    assert!(place.problems(&keeper)[0].advice.contains(&command));
+    assert_eq!(*rulers.commands.lock(), []);
+
+    place.adopt(&state).await;
+    place.compact(expiring).await;
+    assert!(place.names().await.contains(&old), "its deletions are not in force yet");
+    assert_eq!([keeper.run_round().await, keeper.run_round().await], [true, false]);
+    assert_eq!(*rulers.commands.lock(), [Command::DeleteSeries(deletion()), Command::SetRuleGroup(group("b"))]);
+    assert_eq!(place.problems(&keeper), []);
+
+    place.put_lost_state().await;
+    place.compact(expiring).await;
+    assert!(place.names().await.contains(&old), "it was not lost after all");
+    place.bucket().set_state(&state).await.unwrap();
+    place.compact(expiring).await;
+    assert!(!place.names().await.contains(&old));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_hours_that_a_lost_cluster_had_not_closed_become_a_hole() {
+    let place = Place::new();
+    let mut state = State::default();
+    let node = cluster::SingleNode {
+        cluster: ClusterId(7),
+        partition_count: 1,
+        node: cluster::NodeId::new("a").unwrap(),
+        zone: cluster::Zone::new("z").unwrap(),
+        address: cluster::Address::new("in-process").unwrap(),
+        incarnation: cluster::Incarnation(1),
+        features: cluster::Features::default(),
+    };
+    while let Some(command) = cluster::next_step(state.map(), &node) {
+        let _outcome = state.apply(state.applied() + 1, &command);
+    }
+    place.map.send_replace(Arc::new(state.map().clone()));
+    place.close(LOST, 8).await;
+    place.close(LOST, 94).await;
+    place.put_lost_state().await;
+    place.now.fetch_add(HOUR, Ordering::SeqCst);
+    let (mut keeper, rulers) = place.keeper(Vec::new());
+    keeper.run_round().await;
+    keeper.run_round().await;
+    let range = TimeRange::new(TimestampMs(96 * HOUR), TimestampMs(101 * HOUR));
+    assert_eq!(*rulers.commands.lock(), [Command::RecordHole(cluster::Hole { group: cluster::GroupId(0), range })]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rulers_that_have_lost_their_disks_get_the_rule_groups_of_the_bucket() {
+    let place = Place::new();
+    place.keeper(vec![group("a")]).0.run_round().await;
+    let (mut keeper, rulers) = place.keeper(Vec::new());
+    rulers.are_new.store(true, Ordering::SeqCst);
+    keeper.run_round().await;
+    assert_eq!(*rulers.commands.lock(), [Command::SetRuleGroup(group("a"))]);
+    assert_eq!(place.bucket().state(CLUSTER).await.unwrap().unwrap().rule_groups.len(), 1);
+}

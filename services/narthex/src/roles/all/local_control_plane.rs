@@ -1,0 +1,47 @@
+//! The control plane of `narthex all`, for the part that keeps its state in an object store.
+
+use std::sync::Arc;
+
+use cluster::{Command, Feature, NewRuleGroup};
+use compactor::ControlPlane;
+use control_plane::single;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use ingester::RecordLoss;
+
+pub(super) struct LocalControlPlane {
+    pub(super) voter: Arc<raft::Node>,
+    /// Also tells the ingester, which adds the warnings to answers.
+    pub(super) record_loss: RecordLoss,
+}
+
+impl ControlPlane for LocalControlPlane {
+    fn rule_groups(&self) -> BoxFuture<'_, Result<Option<Vec<NewRuleGroup>>, String>> {
+        let rules = self.voter.stored_rules().borrow().clone();
+        let mut groups = Vec::new();
+        for tenant in rules.tenants() {
+            groups.extend(rules.groups(tenant).map(|(namespace, name, definition)| NewRuleGroup {
+                tenant: tenant.clone(),
+                namespace: namespace.to_owned(),
+                name: name.to_owned(),
+                definition: definition.to_owned(),
+                groups_max: None,
+            }));
+        }
+        futures::future::ready(Ok((rules.version() > 0).then_some(groups))).boxed()
+    }
+
+    fn propose(&self, command: Command) -> BoxFuture<'_, Result<(), String>> {
+        async move {
+            // One process enables the features that a command needs together with it.
+            let features: &[Feature] = match &command {
+                Command::RecordHole(hole) => return (self.record_loss)(hole.range).await.map_err(|e| e.0),
+                Command::DeleteSeries(_) => &[Feature::Compaction, Feature::DatedDeletions],
+                Command::SetRuleGroup(_) => &[Feature::Rules],
+                _ => &[],
+            };
+            single::propose_with(&self.voter, features, command).await.map_err(|e| storage::chain(&e))
+        }
+        .boxed()
+    }
+}
