@@ -145,7 +145,7 @@ impl Leader {
         self.propose(Command::RestoreMap(Box::new(ClusterMap::clone(&map).ahead_of_later_versions()))).await?;
         self.with_earlier_maps(|maps, _| *maps = EarlierMaps::default());
         let version = map.version();
-        tracing::warn!(%source, %version, "the cluster map is restored; rule groups of the API have to be created again");
+        tracing::warn!(%source, %version, "the cluster map is restored; a compactor restores the rule groups of the API");
         Ok(source)
     }
 

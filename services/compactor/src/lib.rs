@@ -32,7 +32,7 @@ pub use metrics::Metrics;
 pub use policy::{BlockLocation, RetentionTooShort};
 pub use progress::{CurrentMerge, DamagedBlock, Progress, ProgressReport};
 pub use sharing::{task_owner, wait_for_cluster};
-pub use state::{ControlPlane, StateKeeper};
+pub use state::{ControlPlane, ControlPlaneError, StateKeeper};
 
 #[cfg(test)]
 mod tests;

@@ -17,12 +17,15 @@ use tracing::warn;
 
 use crate::Clock;
 
-/// What a [`StateKeeper`] needs from the control plane. Errors are texts for the operator.
+/// Why the control plane has not answered, or has refused a command.
+pub type ControlPlaneError = Box<dyn std::error::Error + Send + Sync>;
+
+/// What a [`StateKeeper`] needs from the control plane.
 pub trait ControlPlane: Send + Sync + 'static {
     /// All stored rule groups; `None` if it never had one. Fails unless they and the cluster map of this process are
     /// current.
-    fn rule_groups(&self) -> BoxFuture<'_, Result<Option<Vec<NewRuleGroup>>, String>>;
-    fn propose(&self, command: Command) -> BoxFuture<'_, Result<(), String>>;
+    fn rule_groups(&self) -> BoxFuture<'_, Result<Option<Vec<NewRuleGroup>>, ControlPlaneError>>;
+    fn propose(&self, command: Command) -> BoxFuture<'_, Result<(), ControlPlaneError>>;
 }
 
 /// Writes the state of its cluster, and takes over that of lost clusters.
@@ -52,8 +55,8 @@ pub(crate) struct StateStatus {
 pub(crate) enum StateError {
     #[error(transparent)]
     Bucket(#[from] bucket::Error),
-    #[error("{0}")]
-    ControlPlane(String),
+    #[error(transparent)]
+    ControlPlane(ControlPlaneError),
     #[error("its state has an invalid {0}")]
     Invalid(&'static str),
 }

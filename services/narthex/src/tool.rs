@@ -199,10 +199,10 @@ struct TestRules {
 /// Runs the command, and returns promtool's exit code.
 pub(crate) fn run(tool: &Tool, program: fn() -> clap::Command) -> anyhow::Result<ExitCode> {
     if let Task::Import(import) = &tool.task {
-        return import::exit_code(import.run());
+        return import.run().map(|()| ExitCode::SUCCESS);
     }
     if let Task::Adopt(adopt) = &tool.task {
-        return import::exit_code(adopt.run());
+        return adopt.run().map(|()| ExitCode::SUCCESS);
     }
     let mut out = io::stdout().lock();
     let mut err = io::stderr().lock();

@@ -6,6 +6,7 @@ use futures::future::BoxFuture;
 
 use super::imports::map_with_requests;
 use super::*;
+use crate::ControlPlaneError;
 use crate::{ControlPlane, StateKeeper};
 
 const LOST: &str = "lost";
@@ -19,14 +20,14 @@ struct Rulers {
 }
 
 impl ControlPlane for Rulers {
-    fn rule_groups(&self) -> BoxFuture<'_, Result<Option<Vec<NewRuleGroup>>, String>> {
+    fn rule_groups(&self) -> BoxFuture<'_, Result<Option<Vec<NewRuleGroup>>, ControlPlaneError>> {
         Box::pin(async {
-            let groups = self.groups.lock().clone().ok_or_else(|| "no ruler answers".to_owned())?;
+            let groups = self.groups.lock().clone().ok_or("no ruler answers")?;
             Ok((!self.are_new.load(Ordering::SeqCst)).then_some(groups))
         })
     }
 
-    fn propose(&self, command: Command) -> BoxFuture<'_, Result<(), String>> {
+    fn propose(&self, command: Command) -> BoxFuture<'_, Result<(), ControlPlaneError>> {
         if let (Command::SetRuleGroup(group), Some(groups)) = (&command, &mut *self.groups.lock()) {
             groups.push(group.clone());
             self.are_new.store(false, Ordering::SeqCst);

@@ -6,7 +6,8 @@ use bucket::Blocks;
 use clap::{Arg, Args};
 use cluster::{Command, NewRuleGroup, Role};
 use compactor::{
-    Compactor, Config, ControlPlane, Metrics, Policy, Progress, StateKeeper, task_owner, wait_for_cluster,
+    Compactor, Config, ControlPlane, ControlPlaneError, Metrics, Policy, Progress, StateKeeper, task_owner,
+    wait_for_cluster,
 };
 use config::ByteSize;
 use data_dir::SettledTime;
@@ -136,12 +137,12 @@ async fn start_role(node: &Node, flags: &CompactorFlags, values: FlagValues) -> 
 struct Rulers(Reporter);
 
 impl ControlPlane for Rulers {
-    fn rule_groups(&self) -> BoxFuture<'_, Result<Option<Vec<NewRuleGroup>>, String>> {
-        self.0.stored_rule_groups().map_err(|e| storage::chain(&e)).boxed()
+    fn rule_groups(&self) -> BoxFuture<'_, Result<Option<Vec<NewRuleGroup>>, ControlPlaneError>> {
+        self.0.stored_rule_groups().err_into().boxed()
     }
 
-    fn propose(&self, command: Command) -> BoxFuture<'_, Result<(), String>> {
-        async move { self.0.report(&command).await.map_err(|e| storage::chain(&e)) }.boxed()
+    fn propose(&self, command: Command) -> BoxFuture<'_, Result<(), ControlPlaneError>> {
+        async move { Ok(self.0.report(&command).await?) }.boxed()
     }
 }
 

@@ -2,7 +2,6 @@
 
 use std::io::{self, Write};
 use std::path::PathBuf;
-use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
@@ -58,13 +57,6 @@ impl TargetFlags {
     fn bucket(&self) -> Result<bucket::Bucket, bucket::OpenError> {
         bucket::Bucket::from_file(&self.objstore_config_file, &environment::variable)
     }
-}
-
-/// Prints an error as the other tools do, not as a line of a log.
-pub(super) fn exit_code(result: anyhow::Result<()>) -> anyhow::Result<ExitCode> {
-    let Err(e) = result else { return Ok(ExitCode::SUCCESS) };
-    writeln!(io::stderr(), "{}", storage::chain(e.as_ref()))?;
-    Ok(ExitCode::FAILURE)
 }
 
 impl AdoptFlags {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use cluster::{Command, Feature, NewRuleGroup};
-use compactor::ControlPlane;
+use compactor::{ControlPlane, ControlPlaneError};
 use control_plane::single;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -16,7 +16,7 @@ pub(super) struct LocalControlPlane {
 }
 
 impl ControlPlane for LocalControlPlane {
-    fn rule_groups(&self) -> BoxFuture<'_, Result<Option<Vec<NewRuleGroup>>, String>> {
+    fn rule_groups(&self) -> BoxFuture<'_, Result<Option<Vec<NewRuleGroup>>, ControlPlaneError>> {
         let rules = self.voter.stored_rules().borrow().clone();
         let mut groups = Vec::new();
         for tenant in rules.tenants() {
@@ -31,16 +31,16 @@ impl ControlPlane for LocalControlPlane {
         futures::future::ready(Ok((rules.version() > 0).then_some(groups))).boxed()
     }
 
-    fn propose(&self, command: Command) -> BoxFuture<'_, Result<(), String>> {
+    fn propose(&self, command: Command) -> BoxFuture<'_, Result<(), ControlPlaneError>> {
         async move {
             // One process enables the features that a command needs together with it.
             let features: &[Feature] = match &command {
-                Command::RecordHole(hole) => return (self.record_loss)(hole.range).await.map_err(|e| e.0),
+                Command::RecordHole(hole) => return Ok((self.record_loss)(hole.range).await?),
                 Command::DeleteSeries(_) => &[Feature::Compaction, Feature::DatedDeletions],
                 Command::SetRuleGroup(_) => &[Feature::Rules],
                 _ => &[],
             };
-            single::propose_with(&self.voter, features, command).await.map_err(|e| storage::chain(&e))
+            Ok(single::propose_with(&self.voter, features, command).await?)
         }
         .boxed()
     }
