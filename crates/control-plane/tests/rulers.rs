@@ -13,7 +13,8 @@ use harness::free_address;
 use membership::{CallError, Caller, Follower, Identity, JoinState, MapService, MapSource as _, Presence};
 use model::{DurationMs, TimestampMs};
 use proto::Dialer;
-use proto::v1::RestoreMapRequest;
+use proto::v1::control_plane_client::ControlPlaneClient;
+use proto::v1::{HeartbeatRequest, Node, RestoreMapRequest};
 use server::{Limits, Metrics, Server};
 use tempfile::TempDir;
 use tokio::sync::watch;
@@ -243,6 +244,27 @@ async fn a_wiped_ruler_is_admitted_as_a_new_voter() {
         assert!(Instant::now() < deadline, "{voters:?}");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
+    rulers.stop_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_that_hears_no_node_hands_over_to_the_ruler_that_does() {
+    let rulers = Rulers::start(3).await;
+    let joined = member(&rulers, "c", "a", "z0", "a:1", 1).await;
+    joined.wait_for_standing(&JoinState::Joined).await;
+    drop(joined);
+    // From now on the node reaches only one follower.
+    let follower = (rulers.leader().await + 1) % 3;
+    let mut client = ControlPlaneClient::new(Dialer::default().dial(&rulers.addresses[follower], PATIENCE).unwrap());
+    let program = Some(membership::wire::program_message(&Program::this()));
+    let node = Some(Node { name: "a".into(), incarnation: 1, address: "a:1".into(), program });
+    let heartbeat = HeartbeatRequest { cluster: "c".into(), node, ..HeartbeatRequest::default() };
+    let deadline = Instant::now() + PATIENCE;
+    while client.heartbeat(heartbeat.clone()).await.is_err() {
+        assert!(Instant::now() < deadline, "the follower does not lead");
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    }
+    assert_eq!(rulers.leader().await, follower);
     rulers.stop_all().await;
 }
 

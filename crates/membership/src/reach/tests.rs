@@ -18,15 +18,15 @@ fn role(name: &str) -> Role {
     Role::from_name(name.trim_end_matches(char::is_numeric)).unwrap()
 }
 
-/// The map of [`NODES`], in which `ingester4` is a spare.
-fn map(down: &str) -> watch::Receiver<Arc<ClusterMap>> {
+/// A map of these nodes, in which a fourth ingester is a spare.
+fn map(nodes: &str, down: &str) -> watch::Receiver<Arc<ClusterMap>> {
     let mut state = cluster::State::default();
     let apply = |state: &mut cluster::State, command| drop(state.apply(state.applied() + 1, &command));
     let cluster = ClusterId(1);
     let create = Command::CreateCluster { cluster, partition_count: 4, replication_factor: 3, bootstrap_ingesters: 3 };
     apply(&mut state, create);
     let incarnation = Incarnation(1);
-    for name in NODES.split(' ') {
+    for name in nodes.split(' ') {
         let zone = Zone::new(name).unwrap();
         let address = Address::new("h:1").unwrap();
         apply(&mut state, Command::Join { node: id(name), roles: Roles::one(role(name)), zone, address, incarnation });
@@ -50,7 +50,7 @@ fn probe_rounds(reach: &Reach, cut: &str, rounds: u32) {
 
 /// The node `own` after it has long been cut off from the nodes in `cut`.
 fn cut_off(own: &str, cut: &str, down: &str) -> Reach {
-    let reach = Reach::new(id(own), Job::Of(role(own)), map(down));
+    let reach = Reach::new(id(own), Job::Of(role(own)), map(NODES, down));
     probe_rounds(&reach, cut, LISTED_AFTER);
     reach
 }
@@ -92,8 +92,16 @@ fn every_role_names_the_nodes_that_it_needs_and_cannot_reach() {
 }
 
 #[test]
+fn a_problem_names_eight_nodes_and_counts_the_others() {
+    let stores = (0..10).map(|n| format!("store{n}")).collect::<Vec<_>>().join(" ");
+    let reach = Reach::new(id("store"), Job::Of(Role::Store), map(&stores, ""));
+    probe_rounds(&reach, &stores, LISTED_AFTER);
+    assert!(listed(&reach).ends_with("store6, store7, and 2 more."), "{}", listed(&reach));
+}
+
+#[test]
 fn the_leader_learns_early_what_is_lacking_and_one_answer_ends_it() {
-    let reach = Reach::new(id("scraper1"), Job::Of(Role::Scraper), map(""));
+    let reach = Reach::new(id("scraper1"), Job::Of(Role::Scraper), map(NODES, ""));
     let lacking_after = |cut, rounds| {
         probe_rounds(&reach, cut, rounds);
         reach.report().map(|report| report.lacking_groups)
