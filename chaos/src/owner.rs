@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::net::{SocketAddr, SocketAddrV4};
 use std::path::PathBuf;
 use std::sync::Mutex;
+use std::time::Instant;
 
 /// Columns of `/proc/net/tcp`.
 const LOCAL: usize = 1;
@@ -20,8 +21,12 @@ pub struct Owners {
     snapshot: Mutex<Snapshot>,
 }
 
-/// The connections of the processes, by their local and remote addresses as `/proc/net/tcp` shows them.
-type Snapshot = BTreeMap<(String, String), Socket>;
+#[derive(Debug, Default)]
+struct Snapshot {
+    began: Option<Instant>,
+    /// The connections of the processes, by their local and remote addresses as `/proc/net/tcp` shows them.
+    sockets: BTreeMap<(String, String), Socket>,
+}
 
 #[derive(Clone, Debug)]
 struct Socket {
@@ -40,15 +45,24 @@ impl Owners {
 
     /// The name of the process that connected from `client` to `server`. `None` if it is unknown or has closed the connection.
     pub fn of(&self, client: SocketAddr, server: SocketAddr) -> Option<String> {
+        self.look_up(client, server, Instant::now())
+    }
+
+    /// All who wait share the next snapshot. If each closed connection took its own, the wait would grow until clients
+    /// time out and close more connections, also on links that are not cut.
+    fn look_up(&self, client: SocketAddr, server: SocketAddr, asked: Instant) -> Option<String> {
         let (SocketAddr::V4(client), SocketAddr::V4(server)) = (client, server) else { return None };
         // The kernel prints the address as a number in the byte order of the machine.
         let shown = |a: SocketAddrV4| format!("{:08X}:{:04X}", u32::from_ne_bytes(a.ip().octets()), a.port());
         let addresses = (shown(client), shown(server));
         let find = |snapshot: &Snapshot| {
             let is_open = |socket: &&Socket| std::fs::read_link(&socket.file).is_ok_and(|link| link == socket.link);
-            snapshot.get(&addresses).filter(is_open).map(|socket| socket.owner.clone())
+            snapshot.sockets.get(&addresses).filter(is_open).map(|socket| socket.owner.clone())
         };
         let mut snapshot = self.snapshot.lock().expect("nothing panics while it holds the snapshot");
+        if snapshot.began > Some(asked) {
+            return find(&snapshot);
+        }
         find(&snapshot).or_else(|| {
             let processes = self.processes().clone();
             *snapshot = take_snapshot(&processes);
@@ -62,6 +76,7 @@ impl Owners {
 }
 
 fn take_snapshot(processes: &BTreeMap<String, u32>) -> Snapshot {
+    let began = Some(Instant::now());
     let mut by_inode = BTreeMap::new();
     for (owner, id) in processes {
         // The folder is missing if the process has ended.
@@ -79,7 +94,7 @@ fn take_snapshot(processes: &BTreeMap<String, u32>) -> Snapshot {
         let socket = by_inode.get(*columns.get(INODE)?)?.clone();
         Some(((columns[LOCAL].to_owned(), columns[REMOTE].to_owned()), socket))
     };
-    table.lines().filter_map(row).collect()
+    Snapshot { began, sockets: table.lines().filter_map(row).collect() }
 }
 
 #[cfg(test)]
@@ -101,5 +116,17 @@ mod tests {
         assert_eq!(owners.of(client, server).as_deref(), Some("this"));
         drop((stream, listener));
         assert_eq!(owners.of(client, server), None, "the connection is closed");
+    }
+
+    #[test]
+    fn closed_connections_that_wait_together_share_one_snapshot() {
+        let owners = Owners::default();
+        let address = |port| SocketAddr::from(([127, 0, 0, 1], port));
+        let asked = Instant::now();
+        let began = [1, 2].map(|port| {
+            assert_eq!(owners.look_up(address(port), address(3), asked), None);
+            owners.snapshot.lock().unwrap().began.unwrap()
+        });
+        assert_eq!(began[0], began[1]);
     }
 }
