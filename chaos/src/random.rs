@@ -79,16 +79,20 @@ impl Run {
         (history, result)
     }
 
+    fn cuts_links(&self) -> bool {
+        self.rounds.iter().flatten().any(|step| schedule::OF_LINKS.contains(&step.kind))
+    }
+
     fn record(&self, recorder: &Arc<Recorder>) -> Result<()> {
         let host = own_host();
         let surroundings = Surroundings::start(self, host, recorder)?;
         config::write_files(&self.folder, &surroundings)?;
-        let mut nodes = Nodes::start(self, host, recorder.clone())?;
+        let mut nodes = Nodes::start(self, host, surroundings.owners.clone(), recorder.clone())?;
         nodes.wait_until_recovered()?;
         let fronts = nodes.fronts();
         let workload = Workload::start(self.seed, &fronts, recorder);
         nodes.wait_for("the first writes", |_| Ok(workload::has_begun(&recorder.lock())))?;
-        config::write_rules(&self.folder)?;
+        config::write_rules(self)?;
         nodes.wait_for("the first alerts", |_| Ok(config::are_rules_firing(&recorder.lock())))?;
 
         let mut nemesis = Nemesis::new(self, &mut nodes, &surroundings, recorder);

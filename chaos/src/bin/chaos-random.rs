@@ -31,12 +31,15 @@ struct Arguments {
     /// Runs at the same time.
     #[arg(long, default_value_t = 1)]
     jobs: usize,
-    /// Rounds of faults in each run. Twelve have each main fault once.
-    #[arg(long, default_value_t = 12)]
+    /// Rounds of faults in each run. Twelve have each main fault once, or sixteen with --links.
+    #[arg(long, default_value_t = 12, default_value_if("links", "true", "16"))]
     rounds: usize,
     /// Only these kinds of faults, comma separated.
     #[arg(long, value_delimiter = ',')]
     faults: Vec<Kind>,
+    /// Also cuts single links between nodes, and to the bucket.
+    #[arg(long)]
+    links: bool,
     /// The program under test; otherwise `narthex` beside this program.
     #[arg(long)]
     program: Option<PathBuf>,
@@ -95,7 +98,8 @@ fn run_seed(arguments: &Arguments, programs: &Programs, work: &Path, seed: u64) 
         std::fs::remove_dir_all(&folder).with_context(|| format!("empty {}", folder.display()))?;
     }
     std::fs::create_dir_all(&folder).with_context(|| format!("create {}", folder.display()))?;
-    let rounds = schedule::rounds(seed, arguments.rounds, &arguments.faults);
+    let more: &[Kind] = if arguments.links { &schedule::OF_LINKS } else { &[] };
+    let rounds = schedule::rounds(seed, arguments.rounds, &arguments.faults, more);
     let began = Instant::now();
     let patience = Duration::from_secs(arguments.patience_s);
     let (history, result) =

@@ -8,6 +8,7 @@ pub mod answers;
 mod bucket;
 pub mod control_plane;
 mod deletions;
+mod links;
 pub mod overload;
 mod pair;
 mod samples;

@@ -6,9 +6,10 @@ use std::path::Path;
 use anyhow::{Context, Result};
 use serde_json::json;
 
-use super::check::alerts::{NEVER, PERIODIC, STEADY};
+use super::Run;
+use super::check::alerts::{NEVER, PERIODIC, SCRAPED, STEADY};
 use super::history::{History, RETENTION_DAYS, SERIES, Stream};
-use super::schedule::{RESEND_DELAY_MS, Role};
+use super::schedule::{RESEND_DELAY_MS, Role, SCRAPED_WINDOW_MS};
 use super::surroundings::Surroundings;
 
 /// Each round has the next window, so that ranges are closed into blocks during faults. The first one takes all old
@@ -72,21 +73,25 @@ fn write_config(folder: &Path, surroundings: &Surroundings, window: &str) -> Res
 }
 
 /// Adds the rules. They expect samples of [`Stream::Live`].
-pub(super) fn write_rules(folder: &Path) -> Result<()> {
+pub(super) fn write_rules(run: &Run) -> Result<()> {
     let group = |i: u32| {
         let live = format!("{}{{i=\"{i}\"}}", Stream::Live.metric());
         // The series is there also if writes have stalled for longer than the lookback.
         let present = format!("last_over_time({live}[8m])");
         let period = format!("count_values(\"period\", floor(vector(time()) / 10)) and on () {present}");
-        let rules = json!([
-            { "record": Stream::Recorded.metric(), "expr": format!("vector(time()) and on () {present}") },
-            { "alert": STEADY, "expr": present },
-            { "alert": PERIODIC, "expr": period, "for": "2s" },
-            { "alert": NEVER, "expr": format!("absent({present})") },
-        ]);
+        let mut rules = vec![
+            json!({ "record": Stream::Recorded.metric(), "expr": format!("vector(time()) and on () {present}") }),
+            json!({ "alert": STEADY, "expr": present }),
+            json!({ "alert": PERIODIC, "expr": period, "for": "2s" }),
+            json!({ "alert": NEVER, "expr": format!("absent({present})") }),
+        ];
+        if run.cuts_links() {
+            let scraped = format!("last_over_time({}{{i=\"{i}\"}}[{SCRAPED_WINDOW_MS}ms])", Stream::Scraped.metric());
+            rules.push(json!({ "alert": SCRAPED, "expr": scraped }));
+        }
         json!({ "name": format!("group-{i}"), "labels": { "i": i.to_string() }, "rules": rules })
     };
-    replace(&folder.join("rules.yml"), &json!({ "groups": Vec::from_iter((0..SERIES).map(group)) }))
+    replace(&run.folder.join("rules.yml"), &json!({ "groups": Vec::from_iter((0..SERIES).map(group)) }))
 }
 
 pub(super) fn are_rules_firing(history: &History) -> bool {

@@ -151,7 +151,7 @@ impl Deletion {
 pub struct Fault {
     pub kind: Kind,
     pub nodes: Vec<String>,
-    /// For ingesters: the other members of their group.
+    /// For ingesters: the other members of their group. For cut links: the nodes at the other ends.
     pub peers: Vec<String>,
     pub began_ms: i64,
     /// `i64::MAX` while it lasts.
@@ -221,6 +221,10 @@ pub struct Readiness {
 }
 
 impl Readiness {
+    pub fn says_ready(&self) -> bool {
+        self.text.lines().any(|line| line.starts_with("Narthex ") && line.ends_with(" is ready."))
+    }
+
     pub fn says_repaired(&self) -> bool {
         self.text.lines().any(|line| line == "repaired")
     }

@@ -13,7 +13,7 @@ use s3mock::Trouble;
 use super::check::{alerts, control_plane, status};
 use super::history::{Fault, Recorder, time_of_day};
 use super::nodes::Nodes;
-use super::schedule::{Kind, Role, Step};
+use super::schedule::{Kind, Link, OF_LINKS, Role, Step};
 use super::surroundings::Surroundings;
 use super::{Run, tenants};
 use crate::proxy::Mode;
@@ -86,8 +86,12 @@ impl<'a, 'run> Nemesis<'a, 'run> {
     fn begin(&mut self, step: Step) -> Result<Active> {
         let (nodes, peers) = self.choose(step);
         let fault = Fault { kind: step.kind, nodes, peers, began_ms: now_ms(), ended_ms: i64::MAX };
-        let shift = if step.kind == Kind::ShiftClock { format!(" by {} s", step.shift_s) } else { String::new() };
-        self.log(&format!("begin {:?} {}{shift}", step.kind, fault.nodes.join(" ")))?;
+        let detail = match step.link {
+            Some(link) => format!(" {} {}", if link.is_mutual { "<->" } else { "->" }, fault.peers.join(" ")),
+            None if step.kind == Kind::ShiftClock => format!(" by {} s", step.shift_s),
+            None => String::new(),
+        };
+        self.log(&format!("begin {:?} {}{detail}", step.kind, fault.nodes.join(" ")))?;
         self.inject(step, &fault)?;
         let mut history = self.recorder.lock();
         history.faults.push(fault);
@@ -96,6 +100,9 @@ impl<'a, 'run> Nemesis<'a, 'run> {
 
     /// The nodes that a step hits, and the other members of their group.
     fn choose(&self, step: Step) -> (Vec<String>, Vec<String>) {
+        if let Some(link) = step.link {
+            return self.choose_ends(step, link);
+        }
         let count = match step.kind {
             Kind::Resize | Kind::BucketAway | Kind::BucketFlaky | Kind::ReceiverAway => return Default::default(),
             Kind::RulersApart | Kind::RulersDown => return (self.nodes.names(Role::Ruler), Vec::new()),
@@ -110,6 +117,32 @@ impl<'a, 'run> Nemesis<'a, 'run> {
         names.rotate_left(first);
         let others = names.split_off(count);
         (names, if step.role == Role::Ingester { others } else { Vec::new() })
+    }
+
+    /// A node that has work, and the nodes that it cannot call.
+    fn choose_ends(&self, step: Step, link: Link) -> (Vec<String>, Vec<String>) {
+        // Spares and a group that is being drained may get no calls.
+        let of_role = |role| if role == Role::Ingester { self.groups[0].clone() } else { self.nodes.names(role) };
+        let work = match step.role {
+            Role::Ruler if step.kind == Kind::CutLeader => Some("narthex_ruler_raft_is_leader"),
+            Role::Ruler if link.callee != Role::Ruler => Some("prometheus_rule_group_rules"),
+            Role::Scraper => Some("prometheus_target_scrape_pool_targets"),
+            _ => None,
+        };
+        let mut names = of_role(step.role);
+        let first = step.choice % names.len();
+        names.rotate_left(first);
+        let busy = work.and_then(|metric| names.iter().find(|name| self.nodes.has_positive(name, metric)));
+        let node = busy.unwrap_or(&names[0]).clone();
+        let mut peers = match step.kind {
+            Kind::CutLeader => Role::COUNTS[1..].iter().flat_map(|(role, _)| self.nodes.names(*role)).collect(),
+            _ => of_role(link.callee),
+        };
+        peers.retain(|peer| *peer != node);
+        if step.kind == Kind::CutLink {
+            peers = vec![peers.swap_remove(link.choice % peers.len())];
+        }
+        (vec![node], peers)
     }
 
     fn inject(&mut self, step: Step, fault: &Fault) -> Result<()> {
@@ -131,6 +164,13 @@ impl<'a, 'run> Nemesis<'a, 'run> {
             }
             Kind::Resize => {}
             Kind::RulersApart => fault.nodes.iter().for_each(|name| self.nodes.cut(name, &fault.nodes)),
+            Kind::CutLink | Kind::CutRole | Kind::CutLeader => {
+                self.nodes.cut(name, &fault.peers);
+                if step.link.is_some_and(|link| link.is_mutual) {
+                    fault.peers.iter().for_each(|peer| self.nodes.cut(peer, &fault.nodes));
+                }
+            }
+            Kind::CutBucket => bucket_proxy.cut_off(name),
             Kind::BucketAway => bucket_proxy.set(Mode::Refuse),
             Kind::BucketFlaky => {
                 s3.doom(Trouble::LoseAnswer, 2, |request| request.method != "GET");
@@ -156,7 +196,8 @@ impl<'a, 'run> Nemesis<'a, 'run> {
         }
         active.next_look_ms = now_ms() + WATCH_INTERVAL_MS;
         if status::is_watched(&fault) {
-            for name in fault.peers.iter().chain(&self.nodes.names(Role::Querier)) {
+            let witnesses = if OF_LINKS.contains(&fault.kind) { &fault.nodes } else { &fault.peers };
+            for name in witnesses.iter().chain(&self.nodes.names(Role::Querier)) {
                 let page = self.nodes.readiness(name).map(|(_, page)| page);
                 self.recorder.lock().readiness.extend(page);
             }
@@ -184,6 +225,10 @@ impl<'a, 'run> Nemesis<'a, 'run> {
             Kind::CutOff | Kind::RulersApart => fault.nodes.iter().for_each(|name| self.nodes.mend(name)),
             Kind::FillDisk => self.nodes.limit_file_size(name, "unlimited")?,
             Kind::ShiftClock => self.nodes.shift_clock(name, 0)?,
+            Kind::CutLink | Kind::CutRole | Kind::CutLeader => {
+                fault.nodes.iter().chain(&fault.peers).for_each(|name| self.nodes.mend(name));
+            }
+            Kind::CutBucket => self.surroundings.bucket_proxy.mend(name),
             Kind::BucketAway => self.surroundings.bucket_proxy.set(Mode::Pass),
             Kind::ReceiverAway => self.surroundings.bring_receiver_back(),
             // Not earlier: the group could be repaired before the run has looked at its status.

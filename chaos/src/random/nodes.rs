@@ -65,8 +65,13 @@ pub(super) struct Nodes<'a> {
 }
 
 impl<'a> Nodes<'a> {
-    pub(super) fn start(run: &'a Run, host: Ipv4Addr, recorder: Arc<Recorder>) -> Result<Nodes<'a>> {
-        let mut nodes = Nodes { run, host, recorder, owners: Arc::default(), nodes: BTreeMap::new() };
+    pub(super) fn start(
+        run: &'a Run,
+        host: Ipv4Addr,
+        owners: Arc<Owners>,
+        recorder: Arc<Recorder>,
+    ) -> Result<Nodes<'a>> {
+        let mut nodes = Nodes { run, host, recorder, owners, nodes: BTreeMap::new() };
         for (role, count) in Role::COUNTS {
             for number in 1..=count {
                 nodes.add(role, zone_in_turn(number), &[])?;
@@ -338,6 +343,13 @@ impl Nodes<'_> {
                 history.counters.insert(name.to_owned(), highest);
             }
         }
+    }
+
+    /// Whether a node answers, and has a value above 0 for the metric.
+    pub(super) fn has_positive(&self, name: &str, metric: &str) -> bool {
+        let page = self.client(name).get("/metrics");
+        let values = page.and_then(|page| metric_values(&String::from_utf8_lossy(&page.body), metric));
+        values.is_ok_and(|values| values.iter().any(|value| *value > 0.0))
     }
 
     fn client(&self, name: &str) -> Client {

@@ -44,6 +44,14 @@ pub enum Kind {
     BucketFlaky,
     /// The receiver of `remote_write` answers 503.
     ReceiverAway,
+    /// A node cannot call another one, or neither can call the other.
+    CutLink,
+    /// The same for the links between a node and all nodes of a role.
+    CutRole,
+    /// The leader of the rulers reaches only the rulers.
+    CutLeader,
+    /// No bytes pass between a node and the bucket.
+    CutBucket,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -95,11 +103,25 @@ pub struct Step {
     pub length_ms: i64,
     /// For [`Kind::ShiftClock`].
     pub shift_s: i64,
+    /// For cuts of links between nodes.
+    pub link: Option<Link>,
+}
+
+/// The other end of the links that are cut.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Link {
+    pub callee: Role,
+    /// Chooses among the nodes of that role, for [`Kind::CutLink`].
+    pub choice: usize,
+    /// Whether calls in the other direction are held back, too.
+    pub is_mutual: bool,
 }
 
 /// The Alertmanager ends an alert after four times this delay. A failover of rulers must fit into three times on a slow
 /// machine, too.
 pub const RESEND_DELAY_MS: i64 = 30_000;
+/// The alert about a target ends after this time without a sample. Links stay cut for longer.
+pub const SCRAPED_WINDOW_MS: i64 = 30_000;
 
 const OF_ANY_NODE: [Kind; 5] = [Kind::Kill, Kind::Stop, Kind::Pause, Kind::Wipe, Kind::CutOff];
 const OF_DISK_AND_CLOCK: [Kind; 2] = [Kind::FillDisk, Kind::ShiftClock];
@@ -107,9 +129,21 @@ const OF_MEMBERSHIP: [Kind; 3] = [Kind::Lose, Kind::Drain, Kind::Resize];
 const OF_SERVICES: [Kind; 3] = [Kind::BucketAway, Kind::BucketFlaky, Kind::ReceiverAway];
 /// Their checkers need a cluster without other faults.
 const ALONE: [Kind; 3] = [Kind::LongOutage, Kind::RulersApart, Kind::RulersDown];
+/// They are drawn on request only, and come alone, too.
+pub const OF_LINKS: [Kind; 4] = [Kind::CutLink, Kind::CutRole, Kind::CutLeader, Kind::CutBucket];
+/// The roles that call others besides the rulers, which all roles call.
+const CALLS: [(Role, Role); 7] = [
+    (Role::Scraper, Role::Ingester),
+    (Role::Distributor, Role::Ingester),
+    (Role::Querier, Role::Ingester),
+    (Role::Querier, Role::Store),
+    (Role::Ruler, Role::Ingester),
+    (Role::Ruler, Role::Store),
+    (Role::Ingester, Role::Ingester),
+];
 
-/// The steps of each round. If `only` is not empty, other kinds are left out.
-pub fn rounds(seed: u64, count: usize, only: &[Kind]) -> Vec<Vec<Step>> {
+/// The steps of each round. If `only` is not empty, other kinds are left out. `more` are further main faults.
+pub fn rounds(seed: u64, count: usize, only: &[Kind], more: &[Kind]) -> Vec<Vec<Step>> {
     let mut random = Random::new(seed);
     let mut deck = Vec::new();
     let allowed = |kinds: &[Kind]| -> Vec<Kind> {
@@ -124,8 +158,13 @@ pub fn rounds(seed: u64, count: usize, only: &[Kind]) -> Vec<Vec<Step>> {
             if !only.is_empty() {
                 deck = only.iter().copied().filter(|kind| !OF_SERVICES.contains(kind)).collect();
             }
+            deck.extend_from_slice(more);
         }
         let main = (!deck.is_empty()).then(|| deck.swap_remove(random.index(deck.len())));
+        if let Some(kind) = main.filter(|kind| OF_LINKS.contains(kind)) {
+            rounds.push(vec![cut(&mut random, kind)]);
+            continue;
+        }
         let mut steps = Vec::from_iter(main.map(|kind| step(&mut random, kind, Role::Ingester)));
         if main.is_none_or(|kind| !ALONE.contains(&kind)) {
             let other = random.pick(&Role::COUNTS[2..]).0;
@@ -151,7 +190,23 @@ fn step(random: &mut Random, kind: Kind, role: Role) -> Step {
         _ => random.between(300, 6000),
     };
     let shift_s = random.pick(&[-600, -30, 30, 600, 6 * 3600]);
-    Step { kind, role, choice: random.index(60), delay_ms: random.between(0, 2000), length_ms, shift_s }
+    Step { kind, role, choice: random.index(60), delay_ms: random.between(0, 2000), length_ms, shift_s, link: None }
+}
+
+fn cut(random: &mut Random, kind: Kind) -> Step {
+    let (any, count) = random.pick(&Role::COUNTS);
+    let other = random.pick(&Role::COUNTS).0;
+    // Most pairs of roles never call each other, so those that do are preferred.
+    let (role, callee) = match kind {
+        Kind::CutLeader => (Role::Ruler, other),
+        Kind::CutBucket => (random.pick(&[Role::Ingester, Role::Store, Role::Compactor]), other),
+        Kind::CutLink if random.one_in(4) && (any != other || count > 1) => (any, other),
+        _ if random.one_in(4) => (any, Role::Ruler),
+        _ => random.pick(&CALLS),
+    };
+    let link = Link { callee, choice: random.index(60), is_mutual: kind == Kind::CutLeader || random.one_in(2) };
+    let length_ms = SCRAPED_WINDOW_MS + random.between(6000, 12_000);
+    Step { length_ms, link: (kind != Kind::CutBucket).then_some(link), ..step(random, kind, role) }
 }
 
 #[cfg(test)]
@@ -162,24 +217,25 @@ mod tests {
 
     #[test]
     fn a_seed_gives_the_same_rounds_each_time() {
-        assert_eq!(rounds(7, 12, &[]), rounds(7, 12, &[]));
-        assert_ne!(rounds(7, 12, &[]), rounds(8, 12, &[]));
+        assert_eq!(rounds(7, 12, &[], &[]), rounds(7, 12, &[], &[]));
+        assert_ne!(rounds(7, 12, &[], &[]), rounds(8, 12, &[], &[]));
     }
 
     #[test]
     fn twelve_rounds_have_twelve_different_main_faults_and_twenty_seeds_have_every_kind() {
         let mut seen = BTreeSet::new();
         for seed in 1..=20 {
-            let rounds = rounds(seed, 12, &[]);
+            let rounds = rounds(seed, 12, &[], &[]);
             assert_eq!(rounds.iter().map(|steps| steps[0].kind).collect::<BTreeSet<_>>().len(), 12);
             seen.extend(rounds.iter().flatten().map(|step| step.kind));
         }
+        assert!(OF_LINKS.iter().all(|kind| seen.insert(*kind)), "links are cut on request only");
         assert_eq!(Vec::from_iter(seen), Kind::value_variants());
     }
 
     #[test]
     fn no_round_has_two_faults_of_ingesters_or_of_rulers() {
-        for steps in rounds(1, 500, &[]) {
+        for steps in rounds(1, 500, &[], &[]) {
             for role in [Role::Ingester, Role::Ruler] {
                 assert!(steps.iter().filter(|step| step.role == role).count() <= 1, "{steps:?}");
             }
@@ -188,8 +244,21 @@ mod tests {
     }
 
     #[test]
+    fn links_are_cut_alone_in_one_direction_or_both_between_any_two_roles() {
+        let mut pairs = BTreeSet::new();
+        for steps in rounds(1, 100_000, &[], &OF_LINKS) {
+            assert!(steps.len() == 1 || steps.iter().all(|step| !OF_LINKS.contains(&step.kind)), "{steps:?}");
+            if let Step { kind: Kind::CutLink, role, link: Some(link), .. } = steps[0] {
+                pairs.insert((role.name(), link.callee.name(), link.is_mutual));
+            }
+        }
+        // Two roles have a single node.
+        assert_eq!(pairs.len(), 2 * (7 * 7 - 2));
+    }
+
+    #[test]
     fn only_the_named_kinds_are_drawn() {
         let only = [Kind::Drain, Kind::ReceiverAway];
-        assert!(rounds(1, 20, &only).iter().flatten().all(|step| only.contains(&step.kind)));
+        assert!(rounds(1, 20, &only, &[]).iter().flatten().all(|step| only.contains(&step.kind)));
     }
 }

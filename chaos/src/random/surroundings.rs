@@ -16,12 +16,15 @@ use serde_json::{Value, json};
 use super::Run;
 use super::bucket::ForeignBlock;
 use super::history::{DAY_MS, Forwarded, Notification, Page, Recorder, SampleId, Stream};
+use crate::owner::Owners;
 use crate::proxy::TcpProxy;
 use crate::serve::{Reply, Request, Server};
 
 pub(super) struct Surroundings {
     pub(super) s3: MockS3,
     pub(super) bucket_proxy: TcpProxy,
+    /// The processes of the nodes, for all proxies.
+    pub(super) owners: Arc<Owners>,
     pub(super) foreign_block: ForeignBlock,
     /// host:port.
     pub(super) prometheus: String,
@@ -69,11 +72,13 @@ impl Surroundings {
         ];
 
         let s3 = MockS3::start().context("start S3")?;
-        let bucket_proxy = TcpProxy::start(s3.address(), Arc::default())?;
+        let owners = Arc::<Owners>::default();
+        let bucket_proxy = TcpProxy::start(s3.address(), owners.clone())?;
         let foreign_block = ForeignBlock::upload(run, &s3)?;
         Ok(Surroundings {
             s3,
             bucket_proxy,
+            owners,
             foreign_block,
             prometheus,
             alertmanager,

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Violation;
+use super::{Violation, links};
 use crate::random::history::{Fault, History, Page, SERIES, time_of_day};
-use crate::random::schedule::{Kind, RESEND_DELAY_MS};
+use crate::random::schedule::{Kind, OF_LINKS, RESEND_DELAY_MS};
 
 /// Fires in each rule group from the start to the end.
 pub const STEADY: &str = "Steady";
@@ -12,6 +12,8 @@ pub const STEADY: &str = "Steady";
 pub const PERIODIC: &str = "Periodic";
 /// Fires if a series is absent that is there all the time.
 pub const NEVER: &str = "Never";
+/// Fires while a target has recent samples. Only runs that cut links have it.
+pub const SCRAPED: &str = "Scraped";
 
 /// Each alert has one start. No failure resolves an alert or fires one, except those of Narthex about itself. In the
 /// end, each group fires new alerts, and the Alertmanager passes them on.
@@ -41,6 +43,7 @@ pub(super) fn check(history: &History) -> Vec<Violation> {
     for fault in history.faults.iter().filter(|fault| !is_reported(history, fault)) {
         texts.push(format!("no alert of Narthex reported the outage at {}", time_of_day(fault.began_ms)));
     }
+    texts.extend(history.faults.iter().filter_map(|fault| links::resolved(history, fault)));
     texts.into_iter().map(Violation::broken).chain(undelivered(history)).collect()
 }
 
@@ -52,10 +55,11 @@ pub fn is_reported(history: &History, fault: &Fault) -> bool {
 }
 
 /// Several faults of rulers in a row may keep a group from being evaluated for longer than its alerts are valid, which
-/// is two minutes here instead of four.
+/// is two minutes here instead of four. A cut link is no excuse, because its ruler hands the group over.
 fn follows_faults_of_rulers(history: &History, page: &Page) -> bool {
     let from_ms = page.received_ms - 4 * RESEND_DELAY_MS;
-    let of_rulers = history.faults.iter().filter(|fault| fault.nodes.iter().any(|node| node.starts_with("ruler")));
+    let faults = history.faults.iter().filter(|fault| !OF_LINKS.contains(&fault.kind));
+    let of_rulers = faults.filter(|fault| fault.nodes.iter().any(|node| node.starts_with("ruler")));
     let overlap_ms = |fault: &Fault| (fault.ended_ms.min(page.received_ms) - fault.began_ms.max(from_ms)).max(0);
     of_rulers.map(overlap_ms).sum::<i64>() > RESEND_DELAY_MS
 }

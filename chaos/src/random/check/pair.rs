@@ -38,6 +38,6 @@ pub(super) fn check(history: &History) -> Vec<Violation> {
 /// Whether a writer may store samples of an owner without the rulers knowing, or after they have chosen another one.
 fn delays_news(fault: &Fault) -> bool {
     let is_writer = |node: &String| node.starts_with("distributor") || node.starts_with("querier");
-    matches!(fault.kind, Kind::RulersApart | Kind::RulersDown | Kind::Outage | Kind::LongOutage)
-        || fault.nodes.iter().any(is_writer)
+    matches!(fault.kind, Kind::CutLeader | Kind::RulersApart | Kind::RulersDown | Kind::Outage | Kind::LongOutage)
+        || fault.nodes.iter().chain(&fault.peers).any(is_writer)
 }

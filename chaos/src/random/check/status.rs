@@ -1,11 +1,12 @@
 //! "Status is true". That `repaired` means what it says is also tested by the next round, which begins as soon as all
 //! members say it.
 
-use super::Violation;
+use super::{Violation, links};
 use crate::random::history::{Fault, History, Readiness, time_of_day};
-use crate::random::schedule::Kind;
+use crate::random::schedule::{Kind, OF_LINKS};
 
-/// While an ingester is lost or can store nothing, its peers stop saying `repaired`, and another node names it.
+/// While an ingester is lost or can store nothing, its peers stop saying `repaired`, and another node names it. While
+/// links are cut, the status says so, and other nodes take the work over.
 pub(super) fn check(history: &History) -> Vec<Violation> {
     let check = |fault: &Fault| {
         let text = concealed(history, fault)?;
@@ -17,13 +18,17 @@ pub(super) fn check(history: &History) -> Vec<Violation> {
 
 /// Whether the run keeps the fault up until the status shows it.
 pub fn is_watched(fault: &Fault) -> bool {
-    matches!(fault.kind, Kind::FillDisk | Kind::Lose | Kind::LongOutage) && !fault.peers.is_empty()
+    OF_LINKS.contains(&fault.kind)
+        || matches!(fault.kind, Kind::FillDisk | Kind::Lose | Kind::LongOutage) && !fault.peers.is_empty()
 }
 
 /// What the status has not shown of a watched fault.
 pub fn concealed(history: &History, fault: &Fault) -> Option<String> {
     if !is_watched(fault) {
         return None;
+    }
+    if OF_LINKS.contains(&fault.kind) {
+        return links::concealed(history, fault);
     }
     let is_witness = |page: &&Readiness| fault.lasts_at(page.sent_ms) && !fault.nodes.contains(&page.node);
     let pages = || history.readiness.iter().filter(is_witness);

@@ -1,6 +1,6 @@
 //! Each test puts one fault into the history of a correct run. Exactly the checkers of its promises must fail.
 
-use super::alerts::{NEVER, PERIODIC, STEADY};
+use super::alerts::{NEVER, PERIODIC, SCRAPED, STEADY};
 use super::answers::{CACHE_HITS, REMOTE_TASKS};
 use super::overload::REJECTED_SAMPLES;
 use super::sending::FAILED_SAMPLES;
@@ -300,6 +300,67 @@ fn crashes_and_excesses_that_are_not_refused_are_found() {
 fn a_status_that_hides_a_full_disk_is_found() {
     check("status", "ingester-1 says `repaired`", |h| h.readiness[1].text.push_str("repaired\n"));
     check("status", "no querier names ingester-3", |h| h.readiness[2].text = "ready".to_owned());
+}
+
+/// Adds a cut during which all work goes on, and the node and a querier show these pages.
+fn cut(history: &mut History, kind: Kind, ends: &[&str], own_page: &str, querier_page: &str) {
+    history.faults.push(fault(kind, &ends[..1], &ends[1..], (300, 400)));
+    let sent_ms = at(350);
+    history.writes.push(Write { stream: Stream::Live, times_ms: Vec::new(), sent_ms, acknowledged_ms: Some(sent_ms) });
+    history
+        .reads
+        .extend([Stream::Scraped, Stream::Recorded].map(|stream| read("querier-1", stream, sent_ms, &[at(349)])));
+    history.readiness.extend([readiness(ends[0], 350, own_page), readiness("querier-2", 350, querier_page)]);
+}
+
+#[test]
+fn a_status_that_hides_a_cut_link_is_found() {
+    let check_cut = |text: &str, kind, ends: &[&str], own_page, querier_page| {
+        check(if text.is_empty() { "" } else { "status" }, text, |h| cut(h, kind, ends, own_page, querier_page));
+    };
+    let link = ["scraper-1", "ingester-1"];
+    check_cut("", Kind::CutLink, &link, "A since 1: cannot reach ingester-1.", "");
+    check_cut("", Kind::CutLink, &link, "", "A on scraper-1 since 1: cannot reach ingester-1.");
+    check_cut("no problem names", Kind::CutLink, &link, "A since 1: ingester-10", "A since 1: ingester-1 is down");
+    check_cut("no problem names", Kind::CutLink, &link, "A on ingester-1 since 1: full\nB since 1: ingester-1.yml", "");
+    check_cut("", Kind::CutLink, &["store-1", "scraper-1"], "", "");
+    check_cut("", Kind::CutRole, &["store-1", "ruler-1"], "", "A since 1: store-1 is down");
+    check_cut(
+        "no other node names store-1",
+        Kind::CutRole,
+        &["store-1", "ruler-1"],
+        "",
+        "A on store-1 since 1: store-1",
+    );
+    let querier = ["querier-1", "ingester-1"];
+    check_cut("", Kind::CutRole, &querier, "A since 1: ingester-1\nNarthex querier is not ready.", "");
+    check_cut("ready all the time", Kind::CutRole, &querier, "A since 1: ingester-1\nNarthex querier is ready.", "");
+    check_cut("", Kind::CutBucket, &["store-1"], "NarthexBucketUnreachable since 1: a", "");
+    check_cut("does not name the bucket", Kind::CutBucket, &["store-1"], "A on store-2 since 1: bucket", "");
+    check_cut("", Kind::CutLeader, &["ruler-1", "ingester-1"], "", "");
+    check_cut("a role is down", Kind::CutLeader, &["ruler-1", "ingester-1"], "", "NarthexRoleDown");
+}
+
+#[test]
+fn work_that_stops_and_alerts_that_end_during_a_cut_are_found() {
+    let check_cut = |promise, text, change: fn(&mut History)| {
+        check(promise, text, |h| {
+            cut(h, Kind::CutLink, &["ruler-1", "ingester-1"], "A since 1: ingester-1", "");
+            change(h);
+        });
+    };
+    check_cut("status", "no write", |h| h.writes.last_mut().unwrap().acknowledged_ms = Some(at(401)));
+    check_cut("status", "no answer", |h| h.reads.iter_mut().rev().take(2).for_each(|r| r.warnings.push(String::new())));
+    check_cut("status", "takes target 5 over", |h| h.reads.iter_mut().nth_back(1).unwrap().samples.truncate(5));
+    check_cut("status", "takes rule group 0 over", |h| h.reads.last_mut().unwrap().samples.clear());
+    check_cut("", "", |h| h.notifications.push(notification(SCRAPED, at(330))));
+    check_cut("", "", |h| h.notifications.push(Notification { ends_ms: at(290), ..notification(SCRAPED, at(330)) }));
+    check_cut("one alert", "during CutLink", |h| {
+        h.notifications.push(Notification { ends_ms: at(330), ..notification(SCRAPED, at(330)) });
+    });
+    check_cut("one alert", "the Alertmanager resolved", |h| {
+        h.pages.push(Page { is_resolved: true, ..page(STEADY, 0, at(399)) });
+    });
 }
 
 #[test]
