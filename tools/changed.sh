@@ -14,7 +14,7 @@ crate_of() {
     [ ! -f "$folder/Cargo.toml" ] || break
   done
   case $folder:$1 in
-    .:Cargo.* | .:.config/* | tests/features:*) echo --workspace ;;
+    .:*Cargo.* | .:.config/* | tests/features:*) echo --workspace ;;
     .:ui/dist/*) echo web-ui ;;
     fuzz:*) echo corpus ;;
     # The tests of the program check documents and what is in deploy/.
@@ -24,8 +24,15 @@ crate_of() {
   esac
 }
 
-changed=$({ git diff --name-only "$base" && git ls-files --others --exclude-standard; } |
-  while read -r file; do crate_of "$file"; done | sort -u)
+# The crates that include files from the same folder outside of the crates.
+including() {
+  local source
+  case $1 in deploy/* | docs/* | fuzz/*) ;; *) return ;; esac
+  for source in $(git grep -lE "include_(str|bytes)!.*/${1%%/*}/" -- '*.rs'); do crate_of "$source"; done
+}
+
+changed=$({ git diff -z --name-only --no-renames "$base" && git ls-files -z --others --exclude-standard; } |
+  while read -r -d '' file; do crate_of "$file"; including "$file"; done | sort -u)
 [ -n "$changed" ] || exit 0
 case $changed in *--workspace*) echo --workspace && exit ;; esac
 

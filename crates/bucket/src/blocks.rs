@@ -24,7 +24,7 @@ use crate::foreign::FOLDERS_MAX;
 use crate::known::{BlockList, MetaRead, Retry, Unreadable, foreign_labels, not_open_warning, unreadable_warning};
 use crate::remote::{is_absent, may_pass};
 use crate::stream::merged;
-use crate::{Bucket, Error, ForeignFolders, OnFailure, OtherDeletions, Readers, imported_block, stream_block};
+use crate::{Bucket, Error, ForeignFolders, OnFailure, OtherDeletions, Owner, Readers, imported_block, stream_block};
 
 /// Blocks that are read at the same time: enough to keep a disk or an object store busy.
 const THREADS_MAX: usize = 64;
@@ -161,11 +161,13 @@ impl Blocks {
     async fn read_other_deletions(
         &self,
         metas: &[Arc<BlockMeta>],
-        followed: &mut BTreeSet<String>,
+        followed: &mut BTreeSet<Owner>,
     ) -> Result<(), Error> {
         let Some(own) = self.0.bucket.reader.as_deref() else { return Ok(()) };
-        for cluster in OtherDeletions::clusters(metas.iter(), Some(own)) {
-            if followed.insert(cluster.clone()) && self.0.other_deletions.read(&self.0.bucket, &cluster).await? {
+        for owner in metas.iter().filter_map(|meta| OtherDeletions::owner_to_follow(meta)) {
+            if followed.insert(owner.clone())
+                && self.0.other_deletions.follow(&self.0.bucket, &owner, Some(own)).await?
+            {
                 self.0.open.lock().clear();
             }
         }

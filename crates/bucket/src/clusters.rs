@@ -117,7 +117,7 @@ impl Bucket {
         Ok(self.manifest(cluster, group, start).await?.map(|manifest| TimestampMs(manifest.end)))
     }
 
-    async fn folders_in(&self, path: &str) -> Result<BTreeSet<String>, Error> {
+    pub(crate) async fn folders_in(&self, path: &str) -> Result<BTreeSet<String>, Error> {
         let folder = Key::from(path);
         let listed = self.objects().list_with_delimiter(Some(&folder)).await.map_err(fail("list", &folder))?;
         let below = |key: &Key| Some(key.as_ref().strip_prefix(path)?.strip_prefix('/')?.to_owned());

@@ -18,7 +18,7 @@ const ANY_CLUSTER: &str = "any_cluster";
 pub(crate) const SPARED_BY: &str = "spared_by";
 
 /// Who may merge and delete an imported block.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Owner {
     /// The cluster with this id.
     Cluster(String),

@@ -12,7 +12,10 @@ use tracing::error;
 use ulid::Ulid;
 
 use crate::foreign::created;
-use crate::{Bucket, Error, StoredDeletion, applied_deletions, belongs, imported_block, written_by};
+use crate::{
+    Bucket, ClusterState, Error, Owner, StoredDeletion, applied_deletions, belongs, import_owner, imported_block,
+    written_by,
+};
 
 /// Follows the state of the other clusters that have blocks in a bucket.
 #[derive(Default)]
@@ -41,37 +44,56 @@ impl OtherDeletions {
         Arc::ptr_eq(&self.0.lock(), used)
     }
 
-    /// The clusters beside `own` that have some of these blocks.
-    pub fn clusters<'a>(metas: impl Iterator<Item = &'a Arc<BlockMeta>>, own: Option<&str>) -> BTreeSet<String> {
-        let others: BTreeSet<&str> = metas.filter_map(|meta| written_by(meta)).filter(|by| Some(*by) != own).collect();
-        others.into_iter().map(str::to_owned).collect()
+    /// The clusters whose deletions concern a block: its owner, or all if it was imported without one.
+    pub fn owner_to_follow(meta: &BlockMeta) -> Option<Owner> {
+        match written_by(meta) {
+            Some(cluster) => Some(Owner::Cluster(cluster.to_owned())),
+            None => import_owner(meta).map(|_| Owner::AnyCluster),
+        }
     }
 
-    /// Reads the state of a cluster. Returns whether its deletions have changed: then open blocks have to be closed.
-    pub async fn read(&self, bucket: &Bucket, cluster: &str) -> Result<bool, Error> {
-        let state = match bucket.state(cluster).await {
-            Ok(Some(state)) => state,
-            Ok(None) => return Ok(false),
-            Err(e @ Error::Json { .. }) => {
-                error!(error = storage::chain(&e), "samples that this cluster has deleted may be shown");
-                return Ok(false);
-            }
-            Err(e) => return Err(e),
+    /// Reads the state of the clusters that `owner` stands for, except `own`. Returns whether deletions have changed:
+    /// then open blocks have to be closed.
+    pub async fn follow(&self, bucket: &Bucket, owner: &Owner, own: Option<&str>) -> Result<bool, Error> {
+        let clusters = match owner {
+            Owner::Cluster(cluster) => BTreeSet::from([cluster.clone()]),
+            Owner::AnyCluster | Owner::Nobody => bucket.folders_in("closed").await?,
         };
+        // All states are read before any applies, so that an error hides no change from the caller.
+        let mut states = Vec::new();
+        for cluster in clusters.into_iter().filter(|cluster| Some(cluster.as_str()) != own) {
+            match bucket.state(&cluster).await {
+                Ok(Some(state)) => states.push((cluster, state)),
+                Ok(None) => {}
+                Err(e @ Error::Json { .. }) => {
+                    error!(error = storage::chain(&e), "samples that this cluster has deleted may be shown");
+                }
+                Err(e) => return Err(e),
+            }
+        }
+        let mut has_changed = false;
+        for (cluster, state) in states {
+            has_changed |= self.apply(&cluster, state);
+        }
+        Ok(has_changed)
+    }
+
+    /// Returns whether the deletions have changed.
+    fn apply(&self, cluster: &str, state: ClusterState) -> bool {
         let is_lost = !state.is_fresh(created(Ulid::new()));
         let is_same = match self.current().0.get(cluster) {
             Some(known) => known.stored == state.deletions && known.is_lost == is_lost,
             None => state.deletions.is_empty(),
         };
         if is_same {
-            return Ok(false);
+            return false;
         }
         let parsed = state.deletions.iter().filter_map(|stored| DeletedRange::parse(&stored.deletion()?)).collect();
         let mut current = self.0.lock();
         let mut all = DeletionsByCluster::clone(&current);
         all.0.insert(cluster.to_owned(), ClusterDeletions { stored: state.deletions, parsed, is_lost });
         *current = Arc::new(all);
-        Ok(true)
+        true
     }
 }
 

@@ -18,6 +18,7 @@ use proto::v1;
 use raft::{Node, Peer, ProposeError};
 use tokio::sync::{OwnedRwLockReadGuard, RwLock, watch};
 
+use crate::foreign_nodes::ForeignNodes;
 use crate::last_ruler::loses_last_ruler;
 use crate::reachability::Reachability;
 use crate::replication::ReplicationReports;
@@ -127,6 +128,7 @@ struct LeaderState {
     /// What compactors have reported with their last heartbeats.
     compactors: BTreeMap<NodeId, v1::CompactorStatus>,
     earlier_maps: EarlierMaps,
+    foreign_nodes: ForeignNodes,
     election: ha_pairs::Election,
 }
 
@@ -155,6 +157,7 @@ impl LeaderState {
                     replication,
                     compactors: BTreeMap::new(),
                     earlier_maps: EarlierMaps::default(),
+                    foreign_nodes: ForeignNodes::default(),
                     election: ha_pairs::Election::default(),
                 });
             }
@@ -253,8 +256,8 @@ impl Leader {
         next_growth_among(&map, &|node| reports.may_form_groups(&map, node))
     }
 
-    /// Checks that an ingester follows this cluster. If these rulers have no groups, but the ingester has a map, they
-    /// have lost their disks and will restore a map. Other roles may have a newer one, and are not held up.
+    /// Checks that a node follows this cluster. One with the map of another takes no map of this one, so its work would
+    /// be wrong. If these rulers have no groups, they have lost their disks, and restore a map of these nodes.
     pub(crate) fn check_held_map(
         &self,
         from: &Replica,
@@ -269,17 +272,18 @@ impl Leader {
         else {
             return Ok(());
         };
-        let message = if map.groups().is_empty() {
-            state.earlier_maps.on_report(from, Report { address: address.clone(), held, is_ingester, at: self.now() });
-            "the rulers are restoring the cluster map".to_owned()
-        } else {
-            let own = own.unwrap_or_default();
-            format!(
-                "{} belongs to cluster {}, and these rulers to cluster {own}: to use it here, delete its data directory",
-                from.node, held.cluster_id
-            )
-        };
-        if is_ingester { Err(DecisionError::Retry(message)) } else { Ok(()) }
+        if !map.groups().is_empty() {
+            state.foreign_nodes.on_report(&from.node, self.now());
+            // A refusal would stop the node, which may still serve its own cluster.
+            return Err(DecisionError::Retry(format!("{} belongs to cluster {}", from.node, held.cluster_id)));
+        }
+        state.earlier_maps.on_report(from, Report { address: address.clone(), held, is_ingester, at: self.now() });
+        Err(DecisionError::Retry("the rulers are restoring the cluster map".into()))
+    }
+
+    /// The nodes that are not let in, because they hold the map of another cluster.
+    pub(crate) fn foreign_nodes(&self) -> Vec<NodeId> {
+        self.state.lock().as_ref().map(|state| state.foreign_nodes.list(self.now())).unwrap_or_default()
     }
 
     /// Calls `decide` with the maps of an earlier control plane and the time, if this ruler leads.

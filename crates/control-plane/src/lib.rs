@@ -8,6 +8,7 @@ mod admission;
 mod clocks;
 mod control;
 mod deletions;
+mod foreign_nodes;
 mod last_ruler;
 mod leader;
 mod metrics;

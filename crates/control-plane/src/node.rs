@@ -145,6 +145,7 @@ impl ControlPlaneNode {
         let (publish, voter_status) = watch::channel(VoterStatus::Waiting("starting".into()));
         let restoring = restoration::run(leader.clone(), dialer.clone(), config.cluster.clone());
         restoration::report_awaited(&leader, metrics.health());
+        crate::foreign_nodes::report(&leader, metrics.health());
         let reach = {
             let _runtime = threads.enter();
             let job = if config.evaluates_rules { Job::Of(Role::Ruler) } else { Job::Voter };

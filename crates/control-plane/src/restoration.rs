@@ -72,11 +72,14 @@ impl EarlierMaps {
         self.reports.insert(from.clone(), report);
     }
 
-    /// The cluster to restore: that of most ingesters. Other roles alone have no samples that need a map.
+    /// The cluster to restore: that of most ingesters, or else of most nodes. The map of any role may name ingesters that
+    /// are still away.
     pub(crate) fn cluster(&self) -> Option<&str> {
-        let mut counts = BTreeMap::<&str, usize>::new();
-        for report in self.reports.values().filter(|report| report.is_ingester) {
-            *counts.entry(&report.held.cluster_id).or_default() += 1;
+        let mut counts = BTreeMap::<&str, (usize, usize)>::new();
+        for report in self.reports.values() {
+            let (ingesters, nodes) = counts.entry(&report.held.cluster_id).or_default();
+            *ingesters += usize::from(report.is_ingester);
+            *nodes += 1;
         }
         counts.into_iter().max_by_key(|(_, count)| *count).map(|(cluster, _)| cluster)
     }
@@ -104,7 +107,9 @@ impl EarlierMaps {
     }
 
     fn on_map(&mut self, from: NodeId, map: ClusterMap) {
-        if self.is_of_cluster(&map) && self.newest.as_ref().is_none_or(|(_, read)| read.version() < map.version()) {
+        let is_newer = self.newest.as_ref().is_none_or(|(_, read)| read.version() < map.version());
+        // A map without groups binds no node, and has nothing to restore.
+        if is_newer && self.is_of_cluster(&map) && !map.groups().is_empty() {
             self.newest = Some((from, Arc::new(map)));
         }
     }
@@ -137,7 +142,7 @@ impl Leader {
             return Err(NotRestored::HasGroups.into());
         }
         let found = self.with_earlier_maps(|maps, _| Some((maps.newest.clone()?, maps.awaited()))).flatten();
-        let unread = || DecisionError::Retry("the rulers have read the cluster map of no ingester".into());
+        let unread = || DecisionError::Retry("the rulers have read the cluster map of no node".into());
         let ((source, map), awaited) = found.ok_or_else(unread)?;
         if how == Restoration::Safe && !awaited.is_empty() {
             return Err(NotRestored::Awaited(awaited).into());
@@ -279,7 +284,7 @@ mod tests {
         let [own, _] = old_and_new(ClusterId(1));
         let maps = &mut EarlierMaps::default();
         report(maps, "q", &own, 0);
-        assert_eq!(maps.cluster(), None);
+        assert_eq!(maps.cluster(), Some(ClusterId(1).to_string().as_str()));
         report(maps, "g", &other, 0);
         maps.on_map(replica("g").node, other);
         report(maps, "a", &own, 0);

@@ -150,10 +150,10 @@ impl Catalog {
     /// A listing counts only after this, so that the store never serves what a lost cluster has deleted.
     async fn read_other_deletions(&self) -> Result<(), bucket::Error> {
         let own = (self.cluster)();
-        let others = OtherDeletions::clusters(self.known.lock().listed().values(), own.as_deref());
-        for cluster in others {
-            let read = self.other_deletions.read(&self.bucket, &cluster).await;
-            if read? {
+        let owners: BTreeSet<_> =
+            self.known.lock().listed().values().filter_map(|meta| OtherDeletions::owner_to_follow(meta)).collect();
+        for owner in owners {
+            if self.other_deletions.follow(&self.bucket, &owner, own.as_deref()).await? {
                 self.known.lock().open.clear();
             }
         }

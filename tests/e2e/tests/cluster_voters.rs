@@ -6,6 +6,7 @@ use std::process::{Command, Output};
 use anyhow::{Context, Result, ensure};
 use e2e::cluster::{Cluster, PATIENCE};
 use e2e::narthex::binary;
+use e2e::process::Signal;
 use e2e::wait;
 
 /// Runs `narthex admin` with the addresses of these rulers.
@@ -121,5 +122,34 @@ fn admin_at_a_wrong_port_names_each_address_and_its_cause_before_the_timeout() -
     let said = String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.code() == Some(1) && said.starts_with("no ruler answers at "), "{output:?}");
     ensure!(wrong.iter().all(|(address, cause)| said.contains(&format!("{address}: {cause}"))), "{said}");
+    Ok(())
+}
+
+/// In a new cluster, the store would take the old blocks for those of open ranges, and leave them out of answers.
+#[test]
+fn a_store_with_the_map_of_a_lost_cluster_makes_new_rulers_wait_and_joins_no_other_cluster() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let mut cluster = Cluster::of_factor(folder.path(), 1)?;
+    let store = cluster.add("store", "z1")?;
+    cluster.start_all()?;
+    let status = |cluster: &Cluster, node: &str| cluster.data_of(node, "/api/v1/status/cluster");
+    let until_group = |cluster: &Cluster, node: &str| {
+        wait::until("the node knows a group", PATIENCE, || Ok(status(cluster, node)?["groups"].get(0).map(drop)))
+    };
+    until_group(&cluster, &store)?;
+    for node in ["ingester-1", "querier-1", "ruler-1"] {
+        cluster.kill(node)?;
+        std::fs::remove_dir_all(cluster.data(node))?;
+    }
+    cluster.launch("ruler-1")?;
+    cluster.until_says("ruler-1", "they wait for ingester-1")?;
+
+    cluster.process(&store)?.signal(Signal::Stop)?;
+    cluster.start("ingester-1")?;
+    until_group(&cluster, "ruler-1")?;
+    cluster.process(&store)?.signal(Signal::Continue)?;
+    cluster.until_says("ruler-1", "belong to another cluster, and are not used: store-1")?;
+    let nodes = status(&cluster, "ruler-1")?["nodes"].to_string();
+    ensure!(nodes.contains("ingester-1") && !nodes.contains(&store), "{nodes}");
     Ok(())
 }

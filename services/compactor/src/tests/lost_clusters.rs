@@ -114,6 +114,18 @@ async fn the_deletions_of_another_cluster_hide_samples_of_its_blocks_only() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_deletions_of_a_lost_cluster_without_own_blocks_hide_samples_that_were_imported_for_any_cluster() {
+    let mut place = Place::new();
+    let for_any = bucket::imported_for(&bucket::Owner::AnyCluster, TimestampMs(0));
+    place.put_with(&place.bucket(), 0, 1, for_any).await;
+    place.put_lost_state().await;
+    let blocks = Blocks::new(place.bucket().read_by(CLUSTER));
+    blocks.refresh().await.unwrap();
+    place.written.remove("of group 1").unwrap();
+    assert_eq!(read(&blocks).await.0, place.written);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_lost_cluster_is_named_and_nothing_of_it_changes_until_it_is_adopted() {
     let mut place = Place::new();
     let old = place.put(Cut { cluster: LOST, ..cut(0, 1) }).await;

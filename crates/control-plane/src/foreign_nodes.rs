@@ -1,0 +1,46 @@
+//! Nodes that ask to join, and hold the map of another cluster.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster::{ClusterMap, NodeId, names};
+use health::{Problem, Registry};
+
+use crate::leader::Leader;
+
+/// A node is listed when it has asked for this long, and until it has been silent for as long. Right after a
+/// restoration, nodes hold the empty map of the new rulers for a moment.
+const SETTLING_TIME: Duration = Duration::from_secs(10);
+
+/// The first and the last request of each node, in the time of the leases.
+#[derive(Default)]
+pub(crate) struct ForeignNodes(BTreeMap<NodeId, (Duration, Duration)>);
+
+impl ForeignNodes {
+    pub(crate) fn on_report(&mut self, node: &NodeId, now: Duration) {
+        self.0.retain(|_, (_, last)| now.saturating_sub(*last) < SETTLING_TIME);
+        if self.0.len() < ClusterMap::NODES_MAX || self.0.contains_key(node) {
+            self.0.entry(node.clone()).or_insert((now, now)).1 = now;
+        }
+    }
+
+    pub(crate) fn list(&self, now: Duration) -> Vec<NodeId> {
+        let is_listed = |first, last: Duration| {
+            last.saturating_sub(first) >= SETTLING_TIME && now.saturating_sub(last) < SETTLING_TIME
+        };
+        self.0.iter().filter(|(_, (first, last))| is_listed(*first, *last)).map(|(node, _)| node.clone()).collect()
+    }
+}
+
+/// Reports a problem while there are such nodes.
+pub(crate) fn report(leader: &Arc<Leader>, health: &Registry) {
+    let leader = Arc::downgrade(leader);
+    health.add_source(move || {
+        let nodes = Some(leader.upgrade()?.foreign_nodes()).filter(|nodes| !nodes.is_empty())?;
+        let description = format!("These nodes belong to another cluster, and are not used: {}.", names(&nodes));
+        let advice = "If the rulers have lost their disks, ingesters among them have samples that answers lack: see the \
+                      runbook. Otherwise stop these nodes, or delete their data directories.";
+        Some(Problem::critical("NarthexNodesOfOtherCluster", "", description, advice))
+    });
+}
