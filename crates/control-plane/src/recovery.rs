@@ -24,6 +24,9 @@ impl Leader {
         if !self.map().features().contains(Feature::MemberReplacement) {
             return Err(Refusal::NotEnabled(Feature::MemberReplacement).into());
         }
+        if self.with_earlier_maps(|maps, now| maps.was_just_restored(now)) == Some(true) {
+            return Err(DecisionError::Retry("the rulers do not know yet which nodes of the restored map run".into()));
+        }
         let unsettled = || DecisionError::Retry("this ruler has just become the leader".into());
         // Ends, because each command gives up a member or makes the first one.
         loop {

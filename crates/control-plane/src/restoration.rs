@@ -21,6 +21,9 @@ const REPORTS_TIMEOUT: Duration = Duration::from_secs(5);
 /// A report counts for this long, so that a node that was stopped does not hold up a new cluster.
 const REPORT_AGE_MAX: Duration = Duration::from_secs(15);
 
+/// A restored map shows nodes as up until their leases have run out.
+const STATES_SETTLE_AFTER: Duration = Duration::from_secs(15);
+
 /// Why an operator cannot have the map restored.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum NotRestored {
@@ -50,6 +53,7 @@ pub(crate) struct EarlierMaps {
     last_arrival: Duration,
     /// The newest map that was read, and its node.
     newest: Option<(NodeId, Arc<ClusterMap>)>,
+    restored_at: Option<Duration>,
 }
 
 /// What a node has reported about its map.
@@ -129,6 +133,11 @@ impl EarlierMaps {
         awaited
     }
 
+    /// Whether the states of nodes may still be those of the restored map.
+    pub(crate) fn was_just_restored(&self, now: Duration) -> bool {
+        self.restored_at.is_some_and(|at| now.saturating_sub(at) < STATES_SETTLE_AFTER)
+    }
+
     fn is_due(&self, now: Duration) -> bool {
         self.newest.is_some() && self.awaited().is_empty() && now.saturating_sub(self.last_arrival) >= REPORTS_TIMEOUT
     }
@@ -148,7 +157,7 @@ impl Leader {
             return Err(NotRestored::Awaited(awaited).into());
         }
         self.propose(Command::RestoreMap(Box::new(ClusterMap::clone(&map).ahead_of_later_versions()))).await?;
-        self.with_earlier_maps(|maps, _| *maps = EarlierMaps::default());
+        self.with_earlier_maps(|maps, now| *maps = EarlierMaps { restored_at: Some(now), ..EarlierMaps::default() });
         let version = map.version();
         tracing::warn!(%source, %version, "the cluster map is restored; a compactor restores the rule groups of the API");
         Ok(source)

@@ -14,7 +14,7 @@ use membership::{CallError, Caller, Follower, Identity, JoinState, MapService, M
 use model::{DurationMs, TimestampMs};
 use proto::Dialer;
 use proto::v1::control_plane_client::ControlPlaneClient;
-use proto::v1::{HeartbeatRequest, Node, RestoreMapRequest};
+use proto::v1::{HeartbeatRequest, Node, RecoverGroupRequest, RestoreMapRequest};
 use server::{Limits, Metrics, Server};
 use tempfile::TempDir;
 use tokio::sync::watch;
@@ -347,6 +347,10 @@ async fn a_ruler_without_its_disk_waits_for_a_majority_until_an_operator_ends_th
     };
     assert!(restore(false).await.unwrap_err().contains("the rulers wait for b, c, which may have a newer"));
     assert_eq!(restore(true).await.as_deref(), Ok("a"));
+    // The restored map still shows the lost members as up.
+    let request = || RecoverGroupRequest { cluster: "c".into(), survivor: "a".into(), force: true };
+    let early = caller.call(|mut client| async move { client.recover_group(request()).await }).await;
+    assert!(!format!("{early:?}").contains("has a majority"), "{early:?}");
     assert!(restore(true).await.unwrap_err().ends_with("there is none to restore"));
     let restored = rulers.map(0, "the map is restored", |map| map.cluster() == before.cluster()).await;
     assert!(restored.version().0 > before.version().0 + 1_000_000, "a node with a later map takes it too");

@@ -102,7 +102,8 @@ impl Ingester {
 
     /// Descriptions of the holes in a range, for `warnings`.
     fn lost(&self, range: TimeRange) -> Vec<String> {
-        let describe = |hole: TimeRange| format!("samples {hole} were lost when the log was damaged");
+        let describe =
+            |hole: TimeRange| format!("samples {hole} were lost when the log was damaged, or with an earlier cluster");
         self.holes().into_iter().filter(|hole| hole.overlaps(&range)).map(describe).collect()
     }
 }
