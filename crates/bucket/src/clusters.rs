@@ -58,7 +58,7 @@ impl Clusters {
         last.filter(|last| next(last).is_none()).unwrap_or(cluster)
     }
 
-    /// The clusters that nobody has adopted.
+    /// The clusters that are not adopted.
     pub fn in_use(&self) -> BTreeSet<&str> {
         self.0.keys().map(|cluster| self.successor(cluster)).collect()
     }

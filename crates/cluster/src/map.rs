@@ -143,7 +143,7 @@ impl ClusterMap {
     }
 
     /// The same map with a version that no map of its control plane has reached. Nodes take only newer versions, so
-    /// new rulers restore this one: a node that they have not heard may hold a later map.
+    /// new rulers restore this one: a node that has not reported may hold a later map.
     #[must_use]
     pub fn ahead_of_later_versions(self) -> ClusterMap {
         ClusterMap { version: MapVersion(self.version.0.saturating_add(1 << 32)), ..self }

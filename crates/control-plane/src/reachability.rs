@@ -26,7 +26,7 @@ const HANDOVER_PAUSE: Duration = Duration::from_secs(30);
 /// What the leader knows about the connections of nodes.
 pub(crate) struct Reachability {
     nodes: BTreeMap<NodeId, Report>,
-    /// A new leader has heard nobody yet, and other rulers have redirected everybody.
+    /// A new leader has received no heartbeats yet, and other rulers have redirected all nodes.
     no_handover_before: Duration,
 }
 

@@ -1,7 +1,7 @@
 //! Which of the nodes that this node needs it cannot reach.
 //!
 //! The node probes them, also while it has no work, so it notices when they are back. It lists those that are up and do
-//! not answer as a problem, and tells the leader with each heartbeat what it lacks. The leader compares the nodes of
+//! not answer as a problem, and reports what it lacks with each heartbeat. The leader compares the nodes of
 //! each role, and replies which of them stand by (`control-plane/src/reachability.rs`).
 
 mod probe;

@@ -1,4 +1,4 @@
-//! Tells blocks that a user has put back into the data directory from those that only look new.
+//! Distinguishes blocks that a user has put back into the data directory from those that only look new.
 //!
 //! | block in the data directory | import |
 //! |---|---|

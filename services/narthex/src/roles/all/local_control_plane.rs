@@ -11,7 +11,7 @@ use ingester::RecordLoss;
 
 pub(super) struct LocalControlPlane {
     pub(super) voter: Arc<raft::Node>,
-    /// Also tells the ingester, which adds the warnings to answers.
+    /// Also notifies the ingester, which adds the warnings to answers.
     pub(super) record_loss: RecordLoss,
 }
 
