@@ -246,3 +246,14 @@ test('the address chooses the tenants, as far as the server allows', () => {
 test('the link of an alert opens its graph also with a tenant', () => {
   assert.equal(readQueryState('g0.expr=up&g0.tab=1&tenant=a').panels[0].view, 'graph');
 });
+
+test('a band shows an outage between two steps', async () => {
+  const { withLows } = await loadModule('src/query/chart/states-drawing.ts');
+  const { lowestWithin } = await loadModule('src/promql/syntax.ts');
+  assert.equal(lowestWithin('up{a="b"} # c', 60), 'min_over_time(up{a="b"}[60s])');
+  assert.equal(lowestWithin('min(up)', 60), 'min_over_time((min(up)\n)[60s:])');
+  const metrics = ['a', 'b'].map((job) => ({ __name__: 'up', job }));
+  const data = { steps: 3, metrics, values: Float64Array.of(1, 1, 1, 1, 1, NaN) };
+  const lows = { steps: 3, metrics: [{ job: 'b' }], values: Float64Array.of(1, 0, NaN) };
+  assert.deepEqual([...withLows(data, lows).values], [1, 1, 1, 1, 0, NaN]);
+});

@@ -5,6 +5,7 @@ import { createRequire } from 'node:module';
 import { ODD_TEXTS, startExporter } from './lab/exporter.mjs';
 import { Narthex } from './lab/narthex.mjs';
 import { describePage, isWiderThanScreen, PHONE, queryPath, see, seeGraph, until } from './lab/page-test.mjs';
+import { remoteWrite } from './lab/remote-write.mjs';
 import { startReverseProxy } from './lab/reverse-proxy.mjs';
 
 /** Nothing listens there: the port belongs to no service, and lies below those that tests are given. */
@@ -362,6 +363,25 @@ check('lists a running query, cancels it, and counts it among the slowest', asyn
   assert.equal((await asked).ok, false);
   await see(page, 'No running query matches');
   await page.getByRole('treegrid', { name: 'Slowest' }).getByText('sum_over_time(cos(').waitFor();
+});
+
+check('lists every firing of an alert, however short', async (page, { api, url }) => {
+  const labels = (job) => ({ __name__: 'ALERTS', alertname: 'TargetDown', alertstate: 'firing', job });
+  const firings = [100, 80, 60].map((minutes) => [labels(`ago-${minutes}`), 1, Date.now() - minutes * 60e3]);
+  assert.ok((await remoteWrite(api, firings)).ok);
+  await page.goto(`${url}rules?search=TargetDown`);
+  await page.getByRole('row', { name: /TargetDown/ }).click();
+  await page.getByRole('button', { name: 'When did it fire?' }).click();
+  for (const text of ['ago-100', 'ago-80', 'ago-60', 'still firing']) {
+    await page.getByRole('treegrid', { name: 'Episodes' }).getByText(text).first().waitFor();
+  }
+});
+
+check('asks for outages between the steps of bands, and does not rank that query', async (page, { api, url }) => {
+  await page.goto(url + queryPath('up{job="shop"}', { range_input: '1w' }));
+  await see(page, 'A step is red if the value was 0 at any time within it.');
+  const ranked = await (await fetch(`${api}/api/v1/status/queries`)).text();
+  assert.doesNotMatch(ranked, /min_over_time\(up|count\(up == 0/);
 });
 
 check('says how many series the server has read before its answer begins', async (page, { url }) => {

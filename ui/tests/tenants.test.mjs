@@ -108,6 +108,14 @@ check('shows an operator the server, and the limits and pairs of all', async (pa
   assert.deepEqual([...withTenant], ['query']);
 });
 
+check('tells a tenant on every page that its series are refused', async (page, { trusting: { url } }) => {
+  await page.goto(`${url}${queryPath('stock')}&tenant=team-b`);
+  await see(page, 'bananas');
+  await tenantButton(page).click();
+  await enterToken(page, TOKENS.b);
+  await see(page, 'team-b has reached a limit: new series are refused.');
+});
+
 check('says why the tenant of a link is refused', async (page, { trusting: { url } }) => {
   const refused = watchRefusals(page);
   const open = (tenant) => page.goto(`${url}${queryPath('stock')}&${new URLSearchParams({ tenant })}`);

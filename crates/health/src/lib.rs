@@ -25,6 +25,8 @@
 //! - A source must be quick, and must not wait for I/O. It lives as long as the process, so it holds a `Weak` of a
 //!   component that has to be dropped.
 //! - Report only the problems of this process, without its name. Heartbeats take them to the other nodes.
+//! - If the cause lies in something that nodes have in common, add the name to `SHARED` in `list.rs`. All its reports
+//!   are then one problem and one alert.
 //! - Rulers send critical problems to the Alertmanagers after 30 seconds, and warnings after 5 minutes. Each name needs
 //!   a section in `docs/runbooks.md`. If `deploy/mixin/alerts.yml` has an alert for the same thing, use its name.
 //! - The registry cuts long texts, and folds many problems of one name into one.

@@ -12,13 +12,64 @@ const PER_NAME_MAX: usize = 10;
 /// The subject of the problem that stands for those beyond the limit.
 const OTHERS: &str = "others";
 
+/// The value of `node` for a problem that nodes have in common, however many of them report it.
+const CLUSTER: &str = "cluster";
+/// Problems of something that nodes have in common: a file, a tenant, a sender, the bucket or another system.
+const SHARED: [&str; 24] = [
+    "NarthexBlocksDamaged",
+    "NarthexBucketStateOutdated",
+    "NarthexBucketUnreachable",
+    "NarthexClusterNotAdopted",
+    "NarthexConfigRejected",
+    "NarthexDiscoveryFailing",
+    "NarthexEndpointFailing",
+    "NarthexFlagWithoutEffect",
+    "NarthexForeignBucketUnreadable",
+    "NarthexMapNotRestored",
+    "NarthexMetadataDropped",
+    "NarthexMonitorsMayReadFiles",
+    "NarthexNotificationsFailing",
+    "NarthexOperatorRoutesOpen",
+    "NarthexRetentionSuspended",
+    "NarthexSamplesRejected",
+    "NarthexSeriesRefused",
+    "NarthexSettingWithoutEffect",
+    "NarthexTenantJobMissing",
+    "NarthexTenantNearLimit",
+    "NarthexTenantRulesNotLoaded",
+    "NarthexTenantsFileMissing",
+    "NarthexTenantsFileRejected",
+    "NarthexTenantsFileWaiting",
+];
+/// Limit of the reporters of one problem. Keeps heartbeats small.
+const REPORTERS_MAX: usize = 32;
+
 /// A problem in a list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListedProblem {
     pub problem: Problem,
-    /// The node that has it. `None` for problems of the whole cluster, and in a single process.
+    /// The node that has it, or `cluster` for a problem that nodes have in common. `None` for problems of the cluster
+    /// map, and in a single process.
     pub node: Option<String>,
+    /// The nodes that report a problem that they have in common, sorted. Otherwise empty.
+    pub reporters: Vec<String>,
     pub since: TimestampMs,
+}
+
+impl ListedProblem {
+    /// The nodes that report the problem.
+    pub fn nodes(&self) -> &[String] {
+        if self.reporters.is_empty() { self.node.as_slice() } else { &self.reporters }
+    }
+
+    /// The problem as the nodes other than `node` report it.
+    pub fn without_reporter(mut self, node: &str) -> Option<ListedProblem> {
+        if self.nodes() == [node] {
+            return None;
+        }
+        self.reporters.retain(|reporter| reporter != node);
+        Some(self)
+    }
 }
 
 /// One line for people.
@@ -26,8 +77,8 @@ impl fmt::Display for ListedProblem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Problem { name, severity, description, advice, .. } = &self.problem;
         write!(f, "{}: {name}", severity.as_str())?;
-        if let Some(node) = &self.node {
-            write!(f, " on {node}")?;
+        if !self.nodes().is_empty() {
+            write!(f, " on {}", self.nodes().join(", "))?;
         }
         let second = TimestampMs(self.since.0 / 1000 * 1000);
         write!(f, " since {}: {description} {advice}", model::date::format(second))
@@ -49,19 +100,21 @@ impl Onsets {
             // The clock may have been set back.
             let since = before.get(&key).map_or(now, |since| now.min(*since));
             if self.0.insert(key, since).is_none() {
-                list.push(ListedProblem { problem, node: None, since });
+                list.push(ListedProblem { problem, node: None, reporters: Vec::new(), since });
             }
         }
         list
     }
 }
 
-/// Sorts worst first, then by name. Problems beyond the limit for one name become one, which is like the worst of them.
-pub fn sort_and_fold(mut list: Vec<ListedProblem>) -> Vec<ListedProblem> {
+/// Sorts worst first, then by name. A problem that nodes have in common is listed once. Problems beyond the limit for
+/// one name become one, which is like the worst of them.
+pub fn sort_and_fold(list: Vec<ListedProblem>) -> Vec<ListedProblem> {
     fn order(listed: &ListedProblem) -> impl Ord {
         let Problem { severity, name, subject, .. } = &listed.problem;
         (*severity, name, subject == OTHERS, &listed.node, subject)
     }
+    let mut list = merge_shared(list);
     list.sort_by(|a, b| order(a).cmp(&order(b)));
     let mut counts = BTreeMap::<String, usize>::new();
     for listed in &list {
@@ -75,16 +128,72 @@ pub fn sort_and_fold(mut list: Vec<ListedProblem>) -> Vec<ListedProblem> {
         let more = counts[&problem.name].saturating_sub(PER_NAME_MAX);
         if *count == PER_NAME_MAX && more > 0 {
             problem.description = format!("{} At least {more} more are like this.", problem.description);
-            (problem.subject, listed.node) = (OTHERS.to_owned(), None);
+            problem.subject = OTHERS.to_owned();
+            listed.node = None;
+            listed.reporters.clear();
         }
         *count <= PER_NAME_MAX
     });
     list
 }
 
+/// The text is that of the worst report, and then of the oldest.
+fn merge_shared(list: Vec<ListedProblem>) -> Vec<ListedProblem> {
+    let is_shared = |listed: &ListedProblem| listed.node.is_some() && SHARED.contains(&listed.problem.name.as_str());
+    let (mut shared, mut list): (Vec<_>, Vec<_>) = list.into_iter().partition(is_shared);
+    shared.sort_by_key(|listed| (listed.problem.severity, listed.since));
+    let mut merged = BTreeMap::<(String, String), ListedProblem>::new();
+    for listed in shared {
+        let key = (listed.problem.name.clone(), listed.problem.subject.clone());
+        let first = merged.entry(key).or_insert_with(|| listed.clone());
+        first.since = first.since.min(listed.since);
+        first.reporters.extend_from_slice(listed.nodes());
+    }
+    for mut listed in merged.into_values() {
+        listed.node = Some(CLUSTER.to_owned());
+        listed.reporters.sort();
+        listed.reporters.dedup();
+        listed.reporters.truncate(REPORTERS_MAX);
+        list.push(listed);
+    }
+    list
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn on(node: &str, problem: Problem, since: i64) -> ListedProblem {
+        ListedProblem { problem, node: Some(node.to_owned()), reporters: Vec::new(), since: TimestampMs(since) }
+    }
+
+    #[test]
+    fn a_problem_that_nodes_have_in_common_is_listed_once_with_a_stable_node() {
+        let full = |tenant, text| Problem::warning("NarthexTenantNearLimit", tenant, text, "");
+        let disk = || Problem::critical("NarthexLogFailing", "", "", "");
+        let list = sort_and_fold(vec![
+            on("b", full("shop", "91 %"), 2),
+            on("c", full("shop", "90 %"), 1),
+            on("a", full("web", "80 %"), 3),
+            on("a", disk(), 0),
+            on("b", disk(), 0),
+        ]);
+        let brief = |one: &ListedProblem| {
+            format!(
+                "{} [{}] {} {}",
+                one.node.as_ref().unwrap(),
+                one.nodes().join(" "),
+                one.since.0,
+                one.problem.description
+            )
+        };
+        let expected = ["a [a] 0 ", "b [b] 0 ", "cluster [b c] 1 90 %", "cluster [a] 3 80 %"];
+        assert_eq!(list.iter().map(brief).collect::<Vec<_>>(), expected);
+        assert_eq!(sort_and_fold(list.clone()), list);
+        let others: Vec<_> =
+            list.into_iter().filter_map(|one| one.without_reporter("a")?.without_reporter("b")).collect();
+        assert_eq!(others.iter().map(brief).collect::<Vec<_>>(), ["cluster [c] 1 90 %"]);
+    }
 
     #[test]
     fn many_problems_of_one_name_do_not_hide_others() {
@@ -101,7 +210,7 @@ mod tests {
     #[test]
     fn a_line_says_what_where_since_when_and_what_to_do() {
         let problem = Problem::warning("NarthexX", "s", "It fails.", "Mend it.");
-        let line = ListedProblem { problem, node: Some("a".into()), since: TimestampMs(61_500) }.to_string();
+        let line = on("a", problem, 61_500).to_string();
         assert_eq!(line, "warning: NarthexX on a since 1970-01-01T00:01:01Z: It fails. Mend it.");
     }
 }

@@ -152,7 +152,9 @@ mod tests {
         let registry = Registry::default();
         registry.add_source(|| Some(Problem::warning("Own", "", "", "")));
         let problem = Problem::critical("Other", "", "", "");
-        registry.join("a", move |since| vec![ListedProblem { problem: problem.clone(), node: None, since }]);
+        registry.join("a", move |since| {
+            vec![ListedProblem { problem: problem.clone(), node: None, reporters: Vec::new(), since }]
+        });
         assert_eq!(names(&registry.all(TimestampMs(1))), [("Other", 1), ("Own", 1)]);
         let own = registry.own(TimestampMs(2));
         assert_eq!((own.len(), own[0].node.as_deref()), (1, Some("a")));

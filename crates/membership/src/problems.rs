@@ -83,8 +83,8 @@ impl ClusterProblems {
     pub(crate) fn on_reply(&self, problems: Vec<v1::Problem>) {
         let mut state = self.view.state.lock();
         state.answered = Instant::now();
-        state.of_others = decode_problems(problems, self.clock.wall());
-        state.of_others.retain(|listed| listed.node.as_deref() != Some(self.view.own.as_str()));
+        let all = decode_problems(problems, self.clock.wall()).into_iter();
+        state.of_others = all.filter_map(|listed| listed.without_reporter(self.view.own.as_str())).collect();
     }
 }
 
@@ -132,19 +132,23 @@ pub fn encode_problems(list: &[ListedProblem], now: TimestampMs) -> Vec<v1::Prob
         let node = listed.node.clone().unwrap_or_default();
         let age_ms = (now - listed.since).0;
         bytes += name.len() + subject.len() + description.len() + advice.len() + node.len();
+        let reporters = listed.reporters.clone();
+        bytes += reporters.iter().map(String::len).sum::<usize>();
         let severity = severity.as_str().to_owned();
-        (bytes <= TEXT_BYTES_MAX).then_some(v1::Problem { name, severity, subject, description, advice, node, age_ms })
+        let message = v1::Problem { name, severity, subject, description, advice, node, age_ms, reporters };
+        (bytes <= TEXT_BYTES_MAX).then_some(message)
     });
     messages.collect()
 }
 
 /// Severities of later programs count as warnings.
 pub fn decode_problems(messages: Vec<v1::Problem>, now: TimestampMs) -> Vec<ListedProblem> {
-    let decode = |v1::Problem { name, severity, subject, description, advice, node, age_ms }| {
+    let decode = |v1::Problem { name, severity, subject, description, advice, node, age_ms, reporters }| {
         let severity = Severity::from_name(&severity).unwrap_or(Severity::Warning);
         ListedProblem {
             problem: Problem { name, severity, subject, description, advice }.clipped(),
             node: NodeId::new(&node).map(|_| node),
+            reporters: reporters.into_iter().filter(|node| NodeId::new(node).is_some()).collect(),
             since: (now - DurationMs(age_ms.max(0))).max(TimestampMs(0)),
         }
     };
@@ -153,12 +157,14 @@ pub fn decode_problems(messages: Vec<v1::Problem>, now: TimestampMs) -> Vec<List
 
 /// The data of `/api/v1/status/problems`.
 pub fn problems_as_json(list: &[ListedProblem]) -> Value {
-    let one = |ListedProblem { problem, node, since }: &ListedProblem| {
+    let one = |listed: &ListedProblem| {
+        let ListedProblem { problem, node, since, .. } = listed;
         json!({
             "name": problem.name,
             "severity": problem.severity.as_str(),
             "subject": problem.subject,
             "node": node,
+            "nodes": listed.nodes(),
             "since": model::date::format(*since),
             "description": problem.description,
             "advice": problem.advice,

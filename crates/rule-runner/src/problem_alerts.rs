@@ -107,7 +107,7 @@ impl FiringProblems {
         if let Some(alert) = self.alerts.get_mut(&labels) {
             (alert.listed, alert.seen_at) = (listed, now);
         } else if now - listed.since >= after {
-            let ListedProblem { problem, node, since } = &listed;
+            let ListedProblem { problem, node, since, .. } = &listed;
             warn!(name = problem.name, node, description = problem.description, "a problem lasts");
             self.alerts.insert(labels, Alert { starts_at: *since, listed, seen_at: now, sent_at: TimestampMs::MIN });
         }
@@ -136,10 +136,12 @@ impl Alert {
             ("summary", problem.description.clone()),
             ("description", format!("{} {}", problem.description, problem.advice)),
             ("runbook", format!("docs/runbooks.md#{}", problem.name.to_lowercase())),
+            ("nodes", self.listed.reporters.join(", ")),
         ];
+        let annotations = annotations.into_iter().filter(|(_, text)| !text.is_empty());
         Notification {
             labels: labels.clone(),
-            annotations: Arc::new(annotations.into_iter().map(|(name, text)| (name.to_owned(), text)).collect()),
+            annotations: Arc::new(annotations.map(|(name, text)| (name.to_owned(), text)).collect()),
             starts_at: TimeNs::from(self.starts_at.min(ends_at)),
             ends_at: TimeNs::from(ends_at),
             generator_url: link.clone(),
@@ -178,6 +180,25 @@ mod tests {
         assert_eq!(sent(&[(critical("A"), 0..100)]), ["A 30-270", "A 90-330", "A 114-114"]);
         assert_eq!(sent(&[(Problem::warning("W", "", "", ""), 0..310)]), ["W 300-540", "W 324-324"]);
         assert_eq!(sent(&[(critical("A"), 0..30), (Problem::info("I", "", "", ""), 0..600)]), [""; 0]);
+    }
+
+    #[test]
+    fn a_problem_of_several_nodes_is_one_alert_while_they_change() {
+        let mut firing = FiringProblems { alerts: BTreeMap::new(), link: "".into() };
+        let mut update = |nodes: &[&str], second: i64| {
+            let on = |node: &&str| ListedProblem {
+                problem: critical("NarthexSeriesRefused"),
+                node: Some((*node).to_owned()),
+                reporters: Vec::new(),
+                since: TimestampMs(0),
+            };
+            let sent = firing.update(health::sort_and_fold(nodes.iter().map(on).collect()), TimestampMs(second * 1000));
+            let nodes = |alert: &Notification| Some(alert.annotations.iter().find(|pair| pair.0 == "nodes")?.1.clone());
+            sent.iter().map(|alert| format!("{} {}", alert.labels, nodes(alert).unwrap())).collect::<Vec<_>>()
+        };
+        let labels = r#"{alertname="NarthexSeriesRefused", node="cluster", severity="critical"}"#;
+        assert_eq!(update(&["a", "b", "c"], 30), [format!("{labels} a, b, c")]);
+        assert_eq!(update(&["b"], 90), [format!("{labels} b")]);
     }
 
     #[test]

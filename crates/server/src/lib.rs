@@ -4,6 +4,7 @@
 
 mod bind;
 mod body;
+mod client;
 pub mod clock;
 mod connections;
 mod foreign_pages;
@@ -23,6 +24,7 @@ mod unknown_routes;
 mod web;
 
 pub use body::{BodyError, BodyReader, read_body};
+pub use client::{Client, short_header};
 pub use connections::ListenerMetrics;
 pub use foreign_pages::refuse_foreign_pages;
 pub use host::{host_name, reachable_address};

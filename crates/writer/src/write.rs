@@ -1,6 +1,7 @@
 //! The writer: from samples to acknowledgements.
 
 use std::collections::VecDeque;
+use std::fmt::Display;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -20,6 +21,7 @@ use crate::delivery::{Delivery, NotDelivered, parse};
 use crate::encode::{AcceptedRange, Buffers, EncodedBatch, EncodedRequest, Pass, SampleSink};
 use crate::known::WhenFull;
 use crate::outgoing::{Coalesce, LimitedSeries, Outgoing, Stats};
+use crate::rejections::{Origin, RejectionReports};
 use crate::routing::Routing;
 
 /// How often a request is encoded: again after a replica asked for series that the source no longer has, after
@@ -120,7 +122,7 @@ pub struct Writer {
     /// A reload of the configuration can change it.
     window_ms: AtomicI64,
     settled: Option<SettledClock>,
-    health: health::Registry,
+    rejections: RejectionReports,
     buffers: Mutex<Vec<Buffers>>,
     clock: AbortHandle,
 }
@@ -148,7 +150,7 @@ impl Writer {
             outgoing,
             window_ms,
             settled: None,
-            health: health::Registry::default(),
+            rejections: RejectionReports::default(),
             limits,
             buffers: Mutex::default(),
             clock,
@@ -166,7 +168,7 @@ impl Writer {
     /// Reports samples that are rejected for their time to `health`.
     #[must_use]
     pub fn with_health(mut self, health: &health::Registry) -> Writer {
-        self.health = health.clone();
+        self.rejections.health = health.clone();
         self
     }
 
@@ -200,8 +202,19 @@ impl Writer {
         source: &(impl SampleSource + Sync + ?Sized),
         now: TimestampMs,
     ) -> Result<AppendOutcome, AppendError> {
+        self.write_from(None, tenant, source, now).await
+    }
+
+    /// Like [`Writer::write`]. The problem about rejected samples names `sender`.
+    pub async fn write_from(
+        &self,
+        sender: Option<&(dyn Display + Sync)>,
+        tenant: &TenantId,
+        source: &(impl SampleSource + Sync + ?Sized),
+        now: TimestampMs,
+    ) -> Result<AppendOutcome, AppendError> {
         let outcome = self.write_admitted(tenant, source, self.admission(now)).await?;
-        crate::rejections::report(&self.health, &outcome.rejections, now);
+        self.rejections.report(&outcome.rejections, &Origin { tenant, source, sender }, now);
         Ok(outcome)
     }
 

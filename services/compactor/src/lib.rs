@@ -17,6 +17,7 @@ mod metrics;
 mod ownership;
 mod policy;
 mod progress;
+mod reachability;
 mod retention;
 mod sharing;
 mod sparing;
@@ -31,6 +32,7 @@ pub use copies::remove_deleted;
 pub use metrics::Metrics;
 pub use policy::{BlockLocation, RetentionTooShort};
 pub use progress::{CurrentMerge, DamagedBlock, Progress, ProgressReport};
+pub use reachability::watch_bucket;
 pub use sharing::{task_owner, wait_for_cluster};
 pub use state::{ControlPlane, ControlPlaneError, StateKeeper};
 

@@ -18,7 +18,7 @@ use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use remote_write::DECODED_BYTES_MAX;
-use server::{Metrics, clock};
+use server::{Client, Metrics, clock};
 use storage::{AppendError, AppendOutcome};
 use tokio::runtime::Handle;
 
@@ -58,6 +58,13 @@ pub(crate) struct OtlpReceiver {
 struct Encoding {
     is_json: bool,
     is_gzip: bool,
+}
+
+/// A decompressed request.
+struct Upload<'a> {
+    client: &'a Client,
+    body: &'a [u8],
+    encoding: Encoding,
 }
 
 impl OtlpReceiver {
@@ -135,6 +142,7 @@ impl OtlpReceiver {
         request: Request,
     ) -> Result<(AppendOutcome, Report), Refusal> {
         let encoding = Encoding::of(request.headers()).map_err(AppendError::Malformed)?;
+        let client = Client::of(request.headers(), request.extensions());
         let mut share = Share::of(&tenant.id);
         let body = distributor.upload(request, &mut share).await?;
         distributor.states.check_rate(&tenant)?;
@@ -143,7 +151,7 @@ impl OtlpReceiver {
         let work = move |distributor: &Distributor, tenant: &TenantState, runtime: &Handle| {
             let mut reserve = |bytes| Ok(runtime.block_on(distributor.budget.grow(&mut share, bytes))?);
             let body = if encoding.is_gzip { gunzip(body, &mut reserve)? } else { body };
-            self.write(distributor, tenant, runtime, &body, encoding, &mut reserve)
+            self.write(distributor, tenant, runtime, &Upload { client: &client, body: &body, encoding }, &mut reserve)
         };
         distributor.on_thread(tenant, work).await
     }
@@ -154,10 +162,10 @@ impl OtlpReceiver {
         distributor: &Distributor,
         tenant: &TenantState,
         runtime: &Handle,
-        body: &[u8],
-        encoding: Encoding,
+        upload: &Upload<'_>,
         reserve: &mut dyn FnMut(usize) -> Result<(), Refusal>,
     ) -> Result<(AppendOutcome, Report), Refusal> {
+        let Upload { client, body, encoding } = *upload;
         let now = clock::now();
         let config = self.config.lock().clone();
         let accepted = distributor.accepted(now);
@@ -195,7 +203,7 @@ impl OtlpReceiver {
             let hash = known.hash(family);
             !known.has(hash) && new_families.insert(hash)
         });
-        let mut outcome = runtime.block_on(distributor.store(tenant, &samples, now))?;
+        let mut outcome = runtime.block_on(distributor.store(tenant, client, &samples, now))?;
         known.remember(new_families);
         zeros.iter().for_each(|zeros| zeros.finish(&mut outcome));
         Ok((outcome, samples.report))

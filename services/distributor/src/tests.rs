@@ -84,6 +84,32 @@ async fn post(distributor: &Arc<Distributor>, body: impl Into<Body>) -> (u16, Op
 const HOUR: i64 = 3_600_000;
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_problem_about_rejected_samples_names_sender_job_and_series() {
+    let metrics = Metrics::default();
+    let accept = |_: Entry, _: Batch| -> Answer<PushReply> { std::future::ready(Ok(ACCEPTED)).boxed() };
+    let writer = alone(Arc::new(PushOnly(accept)), writer::Limits::default()).with_health(metrics.health());
+    let distributor = Distributor::new(Arc::new(writer), LIMITS, &metrics);
+    let series = |job: &str, offset_ms| {
+        let plain = snap::raw::Decoder::new().decompress_vec(&request(&[offset_ms])).unwrap();
+        let (name, sample) = plain[2..].split_at(15);
+        let series = [name, b"\x0a\x0a\x0a\x03job\x12\x03", job.as_bytes(), sample].concat();
+        [vec![0x0a, series.len() as u8], series].concat()
+    };
+    let message = [series("now", 0), series("old", -100 * HOUR), series("new", HOUR)].concat();
+    let request = Request::post("/api/v1/write")
+        .header(header::USER_AGENT, "Prometheus/3.14.0")
+        .extension(axum::extract::ConnectInfo(std::net::SocketAddr::from(([10, 0, 0, 7], 1))));
+    let body = Body::from(snap::raw::Encoder::new().compress_vec(&message).unwrap());
+    assert_eq!(distributor.router().oneshot(request.body(body).unwrap()).await.unwrap().status(), 400);
+    let problems = metrics.health().own(clock::now());
+    assert_eq!(problems.len(), 2);
+    for (listed, job) in problems.iter().zip(["new", "old"]) {
+        let expected = format!("The sender is 10.0.0.7 (Prometheus/3.14.0). One series of job {job:?} is {{");
+        assert!(listed.problem.description.contains(&expected), "{listed}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_status_says_whether_to_retry() {
     for (reply, status, retry, text) in [
         (ACCEPTED, 204, None, ""),

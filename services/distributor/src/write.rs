@@ -14,7 +14,7 @@ use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use remote_write::{WriteRequest, v2};
-use server::{BodyError, BodyReader, Metrics, clock};
+use server::{BodyError, BodyReader, Client, Metrics, clock};
 use start_zeros::{NewestSamples, StartZeros};
 use storage::{AppendError, AppendOutcome, ErrorClass, RejectReason, Rejection, SampleSource};
 use tenant_access::Caller;
@@ -236,12 +236,13 @@ impl Distributor {
         request: Request,
     ) -> Result<ReceiveOutcome, Refusal> {
         let mut share = Share::of(&tenant.id);
+        let client = Client::of(request.headers(), request.extensions());
         let body = self.upload(request, &mut share).await?;
         self.states.check_rate(&tenant)?;
         let len = remote_write::decompressed_len(&body).map_err(|e| AppendError::Malformed(e.to_string()))?;
         self.budget.grow(&mut share, body.capacity() + USUAL_EXPANSION * len).await?;
         self.on_thread(tenant, move |this, tenant, runtime| {
-            runtime.block_on(this.decode_and_write(tenant, message, body, &mut share))
+            runtime.block_on(this.decode_and_write(tenant, &client, message, body, &mut share))
         })
         .await
     }
@@ -309,6 +310,7 @@ impl Distributor {
     async fn decode_and_write(
         &self,
         tenant: &TenantState,
+        client: &Client,
         message: Message,
         body: Vec<u8>,
         share: &mut Share,
@@ -329,7 +331,7 @@ impl Distributor {
                 let request = WriteRequest::new(&decompressed);
                 reserve(request.memory_bytes()).await?;
                 pairs.admit(self, &request, now).await?;
-                self.store(tenant, &pairs.filter(&request), now).await?
+                self.store(tenant, client, &pairs.filter(&request), now).await?
             }
             Message::V2 => {
                 let zeros = self.start_zeros(&tenant.id, now);
@@ -343,7 +345,7 @@ impl Distributor {
                     request.add_zeros(zeros);
                 }
                 let request = request.leaving_out(&tenant.known_families, now);
-                let mut outcome = self.store(tenant, &pairs.filter(&request), now).await?;
+                let mut outcome = self.store(tenant, client, &pairs.filter(&request), now).await?;
                 request.is_stored();
                 zeros.iter().for_each(|zeros| zeros.finish(&mut outcome));
                 outcome
@@ -356,10 +358,11 @@ impl Distributor {
     pub(crate) async fn store(
         &self,
         tenant: &TenantState,
+        client: &Client,
         samples: &(impl SampleSource + Sync),
         now: TimestampMs,
     ) -> Result<AppendOutcome, Refusal> {
-        let outcome = self.writer.write(&tenant.id, samples, now).await?;
+        let outcome = self.writer.write_from(Some(client), &tenant.id, samples, now).await?;
         self.states.charge(tenant, outcome.stored_samples);
         Ok(outcome)
     }

@@ -91,7 +91,7 @@ impl Ingester {
         let all = SHARDS * u32::try_from(first.tenants.len()).unwrap_or(u32::MAX / SHARDS);
         let mut status = CopyStatus { from: peer.clone(), done: 0, all };
         *self.pulls.copying.lock() = Some(status.clone());
-        let mut waiting = (0..all).map(|part| (&first.tenants[(part / SHARDS) as usize], part % SHARDS));
+        let mut waiting = parts(&first.tenants);
         let mut running = FuturesUnordered::new();
         loop {
             while running.len() < SHARDS_AT_ONCE
@@ -207,6 +207,12 @@ impl Ingester {
         let logged = self.change(|core| core.copy(parts.into_iter().map(std::sync::Arc::new))).await;
         logged.map(drop).map_err(|e| PullError::Log(e.0))
     }
+}
+
+/// One shard of every tenant, then the next. In this order the count of parts follows the series, although tenants differ
+/// in size.
+fn parts(tenants: &[TenantId]) -> impl Iterator<Item = (&TenantId, u32)> {
+    (0..SHARDS).flat_map(move |index| tenants.iter().map(move |tenant| (tenant, index)))
 }
 
 /// Series of this replica, in the order of their ids.
@@ -440,5 +446,14 @@ mod tests {
         let parts = missing_parts(GroupId(0), &tenant, 16, &pairs, &|_| true).unwrap();
         assert!(parts.len() > 1, "they do not fit into one batch");
         assert_eq!(parts.iter().map(Batch::sample_count).sum::<usize>(), samples.len());
+    }
+
+    #[test]
+    fn half_of_the_parts_are_half_of_every_tenant() {
+        let tenants = ["large", "small", "tiny"].map(|name| TenantId::new(name).unwrap());
+        let all: Vec<_> = parts(&tenants).collect();
+        for tenant in &tenants {
+            assert_eq!(all[..all.len() / 2].iter().filter(|(of, _)| *of == tenant).count(), 8);
+        }
     }
 }

@@ -47,7 +47,7 @@ pub use ingester::{Ingester, LogFailed, OpenError, Status};
 pub use log_reader::LoggedBatches;
 pub use node::{Node, NodeConfig, NodeError};
 pub use progress::ReplayProgress;
-pub use pull::{PeerStatus, PullLimits};
+pub use pull::{PeerStatus, PullFailure, PullLimits};
 pub use recent::{ClosedInHead, Recent};
 pub use records::RecordError;
 pub use recover::{Damage, Recovery};

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use cluster::{ClusterMap, NodeState};
 use health::{Problem, Registry};
 
-use crate::pull::PullError;
 use crate::{BucketStatus, Ingester};
 
 impl Ingester {
@@ -34,11 +33,7 @@ impl Ingester {
             let node = &peer.node;
             let failure = status.failure?;
             let description = format!("Group {group} may not survive a failure: pulling from {node} fails: {failure}.");
-            let advice = if failure == PullError::OutOfMemory.to_string() {
-                "Give this ingester as much memory as the other members of its group."
-            } else {
-                "Check that the ingesters reach each other on their gRPC port."
-            };
+            let advice = failure.advice;
             Some(Problem::warning("NarthexGroupNotRepaired", format!("group {group} from {node}"), description, advice))
         });
         problems.collect()

@@ -59,6 +59,14 @@ impl Default for PullLimits {
     }
 }
 
+/// Why a pull has failed, and what an operator can do.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{reason}")]
+pub struct PullFailure {
+    pub reason: String,
+    pub advice: &'static str,
+}
+
 /// How far this replica is behind a peer, and the peer behind it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerStatus {
@@ -67,7 +75,7 @@ pub struct PeerStatus {
     /// Time of the last successful pull, by this replica's clock.
     pub pulled: Option<TimestampMs>,
     /// Why the last pull failed; `None` if it succeeded.
-    pub failure: Option<String>,
+    pub failure: Option<PullFailure>,
     /// The peer has durably stored what this replica's log held at this time.
     pub stored_until: Option<TimestampMs>,
 }
@@ -100,7 +108,7 @@ struct Follower {
 /// The state of pulls from all peers.
 #[derive(Default)]
 pub(crate) struct Pulls {
-    peers: Mutex<BTreeMap<ReplicaId, (Option<TimestampMs>, Option<String>)>>,
+    peers: Mutex<BTreeMap<ReplicaId, (Option<TimestampMs>, Option<PullFailure>)>>,
     /// The peers, as they pull from this replica.
     followers: Mutex<BTreeMap<ReplicaId, Follower>>,
     /// Set when the first pull starts.
@@ -205,6 +213,21 @@ pub(crate) enum PullError {
     OtherCopy,
     #[error("the series of the group need more memory than this ingester has (--memory.limit)")]
     OutOfMemory,
+}
+
+impl PullError {
+    fn advice(&self) -> &'static str {
+        match self {
+            PullError::UnknownAddress | PullError::Unanswered(_) | PullError::Timeout | PullError::Select(_) => {
+                "If that ingester has just started, wait until it is ready. Otherwise check that the ingesters reach each \
+                 other on their gRPC port."
+            }
+            PullError::OtherCopy => "Wait: this ingester is catching up. `narthex admin status` shows the progress.",
+            PullError::OutOfMemory => "Give this ingester as much memory as the other members of its group.",
+            PullError::Log(_) => "Check the disk of this ingester.",
+            PullError::Unreadable(_) | PullError::Incomplete => "If this lasts, read the log of that ingester.",
+        }
+    }
 }
 
 /// FetchReply batches, checked before they are logged.
@@ -321,9 +344,9 @@ impl Ingester {
                 self.pulls.vouched(peer, true);
             }
             Err(e) => {
-                let e = e.to_string();
+                let e = PullFailure { reason: e.to_string(), advice: e.advice() };
                 if failure.as_ref() != Some(&e) {
-                    warn!(replica = %peer, error = e, "pull failed");
+                    warn!(replica = %peer, error = e.reason, "pull failed");
                 }
                 *failure = Some(e);
             }

@@ -9,6 +9,7 @@ mod admission;
 mod agent;
 mod answer;
 mod cached;
+mod episodes;
 mod error;
 mod explain;
 mod features;
@@ -17,6 +18,7 @@ mod form;
 mod global;
 mod held;
 mod limits;
+mod origin;
 mod params;
 mod queries;
 mod query;
@@ -280,6 +282,7 @@ impl Api {
             .route("/api/v1/stores", self.get(sync_endpoint!(|api, _form| global::stores(api))))
             .route("/api/v1/rules", self.get(async_endpoint!(rules::rules)))
             .route("/api/v1/alerts", self.get(async_endpoint!(rules::alerts)))
+            .route("/api/v1/alerts/episodes", self.get(lookup_endpoint!(episodes::episodes)))
             .route("/api/v1/alertmanagers", self.get(async_endpoint!(rules::alertmanagers)))
             .route("/api/v1/status/config", self.get(process_endpoint!(status::config)))
             .route("/api/v1/status/flags", self.get(process_endpoint!(status::flags)))

@@ -5,6 +5,8 @@
 mod client;
 #[path = "common/compare.rs"]
 mod compare;
+#[path = "api/episodes.rs"]
+mod episodes;
 #[path = "common/rules.rs"]
 mod evaluated_rules;
 #[path = "api/global_view.rs"]

@@ -62,6 +62,16 @@ impl Drills<'_> {
         })
     }
 
+    /// Dates the cluster's last write of its state three minutes back, which saves the wait.
+    fn age_state(&self) -> Result<()> {
+        let folders = std::fs::read_dir(self.folder.join("data/bucket/closed"))?.flatten();
+        let file =
+            folders.map(|folder| folder.path().join("state.json")).find(|file| file.exists()).context("no state")?;
+        let mut state: serde_json::Value = serde_json::from_slice(&std::fs::read(&file)?)?;
+        state["written"] = (state["written"].as_i64().context("no time")? - 180_000).into();
+        Ok(std::fs::write(file, state.to_string())?)
+    }
+
     /// Gives all nodes a configuration with this out-of-order window.
     fn set_window(&self, window: &str) -> Result<()> {
         let config = format!("storage: {{tsdb: {{out_of_order_time_window: {window}}}}}\n");
@@ -103,5 +113,12 @@ fn the_drills_of_the_documentation_end_with_all_that_survived() -> Result<()> {
     let lost = Some("acknowledged samples were lost");
     drills.check("old", old, Some(1.0), None)?;
     drills.check("recent", recent, None, lost)?;
-    drills.check("later", later, Some(1.0), lost)
+    drills.check("later", later, Some(1.0), lost)?;
+
+    let restore = scripts("Everything but the bucket")?;
+    drills.run(restore[0])?;
+    drills.age_state()?;
+    drills.run(restore[1])?;
+    drills.check("old", old, Some(1.0), None)?;
+    drills.check("later", later, None, Some("lost"))
 }

@@ -1,14 +1,16 @@
+import { useState } from 'preact/hooks';
 import { queryLink } from '../app/address';
 import { ExternalLink } from '../components/external-link';
 import { Note } from '../components/note';
 import { formatDuration, formatElapsed } from '../format/duration';
-import { quote } from '../format/labels';
 import { formatClock } from '../format/time';
 import { AlertRows } from './alert-rows';
+import { Episodes } from './episodes';
 import { isBroken, type Rule } from './rules-response';
 
 export function RuleDetails({ rule }: { rule: Rule }) {
   const { query, lastError } = rule;
+  const [showsEpisodes, setShowsEpisodes] = useState(false);
   return (
     <>
       {isBroken(rule) && (
@@ -17,7 +19,8 @@ export function RuleDetails({ rule }: { rule: Rule }) {
         </Note>
       )}
       <pre class="rule-expression">{query}</pre>
-      <Links rule={rule} />
+      <Links rule={rule} showsEpisodes={showsEpisodes} onEpisodes={() => setShowsEpisodes(!showsEpisodes)} />
+      {showsEpisodes && <Episodes rule={rule} />}
       {rule.type === 'alerting' && rule.alerts.length > 0 && (
         <AlertRows alerts={rule.alerts} hiddenLabels={rule.labels} />
       )}
@@ -26,7 +29,13 @@ export function RuleDetails({ rule }: { rule: Rule }) {
   );
 }
 
-function Links({ rule }: { rule: Rule }) {
+interface LinksProps {
+  rule: Rule;
+  showsEpisodes: boolean;
+  onEpisodes: () => void;
+}
+
+function Links({ rule, showsEpisodes, onEpisodes }: LinksProps) {
   const graph = queryLink(rule.query, { range_input: '3h' });
   if (rule.type === 'recording') {
     return (
@@ -46,9 +55,9 @@ function Links({ rule }: { rule: Rule }) {
       <a class="chip" href={graph}>
         Graph with its limit
       </a>
-      <a class="chip" href={queryLink(`ALERTS{alertname=${quote(rule.name)}}`, { range_input: '1w' })}>
+      <button class="chip" aria-expanded={showsEpisodes} onClick={onEpisodes}>
         When did it fire?
-      </a>
+      </button>
       {runbook && (
         <ExternalLink class="chip" url={runbook}>
           Runbook

@@ -1,5 +1,5 @@
 // Small instant queries, with which the page finds out things by itself.
-import { request } from './request';
+import { BACKGROUND, request } from './request';
 import type { Labels, QueryData } from './types';
 import { showWarnings } from './warnings';
 
@@ -11,7 +11,7 @@ export interface CountedLabels {
 /** The series that `expression` returns at `timeMs`, or now. */
 export async function queryVector(expression: string, timeMs?: number, signal?: AbortSignal): Promise<CountedLabels[]> {
   const time = timeMs === undefined ? undefined : timeMs / 1000;
-  const { data, warnings } = await request<QueryData>('query', { query: expression, time }, signal);
+  const { data, warnings } = await request<QueryData>('query', { query: expression, time }, signal, BACKGROUND);
   if (signal) showWarnings(signal, expression, warnings);
   if (data.resultType !== 'vector') return [];
   return data.result.map(({ metric, value }) => ({ labels: metric, value: Number(value?.[1]) }));

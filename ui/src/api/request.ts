@@ -33,6 +33,9 @@ export interface ApiResponse<T> {
 
 export type Params = Record<string, string | number | undefined>;
 
+/** Marks a query that the page asks by itself. The server leaves it out of the slowest and most frequent. */
+export const BACKGROUND = { 'X-Narthex-Background': 'true' };
+
 /** Long expressions do not fit into an address. */
 const SENT_AS_FORM = /^(query|query_range|query_exemplars|series|labels|explain|format_query)$/;
 

@@ -25,6 +25,8 @@ export interface RangeSeries {
 }
 
 export interface QueryStats {
+  /** Seconds. */
+  timings?: { execTotalTime?: number };
   samples?: { totalQueryableSamples?: number };
 }
 

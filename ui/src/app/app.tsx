@@ -7,6 +7,7 @@ import { formatPercent } from '../format/number';
 import { WorstProblem } from '../problems/problem-views';
 import { problems, watchProblems } from '../problems/problems';
 import { session, sessionError, watchSession, type Session } from '../tenants/session';
+import { LimitNote } from '../tenants/limit-note';
 import { TenantBar } from '../tenants/tenant-bar';
 import { TenantGate } from '../tenants/tenant-gate';
 import { address, namesOtherTenants, navigate, pageOf } from './address';
@@ -78,6 +79,7 @@ function Frame({ pages, session }: { pages: Pages; session: Session }) {
         )}
         {/* The pages of every node have the whole list. */}
         {!area.onEveryNode && <WorstProblem list={problemList} />}
+        {!area.onEveryNode && !session.isOperator && session.chosen.length > 0 && <LimitNote />}
         {/* Each expression has its own. */}
         {area.id !== 'query' && <ApiWarnings />}
         <TenantGate area={area} session={session}>

@@ -46,7 +46,7 @@ function sameOnNodes(list: Problem[]): Problem[][] {
 
 function ProblemNote({ same }: { same: Problem[] }) {
   const [{ name, severity, description, advice }] = same;
-  const nodes = same.flatMap(({ node }) => node ?? []);
+  const nodes = same.flatMap(({ node, nodes }) => nodes ?? node ?? []);
   return (
     <Note tone={TONES[severity]}>
       {severity === 'info' ? description : <b>{description}</b>} {advice}
@@ -63,9 +63,10 @@ function ProblemNote({ same }: { same: Problem[] }) {
 export function WorstProblem({ list }: { list: Problem[] | undefined }) {
   const [worst, ...others] = seriousOf(list);
   if (!worst) return null;
+  const [only, ...more] = worst.nodes ?? [worst.node];
   return (
     <Note tone={TONES[worst.severity]}>
-      {worst.node && `${worst.node}: `}
+      {only && more.length === 0 && `${only}: `}
       {worst.description}{' '}
       <a href={link('status')}>{others.length ? formatCount(others.length, 'more problem') : 'What to do'}</a>
     </Note>

@@ -7,8 +7,10 @@ export interface Problem {
   name: string;
   severity: 'critical' | 'warning' | 'info';
   subject: string;
-  /** Null for problems of the whole cluster, and in a single process. */
+  /** `cluster` if nodes have it in common. Null for problems of the cluster map, and in a single process. */
   node: string | null;
+  /** Those that report it. */
+  nodes?: string[];
   since: string;
   description: string;
   advice: string;

@@ -102,3 +102,11 @@ export function parseComparison(expression: string): Comparison | undefined {
   const limit = Number(right.text);
   return Number.isFinite(limit) ? { left: left.text, limit } : undefined;
 }
+
+/** The lowest value of `expression` within the last `seconds`: of all samples of a selector, else of a subquery. */
+export function lowestWithin(expression: string, seconds: number): string {
+  const top = parseParts(expression);
+  // The line break ends a comment at the end of the expression.
+  const range = top?.kind === 'VectorSelector' ? `${top.text}[${seconds}s]` : `(${expression}\n)[${seconds}s:]`;
+  return `min_over_time(${range})`;
+}

@@ -48,12 +48,15 @@ function Progress({ running }: { running: Running }) {
   );
 }
 
+const SLOW_TRANSFER_MS = 1000;
+
 function Facts({ answer }: { answer: Answer }) {
-  const { table, durationMs, samplesRead } = answer;
+  const { table, durationMs, serverMs, samplesRead } = answer;
   const step = table?.range?.data.stepSeconds;
   return (
     <>
-      <b>{describeResult(answer)}</b> in {formatElapsed(durationMs)}
+      <b>{describeResult(answer)}</b> in {formatElapsed(serverMs || durationMs)}
+      {serverMs && durationMs - serverMs > SLOW_TRANSFER_MS ? ` (${formatElapsed(durationMs)} with the transfer)` : ''}
       {samplesRead ? `, ${formatCount(samplesRead, 'sample')} read` : ''}
       {step ? `, step ${formatDuration(step * 1000)}` : ''}
     </>

@@ -8,14 +8,22 @@ import { useNarrowScreen } from '../components/narrow-screen';
 import { Note } from '../components/note';
 import { Rows, type Column } from '../components/rows';
 import { textFilter } from '../components/text-filter';
-import { formatElapsed } from '../format/duration';
+import { formatDuration, formatElapsed } from '../format/duration';
 import { formatInteger } from '../format/number';
 import { session } from '../tenants/session';
+import { Fact } from './server-facts';
 
 interface Query {
   query: string;
   /** `a` or `a|b`, while tenants are on. */
   tenant?: string;
+  /** The others are those of its slowest request. */
+  rangeSeconds?: number;
+  stepSeconds?: number;
+  client?: string;
+  userAgent?: string;
+  dashboard?: string;
+  panel?: string;
 }
 
 interface Running extends Query {
@@ -66,7 +74,7 @@ export function QueriesView({ filter }: { filter: string }) {
       <Rows
         name={name}
         rows={shown(list)}
-        columns={isNarrow ? [COUNT, LONGEST, QUERY] : [COUNT, LONGEST, TOTAL, ...names]}
+        columns={isNarrow ? [COUNT, LONGEST, QUERY] : [COUNT, LONGEST, TOTAL, RANGE, ...names]}
         keyOf={({ query, tenant }) => `${tenant} ${query}`}
         initialCount={10}
         detail={details}
@@ -85,7 +93,7 @@ export function QueriesView({ filter }: { filter: string }) {
         <Rows
           name="Running"
           rows={running}
-          columns={isNarrow ? [cancel, ELAPSED, QUERY] : [cancel, ELAPSED, SERIES_READ, ...names]}
+          columns={isNarrow ? [cancel, ELAPSED, QUERY] : [cancel, ELAPSED, SERIES_READ, RANGE, ...names]}
           keyOf={({ id }) => id}
           detail={details}
         />
@@ -94,7 +102,10 @@ export function QueriesView({ filter }: { filter: string }) {
       )}
       {ranking('Slowest', response.data.slowest)}
       {ranking('Most frequent', response.data.frequent)}
-      <p class="hint">Queries of the API since this process started. Each querier has its own lists.</p>
+      <p class="hint">
+        Queries of the API since this process started, without those that this page asks by itself. Each querier has its
+        own lists.
+      </p>
     </>
   );
 }
@@ -112,11 +123,28 @@ async function cancelQuery(id: string): Promise<string> {
   }
 }
 
-function details({ query, tenant }: Query) {
+function details({ query, tenant, rangeSeconds, stepSeconds, client, userAgent, dashboard, panel }: Query) {
+  const facts = {
+    Range: rangeSeconds && formatSeconds(rangeSeconds),
+    Step: stepSeconds && formatSeconds(stepSeconds),
+    Client: [client, userAgent].filter(Boolean).join(', '),
+    'Grafana dashboard': dashboard,
+    'Grafana panel': panel,
+  };
   const run = queryLink(query, { tab: 'table' });
   return (
     <>
       <pre class="rule-expression">{query}</pre>
+      <dl class="pairs">
+        {Object.entries(facts).map(
+          ([name, text]) =>
+            !!text && (
+              <Fact key={name} name={name}>
+                <bdi>{text}</bdi>
+              </Fact>
+            ),
+        )}
+      </dl>
       <p>
         <a class="chip" href={tenant ? withTenants(run, tenant) : run}>
           Run it
@@ -125,6 +153,10 @@ function details({ query, tenant }: Query) {
       </p>
     </>
   );
+}
+
+function formatSeconds(seconds: number): string {
+  return formatDuration(Math.round(seconds * 1000));
 }
 
 function timeColumn<T>(head: string, secondsOf: (row: T) => number): Column<T> {
@@ -136,6 +168,13 @@ const TENANT: Column<Query> = {
   head: 'tenant',
   width: '160px',
   cell: ({ tenant }) => <bdi title={tenant}>{tenant}</bdi>,
+};
+const RANGE: Column<Query> = {
+  id: 'range',
+  head: 'range / step',
+  width: '110px',
+  cell: ({ rangeSeconds, stepSeconds = 0 }) =>
+    rangeSeconds ? `${formatSeconds(rangeSeconds)} / ${formatSeconds(stepSeconds)}` : 'instant',
 };
 const QUERY: Column<Query> = {
   id: 'query',

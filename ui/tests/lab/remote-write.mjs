@@ -1,8 +1,8 @@
 // Sends samples by remote write 1.0.
 
-/** `series` is a list of `[labels, value]`, all for this moment. Returns the response. */
+/** `series` is a list of `[labels, value, timeMs]`; without a time, for this moment. Returns the response. */
 export function remoteWrite(api, series, headers = {}) {
-  const request = Buffer.concat(series.map(([labels, value]) => field(1, encodeSeries(labels, value))));
+  const request = Buffer.concat(series.map((one) => field(1, encodeSeries(...one))));
   return fetch(`${api}/api/v1/write`, {
     method: 'POST',
     headers: { 'content-type': 'application/x-protobuf', 'content-encoding': 'snappy', ...headers },
@@ -10,11 +10,11 @@ export function remoteWrite(api, series, headers = {}) {
   });
 }
 
-function encodeSeries(labels, value) {
+function encodeSeries(labels, value, timeMs = Date.now()) {
   const encodeLabel = (name) => Buffer.concat([field(1, Buffer.from(name)), field(2, Buffer.from(labels[name]))]);
   const double = Buffer.alloc(8);
   double.writeDoubleLE(value);
-  const sample = Buffer.from([0x09, ...double, 0x10, ...varint(Date.now())]);
+  const sample = Buffer.from([0x09, ...double, 0x10, ...varint(timeMs)]);
   const names = Object.keys(labels).sort();
   return Buffer.concat([...names.map((name) => field(1, encodeLabel(name))), field(2, sample)]);
 }

@@ -26,14 +26,17 @@ pub(super) fn concealed(history: &History, fault: &Fault) -> Option<String> {
     if needs_peers && !listed().any(|problem| fault.peers.iter().any(|peer| problem.names_both(node, peer))) {
         return Some(format!("no problem names {node} and {}", fault.peers.join(" or ")));
     }
-    if is_whole_role && calls("ruler") && !listed().any(|problem| problem.reporter != node && problem.describes(node)) {
+    if is_whole_role
+        && calls("ruler")
+        && !listed().any(|problem| !problem.is_reported_by(node) && problem.describes(node))
+    {
         return Some(format!("no other node names {node}"));
     }
     if is_whole_role && role == "querier" && calls("ingester") && own_pages().all(Readiness::says_ready) {
         return Some(format!("{node} says that it is ready all the time"));
     }
     let is_of_bucket =
-        |problem: Problem<'_>| problem.reporter == node && problem.line.to_lowercase().contains("bucket");
+        |problem: Problem<'_>| problem.is_reported_by(node) && problem.line.to_lowercase().contains("bucket");
     if fault.kind == Kind::CutBucket && !listed().any(is_of_bucket) {
         return Some(format!("{node} does not name the bucket"));
     }
@@ -77,14 +80,18 @@ fn is_noticed(fault: &Fault, at_ms: i64) -> bool {
     fault.lasts_at(at_ms) && at_ms > fault.began_ms + NOTICED_AFTER_MS
 }
 
-/// A line of `/-/ready`: `SEVERITY: NAME [on REPORTER] since TIME: DESCRIPTION`. A page lists the problems of all nodes.
+/// A line of `/-/ready`: `SEVERITY: NAME [on REPORTER, …] since TIME: DESCRIPTION`. A page lists the problems of all nodes.
 struct Problem<'a> {
-    reporter: &'a str,
+    reporters: &'a str,
     line: &'a str,
     description: &'a str,
 }
 
 impl Problem<'_> {
+    fn is_reported_by(&self, node: &str) -> bool {
+        self.reporters.split(", ").any(|reporter| reporter == node)
+    }
+
     fn describes(&self, node: &str) -> bool {
         let words = self.description.split(|c: char| !c.is_alphanumeric() && c != '-' && c != '.');
         words.map(|word| word.trim_end_matches('.')).any(|word| word == node)
@@ -92,15 +99,15 @@ impl Problem<'_> {
 
     /// Whether it is about both ends of a link. One of them may be the reporter.
     fn names_both(&self, one: &str, other: &str) -> bool {
-        [one, other].iter().all(|end| self.reporter == *end || self.describes(end))
+        [one, other].iter().all(|end| self.is_reported_by(end) || self.describes(end))
     }
 }
 
 fn problems(page: &Readiness) -> impl Iterator<Item = Problem<'_>> {
     page.text.lines().filter_map(|line| {
         let (head, description) = line.split_once(" since ")?;
-        let reporter = head.split_once(" on ").map_or(page.node.as_str(), |(_, node)| node);
-        Some(Problem { reporter, line, description })
+        let reporters = head.split_once(" on ").map_or(page.node.as_str(), |(_, node)| node);
+        Some(Problem { reporters, line, description })
     })
 }
 

@@ -34,6 +34,7 @@ impl ProblemReports {
         let mut problems = decode_problems(problems, now);
         for listed in &mut problems {
             listed.node = Some(node.as_str().to_owned());
+            listed.reporters.clear();
         }
         self.0.lock().nodes.insert(node.clone(), (Instant::now(), problems));
     }

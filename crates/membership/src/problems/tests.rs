@@ -133,6 +133,23 @@ async fn each_node_lists_the_problems_of_all_and_without_a_leader_what_it_sees_i
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_problem_of_twelve_nodes_is_one_problem_at_each_of_them() {
+    let cluster = Cluster::whole();
+    let names: Vec<String> = (10..22).map(|number| format!("node{number}")).collect();
+    let nodes: Vec<ClusterProblems> = names.iter().map(|name| cluster.node(name, || NOW)).collect();
+    for node in &nodes {
+        node.registry.report(Problem::warning("NarthexConfigRejected", "", "", ""), NOW, DurationMs::mins(5));
+    }
+    exchange(&ProblemReports::default(), &nodes.iter().collect::<Vec<_>>()).await;
+    for node in &nodes {
+        assert_eq!(listed(node), ["warning NarthexConfigRejected on cluster"]);
+        assert_eq!(problems_as_json(&node.registry.all(NOW))[0]["nodes"], json!(names));
+    }
+    nodes[0].registry.resolve("NarthexConfigRejected", "");
+    assert_eq!(nodes[0].registry.all(NOW)[0].nodes(), &names[1..]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_wrong_clock_is_named_at_the_other_nodes() {
     let cluster = Cluster::whole();
     let leader = ProblemReports::default();

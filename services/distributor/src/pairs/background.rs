@@ -148,7 +148,12 @@ impl Distributor {
                 Message::V1 => {
                     let source = &WriteRequest::new(&bytes);
                     reserve(source.memory_bytes())?;
-                    runtime.block_on(this.store(tenant, &FilteredRequest { source, plan }, now))?
+                    runtime.block_on(this.store(
+                        tenant,
+                        &server::Client::default(),
+                        &FilteredRequest { source, plan },
+                        now,
+                    ))?
                 }
                 Message::V2 => {
                     let zeros = this.start_zeros(&tenant.id, now);
@@ -158,8 +163,12 @@ impl Distributor {
                     }
                     reserve(request.memory_bytes())?;
                     zeros.iter().for_each(|zeros| request.add_zeros(zeros));
-                    let mut outcome =
-                        runtime.block_on(this.store(tenant, &FilteredRequest { source: &request, plan }, now))?;
+                    let mut outcome = runtime.block_on(this.store(
+                        tenant,
+                        &server::Client::default(),
+                        &FilteredRequest { source: &request, plan },
+                        now,
+                    ))?;
                     zeros.iter().for_each(|zeros| zeros.finish(&mut outcome));
                     outcome
                 }

@@ -90,7 +90,7 @@ fn of_refused(refused: &[&RefusedMetric]) -> Option<Problem> {
     let RefusedMetric { job, metric, label, series, .. } = refused.iter().max_by_key(|metric| metric.series)?;
     let others = if refused.len() > 1 { ", and of smaller metrics," } else { "" };
     let description = format!(
-        "New series of metric {metric:?} of job {job:?}{others} are refused. It has {series} series in this ingester."
+        "New series of metric {metric:?} of job {job:?}{others} are refused. It has {series} series in an ingester."
     );
     let advice = match label.as_str() {
         "" => {

@@ -181,7 +181,11 @@ async fn a_member_with_less_memory_than_its_peers_stays_behind_until_series_are_
     // Its limit is 76 series, and it takes a tenth more from its peers.
     let mut group = with_80_series(|config| third_has(75_000, config)).await;
     assert!(group.write(&[0, 1], &samples_of(80..90, NOW + 1)).await);
-    let lacks_memory = |peer: &crate::PeerStatus| peer.failure.as_ref().is_some_and(|f| f.contains("--memory.limit"));
+    let lacks_memory = |peer: &crate::PeerStatus| {
+        peer.failure
+            .as_ref()
+            .is_some_and(|f| f.reason.contains("--memory.limit") && f.advice.contains("as much memory"))
+    };
     until("pulls stop", || group.node(2).peers().values().all(lacks_memory)).await;
     assert_eq!(group.node(2).limit_status().series, 80);
     assert!(group.node(2).limit_problems()[0].advice.contains("the same limit"));

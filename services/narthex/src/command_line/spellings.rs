@@ -37,9 +37,18 @@ fn takes_whole_number(flag: &Arg) -> bool {
     [TypeId::of::<usize>(), TypeId::of::<u64>(), TypeId::of::<u32>()].into_iter().any(|whole| parsed == whole)
 }
 
-/// The value of a whole number that is written as a float.
+/// The value of a whole number that is written as a float or as a literal of Go. A leading zero alone does not mean octal.
 fn whole_number(text: &str) -> Option<u64> {
-    let number: f64 = text.parse().ok().filter(|_| text.parse::<u64>().is_err())?;
+    if text.parse::<u64>().is_ok() || text.split('_').any(str::is_empty) {
+        return None;
+    }
+    let digits = text.replace('_', "").to_ascii_lowercase();
+    for (prefix, radix) in [("0x", 16), ("0o", 8), ("0b", 2), ("", 10)] {
+        if let Some(number) = digits.strip_prefix(prefix).and_then(|rest| u64::from_str_radix(rest, radix).ok()) {
+            return Some(number);
+        }
+    }
+    let number: f64 = text.parse().ok()?;
     (number.fract() == 0.0 && (0.0..u64::MAX as f64).contains(&number)).then_some(number as u64)
 }
 
@@ -65,12 +74,16 @@ mod tests {
         check(&["--log.level=INFO"], "log.level", Ok("INFO"));
         check(&["--query.max-samples=5e+07"], "query.max-samples", Ok("50000000"));
         check(&["--query.max-concurrency", "2.0E1"], "query.max-concurrency", Ok("20"));
+        for thousand in ["1_000", "0x3E8", "0o1750", "0b11_1110_1000", "1e3"] {
+            check(&["--query.max-samples", thousand], "query.max-samples", Ok("1000"));
+        }
         check(&["--web.page-title=5e+07"], "web.page-title", Ok("5e+07"));
     }
 
     #[test]
     fn other_values_are_refused() {
         check(&["--query.max-samples=1.5"], "", Err("invalid value '1.5'"));
+        check(&["--query.max-samples=1__0"], "", Err("invalid value '1__0'"));
         check(&["--query.max-samples=1e30"], "", Err("invalid value '1e30'"));
         // The default would delete blocks that the user wants to keep.
         check(&["--storage.tsdb.retention.time="], "", Err("--storage.tsdb.retention.time"));

@@ -99,7 +99,7 @@ async fn start_role(node: &Node, flags: &CompactorFlags, values: FlagValues) -> 
         let keeper = StateKeeper::new(blocks.clone(), cluster.to_string(), map.clone(), rulers, wall_clock);
         keeper.report_to(&health);
         let config = Config {
-            blocks,
+            blocks: blocks.clone(),
             scratch,
             noted_deletions: None,
             cluster: cluster.to_string(),
@@ -119,7 +119,8 @@ async fn start_role(node: &Node, flags: &CompactorFlags, values: FlagValues) -> 
             metrics,
             progress,
         };
-        tokio::join!(keeper.run(wake, stopped.clone()), Compactor::new(config).run(stopped));
+        let watching = compactor::watch_bucket(blocks.bucket(), &health, stopped.clone());
+        tokio::join!(watching, keeper.run(wake, stopped.clone()), Compactor::new(config).run(stopped));
     };
     let compacting = tokio::spawn(compact);
     let keeping_time = tokio::spawn(time.keep(node.stopped.clone()));

@@ -12,6 +12,8 @@ use bytes::Bytes;
 use futures::stream;
 use tenant_access::Caller;
 
+use super::origin::Origin;
+
 /// The encoding of a body.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Encoding {
@@ -44,6 +46,7 @@ pub(crate) struct Form {
     /// The request has `Cache-Control: no-store`.
     pub(crate) no_store: bool,
     pub(crate) caller: Caller,
+    pub(crate) origin: Origin,
 }
 
 impl Form {
@@ -53,6 +56,7 @@ impl Form {
         Form {
             no_store: super::cached::says_no_store(&request.headers),
             caller: Caller::of(&request.extensions),
+            origin: Origin::of(request),
             ..form
         }
     }
@@ -61,7 +65,8 @@ impl Form {
     pub(crate) fn parse(path: &str, query: &str, body: Option<&[u8]>) -> Form {
         let path = path.to_owned();
         let caller = Caller::of(&Extensions::new());
-        let mut form = Form { pairs: Vec::new(), url: 0..0, problem: None, path, no_store: false, caller };
+        let origin = Origin::default();
+        let mut form = Form { pairs: Vec::new(), url: 0..0, problem: None, path, no_store: false, caller, origin };
         if let Some(body) = body {
             form.add(body);
         }

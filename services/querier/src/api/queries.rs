@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use evaluator::Progress;
 use json::{put_list, put_number, put_text, put_uint};
-use model::{TenantId, TimestampMs, date};
+use model::{DurationMs, TenantId, TimestampMs, date};
 use parking_lot::Mutex;
 use tenant_access::Caller;
 use tenants::{Tenants, TenantsFile};
@@ -20,6 +20,7 @@ use super::Api;
 use super::answer::{Answer, ApiResult};
 use super::error::{ApiError, ErrorType};
 use super::form::Form;
+use super::origin::Origin;
 
 /// Texts whose totals are kept. Beyond it, half of them are forgotten: those that are neither slow nor frequent.
 const TEXTS_MAX: usize = 2000;
@@ -47,19 +48,31 @@ struct Query {
     tenants: Arc<[TenantId]>,
 }
 
+/// One request for a query.
+#[derive(Clone, Default)]
+pub(crate) struct Execution {
+    /// From the start to the end; 0 for an instant query.
+    pub(crate) range: DurationMs,
+    pub(crate) step: DurationMs,
+    pub(crate) origin: Origin,
+}
+
 struct RunningQuery {
     id: u64,
     query: Query,
+    execution: Execution,
     started_at: TimestampMs,
     started: Instant,
     progress: Progress,
     cancel: Arc<Notify>,
 }
 
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Default)]
 struct Totals {
     count: u64,
     longest: Duration,
+    /// The one that took longest.
+    slowest: Arc<Execution>,
     total: Duration,
 }
 
@@ -76,6 +89,7 @@ impl Queries {
         &self,
         caller: &Caller,
         text: &str,
+        execution: Execution,
         progress: Progress,
         evaluation: impl Future<Output = T>,
     ) -> Option<T> {
@@ -89,9 +103,10 @@ impl Queries {
             lists.last_number += 1;
             let number = lists.last_number;
             let id = if self.tenants.are_enabled() { self.ids.hash_one(number) } else { number };
-            lists
-                .running
-                .insert(number, RunningQuery { id, query, started_at, started, progress, cancel: cancel.clone() });
+            lists.running.insert(
+                number,
+                RunningQuery { id, query, execution, started_at, started, progress, cancel: cancel.clone() },
+            );
             Entry(self, number)
         };
         tokio::select! {
@@ -119,6 +134,7 @@ impl Queries {
             put_text(out, &running.id.to_string());
             out.push(b',');
             running.query.put_members(out, &file);
+            running.execution.put_members(out);
             out.extend_from_slice(b",\"startedAt\":");
             put_text(out, &date::format(running.started_at));
             out.extend_from_slice(b",\"seconds\":");
@@ -132,6 +148,7 @@ impl Queries {
             put_list(out, b"[]", ranking, |out, (query, totals)| {
                 out.push(b'{');
                 query.put_members(out, &file);
+                totals.slowest.put_members(out);
                 out.extend_from_slice(b",\"count\":");
                 put_uint(out, totals.count);
                 out.extend_from_slice(b",\"maxSeconds\":");
@@ -160,13 +177,25 @@ impl Query {
     }
 }
 
+impl Execution {
+    fn put_members(&self, out: &mut Vec<u8>) {
+        if self.range > DurationMs::ZERO {
+            out.extend_from_slice(b",\"rangeSeconds\":");
+            put_number(out, self.range.to_std().as_secs_f64());
+            out.extend_from_slice(b",\"stepSeconds\":");
+            put_number(out, self.step.to_std().as_secs_f64());
+        }
+        self.origin.put_members(out);
+    }
+}
+
 impl Lists {
     /// The `count` slowest, and the `count` most frequent.
     fn rankings(&self, count: usize, is_wanted: impl Fn(&Query) -> bool) -> [Vec<(Query, Totals)>; 2] {
         let keys: [fn(&Totals) -> u128; 2] = [|totals| totals.longest.as_nanos(), |totals| totals.count.into()];
         keys.map(|key| {
             let wanted = self.totals.iter().filter(|(query, _)| is_wanted(query));
-            let mut all: Vec<_> = wanted.map(|(query, totals)| (query.clone(), *totals)).collect();
+            let mut all: Vec<_> = wanted.map(|(query, totals)| (query.clone(), totals.clone())).collect();
             all.sort_by(|a, b| key(&b.1).cmp(&key(&a.1)).then_with(|| a.0.cmp(&b.0)));
             all.truncate(count);
             all
@@ -177,14 +206,21 @@ impl Lists {
 impl Drop for Entry<'_> {
     fn drop(&mut self) {
         let mut lists = self.0.lists.lock();
-        let Some(RunningQuery { query, started, .. }) = lists.running.remove(&self.1) else { return };
+        let Some(RunningQuery { query, execution, started, .. }) = lists.running.remove(&self.1) else { return };
+        if execution.origin.is_background {
+            return;
+        }
         if lists.totals.len() >= TEXTS_MAX {
             lists.totals = lists.rankings(TEXTS_MAX / 4, |_| true).into_iter().flatten().collect();
         }
         let elapsed = started.elapsed();
         let totals = lists.totals.entry(query).or_default();
-        *totals =
-            Totals { count: totals.count + 1, longest: totals.longest.max(elapsed), total: totals.total + elapsed };
+        totals.count += 1;
+        totals.total += elapsed;
+        if elapsed >= totals.longest {
+            totals.longest = elapsed;
+            totals.slowest = Arc::new(execution);
+        }
     }
 }
 
@@ -226,12 +262,16 @@ mod tests {
             assert!(queries.cancel(caller, 1) && !queries.cancel(caller, 2));
         };
         assert_eq!(
-            tokio::join!(queries.run(caller, "slow", Progress::default(), std::future::pending::<()>()), cancel).0,
+            tokio::join!(
+                queries.run(caller, "slow", Execution::default(), Progress::default(), std::future::pending::<()>()),
+                cancel
+            )
+            .0,
             None
         );
         for n in 0..3 * TEXTS_MAX {
             let text = if n % 2 == 0 { "often".to_owned() } else { format!("q{n}") };
-            assert_eq!(queries.run(caller, &text, Progress::default(), async {}).await, Some(()));
+            assert_eq!(queries.run(caller, &text, Execution::default(), Progress::default(), async {}).await, Some(()));
         }
         let found = listed(&queries, caller);
         assert_eq!((&found["running"], &found["frequent"][0]["count"]), (&json!([]), &json!(3 * TEXTS_MAX / 2)));
@@ -239,13 +279,37 @@ mod tests {
         assert!(queries.lists.lock().totals.len() <= TEXTS_MAX);
     }
 
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_query_shows_its_slowest_request_and_the_page_is_not_ranked() {
+        let queries = Queries::new(Tenants::default());
+        let caller = &Caller::for_tests(&["anonymous"], true);
+        let run = async |text, seconds, headers: &[(&str, &str)]| {
+            let peer = axum::extract::ConnectInfo(std::net::SocketAddr::from(([10, 0, 0, 7], 1)));
+            let request = axum::http::Request::get("/").extension(peer);
+            let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
+            let origin = Origin::of(&request.body(()).unwrap().into_parts().0);
+            let execution = Execution { range: DurationMs::mins(60), step: DurationMs::secs(15), origin };
+            let evaluation = tokio::time::sleep(Duration::from_secs(seconds));
+            queries.run(caller, text, execution, Progress::default(), evaluation).await;
+        };
+        run("q", 2, &[("User-Agent", "Grafana/12"), ("X-Dashboard-Uid", "nodes"), ("X-Panel-Id", "4")]).await;
+        run("q", 1, &[("User-Agent", "curl")]).await;
+        run("of the page", 9, &[("X-Narthex-Background", "true")]).await;
+        let expected = json!([{
+            "query": "q", "count": 2, "maxSeconds": 2, "totalSeconds": 3, "rangeSeconds": 3600, "stepSeconds": 15,
+            "client": "10.0.0.7", "userAgent": "Grafana/12", "dashboard": "nodes", "panel": "4",
+        }]);
+        assert_eq!(listed(&queries, caller)["slowest"], expected);
+    }
+
     #[test]
     fn a_tenant_sees_and_cancels_only_its_own_queries() {
         let queries = Queries::new(Tenants::new(TenantsFile { enabled: true, ..TenantsFile::default() }));
         let [a, b, both] = &[&["a"][..], &["b"], &["a", "b"]].map(|names| Caller::for_tests(names, false));
         let operator = &Caller::for_tests(&["anonymous"], true);
-        let mut running = [a, both]
-            .map(|caller| Box::pin(queries.run(caller, "q", Progress::default(), std::future::pending::<()>())));
+        let mut running = [a, both].map(|caller| {
+            Box::pin(queries.run(caller, "q", Execution::default(), Progress::default(), std::future::pending::<()>()))
+        });
         assert!(running.iter_mut().all(|query| query.now_or_never().is_none()));
         let check = |list: &str| {
             for (caller, expected) in [(a, &["a"][..]), (b, &[]), (both, &["a", "a|b"]), (operator, &["a", "a|b"])] {

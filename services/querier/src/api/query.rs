@@ -15,6 +15,7 @@ use super::answer::{Answer, ApiResult, put_envelope_end};
 use super::error::ApiError;
 use super::form::Form;
 use super::global::View;
+use super::queries::Execution;
 use super::result::ResultJson;
 use super::{Api, across, params};
 
@@ -118,9 +119,10 @@ async fn evaluate(api: &Api, form: &Form, query: QueryParams, limit: Option<usiz
     let progress = evaluator::Progress::default();
     let view = View::of(api, form)?;
     let evaluator = view.evaluator(&evaluator(api, form)?).counting(progress.clone());
+    let execution = Execution { range: params.end - params.start, step: params.step, origin: form.origin.clone() };
     let query = result_cache::Query { tenant, expr: &expr, params, timeout };
-    let evaluated =
-        api.queries.run(&form.caller, &text, progress, super::cached::evaluate(api, form, &evaluator, query)).await;
+    let evaluation = super::cached::evaluate(api, form, &evaluator, query);
+    let evaluated = api.queries.run(&form.caller, &text, execution, progress, evaluation).await;
     let (QueryOutcome { mut result, timings, missing, memory, .. }, _) = evaluated.ok_or(QueryError::Canceled)??;
 
     view.check(&missing)?;

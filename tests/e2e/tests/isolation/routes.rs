@@ -141,6 +141,7 @@ fn reads_of(route: &str) -> Option<Vec<Read>> {
             vec![get("", &["filed for WORD: VALUE", "space-WORD"]), get("file[]=space-WORD", &["stored for WORD"])]
         }
         "alerts" => vec![get("", &["filed for WORD: VALUE", "stored for WORD"])],
+        "alerts/episodes" => vec![get("", &["startsAt"])],
         "alertmanagers" => vec![get("", &["alerts-WORD"])],
         "status/tsdb" => vec![get("limit=1000", &["only_WORD", "label_WORD", "value-WORD"])],
         "status/tsdb/blocks" => vec![get("", &["blocks"])],

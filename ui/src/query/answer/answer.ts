@@ -1,7 +1,7 @@
 // Asks for an expression in two steps: the instant query fills the table at once, and its number of series decides how
 // many points the graph can take.
 import { ApiError, request } from '../../api/request';
-import type { InstantSeries, QueryData } from '../../api/types';
+import type { InstantSeries, QueryData, QueryStats } from '../../api/types';
 import { mergeWarnings } from '../../api/warnings';
 import { parseDuration } from '../../format/duration';
 import { loadAnalysis } from '../load-analysis';
@@ -26,7 +26,12 @@ export interface Answer {
   earlier?: { data: RangeData; ago: Comparison };
   warnings: string[];
   infos: string[];
+  /** The lowest value between each step and the one before, for series that are 0 or 1. */
+  lows?: RangeData;
+  /** In the browser. */
   durationMs: number;
+  /** The part of it in which the server has evaluated. 0 if the server does not tell. */
+  serverMs: number;
   samplesRead?: number;
 }
 
@@ -74,6 +79,7 @@ export async function ask({ panel, start, end, width, signal, onAnswer, onProgre
     warnings: mergeWarnings(responses.map(({ warnings }) => warnings)),
     infos: mergeWarnings(responses.map(({ infos }) => infos)),
     durationMs: Math.max(...responses.map(({ durationMs }) => durationMs)),
+    serverMs: Math.max(...responses.map(({ data }) => serverMsOf(data.stats))),
     samplesRead: responses.reduce((sum, { data }) => sum + (data.stats?.samples?.totalQueryableSamples ?? 0), 0),
   };
   const series = responses.map(({ data }) => seriesOf(data, isGraph || isJoined));
@@ -97,21 +103,37 @@ export async function ask({ panel, start, end, width, signal, onAnswer, onProgre
     return joinRanges(drawn, await forEach(drawn, (expression) => queryRange({ expression, ...time }, signal, onRead)));
   };
   const range = await askRange(0, (read) => onProgress(read, seriesCount));
-  const answer: Answer = {
+  let answer: Answer = {
     ...common,
     table: tableOfRange(range, comparison ? undefined : instant),
     limit: comparison && { value: comparison.limit, seriesWithin: seriesCount },
     warnings: mergeWarnings([range.warnings, common.warnings]),
     infos: mergeWarnings([range.infos, common.infos]),
     durationMs: performance.now() - beganMs,
+    serverMs: common.serverMs + serverMsOf(range.stats),
     samplesRead: range.stats?.samples?.totalQueryableSamples ?? common.samplesRead,
   };
   onAnswer(answer, true);
+
+  if (answer.table?.range?.areStates && !isJoined && !comparison && stepSeconds > SCRAPE_SECONDS) {
+    const lowest = (await loadAnalysis()).lowestWithin(expression, stepSeconds);
+    const query = { expression: lowest, start, end, stepSeconds, isBackground: true };
+    // Without them, the bands show the steps.
+    answer = { ...answer, lows: await queryRange(query, signal).catch(() => undefined) };
+    onAnswer(answer, true);
+  }
 
   const ago = panel.compareWith;
   if (!ago || range.metrics.length > COMPARED_SERIES_MAX) return;
   const data = await askRange(parseDuration(ago)! / 1000);
   onAnswer({ ...answer, earlier: { data, ago }, warnings: [...new Set([...answer.warnings, ...data.warnings])] }, true);
+}
+
+/** A step of up to this length skips few samples. */
+const SCRAPE_SECONDS = 15;
+
+function serverMsOf(stats?: QueryStats): number {
+  return (stats?.timings?.execTotalTime ?? 0) * 1000;
 }
 
 /** Asks for all expressions at once. An error says which has failed. */

@@ -27,7 +27,9 @@ export function joinRanges(expressions: string[], all: RangeData[]): RangeData {
     at += data.values.length;
   }
   const totalQueryableSamples = all.reduce((sum, { stats }) => sum + (stats?.samples?.totalQueryableSamples ?? 0), 0);
+  const execTotalTime = Math.max(...all.map(({ stats }) => stats?.timings?.execTotalTime ?? 0));
+  const stats = { samples: { totalQueryableSamples }, timings: { execTotalTime } };
   const warnings = mergeWarnings(all.map((data) => data.warnings));
   const infos = mergeWarnings(all.map((data) => data.infos));
-  return { start, stepSeconds, steps, metrics, values, warnings, infos, stats: { samples: { totalQueryableSamples } } };
+  return { start, stepSeconds, steps, metrics, values, warnings, infos, stats };
 }

@@ -1,5 +1,5 @@
 import { headersFor } from '../../api/credentials';
-import { ApiError } from '../../api/request';
+import { ApiError, BACKGROUND } from '../../api/request';
 import type { RangeData, RangeRequest } from './range-data';
 import type { WorkerMessage } from './range-worker';
 
@@ -12,11 +12,13 @@ export interface RangeQuery {
   start: number;
   end: number;
   stepSeconds: number;
+  /** The user has not written the expression. */
+  isBackground?: boolean;
 }
 
 /** Aborting ends the worker, which closes the connection, which ends the query on the server. */
 export function queryRange(
-  { expression, start, end, stepSeconds }: RangeQuery,
+  { expression, start, end, stepSeconds, isBackground }: RangeQuery,
   signal: AbortSignal,
   onProgress: (seriesRead: number) => void = () => {},
 ): Promise<RangeData> {
@@ -24,7 +26,7 @@ export function queryRange(
   const steps = Math.floor((end - start) / stepSeconds);
   const request: RangeRequest = {
     base: new URL('./', location.href).href,
-    headers: headersFor('query_range'),
+    headers: { ...headersFor('query_range'), ...(isBackground && BACKGROUND) },
     query: expression,
     // The last point is the end of the time, as in the table.
     start: end - steps * stepSeconds,

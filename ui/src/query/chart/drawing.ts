@@ -23,6 +23,8 @@ export interface ChartContent {
   limit?: number;
   /** The same series at an earlier time. */
   earlier?: RangeData;
+  /** The same series without their names, with the lowest value since the step before. */
+  lows?: RangeData;
   nameOf: (row: number) => string;
 }
 

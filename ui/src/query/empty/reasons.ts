@@ -1,7 +1,7 @@
 // Why an answer is empty, found with plain queries, so that it works with every Prometheus.
 import { countSeries, queryVector } from '../../api/instant';
 import { loadMetricNames } from '../../api/metric-names';
-import { request } from '../../api/request';
+import { BACKGROUND, request } from '../../api/request';
 import type { QueryData } from '../../api/types';
 import { formatElapsed, parseDuration } from '../../format/duration';
 import { labelName, quote } from '../../format/labels';
@@ -229,7 +229,7 @@ const SERIES_LOOKED_AT = 50;
 
 async function labelsOf({ timeMs, signal }: Question, { text }: Part): Promise<string[]> {
   const parameters = { query: text, time: timeMs / 1000, limit: SERIES_LOOKED_AT };
-  const { data } = await request<QueryData>('query', parameters, signal);
+  const { data } = await request<QueryData>('query', parameters, signal, BACKGROUND);
   if (data.resultType !== 'vector') return [];
   const names = new Set(data.result.flatMap(({ metric }) => Object.keys(metric)));
   return [...names].filter((name) => name !== '__name__').sort();

@@ -26,7 +26,8 @@ export function ComparisonHint({ earlier }: { earlier: NonNullable<Answer['earli
 }
 
 /** What the kind of the graph does to the values. */
-export function ScaleHint({ content: { kind, yAxis, data } }: { content: ChartContent }) {
+export function ScaleHint({ content: { kind, yAxis, data, lows } }: { content: ChartContent }) {
+  if (kind === 'states' && lows) return <p class="hint">A step is red if the value was 0 at any time within it.</p>;
   if (kind === 'heatmap' && data.buckets && data.metrics.length > 1) {
     return <p class="hint">The heatmap adds up the buckets of all {formatInteger(data.metrics.length)} series.</p>;
   }

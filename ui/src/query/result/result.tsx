@@ -172,9 +172,10 @@ function useChartContent({
       heatmap: table.range.heatmap,
       limit: answer.limit?.value,
       earlier: answer.earlier?.data,
+      lows: answer.lows,
       nameOf: (row) => nameOf(table, row),
     };
-  }, [table, rows, keys, isExclusive, kind, yAxis, answer.limit, answer.earlier]);
+  }, [table, rows, keys, isExclusive, kind, yAxis, answer.limit, answer.earlier, answer.lows]);
 }
 
 function chartKind(answer: Answer, { range }: SeriesTable, panel: Panel, asLines: boolean): ChartContent['kind'] {

@@ -1,0 +1,43 @@
+//! Who has sent a request.
+
+use std::fmt;
+use std::net::{IpAddr, SocketAddr};
+
+use axum::extract::ConnectInfo;
+use axum::http::{Extensions, HeaderMap, header};
+
+/// Limit of a header that is kept for people to read.
+const HEADER_CHARS_MAX: usize = 128;
+
+/// The other end of a request. Behind a proxy, the address is the proxy's.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Client {
+    pub address: Option<IpAddr>,
+    pub user_agent: Option<String>,
+}
+
+impl Client {
+    pub fn of(headers: &HeaderMap, extensions: &Extensions) -> Client {
+        Client {
+            address: extensions.get::<ConnectInfo<SocketAddr>>().map(|ConnectInfo(peer)| peer.ip()),
+            user_agent: short_header(headers, header::USER_AGENT.as_str()),
+        }
+    }
+}
+
+/// `10.0.0.7 (Prometheus/3.14.0)`
+impl fmt::Display for Client {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.address {
+            Some(address) => write!(f, "{address}")?,
+            None => f.write_str("an unknown address")?,
+        }
+        self.user_agent.as_ref().map_or(Ok(()), |agent| write!(f, " ({agent})"))
+    }
+}
+
+/// The beginning of a header that is not empty.
+pub fn short_header(headers: &HeaderMap, name: &str) -> Option<String> {
+    let value = headers.get(name).filter(|value| !value.is_empty())?;
+    Some(String::from_utf8_lossy(value.as_bytes()).chars().take(HEADER_CHARS_MAX).collect())
+}

@@ -1,0 +1,74 @@
+//! Lists a bucket that does not answer. A round comes only once a minute, and waits for minutes on a bucket that hangs.
+
+use std::time::Duration;
+
+use bucket::Bucket;
+use health::{Problem, Registry};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
+use ulid::Ulid;
+
+const INTERVAL: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(10);
+const SILENCE_MAX: Duration = Duration::from_secs(15);
+
+/// Asks the bucket for one object every few seconds, until `stopped` is true.
+pub async fn watch_bucket(bucket: &Bucket, health: &Registry, mut stopped: watch::Receiver<bool>) {
+    let ask = || async { bucket.has(Ulid::nil()).await.map(drop).map_err(|e| storage::chain(&e)) };
+    tokio::select! {
+        // Cancel-safe because it only reads.
+        () = probe(ask, health) => {}
+        _ = stopped.wait_for(|stopped| *stopped) => {}
+    }
+}
+
+struct LastAnswer {
+    at: Instant,
+    /// Of a later request.
+    error: Option<String>,
+}
+
+async fn probe<F: Future<Output = Result<(), String>>>(ask: impl Fn() -> F, health: &Registry) {
+    let (last, shown) = watch::channel(LastAnswer { at: Instant::now(), error: None });
+    health.add_source(move || {
+        let last = shown.borrow();
+        let error = last.error.as_deref().unwrap_or("no answer");
+        let description = format!("The bucket cannot be used, so blocks are neither merged nor deleted: {error}.");
+        let advice = "Check the object store, its credentials and the network.";
+        (last.at.elapsed() > SILENCE_MAX).then(|| Problem::warning("NarthexBucketUnreachable", "", description, advice))
+    });
+    loop {
+        match timeout(TIMEOUT, ask()).await {
+            Ok(Ok(())) => last.send_modify(|last| *last = LastAnswer { at: Instant::now(), error: None }),
+            Ok(Err(error)) => last.send_modify(|last| last.error = Some(error)),
+            Err(_) => continue,
+        }
+        sleep(INTERVAL).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use model::TimestampMs;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_bucket_that_hangs_is_a_problem_until_it_answers() {
+        let health = Registry::default();
+        let began = Instant::now();
+        let ask = || async move {
+            if (20..60).contains(&began.elapsed().as_secs()) { std::future::pending().await } else { Ok(()) }
+        };
+        let check = async {
+            for (second, count) in [(19, 0), (36, 1), (59, 1), (71, 0)] {
+                tokio::time::sleep_until(began + Duration::from_secs(second)).await;
+                assert_eq!(health.own(TimestampMs(0)).len(), count, "after {second} s");
+            }
+        };
+        tokio::select! {
+            () = probe(ask, &health) => unreachable!("it does not end"),
+            () = check => {}
+        }
+    }
+}

@@ -1,0 +1,44 @@
+//! Where a query comes from.
+
+use axum::http::request::Parts;
+use json::put_text;
+use server::{Client, short_header};
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Origin {
+    client: Client,
+    /// From the headers of Grafana.
+    dashboard: Option<String>,
+    panel: Option<String>,
+    /// The web page has asked by itself, not for an expression of the user.
+    pub(crate) is_background: bool,
+}
+
+impl Origin {
+    pub(crate) fn of(request: &Parts) -> Origin {
+        let headers = &request.headers;
+        Origin {
+            client: Client::of(headers, &request.extensions),
+            dashboard: short_header(headers, "x-dashboard-uid"),
+            panel: short_header(headers, "x-panel-id"),
+            is_background: headers.contains_key("x-narthex-background"),
+        }
+    }
+
+    /// Writes the members that are known, each after a comma.
+    pub(crate) fn put_members(&self, out: &mut Vec<u8>) {
+        let address = self.client.address.map(|address| address.to_string());
+        let members = [
+            ("client", &address),
+            ("userAgent", &self.client.user_agent),
+            ("dashboard", &self.dashboard),
+            ("panel", &self.panel),
+        ];
+        for (name, text) in members {
+            if let Some(text) = text {
+                out.extend_from_slice(format!(",\"{name}\":").as_bytes());
+                put_text(out, text);
+            }
+        }
+    }
+}

@@ -1,0 +1,35 @@
+//! When alerts have fired.
+
+use serde_json::Value;
+
+use crate::global_view::store;
+use crate::{client, start_with};
+
+#[tokio::test]
+async fn every_firing_is_an_episode_however_short() {
+    let stored = store(&[
+        r#"ALERTS{alertname="A", alertstate="firing", q="flaps"} 1 stale 1 1 stale"#,
+        r#"ALERTS{alertname="A", alertstate="firing", q="ruler killed"} _ 1 1 1 _x40 1x15"#,
+        r#"ALERTS{alertname="A", alertstate="pending", q="never"} 1x59"#,
+        r#"ALERTS{alertname="B", alertstate="firing", q="other"} _x3 1"#,
+    ]);
+    let (address, _) = start_with(stored, querier::ApiOptions::default()).await;
+    let check = async |parameters: &str, expected: &[&str]| {
+        let target = format!("/api/v1/alerts/episodes?{parameters}");
+        let answer: Value =
+            serde_json::from_slice(&client::send(address, "GET", &target, &[], b"").await.body).unwrap();
+        let clock = |time: &Value| time.as_str().map_or("now", |time| &time[14..19]).to_owned();
+        let brief = |one: &Value| {
+            format!("{} {} {}", one["labels"]["q"].as_str().unwrap(), clock(&one["startsAt"]), clock(&one["endsAt"]))
+        };
+        let mut found: Vec<String> = answer["data"].as_array().unwrap().iter().map(brief).collect();
+        found.extend(answer["warnings"][0].as_str().map(str::to_owned));
+        assert_eq!(found, expected, "{parameters}");
+    };
+    let all = ["ruler killed 07:20 now", "flaps 00:20 00:40", "ruler killed 00:10 00:30", "flaps 00:00 00:10"];
+    check("name=A&end=600", &all).await;
+    check("name=A&end=600&limit=1", &[all[0], "results truncated due to limit"]).await;
+    check("name=A&end=600&lookback_delta=10m&start=25", &["flaps 00:30 00:40", "ruler killed 00:30 now"]).await;
+    check("name=B&end=600", &["other 00:30 00:30"]).await;
+    check("name=C&end=600", &[]).await;
+}

@@ -1,0 +1,67 @@
+import { useApi } from '../api/use-api';
+import type { Labels } from '../api/types';
+import { Failure } from '../components/failure';
+import { LabelList } from '../components/label-list';
+import { useNarrowScreen } from '../components/narrow-screen';
+import { Rows, type Column } from '../components/rows';
+import { formatElapsed } from '../format/duration';
+import { formatDateTime } from '../format/time';
+import type { Rule } from './rules-response';
+
+interface Episode {
+  labels: Labels;
+  startsAt: string;
+  /** Null while it fires. */
+  endsAt: string | null;
+}
+
+const LOOKBACK_SECONDS = 300;
+
+/** Each time that an alert of the rule has fired in the last week. */
+export function Episodes({ rule }: { rule: Rule }) {
+  const lookback = Math.max(LOOKBACK_SECONDS, 2 * rule.group.interval);
+  const params = { name: rule.name, lookback_delta: lookback };
+  const { response, error } = useApi<Episode[]>('alerts/episodes', { params });
+  const isNarrow = useNarrowScreen();
+  if (!response) return error ? <Failure error={error} subject="history of the alert" /> : <p class="hint">Reading…</p>;
+  if (!response.data.length) return <p class="hint">It has not fired in the last week.</p>;
+  const labels: Column<Episode> = {
+    id: 'labels',
+    head: 'labels',
+    width: 'minmax(100px, 1fr)',
+    cell: (episode) => <LabelList labels={episode.labels} hide={['alertname']} />,
+  };
+  return (
+    <Rows
+      name="Episodes"
+      unit="episodes"
+      rows={response.data}
+      columns={isNarrow ? [START, labels] : [START, END, LENGTH, labels]}
+      keyOf={({ labels, startsAt }) => JSON.stringify([labels, startsAt])}
+      initialCount={20}
+    />
+  );
+}
+
+const START: Column<Episode> = {
+  id: 'start',
+  head: 'from',
+  width: '150px',
+  cell: ({ startsAt }) => formatDateTime(Date.parse(startsAt)),
+};
+
+const END: Column<Episode> = {
+  id: 'end',
+  head: 'until',
+  width: '150px',
+  cell: ({ endsAt }) => (endsAt ? formatDateTime(Date.parse(endsAt)) : 'still firing'),
+};
+
+const LENGTH: Column<Episode> = {
+  id: 'length',
+  head: 'for',
+  width: '70px',
+  alignRight: true,
+  cell: ({ startsAt, endsAt }) =>
+    endsAt === startsAt ? 'once' : formatElapsed((endsAt ? Date.parse(endsAt) : Date.now()) - Date.parse(startsAt)),
+};
