@@ -22,6 +22,9 @@ const LABEL_SETS_MAX: usize = 100_000;
 /// Limit of `without_replica_labels`. Each label of each series is compared with them.
 const REPLICA_LABELS_MAX: usize = 100;
 
+/// The field `shard_info` of a `SeriesRequest`.
+const SHARD_FIELD: u64 = 13;
+
 /// A method of the service `Store`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Method {
@@ -134,9 +137,11 @@ impl Request {
         let mut matchers = MatcherReader::default();
         let mut request = Request::new(method, range_of(ends), Vec::new());
         let count = |n: u64| u32::try_from(n.cast_signed().max(0)).unwrap_or(u32::MAX);
+        let mut has_shard = false;
         let mut fields = Fields::new(message);
         while let Some((number, content)) = fields.next()? {
             match content {
+                Content::Bytes(_) if number == SHARD_FIELD => has_shard = true,
                 Content::Varint(n) if number == numbers.range[0] => ends[0] = n,
                 Content::Varint(n) if number == numbers.range[1] => ends[1] = n,
                 Content::Varint(n) if numbers.aborts.contains(&number) => request.aborts |= n != 0,
@@ -151,6 +156,10 @@ impl Request {
                 Content::Bytes(matcher) if number == numbers.matchers => request.matchers.push(matchers.read(matcher)?),
                 _ => {}
             }
+        }
+        // Thanos applies the shard for a store that does not shard, but not to the series in a batch.
+        if has_shard {
+            request.batch_size = 0;
         }
         Ok(Request { range: range_of(ends), ..request })
     }

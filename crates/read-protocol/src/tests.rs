@@ -74,6 +74,14 @@ fn requests_of_store_api_have_the_field_numbers_of_thanos() {
 }
 
 #[test]
+fn a_request_for_a_shard_gets_no_batches() {
+    let request = store_api::Request { batch_size: 64, ..store_api::Request::new(Method::Series, RANGE, Vec::new()) };
+    // `shard_info` with the first of four shards.
+    let with_shard = [vec![13 << 3 | 2, 2, 16, 4], request.encode()].concat();
+    assert_eq!(store_api::Request::decode(Method::Series, &with_shard).unwrap().batch_size, 0);
+}
+
+#[test]
 fn responses_of_store_api_survive_encoding() {
     let announced = Announcement { component: "store".into(), label_sets: vec![series().labels], range: Some(RANGE) };
     assert_eq!(Announcement::decode(&framed(&announced.encode())).unwrap(), announced);
