@@ -49,6 +49,8 @@ pub enum Damage {
     /// A count does not match the number of bytes.
     #[error("count does not fit the bytes")]
     Count,
+    #[error("it has {0} bytes, more than such a file may have")]
+    TooLarge(u64),
     #[error("text is not UTF-8")]
     Utf8,
     #[error("symbol {0} does not exist")]

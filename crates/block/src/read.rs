@@ -5,6 +5,7 @@
 
 mod batch;
 mod chunks;
+mod downsampled;
 mod labels;
 mod matches;
 mod ordered;
@@ -29,6 +30,7 @@ use crate::{
     BlockFile, BlockMeta, CRC_BYTES, Damage, INDEX_HEADER_BYTES, INDEX_MAGIC, INDEX_VERSION, ReadError, TOC_BYTES,
 };
 
+pub use self::downsampled::DownsampledSeries;
 pub use self::matches::MatchCache;
 pub use self::select::MatchedSeries;
 use self::table::PostingsTable;

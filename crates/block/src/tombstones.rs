@@ -12,6 +12,8 @@ const MAGIC: u32 = 0x0130_BA30;
 const VERSION: u8 = 1;
 /// Magic number and version. The checksum covers what follows.
 const HEADER_BYTES: usize = 5;
+/// Enough for some three million intervals. The file is read whole, while queries wait for the block.
+const FILE_BYTES_MAX: u64 = 64 << 20;
 
 /// A deleted interval, including both ends, as in the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -57,6 +59,9 @@ impl Tombstones {
             }
             Err(error) => return Err(error),
         };
+        if file.len > FILE_BYTES_MAX {
+            return Err(file.corrupt(0, Damage::TooLarge(file.len)));
+        }
         let bytes = file.read(0, file.len)?;
         let truncated = || file.corrupt(0, Damage::Truncated);
         let (body, crc) = split_crc(&bytes).ok_or_else(truncated)?;

@@ -17,6 +17,8 @@ use crate::yaml::{Refusal, record, refuse, refuse_at};
 pub struct EndpointConfig {
     /// Endpoints of one group hold the same data.
     pub group: Option<String>,
+    /// The endpoints are a ring that still has all its data while this many of them fail.
+    pub missing_max: usize,
     /// `http` or `https`
     pub scheme: String,
     pub http_client: HttpClientConfig,
@@ -56,6 +58,7 @@ record! {
     struct RawEndpoint as "endpoint" in "endpoint" [reset = RawEndpoint::defaults, check = RawEndpoint::check] {
         addresses: Vec<String> = "addresses" [omit];
         group: String = "group" [omit];
+        max_missing: u64 = "max_missing" [omit];
         scheme: String = "scheme" [omit];
         http_client: RawHttpClient = inline [];
         relabel_configs: Vec<Option<RawRelabelConfig>> = "relabel_configs" [omit];
@@ -73,6 +76,9 @@ impl RawEndpoint {
         self.http_client.check()?;
         if !["", "http", "https"].contains(&self.scheme.as_str()) {
             return refuse_at("scheme", "the scheme of an endpoint is http or https");
+        }
+        if self.max_missing > 0 && !self.group.is_empty() {
+            return refuse_at("max_missing", "one member of a group is enough: leave out max_missing or group");
         }
         if self.relabel_configs.contains(&None) {
             return refuse_at("relabel_configs", "empty or null endpoint relabeling rule");
@@ -96,6 +102,7 @@ impl RawEndpoint {
         };
         Ok(EndpointConfig {
             group: Some(self.group.clone()).filter(|name| !name.is_empty()),
+            missing_max: usize::try_from(self.max_missing).unwrap_or(usize::MAX),
             scheme: scheme.to_owned(),
             http_client,
             addresses: self.addresses.clone(),
@@ -123,6 +130,7 @@ mod tests {
         for (entry, words) in [
             ("{group: g}", "needs addresses"),
             ("{addresses: [a:1], strict: true}", "field strict not found"),
+            ("{addresses: [a:1], group: g, max_missing: 1}", "leave out max_missing"),
             ("{addresses: [a:1], scheme: grpc}", "http or https"),
             ("{eureka_sd_configs: [{server: 'http://a'}]}", "eureka_sd_configs is not supported"),
         ] {

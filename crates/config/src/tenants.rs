@@ -15,7 +15,7 @@ pub use read::{parse_next_tenants, parse_tenants};
 /// The checked file. The default is that of a process without the flag.
 #[derive(Clone, Debug, Default)]
 pub struct TenantsFile {
-    /// If false, `X-Scope-OrgID` and tokens are ignored, and only `ha_pairs` of the default tenant has an effect.
+    /// If false, `X-Scope-OrgID` and tokens are ignored, and only `ha_pairs` and `replica_labels` of the default tenant count.
     pub enabled: bool,
     /// Whether `X-Scope-OrgID` names a tenant without a token.
     pub trust_header: bool,
@@ -46,6 +46,8 @@ pub struct Tenant {
     pub limits: TenantLimits,
     /// `None` if samples of pairs are stored as they come.
     pub ha_pairs: Option<PairLabels>,
+    /// Labels that its queries remove to merge replicas, besides those of `--query.replica-label`.
+    pub replica_labels: Vec<String>,
     /// Names of jobs. A job belongs to at most one tenant, and otherwise to the default tenant.
     pub scrape_jobs: Vec<String>,
     /// Patterns as in `rule_files` of `prometheus.yml`, joined with the folder of this file.

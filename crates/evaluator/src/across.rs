@@ -133,6 +133,10 @@ impl Queryable for AcrossTenants {
         self.select_all(request, Some(sources))
     }
 
+    fn depends_on_function(&self, _: &TenantId) -> bool {
+        self.tenants.iter().any(|tenant| self.store.depends_on_function(&tenant.id))
+    }
+
     fn has_tasks(&self) -> bool {
         self.store.has_tasks()
     }

@@ -289,7 +289,8 @@ impl Evaluator {
     ) -> Result<QueryOutcome, EvaluateError> {
         let is_divisible = engine::can_slice(expr, &params);
         let memory = self.memory_of(tenant).reservation(self.memory.1);
-        let params = self.within_tenant_limits(tenant, QueryParams { is_divisible, memory, ..params });
+        let names_functions = self.store.depends_on_function(tenant);
+        let params = self.within_tenant_limits(tenant, QueryParams { is_divisible, names_functions, memory, ..params });
         let outcome = self.evaluate_in_turn(tenant, expr, params.clone(), timeout).await;
         let outcome = outcome.map_err(|error| self.naming_tenant_limit(tenant, &params, error));
         self.log_query(tenant, &params, &outcome);

@@ -104,6 +104,10 @@ impl Queryable for SharingStore {
         Selection::new(selecting.flatten_stream().boxed(), missing)
     }
 
+    fn depends_on_function(&self, tenant: &TenantId) -> bool {
+        self.store.depends_on_function(tenant)
+    }
+
     fn has_tasks(&self) -> bool {
         self.store.has_tasks()
     }

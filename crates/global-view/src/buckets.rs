@@ -1,4 +1,16 @@
-//! All foreign buckets of a process.
+//! The buckets of Thanos and Mimir that a process reads in place.
+//!
+//! External labels change the id of a series, so a query collects the matching series of all blocks. What cannot be read
+//! is named in a warning that fails no rule.
+
+mod collect;
+mod labels;
+mod listing;
+mod metrics;
+mod reading;
+mod source;
+#[cfg(test)]
+mod tests;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -6,17 +18,19 @@ use std::time::Duration;
 
 use bucket::{PageCache, ReadOnlyBucket};
 use config::foreign_buckets::{ForeignBucket, Layout, parse_foreign_buckets};
-use model::{Matcher, TenantId, TimeRange};
+use health::Problem;
+use model::{Matcher, TimeRange};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;
 
-use crate::collect::Budget;
-use crate::labels::Mapping;
-use crate::listing::ForeignBlock;
-use crate::reading::{Reader, SourceBlock};
-use crate::source::Source;
-use crate::{Limits, Metrics};
+use crate::source::is_blank;
+use crate::{dedup, downsampled};
+use labels::Mapping;
+use listing::ForeignBlock;
+pub use metrics::BucketMetrics;
+use reading::{Reader, SourceBlock};
+use source::Source;
 
 /// How long a start waits for the first listings. Until they are done, answers have a warning.
 const START_TIMEOUT: Duration = Duration::from_secs(2);
@@ -33,28 +47,31 @@ pub enum OpenError {
 }
 
 pub struct ForeignBuckets {
-    pub(crate) sources: Vec<Arc<Source>>,
-    pub(crate) reader: Arc<Reader>,
-    pub(crate) budget: Arc<Budget>,
+    sources: Vec<Arc<Source>>,
+    reader: Arc<Reader>,
+    metrics: BucketMetrics,
+    /// The file, if it lists no bucket and does not say that this is meant.
+    blank_file: Option<PathBuf>,
     /// The tasks that list. They end when this is dropped.
     listing: JoinSet<()>,
 }
 
 /// What a query has to read, and what it will lack.
 #[derive(Default)]
-pub(crate) struct Plan {
-    pub(crate) blocks: Vec<SourceBlock>,
-    pub(crate) warnings: Vec<String>,
+struct Plan {
+    blocks: Vec<SourceBlock>,
+    warnings: Vec<String>,
 }
 
 impl ForeignBuckets {
     /// The buckets of a file. Sends no request yet. `variable` reads an environment variable.
+    /// `open_bytes_max` limits the symbols and tables of the blocks that stay open.
     pub fn from_file(
         file: &Path,
         variable: &dyn Fn(&str) -> Option<String>,
         cache: Option<&PageCache>,
-        limits: Limits,
-        metrics: &Metrics,
+        open_bytes_max: u64,
+        metrics: &BucketMetrics,
     ) -> Result<ForeignBuckets, OpenError> {
         let text = std::fs::read(file).and_then(config::text_of).map_err(|e| OpenError::Read(file.into(), e))?;
         let mut sources = Vec::new();
@@ -77,17 +94,24 @@ impl ForeignBuckets {
                 }));
             }
         }
-        let budget = Arc::new(Budget::new(limits, metrics.refused.clone()));
         Ok(ForeignBuckets {
+            blank_file: is_blank(&text, sources.len()).then(|| file.to_owned()),
             sources,
-            reader: Arc::new(Reader::new(limits.open_bytes_max)),
-            budget,
+            reader: Arc::new(Reader::new(open_bytes_max)),
+            metrics: metrics.clone(),
             listing: JoinSet::new(),
         })
     }
 
     /// Lists the problems of the buckets in `health`.
     pub fn report_to(&self, health: &health::Registry) {
+        if let Some(name) = self.blank_file.as_ref().map(|file| file.display().to_string()) {
+            let description = format!("The file of foreign buckets {name} lists none.");
+            let advice = "Restore the file and restart. If no bucket is meant, write `buckets: []`.";
+            health.add_source(move || {
+                Some(Problem::warning("NarthexForeignBucketUnreadable", &name, description.clone(), advice))
+            });
+        }
         for source in self.sources.iter().map(Arc::downgrade) {
             health.add_source(move || source.upgrade()?.problem());
         }
@@ -110,18 +134,18 @@ impl ForeignBuckets {
         drop(tokio::time::timeout(START_TIMEOUT, ended.recv()).await);
     }
 
-    /// For the series that satisfy one of the sets of matchers, or for all if there is no set. With `Margin::Replicas`,
-    /// includes the blocks that decide which samples of a replica are used.
-    pub(crate) fn plan(&self, tenant: &TenantId, range: TimeRange, sets: &[Vec<Matcher>], margin: Margin) -> Plan {
+    /// For the series that satisfy one of the sets of matchers.
+    fn plan(&self, range: TimeRange, sets: &[Vec<Matcher>], margin: Margin) -> Plan {
         let mut plan = Plan::default();
-        for source in self.sources.iter().filter(|_| tenant.is_anonymous()) {
-            let has_margin = margin == Margin::Replicas && !source.replica_labels.is_empty();
-            let range = if has_margin { replicas::widened(range) } else { range };
+        let range = if margin == Margin::Samples { dedup::widened(range) } else { range };
+        let wide = if margin == Margin::Samples { downsampled::widened(range) } else { range };
+        for source in &self.sources {
             let is_wanted = |block: &ForeignBlock| {
-                block.meta.range().overlaps(&range)
-                    && (sets.is_empty() || sets.iter().any(|set| block.labels.satisfy(set)))
+                block.meta.range().overlaps(&wide) && sets.iter().any(|set| block.labels.satisfy(set))
             };
-            let blocks = source.blocks(is_wanted, &mut plan.warnings);
+            let mut blocks = source.blocks(is_wanted, &mut plan.warnings);
+            let range = if blocks.iter().any(|block| block.resolution().is_some()) { wide } else { range };
+            blocks.retain(|block| block.meta.range().overlaps(&range));
             plan.blocks.extend(blocks.into_iter().map(|block| SourceBlock { source: source.clone(), block, range }));
         }
         plan
@@ -129,16 +153,10 @@ impl ForeignBuckets {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Margin {
+enum Margin {
     None,
-    Replicas,
-}
-
-impl Plan {
-    /// Whether the foreign buckets change nothing in the answer.
-    pub(crate) fn is_empty(&self) -> bool {
-        self.blocks.is_empty() && self.warnings.is_empty()
-    }
+    /// Includes the time that decides which samples are used.
+    Samples,
 }
 
 /// The folders of a bucket that have blocks to read. The empty name is its top.

@@ -1,4 +1,15 @@
-//! All endpoints of a process, from flags, their file and `remote_read`.
+//! All endpoints of a process, from flags, their file and `remote_read`. It finds them, and keeps what they announce.
+
+mod call;
+mod collect;
+mod coverage;
+mod endpoint;
+mod history;
+mod metrics;
+mod oldest_block;
+mod remote;
+mod source;
+mod status;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -7,21 +18,21 @@ use std::time::Duration;
 
 use active_config::{Cause, Commit, Reloader, Report};
 use config::{Config, EndpointConfig};
-use deletions::Deletions;
 use discovery::MonitoringObject;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use model::{Labels, Matcher, TimeRange};
 use parking_lot::Mutex;
-use promql_engine::MemoryBudget;
 
-use crate::OldestBlock;
-use crate::budget::Pool;
-use crate::coverage::replaces;
-use crate::endpoint::Endpoint;
-use crate::metrics::CallMetrics;
-use crate::remote::Remote;
-use crate::source::{Settings, Source};
+use crate::ReplicaLabels;
+use crate::source::is_blank;
+use coverage::replaces;
+use endpoint::Endpoint;
+use metrics::CallMetrics;
+pub use oldest_block::{OldestBlock, follow_oldest_block};
+use remote::Remote;
+pub use source::{AddressError, check_address};
+use source::{Settings, Shared, Source};
 
 /// What flags say.
 #[derive(Clone, Debug, Default)]
@@ -32,17 +43,11 @@ pub struct Options {
     pub groups: Vec<String>,
     /// `--endpoint.config-file`. It is read at each reload of the configuration.
     pub file: Option<PathBuf>,
-    /// `--query.replica-label`
-    pub replica_labels: Vec<String>,
     pub limits: Limits,
 }
 
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// Responses for one query. They are in memory whole.
-    pub query_bytes_max: usize,
-    /// Responses for all queries.
-    pub all_bytes_max: usize,
     /// Endpoints of one address or mechanism. Each has a connection and a task.
     pub listed_max: usize,
     /// An endpoint that sends nothing for this long has failed.
@@ -55,8 +60,6 @@ pub struct Limits {
 impl Default for Limits {
     fn default() -> Limits {
         Limits {
-            query_bytes_max: 1 << 30,
-            all_bytes_max: 4 << 30,
             listed_max: 1000,
             silence_max: Duration::from_secs(30),
             info_interval: Duration::from_secs(5),
@@ -68,10 +71,7 @@ impl Default for Limits {
 /// What endpoints need from the process.
 pub struct Dependencies {
     pub discovery: discovery::Dependencies,
-    /// They apply to endpoints, too.
-    pub deletions: Option<Deletions>,
-    /// That of all queries.
-    pub memory: MemoryBudget,
+    pub replica_labels: ReplicaLabels,
     pub oldest_block: OldestBlock,
 }
 
@@ -79,7 +79,6 @@ pub struct Dependencies {
 pub struct Endpoints {
     pub(crate) options: Options,
     pub(crate) dependencies: Dependencies,
-    pub(crate) all_responses: Pool,
     metrics: CallMetrics,
     configured: Mutex<Arc<ConfiguredSources>>,
     /// Spreads calls over the members of a group.
@@ -90,6 +89,10 @@ pub struct Endpoints {
 pub(crate) struct ConfiguredSources {
     pub(crate) sources: Vec<Arc<Source>>,
     pub(crate) remotes: Vec<Arc<Remote>>,
+    /// The file lists no endpoint, and does not say that this is meant.
+    pub(crate) is_file_blank: bool,
+    /// False until the first configuration.
+    is_loaded: bool,
 }
 
 /// What could have series for a selector.
@@ -112,7 +115,6 @@ impl Endpoints {
     /// Registers metrics and problems, so it must be called once per process.
     pub fn new(options: Options, dependencies: Dependencies, metrics: &server::Metrics) -> Arc<Endpoints> {
         let endpoints = Arc::new(Endpoints {
-            all_responses: Pool::new(options.limits.all_bytes_max),
             options,
             dependencies,
             metrics: CallMetrics::register(metrics),
@@ -133,12 +135,16 @@ impl Endpoints {
         configured.sources.is_empty() && configured.remotes.is_empty()
     }
 
-    pub(crate) fn targets(&self, range: TimeRange, matchers: &[Matcher]) -> Targets {
+    pub(crate) fn has_stores(&self) -> bool {
+        !self.configured.lock().sources.is_empty()
+    }
+
+    fn targets(&self, range: TimeRange, of_remotes: TimeRange, matchers: &[Matcher]) -> Targets {
         let configured = self.configured();
         let mut targets = Targets::default();
         let mut stores = configured.stores();
         stores.sort_by(|a, b| a.group.cmp(&b.group));
-        let turn = self.turn.fetch_add(1, Ordering::Relaxed);
+        let turn = self.turn.load(Ordering::Relaxed);
         for members in stores.chunk_by(|a, b| a.group.is_some() && a.group == b.group) {
             if members.iter().any(|member| member.could_match(range, matchers)) {
                 let mut members = members.to_vec();
@@ -150,7 +156,7 @@ impl Endpoints {
         for remote in configured.remotes.iter().filter(|remote| remote.has_required(matchers)) {
             targets
                 .remotes
-                .extend(remote.range(range, &self.dependencies.oldest_block).map(|range| (remote.clone(), range)));
+                .extend(remote.range(of_remotes, &self.dependencies.oldest_block).map(|range| (remote.clone(), range)));
         }
         targets.unlisted = configured.warnings();
         targets
@@ -159,9 +165,15 @@ impl Endpoints {
     /// Starts what is new, and keeps the rest with all that it knows.
     fn configure(&self, config: &Config) -> Result<(ConfiguredSources, Report), Cause> {
         let before = self.configured();
-        let mut next = ConfiguredSources::default();
+        let (entries, is_file_blank) = self.entries()?;
+        if is_file_blank && before.is_loaded && !before.is_file_blank {
+            return Err("--endpoint.config-file lists no endpoint. If that is meant, write `endpoints: []`".into());
+        }
+        let mut next = ConfiguredSources { is_file_blank, is_loaded: true, ..ConfiguredSources::default() };
         let discovery = &self.dependencies.discovery;
-        for (name, entry) in self.entries()? {
+        let replica_labels = self.dependencies.replica_labels.clone();
+        let shared = Shared { limits: self.options.limits, metrics: self.metrics.clone(), replica_labels };
+        for (name, entry) in entries {
             for (name, settings) in Settings::of_entry(entry, &name)? {
                 if next.sources.iter().any(|source| source.settings == settings) {
                     continue;
@@ -169,8 +181,7 @@ impl Endpoints {
                 next.sources.push(match before.sources.iter().find(|source| source.settings == settings) {
                     Some(source) => source.clone(),
                     None => {
-                        let started =
-                            Source::start(name.clone(), settings, discovery, self.options.limits, self.metrics.clone());
+                        let started = Source::start(name.clone(), settings, discovery, shared.clone());
                         Arc::new(started.map_err(|e| format!("{name}: {e}"))?)
                     }
                 });
@@ -192,8 +203,8 @@ impl Endpoints {
         Ok((next, report))
     }
 
-    /// Those of flags and of the file, each with a name for messages.
-    fn entries(&self) -> Result<Vec<(String, EndpointConfig)>, String> {
+    /// Those of flags and of the file, each with a name for messages. Also returns whether the file is blank.
+    fn entries(&self) -> Result<(Vec<(String, EndpointConfig)>, bool), String> {
         let Options { addresses, groups, file, .. } = &self.options;
         let single = addresses.iter().map(|address| (address, None));
         let of_flags = single.chain(groups.iter().map(|address| (address, Some(address.clone()))));
@@ -201,15 +212,17 @@ impl Endpoints {
             (address.clone(), EndpointConfig { group, ..EndpointConfig::of_address(address) })
         };
         let mut entries: Vec<_> = of_flags.map(entry).collect();
+        let mut is_file_blank = false;
         if let Some(file) = file {
             let name = file.display();
             let folder = file.parent().map(|folder| folder.to_string_lossy()).unwrap_or_default();
             let text = std::fs::read(file).and_then(config::text_of);
             let text = text.map_err(|e| format!("read {name} (--endpoint.config-file): {e}"))?;
             let parsed = config::parse_endpoints(&text, &folder).map_err(|e| format!("{name}:{}: {e}", e.at()))?;
+            is_file_blank = is_blank(&text, parsed.len());
             entries.extend((1..).zip(parsed).map(|(number, entry)| (format!("entry {number} of {name}"), entry)));
         }
-        Ok(entries)
+        Ok((entries, is_file_blank))
     }
 }
 

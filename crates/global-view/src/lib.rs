@@ -1,24 +1,21 @@
-//! Other systems as a part of the storage that queries read: servers of Thanos' StoreAPI, and entries of
-//! `remote_read`.
+//! Other systems as a part of the storage that queries read.
 //!
-//! [`Endpoints`] finds them and keeps what they announce. A [`GlobalView`] asks those that could match, collects their
-//! responses, and merges them with the cluster's own series. What an endpoint fails to return is named in a warning.
+//! There are two kinds of external source: [`Endpoints`] (servers of Thanos' StoreAPI and entries of `remote_read`) and
+//! [`ForeignBuckets`]. A [`GlobalView`] collects their series, and merges them with the cluster's own. What a source fails
+//! to return is named in a warning. This crate serves nothing, and cannot write to a bucket.
 
-mod budget;
-mod call;
-mod collect;
-mod coverage;
-mod endpoint;
+mod buckets;
+mod dedup;
+mod downsampled;
 mod endpoints;
 mod merge;
-mod metrics;
-mod oldest_block;
-mod remote;
+mod replica_labels;
 mod source;
-mod status;
 mod view;
 
-pub use endpoints::{Dependencies, Endpoints, Limits, Options};
-pub use oldest_block::{OldestBlock, follow_oldest_block};
-pub use source::{AddressError, check_address};
-pub use view::{GlobalView, Replicas};
+pub use buckets::{BucketMetrics, ForeignBuckets, OpenError};
+pub use endpoints::{
+    AddressError, Dependencies, Endpoints, Limits, OldestBlock, Options, check_address, follow_oldest_block,
+};
+pub use replica_labels::ReplicaLabels;
+pub use view::{ExternalSources, GlobalView, Scope};

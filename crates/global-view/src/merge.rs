@@ -1,132 +1,81 @@
-//! Merges the collected series of endpoints with the stream of the cluster's own.
+//! Merges the collected series with the stream of the cluster's own.
 
-use std::collections::VecDeque;
+use std::cell::Cell;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use deletions::{DeletedRange, DeletedSeries};
 use futures::stream::BoxStream;
 use futures::{StreamExt, stream};
-use model::{Labels, SeriesId};
-use read_protocol::RawSeries;
-use storage::{Chunk, Missing, SelectError, SelectRequest, Selection, Series, SeriesBatch, WantedSamples};
+use model::{Labels, SeriesId, TimeRange};
+use storage::chunks::{self, Charge};
+use storage::{Chunk, SampleUse, SelectError, SelectRequest, Selection, Series, SeriesBatch, WantedSamples};
 
-use crate::budget::Charge;
-use crate::call::Reply;
+use crate::downsampled::CoarseChunk;
+use crate::source::{Context, Origin, ReplicaPart, ReplicatedSeries, blocking};
+use crate::{dedup, downsampled};
 
-/// A batch is complete with this many parts, or bytes of chunks.
-const BATCH_PARTS: usize = 512;
+/// A batch is complete with this many series, or bytes of chunks.
+const BATCH_SERIES: usize = 512;
 const BATCH_BYTES: usize = 4 << 20;
 
-/// Chunks that one replica has of a series.
-struct Part {
-    /// Its id and labels are without the replica labels.
-    series: Series,
-    replica: Labels,
+/// What the merged series are for.
+pub(crate) struct Output {
+    /// As the caller of the view has made it.
+    pub(crate) request: SelectRequest,
+    pub(crate) used: Option<SampleUse>,
+    pub(crate) context: Context,
 }
 
-/// What endpoints have returned for a selector.
-pub(crate) struct EndpointSeries {
-    /// Sorted by id, and then by replica.
-    parts: VecDeque<Part>,
-    _charges: Vec<Charge>,
-}
-
-impl EndpointSeries {
-    /// Removes deleted samples and replica labels, and sorts. Nothing depends on the order of a response.
-    pub(crate) fn new(
-        [of_endpoints, own]: [Vec<Reply>; 2],
-        request: &SelectRequest,
-        replica_labels: &[String],
-        deleted: &[DeletedRange],
-    ) -> Result<EndpointSeries, SelectError> {
-        let deleted: DeletedSeries = deleted.iter().collect();
-        let none = DeletedSeries::default();
-        let mut parts = Vec::new();
-        let mut charges = Vec::new();
-        let mut scratch = Vec::new();
-        let replies = of_endpoints.into_iter().map(|reply| (reply, &deleted));
-        for (reply, deleted) in replies.chain(own.into_iter().map(|reply| (reply, &none))) {
-            charges.push(reply.charge);
-            for RawSeries { labels: all, mut chunks } in reply.series {
-                let (labels, replica) = replicas::split(&all, replica_labels);
-                let ranges = [deleted.ranges(&all), deleted.ranges(&labels)].concat();
-                if !ranges.is_empty() && !chunks.is_empty() {
-                    let left: Result<Vec<_>, _> =
-                        chunks.into_iter().map(|chunk| compaction::without_deleted(chunk, &ranges)).collect();
-                    chunks = left.map_err(|e| unreadable(&all, &e))?.concat();
-                    if chunks.is_empty() {
-                        continue;
-                    }
-                }
-                let id = SeriesId::compute(&request.tenant, &labels, &mut scratch);
-                if request.shard.contains(id) {
-                    parts.push(Part { series: Series { id, labels, chunks }, replica });
-                }
-            }
-        }
-        parts.sort_unstable_by(|a, b| a.series.id.cmp(&b.series.id).then_with(|| a.replica.cmp(&b.replica)));
-        Ok(EndpointSeries { parts: parts.into(), _charges: charges })
-    }
-
-    pub(crate) fn is_empty(&self) -> bool {
-        self.parts.is_empty()
-    }
-
-    /// Whether the chunks of some series are chosen by their gaps.
-    pub(crate) fn has_replicas(&self) -> bool {
-        self.parts.iter().any(|part| !part.replica.is_empty())
-    }
-
-    /// The series of `own` must have no replica label. What it lacks is added to `missing` at its end.
-    pub(crate) fn merge(
-        self,
-        own: Selection,
-        request: SelectRequest,
-        missing: Missing,
-    ) -> BoxStream<'static, Result<SeriesBatch, SelectError>> {
-        let merger = Merger {
-            collected: self,
-            own: Some(own),
-            read: VecDeque::new(),
-            request: Arc::new(request),
-            missing,
-            count: 0,
-        };
-        let next = |mut merger: Merger| async move { Ok(merger.next_batch().await?.map(|batch| (batch, merger))) };
-        stream::try_unfold(merger, next).boxed()
-    }
+/// The series of `own` must have no replica label. What it lacks is added to the context's list.
+pub(crate) fn merge(
+    collected: BTreeMap<SeriesId, ReplicatedSeries>,
+    own: Selection,
+    output: Output,
+) -> BoxStream<'static, Result<SeriesBatch, SelectError>> {
+    let merger = Merger { collected, own: Some(own), read: VecDeque::new(), output: Arc::new(output), count: 0 };
+    let next = |mut merger: Merger| async move { Ok(merger.next_batch().await?.map(|batch| (batch, merger))) };
+    stream::try_unfold(merger, next).boxed()
 }
 
 struct Merger {
-    collected: EndpointSeries,
+    collected: BTreeMap<SeriesId, ReplicatedSeries>,
     /// `None` after its end.
     own: Option<Selection>,
     /// Series of `own` that are not merged yet.
     read: VecDeque<Series>,
-    request: Arc<SelectRequest>,
-    missing: Missing,
+    output: Arc<Output>,
     /// Series that were returned.
     count: usize,
+}
+
+struct UnmergedSeries {
+    id: SeriesId,
+    labels: Labels,
+    /// `None` if the own stream does not have the series.
+    own: Option<Vec<Chunk>>,
+    parts: Vec<ReplicaPart>,
 }
 
 impl Merger {
     async fn next_batch(&mut self) -> Result<Option<SeriesBatch>, SelectError> {
         loop {
             while let Some(own) = self.own.as_mut().filter(|_| self.read.is_empty()) {
-                match own.next().await {
+                let next = own.next().await;
+                own.copy_missing(&self.output.context.missing);
+                match next {
                     Some(batch) => self.read = batch?.into(),
-                    None => self.own.take().into_iter().for_each(|own| own.copy_missing(&self.missing)),
+                    None => self.own = None,
                 }
             }
-            let parts = self.take_parts();
-            let request = self.request.clone();
-            if parts.is_empty() {
+            let unmerged = self.take();
+            if unmerged.is_empty() {
                 return Ok(None);
             }
-            let batch = blocking(move || join(parts, &request)).await?;
+            let output = self.output.clone();
+            let batch = blocking(move || output.join_all(unmerged)).await?;
             self.count += batch.len();
-            if self.count > self.request.series_max {
-                return Err(SelectError::TooManySeries { limit: self.request.series_max });
+            if self.count > self.output.request.series_max {
+                return Err(SelectError::TooManySeries { limit: self.output.request.series_max });
             }
             if !batch.is_empty() {
                 return Ok(Some(batch));
@@ -134,62 +83,112 @@ impl Merger {
         }
     }
 
-    /// All parts of the next series, as far as `own` has been read.
-    fn take_parts(&mut self) -> Vec<Part> {
-        let mut parts = Vec::new();
+    /// The next series by id, as far as no own series can come before them.
+    fn take(&mut self) -> Vec<UnmergedSeries> {
+        let mut taken = Vec::new();
         let mut bytes = 0;
-        while parts.len() < BATCH_PARTS && bytes < BATCH_BYTES && (self.own.is_none() || !self.read.is_empty()) {
-            let heads = self.read.front().into_iter().chain(self.collected.parts.front().map(|part| &part.series));
-            let Some(id) = heads.map(|series| series.id).min() else { break };
-            let first = parts.len();
-            parts.extend(
-                self.read
-                    .pop_front_if(|series| series.id == id)
-                    .map(|series| Part { series, replica: Labels::empty() }),
-            );
-            parts.extend(std::iter::from_fn(|| self.collected.parts.pop_front_if(|part| part.series.id == id)));
-            bytes +=
-                parts[first..].iter().flat_map(|part| &part.series.chunks).map(|chunk| chunk.data.len()).sum::<usize>();
+        while taken.len() < BATCH_SERIES && bytes < BATCH_BYTES && (self.own.is_none() || !self.read.is_empty()) {
+            let own_id = self.read.front().map(|series| series.id);
+            let first = self.collected.first_entry().filter(|first| own_id.is_none_or(|id| *first.key() <= id));
+            let series = match first.map(|first| first.remove_entry()) {
+                Some((id, ReplicatedSeries { labels, parts })) => {
+                    let own = self.read.pop_front_if(|series| series.id == id);
+                    UnmergedSeries { id, labels, own: own.map(|own| own.chunks), parts }
+                }
+                None => {
+                    let Some(Series { id, labels, chunks }) = self.read.pop_front() else { break };
+                    UnmergedSeries { id, labels, own: Some(chunks), parts: Vec::new() }
+                }
+            };
+            bytes += series.own.as_deref().map_or(0, bytes_of);
+            bytes += series.parts.iter().map(|part| bytes_of(&part.chunks)).sum::<usize>();
+            bytes += series.parts.iter().flat_map(|part| &part.coarse).map(CoarseChunk::bytes).sum::<usize>();
+            taken.push(series);
         }
-        parts
+        taken
     }
 }
 
-/// Joins the parts of each series. Parts with equal labels are one replica.
-fn join(mut parts: Vec<Part>, request: &SelectRequest) -> Result<SeriesBatch, SelectError> {
-    let mut batch = Vec::with_capacity(parts.len());
-    for parts in parts.chunk_by_mut(|a, b| a.series.id == b.series.id) {
-        let id = parts[0].series.id;
-        let labels = parts[0].series.labels.clone();
-        let has_chunks = parts.iter().any(|part| !part.series.chunks.is_empty());
-        let of_replica = |parts: &mut [Part]| -> Vec<Chunk> {
-            parts.iter_mut().flat_map(|part| std::mem::take(&mut part.series.chunks)).collect()
-        };
-        let replicas = parts.chunk_by_mut(|a, b| a.replica == b.replica).map(of_replica).collect();
-        let mut chunks = replicas::merge(replicas).map_err(|e| unreadable(&labels, &e))?;
-        chunks.retain(|chunk| chunk.mint < request.range.maxt && request.range.mint <= chunk.maxt);
-        if request.samples == WantedSamples::None {
-            if !has_chunks || !chunks.is_empty() {
-                batch.push(Series { id, labels, chunks: Vec::new() });
+impl Output {
+    /// Leaves out what only lies in the margin around the range.
+    fn join_all(&self, unmerged: Vec<UnmergedSeries>) -> Result<SeriesBatch, SelectError> {
+        let range = self.request.range;
+        let mut batch = Vec::with_capacity(unmerged.len());
+        let mut batch_bytes = 0;
+        for UnmergedSeries { id, labels, own, parts } in unmerged {
+            // A source that was asked only for labels has applied the range itself.
+            let has_only_labels = parts.iter().any(|part| part.chunks.is_empty() && part.coarse.is_empty())
+                || own.as_ref().is_some_and(Vec::is_empty);
+            let mut chunks = own.unwrap_or_default();
+            if !parts.is_empty() {
+                // The decoded samples of a series are freed before the next.
+                let bytes = Cell::new(batch_bytes);
+                let charge = |more| {
+                    bytes.set(bytes.get() + more);
+                    self.context.memory.grow_to(bytes.get())
+                };
+                chunks = self.join(chunks, parts, &charge).map_err(|error| naming(&labels, error))?;
             }
-        } else if !chunks.is_empty() {
-            batch.push(Series { id, labels, chunks });
+            chunks.retain(|chunk| chunk.mint < range.maxt && range.mint <= chunk.maxt);
+            batch_bytes += bytes_of(&chunks);
+            if self.request.samples == WantedSamples::None {
+                if has_only_labels || !chunks.is_empty() {
+                    batch.push(Series { id, labels, chunks: Vec::new() });
+                }
+            } else if !chunks.is_empty() {
+                batch.push(Series { id, labels, chunks });
+            }
+        }
+        Ok(batch)
+    }
+
+    fn join(
+        &self,
+        own: Vec<Chunk>,
+        mut parts: Vec<ReplicaPart>,
+        charge: Charge<'_>,
+    ) -> Result<Vec<Chunk>, SelectError> {
+        let replica = (Labels::empty(), Origin::Own);
+        parts.push(ReplicaPart { replica, chunks: own, coarse: Vec::new(), deleted: Vec::new() });
+        parts.sort_by(|a, b| a.replica.cmp(&b.replica));
+        parts.dedup_by(|next, kept| {
+            let is_same = next.replica == kept.replica;
+            if is_same {
+                kept.chunks.append(&mut next.chunks);
+                kept.coarse.append(&mut next.coarse);
+                kept.deleted.append(&mut next.deleted);
+            }
+            is_same
+        });
+        let mut replicas = Vec::with_capacity(parts.len());
+        for ReplicaPart { chunks, coarse, deleted, .. } in parts {
+            let replica = downsampled::join(chunks::disjoint(chunks, charge)?, coarse, &deleted, self.used, charge)?;
+            self.note_downsampled(&replica.coarse);
+            replicas.push(replica);
+        }
+        dedup::merge(replicas, self.used, charge)
+    }
+
+    fn note_downsampled(&self, spans: &[(model::DurationMs, TimeRange)]) {
+        for (resolution, span) in spans {
+            self.context.infos.lock().add_downsampled(*resolution, *span, self.request.range);
+            if self.context.is_served && span.overlaps(&self.request.range) {
+                let text = format!("some samples are averages of history that is downsampled to {resolution}");
+                self.context.missing.add_permanent(text);
+            }
         }
     }
-    Ok(batch)
 }
 
-fn unreadable(labels: &Labels, error: &dyn std::error::Error) -> SelectError {
-    SelectError::Unreadable { what: format!("a chunk of {labels}"), reason: error.to_string() }
+fn bytes_of(chunks: &[Chunk]) -> usize {
+    chunks.iter().map(|chunk| size_of::<Chunk>() + chunk.data.len()).sum()
 }
 
-/// Runs `work` on a thread that may block.
-pub(crate) async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, SelectError> + Send + 'static,
-) -> Result<T, SelectError> {
-    let panicked = |e: tokio::task::JoinError| SelectError::Unreadable {
-        what: "the series of endpoints".to_owned(),
-        reason: e.to_string(),
-    };
-    tokio::task::spawn_blocking(work).await.map_err(panicked)?
+fn naming(labels: &Labels, error: SelectError) -> SelectError {
+    match error {
+        SelectError::Unreadable { what, reason } => {
+            SelectError::Unreadable { what: format!("{what} of {labels}"), reason }
+        }
+        other => other,
+    }
 }

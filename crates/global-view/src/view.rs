@@ -1,245 +1,252 @@
-//! The cluster and its endpoints as one `Queryable`.
+//! The cluster and its external sources as one `Queryable`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::ready;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use futures::future::{BoxFuture, try_join, try_join3};
-use futures::{FutureExt, StreamExt, TryFutureExt, stream};
-use model::{Matcher, TenantId, TimeRange};
+use deletions::{DeletedSeries, Deletions};
+use futures::future::{BoxFuture, try_join, try_join_all};
+use futures::{FutureExt, StreamExt, TryFutureExt, TryStreamExt, stream};
+use model::{DurationMs, MatchOp, Matcher, SeriesId, TenantId, TimeRange, TimestampMs};
 use parking_lot::Mutex;
 use promql_engine::{MemoryBudget, Precedence};
-use read_protocol::store_api::{Method, Request};
 use storage::{
-    DividedSelection, Division, LabelQuery, LabelQueryAnswer, Missing, Queryable, Revision, RevisionRequest,
-    SelectError, SelectRequest, Selection, Size, Sources, WantedLabels, WantedSamples,
+    DividedSelection, Division, LabelQuery, LabelQueryAnswer, Missing, Part, Queryable, Revision, RevisionRequest,
+    SampleUse, SelectError, SelectRequest, Selection, Size, Sources, WantedLabels, WantedSamples,
 };
 
-use crate::Endpoints;
-use crate::budget::{Budget, Pool};
-use crate::collect::Collector;
-use crate::endpoints::Targets;
-use crate::merge::{EndpointSeries, blocking};
+use crate::dedup::widened;
+use crate::merge::{Output, merge};
+use crate::source::{Collector, Context, ExternalSource, Infos, Memory, ReplicatedSeries};
+use crate::{Endpoints, ForeignBuckets, ReplicaLabels, downsampled};
 
-/// Series that an endpoint may put into one message.
-const RESPONSE_BATCH_SERIES: u32 = 64;
+type Answer = BoxFuture<'static, Result<LabelQueryAnswer, SelectError>>;
 
-/// What becomes of series that differ only in replica labels.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Replicas {
-    Merged,
-    Separate,
+/// What a process reads beside the cluster. The default is nothing.
+#[derive(Default)]
+pub struct ExternalSources {
+    pub endpoints: Option<Arc<Endpoints>>,
+    pub buckets: Option<Arc<ForeignBuckets>>,
+    pub replica_labels: ReplicaLabels,
+    /// They hide the samples of all sources.
+    pub deletions: Option<Deletions>,
 }
 
-/// Passes on every call that no endpoint could match. Endpoints belong to the default tenant; replicas are merged for all.
+/// Who reads a view.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Scope {
+    /// A query or a rule: all sources, with replicas merged.
+    Query,
+    /// A query with `dedup=false`: no label is removed.
+    Replicas,
+    /// `/federate`: like a query, without endpoints.
+    Federation,
+    /// StoreAPI and remote read. Without endpoints, two clusters can read each other. The client merges replicas, except
+    /// those that a bucket names.
+    Served,
+}
+
+/// Passes on every call that no source could match, if its tenant has no replica labels.
 #[derive(Clone)]
 pub struct GlobalView {
     own: Arc<dyn Queryable>,
-    endpoints: Arc<Endpoints>,
-    replicas: Replicas,
-    memory: MemoryBudget,
-    /// `None` for the view of rules, which outlives its queries.
-    query: Option<Arc<Query>>,
+    external: Arc<ExternalSources>,
+    scope: Scope,
+    account: Account,
+}
+
+#[derive(Clone)]
+enum Account {
+    Query(Arc<Query>),
+    /// The view of rules outlives its queries, which belong to many tenants.
+    Rules(Arc<dyn Fn(&TenantId) -> MemoryBudget + Send + Sync>),
 }
 
 /// What the selectors of a query share.
 struct Query {
-    responses: Pool,
-    infos: Arc<Mutex<BTreeSet<String>>>,
+    memory: MemoryBudget,
+    infos: Arc<Mutex<Infos>>,
     /// Set when the query was found to be cacheable. It then ignores endpoints that are discovered while it runs.
-    is_local: AtomicBool,
+    is_cached: AtomicBool,
 }
 
-impl Endpoints {
-    /// A view for one query. `None` if there is no endpoint to read and no replica label to remove.
-    pub fn view(self: &Arc<Self>, own: Arc<dyn Queryable>, replicas: Replicas) -> Option<GlobalView> {
-        if self.is_empty() && (replicas == Replicas::Separate || self.options.replica_labels.is_empty()) {
-            return None;
-        }
-        let responses = Pool::new(self.options.limits.query_bytes_max);
-        let query = Arc::new(Query { responses, infos: Arc::default(), is_local: AtomicBool::new(false) });
-        Some(GlobalView {
-            own,
-            endpoints: self.clone(),
-            replicas,
-            memory: self.dependencies.memory.clone(),
-            query: Some(query),
-        })
+/// A call that is not passed on.
+struct Plan {
+    sources: Vec<Arc<dyn ExternalSource>>,
+    context: Context,
+}
+
+impl ExternalSources {
+    /// A view for one request. What it collects counts in `memory`.
+    pub fn view(self: &Arc<Self>, own: Arc<dyn Queryable>, scope: Scope, memory: MemoryBudget) -> GlobalView {
+        let query = Query { memory, infos: Arc::default(), is_cached: AtomicBool::new(false) };
+        GlobalView { own, external: self.clone(), scope, account: Account::Query(Arc::new(query)) }
     }
 
-    /// A view for all evaluations of rules. The responses for other queries refuse none of them.
-    pub fn view_for_rules(self: &Arc<Self>, own: Arc<dyn Queryable>) -> Arc<dyn Queryable> {
-        Arc::new(GlobalView {
-            own,
-            endpoints: self.clone(),
-            replicas: Replicas::Merged,
-            memory: self.dependencies.memory.clone(),
-            query: None,
-        })
+    /// A view for all evaluations of rules. The memory of other queries refuses none of them.
+    pub fn view_for_rules(
+        self: &Arc<Self>,
+        own: Arc<dyn Queryable>,
+        memory_of: impl Fn(&TenantId) -> MemoryBudget + Send + Sync + 'static,
+    ) -> Arc<dyn Queryable> {
+        let account = Account::Rules(Arc::new(memory_of));
+        Arc::new(GlobalView { own, external: self.clone(), scope: Scope::Query, account })
     }
 }
 
 impl GlobalView {
-    /// Counts what it collects in this part of the memory of queries.
-    pub fn with_memory(self, memory: MemoryBudget) -> GlobalView {
-        GlobalView { memory, ..self }
-    }
-
-    /// The endpoints that have failed without a loss, because their replicas have answered.
+    /// Endpoints that have failed without a loss, and the time that was read downsampled.
     pub fn infos(&self) -> Vec<String> {
-        self.query.iter().flat_map(|query| query.infos.lock().clone()).collect()
+        match &self.account {
+            Account::Query(query) => query.infos.lock().to_vec(),
+            Account::Rules(_) => Vec::new(),
+        }
     }
 
-    fn replica_labels(&self) -> &[String] {
-        if self.replicas == Replicas::Merged { &self.endpoints.options.replica_labels } else { &[] }
+    fn replica_labels(&self, tenant: &TenantId) -> Vec<String> {
+        match self.scope {
+            Scope::Query | Scope::Federation => self.external.replica_labels.of(tenant),
+            Scope::Replicas | Scope::Served => Vec::new(),
+        }
     }
 
-    fn read_range(&self, range: TimeRange) -> TimeRange {
-        if self.replica_labels().is_empty() { range } else { replicas::widened(range) }
+    fn sources(&self, tenant: &TenantId) -> Vec<Arc<dyn ExternalSource>> {
+        let mut sources: Vec<Arc<dyn ExternalSource>> = Vec::new();
+        if !tenant.is_anonymous() {
+            return sources;
+        }
+        if let Some(buckets) = &self.external.buckets {
+            sources.push(buckets.clone());
+        }
+        let is_cached = matches!(&self.account, Account::Query(query) if query.is_cached.load(Ordering::Relaxed));
+        let reads_endpoints = matches!(self.scope, Scope::Query | Scope::Replicas) && !is_cached;
+        if let Some(endpoints) = self.external.endpoints.as_ref().filter(|all| reads_endpoints && !all.is_empty()) {
+            sources.push(endpoints.clone());
+        }
+        sources
     }
 
-    /// `None` if the cluster's own series are the answer as they are. Otherwise they may have replica labels, which are
-    /// removed whether or not an endpoint has the same series.
-    fn targets(&self, tenant: &TenantId, range: TimeRange, matchers: &[Matcher]) -> Option<Targets> {
-        let is_plain = self.endpoints.is_empty() && self.replica_labels().is_empty();
-        if is_plain || self.query.as_ref().is_some_and(|query| query.is_local.load(Ordering::Relaxed)) {
+    /// `None` if the cluster's own series are the answer as they are.
+    fn plan(&self, tenant: &TenantId, range: TimeRange, selectors: &[Vec<Matcher>]) -> Option<Plan> {
+        let mut sources = self.sources(tenant);
+        let replica_labels = self.replica_labels(tenant);
+        if sources.is_empty() && replica_labels.is_empty() {
             return None;
         }
-        let targets = if tenant.is_anonymous() {
-            self.endpoints.targets(self.read_range(range), matchers)
-        } else {
-            Targets::default()
+        let (memory, infos) = match &self.account {
+            Account::Query(query) => (Memory::new(query.memory.reservation(Precedence::Normal)), query.infos.clone()),
+            Account::Rules(memory_of) => (Memory::for_rule(&memory_of(tenant)), Arc::default()),
         };
-        (!targets.is_empty() || !self.replica_labels().is_empty()).then_some(targets)
+        let context = Context {
+            replica_labels,
+            merges_replicas: self.scope != Scope::Replicas,
+            is_served: self.scope == Scope::Served,
+            memory,
+            missing: Missing::new(),
+            infos,
+            sources: None,
+        };
+        sources.retain(|source| selectors.iter().any(|matchers| source.matches(range, matchers, &context)));
+        (!sources.is_empty() || !context.replica_labels.is_empty()).then_some(Plan { sources, context })
     }
 
-    fn collector(&self, sources: Option<Sources>) -> Collector {
-        let endpoints = &self.endpoints;
-        let (query, infos, precedence) = match &self.query {
-            Some(query) => (query.responses.clone(), query.infos.clone(), Precedence::Normal),
-            None => (Pool::new(endpoints.options.limits.query_bytes_max), Arc::default(), Precedence::First),
-        };
-        let all = endpoints.all_responses.clone();
-        let memory = self.memory.clone();
-        let budget = Budget { query, all, memory, precedence };
-        let replica_labels = self.replica_labels().to_vec();
-        Collector { budget, replica_labels, missing: Missing::new(), infos, sources }
-    }
-
-    /// The request that gets all that merging needs.
-    fn widened(&self, request: &SelectRequest) -> SelectRequest {
-        let (range, samples) = match request.samples {
-            WantedSamples::None => (request.range, WantedSamples::None),
-            WantedSamples::Newest | WantedSamples::All => (self.read_range(request.range), WantedSamples::All),
-        };
-        SelectRequest { range, samples, labels: WantedLabels::All, ..request.clone() }
+    fn plan_select(&self, request: &SelectRequest) -> Option<Plan> {
+        self.plan(&request.tenant, request.range, std::slice::from_ref(&request.matchers))
     }
 
     async fn collect(
         &self,
-        collector: &Collector,
-        targets: Targets,
+        plan: &Plan,
         request: &SelectRequest,
-    ) -> Result<EndpointSeries, SelectError> {
-        let wide = self.widened(request);
-        let all_deleted =
-            self.endpoints.dependencies.deletions.as_ref().map(|deletions| deletions.current()).unwrap_or_default();
-        let applies = |deleted: &&deletions::DeletedRange| {
-            deleted.tenant == request.tenant && deleted.range.overlaps(&wide.range)
-        };
-        let deleted: Vec<_> = all_deleted.iter().filter(applies).cloned().collect();
-        let call = Request {
-            // Only its samples tell whether something is left of a series.
-            skip_chunks: request.samples == WantedSamples::None && deleted.is_empty(),
-            batch_size: RESPONSE_BATCH_SERIES,
-            ..Request::new(Method::Series, wide.range, request.matchers.clone())
-        };
-        let (mut replies, of_remotes, own) = try_join3(
-            collector.ask_stores(&targets, &call, request.range),
-            collector.ask_remotes(&targets, &call),
-            collector.own_replicas(&*self.own, &wide),
-        )
-        .await?;
-        replies.extend(of_remotes);
-        let replica_labels = collector.replica_labels.clone();
-        blocking(move || EndpointSeries::new([replies, own], &wide, &replica_labels, &deleted)).await
+    ) -> Result<BTreeMap<SeriesId, ReplicatedSeries>, SelectError> {
+        let all_deleted = self.external.deletions.as_ref().map(Deletions::current).unwrap_or_default();
+        let deleted: Vec<_> = all_deleted.iter().filter(|deleted| deleted.tenant == request.tenant).collect();
+        // Only its samples tell whether a deletion has left something of a series.
+        let needs_no_samples = request.samples == WantedSamples::None
+            && !deleted.iter().any(|deleted| deleted.range.overlaps(&request.range));
+        let samples = if needs_no_samples { WantedSamples::None } else { WantedSamples::All };
+        let collector = Arc::new(Collector {
+            request: SelectRequest { samples, labels: WantedLabels::All, ..request.clone() },
+            used: sample_use(request),
+            context: plan.context.clone(),
+            deleted: deleted.into_iter().collect::<DeletedSeries>(),
+            series: Mutex::default(),
+        });
+        let of_sources = try_join_all(plan.sources.iter().map(|source| source.collect(&collector)));
+        try_join(of_sources, self.collect_own_replicas(&collector)).await?;
+        Ok(std::mem::take(&mut *collector.series.lock()))
+    }
+
+    /// The cluster's own series that have a replica label. Without it they have other ids, so they cannot be streamed.
+    async fn collect_own_replicas(&self, collector: &Collector) -> Result<(), SelectError> {
+        let names = &collector.context.replica_labels;
+        for (at, name) in names.iter().enumerate() {
+            let mut request = for_merging(&collector.request);
+            request.matchers.push(Matcher::new(name, MatchOp::NotEqual, "").expect("it has no pattern"));
+            request.matchers.extend(names[..at].iter().map(|earlier| Matcher::equal(earlier, "")));
+            let mut selection = self.own.select(request);
+            while let Some(batch) = selection.try_next().await? {
+                batch.into_iter().try_for_each(|series| collector.add_own(&series.labels, series.chunks))?;
+            }
+            selection.copy_missing(&collector.context.missing);
+        }
+        Ok(())
     }
 
     fn select_own(&self, request: SelectRequest, sources: Option<Sources>) -> Selection {
         match sources {
-            Some(sources) => self.own.select_counted(request, sources),
-            None => self.own.select(request),
+            Some(sources) => self.own.select_counted(for_own(request), sources),
+            None => self.own.select(for_own(request)),
         }
     }
 
-    fn merged(&self, collected: EndpointSeries, request: SelectRequest, collector: Collector) -> Selection {
-        let Collector { replica_labels, missing, sources, .. } = collector;
-        let own = if collected.has_replicas() {
-            self.select_own(self.widened(&request), sources).map_batches(move |mut batch| {
-                batch.retain(|series| replica_labels.iter().all(|name| series.labels.get(name).is_none()));
+    fn merged(
+        &self,
+        collected: BTreeMap<SeriesId, ReplicatedSeries>,
+        request: SelectRequest,
+        context: Context,
+    ) -> Selection {
+        let own = if collected.is_empty() { request.clone() } else { for_merging(&request) };
+        let mut own = self.select_own(own, context.sources.clone());
+        if !collected.is_empty() && !context.replica_labels.is_empty() {
+            let names = context.replica_labels.clone();
+            own = own.map_batches(move |mut batch| {
+                batch.retain(|series| names.iter().all(|name| series.labels.get(name).is_none()));
                 Ok(batch)
-            })
-        } else if collected.is_empty() {
-            self.select_own(request.clone(), sources)
-        } else {
-            // Other series come between the first ones of the response, which need all labels.
-            self.select_own(SelectRequest { labels: WantedLabels::All, ..request.clone() }, sources)
-        };
-        Selection::new(collected.merge(own, request, missing.clone()), missing)
+            });
+        }
+        let missing = context.missing.clone();
+        Selection::new(merge(collected, own, Output { used: sample_use(&request), request, context }), missing)
     }
 
     fn select_all(&self, request: SelectRequest, sources: Option<Sources>) -> Selection {
-        let Some(targets) = self.targets(&request.tenant, request.range, &request.matchers) else {
-            return self.select_own(request, sources);
-        };
+        let Some(mut plan) = self.plan_select(&request) else { return self.select_own(request, sources) };
+        plan.context.sources = sources;
         let view = self.clone();
-        let collector = self.collector(sources);
-        let missing = collector.missing.clone();
+        let missing = plan.context.missing.clone();
         let series = async move {
-            let collected = view.collect(&collector, targets, &request).await?;
-            Ok::<_, SelectError>(view.merged(collected, request, collector))
+            let collected = view.collect(&plan, &request).await?;
+            Ok::<_, SelectError>(view.merged(collected, request, plan.context))
         };
         Selection::new(series.try_flatten_stream().boxed(), missing)
     }
 
-    /// Adds the names or values of endpoints to `own`. Replica labels stay, because matchers can use them.
-    fn labels(
-        &self,
-        method: Method,
-        label: &str,
-        query: &LabelQuery,
-        own: BoxFuture<'static, Result<LabelQueryAnswer, SelectError>>,
-    ) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
-        if !query.tenant.is_anonymous() {
-            return own;
+    /// Adds the names or values of the sources to `own`.
+    fn labels(&self, name: Option<String>, mut query: LabelQuery, own: Answer) -> Answer {
+        if query.matcher_sets.is_empty() {
+            query.matcher_sets.push(Vec::new());
         }
-        let sets = if query.matcher_sets.is_empty() { vec![Vec::new()] } else { query.matcher_sets.clone() };
-        let endpoints = self.endpoints.clone();
-        let collector = self.collector(None);
-        let range = query.range;
-        let label = label.to_owned();
-        let foreign = async move {
-            let mut values = BTreeSet::new();
-            let mut charges = Vec::new();
-            for matchers in sets {
-                let targets = endpoints.targets(range, &matchers);
-                if !targets.remotes.is_empty() {
-                    // Remote read has no such request. The text is Prometheus'.
-                    collector.missing.add("not implemented".to_owned());
-                }
-                let request = Request { label: label.clone(), ..Request::new(method, range, matchers) };
-                for reply in collector.ask_stores(&targets, &request, range).await? {
-                    values.extend(reply.texts);
-                    charges.push(reply.charge);
-                }
-            }
-            Ok((values, collector.missing.to_vec()))
+        let Some(Plan { sources, context }) = self.plan(&query.tenant, query.range, &query.matcher_sets) else {
+            return own;
         };
         async move {
-            let (own, (mut values, warnings)) = try_join(own, foreign).await?;
-            values.extend(own.values);
-            Ok(LabelQueryAnswer { values: values.into_iter().collect(), warnings: [own.warnings, warnings].concat() })
+            let external = try_join_all(sources.iter().map(|source| source.labels(name.as_deref(), &query, &context)));
+            let (own, external) = try_join(own, external).await?;
+            let values: BTreeSet<String> = own.values.into_iter().chain(external.into_iter().flatten()).collect();
+            let warnings = [own.warnings, context.missing.to_vec()].concat();
+            Ok(LabelQueryAnswer { values: values.into_iter().collect(), warnings })
         }
         .boxed()
     }
@@ -254,46 +261,113 @@ impl Queryable for GlobalView {
         self.select_all(request, Some(sources))
     }
 
-    /// An endpoint cannot say what has changed.
     fn revision(&self, request: &RevisionRequest) -> BoxFuture<'static, Option<Revision>> {
-        if request.selectors.iter().any(|matchers| self.targets(&request.tenant, request.range, matchers).is_some()) {
-            return ready(None).boxed();
+        let plan = self.plan(&request.tenant, request.range, &request.selectors);
+        let mut parts = Vec::new();
+        if let Some(Plan { sources, context }) = &plan {
+            for source in sources {
+                let Some(more) = source.revision(request.range, &request.selectors, context) else {
+                    return ready(None).boxed();
+                };
+                parts.extend(more);
+            }
+            if !context.replica_labels.is_empty() {
+                let mut hasher = DefaultHasher::new();
+                context.replica_labels.hash(&mut hasher);
+                let range = TimeRange::new(TimestampMs::MIN, TimestampMs::MAX);
+                parts.push(Part { kind: "replica labels", id: hasher.finish().into(), version: 0, range });
+            }
         }
-        if let Some(query) = &self.query {
-            query.is_local.store(true, Ordering::Relaxed);
+        if let Account::Query(query) = &self.account {
+            query.is_cached.store(true, Ordering::Relaxed);
         }
-        self.own.revision(request)
+        if plan.is_none() {
+            return self.own.revision(request);
+        }
+        // A sample also decides about those of other replicas in the margin around it.
+        // A deletion hides a whole window of downsampled history, whose sample is repeated for another one.
+        let has_sources = plan.is_some_and(|plan| !plan.sources.is_empty());
+        let reach = DurationMs(if has_sources { 2 * downsampled::RESOLUTION_MAX.0 } else { 0 });
+        let range = widened(request.range);
+        let range = TimeRange::new(TimestampMs(range.mint.0.saturating_sub(reach.0)), range.maxt);
+        let own = self.own.revision(&RevisionRequest { range, ..request.clone() });
+        async move {
+            let own = own.await?;
+            let widen = |part: Part| {
+                let after = if part.kind == "deletion" { reach.0 } else { 0 };
+                let range = TimeRange::new(part.range.mint, TimestampMs(part.range.maxt.0.saturating_add(after)));
+                Part { range: widened(range), ..part }
+            };
+            let parts = own.parts.into_iter().chain(parts).map(widen);
+            let appended_from = own.appended_from.map(|at| widened(TimeRange::new(at, at)).mint);
+            Some(Revision { parts: parts.collect(), marks: own.marks, appended_from })
+        }
+        .boxed()
+    }
+
+    /// Entries of `remote_read` alone are no reason: they have neither replicas nor downsampled history.
+    fn depends_on_function(&self, tenant: &TenantId) -> bool {
+        let ExternalSources { endpoints, buckets, .. } = &*self.external;
+        let has_sources = || buckets.is_some() || endpoints.as_ref().is_some_and(|endpoints| endpoints.has_stores());
+        tenant.is_anonymous() && has_sources() || !self.replica_labels(tenant).is_empty()
     }
 
     fn has_tasks(&self) -> bool {
         self.own.has_tasks()
     }
 
-    /// Endpoints are read first. Tasks know nothing of their series, so there are tasks only if they have none.
+    /// The sources are read first. Tasks know nothing of their series, so there are tasks only if they have none.
     fn divide(&self, request: SelectRequest, size: Size) -> Division {
-        let Some(targets) = self.targets(&request.tenant, request.range, &request.matchers) else {
-            return self.own.divide(request, size);
-        };
+        let Some(plan) = self.plan_select(&request) else { return self.own.divide(for_own(request), size) };
         let view = self.clone();
-        let collector = self.collector(None);
         async move {
-            let series = match view.collect(&collector, targets, &request).await {
+            let series = match view.collect(&plan, &request).await {
                 Err(error) => Selection::from(stream::iter([Err(error)]).boxed()),
-                Ok(collected) if !collected.is_empty() => view.merged(collected, request, collector),
-                Ok(_) => return with_missing(view.own.divide(request, size).await, collector.missing),
+                Ok(collected) if !collected.is_empty() => view.merged(collected, request, plan.context),
+                Ok(_) => return with_missing(view.own.divide(for_own(request), size).await, plan.context.missing),
             };
-            DividedSelection::Whole { series, reason: "endpoints or replicas have series of this selector" }
+            DividedSelection::Whole {
+                series,
+                reason: "endpoints, foreign buckets or replicas have series of this selector",
+            }
         }
         .boxed()
     }
 
-    fn label_names(&self, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
-        self.labels(Method::LabelNames, "", &query, self.own.label_names(query.clone()))
+    fn label_names(&self, query: LabelQuery) -> Answer {
+        let own = self.own.label_names(query.clone());
+        self.labels(None, query, own)
     }
 
-    fn label_values(&self, name: &str, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
-        self.labels(Method::LabelValues, name, &query, self.own.label_values(name, query.clone()))
+    fn label_values(&self, name: &str, query: LabelQuery) -> Answer {
+        let own = self.own.label_values(name, query.clone());
+        self.labels(Some(name.to_owned()), query, own)
     }
+}
+
+fn sample_use(request: &SelectRequest) -> Option<SampleUse> {
+    match request.samples {
+        WantedSamples::For(used) => Some(used),
+        WantedSamples::Newest => Some(SampleUse::Lookback),
+        WantedSamples::None | WantedSamples::All => None,
+    }
+}
+
+/// The cluster has the same samples for all functions.
+fn for_own(request: SelectRequest) -> SelectRequest {
+    match request.samples {
+        WantedSamples::For(_) => SelectRequest { samples: WantedSamples::All, ..request },
+        WantedSamples::None | WantedSamples::Newest | WantedSamples::All => request,
+    }
+}
+
+/// The request that gets all that merging needs: other series come between the first ones, and gaps must be known.
+fn for_merging(request: &SelectRequest) -> SelectRequest {
+    let request = SelectRequest { labels: WantedLabels::All, ..request.clone() };
+    if request.samples == WantedSamples::None {
+        return request;
+    }
+    SelectRequest { range: widened(request.range), samples: WantedSamples::All, ..request }
 }
 
 fn with_missing(divided: DividedSelection, missing: Missing) -> DividedSelection {

@@ -25,7 +25,6 @@ mod stats;
 mod symbols;
 mod tenant;
 mod usage;
-mod values;
 
 use std::path::{Path, PathBuf};
 
@@ -34,8 +33,8 @@ pub use select::{Order, Selection};
 pub use snapshot::RecoveredState;
 pub use snapshot_files::{SNAPSHOTS_FOLDER, inherit_directory};
 pub use stats::{HeadStats, TenantStats, ValueCounts};
+pub use storage::values::{EncodedChunk, decode as decode_values, encode as encode_values};
 pub use usage::{Size, TenantUsage, UsageKey};
-pub use values::{EncodedChunk, decode as decode_values, encode as encode_values};
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {

@@ -5,19 +5,16 @@ use model::{SampleValue, join_values};
 use storage::ChunkEncoding;
 
 use crate::Error;
+use storage::values::{self, Cut, OpenHistograms};
+pub(crate) use storage::values::{CHUNK_ALIGN_MS, CHUNK_SAMPLES_MAX};
+
 use crate::chunk_files::{ChunkFiles, SealedChunk};
 use crate::open_chunks::{Appender, OPEN_CHUNK_BYTES_MAX, OpenChunks};
 use crate::postings::SeriesRef;
-use crate::values::{self, Cut, OpenHistograms};
 
-/// Maximum number of samples per chunk, as in Prometheus.
-pub(crate) const CHUNK_SAMPLES_MAX: u16 = 120;
 /// A float takes at most 160 bits: the count, a varint and a value, if it is the first.
 pub(crate) const SAMPLE_BYTES_MAX: usize = 20;
 const _: () = assert!(CHUNK_SAMPLES_MAX as usize * SAMPLE_BYTES_MAX <= OPEN_CHUNK_BYTES_MAX);
-/// Chunks are also cut at multiples of half an hour. So replicas have identical chunks again soon after a
-/// disturbance, and no chunk crosses a two-hour range.
-pub(crate) const CHUNK_ALIGN_MS: i64 = 30 * 60 * 1000;
 /// Maximum number of late samples that are kept unsorted. Then they are encoded.
 const LATE_SAMPLES_MAX: usize = 64;
 

@@ -34,6 +34,7 @@ use disk::{Disk, File};
 use model::{Exemplar, Labels, Metadata, MetricType, PackedLabels, PartitionId, SeriesId, TenantId, TimestampMs};
 use parking_lot::{Mutex, RwLock};
 use storage::ChunkEncoding;
+use storage::values::OpenHistograms;
 
 use crate::chunk_files::{ChunkFiles, FILES_MAX, SealedChunk};
 use crate::head::{Head, Limits};
@@ -41,7 +42,6 @@ use crate::series::{CHUNK_ALIGN_MS, CHUNK_SAMPLES_MAX, MemSeries, Rare, SAMPLE_B
 use crate::snapshot_files::SnapshotFiles;
 use crate::tenant::{Index, Tenant};
 use crate::usage::Usage;
-use crate::values::OpenHistograms;
 use crate::{Error, partition::Partition};
 
 const MAGIC: &[u8; 8] = b"NTXSNAP1";

@@ -121,6 +121,8 @@ pub struct QueryParams {
     pub counts_steps: bool,
     /// Ends the query with [`QueryError::Sparse`] if it needs less memory in [`Slices`]. See [`can_slice`].
     pub is_divisible: bool,
+    /// Leaves say which function reads them. See `storage::Queryable::depends_on_function`.
+    pub names_functions: bool,
     /// The steps are a part of a step-local query. [`QueryError::TypesVary`] then ends the query, because the next plan
     /// may not be step-local.
     pub is_part: bool,
@@ -153,6 +155,7 @@ impl QueryParams {
             partition_series: None,
             counts_steps: false,
             is_divisible: false,
+            names_functions: false,
             is_part: false,
             memory: Reservation::default(),
             interrupt: Interrupt::default(),

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use model::{Labels, LabelsBuilder, METRIC_NAME, MatchOp, Matcher, TimeRange, TimestampMs};
 use promql::ast::{BinaryOp, Cardinality, Expr, ExprKind, UnaryOp, ValueType};
-use storage::{WantedLabels, WantedSamples};
+use storage::{SampleUse, WantedLabels, WantedSamples};
 
 use super::column::Grid;
 use super::duration::QueryTimes;
@@ -44,6 +44,8 @@ pub(crate) struct PlanTree {
     pub(crate) assumes_one_type: bool,
     /// Some rows conflict even if they have values at different steps ([`Uniqueness::Strict`]).
     pub(crate) checks_whole_series: bool,
+    /// A selector has several leaves only because of [`QueryParams::names_functions`].
+    pub(crate) is_split: bool,
 }
 
 /// A vector during planning: either still evaluated series by series, or a node that needs all rows.
@@ -144,6 +146,8 @@ struct Planner<'a> {
     assumes_one_type: bool,
     /// See [`PlanTree::checks_whole_series`].
     checks_whole_series: bool,
+    /// See [`PlanTree::is_split`].
+    is_split: bool,
     /// Total size of the regular expressions of `label_replace`.
     regexp_bytes: usize,
     ticker: Ticker,
@@ -174,11 +178,13 @@ pub(crate) fn plan(expr: &Expr, params: &QueryParams) -> Result<PlanTree, QueryE
         numbers: 0,
         assumes_one_type: false,
         checks_whole_series: false,
+        is_split: false,
         regexp_bytes: 0,
         ticker: Ticker::new(&params.interrupt),
     };
     let root = planner.root(expr, grid, is_instant)?;
-    let Planner { mut leaves, leaf_plans, pipelines, cells, assumes_one_type, checks_whole_series, .. } = planner;
+    let Planner { mut leaves, leaf_plans, pipelines, cells, assumes_one_type, checks_whole_series, is_split, .. } =
+        planner;
     for (leaf, plan) in leaves.iter_mut().zip(&leaf_plans) {
         if plan.pipelines.iter().all(|at| wants_newest(&pipelines[*at], leaf.range)) {
             leaf.samples = WantedSamples::Newest;
@@ -195,6 +201,7 @@ pub(crate) fn plan(expr: &Expr, params: &QueryParams) -> Result<PlanTree, QueryE
         cells,
         assumes_one_type,
         checks_whole_series,
+        is_split,
     };
     if params.partition_series.is_some() {
         partition::extract(&mut planned);
@@ -240,7 +247,7 @@ impl Planner<'_> {
                 let (ending, matchers) = self.selector(&matrix.selector, grid)?;
                 let spec = self.times.window(&matrix.range, ending)?;
                 let extension = Extension::new(matrix.selector.edges, self.params.lookback.0);
-                let leaf = self.leaf(matchers, samples_of(grid, spec, extension));
+                let leaf = self.leaf(matchers, samples_of(grid, spec, extension), None);
                 let source = Source::Instant { end: spec.end, lookback: spec.range };
                 let pipeline = Pipeline {
                     leaf,
@@ -383,11 +390,12 @@ impl Planner<'_> {
     }
 
     /// Returns a leaf with the same matchers and an overlapping range, or adds one.
-    fn leaf(&mut self, matchers: Vec<Matcher>, range: TimeRange) -> usize {
+    fn leaf(&mut self, matchers: Vec<Matcher>, range: TimeRange, used: Option<SampleUse>) -> usize {
+        let samples = used.filter(|_| self.params.names_functions).map_or(WantedSamples::All, WantedSamples::For);
         let storage_range = std::mem::take(&mut self.storage_range);
         if storage_range != StorageRange::default() {
             self.cut_leaves.push(self.leaves.len());
-            return self.new_leaf(matchers, storage_range.restrict(range));
+            return self.new_leaf(matchers, storage_range.restrict(range), samples);
         }
         let same = |leaf: &Leaf| {
             let both_ways = |a: &[Matcher], b: &[Matcher]| a.iter().all(|m| b.contains(m));
@@ -397,16 +405,18 @@ impl Planner<'_> {
                 && range.mint <= leaf.range.maxt
         };
         let shared = |(at, leaf): (usize, &Leaf)| !self.cut_leaves.contains(&at) && same(leaf);
-        if let Some(at) = self.leaves.iter().enumerate().position(shared) {
+        let others = || self.leaves.iter().enumerate().filter(|other| shared(*other));
+        self.is_split |= others().any(|(_, leaf)| leaf.samples != samples);
+        if let Some(at) = others().find(|(_, leaf)| leaf.samples == samples).map(|(at, _)| at) {
             let known = &mut self.leaves[at].range;
             *known = TimeRange::new(known.mint.min(range.mint), known.maxt.max(range.maxt));
             return at;
         }
-        self.new_leaf(matchers, range)
+        self.new_leaf(matchers, range, samples)
     }
 
-    fn new_leaf(&mut self, matchers: Vec<Matcher>, range: TimeRange) -> usize {
-        self.leaves.push(Leaf { matchers, range, samples: WantedSamples::All, labels: WantedLabels::All });
+    fn new_leaf(&mut self, matchers: Vec<Matcher>, range: TimeRange, samples: WantedSamples) -> usize {
+        self.leaves.push(Leaf { matchers, range, samples, labels: WantedLabels::All });
         self.leaf_plans.push(LeafPlan::default());
         self.leaves.len() - 1
     }

@@ -38,6 +38,10 @@ impl Plan {
     /// Why the querier evaluates a leaf itself. `None` if tasks would return less than its chunks.
     pub fn why_no_tasks(&self, leaf: usize) -> Option<&'static str> {
         let planned = &self.state.planned;
+        // Another node would number the leaves differently.
+        if planned.is_split {
+            return Some("the query reads a selector once for each function");
+        }
         planned.leaf_plans[leaf].pipelines.iter().map(|at| &planned.pipelines[*at]).find_map(|pipeline| {
             let grid = pipeline.out_grid();
             let has_long_rows = grid.count > 1 && grid.step <= ROWS_LARGER_UP_TO.0;

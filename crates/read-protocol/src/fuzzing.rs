@@ -26,12 +26,13 @@ pub fn fuzz_store_api(bytes: &[u8]) {
     grpc::put_frame(&mut framed, bytes, Compression::Identity);
     for body in [Bytes::copy_from_slice(bytes), framed.into()] {
         drop(Announcement::decode(&body));
+        drop(store_api::read_downsampled::<DecodeError>(&body, |_| Ok(())));
         for method in Method::ALL {
             let message = grpc::read_request(&body, Compression::Snappy);
             drop(message.and_then(|message| store_api::Request::decode(method, &message)));
             drop(store_api::read_response(method, &body, |item| match item {
                 Item::Series(series) => merge(series),
-                Item::Text(_) | Item::Warning(_) => Ok(()),
+                Item::Downsampled(..) | Item::Text(_) | Item::Warning(_) => Ok(()),
             }));
         }
     }
@@ -41,9 +42,7 @@ pub fn fuzz_store_api(bytes: &[u8]) {
 }
 
 fn merge(series: RawSeries) -> Result<(), DecodeError> {
-    let mut replicas: Vec<_> = series.chunks.iter().take(8).map(|chunk| vec![chunk.clone()]).collect();
-    replicas.push(series.chunks);
-    let merged = replicas::merge(replicas).expect("chunks were checked");
+    let merged = storage::chunks::disjoint(series.chunks, &|_| Ok(())).expect("chunks were checked");
     assert!(merged.windows(2).all(|pair| pair[0].maxt < pair[1].mint));
     Ok(())
 }

@@ -282,10 +282,10 @@ fn read_time_series<E: From<DecodeError>>(
         };
         run.push((check_timestamp(at).map_err(invalid)?.0, value));
         if run.len() == RUN_SAMPLES_MAX {
-            each(RawSeries { labels: labels.clone(), chunks: replicas::encode(std::mem::take(&mut run)) })?;
+            each(RawSeries { labels: labels.clone(), chunks: storage::chunks::encode(std::mem::take(&mut run)) })?;
         }
     }
-    each(RawSeries { labels, chunks: replicas::encode(run) })
+    each(RawSeries { labels, chunks: storage::chunks::encode(run) })
 }
 
 fn read_float(message: &[u8]) -> Result<(i64, SampleValue), DecodeError> {

@@ -2,9 +2,9 @@
 //! `pkg/store/storepb/rpc.proto` and `types.proto` of Thanos 0.42.
 
 use bytes::Bytes;
-use model::{Labels, Matcher, TimeRange};
+use model::{DurationMs, Labels, Matcher, TimeRange};
 use protowire::{Content, Fields};
-use storage::ChunkEncoding;
+use storage::{Aggregates, ChunkEncoding, SampleUse};
 
 use crate::error::{DecodeError, at_most, text};
 use crate::grpc::take_message;
@@ -22,7 +22,9 @@ const LABEL_SETS_MAX: usize = 100_000;
 /// Limit of `without_replica_labels`. Each label of each series is compared with them.
 const REPLICA_LABELS_MAX: usize = 100;
 
-/// The field `shard_info` of a `SeriesRequest`.
+/// `max_resolution_window`, `aggregates` and `shard_info` of a `SeriesRequest`.
+const RESOLUTION_FIELD: u64 = 4;
+const AGGREGATES_FIELD: u64 = 5;
 const SHARD_FIELD: u64 = 13;
 
 /// A method of the service `Store`.
@@ -73,7 +75,7 @@ impl Method {
     }
 }
 
-/// The request of any [`Method`]. It always asks for raw chunks.
+/// The request of any [`Method`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Request {
     pub method: Method,
@@ -90,6 +92,16 @@ pub struct Request {
     pub limit: u32,
     /// The most series in a message. With 0 or 1, the client does not know batches.
     pub batch_size: u32,
+    /// `None` for raw chunks. Decoding ignores it, because a server may always answer with those.
+    pub downsampling: Option<Downsampling>,
+}
+
+/// Asks for the coarsest chunks up to a resolution.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Downsampling {
+    pub resolution: DurationMs,
+    /// Selects the aggregates.
+    pub used: Option<SampleUse>,
 }
 
 impl Request {
@@ -105,6 +117,7 @@ impl Request {
             without_labels,
             limit: 0,
             batch_size: 0,
+            downsampling: None,
         }
     }
 
@@ -126,6 +139,18 @@ impl Request {
             if number != 0 {
                 put_int(&mut out, number, value.into());
             }
+        }
+        if let Some(Downsampling { resolution, used }) = self.downsampling {
+            put_int(&mut out, RESOLUTION_FIELD, resolution.0);
+            let aggregates: &[u8] = match used {
+                None | Some(SampleUse::Lookback) => &[1, 2],
+                Some(SampleUse::Count) => &[1],
+                Some(SampleUse::Sum) => &[2],
+                Some(SampleUse::Min) => &[3],
+                Some(SampleUse::Max) => &[4],
+                Some(SampleUse::Counter) => &[5],
+            };
+            put_bytes(&mut out, AGGREGATES_FIELD, aggregates);
         }
         out
     }
@@ -263,6 +288,8 @@ pub fn put_text(out: &mut Vec<u8>, text: &str) {
 pub enum Item {
     /// Series come in any order, and one can come in several parts.
     Series(RawSeries),
+    /// The chunks of a series that are not raw.
+    Downsampled(Labels, Vec<Aggregates>),
     /// A label name or value.
     Text(String),
     Warning(String),
@@ -272,23 +299,48 @@ pub enum Item {
 pub fn read_response<E: From<DecodeError>>(
     method: Method,
     body: &Bytes,
+    each: impl FnMut(Item) -> Result<(), E>,
+) -> Result<(), E> {
+    let mut reader = SeriesReader::new(body, read_chunk);
+    read_items(method, body, |series| reader.read(series).map(Item::Series), each)
+}
+
+/// Like [`read_response`], for a request with [`Downsampling`]. Raw chunks are left out.
+pub fn read_downsampled<E: From<DecodeError>>(body: &Bytes, each: impl FnMut(Item) -> Result<(), E>) -> Result<(), E> {
+    let read_series = |series: &[u8]| {
+        let labels = read_labels(series)?;
+        let mut chunks = Vec::new();
+        let mut fields = Fields::new(series);
+        while let Some(field) = fields.next()? {
+            if let (2, Content::Bytes(chunk)) = field {
+                let read = read_aggregates(body, chunk);
+                chunks.extend(read.map_err(|reason| DecodeError::Series { labels: labels.clone(), reason })?);
+            }
+        }
+        Ok(Item::Downsampled(labels, chunks))
+    };
+    read_items(Method::Series, body, read_series, each)
+}
+
+fn read_items<E: From<DecodeError>>(
+    method: Method,
+    mut rest: &[u8],
+    mut read_series: impl FnMut(&[u8]) -> Result<Item, DecodeError>,
     mut each: impl FnMut(Item) -> Result<(), E>,
 ) -> Result<(), E> {
-    let mut rest = &body[..];
-    let mut reader = SeriesReader::new(body, read_chunk);
     while !rest.is_empty() {
         let mut fields = Fields::new(take_message(&mut rest)?);
         while let Some((number, content)) = fields.next().map_err(DecodeError::from)? {
             let Content::Bytes(bytes) = content else { continue };
             match (number, method) {
-                (1, Method::Series) => each(Item::Series(reader.read(bytes)?))?,
+                (1, Method::Series) => each(read_series(bytes)?)?,
                 (1, _) => each(Item::Text(text(bytes)?.to_owned()))?,
                 (2, _) => each(Item::Warning(String::from_utf8_lossy(bytes).into_owned()))?,
                 (4, Method::Series) => {
                     let mut batch = Fields::new(bytes);
                     while let Some(field) = batch.next().map_err(DecodeError::from)? {
                         if let (1, Content::Bytes(series)) = field {
-                            each(Item::Series(reader.read(series)?))?;
+                            each(read_series(series)?)?;
                         }
                     }
                 }
@@ -299,13 +351,26 @@ pub fn read_response<E: From<DecodeError>>(
     Ok(())
 }
 
-/// Reads an `AggrChunk`.
+/// Reads an `AggrChunk` that must be raw.
 fn read_chunk(message: &[u8]) -> Result<(ChunkEncoding, &[u8]), String> {
-    let (_, raw) = number_and_bytes(message, 1, 3)?;
-    if raw.is_empty() {
-        return Err("a chunk is downsampled, although raw ones were requested".to_owned());
+    read_part(message, 3)?.ok_or_else(|| "a chunk is downsampled, although raw ones were requested".to_owned())
+}
+
+/// Reads an `AggrChunk`. `None` if it is raw.
+fn read_aggregates(body: &Bytes, message: &[u8]) -> Result<Option<Aggregates>, String> {
+    let part =
+        |field| read_part(message, field).map(|part| part.map(|(encoding, data)| (encoding, body.slice_ref(data))));
+    let all = Aggregates { count: part(4)?, sum: part(5)?, min: part(6)?, max: part(7)?, counter: part(8)? };
+    Ok((all != Aggregates::default()).then_some(all))
+}
+
+/// Reads a field of an `AggrChunk`.
+fn read_part(message: &[u8], field: u64) -> Result<Option<(ChunkEncoding, &[u8])>, String> {
+    let (_, part) = number_and_bytes(message, 1, field)?;
+    if part.is_empty() {
+        return Ok(None);
     }
-    let (number, data) = number_and_bytes(raw, 1, 2)?;
+    let (number, data) = number_and_bytes(part, 1, 2)?;
     let encoding = usize::try_from(number).ok().and_then(|number| ENCODINGS.get(number));
-    Ok((*encoding.ok_or_else(|| format!("a chunk has the unknown encoding {number}"))?, data))
+    Ok(Some((*encoding.ok_or_else(|| format!("a chunk has the unknown encoding {number}"))?, data)))
 }

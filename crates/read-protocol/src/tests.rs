@@ -13,7 +13,7 @@ const RANGE: TimeRange = TimeRange { mint: TimestampMs(-5), maxt: TimestampMs(10
 fn series() -> RawSeries {
     let histogram = Histogram { count: 2, zero_count: 2, ..Histogram::default() };
     let floats = (0..300).map(|at| (at, SampleValue::Float(at as f64 / 7.0)));
-    let chunks = replicas::encode(floats.chain([(400, SampleValue::Histogram(Box::new(histogram)))]).collect());
+    let chunks = storage::chunks::encode(floats.chain([(400, SampleValue::Histogram(Box::new(histogram)))]).collect());
     RawSeries { labels: Labels::from_pairs([("__name__", "x"), ("é", "1")]).unwrap(), chunks }
 }
 
@@ -171,7 +171,7 @@ fn messages_of_remote_read_survive_encoding() {
     stream[50] ^= 1;
     assert!(matches!(frames(&stream, 1 << 20), Err(DecodeError::Checksum)));
 
-    let samples = series().chunks.iter().flat_map(|chunk| replicas::decode(chunk).unwrap()).collect::<Vec<_>>();
+    let samples = series().chunks.iter().flat_map(|chunk| storage::chunks::decode(chunk).unwrap()).collect::<Vec<_>>();
     let put_samples =
         |out: &mut Vec<u8>| samples.iter().for_each(|(at, value)| remote_read::put_sample(out, *at, value));
     let mut response = Vec::new();

@@ -1,54 +1,170 @@
-//! The chunks of one series.
+//! The chunks of one series. Few bytes can hold many samples, so samples are decoded only as they are needed.
+
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
 
 use chunkenc::DecodeError;
-use model::{SampleValue, TimestampMs};
-use storage::Chunk;
+use model::{SampleValue, TimestampMs, join};
+
+use crate::values::{self, CHUNK_SAMPLES_MAX, Decoder, EncodedChunk};
+use crate::{Chunk, SelectError};
+
+/// Histograms of this many bytes are encoded even if they do not fill a chunk.
+const PENDING_BYTES_MAX: usize = 1 << 20;
+/// Roughly the memory of a decoder, and what an allocation takes besides its bytes.
+const DECODER_BYTES: usize = 512;
+const ALLOCATION_BYTES: usize = 32;
+
+/// A timestamp in milliseconds with its value.
+pub type Sample = (i64, SampleValue);
+
+/// Counts more bytes in the memory of a query, or refuses them.
+pub type Charge<'a> = &'a dyn Fn(usize) -> Result<(), SelectError>;
+
+impl From<DecodeError> for SelectError {
+    fn from(error: DecodeError) -> SelectError {
+        SelectError::Unreadable { what: "a chunk".to_owned(), reason: error.to_string() }
+    }
+}
 
 /// Sorts chunks, and encodes those that overlap again. Of two samples with the same timestamp, [`model::join`] selects
-/// one.
-pub fn disjoint(mut chunks: Vec<Chunk>) -> Result<Vec<Chunk>, DecodeError> {
+/// one. The new chunks can be much larger than the old ones.
+pub fn disjoint(mut chunks: Vec<Chunk>, charge: Charge<'_>) -> Result<Vec<Chunk>, SelectError> {
     if chunks.windows(2).all(|pair| pair[0].maxt < pair[1].mint) {
         return Ok(chunks);
     }
     chunks.sort_by_key(|chunk| (chunk.mint, chunk.maxt));
     chunks.dedup();
-    let mut joined = Vec::with_capacity(chunks.len());
-    let mut overlapping = Vec::new();
-    let mut end = TimestampMs::MIN;
-    for chunk in chunks {
-        if chunk.mint > end {
-            joined.extend(join(std::mem::take(&mut overlapping))?);
+    let mut writer = Writer::new(charge);
+    let mut rest = &chunks[..];
+    while let Some(first) = rest.first() {
+        let mut end = first.maxt;
+        let mut count = 1;
+        while let Some(next) = rest.get(count).filter(|next| next.mint <= end) {
+            end = end.max(next.maxt);
+            count += 1;
         }
-        end = end.max(chunk.maxt);
-        overlapping.push(chunk);
+        if count == 1 {
+            writer.push_chunk(first.clone())?;
+        } else {
+            join_into(&mut writer, &rest[..count], charge)?;
+        }
+        rest = &rest[count..];
     }
-    joined.extend(join(overlapping)?);
-    Ok(joined)
+    writer.finish()
 }
 
 /// The samples of a chunk, without start timestamps.
-pub fn decode(chunk: &Chunk) -> Result<Vec<(i64, SampleValue)>, DecodeError> {
-    head::decode_values(chunk.encoding, &chunk.data)
+pub fn decode(chunk: &Chunk) -> Result<Vec<Sample>, DecodeError> {
+    values::decode(chunk.encoding, &chunk.data)
 }
 
 /// Sorts valid samples, and encodes them into chunks that do not overlap.
-pub fn encode(samples: Vec<(i64, SampleValue)>) -> Vec<Chunk> {
-    let chunk = |encoded: head::EncodedChunk| Chunk {
-        encoding: encoded.encoding,
-        mint: TimestampMs(encoded.mint),
-        maxt: TimestampMs(encoded.maxt),
-        data: encoded.data.into(),
+pub fn encode(samples: Vec<Sample>) -> Vec<Chunk> {
+    let chunk = |EncodedChunk { encoding, mint, maxt, data }| Chunk {
+        encoding,
+        mint: TimestampMs(mint),
+        maxt: TimestampMs(maxt),
+        data: data.into(),
     };
-    head::encode_values(samples).into_iter().map(chunk).collect()
+    values::encode(samples).into_iter().map(chunk).collect()
 }
 
-fn join(overlapping: Vec<Chunk>) -> Result<Vec<Chunk>, DecodeError> {
-    if overlapping.len() < 2 {
-        return Ok(overlapping);
+/// Roughly the memory of a decoded sample.
+#[inline]
+pub fn sample_bytes(value: &SampleValue) -> usize {
+    /// The fields of a histogram, with its allocations.
+    const HISTOGRAM_BYTES: usize = 320;
+    let numbers = match value {
+        SampleValue::Float(_) => return size_of::<Sample>(),
+        SampleValue::Histogram(h) => {
+            let spans = h.positive_spans.len() + h.negative_spans.len();
+            spans + h.positive_buckets.len() + h.negative_buckets.len() + h.custom_values.len()
+        }
+        SampleValue::FloatHistogram(h) => {
+            let spans = h.positive_spans.len() + h.negative_spans.len();
+            spans + h.positive_buckets.len() + h.negative_buckets.len() + h.custom_values.len()
+        }
+    };
+    HISTOGRAM_BYTES + 8 * numbers
+}
+
+/// Builds a list of chunks from samples and whole chunks that come in the order of time.
+pub struct Writer<'a> {
+    chunks: Vec<Chunk>,
+    pending: Vec<Sample>,
+    pending_bytes: usize,
+    charge: Charge<'a>,
+}
+
+impl<'a> Writer<'a> {
+    /// `charge` gets the size of each new chunk.
+    pub fn new(charge: Charge<'a>) -> Writer<'a> {
+        Writer { chunks: Vec::new(), pending: Vec::new(), pending_bytes: 0, charge }
     }
-    let mut samples = Vec::new();
-    for chunk in &overlapping {
-        samples.extend(decode(chunk)?);
+
+    /// Adds a sample.
+    pub fn push(&mut self, sample: Sample) -> Result<(), SelectError> {
+        self.pending_bytes += sample_bytes(&sample.1);
+        self.pending.push(sample);
+        if self.pending.len() >= usize::from(CHUNK_SAMPLES_MAX) || self.pending_bytes >= PENDING_BYTES_MAX {
+            self.flush()?;
+        }
+        Ok(())
     }
-    Ok(encode(samples))
+
+    /// Adds a chunk as it is.
+    pub fn push_chunk(&mut self, chunk: Chunk) -> Result<(), SelectError> {
+        self.flush()?;
+        self.chunks.push(chunk);
+        Ok(())
+    }
+
+    /// All chunks.
+    pub fn finish(mut self) -> Result<Vec<Chunk>, SelectError> {
+        self.flush()?;
+        Ok(self.chunks)
+    }
+
+    fn flush(&mut self) -> Result<(), SelectError> {
+        self.pending_bytes = 0;
+        for chunk in encode(std::mem::take(&mut self.pending)) {
+            // Both the list and the encoder double their capacity.
+            (self.charge)(2 * (size_of::<Chunk>() + chunk.data.len()) + ALLOCATION_BYTES)?;
+            self.chunks.push(chunk);
+        }
+        Ok(())
+    }
+}
+
+/// Holds one sample of each chunk at a time.
+fn join_into(writer: &mut Writer<'_>, overlapping: &[Chunk], charge: Charge<'_>) -> Result<(), SelectError> {
+    let mut decoders = Vec::with_capacity(overlapping.len());
+    let mut earliest = BinaryHeap::new();
+    for chunk in overlapping {
+        let mut decoder = Decoder::new(chunk.encoding, &chunk.data)?;
+        if let Some((at, value)) = decoder.next().transpose()? {
+            charge(DECODER_BYTES + 2 * sample_bytes(&value))?;
+            earliest.push(Reverse((at, decoders.len())));
+            decoders.push((decoder, value));
+        }
+    }
+    let mut newest = None::<Sample>;
+    while let Some(Reverse((at, index))) = earliest.pop() {
+        let (decoder, held) = &mut decoders[index];
+        let value = std::mem::replace(held, SampleValue::Float(0.0));
+        if let Some((next_at, next)) = decoder.next().transpose()? {
+            *held = next;
+            earliest.push(Reverse((next_at, index)));
+        }
+        newest = Some(match newest {
+            Some((before, other)) if before == at => (at, join(other, value)),
+            Some(complete) => {
+                writer.push(complete)?;
+                (at, value)
+            }
+            None => (at, value),
+        });
+    }
+    newest.map_or(Ok(()), |last| writer.push(last))
 }

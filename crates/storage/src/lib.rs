@@ -10,6 +10,7 @@ mod append;
 mod appender;
 mod blocks;
 mod cause;
+pub mod chunks;
 mod merge;
 mod partition_set;
 mod revision;
@@ -18,6 +19,7 @@ mod select;
 mod sources;
 mod tasks;
 mod union;
+pub mod values;
 
 pub use append::{AppendError, AppendOutcome, ErrorClass, RejectReason, Rejection};
 pub use appender::{Appender, SampleSource};
@@ -28,8 +30,9 @@ pub use partition_set::{PARTITION_WORDS, PartitionSet};
 pub use revision::{HeadChanges, LogMark, Part, Revision, RevisionRequest};
 pub use seen_blocks::SeenBlocks;
 pub use select::{
-    Chunk, ChunkEncoding, LINE_BYTES, LabelQuery, LabelQueryAnswer, Missing, Queryable, SelectError, SelectRequest,
-    Selection, Series, SeriesBatch, Shard, WantedLabels, WantedSamples, fetch, sum_of_lines,
+    Aggregates, Chunk, ChunkEncoding, LINE_BYTES, LabelQuery, LabelQueryAnswer, Missing, Queryable, SampleUse,
+    SelectError, SelectRequest, Selection, Series, SeriesBatch, Shard, WantedLabels, WantedSamples, fetch,
+    sum_of_lines,
 };
 pub use sources::{SourceCounts, Sources};
 pub use tasks::{

@@ -73,6 +73,23 @@ impl Chunk {
     }
 }
 
+/// A chunk that Thanos has downsampled: for each aggregate that it has, a chunk with one sample for each window of time.
+/// The bytes are not checked yet.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Aggregates {
+    /// The number of raw samples.
+    pub count: Option<(ChunkEncoding, Bytes)>,
+    /// Their sum.
+    pub sum: Option<(ChunkEncoding, Bytes)>,
+    /// Their least value.
+    pub min: Option<(ChunkEncoding, Bytes)>,
+    /// Their greatest value.
+    pub max: Option<(ChunkEncoding, Bytes)>,
+    /// The last value, as if no counter reset had happened since the start of the chunk. For floats, the first raw sample
+    /// comes before these, and the last raw value after them with the last timestamp again.
+    pub counter: Option<(ChunkEncoding, Bytes)>,
+}
+
 /// A series with its chunks that overlap the requested range.
 #[derive(Clone, Debug)]
 pub struct Series {
@@ -134,6 +151,25 @@ pub enum WantedSamples {
     Newest,
     /// All samples in the requested range.
     All,
+    /// Like `All`, for one kind of function. Only for a store that [depends on it](Queryable::depends_on_function).
+    For(SampleUse),
+}
+
+/// What a query computes from samples. It selects the aggregate of downsampled history, which is otherwise the average.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SampleUse {
+    /// The newest sample at each step, as for a plain selector.
+    Lookback,
+    /// `count_over_time`
+    Count,
+    /// `sum_over_time`
+    Sum,
+    /// `min_over_time`
+    Min,
+    /// `max_over_time`
+    Max,
+    /// A function that takes a fall for a counter reset.
+    Counter,
 }
 
 /// The requested labels of a series. A response may contain more. Local stores always return all labels. Over the
@@ -385,6 +421,12 @@ pub trait Queryable: Send + Sync + 'static {
     /// the query is not cached.
     fn revision(&self, _request: &RevisionRequest) -> BoxFuture<'static, Option<Revision>> {
         Box::pin(std::future::ready(None))
+    }
+
+    /// Whether the samples of a tenant may depend on the function that reads them. Queries then say which it is
+    /// ([`WantedSamples::For`]), and read a selector once for each.
+    fn depends_on_function(&self, _tenant: &TenantId) -> bool {
+        false
     }
 
     /// Whether [`Queryable::divide`] can return tasks.

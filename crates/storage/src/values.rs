@@ -6,9 +6,14 @@ use chunkenc::{
     Xor2Decoder, XorDecoder, XorEncoder,
 };
 use model::{SampleValue, join};
-use storage::ChunkEncoding;
 
-use crate::series::{CHUNK_ALIGN_MS, CHUNK_SAMPLES_MAX};
+use crate::ChunkEncoding;
+
+/// Maximum number of samples per chunk, as in Prometheus.
+pub const CHUNK_SAMPLES_MAX: u16 = 120;
+/// Chunks are also cut at multiples of half an hour. So replicas have identical chunks again soon after a
+/// disturbance, and no chunk crosses a two-hour range.
+pub const CHUNK_ALIGN_MS: i64 = 30 * 60 * 1000;
 
 /// As Prometheus: a chunk of histograms with at least this many samples ends at [`HISTOGRAM_CHUNK_BYTES_AIM`].
 const HISTOGRAM_SAMPLES_MIN: u16 = 10;
@@ -21,17 +26,19 @@ const HISTOGRAM_CHUNK_BYTES_MAX: usize = 256 << 10;
 /// An encoded chunk with its time range.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EncodedChunk {
+    /// Encoding of `data`.
     pub encoding: ChunkEncoding,
     /// Timestamp of the first sample.
     pub mint: i64,
     /// Timestamp of the last.
     pub maxt: i64,
+    /// The encoded samples.
     pub data: Vec<u8>,
 }
 
 /// The chunk to which the histograms of a series are appended.
 #[derive(Clone, Debug)]
-pub(crate) struct OpenHistograms {
+pub struct OpenHistograms {
     mint: i64,
     maxt: i64,
     builder: Builder,
@@ -44,11 +51,11 @@ enum Builder {
 }
 
 /// A histogram requires a new chunk. Contains what is known about a counter reset before it.
-pub(crate) struct Cut(pub(crate) CounterReset);
+pub struct Cut(pub CounterReset);
 
 impl OpenHistograms {
     /// Starts a chunk. Returns `None` for a float.
-    pub(crate) fn start(t: i64, value: &SampleValue, counter_reset: CounterReset) -> Option<OpenHistograms> {
+    pub fn start(t: i64, value: &SampleValue, counter_reset: CounterReset) -> Option<OpenHistograms> {
         let builder = match value {
             SampleValue::Float(_) => return None,
             SampleValue::Histogram(h) => {
@@ -66,7 +73,7 @@ impl OpenHistograms {
     }
 
     /// Continues a chunk that was encoded before. Returns `None` if it is damaged, empty, or contains floats.
-    pub(crate) fn from_bytes(encoding: ChunkEncoding, bytes: &[u8]) -> Option<OpenHistograms> {
+    pub fn from_bytes(encoding: ChunkEncoding, bytes: &[u8]) -> Option<OpenHistograms> {
         let mut samples = HistogramSamples::new(encoding == ChunkEncoding::FloatHistogram, bytes);
         let (mint, _) = samples.next()?.ok()?;
         let builder = match encoding {
@@ -85,7 +92,7 @@ impl OpenHistograms {
     }
 
     /// Appends a newer histogram, unless it requires a new chunk.
-    pub(crate) fn push(&mut self, t: i64, value: &SampleValue) -> Result<(), Cut> {
+    pub fn push(&mut self, t: i64, value: &SampleValue) -> Result<(), Cut> {
         let ends = self.maxt.div_euclid(CHUNK_ALIGN_MS) != t.div_euclid(CHUNK_ALIGN_MS)
             || self.sample_count() >= CHUNK_SAMPLES_MAX
             || self.sample_count() >= HISTOGRAM_SAMPLES_MIN && self.bytes().len() >= HISTOGRAM_CHUNK_BYTES_AIM
@@ -110,26 +117,29 @@ impl OpenHistograms {
     }
 
     /// Whether the newest sample is `value` at `t`.
-    pub(crate) fn ends_with(&self, t: i64, value: &SampleValue) -> bool {
+    pub fn ends_with(&self, t: i64, value: &SampleValue) -> bool {
         let last = decode(self.encoding(), self.bytes()).ok().and_then(|mut all| all.pop());
         last.is_some_and(|(last, held)| last == t && held.means(value))
     }
 
-    pub(crate) fn encoding(&self) -> ChunkEncoding {
+    /// Encoding of [`OpenHistograms::bytes`].
+    pub fn encoding(&self) -> ChunkEncoding {
         match self.builder {
             Builder::Integer(_) => ChunkEncoding::Histogram,
             Builder::Float(_) => ChunkEncoding::FloatHistogram,
         }
     }
 
-    pub(crate) fn bytes(&self) -> &[u8] {
+    /// The chunk so far.
+    pub fn bytes(&self) -> &[u8] {
         match &self.builder {
             Builder::Integer(b) => b.bytes(),
             Builder::Float(b) => b.bytes(),
         }
     }
 
-    pub(crate) fn sample_count(&self) -> u16 {
+    /// The number of histograms so far.
+    pub fn sample_count(&self) -> u16 {
         match &self.builder {
             Builder::Integer(b) => b.sample_count(),
             Builder::Float(b) => b.sample_count(),
@@ -137,7 +147,7 @@ impl OpenHistograms {
     }
 
     /// Timestamps of the first and the last sample.
-    pub(crate) fn bounds(&self) -> (i64, i64) {
+    pub fn bounds(&self) -> (i64, i64) {
         (self.mint, self.maxt)
     }
 
@@ -152,44 +162,47 @@ impl OpenHistograms {
     }
 }
 
+/// Decodes the samples of a chunk one by one. Start timestamps are left out. After an error, it must not be used.
+pub struct Decoder<'a>(Reader<'a>);
+
+enum Reader<'a> {
+    Xor(XorDecoder<'a>),
+    Xor2(Xor2Decoder<'a>),
+    Integer(Box<IntegerHistogramSamples<'a>>),
+    Float(Box<HistogramSamples<'a>>),
+}
+
+impl<'a> Decoder<'a> {
+    /// Fails if the header is damaged.
+    pub fn new(encoding: ChunkEncoding, bytes: &'a [u8]) -> Result<Decoder<'a>, DecodeError> {
+        Ok(Decoder(match encoding {
+            ChunkEncoding::Xor => Reader::Xor(XorDecoder::new(bytes)?),
+            ChunkEncoding::Xor2 => Reader::Xor2(Xor2Decoder::new(bytes)?),
+            ChunkEncoding::Histogram => Reader::Integer(Box::new(IntegerHistogramSamples::new(bytes))),
+            ChunkEncoding::HistogramSt => Reader::Integer(Box::new(IntegerHistogramSamples::with_starts(bytes))),
+            ChunkEncoding::FloatHistogram => Reader::Float(Box::new(HistogramSamples::new(true, bytes))),
+            ChunkEncoding::FloatHistogramSt => Reader::Float(Box::new(HistogramSamples::with_starts(true, bytes))),
+        }))
+    }
+}
+
+impl Iterator for Decoder<'_> {
+    type Item = Result<(i64, SampleValue), DecodeError>;
+
+    #[inline]
+    fn next(&mut self) -> Option<Self::Item> {
+        Some(match &mut self.0 {
+            Reader::Xor(floats) => floats.next().transpose()?.map(|(t, v)| (t, SampleValue::Float(v))),
+            Reader::Xor2(floats) => floats.next().transpose()?.map(|(_start, t, v)| (t, SampleValue::Float(v))),
+            Reader::Integer(all) => all.next()?.map(|(t, h)| (t, SampleValue::Histogram(Box::new(h)))),
+            Reader::Float(all) => all.next()?.map(|(t, h)| (t, SampleValue::FloatHistogram(Box::new(h)))),
+        })
+    }
+}
+
 /// Decodes all samples of a chunk.
 pub fn decode(encoding: ChunkEncoding, bytes: &[u8]) -> Result<Vec<(i64, SampleValue)>, DecodeError> {
-    match encoding {
-        ChunkEncoding::Xor => {
-            let mut decoder = XorDecoder::new(bytes)?;
-            let mut samples = Vec::new();
-            while let Some((t, v)) = decoder.next()? {
-                samples.push((t, SampleValue::Float(v)));
-            }
-            Ok(samples)
-        }
-        // Only blocks from Prometheus contain this encoding and those below. Start timestamps are lost when the
-        // samples are encoded again.
-        ChunkEncoding::Xor2 => {
-            let mut decoder = Xor2Decoder::new(bytes)?;
-            let mut samples = Vec::new();
-            while let Some((_start, t, v)) = decoder.next()? {
-                samples.push((t, SampleValue::Float(v)));
-            }
-            Ok(samples)
-        }
-        ChunkEncoding::Histogram => {
-            let one = |(t, h)| (t, SampleValue::Histogram(Box::new(h)));
-            IntegerHistogramSamples::new(bytes).map(|read| read.map(one)).collect()
-        }
-        ChunkEncoding::FloatHistogram => {
-            let one = |(t, h)| (t, SampleValue::FloatHistogram(Box::new(h)));
-            HistogramSamples::new(true, bytes).map(|read| read.map(one)).collect()
-        }
-        ChunkEncoding::HistogramSt => {
-            let one = |(t, h)| (t, SampleValue::Histogram(Box::new(h)));
-            IntegerHistogramSamples::with_starts(bytes).map(|read| read.map(one)).collect()
-        }
-        ChunkEncoding::FloatHistogramSt => {
-            let one = |(t, h)| (t, SampleValue::FloatHistogram(Box::new(h)));
-            HistogramSamples::with_starts(true, bytes).map(|read| read.map(one)).collect()
-        }
-    }
+    Decoder::new(encoding, bytes)?.collect()
 }
 
 /// Sorts and merges samples, and encodes them into chunks that do not overlap.

@@ -6,6 +6,7 @@ pub(crate) mod distributor;
 pub(crate) mod ingester;
 mod pairs;
 pub(crate) mod querier;
+mod read_path;
 pub(crate) mod ruler;
 pub(crate) mod scraper;
 pub(crate) mod store;

@@ -91,7 +91,7 @@ pub struct ApiOptions {
     /// The admin API; `None` without `--web.enable-admin-api`.
     pub administration: Option<Arc<dyn Administration>>,
     /// What queries read beside the store of the evaluator.
-    pub endpoints: Option<Arc<endpoints::Endpoints>>,
+    pub external: Arc<global_view::ExternalSources>,
     pub remote_read: RemoteReadLimits,
     /// Maximum size of a form in a request body, in bytes. Prometheus allows 10 MiB.
     pub body_bytes_max: usize,
@@ -110,7 +110,7 @@ impl Default for ApiOptions {
             cors_origin: Regexp::matcher(".*").expect("a pattern"),
             lifecycle_enabled: false,
             administration: None,
-            endpoints: None,
+            external: Arc::default(),
             remote_read: RemoteReadLimits::default(),
             body_bytes_max: 10 << 20,
         }

@@ -47,6 +47,21 @@ impl Block {
         wanted: &mut [WantedChunk],
         visit: &mut dyn FnMut(WantedChunk, ChunkEncoding, Bytes) -> Result<(), ReadError>,
     ) -> Result<(), ReadError> {
+        self.visit_encoded(wanted, |one, encoding, data| {
+            let Some(known) = ChunkEncoding::from_number(encoding) else {
+                let (number, offset) = position(one.meta.reference);
+                return Err(ReadError::UnknownEncoding { file: self.segment(number)?.name, offset, encoding });
+            };
+            visit(one, known, data)
+        })
+    }
+
+    /// Like [`Block::visit_chunks`], with the number of any encoding.
+    pub(super) fn visit_encoded(
+        &self,
+        wanted: &mut [WantedChunk],
+        mut visit: impl FnMut(WantedChunk, u8, Bytes) -> Result<(), ReadError>,
+    ) -> Result<(), ReadError> {
         wanted.sort_unstable_by_key(|w| w.meta.reference);
         let offset_of = |chunk: &WantedChunk| position(chunk.meta.reference).1;
         let number_of = |chunk: &WantedChunk| position(chunk.meta.reference).0;
@@ -67,11 +82,7 @@ impl Block {
                     let mut bytes = chunk_bytes(file, offset, &window, at)?;
                     let (body, crc) = split_crc(&bytes).expect("longer than a checksum");
                     file.check(offset, crc, crc32c::crc32c(body))?;
-                    let encoding = ChunkEncoding::from_number(body[0]).ok_or(ReadError::UnknownEncoding {
-                        file: file.name,
-                        offset,
-                        encoding: body[0],
-                    })?;
+                    let encoding = body[0];
                     bytes.truncate(body.len());
                     bytes.advance(1);
                     visit(*one, encoding, bytes)?;

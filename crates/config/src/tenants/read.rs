@@ -66,6 +66,7 @@ record! {
         max_samples_per_query: Option<Count> = "max_samples_per_query" [];
         retention: Option<DurationMs> = "retention" [];
         ha_pairs: RawPairs = "ha_pairs" [];
+        replica_labels: Option<Vec<Text>> = "replica_labels" [];
     }
 }
 
@@ -232,6 +233,7 @@ impl RawTenant {
             tokens: self.tokens.iter().map(token).collect::<Result<_, _>>()?,
             limits: self.settings.limits(defaults),
             ha_pairs: self.settings.ha_pairs.check(&defaults.ha_pairs)?,
+            replica_labels: self.settings.replica_labels(defaults)?,
             scrape_jobs: self.scrape_jobs.iter().map(|job| job.text.clone()).collect(),
             rule_files: self.rule_files.iter().map(|pattern| go::join_dir(dir, &pattern.text)).collect(),
             alertmanagers: self.alertmanagers(at, dir)?,
@@ -255,6 +257,15 @@ impl RawTenant {
 }
 
 impl RawSettings {
+    fn replica_labels(&self, defaults: &RawSettings) -> Result<Vec<String>, TextError> {
+        let names = self.replica_labels.as_ref().or(defaults.replica_labels.as_ref());
+        let check = |Text { text, at }: &Text| match text.as_str() {
+            "" | METRIC_NAME => refuse(&[*at, self.at], "a replica label cannot be empty or the name of the metric"),
+            _ => Ok(text.clone()),
+        };
+        names.into_iter().flatten().map(check).collect()
+    }
+
     fn limits(&self, defaults: &RawSettings) -> TenantLimits {
         let limit = |of: fn(&RawSettings) -> Option<Count>| of(self).or(of(defaults)).map(|n| n.0).filter(|n| *n > 0);
         TenantLimits {

@@ -1,184 +1,212 @@
-//! Collects the series of foreign blocks under their final labels, within a limit of memory.
+//! Reads series and labels from the blocks that could match.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
-use block::Block;
-use model::{Labels, SeriesId};
+use block::{Block, DownsampledSeries, ReadError};
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use model::{DurationMs, Matcher, TimeRange};
 use parking_lot::Mutex;
-use prometheus_client::metrics::counter::Counter;
-use storage::{Chunk, SelectError, SelectRequest, SeriesBatch, Shard, Sources, WantedLabels, WantedSamples};
+use storage::{LabelQuery, Part, SelectError, SelectRequest, SeriesBatch, Shard, WantedSamples};
 
-use crate::reading::{Failure, Reader, SourceBlock};
+use super::reading::{Failure, SourceBlock};
+use super::{ForeignBuckets, Margin, Plan};
+use crate::downsampled::{CoarseChunk, RESOLUTION_MAX};
+use crate::source::{Collector, Context, ExternalSource, Origin, SourceSeries};
 
-/// Memory of a collected series besides its labels and chunks.
-const SERIES_BYTES: usize = 256;
+/// Series of a downsampled block that are read together. Each has some kilobytes for each day.
+const DOWNSAMPLED_BATCH_SERIES: usize = 256;
 
-/// Memory for foreign buckets.
-#[derive(Clone, Copy, Debug)]
-pub struct Limits {
-    /// Bytes of series that one selector collects.
-    pub selector_bytes_max: u64,
-    /// The same for all running selectors.
-    pub total_bytes_max: u64,
-    /// Symbols and tables of the blocks that stay open.
-    pub open_bytes_max: u64,
-}
+impl ExternalSource for ForeignBuckets {
+    fn matches(&self, range: TimeRange, matchers: &[Matcher], _: &Context) -> bool {
+        let Plan { blocks, warnings } = self.plan(range, &[matchers.to_vec()], Margin::Samples);
+        !blocks.is_empty() || !warnings.is_empty()
+    }
 
-impl Limits {
-    /// The limits of a process with this much memory.
-    pub fn within(memory_bytes: Option<u64>) -> Limits {
-        let part = |bytes_max: u64, parts: u64| memory_bytes.map_or(bytes_max, |memory| bytes_max.min(memory / parts));
-        Limits {
-            selector_bytes_max: part(1 << 30, 8),
-            total_bytes_max: part(4 << 30, 4),
-            open_bytes_max: part(1 << 30, 8),
+    fn collect<'a>(&'a self, collector: &'a Arc<Collector>) -> BoxFuture<'a, Result<(), SelectError>> {
+        async move {
+            let request = &collector.request;
+            let margin = if request.samples == WantedSamples::None { Margin::None } else { Margin::Samples };
+            let plan = self.plan(request.range, std::slice::from_ref(&request.matchers), margin);
+            let reading = Reading { request: request.clone(), collector: Arc::downgrade(collector) };
+            self.read_all(plan, &collector.context, move |located, block| reading.read(located, block)).await
         }
+        .boxed()
     }
-}
 
-pub(crate) struct Budget {
-    limits: Limits,
-    used: AtomicU64,
-    refused: Counter,
-}
-
-/// Bytes of the budget that are in use until this is dropped.
-struct Reservation {
-    budget: Arc<Budget>,
-    bytes: u64,
-}
-
-/// A series without its replica labels.
-pub(crate) struct ReplicatedSeries {
-    pub(crate) labels: Labels,
-    /// Chunks by replica labels, the preferred replica first.
-    pub(crate) replicas: Vec<(Labels, Vec<Chunk>)>,
-}
-
-pub(crate) struct SeriesCollector {
-    pub(crate) series: BTreeMap<SeriesId, ReplicatedSeries>,
-    reservation: Reservation,
-}
-
-impl Budget {
-    pub(crate) fn new(limits: Limits, refused: Counter) -> Budget {
-        Budget { limits, used: AtomicU64::new(0), refused }
+    /// The labels that a bucket removes are not listed.
+    fn labels<'a>(
+        &'a self,
+        name: Option<&'a str>,
+        query: &'a LabelQuery,
+        context: &'a Context,
+    ) -> BoxFuture<'a, Result<Vec<String>, SelectError>> {
+        async move {
+            let plan = self.plan(query.range, &query.matcher_sets, Margin::None);
+            let texts = Arc::new(Mutex::new(BTreeSet::new()));
+            let found = texts.clone();
+            let name = name.map(str::to_owned);
+            let sets = query.matcher_sets.clone();
+            let shared = context.clone();
+            let read = move |located: &SourceBlock, block: &Block| {
+                for text in texts_of(located, block, name.as_deref(), &sets, replica_labels(located, &shared))? {
+                    let bytes = 2 * size_of::<String>() + text.len();
+                    if found.lock().insert(text) {
+                        shared.memory.keep(bytes).map_err(Failure::Query)?;
+                    }
+                }
+                Ok(())
+            };
+            self.read_all(plan, context, read).await?;
+            Ok(std::mem::take(&mut *texts.lock()).into_iter().collect())
+        }
+        .boxed()
     }
-}
 
-impl Reservation {
-    fn grow(&mut self, bytes: u64) -> Result<(), SelectError> {
-        let Budget { limits, used, refused } = &*self.budget;
-        self.bytes += bytes;
-        let (who, limit) = match used.fetch_add(bytes, Ordering::Relaxed) + bytes {
-            _ if self.bytes > limits.selector_bytes_max => ("a selector", limits.selector_bytes_max),
-            total if total > limits.total_bytes_max => ("the running queries", limits.total_bytes_max),
-            _ => return Ok(()),
+    fn revision(&self, range: TimeRange, selectors: &[Vec<Matcher>], context: &Context) -> Option<Vec<Part>> {
+        let plan = self.plan(range, selectors, Margin::Samples);
+        let part = |SourceBlock { block, .. }: &SourceBlock| {
+            let mut reach = block.meta.range();
+            if let Some(resolution) = block.resolution() {
+                // Cached steps read no block, and need the info as well.
+                context.infos.lock().add_downsampled(resolution, reach, range);
+                reach.maxt.0 = reach.maxt.0.saturating_add(RESOLUTION_MAX.0);
+            }
+            Part { kind: "foreign block", id: block.meta.ulid.0, version: 0, range: reach }
         };
-        refused.inc();
-        Err(SelectError::Limit(format!(
-            "{who} would hold more than {limit} bytes from foreign buckets: select fewer series or a shorter time"
-        )))
+        plan.warnings.is_empty().then(|| plan.blocks.iter().map(part).collect())
     }
 }
 
-impl Drop for Reservation {
-    fn drop(&mut self) {
-        self.budget.used.fetch_sub(self.bytes, Ordering::Relaxed);
+impl ForeignBuckets {
+    /// Rules do not wait for what is missing of another system's blocks.
+    async fn read_all(
+        &self,
+        plan: Plan,
+        context: &Context,
+        read: impl Fn(&SourceBlock, &Block) -> Result<(), Failure> + Send + Sync + 'static,
+    ) -> Result<(), SelectError> {
+        let unreadable = self.reader.clone().read_all(plan.blocks, read).await;
+        if matches!(unreadable, Err(SelectError::Limit(_))) {
+            self.metrics.refused.inc();
+        }
+        plan.warnings.into_iter().chain(unreadable?).for_each(|warning| context.missing.add_permanent(warning));
+        Ok(())
     }
 }
 
-impl ReplicatedSeries {
-    /// The chunks of a replica.
-    pub(crate) fn of(&mut self, replica: Labels) -> &mut Vec<Chunk> {
-        let at = self.replicas.binary_search_by(|(of, _)| of.cmp(&replica)).unwrap_or_else(|at| {
-            self.replicas.insert(at, (replica, Vec::new()));
-            at
-        });
-        &mut self.replicas[at].1
+/// The labels that are removed only from the series of this bucket.
+fn replica_labels<'a>(located: &'a SourceBlock, context: &Context) -> &'a [String] {
+    if context.merges_replicas { &located.source.replica_labels } else { &[] }
+}
+
+/// The values of the label `name` in a block, or the names of its labels.
+fn texts_of(
+    located: &SourceBlock,
+    block: &Block,
+    name: Option<&str>,
+    sets: &[Vec<Matcher>],
+    removed: &[String],
+) -> Result<Vec<String>, ReadError> {
+    let external = &located.block.labels;
+    let sets: Vec<_> = sets.iter().filter(|set| external.satisfy(set)).map(|set| external.left_to_block(set)).collect();
+    // An empty set matches all series, which the block knows without reading them.
+    let sets = if sets.iter().any(Vec::is_empty) { &[] } else { &sets[..] };
+    let Some(name) = name else {
+        let mut names = block.label_names(sets)?;
+        if !names.is_empty() {
+            names.extend(external.names());
+        }
+        names.retain(|name| !removed.contains(name));
+        return Ok(names);
+    };
+    match external.get(name) {
+        _ if removed.iter().any(|label| label == name) => Ok(Vec::new()),
+        Some(value) => Ok(block.label_names(sets)?.first().map(|_| value.to_owned()).into_iter().collect()),
+        None => block.label_values(name, sets),
     }
 }
 
-/// Reads the series of a request from `blocks`. Also returns warnings about those that cannot be read.
-pub(crate) async fn collect(
-    reader: Arc<Reader>,
-    budget: Arc<Budget>,
-    blocks: Vec<SourceBlock>,
+/// Reads the series of one selector, on several threads.
+struct Reading {
     request: SelectRequest,
-    sources: Option<Sources>,
-) -> Result<(SeriesCollector, Vec<String>), SelectError> {
-    let empty =
-        || SeriesCollector { series: BTreeMap::new(), reservation: Reservation { budget: budget.clone(), bytes: 0 } };
-    let collected = Arc::new(Mutex::new(empty()));
-    // Threads stop when the query is dropped.
-    let collector = Collector { request, sources, collected: Arc::downgrade(&collected) };
-    let warnings = reader.read_all(blocks, move |located, block| collector.read(located, block)).await?;
-    let collected = std::mem::replace(&mut *collected.lock(), empty());
-    Ok((collected, warnings))
+    /// Threads stop when the query is dropped.
+    collector: Weak<Collector>,
 }
 
-struct Collector {
-    request: SelectRequest,
-    sources: Option<Sources>,
-    collected: Weak<Mutex<SeriesCollector>>,
-}
-
-impl Collector {
+impl Reading {
     fn read(&self, located: &SourceBlock, block: &Block) -> Result<(), Failure> {
-        let has_replicas = !located.source.replica_labels.is_empty();
         let request = SelectRequest {
             range: located.range,
             matchers: located.block.labels.left_to_block(&self.request.matchers),
             // Ids and the number of series are known only after the labels are.
             shard: Shard::ALL,
             series_max: usize::MAX,
-            labels: WantedLabels::All,
-            samples: match self.request.samples {
-                WantedSamples::Newest if has_replicas => WantedSamples::All,
-                samples => samples,
-            },
             ..self.request.clone()
         };
-        let mut added = Ok(());
-        if !block.lacks(&request.matchers) {
-            block.select(&request, &mut |batch| {
-                added = self.add(located, batch);
-                if added.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
-            })?;
+        if block.lacks(&request.matchers) {
+            return Ok(());
         }
+        if let Some(resolution) = located.block.resolution().filter(|_| request.samples != WantedSamples::None) {
+            for series in block.postings(&request.matchers)?.chunks(DOWNSAMPLED_BATCH_SERIES) {
+                let batch = block.read_downsampled(series, request.range)?;
+                self.add_downsampled(located, resolution, batch).map_err(Failure::Query)?;
+            }
+            return Ok(());
+        }
+        let mut added = Ok(());
+        block.select(&request, &mut |batch| {
+            added = self.add_raw(located, batch);
+            if added.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        })?;
         added.map_err(Failure::Query)
     }
 
-    fn add(&self, SourceBlock { source, block, .. }: &SourceBlock, batch: SeriesBatch) -> Result<(), SelectError> {
-        if let Some(sources) = &self.sources {
-            sources.add(&format!("bucket {}", source.name), &batch);
-        }
-        let mut relabelled = Vec::with_capacity(batch.len());
-        let mut scratch = Vec::new();
-        for series in batch {
-            let (labels, replica) = replicas::split(&block.labels.added_to(&series.labels), &source.replica_labels);
-            let id = SeriesId::compute(&self.request.tenant, &labels, &mut scratch);
-            if self.request.shard.contains(id) {
-                relabelled.push((id, labels, replica, series.chunks));
-            }
-        }
-        let shared = self.collected.upgrade().ok_or_else(|| SelectError::Unavailable("the query".to_owned()))?;
-        let mut collected = shared.lock();
-        let mut bytes = 0;
-        for (id, labels, replica, chunks) in relabelled {
-            bytes += chunks.iter().map(|chunk| size_of::<Chunk>() + chunk.data.len()).sum::<usize>();
-            let series = collected.series.entry(id).or_insert_with(|| {
-                bytes += SERIES_BYTES + labels.as_packed().len();
-                ReplicatedSeries { labels, replicas: Vec::with_capacity(1) }
-            });
-            series.of(replica).extend(chunks);
-        }
-        if collected.series.len() > self.request.series_max {
-            return Err(SelectError::TooManySeries { limit: self.request.series_max });
-        }
-        collected.reservation.grow(bytes as u64)
+    fn collector(&self) -> Result<Arc<Collector>, SelectError> {
+        self.collector.upgrade().ok_or_else(|| SelectError::Unavailable("the query".to_owned()))
     }
+
+    fn add_raw(&self, located: &SourceBlock, batch: SeriesBatch) -> Result<(), SelectError> {
+        let collector = self.collector()?;
+        if let Some(sources) = &collector.context.sources {
+            sources.add(&format!("bucket {}", located.source.name), &batch);
+        }
+        let all = batch.into_iter().map(|series| SourceSeries {
+            labels: series.labels,
+            chunks: series.chunks,
+            coarse: Vec::new(),
+        });
+        add(&collector, located, all)
+    }
+
+    fn add_downsampled(
+        &self,
+        located: &SourceBlock,
+        resolution: DurationMs,
+        batch: Vec<DownsampledSeries>,
+    ) -> Result<(), SelectError> {
+        let collector = self.collector()?;
+        let all = batch.into_iter().map(|DownsampledSeries { labels, chunks }| {
+            let coarse = chunks.into_iter().filter_map(|all| CoarseChunk::new(all, resolution, collector.used));
+            SourceSeries { labels, chunks: Vec::new(), coarse: coarse.collect() }
+        });
+        add(&collector, located, all)
+    }
+}
+
+fn add(
+    collector: &Collector,
+    located: &SourceBlock,
+    all: impl Iterator<Item = SourceSeries>,
+) -> Result<(), SelectError> {
+    let origin = Origin::Bucket(located.source.name.as_str().into());
+    for series in all {
+        let raw_bytes: usize = series.chunks.iter().map(|chunk| chunk.data.len()).sum();
+        collector.context.memory.keep(raw_bytes + series.coarse.iter().map(CoarseChunk::bytes).sum::<usize>())?;
+        let series = SourceSeries { labels: located.block.labels.added_to(&series.labels), ..series };
+        collector.add(origin.clone(), series, replica_labels(located, &collector.context))?;
+    }
+    Ok(())
 }

@@ -1,14 +1,16 @@
 //! Which blocks of a listing are read. Pure data.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use block::BlockMeta;
 use bucket::{is_downsampled, sources, superseded};
+use model::DurationMs;
 use parking_lot::Mutex;
 use ulid::Ulid;
 
-use crate::labels::{ExternalLabels, Mapping};
+use super::labels::{ExternalLabels, Mapping};
 
 /// A block of a tenant that is read.
 pub(crate) struct ForeignBlock {
@@ -22,10 +24,8 @@ pub(crate) struct ForeignBlock {
 
 #[derive(Default)]
 pub(crate) struct Listing {
-    /// The blocks that queries read.
-    pub(crate) raw: Vec<Arc<ForeignBlock>>,
-    /// Downsampled blocks whose raw blocks are gone.
-    pub(crate) only_downsampled: Vec<Arc<ForeignBlock>>,
+    /// The blocks that queries read. Downsampled ones are among them if some of their finer blocks are gone.
+    pub(crate) read: Vec<Arc<ForeignBlock>>,
     /// Blocks whose `meta.json` cannot be read, with the reason. They may have any samples.
     pub(crate) unknown: BTreeMap<Ulid, String>,
     /// Tenants of the configuration without any block.
@@ -43,6 +43,12 @@ impl ForeignBlock {
             damage: Mutex::default(),
         }))
     }
+
+    /// `None` for raw samples.
+    pub(crate) fn resolution(&self) -> Option<DurationMs> {
+        let thanos = self.meta.thanos.as_ref().filter(|_| is_downsampled(&self.meta))?;
+        Some(DurationMs(thanos.downsample.resolution))
+    }
 }
 
 impl Listing {
@@ -50,19 +56,19 @@ impl Listing {
     pub(crate) fn new(blocks: Vec<Arc<ForeignBlock>>, unknown: BTreeMap<Ulid, String>, mapping: &Mapping) -> Listing {
         let empty = mapping.tenants.iter().filter(|tenant| !blocks.iter().any(|b| mapping.owns(tenant, &b.meta)));
         let empty_tenants = empty.map(|tenant| tenant.source.clone()).collect();
-        let (mut only_downsampled, mut raw): (Vec<_>, Vec<_>) =
-            blocks.into_iter().partition(|b| is_downsampled(&b.meta));
-        let metas = || raw.iter().map(|block| &*block.meta);
+        let (mut downsampled, mut read): (Vec<_>, Vec<_>) = blocks.into_iter().partition(|b| is_downsampled(&b.meta));
+        let metas = || read.iter().map(|block| &*block.meta);
         let superseded = superseded(metas(), metas());
-        raw.retain(|block| !superseded.contains_key(&block.meta.ulid));
-        let raw_sources: HashSet<&Ulid> = raw.iter().flat_map(|block| sources(&block.meta)).collect();
-        only_downsampled.retain(|copy| {
-            let BlockMeta { min_time, max_time, .. } = *copy.meta;
-            let spans = |block: &Arc<ForeignBlock>| {
-                block.meta.min_time <= min_time && max_time <= block.meta.max_time && block.labels == copy.labels
-            };
-            !sources(&copy.meta).iter().all(|source| raw_sources.contains(source)) && !raw.iter().any(spans)
-        });
-        Listing { raw, only_downsampled, unknown, empty_tenants }
+        read.retain(|block| !superseded.contains_key(&block.meta.ulid));
+        // The finest first, and of one resolution the merged blocks before their parts.
+        downsampled.sort_by_key(|block| (block.resolution(), Reverse(sources(&block.meta).len())));
+        let mut read_sources: HashSet<Ulid> = read.iter().flat_map(|block| sources(&block.meta)).copied().collect();
+        for copy in downsampled {
+            if !sources(&copy.meta).iter().all(|source| read_sources.contains(source)) {
+                read_sources.extend(sources(&copy.meta));
+                read.push(copy);
+            }
+        }
+        Listing { read, unknown, empty_tenants }
     }
 }

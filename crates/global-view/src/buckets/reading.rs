@@ -12,8 +12,8 @@ use storage::{SelectError, chain};
 use tracing::warn;
 use ulid::Ulid;
 
-use crate::listing::ForeignBlock;
-use crate::source::{Source, span};
+use super::listing::ForeignBlock;
+use super::source::{Source, span};
 
 /// Blocks that all queries read at the same time.
 const THREADS_MAX: usize = 64;

@@ -15,10 +15,10 @@ use tokio::time::Instant;
 use tracing::{info, warn};
 use ulid::Ulid;
 
-use crate::Metrics;
-use crate::labels::Mapping;
-use crate::listing::{ForeignBlock, Listing};
-use crate::metrics::OfBucket;
+use super::BucketMetrics;
+use super::labels::Mapping;
+use super::listing::{ForeignBlock, Listing};
+use super::metrics::OfBucket;
 
 /// Time until a failed listing is repeated, and the least time between listings that queries ask for.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
@@ -32,7 +32,7 @@ pub(crate) struct Source {
     pub(crate) mapping: Mapping,
     pub(crate) replica_labels: Vec<String>,
     pub(crate) interval: Duration,
-    pub(crate) metrics: Metrics,
+    pub(crate) metrics: BucketMetrics,
     /// Locked for a moment.
     pub(crate) state: Mutex<State>,
     /// Held during a refresh.
@@ -79,9 +79,9 @@ impl Source {
         match listed {
             Ok(listing) => {
                 if state.listed.is_none() || state.error.is_some() {
-                    info!(bucket = self.name, blocks = listing.raw.len(), "foreign bucket listed");
+                    info!(bucket = self.name, blocks = listing.read.len(), "foreign bucket listed");
                 }
-                let count = i64::try_from(listing.raw.len()).unwrap_or(i64::MAX);
+                let count = i64::try_from(listing.read.len()).unwrap_or(i64::MAX);
                 self.metrics.blocks.get_or_create(&self.label()).set(count);
                 *state = State { listed: Some((Arc::new(listing), Instant::now())), error: None };
             }
@@ -156,11 +156,7 @@ impl Source {
             ));
             self.outdated.notify_one();
         }
-        let downsampled = listing.only_downsampled.iter().filter(|block| is_wanted(block));
-        if let Some(range) = span(downsampled.map(|block| block.meta.range())) {
-            warnings.push(self.missing(range, "only downsampled blocks are left, which Narthex does not read"));
-        }
-        listing.raw.iter().filter(|block| is_wanted(block)).cloned().collect()
+        listing.read.iter().filter(|block| is_wanted(block)).cloned().collect()
     }
 
     /// Makes the last listing older.
@@ -192,7 +188,7 @@ impl Source {
 /// What is wrong with the blocks, and what to do about it.
 fn fault_of(listing: &Listing) -> Option<(String, &'static str)> {
     let unknown = listing.unknown.iter().map(|(ulid, reason)| (*ulid, reason.clone()));
-    let damaged = listing.raw.iter().filter_map(|block| Some((block.meta.ulid, block.damage.lock().clone()?)));
+    let damaged = listing.read.iter().filter_map(|block| Some((block.meta.ulid, block.damage.lock().clone()?)));
     if let Some((ulid, reason)) = unknown.chain(damaged).next() {
         let advice = "Restore the block, or delete it with the tools of the system that wrote it.";
         return Some((format!("has a block that cannot be read, {ulid}: {reason}"), advice));
@@ -200,7 +196,7 @@ fn fault_of(listing: &Listing) -> Option<(String, &'static str)> {
     let advice = "Check layout, tenants and the prefix of the object store in --objstore.foreign-config-file.";
     match listing.empty_tenants.first() {
         Some(tenant) => Some((format!("has no blocks of the tenant {tenant:?}"), advice)),
-        None => listing.raw.is_empty().then(|| ("has no raw blocks".to_owned(), advice)),
+        None => listing.read.is_empty().then(|| ("has no blocks".to_owned(), advice)),
     }
 }
 

@@ -15,7 +15,8 @@ use storage::{
 use tempfile::TempDir;
 use ulid::Ulid;
 
-use crate::{ForeignBuckets, Limits, Metrics, WithForeign};
+use crate::downsampled::tests::xor;
+use crate::{BucketMetrics, ExternalSources, ForeignBuckets, GlobalView, Scope};
 
 const HOUR: TimeRange = TimeRange { mint: TimestampMs(0), maxt: TimestampMs(3_600_000) };
 
@@ -69,31 +70,60 @@ impl Setup {
         ulid
     }
 
-    fn buckets(&self, settings: &str, limits: Limits) -> Result<ForeignBuckets, String> {
+    fn buckets(&self, settings: &str) -> Result<ForeignBuckets, String> {
         self.write("list.yml", &format!("buckets:\n- {{name: old, objstore_config_file: old.yml, {settings}}}"));
         let file = self.0.path().join("list.yml");
-        ForeignBuckets::from_file(&file, &|_| None, None, limits, &Metrics::default()).map_err(|e| storage::chain(&e))
+        ForeignBuckets::from_file(&file, &|_| None, None, 1 << 30, &BucketMetrics::default())
+            .map_err(|e| storage::chain(&e))
     }
 
-    async fn open_with(&self, settings: &str, limits: Limits) -> WithForeign {
+    async fn open(&self, settings: &str) -> Store {
         let own = Blocks::load(Bucket::local(&self.0.path().join("own")).unwrap()).await.unwrap();
-        let store = WithForeign::new(own, self.buckets(settings, limits).unwrap());
+        let store = Store::new(own, Arc::new(self.buckets(settings).unwrap()));
         refresh(&store).await;
         store
     }
 
-    async fn open(&self, settings: &str) -> WithForeign {
-        self.open_with(settings, Limits::within(None)).await
+    /// Turns a block with one chunk into a downsampled one, whose only aggregates are these counts and sums.
+    fn downsample(&self, ulid: Ulid, counts: &str, sums: &str) {
+        let mut chunk = vec![0xff];
+        for (encoding, data) in [xor(counts), xor(sums)] {
+            chunk.extend([data.len() as u8, encoding.number()]);
+            chunk.extend(data);
+        }
+        chunk.extend([0; 3]);
+        let file = self.0.path().join(format!("old/{ulid}/chunks/000001"));
+        let header = &std::fs::read(&file).unwrap()[..8];
+        let checksum = crc32c::crc32c(&chunk).to_be_bytes();
+        std::fs::write(&file, [header, &[chunk.len() as u8 - 1], &chunk, &checksum].concat()).unwrap();
+        let file = format!("old/{ulid}/meta.json");
+        let mut meta: serde_json::Value =
+            serde_json::from_slice(&std::fs::read(self.0.path().join(&file)).unwrap()).unwrap();
+        meta["thanos"]["downsample"]["resolution"] = 300_000.into();
+        meta["thanos"]["files"] = serde_json::json!([]);
+        self.write(&file, &meta.to_string());
     }
 }
 
-async fn refresh(store: &WithForeign) {
+struct Store {
+    view: GlobalView,
+    buckets: Arc<ForeignBuckets>,
+}
+
+impl Store {
+    fn new(own: Arc<dyn Queryable>, buckets: Arc<ForeignBuckets>) -> Store {
+        let external = Arc::new(ExternalSources { buckets: Some(buckets.clone()), ..ExternalSources::default() });
+        Store { view: external.view(own, Scope::Query, promql_engine::MemoryBudget::default()), buckets }
+    }
+}
+
+async fn refresh(store: &Store) {
     for source in &store.buckets.sources {
         source.refresh().await;
     }
 }
 
-fn problems(store: &WithForeign) -> String {
+fn problems(store: &Store) -> String {
     store.buckets.sources.iter().filter_map(|source| source.problem()).map(|problem| problem.description).collect()
 }
 
@@ -111,9 +141,9 @@ fn request(selector: &str) -> SelectRequest {
 }
 
 /// Also returns the warnings. Checks ids, order and values, and that no warning would fail a rule.
-async fn run(store: &WithForeign, request: SelectRequest) -> Result<(Seconds, String), SelectError> {
+async fn run(store: &Store, request: SelectRequest) -> Result<(Seconds, String), SelectError> {
     let range = request.range;
-    let mut selection = store.select(request);
+    let mut selection = store.view.select(request);
     let mut found = Seconds::new();
     let mut last = None;
     let missing = Missing::new();
@@ -137,14 +167,14 @@ async fn run(store: &WithForeign, request: SelectRequest) -> Result<(Seconds, St
 }
 
 /// Returns the warnings.
-async fn check_incomplete(store: &WithForeign, selector: &str, expected: &[(&str, &[i64])]) -> String {
+async fn check_incomplete(store: &Store, selector: &str, expected: &[(&str, &[i64])]) -> String {
     let (found, warnings) = run(store, request(selector)).await.unwrap();
     let expected: Seconds = expected.iter().map(|(labels, seconds)| ((*labels).to_owned(), seconds.to_vec())).collect();
     assert_eq!(found, expected, "{selector}");
     warnings
 }
 
-async fn check(store: &WithForeign, selector: &str, expected: &[(&str, &[i64])]) {
+async fn check(store: &Store, selector: &str, expected: &[(&str, &[i64])]) {
     assert_eq!(check_incomplete(store, selector, expected).await, "");
 }
 
@@ -173,7 +203,7 @@ async fn external_labels_are_added_matched_and_listed() {
     ] {
         let matcher_sets = selectors.iter().map(|selector| request(selector).matchers).collect();
         let query = LabelQuery { tenant: TenantId::anonymous(), range: HOUR, matcher_sets };
-        let answer = if name.is_empty() { store.label_names(query) } else { store.label_values(name, query) };
+        let answer = if name.is_empty() { store.view.label_names(query) } else { store.view.label_values(name, query) };
         assert_eq!(answer.await.unwrap().values.join(" "), expected, "{name} {selectors:?}");
     }
     assert_eq!(problems(&store), "");
@@ -200,9 +230,9 @@ async fn many_own_and_foreign_series_come_in_the_order_of_their_ids() {
     let setup = Setup::new();
     let names = (0..3000).map(|n| format!("n={n}")).collect::<Vec<_>>();
     setup.block("own", "", &names[..2000].iter().map(|n| (&**n, &[1][..])).collect::<Vec<_>>(), &[]);
-    setup.block("old", "", &names[1000..].iter().map(|n| (&**n, &[2][..])).collect::<Vec<_>>(), &[]);
+    setup.block("old", "", &names[1000..].iter().map(|n| (&**n, &[2000][..])).collect::<Vec<_>>(), &[]);
     let store = setup.open("layout: thanos").await;
-    let expected = names.iter().enumerate().map(|(n, name)| (&**name, [&[1][..], &[1, 2], &[2]][n / 1000]));
+    let expected = names.iter().enumerate().map(|(n, name)| (&**name, [&[1][..], &[1, 2000], &[2000]][n / 1000]));
     check(&store, "m", &expected.collect::<Vec<_>>()).await;
     let half = |index| run(&store, SelectRequest { shard: Shard { index, count: 2 }, ..request("m") });
     assert_eq!(half(0).await.unwrap().0.len() + half(1).await.unwrap().0.len(), 3000);
@@ -222,12 +252,12 @@ async fn the_folders_of_mimir_are_read_without_internal_labels_and_with_all_shar
     let of_other = SelectRequest { tenant: TenantId::new("a").unwrap(), ..request("m") };
     assert_eq!(run(&store, of_other).await.unwrap().0, Seconds::new());
 
-    let error = setup.buckets("layout: mimir, tenants: [{source: typo}]", Limits::within(None)).err().unwrap();
+    let error = setup.buckets("layout: mimir, tenants: [{source: typo}]").err().unwrap();
     assert!(
         error.starts_with("open the foreign bucket old/typo") && !setup.0.path().join("old/typo").exists(),
         "{error}"
     );
-    assert!(problems(&setup.open("layout: thanos").await).contains("has no raw blocks"));
+    assert!(problems(&setup.open("layout: thanos").await).contains("has no blocks"));
 }
 
 #[tokio::test]
@@ -243,7 +273,7 @@ async fn tenant_id_selects_the_blocks_of_thanos() {
 }
 
 #[tokio::test]
-async fn a_running_compactor_is_followed_and_downsampled_time_is_named() {
+async fn a_running_compactor_is_followed_and_downsampled_blocks_are_read_when_raw_ones_are_gone() {
     let setup = Setup::new();
     let mark = |ulid: Ulid| setup.write(&format!("old/{ulid}/deletion-mark.json"), "{}");
     let small = [1, 2].map(|second| setup.block("old", "site=eu", &[("", &[second])], &[]));
@@ -251,20 +281,14 @@ async fn a_running_compactor_is_followed_and_downsampled_time_is_named() {
     check(&store, "m", &[("site=eu", &[1, 2])]).await;
     // Its samples differ, to show which block is read.
     let [merged, coarse] = [3, 4].map(|second| setup.block("old", "site=eu", &[("", &[second])], &small));
-    let file = format!("old/{coarse}/meta.json");
-    let mut meta: serde_json::Value =
-        serde_json::from_slice(&std::fs::read(setup.0.path().join(&file)).unwrap()).unwrap();
-    meta["thanos"]["downsample"]["resolution"] = 300_000.into();
-    setup.write(&file, &meta.to_string());
+    setup.downsample(coarse, "4=2", "4=480");
     refresh(&store).await;
     check(&store, "m", &[("site=eu", &[3])]).await;
     small.into_iter().chain([merged]).for_each(mark);
     refresh(&store).await;
-    assert_eq!(
-        check_incomplete(&store, "m", &[]).await,
-        "foreign bucket old: samples between 1970-01-01T00:00:00Z and 1970-01-01T01:00:00Z are missing: only \
-         downsampled blocks are left, which Narthex does not read"
-    );
+    assert!(store.view.infos().is_empty());
+    check(&store, "m", &[("site=eu", &[240])]).await;
+    assert!(store.view.infos()[0].ends_with("the answer uses history that is downsampled to 5m"));
     check(&store, r#"m{site="us"}"#, &[]).await;
 }
 
@@ -328,37 +352,44 @@ async fn an_object_store_is_never_written_and_its_outages_are_named() {
     assert!(mock.take_requests().iter().all(|request| ["GET", "HEAD"].contains(&&*request.method)));
 }
 
-#[tokio::test]
-async fn collected_series_are_limited_for_each_selector_and_for_all() {
+#[test]
+fn a_blank_file_is_a_problem() {
     let setup = Setup::new();
-    setup.block("old", "", &[("n=1", &[1]), ("n=2", &[1])], &[]);
-    let limits = Limits { selector_bytes_max: 500, total_bytes_max: 500, ..Limits::within(None) };
-    let store = setup.open_with("layout: thanos", limits).await;
-    let refusal = async |selector| run(&store, request(selector)).await.unwrap_err().to_string();
-    assert!(refusal("m").await.starts_with("a selector would hold more than 500 bytes"));
-    let mut running = store.select(request(r#"m{n="1"}"#));
-    running.next().await.unwrap().unwrap();
-    assert!(refusal(r#"m{n="2"}"#).await.starts_with("the running queries would hold more than 500 bytes"));
-    drop(running);
-    check(&store, r#"m{n="2"}"#, &[("n=2", &[1])]).await;
+    for (text, count) in [("", 1), ("# []\nbuckets:\n", 1), ("buckets: []", 0)] {
+        setup.write("list.yml", text);
+        let file = setup.0.path().join("list.yml");
+        let health = health::Registry::default();
+        ForeignBuckets::from_file(&file, &|_| None, None, 0, &BucketMetrics::default()).unwrap().report_to(&health);
+        assert_eq!(health.own(TimestampMs(0)).len(), count, "{text}");
+    }
+}
+
+#[tokio::test]
+async fn huge_tombstones_are_not_read() {
+    let setup = Setup::new();
+    let ulid = setup.block("old", "", &[("", &[1])], &[]);
+    let file = std::fs::File::create(setup.0.path().join(format!("old/{ulid}/tombstones"))).unwrap();
+    file.set_len(3 << 30).unwrap();
+    let warnings = check_incomplete(&setup.open("layout: thanos").await, "m", &[]).await;
+    assert!(warnings.contains("it has 3221225472 bytes"), "{warnings}");
 }
 
 #[tokio::test]
 async fn cached_results_count_until_a_matching_block_changes_and_never_with_a_warning() {
     let setup = Setup::new();
-    let store = WithForeign::new(Arc::new(Union::new(Vec::new())), setup.open("layout: thanos").await.buckets);
+    let store = Store::new(Arc::new(Union::new(Vec::new())), setup.open("layout: thanos").await.buckets);
     let selectors = vec![request(r#"m{site="eu"}"#).matchers];
     let request = RevisionRequest { tenant: TenantId::anonymous(), range: HOUR, selectors, since: Vec::new() };
-    let first = store.revision(&request).await.unwrap();
-    for (external, unchanged_before) in [("site=us", HOUR.maxt), ("site=eu", HOUR.mint)] {
+    let first = store.view.revision(&request).await.unwrap();
+    for (external, unchanged_before) in [("site=us", HOUR.maxt), ("site=eu", TimestampMs(-300_000))] {
         setup.block("old", external, &[("", &[1])], &[]);
         refresh(&store).await;
-        assert_eq!(store.revision(&request).await.unwrap().unchanged_before(&first, HOUR), unchanged_before);
+        assert_eq!(store.view.revision(&request).await.unwrap().unchanged_before(&first, HOUR), unchanged_before);
     }
     let damaged = setup.block("old", "", &[("", &[1])], &[]);
     setup.write(&format!("old/{damaged}/meta.json"), "{");
     refresh(&store).await;
-    assert_eq!(store.revision(&request).await, None);
+    assert_eq!(store.view.revision(&request).await, None);
 }
 
 #[tokio::test]
@@ -367,7 +398,7 @@ async fn the_own_store_divides_only_selections_without_foreign_series() {
     setup.block("old", "site=eu", &[("n=1", &[1])], &[]);
     let store = setup.open("layout: thanos").await;
     for (selector, is_foreign) in [("m", true), (r#"m{site="us"}"#, false), (r#"m{n="2"}"#, false)] {
-        let divided = store.divide(request(selector), storage::Size::Large).await;
+        let divided = store.view.divide(request(selector), storage::Size::Large).await;
         let storage::DividedSelection::Whole { series, reason } = divided else { panic!("blocks have no tasks") };
         assert_eq!((reason.contains("foreign"), series.count().await), (is_foreign, usize::from(is_foreign)));
     }

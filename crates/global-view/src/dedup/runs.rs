@@ -1,169 +1,148 @@
-//! Fills the gaps of one replica with samples of another.
+//! Chooses the samples: each replica fills the gaps that those before it have left.
 
-use chunkenc::{DecodeError, decode_xor};
-use model::{DurationMs, is_stale};
-use storage::{Chunk, ChunkEncoding};
+use std::collections::BTreeMap;
+use std::ops::{Range, RangeInclusive};
 
-use crate::MARGIN;
-use crate::chunks::{decode, disjoint, encode};
+use storage::SelectError;
+use storage::chunks::Charge;
 
-/// With fewer samples, the median interval of a chunk may be a gap.
-const SAMPLES_MIN: usize = 4;
-/// For samples without any neighbour: Prometheus' default `scrape_interval`.
-const INTERVAL_DEFAULT: DurationMs = DurationMs::mins(1);
+use super::DecodedReplica;
+use super::intervals::{Intervals, SAMPLES_MIN, reaches};
 
-/// Both lists are sorted and do not overlap, and neither does the result.
-pub(crate) fn fill(first: Vec<Chunk>, next: Vec<Chunk>) -> Result<Vec<Chunk>, DecodeError> {
-    if first.is_empty() || next.is_empty() {
-        return Ok(if first.is_empty() { next } else { first });
-    }
-    let (gaps, markers) = find_gaps(&first, &next)?;
-    let mut refuted = Vec::new();
-    for marker in markers {
-        if is_alive(&next, marker)? {
-            refuted.push(marker.at);
-        }
-    }
+/// Memory of a run in a map and in the result.
+const RUN_BYTES: usize = 96;
 
-    let mut merged = Vec::with_capacity(first.len());
-    for chunk in first {
-        let after = refuted.partition_point(|at| *at < chunk.mint.0);
-        if refuted.get(after).is_some_and(|at| *at <= chunk.maxt.0) {
-            merged.extend(filter(&chunk, |at, _| refuted.binary_search(&at).is_err())?);
-        } else {
-            merged.push(chunk);
-        }
-    }
-    let gap_from = |at: i64| gaps.get(gaps.partition_point(|gap| gap.last < at));
-    for chunk in next {
-        match gap_from(chunk.mint.0) {
-            Some(gap) if gap.first <= chunk.mint.0 && chunk.maxt.0 <= gap.last => merged.push(chunk),
-            Some(gap) if gap.first_marker <= chunk.maxt.0 => {
-                let fits = |at, is_marker| {
-                    gap_from(at).is_some_and(|gap| at >= if is_marker { gap.first_marker } else { gap.first })
-                };
-                merged.extend(filter(&chunk, fits)?);
-            }
-            _ => {}
-        }
-    }
-    disjoint(merged)
+/// Samples of one replica without a gap between them, or one staleness marker.
+#[derive(Clone)]
+pub(super) struct Run {
+    pub(super) replica: usize,
+    /// Not empty.
+    pub(super) samples: Range<usize>,
 }
 
-/// The timestamps that the next replica may add. All ends are inclusive.
-struct Gap {
-    first: i64,
-    /// A staleness marker has no value that could look like a counter reset, so it may come earlier.
-    first_marker: i64,
-    last: i64,
-}
-
-/// A sample of the first replica, with the interval of its chunk.
-#[derive(Clone, Copy)]
-struct Point {
-    at: i64,
-    interval: i64,
-}
-
-impl Point {
-    /// Whether a sample at `later` is the next one, with nothing missing between.
-    fn reaches(self, later: i64) -> bool {
-        later.saturating_sub(self.at) <= self.interval.saturating_add(self.interval / 2)
+/// The runs of the merged series, in the order of time.
+pub(super) fn choose(replicas: &[DecodedReplica], charge: Charge<'_>) -> Result<Vec<Run>, SelectError> {
+    let intervals = Intervals::new(replicas);
+    let mut choice = Choice { replicas, intervals, runs: BTreeMap::new(), markers: BTreeMap::new(), charge };
+    for replica in 0..replicas.len() {
+        choice.add(replica)?;
     }
-
-    fn half_interval(self) -> i64 {
-        self.interval - self.interval / 2
-    }
+    let mut markers = std::mem::take(&mut choice.markers);
+    markers.retain(|at, marker| !choice.is_refuted(*at, marker));
+    choice.runs.append(&mut markers);
+    Ok(choice.runs.into_values().collect())
 }
 
-impl Gap {
-    /// `None` stands for an end of the series.
-    fn between(before: Option<Point>, after: Option<Point>) -> Gap {
-        Gap {
-            first: before.map_or(i64::MIN, |point| point.at.saturating_add(point.half_interval())),
-            first_marker: before.map_or(i64::MIN, |point| point.at.saturating_add(1)),
-            last: after.map_or(i64::MAX, |point| point.at.saturating_sub(point.half_interval())),
-        }
-    }
+struct Choice<'a> {
+    replicas: &'a [DecodedReplica],
+    intervals: Intervals,
+    /// Both by their first timestamp.
+    runs: BTreeMap<i64, Run>,
+    markers: BTreeMap<i64, Run>,
+    charge: Charge<'a>,
 }
 
-/// Returns the gaps and the staleness markers of `first`, in order of time.
-fn find_gaps(first: &[Chunk], next: &[Chunk]) -> Result<(Vec<Gap>, Vec<Point>), DecodeError> {
-    let mut gaps = Vec::new();
-    let mut markers = Vec::new();
-    let mut before = None::<Point>;
-    let mut is_marked = false;
-    for chunk in first {
-        let times = timestamps(chunk)?;
-        let interval = match median_interval(&times) {
-            Some(median) if times.len() >= SAMPLES_MIN => median,
-            _ => interval_around(chunk, [first, next])?,
-        };
-        for (at, is_marker) in times {
-            let point = Point { at, interval };
-            if is_marker {
-                markers.push(point);
-                is_marked = true;
+impl Choice<'_> {
+    fn add(&mut self, replica: usize) -> Result<(), SelectError> {
+        let replicas = self.replicas;
+        let samples = &replicas[replica].samples;
+        let mut start = 0;
+        while let Some((at, _)) = samples.get(start) {
+            let [before, after] = self.around(*at);
+            let count_until = |last: i64| samples[start..].partition_point(|(at, _)| *at <= last);
+            if let Some(last) = before.map(|run| self.last(run)).filter(|last| at <= last) {
+                start += count_until(last);
                 continue;
             }
-            if is_marked || before.is_none_or(|before| !before.reaches(at)) {
-                gaps.push(Gap::between(before, Some(point)));
+            let end = start + count_until(after.map_or(i64::MAX, |run| self.first(run) - 1));
+            let between = Run { replica, samples: start..end };
+            if let Some(gap) = self.gap(before, &between, after) {
+                self.fill(&gap, between)?;
             }
-            (before, is_marked) = (Some(point), false);
+            start = end;
         }
+        Ok(())
     }
-    gaps.push(Gap::between(before, None));
-    gaps.retain(|gap| gap.first_marker <= gap.last);
-    Ok((gaps, markers))
-}
 
-/// The shortest median interval of the chunks near a short one.
-fn interval_around(short: &Chunk, replicas: [&[Chunk]; 2]) -> Result<i64, DecodeError> {
-    /// Bounds the work for a series of tiny chunks.
-    const NEIGHBOURS_MAX: usize = 4;
-    let from = short.mint.0.saturating_sub(MARGIN.0);
-    let until = short.maxt.0.saturating_add(MARGIN.0);
-    let mut medians = Vec::new();
-    for chunks in replicas {
-        let before = chunks.partition_point(|chunk| chunk.maxt < short.mint).saturating_sub(1);
-        let near = chunks[before..].iter().take(NEIGHBOURS_MAX);
-        for chunk in near.filter(|chunk| from <= chunk.maxt.0 && chunk.mint.0 <= until) {
-            medians.extend(median_interval(&timestamps(chunk)?));
+    /// The last run that begins at or before a time, and the next one.
+    fn around(&self, at: i64) -> [Option<&Run>; 2] {
+        let after = at.checked_add(1).and_then(|later| self.runs.range(later..).next());
+        [self.runs.range(..=at).next_back(), after].map(|found| found.map(|(_, run)| run))
+    }
+
+    fn first(&self, run: &Run) -> i64 {
+        self.replicas[run.replica].time(run.samples.start)
+    }
+
+    fn last(&self, run: &Run) -> i64 {
+        self.replicas[run.replica].time(run.samples.end - 1)
+    }
+
+    /// The timestamps that `between` may add; `None` if nothing is missing there. No run stands for an end of the series.
+    fn gap(&self, before: Option<&Run>, between: &Run, after: Option<&Run>) -> Option<RangeInclusive<i64>> {
+        if let (Some(before), Some(after)) = (before, after) {
+            let next = self.replicas[before.replica].samples.get(before.samples.end);
+            let is_marked = next.is_some_and(|(at, value)| value.is_stale() && *at < self.first(after));
+            if !is_marked && !self.intervals.is_gap(self.last(before), self.first(after)) {
+                return None;
+            }
         }
+        let edges = [before.map(|run| self.last(run)), after.map(|run| self.first(run))];
+        let interval = edges.into_iter().flatten().map(|at| self.intervals.at(at)).min().unwrap_or(0);
+        let half = interval - interval / 2;
+        // A downsampled sample stands for the time before it, which must have no finer sample.
+        let filler = &self.replicas[between.replica];
+        let first = before.map_or(i64::MIN, |run| {
+            let resolution = filler.resolution(between.samples.start);
+            let is_coarser = resolution > self.replicas[run.replica].resolution(run.samples.end - 1);
+            self.last(run).saturating_add(if is_coarser { resolution } else { half })
+        });
+        let last = after.map_or(i64::MAX, |run| {
+            let resolution = filler.resolution(between.samples.end - 1);
+            let is_coarser = resolution > self.replicas[run.replica].resolution(run.samples.start);
+            self.first(run).saturating_sub(if is_coarser { 1 } else { half })
+        });
+        Some(first..=last)
     }
-    Ok(medians.into_iter().min().unwrap_or(INTERVAL_DEFAULT.0))
-}
 
-fn median_interval(times: &[(i64, bool)]) -> Option<i64> {
-    let mut intervals: Vec<i64> = times.windows(2).map(|pair| pair[1].0.saturating_sub(pair[0].0).max(1)).collect();
-    let middle = intervals.len().checked_sub(1)? / 2;
-    Some(*intervals.select_nth_unstable(middle).1)
-}
-
-/// Whether the next replica still has the series at the time of a marker. If it only has it again much later, the
-/// marker stays.
-fn is_alive(next: &[Chunk], marker: Point) -> Result<bool, DecodeError> {
-    let Some(chunk) = next.get(next.partition_point(|chunk| chunk.maxt.0 < marker.at)) else { return Ok(false) };
-    let times = timestamps(chunk)?;
-    let slower = median_interval(&times).filter(|_| times.len() >= SAMPLES_MIN).unwrap_or(0).max(marker.interval);
-    let following = times.into_iter().find(|(at, _)| *at >= marker.at);
-    Ok(following.is_some_and(|(at, is_marker)| !is_marker && Point { interval: slower, ..marker }.reaches(at)))
-}
-
-/// The timestamp of each sample, and whether it is a staleness marker.
-fn timestamps(chunk: &Chunk) -> Result<Vec<(i64, bool)>, DecodeError> {
-    if chunk.encoding != ChunkEncoding::Xor {
-        return Ok(decode(chunk)?.into_iter().map(|(at, value)| (at, value.is_stale())).collect());
+    fn fill(&mut self, gap: &RangeInclusive<i64>, Run { replica, samples: between }: Run) -> Result<(), SelectError> {
+        let samples = &self.replicas[replica].samples;
+        let mut start = between.start;
+        while let Some((at, value)) = samples[..between.end].get(start).filter(|(at, _)| at <= gap.end()) {
+            let mut end = start + 1;
+            if value.is_stale() {
+                // A marker adds no value, so it may be close to the sample before it.
+                (self.charge)(RUN_BYTES)?;
+                self.markers.entry(*at).or_insert(Run { replica, samples: start..end });
+            } else if gap.contains(at) {
+                let continues = |index: usize| {
+                    let (at, value) = &samples[index];
+                    at <= gap.end() && !value.is_stale() && !self.intervals.is_gap(samples[index - 1].0, *at)
+                };
+                end = (end..between.end).find(|index| !continues(*index)).unwrap_or(between.end);
+                (self.charge)(RUN_BYTES)?;
+                self.runs.insert(*at, Run { replica, samples: start..end });
+            }
+            start = end;
+        }
+        Ok(())
     }
-    let mut times = Vec::new();
-    let mut values = Vec::new();
-    decode_xor(&chunk.data, &mut times, &mut values)?;
-    Ok(times.into_iter().zip(values.into_iter().map(is_stale)).collect())
-}
 
-/// `keep` gets what [`timestamps`] returns.
-fn filter(chunk: &Chunk, keep: impl Fn(i64, bool) -> bool) -> Result<Vec<Chunk>, DecodeError> {
-    let mut samples = decode(chunk)?;
-    samples.retain(|(at, value)| keep(*at, value.is_stale()));
-    Ok(encode(samples))
+    /// Whether a replica that fills the gap of a marker still has the series then. If it only has it again much later,
+    /// the marker stays.
+    fn is_refuted(&self, at: i64, marker: &Run) -> bool {
+        let [before, after] = self.around(at);
+        let is_alive = |run: &Run| {
+            let replica = &self.replicas[run.replica];
+            let index = replica.samples.partition_point(|(other, _)| *other < at);
+            let Some((next, _)) = replica.samples.get(index).filter(|(_, value)| !value.is_stale()) else {
+                return false;
+            };
+            let chunk = &replica.chunks[replica.chunk_of(index)];
+            let own_interval = chunk.median_interval.filter(|_| chunk.samples.len() >= SAMPLES_MIN).unwrap_or(0);
+            reaches(at, *next, own_interval.max(self.intervals.at(at)))
+        };
+        before.is_some_and(|run| at <= self.last(run))
+            || [before, after].into_iter().flatten().any(|run| run.replica > marker.replica && is_alive(run))
+    }
 }

@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use httpclient::{Client, HeaderMap, Method, Response};
-use model::DurationMs;
+use model::{DurationMs, Labels};
 use parking_lot::Mutex;
 use read_protocol::store_api::Item;
 use read_protocol::{DecodeError, RawSeries};
+use storage::{Aggregates, SelectError};
 
-use crate::budget::{Charge, NoMemory};
-use crate::metrics::CallMetrics;
+use super::metrics::CallMetrics;
+use crate::source::Memory;
 
 /// Limit of the warnings that are kept of a response, and of the characters of each text from an endpoint.
 const WARNINGS_MAX: usize = 10;
@@ -19,8 +20,8 @@ const TEXT_CHARS_MAX: usize = 1000;
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CallError {
     /// The query fails. All other errors are warnings.
-    #[error("{}", .0.0)]
-    NoMemory(NoMemory),
+    #[error(transparent)]
+    NoMemory(#[from] SelectError),
     /// The connection failed, or the stream ended early. A second request may succeed.
     #[error("{0}")]
     Broken(String),
@@ -33,26 +34,21 @@ pub(crate) enum CallError {
     Invalid(#[from] DecodeError),
 }
 
-impl From<NoMemory> for CallError {
-    fn from(error: NoMemory) -> CallError {
-        CallError::NoMemory(error)
-    }
-}
-
 /// What an endpoint has returned.
 pub(crate) struct Reply {
     pub(crate) series: Vec<RawSeries>,
+    pub(crate) downsampled: Vec<(Labels, Vec<Aggregates>)>,
     /// Label names or values.
     pub(crate) texts: Vec<String>,
     pub(crate) warnings: Vec<String>,
     /// The length of the body.
     pub(crate) bytes: usize,
-    pub(crate) charge: Charge,
+    pub(crate) memory: Memory,
 }
 
 impl Reply {
-    pub(crate) fn new(charge: Charge) -> Reply {
-        Reply { series: Vec::new(), texts: Vec::new(), warnings: Vec::new(), bytes: 0, charge }
+    pub(crate) fn new(memory: Memory) -> Reply {
+        Reply { series: Vec::new(), downsampled: Vec::new(), texts: Vec::new(), warnings: Vec::new(), bytes: 0, memory }
     }
 
     /// Sends a request and reads the body of its response. Fails if nothing arrives for `silence_max`.
@@ -69,7 +65,7 @@ impl Reply {
         let mut body = Vec::new();
         let broken = |e| CallError::Broken(storage::chain(&e));
         while let Some(piece) = within(silence_max, response.chunk()).await?.map_err(broken)? {
-            self.charge.add(piece.len())?;
+            self.memory.keep(piece.len())?;
             body.extend_from_slice(&piece);
         }
         self.bytes = body.len();
@@ -89,11 +85,16 @@ impl Reply {
     pub(crate) fn add(&mut self, item: Item) -> Result<(), CallError> {
         match item {
             Item::Series(series) => {
-                self.charge.add(series.overhead_bytes())?;
+                self.memory.keep(series.overhead_bytes())?;
                 self.series.push(series);
             }
+            Item::Downsampled(_, chunks) if chunks.is_empty() => {}
+            Item::Downsampled(labels, chunks) => {
+                self.memory.keep(labels.as_packed().len() + (1 + chunks.capacity()) * size_of::<Aggregates>())?;
+                self.downsampled.push((labels, chunks));
+            }
             Item::Text(text) => {
-                self.charge.add(2 * size_of::<String>() + text.len())?;
+                self.memory.keep(2 * size_of::<String>() + text.len())?;
                 self.texts.push(text);
             }
             Item::Warning(text) => {
@@ -129,22 +130,39 @@ pub(crate) struct Totals {
 pub(crate) struct Calls {
     totals: Mutex<Totals>,
     metrics: CallMetrics,
+    /// How long the last call has waited in vain. Locked for a moment.
+    silence: Mutex<Option<Duration>>,
+    /// Held by the call that tests whether the silence has ended.
+    testing: tokio::sync::Mutex<()>,
 }
+
+/// How long other calls wait for the test of a silent endpoint.
+const TEST_WAIT_MAX: Duration = Duration::from_secs(2);
 
 impl Calls {
     pub(crate) fn new(metrics: CallMetrics) -> Calls {
-        Calls { totals: Mutex::default(), metrics }
+        Calls { totals: Mutex::default(), metrics, silence: Mutex::default(), testing: tokio::sync::Mutex::default() }
     }
 
     pub(crate) fn totals(&self) -> Totals {
         self.totals.lock().clone()
     }
 
-    /// A broken response is discarded, and requested once more.
+    /// A broken response is discarded, and requested once more. After a silence, one call at a time waits for the
+    /// endpoint. The others fail soon, so that they do not take the places of all queries and rules.
     pub(crate) async fn run<F>(&self, attempt: impl Fn() -> F) -> Result<Reply, CallError>
     where
         F: Future<Output = Result<Reply, CallError>>,
     {
+        let silence = *self.silence.lock();
+        let mut _test = None;
+        if let Some(waited) = silence {
+            let Ok(test) = tokio::time::timeout(TEST_WAIT_MAX, self.testing.lock()).await else {
+                self.metrics.failures.inc();
+                return Err(CallError::Silent(waited));
+            };
+            _test = self.silence.lock().is_some().then_some(test);
+        }
         match self.count(attempt().await) {
             Err(CallError::Broken(_)) => self.count(attempt().await),
             done => done,
@@ -152,12 +170,13 @@ impl Calls {
     }
 
     fn count(&self, result: Result<Reply, CallError>) -> Result<Reply, CallError> {
+        *self.silence.lock() = if let Err(CallError::Silent(waited)) = &result { Some(*waited) } else { None };
         let mut totals = self.totals.lock();
         totals.calls += 1;
         self.metrics.calls.inc();
         match &result {
             Ok(reply) => {
-                totals.series += reply.series.len() as u64;
+                totals.series += (reply.series.len() + reply.downsampled.len()) as u64;
                 totals.bytes += reply.bytes as u64;
                 totals.error = None;
                 self.metrics.bytes.inc_by(reply.bytes as u64);
@@ -172,5 +191,27 @@ impl Calls {
             }
         }
         result
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn after_a_silence_only_one_call_waits_until_the_endpoint_answers() {
+        let calls = Calls::new(CallMetrics::default());
+        let answer = || async { Ok(Reply::new(Memory::new(promql_engine::Reservation::default()))) };
+        let hang = || calls.run(std::future::pending).boxed();
+        calls.run(|| async { Err(CallError::Silent(Duration::from_secs(30))) }).now_or_never();
+        let mut waiting = hang();
+        assert!((&mut waiting).now_or_never().is_none());
+        assert!(matches!(hang().await, Err(CallError::Silent(_))));
+        drop(waiting);
+        assert!(matches!(calls.run(answer).now_or_never(), Some(Ok(_))));
+        let mut both = [hang(), hang()];
+        assert!(both.iter_mut().all(|call| call.now_or_never().is_none()));
     }
 }

@@ -1,124 +1,180 @@
 //! Asks the endpoints that could match, and names what is missing.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
+use futures::future::{BoxFuture, try_join};
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use model::{Matcher, SeriesId, TimeRange};
-use parking_lot::Mutex;
 use read_protocol::RawSeries;
 use read_protocol::remote_read::Query;
-use read_protocol::store_api::Request;
-use storage::{Missing, Queryable, SelectError, SelectRequest, Series, Sources};
+use read_protocol::store_api::{Method, Request};
+use storage::{LabelQuery, Part, SampleUse, SelectError, Series, WantedSamples};
 
-use crate::budget::{Budget, NoMemory};
-use crate::call::{CallError, Reply};
-use crate::coverage::is_replica;
-use crate::endpoint::Endpoint;
-use crate::endpoints::Targets;
-use crate::remote::Remote;
+use super::call::{CallError, Reply};
+use super::coverage::Coverage;
+use super::endpoint::Endpoint;
+use super::history::History;
+use super::remote::Remote;
+use super::{Endpoints, Targets};
+use crate::dedup::widened;
+use crate::source::{Collector, Context, ExternalSource, Origin, SourceSeries, blocking};
 
 /// Calls of one selector at a time, to servers of StoreAPI and to entries of `remote_read` each.
 const CONCURRENT_CALLS_MAX: usize = 256;
+/// Series that an endpoint may put into one message.
+const RESPONSE_BATCH_SERIES: u32 = 64;
 
-/// Collects the responses for one selector.
-pub(crate) struct Collector {
-    pub(crate) budget: Budget,
-    /// Empty if replicas are not merged.
-    pub(crate) replica_labels: Vec<String>,
-    pub(crate) missing: Missing,
-    pub(crate) infos: Arc<Mutex<BTreeSet<String>>>,
-    /// For `explain`.
-    pub(crate) sources: Option<Sources>,
+impl ExternalSource for Endpoints {
+    fn matches(&self, range: TimeRange, matchers: &[Matcher], context: &Context) -> bool {
+        !self.targets(widened(range), remote_range(range, context), matchers).is_empty()
+    }
+
+    fn collect<'a>(&'a self, collector: &'a Arc<Collector>) -> BoxFuture<'a, Result<(), SelectError>> {
+        async move {
+            let Collector { request, context, used, .. } = &**collector;
+            let skip_chunks = request.samples == WantedSamples::None;
+            let needed = request.range;
+            let [range, of_remotes] =
+                if skip_chunks { [needed; 2] } else { [widened(needed), remote_range(needed, context)] };
+            self.turn.fetch_add(1, Ordering::Relaxed);
+            let targets = self.targets(range, of_remotes, &request.matchers);
+            let request = Request::new(Method::Series, range, request.matchers.clone());
+            let request = Request { skip_chunks, batch_size: RESPONSE_BATCH_SERIES, ..request };
+            let call = Call { request, needed, used: *used, context };
+            let (of_stores, of_remotes) = try_join(call.ask_stores(&targets), call.ask_remotes(&targets)).await?;
+            let collector = collector.clone();
+            blocking(move || {
+                for (endpoint, (reply, coarse)) in of_stores {
+                    let origin = Origin::Endpoint(endpoint.group.as_deref().unwrap_or(&endpoint.address).into());
+                    let mut all = reply.series.into_iter().map(source_series).chain(coarse);
+                    all.try_for_each(|series| collector.add(origin.clone(), series, &[]))?;
+                }
+                let mut all = of_remotes.into_iter().flat_map(|reply| reply.series).map(source_series);
+                all.try_for_each(|series| collector.add(Origin::Own, series, &[]))
+            })
+            .await
+        }
+        .boxed()
+    }
+
+    fn labels<'a>(
+        &'a self,
+        name: Option<&'a str>,
+        query: &'a LabelQuery,
+        context: &'a Context,
+    ) -> BoxFuture<'a, Result<Vec<String>, SelectError>> {
+        async move {
+            let method = if name.is_some() { Method::LabelValues } else { Method::LabelNames };
+            let mut texts = Vec::new();
+            self.turn.fetch_add(1, Ordering::Relaxed);
+            for matchers in &query.matcher_sets {
+                let targets = self.targets(query.range, query.range, matchers);
+                if !targets.remotes.is_empty() {
+                    // Remote read has no such request. The text is Prometheus'.
+                    context.missing.add("not implemented".to_owned());
+                }
+                let label = name.unwrap_or_default().to_owned();
+                let request = Request { label, ..Request::new(method, query.range, matchers.clone()) };
+                let call = Call { request, needed: query.range, used: None, context };
+                texts.extend(call.ask_stores(&targets).await?.into_iter().flat_map(|(_, (reply, _))| reply.texts));
+            }
+            Ok(texts)
+        }
+        .boxed()
+    }
+
+    /// An endpoint cannot say what has changed.
+    fn revision(&self, _: TimeRange, _: &[Vec<Matcher>], _: &Context) -> Option<Vec<Part>> {
+        None
+    }
+}
+
+/// Entries of `remote_read` are merged by timestamp, which needs no margin, unless their series have replica labels.
+fn remote_range(range: TimeRange, context: &Context) -> TimeRange {
+    if context.replica_labels.is_empty() { range } else { widened(range) }
+}
+
+fn source_series(RawSeries { labels, chunks }: RawSeries) -> SourceSeries {
+    SourceSeries { labels, chunks, coarse: Vec::new() }
+}
+
+/// One request to all endpoints.
+struct Call<'a> {
+    request: Request,
+    /// The range of the request without its margin.
+    needed: TimeRange,
+    used: Option<SampleUse>,
+    context: &'a Context,
 }
 
 enum Outcome {
-    Answered(Arc<Endpoint>, Reply),
+    Answered(Arc<Endpoint>, History),
     /// All members of a group, or a single endpoint.
     Failed(Vec<(Arc<Endpoint>, CallError)>),
 }
 
-impl From<NoMemory> for SelectError {
-    fn from(NoMemory(text): NoMemory) -> SelectError {
-        SelectError::Limit(text)
-    }
-}
-
-impl Collector {
-    /// `needed` is the part of the request's range that a replica must cover.
-    pub(crate) async fn ask_stores(
-        &self,
-        targets: &Targets,
-        request: &Request,
-        needed: TimeRange,
-    ) -> Result<Vec<Reply>, SelectError> {
-        targets.unlisted.iter().for_each(|warning| self.missing.add(warning.clone()));
-        let calls: Vec<_> = targets.stores.iter().map(|members| self.ask_one_of(members, request).boxed()).collect();
+impl Call<'_> {
+    async fn ask_stores(&self, targets: &Targets) -> Result<Vec<(Arc<Endpoint>, History)>, SelectError> {
+        let Context { missing, infos, replica_labels, .. } = self.context;
+        let matchers = &self.request.matchers;
+        targets.unlisted.iter().for_each(|warning| missing.add(warning.clone()));
+        let calls: Vec<_> = targets.stores.iter().map(|members| self.ask_one_of(members).boxed()).collect();
         let outcomes: Vec<Outcome> = stream::iter(calls).buffer_unordered(CONCURRENT_CALLS_MAX).try_collect().await?;
-        let mut replies = Vec::new();
-        let mut complete = Vec::new();
+        let mut coverage =
+            Coverage { complete: Vec::new(), incomplete: Vec::new(), range: self.needed, matchers, replica_labels };
+        let mut answers = Vec::new();
         let mut failed = Vec::new();
         for outcome in outcomes {
             match outcome {
-                Outcome::Answered(endpoint, reply) => {
-                    reply
-                        .warnings
-                        .iter()
-                        .for_each(|text| self.missing.add(format!("endpoint {}: {text}", endpoint.address)));
-                    if reply.warnings.is_empty() {
-                        complete.push(endpoint);
-                    }
-                    replies.push(reply);
+                Outcome::Answered(endpoint, history) => {
+                    let warnings = &history.0.warnings;
+                    warnings.iter().for_each(|text| missing.add(format!("endpoint {}: {text}", endpoint.address)));
+                    let list = if warnings.is_empty() { &mut coverage.complete } else { &mut coverage.incomplete };
+                    list.push(endpoint.clone());
+                    answers.push((endpoint, history));
                 }
-                Outcome::Failed(members) => failed.push(members),
+                // A failure in the margin loses nothing.
+                Outcome::Failed(members) if !members.iter().any(|(one, _)| one.could_match(self.needed, matchers)) => {}
+                Outcome::Failed(members) => {
+                    coverage.incomplete.extend(members.iter().map(|(member, _)| member.clone()));
+                    failed.push(members);
+                }
             }
         }
         for members in failed {
-            let replica =
-                members.iter().find_map(|(member, _)| self.replica_of(member, &complete, needed, &request.matchers));
+            let replica = members.iter().find_map(|(member, _)| coverage.substitute(member));
             for (endpoint, error) in members {
                 match replica {
-                    None => self.missing.add(format!("{endpoint} has failed, its samples are missing: {error}")),
+                    None => missing.add(format!("{endpoint} has failed, its samples are missing: {error}")),
                     Some(replica) => {
                         let info =
                             format!("{endpoint} has failed, but its replica {} has answered: {error}", replica.address);
-                        self.infos.lock().insert(info);
+                        infos.lock().texts.insert(info);
                     }
                 }
             }
         }
-        Ok(replies)
+        Ok(answers)
     }
 
-    async fn ask_one_of(&self, members: &[Arc<Endpoint>], request: &Request) -> Result<Outcome, SelectError> {
+    async fn ask_one_of(&self, members: &[Arc<Endpoint>]) -> Result<Outcome, SelectError> {
         let mut failures = Vec::new();
         for member in members {
-            match member.call(request, &self.budget).await {
-                Ok(reply) => {
-                    self.count(&member.address, &reply);
-                    return Ok(Outcome::Answered(member.clone(), reply));
+            match member.read(&self.request, self.used, &self.context.memory).await {
+                Ok(history) => {
+                    self.count(&member.address, &history.0);
+                    return Ok(Outcome::Answered(member.clone(), history));
                 }
-                Err(CallError::NoMemory(error)) => return Err(error.into()),
+                Err(CallError::NoMemory(error)) => return Err(error),
                 Err(error) => failures.push((member.clone(), error)),
             }
         }
         Ok(Outcome::Failed(failures))
     }
 
-    fn replica_of<'a>(
-        &self,
-        failed: &Endpoint,
-        complete: &'a [Arc<Endpoint>],
-        range: TimeRange,
-        matchers: &[Matcher],
-    ) -> Option<&'a Arc<Endpoint>> {
-        let failed = failed.announced()?;
-        complete.iter().find(|other| {
-            other.announced().is_some_and(|other| is_replica(&other, &failed, range, matchers, &self.replica_labels))
-        })
-    }
-
-    pub(crate) async fn ask_remotes(&self, targets: &Targets, request: &Request) -> Result<Vec<Reply>, SelectError> {
+    async fn ask_remotes(&self, targets: &Targets) -> Result<Vec<Reply>, SelectError> {
+        let request = &self.request;
         let query = |range| Query { range, matchers: request.matchers.clone(), is_labels_only: request.skip_chunks };
         let calls: Vec<_> =
             targets.remotes.iter().map(|(remote, range)| self.ask_remote(remote, query(*range)).boxed()).collect();
@@ -128,48 +184,21 @@ impl Collector {
     }
 
     async fn ask_remote(&self, remote: &Remote, query: Query) -> Result<Option<Reply>, SelectError> {
-        match remote.read(query, &self.budget).await {
+        match remote.read(query, &self.context.memory).await {
             Ok(reply) => {
                 self.count(&remote.name, &reply);
                 return Ok(Some(reply));
             }
-            Err(CallError::NoMemory(error)) => return Err(error.into()),
-            Err(error) if remote.config.read_recent => self.missing.add(remote.warning(&error)),
+            Err(CallError::NoMemory(error)) => return Err(error),
+            Err(error) if remote.config.read_recent => self.context.missing.add(remote.warning(&error)),
             // It only has old history, so rules go on, as they do in Prometheus.
-            Err(error) => self.missing.add_permanent(remote.warning(&error)),
+            Err(error) => self.context.missing.add_permanent(remote.warning(&error)),
         }
         Ok(None)
     }
 
-    /// The cluster's own series that have a replica label. Without it they have other ids, so they cannot be streamed.
-    pub(crate) async fn own_replicas(
-        &self,
-        own: &dyn Queryable,
-        request: &SelectRequest,
-    ) -> Result<Vec<Reply>, SelectError> {
-        let mut reply = Reply::new(self.budget.charge());
-        for (at, name) in self.replica_labels.iter().enumerate() {
-            let mut request = request.clone();
-            request.matchers.push(Matcher::new(name, model::MatchOp::NotEqual, "").expect("it has no pattern"));
-            request.matchers.extend(self.replica_labels[..at].iter().map(|earlier| Matcher::equal(earlier, "")));
-            let mut selection = own.select(request);
-            while let Some(batch) = selection.next().await {
-                // Foreign buckets match the label, and then remove it.
-                for Series { labels, chunks, .. } in
-                    batch?.into_iter().filter(|series| series.labels.get(name).is_some())
-                {
-                    let series = RawSeries { labels, chunks };
-                    reply.charge.add(series.memory_bytes())?;
-                    reply.series.push(series);
-                }
-            }
-            selection.copy_missing(&self.missing);
-        }
-        Ok(vec![reply])
-    }
-
     fn count(&self, name: &str, reply: &Reply) {
-        if let Some(sources) = &self.sources {
+        if let Some(sources) = &self.context.sources {
             let counted = |series: &RawSeries| Series {
                 id: SeriesId(0),
                 labels: series.labels.clone(),

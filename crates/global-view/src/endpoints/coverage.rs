@@ -1,8 +1,118 @@
 //! When one endpoint has the data of another.
 
-use model::{Labels, Matcher, TimeRange};
+use std::collections::{BTreeSet, VecDeque};
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::Arc;
 
-use crate::endpoint::{Endpoint, EndpointScope};
+use model::{Labels, Matcher, TimeRange};
+use tokio::time::Instant;
+
+use super::endpoint::{Endpoint, EndpointScope};
+
+/// Changes of its targets that are remembered for an endpoint.
+const CHANGES_MAX: usize = 64;
+
+/// The endpoints of an entry with `max_missing`.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Ring {
+    /// That of the entry.
+    pub(crate) name: String,
+    pub(crate) missing_max: usize,
+}
+
+/// Which series of `up` an endpoint has had. Labels cannot tell a replica from a shard, but these can.
+#[derive(Default)]
+pub(crate) struct TargetHistory {
+    /// The hash of its last answer, and when that came. `None` if it had no series.
+    last: Option<(u64, Instant)>,
+    /// Earlier hashes, each with the time at which another replaced it.
+    earlier: VecDeque<(u64, Instant)>,
+    /// The addresses of endpoints that were found to have had `last`, too. So they count however long it is down.
+    twins: BTreeSet<String>,
+}
+
+impl TargetHistory {
+    /// `series` are without their replica labels.
+    pub(crate) fn note(&mut self, series: impl Iterator<Item = Labels>) {
+        let series: BTreeSet<Labels> = series.collect();
+        let mut hasher = DefaultHasher::new();
+        series.iter().for_each(|labels| labels.as_packed().hash(&mut hasher));
+        let hash = hasher.finish();
+        let now = Instant::now();
+        if let Some((before, _)) = self.last.filter(|(before, _)| *before != hash) {
+            self.earlier.push_front((before, now));
+            self.earlier.truncate(CHANGES_MAX);
+        }
+        self.last = (!series.is_empty()).then_some((hash, now));
+        self.twins.clear();
+    }
+
+    fn has_had(&self, hash: u64, since: Instant) -> bool {
+        self.last.is_some_and(|(last, _)| last == hash)
+            || self.earlier.iter().any(|(earlier, until)| *earlier == hash && since < *until)
+    }
+}
+
+/// The answers to a request, as far as they decide whether a failure loses data.
+pub(crate) struct Coverage<'a> {
+    /// Those that have answered without a warning, and all others that were asked.
+    pub(crate) complete: Vec<Arc<Endpoint>>,
+    pub(crate) incomplete: Vec<Arc<Endpoint>>,
+    pub(crate) range: TimeRange,
+    pub(crate) matchers: &'a [Matcher],
+    pub(crate) replica_labels: &'a [String],
+}
+
+impl Coverage<'_> {
+    /// An endpoint that has answered, and is known to hold the data of `failed`.
+    pub(crate) fn substitute(&self, failed: &Endpoint) -> Option<&Arc<Endpoint>> {
+        let missing_count = self.incomplete.iter().filter(|other| other.ring == failed.ring).count();
+        let ring = failed.ring.as_ref().filter(|ring| missing_count <= ring.missing_max);
+        let scope = failed.announced();
+        self.complete.iter().find(|other| {
+            let is_in_ring = ring.is_some() && other.ring.as_ref() == ring;
+            let Some(other_scope) = other.announced() else { return false };
+            match &scope {
+                Some(scope) => self.covers(&other_scope, scope) && (is_in_ring || are_twins(other, failed)),
+                None => is_in_ring && has_time(&other_scope, self.range),
+            }
+        })
+    }
+
+    /// Whether `other` has the time of `failed`, and its labels apart from replica labels.
+    fn covers(&self, other: &EndpointScope, failed: &EndpointScope) -> bool {
+        let mint = self.range.mint.max(failed.range.mint);
+        let maxt = self.range.maxt.min(failed.range.maxt);
+        let has_labels = |labels: &Labels| {
+            let common = labels.without(self.replica_labels);
+            other.matching_sets(self.matchers).any(|set| set.without(self.replica_labels) == common)
+        };
+        has_time(other, TimeRange { mint, maxt }) && failed.matching_sets(self.matchers).all(has_labels)
+    }
+}
+
+fn has_time(scope: &EndpointScope, range: TimeRange) -> bool {
+    scope.range.mint <= range.mint && range.maxt <= scope.range.maxt
+}
+
+/// Whether they differ in a replica label, and had the same targets when both last answered.
+fn are_twins(other: &Endpoint, failed: &Endpoint) -> bool {
+    // Store gateways with the same labels share the blocks of a bucket, and some of their series.
+    let differ =
+        |a: Arc<EndpointScope>, b: Arc<EndpointScope>| a.label_sets.iter().all(|set| !b.label_sets.contains(set));
+    if !other.announced().zip(failed.announced()).is_some_and(|(a, b)| differ(a, b)) {
+        return false;
+    }
+    if failed.targets.lock().twins.contains(&other.address) {
+        return true;
+    }
+    let Some((hash, at)) = failed.targets.lock().last else { return false };
+    let has_had = other.targets.lock().has_had(hash, at);
+    if has_had {
+        failed.targets.lock().twins.insert(other.address.clone());
+    }
+    has_had
+}
 
 /// Whether `other` has taken the place of an endpoint that discovery has dropped.
 pub(crate) fn replaces(other: &Endpoint, dropped: &Endpoint, is_same_source: bool) -> bool {
@@ -16,24 +126,4 @@ pub(crate) fn replaces(other: &Endpoint, dropped: &Endpoint, is_same_source: boo
     let is_successor = is_same_source && dropped.state().dropped.is_some_and(|at| other.discovered >= at);
     let is_alike = before.component == announced.component && before.label_sets == announced.label_sets;
     is_alike && (is_successor || !before.label_sets.is_empty() && announced.component != "store")
-}
-
-/// Whether `other` is a replica of `failed` for a selector, and has all of its time there.
-pub(crate) fn is_replica(
-    other: &EndpointScope,
-    failed: &EndpointScope,
-    range: TimeRange,
-    matchers: &[Matcher],
-    replica_labels: &[String],
-) -> bool {
-    let mint = range.mint.max(failed.range.mint);
-    let maxt = range.maxt.min(failed.range.maxt);
-    let has_replica = |labels: &Labels| {
-        let common = labels.without(replica_labels);
-        // With the same labels, it may have another shard of the data.
-        !other.label_sets.contains(labels)
-            && other.matching_sets(matchers).any(|set| set.without(replica_labels) == common)
-    };
-    let has_time = other.range.mint <= mint && maxt <= other.range.maxt;
-    has_time && !failed.label_sets.is_empty() && failed.matching_sets(matchers).all(has_replica)
 }

@@ -2,36 +2,49 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use httpclient::{Client, HeaderMap, HeaderName, HeaderValue, header};
-use model::{DurationMs, Labels, METRIC_NAME, MatchOp, Matcher, TimeRange, TimestampMs, date};
+use model::{DurationMs, Labels, METRIC_NAME, MatchOp, Matcher, TenantId, TimeRange, TimestampMs, date};
 use parking_lot::Mutex;
+use promql_engine::{MemoryBudget, Precedence};
 use read_protocol::grpc::{self, Code, Compression};
 use read_protocol::store_api::{self, Announcement, INFO_PATH, Method, Request};
 use tokio::time::Instant;
 use tracing::{info, warn};
 
-use crate::Limits;
-use crate::budget::Budget;
-use crate::call::{CallError, Calls, Reply, clipped, within};
+use super::Limits;
+use super::call::{CallError, Calls, Reply, clipped, within};
+use super::coverage::{Ring, TargetHistory};
+use crate::ReplicaLabels;
+use crate::source::Memory;
 
 /// An announced end that is at most this old counts as open: the endpoint has newer samples before it is asked again.
 const OPEN_END: DurationMs = DurationMs::mins(5);
 /// Limit of the response to `Info`.
-const INFO_BYTES_MAX: usize = 16 << 20;
+const INFO_BYTES_MAX: u64 = 16 << 20;
+/// The series of `up` of this time tell which targets an endpoint has.
+const TARGETS_TIME: DurationMs = DurationMs::mins(5);
+/// Limit of those series, and how many of their bytes are requested in a second, on average.
+const TARGETS_BYTES_MAX: u64 = 64 << 20;
+const TARGETS_BYTES_PER_SECOND: u64 = 50_000;
 /// Label sets that a warning names.
 const NAMED_SETS_MAX: usize = 3;
 
 pub(crate) struct Endpoint {
     pub(crate) address: String,
     pub(crate) group: Option<String>,
+    pub(crate) ring: Option<Ring>,
     /// Scheme and address.
     pub(crate) origin: String,
     pub(crate) client: Arc<Client>,
     pub(crate) discovered: Instant,
     pub(crate) limits: Limits,
+    pub(crate) replica_labels: ReplicaLabels,
     pub(crate) calls: Calls,
+    /// Never held with another lock.
+    pub(crate) targets: Mutex<TargetHistory>,
     /// Never held with another lock.
     pub(crate) state: Mutex<State>,
 }
@@ -46,7 +59,7 @@ pub(crate) struct State {
     pub(crate) dropped: Option<Instant>,
 }
 
-#[derive(Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq)]
 pub(crate) struct EndpointScope {
     pub(crate) component: String,
     /// Sorted, and none is empty.
@@ -100,21 +113,30 @@ impl Endpoint {
 
     /// Calls `Info` until the future is dropped.
     pub(crate) async fn follow(self: Arc<Endpoint>) {
+        let mut targets_due = Instant::now();
         loop {
             let answer = within(self.limits.silence_max, self.ask_for_announcement()).await.and_then(|answer| answer);
+            let scope = answer.as_ref().ok().filter(|_| Instant::now() >= targets_due).cloned();
             self.note(answer);
+            if let Some(scope) = scope {
+                let pause = self.ask_for_targets(&scope).await;
+                targets_due = Instant::now() + pause;
+            }
             tokio::time::sleep(self.limits.info_interval).await;
         }
     }
 
     async fn ask_for_announcement(&self) -> Result<EndpointScope, CallError> {
-        let mut reply = Reply::new(Budget::of(INFO_BYTES_MAX).charge());
+        let mut reply = Reply::new(memory_of(INFO_BYTES_MAX));
         let body = match self.post(&mut reply, INFO_PATH, &[]).await {
             Err(CallError::Broken(_)) => self.post(&mut reply, INFO_PATH, &[]).await?,
             done => done?,
         };
         let Announcement { component, mut label_sets, range } = Announcement::decode(&body)?;
-        let mut range = range.ok_or_else(|| CallError::Refused("it does not serve StoreAPI".to_owned()))?;
+        // A stateless ruler has no samples. Other components may lack the range while they are not ready.
+        let of_ruler = (component == "rule").then(|| TimeRange::new(TimestampMs(0), TimestampMs(0)));
+        let mut range =
+            range.or(of_ruler).ok_or_else(|| CallError::Refused("it does not serve StoreAPI".to_owned()))?;
         if range.maxt >= server::clock::now() - OPEN_END {
             range.maxt = TimestampMs::MAX;
         }
@@ -124,6 +146,41 @@ impl Endpoint {
         }
         label_sets.sort();
         Ok(EndpointScope { component: clipped(&component), label_sets, range })
+    }
+
+    /// Notes which series of `up` it has, if it announces a replica label. Returns the time until that is due again.
+    async fn ask_for_targets(&self, scope: &EndpointScope) -> Duration {
+        let names = self.replica_labels.of(&TenantId::anonymous());
+        let is_replica = scope.label_sets.iter().any(|labels| names.iter().any(|name| labels.get(name).is_some()));
+        // A store gateway would read its bucket for each of these calls.
+        if !is_replica || scope.component == "store" {
+            return Duration::ZERO;
+        }
+        let end = scope.range.maxt.min(server::clock::now());
+        let range = TimeRange::new(TimestampMs(end.0.saturating_sub(TARGETS_TIME.0)), end);
+        let request = Request::new(Method::Series, range, vec![Matcher::equal(METRIC_NAME, "up")]);
+        let request = Request { skip_chunks: true, ..request };
+        let mut reply = Reply::new(memory_of(TARGETS_BYTES_MAX));
+        let body = self.post(&mut reply, Method::Series.path(), &request.encode()).await;
+        let pause = Duration::from_secs(reply.bytes as u64 / TARGETS_BYTES_PER_SECOND);
+        let read = match body {
+            Ok(body) => {
+                reply.decode(move |reply| store_api::read_response(Method::Series, &body, |item| reply.add(item))).await
+            }
+            Err(error) => Err(error),
+        };
+        match read {
+            Ok(reply) if reply.warnings.is_empty() => {
+                self.targets.lock().note(reply.series.iter().map(|series| series.labels.without(&names)));
+                pause
+            }
+            Err(CallError::NoMemory(_)) => {
+                self.targets.lock().note(std::iter::empty());
+                Duration::from_secs(TARGETS_BYTES_MAX / TARGETS_BYTES_PER_SECOND)
+            }
+            // It has not answered, so its last answer stays.
+            Ok(_) | Err(_) => pause,
+        }
     }
 
     fn note(&self, answer: Result<EndpointScope, CallError>) {
@@ -144,17 +201,26 @@ impl Endpoint {
     }
 
     /// An endpoint that is known to have failed gets no call, so that queries do not wait for it.
-    pub(crate) async fn call(&self, request: &Request, budget: &Budget) -> Result<Reply, CallError> {
+    pub(crate) async fn call(&self, request: &Request, memory: &Memory) -> Result<Reply, CallError> {
         if let Some(failure) = self.state().failure() {
             return Err(CallError::Refused(failure));
         }
         let adapted = self.announced().and_then(|announced| announced.adapted(request));
         let method = request.method;
+        let is_raw = request.downsampling.is_none() || request.skip_chunks;
         let message = &adapted.as_ref().unwrap_or(request).encode();
         let attempt = || async move {
-            let mut reply = Reply::new(budget.charge());
+            let mut reply = Reply::new(memory.clone());
             let body = self.post(&mut reply, method.path(), message).await?;
-            reply.decode(move |reply| store_api::read_response(method, &body, |item| reply.add(item))).await
+            let read = move |reply: &mut Reply| {
+                let add = |item| reply.add(item);
+                if is_raw {
+                    store_api::read_response(method, &body, add)
+                } else {
+                    store_api::read_downsampled(&body, add)
+                }
+            };
+            reply.decode(read).await
         };
         self.calls.run(attempt).await
     }
@@ -182,6 +248,11 @@ impl Endpoint {
         let text = format!("gRPC status {code}: {text}");
         Err(if code == Code::Unavailable as u32 { CallError::Broken(text) } else { CallError::Refused(text) })
     }
+}
+
+/// For a response that belongs to no query.
+fn memory_of(bytes_max: u64) -> Memory {
+    Memory::new(MemoryBudget::new(bytes_max).reservation(Precedence::Normal))
 }
 
 /// Its address, labels and time range.

@@ -8,10 +8,10 @@ use read_protocol::RawSeries;
 use read_protocol::remote_read::{self, CHUNKS_TYPE, Query, SAMPLES_TYPE};
 use read_protocol::store_api::Item;
 
-use crate::OldestBlock;
-use crate::budget::Budget;
-use crate::call::{CallError, Calls, Reply, clipped, within};
-use crate::metrics::CallMetrics;
+use super::OldestBlock;
+use super::call::{CallError, Calls, Reply, clipped, within};
+use super::metrics::CallMetrics;
+use crate::source::Memory;
 
 /// Without `read_recent`, an entry is asked until this long after the start of the local storage.
 const START_MARGIN: DurationMs = DurationMs::hours(4);
@@ -67,7 +67,7 @@ impl Remote {
         })
     }
 
-    pub(crate) async fn read(&self, mut query: Query, budget: &Budget) -> Result<Reply, CallError> {
+    pub(crate) async fn read(&self, mut query: Query, memory: &Memory) -> Result<Reply, CallError> {
         let mut added = Vec::new();
         for label in &self.external_labels {
             if query.matchers.iter().all(|matcher| matcher.name() != label.name) {
@@ -77,13 +77,13 @@ impl Remote {
         }
         let request = &Bytes::from(query.to_request());
         let added = &added;
-        self.calls.run(|| self.read_once(request.clone(), added.clone(), budget)).await
+        self.calls.run(|| self.read_once(request.clone(), added.clone(), memory)).await
     }
 
-    async fn read_once(&self, request: Bytes, added: Vec<String>, budget: &Budget) -> Result<Reply, CallError> {
+    async fn read_once(&self, request: Bytes, added: Vec<String>, memory: &Memory) -> Result<Reply, CallError> {
         let url = self.config.url.reveal();
         let timeout = self.config.timeout.to_std();
-        let mut reply = Reply::new(budget.charge());
+        let mut reply = Reply::new(memory.clone());
         let (response, body) =
             within(timeout, reply.post(&self.client, &url, &self.headers, request, timeout)).await??;
         if !response.status().is_success() {
@@ -102,7 +102,7 @@ impl Remote {
         let frame_bytes_max = usize::try_from(self.config.frame_bytes_max).unwrap_or(usize::MAX);
         let read = move |reply: &mut Reply| {
             if has_samples {
-                reply.charge.add(remote_read::decompressed_len(&body)?)?;
+                reply.memory.keep(remote_read::decompressed_len(&body)?)?;
             }
             let each = |_, series: RawSeries| {
                 let labels = if added.is_empty() { series.labels } else { series.labels.without(&added) };

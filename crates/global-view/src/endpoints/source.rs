@@ -13,10 +13,12 @@ use relabel::{Rule, Verdict};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::Limits;
-use crate::call::Calls;
-use crate::endpoint::Endpoint;
-use crate::metrics::CallMetrics;
+use super::Limits;
+use super::call::Calls;
+use super::coverage::Ring;
+use super::endpoint::Endpoint;
+use super::metrics::CallMetrics;
+use crate::ReplicaLabels;
 
 /// How often `dns+` and `dnssrv+` are looked up, as in Thanos.
 const DNS_INTERVAL: DurationMs = DurationMs::secs(30);
@@ -24,7 +26,7 @@ const DNS_INTERVAL: DurationMs = DurationMs::secs(30);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug, thiserror::Error)]
-#[error("{0:?} is no address of an endpoint: write HOST:PORT, dns+HOST:PORT or dnssrv+NAME, without a scheme")]
+#[error("{0:?} is no address of an endpoint: write HOST:PORT, dns+HOST:PORT or dnssrv+NAME")]
 pub struct AddressError(String);
 
 /// Checks a value of `--endpoint`.
@@ -37,7 +39,8 @@ enum Mechanism {
     Address(String),
     /// `HOST:PORT`, looked up as the system does it.
     Host(String),
-    Discovery(ServiceDiscovery),
+    /// With a port that replaces those that it finds.
+    Discovery(ServiceDiscovery, Option<u16>),
 }
 
 impl Mechanism {
@@ -47,16 +50,35 @@ impl Mechanism {
             address.rsplit_once(':').is_some_and(|(host, port)| is_plain(host) && port.parse::<u16>().is_ok())
         };
         match text.split_once('+') {
-            None if has_port(text) => Ok(Mechanism::Address(text.to_owned())),
+            None if has_port(without_scheme(text)) => Ok(Mechanism::Address(text.to_owned())),
             Some(("dns", address)) if has_port(address) => Ok(Mechanism::Host(address.to_owned())),
-            Some(("dnssrv" | "dnssrvnoa", name)) if is_plain(name) && !name.contains(':') => {
+            Some(("dnssrv" | "dnssrvnoa", name)) if has_port(name) || is_plain(name) && !name.contains(':') => {
+                let (name, port) = name.rsplit_once(':').map_or((name, None), |(name, port)| (name, port.parse().ok()));
                 let names = vec![name.to_owned()];
                 let dns = DnsDiscovery { names, record: DnsRecordType::Srv, port: 0, refresh_interval: DNS_INTERVAL };
-                Ok(Mechanism::Discovery(ServiceDiscovery::Dns(dns)))
+                Ok(Mechanism::Discovery(ServiceDiscovery::Dns(dns), port))
             }
             _ => Err(AddressError(text.to_owned())),
         }
     }
+}
+
+fn without_scheme(address: &str) -> &str {
+    ["http://", "https://"].into_iter().find_map(|scheme| address.strip_prefix(scheme)).unwrap_or(address)
+}
+
+/// The start of an endpoint's URLs. An address can turn TLS on, but not off.
+fn origin(address: &str, scheme: &str) -> String {
+    let scheme = if address.starts_with("https://") { "https" } else { scheme };
+    format!("{scheme}://{}", without_scheme(address).trim_end_matches('/'))
+}
+
+/// What all sources of a process share.
+#[derive(Clone)]
+pub(crate) struct Shared {
+    pub(crate) limits: Limits,
+    pub(crate) metrics: CallMetrics,
+    pub(crate) replica_labels: ReplicaLabels,
 }
 
 /// A reload keeps the sources whose settings are equal.
@@ -65,6 +87,7 @@ pub(crate) struct Settings {
     mechanism: Mechanism,
     /// Without addresses and mechanisms.
     entry: EndpointConfig,
+    ring: Option<Ring>,
 }
 
 impl Settings {
@@ -72,13 +95,18 @@ impl Settings {
     pub(crate) fn of_entry(mut entry: EndpointConfig, name: &str) -> Result<Vec<(String, Settings)>, AddressError> {
         let addresses = std::mem::take(&mut entry.addresses);
         let mechanisms = std::mem::take(&mut entry.service_discoveries);
+        let ring = (entry.missing_max > 0).then(|| Ring { name: name.to_owned(), missing_max: entry.missing_max });
         let mut all = Vec::new();
         for address in addresses {
             let mechanism = Mechanism::parse(&address)?;
             let entry = EndpointConfig { relabel_configs: Vec::new(), ..entry.clone() };
-            all.push((address, Settings { mechanism, entry }));
+            all.push((address, Settings { mechanism, entry, ring: ring.clone() }));
         }
-        let settings = |mechanism| Settings { mechanism: Mechanism::Discovery(mechanism), entry: entry.clone() };
+        let settings = |mechanism| Settings {
+            mechanism: Mechanism::Discovery(mechanism, None),
+            entry: entry.clone(),
+            ring: ring.clone(),
+        };
         all.extend(mechanisms.into_iter().map(|mechanism| (name.to_owned(), settings(mechanism))));
         Ok(all)
     }
@@ -95,9 +123,9 @@ pub(crate) struct Source {
 pub(crate) struct List {
     pub(crate) name: String,
     entry: EndpointConfig,
+    ring: Option<Ring>,
     client: Arc<Client>,
-    limits: Limits,
-    metrics: CallMetrics,
+    shared: Shared,
     /// Taken before the lock of an endpoint.
     found: Mutex<EndpointList>,
 }
@@ -118,18 +146,17 @@ impl Source {
         name: String,
         settings: Settings,
         dependencies: &discovery::Dependencies,
-        limits: Limits,
-        metrics: CallMetrics,
+        shared: Shared,
     ) -> Result<Source, active_config::Cause> {
-        let Settings { mechanism, entry } = settings.clone();
+        let Settings { mechanism, entry, ring } = settings.clone();
         let client = Client::new(&entry.http_client, &dependencies.environment, &dependencies.user_agent)?.for_grpc();
         let rules = relabel::compile(&entry.relabel_configs)?;
-        let list = Arc::new(List { name, entry, client: Arc::new(client), limits, metrics, found: Mutex::default() });
+        let list = Arc::new(List { name, entry, ring, client: Arc::new(client), shared, found: Mutex::default() });
         let mut tasks = JoinSet::new();
         match mechanism {
             Mechanism::Address(address) => list.replace([address].into()),
             Mechanism::Host(host) => drop(tasks.spawn(list.clone().follow_host(host))),
-            Mechanism::Discovery(mechanism) => {
+            Mechanism::Discovery(mechanism, port) => {
                 // With problems of its own, a mechanism that fails is told from one that finds nothing.
                 let shared = discovery::Shared::default();
                 let config = list.name.clone();
@@ -138,7 +165,8 @@ impl Source {
                 dependencies.report_problems(&problems);
                 let reads_files = matches!(mechanism, ServiceDiscovery::File(_));
                 let discovery = Discovery::start(&[mechanism], &dependencies, None)?;
-                let mut follower = Follower { list: list.clone(), discovery, rules, problems, reads_files, seen: None };
+                let mut follower =
+                    Follower { list: list.clone(), discovery, rules, port, problems, reads_files, seen: None };
                 follower.update();
                 tasks.spawn(follower.run());
             }
@@ -151,7 +179,7 @@ impl List {
     /// With those that were dropped not long ago.
     pub(crate) fn endpoints(&self) -> Vec<Arc<Endpoint>> {
         let mut found = self.found.lock();
-        let is_expired = |dropped: Instant| dropped.elapsed() >= self.limits.dropped_for;
+        let is_expired = |dropped: Instant| dropped.elapsed() >= self.shared.limits.dropped_for;
         found.endpoints.retain(|_, (endpoint, _)| !endpoint.state.lock().dropped.is_some_and(is_expired));
         found.endpoints.values().map(|(endpoint, _)| endpoint.clone()).collect()
     }
@@ -172,7 +200,10 @@ impl List {
         let found = self.found.lock();
         let name = &self.name;
         if found.is_cut {
-            return Some(format!("{name} has more than {} endpoints; the others are not read", self.limits.listed_max));
+            return Some(format!(
+                "{name} has more than {} endpoints; the others are not read",
+                self.shared.limits.listed_max
+            ));
         }
         let cause = found.error.as_deref().unwrap_or("it has not finished yet");
         (!found.has_list)
@@ -181,8 +212,8 @@ impl List {
 
     fn replace(&self, addresses: BTreeSet<String>) {
         let mut found = self.found.lock();
-        (found.has_list, found.is_cut) = (true, addresses.len() > self.limits.listed_max);
-        let addresses: BTreeSet<String> = addresses.into_iter().take(self.limits.listed_max).collect();
+        (found.has_list, found.is_cut) = (true, addresses.len() > self.shared.limits.listed_max);
+        let addresses: BTreeSet<String> = addresses.into_iter().take(self.shared.limits.listed_max).collect();
         let mut dropped = Vec::new();
         for (address, (endpoint, task)) in found.endpoints.iter_mut().filter(|(known, _)| !addresses.contains(*known)) {
             *task = JoinSet::new();
@@ -190,7 +221,7 @@ impl List {
         }
         // Those that were dropped last keep the warnings up.
         dropped.sort();
-        for (_, address) in dropped.iter().rev().skip(self.limits.listed_max) {
+        for (_, address) in dropped.iter().rev().skip(self.shared.limits.listed_max) {
             found.endpoints.remove(address);
         }
         for address in addresses {
@@ -205,13 +236,16 @@ impl List {
 
     fn endpoint(&self, address: String) -> Arc<Endpoint> {
         Arc::new(Endpoint {
-            origin: format!("{}://{address}", self.entry.scheme),
+            origin: origin(&address, &self.entry.scheme),
             address,
             group: self.entry.group.clone(),
+            ring: self.ring.clone(),
             client: self.client.clone(),
             discovered: Instant::now(),
-            limits: self.limits,
-            calls: Calls::new(self.metrics.clone()),
+            limits: self.shared.limits,
+            calls: Calls::new(self.shared.metrics.clone()),
+            replica_labels: self.shared.replica_labels.clone(),
+            targets: Mutex::default(),
             state: Mutex::default(),
         })
     }
@@ -220,7 +254,7 @@ impl List {
         loop {
             let addresses = tokio::net::lookup_host(&host).await;
             let error = addresses.map(|all| self.replace(all.map(|address| address.to_string()).collect())).err();
-            let pause = if error.is_some() { self.limits.info_interval } else { DNS_INTERVAL.to_std() };
+            let pause = if error.is_some() { self.shared.limits.info_interval } else { DNS_INTERVAL.to_std() };
             self.found.lock().error = error.map(|e| format!("look up {host}: {e}"));
             tokio::time::sleep(pause).await;
         }
@@ -232,6 +266,7 @@ struct Follower {
     list: Arc<List>,
     discovery: Discovery,
     rules: Vec<Rule>,
+    port: Option<u16>,
     problems: health::Registry,
     reads_files: bool,
     /// What the list was made of.
@@ -274,10 +309,43 @@ impl Follower {
                     labels.set(name, value);
                 }
                 if relabel::process(&self.rules, &mut labels) != Verdict::Drop {
-                    addresses.insert(labels.get("__address__").to_owned());
+                    addresses.insert(with_port(labels.get("__address__"), self.port));
                 }
             }
         }
         addresses
+    }
+}
+
+fn with_port(address: &str, port: Option<u16>) -> String {
+    address.rsplit_once(':').zip(port).map_or_else(|| address.to_owned(), |((host, _), port)| format!("{host}:{port}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_port_behind_the_name_of_srv_records_replaces_theirs() {
+        let Ok(Mechanism::Discovery(ServiceDiscovery::Dns(dns), port)) = Mechanism::parse("dnssrv+_grpc._tcp.a:7")
+        else {
+            panic!("it is refused")
+        };
+        assert_eq!(dns.names, ["_grpc._tcp.a"]);
+        assert_eq!(with_port("b:1", port), "b:7");
+        assert!(check_address("dnssrv+a:b").is_err());
+    }
+
+    #[test]
+    fn the_scheme_of_an_address_is_no_host_and_never_turns_tls_off() {
+        for (address, scheme, expected) in [
+            ("a:1", "http", "http://a:1"),
+            ("http://a:1", "http", "http://a:1"),
+            ("https://a:1", "http", "https://a:1"),
+            ("http://a:1", "https", "https://a:1"),
+        ] {
+            check_address(address).unwrap();
+            assert_eq!(origin(address, scheme), expected);
+        }
     }
 }

@@ -6,10 +6,10 @@ use health::Problem;
 use model::{Labels, date};
 use serde_json::{Value, json};
 
-use crate::Endpoints;
-use crate::call::Totals;
-use crate::endpoint::Endpoint;
-use crate::remote::Remote;
+use super::Endpoints;
+use super::call::Totals;
+use super::endpoint::Endpoint;
+use super::remote::Remote;
 
 impl Endpoints {
     /// The data of `/api/v1/stores`, in the form that Thanos has, and its warnings.
@@ -34,6 +34,10 @@ impl Endpoints {
             let advice = "Repair it, or remove it from the configuration. /api/v1/stores lists all endpoints.";
             problems.push(Problem::warning("NarthexEndpointFailing", subject, description, advice));
         };
+        if let Some(file) = self.options.file.as_ref().filter(|_| configured.is_file_blank) {
+            let name = file.display().to_string();
+            add(&name, format!("The file of endpoints {name} lists none. If that is meant, write `endpoints: []`."));
+        }
         for endpoint in configured.stores() {
             if let Some(error) = endpoint.state().failure().or(endpoint.calls.totals().error) {
                 add(&endpoint.address, format!("Queries cannot read {endpoint}: {error}"));

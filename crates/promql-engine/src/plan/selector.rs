@@ -5,6 +5,7 @@ use std::sync::Arc;
 use model::{METRIC_NAME, MatchOp, Matcher, TimeRange, TimestampMs};
 use promql::ast::{AtModifier, Edges, Expr, Pos, Subquery, VectorSelector};
 use promql::duration::NS_PER_MS;
+use storage::SampleUse;
 
 use super::{BuiltKind, Changes, PlannedVector, Planner, Scope, StorageRange};
 use crate::column::Grid;
@@ -13,7 +14,7 @@ use crate::extended::Extension;
 use crate::invariant::unparen;
 use crate::node::{Node, Pipeline, SinkSpec, Source};
 use crate::steps::Readers;
-use crate::window::{ExactEnd, WindowEnd, WindowSpec};
+use crate::window::{ExactEnd, WindowEnd, WindowFn, WindowSpec};
 
 /// What a selector returns of a sample.
 #[derive(Clone, Copy)]
@@ -145,7 +146,7 @@ impl Planner<'_> {
             self.types_vary() || !matchers.iter().any(|m| m.name() == METRIC_NAME && m.op() == MatchOp::Equal);
         let strict = matches!(source, Source::Window(_));
         let (unique, names_vary) = self.uniqueness(&changes, names_vary, strict);
-        let leaf = self.leaf(matchers, range);
+        let leaf = self.leaf(matchers, range, sample_use(&source));
         let mut pipeline = Pipeline {
             leaf,
             source,
@@ -232,6 +233,18 @@ impl Planner<'_> {
         // As Prometheus: the windows of the surrounding function are not shifted by `moved_ns`.
         let spec = self.times.window(&subquery.range, self.ending(subquery.at, offset, outer, 0))?;
         Ok((inner, last, spec))
+    }
+}
+
+fn sample_use(source: &Source) -> Option<SampleUse> {
+    let Source::Window(call) = source else { return Some(SampleUse::Lookback) };
+    match call.function {
+        WindowFn::Rate | WindowFn::Increase | WindowFn::Irate | WindowFn::Resets => Some(SampleUse::Counter),
+        WindowFn::Count => Some(SampleUse::Count),
+        WindowFn::Sum => Some(SampleUse::Sum),
+        WindowFn::Min => Some(SampleUse::Min),
+        WindowFn::Max => Some(SampleUse::Max),
+        _ => None,
     }
 }
 

@@ -5,19 +5,14 @@ use std::sync::Arc;
 
 use anyhow::{Context, ensure};
 use clap::Args;
-use cluster::ClusterMap;
-use deletions::Deletions;
-use endpoints::{Dependencies, Endpoints, OldestBlock, Options};
-use evaluator::Evaluator;
 use model::Labels;
 use querier::{Api, RemoteReadLimits};
-use server::{Metrics, Server, Web};
+use server::{Server, Web};
 use tenant_access::Access;
 use tokio::sync::watch;
 use tracing::info;
 
 use super::listen_address::listen_address;
-use crate::environment;
 
 /// The default of `--web.read-timeout`. It also limits how long a client may stop reading.
 const READ_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(300);
@@ -41,8 +36,8 @@ pub(crate) struct EndpointFlags {
     pub(crate) replica_labels: Vec<String>,
 }
 
-fn endpoint_address(text: &str) -> Result<String, endpoints::AddressError> {
-    endpoints::check_address(text).map(|()| text.to_owned())
+fn endpoint_address(text: &str) -> Result<String, global_view::AddressError> {
+    global_view::check_address(text).map(|()| text.to_owned())
 }
 
 impl EndpointFlags {
@@ -50,28 +45,13 @@ impl EndpointFlags {
         !self.endpoints.is_empty() || !self.endpoint_groups.is_empty() || self.endpoint_config_file.is_some()
     }
 
-    /// They are read once they have got the configuration, as a reloader.
-    pub(crate) fn open(
-        &self,
-        evaluator: &Evaluator,
-        map: watch::Receiver<Arc<ClusterMap>>,
-        oldest_block: OldestBlock,
-        metrics: &Metrics,
-    ) -> Arc<Endpoints> {
-        let options = Options {
+    pub(crate) fn options(&self) -> global_view::Options {
+        global_view::Options {
             addresses: self.endpoints.clone(),
             groups: self.endpoint_groups.clone(),
             file: self.endpoint_config_file.clone(),
-            replica_labels: self.replica_labels.clone(),
-            limits: endpoints::Limits::default(),
-        };
-        let deletions = Some(Deletions::new(map));
-        let memory = evaluator.memory().clone();
-        Endpoints::new(
-            options,
-            Dependencies { discovery: environment::discovery(), deletions, memory, oldest_block },
-            metrics,
-        )
+            limits: global_view::Limits::default(),
+        }
     }
 }
 

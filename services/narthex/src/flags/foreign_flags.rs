@@ -1,12 +1,10 @@
 //! The flag for buckets of Thanos and Mimir.
 
 use std::path::PathBuf;
-use std::sync::Arc;
 
 use bucket::PageCache;
 use clap::Args;
-use foreign_buckets::{ForeignBuckets, Limits, WithForeign};
-use storage::Queryable;
+use global_view::{BucketMetrics, ForeignBuckets};
 
 use super::MemoryFlags;
 use crate::environment;
@@ -29,25 +27,13 @@ impl ForeignFlags {
         cache: Option<&PageCache>,
         memory: &MemoryFlags,
         metrics: &server::Metrics,
-    ) -> anyhow::Result<Foreign> {
-        let Some(file) = &self.objstore_foreign_config_file else { return Ok(Foreign(None)) };
-        let own_metrics = foreign_buckets::Metrics::default();
-        let limits = Limits::within(memory.bytes());
+    ) -> anyhow::Result<Option<ForeignBuckets>> {
+        let Some(file) = &self.objstore_foreign_config_file else { return Ok(None) };
+        let own_metrics = BucketMetrics::default();
+        let open_bytes_max = memory.bytes().map_or(1 << 30, |bytes| (bytes / 8).min(1 << 30));
         metrics.register(|registry| own_metrics.register(registry));
-        let buckets = ForeignBuckets::from_file(file, &environment::variable, cache, limits, &own_metrics)?;
+        let buckets = ForeignBuckets::from_file(file, &environment::variable, cache, open_bytes_max, &own_metrics)?;
         buckets.report_to(metrics.health());
-        Ok(Foreign(Some(buckets)))
-    }
-}
-
-/// The foreign buckets of a process, if it has some.
-pub(crate) struct Foreign(Option<ForeignBuckets>);
-
-impl Foreign {
-    /// Starts to list the buckets. Returns them and `own` as one store.
-    pub(crate) async fn beside(self, own: Arc<dyn Queryable>) -> Arc<dyn Queryable> {
-        let Some(mut buckets) = self.0 else { return own };
-        buckets.start().await;
-        Arc::new(WithForeign::new(own, buckets))
+        Ok(Some(buckets))
     }
 }

@@ -17,10 +17,9 @@ use compactor::BlockLocation;
 use config::Config;
 use data_dir::DataDir;
 use distributor::Distributor;
-use endpoints::Endpoints;
 use evaluator::Evaluator;
+use global_view::{Endpoints, ForeignBuckets};
 use ingester::ReplayProgress;
-use model::TimestampMs;
 use querier::{Administration, Api, ApiOptions, ApiSources};
 use rule_runner::{AlertState, Components, Manager};
 use scraper::Scraper;
@@ -29,6 +28,7 @@ use tenant_access::Access;
 use tokio::sync::watch;
 use tracing::info;
 
+use super::read_path::{ReadInputs, ReadPath};
 use super::wiring::{receiver_reloaders, scraper_environment, scraper_limits};
 use crate::environment;
 use crate::flags::{ConfigFlags, FlagValues, Placement, reload_together};
@@ -75,8 +75,7 @@ async fn serve(flags: &AllFlags, values: FlagValues) -> anyhow::Result<()> {
     let (reloaded, config) = watch::channel(active_config.config());
     let inputs = StorageInputs { flags, incarnation, bucket, config, replay, metrics, access, now: clock::now() };
     let mut storage = LocalStorage::open(inputs).await?;
-    storage.queryable = foreign.beside(storage.queryable).await;
-    let roles = Roles::open(flags, &storage, &active_config, access, metrics).await?;
+    let roles = Roles::open(flags, &storage, foreign, &active_config, access, metrics).await?;
     let status = Arc::new(QueryApiStatus::new(values, active_config.clone(), recent(&storage), process.stop.clone()));
     let (routes, api) = roles.routes(flags, &storage, &active_config, &status, metrics)?;
     let serves_store_api = flags.api.raw_reads.thanos_listen_address.is_some();
@@ -147,6 +146,7 @@ impl Roles {
     async fn open(
         flags: &AllFlags,
         storage: &LocalStorage,
+        buckets: Option<ForeignBuckets>,
         active_config: &Arc<ActiveConfig>,
         access: &Access,
         metrics: &Metrics,
@@ -160,18 +160,19 @@ impl Roles {
             metrics,
         );
         let scraper = Arc::new(scraper.context("start the scraper")?);
-        let evaluator = flags.query.evaluator(
-            storage.queryable.clone(),
-            &flags.storage.path,
+        let inputs = ReadInputs {
+            own: storage.own.clone(),
+            buckets,
+            flags: &flags.query,
+            folder: &flags.storage.path,
             active_config,
-            Placement::BesideSeries,
-        )?;
-        let evaluator = evaluator.with_tenants(access.tenants().clone());
-        let queries = flags.query.api_options(active_config);
-        let blocks = storage.blocks.clone();
-        let oldest_block = Arc::new(move || blocks.metas().iter().map(|meta| TimestampMs(meta.min_time)).min());
-        let endpoints = flags.query.endpoints.open(&evaluator, storage.control_plane.map(), oldest_block, metrics);
-        let global_view = endpoints.view_for_rules(evaluator.store().clone());
+            tenants: access.tenants(),
+            metrics,
+        };
+        let reads = ReadPath::open(inputs).await?;
+        let global_view = reads.store_for_rules();
+        let ReadPath { evaluator, external, endpoints } = reads;
+        let queries = ApiOptions { external, ..flags.query.api_options(active_config) };
         // Rules share the threads of other queries, but have their own queue, so that dashboards do not delay alerts.
         let of_rules = Evaluator::new(global_view, evaluator.pool().clone(), *evaluator.limits())
             .with_tenants(access.tenants().clone());
@@ -248,7 +249,6 @@ impl Roles {
             cache: flags.api.cache(&flags.query.memory, Placement::BesideSeries),
             cors_origin: flags.api.cors_origin()?,
             lifecycle_enabled: flags.config.enable_lifecycle,
-            endpoints: Some(self.endpoints.clone()),
             remote_read: flags.api.raw_reads.remote_read(),
             ..self.queries.clone()
         };

@@ -10,9 +10,9 @@ use cluster::Role;
 use distributor::Distributor;
 use querier::{Administration, Api, ApiOptions, ApiSources, ClusterRules, ClusterRulesApi, ClusterScrapers};
 
+use super::read_path::{OwnStorage, ReadInputs, ReadPath};
 use super::wiring::{
-    cluster_reader, cluster_writer, expect_scraper, oldest_block, receiver_reloaders, receiver_tenancy,
-    unplaced_partitions, without_deleted,
+    cluster_reader, cluster_writer, expect_scraper, receiver_reloaders, receiver_tenancy, unplaced_partitions,
 };
 use crate::flags::{
     ApiFlags, ConfigFlags, FlagValues, ForeignFlags, NodeFlags, PageCacheFlags, Placement, QueryFlags, ReceiverFlags,
@@ -76,12 +76,16 @@ async fn start_role(node: &Node, flags: &QuerierFlags, values: FlagValues) -> an
         metrics: node.metrics.clone(),
     };
     let cache = flags.foreign.is_given().then(|| flags.page_cache.open(&flags.node.storage, true, &node.metrics));
-    let foreign = flags.foreign.open(cache.as_ref(), &flags.query.memory, &node.metrics)?;
-    let store = foreign.beside(Arc::new(without_deleted(cluster.clone(), node.map.clone()))).await;
-    let evaluator = flags.query.evaluator(store, &flags.node.storage.path, &active_config, Placement::Alone)?;
-    let evaluator = evaluator.with_tenants(node.access.tenants().clone());
-    let endpoints =
-        flags.query.endpoints.open(&evaluator, node.map.clone(), oldest_block(cluster.clone()), &node.metrics);
+    let inputs = ReadInputs {
+        own: OwnStorage::of_cluster(cluster.clone(), node.map.clone()),
+        buckets: flags.foreign.open(cache.as_ref(), &flags.query.memory, &node.metrics)?,
+        flags: &flags.query,
+        folder: &flags.node.storage.path,
+        active_config: &active_config,
+        tenants: node.access.tenants(),
+        metrics: &node.metrics,
+    };
+    let ReadPath { evaluator, external, endpoints } = ReadPath::open(inputs).await?;
     let administration = ClusterAdministration {
         cluster,
         reporter: node.reporter.clone(),
@@ -94,8 +98,7 @@ async fn start_role(node: &Node, flags: &QuerierFlags, values: FlagValues) -> an
     let cache = flags.api.cache(&flags.query.memory, Placement::Alone);
     let options =
         ApiOptions { cache, cors_origin, administration, lifecycle_enabled, ..flags.query.api_options(&active_config) };
-    let options =
-        ApiOptions { endpoints: Some(endpoints.clone()), remote_read: flags.api.raw_reads.remote_read(), ..options };
+    let options = ApiOptions { external, remote_read: flags.api.raw_reads.remote_read(), ..options };
     let api = Arc::new(Api::new(evaluator, sources, options));
     flags.api.raw_reads.serve_store_api(&api, &node.access, &node.stopped).await?;
     let reloaders = receiver_reloaders(&writer, &distributor).with("endpoints", endpoints);

@@ -18,11 +18,12 @@ use server::Metrics;
 use tenant_access::Access;
 use tracing::info;
 
-use super::wiring::{cluster_reader, expect_scraper, oldest_block, without_deleted, writer_reloader, writer_to};
+use super::read_path::{OwnStorage, ReadInputs, ReadPath};
+use super::wiring::{cluster_reader, expect_scraper, writer_reloader, writer_to};
 use crate::environment;
 use crate::flags::{
-    ConfigFlags, FlagValues, ForeignFlags, KubernetesFlags, NodeFlags, Placement, QueryFlags, RuleFlags, duration,
-    duration_text, reload_together,
+    ConfigFlags, FlagValues, ForeignFlags, KubernetesFlags, NodeFlags, QueryFlags, RuleFlags, duration, duration_text,
+    reload_together,
 };
 use crate::route_log::log_routes;
 use crate::startup::{self, CloseListeners, RunningProcess};
@@ -175,21 +176,27 @@ async fn start_rules(
     let connections = Connections::new(&flags.node.cluster_name, dialer, ruler.map(), grpc::Limits::default());
     let cluster = cluster_reader(ruler.map(), connections.clone(), metrics, active_config);
     // No page cache: it could fill the disk of the Raft log.
-    let foreign = flags.foreign.open(None, &flags.query.memory, metrics)?;
-    let store = foreign.beside(Arc::new(without_deleted(cluster.clone(), ruler.map()))).await;
+    let buckets = flags.foreign.open(None, &flags.query.memory, metrics)?;
     let writer = writer_to(ruler.map(), connections, metrics, active_config, &flags.query.memory);
     expect_scraper(ruler.map(), metrics, active_config);
     let discovery = environment::discovery();
     discovery.report_problems(metrics.health());
     flags.kubernetes.follow(active_config, &discovery).await?;
     let options = flags.rules.options(&flags.node.web, &flags.query, &flags.query.api_options(active_config));
-    let evaluator = flags.query.evaluator(store, &flags.node.storage.path, active_config, Placement::Alone)?;
-    let evaluator = evaluator.with_tenants(access.tenants().clone());
-    let endpoints = flags.query.endpoints.open(&evaluator, ruler.map(), oldest_block(cluster), metrics);
+    let inputs = ReadInputs {
+        own: OwnStorage::of_cluster(cluster, ruler.map()),
+        buckets,
+        flags: &flags.query,
+        folder: &flags.node.storage.path,
+        active_config,
+        tenants: access.tenants(),
+        metrics,
+    };
+    let reads = ReadPath::open(inputs).await?;
     let components = Components {
         state: ruler.alert_state(),
         active_config,
-        evaluator: evaluator.over(endpoints.view_for_rules(evaluator.store().clone())),
+        evaluator: reads.evaluator.over(reads.store_for_rules()),
         writer: writer.clone(),
         stored: ruler.stored_rules(),
         tenants: access.tenants().clone(),
@@ -197,7 +204,7 @@ async fn start_rules(
         metrics,
     };
     let rules = Manager::open(options, components).context("open the state of alerts")?;
-    let reloaders = writer_reloader(&writer).with("endpoints", endpoints).with("rules", rules.clone());
+    let reloaders = writer_reloader(&writer).with("endpoints", reads.endpoints).with("rules", rules.clone());
     active_config.start(reloaders, process.stopped.clone()).await?;
     if flags.node.web.external_url.as_deref().is_none_or(str::is_empty) {
         ruler.link_alerts_to_querier();

@@ -5,11 +5,9 @@ use std::sync::Arc;
 use active_config::{ActiveConfig, Reloaders};
 use anyhow::Context;
 use cluster::{ClusterMap, NodeState, Role};
-use deletions::{Deletions, WithoutDeleted};
 use distributor::{Distributor, Tenancy};
 use fanout::{Cluster, Timing};
 use grpc::Connections;
-use model::TenantId;
 use remote_write_sender::HttpTransport;
 use scraper::ProcessSettings;
 use server::clock::SettledClock;
@@ -35,12 +33,6 @@ pub(crate) fn cluster_reader(
     Cluster::new(map, connections.clone(), connections, timing, Arc::new(clock::now), fanout_metrics)
 }
 
-/// A cluster without the samples that its map lists as deleted.
-pub(crate) fn without_deleted(cluster: Cluster, map: watch::Receiver<Arc<ClusterMap>>) -> WithoutDeleted {
-    let cluster = Arc::new(cluster);
-    WithoutDeleted::new(cluster.clone(), vec![cluster], Deletions::new(map))
-}
-
 /// Whether tenants share the bucket. They do as soon as the file or the map says so: their blocks stay when they are
 /// switched off, and the handle follows the map a moment later.
 pub(crate) fn tenancy(
@@ -52,14 +44,6 @@ pub(crate) fn tenancy(
         let is_recorded = map.borrow().features().contains(cluster::Feature::Tenants);
         if is_recorded || file.enabled || file.pause.is_some() { bucket::Tenancy::On } else { bucket::Tenancy::Off }
     }
-}
-
-/// Where the blocks of a cluster begin.
-pub(crate) fn oldest_block(cluster: Cluster) -> endpoints::OldestBlock {
-    endpoints::follow_oldest_block(move || {
-        let cluster = cluster.clone();
-        async move { cluster.blocks(TenantId::anonymous()).await.0 }
-    })
 }
 
 /// The service by which queriers run tasks on this node.

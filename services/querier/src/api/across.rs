@@ -5,12 +5,14 @@ use std::sync::Arc;
 
 use evaluator::{AcrossTenants, Evaluator, NamedTenant};
 use futures::{FutureExt, StreamExt, TryFutureExt, TryStreamExt, stream};
-use model::{ExemplarSeries, Matcher, Metadata, TimeRange};
+use global_view::Scope;
+use model::{ExemplarSeries, Matcher, Metadata, TenantId, TimeRange};
 use storage::Queryable;
 use tenant_access::Caller;
 
 use super::error::ApiError;
-use super::{Api, held};
+use super::form::Form;
+use super::{Api, global, held};
 use crate::{ExemplarSource, MetadataSource};
 
 /// Tenants whose exemplars or metadata are requested at the same time.
@@ -32,12 +34,20 @@ pub(crate) fn evaluator(caller: &Caller, evaluator: Evaluator) -> Evaluator {
 /// Sorted by the labels of the series. `sets` is not empty.
 pub(crate) async fn exemplars(
     api: &Api,
-    caller: &Caller,
+    form: &Form,
     source: &dyn ExemplarSource,
     range: TimeRange,
     sets: Vec<Vec<Matcher>>,
 ) -> Result<Vec<ExemplarSeries>, ApiError> {
-    let Some(tenants) = several(api, caller) else { return Ok(source.exemplars(caller.tenant()?, range, sets).await?) };
+    let caller = &form.caller;
+    let is_merged = global::scope(form)? == Scope::Query;
+    let replica_labels = &api.options.external.replica_labels;
+    let merged =
+        |tenant: &TenantId, found| if is_merged { replica_labels.merge_exemplars(tenant, found) } else { found };
+    let Some(tenants) = several(api, caller) else {
+        let tenant = caller.tenant()?;
+        return Ok(merged(tenant, source.exemplars(tenant, range, sets).await?));
+    };
     let mut all = Vec::new();
     let memory = api.reservation(caller);
     let ask = |tenant: NamedTenant| {
@@ -46,7 +56,7 @@ pub(crate) async fn exemplars(
     };
     let mut answers = stream::iter(tenants.into_iter().filter_map(ask)).buffered(CONCURRENT_TENANTS_MAX).boxed();
     while let Some((tenant, found)) = answers.try_next().await? {
-        for ExemplarSeries { labels, exemplars } in found {
+        for ExemplarSeries { labels, exemplars } in merged(&tenant.id, found) {
             let of_exemplars: u64 = exemplars.iter().map(|exemplar| held::labels_bytes(&exemplar.labels)).sum();
             memory.keep(held::labels_bytes(&labels) + of_exemplars)?;
             all.push(ExemplarSeries { labels: tenant.shown_labels(&labels), exemplars });

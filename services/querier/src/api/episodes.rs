@@ -4,7 +4,6 @@
 
 use std::cmp::Reverse;
 
-use chunkenc::DecodeError;
 use futures::StreamExt;
 use json::{put_labels, put_text};
 use model::{DurationMs, Labels, METRIC_NAME, MatchOp, Matcher, TimeRange, TimestampMs, date};
@@ -96,7 +95,7 @@ pub(crate) async fn episodes(api: &Api, form: &Form) -> ApiResult {
 }
 
 impl Finder {
-    fn add(self, series: Series, found: &mut Vec<Episode>) -> Result<(), DecodeError> {
+    fn add(self, series: Series, found: &mut Vec<Episode>) -> Result<(), storage::SelectError> {
         let labels = series.labels.without(&[METRIC_NAME, STATE]);
         let mut push = |start, end| {
             found.push(Episode { labels: labels.clone(), start, end });
@@ -106,8 +105,8 @@ impl Finder {
         };
         // The first and the last sample of the current episode.
         let mut current: Option<(TimestampMs, TimestampMs)> = None;
-        for chunk in replicas::disjoint(series.chunks)? {
-            for (at, value) in replicas::decode(&chunk)? {
+        for chunk in storage::chunks::disjoint(series.chunks, &|_| Ok(()))? {
+            for (at, value) in storage::chunks::decode(&chunk)? {
                 let at = TimestampMs(at);
                 if !self.range.contains(at) {
                     continue;

@@ -72,6 +72,10 @@ impl Queryable for CountingStore {
         self.store.select_counted(request, self.sources.clone())
     }
 
+    fn depends_on_function(&self, tenant: &model::TenantId) -> bool {
+        self.store.depends_on_function(tenant)
+    }
+
     fn label_names(&self, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
         self.store.label_names(query)
     }

@@ -16,6 +16,7 @@ use chunkenc::HistogramSamples;
 use exposition::protobuf::{self, MessageEncoder};
 use exposition::{Encoder, Escaping, Family, Offer, Value, escape_name, negotiate, negotiate_protobuf};
 use futures::StreamExt;
+use global_view::Scope;
 use model::{
     CounterResetHint, FloatHistogram, Labels, METRIC_NAME, MatchOp, Matcher, MetricType, TimeRange, TimestampMs,
     is_legacy_metric_name,
@@ -29,7 +30,7 @@ use super::admission::account;
 use super::answer::{self, Encoding};
 use super::error::{ApiError, ErrorType};
 use super::form::Form;
-use super::{Api, across, held, method_not_allowed};
+use super::{Api, global, held, method_not_allowed};
 
 /// The label that names a target. If a series lacks it, the body has it with an empty value, so that the scraping
 /// server does not add its own.
@@ -168,7 +169,7 @@ async fn select(
 ) -> Result<Vec<Newest>, ApiError> {
     let mut newest = Vec::new();
     let range = TimeRange::new(TimestampMs(now.0 - api.options.lookback.0), TimestampMs(now.0 + 1));
-    let mut batches = across::store(api, caller, api.evaluator.store().clone()).select(SelectRequest {
+    let mut batches = global::store(api, caller, Scope::Federation).select(SelectRequest {
         tenant: account(caller).clone(),
         range,
         matchers,

@@ -1,9 +1,9 @@
-//! Endpoints in the query API: the parameters `dedup` and `partial_response`, and `/api/v1/stores`.
+//! The global view in the query API: the parameters `dedup` and `partial_response`, and `/api/v1/stores`.
 
 use std::sync::Arc;
 
-use endpoints::{GlobalView, Replicas};
 use evaluator::Evaluator;
+use global_view::{GlobalView, Scope};
 use json::put_tree;
 use model::TenantId;
 use storage::Queryable;
@@ -15,25 +15,18 @@ use super::error::{ApiError, ErrorType};
 use super::form::Form;
 use super::{Api, across};
 
-/// What one request reads: its tenants in the cluster, and the endpoints if it has some.
+/// What one request reads: its tenants in the cluster, and the external sources.
 pub(crate) struct View {
     store: Arc<dyn Queryable>,
     caller: Caller,
-    global: Option<GlobalView>,
+    global: GlobalView,
     allows_missing: bool,
 }
 
 impl View {
     pub(crate) fn of(api: &Api, form: &Form) -> Result<View, ApiError> {
-        let replicas = if is_on(form, "dedup")? { Replicas::Merged } else { Replicas::Separate };
-        let endpoints = api.options.endpoints.as_ref();
-        let global = endpoints.and_then(|endpoints| endpoints.view(api.evaluator.store().clone(), replicas));
-        let global = global.map(|global| global.with_memory(api.evaluator.memory_of(account(&form.caller))));
-        let store: Arc<dyn Queryable> = match &global {
-            Some(global) => Arc::new(global.clone()),
-            None => api.evaluator.store().clone(),
-        };
-        let store = across::store(api, &form.caller, store);
+        let global = global_view(api, &form.caller, scope(form)?);
+        let store = across::store(api, &form.caller, Arc::new(global.clone()));
         let caller = form.caller.clone();
         Ok(View { store, caller, global, allows_missing: is_on(form, "partial_response")? })
     }
@@ -57,8 +50,22 @@ impl View {
     }
 
     pub(crate) fn infos(&self) -> Vec<String> {
-        self.global.as_ref().map(GlobalView::infos).unwrap_or_default()
+        self.global.infos()
     }
+}
+
+/// What a caller reads that is no query.
+pub(crate) fn store(api: &Api, caller: &Caller, scope: Scope) -> Arc<dyn Queryable> {
+    across::store(api, caller, Arc::new(global_view(api, caller, scope)))
+}
+
+fn global_view(api: &Api, caller: &Caller, scope: Scope) -> GlobalView {
+    api.options.external.view(api.evaluator.store().clone(), scope, api.evaluator.memory_of(account(caller)))
+}
+
+/// The parameter `dedup`.
+pub(crate) fn scope(form: &Form) -> Result<Scope, ApiError> {
+    Ok(if is_on(form, "dedup")? { Scope::Query } else { Scope::Replicas })
 }
 
 /// The error for a client that cannot take warnings.
@@ -79,7 +86,7 @@ fn is_on(form: &Form, name: &str) -> Result<bool, ApiError> {
 
 /// The endpoint `stores`.
 pub(crate) fn stores(api: &Api) -> ApiResult {
-    let status = api.options.endpoints.as_ref().map(|endpoints| endpoints.status());
+    let status = api.options.external.endpoints.as_ref().map(|endpoints| endpoints.status());
     let (data, warnings) = status.unwrap_or_else(|| (serde_json::json!({}), Vec::new()));
     Ok(Answer::with_warnings(warnings, |out| put_tree(out, &data)))
 }

@@ -258,7 +258,7 @@ pub(crate) async fn exemplars(api: &Api, form: &Form) -> ApiResult {
         return Ok(Answer::Nothing);
     }
     let Some(source) = &api.sources.exemplars else { return Err(ApiError::missing("exemplars in this role")) };
-    let found = across::exemplars(api, &form.caller, &**source, params::range(start, end), matcher_sets).await?;
+    let found = across::exemplars(api, form, &**source, params::range(start, end), matcher_sets).await?;
     Ok(Answer::data(|out| put_list(out, b"[]", &found, put_exemplars)))
 }
 

@@ -1,20 +1,21 @@
 //! Raw series for remote read and StoreAPI. Both need the order of labels, so series are collected before they are
-//! sent. Only the cluster's own are served: two clusters can read each other without a loop.
+//! sent. Endpoints are not served: two clusters can read each other without a loop.
 
 use std::vec::IntoIter;
 
 use bytes::Bytes;
 use chunkenc::DecodeError;
 use futures::{Stream, StreamExt, stream};
+use global_view::Scope;
 use model::{Labels, METRIC_NAME, MatchOp, Matcher, TimeRange};
 use promql_engine::Reservation;
 use read_protocol::RawSeries;
-use storage::{Missing, SelectError, SelectRequest, Shard, WantedLabels, WantedSamples};
+use storage::{Chunk, Missing, SelectError, SelectRequest, Shard, WantedLabels, WantedSamples};
 use tenant_access::Caller;
 
 use super::admission::account;
 use super::error::{ApiError, ErrorType};
-use super::{Api, across};
+use super::{Api, global};
 
 /// A piece of a response is complete with this many bytes.
 const PIECE_BYTES: usize = 256 << 10;
@@ -55,7 +56,7 @@ impl<'a> RawReader<'a> {
             series_max: self.api.evaluator.limits().series_max,
             deadline: None,
         };
-        let store = across::store(self.api, self.caller, self.api.evaluator.store().clone());
+        let store = global::store(self.api, self.caller, Scope::Served);
         let mut attempts = 1;
         'attempts: loop {
             let mut found = Vec::new();
@@ -99,6 +100,12 @@ pub(crate) fn with_name(mut matchers: Vec<Matcher>) -> Vec<Matcher> {
 
 pub(crate) fn undecodable(labels: &Labels) -> impl Fn(DecodeError) -> ApiError {
     move |error| ApiError::internal(format!("a chunk of {labels}: {error}"))
+}
+
+/// Encodes chunks that overlap again. The new ones count in `memory`.
+pub(crate) fn disjoint(chunks: Vec<Chunk>, memory: &Reservation) -> Result<Vec<Chunk>, ApiError> {
+    let charge = |bytes| memory.keep(bytes as u64).map_err(|e| SelectError::Limit(e.to_string()));
+    Ok(storage::chunks::disjoint(chunks, &charge)?)
 }
 
 /// A body whose pieces are encoded on the pool, each when the one before was sent. `put` takes at least one item.

@@ -20,7 +20,7 @@ use tokio::time::Instant;
 use super::admission::account;
 use super::error::ApiError;
 use super::global::incomplete;
-use super::raw::{RawReader, pieces, undecodable};
+use super::raw::{RawReader, disjoint, pieces, undecodable};
 use super::{Api, across, answer, held, method_not_allowed};
 
 const PATH: &str = "/api/v1/read";
@@ -117,7 +117,8 @@ async fn answer_queries(
             reader.select(range, stored(matchers, &external), samples).await?
         };
         let external = external.clone();
-        results.push(api.compute(move || prepare(found, (range, samples), &external)).await??);
+        let memory = reader.memory.clone();
+        results.push(api.compute(move || prepare(found, (range, samples), &external, &memory)).await??);
     }
     let memory = reader.memory;
     let missing = reader.missing;
@@ -166,12 +167,13 @@ fn prepare(
     mut found: Vec<RawSeries>,
     (range, samples): (TimeRange, WantedSamples),
     external: &Labels,
+    memory: &Reservation,
 ) -> Result<Vec<RawSeries>, ApiError> {
     model::sort_by_labels(&mut found, |series| &series.labels);
     for RawSeries { labels, chunks } in &mut found {
         let all = std::mem::take(chunks);
         if samples != WantedSamples::None {
-            *chunks = within(all, range).map_err(undecodable(labels))?;
+            *chunks = within(disjoint(all, memory)?, range).map_err(undecodable(labels))?;
         }
         if !external.is_empty() {
             let mut with_external = LabelsBuilder::from_labels(labels);
@@ -186,7 +188,7 @@ fn prepare(
 
 fn within(chunks: Vec<Chunk>, range: TimeRange) -> Result<Vec<Chunk>, chunkenc::DecodeError> {
     let mut cut = Vec::with_capacity(chunks.len());
-    for chunk in replicas::disjoint(chunks)? {
+    for chunk in chunks {
         if range.contains(chunk.mint)
             && range.contains(chunk.maxt)
             && read_protocol::store_api::ENCODINGS.contains(&chunk.encoding)
@@ -194,9 +196,9 @@ fn within(chunks: Vec<Chunk>, range: TimeRange) -> Result<Vec<Chunk>, chunkenc::
             cut.push(chunk);
         } else {
             // Most clients do not know the encodings with start timestamps.
-            let mut samples = replicas::decode(&chunk)?;
+            let mut samples = storage::chunks::decode(&chunk)?;
             samples.retain(|(at, _)| range.contains(TimestampMs(*at)));
-            cut.extend(replicas::encode(samples));
+            cut.extend(storage::chunks::encode(samples));
         }
     }
     Ok(cut)
@@ -224,7 +226,7 @@ fn samples_body(
 fn put_samples(out: &mut Vec<u8>, series: &RawSeries, memory: &Reservation) -> Result<(), ApiError> {
     remote_read::put_time_series(out, &series.labels, |out| {
         for chunk in &series.chunks {
-            let samples = replicas::decode(chunk).map_err(undecodable(&series.labels))?;
+            let samples = storage::chunks::decode(chunk).map_err(undecodable(&series.labels))?;
             samples.iter().for_each(|(at, value)| remote_read::put_sample(out, *at, value));
             // The message and its compressed copy.
             memory.grow_to(2 * out.len() as u64)?;

@@ -11,9 +11,11 @@ use axum::response::Response;
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt, stream};
+use global_view::Scope;
 use http_body_util::StreamBody;
 use hyper::body::Frame;
 use model::{Labels, LabelsBuilder, Matcher, TimeRange, TimestampMs};
+use promql_engine::Reservation;
 use read_protocol::RawSeries;
 use read_protocol::grpc::{self, Code, Compression};
 use read_protocol::store_api::{self, Announcement, ENCODINGS, INFO_PATH, Method, Request};
@@ -26,8 +28,8 @@ use tokio::time::Instant;
 use super::admission::account;
 use super::error::{ApiError, ErrorType};
 use super::global::incomplete;
-use super::raw::{RawReader, pieces, undecodable, with_name};
-use super::{Api, across, answer, held};
+use super::raw::{RawReader, disjoint, pieces, undecodable, with_name};
+use super::{Api, answer, global, held};
 
 /// With the suffix, the listener closes the connections of clients that stop reading.
 const CONTENT_TYPE: &str = "application/grpc+proto";
@@ -197,7 +199,8 @@ impl StoreApi {
         let labels = self.labels.clone();
         let batch_size = request.batch_size as usize;
         let missing = reader.missing.to_vec();
-        let found = api.compute(move || prepare(found, &labels, &request)).await??;
+        let memory = reader.memory.clone();
+        let found = api.compute(move || prepare(found, &labels, &request, &memory)).await??;
         let mut warnings = Vec::new();
         for warning in &missing {
             let mut message = Vec::new();
@@ -249,7 +252,7 @@ impl StoreApi {
         };
         let matcher_sets = if matchers.is_empty() { Vec::new() } else { vec![with_name(matchers)] };
         let query = LabelQuery { tenant: account(caller).clone(), range: request.range, matcher_sets };
-        let store = across::store(&self.api, caller, self.api.evaluator.store().clone());
+        let store = global::store(&self.api, caller, Scope::Served);
         let announced = self.labels.get(&request.label);
         if !is_names && announced.is_none() {
             return Ok(store.label_values(&request.label, query).await?);
@@ -270,7 +273,12 @@ impl StoreApi {
 }
 
 /// Gives series the labels, the order and the chunks that Thanos expects.
-fn prepare(mut found: Vec<RawSeries>, announced: &Labels, request: &Request) -> Result<Vec<RawSeries>, ApiError> {
+fn prepare(
+    mut found: Vec<RawSeries>,
+    announced: &Labels,
+    request: &Request,
+    memory: &Reservation,
+) -> Result<Vec<RawSeries>, ApiError> {
     if !announced.is_empty() {
         for series in &mut found {
             let mut labels = LabelsBuilder::from_labels(&series.labels);
@@ -290,7 +298,7 @@ fn prepare(mut found: Vec<RawSeries>, announced: &Labels, request: &Request) -> 
     });
     // Replicas stay separate series with equal labels, so that Thanos can choose between them.
     if !request.without_labels.is_empty() {
-        found.iter_mut().for_each(|series| series.labels = replicas::split(&series.labels, &request.without_labels).0);
+        found.iter_mut().for_each(|series| series.labels = series.labels.without(&request.without_labels));
         model::sort_by_labels(&mut found, |series| &series.labels);
     }
     if request.limit > 0 {
@@ -302,11 +310,11 @@ fn prepare(mut found: Vec<RawSeries>, announced: &Labels, request: &Request) -> 
         let all = if request.skip_chunks { Vec::new() } else { std::mem::take(chunks) };
         chunks.clear();
         // Thanos takes chunks that overlap for replicas.
-        for chunk in replicas::disjoint(all).map_err(undecodable(labels))? {
+        for chunk in disjoint(all, memory)? {
             if ENCODINGS.contains(&chunk.encoding) {
                 chunks.push(chunk);
             } else {
-                chunks.extend(replicas::encode(replicas::decode(&chunk).map_err(undecodable(labels))?));
+                chunks.extend(storage::chunks::encode(storage::chunks::decode(&chunk).map_err(undecodable(labels))?));
             }
         }
     }

@@ -12,8 +12,8 @@ use axum::body::Body;
 use axum::http::{HeaderMap, HeaderValue, Uri};
 use axum::response::IntoResponse;
 use bytes::Bytes;
-use endpoints::{Dependencies, Endpoints, Limits, Options, Replicas};
 use futures::{FutureExt, StreamExt, stream};
+use global_view::{Dependencies, Endpoints, ExternalSources, Limits, Options, ReplicaLabels, Scope};
 use http_body_util::StreamBody;
 use hyper::body::Frame;
 use model::{Labels, Matcher, TenantId, TimeRange, TimestampMs};
@@ -41,10 +41,22 @@ pub(crate) async fn serve(router: Router) -> SocketAddr {
 }
 
 pub(crate) fn open(options: Options, oldest_block: Option<TimestampMs>, metrics: &Metrics) -> Arc<Endpoints> {
-    let (discovery, memory) = Default::default();
+    open_with(options, oldest_block, ReplicaLabels::default(), metrics)
+}
+
+fn open_with(
+    options: Options,
+    oldest: Option<TimestampMs>,
+    replica_labels: ReplicaLabels,
+    metrics: &Metrics,
+) -> Arc<Endpoints> {
     let dependencies =
-        Dependencies { discovery, deletions: None, memory, oldest_block: Arc::new(move || oldest_block) };
+        Dependencies { discovery: Default::default(), replica_labels, oldest_block: Arc::new(move || oldest) };
     Endpoints::new(options, dependencies, metrics)
+}
+
+pub(crate) fn external(endpoints: &Arc<Endpoints>) -> Arc<ExternalSources> {
+    Arc::new(ExternalSources { endpoints: Some(endpoints.clone()), ..ExternalSources::default() })
 }
 
 pub(crate) async fn configure(endpoints: &Endpoints, text: &str) -> Result<(), String> {
@@ -92,7 +104,11 @@ impl Fake {
 
     async fn start_with(announced: &str, range: TimeRange, series: &[&str]) -> Fake {
         let label_sets = vec![labels(announced)];
-        let info = Announcement { component: "sidecar".to_owned(), label_sets, range: Some(range) }.encode();
+        Fake::announcing(Announcement { component: "sidecar".to_owned(), label_sets, range: Some(range) }, series).await
+    }
+
+    async fn announcing(announcement: Announcement, series: &[&str]) -> Fake {
+        let info = announcement.encode();
         let mut messages = Vec::new();
         for series in store(series).all_series() {
             for chunk in series.chunks {
@@ -124,16 +140,7 @@ impl Fake {
                 }
                 Mood::SendsGarbage => (vec![vec![10, 3, 10, 1, 0xff]], Some("0")),
             };
-            let mut body = Vec::new();
-            let mut trailers = HeaderMap::new();
-            messages.iter().for_each(|message| grpc::put_frame(&mut body, message, Compression::Identity));
-            trailers.insert("grpc-message", HeaderValue::from_static("out of %C3%A9"));
-            status
-                .into_iter()
-                .for_each(|status| drop(trailers.insert("grpc-status", HeaderValue::from_static(status))));
-            let frames =
-                stream::iter([Frame::data(Bytes::from(body)), Frame::trailers(trailers)]).map(Ok::<_, Infallible>);
-            Body::new(StreamBody::new(frames)).into_response()
+            grpc_response(&messages, status)
         });
         Fake { address: serve(router).await.to_string(), mood, calls }
     }
@@ -147,10 +154,23 @@ impl Fake {
     }
 }
 
+fn grpc_response(messages: &[Vec<u8>], status: Option<&'static str>) -> axum::response::Response {
+    let mut body = Vec::new();
+    let mut trailers = HeaderMap::new();
+    messages.iter().for_each(|message| grpc::put_frame(&mut body, message, Compression::Identity));
+    trailers.insert("grpc-message", HeaderValue::from_static("out of %C3%A9"));
+    if let Some(status) = status {
+        trailers.insert("grpc-status", HeaderValue::from_static(status));
+    }
+    let frames = stream::iter([Frame::data(Bytes::from(body)), Frame::trailers(trailers)]).map(Ok::<_, Infallible>);
+    Body::new(StreamBody::new(frames)).into_response()
+}
+
 /// An API with endpoints.
 pub(crate) struct Querier {
     address: SocketAddr,
     endpoints: Arc<Endpoints>,
+    external: Arc<ExternalSources>,
     metrics: Metrics,
 }
 
@@ -160,21 +180,37 @@ pub(crate) fn options(addresses: &[&str]) -> Options {
     Options { addresses: addresses.iter().map(|address| (*address).to_owned()).collect(), limits, ..Options::default() }
 }
 
-fn with_replicas(addresses: &[&str]) -> Options {
-    Options { replica_labels: vec!["replica".to_owned()], ..options(addresses) }
+fn replica_label() -> ReplicaLabels {
+    ReplicaLabels { common: vec!["replica".to_owned()], ..ReplicaLabels::default() }
 }
 
 impl Querier {
-    /// Waits until each listed endpoint has been asked for `Info`.
     pub(crate) async fn start(own: &[&str], options: Options) -> Querier {
+        Querier::start_with(own, options, ExternalSources::default()).await
+    }
+
+    async fn with_replicas(own: &[&str], options: Options) -> Querier {
+        Querier::start_with(own, options, ExternalSources { replica_labels: replica_label(), ..Default::default() })
+            .await
+    }
+
+    /// Waits until each listed endpoint has been asked for `Info`.
+    async fn start_with(own: &[&str], options: Options, others: ExternalSources) -> Querier {
         let metrics = Metrics::default();
-        let endpoints = open(options, None, &metrics);
+        let endpoints = open_with(options, None, others.replica_labels.clone(), &metrics);
         configure(&endpoints, "").await.unwrap();
+        let external = Arc::new(ExternalSources { endpoints: Some(endpoints.clone()), ..others });
         let (address, _) =
-            start_with(store(own), ApiOptions { endpoints: Some(endpoints.clone()), ..ApiOptions::default() }).await;
-        let querier = Querier { address, endpoints, metrics };
+            start_with(store(own), ApiOptions { external: external.clone(), ..ApiOptions::default() }).await;
+        let querier = Querier { address, endpoints, external, metrics };
         querier.until(|health| !health.contains("unknown")).await;
         querier
+    }
+
+    /// The value of a query with one series.
+    async fn value(&self, query: &str, time: &str) -> f64 {
+        let (_, body) = self.get("/api/v1/query", &[("query", query), ("time", time)]).await;
+        body["data"]["result"][0]["value"][1].as_str().unwrap_or_else(|| panic!("{query}: {body}")).parse().unwrap()
     }
 
     pub(crate) async fn get(&self, path: &str, query: &[(&str, &str)]) -> (u16, Value) {
@@ -274,7 +310,7 @@ async fn an_endpoint_that_cannot_match_gets_no_call_and_lets_the_query_be_cached
         let range = TimeRange::new(TimestampMs(0), TimestampMs(1000));
         let selectors = vec![vec![Matcher::equal("region", region)]];
         let request = RevisionRequest { tenant: TenantId::anonymous(), range, selectors, since: Vec::new() };
-        let view = querier.endpoints.view(Arc::new(storage::Union::new(Vec::new())), Replicas::Merged).unwrap();
+        let view = querier.external.view(Arc::new(storage::Union::new(Vec::new())), Scope::Query, Default::default());
         assert_eq!(view.revision(&request).await.is_some(), is_cacheable);
     }
 }
@@ -357,9 +393,9 @@ async fn a_broken_stream_is_discarded_and_requested_once_more() {
 async fn replicas_are_merged_after_the_own_series_unless_dedup_is_off() {
     let a = Fake::start("replica=a", &[r#"x{replica="a"} 1 1 1 1 1 _ _ 1"#]).await;
     let b = Fake::start("replica=b", &[r#"x{replica="b"} 2 2 2 2 2 2 _ 2 2"#]).await;
-    let querier = Querier::start(
+    let querier = Querier::with_replicas(
         &["x 0 0", r#"x{replica="b"} _ _ _ _ _ _ 2"#, r#"x{n="1"} 5"#],
-        with_replicas(&[&b.address, &a.address]),
+        options(&[&b.address, &a.address]),
     )
     .await;
     assert_eq!(querier.samples("x", &[]).await, [": 0=0 10=0 20=1 30=1 40=1 50=2 60=2 70=1 80=2", "n=1: 0=5"]);
@@ -373,27 +409,34 @@ async fn replicas_are_merged_after_the_own_series_unless_dedup_is_off() {
 
 #[tokio::test]
 async fn own_replicas_are_merged_without_any_endpoint() {
-    let querier = Querier::start(&[r#"x{replica="a"} 1 1"#, r#"x{replica="b"} 2 2 2"#], with_replicas(&[])).await;
+    let querier = Querier::with_replicas(&[r#"x{replica="a"} 1 1"#, r#"x{replica="b"} 2 2 2"#], options(&[])).await;
     assert_eq!(querier.samples("x", &[]).await, [": 0=1 10=1 20=2"]);
     let separate = querier.samples("x", &[("dedup", "false")]).await;
     assert_eq!(separate, ["replica=a: 0=1 10=1", "replica=b: 0=2 10=2 20=2"]);
 }
 
 #[tokio::test]
-async fn a_failed_endpoint_is_an_info_if_its_replica_answers_and_covers_the_time() {
+async fn a_failed_endpoint_is_an_info_if_one_with_the_same_targets_answers_and_covers_the_time() {
     let late = TimeRange::new(TimestampMs(1000), TimestampMs::MAX);
-    for (other, range, dedup, expected) in [
-        ("region=eu replica=b", ALL_TIME, "true", "info: "),
-        ("region=eu replica=b", ALL_TIME, "false", "warning: "),
-        ("region=eu replica=b", late, "true", "warning: "),
-        ("region=us replica=b", ALL_TIME, "true", "warning: "),
-        ("region=eu replica=a", ALL_TIME, "true", "warning: "),
+    let [one, two] = [&[r#"up{job="1"} 1"#][..], &[r#"up{job="2"} 1"#]];
+    for (other, targets, range, dedup, expected) in [
+        ("region=eu replica=b", [one, one], ALL_TIME, "true", "info: "),
+        // Shards, and receivers without targets.
+        ("region=eu replica=b", [one, two], ALL_TIME, "true", "warning: "),
+        ("region=eu replica=b", [&[], &[]], ALL_TIME, "true", "warning: "),
+        ("region=eu replica=b", [one, one], ALL_TIME, "false", "warning: "),
+        ("region=eu replica=b", [one, one], late, "true", "warning: "),
+        ("region=us replica=b", [one, one], ALL_TIME, "true", "warning: "),
+        ("region=eu replica=a", [one, one], ALL_TIME, "true", "warning: "),
     ] {
-        let failed = Fake::start("region=eu replica=a", &[]).await;
-        let other = Fake::start_with(other, range, &[]).await;
-        let querier = Querier::start(&[], with_replicas(&[&failed.address, &other.address])).await;
+        let failed = Fake::start("region=eu replica=a", targets[0]).await;
+        let other = Fake::start_with(other, range, targets[1]).await;
+        let querier = Querier::with_replicas(&[], options(&[&failed.address, &other.address])).await;
+        // The second request for the targets comes after the answer to the first.
+        querier.until(|_| failed.calls().min(other.calls()) >= 2).await;
         failed.set(Mood::Fails);
-        let found = querier.samples("x", &[("dedup", dedup)]).await;
+        let mut found = querier.samples("x", &[("dedup", dedup)]).await;
+        found.retain(|line| !line.starts_with("job="));
         assert!(
             found.len() == 1 && found[0].starts_with(&format!("{expected}endpoint {}", failed.address)),
             "{found:?}"
@@ -521,17 +564,77 @@ async fn endpoints_beyond_the_limit_of_a_list_are_a_warning() {
 }
 
 #[tokio::test]
-async fn responses_of_endpoints_beyond_the_limits_fail_the_query_and_release_their_memory() {
-    let small = Fake::start("region=eu", &EU).await;
-    let large = Fake::start("region=us", &["x 0+1x2000"]).await;
-    for (query_bytes_max, all_bytes_max, words) in
-        [(2000, 1 << 20, "select fewer series"), (1 << 20, 2000, "for all running queries")]
-    {
-        let mut options = options(&[&small.address, &large.address]);
-        options.limits = Limits { query_bytes_max, all_bytes_max, ..options.limits };
-        let querier = Querier::start(&[], options).await;
-        let found = querier.samples(r#"x{region="us"}"#, &[]).await;
-        assert!(found[0].starts_with("422: ") && found[0].contains(words), "{found:?}");
-        assert_eq!(querier.samples(r#"x{region="eu"}"#, &[]).await, ["region=eu: 0=1 10=2"]);
+async fn a_blank_file_is_a_problem_at_the_start_and_refused_at_a_reload() {
+    let fake = Fake::start("region=eu", &EU).await;
+    let discovery = Discovery::start().await;
+    let querier = Querier::start(&[], discovery.write("")).await;
+    configure(&querier.endpoints, "").await.unwrap();
+    assert!(querier.problems()[0].ends_with("endpoints.yml"));
+    discovery.write(&format!("endpoints: [{{addresses: ['http://{}']}}]", fake.address));
+    configure(&querier.endpoints, "").await.unwrap();
+    discovery.write("endpoints:\n");
+    assert!(configure(&querier.endpoints, "").await.unwrap_err().contains("lists no endpoint"));
+    assert_eq!(querier.samples("x", &[]).await, ["region=eu: 0=1 10=2"]);
+    assert!(querier.problems().is_empty());
+}
+
+#[tokio::test]
+async fn an_endpoint_without_store_api_is_passed_over() {
+    let ruler =
+        Fake::announcing(Announcement { component: "rule".to_owned(), label_sets: Vec::new(), range: None }, &[]).await;
+    let querier = Querier::start(&["x 1"], options(&[&ruler.address])).await;
+    assert_eq!(querier.samples("x", &[]).await, [": 0=1"]);
+    assert!(ruler.calls() == 0 && querier.problems().is_empty());
+}
+
+#[tokio::test]
+async fn a_ring_may_lack_as_many_endpoints_as_the_user_says() {
+    let mut ring = Vec::new();
+    for replica in ["replica=0", "replica=1", "replica=2"] {
+        ring.push(Fake::start(replica, &[]).await);
+    }
+    let discovery = Discovery::start().await;
+    let addresses = Vec::from_iter(ring.iter().map(|fake| &fake.address));
+    let file = format!("endpoints: [{{max_missing: 1, addresses: {addresses:?}}}]");
+    let querier = Querier::with_replicas(&[], discovery.write(&file)).await;
+    for (fake, expected) in ring.iter().zip([&["info"][..], &["warning"; 2]]) {
+        fake.set(Mood::Fails);
+        let found = querier.samples("x", &[]).await;
+        assert_eq!(Vec::from_iter(found.iter().map(|text| text.split_once(':').unwrap().0)), expected);
     }
 }
+
+#[tokio::test]
+async fn a_store_gateway_is_asked_more_coarsely_for_the_time_before_its_first_sample() {
+    // A series with one chunk, in which the field `raw` or `sum` has a sample every five minutes.
+    let series = |field: u8, first_minute: i64, value: f64| {
+        let mut encoder = chunkenc::XorEncoder::new();
+        (0..12).for_each(|n| encoder.append((first_minute + 5 * n) * 60_000, value));
+        let nested = |number: u8, bytes: &[u8]| [&[number << 3 | 2, bytes.len() as u8], bytes].concat();
+        let label = nested(1, &[nested(1, b"__name__"), nested(2, b"x")].concat());
+        nested(1, &[label, nested(2, &nested(field, &nested(2, &encoder.into_bytes())))].concat())
+    };
+    let router = Router::new().fallback(move |uri: Uri, body: Bytes| async move {
+        // `max_resolution_window` and the aggregate `SUM` end the request.
+        let message = match uri.path() {
+            INFO_PATH => {
+                Announcement { component: "store".to_owned(), label_sets: Vec::new(), range: Some(ALL_TIME) }.encode()
+            }
+            _ if body.ends_with(&[32, 0xe0, 0xa7, 0x12, 42, 1, 2]) => {
+                [series(5, 64, 10.0), series(5, 124, 10.0)].concat()
+            }
+            _ if body.ends_with(&[42, 1, 2]) => [series(5, 4, 100.0), series(5, 64, 100.0)].concat(),
+            _ => series(3, 120, 1.0),
+        };
+        grpc_response(&[message], Some("0"))
+    });
+    let querier = Querier::start(&[], options(&[&serve(router).await.to_string()])).await;
+    assert_eq!(querier.value("sum_over_time(x[3h])", "10799").await, 12.0 * 111.0);
+    let (_, body) = querier.get("/api/v1/query", &[("query", "sum_over_time(x[3h])"), ("time", "10799")]).await;
+    let expected =
+        "between 1970-01-01T01:04:00Z and 1970-01-01T01:59:00.001Z, the answer uses history that is downsampled to 5m";
+    assert_eq!(body["infos"][0], expected);
+}
+
+#[path = "both_sources.rs"]
+mod both_sources;

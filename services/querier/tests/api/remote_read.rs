@@ -53,7 +53,7 @@ fn points(series: &RawSeries) -> Vec<Point> {
         SampleValue::FloatHistogram(h) => format!("float {}", promql::test_expression(&h)),
         SampleValue::Histogram(h) => promql::test_expression(&h.to_float()),
     };
-    let samples = series.chunks.iter().flat_map(|chunk| replicas::decode(chunk).unwrap());
+    let samples = series.chunks.iter().flat_map(|chunk| storage::chunks::decode(chunk).unwrap());
     samples.map(|(at, value)| (at, text(value).replace(" counter_reset_hint:not_reset", ""))).collect()
 }
 
@@ -162,7 +162,7 @@ async fn start_remote(case: &Value) -> (SocketAddr, Asked) {
     load(&mut store, list(&case["remote_series"]));
     remote_read::put_result(&mut body, |out| {
         for series in store.all_series() {
-            let samples = series.chunks.iter().flat_map(|chunk| replicas::decode(chunk).unwrap());
+            let samples = series.chunks.iter().flat_map(|chunk| storage::chunks::decode(chunk).unwrap());
             remote_read::put_time_series(out, &series.labels, |out| {
                 samples.for_each(|(at, value)| remote_read::put_sample(out, at, &value))
             });
@@ -227,7 +227,11 @@ async fn entries_of_remote_read_are_asked_as_prometheus_asks_them() {
         let config = case["config"].as_str().unwrap().replace("{remote}", &remote.to_string());
         let endpoints = global_view::open(Default::default(), oldest_block, &Default::default());
         global_view::configure(&endpoints, &config).await.unwrap();
-        let (address, _) = start_with(store, ApiOptions { endpoints: Some(endpoints), ..ApiOptions::default() }).await;
+        let (address, _) = start_with(
+            store,
+            ApiOptions { external: crate::global_view::external(&endpoints), ..ApiOptions::default() },
+        )
+        .await;
 
         case["method"] = json!("GET");
         let answer = client::send_case(address, case).await;

@@ -25,7 +25,7 @@ use tower::ServiceExt;
 use crate::global_view::{ALL_TIME, Querier, labels, options, serve, store};
 use crate::sources::FakeProcess;
 
-fn api(store: impl Queryable, options: ApiOptions) -> Arc<Api> {
+pub(crate) fn api(store: impl Queryable, options: ApiOptions) -> Arc<Api> {
     let evaluator = Evaluator::new(Arc::new(store), ComputePool::start(1, 64).unwrap(), evaluator::Limits::default());
     let process = Arc::new(FakeProcess::default());
     let status = process.clone();
@@ -55,6 +55,7 @@ async fn call(router: &Router, request: &Request) -> Vec<String> {
                     series.chunks.iter().map(|chunk| format!("{}-{}", chunk.mint.0 / 1000, chunk.maxt.0 / 1000));
                 pairs.skip(1).chain(chunks).collect::<Vec<_>>().join(" ")
             }
+            Item::Downsampled(labels, _) => panic!("{labels} is served with aggregates"),
             Item::Text(text) => text,
             Item::Warning(text) => format!("warning: {text}"),
         });
@@ -102,8 +103,9 @@ struct Incomplete;
 
 impl Queryable for Incomplete {
     fn select(&self, _: SelectRequest) -> Selection {
-        let floats =
-            |times: &[i64]| replicas::encode(times.iter().map(|at| (at * 1000, SampleValue::Float(1.0))).collect());
+        let floats = |times: &[i64]| {
+            storage::chunks::encode(times.iter().map(|at| (at * 1000, SampleValue::Float(1.0))).collect())
+        };
         let mut with_starts = chunkenc::Xor2Encoder::new();
         with_starts.append(1000, 50_000, 1.0);
         let at = TimestampMs(50_000);
@@ -160,7 +162,10 @@ async fn a_querier_reads_another_which_does_not_pass_on_its_own_endpoints() {
     let far = serve(api(store(&["x 9"]), ApiOptions::default()).store_api(labels("site=far"), Access::default())).await;
     let endpoints = crate::global_view::open(options(&[&far.to_string()]), None, &Metrics::default());
     crate::global_view::configure(&endpoints, "").await.unwrap();
-    let near = api(store(&["x 1 2"]), ApiOptions { endpoints: Some(endpoints), ..ApiOptions::default() });
+    let near = api(
+        store(&["x 1 2"]),
+        ApiOptions { external: crate::global_view::external(&endpoints), ..ApiOptions::default() },
+    );
     let near = serve(near.store_api(labels("site=near"), Access::default())).await;
 
     let querier = Querier::start(&[r#"x{site="own"} 5"#], options(&[&near.to_string()])).await;

@@ -384,10 +384,13 @@ async fn endpoints_belong_to_the_default_tenant_also_for_rules() {
     let endpoints = open(options(&[&far.to_string()]), None, &Metrics::default());
     crate::global_view::configure(&endpoints, "").await.unwrap();
     let stores = Arc::new(three());
-    let of_queries =
-        api(&stores, evaluator(&stores, 4), ApiOptions { endpoints: Some(endpoints.clone()), ..ApiOptions::default() });
-    let of_rules =
-        api(&stores, evaluator(&stores, 4).over(endpoints.view_for_rules(stores.clone())), ApiOptions::default());
+    let of_queries = api(
+        &stores,
+        evaluator(&stores, 4),
+        ApiOptions { external: crate::global_view::external(&endpoints), ..ApiOptions::default() },
+    );
+    let view = crate::global_view::external(&endpoints).view_for_rules(stores.clone(), |_| Default::default());
+    let of_rules = api(&stores, evaluator(&stores, 4).over(view), ApiOptions::default());
     for router in [of_queries.router(), of_rules.router()] {
         while query(&router, "anonymous", "x").await != ["n=1 1", "site=far 7"] {
             tokio::time::sleep(Duration::from_millis(5)).await;

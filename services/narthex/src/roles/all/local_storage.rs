@@ -9,7 +9,7 @@ use compactor::{BlockLocation, Compactor, Policy, Progress, StateKeeper};
 use config::Config;
 use control_plane::single;
 use data_dir::SettledTime;
-use deletions::{Deletions, OtherCopies, WithoutDeleted};
+use deletions::{Deletions, OtherCopies};
 use futures::FutureExt;
 use ingester::{
     BucketStatus, Closer, Ingester, Recent, ReplayProgress, SNAPSHOT_INTERVAL, SingleMember, StartOptions, Upkeep,
@@ -28,6 +28,8 @@ use writer::Writer;
 
 use super::AllFlags;
 use super::local_control_plane::LocalControlPlane;
+use crate::flags::Placement;
+use crate::roles::read_path::OwnStorage;
 use crate::roles::wiring::{remote_write_transport, tenancy};
 
 /// Maximum size of the log without what waits for `remote_write`.
@@ -53,8 +55,7 @@ pub(super) struct LocalStorage {
     pub(super) writer: Arc<Writer>,
     pub(super) sender: Arc<Sender>,
     pub(super) blocks: Arc<Blocks>,
-    /// All samples that are not deleted.
-    pub(super) queryable: Arc<dyn Queryable>,
+    pub(super) own: OwnStorage,
     pub(super) time: SettledTime,
     pub(super) bucket_status: BucketStatus,
     /// Starts a round of the compactor.
@@ -119,15 +120,21 @@ impl LocalStorage {
         let mut stores: Vec<Arc<dyn Queryable>> = vec![Arc::new(recent), blocks.clone()];
         stores.extend(uploads.iter().map(|uploads| uploads.clone() as Arc<dyn Queryable>));
         let imports = [&blocks].into_iter().chain(&uploads).map(|blocks| blocks.clone() as Arc<dyn ImportedBlocks>);
-        let queryable =
-            WithoutDeleted::new(Arc::new(Union::new(stores)), imports.collect(), Deletions::new(control_plane.map()));
+        let listed = blocks.clone();
+        let own = OwnStorage {
+            store: Arc::new(Union::new(stores)),
+            imports: imports.collect(),
+            oldest_block: Arc::new(move || listed.metas().iter().map(|meta| TimestampMs(meta.min_time)).min()),
+            map: control_plane.map(),
+            placement: Placement::BesideSeries,
+        };
         let mut local = LocalStorage {
             control_plane,
             ingester,
             writer,
             sender,
             blocks,
-            queryable: Arc::new(queryable),
+            own,
             time,
             bucket_status: BucketStatus::default(),
             compact: Arc::default(),
@@ -169,7 +176,7 @@ impl LocalStorage {
         let ingester = self.ingester.clone();
         let uploads = self.uploads.clone();
         let folder = storage.clone();
-        let has_endpoints = inputs.flags.query.endpoints.name_endpoints();
+        let reads_other_systems = inputs.flags.query.endpoints.name_endpoints() || inputs.flags.foreign.is_given();
         let reloaded = config.clone();
         Compactor::new(compactor::Config {
             blocks: self.blocks.clone(),
@@ -190,7 +197,7 @@ impl LocalStorage {
                     closed: ingester.closed_ranges(),
                     is_uploading: uploads.as_ref().is_some_and(|uploads| !uploads.metas().is_empty()),
                     may_import: prometheus_import::may_return(&folder),
-                    has_endpoints: has_endpoints || !reloaded.borrow().remote_read.is_empty(),
+                    has_endpoints: reads_other_systems || !reloaded.borrow().remote_read.is_empty(),
                 };
                 let ids = copies.forgettable(&voter.map().borrow(), &ids);
                 if ids.is_empty() {

@@ -1,0 +1,96 @@
+//! Builds what queries and rules read, for all roles.
+//!
+//! From the bottom: the cluster's own stores, without deleted samples; then a view for each request, which adds foreign
+//! buckets and endpoints and merges replicas.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use active_config::ActiveConfig;
+use cluster::ClusterMap;
+use deletions::{Deletions, WithoutDeleted};
+use evaluator::Evaluator;
+use fanout::Cluster;
+use global_view::{Dependencies, Endpoints, ExternalSources, ForeignBuckets, OldestBlock, ReplicaLabels};
+use model::TenantId;
+use server::Metrics;
+use storage::{ImportedBlocks, Queryable};
+use tenants::Tenants;
+use tokio::sync::watch;
+
+use crate::environment;
+use crate::flags::{Placement, QueryFlags};
+
+/// The series that Narthex stores itself, with deleted samples.
+#[derive(Clone)]
+pub(crate) struct OwnStorage {
+    pub(crate) store: Arc<dyn Queryable>,
+    /// The blocks of `store`, some of which a deletion may spare.
+    pub(crate) imports: Vec<Arc<dyn ImportedBlocks>>,
+    pub(crate) oldest_block: OldestBlock,
+    pub(crate) map: watch::Receiver<Arc<ClusterMap>>,
+    pub(crate) placement: Placement,
+}
+
+impl OwnStorage {
+    pub(crate) fn of_cluster(cluster: Cluster, map: watch::Receiver<Arc<ClusterMap>>) -> OwnStorage {
+        let store = Arc::new(cluster.clone());
+        let oldest_block = global_view::follow_oldest_block(move || {
+            let cluster = cluster.clone();
+            async move { cluster.blocks(TenantId::anonymous()).await.0 }
+        });
+        OwnStorage { store: store.clone(), imports: vec![store], oldest_block, map, placement: Placement::Alone }
+    }
+}
+
+pub(crate) struct ReadInputs<'a> {
+    pub(crate) own: OwnStorage,
+    pub(crate) buckets: Option<ForeignBuckets>,
+    pub(crate) flags: &'a QueryFlags,
+    /// The data directory.
+    pub(crate) folder: &'a Path,
+    pub(crate) active_config: &'a Arc<ActiveConfig>,
+    pub(crate) tenants: &'a Tenants,
+    pub(crate) metrics: &'a Metrics,
+}
+
+pub(crate) struct ReadPath {
+    /// Over the own storage alone. The API adds `external` for each request.
+    pub(crate) evaluator: Evaluator,
+    pub(crate) external: Arc<ExternalSources>,
+    /// They are read once they have got the configuration, as a reloader.
+    pub(crate) endpoints: Arc<Endpoints>,
+}
+
+impl ReadPath {
+    /// Waits a moment for the first listings of foreign buckets.
+    pub(crate) async fn open(inputs: ReadInputs<'_>) -> anyhow::Result<ReadPath> {
+        let ReadInputs { own, mut buckets, flags, folder, active_config, tenants, metrics } = inputs;
+        let deletions = Deletions::new(own.map);
+        let store = Arc::new(WithoutDeleted::new(own.store, own.imports, deletions.clone()));
+        let evaluator = flags.evaluator(store, folder, active_config, own.placement)?.with_tenants(tenants.clone());
+        let replica_labels = ReplicaLabels { common: flags.endpoints.replica_labels.clone(), tenants: tenants.clone() };
+        let dependencies = Dependencies {
+            discovery: environment::discovery(),
+            replica_labels: replica_labels.clone(),
+            oldest_block: own.oldest_block,
+        };
+        let endpoints = Endpoints::new(flags.endpoints.options(), dependencies, metrics);
+        if let Some(buckets) = &mut buckets {
+            buckets.start().await;
+        }
+        let external = ExternalSources {
+            endpoints: Some(endpoints.clone()),
+            buckets: buckets.map(Arc::new),
+            replica_labels,
+            deletions: Some(deletions),
+        };
+        Ok(ReadPath { evaluator, external: Arc::new(external), endpoints })
+    }
+
+    /// What rules read.
+    pub(crate) fn store_for_rules(&self) -> Arc<dyn Queryable> {
+        let evaluator = self.evaluator.clone();
+        self.external.view_for_rules(self.evaluator.store().clone(), move |tenant| evaluator.memory_of(tenant))
+    }
+}
