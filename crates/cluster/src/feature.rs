@@ -187,6 +187,23 @@ pub struct TenantsReport {
     pub checksum: u64,
 }
 
+/// What the leader knows about the tenants files of all nodes.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TenantsNews {
+    /// Some different checksums, or the only one.
+    pub checksums: Vec<u64>,
+    /// Whether a file enables tenants. `None` if that depends on a node that has not reported yet.
+    pub are_enabled: Option<bool>,
+}
+
+/// The part of a node that has the tenants file.
+pub trait TenantsReporter: Send + Sync {
+    fn report(&self) -> TenantsReport;
+
+    /// Called with each reply to a heartbeat.
+    fn on_news(&self, news: TenantsNews);
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -44,7 +44,7 @@ pub use bootstrap::{SingleNode, next_step};
 pub use codec::DecodeError;
 pub use command::{COMMAND_BYTES_MAX, Command};
 pub use deletion::Deletion;
-pub use feature::{Feature, Features, Program, ProgramVersion, TenantsReport};
+pub use feature::{Feature, Features, Program, ProgramVersion, TenantsNews, TenantsReport, TenantsReporter};
 pub use group::{ChangeError, Generation, GenerationNumber, Group, GroupId, Learner, Member};
 pub use growth::{next_growth, next_growth_among};
 pub use handover::next_handover;

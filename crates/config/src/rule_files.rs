@@ -6,6 +6,7 @@
 mod print;
 mod read;
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, HashSet};
 use std::fmt;
 
@@ -18,6 +19,9 @@ pub use crate::yaml::UnknownKeys;
 pub use print::print_namespaces;
 use read::{LocatedText, RawGroup, RawRule};
 
+/// The length of an error about a rule or a template, which may quote any part of it.
+const ERROR_BYTES_MAX: usize = 1 << 10;
+
 /// How to check names, keys, expressions and templates.
 #[derive(Clone, Copy)]
 pub struct RuleChecks<'a> {
@@ -29,6 +33,16 @@ pub struct RuleChecks<'a> {
     pub expression: &'a dyn Fn(&str) -> Result<(), String>,
     /// Checks a template of an alert. The first argument is the name of the alert. Returns the error of Go's parser.
     pub template: &'a dyn Fn(&str, &str) -> Result<(), String>,
+}
+
+impl RuleChecks<'static> {
+    /// Reads a group that was checked when it was stored, whatever the limits and features are now.
+    pub const NONE: RuleChecks<'static> = RuleChecks {
+        names: NameValidation::Utf8,
+        unknown_keys: UnknownKeys::Ignore,
+        expression: &|_| Ok(()),
+        template: &|_, _| Ok(()),
+    };
 }
 
 /// A valid rule file.
@@ -156,8 +170,20 @@ pub fn parse_rule_group(file: &str, text: &str, checks: &RuleChecks<'_>) -> Resu
     if found.errors.is_empty() { Ok(raw.checked()) } else { Err(found.errors) }
 }
 
+/// Cuts the middle out of a long error. Its start names the place, and its end the reason.
+pub fn shortened(error: &str) -> Cow<'_, str> {
+    if error.len() <= ERROR_BYTES_MAX {
+        return error.into();
+    }
+    let kept = (ERROR_BYTES_MAX - '…'.len_utf8()) / 2;
+    let start = &error[..error.floor_char_boundary(kept)];
+    let end = &error[error.ceil_char_boundary(error.len() - kept)..];
+    format!("{start}…{end}").into()
+}
+
 fn unreadable(file: &str, refused: &TextError) -> Vec<RuleFileError> {
-    let error = RuleFileError { file: file.to_owned(), at: refused.at(), text: refused.to_string(), is_placed: false };
+    let text = shortened(&refused.to_string()).into_owned();
+    let error = RuleFileError { file: file.to_owned(), at: refused.at(), text, is_placed: false };
     match refused {
         // Prometheus reads each file twice. An invalid value ends both reads, and is reported by both.
         TextError::Value { .. } => vec![error.clone(), error],
@@ -179,6 +205,7 @@ struct Errors<'a> {
 impl Errors<'_> {
     /// Adds an error whose text does not contain the position.
     fn add(&mut self, at: Position, text: String) {
+        let text = shortened(&text).into_owned();
         self.errors.push(RuleFileError { file: self.file.to_owned(), at, text, is_placed: false });
     }
 
@@ -198,7 +225,8 @@ impl Errors<'_> {
             }
             for (index, rule) in group.rules.0.iter().enumerate() {
                 let rule_name = if rule.alert.text.is_empty() { &rule.record.text } else { &rule.alert.text };
-                let prefix = format!("group {}, rule {}, {}", go::quote(&group.name), index + 1, go::quote(rule_name));
+                let group_name = go::quote(&shortened(&group.name));
+                let prefix = format!("group {group_name}, rule {}, {}", index + 1, go::quote(&shortened(rule_name)));
                 self.check_rule(rule, &prefix);
             }
         }
@@ -270,7 +298,7 @@ impl Errors<'_> {
         self.errors.push(RuleFileError {
             file: self.file.to_owned(),
             at: first.unwrap_or(rule.at),
-            text: format!("{places}{prefix}: {text}"),
+            text: shortened(&format!("{places}{prefix}: {text}")).into_owned(),
             is_placed: first.is_some(),
         });
     }

@@ -140,6 +140,12 @@ impl TenantsFile {
         self.default_tenant.as_ref().filter(|_| tenant.is_anonymous()).unwrap_or(tenant).as_str()
     }
 
+    /// Tenants that are probably keys which are indented too far, or not far enough.
+    pub fn tenants_named_like_keys(&self) -> impl Iterator<Item = &str> {
+        let keys = ["defaults", "tenants", "ha_pairs", "tokens", "scrape_jobs", "rule_files", "alertmanagers"];
+        self.tenants.keys().map(TenantId::as_str).filter(move |name| keys.contains(name))
+    }
+
     /// Whether the rules of a tenant are evaluated, and their alerts sent.
     pub fn runs(&self, tenant: &TenantId) -> bool {
         match tenant.is_anonymous() {

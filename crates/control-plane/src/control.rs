@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use cluster::{
     Address, COMMAND_BYTES_MAX, Command, Drain, Features, GroupId, HeartbeatOutcome, MapVersion, NodeId, NodeState,
-    Program, Recovery, Replica, Role,
+    Program, Recovery, Replica, Role, TenantsReport,
 };
 use health::Registry;
 use membership::wire::{self, Sender};
@@ -196,8 +196,10 @@ impl ControlPlane for Control {
                 reachability.on_heartbeat(&map, &sender.replica, request.reach, request.redirected_nodes, now)
             });
             self.problems.record(&sender.replica.node, request.problems, clock::now());
-            self.leader.on_demand(&sender.replica.node, Features::from_bits(request.wanted_features));
-            self.tenants_files.record(&sender.replica.node, request.tenants_checksum);
+            let wanted = Features::from_bits(request.wanted_features);
+            self.leader.on_demand(&sender.replica.node, wanted);
+            self.tenants_files
+                .record(&sender.replica.node, TenantsReport { wanted, checksum: request.tenants_checksum });
         }
         let upgrade = Some(membership::upgrade(&self.leader.pending()));
         Ok(Response::new(HeartbeatReply {
@@ -209,6 +211,7 @@ impl ControlPlane for Control {
             compactors: self.leader.compactors(),
             problems: self.problems.reply(clock::now()),
             standby,
+            tenants_files: Some(self.tenants_files.reply(&map)),
         }))
     }
 

@@ -2,6 +2,7 @@
 
 mod leaf;
 mod run;
+mod slot;
 mod tenancy;
 
 use std::sync::Arc;
@@ -19,6 +20,7 @@ use tokio::time::Instant;
 
 use crate::metrics::QueryMetrics;
 use crate::{ActiveQueries, Progress, QueryLog, SharedReads, Trace};
+pub(crate) use slot::Jobs;
 
 /// How much of a query may run on the nodes that hold its series.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -37,7 +39,8 @@ pub enum Pushdown {
 /// Limits for all queries of an evaluator together.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// Queries that are evaluated at the same time; further ones wait (`--query.max-concurrency`).
+    /// Queries that are evaluated at the same time; further ones wait (`--query.max-concurrency`). Those that wait
+    /// for a store do not count.
     pub concurrency_max: usize,
     /// Series that one selector may match. Protects memory: the head keeps a few bytes per selected series before
     /// anything is decoded.
@@ -80,6 +83,8 @@ pub struct Evaluator {
     /// The tenants of a query across several; `None` for other queries.
     across: Option<Arc<[TenantId]>>,
     running: FairSemaphore,
+    /// Each query has its own.
+    jobs: Jobs,
     metrics: QueryMetrics,
     active: Option<ActiveQueries>,
     memory: (MemoryBudget, Precedence),
@@ -176,6 +181,7 @@ impl Evaluator {
             running: FairSemaphore::new(limits.concurrency_max, tenants.clone()),
             tenants,
             across: None,
+            jobs: Jobs::default(),
             metrics: QueryMetrics::default(),
             active: None,
             memory: Default::default(),
@@ -291,7 +297,8 @@ impl Evaluator {
         let memory = self.memory_of(tenant).reservation(self.memory.1);
         let names_functions = self.store.depends_on_function(tenant);
         let params = self.within_tenant_limits(tenant, QueryParams { is_divisible, names_functions, memory, ..params });
-        let outcome = self.evaluate_in_turn(tenant, expr, params.clone(), timeout).await;
+        let of_query = Evaluator { jobs: Jobs::default(), ..self.clone() };
+        let outcome = of_query.evaluate_in_turn(tenant, expr, params.clone(), timeout).await;
         let outcome = outcome.map_err(|error| self.naming_tenant_limit(tenant, &params, error));
         self.log_query(tenant, &params, &outcome);
         outcome
@@ -311,9 +318,8 @@ impl Evaluator {
         let text = Arc::clone(&params.text);
         let received = Instant::now();
         let deadline = received + timeout;
-        let queued = tokio::time::timeout_at(deadline, self.running.acquire(tenant, 1)).await;
-        let _permit = queued.map_err(|_| EvaluateError::TimedOut { stage: "query execution" })?;
-        let _entry = self.active.as_ref().and_then(|active| active.begin(&params.text, server::clock::now()));
+        let queued = tokio::time::timeout_at(deadline, self.take_slot(tenant, &text)).await;
+        let slot = queued.map_err(|_| EvaluateError::TimedOut { stage: "query execution" })?;
         let started = Instant::now();
         let is_partitioned = params.step > DurationMs::ZERO && params.step <= PARTITIONED_STEP_MAX;
         let partition_series = is_partitioned.then_some(PARTITION_SERIES);
@@ -328,7 +334,9 @@ impl Evaluator {
             // The runtime's timer is less precise than this comparison.
             return Err(EvaluateError::TimedOut { stage: "query execution" });
         }
-        match tokio::time::timeout_at(deadline, self.run_query(tenant, expr, plan, deadline)).await {
+        let query = Box::pin(self.run_query(tenant, expr, plan, deadline));
+        let result = tokio::time::timeout_at(deadline, self.run_in_slot(slot, tenant, &text, query)).await;
+        match result {
             Ok(result) => {
                 let (result, missing) = result?;
                 let timings = Timings {
@@ -367,6 +375,7 @@ impl Evaluator {
         &self,
         f: impl FnOnce() -> Result<T, QueryError> + Send + 'static,
     ) -> Result<T, EvaluateError> {
+        let _job = self.jobs.count();
         Ok(self.pool.run(f).await.ok_or(EvaluateError::Panicked)??)
     }
 }

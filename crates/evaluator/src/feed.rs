@@ -11,6 +11,7 @@ use promql_engine::{Leaf, LeafWorker, Plan, QueryError};
 use server::ComputePool;
 use storage::{Missing, SelectRequest, Selection, Series, SeriesBatch, Shard};
 
+use crate::evaluate::Jobs;
 use crate::{CpuTime, EvaluateError, Progress};
 
 /// Work that takes less time than this runs on the calling thread, because handing it to the pool takes as long.
@@ -25,6 +26,7 @@ pub(crate) struct Feeder {
     pub(crate) pool: ComputePool,
     pub(crate) progress: Option<Progress>,
     pub(crate) cpu: Option<CpuTime>,
+    pub(crate) jobs: Jobs,
 }
 
 /// Workers that have received all series of a selection.
@@ -126,6 +128,7 @@ impl Feeder {
         batch: SeriesBatch,
         jobs: usize,
     ) -> Option<Result<LeafWorker, QueryError>> {
+        let _job = self.jobs.count();
         let part_len = batch.len().div_ceil(jobs);
         let mut rest = batch.into_iter();
         while rest.len() > 0 {

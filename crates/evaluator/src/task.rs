@@ -50,7 +50,7 @@ impl PlannedTask {
         progress: Progress,
         cpu: CpuTime,
     ) -> Result<PlannedTask, TaskRefusal> {
-        let feeder = Feeder { pool, progress: Some(progress), cpu: Some(cpu) };
+        let feeder = Feeder { pool, progress: Some(progress), cpu: Some(cpu), jobs: Default::default() };
         let interrupt = Interrupt::default();
         let cancel = CancelOnDrop(interrupt.clone());
         let planned = feeder.pool.run(feeder.timed(move || plan_task(&query, memory, interrupt))).await;

@@ -15,7 +15,7 @@ const OTHERS: &str = "others";
 /// The value of `node` for a problem that nodes have in common, however many of them report it.
 const CLUSTER: &str = "cluster";
 /// Problems of something that nodes have in common: a file, a tenant, a sender, the bucket or another system.
-const SHARED: [&str; 24] = [
+const SHARED: [&str; 25] = [
     "NarthexBlocksDamaged",
     "NarthexBucketStateOutdated",
     "NarthexBucketUnreachable",
@@ -34,6 +34,7 @@ const SHARED: [&str; 24] = [
     "NarthexSamplesRejected",
     "NarthexSeriesRefused",
     "NarthexSettingWithoutEffect",
+    "NarthexTenantHeaderIgnored",
     "NarthexTenantJobMissing",
     "NarthexTenantNearLimit",
     "NarthexTenantRulesNotLoaded",

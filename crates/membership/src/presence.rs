@@ -4,7 +4,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster::{Command, JoiningNode, Replica, RuleGroupId, TenantsReport};
+use cluster::{Command, JoiningNode, Replica, RuleGroupId, TenantsNews, TenantsReporter};
 use proto::v1::{
     CompactorReport, CompactorStatus, HeartbeatRequest, IngesterStatus, JoinRequest, LeaveRequest, Replication,
     ReportReply, ReportRequest, Upgrade,
@@ -117,7 +117,7 @@ pub struct RoleStatus {
 
 pub type StatusSource = Arc<dyn Fn() -> RoleStatus + Send + Sync>;
 
-pub type TenantsSource = Arc<dyn Fn() -> TenantsReport + Send + Sync>;
+pub type TenantsSource = Arc<dyn TenantsReporter>;
 
 /// Publishes what the leader sends to all nodes with its replies to heartbeats.
 struct News {
@@ -295,6 +295,13 @@ async fn join(identity: &Identity, caller: &Caller, status: &StatusSource, publi
     }
 }
 
+/// Under an older leader, each node obeys its own file.
+fn tenants_news(files: Option<proto::v1::TenantsFiles>) -> TenantsNews {
+    let Some(files) = files else { return TenantsNews { checksums: Vec::new(), are_enabled: Some(false) } };
+    let are_enabled = (files.are_enabled || files.is_complete).then_some(files.are_enabled);
+    TenantsNews { checksums: files.checksums, are_enabled }
+}
+
 /// Returns when the node has to join again.
 async fn heartbeat(
     identity: &Identity,
@@ -316,7 +323,7 @@ async fn heartbeat(
         let problems = news.problems.get().map(ClusterProblems::report).unwrap_or_default();
         let clock_ms = news.clock.wall().0;
         let sent = tokio::time::Instant::now();
-        let tenants = news.tenants.get().map(|report| report()).unwrap_or_default();
+        let tenants = news.tenants.get().map(|source| source.report()).unwrap_or_default();
         let request = HeartbeatRequest {
             cluster,
             node,
@@ -351,6 +358,9 @@ async fn heartbeat(
                 }
                 if let Some(reach) = news.reach.get() {
                     reach.on_reply(reply.standby);
+                }
+                if let Some(source) = news.tenants.get() {
+                    source.on_news(tenants_news(reply.tenants_files));
                 }
                 JoinState::Joined
             }

@@ -1,11 +1,13 @@
 //! Evaluates a group according to its schedule.
 
 mod missing_data;
+mod shares;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::{RuleGroup, RuleGroupId};
+use config::rule_files::shortened;
 use evaluator::SharedReads;
 use futures::StreamExt;
 use futures::stream::FuturesOrdered;
@@ -14,11 +16,10 @@ use parking_lot::Mutex;
 use promql::{parse_expr, quoted};
 use promql_engine::Value;
 use rules::{
-    AlertChange, ForState, Group, GroupDefinition, GroupStatus, RuleDefinition, Schedule, SharedSelector, Slot, TimeNs,
-    Timing, Write, template_samples,
+    AlertChange, EVALUATION_STEPS_MAX, ForState, Group, GroupDefinition, GroupStatus, RuleDefinition, RuleResult,
+    Schedule, SharedSelector, Slot, TimeNs, Timing, Write,
 };
 use template::ExternalUrl;
-use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
@@ -106,6 +107,8 @@ pub(crate) struct GroupLoop {
     /// How long the group has waited for nodes, for commits and made up evaluations since it was last on time, in
     /// nanoseconds. The evaluations that became due meanwhile are late, but not skipped.
     delay: i64,
+    /// What the templates of the current evaluation may still take.
+    template_steps_left: usize,
     pace: Pace,
     blind: BlindGroup,
     gaps: GroupGaps,
@@ -173,6 +176,7 @@ impl GroupLoop {
             term,
             stop,
             delay: 0,
+            template_steps_left: 0,
         }
     }
 
@@ -349,6 +353,7 @@ impl GroupLoop {
             false => Retries::none(self.stop.clone(), Arc::clone(&self.shared.gaps)),
         });
         let definition = Arc::clone(self.group.definition());
+        self.template_steps_left = EVALUATION_STEPS_MAX;
         let mut of_rules = 0.0;
         let batches = std::mem::take(&mut self.batches);
         let is_in_scope = |rule: &usize| scope.alerts || definition.rules[*rule].alerting().is_none();
@@ -495,6 +500,14 @@ impl GroupLoop {
         async move {
             let started_at = shared.now();
             let started = Instant::now();
+            if let Some(failure) = &definition.failure {
+                return RuleAnswer {
+                    rule,
+                    result: Err(StorageError::Failed(failure.clone())),
+                    started_at,
+                    seconds: 0.0,
+                };
+            }
             let RuleDefinition { name, expr, query, .. } = &definition.rules[rule];
             let result = retries.run(|| storage.query_shared(expr, query, asked_at, &reads)).await;
             if let Err(error) = &result {
@@ -503,7 +516,7 @@ impl GroupLoop {
                     file = definition.file,
                     group = definition.name,
                     rule = name,
-                    error = error.to_string(),
+                    error = &*shortened(&error.to_string()),
                     "evaluating a rule failed"
                 );
             }
@@ -534,16 +547,8 @@ impl GroupLoop {
     /// Processes the result of a query: stores changes of alerts, adds samples to the pending writes, and sends alerts.
     /// In a cluster, alerts are sent at the end of the evaluation.
     async fn act_on(&mut self, rule: usize, at: TimeNs, result: Result<Value, StorageError>, has_queries: bool) {
-        let decision = if has_queries {
-            self.decide_with_queries(rule, at, result).await
-        } else {
-            let dependencies = rules::TemplateContext {
-                external_url: &self.shared.external_url,
-                query: &|_| Err("no queries".to_owned()),
-                on_expanded: &|result| self.metrics.templates.count(result),
-            };
-            self.group.decide(rule, at, result, dependencies)
-        };
+        let result = RuleResult::new(Arc::clone(self.group.definition()), rule, at, result);
+        let decision = self.decide(result, at, has_queries).await;
         let has_changes = !decision.changes.is_empty();
         self.store(decision.changes.clone()).await;
         let written = self.group.apply(decision, self.shared.query_offset());
@@ -563,41 +568,6 @@ impl GroupLoop {
         }
     }
 
-    /// Queries in templates block the thread, so this runs on a thread that may block.
-    async fn decide_with_queries(
-        &mut self,
-        rule: usize,
-        at: TimeNs,
-        result: Result<Value, StorageError>,
-    ) -> rules::Decision {
-        let _permit = match self.tenant.is_anonymous() {
-            true => None,
-            false => Some(self.shared.template_threads.acquire(&self.tenant, 1).await),
-        };
-        let definition = Arc::clone(self.group.definition());
-        let group = std::mem::replace(&mut self.group, Group::new(Arc::clone(&definition)));
-        let shared = Arc::clone(&self.shared);
-        let runtime = Handle::current();
-        let templates = self.metrics.templates.clone();
-        let storage = Arc::clone(&self.storage);
-        let decided = tokio::task::spawn_blocking(move || {
-            let query = |text: &str| {
-                let expr = parse_expr(text, &shared.settings.parse).map_err(|e| e.to_string())?;
-                let answered = storage.query(&expr, &text.into(), at.to_ms(), None);
-                let value = runtime.block_on(answered).map_err(|e| e.to_string())?;
-                template_samples(value).map_err(|e| e.to_string())
-            };
-            let on_expanded = &|result| templates.count(result);
-            let dependencies =
-                rules::TemplateContext { external_url: &shared.external_url, query: &query, on_expanded };
-            let decision = group.decide(rule, at, result, dependencies);
-            (group, decision)
-        });
-        let (group, decision) = decided.await.expect("deciding does not panic");
-        self.group = group;
-        decision
-    }
-
     /// Writes all pending samples and staleness markers.
     async fn write(&mut self, at: TimeNs) {
         let writes = std::mem::take(&mut self.unwritten);
@@ -610,7 +580,11 @@ impl GroupLoop {
             writes.into_iter().for_each(|write| self.group.written(write, Vec::new()));
             return;
         }
-        match self.retries.run(|| self.storage.write(&writes)).await {
+        let written = match self.count_for_rate(&writes, at) {
+            Ok(()) => self.retries.run(|| self.storage.write(&writes)).await,
+            Err(error) => Err(error),
+        };
+        match written {
             Ok(refused) => {
                 for (write, refused) in writes.into_iter().zip(refused) {
                     if let Some(last) = refused.last() {

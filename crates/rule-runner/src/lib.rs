@@ -34,6 +34,7 @@ pub use assignment::{ClusterGroups, ClusterRuler, ControlPlane};
 pub use commits::{Propose, ProposeError};
 pub use manager::{AlertState, Components, Manager, Options};
 pub use runner::{Dependencies, Runner, SendAlerts, Settings, StorageOf};
+pub use sources::check_stored_interval;
 pub use storage::{EvaluatorStorage, QueryOptions, Storage, StorageError};
 
 #[cfg(test)]

@@ -137,6 +137,7 @@ impl Manager {
                 let active_config = Arc::clone(active_config);
                 Box::new(move || active_config.window())
             },
+            tenants: tenants.clone(),
         };
         let parse = settings.parse;
         let runner = Runner::new(settings, dependencies, saved, metrics);

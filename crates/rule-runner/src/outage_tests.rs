@@ -114,6 +114,7 @@ async fn start(groups: &str) -> (Arc<Outside>, Runner, Metrics) {
         log: None,
         now: Box::new(move || clock.now()),
         window: Box::new(|| DurationMs::ZERO),
+        tenants: tenants::Tenants::default(),
     };
     let metrics = Metrics::default();
     let runner = Runner::new(Settings::default(), dependencies, SavedStates::default(), &metrics);

@@ -11,7 +11,7 @@ use promql::ParseOptions;
 use rules::{AlertChange, AlertStates, Group, GroupDefinition, GroupStatus, Notification, SendSettings, TimeNs};
 use server::Metrics;
 use template::ExternalUrl;
-use tenants::{FairSemaphore, Tenants, TenantsFile};
+use tenants::{FairSemaphore, Rates, Tenants};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinHandle;
 use tracing::{info, warn};
@@ -30,8 +30,8 @@ use crate::storage::Storage;
 const ALIVE_INTERVAL: Duration = Duration::from_secs(15);
 /// Maximum time for current evaluations when the process stops.
 const STOP_TIME_MAX: Duration = Duration::from_secs(10);
-/// Rules of named tenants whose templates may wait for queries at the same time. Each blocks a thread of the process.
-const TEMPLATE_THREADS_MAX: usize = 64;
+/// Rules whose templates may wait for queries at the same time. Each blocks one of Tokio's 512 blocking threads.
+const TEMPLATE_THREADS_MAX: usize = 256;
 
 /// Settings from flags.
 #[derive(Clone, Debug)]
@@ -82,6 +82,7 @@ pub struct Dependencies {
     pub now: Box<dyn Fn() -> TimeNs + Send + Sync>,
     /// How old samples can be that the storage accepts. Evaluations that were missed for longer are not made up.
     pub window: Box<dyn Fn() -> DurationMs + Send + Sync>,
+    pub tenants: Tenants,
 }
 
 /// The common state of all groups.
@@ -102,6 +103,11 @@ pub(crate) struct Shared {
     pub(crate) concurrent_rules: Arc<Semaphore>,
     /// See [`TEMPLATE_THREADS_MAX`].
     pub(crate) template_threads: FairSemaphore,
+    /// A permit for each thread that expands templates. Taken after `template_threads`.
+    pub(crate) cpu: FairSemaphore,
+    pub(crate) tenants: Tenants,
+    /// What the rules of each tenant have written, without its senders.
+    pub(crate) rates: Rates,
     log: Option<AlertLog>,
     clock: Box<dyn Fn() -> TimeNs + Send + Sync>,
     /// `rule_query_offset` of the configuration.
@@ -196,7 +202,8 @@ impl Runner {
         let late = LateGroups::default();
         let listed = late.clone();
         metrics.health().add_source(move || listed.problems());
-        let with_shares = Tenants::new(TenantsFile { enabled: true, ..TenantsFile::default() });
+        // At least two, so that a tenant's share leaves one to the others.
+        let threads = std::thread::available_parallelism().map_or(1, std::num::NonZero::get).max(2);
         let shared = Shared {
             link_url: Mutex::new(settings.external_url.trim_end_matches('/').into()),
             blind,
@@ -205,7 +212,10 @@ impl Runner {
             started_at: (dependencies.now)(),
             external_url: external_url(&settings.external_url),
             concurrent_rules: Arc::new(Semaphore::new(settings.concurrent_rules_max)),
-            template_threads: FairSemaphore::new(TEMPLATE_THREADS_MAX, with_shares),
+            template_threads: FairSemaphore::new(TEMPLATE_THREADS_MAX, dependencies.tenants.clone()),
+            cpu: FairSemaphore::new(threads, dependencies.tenants.clone()),
+            tenants: dependencies.tenants,
+            rates: Rates::default(),
             settings,
             storage: dependencies.storage,
             send: dependencies.send,

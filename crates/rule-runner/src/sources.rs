@@ -4,15 +4,19 @@ use std::collections::{BTreeMap, BinaryHeap, HashSet};
 use std::sync::Arc;
 
 use cluster::{RuleGroups, StoredRules};
+use config::rule_files::shortened;
 use discovery::{Contribution, MonitoringObject, Refusal};
-use model::TenantId;
-use rules::{GroupDefinition, LoadOptions, load_group};
+use model::{DurationMs, TenantId};
+use rules::{GroupDefinition, LoadOptions, load_failing_group, load_group};
 use tenants::TenantsFile;
 use tracing::{error, warn};
 
 use crate::problems::named;
 use crate::rule_files::{RuleFiles, messages};
 use crate::runner::key_of;
+
+/// The shortest interval that a tenant may give a stored group. Each evaluation costs queries, a write and a commit.
+const STORED_INTERVAL_MIN: DurationMs = DurationMs::secs(1);
 
 /// Why the rule files of a configuration are refused.
 #[derive(Debug, thiserror::Error)]
@@ -95,11 +99,17 @@ impl Sources {
                     );
                     continue;
                 }
-                match load_group(namespace, definition, &options) {
-                    Ok((group, _)) => groups.push(group),
-                    Err(errors) => {
-                        let errors = messages(&errors).join("; ");
-                        error!(tenant, namespace, group = name, errors, "a stored rule group is not evaluated");
+                match self.load_stored(namespace, definition, &options) {
+                    Ok(group) => groups.push(group),
+                    Err(failure) => {
+                        error!(
+                            tenant,
+                            namespace,
+                            group = name,
+                            errors = failure,
+                            "a stored rule group is not evaluated"
+                        );
+                        groups.extend(load_failing_group(namespace, definition, &options, failure).ok());
                     }
                 }
             }
@@ -108,6 +118,27 @@ impl Sources {
         remove_forged(&mut groups);
         (groups, refused)
     }
+
+    /// Limits and features may have changed since the group was stored.
+    fn load_stored(&self, namespace: &str, text: &str, options: &LoadOptions) -> Result<GroupDefinition, String> {
+        let loaded = load_group(namespace, text, options);
+        let (group, _) = loaded.map_err(|errors| shortened(&messages(&errors).join("; ")).into_owned())?;
+        // The interval of the configuration is the operator's choice.
+        if group.interval != options.interval {
+            check_stored_interval(group.interval, &self.tenants)?;
+        }
+        Ok(group)
+    }
+}
+
+/// Fails with the reason if tenants are on, and a group of the rules API may not have this interval.
+pub fn check_stored_interval(interval: DurationMs, tenants: &TenantsFile) -> Result<(), String> {
+    if tenants.enabled && interval < STORED_INTERVAL_MIN {
+        return Err(format!(
+            "the interval of the rule group is {interval}, and must be at least {STORED_INTERVAL_MIN}"
+        ));
+    }
+    Ok(())
 }
 
 /// Removes groups of the default tenant that would get the alerts of a named tenant's. The hashes of the default tenant
@@ -150,6 +181,11 @@ mod tests {
     use super::*;
 
     fn group(name: &str) -> String {
+        match name {
+            "fast" => return "{name: fast, interval: 1ms, rules: [{record: r, expr: '1'}]}".to_owned(),
+            "invalid" => return "{name: invalid, rules: [{alert: A, expr: 'f('}]}".to_owned(),
+            _ => {}
+        }
         format!("{{name: {name}, rules: [{{record: r, expr: '1'}}]}}")
     }
 
@@ -204,6 +240,22 @@ mod tests {
         let tenants = [(TenantId::new("a").unwrap(), Tenant::default())].into();
         let sources = sources.with_tenants(Arc::new(TenantsFile { enabled: true, tenants, ..TenantsFile::default() }));
         assert_eq!(shown(&sources.merge(&stored).0), "anonymous:file anonymous:good a:file anonymous:stored");
+    }
+
+    #[test]
+    fn a_stored_group_beyond_a_limit_is_listed_with_the_reason() {
+        let stored = stored(&[("anonymous", "n", "fast"), ("anonymous", "n", "invalid")]);
+        let groups = Sources::default().merge(&stored).0;
+        assert_eq!((groups[0].interval, &groups[0].failure), (DurationMs(1), &None), "tenants are off");
+        let tenants = Arc::new(TenantsFile { enabled: true, ..TenantsFile::default() });
+        let groups = Sources::default().with_tenants(tenants).merge(&stored).0;
+        assert_eq!(
+            groups[0].failure.as_deref(),
+            Some("the interval of the rule group is 1ms, and must be at least 1s")
+        );
+        assert_eq!(groups[0].interval, DurationMs::mins(1));
+        assert!(groups[1].failure.as_ref().unwrap().contains("could not parse expression"));
+        assert_eq!(&*groups[1].rules[0].query, "f(");
     }
 
     #[test]

@@ -21,7 +21,8 @@ pub enum StorageError {
     /// Nodes do not answer, or data may be missing. Another attempt may succeed.
     #[error("{0}")]
     Unavailable(String),
-    /// The query timed out, or data is damaged. Another attempt is not worth its cost, but the rule is not at fault.
+    /// The query timed out, data is damaged, or the tenant is above its rate. Another attempt is not worth its cost,
+    /// but the rule is not at fault.
     #[error("{0}")]
     Aborted(String),
     /// The query or the samples are invalid. Another attempt would fail, too.

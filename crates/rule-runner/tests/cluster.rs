@@ -383,6 +383,7 @@ fn start_with_clock(simulated: &Arc<SimulatedCluster>, name: &str, offset: Durat
         log: None,
         now: Box::new(move || TimeNs::from(clock.now())),
         window: Box::new(|| DurationMs::hours(3)),
+        tenants: tenants::Tenants::default(),
     };
     let settings = Settings { resend_delay: DurationMs::secs(30), ..Settings::default() };
     let metrics = Metrics::default();

@@ -185,6 +185,7 @@ fn start(
         log: None,
         now: Box::new(move || clock.now()),
         window: Box::new(|| DurationMs::hours(3)),
+        tenants: tenants::Tenants::default(),
     };
     let metrics = Metrics::default();
     let runner = Arc::new(Runner::new(settings, dependencies, SavedStates::default(), &metrics));

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, HashSet};
 
 use model::{Labels, LabelsBuilder, METRIC_NAME, SampleValue};
 use promql_engine::{Value, VectorSample};
-use template::{AlertData, ExternalUrl, Query, Sample};
+use template::{ExternalUrl, Query, Sample};
 
 use crate::alert::{Alert, Delays};
-use crate::definition::{AlertingDefinition, GroupDefinition, NamedTemplate, RuleDefinition};
+use crate::definition::{AlertingDefinition, RuleDefinition};
 use crate::error::RuleError;
 use crate::group::{RuleSample, elements_of, value_of};
 use crate::time::TimeNs;
@@ -41,7 +41,6 @@ pub fn template_samples(value: Value) -> Result<Vec<Sample>, RuleError> {
 
 /// An evaluation of an alerting rule.
 pub(crate) struct Evaluation<'a> {
-    pub(crate) group: &'a GroupDefinition,
     pub(crate) rule: &'a RuleDefinition,
     pub(crate) alerting: &'a AlertingDefinition,
     pub(crate) at: TimeNs,
@@ -55,19 +54,20 @@ impl AlertingDefinition {
 
 impl Evaluation<'_> {
     /// The alerts after this evaluation, whose query returned `elements`. Active alerts without an element do not change
-    /// if `is_kept` returns true.
+    /// if `is_kept` returns true. `texts` are the expanded templates of all elements.
     pub(crate) fn next_alerts(
         &self,
         alerts: &Alerts,
         is_kept: impl Fn(&Alert) -> bool,
         elements: &[VectorSample],
-        outside: TemplateContext<'_>,
+        texts: Vec<String>,
     ) -> Result<Alerts, RuleError> {
+        let mut texts = texts.into_iter();
         let delays = self.alerting.delays();
         let mut seen: HashSet<Labels> = HashSet::with_capacity(elements.len());
         let mut next = Alerts::new();
         for element in elements {
-            let new = self.expand(element, outside);
+            let new = self.alert_of(element, &mut texts);
             if !seen.insert(new.labels.clone()) {
                 return Err(RuleError::DuplicateAlerts);
             }
@@ -87,35 +87,15 @@ impl Evaluation<'_> {
     }
 
     /// Creates the alert for an element, as if the element were new.
-    fn expand(&self, element: &VectorSample, outside: TemplateContext<'_>) -> Alert {
-        let data = AlertData {
-            labels: element.labels.clone().into(),
-            external_labels: self.group.external_labels.clone().into(),
-            value: value_of(element),
-        };
-        let on_expanded = outside.on_expanded;
-        let outside =
-            template::Environment { now: self.at.to_ms(), external_url: outside.external_url, query: outside.query };
-        // An invalid template only affects its own label or annotation. The alert must still be sent.
-        let expand = |template: &NamedTemplate| {
-            let expanded = template.template.as_ref().map(|t| t.expand(&data, &outside));
-            on_expanded(if matches!(expanded, Ok(Ok(_))) { Ok(()) } else { Err(()) });
-            match expanded {
-                Ok(Ok(text)) => text,
-                Ok(Err(error)) => format!("<error expanding template: {error}>"),
-                Err(error) => {
-                    format!("<error expanding template: error parsing template __alert_{}: {error}>", self.rule.name)
-                }
-            }
-        };
+    fn alert_of(&self, element: &VectorSample, texts: &mut impl Iterator<Item = String>) -> Alert {
         let mut labels = LabelsBuilder::from_labels(&element.labels);
         labels.del(METRIC_NAME);
-        for template in self.alerting.label_templates.iter() {
-            labels.set(&template.name, &expand(template));
+        for (template, text) in self.alerting.label_templates.iter().zip(&mut *texts) {
+            labels.set(&template.name, &text);
         }
         labels.set(ALERT_NAME, &self.rule.name);
-        let annotations = self.alerting.annotation_templates.iter();
-        let annotations = annotations.map(|template| (template.name.clone(), expand(template))).collect();
+        let names = self.alerting.annotation_templates.iter().map(|template| template.name.clone());
+        let annotations = names.zip(texts).collect();
         Alert::new(labels.build(), annotations, element.value, self.at)
     }
 

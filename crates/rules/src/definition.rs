@@ -29,6 +29,8 @@ pub struct GroupDefinition {
     pub external_labels: Labels,
     /// In the order of evaluation.
     pub rules: Vec<RuleDefinition>,
+    /// Why a stored group cannot be evaluated. Each of its rules fails with this text.
+    pub failure: Option<String>,
 }
 
 #[derive(Clone, Debug)]
@@ -102,6 +104,7 @@ impl GroupDefinition {
         let settings = |g: &GroupDefinition| (g.interval, g.query_offset, g.limit);
         (&self.tenant, &self.file, &self.name) == (&other.tenant, &other.file, &other.name)
             && settings(self) == settings(other)
+            && self.failure == other.failure
             && self.rules.len() == other.rules.len()
             && self.rules.iter().zip(&other.rules).all(|(a, b)| a.is_same(b))
     }

@@ -15,4 +15,10 @@ pub enum RuleError {
     /// The `limit` of the group. `of` is what was counted.
     #[error("exceeded limit of {limit} with {count} {of}")]
     Limit { limit: i64, count: usize, of: &'static str },
+    #[error(
+        "the templates of the group take more than {} steps in one evaluation: simplify them, or let the rules return \
+         fewer alerts",
+        crate::EVALUATION_STEPS_MAX
+    )]
+    TemplateSteps,
 }

@@ -10,10 +10,11 @@ use model::{DurationMs, Labels, SampleValue, TimestampMs};
 use promql_engine::{Value, VectorSample};
 
 use crate::alert::{Alert, Notification};
-use crate::alerting::{Alerts, Evaluation, TemplateContext};
+use crate::alerting::{Alerts, Evaluation};
 use crate::collisions::Collisions;
 use crate::definition::{GroupDefinition, RuleDefinition};
 use crate::error::RuleError;
+use crate::expansion::RuleResult;
 use crate::gap::GapState;
 use crate::recording;
 use crate::sending::SendSettings;
@@ -151,18 +152,13 @@ impl Group {
         (at - self.definition.query_offset.unwrap_or(default_offset)).to_ms()
     }
 
-    /// Determines the consequences of the query result of a rule. `rule` is its index. An incomplete result must be
-    /// passed as an error: the alerts of the rule then do not change, and none of its series ends.
-    pub fn decide(
-        &self,
-        rule: usize,
-        at: TimeNs,
-        result: Result<Value, impl Error>,
-        outside: TemplateContext<'_>,
-    ) -> Decision {
+    /// Determines the consequences of the query result of a rule.
+    pub fn decide(&self, result: RuleResult) -> Decision {
+        assert!(result.is_expanded(), "templates are expanded first");
+        let RuleResult { rule, at, elements, texts, .. } = result;
         let definition = &self.definition.rules[rule];
         let mut decision = Decision { rule, at, changes: Vec::new(), alerts: None, samples: Ok(Vec::new()) };
-        let elements = match result.map_err(|error| RuleError::Query(error.to_string())).and_then(elements_of) {
+        let elements = match elements {
             Ok(elements) => elements,
             Err(error) => return Decision { samples: Err(error), ..decision },
         };
@@ -172,8 +168,8 @@ impl Group {
                     .and_then(|samples| self.check_limit(samples.len(), "series").map(|()| samples));
             }
             Some(alerting) => {
-                let evaluation = Evaluation { group: &self.definition, rule: definition, alerting, at };
-                self.decide_alerts(&evaluation, &elements, outside, &mut decision);
+                let evaluation = Evaluation { rule: definition, alerting, at };
+                self.decide_alerts(&evaluation, &elements, texts, &mut decision);
             }
         }
         decision
@@ -183,13 +179,13 @@ impl Group {
         &self,
         evaluation: &Evaluation<'_>,
         elements: &[VectorSample],
-        outside: TemplateContext<'_>,
+        texts: Vec<String>,
         decision: &mut Decision,
     ) {
         let state = &self.rules[decision.rule];
         let is_kept =
             |alert: &Alert| state.settling > 0 || state.gap.current.is_some_and(|gap| gap.keeps(alert, evaluation.at));
-        let mut next = match evaluation.next_alerts(&state.alerts, is_kept, elements, outside) {
+        let mut next = match evaluation.next_alerts(&state.alerts, is_kept, elements, texts) {
             Ok(next) => next,
             Err(error) => {
                 decision.samples = Err(error);

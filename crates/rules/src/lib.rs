@@ -4,7 +4,7 @@
 //! An evaluation of a group at the time `at` has these steps for each rule:
 //!
 //! 1. The caller evaluates the query of the rule at [`Group::query_time`].
-//! 2. [`Group::decide`] determines the consequences of the result, without applying them.
+//! 2. [`RuleResult`] expands the templates. [`Group::decide`] determines the consequences, without applying them.
 //! 3. The caller stores [`Decision::changes`], so that alerts survive a restart.
 //! 4. [`Group::apply`] applies the decision and returns the samples to write. [`Group::written`] records what the
 //!    storage rejected.
@@ -20,6 +20,7 @@ mod collisions;
 mod definition;
 mod dependencies;
 mod error;
+mod expansion;
 #[doc(hidden)]
 pub mod fuzzing;
 mod gap;
@@ -38,11 +39,12 @@ pub use alerting::{TemplateContext, template_samples};
 pub use definition::{AlertingDefinition, GroupDefinition, RuleDefinition, RuleKind};
 pub use dependencies::{SharedSelector, batches, reads, shared_selectors};
 pub use error::RuleError;
+pub use expansion::{EVALUATION_STEPS_MAX, RuleResult};
 pub use gap::Gap;
 pub use group::{
     AlertingStatus, Decision, Group, GroupStatus, Health, RejectedSample, RuleSample, RuleStatus, Timing, Write,
 };
-pub use load::{LoadOptions, LoadedFile, load, load_group};
+pub use load::{LoadOptions, LoadedFile, load, load_failing_group, load_group};
 pub use restore::ForState;
 pub use schedule::{Schedule, Slot};
 pub use sending::SendSettings;

@@ -69,6 +69,28 @@ pub fn load_group(
     Ok((group_of(namespace, group, options), printed))
 }
 
+/// Loads a stored group that is no longer valid, so that its rules are listed and fail with `failure`. Their expressions
+/// and templates are not parsed, and their alerts keep their state.
+pub fn load_failing_group(
+    namespace: &str,
+    text: &str,
+    options: &LoadOptions,
+    failure: String,
+) -> Result<GroupDefinition, Vec<RuleFileError>> {
+    let group = parse_rule_group(namespace, text, &RuleChecks::NONE)?;
+    let nothing = parse_expr("0", &options.promql).expect("a number is an expression");
+    let unparsed = |rule: &rule_files::Rule| RuleDefinition {
+        name: rule.name().to_owned(),
+        query: rule.expr.as_str().into(),
+        expr: nothing.clone(),
+        labels: group.labels_of(rule),
+        kind: kind_of(rule, &BTreeMap::new(), |_, _| Arc::default()),
+    };
+    let rules = group.rules.iter().map(unparsed).collect();
+    let empty = group_of(namespace, rule_files::RuleGroup { rules: Vec::new(), interval: None, ..group }, options);
+    Ok(GroupDefinition { rules, failure: Some(failure), ..empty })
+}
+
 fn with_checks<T>(options: &LoadOptions, parse: impl FnOnce(&RuleChecks<'_>) -> T) -> T {
     parse(&RuleChecks {
         names: options.names,
@@ -89,25 +111,34 @@ fn group_of(file: &str, group: rule_files::RuleGroup, options: &LoadOptions) -> 
         limit: group.limit,
         external_labels: options.external_labels.clone(),
         rules,
+        failure: None,
     }
 }
 
 fn rule_of(group: &rule_files::RuleGroup, rule: &rule_files::Rule, options: &LoadOptions) -> RuleDefinition {
     let expr = parse_expr(&rule.expr, &options.promql).expect("the file was checked");
     let labels = group.labels_of(rule);
-    let kind = match &rule.kind {
+    let kind = kind_of(rule, &labels, templates);
+    RuleDefinition { name: rule.name().to_owned(), query: expr.to_string().into(), expr, labels, kind }
+}
+
+fn kind_of(
+    rule: &rule_files::Rule,
+    labels: &BTreeMap<String, String>,
+    templates: impl Fn(&str, &BTreeMap<String, String>) -> Arc<[NamedTemplate]>,
+) -> RuleKind {
+    match &rule.kind {
         rule_files::RuleKind::Recording { .. } => RuleKind::Recording,
         rule_files::RuleKind::Alerting { alert, hold, keep_firing_for, annotations } => {
             RuleKind::Alerting(AlertingDefinition {
                 hold: *hold,
                 keep_firing_for: *keep_firing_for,
                 annotations: annotations.clone(),
-                label_templates: templates(alert, &labels),
+                label_templates: templates(alert, labels),
                 annotation_templates: templates(alert, annotations),
             })
         }
-    };
-    RuleDefinition { name: rule.name().to_owned(), query: expr.to_string().into(), expr, labels, kind }
+    }
 }
 
 fn templates(alert: &str, texts: &BTreeMap<String, String>) -> Arc<[NamedTemplate]> {

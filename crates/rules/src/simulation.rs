@@ -2,6 +2,7 @@
 //! rejects the same samples as Prometheus' storage.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use model::{DurationMs, Labels, SampleValue, TimestampMs, stale_nan};
 use promql::ast::Expr;
@@ -13,6 +14,7 @@ use template::{ExternalUrl, Sample};
 use crate::alert::Notification;
 use crate::alerting::{TemplateContext, template_samples};
 use crate::collisions::duplicate_error;
+use crate::expansion::{EVALUATION_STEPS_MAX, RuleResult};
 use crate::group::{Group, RejectedSample};
 use crate::sending::SendSettings;
 use crate::state::AlertChange;
@@ -127,8 +129,9 @@ impl Simulation {
         self.advance(at.to_ms());
         let mut done = EvaluationOutput::default();
         let external_url = self.settings.external_url.clone();
+        let mut steps_left = EVALUATION_STEPS_MAX;
         for rule in 0..group.definition().rules.len() {
-            self.evaluate_rule(group, rule, at, &mut done);
+            self.evaluate_rule(group, rule, at, &mut steps_left, &mut done);
             let sending = SendSettings { resend_delay: self.settings.resend_delay, external_url: &external_url };
             done.notifications.extend(group.notify(rule, at, &sending));
         }
@@ -138,18 +141,25 @@ impl Simulation {
         done
     }
 
-    fn evaluate_rule(&mut self, group: &mut Group, rule: usize, at: TimeNs, done: &mut EvaluationOutput) {
+    fn evaluate_rule(
+        &mut self,
+        group: &mut Group,
+        rule: usize,
+        at: TimeNs,
+        steps_left: &mut usize,
+        done: &mut EvaluationOutput,
+    ) {
         let asked_at = group.query_time(at, self.settings.query_offset);
         let result = self.query(&group.definition().rules[rule].expr, asked_at);
         let result = result.map(|result| result.value);
         let query = |text: &str| self.answer_template(text, at.to_ms());
         let external_url = ExternalUrl::new(&self.settings.external_url);
-        let decision = group.decide(
-            rule,
-            at,
-            result,
-            TemplateContext { external_url: &external_url, query: &query, on_expanded: &drop },
-        );
+        let outside = TemplateContext { external_url: &external_url, query: &query, on_expanded: &drop };
+        let mut result = RuleResult::new(Arc::clone(group.definition()), rule, at, result);
+        while !result.is_expanded() {
+            result.expand_slice(outside, steps_left);
+        }
+        let decision = group.decide(result);
         done.changes.extend(decision.changes.iter().cloned());
         let Some(write) = group.apply(decision, self.settings.query_offset) else { return };
         let mut refused = Vec::new();

@@ -7,7 +7,7 @@ use template::ExternalUrl;
 
 use crate::simulation::{EvaluationOutput, Settings, Simulation};
 use crate::{
-    Alert, AlertChange, AlertState, AlertStates, Gap, Group, GroupDefinition, LoadOptions, Schedule, Slot,
+    Alert, AlertChange, AlertState, AlertStates, Gap, Group, GroupDefinition, LoadOptions, RuleResult, Schedule, Slot,
     TemplateContext, TimeNs, load, shared_selectors,
 };
 
@@ -126,9 +126,8 @@ fn a_failed_evaluation_changes_no_alert_and_ends_no_series() {
     let mut fixture = Fixture::new(FIRES, "m 1x20");
     (0..=3).for_each(|minute| drop(fixture.evaluate(minute)));
     let before = fixture.alerts();
-    let url = ExternalUrl::default();
-    let outside = TemplateContext { external_url: &url, query: &|_| Err(String::new()), on_expanded: &drop };
-    let decision = fixture.group.decide(0, at(4), Err(std::io::Error::other("data is missing")), outside);
+    let missing = Err(std::io::Error::other("data is missing"));
+    let decision = fixture.group.decide(RuleResult::new(Arc::clone(fixture.group.definition()), 0, at(4), missing));
     assert_eq!(decision.changes, []);
     assert_eq!(fixture.group.apply(decision, DurationMs::ZERO), None);
     let rule = fixture.group.status().rules.remove(0);
@@ -242,4 +241,35 @@ fn equal_groups_of_two_tenants_have_other_ids_keys_and_times() {
         assert!(one.id() != other.id() && one.rule_key(0) != other.rule_key(0));
         assert!(one.schedule() != other.schedule() && !one.is_same(other));
     }
+}
+
+#[test]
+fn templates_are_expanded_in_slices_until_the_steps_of_the_evaluation_are_used() {
+    let heavy = "'{{ range 100000 }}{{ end }}'";
+    let rule = format!("{{alert: A, expr: '1', annotations: {{a: {heavy}, b: {heavy}, c: {heavy}}}}}");
+    let mut group = Group::new(definition(&format!("groups: [{{name: g, rules: [{rule}]}}]")));
+    let url = ExternalUrl::default();
+    let outside = TemplateContext { external_url: &url, query: &|_| Err(String::new()), on_expanded: &drop };
+    for (mut steps_left, slices, is_failed) in [(10_000_000, 3, false), (1000, 1, true), (0, 1, true)] {
+        let value = Ok::<_, std::io::Error>(promql_engine::Value::Scalar { at: TimestampMs(0), value: 1.0 });
+        let mut result = RuleResult::new(Arc::clone(group.definition()), 0, at(0), value);
+        for _ in 0..slices {
+            assert!(!result.is_expanded() && !result.is_small());
+            result.expand_slice(outside, &mut steps_left);
+        }
+        group.apply(group.decide(result), DurationMs::ZERO);
+        let status = group.status().rules.remove(0);
+        assert_eq!(status.last_error.is_some_and(|error| error.contains("steps in one evaluation")), is_failed);
+        assert_eq!(status.alerting.unwrap().alerts.len(), 1, "the alert keeps its state");
+    }
+}
+
+#[test]
+fn the_error_of_a_template_quotes_at_most_a_kibibyte() {
+    let template = r#"'{{ printf "%9999s" "x" | humanize }}'"#;
+    let rules = format!("groups: [{{name: g, rules: [{{alert: A, expr: m, annotations: {{a: {template}}}}}]}}]");
+    let mut fixture = Fixture::new(&rules, "m 1");
+    fixture.evaluate(0);
+    let text = fixture.alerts()[0].annotations["a"].clone();
+    assert!(text.len() < 1100 && text.ends_with("invalid syntax>"), "{text}");
 }

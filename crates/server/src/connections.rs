@@ -1,13 +1,16 @@
 //! The limit on connections. Probes are answered beyond it, so that a full listener does not get its process killed.
+//! For other requests, connections that are between two requests make room.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, OnceLock};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use health::Problem;
 use model::DurationMs;
+use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::warn;
 
@@ -19,6 +22,10 @@ const EXTRA_MAX: usize = 64;
 const EXTRA_LIFETIME: Duration = Duration::from_secs(10);
 /// How long a request on such a connection waits for another connection to end.
 const WAIT_MAX: Duration = Duration::from_secs(5);
+/// A connection that is idle for less is not closed, because its next request is probably on its way.
+const IDLE_MIN: Duration = Duration::from_secs(1);
+/// How often a waiting request looks for an idle connection.
+const IDLE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// How often a full listener is logged and reported.
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -46,34 +53,67 @@ impl ListenerMetrics {
 
 /// The connections of a listener.
 pub(crate) struct Connections {
+    shared: Arc<Shared>,
+    /// Dropping one closes its connection, unless that has got a permit meanwhile. Oldest first.
+    extra: VecDeque<oneshot::Sender<()>>,
+}
+
+struct Shared {
     address: String,
     max: usize,
     permits: Arc<Semaphore>,
-    /// Dropping one closes its connection, unless that has got a permit meanwhile. Oldest first.
-    extra: VecDeque<oneshot::Sender<()>>,
-    reported_at: Option<Instant>,
+    /// Locked before the activity of a slot.
+    slots: Mutex<Vec<Weak<Slot>>>,
+    /// Requests that wait for a permit.
+    waiting: AtomicUsize,
+    reported_at: Mutex<Option<Instant>>,
     metrics: ListenerMetrics,
 }
 
 /// The right of a connection to stay open.
 pub(crate) struct Slot {
     permit: OnceLock<OwnedSemaphorePermit>,
-    permits: Arc<Semaphore>,
+    activity: Mutex<Activity>,
+    close: Notify,
+    shared: Arc<Shared>,
 }
+
+struct Activity {
+    requests: usize,
+    /// When the last request has ended.
+    since: Instant,
+    has_had_request: bool,
+    is_closing: bool,
+}
+
+/// Keeps a connection from counting as idle.
+pub(crate) struct OpenRequest(Arc<Slot>);
+
+/// Counts in [`Shared::waiting`].
+struct Waiting<'a>(&'a AtomicUsize);
 
 impl Connections {
     pub(crate) fn new(address: String, max: usize, metrics: ListenerMetrics) -> Connections {
         let permits = Arc::new(Semaphore::new(max.min(Semaphore::MAX_PERMITS)));
-        Connections { address, max, permits, extra: VecDeque::new(), reported_at: None, metrics }
+        let (slots, waiting, reported_at) = Default::default();
+        let shared = Shared { address, max, permits, slots, waiting, reported_at, metrics };
+        Connections { shared: Arc::new(shared), extra: VecDeque::new() }
     }
 
     /// Returns the slot of a new connection, and a future that resolves when the connection must be closed.
     pub(crate) fn admit(&mut self) -> (Arc<Slot>, impl Future<Output = ()> + use<>) {
-        let (permit, evicted) = match self.permits.clone().try_acquire_owned() {
+        let (permit, evicted) = match self.shared.permits.clone().try_acquire_owned() {
             Ok(permit) => (OnceLock::from(permit), None),
             Err(_) => (OnceLock::new(), Some(self.add_extra())),
         };
-        let slot = Arc::new(Slot { permit, permits: self.permits.clone() });
+        let activity =
+            Mutex::new(Activity { requests: 0, since: Instant::now(), has_had_request: false, is_closing: false });
+        let slot = Arc::new(Slot { permit, activity, close: Notify::new(), shared: self.shared.clone() });
+        let mut slots = self.shared.slots.lock();
+        if slots.len() == slots.capacity() {
+            slots.retain(|slot| slot.strong_count() > 0);
+        }
+        slots.push(Arc::downgrade(&slot));
         let watched = slot.clone();
         (slot, async move {
             if let Some(evicted) = evicted {
@@ -90,23 +130,38 @@ impl Connections {
     }
 
     fn add_extra(&mut self) -> oneshot::Receiver<()> {
-        self.metrics.over_limit.inc();
-        self.report();
+        self.shared.metrics.over_limit.inc();
         self.extra.retain(|evict| !evict.is_closed());
         if self.extra.len() >= EXTRA_MAX {
             self.extra.pop_front();
+            self.shared.report();
         }
         let (evict, evicted) = oneshot::channel();
         self.extra.push_back(evict);
         evicted
     }
+}
 
-    fn report(&mut self) {
-        if self.reported_at.is_some_and(|at| at.elapsed() < REPORT_INTERVAL) {
+impl Shared {
+    /// Closes the connection that has been idle for the longest time.
+    fn close_idle(&self) {
+        let slots = self.slots.lock();
+        let idle = slots.iter().filter_map(Weak::upgrade).filter_map(|slot| Some((slot.idle_since()?, slot)));
+        if let Some((since, slot)) = idle.min_by_key(|(since, _)| *since)
+            && since.elapsed() >= IDLE_MIN
+        {
+            slot.activity.lock().is_closing = true;
+            slot.close.notify_one();
+        }
+    }
+
+    fn report(&self) {
+        let mut reported_at = self.reported_at.lock();
+        if reported_at.is_some_and(|at| at.elapsed() < REPORT_INTERVAL) {
             return;
         }
-        self.reported_at = Some(Instant::now());
-        let Connections { address, max, .. } = &*self;
+        *reported_at = Some(Instant::now());
+        let Shared { address, max, .. } = self;
         warn!(address, connections_max = max, "all connections are taken; only probes are answered on further ones");
         let problem = Problem::warning(
             "NarthexConnectionsExhausted",
@@ -120,17 +175,70 @@ impl Connections {
 
 impl Slot {
     /// Whether the connection is within the limit.
-    pub(crate) fn is_regular(&self) -> bool {
+    fn is_regular(&self) -> bool {
         self.permit.get().is_some()
+    }
+
+    fn idle_since(&self) -> Option<Instant> {
+        let activity = self.activity.lock();
+        (self.is_regular() && activity.requests == 0 && !activity.is_closing).then_some(activity.since)
+    }
+
+    pub(crate) fn open_request(self: &Arc<Slot>) -> OpenRequest {
+        let mut activity = self.activity.lock();
+        activity.requests += 1;
+        activity.has_had_request = true;
+        OpenRequest(self.clone())
+    }
+
+    pub(crate) fn has_had_request(&self) -> bool {
+        self.activity.lock().has_had_request
+    }
+
+    /// Whether the connection may stay open after its response.
+    pub(crate) fn may_keep_alive(&self) -> bool {
+        self.is_regular() && self.shared.waiting.load(Ordering::Relaxed) == 0
+    }
+
+    /// Resolves when another connection needs the place of this one.
+    pub(crate) async fn is_needed(&self) {
+        self.close.notified().await;
     }
 
     /// Waits briefly for a place within the limit. Returns whether the connection has one.
     pub(crate) async fn make_regular(&self) -> bool {
-        if !self.is_regular()
-            && let Ok(Ok(permit)) = timeout(WAIT_MAX, self.permits.clone().acquire_owned()).await
-        {
-            drop(self.permit.set(permit));
+        if self.is_regular() {
+            return true;
+        }
+        let shared = &*self.shared;
+        shared.waiting.fetch_add(1, Ordering::Relaxed);
+        let _waiting = Waiting(&shared.waiting);
+        let make_room = async {
+            loop {
+                shared.close_idle();
+                sleep(IDLE_CHECK_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            // Cancel-safe because both only wait.
+            Ok(permit) = shared.permits.clone().acquire_owned() => drop(self.permit.set(permit)),
+            _ = timeout(WAIT_MAX, make_room) => shared.report(),
         }
         self.is_regular()
+    }
+}
+
+impl Drop for OpenRequest {
+    fn drop(&mut self) {
+        let mut activity = self.0.activity.lock();
+        activity.requests -= 1;
+        activity.since = Instant::now();
+    }
+}
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
     }
 }

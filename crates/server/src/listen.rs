@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
@@ -17,7 +17,6 @@ use hyper::body::{Body as _, Incoming};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
-use hyper_util::server::graceful::{GracefulShutdown, Watcher};
 use request_id::RequestId;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
@@ -27,7 +26,7 @@ use tower::ServiceExt;
 use tracing::{Instrument, Span, debug, error, warn};
 
 use crate::body::ReadTimeout;
-use crate::connections::{Connections, ListenerMetrics, Slot};
+use crate::connections::{Connections, ListenerMetrics, OpenRequest, Slot};
 use crate::raw_target::EscapedStream;
 use crate::stall::Stall;
 use crate::{Login, Tokens, Web, bind};
@@ -46,7 +45,7 @@ const NO_TIMEOUT: Duration = Duration::from_secs(365 * 86_400);
 /// Limits of a listener.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// Maximum number of open connections. On further ones, only [`Probes`] are answered.
+    /// Maximum number of open connections. Idle ones make room. Without room, only [`Probes`] are answered.
     pub connections_max: usize,
     /// How long a client may take for the head of its request, for a body that [`read_body`](crate::read_body) reads,
     /// and for the TLS handshake. Zero means no timeout. A client that stalls, sending or reading, gets at most a
@@ -154,7 +153,8 @@ impl Server {
         let listener = self.listener;
         let settings = Arc::new(self.settings);
         let mut connections = Connections::new(address, settings.limits.connections_max, settings.metrics.clone());
-        let graceful = GracefulShutdown::new();
+        // Each connection has a receiver until it ends.
+        let draining = watch::Sender::new(false);
         loop {
             let (stream, peer) = tokio::select! {
                 // Cancel-safe because a connection that was not accepted stays in the kernel's queue.
@@ -178,10 +178,11 @@ impl Server {
                 settings: settings.clone(),
                 slot,
             };
-            tokio::spawn(Arc::new(connection).run(stream, graceful.watcher(), evicted));
+            tokio::spawn(Arc::new(connection).run(stream, draining.subscribe(), evicted));
         }
         drop(listener);
-        if tokio::time::timeout(settings.limits.drain_timeout, graceful.shutdown()).await.is_err() {
+        draining.send_replace(true);
+        if tokio::time::timeout(settings.limits.drain_timeout, draining.closed()).await.is_err() {
             warn!("some requests did not end within the drain timeout");
         }
     }
@@ -202,10 +203,15 @@ struct Connection {
 }
 
 impl Connection {
-    async fn run(self: Arc<Connection>, stream: TcpStream, watcher: Watcher, evicted: impl Future<Output = ()>) {
+    async fn run(
+        self: Arc<Connection>,
+        stream: TcpStream,
+        draining: watch::Receiver<bool>,
+        evicted: impl Future<Output = ()>,
+    ) {
         tokio::select! {
             // Cancel-safe because this is the same as a client that disconnects.
-            () = self.clone().serve(stream, watcher) => {}
+            () = self.clone().serve(stream, draining) => {}
             () = evicted => {}
             () = self.stall.expired() => {
                 self.settings.metrics.stalled.inc();
@@ -214,7 +220,7 @@ impl Connection {
         }
     }
 
-    async fn serve(self: Arc<Connection>, stream: TcpStream, watcher: Watcher) {
+    async fn serve(self: Arc<Connection>, stream: TcpStream, draining: watch::Receiver<bool>) {
         let peer = self.peer;
         let Settings { tls, web, limits, .. } = &*self.settings;
         if let Err(e) = stream.set_nodelay(true) {
@@ -225,9 +231,14 @@ impl Connection {
             Ok(of_web) => of_web.unwrap_or_else(|| tls.clone()),
             Err(e) => return error!(%peer, error = storage::chain(&e), "web configuration cannot be used"),
         };
-        let Some(tls) = tls else { return self.serve_stream(stream, watcher).await };
-        match tokio::time::timeout(limits.read_timeout, tls.accept(stream)).await {
-            Ok(Ok(stream)) => self.serve_stream(stream, watcher).await,
+        let Some(tls) = tls else { return self.serve_stream(stream, draining).await };
+        let handshake = tokio::select! {
+            // Cancel-safe because the client has sent no request yet.
+            handshake = tokio::time::timeout(limits.read_timeout, tls.accept(stream)) => handshake,
+            () = self.slot.is_needed() => return,
+        };
+        match handshake {
+            Ok(Ok(stream)) => self.serve_stream(stream, draining).await,
             Ok(Err(e)) => debug!(%peer, error = %e, "TLS handshake failed"),
             Err(_) => debug!(%peer, "TLS handshake timed out"),
         }
@@ -236,10 +247,11 @@ impl Connection {
     async fn serve_stream(
         self: Arc<Connection>,
         stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-        watcher: Watcher,
+        mut draining: watch::Receiver<bool>,
     ) {
         let peer = self.peer;
         let read_timeout = self.settings.limits.read_timeout;
+        let slot = self.slot.clone();
         let service = service_fn(move |mut request: hyper::Request<Incoming>| {
             request.extensions_mut().insert(ConnectInfo(peer));
             request.extensions_mut().insert(ReadTimeout(read_timeout));
@@ -254,14 +266,30 @@ impl Connection {
             .keep_alive_interval(PING_INTERVAL)
             .keep_alive_timeout(PING_TIMEOUT);
         let stream = TokioIo::new(EscapedStream::new(stream, read_timeout));
-        let connection = builder.serve_connection_with_upgrades(stream, service).into_owned();
-        if let Err(e) = watcher.watch(connection).await {
+        let mut connection = pin!(builder.serve_connection_with_upgrades(stream, service).into_owned());
+        let ended = tokio::select! {
+            biased;
+            // Cancel-safe because the connection is kept, and the others only wait.
+            ended = &mut connection => Some(ended),
+            () = stopped(&mut draining) => None,
+            // A graceful shutdown would wait for the rest of a first request's head.
+            () = slot.is_needed() => if slot.has_had_request() { None } else { return },
+        };
+        let ended = match ended {
+            Some(ended) => ended,
+            None => {
+                connection.as_mut().graceful_shutdown();
+                connection.await
+            }
+        };
+        if let Err(e) = ended {
             debug!(%peer, error = %e, "connection ended");
         }
     }
 
     /// Answers in a span that carries the request's id. The response has the id as well.
     async fn answer(self: Arc<Connection>, request: hyper::Request<Incoming>) -> Result<Response, Infallible> {
+        let _open = self.slot.open_request();
         let sent = request.headers().get(request_id::HEADER).and_then(|id| RequestId::parse(id.as_bytes()));
         let id = sent.unwrap_or_else(RequestId::random);
         let version = request.version();
@@ -274,7 +302,7 @@ impl Connection {
             let elapsed_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
             debug!(status = response.status().as_u16(), elapsed_ms, "answered");
         });
-        if version < Version::HTTP_2 && !self.slot.is_regular() {
+        if version < Version::HTTP_2 && !self.slot.may_keep_alive() {
             response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
         // Calls between nodes have deadlines, and share their connection.
@@ -284,7 +312,7 @@ impl Connection {
         }
         // Streamed bodies, such as the series of a query, are produced within the span, too.
         let is_complete = response.body().size_hint().exact().is_some();
-        Ok(if is_complete { response } else { response.map(|body| Body::new(SpannedBody { body, span })) })
+        Ok(if is_complete { response } else { response.map(|body| Body::new(SpannedBody { body, span, _open })) })
     }
 
     async fn admit(&self, mut request: hyper::Request<Incoming>) -> Result<Response, Infallible> {
@@ -327,6 +355,7 @@ pub fn status_only(mut response: Response) -> Response {
 struct SpannedBody {
     body: Body,
     span: Span,
+    _open: OpenRequest,
 }
 
 impl hyper::body::Body for SpannedBody {

@@ -69,15 +69,19 @@ async fn small_server(read_timeout: Duration, metrics: &Metrics) -> (SocketAddr,
     let (stop, stopped) = watch::channel(false);
     let router =
         Router::new().route("/-/healthy", get(async || "")).route("/large", get(async || vec![0_u8; 32 << 20]));
-    tokio::spawn(server.serve(router, stopped));
+    tokio::spawn(server.serve(router.route("/hang", get(std::future::pending::<()>)), stopped));
     (address, stop)
 }
 
-async fn status(address: SocketAddr, path: &str) -> String {
+async fn ask(address: SocketAddr, path: &str) -> TcpStream {
     let mut stream = TcpStream::connect(address).await.unwrap();
     stream.write_all(format!("GET {path} HTTP/1.1\r\nHost: h\r\n\r\n").as_bytes()).await.unwrap();
+    stream
+}
+
+async fn status(address: SocketAddr, path: &str) -> String {
     let mut start = [0; 12];
-    stream.read_exact(&mut start).await.unwrap();
+    ask(address, path).await.read_exact(&mut start).await.unwrap();
     String::from_utf8_lossy(&start[9..]).into_owned()
 }
 
@@ -85,8 +89,8 @@ async fn status(address: SocketAddr, path: &str) -> String {
 async fn probes_are_answered_when_all_connections_are_taken() {
     let metrics = Metrics::default();
     let (address, _stop) = small_server(Duration::from_secs(300), &metrics).await;
-    let mut idle = Vec::new();
-    for _ in 0..100 {
+    let mut idle = vec![ask(address, "/hang").await];
+    for _ in 1..100 {
         idle.push(TcpStream::connect(address).await.unwrap());
     }
     assert_eq!(status(address, "/-/healthy").await, "200");
@@ -95,6 +99,34 @@ async fn probes_are_answered_when_all_connections_are_taken() {
     drop(idle);
     assert_eq!(status(address, "/large").await, "200");
     assert!(metrics.encode().contains("narthex_http_connections_over_limit_total 10"));
+}
+
+#[tokio::test]
+async fn an_idle_connection_makes_room() {
+    for sent in ["", "GET /-/healthy HTTP/1.1\r\nHost: h\r\n\r\n", "GET /-/healthy HTTP/1.1\r\nHo"] {
+        let metrics = Metrics::default();
+        let (address, _stop) = small_server(Duration::from_secs(300), &metrics).await;
+        let mut idle = TcpStream::connect(address).await.unwrap();
+        idle.write_all(sent.as_bytes()).await.unwrap();
+        assert_eq!(status(address, "/large").await, "200", "{sent}");
+        assert_eq!(metrics.health().all(server::clock::now()), []);
+    }
+}
+
+#[tokio::test]
+async fn a_connection_that_is_never_idle_makes_room_after_a_response() {
+    let (address, _stop) = small_server(Duration::from_secs(300), &Metrics::default()).await;
+    let mut busy = TcpStream::connect(address).await.unwrap();
+    let requests = async {
+        let mut response = String::new();
+        while !response.contains("connection: close") {
+            busy.write_all(b"GET /-/healthy HTTP/1.1\r\nHost: h\r\n\r\n").await.unwrap();
+            let mut bytes = [0; 1000];
+            let len = busy.read(&mut bytes).await.unwrap();
+            response = String::from_utf8_lossy(&bytes[..len]).into_owned();
+        }
+    };
+    assert_eq!(tokio::join!(requests, status(address, "/large")).1, "200");
 }
 
 #[tokio::test]

@@ -32,6 +32,10 @@ impl<'a> Context<'a> {
         Context { environment, regexps, work: WORK_MAX }
     }
 
+    pub(crate) fn spent(&self) -> usize {
+        WORK_MAX - self.work
+    }
+
     /// Subtracts from the remaining work, or fails if it is not sufficient.
     pub(crate) fn spend(&mut self, units: usize) -> Result<(), String> {
         self.work = self.work.checked_sub(units).ok_or_else(|| format!("more than {WORK_MAX} steps"))?;

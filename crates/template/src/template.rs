@@ -10,6 +10,7 @@ use crate::environment::{AlertData, Environment};
 use crate::error::{ExpandError, ParseError};
 use crate::execute::{self, Context};
 use crate::functions::lossy;
+use crate::limits::BYTES_PER_UNIT;
 use crate::nodes::Tree;
 use crate::parser;
 use crate::value::{Alert, Text, Value};
@@ -73,7 +74,18 @@ impl Template {
 
     /// Expands the template for an alert.
     pub fn expand(&self, data: &AlertData, environment: &Environment<'_>) -> Result<String, ExpandError> {
+        self.expand_counting(data, environment, &mut 0)
+    }
+
+    /// The same, and adds the work to `steps`, also if it fails. A step takes about 0.1 µs.
+    pub fn expand_counting(
+        &self,
+        data: &AlertData,
+        environment: &Environment<'_>,
+        steps: &mut usize,
+    ) -> Result<String, ExpandError> {
         if let Content::Plain(text) = &self.content {
+            *steps += text.len() / BYTES_PER_UNIT;
             return Ok(text.as_ref().to_owned());
         }
         let alert = Alert {
@@ -82,18 +94,25 @@ impl Template {
             external_url: environment.external_url.as_str().as_bytes().into(),
             value: Value::of_sample(&data.value),
         };
-        self.execute(Value::Alert(Rc::new(alert)), environment)
+        self.execute(Value::Alert(Rc::new(alert)), environment, steps)
     }
 
     /// Expands the template with any value as `.`.
-    pub(crate) fn execute(&self, dot: Value, environment: &Environment<'_>) -> Result<String, ExpandError> {
+    pub(crate) fn execute(
+        &self,
+        dot: Value,
+        environment: &Environment<'_>,
+        steps: &mut usize,
+    ) -> Result<String, ExpandError> {
         let (trees, text) = match &self.content {
             Content::Plain(text) => return Ok(text.as_ref().to_owned()),
             Content::Trees(trees, text) => (trees, text),
         };
         let mut context = Context::new(*environment, &self.regexps);
         let source = execute::Source { name: &self.name, text, trees, missing_key: self.missing_key };
-        match execute::execute(&source, dot, &mut context) {
+        let result = execute::execute(&source, dot, &mut context);
+        *steps += context.spent() + result.as_ref().map_or_else(String::len, Vec::len) / BYTES_PER_UNIT;
+        match result {
             Ok(out) => Ok(String::from_utf8(out).unwrap_or_else(|e| lossy(e.as_bytes()).into_owned())),
             Err(text) => Err(ExpandError { name: self.name.clone(), text }),
         }

@@ -1,10 +1,12 @@
 //! The settings in force: the file of this process, as far as the cluster map allows it.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Instant;
 
 use axum::http::HeaderMap;
-use cluster::{ClusterMap, Feature, Features, TenantsReport};
-use parking_lot::RwLock;
+use cluster::{ClusterMap, Feature, Features, TenantsNews, TenantsReport, TenantsReporter};
+use parking_lot::{Mutex, RwLock};
 use server::Login;
 use tenants::{Pause, Right, Tenants, TenantsFile};
 use tokio::sync::watch;
@@ -37,6 +39,12 @@ pub(crate) struct Shared {
     /// before the map is borrowed.
     in_force: RwLock<InForce>,
     pub(crate) map: OnceLock<watch::Receiver<Arc<ClusterMap>>>,
+    /// Whether the process is a node of a cluster, and not its own control plane.
+    pub(crate) has_peers: AtomicBool,
+    /// Locked last.
+    pub(crate) news: Mutex<TenantsNews>,
+    /// When a write last had a `THANOS-TENANT` that did not count.
+    pub(crate) header_ignored_at: Mutex<Option<Instant>>,
     pub(crate) source: Option<Source>,
     pub(crate) metrics: AccessMetrics,
 }
@@ -44,6 +52,8 @@ pub(crate) struct Shared {
 #[derive(Clone, Default)]
 pub(crate) struct InForce {
     pub(crate) loaded: Arc<LoadedFile>,
+    /// The file that was accepted last. It is `loaded`, unless it waits to switch tenants off.
+    pub(crate) newest: Arc<LoadedFile>,
     pub(crate) mode: Mode,
 }
 
@@ -58,11 +68,11 @@ pub(crate) enum Mode {
 }
 
 impl Mode {
-    fn of(file: &TenantsFile, map: Option<&ClusterMap>) -> Mode {
+    fn of(file: &TenantsFile, map: Option<&ClusterMap>, may_switch_off: impl Fn() -> bool) -> Mode {
         match (file.enabled, map.is_some_and(|map| map.features().contains(Feature::Tenants))) {
             (true, true) => Mode::On,
             (true, false) => Mode::Paused(Pause::Waiting),
-            (false, _) if file.switched_off => Mode::Off,
+            (false, is_recorded) if file.switched_off && (!is_recorded || may_switch_off()) => Mode::Off,
             (false, true) => Mode::Paused(Pause::FileMissing),
             (false, false) if map.is_some_and(|map| map.cluster().is_none()) => Mode::NoMap,
             (false, false) => Mode::Off,
@@ -91,13 +101,14 @@ impl Access {
     pub fn identify_after(&self, login: Login, headers: &HeaderMap, need: Need) -> Result<Caller, Denial> {
         let in_force = self.in_force();
         let caller = Identity::of(&in_force, headers, login).and_then(|identity| identity.admit(need));
-        caller.inspect_err(|denied| self.0.metrics.count(denied))
+        caller.map_err(|denied| self.unless_files_differ(denied)).inspect_err(|denied| self.0.metrics.count(denied))
     }
 
-    /// The checksum of the file and the features that it needs, for heartbeats.
-    pub fn report(&self) -> TenantsReport {
-        let loaded = self.in_force().loaded;
-        TenantsReport { wanted: wanted_features(&loaded.file), checksum: loaded.checksum }
+    /// Senders drop their samples after a 401 or 403, which the file of another node might not give.
+    pub(crate) fn unless_files_differ(&self, denied: Denial) -> Denial {
+        let own = self.in_force().loaded.checksum;
+        let differ = self.0.news.lock().checksums.iter().any(|checksum| *checksum != own);
+        if differ && denied.depends_on_file() { Denial::FilesDiffer(Box::new(denied)) } else { denied }
     }
 
     /// Why this process refuses all reads and writes, if it does.
@@ -115,9 +126,14 @@ impl Access {
     pub(crate) fn publish(&self, new: Option<Arc<LoadedFile>>) -> InForce {
         let mut in_force = self.0.in_force.write();
         let before = in_force.mode;
-        let mut is_new = new.is_some();
+        let mut is_new = false;
         if let Some(loaded) = new {
-            in_force.loaded = loaded;
+            in_force.newest = loaded;
+        }
+        let waits = in_force.newest.file.switched_off && before == Mode::On && !self.may_switch_off();
+        if !waits && !Arc::ptr_eq(&in_force.loaded, &in_force.newest) {
+            in_force.loaded = in_force.newest.clone();
+            is_new = true;
         }
         in_force.mode = self.mode_of(&in_force.loaded.file);
         // A process that is its own control plane sees the feature before the reload that enabled it has finished.
@@ -125,7 +141,8 @@ impl Access {
             && let Some(next) = self.0.source.as_ref().and_then(|source| source.next.lock().take())
         {
             (in_force.mode, is_new) = (self.mode_of(&next.file), true);
-            in_force.loaded = next;
+            in_force.loaded = next.clone();
+            in_force.newest = next;
         }
         let file = &in_force.loaded.file;
         let mode = in_force.mode;
@@ -141,6 +158,7 @@ impl Access {
             _ if mode == before => {}
             Mode::On => info!("tenants are on"),
             Mode::Off if file.switched_off => info!("tenants are switched off"),
+            Mode::Paused(_) if file.switched_off => info!("switched_off waits until no node has tenants on"),
             Mode::Paused(Pause::FileMissing) => error!("{}: it refuses reads and writes", Denial::FileMissing),
             Mode::Off | Mode::NoMap | Mode::Paused(Pause::Waiting) => {}
         }
@@ -149,7 +167,25 @@ impl Access {
 
     fn mode_of(&self, file: &TenantsFile) -> Mode {
         let map = self.0.map.get().map(watch::Receiver::borrow);
-        Mode::of(file, map.as_deref().map(|map| &**map))
+        Mode::of(file, map.as_deref().map(|map| &**map), || self.may_switch_off())
+    }
+
+    fn may_switch_off(&self) -> bool {
+        !self.0.has_peers.load(Ordering::Relaxed) || self.0.news.lock().are_enabled == Some(false)
+    }
+}
+
+impl TenantsReporter for Access {
+    fn report(&self) -> TenantsReport {
+        let newest = self.in_force().newest;
+        TenantsReport { wanted: wanted_features(&newest.file), checksum: newest.checksum }
+    }
+
+    fn on_news(&self, news: TenantsNews) {
+        let mut known = self.0.news.lock();
+        *known = TenantsNews { are_enabled: news.are_enabled.or(known.are_enabled), ..news };
+        drop(known);
+        self.publish(None);
     }
 }
 

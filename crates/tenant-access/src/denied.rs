@@ -42,6 +42,10 @@ pub enum Denial {
     NoMap,
     #[error("tenants are on, but this process has no --tenants.file that enables them")]
     FileMissing,
+    #[error("{0}, but other nodes have another tenants file: try again")]
+    FilesDiffer(Box<Denial>),
+    #[error("the requests of the tenant hold its share of --web.max-connections")]
+    TooManyConnections,
 }
 
 impl Denial {
@@ -52,8 +56,13 @@ impl Denial {
             SeveralTenants | TooManyTenants | MalformedName | RepeatedHeader(_) => StatusCode::BAD_REQUEST,
             WrongCredentials | NoCredentials | UntrustedHeader | NoTenant => StatusCode::UNAUTHORIZED,
             OtherTenant | UnknownTenant(_) | MissingRight(_) | NotOperator => StatusCode::FORBIDDEN,
-            NotOnYet | NoMap | FileMissing => StatusCode::SERVICE_UNAVAILABLE,
+            NotOnYet | NoMap | FileMissing | FilesDiffer(_) | TooManyConnections => StatusCode::SERVICE_UNAVAILABLE,
         }
+    }
+
+    pub(crate) fn depends_on_file(&self) -> bool {
+        use Denial::*;
+        matches!(self, WrongCredentials | UntrustedHeader | NoTenant | OtherTenant | UnknownTenant(_) | MissingRight(_))
     }
 
     /// `errorType` of the response.

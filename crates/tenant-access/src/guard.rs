@@ -1,19 +1,21 @@
 //! The guard in front of all HTTP routes of a process.
 
+use std::time::Instant;
+
 use axum::Router;
 use axum::body::Body;
 use axum::extract::Request;
-use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, Uri, header};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri, Version, header};
 use axum::response::{IntoResponse, Response};
 use model::TenantId;
 use serde_json::{Value, json};
 use server::Login;
-use tenants::{Pause, Right};
+use tenants::{FairSemaphore, Pause, Right};
 use tower::ServiceExt;
 use tracing::debug;
 
 use crate::access::{InForce, Mode};
-use crate::identity::{Identity, TENANT_HEADER};
+use crate::identity::{self, Identity, TENANT_HEADER};
 use crate::routes::{self, Route};
 use crate::{Access, Caller, Denial, Need};
 
@@ -25,13 +27,17 @@ struct Guard {
     access: Access,
     routes: Router,
     is_page: fn(&Request) -> bool,
+    /// A permit for each connection of HTTP/1 whose request waits for its response.
+    connections: FairSemaphore,
 }
 
 impl Access {
     /// Checks each request before `routes` get it. Also serves Mimir's paths and `/api/v1/status/tenants`. `is_page`
     /// recognises requests for the files of the web page, which are public so that users can enter a token.
-    pub fn guard(&self, routes: Router, is_page: fn(&Request) -> bool) -> Router {
-        let guard = Guard { access: self.clone(), routes, is_page };
+    /// Tenants share the `connections_max` of the listener.
+    pub fn guard(&self, routes: Router, is_page: fn(&Request) -> bool, connections_max: usize) -> Router {
+        let connections = FairSemaphore::new(connections_max, self.tenants().clone());
+        let guard = Guard { access: self.clone(), routes, is_page, connections };
         Router::new().fallback(move |request: Request| guard.clone().answer(request))
     }
 }
@@ -44,14 +50,17 @@ impl Guard {
         let in_force = self.access.in_force();
         // The listener adds the result of basic authentication. Without it, the request is not authenticated.
         let login = request.extensions().get().copied().unwrap_or(Login::Missing);
+        let route = routes::route(request.method(), request.uri().path());
+        if route == Some(Route::Needs(Need::Right(Right::Write))) {
+            self.apply_thanos_header(&in_force, request.headers_mut(), login);
+        }
         let method = request.method();
         let path = request.uri().path();
-        let route = routes::route(method, path);
         let origin = request.headers().get(header::ORIGIN).cloned();
         if route == Some(Route::Tenants) && matches!(*method, Method::GET | Method::HEAD) {
             let response = match list_tenants(&in_force, request.headers(), login) {
                 Ok(data) => as_json(StatusCode::OK, &json!({ "status": "success", "data": data })),
-                Err(denied) => self.refusal(&denied, request.headers(), login),
+                Err(denied) => self.refusal(denied, request.headers(), login),
             };
             return self.with_cors(response, origin).await;
         }
@@ -64,8 +73,15 @@ impl Guard {
         if (self.is_page)(&request) {
             return self.pass(request).await;
         }
-        match admit(&in_force, route, request.headers(), login) {
-            Ok(caller) => {
+        let is_counted = in_force.mode == Mode::On
+            && request.version() < Version::HTTP_2
+            && matches!(route, Some(Route::Needs(Need::Right(_))));
+        let admitted = admit(&in_force, route, request.headers(), login).and_then(|caller| {
+            let take = || self.connections.try_acquire(&caller.tenants()[0], 1).ok_or(Denial::TooManyConnections);
+            Ok((is_counted.then(take).transpose()?, caller))
+        });
+        match admitted {
+            Ok((_connection, caller)) => {
                 let hides_text = route == Some(Route::Probe) && !caller.is_operator();
                 request.extensions_mut().insert(caller);
                 let response = self.pass(request).await;
@@ -76,9 +92,29 @@ impl Guard {
                     let query = request.uri().query().map_or_else(String::new, |query| format!("?{query}"));
                     return (StatusCode::TEMPORARY_REDIRECT, [(header::LOCATION, to + &query)]).into_response();
                 }
-                let response = self.refusal(&denied, request.headers(), login);
+                let response = self.refusal(denied, request.headers(), login);
                 self.with_cors(response, origin).await
             }
+        }
+    }
+
+    /// `THANOS-TENANT` stands for `X-Scope-OrgID` where that alone would name the tenant of a write.
+    fn apply_thanos_header(&self, in_force: &InForce, headers: &mut HeaderMap, login: Login) {
+        let file = &in_force.loaded.file;
+        let names = identity::thanos_names(file, headers);
+        if names.is_empty() {
+            return;
+        }
+        let token = identity::token(&in_force.loaded, headers).ok().flatten().filter(|_| login != Login::User);
+        if file.enabled && file.trust_header && token.is_none() {
+            for name in names {
+                headers.append(HeaderName::try_from(TENANT_HEADER).expect("a valid name"), name);
+            }
+            return;
+        }
+        let tenant = token.filter(|_| file.enabled).map_or_else(TenantId::anonymous, |(id, _)| id.clone());
+        if names.iter().any(|name| name != file.name(&tenant)) {
+            *self.access.0.header_ignored_at.lock() = Some(Instant::now());
         }
     }
 
@@ -109,7 +145,8 @@ impl Guard {
         response
     }
 
-    fn refusal(&self, denied: &Denial, headers: &HeaderMap, login: Login) -> Response {
+    fn refusal(&self, denied: Denial, headers: &HeaderMap, login: Login) -> Response {
+        let denied = &self.access.unless_files_differ(denied);
         debug!(reason = %denied, "request denied");
         self.access.0.metrics.count(denied);
         let body = json!({ "status": "error", "errorType": denied.error_type(), "error": denied.to_string() });

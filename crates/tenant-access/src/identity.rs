@@ -17,6 +17,9 @@ pub const TENANT_HEADER: &str = "X-Scope-OrgID";
 /// Limit of tenants in one request. A query selects from each.
 pub(crate) const TENANTS_MAX: usize = 100;
 const AUTHORIZATION: &str = "Authorization";
+const THANOS_HEADER: &str = "thanos-tenant";
+/// What Thanos sends if its client has named no tenant.
+const THANOS_DEFAULT_TENANT: &str = "default-tenant";
 
 /// What the tenants file has in place of a token. Tokens are random, so a slow hash would add nothing.
 pub fn token_hash(token: &[u8]) -> [u8; 32] {
@@ -101,6 +104,14 @@ impl<'a> Identity<'a> {
             Mode::Paused(Pause::Waiting) | Mode::On => Ok(()),
         }
     }
+}
+
+/// The values of `THANOS-TENANT` that name a tenant. Thanos' default does not, unless the file has it. There are none
+/// beside `X-Scope-OrgID`.
+pub(crate) fn thanos_names(file: &TenantsFile, headers: &HeaderMap) -> Vec<HeaderValue> {
+    let is_default_listed = || file.tenants.keys().any(|id| file.name(id) == THANOS_DEFAULT_TENANT);
+    let values = headers.get_all(THANOS_HEADER).iter().filter(|_| !headers.contains_key(TENANT_HEADER));
+    values.filter(|name| !name.is_empty() && (*name != THANOS_DEFAULT_TENANT || is_default_listed())).cloned().collect()
 }
 
 /// The token of a request, sent as bearer token or as password. The user name does not matter.

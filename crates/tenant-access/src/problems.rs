@@ -1,11 +1,17 @@
 //! What does not work of the tenants file.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
 
-use cluster::Features;
+use cluster::{Feature, Features, TenantsReporter};
 use health::{Problem, Registry};
 
 use crate::Access;
+use crate::access::Mode;
+
+/// How long a write with an ignored header is a problem.
+const IGNORED_HEADER_LASTS: Duration = Duration::from_secs(300);
 
 pub(crate) fn report(access: &Access, health: &Registry) {
     let access = Arc::downgrade(&access.0);
@@ -32,19 +38,40 @@ fn problems(access: &Access) -> Vec<Problem> {
         let description = format!("The last reload failed, and the tenants file from before is in force: {error}");
         Problem::warning("NarthexTenantsFileRejected", "", description, "Correct the file before a restart.")
     });
-    let missing = access.refusal().map(|_| {
+    let in_force = access.in_force();
+    let file = &in_force.newest.file;
+    let missing = access.refusal().filter(|_| !file.switched_off).map(|_| {
         let description = "Tenants are on, but this process has no --tenants.file that enables them. It refuses reads \
-                           and writes of clients, runs no scrapes and no rules, and as an ingester admits series \
-                           beyond the limits of tenants.";
+                           and writes of clients, runs no scrapes and no rules, and as an ingester admits no new series.";
         let advice = "Give it the tenants file of the cluster, with `enabled: true`.";
         Problem::critical("NarthexTenantsFileMissing", "", description, advice)
     });
     let enabled = access.0.map.get().map_or(Features::ALL, |map| map.borrow().features());
-    let waiting = access.report().wanted.except(enabled);
+    let mut needed = access.report().wanted;
+    if access.0.has_peers.load(Ordering::Relaxed) && file.tenants.keys().any(|id| file.limits(id).max_series.is_some())
+    {
+        needed = needed.with(Feature::SeriesLimits);
+    }
+    let waiting = needed.except(enabled);
     let waiting = (!waiting.is_empty()).then(|| {
         let description = format!("The tenants file needs features that the cluster has not enabled yet: {waiting}.");
-        let advice = "If this lasts, upgrade or start the nodes that /api/v1/status/cluster names under features.";
+        let advice =
+            "Their settings have no effect until then. /api/v1/status/cluster says under features what they wait for.";
         Problem::warning("NarthexTenantsFileWaiting", "", description, advice)
     });
-    [rejected, missing, waiting].into_iter().flatten().collect()
+    let still_on = (file.switched_off && in_force.mode != Mode::Off).then(|| {
+        let description = "The tenants file has `switched_off: true`, which waits until no node has tenants on.";
+        Problem::warning("NarthexTenantsFileWaiting", "switched_off", description, "Give all nodes the same file.")
+    });
+    let is_ignored = access.0.header_ignored_at.lock().is_some_and(|at| at.elapsed() < IGNORED_HEADER_LASTS);
+    let ignored = is_ignored.then(|| {
+        let description = "Writes have the header THANOS-TENANT, and are not stored for the tenant that it names.";
+        let advice = "Give the senders tokens of their tenants, or set `enabled` and `trust_header` in --tenants.file.";
+        Problem::warning("NarthexTenantHeaderIgnored", "", description, advice)
+    });
+    let misplaced = file.tenants_named_like_keys().map(|name| {
+        let description = format!("The tenants file has a tenant called {name}, which is also a key of the file.");
+        Problem::warning("NarthexSettingWithoutEffect", format!("tenant {name}"), description, "Check its indentation.")
+    });
+    [rejected, missing, waiting, still_on, ignored].into_iter().flatten().chain(misplaced).collect()
 }

@@ -1,6 +1,7 @@
 //! Keeps the settings current: reloads the file, and follows the cluster map.
 
 use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -20,6 +21,9 @@ use crate::{Access, FileError, problems};
 /// How often the file is read. A change counts when two reads in a row agree, so that a file is not used while it is
 /// being written.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A node that starts with `switched_off` obeys it if no leader has said within this time what other nodes have.
+const NEWS_TIMEOUT: Duration = Duration::from_secs(20);
 
 type Cause = Box<dyn std::error::Error + Send + Sync>;
 
@@ -74,7 +78,20 @@ impl Access {
     }
 
     /// Lets the cluster map decide whether tenants are on. Later calls have no effect.
-    pub fn follow_map(&self, mut map: watch::Receiver<Arc<ClusterMap>>) {
+    pub fn follow_map(&self, map: watch::Receiver<Arc<ClusterMap>>) {
+        self.0.has_peers.store(true, Ordering::Relaxed);
+        self.follow(map);
+        let access = self.clone();
+        drop(tokio::spawn(async move {
+            tokio::time::sleep(NEWS_TIMEOUT).await;
+            if access.in_force().loaded.file.switched_off {
+                access.0.news.lock().are_enabled.get_or_insert(false);
+                access.publish(None);
+            }
+        }));
+    }
+
+    fn follow(&self, mut map: watch::Receiver<Arc<ClusterMap>>) {
         if self.0.map.set(map.clone()).is_err() {
             return;
         }
@@ -93,7 +110,7 @@ impl Access {
         map: watch::Receiver<Arc<ClusterMap>>,
         enable: EnableFeatures,
     ) -> Result<(), ReloadError> {
-        self.follow_map(map);
+        self.follow(map);
         let Some(source) = &self.0.source else { return Ok(()) };
         let _alone = source.reloading.lock().await;
         source.enable.get_or_init(|| enable);
@@ -128,7 +145,7 @@ impl Access {
         let may_be_on = in_force.mode == Mode::On || !has_map;
         let parse = move || {
             let text = file::read(&path)?;
-            let is_new = file::checksum(&text) != in_force.loaded.checksum;
+            let is_new = file::checksum(&text) != in_force.newest.checksum;
             is_new.then(|| LoadedFile::parse(&path, &text, may_be_on.then_some(&in_force.loaded.file))).transpose()
         };
         let parsed = tokio::task::spawn_blocking(parse).await.map_err(|_| ReloadError::Panicked)?;
@@ -158,7 +175,7 @@ impl Access {
                 let has_failed = self.is_file_refused();
                 // Another trigger may have loaded or refused a text that was there only between two reads.
                 let is_settled =
-                    if now == Some(self.in_force().loaded.checksum) { !has_failed } else { has_failed && now == tried };
+                    if now == Some(self.in_force().newest.checksum) { !has_failed } else { has_failed && now == tried };
                 if std::mem::replace(&mut seen, now) != now || is_settled {
                     continue;
                 }

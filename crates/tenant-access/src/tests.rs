@@ -10,7 +10,7 @@ use axum::extract::Request;
 use axum::http::{HeaderMap, Uri, header};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use cluster::{ClusterId, ClusterMap, Command, Feature, State};
+use cluster::{ClusterId, ClusterMap, Command, Feature, State, TenantsNews, TenantsReporter};
 use model::TimestampMs;
 use serde_json::{Value, json};
 use server::Login::{self, Missing, NotNeeded, User};
@@ -84,7 +84,7 @@ impl Process {
         let (method, uri) = line.split_once(' ').unwrap();
         let request = Request::builder().method(method).uri(uri).extension(login);
         let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
-        let guard = self.access.guard(routes, |request| request.uri().path() == "/");
+        let guard = self.access.guard(routes, |request| request.uri().path() == "/", 100);
         let (head, body) = guard.oneshot(request.body(Body::empty()).unwrap()).await.unwrap().into_parts();
         (head.status.as_u16(), head.headers, String::from_utf8(to_bytes(body, 4096).await.unwrap().into()).unwrap())
     }
@@ -308,6 +308,7 @@ async fn a_refused_file_leaves_the_old_one_in_force() {
     process.reload("enabled: true").await.unwrap();
     process.check(NotNeeded, &[(QUERY, &[READER], 401, "is wrong")]).await;
     process.reload("switched_off: true").await.unwrap();
+    process.access.on_news(TenantsNews { checksums: Vec::new(), are_enabled: Some(false) });
     process.check(NotNeeded, &[(QUERY, &[READER], 200, "operator anonymous")]).await;
     assert!(process.problems().is_empty() && !process.access.tenants().current().is_behind(true));
 }
@@ -338,4 +339,100 @@ fn a_tenants_file_has_at_most_16_mib() {
     let file = tempfile::NamedTempFile::new().unwrap();
     file.as_file().set_len(crate::file::FILE_BYTES_MAX + 1).unwrap();
     assert!(matches!(check_file(file.path()), Err(FileError::TooLarge { .. })));
+}
+
+#[tokio::test]
+async fn while_files_differ_a_refusal_by_the_file_is_a_503() {
+    let process = Process::on("trust_header: true");
+    let own = process.access.report().checksum;
+    let new_token: Headers<'_> = &[(AUTH, "Bearer new")];
+    for (checksums, unknown, forbidden) in [(vec![own, 1], 503, 503), (vec![own], 401, 403)] {
+        process.access.on_news(TenantsNews { checksums, are_enabled: Some(true) });
+        let cases: &[(&str, Headers<'_>, u16, &str)] = &[
+            ("POST /api/v1/write", new_token, unknown, "is wrong"),
+            ("POST /api/v1/write", &[(ORG, "new")], forbidden, "not in the tenants file"),
+            ("POST /api/v1/write", &[READER], forbidden, "lacks the right"),
+            ("POST /api/v1/write", &[WRITER], 200, "tenant a"),
+            ("GET /metrics", &[READER], 403, "for operators"),
+        ];
+        process.check(NotNeeded, cases).await;
+    }
+}
+
+#[tokio::test]
+async fn switched_off_waits_until_no_node_has_tenants_on() {
+    let reloaded = Process::on("");
+    reloaded.reload("switched_off: true").await.unwrap();
+    assert!(reloaded.access.report().wanted.is_empty());
+    let started = Process::new(Some("switched_off: true"), map(&[Feature::Tenants]));
+    for (process, status, words) in [(reloaded, 200, "tenant a"), (started, 503, "tenants are on")] {
+        for are_enabled in [None, Some(true), None] {
+            process.access.on_news(TenantsNews { checksums: Vec::new(), are_enabled });
+            process.check(NotNeeded, &[("POST /api/v1/write", &[WRITER], status, words)]).await;
+            assert_eq!(process.problems(), ["NarthexTenantsFileWaiting"]);
+        }
+        for are_enabled in [Some(false), None] {
+            process.access.on_news(TenantsNews { checksums: Vec::new(), are_enabled });
+            process.check(NotNeeded, &[("POST /api/v1/write", &[WRITER], 200, "operator anonymous")]).await;
+            assert!(process.problems().is_empty() && process.access.tenants().current().switched_off);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_switched_off_node_starts_without_a_leader() {
+    let process = Process::new(Some("switched_off: true"), map(&[Feature::Tenants]));
+    tokio::time::sleep(Duration::from_secs(21)).await;
+    assert_eq!(process.access.refusal(), None);
+}
+
+#[tokio::test]
+async fn max_series_says_that_it_waits_for_its_feature() {
+    let process = Process::on("defaults: {max_series: 5}");
+    assert!(process.metrics.health().own(TimestampMs(0))[0].problem.description.contains("series-limits"));
+    process.map.send_replace(map(&[Feature::SeriesLimits, Feature::Tenants]));
+    assert!(process.problems().is_empty());
+}
+
+#[tokio::test]
+async fn a_tenant_that_is_named_like_a_key_loads_with_a_warning() {
+    for key in ["defaults: {max_series: 5}", "ha_pairs:"] {
+        let process = Process::new(Some(&format!("{}  {key}\n", file(""))), map(&Feature::ALL));
+        assert_eq!(process.problems(), ["NarthexSettingWithoutEffect"]);
+        process.check(NotNeeded, &[(QUERY, &[READER], 200, "tenant a")]).await;
+    }
+}
+
+#[tokio::test]
+async fn the_header_of_thanos_counts_for_writes_if_it_is_trusted_and_is_a_problem_otherwise() {
+    const THANOS: &str = "thanos-tenant";
+    let trusted = file("trust_header: true");
+    let cases: [(Option<&str>, Headers<'_>, &str, bool); 8] = [
+        (Some(&trusted), &[(THANOS, "b")], "tenant b", false),
+        (Some(&trusted), &[(THANOS, "default-tenant")], " anonymous", false),
+        (Some(&trusted), &[(THANOS, "b"), (ORG, "a")], "tenant a", false),
+        (Some(&trusted), &[(THANOS, "a"), WRITER], "tenant a", false),
+        (Some(&trusted), &[(THANOS, "b"), WRITER], "tenant a", true),
+        (Some(&file("")), &[(THANOS, "b")], " anonymous", true),
+        (None, &[(THANOS, "b")], " anonymous", true),
+        (None, &[(THANOS, "default-tenant")], " anonymous", false),
+    ];
+    for (text, headers, words, is_problem) in cases {
+        let process = Process::new(text, map(if text.is_some() { &[Feature::Tenants] } else { &[] }));
+        process.check(NotNeeded, &[("POST /api/v1/write", headers, 200, words)]).await;
+        assert_eq!(process.problems() == ["NarthexTenantHeaderIgnored"], is_problem, "{headers:?}");
+    }
+}
+
+#[tokio::test]
+async fn the_requests_of_one_tenant_leave_connections_to_others() {
+    use futures::FutureExt;
+    let process = Process::on("trust_header: true");
+    let guard = process.access.guard(Router::new().fallback(std::future::pending::<()>), |_| false, 4);
+    let mut requests = ["a", "a", "a", "a", "b"].map(|tenant| {
+        let request = Request::post("/api/v1/write").header(ORG, tenant).extension(NotNeeded);
+        Box::pin(guard.clone().oneshot(request.body(Body::empty()).unwrap()))
+    });
+    let answered = requests.iter_mut().map(|request| Some(request.now_or_never()?.unwrap().status().as_u16()));
+    assert_eq!(Vec::from_iter(answered), [None, None, None, Some(503), None]);
 }

@@ -2,12 +2,14 @@
 //!
 //! It reads no file and knows no request: `tenant-access` does both.
 
+mod rate;
 mod semaphore;
 
 use std::sync::Arc;
 
 pub use config::tenants::{PairLabels, Pause, Right, Tenant, TenantLimits, TenantsFile, Token};
 use model::TenantId;
+pub use rate::Rates;
 pub use semaphore::{FairSemaphore, Permit};
 use tokio::sync::watch;
 
@@ -15,7 +17,7 @@ use tokio::sync::watch;
 ///
 /// In a cluster, the settings are `enabled` only after the cluster map has recorded that tenants are on.
 #[derive(Clone, Debug)]
-pub struct Tenants(watch::Sender<Arc<TenantsFile>>);
+pub struct Tenants(watch::Sender<Arc<TenantsFile>>, Arc<Rates>);
 
 impl Default for Tenants {
     fn default() -> Tenants {
@@ -25,7 +27,7 @@ impl Default for Tenants {
 
 impl Tenants {
     pub fn new(file: TenantsFile) -> Tenants {
-        Tenants(watch::Sender::new(Arc::new(file)))
+        Tenants(watch::Sender::new(Arc::new(file)), Arc::default())
     }
 
     pub fn current(&self) -> Arc<TenantsFile> {
@@ -38,6 +40,11 @@ impl Tenants {
 
     pub fn limits(&self, tenant: &TenantId) -> TenantLimits {
         self.0.borrow().limits(tenant)
+    }
+
+    /// What the senders and the rules of each tenant have written through this process.
+    pub fn rates(&self) -> &Rates {
+        &self.1
     }
 
     /// Notifies of each later [`Tenants::set`].

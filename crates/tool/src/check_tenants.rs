@@ -40,6 +40,9 @@ fn warnings(file: &TenantsFile) -> Vec<String> {
     if file.trust_header && file.tenants.values().any(|tenant| !tenant.tokens.is_empty()) {
         warnings.push("with `trust_header: true`, X-Scope-OrgID gives all rights without a token".to_owned());
     }
+    for name in file.tenants_named_like_keys() {
+        warnings.push(format!("the tenant {name} is named like a key: check its indentation"));
+    }
     for (id, tenant) in &file.tenants {
         let unmatched =
             tenant.rule_files.iter().filter(|pattern| files::matching(pattern).is_ok_and(|all| all.is_empty()));

@@ -8,7 +8,6 @@ mod budget;
 mod content;
 mod otlp_route;
 mod pairs;
-mod rate;
 mod tenancy;
 mod write;
 

@@ -1,10 +1,10 @@
-//! What the distributor keeps for each tenant: its rate, its known metadata and its metrics.
+//! What the distributor keeps for each tenant: its known metadata and its metrics.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 
 use model::TenantId;
-use parking_lot::{Mutex, RwLock};
+use parking_lot::RwLock;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -12,9 +12,7 @@ use remote_write::v2::KnownFamilies;
 use server::Metrics;
 use storage::AppendOutcome;
 use tenants::Tenants;
-use tokio::time::Instant;
 
-use crate::rate::TokenBucket;
 use crate::write::Refusal;
 
 /// What the distributor needs to know about tenants. The default has them off.
@@ -42,7 +40,6 @@ pub(crate) struct TenantState {
     pub(crate) id: TenantId,
     /// Families of remote write 2.0 and OTLP whose metadata is stored already.
     pub(crate) known_families: KnownFamilies,
-    bucket: Mutex<TokenBucket>,
 }
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
@@ -88,14 +85,14 @@ impl TenantStates {
         let mut by_id = self.by_id.write();
         // Only a new tenant makes the map grow, so this is when those go that the file no longer has.
         by_id.retain(|known, _| known.is_anonymous() || file.tenants.contains_key(known));
-        let new = || TenantState { id: id.clone(), known_families: KnownFamilies::default(), bucket: Mutex::default() };
+        let new = || TenantState { id: id.clone(), known_families: KnownFamilies::default() };
         by_id.entry(id.clone()).or_insert_with(|| Arc::new(new())).clone()
     }
 
     /// Fails while the tenant is above its rate.
     pub(crate) fn check_rate(&self, tenant: &TenantState) -> Result<(), Refusal> {
         let Some((max, share)) = self.rate(tenant) else { return Ok(()) };
-        let checked = tenant.bucket.lock().check(share, Instant::now());
+        let checked = self.tenancy.tenants.rates().check(&tenant.id, share);
         checked.map_err(|wait| {
             let tenant = self.tenancy.tenants.current().name(&tenant.id).to_owned();
             Refusal::Rate { tenant, max, share, wait }
@@ -105,7 +102,7 @@ impl TenantStates {
     /// Takes stored samples out of the tenant's bucket.
     pub(crate) fn charge(&self, tenant: &TenantState, samples: u64) {
         if let Some((_, share)) = self.rate(tenant) {
-            tenant.bucket.lock().take(samples, share, Instant::now());
+            self.tenancy.tenants.rates().take(&tenant.id, samples, share);
         }
     }
 

@@ -169,6 +169,10 @@ impl Ingester {
         }
         let tenant = batch.tenant();
         let new = head.new_series(batch);
+        // A replica that does not know the limit of a tenant leaves the decision to the others, and pulls the batch.
+        if !new.is_empty() && !admission.shares.knows_limits_of(tenant) {
+            return Err(PushReply::NotNow(NotNow::Unavailable));
+        }
         let is_unlimited = || {
             admission.limits == SeriesLimits::default() && admission.shares.tenants.limits(tenant).max_series.is_none()
         };

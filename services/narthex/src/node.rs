@@ -207,8 +207,7 @@ async fn run_until(
     let reach =
         Reach::start(name, flags.node_id.clone(), Job::Of(kind.role), held.map(), dialer, node.metrics.health());
     presence.report_reach(reach.clone());
-    let reported = access.clone();
-    presence.report_tenants(Arc::new(move || reported.report()));
+    presence.report_tenants(Arc::new(access.clone()));
     let storage = kind.has_disk.then_some(flags.storage.path.as_path());
     metrics::register(&node.metrics, held.clone(), presence.join_state(), storage);
     let status_routes = StatusRoutes {

@@ -49,6 +49,7 @@ pub(crate) struct HttpListeners {
     listeners: Vec<Server>,
     prefix: RoutePrefix,
     access: Access,
+    connections_max: usize,
 }
 
 /// Binds the addresses.
@@ -77,7 +78,7 @@ pub(crate) async fn listen_http(flags: &WebFlags, access: &Access, metrics: &Met
         info!(address = %listener.address()?, tls, "listening");
         listeners.push(listener);
     }
-    Ok(HttpListeners { listeners, prefix, access: access.clone() })
+    Ok(HttpListeners { listeners, prefix, access: access.clone(), connections_max: limits.connections_max })
 }
 
 /// When a process that stops closes its listeners.
@@ -115,9 +116,9 @@ impl RunningProcess {
     /// Answers HTTP requests with `router`, behind the guard of tenants.
     pub(crate) fn serve_http(&mut self, http: HttpListeners, router: Router) {
         log_routes(&router);
-        let router = http.prefix.in_front_of(http.access.guard(router, web_ui::is_page));
         for listener in http.listeners {
-            self.serve(listener, router.clone());
+            let guarded = http.access.guard(router.clone(), web_ui::is_page, http.connections_max);
+            self.serve(listener, http.prefix.clone().in_front_of(guarded));
         }
     }
 

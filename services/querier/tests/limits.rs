@@ -89,8 +89,9 @@ impl Queryable for Endless {
             if number == store.batches_max {
                 std::future::pending::<()>().await;
             }
-            // Let other tasks run between two batches.
-            tokio::task::yield_now().await;
+            // Let other tasks run between two batches. `yield_now` would wake this one later, like a silent store.
+            std::future::poll_fn(|cx| std::task::Poll::Ready(cx.waker().clone())).await.wake();
+            futures::pending!();
             store.taken.fetch_add(1, Ordering::SeqCst);
             Some((Ok(vec![series(number, store.samples)]), (store, guard)))
         });
@@ -339,7 +340,7 @@ async fn a_query_over_its_timeout_is_cancelled() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_query_over_the_concurrency_limit_waits_and_times_out() {
-    let store = Endless::new(1_000, 0);
+    let store = Endless::new(1_000, u64::MAX);
     let limits = Limits { concurrency_max: 1, ..Limits::default() };
     let address = start(store.clone(), limits, ApiOptions::default()).await;
     let first = ask(address, &format!("/api/v1/query?query=sum(x_total)&time={END_S}")).await;

@@ -4,17 +4,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use cluster::{Command, NewRuleGroup, Outcome, StoredRules};
-use config::rule_files::{RuleChecks, RuleFileError, UnknownKeys, parse_rule_group, print_namespaces};
-use config::scheme::NameValidation;
+use config::rule_files::{RuleChecks, RuleFileError, parse_rule_group, print_namespaces, shortened};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use membership::{CallError, Reporter};
 use model::TenantId;
 use promql::{REGEXP_BYTES_MAX, parse_expr};
 use raft::{Node, ProposeError};
+use rule_runner::check_stored_interval;
 use rules::{LoadOptions, load_group};
 use server::ComputePool;
-use tenants::Tenants;
+use tenants::{Tenants, TenantsFile};
 use tokio::sync::watch;
 
 /// Why groups were not changed.
@@ -46,14 +46,6 @@ pub(crate) struct RuleStore {
 
 /// Limit of the labels of a group times its rules. Each rule has a copy of them.
 const SHARED_LABEL_BYTES_MAX: usize = 1 << 20;
-
-/// Reads what was checked when it was stored.
-const CHECKED: RuleChecks<'static> = RuleChecks {
-    names: NameValidation::Utf8,
-    unknown_keys: UnknownKeys::Ignore,
-    expression: &|_| Ok(()),
-    template: &|_, _| Ok(()),
-};
 
 /// Applies commands to the only voter.
 pub(crate) fn propose_to(node: Arc<Node>) -> Propose {
@@ -101,7 +93,7 @@ impl RuleStore {
             for (of, _, definition) in
                 stored.groups(&tenant).filter(|(of, ..)| namespace.as_ref().is_none_or(|n| n == of))
             {
-                if let Ok(group) = parse_rule_group(of, definition, &CHECKED) {
+                if let Ok(group) = parse_rule_group(of, definition, &RuleChecks::NONE) {
                     namespaces.entry(of.to_owned()).or_default().push(group);
                 }
             }
@@ -119,7 +111,8 @@ impl RuleStore {
     pub(crate) async fn set(&self, tenant: TenantId, namespace: String, group: String) -> Result<(), StoreError> {
         let of = namespace.clone();
         let options = (self.options)();
-        let checked = self.pool.run(move || check(&of, &group, &options)).await;
+        let tenants = self.tenants.current();
+        let checked = self.pool.run(move || check(&of, &group, &options, &tenants)).await;
         let (name, definition) = checked.ok_or(StoreError::Panicked)??;
         let groups_max = self.tenants.limits(&tenant).max_rule_groups;
         (self.propose)(Command::SetRuleGroup(NewRuleGroup { tenant, namespace, name, definition, groups_max })).await
@@ -143,9 +136,17 @@ impl RuleStore {
 
 /// Returns the name of a valid group, and the group as it is stored. The sizes are checked first, because loading a
 /// group takes far more memory than its text.
-fn check(namespace: &str, text: &str, options: &LoadOptions) -> Result<(String, String), StoreError> {
-    let unchecked = RuleChecks { names: options.names, unknown_keys: options.unknown_keys, ..CHECKED };
+fn check(
+    namespace: &str,
+    text: &str,
+    options: &LoadOptions,
+    tenants: &TenantsFile,
+) -> Result<(String, String), StoreError> {
+    let unchecked = RuleChecks { names: options.names, unknown_keys: options.unknown_keys, ..RuleChecks::NONE };
     let group = parse_rule_group(namespace, text, &unchecked).map_err(|errors| invalid(&errors))?;
+    if let Some(interval) = group.interval {
+        check_stored_interval(interval, tenants).map_err(StoreError::Refused)?;
+    }
     let label_bytes: usize = group.labels.iter().map(|(name, value)| name.len() + value.len()).sum();
     for (what, bytes, max) in [
         ("namespace", namespace.len(), StoredRules::NAME_BYTES_MAX),
@@ -174,7 +175,7 @@ fn check(namespace: &str, text: &str, options: &LoadOptions) -> Result<(String, 
 fn invalid(errors: &[RuleFileError]) -> StoreError {
     let mut errors: Vec<String> = errors.iter().map(ToString::to_string).collect();
     errors.dedup();
-    StoreError::Refused(errors.join(", "))
+    StoreError::Refused(shortened(&errors.join(", ")).into_owned())
 }
 
 #[cfg(test)]
@@ -182,19 +183,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_short_group_that_would_take_much_memory_is_refused() {
+    fn a_short_group_that_would_cost_much_is_refused_with_a_short_reason() {
         let long = "x".repeat(30_000);
         let rule = "{alert: a, expr: up}";
+        let tenants = &TenantsFile { enabled: true, ..TenantsFile::default() };
         let large_regexp = r#"{alert: a, expr: 'up{a=~"\\pL{100}"}'}"#;
         for (group, expected) in [
             (format!("rules: [&r {{alert: a, expr: {long}}}{}]", ",*r".repeat(9000)), "excessive aliasing"),
             (format!("rules: [&r {{alert: a, expr: {long}}}, *r, *r]"), "definition of the rule group is longer"),
             (format!("labels: {{a: {long}}}\nrules: [{}]", [rule; 100].join(",")), "once for each rule"),
             (format!("rules: [{}]", [large_regexp; 500].join(",")), "take more than 64 MiB"),
+            (format!("interval: 999ms\nrules: [{rule}]"), "must be at least 1s"),
+            (format!("rules: [{}]", ["{alert: a, expr: 'f('}"; 500].join(",")), "could not parse expression"),
         ] {
-            let refused = check("n", &format!("name: g\n{group}"), &LoadOptions::default()).unwrap_err().to_string();
-            assert!(refused.contains(expected), "{refused}");
+            let refused =
+                check("n", &format!("name: g\n{group}"), &LoadOptions::default(), tenants).unwrap_err().to_string();
+            assert!(refused.contains(expected) && refused.len() <= 1024, "{refused}");
         }
-        assert!(check("n", &format!("name: g\nrules: [&r {rule}, *r]"), &LoadOptions::default()).is_ok());
+        assert!(check("n", &format!("name: g\nrules: [&r {rule}, *r]"), &LoadOptions::default(), tenants).is_ok());
     }
 }

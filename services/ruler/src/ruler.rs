@@ -50,7 +50,7 @@ impl Ruler {
     }
 
     /// Reports on the ruler's tenants file with each heartbeat.
-    pub fn report_tenants(&self, source: Arc<dyn Fn() -> cluster::TenantsReport + Send + Sync>) {
+    pub fn report_tenants(&self, source: membership::TenantsSource) {
         self.control_plane.report_tenants(source);
     }
 

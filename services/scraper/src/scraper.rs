@@ -421,12 +421,15 @@ async fn apply(shared: Arc<Shared>, pools: Pools, mut jobs: Jobs, gone: Vec<Stri
         run_blocking(move || job.pool.lock().end_all()).await;
         info!(scrape_pool = name, "scrape pool removed");
     }
+    shared.owners.set_jobs(jobs.keys().chain(changes.iter().map(|(name, _)| name)).cloned().collect());
     for (name, change) in changes {
         let before = jobs.remove(&name);
         let job = replace(&shared, before, change).await;
         jobs.insert(name, job);
     }
-    shared.owners.set_jobs(jobs.keys().cloned().collect());
+    // A job that has waited for the return of another one starts now.
+    let all: Vec<_> = jobs.values().map(|job| job.pool.clone()).collect();
+    run_blocking(move || all.iter().for_each(|pool| pool.lock().update_tenant())).await;
     pools.set(jobs.iter().map(|(name, job)| (name.clone(), job.pool.clone())).collect());
     shared.metrics.pools.set(i64::try_from(jobs.len()).unwrap_or(i64::MAX));
 }

@@ -109,6 +109,7 @@ impl Decode for RawGroup {
     }
     fn mapping(&mut self, d: &mut Decoder<'_>, id: NodeId, pairs: &[(NodeId, NodeId)]) -> Result<bool, Fail> {
         self.at = d.doc().node(id).at;
+        let mut evaluation_delay = None;
         for entry in entries(d, pairs)? {
             match entry.name.as_str() {
                 "name" => d.fill(entry.value, &mut self.name)?,
@@ -117,9 +118,15 @@ impl Decode for RawGroup {
                 "limit" => d.fill(entry.value, &mut self.limit)?,
                 "labels" => d.fill(entry.value, &mut self.labels)?,
                 "rules" => d.fill(entry.value, &mut self.rules)?,
+                // Mimir's older name of `query_offset`.
+                "evaluation_delay" => d.fill(entry.value, &mut evaluation_delay)?,
+                "source_tenants" if is_empty_list(d.doc(), entry.value) => true,
+                // Thanos' key. Rules always fail if data is missing, which is its `abort`.
+                "partial_response_strategy" => d.fill(entry.value, &mut String::new())?,
                 name => d.unknown_key(entry.key, name, &Self::type_name(), &GROUP_KEYS),
             };
         }
+        self.query_offset = self.query_offset.or(evaluation_delay);
         Ok(true)
     }
 }
@@ -190,6 +197,10 @@ impl<T: Decode> Decode for List<T> {
         }
         Ok(true)
     }
+}
+
+fn is_empty_list(doc: &Document, id: NodeId) -> bool {
+    is_null(doc, id) || matches!(&doc.node(doc.resolve(id)).kind, Kind::Sequence(items) if items.is_empty())
 }
 
 fn is_null(doc: &Document, id: NodeId) -> bool {

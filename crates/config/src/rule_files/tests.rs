@@ -139,3 +139,30 @@ fn a_group_alone_reads_back_as_it_was_printed() {
         assert_eq!(errors[0].to_string(), expected);
     }
 }
+
+#[test]
+fn groups_of_thanos_and_mimir_load_unless_they_read_other_tenants() {
+    for (keys, offset_secs) in [
+        ("partial_response_strategy: abort", None),
+        ("partial_response_strategy: WARN, source_tenants: []", None),
+        ("evaluation_delay: 1m, source_tenants: ~", Some(60)),
+        ("query_offset: 5s, evaluation_delay: 1m", Some(5)),
+    ] {
+        let group = loaded(&format!("groups: [{{name: g, {keys}}}]")).groups.remove(0);
+        assert_eq!(group.query_offset, offset_secs.map(model::DurationMs::secs), "{keys}");
+    }
+    assert!(parse("groups: [{name: g, source_tenants: [a]}]", UnknownKeys::Refuse).is_err());
+}
+
+#[test]
+fn an_error_quotes_at_most_a_kibibyte_and_keeps_its_reason() {
+    let long = "é".repeat(5000);
+    for (group, reason) in [
+        (format!("{{name: {long}, rules: [{{record: r, expr: bad}}]}}"), "parse error: bad"),
+        (format!("{{name: g, rules: [{{alert: {long}, expr: a, labels: {{x: bad}}}}]}}"), ":1: bad"),
+        (format!("{{name: g, interval: {long}}}"), "é"),
+    ] {
+        let error = parse_rule_group("n", &group, &CHECKS).unwrap_err()[0].prometheus_text();
+        assert!(error.len() <= "n: ".len() + 1024 && error.contains(reason), "{error}");
+    }
+}

@@ -93,7 +93,7 @@ impl Evaluator {
 
     fn feeder(&self) -> Feeder {
         let cpu = self.trace.as_ref().map(|_| CpuTime::default());
-        Feeder { pool: self.pool.clone(), progress: self.progress.clone(), cpu }
+        Feeder { pool: self.pool.clone(), progress: self.progress.clone(), cpu, jobs: self.jobs.clone() }
     }
 
     async fn run_whole(

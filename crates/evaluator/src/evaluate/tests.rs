@@ -173,3 +173,35 @@ async fn equal_selectors_are_read_once_and_again_after_a_failed_join() {
         assert_eq!(evaluated.map(|_| read).map_err(|_| read), expected, "{text}");
     }
 }
+
+#[tokio::test]
+async fn a_query_holds_its_slot_while_it_computes_and_not_while_a_store_is_silent() {
+    let answer = Arc::new(tokio::sync::Notify::new());
+    let answered = Arc::clone(&answer);
+    let store = FakeStore(move || {
+        let answered = Arc::clone(&answered);
+        let late = async move {
+            answered.notified().await;
+            Ok(batch(0, SAMPLES, || ()))
+        };
+        stream::once(late).boxed().into()
+    });
+    let pool = ComputePool::start(1, 64).unwrap();
+    let evaluator = Evaluator::new(Arc::new(store), pool.clone(), Limits { concurrency_max: 1, ..Limits::default() });
+    let evaluate = |text: &str, timeout| {
+        let evaluator = evaluator.clone();
+        let expr = parse_expr(text, &ParseOptions::ALL).unwrap();
+        let params = QueryParams::instant(TimestampMs(SAMPLES * 1000));
+        tokio::spawn(async move { evaluator.evaluate(&TenantId::anonymous(), &expr, params, timeout).await.is_ok() })
+    };
+    let waiting = evaluate("sum_over_time(x[1d])", 2 * TIMEOUT);
+    assert!(evaluate("1", TIMEOUT).await.unwrap());
+
+    let (release, released) = tokio::sync::oneshot::channel::<()>();
+    let mut busy = Box::pin(pool.run(move || released.blocking_recv()));
+    assert!(futures::FutureExt::now_or_never(&mut busy).is_none());
+    answer.notify_one();
+    assert!(!evaluate("1", Duration::from_millis(500)).await.unwrap(), "the first one has its slot again");
+    drop(release);
+    assert!(waiting.await.unwrap());
+}

@@ -1,16 +1,17 @@
-//! Which rules of a group run at the same time. `tests/conformance.rs` compares their results with Prometheus.
+//! Which rules run at the same time, and what they may take. `tests/conformance.rs` compares with Prometheus.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use model::{DurationMs, Labels, TimestampMs};
+use model::{DurationMs, Labels, TenantId, TimestampMs};
 use parking_lot::Mutex;
 use promql::ast::Expr;
 use promql_engine::Value;
-use rules::{LoadOptions, RejectedSample, TimeNs, Write, load};
+use rules::{GroupDefinition, Health, LoadOptions, RejectedSample, TimeNs, Write, load};
 use server::Metrics;
+use tenants::{Tenant, TenantLimits, Tenants, TenantsFile};
 
 use crate::{Dependencies, Runner, SavedStates, Settings, Storage, StorageError};
 
@@ -49,12 +50,7 @@ impl Storage for SlowStorage {
     }
 }
 
-/// Evaluates a group once. Returns its queries in order, each with the number of queries that ran when it began.
-async fn evaluate(concurrent_rules_max: usize) -> Vec<(String, usize)> {
-    let rules = "groups: [{name: g, interval: 1m, rules: [{record: a, expr: x}, {record: b, expr: y}, \
-                 {record: c, expr: z}, {record: d, expr: a + b}]}]";
-    let groups = load("r.yml", rules, &LoadOptions::default()).unwrap().groups;
-    let storage = SlowStorage::default();
+fn runner(storage: &SlowStorage, settings: Settings, tenants: &Tenants) -> Runner {
     let began = tokio::time::Instant::now();
     let of_rules = Arc::new(storage.clone());
     let dependencies = Dependencies {
@@ -63,9 +59,18 @@ async fn evaluate(concurrent_rules_max: usize) -> Vec<(String, usize)> {
         log: None,
         now: Box::new(move || TimeNs::from(TimestampMs(i64::try_from(began.elapsed().as_millis()).unwrap()))),
         window: Box::new(|| DurationMs::ZERO),
+        tenants: tenants.clone(),
     };
-    let settings = Settings { concurrent_rules_max, ..Settings::default() };
-    let runner = Runner::new(settings, dependencies, SavedStates::default(), &Metrics::default());
+    Runner::new(settings, dependencies, SavedStates::default(), &Metrics::default())
+}
+
+/// Evaluates a group once. Returns its queries in order, each with the number of queries that ran when it began.
+async fn evaluate(concurrent_rules_max: usize) -> Vec<(String, usize)> {
+    let rules = "groups: [{name: g, interval: 1m, rules: [{record: a, expr: x}, {record: b, expr: y}, \
+                 {record: c, expr: z}, {record: d, expr: a + b}]}]";
+    let groups = load("r.yml", rules, &LoadOptions::default()).unwrap().groups;
+    let storage = SlowStorage::default();
+    let runner = runner(&storage, Settings { concurrent_rules_max, ..Settings::default() }, &Tenants::default());
     runner.apply(groups, DurationMs::ZERO).await;
     while storage.seen.lock().len() < 4 {
         tokio::time::sleep(Duration::from_secs(1)).await;
@@ -80,4 +85,60 @@ async fn independent_rules_run_at_the_same_time_if_that_is_allowed() {
     assert_eq!(evaluate(0).await, queries([1, 1, 1, 1]).collect::<Vec<_>>());
     assert_eq!(evaluate(1).await, queries([1, 2, 1, 1]).collect::<Vec<_>>());
     assert_eq!(evaluate(9).await, queries([1, 2, 3, 1]).collect::<Vec<_>>());
+}
+
+fn group_of(tenant: &TenantId, text: &str) -> GroupDefinition {
+    rules::load_group("n", text, &LoadOptions { tenant: tenant.clone(), ..LoadOptions::default() }).unwrap().0
+}
+
+/// The test has one thread, which a template would block.
+#[tokio::test]
+async fn slow_templates_block_no_thread_of_tokio_and_no_other_tenant() {
+    let [slow, other] = ["slow", "other"].map(|name| TenantId::new(name).unwrap());
+    let group = |tenant, name: usize, annotations: usize| {
+        let annotations = (0..annotations).map(|n| format!("a{n}: '{{{{ range 500000 }}}}{{{{ end }}}}'"));
+        let rule = format!("{{alert: A, expr: x, annotations: {{{}}}}}", Vec::from_iter(annotations).join(","));
+        group_of(tenant, &format!("{{name: g{name}, interval: 1s, rules: [{rule}]}}"))
+    };
+    let mut groups = Vec::from_iter((0..300).map(|name| group(&slow, name, 100)));
+    groups.push(group(&other, 0, 2));
+    let tenants = Tenants::new(TenantsFile { enabled: true, ..TenantsFile::default() });
+    let runner = runner(&SlowStorage::default(), Settings::default(), &tenants);
+    runner.apply(groups, DurationMs::ZERO).await;
+    while runner.groups(&other)[0].rules[0].health != Health::Good {
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    assert!(runner.groups(&slow).iter().all(|group| group.timing.is_none()), "none of them has finished");
+}
+
+#[tokio::test(start_paused = true)]
+async fn rules_use_up_the_rate_of_senders_and_fail_only_if_they_exceed_it_alone() {
+    let tenant = TenantId::anonymous();
+    let limits = TenantLimits { max_samples_per_second: Some(1), ..TenantLimits::default() };
+    let listed = [(tenant.clone(), Tenant { limits, ..Tenant::default() })].into();
+    let tenants = Tenants::new(TenantsFile { enabled: true, tenants: listed, ..TenantsFile::default() });
+    let runner = runner(&SlowStorage::default(), Settings::default(), &tenants);
+    let group = |name| group_of(&tenant, &format!("{{name: g{name}, interval: 2s, rules: [{{record: r, expr: x}}]}}"));
+    let errors = || Vec::from_iter(runner.groups(&tenant).iter().filter_map(|group| group.rules[0].last_error.clone()));
+    runner.apply((0..20).map(group).collect(), DurationMs::ZERO).await;
+    tokio::time::sleep(Duration::from_secs(20)).await;
+    assert!(errors()[0].contains("max_samples_per_second of 1"));
+    assert!(tenants.rates().check(&tenant, 0.5).is_err());
+
+    tenants.rates().take(&tenant, 1_000_000, 1.0);
+    runner.apply(vec![group(0)], DurationMs::ZERO).await;
+    tokio::time::sleep(Duration::from_secs(20)).await;
+    assert_eq!(errors(), [""; 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_rules_of_a_failing_group_have_its_reason_and_run_no_query() {
+    let storage = SlowStorage::default();
+    let runner = runner(&storage, Settings::default(), &Tenants::default());
+    let text = "{name: g, rules: [{alert: A, expr: 'f(', labels: {a: b}}]}";
+    let group = rules::load_failing_group("n", text, &LoadOptions::default(), "why".to_owned()).unwrap();
+    runner.apply(vec![group], DurationMs::ZERO).await;
+    tokio::time::sleep(Duration::from_secs(61)).await;
+    assert_eq!(runner.groups(&TenantId::anonymous())[0].rules[0].last_error.as_deref(), Some("why"));
+    assert!(storage.seen.lock().is_empty());
 }

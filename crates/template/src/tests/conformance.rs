@@ -118,7 +118,7 @@ fn run(case: &Json) -> Result<String, String> {
     let answer = |expression: &str| query(&case["queries"], expression);
     let now = TimestampMs(case["time_ms"].as_i64().expect("a time"));
     let environment = Environment { now, external_url: &external_url, query: &answer };
-    template.execute(value(&case["data"]), &environment).map_err(|e| e.to_string())
+    template.execute(value(&case["data"]), &environment, &mut 0).map_err(|e| e.to_string())
 }
 
 #[test]

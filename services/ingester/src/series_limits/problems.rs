@@ -41,6 +41,15 @@ impl Ingester {
                 problems.push(Problem::warning("NarthexSeriesNearLimit", what, description, advice));
             }
         }
+        if self.owners.read().as_ref().is_some_and(|owners| !owners.allow_series_limits()) {
+            for (max, flag) in [(bytes_max, "--memory.limit"), (series_max, "--storage.max-series")] {
+                if max > 0 {
+                    let description = format!("{flag} refuses no series until the feature series-limits is enabled.");
+                    let advice = "/api/v1/status/cluster says under features what it waits for.";
+                    problems.push(Problem::info("NarthexFlagWithoutEffect", flag, description, advice));
+                }
+            }
+        }
         problems.extend(self.tenants_near_limit());
         // A deletion that waits matters only while memory is short.
         if !problems.is_empty() {

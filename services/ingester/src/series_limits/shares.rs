@@ -38,6 +38,12 @@ impl Shares {
         max.saturating_mul(self.owned.lock().len() as u64).div_ceil(self.partition_count.into())
     }
 
+    /// False if tenants are on, and the file in force lacks this one.
+    pub(crate) fn knows_limits_of(&self, tenant: &TenantId) -> bool {
+        let file = self.tenants.current();
+        file.runs(tenant) || !file.enabled && file.pause.is_none()
+    }
+
     pub(crate) fn usage_of(&self, head: &Head, tenant: &TenantId) -> TenantUsage {
         head.usage_of(tenant, &self.owned())
     }

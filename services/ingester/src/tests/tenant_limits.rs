@@ -50,6 +50,7 @@ async fn write(ingester: &Ingester, tenant: &str, job: &str, numbers: Range<u32>
                 series.retain(|(id, _)| !ids.contains(id));
                 refusal = why;
             }
+            PushReply::NotNow(_) => return (0, "not now".to_owned()),
             other => panic!("{other:?}"),
         }
     }
@@ -126,4 +127,19 @@ async fn exemplars_and_metadata_follow_the_share_of_their_tenant() {
     ingester.submit_batch(&ingester.entry(), Batch::parse(bytes.into()).unwrap()).wait().await;
     let status = ingester.tenant_status(vec![tenant]).remove(0);
     assert_eq!((status.exemplars, status.metadata), (2, 3));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replica_whose_file_lacks_a_tenant_admits_none_of_its_new_series() {
+    let tenants = Tenants::new(file(None));
+    let ingester = open(&tenants, SeriesLimits::default());
+    assert_eq!(write(&ingester, "other", "api", 0..10).await.0, 10);
+    for lacking in [
+        TenantsFile { enabled: true, ..TenantsFile::default() },
+        TenantsFile { pause: Some(tenants::Pause::FileMissing), ..TenantsFile::default() },
+    ] {
+        tenants.set(Arc::new(lacking));
+        assert_eq!(write(&ingester, "other", "api", 0..10).await.0, 10);
+        assert_eq!(write(&ingester, "other", "api", 10..20).await, (0, "not now".to_owned()));
+    }
 }

@@ -98,8 +98,7 @@ async fn serve(flags: &RulerFlags, values: FlagValues) -> anyhow::Result<()> {
     let dialer = Dialer::new(config.client_tls.clone());
     let mut ruler = Ruler::start(config, &metrics).await?;
     access.follow_map(ruler.map());
-    let reported = access.clone();
-    ruler.report_tenants(Arc::new(move || reported.report()));
+    ruler.report_tenants(Arc::new(access.clone()));
     let mut process = RunningProcess::new(Some(data), CloseListeners::AfterWindDown);
     let routes = match active_config {
         None => {

@@ -62,3 +62,21 @@ async fn a_job_writes_only_as_its_tenant_and_ends_its_series_when_it_moves() {
     assert_eq!(problems, [("NarthexTenantJobMissing", "typo")]);
     fixture.scraper.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_renamed_job_of_a_tenant_waits_until_it_is_listed() {
+    let server = TestServer::start(|_| Reply::text("m 1\n")).await;
+    let fixture = ScraperFixture::idle();
+    let own = job("", &[&server.address]);
+    fixture.tenants.set(Arc::new(file("a")));
+    fixture.apply(&own).await;
+    until("the job of a", || written(&fixture) == "a:j").await;
+    fixture.apply(&own.replace("job_name: j", "job_name: k")).await;
+    assert!(fixture.scraper.scrape_pools(&[TenantId::anonymous()]).is_empty());
+    assert!(fixture.metrics.health().all(TimestampMs(0)).iter().any(|listed| listed.problem.subject == "k"));
+    let mut listing = file("a");
+    listing.tenants.get_mut(&id("a")).unwrap().scrape_jobs.push("k".to_owned());
+    fixture.tenants.set(Arc::new(listing));
+    until("the renamed job", || written(&fixture) == "a:j a:j:stale a:k").await;
+    fixture.scraper.stop().await;
+}

@@ -1,17 +1,35 @@
-//! The token bucket of `max_samples_per_second`.
+//! The token buckets of `max_samples_per_second`.
 //!
 //! A request is admitted while the bucket is not empty, and its samples are taken out when they are stored. So the bucket
 //! can go into debt. No request has to be decoded to be refused, and none is too large to ever be admitted.
 
+use std::collections::HashMap;
 use std::time::Duration;
 
+use model::TenantId;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// A full bucket holds the samples of this time.
 const BURST: Duration = Duration::from_secs(60);
 
+/// A bucket for each tenant that has had a limit.
 #[derive(Debug, Default)]
-pub(crate) struct TokenBucket {
+pub struct Rates(Mutex<HashMap<TenantId, TokenBucket>>);
+
+impl Rates {
+    /// Fails with the time until the tenant may write again.
+    pub fn check(&self, tenant: &TenantId, samples_per_second: f64) -> Result<(), Duration> {
+        self.0.lock().get_mut(tenant).map_or(Ok(()), |bucket| bucket.check(samples_per_second, Instant::now()))
+    }
+
+    pub fn take(&self, tenant: &TenantId, samples: u64, samples_per_second: f64) {
+        self.0.lock().entry(tenant.clone()).or_default().take(samples, samples_per_second, Instant::now());
+    }
+}
+
+#[derive(Debug, Default)]
+struct TokenBucket {
     /// Samples that are missing from a full bucket.
     taken: f64,
     refilled: Option<Instant>,
@@ -19,7 +37,7 @@ pub(crate) struct TokenBucket {
 
 impl TokenBucket {
     /// Fails with the time until the bucket admits a request again.
-    pub(crate) fn check(&mut self, samples_per_second: f64, now: Instant) -> Result<(), Duration> {
+    fn check(&mut self, samples_per_second: f64, now: Instant) -> Result<(), Duration> {
         self.refill(samples_per_second, now);
         // A bucket is empty with less than one sample, unless it cannot hold more.
         let burst = samples_per_second * BURST.as_secs_f64();
@@ -30,7 +48,7 @@ impl TokenBucket {
         Err(Duration::try_from_secs_f64(debt / samples_per_second).unwrap_or(Duration::MAX))
     }
 
-    pub(crate) fn take(&mut self, samples: u64, samples_per_second: f64, now: Instant) {
+    fn take(&mut self, samples: u64, samples_per_second: f64, now: Instant) {
         self.refill(samples_per_second, now);
         self.taken += samples as f64;
     }

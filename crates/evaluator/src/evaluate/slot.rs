@@ -1,0 +1,114 @@
+//! The slots of `--query.max-concurrency`. A query that only waits for a store gives its slot to others.
+
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::task::{Context, Poll, Wake, Waker};
+use std::time::Duration;
+
+use futures::task::AtomicWaker;
+use model::TenantId;
+use tenants::Permit;
+use tokio::time::{Instant, sleep};
+
+use super::Evaluator;
+use crate::ActiveQuery;
+
+/// A query keeps its slot while it waits this long. So the slots still limit the calls to stores that answer at once.
+const WAIT_MAX: Duration = Duration::from_millis(100);
+
+/// The right of a query to run.
+pub(super) struct Slot {
+    _entry: Option<ActiveQuery>,
+    _permit: Permit,
+}
+
+/// Counts the jobs of one query that run on the pool or wait for it. Clones share the count.
+#[derive(Clone, Default)]
+pub(crate) struct Jobs(Arc<AtomicUsize>);
+
+/// Counts until it is dropped.
+pub(crate) struct Job<'a>(&'a AtomicUsize);
+
+impl Jobs {
+    pub(crate) fn count(&self) -> Job<'_> {
+        self.0.fetch_add(1, Ordering::Relaxed);
+        Job(&self.0)
+    }
+
+    fn are_done(&self) -> bool {
+        self.0.load(Ordering::Relaxed) == 0
+    }
+}
+
+impl Drop for Job<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+impl Evaluator {
+    pub(super) async fn take_slot(&self, tenant: &TenantId, text: &str) -> Slot {
+        let _permit = self.running.acquire(tenant, 1).await;
+        let _entry = self.active.as_ref().and_then(|active| active.begin(text, server::clock::now()));
+        Slot { _entry, _permit }
+    }
+
+    /// Runs `query`, which only makes progress while it has a slot.
+    pub(super) async fn run_in_slot<T>(
+        &self,
+        mut slot: Slot,
+        tenant: &TenantId,
+        text: &str,
+        query: impl Future<Output = T>,
+    ) -> T {
+        let mut query = pin!(query);
+        let wakes = Arc::new(Wakes::default());
+        let waker = Waker::from(Arc::clone(&wakes));
+        loop {
+            let mut silence = pin!(sleep(WAIT_MAX));
+            let result = poll_fn(|cx| {
+                if !wakes.take(cx) && silence.is_elapsed() && self.jobs.are_done() {
+                    return Poll::Ready(None);
+                }
+                if let Poll::Ready(result) = query.as_mut().poll(&mut Context::from_waker(&waker)) {
+                    return Poll::Ready(Some(result));
+                }
+                silence.as_mut().reset(Instant::now() + WAIT_MAX);
+                if silence.as_mut().poll(cx).is_ready() {
+                    cx.waker().wake_by_ref();
+                }
+                Poll::Pending
+            });
+            if let Some(result) = result.await {
+                return result;
+            }
+            drop(slot);
+            poll_fn(|cx| if wakes.take(cx) { Poll::Ready(()) } else { Poll::Pending }).await;
+            slot = self.take_slot(tenant, text).await;
+        }
+    }
+}
+
+/// Tells whether the query has woken its task, or only a timer.
+#[derive(Default)]
+struct Wakes {
+    is_woken: AtomicBool,
+    task: AtomicWaker,
+}
+
+impl Wakes {
+    /// Whether the query was woken since the last call. The next time also wakes this task.
+    fn take(&self, cx: &Context<'_>) -> bool {
+        self.task.register(cx.waker());
+        self.is_woken.swap(false, Ordering::AcqRel)
+    }
+}
+
+impl Wake for Wakes {
+    fn wake(self: Arc<Wakes>) {
+        self.is_woken.store(true, Ordering::Release);
+        self.task.wake();
+    }
+}

@@ -1,0 +1,105 @@
+//! Expands the templates of a rule for all elements of its result, in slices. The caller chooses the thread of each
+//! slice, and can let others work between them.
+
+use std::error::Error;
+use std::sync::Arc;
+
+use config::rule_files::shortened;
+use promql_engine::{Value, VectorSample};
+use template::{AlertData, Environment};
+
+use crate::alerting::TemplateContext;
+use crate::definition::{GroupDefinition, NamedTemplate};
+use crate::error::RuleError;
+use crate::group::{elements_of, value_of};
+use crate::time::TimeNs;
+
+/// The steps of all templates in one evaluation of a group, about ten seconds. A usual template takes 50.
+pub const EVALUATION_STEPS_MAX: usize = 100_000_000;
+/// A slice ends with the template that passes this many steps, about 10 ms.
+const SLICE_STEPS: usize = 100_000;
+/// The work for a label or annotation besides its template.
+const TEXT_STEPS: usize = 5;
+/// So many labels of recorded series take less time than a change of threads.
+const SMALL_LABELS_MAX: usize = 2_000;
+
+/// The result of a rule's query, and the texts that its templates have given so far.
+#[derive(Debug)]
+pub struct RuleResult {
+    group: Arc<GroupDefinition>,
+    pub(crate) rule: usize,
+    pub(crate) at: TimeNs,
+    pub(crate) elements: Result<Vec<VectorSample>, RuleError>,
+    /// For each element its labels, then its annotations.
+    pub(crate) texts: Vec<String>,
+}
+
+impl RuleResult {
+    /// `rule` is an index. An incomplete result must be passed as an error: the alerts of the rule then do not change,
+    /// and none of its series ends.
+    pub fn new(group: Arc<GroupDefinition>, rule: usize, at: TimeNs, result: Result<Value, impl Error>) -> RuleResult {
+        let elements = result.map_err(|error| RuleError::Query(error.to_string())).and_then(elements_of);
+        RuleResult { group, rule, at, elements, texts: Vec::new() }
+    }
+
+    /// Whether the result is ready for [`Group::decide`](crate::Group::decide).
+    pub fn is_expanded(&self) -> bool {
+        let alerting = self.group.rules[self.rule].alerting();
+        let of_element = alerting.map_or(0, |rule| rule.label_templates.len() + rule.annotation_templates.len());
+        self.elements.as_ref().map_or(true, |elements| self.texts.len() == elements.len() * of_element)
+    }
+
+    /// Whether the remaining work is known to be small.
+    pub fn is_small(&self) -> bool {
+        let labels = self.elements.as_ref().map_or(0, Vec::len) * (self.group.rules[self.rule].labels.len() + 1);
+        self.is_expanded() && labels <= SMALL_LABELS_MAX
+    }
+
+    /// Expands the next templates. The rule fails when they take more than `steps_left`, which all rules of an
+    /// evaluation share.
+    pub fn expand_slice(&mut self, outside: TemplateContext<'_>, steps_left: &mut usize) {
+        let (Some(alerting), Ok(elements)) = (self.group.rules[self.rule].alerting(), &self.elements) else { return };
+        let labels = &alerting.label_templates;
+        let annotations = &alerting.annotation_templates;
+        let of_element = labels.len() + annotations.len();
+        let mut steps = 0;
+        while steps < SLICE_STEPS.min(*steps_left) && !self.is_expanded() {
+            let element = &elements[self.texts.len() / of_element];
+            let index = self.texts.len() % of_element;
+            let template = labels.get(index).unwrap_or_else(|| &annotations[index - labels.len()]);
+            let text = self.expand(template, element, outside, &mut steps);
+            self.texts.push(text);
+        }
+        *steps_left = steps_left.saturating_sub(steps);
+        if *steps_left == 0 && !self.is_expanded() {
+            self.elements = Err(RuleError::TemplateSteps);
+        }
+    }
+
+    /// An invalid template only affects its own label or annotation. The alert must still be sent.
+    fn expand(
+        &self,
+        template: &NamedTemplate,
+        element: &VectorSample,
+        outside: TemplateContext<'_>,
+        steps: &mut usize,
+    ) -> String {
+        let data = AlertData {
+            labels: element.labels.clone().into(),
+            external_labels: self.group.external_labels.clone().into(),
+            value: value_of(element),
+        };
+        let environment =
+            Environment { now: self.at.to_ms(), external_url: outside.external_url, query: outside.query };
+        *steps += TEXT_STEPS;
+        let expanded = template.template.as_ref().map(|parsed| parsed.expand_counting(&data, &environment, steps));
+        (outside.on_expanded)(if matches!(expanded, Ok(Ok(_))) { Ok(()) } else { Err(()) });
+        let error = match expanded {
+            Ok(Ok(text)) => return text,
+            Ok(Err(error)) => error.to_string(),
+            Err(error) => format!("error parsing template __alert_{}: {error}", self.group.rules[self.rule].name),
+        };
+        *steps += error.len();
+        format!("<error expanding template: {}>", shortened(&error))
+    }
+}
