@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use model::{TimeRange, TimestampMs};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 use ulid::Ulid;
 
 use crate::{BlockFile, ReadError};
@@ -90,12 +90,12 @@ pub struct Compaction {
     #[serde(skip_serializing_if = "is_false")]
     pub deletable: bool,
     /// The blocks that were merged into this one.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[serde(deserialize_with = "or_empty", skip_serializing_if = "Vec::is_empty")]
     pub parents: Vec<BlockParent>,
     #[serde(skip_serializing_if = "is_false")]
     pub failed: bool,
     /// Such as `from-out-of-order`.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[serde(deserialize_with = "or_empty", skip_serializing_if = "Vec::is_empty")]
     pub hints: Vec<String>,
 }
 
@@ -118,12 +118,13 @@ pub struct ThanosMeta {
     #[serde(skip_serializing_if = "is_zero_u32")]
     pub version: u32,
     /// Labels that Thanos adds to every series.
+    #[serde(deserialize_with = "or_empty")]
     pub labels: BTreeMap<String, String>,
     pub downsample: Downsample,
     /// The program that uploaded the block.
     pub source: String,
     /// All files, sorted by path. `meta.json` has no size here.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[serde(deserialize_with = "or_empty", skip_serializing_if = "Vec::is_empty")]
     pub files: Vec<ThanosFile>,
     /// Maximum sizes, which help readers to choose the size of their reads.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -161,6 +162,11 @@ pub struct IndexStats {
     pub chunk_max_size: u64,
 }
 
+/// Go writes a map or a list without entries as `null`.
+fn or_empty<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(from: D) -> Result<T, D::Error> {
+    Option::deserialize(from).map(Option::unwrap_or_default)
+}
+
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde requires this signature")]
 fn is_zero(n: &u64) -> bool {
     *n == 0
@@ -191,7 +197,7 @@ mod ulid_text {
 }
 
 mod ulid_texts {
-    use serde::{Deserialize, Deserializer, Serializer, de::Error};
+    use serde::{Deserializer, Serializer, de::Error};
     use ulid::Ulid;
 
     pub(super) fn serialize<S: Serializer>(ulids: &[Ulid], to: S) -> Result<S::Ok, S::Error> {
@@ -199,7 +205,21 @@ mod ulid_texts {
     }
 
     pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<Ulid>, D::Error> {
-        let texts: Option<Vec<String>> = Option::deserialize(from)?;
-        texts.unwrap_or_default().iter().map(|t| Ulid::from_string(t).map_err(D::Error::custom)).collect()
+        let texts: Vec<String> = super::or_empty(from)?;
+        texts.iter().map(|t| Ulid::from_string(t).map_err(D::Error::custom)).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_map_and_list_may_be_null() {
+        let text = r#"{"ulid": "01DJPFF3NKPJSTXRTVQ0HSSJJA", "minTime": 0, "maxTime": 1, "version": 1,
+            "compaction": {"sources": null, "parents": null, "hints": null},
+            "thanos": {"labels": null, "files": null, "extensions": null}}"#;
+        let meta = BlockMeta::parse(text.as_bytes()).unwrap();
+        assert_eq!((meta.compaction, meta.thanos), (Compaction::default(), Some(ThanosMeta::default())));
     }
 }
