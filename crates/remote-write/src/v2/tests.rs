@@ -82,6 +82,14 @@ fn exemplars_and_metadata_come_with_their_series() {
 }
 
 #[test]
+fn an_exemplar_needs_no_sample_beside_it() {
+    let exemplar = bytes_field(4, &[refs(&[7, 8]), double(2, 1.5), vec![3 << 3, 9]].concat());
+    let bytes = request(&[series(&[refs(&[1, 4]), sample(1, 1.0)]), series(&[refs(&[1, 4]), exemplar])]);
+    check(&bytes, &[r#"exemplar {trace_id="abc"} 1.5 @9"#, r#"{__name__="a"} 1 @1"#], &[]);
+    assert_eq!(Request::new(&bytes).unwrap().validate().unwrap().exemplars, 1);
+}
+
+#[test]
 fn recently_stored_metadata_is_not_written_again() {
     let family = |help: u8| {
         let comparable = bytes_field(5, &[1 << 3, 2, 3 << 3, help]);
