@@ -16,6 +16,7 @@ mod queue;
 mod response;
 mod selector;
 mod shard;
+mod witness;
 
 pub use counts::Counts;
 pub use queue::{Now, Queue, Report, Request};

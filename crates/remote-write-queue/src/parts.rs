@@ -43,6 +43,17 @@ pub(crate) enum Kind {
     Probe,
     /// The other samples of that request.
     AfterProbe,
+    /// A [witness](crate::witness), before a request with its series.
+    WitnessBefore,
+    /// The same sample, after that request was refused.
+    WitnessAfter,
+}
+
+impl Kind {
+    /// A witness was delivered earlier, so nothing waits for it.
+    pub(crate) fn is_witness(self) -> bool {
+        matches!(self, Kind::WitnessBefore | Kind::WitnessAfter)
+    }
 }
 
 /// What a shard does next.
@@ -82,6 +93,8 @@ pub(crate) struct Parts {
     splits_without_budget: u32,
     /// Whether the store has taken a sample of the current probe.
     is_probe_accepted: bool,
+    /// The witness, if the store has accepted it right before the open request.
+    pub(crate) accepted_witness: Vec<QueueEntry>,
 }
 
 impl Parts {
@@ -105,6 +118,16 @@ impl Parts {
         Parts {
             parts: parts.map(|(kind, samples)| Part { kind, samples, is_repeated: false }).collect(),
             ..Parts::default()
+        }
+    }
+
+    /// Takes the witness if a part has its series, and sends it before that part.
+    pub(crate) fn add_witness(&mut self, witness: &mut Option<QueueEntry>) {
+        let Some(key) = witness.as_ref().map(|witness| witness.tag.key) else { return };
+        let has_series = |part: &Part| part.kind == Kind::InOrder && part.samples.iter().any(|s| s.tag.key == key);
+        if let Some(at) = self.parts.iter().position(has_series) {
+            let samples = witness.take().into_iter().collect();
+            self.parts.insert(at, Part { kind: Kind::WitnessBefore, samples, is_repeated: true });
         }
     }
 
@@ -164,7 +187,7 @@ impl Parts {
         Vec::new()
     }
 
-    fn push_front(&mut self, kind: Kind, samples: Vec<QueueEntry>) {
+    pub(crate) fn push_front(&mut self, kind: Kind, samples: Vec<QueueEntry>) {
         if !samples.is_empty() {
             self.parts.push_front(Part { kind, samples, is_repeated: true });
         }

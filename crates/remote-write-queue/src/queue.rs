@@ -10,9 +10,10 @@ use remote_write::SentItem;
 
 use crate::load::{self, Load, next_shards};
 use crate::order::Sorter;
-use crate::parts::{Budget, Next};
+use crate::parts::{Budget, Kind, Next};
 use crate::response::{Outcome, Response};
 use crate::shard::{QueueEntry, QueuedItem, Shard, Tag};
+use crate::witness::{self, StoreTests};
 use crate::{Counts, Position};
 
 /// Minimum of `batch_send_deadline`, for which the configuration allows zero.
@@ -57,6 +58,7 @@ pub struct Queue {
     deadline: Duration,
     sorter: Sorter,
     budget: Budget,
+    store_tests: StoreTests,
     shards: Vec<Shard>,
     /// Differs from the length of `shards` while the queue waits for open requests before it changes the shards.
     shards_wanted: usize,
@@ -87,6 +89,7 @@ impl Queue {
             message,
             sorter: Sorter::new(Duration::ZERO),
             budget: Budget::new(now.elapsed),
+            store_tests: StoreTests::default(),
             shards: (0..shards).map(|_| Shard::new(now.elapsed)).collect(),
             shards_wanted: shards,
             shards_desired: shards as f64,
@@ -216,19 +219,34 @@ impl Queue {
         };
         // A receiver of 2.0 that counts has stored what it could.
         let has_counted = self.message == RemoteWriteMessage::V2 && open.written.is_some();
-        let is_refused_whole = response.is_some_and(|r| r.status == 400) && written.total() == 0 && !has_counted;
+        let refusal = response.filter(|r| r.status == 400 && written.total() == 0 && !has_counted);
+        let is_refused_whole =
+            refusal.is_some_and(|r| !r.has_kept_valid_samples()) && !self.store_tests.keeps_valid_samples(now.elapsed);
         self.finished_at = Some(now.elapsed);
         let shard = &mut self.shards[shard];
         let Some(open) = shard.close(now.elapsed) else { return outcome };
         let took = now.elapsed.saturating_sub(open.sent_at);
+        if open.kind.is_witness() {
+            if open.kind == Kind::WitnessAfter {
+                self.store_tests.record(now.elapsed, refusal.is_some());
+            } else if outcome == Outcome::Delivered {
+                shard.parts.accepted_witness = open.into_part().samples;
+            }
+            return outcome;
+        }
+        let accepted_witness = std::mem::take(&mut shard.parts.accepted_witness);
         if is_refused_whole {
             let refused = shard.parts.refused(open.into_part(), &mut self.budget, now.elapsed);
+            shard.parts.push_front(Kind::WitnessAfter, accepted_witness);
             self.load.sent(refused.len(), took);
             self.drop_refused(&refused);
             return outcome;
         }
         if outcome == Outcome::Delivered {
             shard.parts.accepted(open.kind);
+            if open.is_repeated {
+                witness::choose(&mut shard.witness, &open);
+            }
         }
         self.report.failed += all - written;
         self.load.sent(open.items.len(), took);
@@ -305,7 +323,7 @@ impl Queue {
                     }
                 }
             };
-            let limit = self.config.sample_age_limit;
+            let limit = if open.kind.is_witness() { DurationMs::ZERO } else { self.config.sample_age_limit };
             let too_old = open.retain(|item| limit == DurationMs::ZERO || item.timestamp >= (now.wall - limit).0);
             if !open.items.is_empty() {
                 open.next_attempt = None;

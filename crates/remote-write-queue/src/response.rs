@@ -24,6 +24,8 @@ pub struct Response {
     pub histograms_written: String,
     /// `X-Prometheus-Remote-Write-Exemplars-Written`
     pub exemplars_written: String,
+    /// The first line of the body.
+    pub message: String,
 }
 
 /// What happens to a request.
@@ -45,6 +47,17 @@ impl Response {
             429 if retries_429 => Outcome::Retry(retry_after(&self.retry_after, now)),
             _ => Outcome::Rejected,
         }
+    }
+
+    /// Whether the message is one with which Mimir or Cortex refuse some series, and store all others.
+    pub(crate) fn has_kept_valid_samples(&self) -> bool {
+        let message = &self.message;
+        // These are about the size of the whole request.
+        if message.contains("err-mimir-distributor-") {
+            return false;
+        }
+        // Their ingesters name the tenant. A label of that name has its value in quotes.
+        message.contains("err-mimir-") || message.split("user=").skip(1).any(|tenant| !tenant.starts_with(['"', '\\']))
     }
 
     /// What the store says it has written; `None` if it does not say.

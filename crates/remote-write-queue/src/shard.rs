@@ -48,6 +48,8 @@ pub(crate) struct Shard {
     pub(crate) request: Option<OpenRequest>,
     /// Requests that follow the open one at once.
     pub(crate) parts: Parts,
+    /// A sample with which the store can be [tested](crate::witness).
+    pub(crate) witness: Option<QueueEntry>,
     /// Start of the current interval of `batch_send_deadline`. As in Prometheus, intervals follow each other, so a
     /// sample may wait for less than one.
     ticked: Duration,
@@ -73,7 +75,7 @@ pub(crate) struct OpenRequest {
 
 impl Shard {
     pub(crate) fn new(now: Duration) -> Shard {
-        Shard { waiting: VecDeque::new(), request: None, parts: Parts::default(), ticked: now }
+        Shard { waiting: VecDeque::new(), request: None, parts: Parts::default(), witness: None, ticked: now }
     }
 
     pub(crate) fn is_idle(&self) -> bool {
@@ -100,6 +102,7 @@ impl Shard {
     pub(crate) fn take_waiting(&mut self, config: &QueueConfig) -> usize {
         let count = self.count_of_next(config.samples_per_send_max);
         self.parts = Parts::new(self.waiting.drain(..count).collect());
+        self.parts.add_witness(&mut self.witness);
         count
     }
 

@@ -94,18 +94,20 @@ impl Post for HttpPost {
             let sent = self.client.send(Method::POST, &self.url, &all, body).await;
             let response = sent.map_err(|e| PostError(e.to_string()))?;
             let header = |name: &'static str| response.header(&HeaderName::from_static(name)).to_owned();
-            let found = Response {
+            let mut found = Response {
                 status: response.status().as_u16(),
                 retry_after: header("retry-after"),
                 samples_written: header("x-prometheus-remote-write-samples-written"),
                 histograms_written: header("x-prometheus-remote-write-histograms-written"),
                 exemplars_written: header("x-prometheus-remote-write-exemplars-written"),
+                message: String::new(),
             };
             let status = response.status_text();
             // Reading to the end keeps the connection open.
             let body = response.read(RESPONSE_BYTES_MAX, 0).await.unwrap_or_default();
             let body = String::from_utf8_lossy(&body);
-            let line: String = body.lines().next().unwrap_or("").chars().take(ERROR_CHARS_MAX).collect();
+            body.lines().next().unwrap_or("").clone_into(&mut found.message);
+            let line: String = found.message.chars().take(ERROR_CHARS_MAX).collect();
             let text = format!("server returned HTTP status {status}: {line}");
             Ok(PostOutcome { response: found, text })
         }

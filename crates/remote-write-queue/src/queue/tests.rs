@@ -276,3 +276,57 @@ fn repeated_history_costs_few_of_the_newer_samples_in_its_request() {
     assert!(store.stored >= 500 - 32, "{} of 500", store.stored);
     assert!(store.requests.len() < 15_000, "{}", store.requests.len());
 }
+
+/// Sends 20 rounds of 2,000 series to a store that takes a sample twice, but no older one, and never takes 20 of the
+/// series. One more is refused for ten rounds. Returns the number of requests in each round.
+fn check_refused_series(keeps_valid_samples: bool, message: &str) -> Vec<usize> {
+    let mut queue = queue("");
+    queue.flush();
+    let mut newest = vec![0; 2000];
+    let mut stored = std::collections::BTreeSet::new();
+    let mut requests = vec![0; 20];
+    for (round, count) in (1..).zip(&mut requests) {
+        let now = at(round * 10_000);
+        push(&mut queue, now, round, (0..2000).map(|key| item(key, round.cast_signed())).collect());
+        while let Some(request) = queue.next_request(now) {
+            *count += 1;
+            let samples =
+                request.items.iter().map(|item| (item.labels.get("key").unwrap().parse().unwrap(), item.timestamp));
+            let is_valid =
+                |&(key, time): &(usize, i64)| key % 100 != 0 && (key != 7 || time > 10) && time >= newest[key];
+            let valid: Vec<(usize, i64)> = samples.filter(is_valid).collect();
+            let is_accepted = valid.len() == request.items.len();
+            for (key, time) in valid.into_iter().filter(|_| is_accepted || keeps_valid_samples) {
+                newest[key] = time;
+                stored.insert((key, time));
+            }
+            let refusal = Response { message: message.to_owned(), ..response(400) };
+            queue.answered(now, request.shard, Some(&if is_accepted { response(204) } else { refusal }));
+        }
+        assert!(queue.is_empty() && queue.pending() == Counts::default());
+    }
+    assert_eq!(stored.len(), 20 * 1980 - 10, "all valid samples");
+    requests
+}
+
+#[test]
+fn series_that_mimir_or_cortex_refuse_cost_no_requests() {
+    for message in [
+        "received a series whose label value length exceeds the limit (err-mimir-label-value-too-long)",
+        "user=team: per-user series limit of 1980 exceeded",
+    ] {
+        assert_eq!(check_refused_series(true, message), [1; 20]);
+    }
+}
+
+#[test]
+fn another_store_that_keeps_valid_samples_is_recognised_by_a_witness() {
+    assert_eq!(check_refused_series(true, "")[3..], [1; 17]);
+}
+
+#[test]
+fn a_store_that_refuses_whole_requests_gets_every_valid_sample() {
+    for message in ["", r#"invalid series {user="a"}"#, "too large (err-mimir-distributor-max-write-message-size)"] {
+        check_refused_series(false, message);
+    }
+}

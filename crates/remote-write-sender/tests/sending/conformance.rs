@@ -141,6 +141,7 @@ fn answer(answer: &Value) -> Answer {
         samples_written: header("X-Prometheus-Remote-Write-Samples-Written"),
         histograms_written: header("X-Prometheus-Remote-Write-Histograms-Written"),
         exemplars_written: header("X-Prometheus-Remote-Write-Exemplars-Written"),
+        ..Response::default()
     });
     Answer { response, delay: duration(&answer["delay_s"]), confirms: answer["no_written_headers"].is_null() }
 }
