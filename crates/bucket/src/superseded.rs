@@ -58,7 +58,26 @@ pub fn sources(meta: &BlockMeta) -> &[Ulid] {
 fn is_better(holder: &BlockMeta, meta: &BlockMeta) -> bool {
     let spans = holder.min_time <= meta.min_time && meta.max_time <= holder.max_time;
     let are_whole = !is_downsampled(holder) && !is_downsampled(meta);
-    rank(holder) > rank(meta) && spans && are_whole && labels(holder) == labels(meta)
+    rank(holder) > rank(meta) && spans && are_whole && labels(holder) == labels(meta) && covers(holder, meta)
+}
+
+/// Whether the Cortex partition of `holder` has all series of that of `meta`. In doubt it has not.
+fn covers(holder: &BlockMeta, meta: &BlockMeta) -> bool {
+    match (cortex_partition(holder), cortex_partition(meta)) {
+        (Some((holder_id, holder_count)), Some((id, count))) => {
+            count.is_multiple_of(holder_count) && id % holder_count == holder_id
+        }
+        _ => false,
+    }
+}
+
+/// The id and the number of partitions; `None` if they are malformed. Cortex' compactor writes blocks with equal labels
+/// and sources, each with the series whose hash modulo that number is the id.
+fn cortex_partition(meta: &BlockMeta) -> Option<(u64, u64)> {
+    let extensions = meta.thanos.as_ref().and_then(|thanos| thanos.extensions.as_ref());
+    let partition = extensions.map(|all| &all["partition_info"]).filter(|partition| !partition.is_null());
+    let Some(partition) = partition else { return Some((0, 1)) };
+    partition["partition_id"].as_u64().zip(partition["partition_count"].as_u64()).filter(|(id, count)| id < count)
 }
 
 fn labels(meta: &BlockMeta) -> Option<&BTreeMap<String, String>> {
@@ -117,6 +136,21 @@ mod tests {
     fn of_two_blocks_with_the_same_sources_one_is_read() {
         check(&[meta(10, 2, &[1, 2]), meta(11, 2, &[1, 2])], &[(10, 11)]);
         check(&[meta(10, 3, &[1, 2]), meta(11, 2, &[1, 2])], &[(11, 10)]);
+    }
+
+    #[test]
+    fn a_partition_of_cortex_stands_only_for_partitions_within_it() {
+        let part = |name, level, id: u64, count: u64| {
+            let mut meta = meta(name, level, &[1, 2]);
+            let extensions = serde_json::json!({"partition_info": {"partition_id": id, "partition_count": count}});
+            meta.thanos.as_mut().unwrap().extensions = Some(extensions);
+            meta
+        };
+        check(&[meta(1, 1, &[1]), part(10, 2, 0, 2), part(11, 2, 1, 2)], &[]);
+        check(&[part(10, 2, 1, 4), part(11, 2, 2, 4), part(12, 2, 3, 4), part(20, 3, 1, 2)], &[(10, 20), (12, 20)]);
+        check(&[part(10, 2, 1, 2), part(20, 3, 1, 4), part(21, 3, 1, 3)], &[]);
+        check(&[meta(1, 1, &[1]), part(10, 2, 1, 2), part(20, 3, 0, 1)], &[(1, 20), (10, 20)]);
+        check(&[meta(1, 1, &[1]), part(10, 2, 0, 0), part(11, 2, 0, 0)], &[]);
     }
 
     #[test]
