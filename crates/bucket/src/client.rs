@@ -89,7 +89,14 @@ impl Settings<'_> {
         let create = |retry_timeout, timeout_after| -> Result<Arc<dyn ObjectStore>, ClientError> {
             let authority = authority.to_owned();
             let region = region.clone();
-            let requests = Requests { authority, stalled_after, timeout_after, sends_checksums: false, region };
+            let requests = Requests {
+                authority,
+                stalled_after,
+                timeout_after,
+                sends_checksums: false,
+                lists_by_marker: false,
+                region,
+            };
             let backoff = BackoffConfig { max_backoff: BACKOFF_MAX, ..BackoffConfig::default() };
             let client = client(requests, RetryConfig { backoff, max_retries, retry_timeout })?;
             Ok(if prefix.is_empty() { Arc::new(client) } else { Arc::new(PrefixStore::new(client, prefix)) })

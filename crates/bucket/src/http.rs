@@ -1,7 +1,6 @@
 //! HTTP requests to object stores, with features that the client library lacks: a stalled read is sent again, the server's
-//! answer corrects the region of the bucket, and listings skip keys that the library rejects.
+//! answer corrects the region of the bucket, listings are repaired, and a refused condition is not retried.
 
-use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -19,12 +18,13 @@ use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody, HttpResponse, HttpService,
     ReqwestConnector,
 };
-use object_store::path::Path as Key;
 use parking_lot::RwLock;
 use reqwest::header::HeaderValue;
 use reqwest::{Method, StatusCode};
 use tokio::time::Instant;
 use tracing::info;
+
+use crate::listing::{self, Listing};
 
 /// Copies of a read that may run at the same time.
 const TRIES_MAX: u32 = 3;
@@ -41,6 +41,8 @@ pub(crate) struct Requests {
     /// Uploads carry the MD5 of their bodies, as Thanos' do. S3 requires a checksum if Object Lock is enabled by
     /// default, and every store supports this one.
     pub(crate) sends_checksums: bool,
+    /// Whether listings use `ListObjects` instead of `ListObjectsV2`.
+    pub(crate) lists_by_marker: bool,
     pub(crate) region: Arc<Region>,
 }
 
@@ -59,6 +61,15 @@ struct StallError {
     tries: u32,
 }
 
+#[derive(Debug, thiserror::Error)]
+#[error("the server has no conditional writes (If-None-Match)")]
+struct ConditionRefused;
+
+/// Whether a write has failed because the server does not implement its condition.
+pub(crate) fn is_condition_refused(e: &object_store::Error) -> bool {
+    std::iter::successors(std::error::Error::source(e), |e| e.source()).any(|e| e.is::<ConditionRefused>())
+}
+
 #[derive(Debug)]
 struct Service {
     inner: HttpClient,
@@ -75,17 +86,37 @@ impl HttpConnector for Requests {
 #[async_trait::async_trait]
 impl HttpService for Service {
     async fn call(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let Requests { authority, region, .. } = &self.requests;
-        if request.uri().authority().is_none_or(|of| of.as_str() != authority) {
+        if request.uri().authority().is_none_or(|of| of.as_str() != self.requests.authority) {
             return self.inner.execute(request).await;
         }
+        let mut listing = request.uri().query().and_then(Listing::of);
+        if listing == Some(Listing::ByToken) && self.requests.lists_by_marker {
+            *request.uri_mut() = listing::by_marker(&request.uri().to_string()).parse().map_err(lasting)?;
+            listing = Some(Listing::ByMarker);
+        }
+        let url = request.uri().clone();
+        let is_conditional = request.method() == Method::PUT && request.headers().contains_key("if-none-match");
+        let response = self.send_signed(request, listing).await?;
+        if let Some(listing) = listing.filter(|_| response.status().is_success()) {
+            let (parts, body) = response.into_parts();
+            let page = listing.repair(&url.to_string(), body.bytes().await?).map_err(lasting)?;
+            return Ok(HttpResponse::from_parts(parts, page.into()));
+        }
+        if is_conditional { check_condition(response).await } else { Ok(response) }
+    }
+}
+
+impl Service {
+    /// Signs the request again if it was changed, or if the bucket has another region.
+    async fn send_signed(&self, mut request: HttpRequest, listing: Option<Listing>) -> Result<HttpResponse, HttpError> {
+        let Requests { authority, region, .. } = &self.requests;
         let has_checksum = self.requests.sends_checksums && request.method() == Method::PUT;
         if has_checksum {
             let md5 = md5_of(request.body().clone()).await?;
             request.headers_mut().insert("content-md5", md5);
         }
         let learned = region.learned.read().clone();
-        if learned.is_some() || has_checksum {
+        if learned.is_some() || has_checksum || listing == Some(Listing::ByMarker) {
             let region = learned.or_else(|| signed_for(&request).map(str::to_owned));
             self.sign(&mut request, &region.unwrap_or_default()).await?;
         }
@@ -103,20 +134,9 @@ impl HttpService for Service {
         }
         self.send(request).await
     }
-}
 
-impl Service {
     async fn send(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        if !request.method().is_safe() {
-            return self.inner.execute(request).await;
-        }
-        let is_listing = request.uri().query().is_some_and(|query| query.contains("list-type=2"));
-        let response = self.read(request).await?;
-        if !is_listing || !response.status().is_success() {
-            return Ok(response);
-        }
-        let (parts, body) = response.into_parts();
-        Ok(HttpResponse::from_parts(parts, without_odd_keys(body.bytes().await?).into()))
+        if request.method().is_safe() { self.read(request).await } else { self.inner.execute(request).await }
     }
 
     /// Reads a response with its body, which the callers need in memory anyway. The first copy that succeeds counts.
@@ -166,12 +186,26 @@ impl Service {
     /// Replaces the signature of a request.
     async fn sign(&self, request: &mut HttpRequest, region: &str) -> Result<(), HttpError> {
         let Some(credentials) = self.requests.region.credentials.get() else { return Ok(()) };
-        let failed = |e| HttpError::new::<object_store::Error>(HttpErrorKind::Unknown, e);
-        let credential = credentials.get_credential().await.map_err(failed)?;
+        let credential = credentials.get_credential().await.map_err(lasting)?;
         // The digest of the body does not depend on the region.
         let digest = request.headers().get("x-amz-content-sha256").and_then(|hex| digest(hex.as_bytes()));
-        AwsAuthorizer::new(&credential, "s3", region).try_authorize(request, digest.as_deref()).map_err(failed)
+        AwsAuthorizer::new(&credential, "s3", region).try_authorize(request, digest.as_deref()).map_err(lasting)
     }
+}
+
+/// An error after which the library does not retry.
+fn lasting(e: impl std::error::Error + Send + Sync + 'static) -> HttpError {
+    HttpError::new(HttpErrorKind::Unknown, e)
+}
+
+/// Backblaze B2 refuses a conditional write with 501, and Alibaba OSS with 400 `NotImplemented`.
+async fn check_condition(response: HttpResponse) -> Result<HttpResponse, HttpError> {
+    let (parts, body) = response.into_parts();
+    let body = body.bytes().await?;
+    if parts.status == StatusCode::NOT_IMPLEMENTED || String::from_utf8_lossy(&body).contains("NotImplemented") {
+        return Err(lasting(ConditionRefused));
+    }
+    Ok(HttpResponse::from_parts(parts, body.into()))
 }
 
 async fn md5_of(mut body: HttpRequestBody) -> Result<HeaderValue, HttpError> {
@@ -232,56 +266,6 @@ fn region_in(error: &str) -> Option<String> {
     Some(region).filter(is_name).map(str::to_owned)
 }
 
-/// Removes keys that the library cannot parse, such as `a//b`, from a page of a listing; otherwise it would reject
-/// the whole page. Narthex writes no such keys.
-fn without_odd_keys(page: Bytes) -> Bytes {
-    let Ok(text) = std::str::from_utf8(&page) else { return page };
-    let mut odd = odd_entries(text, "Contents", "Key");
-    odd.extend(odd_entries(text, "CommonPrefixes", "Prefix"));
-    if odd.is_empty() {
-        return page;
-    }
-    odd.sort_unstable_by_key(|entry| entry.start);
-    let mut kept = String::with_capacity(text.len());
-    let mut from = 0;
-    for entry in odd {
-        kept.push_str(&text[from..entry.start]);
-        from = entry.end;
-    }
-    kept.push_str(&text[from..]);
-    kept.into()
-}
-
-/// Byte ranges of the entries of one kind whose key is odd.
-fn odd_entries(page: &str, kind: &str, name: &str) -> Vec<Range<usize>> {
-    let begin = format!("<{kind}>");
-    let end = format!("</{kind}>");
-    let key_begin = format!("<{name}>");
-    let key_end = format!("</{name}>");
-    let mut odd = Vec::new();
-    for (start, _) in page.match_indices(&begin) {
-        let Some((entry, _)) = page[start..].split_once(&end) else { break };
-        let key = entry.split_once(&key_begin).and_then(|(_, rest)| rest.split_once(&key_end));
-        if key.is_some_and(|(key, _)| is_odd(key)) {
-            odd.push(start..start + entry.len() + end.len());
-        }
-    }
-    odd
-}
-
-fn is_odd(key: &str) -> bool {
-    // Character references can stand for control characters, but also for others.
-    let control = |number: &str| {
-        let (number, _) = number.split_once(';')?;
-        let code = match number.strip_prefix('x') {
-            Some(hex) => u32::from_str_radix(hex, 16),
-            None => number.parse(),
-        };
-        char::from_u32(code.ok()?).filter(char::is_ascii_control)
-    };
-    Key::parse(key).is_err() || key.split("&#").skip(1).any(|number| control(number).is_some())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -296,26 +280,6 @@ mod tests {
             ("<Code>InvalidRequest</Code>", None),
         ] {
             assert_eq!(region_in(error).as_deref(), expected, "{error}");
-        }
-    }
-
-    #[test]
-    fn odd_keys_are_left_out_and_nothing_else() {
-        let object = |key: &str| format!("<Contents><Key>{key}</Key><Size>1</Size></Contents>");
-        let folder = |name: &str| format!("<CommonPrefixes><Prefix>{name}</Prefix></CommonPrefixes>");
-        let page = |entries: &[String]| format!("<R><Prefix>//</Prefix>{}<IsTruncated/></R>", entries.concat());
-        for (odd, even) in [
-            (object("a//b"), object("a/b")),
-            (object("../b"), object("..b")),
-            (object("a/./b"), object("a&#39;&#x26;b/")),
-            (object("a&#x1;b"), object("")),
-            (object("a&#13;"), object("&lt;")),
-            (folder("./"), folder("a/")),
-        ] {
-            let entries = [even.clone(), odd.clone(), odd.clone(), even.clone(), odd];
-            let found = without_odd_keys(page(&entries).into());
-            assert_eq!(found, page(&[even.clone(), even.clone()]));
-            assert_eq!(without_odd_keys(found.clone()).as_ptr(), found.as_ptr(), "nothing is copied without need");
         }
     }
 }

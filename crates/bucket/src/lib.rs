@@ -12,6 +12,7 @@
 //! closed/<cluster>/adoption.json                           the cluster that has taken its place
 //! closed/<cluster>/emptied/<ULID>.json                     all samples of a block were deleted
 //! merging/<cluster>/<ULID>.json                            a merged block is being uploaded
+//! debug/probe-<name>/object                                exists for a moment when a process that writes starts
 //! ```
 //!
 //! The object store is a local directory, S3, Google Cloud Storage or Azure Blob Storage. Only this crate knows object
@@ -34,11 +35,13 @@ mod gcs;
 mod http;
 mod imports;
 mod known;
+mod listing;
 mod manifest;
 mod marks;
 mod open;
 mod other_deletions;
 mod partitions;
+mod probe;
 mod read_only;
 mod remote;
 mod retention;
@@ -65,11 +68,12 @@ pub use marks::{BegunUpload, DeletionMark};
 pub use open::OpenError;
 pub use other_deletions::{DeletionsByCluster, OtherDeletions};
 pub use partitions::{Partitions, partitions, without_partitions};
+pub use probe::Defect;
 pub use read_only::ReadOnlyBucket;
 pub use remote::may_pass;
 pub use retention::{ExpiryTimes, PendingRetention, Retentions, TenantRetention};
 pub use state::{ClusterState, StoredDeletion, StoredRuleGroup};
-pub use store::{Bucket, Error, Tenancy};
+pub use store::{Bucket, Error, Tenancy, Writers};
 pub use stream::{OnFailure, Readers, merged, stream_block};
 pub use superseded::{sources, substitutes, superseded};
 pub use survey::{BlockObjects, ListedBlock};

@@ -32,6 +32,12 @@ impl Bucket {
         Bucket::of_config(file, &read_config(file)?, variable)
     }
 
+    /// As [`Bucket::from_file`], for the content of such a file. `origin` names it in messages.
+    pub fn from_text(origin: &str, text: &str, variable: &dyn Fn(&str) -> Option<String>) -> Result<Bucket, OpenError> {
+        let config = config::parse_object_store(text).map_err(|e| OpenError::Parse(origin.into(), e))?;
+        Bucket::of_config(Path::new(origin), &config, variable)
+    }
+
     /// `file` names the configuration in messages.
     pub(crate) fn of_config(
         file: &Path,

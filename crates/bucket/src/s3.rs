@@ -39,8 +39,8 @@ pub(crate) fn stores_with(
     let settings = Settings { kind: KIND, url: &url, prefix, http: &s3.http, retries_max, part_bytes, stalled_after };
     settings.stores(|requests, retry| {
         let region = Arc::clone(&requests.region);
-        let client =
-            client(s3, &settings, variable, retry, Requests { sends_checksums: s3.sends_checksums, ..requests })?;
+        let S3Config { sends_checksums, lists_by_marker, .. } = *s3;
+        let client = client(s3, &settings, variable, retry, Requests { sends_checksums, lists_by_marker, ..requests })?;
         region.credentials.get_or_init(|| client.credentials().clone());
         Ok(client)
     })

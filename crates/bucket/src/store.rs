@@ -17,6 +17,7 @@ use ulid::Ulid;
 
 use crate::client::{ClientError, Stores};
 use crate::create;
+use crate::http::is_condition_refused;
 use crate::marks::DELETION_MARK;
 use crate::remote::{RemoteReads, is_absent};
 use crate::{CreateOutcome, Manifest, PageCache, s3};
@@ -71,6 +72,7 @@ pub struct Bucket {
     reads: Reads,
     part_bytes: usize,
     tenancy: Arc<dyn Fn() -> Tenancy + Send + Sync>,
+    writers: Writers,
     /// The cluster that answers queries from it.
     pub(crate) reader: Option<Arc<str>>,
 }
@@ -82,6 +84,15 @@ pub enum Tenancy {
     Off,
     /// No answer names a block that may belong to another tenant.
     On,
+}
+
+/// Who closes the ranges of a group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Writers {
+    /// Only this process, so it needs no conditional writes.
+    One,
+    /// Replicas, of which the first one to create a manifest wins.
+    Several,
 }
 
 /// How blocks are read.
@@ -131,12 +142,16 @@ impl Bucket {
     }
 
     fn new(store: Arc<dyn ObjectStore>, reads: Reads, part_bytes: usize) -> Bucket {
-        Bucket { store, reads, part_bytes, tenancy: Arc::new(|| Tenancy::Off), reader: None }
+        Bucket { store, reads, part_bytes, tenancy: Arc::new(|| Tenancy::Off), writers: Writers::Several, reader: None }
     }
 
     /// `tenancy` is asked for each query, because tenants are switched on while a process runs.
     pub fn with_tenancy(self, tenancy: impl Fn() -> Tenancy + Send + Sync + 'static) -> Bucket {
         Bucket { tenancy: Arc::new(tenancy), ..self }
+    }
+
+    pub fn with_writers(self, writers: Writers) -> Bucket {
+        Bucket { writers, ..self }
     }
 
     /// Makes [`crate::Blocks`] hide what other clusters than this one have deleted from their blocks.
@@ -368,8 +383,21 @@ impl Bucket {
 
     /// Creates an object; fails if it exists.
     async fn create(&self, key: &Key, content: Vec<u8>) -> object_store::Result<()> {
+        // Some servers ignore the condition, and some refuse it.
+        if self.is_remote() {
+            match self.store.head(key).await {
+                Ok(_) => {
+                    return Err(object_store::Error::AlreadyExists { path: key.to_string(), source: "found".into() });
+                }
+                Err(object_store::Error::NotFound { .. }) => {}
+                Err(e) => return Err(e),
+            }
+        }
         let options = PutOptions { mode: PutMode::Create, ..PutOptions::default() };
         let created = self.store.put_opts(key, PutPayload::from(content.clone()), options).await;
+        if self.writers == Writers::One && created.as_ref().is_err_and(is_condition_refused) {
+            return self.store.put(key, PutPayload::from(content)).await.map(drop);
+        }
         let Reads::Folder(folder) = &self.reads else { return created.map(drop) };
         if !created.as_ref().is_err_and(create::needs_link) {
             return created.map(drop);

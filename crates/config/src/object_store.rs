@@ -82,6 +82,8 @@ pub struct S3Config {
     /// Whether to connect without TLS.
     pub insecure: bool,
     pub lookup: BucketLookup,
+    /// Whether to use `ListObjects`, for servers without `ListObjectsV2`.
+    pub lists_by_marker: bool,
     pub encryption: Option<ServerSideEncryption>,
     /// Length of each part in a multipart upload.
     pub part_bytes: u64,
@@ -151,7 +153,7 @@ record! {
         part_size: Uint64 = "part_size" [];
         sse_config: RawEncryption = "sse_config" [];
         sts_endpoint: String = "sts_endpoint" [];
-        max_retries: u64 = "max_retries" [];
+        max_retries: i64 = "max_retries" [];
     }
 }
 
@@ -177,9 +179,9 @@ record! {
         insecure_skip_verify: bool = "insecure_skip_verify" [];
         tls_handshake_timeout: DurationMs = "tls_handshake_timeout" [];
         expect_continue_timeout: DurationMs = "expect_continue_timeout" [];
-        max_idle_conns: u64 = "max_idle_conns" [];
-        max_idle_conns_per_host: u64 = "max_idle_conns_per_host" [];
-        max_conns_per_host: u64 = "max_conns_per_host" [];
+        max_idle_conns: i64 = "max_idle_conns" [];
+        max_idle_conns_per_host: i64 = "max_idle_conns_per_host" [];
+        max_conns_per_host: i64 = "max_conns_per_host" [];
         tls_config: RawTls = "tls_config" [];
         disable_compression: bool = "disable_compression" [];
     }
@@ -311,7 +313,7 @@ impl RawHttp {
         StoreHttp {
             idle_timeout: self.idle_conn_timeout,
             response_header_timeout: self.response_header_timeout,
-            idle_per_host_max: self.max_idle_conns_per_host,
+            idle_per_host_max: at_least_zero(self.max_idle_conns_per_host),
             insecure_skip_verify: self.insecure_skip_verify || self.tls_config.insecure_skip_verify,
             ca_file: self.tls_config.ca_file.clone(),
             cert_file: self.tls_config.cert_file.clone(),
@@ -332,6 +334,11 @@ impl RawHttp {
         ];
         others.iter().chain(&own).filter(|(_, is_set)| *is_set).map(|(key, _)| *key).collect()
     }
+}
+
+/// Thanos takes negative numbers, which turn something off or select a default.
+fn at_least_zero(number: i64) -> u64 {
+    u64::try_from(number).unwrap_or(0)
 }
 
 const PART_BYTES: u64 = 64 << 20;
@@ -357,9 +364,6 @@ impl RawS3 {
         if self.aws_sdk_auth && !self.access_key.is_empty() {
             return Err("aws_sdk_auth and access_key are mutually exclusive configurations".to_owned());
         }
-        if self.signature_version2 {
-            return Err("signature_version2 is not supported".to_owned());
-        }
         let credentials = match (self.access_key.is_empty(), self.secret_key.is_empty()) {
             (true, true) => None,
             (false, false) => Some((self.access_key.clone(), self.secret_key.clone())),
@@ -382,10 +386,11 @@ impl RawS3 {
                 "path" => BucketLookup::Path,
                 _ => BucketLookup::Auto,
             },
+            lists_by_marker: self.list_objects_version == "v1",
             encryption: self.sse_config.validate()?,
             part_bytes: self.part_size.0,
             sends_checksums: self.send_content_md5,
-            retries_max: self.max_retries,
+            retries_max: at_least_zero(self.max_retries),
             http: self.http_config.settings(),
             ignored: self.ignored(),
         })
@@ -397,7 +402,8 @@ impl RawS3 {
             ("aws_sdk_auth", self.aws_sdk_auth),
             ("put_user_metadata", !self.put_user_metadata.is_empty()),
             ("trace", self.trace.enable),
-            ("list_objects_version", !self.list_objects_version.is_empty()),
+            // Nearly all servers that take version 2 also take version 4.
+            ("signature_version2", self.signature_version2),
             ("disable_multipart", self.disable_multipart),
             ("sts_endpoint", !self.sts_endpoint.is_empty()),
         ];
@@ -464,6 +470,19 @@ config:
     }
 
     #[test]
+    fn old_signatures_and_negative_numbers_are_taken_as_by_thanos() {
+        let http = "http_config: {max_idle_conns: -1, max_idle_conns_per_host: -1, max_conns_per_host: -1}";
+        let parse = |kind: &str, keys: &str| {
+            parse_object_store(&format!("type: {kind}\nconfig: {{{keys}, max_retries: -1, {http}}}")).unwrap().bucket
+        };
+        let Bucket::S3(s3) = parse("S3", "bucket: a, endpoint: b, signature_version2: true") else { panic!("S3") };
+        assert_eq!((s3.retries_max, s3.http.idle_per_host_max, s3.ignored[0]), (0, 0, "signature_version2"));
+        parse("GCS", "bucket: a, chunk_size_bytes: -1, grpc_conn_pool_size: -1");
+        let retries = "pipeline_config: {max_tries: -1}, reader_config: {max_retry_requests: -1}";
+        parse("AZURE", &format!("storage_account: a, container: c, {retries}"));
+    }
+
+    #[test]
     fn a_bad_store_is_refused_with_a_reason_and_a_place() {
         for (text, expected) in [
             (
@@ -488,10 +507,6 @@ config:
                 "type: S3\nconfig: {bucket: a, endpoint: b, access_key: c}",
                 "create S3 client: no s3 secret_key specified while access_key is present in config file; either both \
                  should be present in config or envvars/IAM should be used.",
-            ),
-            (
-                "type: S3\nconfig: {bucket: a, endpoint: b, signature_version2: true}",
-                "create S3 client: signature_version2 is not supported",
             ),
             (
                 "type: S3\nconfig: {bucket: a, endpoint: b, sse_config: {type: SSE-C}}",

@@ -15,9 +15,10 @@ const OTHERS: &str = "others";
 /// The value of `node` for a problem that nodes have in common, however many of them report it.
 const CLUSTER: &str = "cluster";
 /// Problems of something that nodes have in common: a file, a tenant, a sender, the bucket or another system.
-const SHARED: [&str; 25] = [
+const SHARED: &[&str] = &[
     "NarthexBlocksDamaged",
     "NarthexBucketStateOutdated",
+    "NarthexBucketUnfit",
     "NarthexBucketUnreachable",
     "NarthexClusterNotAdopted",
     "NarthexConfigRejected",

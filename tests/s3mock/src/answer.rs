@@ -7,10 +7,8 @@ use std::ops::Bound;
 use std::time::Duration;
 
 use crate::http::{self, Request, Response};
-use crate::{Nature, Shared, State, Trouble, azure};
+use crate::{Conditions, Nature, Shared, State, Trouble, azure};
 
-/// Number of keys in a page of a listing, unless the client sets one.
-const PAGE_KEYS: usize = 1000;
 /// How often a stalled request checks whether the server was stopped.
 const STALL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -39,6 +37,7 @@ pub(crate) fn serve(shared: &Shared, connection: &TcpStream) -> io::Result<()> {
             Some(Trouble::Conflict) => {
                 error(409, "ConditionalRequestConflict", "A conflicting conditional operation is under way. Try again.")
             }
+            Some(Trouble::Denied) => error(403, "AccessDenied", "Access Denied"),
             Some(Trouble::SlowDown) => error(503, "SlowDown", "Please reduce your request rate."),
             Some(Trouble::StallInBody | Trouble::LoseAnswer) | None => {
                 refusal(&request, &nature).unwrap_or_else(|| answer(&mut shared.state(), &request, body))
@@ -92,7 +91,12 @@ fn refusal(request: &Request, nature: &Nature) -> Option<Response> {
         let what = "Content-MD5 OR x-amz-checksum- HTTP header is required for Put Object requests with Object Lock parameters";
         return Some(error(400, "InvalidRequest", what));
     }
-    None
+    match nature.conditions {
+        Conditions::Refused(status) if request.header("if-none-match") == "*" => {
+            Some(error(status, "NotImplemented", ""))
+        }
+        _ => None,
+    }
 }
 
 fn answer(state: &mut State, request: &Request, body: Vec<u8>) -> Response {
@@ -102,6 +106,7 @@ fn answer(state: &mut State, request: &Request, body: Vec<u8>) -> Response {
         return azure::answer(state, request, body);
     }
     let only_creates = request.header("if-none-match") == "*" || request.header("x-goog-if-generation-match") == "0";
+    let only_creates = only_creates && state.nature.conditions == Conditions::Honoured;
     match request.method.as_str() {
         "GET" if request.is_listing() => list(state, request),
         "GET" | "HEAD" => match state.objects.get(key) {
@@ -176,13 +181,15 @@ fn get(object: &[u8], range: &str) -> Response {
     response(206, headers, &object[start..end])
 }
 
-/// Handles `ListObjectsV2`: returns one page.
+/// Handles `ListObjects` and `ListObjectsV2`: returns one page.
 fn list(state: &State, request: &Request) -> Response {
     let query = |name: &str| request.query.get(name).map_or("", String::as_str);
     let prefix = query("prefix");
     let delimiter = if state.nature.lists_folders { query("delimiter") } else { "" };
-    let keys_max = query("max-keys").parse().unwrap_or(PAGE_KEYS).min(PAGE_KEYS);
-    let after = query("continuation-token").max(query("start-after")).to_owned();
+    let keys_max = query("max-keys").parse().unwrap_or(usize::MAX).min(state.nature.page_keys);
+    let by_token = state.nature.lists_by_token && query("list-type") == "2";
+    let after =
+        if by_token { query("continuation-token").max(query("start-after")) } else { query("marker") }.to_owned();
     let mut from = if after.as_str() < prefix { Bound::Included(prefix.to_owned()) } else { Bound::Excluded(after) };
     let mut page = String::new();
     let mut count = 0;
@@ -192,7 +199,12 @@ fn list(state: &State, request: &Request) -> Response {
             break;
         }
         if count == keys_max {
-            page += &format!("<NextContinuationToken>{}</NextContinuationToken>", escaped(&last));
+            page += "<IsTruncated>true</IsTruncated>";
+            if by_token {
+                page += &format!("<NextContinuationToken>{}</NextContinuationToken>", escaped(&last));
+            } else if !delimiter.is_empty() {
+                page += &format!("<NextMarker>{}</NextMarker>", escaped(&last));
+            }
             break;
         }
         let folder = key[prefix.len()..].split_once(delimiter).filter(|_| !delimiter.is_empty());

@@ -24,7 +24,7 @@ impl Request {
 
     /// Whether the request lists objects.
     pub fn is_listing(&self) -> bool {
-        self.method == "GET" && self.query.contains_key("list-type")
+        self.method == "GET" && self.key.is_empty() && !self.query.contains_key("comp")
     }
 }
 

@@ -31,6 +31,8 @@ pub enum Trouble {
     Conflict,
     /// 503 `SlowDown`. The request has no effect.
     SlowDown,
+    /// 403 `AccessDenied`.
+    Denied,
     /// The request takes effect, but the connection closes without a response.
     LoseAnswer,
 }
@@ -48,6 +50,20 @@ pub struct Nature {
     pub deletes_in_bulk: bool,
     /// Whether uploads without a checksum are rejected, as by buckets with a default retention of Object Lock.
     pub needs_checksum: bool,
+    /// Whether `ListObjectsV2` is supported. Old servers answer it as `ListObjects`.
+    pub lists_by_token: bool,
+    /// Maximum number of keys in a page of a listing.
+    pub page_keys: usize,
+    pub conditions: Conditions,
+}
+
+/// What the server does with `If-None-Match` in an upload.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Conditions {
+    Honoured,
+    Ignored,
+    /// With this status.
+    Refused(u16),
 }
 
 impl Default for Nature {
@@ -58,6 +74,9 @@ impl Default for Nature {
             lists_folders: true,
             deletes_in_bulk: true,
             needs_checksum: false,
+            lists_by_token: true,
+            page_keys: 1000,
+            conditions: Conditions::Honoured,
         }
     }
 }

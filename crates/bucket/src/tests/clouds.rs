@@ -58,6 +58,10 @@ async fn azure_satisfies_the_contract() {
     let requests = mock.take_requests();
     assert!(requests.iter().all(|request| request.header("authorization").starts_with("SharedKey account:")));
     assert!(requests.iter().any(|request| request.query.contains_key("blockid")));
+    assert!(bucket.defects(1).await.unwrap().is_empty());
+    mock.put("a/b/backups//x", *b"x");
+    bucket.survey().await.expect("an odd name does not fail a listing");
+    mock.take_requests();
 
     put(&open(&azure(&url, "SharedAccessSignature=sv=1&sig=a%2Bb", ""), &[]).unwrap(), 0, "a").await;
     let signatures: Vec<_> = mock.take_requests().iter().map(|request| request.query["sig"].clone()).collect();

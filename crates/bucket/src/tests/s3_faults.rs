@@ -1,9 +1,9 @@
 //! S3 with faults. The tests always set credentials, so that the client does not look for those of the machine.
 
-use s3mock::{MockS3, Trouble};
+use s3mock::{Conditions, MockS3, Trouble};
 
 use super::*;
-use crate::s3;
+use crate::{Writers, s3};
 
 /// Longer than a response takes on a busy machine, and short enough for a test.
 const STALLED_AFTER: Duration = Duration::from_millis(250);
@@ -156,4 +156,55 @@ async fn stores_that_cannot_delete_in_bulk_or_want_checksums_are_used() {
     check_upload_in_parts(&bucket, 64 << 20).await;
     bucket.delete(ulid).await.unwrap();
     assert!(mock.keys().iter().all(|key| !key.starts_with(&ulid.to_string())));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_listing_of_an_old_server_is_complete_or_fails() {
+    let (mock, blocks) = with_blocks(&["a", "b", "c"]).await;
+    mock.change(|nature| {
+        nature.lists_by_token = false;
+        nature.page_keys = 2;
+        nature.region = Some("eu-west-1".to_owned());
+    });
+    let error = storage::chain(&blocks.bucket().names().await.unwrap_err());
+    assert!(error.contains("list_objects_version: v1"), "{error}");
+    assert!(blocks.bucket().survey().await.is_err());
+    let by_marker = bucket(&mock, "list_objects_version: v1");
+    assert_eq!(by_marker.names().await.unwrap().len(), 3);
+    assert_eq!(by_marker.survey().await.unwrap().0.len(), 3);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_process_creates_each_manifest_once_without_conditional_writes() {
+    for conditions in [Conditions::Refused(501), Conditions::Refused(400), Conditions::Ignored] {
+        let mock = MockS3::start().unwrap();
+        mock.change(|nature| nature.conditions = conditions);
+        let first = manifest(0, &[Ulid::new()]);
+        if conditions != Conditions::Ignored {
+            let error = storage::chain(&bucket(&mock, "").create_manifest(&first).await.unwrap_err());
+            assert!(error.contains("no conditional writes"), "replicas could overwrite each other: {error}");
+        }
+        let alone = bucket(&mock, "").with_writers(Writers::One);
+        assert_eq!(alone.create_manifest(&first).await.unwrap(), CreateOutcome::Ours);
+        assert_eq!(alone.create_manifest(&manifest(0, &[])).await.unwrap(), CreateOutcome::Theirs(first));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_probe_names_what_a_bucket_lacks() {
+    for (conditions, denied, expected) in [
+        (Conditions::Honoured, "", vec![]),
+        (Conditions::Ignored, "", vec!["ignores the condition"]),
+        (Conditions::Refused(501), "DELETE", vec!["refuses conditional writes", "delete debug/"]),
+        (Conditions::Honoured, "PUT", vec!["put debug/"]),
+        (Conditions::Honoured, "GET", vec!["get debug/"]),
+    ] {
+        let mock = MockS3::start().unwrap();
+        mock.change(|nature| nature.conditions = conditions);
+        mock.doom(Trouble::Denied, usize::MAX, move |request| request.method == denied && !request.is_listing());
+        let found = bucket(&mock, "").defects(1).await.unwrap();
+        assert_eq!(found.len(), expected.len(), "{found:?}");
+        assert!(found.iter().zip(expected).all(|(defect, text)| storage::chain(defect).contains(text)), "{found:?}");
+        assert_eq!(mock.keys().len(), usize::from(denied == "DELETE"));
+    }
 }

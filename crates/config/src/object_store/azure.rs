@@ -2,7 +2,7 @@
 
 use model::DurationMs;
 
-use super::{RawHttp, StoreHttp};
+use super::{RawHttp, StoreHttp, at_least_zero};
 use crate::cloud_login::AzureIdentity;
 use crate::scrape_config::given;
 use crate::secret::Secret;
@@ -49,7 +49,7 @@ record! {
         container: String = "container" [];
         endpoint: String = "endpoint" [];
         user_assigned_id: String = "user_assigned_id" [];
-        max_retries: u64 = "max_retries" [];
+        max_retries: i64 = "max_retries" [];
         reader_config: RawReader = "reader_config" [];
         pipeline_config: RawPipeline = "pipeline_config" [];
         http_config: RawHttp = "http_config" [];
@@ -59,13 +59,13 @@ record! {
 
 record! {
     pub(crate) struct RawReader as "azure.ReaderConfig" in "azure.ReaderConfig" [] {
-        max_retry_requests: u64 = "max_retry_requests" [];
+        max_retry_requests: i64 = "max_retry_requests" [];
     }
 }
 
 record! {
     pub(crate) struct RawPipeline as "azure.PipelineConfig" in "azure.PipelineConfig" [] {
-        max_tries: u64 = "max_tries" [];
+        max_tries: i64 = "max_tries" [];
         try_timeout: DurationMs = "try_timeout" [];
         retry_delay: DurationMs = "retry_delay" [];
         max_retry_delay: DurationMs = "max_retry_delay" [];
@@ -99,7 +99,7 @@ impl RawAzure {
             container: self.container.clone(),
             url: url.trim_end_matches('/').to_owned(),
             access,
-            retries_max: if pipeline.max_tries == 0 { self.max_retries } else { pipeline.max_tries },
+            retries_max: at_least_zero(if pipeline.max_tries == 0 { self.max_retries } else { pipeline.max_tries }),
             http: self.http_config.settings(),
             ignored: self.http_config.ignored_with(&set),
         })

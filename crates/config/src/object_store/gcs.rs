@@ -1,6 +1,6 @@
 //! `type: GCS`. Source: `providers/gcs/gcs.go` of thanos-io/objstore.
 
-use super::{RawHttp, StoreHttp};
+use super::{RawHttp, StoreHttp, at_least_zero};
 use crate::secret::Secret;
 use crate::yaml::record;
 
@@ -25,10 +25,10 @@ record! {
         bucket: String = "bucket" [];
         service_account: Secret = "service_account" [];
         use_grpc: bool = "use_grpc" [];
-        grpc_conn_pool_size: u64 = "grpc_conn_pool_size" [];
+        grpc_conn_pool_size: i64 = "grpc_conn_pool_size" [];
         http_config: RawHttp = "http_config" [];
-        chunk_size_bytes: u64 = "chunk_size_bytes" [];
-        max_retries: u64 = "max_retries" [];
+        chunk_size_bytes: i64 = "chunk_size_bytes" [];
+        max_retries: i64 = "max_retries" [];
     }
 }
 
@@ -45,8 +45,8 @@ impl RawGcs {
         Ok(GcsConfig {
             bucket: self.bucket.clone(),
             service_account: Some(self.service_account.clone()).filter(|key| !key.is_empty()),
-            part_bytes: self.chunk_size_bytes,
-            retries_max: self.max_retries,
+            part_bytes: at_least_zero(self.chunk_size_bytes),
+            retries_max: at_least_zero(self.max_retries),
             http: self.http_config.settings(),
             ignored: self.http_config.ignored_with(&set),
         })

@@ -17,6 +17,8 @@ pub(super) fn read<'a>(role: &str, flags: impl Iterator<Item = &'a Arg>, given: 
             Some((name.to_owned(), RetentionFlags::from_arg_matches(given).ok()?.time().to_string()))
         }
         name @ "web.enable-remote-write-receiver" => Some((name.to_owned(), "true".to_owned())),
+        // It can hold credentials.
+        name @ "objstore.config" if !text(flag, given).is_empty() => Some((name.to_owned(), "<secret>".to_owned())),
         name => Some((name.to_owned(), text(flag, given))),
     };
     flags.filter_map(entry).collect()
@@ -65,6 +67,14 @@ mod tests {
         check(&format!("narthex {flags}"), &expected);
         let ruler = "narthex ruler --cluster.control-plane=a:1,b:2 --cluster.node-id=n --cluster.zone=z";
         check(ruler, &[("cluster.control-plane", Some("a:1,b:2")), ("config.file", Some(""))]);
+    }
+
+    #[test]
+    fn the_text_of_a_bucket_stands_for_its_file_and_is_not_shown() {
+        let node = "--cluster.control-plane=a:1 --cluster.node-id=n --cluster.zone=z";
+        for role in ["all --objstore.compact".to_owned(), format!("ingester {node}"), format!("store {node}")] {
+            check(&format!("narthex {role} --objstore.config=hunter2"), &[("objstore.config", Some("<secret>"))]);
+        }
     }
 
     #[test]

@@ -3,13 +3,13 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use bucket::{Bucket, OpenError, PageCache};
+use bucket::{Bucket, OpenError, PageCache, Writers};
 use clap::{Arg, Args, ValueEnum};
 use config::ByteSize;
 use model::DurationMs;
 
 use super::{byte_size, model_duration};
-use crate::environment;
+use crate::{bucket_probe, environment};
 
 /// How often the log is synced with `--wal.sync=interval`.
 const SYNC_INTERVAL: Duration = Duration::from_millis(100);
@@ -26,21 +26,43 @@ pub(crate) struct StorageFlags {
 pub(crate) struct BucketFlags {
     /// Object store of the blocks, in Thanos' form; a local directory without it.
     #[arg(long = "objstore.config-file", value_name = "FILE")]
-    pub(crate) objstore_config_file: Option<PathBuf>,
+    objstore_config_file: Option<PathBuf>,
+    /// The content of such a file, in its place.
+    #[arg(long = "objstore.config", value_name = "YAML", conflicts_with = "objstore_config_file")]
+    objstore_config: Option<String>,
 }
 
-/// `--objstore.config-file` in a cluster.
+/// `--objstore.config-file` in a cluster. clap does not require a flag that conflicts with a given one.
 pub(crate) fn required_bucket(flag: Arg) -> Arg {
     flag.required(true).help("Object store of the blocks, in Thanos' form")
 }
 
 impl BucketFlags {
+    pub(crate) fn is_given(&self) -> bool {
+        self.objstore_config_file.is_some() || self.objstore_config.is_some()
+    }
+
     /// The object store, or the folder `bucket` of the data directory without one.
     pub(crate) fn open(&self, storage: &StorageFlags) -> Result<Bucket, OpenError> {
-        match &self.objstore_config_file {
-            Some(file) => Bucket::from_file(file, &environment::variable),
-            None => Ok(Bucket::local(&storage.path.join("bucket"))?),
+        match (&self.objstore_config_file, &self.objstore_config) {
+            (Some(file), _) => Bucket::from_file(file, &environment::variable),
+            (None, Some(text)) => Bucket::from_text("--objstore.config", text, &environment::variable),
+            (None, None) => Ok(Bucket::local(&storage.path.join("bucket"))?),
         }
+    }
+
+    /// As [`BucketFlags::open`], and probes a remote bucket in the background.
+    pub(crate) fn open_to_write(
+        &self,
+        storage: &StorageFlags,
+        writers: Writers,
+        metrics: &server::Metrics,
+    ) -> Result<Bucket, OpenError> {
+        let bucket = self.open(storage)?.with_writers(writers);
+        if bucket.is_remote() {
+            tokio::spawn(bucket_probe::run(bucket.clone(), writers, metrics.health().clone()));
+        }
+        Ok(bucket)
     }
 }
 

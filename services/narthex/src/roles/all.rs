@@ -58,7 +58,7 @@ async fn serve(flags: &AllFlags, values: FlagValues) -> anyhow::Result<()> {
     info!(retention = if retention.is_empty() { "for ever" } else { &retention }, "configuration loaded");
     let data = DataDir::open(&flags.storage.path)?;
     let incarnation = data.incarnation;
-    let bucket = flags.bucket.open(&flags.storage)?;
+    let bucket = flags.bucket.open_to_write(&flags.storage, bucket::Writers::One, metrics)?;
     let cache = flags.page_cache.open(&flags.storage, bucket.is_remote() || flags.foreign.is_given(), metrics);
     let foreign = flags.foreign.open(Some(&cache), &flags.query.memory, metrics)?;
     let bucket = bucket.with_cache(&cache);

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use bucket::Blocks;
+use bucket::{Blocks, Writers};
 use clap::{Arg, Args};
 use cluster::{Command, NewRuleGroup, Role};
 use compactor::{
@@ -41,7 +41,8 @@ pub(crate) struct CompactorFlags {
     /// Size of a window of time up to which the blocks of different groups are merged into one.
     #[arg(long = "compactor.small-window-size", value_name = "SIZE", default_value = "1GiB", value_parser = byte_size)]
     pub(crate) small_window: ByteSize,
-    /// Keep deletions in force after their samples have left the blocks. Needed if queries read endpoints.
+    /// Keep deletions in force after their samples have left the blocks. Needed if queries read endpoints or
+    /// foreign buckets.
     #[arg(long = "compactor.keep-deletions")]
     pub(crate) keep_deletions: bool,
 }
@@ -68,7 +69,8 @@ async fn start_role(node: &Node, flags: &CompactorFlags, values: FlagValues) -> 
     let policy = flags.policy()?;
     let storage = &flags.node.storage.path;
     let tenants = node.access.tenants().clone();
-    let bucket = flags.bucket.open(&flags.node.storage)?.with_tenancy(tenancy(tenants.clone(), node.map.clone()));
+    let bucket = flags.bucket.open_to_write(&flags.node.storage, Writers::Several, &node.metrics)?;
+    let bucket = bucket.with_tenancy(tenancy(tenants.clone(), node.map.clone()));
     let time = SettledTime::open(storage)?;
     time.report_to(node.metrics.health());
     let metrics = Metrics::default();

@@ -91,6 +91,7 @@ async fn start_role(node: &Node, flags: &IngesterFlags, values: FlagValues) -> a
 fn node_config(node: &Node, flags: &IngesterFlags, config: watch::Receiver<Arc<config::Config>>) -> NodeConfig {
     let bucket = flags.bucket.clone();
     let storage = flags.node.storage.clone();
+    let metrics = node.metrics.clone();
     let held = node.held.clone();
     let reporter = node.reporter.clone();
     let connections = node.connections.clone();
@@ -102,7 +103,7 @@ fn node_config(node: &Node, flags: &IngesterFlags, config: watch::Receiver<Arc<c
         tenants: node.access.tenants().clone(),
         log_bytes_max: flags.wal_retention_bytes,
         config,
-        open_bucket: Box::new(move || bucket.open(&storage)),
+        open_bucket: Box::new(move || bucket.open_to_write(&storage, bucket::Writers::Several, &metrics)),
         map: node.map.clone(),
         map_age: Box::new(move || held.age()),
         had_map: node.had_map,

@@ -116,9 +116,10 @@ impl AllFlags {
     }
 
     pub(crate) fn block_location(&self) -> BlockLocation {
-        match self.bucket.objstore_config_file {
-            None => BlockLocation::Disk,
-            Some(_) => BlockLocation::ObjectStore { merges: self.objstore_compact },
+        if self.bucket.is_given() {
+            BlockLocation::ObjectStore { merges: self.objstore_compact }
+        } else {
+            BlockLocation::Disk
         }
     }
 }

@@ -1,0 +1,79 @@
+//! Probes the bucket of a role that writes, and lists what it lacks as problems.
+
+use std::hash::{BuildHasher, RandomState};
+use std::time::Duration;
+
+use bucket::{Bucket, Defect, Writers};
+use health::{Problem, Registry};
+use model::DurationMs;
+use server::clock;
+use tracing::warn;
+
+const NAME: &str = "NarthexBucketUnfit";
+const RETRY_INTERVAL: Duration = Duration::from_secs(60);
+/// A problem lasts until a probe no longer finds it.
+const LASTS: DurationMs = DurationMs::hours(100 * 365 * 24);
+
+/// Probes until the bucket has all that these writers need.
+pub(crate) async fn run(bucket: Bucket, writers: Writers, health: Registry) {
+    // Nodes that start together must not delete each other's object.
+    let name = RandomState::new().hash_one(());
+    let mut listed: Vec<Problem> = Vec::new();
+    loop {
+        // An unreachable bucket has a problem of its own.
+        if let Ok(defects) = bucket.defects(name).await {
+            let problems: Vec<Problem> = defects.iter().map(|defect| problem(defect, writers)).collect();
+            for old in listed.iter().filter(|old| problems.iter().all(|new| new.subject != old.subject)) {
+                health.resolve(NAME, &old.subject);
+            }
+            for new in &problems {
+                if listed.iter().all(|old| old.subject != new.subject) {
+                    warn!(problem = new.description, "the probe of the bucket found a defect");
+                }
+                health.report(new.clone(), clock::now(), LASTS);
+            }
+            if problems.iter().all(|problem| problem.severity == health::Severity::Info) {
+                return;
+            }
+            listed = problems;
+        }
+        tokio::time::sleep(RETRY_INTERVAL).await;
+    }
+}
+
+fn problem(defect: &Defect, writers: Writers) -> Problem {
+    const CONDITIONS: &str = "conditional writes";
+    const OTHER_STORE: &str = "Use a store that has them, or a single process.";
+    let text = format!("The bucket {}.", storage::chain(defect));
+    match (defect, writers) {
+        (Defect::RefusesConditions | Defect::IgnoresConditions, Writers::One) => {
+            Problem::info(NAME, CONDITIONS, text, "A single process works without them. A cluster would not.")
+        }
+        (Defect::RefusesConditions, Writers::Several) => {
+            Problem::critical(NAME, CONDITIONS, text + " No range can be closed.", OTHER_STORE)
+        }
+        (Defect::IgnoresConditions, Writers::Several) => {
+            Problem::critical(NAME, CONDITIONS, text + " Replicas can overwrite each other's manifests.", OTHER_STORE)
+        }
+        (Defect::Unlisted, _) => Problem::warning(NAME, "listings", text, "Use a store with consistent listings."),
+        (Defect::Request(e), _) => {
+            let action = if let bucket::Error::Store { action, .. } = e { action } else { "requests" };
+            Problem::warning(NAME, action, text, "Allow Narthex to put, get, list and delete objects.")
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use health::Severity;
+
+    use super::*;
+
+    #[test]
+    fn only_a_cluster_needs_conditional_writes() {
+        for defect in [Defect::RefusesConditions, Defect::IgnoresConditions] {
+            assert_eq!(problem(&defect, Writers::One).severity, Severity::Info);
+            assert_eq!(problem(&defect, Writers::Several).severity, Severity::Critical);
+        }
+    }
+}
