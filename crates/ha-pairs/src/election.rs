@@ -80,7 +80,7 @@ struct Pause {
 #[derive(Clone, Copy, Debug, Default)]
 struct Final {
     newest: Option<TimestampMs>,
-    lead: DurationMs,
+    lead: Option<DurationMs>,
     pending_since: Option<TimestampMs>,
     held_until: Option<TimestampMs>,
     waiting_since: Option<TimestampMs>,
@@ -170,7 +170,7 @@ impl WatchedPair {
         for replica in &report.replicas {
             let known = pause.replicas.entry(replica.name.clone()).or_default();
             known.newest = known.newest.max(Some(replica.newest));
-            known.lead = known.lead.max(replica.lead);
+            known.lead = known.lead.max((replica.progress > TimestampMs::MIN).then_some(replica.lead));
             known.pending_since = known.pending_since.into_iter().chain(replica.pending_since).min();
             known.held_until = known.held_until.max(replica.held_until);
             known.waiting_since = known.waiting_since.into_iter().chain(replica.waiting_since).min();
@@ -312,8 +312,12 @@ impl WatchedPair {
     fn replacement(&self, pair: &Pair, pause: &Pause, successor: &PairName) -> PairStep {
         let [old, new] = [&pair.owner, successor].map(|name| pause.replicas.get(name).copied().unwrap_or_default());
         let progress = |name| self.replicas.get(name).map(|replica| replica.progress);
-        // A clock that is ahead gives later timestamps to older values. They would look like a counter reset.
-        let lead = Some(DurationMs(new.lead.0.saturating_sub(old.lead.0))).filter(|lead| *lead > CLOCK_TOLERANCE);
+        // If the successor's clock is ahead of the owner's, it gives later timestamps to older values. They would look
+        // like a counter reset. Late samples count as a clock that is behind only for the owner, and up to a timeout.
+        let new_lead = new.lead.unwrap_or_default().max(DurationMs::ZERO);
+        let old_lead = old.lead.filter(|lead| lead.0 >= -self.timeout.0).unwrap_or_default();
+        let lead = Some(DurationMs(new_lead.0.saturating_sub(old_lead.0))).filter(|lead| *lead > CLOCK_TOLERANCE);
+        let margin = if new_lead > DurationMs::ZERO { LEAD_MARGIN } else { DurationMs::ZERO };
         let old_newest = old.newest.max(progress(&pair.owner)).filter(|newest| *newest > TimestampMs::MIN);
         let after_old = old_newest.map(|newest| newest + CLOCK_TOLERANCE);
         // The old owner keeps the time for which its successor has no samples: it may return with a backlog.
@@ -325,7 +329,7 @@ impl WatchedPair {
             |at: TimestampMs| held_until.is_some_and(|held| Some(held) > old_newest && at - held <= self.timeout);
         let before_new = waiting.filter(|at| !follows_held(*at)).or(pending);
         let until = after_old.max(before_new).or(progress(successor)).map_or(pair.since, |at| at.max(pair.since));
-        let since = lead.map_or(until, |lead| until + lead + LEAD_MARGIN);
+        let since = lead.map_or(until, |lead| until + lead + margin);
         PairStep::Replace { paused: pause.version, until, owner: successor.clone(), since }
     }
 }

@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use cluster::PairName;
 use model::DurationMs;
 
 /// How a tenant's pairs are recognised, and when they fail over.
@@ -49,6 +50,19 @@ impl PairLabelMatch<'_> {
         key.extend_from_slice(&self.cluster.len().to_le_bytes());
         key.extend_from_slice(self.cluster);
         key.extend_from_slice(self.replica);
+    }
+}
+
+/// The pair of a replica. The Prometheus Operator gives all shards the same cluster label, although they scrape different
+/// targets. It names the pods of all but the first shard `…-shard-N-M`, so each of these shards is a pair of its own.
+pub(crate) fn pair_of(cluster: PairName, replica: &PairName) -> PairName {
+    let is_number = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
+    let numbers = replica.as_str().rsplit_once("-shard-").and_then(|(_, numbers)| numbers.split_once('-'));
+    match numbers {
+        Some((shard, pod)) if is_number(shard) && is_number(pod) => {
+            PairName::new(&format!("{}/shard-{shard}", cluster.as_str())).unwrap_or(cluster)
+        }
+        _ => cluster,
     }
 }
 

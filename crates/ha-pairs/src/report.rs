@@ -26,7 +26,8 @@ pub struct ReplicaReport {
     pub progress: TimestampMs,
     /// The newest timestamp, by the replica's own clock.
     pub newest: TimestampMs,
-    /// How far that clock is ahead, at least.
+    /// How far that clock is ahead, at least. If it is negative, the clock is behind by that much at most: the delay of
+    /// sending looks the same.
     pub lead: DurationMs,
     /// The oldest sample that is held, or that the replica has to send again.
     pub pending_since: Option<TimestampMs>,

@@ -128,8 +128,8 @@ impl<'a> Survey<'a> {
             return None;
         }
         let name = |bytes| PairName::new(std::str::from_utf8(bytes).ok()?);
-        let cluster = name(found.cluster)?;
         let replica = name(found.replica)?;
+        let cluster = labels::pair_of(name(found.cluster)?, &replica);
         let none = Times::NONE;
         self.places.insert(self.key.clone(), self.senders.len());
         self.senders.push(Sender {

@@ -11,6 +11,8 @@ use crate::survey::Sender;
 const RETRY_WITHIN: DurationMs = DurationMs::mins(1);
 /// Each new leader begins the owner's wait after a gap again. It lasts at most as long as this many.
 const GAP_WAITS_MAX: i64 = 4;
+/// A clock is taken to lose at most one second in this many. Samples that fall behind faster are a backlog.
+const DRIFT_DIVISOR: i64 = 300;
 
 pub(super) struct SeenPair {
     pub(super) timeout: DurationMs,
@@ -44,6 +46,8 @@ pub(super) struct SeenReplica {
     newest_ahead: TimestampMs,
     /// The current period and the one before.
     periods: [Period; 2],
+    /// The newest sample of the request that came with the least delay, and the time of its arrival.
+    fastest: Option<(TimestampMs, TimestampMs)>,
     waiting: Option<PendingRetries>,
 }
 
@@ -163,6 +167,7 @@ impl SeenReplica {
             newest_on_time: never,
             newest_ahead: never,
             periods: Default::default(),
+            fastest: None,
             waiting: None,
         }
     }
@@ -177,6 +182,14 @@ impl SeenReplica {
         current.lead = current.lead.max(sender.ahead.newest - now);
         self.newest_on_time = self.newest_on_time.max(sender.on_time.newest);
         self.newest_ahead = self.newest_ahead.max(sender.ahead.newest);
+        let newest = sender.on_time.newest;
+        let is_fastest = self.fastest.is_none_or(|(sample, arrival)| {
+            let drift = DurationMs((now - arrival).0.abs() / DRIFT_DIVISOR);
+            newest + drift - now >= sample - arrival
+        });
+        if sender.on_time.count > 0 && is_fastest {
+            self.fastest = Some((newest, now));
+        }
         let progress = if sender.ahead.count > 0 && self.is_ahead() { now } else { sender.on_time.newest.min(now) };
         (self.progress, self.last_request) = (self.progress.max(progress), now);
         progress
@@ -223,7 +236,8 @@ impl SeenReplica {
         let (newest, lead) = if self.is_ahead() {
             (self.newest_ahead.max(self.newest_on_time), current.lead.max(before.lead))
         } else {
-            (self.newest_on_time, DurationMs::ZERO)
+            let lead = self.fastest.map_or(DurationMs::ZERO, |(sample, arrival)| sample - arrival);
+            (self.newest_on_time, lead.min(DurationMs::ZERO))
         };
         let waiting_since = waiting.map(|waiting| waiting.oldest_sample);
         ReplicaReport {

@@ -211,6 +211,39 @@ fn one_target_with_timestamps_in_the_future_makes_no_gap() {
 }
 
 #[test]
+fn the_successor_begins_later_if_the_owners_clock_is_behind_but_not_for_its_backlog() {
+    // The owner's samples up to second 1000 arrive 4 s late: all of them, or only the last ones.
+    for (late_since, stored) in [(0, &["b@1006", "b@1035"][..]), (980, &["b@1003", "b@1006", "b@1035"])] {
+        let mut world = World::new(10);
+        world.restart(900);
+        for at in (910..=1000).step_by(10) {
+            assert_eq!(world.send_at(if at < late_since { at } else { at + 4 }, &[of("a", at)]), Ok(204));
+        }
+        world.stored.clear();
+        assert_eq!(world.send_at(1006, &[of("b", 1003), of("b", 1006)]), Ok(202));
+        world.drain([("b", 1035, &[1035])]);
+        assert_eq!(world.stored, stored);
+    }
+}
+
+#[test]
+fn each_shard_of_the_operator_is_a_pair_of_its_own() {
+    let mut world = World::new(10);
+    let send = |world: &mut World, replica| world.send(&[sample("m", replica, 100_000, 1.0)]);
+    for first in ["prometheus-k8s-shard-1-0", "prometheus-k8s-shard-12-1"] {
+        assert!(matches!(send(&mut world, first), Err(Wait::NewPair { .. })));
+        world.until(world.now + 1);
+        assert_eq!(send(&mut world, first), Ok(204));
+    }
+    for standby in ["prometheus-k8s-shard-1-1", "prometheus-k8s-1", "prometheus-shard-eu-1"] {
+        assert_eq!(send(&mut world, standby), Ok(202), "{standby}");
+    }
+    let pairs = Vec::from_iter(world.state.map().pairs().iter().map(|(key, _)| key.cluster.as_str()));
+    assert_eq!(pairs, ["c", "c/shard-1", "c/shard-12"]);
+    assert_eq!(world.stored, ["b@100", "b@100"]);
+}
+
+#[test]
 fn samples_outside_of_the_accepted_times_are_left_to_the_writer_and_are_no_progress() {
     let mut world = World::new(10);
     assert_eq!(world.send_at(130, &[of("a", 4000), of("b", 4001)]), Ok(204));

@@ -20,6 +20,8 @@ const SERIES: [&str; 3] = ["x", "y", "z"];
 const REPLICAS: [&str; 2] = ["a", "b"];
 const DISTRIBUTORS: usize = 3;
 const LEAD: i64 = 120_000;
+/// How far a clock is behind. With a timeout or more, its replica would not stay the owner.
+const LOSS: i64 = 12_000;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Fault {
@@ -41,6 +43,7 @@ enum Fault {
     StandbyLags,
     StandbyClockAhead,
     OwnerClockAhead,
+    OwnerClockBehind,
 }
 
 /// What happens to distributors and the leader during an outage.
@@ -227,6 +230,7 @@ fn replicas(fault: Fault, random: &mut Random) -> [Replica; 2] {
         Fault::StandbyLags => b.lag = steps(10_000, 90_000),
         Fault::StandbyClockAhead => b.lead = LEAD,
         Fault::OwnerClockAhead => a.lead = LEAD,
+        Fault::OwnerClockBehind => a.lead = -LOSS,
     }
     [a, b]
 }
@@ -271,6 +275,7 @@ fn simulate(fault: Fault, seed: u64) {
         Fault::None => INTERVAL,
         Fault::BothDown => a.down.end.max(b.down.end) - a.down.start.min(b.down.start) + 3 * INTERVAL,
         Fault::StandbyClockAhead => LEAD + 4 * INTERVAL,
+        Fault::OwnerClockBehind => LOSS + 3 * INTERVAL,
         _ => 3 * INTERVAL,
     };
     // Each new leader waits a timeout. Staleness markers are stored when no replica has taken over after three.
@@ -314,6 +319,7 @@ fn one_replica_is_stored_for_each_time_counters_never_fall_and_gaps_are_short() 
             Fault::StandbyLags,
             Fault::StandbyClockAhead,
             Fault::OwnerClockAhead,
+            Fault::OwnerClockBehind,
         ] {
             simulate(fault, random.bits());
         }
