@@ -21,6 +21,7 @@ mod manager;
 mod metrics;
 mod outages;
 mod pace;
+mod pairs;
 mod problem_alerts;
 mod problems;
 mod retries;

@@ -116,6 +116,7 @@ impl Sources {
         }
         groups.retain(|group| self.tenants.runs(&group.tenant));
         remove_forged(&mut groups);
+        crate::pairs::outlast_failovers(&mut groups, &self.tenants);
         (groups, refused)
     }
 
