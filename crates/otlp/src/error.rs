@@ -30,6 +30,8 @@ pub(crate) enum Invalid {
     Temporality(Excerpt),
     #[error("empty data points. {0} is dropped")]
     NoPoints(Excerpt),
+    #[error("a point of metric {} has no value", .0.quoted())]
+    NoValue(Excerpt),
     #[error("normalization for metric {} resulted in empty name", .0.quoted())]
     EmptyMetricName(Excerpt),
     #[error("normalization for metric {} resulted in invalid name {}", .0.quoted(), .1.quoted())]
@@ -54,7 +56,7 @@ pub(crate) enum Invalid {
     TotalsFull(usize),
 }
 
-/// Either of the two.
+/// An error of the whole request, or of a part.
 #[derive(Debug)]
 pub(crate) enum Fault {
     Request(RequestError),

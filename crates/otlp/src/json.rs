@@ -17,8 +17,11 @@ use Type::{Bool, Bytes, Double, Fixed, Id, Int, Of, SignedFixed, Temporality, Te
 
 /// The memory of a field's tag and length.
 const FIELD_BYTES: usize = 8;
+/// The copies of a text while it is decoded: two parsers unescape it into buffers that double, and one is returned.
+const TEXT_COPIES: usize = 5;
 
 pub fn from_json(json: &[u8], room: &mut Room<'_>) -> Result<Vec<u8>, RequestError> {
+    room.take(parser_bytes(json))?;
     let mut out = Vec::new();
     let mut parser = serde_json::Deserializer::from_slice(json);
     let parsed = parser.deserialize_any(Object { message: Message::Request, out: &mut out, room });
@@ -27,6 +30,37 @@ pub fn from_json(json: &[u8], room: &mut Room<'_>) -> Result<Vec<u8>, RequestErr
         Err(_) if room.is_exceeded() => Err(RequestError::NoRoom),
         Err(error) => Err(error.into()),
     }
+}
+
+/// The memory of the parser, which cannot ask for it: copies of the longest text, and a stack for values that it skips.
+fn parser_bytes(json: &[u8]) -> usize {
+    let mut longest = 0;
+    let mut depth = 0_usize;
+    let mut deepest = 0;
+    let mut rest = json.iter();
+    while let Some(byte) = rest.next() {
+        match byte {
+            b'[' | b'{' => {
+                depth += 1;
+                deepest = deepest.max(depth);
+            }
+            b']' | b'}' => depth = depth.saturating_sub(1),
+            b'"' => {
+                let before = rest.len();
+                while rest.find(|byte| matches!(byte, b'"' | b'\\')) == Some(&b'\\') {
+                    rest.next();
+                }
+                longest = longest.max(before - rest.len());
+            }
+            _ => {}
+        }
+    }
+    TEXT_COPIES * longest + 2 * deepest
+}
+
+/// The error for a text in the place of an object or a list. That of the parser would quote all of it.
+fn misplaced_text<E: de::Error>(expected: &dyn de::Expected) -> E {
+    E::invalid_type(de::Unexpected::Other("string"), expected)
 }
 
 #[derive(Clone, Copy)]
@@ -234,10 +268,14 @@ impl<'de> Visitor<'de> for Object<'_, '_> {
         Ok(())
     }
 
+    fn visit_str<E: de::Error>(self, _: &str) -> Result<(), E> {
+        Err(misplaced_text(&self))
+    }
+
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
         while let Some(field) = map.next_key_seed(Key(self.message))? {
             match field {
-                Some(field) => map.next_value_seed(Value { field, out: self.out, room: self.room })?,
+                Some(field) => map.next_value_seed(Value { field, is_item: false, out: self.out, room: self.room })?,
                 None => map.next_value::<IgnoredAny>().map(drop)?,
             }
         }
@@ -248,6 +286,8 @@ impl<'de> Visitor<'de> for Object<'_, '_> {
 /// Writes the value of a field.
 struct Value<'a, 'r> {
     field: Field,
+    /// Whether it is an item of a list.
+    is_item: bool,
     out: &'a mut Vec<u8>,
     room: &'a mut Room<'r>,
 }
@@ -264,6 +304,10 @@ impl<'de> DeserializeSeed<'de> for Value<'_, '_> {
         // The parser itself rounds floats wrongly in the last digit.
         let json = <&RawValue as de::Deserialize>::deserialize(parser)?.get();
         self.room.take(2 * FIELD_BYTES + json.len()).map_err(de::Error::custom)?;
+        // `null` stands for a missing field. In a list, the counts after it would move to other buckets.
+        if json == "null" && !self.is_item {
+            return Ok(());
+        }
         put_scalar(self.out, number, field_type, json)
             .ok_or_else(|| de::Error::custom(format_args!("invalid value of {key}")))
     }
@@ -280,12 +324,16 @@ impl<'de> Visitor<'de> for Value<'_, '_> {
         Ok(())
     }
 
+    fn visit_str<E: de::Error>(self, _: &str) -> Result<(), E> {
+        Err(misplaced_text(&self))
+    }
+
     fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<(), A::Error> {
         let Field(key, number, field_type, LIST) = self.field else {
             return Err(de::Error::invalid_type(de::Unexpected::Seq, &self));
         };
         let field = Field(key, number, field_type, ONE);
-        while list.next_element_seed(Value { field, out: self.out, room: self.room })?.is_some() {}
+        while list.next_element_seed(Value { field, is_item: true, out: self.out, room: self.room })?.is_some() {}
         Ok(())
     }
 
@@ -299,9 +347,6 @@ impl<'de> Visitor<'de> for Value<'_, '_> {
 
 /// Returns `None` if the value is invalid.
 fn put_scalar(out: &mut Vec<u8>, number: u64, field_type: Type, json: &str) -> Option<()> {
-    if json == "null" {
-        return Some(());
-    }
     let quoted = json.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
     let text = match quoted {
         Some(text) if text.contains('\\') => Cow::Owned(serde_json::from_str::<String>(json).ok()?),
@@ -337,4 +382,44 @@ fn from_hex(text: &str) -> Option<Vec<u8>> {
     let (pairs, []) = text.as_bytes().as_chunks::<2>() else { return None };
     let digit = |b: &u8| char::from(*b).to_digit(16);
     pairs.iter().map(|[high, low]| Some((digit(high)? << 4 | digit(low)?) as u8)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn error_of(json: &str, room_bytes: usize) -> String {
+        let mut grow = |bytes| (bytes <= room_bytes).then_some(bytes);
+        from_json(json.as_bytes(), &mut Room::new(&mut grow)).err().map(|error| error.to_string()).unwrap_or_default()
+    }
+
+    #[test]
+    fn an_error_does_not_quote_the_request() {
+        let long = "\x7f".repeat(10_000);
+        for json in [r#""?""#, r#"{"resourceMetrics": "?"}"#, r#"{"resourceMetrics": [{"resource": "?"}]}"#] {
+            let error = error_of(&json.replace('?', &long), usize::MAX);
+            assert!(error.starts_with("invalid JSON: invalid type: string, expected a") && error.len() < 200, "{json}");
+        }
+    }
+
+    #[test]
+    fn the_buffers_of_the_parser_count_for_the_room() {
+        let escapes = r#"\"\\"#.repeat(5000);
+        for json in
+            [format!(r#"{{"{escapes}": 1}}"#), format!(r#"{{"x": {}{}}}"#, "[".repeat(10_000), "]".repeat(10_000))]
+        {
+            assert_eq!(error_of(&json, 10_000), "the request needs too much memory");
+            assert_eq!(error_of(&json, 1_000_000), "");
+        }
+        let many_short = format!(r#"{{"x": [{}0]}}"#, r#"["[\"["],"#.repeat(10_000));
+        assert_eq!(error_of(&many_short, 100), "");
+    }
+
+    #[test]
+    fn null_is_no_count_of_a_bucket() {
+        let json = r#"{"resourceMetrics": [{"scopeMetrics": [{"metrics": [{"histogram": {"dataPoints": [?]}}]}]}]}"#;
+        assert_eq!(error_of(&json.replace('?', r#"{"sum": null, "bucketCounts": null}"#), 1000), "");
+        let error = error_of(&json.replace('?', r#"{"bucketCounts": [1, null, 2]}"#), 1000);
+        assert!(error.starts_with("invalid JSON: invalid value of bucketCounts"), "{error}");
+    }
 }

@@ -169,7 +169,7 @@ pub(crate) struct Values<'a> {
     pub(crate) at_ms: i64,
     /// The series has ended.
     pub(crate) is_stale: bool,
-    pub(crate) number: f64,
+    pub(crate) number: Option<f64>,
     pub(crate) count: u64,
     pub(crate) sum: Option<f64>,
     pub(crate) scale: i32,
@@ -196,8 +196,8 @@ impl<'a> Point<'a> {
                 }
                 (_, 2) => values.start_ms = milliseconds(content)?,
                 (_, 3) => values.at_ms = milliseconds(content)?,
-                (Gauge | Sum, 4) => values.number = double(content)?,
-                (Gauge | Sum, 6) => values.number = fixed64(content)?.cast_signed() as f64,
+                (Gauge | Sum, 4) => values.number = Some(double(content)?),
+                (Gauge | Sum, 6) => values.number = Some(fixed64(content)?.cast_signed() as f64),
                 (Histogram | Exponential | Summary, 4) => values.count = fixed64(content)?,
                 (Histogram | Exponential | Summary, 5) => values.sum = Some(double(content)?),
                 (Gauge | Sum | Summary, 8) | (Histogram | Exponential, 10) => {

@@ -228,6 +228,9 @@ impl<'a> Translation<'a, '_, '_> {
         let histogram = match stream.kind {
             Kind::Exponential => Some(self.native(buckets::exponential(&point.values)?, stream, point)?),
             Kind::Histogram if !stream.is_classic => Some(self.native(buckets::custom(point)?, stream, point)?),
+            Kind::Gauge | Kind::Sum if point.values.number.is_none() && !point.values.is_stale => {
+                return Err(Invalid::NoValue(Excerpt::of(self.names.name.as_bytes())).into());
+            }
             Kind::Gauge | Kind::Sum | Kind::Histogram | Kind::Summary => None,
         };
         self.own.read(&point.attributes, self.settings.config)?;
@@ -247,7 +250,7 @@ impl<'a> Translation<'a, '_, '_> {
         if stream.is_classic {
             self.classic(stream, point, labels, exemplars)?;
         } else {
-            let value = histogram.unwrap_or_else(|| float(point, point.values.number));
+            let value = histogram.unwrap_or_else(|| float(point, point.values.number.unwrap_or_default()));
             self.row(point, labels, stream.names[0], Part::default(), value)?;
             self.samples.exemplars.extend(exemplars.into_iter().map(|exemplar| (first_row, exemplar)));
         }
