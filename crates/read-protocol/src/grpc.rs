@@ -72,7 +72,8 @@ pub fn take_message<'a>(body: &mut &'a [u8]) -> Result<&'a [u8], DecodeError> {
     }
 }
 
-fn take_frame<'a>(body: &mut &'a [u8]) -> Result<(bool, &'a [u8]), DecodeError> {
+/// Takes the next message, and returns whether it is compressed.
+pub fn take_frame<'a>(body: &mut &'a [u8]) -> Result<(bool, &'a [u8]), DecodeError> {
     let ([flag, length @ ..], rest) = body.split_first_chunk::<HEADER_BYTES>().ok_or(Malformed::EndsEarly)?;
     let (message, rest) = rest.split_at_checked(u32::from_be_bytes(*length) as usize).ok_or(Malformed::EndsEarly)?;
     *body = rest;

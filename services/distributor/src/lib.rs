@@ -12,7 +12,7 @@ mod tenancy;
 mod write;
 
 pub use otlp::Deltas;
-pub use otlp_route::OtlpOptions;
+pub use otlp_route::{OtlpOptions, otlp_over_grpc, with_otlp_answers};
 pub use pairs::PairsLeader;
 pub use tenancy::Tenancy;
 pub use write::{Distributor, Limits, Options};

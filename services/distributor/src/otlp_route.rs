@@ -1,23 +1,27 @@
 //! `POST /api/v1/otlp/v1/metrics`, and Mimir's `/otlp/v1/metrics`. Statuses and texts are Prometheus'.
+//!
+//! The route answers in text, as do the guard and the listener in front of it. `answers` turns all of these into OTLP's
+//! messages, and passes calls of gRPC to the same route.
 
-use std::collections::HashSet;
-use std::io::{ErrorKind, Read};
+mod answers;
+mod encoding;
+
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::Request;
-use axum::http::{HeaderMap, StatusCode, header};
+use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::post;
 use config::OtlpConfig;
-use flate2::bufread::MultiGzDecoder;
-use model::{DurationMs, TenantId};
+use health::{Problem, Registry};
+use model::{DurationMs, TenantId, TimestampMs};
 use otlp::{Deltas, Report, RequestError, Room, Settings, ShareMode, Totals};
 use parking_lot::Mutex;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
-use remote_write::DECODED_BYTES_MAX;
 use server::{Client, Metrics, clock};
 use storage::{AppendError, AppendOutcome};
 use tokio::runtime::Handle;
@@ -27,11 +31,18 @@ use crate::content::Message;
 use crate::tenancy::TenantState;
 use crate::write::{Refusal, USUAL_EXPANSION, rejections_text, text};
 use crate::{Distributor, Limits};
+pub use answers::{otlp_over_grpc, with_otlp_answers};
+use encoding::{Encoding, Format};
 
-const JSON: &str = "application/json";
-const PROTOBUF: &str = "application/x-protobuf";
+const ROUTE: &str = "/api/v1/otlp/v1/metrics";
 /// A request asks the budget for this much more than it needs, so that it seldom has to ask.
 const STEP_BYTES: usize = 64 << 10;
+/// Limit of a reason in an answer or in the log. It may quote the request.
+const REASON_BYTES_MAX: usize = 1024;
+/// Longer than the usual interval of a sender, so that the problem lasts while it goes on.
+const LISTED_FOR: DurationMs = DurationMs::mins(2);
+/// The log gets one refusal of a tenant in this time.
+const LOG_INTERVAL: DurationMs = DurationMs::mins(1);
 
 #[derive(Clone, Copy, Debug)]
 pub struct OtlpOptions {
@@ -52,19 +63,16 @@ pub(crate) struct OtlpReceiver {
     totals: Totals,
     warnings: Family<Category, Counter>,
     without_metadata: Counter,
-}
-
-#[derive(Clone, Copy)]
-struct Encoding {
-    is_json: bool,
-    is_gzip: bool,
+    health: Registry,
+    /// The refusals within the last [`LOG_INTERVAL`].
+    logged: Mutex<HashMap<TenantId, TimestampMs>>,
 }
 
 /// A decompressed request.
 struct Upload<'a> {
     client: &'a Client,
     body: &'a [u8],
-    encoding: Encoding,
+    format: Format,
 }
 
 impl OtlpReceiver {
@@ -78,7 +86,16 @@ impl OtlpReceiver {
             r.register(name, "Samples of OTLP without type, help and unit", without_metadata.clone());
         });
         let totals = Totals::new(limits.memory_bytes_max);
-        OtlpReceiver { options, config: Mutex::default(), totals, warnings, without_metadata }
+        let health = metrics.health().clone();
+        OtlpReceiver {
+            options,
+            config: Mutex::default(),
+            totals,
+            warnings,
+            without_metadata,
+            health,
+            logged: Mutex::default(),
+        }
     }
 
     pub(crate) fn apply(&self, config: &OtlpConfig) {
@@ -90,7 +107,7 @@ impl OtlpReceiver {
         let distributor = distributor.clone();
         let route = post(move |request: Request| async move { receiver.answer(distributor, request).await })
             .fallback(|| async { text(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed") });
-        Router::new().route("/api/v1/otlp/v1/metrics", route.clone()).route("/otlp/v1/metrics", route)
+        Router::new().route(ROUTE, route.clone()).route("/otlp/v1/metrics", route)
     }
 
     async fn answer(self: Arc<OtlpReceiver>, distributor: Arc<Distributor>, request: Request) -> Response {
@@ -101,11 +118,16 @@ impl OtlpReceiver {
                 return *response;
             }
         };
-        let (outcome, report) = match self.clone().receive(distributor.clone(), tenant.clone(), request).await {
+        let client = Client::of(request.headers(), request.extensions());
+        let received = self.clone().receive(distributor.clone(), tenant.clone(), client.clone(), request).await;
+        let (outcome, report) = match received {
             Ok(written) => written,
             Err(refusal) => {
                 let response = distributor.refuse(&tenant.id, &refusal);
                 distributor.count_response(&response);
+                if response.status().is_client_error() {
+                    self.report(&tenant.id, &client, &refusal.to_string());
+                }
                 return response;
             }
         };
@@ -130,28 +152,48 @@ impl OtlpReceiver {
         };
         // Both are the fault of the sender, and must not raise the alert about failing writes.
         distributor.count_request(StatusCode::BAD_REQUEST);
-        let why = lines.join("\n");
-        tracing::debug!(why, "points of OTLP refused");
-        text(status, &why)
+        self.report(&tenant.id, &client, &lines[0]);
+        text(status, &lines.join("\n"))
+    }
+
+    /// Lists and logs why points are lost. Many senders show only the status of the answer.
+    fn report(&self, tenant: &TenantId, client: &Client, reason: &str) {
+        let now = clock::now();
+        let reason = clipped(reason);
+        let (subject, of_tenant) = match tenant.is_anonymous() {
+            true => ("otlp".to_owned(), String::new()),
+            false => (format!("otlp {tenant}"), format!(" for the tenant {tenant}")),
+        };
+        let description = format!("Points of OTLP from {client}{of_tenant} are refused and lost: {reason}");
+        let advice = "Correct the sender. For delta metrics, see the feature otlp-deltatocumulative.";
+        self.health.report(Problem::warning("NarthexSamplesRejected", subject, description, advice), now, LISTED_FOR);
+        let mut logged = self.logged.lock();
+        logged.retain(|_, at| (DurationMs::ZERO..LOG_INTERVAL).contains(&(now - *at)));
+        if !logged.contains_key(tenant) {
+            logged.insert(tenant.clone(), now);
+            tracing::warn!(%tenant, sender = %client, reason, "points of OTLP refused");
+        }
     }
 
     async fn receive(
         self: Arc<OtlpReceiver>,
         distributor: Arc<Distributor>,
         tenant: Arc<TenantState>,
+        client: Client,
         request: Request,
     ) -> Result<(AppendOutcome, Report), Refusal> {
-        let encoding = Encoding::of(request.headers()).map_err(AppendError::Malformed)?;
-        let client = Client::of(request.headers(), request.extensions());
+        let encoding = Encoding::of(&request).map_err(AppendError::Malformed)?;
         let mut share = Share::of(&tenant.id);
-        let body = distributor.upload(request, &mut share).await?;
+        let mut body = distributor.upload(request, &mut share).await?;
         distributor.states.check_rate(&tenant)?;
-        let len = if encoding.is_gzip { announced_len(&body) } else { body.len() };
+        let compression = encoding.remove_frame(&mut body).map_err(AppendError::Malformed)?;
+        let len = compression.expected_len(&body);
         distributor.budget.grow(&mut share, body.capacity() + USUAL_EXPANSION * len).await?;
         let work = move |distributor: &Distributor, tenant: &TenantState, runtime: &Handle| {
             let mut reserve = |bytes| Ok(runtime.block_on(distributor.budget.grow(&mut share, bytes))?);
-            let body = if encoding.is_gzip { gunzip(body, &mut reserve)? } else { body };
-            self.write(distributor, tenant, runtime, &Upload { client: &client, body: &body, encoding }, &mut reserve)
+            let body = compression.undo(body, &mut reserve)?;
+            let upload = Upload { client: &client, body: &body, format: encoding.format };
+            self.write(distributor, tenant, runtime, &upload, &mut reserve)
         };
         distributor.on_thread(tenant, work).await
     }
@@ -165,7 +207,7 @@ impl OtlpReceiver {
         upload: &Upload<'_>,
         reserve: &mut dyn FnMut(usize) -> Result<(), Refusal>,
     ) -> Result<(AppendOutcome, Report), Refusal> {
-        let Upload { client, body, encoding } = *upload;
+        let Upload { client, body, format } = *upload;
         let now = clock::now();
         let config = self.config.lock().clone();
         let accepted = distributor.accepted(now);
@@ -183,10 +225,11 @@ impl OtlpReceiver {
             refusal.is_none().then_some(granted)
         };
         let mut room = Room::new(&mut grow);
-        let mut converted = Vec::new();
-        let message =
-            if encoding.is_json { otlp::from_json(body, &mut room).map(|bytes| converted = bytes) } else { Ok(()) };
-        let message = message.map(|()| if encoding.is_json { converted.as_slice() } else { body });
+        let mut converted = None;
+        let message = match format {
+            Format::Json => otlp::from_json(body, &mut room).map(|bytes| converted.insert(bytes).as_slice()),
+            Format::Protobuf => Ok(body),
+        };
         let translated = message.and_then(|message| otlp::translate(message, settings, &mut room));
         let malformed = |error: RequestError| AppendError::Malformed(error.to_string()).into();
         let mut samples = translated.map_err(|error| refusal.unwrap_or_else(|| malformed(error)))?;
@@ -228,49 +271,8 @@ impl OtlpReceiver {
     }
 }
 
-impl Encoding {
-    fn of(headers: &HeaderMap) -> Result<Encoding, String> {
-        let text = |name| headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or("");
-        match (text(header::CONTENT_TYPE), text(header::CONTENT_ENCODING)) {
-            (content @ (JSON | PROTOBUF), compression @ ("" | "gzip")) => {
-                Ok(Encoding { is_json: content == JSON, is_gzip: compression == "gzip" })
-            }
-            (JSON | PROTOBUF, other) => {
-                Err(format!("unsupported compression: {other}. Only \"gzip\" or no compression supported"))
-            }
-            (other, _) => Err(format!("unsupported content type: {other}, supported: [{JSON}, {PROTOBUF}]")),
-        }
-    }
-}
-
-/// The decompressed length that the end of a gzip body claims, as far as deflate and the limit allow it.
-fn announced_len(body: &[u8]) -> usize {
-    const EXPANSION_MAX: usize = 1032;
-    let announced = body.last_chunk().map_or(0, |len| u32::from_le_bytes(*len)) as usize;
-    announced.min(body.len().saturating_mul(EXPANSION_MAX)).min(DECODED_BYTES_MAX)
-}
-
-fn gunzip(body: Vec<u8>, reserve: &mut dyn FnMut(usize) -> Result<(), Refusal>) -> Result<Vec<u8>, Refusal> {
-    let malformed = |why: String| Refusal::from(AppendError::Malformed(why));
-    let mut decoder = MultiGzDecoder::new(body.as_slice());
-    let mut out = Vec::new();
-    // The announced length is wrong if the body has several members.
-    let mut capacity = announced_len(&body) + 1;
-    loop {
-        reserve(body.capacity() + capacity)?;
-        let more = capacity - out.len();
-        out.reserve_exact(more);
-        match decoder.by_ref().take(more as u64).read_to_end(&mut out) {
-            Ok(read) if read < more => return Ok(out),
-            Ok(_) if out.len() > DECODED_BYTES_MAX => {
-                return Err(malformed(format!("the decompressed body is longer than {DECODED_BYTES_MAX} bytes")));
-            }
-            Ok(_) => capacity = (2 * capacity + STEP_BYTES).min(DECODED_BYTES_MAX + 1),
-            Err(e) if e.kind() == ErrorKind::UnexpectedEof => return Err(malformed("gzip: unexpected EOF".to_owned())),
-            Err(_) if !body.starts_with(&[0x1f, 0x8b]) => return Err(malformed("gzip: invalid header".to_owned())),
-            Err(e) => return Err(malformed(format!("gzip: {e}"))),
-        }
-    }
+fn clipped(reason: &str) -> &str {
+    &reason[..reason.floor_char_boundary(REASON_BYTES_MAX)]
 }
 
 #[cfg(test)]

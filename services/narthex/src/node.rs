@@ -91,6 +91,8 @@ pub(crate) struct RunningRole {
     pub(crate) router: Router,
     /// gRPC services, besides the one for the cluster map.
     pub(crate) services: RoutesBuilder,
+    /// The listener of OTLP over gRPC, with its router.
+    pub(crate) otlp: Option<(Server, Router)>,
     /// One line for each reason why the role cannot do its job.
     pub(crate) not_ready_reasons: StatusLines,
     /// Other lines for `/-/ready`, which do not change its status.
@@ -112,6 +114,7 @@ impl RunningRole {
         RunningRole {
             router: Router::new(),
             services: Routes::builder(),
+            otlp: None,
             not_ready_reasons: Arc::new(Vec::new),
             notes: Arc::new(Vec::new),
             status: Arc::new(RoleStatus::default),
@@ -197,11 +200,23 @@ async fn run_until(
         started = start_role(&node) => started?,
         signalled = &mut stop_signal => return signalled,
     };
-    let RunningRole { router, mut services, not_ready_reasons, notes, status, leaves, wind_down, stop: stop_role } =
-        role;
+    let RunningRole {
+        router,
+        mut services,
+        otlp,
+        not_ready_reasons,
+        notes,
+        status,
+        leaves,
+        wind_down,
+        stop: stop_role,
+    } = role;
 
     services.add_service(MapService::server(&node.own.cluster, held.clone(), process.listeners_closed.clone()));
     process.serve(grpc, services.routes().into_axum_router());
+    if let Some((listener, router)) = otlp {
+        process.serve(listener, router);
+    }
     let presence = Presence::start_with_status(identity, caller, status);
     presence.share(node.metrics.health(), held.map());
     let reach =

@@ -15,6 +15,7 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use axum::Router;
 use data_dir::DataDir;
+use distributor::Distributor;
 use server::{ListenerMetrics, Metrics, Probes, RoutePrefix, Server, Web, stopped};
 use tenant_access::Access;
 use tokio::signal::unix::{SignalKind, signal};
@@ -22,7 +23,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tracing::info;
 
-use crate::flags::WebFlags;
+use crate::flags::{ReceiverFlags, WebFlags};
 use crate::route_log::log_routes;
 
 /// For tasks that still run when a role has stopped.
@@ -56,14 +57,9 @@ pub(crate) struct HttpListeners {
 pub(crate) async fn listen_http(flags: &WebFlags, access: &Access, metrics: &Metrics) -> anyhow::Result<HttpListeners> {
     let prefix = RoutePrefix::new(flags.route_prefix.as_deref(), flags.external_url.as_deref());
     let prefix = prefix.context("use --web.external-url")?;
-    let limits = server::Limits {
-        connections_max: flags.max_connections,
-        read_timeout: flags.read_timeout,
-        ..server::Limits::default()
-    };
+    let limits = listener_limits(flags);
     let probes = Probes { paths: prefix.probe_paths(), are_public: flags.public_probes };
-    let file = flags.web_config_file.as_ref().filter(|file| !file.as_os_str().is_empty());
-    let web = file.map(|file| Web::open(file)).transpose().context("use --web.config.file")?.map(Arc::new);
+    let web = open_web(flags)?;
     let users = web.clone();
     access.warn_of_open_routes(metrics.health(), move || users.as_deref().is_some_and(Web::has_users));
     let metrics = ListenerMetrics::register(metrics);
@@ -79,6 +75,40 @@ pub(crate) async fn listen_http(flags: &WebFlags, access: &Access, metrics: &Met
         listeners.push(listener);
     }
     Ok(HttpListeners { listeners, prefix, access: access.clone(), connections_max: limits.connections_max })
+}
+
+/// Binds the address of OTLP over gRPC, if there is one. Returns the listener with its router.
+pub(crate) async fn listen_otlp(
+    receiver: &ReceiverFlags,
+    flags: &WebFlags,
+    access: &Access,
+    distributor: &Arc<Distributor>,
+) -> anyhow::Result<Option<(Server, Router)>> {
+    let Some(address) = &receiver.otlp_listen_address else { return Ok(None) };
+    let web = open_web(flags)?;
+    let mut listener =
+        Server::bind(address, None, listener_limits(flags)).await.context("use --otlp.listen-address")?;
+    info!(address = %listener.address()?, tls = web.as_deref().is_some_and(Web::has_tls), "serving OTLP over gRPC");
+    if let Some(web) = web {
+        listener = listener.with_web(web).with_tokens(Arc::new(access.clone()));
+    }
+    Ok(Some((
+        listener,
+        distributor::otlp_over_grpc(access.guard(distributor.router(), |_| false, flags.max_connections)),
+    )))
+}
+
+fn listener_limits(flags: &WebFlags) -> server::Limits {
+    server::Limits {
+        connections_max: flags.max_connections,
+        read_timeout: flags.read_timeout,
+        ..server::Limits::default()
+    }
+}
+
+fn open_web(flags: &WebFlags) -> anyhow::Result<Option<Arc<Web>>> {
+    let file = flags.web_config_file.as_ref().filter(|file| !file.as_os_str().is_empty());
+    Ok(file.map(|file| Web::open(file)).transpose().context("use --web.config.file")?.map(Arc::new))
 }
 
 /// When a process that stops closes its listeners.
@@ -118,7 +148,7 @@ impl RunningProcess {
         log_routes(&router);
         for listener in http.listeners {
             let guarded = http.access.guard(router.clone(), web_ui::is_page, http.connections_max);
-            self.serve(listener, http.prefix.clone().in_front_of(guarded));
+            self.serve(listener, distributor::with_otlp_answers(http.prefix.clone().in_front_of(guarded)));
         }
     }
 

@@ -1,19 +1,22 @@
 //! OTLP from the HTTP request to the batches, with a replica that keeps what it gets.
 
+mod answers;
 mod recorded;
 
 use std::collections::BTreeMap;
 use std::io::Write;
 
 use axum::body::{Body, to_bytes};
+use axum::http::header;
 use batch::{Batch, Column};
 use flate2::Compression;
-use flate2::write::GzEncoder;
-use model::{Labels, SampleValue, SeriesId, TimestampMs};
+use flate2::write::{GzEncoder, ZlibEncoder};
+use model::{Labels, SampleValue, SeriesId};
 use serde_json::{Value, json};
 use tower::ServiceExt;
 use writer::testing::{ACCEPTED, replying};
 
+use super::encoding::{JSON, PROTOBUF};
 use super::*;
 use crate::Options;
 
@@ -142,6 +145,16 @@ fn gzip(bytes: &[u8]) -> Vec<u8> {
     encoder.finish().unwrap()
 }
 
+fn deflate(bytes: &[u8]) -> Vec<u8> {
+    let mut encoder = ZlibEncoder::new(Vec::new(), Compression::fast());
+    encoder.write_all(bytes).unwrap();
+    encoder.finish().unwrap()
+}
+
+fn zstd(bytes: &[u8]) -> Vec<u8> {
+    ruzstd::encoding::compress_to_vec(bytes, ruzstd::encoding::CompressionLevel::Fastest)
+}
+
 /// A point with its start and time in milliseconds after [`AT_MS`].
 fn point(start: i64, at: i64, mut fields: Value) -> Value {
     fields["startTimeUnixNano"] = json!((AT_MS + start) * 1_000_000);
@@ -171,7 +184,7 @@ async fn metadata_is_written_once_and_floats_of_json_are_exact() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_unit_label_is_translated_twice_as_in_prometheus() {
     let server = Server::with("type-and-unit-labels");
-    let metrics = json!([{"name": "m", "unit": "µs", "gauge": {"dataPoints": [point(0, 0, json!({}))]}}]);
+    let metrics = json!([{"name": "m", "unit": "µs", "gauge": {"dataPoints": [point(0, 0, json!({"asInt": 0}))]}}]);
     let request = json!({"resourceMetrics": [{"scopeMetrics": [{"metrics": metrics}]}]});
     assert_eq!(server.post(JSON, "", request.to_string().into_bytes()).await.0, 200);
     assert_eq!(server.lines(), [r#"{__name__="m_s", __type__="gauge", __unit__="seconds"} 0 0"#]);
@@ -268,28 +281,57 @@ async fn otlp_is_limited_by_what_it_becomes() {
     let limits = Limits { request_memory_bytes_max: 1 << 20, ..Limits::default() };
     let server = Server::new("", "otlp: {promote_all_resource_attributes: true}", limits);
     let resource = json!([attribute("long", &"x".repeat(10_000))]);
-    let one = point(0, 0, json!({}));
+    let one = point(0, 0, json!({"asInt": 0}));
     let (status, text) = server.metric_of(resource.clone(), "gauge", json!({"dataPoints": vec![&one; 100]})).await;
     assert!(status == 413 && text.contains("more than 1048576"), "{text}");
     assert_eq!(server.lines().len(), 0);
     assert_eq!(server.metric_of(resource, "gauge", json!({"dataPoints": [one]})).await.0, 200);
+}
 
-    let bomb = gzip(&vec![b' '; 1 << 20]).repeat(33);
-    let too_long = "the decompressed body is longer than 33554432 bytes\n".to_owned();
-    assert_eq!(server.post(JSON, "gzip", bomb).await, (400, too_long));
-    assert_eq!(server.post(JSON, "gzip", [gzip(b"{  "), gzip(b"}")].concat()).await.0, 200);
+#[tokio::test(flavor = "multi_thread")]
+async fn each_compression_is_undone_up_to_the_limit() {
+    let server = Server::with("");
+    let spaces = vec![b' '; 1 << 20];
+    let metrics = json!([{"name": "m", "gauge": {"dataPoints": [point(0, 0, json!({"asInt": 1}))]}}]);
+    let request = json!({"resourceMetrics": [{"scopeMetrics": [{"metrics": metrics}]}]}).to_string().into_bytes();
+    for (name, body, bomb) in [
+        ("gzip", [gzip(&spaces), gzip(&request)].concat(), gzip(&spaces).repeat(33)),
+        ("Deflate", deflate(&[&spaces[..], &request].concat()), deflate(&spaces.repeat(33))),
+        ("zstd", [zstd(&spaces), zstd(&request)].concat(), zstd(&spaces).repeat(33)),
+    ] {
+        let too_long = "the decompressed body is longer than 33554432 bytes\n".to_owned();
+        assert_eq!(server.post(JSON, name, bomb).await, (400, too_long), "{name}");
+        assert_eq!(server.post(JSON, name, body[..body.len() - 20].to_vec()).await.0, 400, "{name}");
+        assert_eq!(server.post(JSON, name, body).await, (200, String::new()), "{name}");
+    }
+    assert_eq!(server.post("Application/JSON; charset=utf-8", "identity", request).await.0, 200);
+    assert_eq!(server.lines(), [r#"{__name__="m"} 0 1"#]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_point_without_a_value_is_not_stored_as_zero_and_its_refusal_is_a_problem() {
+    let server = Server::with("");
+    let points = [point(0, 0, json!({"asDouble": null})), point(0, 1, json!({})), point(0, 2, json!({"flags": 1}))];
+    let (status, text) = server.metric("gauge", json!({"dataPoints": points})).await;
+    assert!(status == 500 && text.starts_with("a point of metric \"m\" has no value\n"), "{text}");
+    assert_eq!(server.lines(), [r#"{__name__="m"} 2 stale"#]);
+    let listed = || server.metrics.health().own(clock::now()).remove(0).problem.description;
+    assert!(listed().ends_with("are refused and lost: a point of metric \"m\" has no value."), "{}", listed());
+    assert_eq!(server.post(JSON, "br", Vec::new()).await.0, 400);
+    assert!(listed().contains("unsupported compression: br"), "{}", listed());
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn points_beyond_a_limit_are_left_out_and_the_others_are_stored() {
     let nested = (0..34).fold(json!({}), |inner, _| json!({"arrayValue": {"values": [inner]}}));
-    for (fields, error) in [
+    for (mut fields, error) in [
         (json!({"attributes": vec![attribute("a", "b"); 1025]}), "more than 1024 attributes"),
         (json!({"attributes": [attribute("a", &"b".repeat(256 << 10))]}), "more than 262144 bytes of names"),
         (json!({"attributes": [{"key": "a", "value": nested}]}), "more than 32 levels"),
         (json!({"exemplars": vec![json!({"asInt": 1}); 1025]}), "more than 1024 exemplars"),
     ] {
         let server = Server::with("");
+        fields["asInt"] = json!(0);
         let points = [point(0, 0, fields), point(0, 1, json!({"asInt": 1}))];
         let (status, text) = server.metric("sum", json!({"aggregationTemporality": 2, "dataPoints": points})).await;
         assert!(status == 500 && text.starts_with(error), "{text}");

@@ -6,6 +6,8 @@ use config::ScrapeFeatures;
 use distributor::{Deltas, Options, OtlpOptions};
 use model::DurationMs;
 
+use super::listen_address::listen_address;
+
 const START_ZEROS: &str = "created-timestamp-zero-ingestion";
 const SUMMED_DELTAS: &str = "otlp-deltatocumulative";
 const STORED_DELTAS: &str = "otlp-native-delta-ingestion";
@@ -27,6 +29,10 @@ pub(crate) struct ReceiverFlags {
     /// Accept OpenTelemetry's metrics at /api/v1/otlp/v1/metrics.
     #[arg(long = "web.enable-otlp-receiver")]
     pub(crate) enable_otlp_receiver: bool,
+    /// Also accept them over gRPC on this address, with the TLS, passwords and limits of HTTP. The usual port is 4317.
+    #[arg(long = "otlp.listen-address", value_name = "ADDRESS", value_parser = listen_address)]
+    #[arg(requires = "enable_otlp_receiver")]
+    pub(crate) otlp_listen_address: Option<String>,
 }
 
 impl ReceiverFlags {

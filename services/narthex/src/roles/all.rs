@@ -32,7 +32,7 @@ use super::read_path::{ReadInputs, ReadPath};
 use super::wiring::{receiver_reloaders, scraper_environment, scraper_limits};
 use crate::environment;
 use crate::flags::{ConfigFlags, FlagValues, Placement, reload_together};
-use crate::startup::{CloseListeners, RunningProcess, block_on, listen_http, stop_signal};
+use crate::startup::{CloseListeners, RunningProcess, block_on, listen_http, listen_otlp, stop_signal};
 use crate::startup_router::StartupRouter;
 use crate::status::{QueryApiStatus, RecentSamples, problem_routes, register_process, retention_text};
 pub(crate) use flags::AllFlags;
@@ -87,12 +87,16 @@ async fn serve(flags: &AllFlags, values: FlagValues) -> anyhow::Result<()> {
     let routes =
         routes.merge(super::pairs::serve_alone(&roles.distributor, &storage.control_plane, process.stopped.clone()));
     let routes = if flags.is_agent() { querier::refuse_queries(routes) } else { routes };
+    let otlp = listen_otlp(&flags.receiver, &flags.web, access, &roles.distributor).await?;
 
     // Work.
     storage.start(flags, &process.stopped);
     active_config.start(roles.reloaders(flags, &storage, reloaded), process.stopped.clone()).await?;
     let evaluating = tokio::spawn(roles.rules.clone().run(process.stopped.clone()));
     startup_router.set_routes(routes);
+    if let Some((listener, router)) = otlp {
+        process.serve(listener, router);
+    }
     // Clients send queries when `/-/ready` succeeds. Most buckets are listed by then, so that the results are complete.
     drop(tokio::time::timeout(BLOCKS_TIMEOUT, storage.blocks.until_refreshed()).await);
     status.set_ready();

@@ -44,6 +44,7 @@ async fn start_role(node: &Node, flags: &DistributorFlags, values: FlagValues) -
     let lifecycle = config_routes(values, active_config, node.stop.clone(), flags.config.enable_lifecycle);
     Ok(RunningRole {
         router: distributor.router().merge(super::pairs::serve_in_cluster(&distributor, node)).merge(lifecycle),
+        otlp: crate::startup::listen_otlp(&flags.receiver, &flags.node.web, &node.access, &distributor).await?,
         not_ready_reasons: unplaced_partitions(node.map.clone()),
         ..RunningRole::idle()
     })

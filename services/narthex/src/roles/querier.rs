@@ -107,6 +107,7 @@ async fn start_role(node: &Node, flags: &QuerierFlags, values: FlagValues) -> an
     state.set_ready();
     Ok(RunningRole {
         router: flags.api.guard(api.router(), &flags.node.web)?.merge(writes).merge(rules_api.router()),
+        otlp: crate::startup::listen_otlp(&flags.receiver, &flags.node.web, &node.access, &distributor).await?,
         not_ready_reasons: unplaced_partitions(node.map.clone()),
         ..RunningRole::idle()
     })

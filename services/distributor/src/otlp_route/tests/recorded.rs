@@ -9,6 +9,14 @@ use super::*;
 /// Prometheus' text is that of a Go library, so only the status is compared.
 const OTHER_SYNTAX_ERROR: [&str; 5] = ["body-json-1", "body-json-3", "body-json-10", "body-protobuf-2", "headers-8"];
 
+/// Narthex accepts more headers: a charset, `identity` and `GZIP`. It gives these answers, and stores both samples of a 200.
+const MORE_HEADERS: [(&str, u16, &str); 4] = [
+    ("headers-1", 200, ""),
+    ("headers-4", 400, "unsupported compression: snappy. Supported: gzip,deflate,zstd,identity\n"),
+    ("headers-6", 200, ""),
+    ("headers-7", 400, "gzip: invalid header\n"),
+];
+
 /// Prometheus stores nothing of a request with an error. Narthex stores this many valid samples.
 const NO_ROLLBACK: [(&str, usize); 13] = [
     ("delta", 1),
@@ -103,6 +111,10 @@ async fn check(case: &Value) -> Result<(), String> {
     let server = Server::new(&case["flags"].to_string(), case["config"].as_str().unwrap_or(""), Limits::default());
     for recorded in list(&case["requests"]) {
         let (status, text) = server.send(request(recorded)).await;
+        if let Some((_, own_status, own_text)) = MORE_HEADERS.iter().find(|(differs, ..)| *differs == id) {
+            let expected = json!([own_status, own_text, 2 * usize::from(*own_status == 200)]);
+            return compare("answer", &[json!([status, text, server.lines().len()])], &[expected]);
+        }
         let (without_count, _) = text.split_once(" samples of the request are stored)").unwrap_or_default();
         let text = without_count.rsplit_once('(').map_or(text.as_str(), |(errors, _)| errors);
         let is_equal = match id {

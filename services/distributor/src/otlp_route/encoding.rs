@@ -1,0 +1,182 @@
+//! The format and the compression of a request.
+
+use std::io::{ErrorKind, Read};
+
+use axum::extract::Request;
+use axum::http::{HeaderMap, header};
+use flate2::bufread::{MultiGzDecoder, ZlibDecoder};
+use read_protocol::grpc;
+use remote_write::DECODED_BYTES_MAX;
+use ruzstd::decoding::errors::FrameDecoderError;
+use ruzstd::decoding::{BlockDecodingStrategy, FrameDecoder};
+use server::short_header;
+use storage::AppendError;
+
+use super::STEP_BYTES;
+use crate::write::Refusal;
+
+pub(super) const JSON: &str = "application/json";
+pub(super) const PROTOBUF: &str = "application/x-protobuf";
+pub(super) const COMPRESSIONS: &str = "gzip,deflate,zstd,identity";
+/// For compressions that do not announce their length.
+const USUAL_RATIO: usize = 8;
+/// The most that a block of zstd becomes. Source: RFC 8878.
+const ZSTD_BLOCK_BYTES: usize = 128 << 10;
+
+/// Raises the request's share of the budget.
+type Reserve<'a> = &'a mut dyn FnMut(usize) -> Result<(), Refusal>;
+
+/// A call of gRPC has it as an extension. Other requests have it in their headers.
+#[derive(Clone, Copy)]
+pub(super) struct Encoding {
+    pub(super) format: Format,
+    compression: Compression,
+    is_grpc: bool,
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Format {
+    Json,
+    Protobuf,
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Compression {
+    Identity,
+    Gzip,
+    /// The format of zlib, in HTTP as in gRPC.
+    Deflate,
+    Zstd,
+}
+
+impl Encoding {
+    pub(super) fn of(request: &Request) -> Result<Encoding, String> {
+        if let Some(of_call) = request.extensions().get() {
+            return Ok(*of_call);
+        }
+        let format = Format::of(request.headers())?;
+        let compression = Compression::of(request.headers(), header::CONTENT_ENCODING.as_str())?;
+        Ok(Encoding { format, compression, is_grpc: false })
+    }
+
+    pub(super) fn of_call(headers: &HeaderMap) -> Result<Encoding, String> {
+        let compression = Compression::of(headers, "grpc-encoding")?;
+        Ok(Encoding { format: Format::Protobuf, compression, is_grpc: true })
+    }
+
+    /// Leaves only the message of a call of gRPC in its body. Returns the compression of the body.
+    pub(super) fn remove_frame(self, body: &mut Vec<u8>) -> Result<Compression, String> {
+        if !self.is_grpc {
+            return Ok(self.compression);
+        }
+        let mut rest = body.as_slice();
+        let (is_compressed, message) = grpc::take_frame(&mut rest).map_err(|error| error.to_string())?;
+        if !rest.is_empty() {
+            return Err("the call has more than one message".to_owned());
+        }
+        let header_bytes = body.len() - message.len();
+        body.drain(..header_bytes);
+        Ok(if is_compressed { self.compression } else { Compression::Identity })
+    }
+}
+
+impl Format {
+    /// Parameters such as `charset` are ignored: JSON is always UTF-8.
+    pub(super) fn of(headers: &HeaderMap) -> Result<Format, String> {
+        let content_type = short_header(headers, header::CONTENT_TYPE.as_str()).unwrap_or_default();
+        match content_type.split(';').next().unwrap_or("").trim().to_ascii_lowercase().as_str() {
+            JSON => Ok(Format::Json),
+            PROTOBUF => Ok(Format::Protobuf),
+            _ => Err(format!("unsupported content type: {content_type}, supported: [{JSON}, {PROTOBUF}]")),
+        }
+    }
+}
+
+impl Compression {
+    fn of(headers: &HeaderMap, header: &str) -> Result<Compression, String> {
+        let name = short_header(headers, header).unwrap_or_default();
+        match name.to_ascii_lowercase().as_str() {
+            "" | "identity" => Ok(Compression::Identity),
+            "gzip" => Ok(Compression::Gzip),
+            "deflate" => Ok(Compression::Deflate),
+            "zstd" => Ok(Compression::Zstd),
+            _ => Err(format!("unsupported compression: {name}. Supported: {COMPRESSIONS}")),
+        }
+    }
+
+    /// The likely length of the decompressed body. gzip has it at its end, but that may be wrong.
+    pub(super) fn expected_len(self, body: &[u8]) -> usize {
+        const DEFLATE_RATIO_MAX: usize = 1032;
+        let len = match self {
+            Compression::Identity => return body.len(),
+            Compression::Gzip => {
+                let announced = body.last_chunk().map_or(0, |len| u32::from_le_bytes(*len)) as usize;
+                announced.min(body.len().saturating_mul(DEFLATE_RATIO_MAX))
+            }
+            Compression::Deflate | Compression::Zstd => body.len().saturating_mul(USUAL_RATIO),
+        };
+        len.min(DECODED_BYTES_MAX)
+    }
+
+    /// Decompresses a body, and reserves the memory for that first.
+    pub(super) fn undo(self, body: Vec<u8>, reserve: Reserve<'_>) -> Result<Vec<u8>, Refusal> {
+        let len = self.expected_len(&body);
+        let body_bytes = body.capacity();
+        let reserve = &mut |bytes| reserve(body_bytes + bytes);
+        match self {
+            Compression::Identity => Ok(body),
+            Compression::Gzip if !body.starts_with(&[0x1f, 0x8b]) => Err(malformed("gzip: invalid header".to_owned())),
+            Compression::Gzip => inflate("gzip", MultiGzDecoder::new(body.as_slice()), len, reserve),
+            Compression::Deflate => inflate("deflate", ZlibDecoder::new(body.as_slice()), len, reserve),
+            Compression::Zstd => unzstd(&body, reserve),
+        }
+    }
+}
+
+fn inflate(name: &str, mut decoder: impl Read, expected_len: usize, reserve: Reserve<'_>) -> Result<Vec<u8>, Refusal> {
+    let mut out = Vec::new();
+    let mut capacity = expected_len + 1;
+    loop {
+        reserve(capacity)?;
+        let more = capacity - out.len();
+        out.reserve_exact(more);
+        match decoder.by_ref().take(more as u64).read_to_end(&mut out) {
+            Ok(read) if read < more => return Ok(out),
+            Ok(_) if out.len() > DECODED_BYTES_MAX => return Err(too_long()),
+            Ok(_) => capacity = (2 * capacity + STEP_BYTES).min(DECODED_BYTES_MAX + 1),
+            Err(e) if e.kind() == ErrorKind::UnexpectedEof => return Err(malformed(format!("{name}: unexpected EOF"))),
+            Err(e) => return Err(malformed(format!("{name}: {e}"))),
+        }
+    }
+}
+
+/// Decodes block by block, because the decoder fills its window before it returns a byte.
+fn unzstd(mut body: &[u8], reserve: Reserve<'_>) -> Result<Vec<u8>, Refusal> {
+    let invalid = |error: FrameDecoderError| malformed(format!("zstd: {error}"));
+    let mut out = Vec::new();
+    let mut decoded_bytes_max = 0;
+    while !body.is_empty() {
+        let mut decoder = FrameDecoder::new();
+        decoder.set_max_window_size(DECODED_BYTES_MAX as u64);
+        decoder.init(&mut body).map_err(invalid)?;
+        while !decoder.is_finished() {
+            decoded_bytes_max = DECODED_BYTES_MAX.min(decoded_bytes_max + ZSTD_BLOCK_BYTES);
+            // The window and the result each grow by doubling.
+            reserve(4 * decoded_bytes_max)?;
+            decoder.decode_blocks(&mut body, BlockDecodingStrategy::UptoBlocks(1)).map_err(invalid)?;
+            if out.len() + decoder.can_collect() > DECODED_BYTES_MAX {
+                return Err(too_long());
+            }
+            decoder.collect_to_writer(&mut out).expect("a Vec takes every write");
+        }
+    }
+    Ok(out)
+}
+
+fn too_long() -> Refusal {
+    malformed(format!("the decompressed body is longer than {DECODED_BYTES_MAX} bytes"))
+}
+
+fn malformed(why: String) -> Refusal {
+    AppendError::Malformed(why).into()
+}
