@@ -373,7 +373,7 @@ check('lists every firing of an alert, however short', async (page, { api, url }
   await page.getByRole('row', { name: /TargetDown/ }).click();
   await page.getByRole('button', { name: 'When did it fire?' }).click();
   for (const text of ['ago-100', 'ago-80', 'ago-60', 'still firing']) {
-    await page.getByRole('treegrid', { name: 'Episodes' }).getByText(text).first().waitFor();
+    await page.getByLabel('Episodes', { exact: true }).getByText(text).first().waitFor();
   }
 });
 

@@ -114,8 +114,7 @@ impl Pool {
     pub(crate) fn reload(&mut self, settings: Arc<JobSettings>, groups: Arc<Vec<Arc<Group>>>) -> Epoch {
         self.shared.metrics.pool_reloads.inc();
         self.settings = settings;
-        self.groups = groups;
-        self.update_loops(ExistingLoops::Restart);
+        self.sync(groups, ExistingLoops::Restart);
         self.epoch.0 += 1;
         self.epoch
     }
@@ -124,17 +123,19 @@ impl Pool {
     pub(crate) fn follow(&mut self, epoch: Epoch, known: &TargetGroups) {
         if self.epoch == epoch {
             let groups = self.groups_for(known);
-            self.sync(groups);
+            self.sync(groups, ExistingLoops::Keep);
         }
     }
 
-    /// Starts loops for new targets in `groups` and ends the loops of removed ones. Other loops are not affected.
-    fn sync(&mut self, groups: Arc<Vec<Arc<Group>>>) {
+    /// Starts loops for new targets in `groups` and ends the loops of removed ones.
+    fn sync(&mut self, groups: Arc<Vec<Arc<Group>>>, existing: ExistingLoops) {
         self.groups = groups;
         let label = JobLabel { scrape_job: self.settings.config.job_name.clone() };
         self.shared.metrics.pool_syncs.get_or_create(&label).inc();
+        // Alerts read its increase, which needs a zero before the first failure.
+        drop(self.shared.metrics.sync_failures.get_or_create(&label));
         let began = Instant::now();
-        self.update_loops(ExistingLoops::Keep);
+        self.update_loops(existing);
         let durations = self.shared.metrics.sync_seconds.with("scrape_job", &label.scrape_job);
         durations.observe(began.elapsed().as_secs_f64());
     }

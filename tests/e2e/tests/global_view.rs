@@ -87,7 +87,9 @@ fn a_single_process_reads_a_pair_by_store_api_with_tls_and_a_third_by_remote_rea
         let setup =
             setup.with_flag(&format!("--thanos.label=replica={replica}")).with_flag("--thanos.label=site=\"eu\"");
         let setup = setup.with_flag(&format!("--thanos.tls-config-file={}", tls.join("grpc.yml").display()));
-        pair.push(start(setup, &scraped(&[], now, (0..150).filter(|scrape| !gap.contains(scrape))))?);
+        let mut series = scraped(&[], now, (0..150).filter(|scrape| !gap.contains(scrape)));
+        series.push(Series { samples: vec![(now - 1, 1.0)], ..Series::new("up", &[("job", "j")]) });
+        pair.push(start(setup, &series)?);
     }
     let eu = scraped(&[("site", "eu")], now, 0..150);
     let us = scraped(&[("site", "us")], now, 0..150);

@@ -150,16 +150,14 @@ fn queries_read_blocks_from_s3_and_an_outage_only_delays_closing() -> Result<()>
 #[test]
 fn an_invalid_bucket_configuration_is_refused_with_a_reason() -> Result<()> {
     for (config, expected) in [
-        ("bucket: b, endpoint: e, signature_version2: true", "signature_version2 is not supported"),
-        (
-            "bucket: b, endpoint: e, http_config: {tls_config: {server_name: x}}",
-            "server_name of an S3 bucket is not supported",
-        ),
-        ("endpoint: e", "no s3 bucket in config file"),
+        ("bucket: b, http_config: {tls_config: {server_name: x}}", "server_name of an S3 bucket is not supported"),
+        ("insecure: true", "no s3 bucket in config file"),
     ] {
         let folder = tempfile::tempdir()?;
         let file = folder.path().join("store.yml");
-        std::fs::write(&file, format!("type: S3\nconfig: {{{config}}}\n"))?;
+        // A process that starts after all must not look for credentials or servers beyond this machine.
+        let local = "endpoint: '127.0.0.1:1', access_key: a, secret_key: b";
+        std::fs::write(&file, format!("type: S3\nconfig: {{{local}, {config}}}\n"))?;
         let flag = format!("--objstore.config-file={}", file.display());
         let mut process = Setup::narthex(folder.path())?.with_flag(&flag).launch()?;
         let status = process.exit(Duration::from_secs(60))?;

@@ -28,7 +28,7 @@ export function Episodes({ rule }: { rule: Rule }) {
   const labels: Column<Episode> = {
     id: 'labels',
     head: 'labels',
-    width: 'minmax(100px, 1fr)',
+    width: 'minmax(60px, 1fr)',
     cell: (episode) => <LabelList labels={episode.labels} hide={['alertname']} />,
   };
   return (
@@ -36,7 +36,7 @@ export function Episodes({ rule }: { rule: Rule }) {
       name="Episodes"
       unit="episodes"
       rows={response.data}
-      columns={isNarrow ? [START, labels] : [START, END, LENGTH, labels]}
+      columns={isNarrow ? [START, LENGTH, labels] : [START, END, LENGTH, labels]}
       keyOf={({ labels, startsAt }) => JSON.stringify([labels, startsAt])}
       initialCount={20}
     />

@@ -79,10 +79,10 @@ function Frame({ pages, session }: { pages: Pages; session: Session }) {
         )}
         {/* The pages of every node have the whole list. */}
         {!area.onEveryNode && <WorstProblem list={problemList} />}
-        {!area.onEveryNode && !session.isOperator && session.chosen.length > 0 && <LimitNote />}
         {/* Each expression has its own. */}
         {area.id !== 'query' && <ApiWarnings />}
         <TenantGate area={area} session={session}>
+          {!area.onEveryNode && !session.isOperator && session.chosen.length > 0 && <LimitNote />}
           <Page />
         </TenantGate>
       </main>

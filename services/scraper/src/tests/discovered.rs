@@ -127,6 +127,17 @@ async fn http_discovery_keeps_the_last_good_list() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_static_job_has_the_metrics_of_a_sync_from_its_start() {
+    let server = TestServer::start(body).await;
+    let fixture = ScraperFixture::start(&job("", &[&server.address])).await;
+    fixture.until_up().await;
+    let metrics = fixture.metrics.encode();
+    for name in ["sync_failed_total{scrape_job=\"j\"} 0", "scrape_pool_sync_total{", "sync_length_seconds_sum{"] {
+        assert!(metrics.contains(&format!("prometheus_target_{name}")), "{name}: {metrics}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn dropped_and_invalid_targets_are_not_scraped() {
     let server = TestServer::start(body).await;
     let lines = "    keep_dropped_targets: 1\n    relabel_configs:\n    - {source_labels: [__address__], regex: 'drop.*', action: drop}\n";
