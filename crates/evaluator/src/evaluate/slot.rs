@@ -91,7 +91,7 @@ impl Evaluator {
     }
 }
 
-/// Tells whether the query has woken its task, or only a timer.
+/// The waker of a query. It records wake-ups, so that the task can distinguish them from those of its timer.
 #[derive(Default)]
 struct Wakes {
     is_woken: AtomicBool,
@@ -99,7 +99,7 @@ struct Wakes {
 }
 
 impl Wakes {
-    /// Whether the query was woken since the last call. The next time also wakes this task.
+    /// Returns whether the query was woken since the last call, and registers the task for the next wake-up.
     fn take(&self, cx: &Context<'_>) -> bool {
         self.task.register(cx.waker());
         self.is_woken.swap(false, Ordering::AcqRel)

@@ -149,7 +149,7 @@ impl Calls {
     }
 
     /// A broken response is discarded, and requested once more. After a silence, one call at a time waits for the
-    /// endpoint. The others fail soon, so that they do not take the places of all queries and rules.
+    /// endpoint. The others fail after `TEST_WAIT_MAX`, so that they do not hold up all queries and rules.
     pub(crate) async fn run<F>(&self, attempt: impl Fn() -> F) -> Result<Reply, CallError>
     where
         F: Future<Output = Result<Reply, CallError>>,
