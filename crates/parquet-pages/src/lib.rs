@@ -1,0 +1,1 @@
+//! Parquet files in which each row is one page.

@@ -1,0 +1,1 @@
+//! Which selectors and labels queries and rules have used.
