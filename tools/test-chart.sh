@@ -34,6 +34,10 @@ count 0 --kubernetes.monitors cluster=true
 count 2 'file-namespaces=$(NAMESPACE),a"' 'cluster=true,monitors=true,monitorFileNamespaces={a}'
 count 3 'name: narthex-in-other' monitors=true --namespace=other
 count 3 'name: narthex-monitors-in-other' monitors=true --namespace=other
+count 0 --compactor.format cluster=true
+count 1 --compactor.format=parquet blockFormat=parquet
+count 1 --compactor.format=prometheus cluster=true,blockFormat=prometheus
+count 1 'blockFormat must be' blockFormat=csv
 count 0 --web.enable-block-upload cluster=true
 count 1 --web.enable-block-upload blockUpload=true
 count 1 --web.enable-block-upload cluster=true,blockUpload=true

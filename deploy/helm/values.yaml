@@ -18,6 +18,10 @@ retention:
   # The most bytes that are kept, such as 400GB; 0B is no limit. Empty: 80 % of storage for one pod, no limit for a cluster.
   size: ""
 
+# The format of merged and older blocks: parquet, or prometheus for the way back. Empty: blocks keep their format. Read
+# docs/guides/parquet.md first: Thanos and promtool cannot read Parquet blocks.
+blockFormat: ""
+
 # The URL under which users reach Narthex, for links in alerts. Empty: that of the ingress, if there is one.
 externalUrl: ""
 # With a host, an ingress leads to queries, remote write and the web page.

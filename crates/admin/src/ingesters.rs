@@ -4,8 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use cluster::{ClusterMap, Feature, Group, Node, NodeId, NodeState, ProgramVersion, Replica, Role};
-use membership::{Follower, MapSource as _, add_replication, decode_problems, map_as_json, problems_as_json};
-use proto::v1::{MemberStatus, Replication};
+use membership::{
+    Follower, MapSource as _, add_compactors, add_replication, decode_problems, map_as_json, problems_as_json,
+};
+use proto::v1::{CompactorReport, MemberStatus, Replication};
 use serde_json::json;
 use server::clock;
 
@@ -22,6 +24,7 @@ pub(crate) struct Snapshot {
     pub(crate) map: std::sync::Arc<ClusterMap>,
     pub(crate) age: Option<Duration>,
     pub(crate) replication: Replication,
+    pub(crate) compactors: Vec<CompactorReport>,
     pub(crate) problems: Vec<health::ListedProblem>,
 }
 
@@ -53,14 +56,16 @@ impl ControlPlane {
         let map = tokio::time::timeout(self.timeout, map.wait_for(is_new)).await.map_err(|_| Error::NoMap)?;
         let map = map.map_err(|_| Error::NoMap)?.clone();
         let problems = decode_problems(status.problems, clock::now());
-        Ok(Snapshot { map, age: held.age(), problems, replication: status.replication.unwrap_or_default() })
+        let replication = status.replication.unwrap_or_default();
+        Ok(Snapshot { map, age: held.age(), problems, replication, compactors: status.compactors })
     }
 }
 
 fn as_json(snapshot: &Snapshot) -> String {
-    let Snapshot { map, age, replication, problems } = snapshot;
+    let Snapshot { map, age, replication, compactors, problems } = snapshot;
     let mut data = map_as_json(map, *age, None);
     add_replication(&mut data, map, Some(replication));
+    add_compactors(&mut data, compactors);
     let members = replication.members.iter().map(|member| {
         let status = member.status.clone().unwrap_or_default();
         json!({
@@ -119,7 +124,21 @@ fn as_table(snapshot: &Snapshot) -> String {
     for hole in map.holes().iter() {
         text.push_str(&format!("group {}: samples {} may be missing\n", hole.group, hole.range));
     }
-    text + &other_nodes(map) + &versions(map)
+    text + &formats(&snapshot.compactors) + &other_nodes(map) + &versions(map)
+}
+
+/// A line for each compactor that has `--compactor.format` or sees Parquet blocks.
+fn formats(compactors: &[CompactorReport]) -> String {
+    let line = |report: &CompactorReport| {
+        let formats = report.status.as_ref()?.formats.as_ref()?;
+        let saved_mib = formats.saved_bytes >> 20;
+        let mut line = format!("{}: {} Parquet blocks save about {saved_mib} MiB", report.node, formats.parquet_blocks);
+        if formats.pending_conversions > 0 {
+            line += &format!("; {} blocks wait for the format {}", formats.pending_conversions, formats.wanted);
+        }
+        Some(line + "\n")
+    };
+    compactors.iter().filter_map(line).collect()
 }
 
 /// A line for each version of the program. Nodes are named only if they differ.
@@ -219,7 +238,7 @@ fn progress(status: &MemberStatus) -> String {
 #[cfg(test)]
 mod tests {
     use cluster::{Address, ClusterId, Command, GenerationNumber, Incarnation, Outcome, Roles, State, Zone};
-    use proto::v1::MemberReport;
+    use proto::v1::{CompactorStatus, FormatStatus, MemberReport};
 
     use cluster::GroupId;
 
@@ -263,6 +282,19 @@ mod tests {
     }
 
     #[test]
+    fn the_table_shows_the_progress_of_conversions() {
+        let formats =
+            FormatStatus { wanted: "parquet".into(), parquet_blocks: 2, pending_conversions: 3, saved_bytes: 4 << 20 };
+        let status = Some(CompactorStatus { formats: Some(formats), ..CompactorStatus::default() });
+        let compactors = vec![CompactorReport { node: "c".into(), status }, CompactorReport::default()];
+        let table = as_table(&Snapshot { compactors, ..crate::test_cluster::TestCluster::new("a@z1", 1).snapshot() });
+        assert!(
+            table.contains("\nc: 2 Parquet blocks save about 4 MiB; 3 blocks wait for the format parquet\n"),
+            "{table}"
+        );
+    }
+
+    #[test]
     fn the_table_shows_members_spares_and_what_waits() {
         let mut state = State::default();
         let mut apply = |command: Command| {
@@ -296,8 +328,13 @@ mod tests {
             report("ingester-3", copying),
         ];
         let replication = Replication { members, waiting: vec!["a reason".into()], ..Default::default() };
-        let snapshot =
-            Snapshot { map: std::sync::Arc::new(state.map().clone()), age: None, replication, problems: Vec::new() };
+        let snapshot = Snapshot {
+            map: std::sync::Arc::new(state.map().clone()),
+            age: None,
+            replication,
+            compactors: Vec::new(),
+            problems: Vec::new(),
+        };
         let expected = "\
 GROUP  INGESTER    ZONE  STATE  SAMPLES
 0      ingester-3  z1    up     copies from ingester-2: 35 %

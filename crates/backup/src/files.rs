@@ -60,7 +60,8 @@ pub(crate) fn check(folder: &Path, meta: &BlockMeta, files: &Files) -> Result<()
     }
     let source = Arc::new(LocalBlock::new(folder));
     let found = Block::read_meta(&*source)?;
-    if (found.ulid, found.range(), &found.stats) != (meta.ulid, meta.range(), &meta.stats) {
+    if (found.ulid, found.range(), &found.stats, found.version) != (meta.ulid, meta.range(), &meta.stats, meta.version)
+    {
         return Err(Damage::Meta);
     }
     let files = files.iter().map(|(name, bytes)| ThanosFile { rel_path: name.clone(), size_bytes: *bytes }).collect();

@@ -148,7 +148,7 @@ impl Run<'_> {
                 progress: &|_| ControlFlow::Continue(()),
             };
             let Some(written) = merge.run()? else { return Ok(None) };
-            meta.stats = written.stats;
+            meta = meta.with_files_of(&written);
             folder = scratch.path().join(block.name.to_string());
         }
         let uploaded = transfer::upload(&self.server.blocks, &folder, &meta, Some(listed_at), progress)?;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use block::{BlockFile, BlockMeta};
+use block::{BlockFile, BlockMeta, Format, PageKind};
 use model::{DurationMs, TenantId, TimestampMs};
 
 use crate::error::Error;
@@ -49,8 +49,9 @@ pub(crate) fn admit(
     if bytes > bytes_max {
         return Err(Error::TooLarge { bytes, bytes_max });
     }
-    let chunk_files = files.keys().filter(|path| is_chunk_file(path)).count();
-    if chunk_files as u64 > 2 + bytes / BYTES_PER_CHUNK_FILE {
+    let chunk_files = files.keys().filter(|path| is_chunk_file(meta, path)).count();
+    let parquet_kinds = if meta.format() == Format::Parquet { PageKind::ALL.len() as u64 } else { 0 };
+    if chunk_files as u64 > 2 + parquet_kinds + bytes / BYTES_PER_CHUNK_FILE {
         return Err(Error::SmallFiles(chunk_files));
     }
     if meta.stats.num_tombstones > 0 && !files.contains_key("tombstones") {
@@ -63,18 +64,23 @@ fn files(meta: &BlockMeta) -> Result<BTreeMap<String, u64>, Error> {
     let mut files = BTreeMap::new();
     for file in meta.thanos.iter().flat_map(|thanos| &thanos.files).filter(|file| file.rel_path != "meta.json") {
         let path = &file.rel_path;
-        let is_known = path == "index" || path == "tombstones" || is_chunk_file(path);
+        let is_known = path == "index" || path == "tombstones" || is_chunk_file(meta, path);
         if !is_known || file.size_bytes == 0 || files.insert(path.clone(), file.size_bytes).is_some() {
             return Err(Error::File(path.clone()));
         }
     }
-    let needed = [BlockFile::Index, BlockFile::Segment(1)].map(|file| file.to_string());
-    match needed.into_iter().find(|path| !files.contains_key(path)) {
+    let needed: &[BlockFile] = match meta.format() {
+        Format::Prometheus => &[BlockFile::Index, BlockFile::Segment(1)],
+        Format::Parquet => &[BlockFile::Index],
+    };
+    match needed.iter().map(ToString::to_string).find(|path| !files.contains_key(path)) {
         Some(path) => Err(Error::File(path)),
         None => Ok(files),
     }
 }
 
-fn is_chunk_file(path: &str) -> bool {
-    path.strip_prefix("chunks/").is_some_and(|number| number.len() == 6 && number.bytes().all(|b| b.is_ascii_digit()))
+fn is_chunk_file(meta: &BlockMeta, path: &str) -> bool {
+    let is_number = |name: &str| name.len() == 6 && name.bytes().all(|b| b.is_ascii_digit());
+    path.strip_prefix("chunks/").is_some_and(is_number)
+        || meta.format() == Format::Parquet && BlockFile::pages(path).is_some()
 }

@@ -69,6 +69,7 @@ async fn limits(State(uploads): Shared, caller: Caller) -> Response {
             "retention_ms": retention.time.map(|time| time.0),
             "retention_bytes": retention.bytes,
             "block_bytes_max": uploads.options.bytes_max,
+            "parquet": (uploads.options.takes_parquet)(),
         })
     });
     uploads.respond(&caller, limits)

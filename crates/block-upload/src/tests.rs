@@ -3,10 +3,10 @@
 use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use axum::extract::Request;
-use block::{BlockMeta, ThanosFile, ThanosMeta};
+use block::{Block, BlockMeta, Format, LocalBlock, ThanosFile, ThanosMeta};
 use bucket::{Blocks, Bucket, Owner, Tenancy};
 use httpclient::{Client, HeaderMap, HeaderName, HeaderValue, Method};
 use model::{DurationMs, Labels, SampleValue, TimestampMs};
@@ -29,6 +29,7 @@ const TENANT_HEADER: &str = "x-scope-orgid";
 struct Rig {
     uploads: Arc<Uploads>,
     now: Arc<AtomicI64>,
+    takes_parquet: Arc<AtomicBool>,
     url: String,
     runtime: Runtime,
     folder: tempfile::TempDir,
@@ -40,12 +41,15 @@ impl Rig {
         let runtime = Runtime::new().unwrap();
         let now = Arc::new(AtomicI64::new(NOW));
         let clock = now.clone();
+        let takes_parquet = Arc::new(AtomicBool::new(false));
+        let is_enabled = takes_parquet.clone();
         let (uploads, url) = runtime.block_on(async {
             let bucket = Bucket::local(&folder.path().join("bucket")).unwrap().with_tenancy(|| Tenancy::On);
             let options = Options {
                 folder: folder.path().join("uploads"),
                 blocks: Blocks::load(bucket).await.unwrap(),
                 cluster: Box::new(|| Some("ours".to_owned())),
+                takes_parquet: Box::new(move || is_enabled.load(Ordering::Relaxed)),
                 tenants: Tenants::new(config::tenants::parse_tenants(TENANTS, "").unwrap()),
                 retention: Arc::new(|_| Retention { time: Some(DurationMs(HOUR)), bytes: None }),
                 bytes_max: BYTES_MAX,
@@ -64,7 +68,7 @@ impl Rig {
             tokio::spawn(axum::serve(listener, router).into_future());
             (uploads, url)
         });
-        Rig { uploads, now, url, runtime, folder }
+        Rig { uploads, now, takes_parquet, url, runtime, folder }
     }
 
     fn connect(&self, tenant: &'static str) -> Connection {
@@ -268,4 +272,31 @@ fn unfinished_uploads_hold_up_only_their_tenant_and_only_for_a_while() {
     assert_eq!((rig.start("a", &meta), rig.start("b", &meta)), (429, 200));
     rig.now.store(NOW + HOUR, Ordering::Relaxed);
     assert_eq!((rig.start("a", &meta), rig.entries("uploads")), (200, 2));
+}
+
+#[test]
+fn a_parquet_block_is_stored_as_it_is_only_if_the_cluster_reads_that_format() {
+    let rig = Rig::new();
+    let original = rig.block(1, 3, NOW - HOUR);
+    let merge = compaction::Merge {
+        blocks: &[Arc::new(Block::open(Arc::new(LocalBlock::new(rig.path(&original)))).unwrap())],
+        ulid: Ulid(2),
+        folder: rig.folder.path(),
+        format: Format::Parquet,
+        extensions: serde_json::Value::Null,
+        deleted: &|_, _| Vec::new(),
+        progress: &|_| std::ops::ControlFlow::Continue(()),
+    };
+    let parquet = merge.run().unwrap().unwrap();
+    let without_skeletons = with_thanos(&parquet, |thanos| thanos.files.retain(|file| file.rel_path != "skeletons"));
+    assert_eq!(rig.start("a", &without_skeletons), 400);
+    for (tenant, format) in [("a", Format::Prometheus), ("b", Format::Parquet)] {
+        rig.takes_parquet.store(format == Format::Parquet, Ordering::Relaxed);
+        assert_eq!(rig.upload(tenant, &parquet).unwrap(), Uploaded::Stored);
+        let stored = rig.stored().into_iter().find(|meta| bucket::tenant_of(meta) == tenant).unwrap();
+        assert_eq!((stored.format(), stored.stats.num_samples, stored.digest), (format, 6, parquet.digest));
+        let block = Block::open(rig.uploads.options.blocks.bucket().source(stored.ulid)).unwrap();
+        compaction::check_digest(&block, &|_| std::ops::ControlFlow::Continue(())).unwrap();
+    }
+    assert_eq!(rig.start("small", &BlockMeta { version: 1, ..without_skeletons }), 400, "it has Parquet files");
 }

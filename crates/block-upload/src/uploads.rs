@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use block::BlockMeta;
+use block::{BlockMeta, Format};
 use bucket::Blocks;
 use model::{DurationMs, TenantId, TimestampMs};
 use parking_lot::Mutex;
@@ -49,6 +49,8 @@ pub struct Options {
     pub blocks: Arc<Blocks>,
     /// The id of the cluster that owns the blocks, once it is known.
     pub cluster: Box<dyn Fn() -> Option<String> + Send + Sync>,
+    /// Whether all nodes of the cluster read Parquet blocks.
+    pub takes_parquet: Box<dyn Fn() -> bool + Send + Sync>,
     pub tenants: Tenants,
     pub retention: RetentionOfTenant,
     /// Of a block, and of all unfinished uploads of a tenant.
@@ -176,6 +178,9 @@ impl Uploads {
         let now = (self.options.clock)();
         let bytes_max = self.options.bytes_max;
         let files = admit(&meta, &[tenant.as_str(), self.options.tenants.current().name(tenant)], now, bytes_max)?;
+        if meta.format() == Format::Parquet && !(self.options.takes_parquet)() {
+            return Err(Error::Parquet);
+        }
         let held = self.held(tenant).await?;
         if held.has(&meta) {
             return Err(Error::Exists);

@@ -52,6 +52,12 @@ impl BlockMeta {
         files.iter().find(|known| known.rel_path == path && known.size_bytes > 0).map(|known| known.size_bytes)
     }
 
+    /// This name, range and origin for the files of `written`, which was written anew from this block.
+    #[must_use]
+    pub fn with_files_of(&self, written: &BlockMeta) -> BlockMeta {
+        BlockMeta { stats: written.stats.clone(), version: written.version, digest: written.digest, ..self.clone() }
+    }
+
     /// The time range of the samples.
     pub fn range(&self) -> TimeRange {
         TimeRange::new(TimestampMs(self.min_time), TimestampMs(self.max_time))

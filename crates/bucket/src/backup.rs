@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use block::BlockMeta;
+use block::{BlockFile, BlockMeta};
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
@@ -70,10 +70,12 @@ impl BackupFile {
     }
 }
 
-/// Whether a path within a block names one of Prometheus' files. Marks are none.
+/// Whether a path within a block names one of Prometheus' files, or a Parquet file. Marks are none.
 pub fn is_block_file(path: &str) -> bool {
     let is_number = |name: &str| !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_digit());
-    matches!(path, "meta.json" | "index" | "tombstones") || path.strip_prefix("chunks/").is_some_and(is_number)
+    matches!(path, "meta.json" | "index" | "tombstones")
+        || path.strip_prefix("chunks/").is_some_and(is_number)
+        || BlockFile::pages(path).is_some()
 }
 
 fn past_deletions_key(cluster: &str, tenant: &TenantId) -> Key {

@@ -75,7 +75,7 @@ fn client(
 
 /// Whether the bucket's name is part of the host, as Thanos' client decides: if the store supports it, and the
 /// certificate still matches (the name has no dot).
-fn is_virtual_hosted(s3: &S3Config) -> bool {
+pub(crate) fn is_virtual_hosted(s3: &S3Config) -> bool {
     let host = host(s3);
     let has_hosts =
         amazon_region(host).is_some() || host == "storage.googleapis.com" || host.ends_with(".aliyuncs.com");
@@ -111,7 +111,7 @@ fn amazon_region(host: &str) -> Option<&str> {
 
 /// The region in the file, else the one in Amazon's host name, else the default. The server's answer corrects a wrong
 /// default.
-fn region(s3: &S3Config) -> &str {
+pub(crate) fn region(s3: &S3Config) -> &str {
     let named = [s3.region.as_str(), amazon_region(host(s3)).unwrap_or("")];
     named.into_iter().find(|region| !region.is_empty()).unwrap_or(REGION)
 }

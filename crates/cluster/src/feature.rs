@@ -35,10 +35,12 @@ pub enum Feature {
     Tenants = 9,
     /// The map records which replica owns each HA pair.
     HaPairs = 10,
+    /// The bucket may have Parquet blocks, and stores send their chunks as they are.
+    ParquetBlocks = 12,
 }
 
 impl Feature {
-    pub const ALL: [Feature; 10] = [
+    pub const ALL: [Feature; 11] = [
         Feature::NodeVersions,
         Feature::Rules,
         Feature::Compaction,
@@ -49,6 +51,7 @@ impl Feature {
         Feature::SeriesLimits,
         Feature::Tenants,
         Feature::HaPairs,
+        Feature::ParquetBlocks,
     ];
 
     /// The name in API responses and messages.
@@ -64,6 +67,7 @@ impl Feature {
             Feature::Learners => "learners",
             Feature::Tenants => "tenants",
             Feature::HaPairs => "ha-pairs",
+            Feature::ParquetBlocks => "parquet-blocks",
         }
     }
 
@@ -98,8 +102,9 @@ impl Features {
         all
     };
 
-    /// Features that are enabled only when the tenants file of a node asks for them.
-    pub const ON_DEMAND: Features = Features(0).with(Feature::Tenants).with(Feature::HaPairs);
+    /// Features that are enabled only when the tenants file or a flag of a node asks for them.
+    pub const ON_DEMAND: Features =
+        Features(0).with(Feature::Tenants).with(Feature::HaPairs).with(Feature::ParquetBlocks);
 
     /// Features that are enabled as soon as all nodes can read them.
     pub const AUTOMATIC: Features = Features::ALL.except(Features::ON_DEMAND);

@@ -4,11 +4,13 @@
 //! exist, and what happens to them afterwards, is decided by the service `compactor`.
 
 mod chunks;
+mod importing;
 mod merge;
 mod plan;
 mod symbols;
 
 pub use chunks::without_deleted;
+pub use importing::write_as_prometheus;
 pub use merge::{Merge, MergeError};
 pub use plan::{Candidate, Job, LENGTH_MAX, LENGTHS, Limits, length_max, plan};
 

@@ -368,6 +368,7 @@ impl ControlPlane for Control {
             map_version: self.map_version(),
             program: Some(wire::program_message(&Program::this())),
             replication: self.leader.replication(),
+            compactors: self.leader.compactors(),
             problems: encode_problems(&self.health.all(now), now),
         }))
     }

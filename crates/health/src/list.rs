@@ -22,6 +22,7 @@ const SHARED: &[&str] = &[
     "NarthexBucketUnreachable",
     "NarthexClusterNotAdopted",
     "NarthexConfigRejected",
+    "NarthexConversionStopped",
     "NarthexDeletionsOfOtherSystems",
     "NarthexDiscoveryFailing",
     "NarthexEndpointFailing",

@@ -130,7 +130,7 @@ impl<'a> Destination<'a> {
             let mut builder = BlockBuilder::new(self.scratch, Ulid::nil())?;
             self.comparer.find_missing(expected, part.range, &mut |series| Ok(builder.add(series)?))?;
             let Some(built) = builder.finish()? else { return Ok(Uploaded::Held) };
-            meta.stats = built.stats;
+            meta = meta.with_files_of(&built);
             folder = &rest;
         }
         let bytes = self.bytes_stored + block_bytes(folder);

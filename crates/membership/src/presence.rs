@@ -4,7 +4,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster::{Command, JoiningNode, Replica, RuleGroupId, TenantsNews, TenantsReporter};
+use cluster::{Command, Features, JoiningNode, Replica, RuleGroupId, TenantsNews, TenantsReporter};
 use proto::v1::{
     CompactorReport, CompactorStatus, HeartbeatRequest, IngesterStatus, JoinRequest, LeaveRequest, Replication,
     ReportReply, ReportRequest, Upgrade,
@@ -111,6 +111,8 @@ pub struct RoleStatus {
     pub ingester: Option<IngesterStatus>,
     /// `None` for other roles.
     pub compactor: Option<CompactorStatus>,
+    /// The features on demand that the role needs.
+    pub wanted: Features,
     /// For a ruler that does not lead: the nodes that have just looked for the leader there.
     pub redirected_nodes: u32,
 }
@@ -318,7 +320,7 @@ async fn heartbeat(
         let map_version = caller.map_version();
         let cluster = cluster.clone();
         let node = Some(node.clone());
-        let RoleStatus { ingester, compactor, redirected_nodes } = status();
+        let RoleStatus { ingester, compactor, wanted, redirected_nodes } = status();
         let held_map = caller.held_map();
         let problems = news.problems.get().map(ClusterProblems::report).unwrap_or_default();
         let clock_ms = news.clock.wall().0;
@@ -333,7 +335,7 @@ async fn heartbeat(
             held_map,
             clock_ms,
             problems,
-            wanted_features: tenants.wanted.bits(),
+            wanted_features: tenants.wanted.bits() | wanted.bits(),
             tenants_checksum: tenants.checksum,
             reach: news.reach.get().and_then(Reach::report),
             redirected_nodes,

@@ -81,8 +81,17 @@ pub fn add_compactors(data: &mut Value, reports: &[CompactorReport]) {
             |merge| json!({ "mint": merge.mint, "maxt": merge.maxt, "blocks": merge.blocks, "series": merge.series }),
         );
         let damaged = status.damaged.iter().map(|block| json!({ "block": block.ulid, "problem": block.problem }));
+        let formats = status.formats.map(|formats| {
+            json!({
+                "wanted": Some(formats.wanted).filter(|format| !format.is_empty()),
+                "parquetBlocks": formats.parquet_blocks,
+                "pendingConversions": formats.pending_conversions,
+                "savedBytes": formats.saved_bytes,
+            })
+        });
         json!({
             "node": report.node,
+            "formats": formats,
             "pendingMerges": status.pending_merges,
             "merge": merge,
             "damagedBlocks": damaged.collect::<Vec<_>>(),
@@ -228,18 +237,27 @@ mod tests {
     fn compactors_are_shown_with_their_merge() {
         let merge = v1::MergeStatus { mint: 1, maxt: 2, blocks: 3, series: 4 };
         let damaged = vec![v1::DamagedBlock { ulid: "01".into(), problem: "no index".into() }];
-        let status = v1::CompactorStatus { pending_merges: 5, merge: Some(merge), damaged, last_round_ms: 1500 };
+        let formats =
+            v1::FormatStatus { wanted: "parquet".into(), parquet_blocks: 6, pending_conversions: 7, saved_bytes: 8 };
+        let status = v1::CompactorStatus {
+            pending_merges: 5,
+            merge: Some(merge),
+            formats: Some(formats),
+            damaged,
+            last_round_ms: 1500,
+        };
         let idle = CompactorReport { node: "b".into(), status: None };
         let mut data = json!({});
         add_compactors(&mut data, &[CompactorReport { node: "a".into(), status: Some(status) }, idle]);
         let busy = json!({
             "node": "a",
             "pendingMerges": 5,
+            "formats": { "wanted": "parquet", "parquetBlocks": 6, "pendingConversions": 7, "savedBytes": 8 },
             "merge": { "mint": 1, "maxt": 2, "blocks": 3, "series": 4 },
             "damagedBlocks": [{ "block": "01", "problem": "no index" }],
             "lastRound": 1.5,
         });
-        let idle = json!({ "node": "b", "pendingMerges": 0, "merge": null, "damagedBlocks": [], "lastRound": null });
+        let idle = json!({ "node": "b", "pendingMerges": 0, "formats": null, "merge": null, "damagedBlocks": [], "lastRound": null });
         assert_eq!(data["compactors"], json!([busy, idle]));
     }
 

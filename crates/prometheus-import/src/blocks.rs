@@ -103,8 +103,11 @@ pub(crate) fn link(folder: &Path, meta: &BlockMeta, import: &Import) -> Result<(
     let chunks = folder.join("chunks");
     for entry in fs::read_dir(&chunks).map_err(Error::read(&chunks))? {
         let name = entry.map_err(Error::read(&chunks))?.file_name();
+        let path = format!("chunks/{}", name.to_string_lossy());
         // Other files are left-overs.
-        names.extend(name.to_str().filter(|name| name.parse::<u32>().is_ok()).map(|name| format!("chunks/{name}")));
+        if bucket::is_block_file(&path) {
+            names.push(path);
+        }
     }
     names.sort_unstable();
     let mut files = Vec::new();

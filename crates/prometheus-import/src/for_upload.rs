@@ -9,7 +9,7 @@ use ulid::Ulid;
 
 use crate::blocks::{self, SourceBlocks};
 use crate::into_bucket::lock_source;
-use crate::{Import, ImportError, Links, Progress, Salts};
+use crate::{Import, ImportError, Links, ParquetBlocks, Progress, Salts};
 
 /// Keeps the directory locked.
 pub struct BlocksForUpload {
@@ -40,6 +40,7 @@ impl BlocksForUpload {
             held: BTreeSet::new(),
             origin: Origin::default(),
             links: Links::Symbolic,
+            parquet: ParquetBlocks::Keep,
             salts: Salts::default(),
             extensions: BTreeMap::new(),
         };

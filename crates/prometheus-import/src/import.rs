@@ -5,8 +5,9 @@ use std::error::Error as StdError;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
-use block::{BlockMeta, Origin};
+use block::{BlockMeta, Format, Origin};
 use bytes::Bytes;
+use cluster::{ClusterMap, Feature};
 use model::{Exemplar, Labels, Metadata, TimestampMs};
 use ulid::Ulid;
 
@@ -59,6 +60,7 @@ pub struct Import {
     /// Labels, source and extensions for `meta.json` of the blocks.
     pub origin: Origin,
     pub links: Links,
+    pub parquet: ParquetBlocks,
     pub salts: Salts,
     /// Extensions for some blocks, instead of those of `origin`.
     pub extensions: BTreeMap<Ulid, serde_json::Value>,
@@ -91,6 +93,20 @@ pub enum Links {
     Hard,
     /// As symbolic links. The store must copy the block.
     Symbolic,
+}
+
+/// What an import does with Parquet blocks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ParquetBlocks {
+    Keep,
+    /// Writes them in Prometheus' format, because a node of the cluster may read no other.
+    Convert,
+}
+
+impl ParquetBlocks {
+    pub(crate) fn in_cluster(map: &ClusterMap) -> ParquetBlocks {
+        if map.features().contains(Feature::ParquetBlocks) { ParquetBlocks::Keep } else { ParquetBlocks::Convert }
+    }
 }
 
 /// How far an import has come.
@@ -161,7 +177,7 @@ impl Import {
                 imported.held += usize::from(sources(&meta).is_subset(&self.held));
                 continue;
             }
-            let (block, meta) = blocks::link(folder, &meta, self)?;
+            let Some((block, meta)) = self.prepare(folder, &meta)? else { continue };
             held.extend(sources(&meta));
             self.store(&block, meta, store)?;
             imported.blocks += 1;
@@ -173,6 +189,18 @@ impl Import {
         }
         blocks::remove(&self.scratch)?;
         Ok(imported)
+    }
+
+    /// As [`blocks::link`], in a format that the store takes. `None` if no samples are left.
+    fn prepare(&self, folder: &Path, meta: &BlockMeta) -> Result<Option<(PathBuf, BlockMeta)>, Error> {
+        if meta.format() == Format::Prometheus || self.parquet == ParquetBlocks::Keep {
+            return blocks::link(folder, meta, self).map(Some);
+        }
+        let converted = self.scratch.join("converted");
+        blocks::remove(&converted)?;
+        std::fs::create_dir(&converted).map_err(Error::write(&converted))?;
+        let meta = compaction::write_as_prometheus(folder, meta, &converted)?;
+        meta.map(|meta| blocks::link(&converted.join(meta.ulid.to_string()), &meta, self)).transpose()
     }
 
     fn store(&self, block: &Path, meta: BlockMeta, store: &mut Store<'_>) -> Result<(), Error> {

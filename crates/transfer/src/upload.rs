@@ -5,7 +5,7 @@ use std::path::Path;
 use std::thread::sleep;
 use std::time::Duration;
 
-use block::{BlockMeta, ThanosFile, ThanosMeta, WriteError};
+use block::{BlockFile, BlockMeta, Format, ThanosFile, ThanosMeta, WriteError};
 use bytes::Bytes;
 use httpclient::{FetchError, HeaderMap, Method};
 use model::{DurationMs, TimestampMs};
@@ -13,7 +13,7 @@ use serde_json::Value;
 use ulid::Ulid;
 
 use crate::connection::shown;
-use crate::{Connection, Error, Progress};
+use crate::{Connection, Error, Progress, Scratch};
 
 /// Seconds before an upload begins again, after the server was busy or has restarted.
 const RETRY_PAUSES: [u64; 6] = [1, 2, 4, 8, 15, 30];
@@ -35,6 +35,7 @@ pub struct UploadLimits {
     pub retention: Option<DurationMs>,
     /// Of the blocks of all tenants.
     pub retention_bytes: Option<u64>,
+    pub takes_parquet: bool,
 }
 
 /// Also shows whether the URL, the token and the tenant are good for uploads. It does not retry.
@@ -43,6 +44,7 @@ pub fn upload_limits(connection: &Connection) -> Result<UploadLimits, Error> {
     Ok(UploadLimits {
         retention: limits["retention_ms"].as_i64().map(DurationMs),
         retention_bytes: limits["retention_bytes"].as_u64(),
+        takes_parquet: limits["parquet"] == true,
     })
 }
 
@@ -54,11 +56,29 @@ pub fn is_uploaded(connection: &Connection, name: Ulid, progress: &Progress) -> 
     })
 }
 
-/// Sends the files in `folder` as the block `meta`, and waits until the server has checked and stored it. The
-/// `meta.json` in the folder is not read. Deletions after `as_of` apply to the block; `None` is now.
+/// Sends the files in `folder` as the block `meta`, and waits until the server has checked and stored it. Deletions
+/// after `as_of` apply to the block; `None` is now. A Parquet block is converted for a server that takes none.
 ///
 /// `progress` only reports retries.
 pub fn upload(
+    connection: &Connection,
+    folder: &Path,
+    meta: &BlockMeta,
+    as_of: Option<TimestampMs>,
+    progress: &Progress,
+) -> Result<Uploaded, Error> {
+    if meta.format() == Format::Prometheus || with_retries(progress, || upload_limits(connection))?.takes_parquet {
+        return send(connection, folder, meta, as_of, progress);
+    }
+    let temporary = std::env::temp_dir();
+    let scratch = Scratch::new(&temporary).map_err(Error::file("create a folder in", &temporary))?;
+    match compaction::write_as_prometheus(folder, meta, scratch.path())? {
+        Some(meta) => send(connection, &scratch.path().join(meta.ulid.to_string()), &meta, as_of, progress),
+        None => Ok(Uploaded::Held),
+    }
+}
+
+fn send(
     connection: &Connection,
     folder: &Path,
     meta: &BlockMeta,
@@ -100,9 +120,11 @@ fn files(folder: &Path) -> Result<Vec<ThanosFile>, Error> {
     let chunks = folder.join("chunks");
     for entry in fs::read_dir(&chunks).map_err(Error::file("read", &chunks))? {
         let name = entry.map_err(Error::file("read", &chunks))?.file_name();
+        let name = name.to_string_lossy();
+        let path = format!("chunks/{name}");
         // Other files are left-overs.
-        if let Some(name) = name.to_str().filter(|name| name.parse::<u32>().is_ok()) {
-            paths.push(format!("chunks/{name}"));
+        if name.parse::<u32>().is_ok() || BlockFile::pages(&path).is_some() {
+            paths.push(path);
         }
     }
     if folder.join("tombstones").exists() {

@@ -44,6 +44,10 @@
 {{- if and $values.blockUpload (has $role (list "all" "compactor")) -}}
 {{- $flags = append $flags "--web.enable-block-upload" -}}
 {{- end -}}
+{{- if and $values.blockFormat (has $role (list "all" "compactor")) -}}
+{{- if not (has $values.blockFormat (list "parquet" "prometheus")) }}{{ fail "blockFormat must be parquet, prometheus or empty" }}{{ end -}}
+{{- $flags = append $flags (print "--compactor.format=" $values.blockFormat) -}}
+{{- end -}}
 {{- if $values.users -}}
 {{- $flags = concat $flags (list "--web.config.file=/etc/web/web.yml" "--web.public-probes") -}}
 {{- end -}}

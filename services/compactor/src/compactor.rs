@@ -14,6 +14,7 @@ use tokio::sync::watch;
 use tracing::{info, warn};
 use ulid::Ulid;
 
+use crate::converting::Conversions;
 use crate::tenancy::TenancyState;
 use crate::{Config, Policy};
 
@@ -51,6 +52,9 @@ pub enum Error {
         /// Size of the blocks and a reserve.
         needed_bytes: u64,
     },
+    /// The retention's size would delete history for a block that leaves the Parquet format.
+    #[error("in Prometheus' format the block has {growth_bytes} more bytes, too many for the retention's size")]
+    NoRoom { growth_bytes: u64 },
     /// A task panicked.
     #[error("a task failed")]
     Task(#[from] tokio::task::JoinError),
@@ -81,6 +85,7 @@ pub struct Compactor {
     pub(crate) expired: ExpiryTimes,
     /// What the bucket says of it; `None` before it was read.
     pub(crate) expired_written: Option<ExpiryTimes>,
+    pub(crate) conversions: Conversions,
     pub(crate) tenancy: TenancyState,
 }
 
@@ -113,6 +118,7 @@ impl Compactor {
             kept: BTreeSet::new(),
             expired: ExpiryTimes::default(),
             expired_written: None,
+            conversions: Conversions::default(),
             tenancy: TenancyState::default(),
         }
     }
@@ -169,9 +175,11 @@ impl Compactor {
         } else {
             self.leave_tenants();
         }
+        self.follow_formats(&view, does_chores);
         let until = (self.config.clock)() + MERGING_TIME;
         let has_merged = view.policy.merges
             && (self.merge_next(&view, until).await? || does_chores && self.apply_next_deletions(&view, until).await?);
+        let has_merged = has_merged || does_chores && self.convert_next(&view, until).await?;
         let ended = (self.config.clock)();
         self.config.metrics.last_round_seconds.set(ended.0 / 1000);
         self.config.progress.end_round(ended);

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use block::Format;
 use bucket::Blocks;
 use deletions::Deletions;
 use futures::future::BoxFuture;
@@ -32,6 +33,10 @@ pub enum ExpiryScope {
 pub struct Policy {
     /// Whether blocks are merged. Another compactor may look after the bucket.
     pub merges: bool,
+    /// The format that blocks get; `None`: they keep theirs.
+    pub format: Option<Format>,
+    /// Whether all nodes of the cluster read Parquet blocks.
+    pub allows_parquet: bool,
     /// Size of a window up to which blocks with different partitions are merged.
     pub small_window_bytes: u64,
     /// How long blocks are kept, unless their tenant has a retention of its own; `None`: for ever.

@@ -4,16 +4,20 @@
 //! compactor can finish an interrupted deletion although `meta.json` is gone.
 
 use std::collections::BTreeMap;
+use std::ops::ControlFlow;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use block::{Block, BlockMeta};
 use bucket::{DeletionMark, may_pass, tenant_of};
+use compaction::{CheckError, check_digest};
 use model::{DurationMs, TenantId, TimestampMs};
 use storage::chain;
 use tracing::{error, info, warn};
 use ulid::Ulid;
 
 use crate::compactor::View;
+use crate::merging::StopOnDrop;
 use crate::retention::Ages;
 use crate::{Compactor, Error};
 
@@ -84,7 +88,8 @@ impl Compactor {
         }
     }
 
-    /// Whether a merged block can be opened and has all of its series and bytes.
+    /// Whether a merged block can be opened and has all of its series and bytes. If it has a digest, all samples are
+    /// read from the bucket and compared with it.
     async fn is_complete(&mut self, meta: &Arc<BlockMeta>, view: &View) -> bool {
         let ulid = meta.ulid;
         if self.checked.contains(&ulid) || self.skipped.contains_key(&ulid) {
@@ -95,7 +100,15 @@ impl Compactor {
         let listed_bytes = view.listed.get(&ulid).map_or(0, |listed| listed.bytes);
         let source = self.bucket().source(ulid);
         let opened = meta.clone();
-        let count = move || Block::open_known(source, opened)?.postings(&[]).map(|series| series.len() as u64);
+        let is_stopped = Arc::new(AtomicBool::new(false));
+        let _stop_on_drop = StopOnDrop(is_stopped.clone());
+        let count = move || {
+            let block = Block::open_known(source, opened).map_err(CheckError::Read)?;
+            check_digest(&block, &|_| {
+                if is_stopped.load(Ordering::Relaxed) { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+            })?;
+            block.postings(&[]).map(|series| series.len() as u64).map_err(CheckError::Read)
+        };
         let reason = match tokio::task::spawn_blocking(count).await {
             Ok(Ok(series)) if series == meta.stats.num_series && listed_bytes >= expected_bytes => {
                 self.checked.insert(ulid);
@@ -106,7 +119,7 @@ impl Compactor {
                 meta.stats.num_series
             ),
             // It is looked at again in the next round.
-            Ok(Err(e)) if may_pass(&e) => return false,
+            Ok(Err(CheckError::Read(e))) if may_pass(&e) => return false,
             Ok(Err(e)) => chain(&e),
             Err(_) => return false,
         };

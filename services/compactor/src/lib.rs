@@ -12,6 +12,7 @@ mod backup_api;
 mod compactor;
 mod config;
 mod contents;
+mod converting;
 mod copies;
 mod deleting;
 mod merging;
@@ -27,14 +28,15 @@ mod status;
 mod succession;
 mod tenancy;
 
+pub use block::Format;
 pub use compactor::{Compactor, Error};
 pub use config::{Clock, Config, ExpiryScope, ForgetDeletions, Policy};
 pub use contents::BackupSource;
 pub use copies::remove_deleted;
 pub use metrics::Metrics;
 pub use policy::{BlockLocation, RetentionTooShort};
-pub use progress::{CurrentMerge, DamagedBlock, Progress, ProgressReport};
-pub use sharing::{task_owner, wait_for_cluster};
+pub use progress::{CurrentMerge, DamagedBlock, FormatReport, Progress, ProgressReport};
+pub use sharing::{task_owner, wait_for_cluster, wake_for_parquet};
 pub use state::{ControlPlane, ControlPlaneError, StateKeeper};
 
 #[cfg(test)]

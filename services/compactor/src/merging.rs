@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use block::{Block, BlockMeta};
+use block::{Block, BlockMeta, Format};
 use bucket::{BegunUpload, may_pass, tenant_of};
 use compaction::{Candidate, Job, Limits, Merge, MergeError, length_max, plan};
 use model::{DurationMs, Labels, TimestampMs};
@@ -20,7 +20,7 @@ use crate::{Compactor, Error};
 
 /// Ranges are closed three hours after they have ended, and ingesters name their blocks for another day. Later blocks
 /// are merged as well, but cost more work.
-const SETTLED_AFTER: DurationMs = DurationMs::hours(30);
+pub(crate) const SETTLED_AFTER: DurationMs = DurationMs::hours(30);
 /// Size of the blocks that are merged at once, and so of a merged block.
 const BYTES_MAX: u64 = 64 << 30;
 /// Blocks that are merged at once. Each has its symbols in memory.
@@ -31,7 +31,7 @@ const RESERVE_BYTES: u64 = 1 << 30;
 const RETRY_AFTER: DurationMs = DurationMs::mins(30);
 
 /// Stops the merge on its thread when the task that waits for it is dropped.
-struct StopOnDrop(Arc<AtomicBool>);
+pub(crate) struct StopOnDrop(pub(crate) Arc<AtomicBool>);
 
 impl Drop for StopOnDrop {
     fn drop(&mut self) {
@@ -77,7 +77,7 @@ impl Compactor {
     /// Runs a job unless it failed lately. Returns false if there was nothing to do.
     pub(crate) async fn run_job(&mut self, view: &View, job: Job) -> Result<bool, Error> {
         let first = job.blocks[0].ulid;
-        if self.postponed.contains_key(&first) {
+        if self.postponed.contains_key(&first) || job.blocks.iter().any(|meta| self.awaits_check(view, meta)) {
             return Ok(false);
         }
         self.config.progress.begin_merge(job.window, job.blocks.len());
@@ -96,7 +96,7 @@ impl Compactor {
     }
 
     /// A block, if it may be merged.
-    fn candidate(&self, view: &View, meta: &Arc<BlockMeta>) -> Option<Candidate> {
+    pub(crate) fn candidate(&self, view: &View, meta: &Arc<BlockMeta>) -> Option<Candidate> {
         let ulid = meta.ulid;
         let listed = view.listed.get(&ulid)?;
         let is_excluded = listed.has_deletion_mark || listed.has_no_compact_mark || self.marks.contains_key(&ulid);
@@ -107,15 +107,16 @@ impl Compactor {
         let partitions = || bucket::partitions(meta).filter(|list| !list.is_all()).map(|list| list.ids().to_vec());
         // A merge deletes nothing, so a shorter retention counts at once.
         let length_max = length_max(view.policy.retention_of_tenant(&view.tenants, tenant_of(meta)));
-        is_merged.then(|| Candidate { meta: meta.clone(), bytes: listed.bytes, partitions: partitions(), length_max })
+        let bytes = view.prometheus_bytes(meta);
+        is_merged.then(|| Candidate { meta: meta.clone(), bytes, partitions: partitions(), length_max })
     }
 
     async fn merge(&mut self, view: &View, job: Job) -> Result<(), Error> {
-        let bytes = job.blocks.iter().filter_map(|meta| view.listed.get(&meta.ulid)).map(|listed| listed.bytes).sum();
+        let bytes = job.blocks.iter().map(|meta| view.prometheus_bytes(meta)).fold(0, u64::saturating_add);
         self.prepare_scratch(bytes)?;
         let blocks: Vec<Ulid> = job.blocks.iter().map(|meta| meta.ulid).collect();
         let sources: BTreeSet<Ulid> = job.blocks.iter().flat_map(|meta| bucket::sources(meta)).copied().collect();
-        let merged = match self.write_merged(job.blocks).await {
+        let merged = match self.write_in_format(view, job.blocks).await {
             Ok(merged) => merged,
             Err(Error::Merge(e)) if damaged_block(&e).is_some() || e.is_too_large() => {
                 self.config.metrics.failed_merges.inc();
@@ -141,7 +142,7 @@ impl Compactor {
         self.config.metrics.merges.inc();
         let series = meta.stats.num_series;
         let samples = meta.stats.num_samples;
-        info!(block_ulid = %meta.ulid, blocks = blocks.len(), mint = meta.min_time, maxt = meta.max_time, series, samples, "blocks merged");
+        info!(block_ulid = %meta.ulid, blocks = blocks.len(), mint = meta.min_time, maxt = meta.max_time, series, samples, format = %meta.format(), "blocks merged");
         Ok(())
     }
 
@@ -163,7 +164,7 @@ impl Compactor {
     }
 
     /// Merges blocks into one in the scratch folder. Returns `None` if it has no samples.
-    async fn write_merged(&self, metas: Vec<Arc<BlockMeta>>) -> Result<Option<BlockMeta>, Error> {
+    pub(crate) async fn write_merged(&self, view: &View, metas: Vec<Arc<BlockMeta>>, format: Format) -> Result<Option<BlockMeta>, Error> {
         let bucket = self.bucket().clone();
         let folder = self.config.scratch.clone();
         let applied = AppliedDeletions::new(&self.config.cluster, &self.config.deletions.current(), &metas);
@@ -183,9 +184,12 @@ impl Compactor {
                 if is_stopped.load(Ordering::Relaxed) { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
             };
             let ulid = Ulid::new();
-            let extensions = applied.extensions.clone();
+            let mut extensions = applied.extensions.clone();
+            if format == Format::Parquet {
+                bucket::note_prometheus_bytes(&mut extensions, metas.iter().map(|meta| &**meta));
+            }
             let deleted = |block: usize, labels: &Labels| applied.ranges(block, labels);
-            Merge { blocks: &blocks, ulid, folder: &folder, extensions, deleted: &deleted, progress: &progress }.run()
+            Merge { blocks: &blocks, ulid, folder: &folder, format, extensions, deleted: &deleted, progress: &progress }.run()
         };
         Ok(tokio::task::spawn_blocking(merge).await??)
     }

@@ -4,6 +4,8 @@ use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+use block::Format;
+use cluster::{Feature, Features};
 use config::{ByteSize, StorageConfig};
 use model::DurationMs;
 
@@ -43,6 +45,17 @@ impl BlockLocation {
 }
 
 impl Policy {
+    /// With the value of `--compactor.format`, in a cluster that has `enabled` these features.
+    #[must_use]
+    pub fn with_format(self, format: Option<Format>, enabled: Features) -> Policy {
+        Policy { format, allows_parquet: enabled.contains(Feature::ParquetBlocks), ..self }
+    }
+
+    /// [`Policy::format`], unless it waits for its feature.
+    pub(crate) fn usable_format(&self) -> Option<Format> {
+        self.format.filter(|format| *format == Format::Prometheus || self.allows_parquet)
+    }
+
     /// For a compactor of a cluster. A `time` or `size` of zero is no limit.
     pub fn of_cluster(
         time: DurationMs,
@@ -55,6 +68,8 @@ impl Policy {
         }
         Ok(Policy {
             merges: true,
+            format: None,
+            allows_parquet: false,
             small_window_bytes: small_window.as_limit().unwrap_or(0),
             retention: Some(time).filter(|time| *time > DurationMs::ZERO),
             retention_bytes: size.as_limit(),
@@ -76,6 +91,8 @@ impl Policy {
         let counts_disk = !is_shared && retention_bytes.is_some();
         Policy {
             merges: location.merges(),
+            format: None,
+            allows_parquet: false,
             // One process reads all blocks.
             small_window_bytes: u64::MAX,
             retention: config.retention(),

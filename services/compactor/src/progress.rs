@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use block::Format;
 use health::Problem;
 use model::{TimeRange, TimestampMs};
 use parking_lot::Mutex;
@@ -29,12 +30,25 @@ pub struct DamagedBlock {
     pub problem: String,
 }
 
+/// The formats of the cluster's blocks.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct FormatReport {
+    /// The value of `--compactor.format`.
+    pub wanted: Option<Format>,
+    /// Includes those that wait for their deletion, because other programs fail on them too.
+    pub parquet_blocks: usize,
+    pub pending_conversions: usize,
+    /// An estimate, against the same samples in Prometheus' format.
+    pub saved_bytes: u64,
+}
+
 /// A state of [`Progress`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ProgressReport {
     pub merge: Option<CurrentMerge>,
     /// Merges that are due, with the current one.
     pub pending_merges: usize,
+    pub formats: FormatReport,
     /// The first of them.
     pub damaged: Vec<DamagedBlock>,
     /// When the bucket was last looked through without an error.
@@ -45,6 +59,8 @@ pub struct ProgressReport {
 #[derive(Clone, Debug, Default)]
 pub struct Progress {
     report: Arc<Mutex<ProgressReport>>,
+    /// Conversions that have stopped or failed.
+    format_problems: Arc<Mutex<Vec<Problem>>>,
     /// Retentions that are about to get shorter, or are not applied.
     retention_problems: Arc<Mutex<Vec<Problem>>>,
     /// Imported blocks that are kept because they have no owner.
@@ -72,6 +88,15 @@ impl Progress {
 
     pub(crate) fn set_pending(&self, merges: usize) {
         self.report.lock().pending_merges = merges;
+    }
+
+    pub(crate) fn set_formats(&self, formats: FormatReport, problems: Vec<Problem>) {
+        self.report.lock().formats = formats;
+        *self.format_problems.lock() = problems;
+    }
+
+    pub(crate) fn format_problems(&self) -> Vec<Problem> {
+        self.format_problems.lock().clone()
     }
 
     pub(crate) fn set_damaged<'a>(&self, blocks: impl Iterator<Item = (&'a Ulid, &'a String)>) {

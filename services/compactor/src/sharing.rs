@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use cluster::{ClusterId, ClusterMap, Feature, NodeId, NodeState, Ring, Role};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 /// Points of a compactor on the ring over which merges are shared.
 const POINTS: u32 = 256;
@@ -15,6 +15,13 @@ pub async fn wait_for_cluster(mut map: watch::Receiver<Arc<ClusterMap>>, own: &N
         map.features().contains(Feature::Compaction) && map.node(own).is_some_and(|node| node.state == NodeState::Up)
     };
     map.wait_for(is_ready).await.ok()?.cluster()
+}
+
+/// Begins a round when the cluster allows Parquet blocks.
+pub async fn wake_for_parquet(mut map: watch::Receiver<Arc<ClusterMap>>, wake: Arc<Notify>) {
+    if map.wait_for(|map| map.features().contains(Feature::ParquetBlocks)).await.is_ok() {
+        wake.notify_one();
+    }
 }
 
 /// The compactor that does a task. Its lease is that of its node: the control plane says which nodes are up. If two

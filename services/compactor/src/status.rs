@@ -1,8 +1,10 @@
 //! What a compactor reports with its heartbeats.
 
+use block::Format;
+use cluster::{Feature, Features};
 use proto::v1;
 
-use crate::{Progress, ProgressReport};
+use crate::{FormatReport, Progress, ProgressReport};
 
 impl Progress {
     /// Lists blocks that are not merged because they are damaged, and retentions that get shorter or are not applied.
@@ -11,6 +13,8 @@ impl Progress {
         health.add_source(move || progress.retention_problems());
         let progress = self.clone();
         health.add_source(move || progress.owner_problem());
+        let progress = self.clone();
+        health.add_source(move || progress.format_problems());
         let progress = self.clone();
         health.add_source(move || {
             progress.report().damaged.into_iter().map(|block| {
@@ -21,9 +25,16 @@ impl Progress {
         });
     }
 
+    /// The features to ask the cluster for. It may have adopted Parquet blocks without the flag.
+    pub fn wanted_features(&self) -> Features {
+        let formats = self.report().formats;
+        let has_parquet = formats.wanted == Some(Format::Parquet) || formats.parquet_blocks > 0;
+        if has_parquet { Features::default().with(Feature::ParquetBlocks) } else { Features::default() }
+    }
+
     /// What a compactor is doing, for the web page.
     pub fn status(&self) -> v1::CompactorStatus {
-        let ProgressReport { merge, pending_merges, damaged, last_round } = self.report();
+        let ProgressReport { merge, pending_merges, formats, damaged, last_round } = self.report();
         let number = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
         let merge = merge.map(|merge| v1::MergeStatus {
             mint: merge.window.mint.0,
@@ -33,7 +44,14 @@ impl Progress {
         });
         let damaged =
             damaged.into_iter().map(|block| v1::DamagedBlock { ulid: block.ulid.to_string(), problem: block.problem });
+        let formats = (formats != FormatReport::default()).then(|| v1::FormatStatus {
+            wanted: formats.wanted.map(|format| format.to_string()).unwrap_or_default(),
+            parquet_blocks: number(formats.parquet_blocks),
+            pending_conversions: number(formats.pending_conversions),
+            saved_bytes: formats.saved_bytes,
+        });
         v1::CompactorStatus {
+            formats,
             pending_merges: number(pending_merges),
             merge,
             damaged: damaged.collect(),

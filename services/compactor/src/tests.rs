@@ -1,6 +1,7 @@
 //! Compactors on a bucket that can stop them at any step, and readers that count each sample.
 
 mod backups;
+mod formats;
 mod imports;
 mod lost_clusters;
 mod store;
@@ -38,6 +39,8 @@ type Samples = BTreeMap<String, BTreeMap<i64, f64>>;
 fn policy() -> Policy {
     Policy {
         merges: true,
+        format: None,
+        allows_parquet: true,
         small_window_bytes: 0,
         retention: None,
         retention_bytes: None,

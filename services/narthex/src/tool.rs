@@ -10,6 +10,7 @@ mod manual;
 mod probes;
 mod push;
 mod query;
+mod sql_view;
 mod token;
 mod tsdb;
 
@@ -73,6 +74,8 @@ enum Task {
     Push(push::Push),
     /// Asks a server.
     Query(query::Query),
+    /// Prints a view for DuckDB over the Parquet blocks of a bucket.
+    SqlView(sql_view::SqlViewFlags),
     /// Tests rules.
     Test(Test),
     /// Makes a token, and prints its entry for the tenants file.
@@ -214,6 +217,7 @@ pub(crate) fn run(tool: &Tool, program: fn() -> clap::Command) -> anyhow::Result
         Task::Export(export) => Some(export.run()),
         Task::Import(import) => Some(import.run()),
         Task::Restore(restore) => Some(restore.run()),
+        Task::SqlView(view) => Some(view.run()),
         _ => None,
     };
     if let Some(result) = moved {
@@ -253,7 +257,12 @@ impl Tool {
             Task::Check(Check::Healthy(check)) => check.run(Probe::Healthy, console),
             Task::Check(Check::Ready(check)) => check.run(Probe::Ready, console),
             Task::Check(Check::ServiceDiscovery(check)) => check.run(console),
-            Task::Adopt(_) | Task::Backup(_) | Task::Export(_) | Task::Import(_) | Task::Restore(_) => {
+            Task::Adopt(_)
+            | Task::Backup(_)
+            | Task::Export(_)
+            | Task::Import(_)
+            | Task::Restore(_)
+            | Task::SqlView(_) => {
                 unreachable!("`run` handles it, because its errors are not promtool's")
             }
             Task::Manual(manual) => manual.run(program(), console.out).map(|()| Outcome::Good),

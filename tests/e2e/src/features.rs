@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-/// A cluster enables these only if `--tenants.file` asks for them.
-pub const ON_REQUEST: [&str; 2] = ["tenants", "ha-pairs"];
+/// A cluster enables these only if `--tenants.file` or a flag asks for them.
+pub const ON_REQUEST: [&str; 3] = ["tenants", "ha-pairs", "parquet-blocks"];
 
 /// The features that the node knows.
 pub fn listed(status: &Value) -> BTreeSet<String> {

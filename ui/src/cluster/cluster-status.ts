@@ -32,6 +32,8 @@ export interface CompactorStatus {
   pendingMerges: number;
   /** The merged block covers the time from `mint` to `maxt`, in milliseconds. */
   merge: { mint: number; maxt: number; blocks: number; series: number } | null;
+  /** Null without `--compactor.format` and without Parquet blocks. */
+  formats?: { wanted: string | null; parquetBlocks: number; pendingConversions: number; savedBytes: number } | null;
   damagedBlocks: { block: string; problem: string }[];
   /** Seconds since 1970; null before the first round. */
   lastRound: number | null;

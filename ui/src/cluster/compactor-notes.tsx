@@ -1,6 +1,6 @@
 import { Ago } from '../components/ago';
 import { Note } from '../components/note';
-import { formatCount } from '../format/number';
+import { formatBytes, formatCount } from '../format/number';
 import { formatDateTime } from '../format/time';
 import type { CompactorStatus } from './cluster-status';
 
@@ -16,7 +16,7 @@ export function CompactorNotes({ compactors = [] }: { compactors?: CompactorStat
 }
 
 function CompactorNote({ compactor }: { compactor: CompactorStatus }) {
-  const { node, merge, pendingMerges, damagedBlocks, lastRound } = compactor;
+  const { node, merge, pendingMerges, formats, damagedBlocks, lastRound } = compactor;
   return (
     <>
       <p class="hint">
@@ -25,6 +25,11 @@ function CompactorNote({ compactor }: { compactor: CompactorStatus }) {
           ? `merging ${formatCount(merge.blocks, 'block')} from ${formatDateTime(merge.mint)} to ${formatDateTime(merge.maxt)}, ${formatCount(merge.series, 'series', 'series')} written.`
           : 'no merge is running.'}
         {pendingMerges > 0 && ` ${formatCount(pendingMerges, 'merge is', 'merges are')} due.`}
+        {formats &&
+          ` ${formatCount(formats.parquetBlocks, 'Parquet block saves', 'Parquet blocks save')} about ${formatBytes(formats.savedBytes)}.`}
+        {formats &&
+          formats.pendingConversions > 0 &&
+          ` ${formatCount(formats.pendingConversions, 'block waits', 'blocks wait')} for the format ${formats.wanted}.`}
         {lastRound !== null && (
           <>
             {' '}

@@ -27,7 +27,7 @@ impl Folders {
     async fn start(&self) -> (usize, usize) {
         let blocks = self.blocks().await;
         let before = blocks.metas();
-        import_new(&self.data(), &blocks, CLUSTER, Some(DELETED), drop).await.unwrap();
+        import_new(&self.data(), &blocks, CLUSTER, Some(DELETED), crate::ParquetBlocks::Convert, drop).await.unwrap();
         let new: Vec<_> = blocks.metas().into_iter().filter(|meta| !before.contains(meta)).collect();
         (new.len(), new.iter().filter(|meta| bucket::imported_block(meta).unwrap().imported > DELETED).count())
     }

@@ -7,7 +7,7 @@ use axum::Router;
 use block_upload::{Options, Uploads};
 use bucket::Blocks;
 use clap::Args;
-use cluster::ClusterMap;
+use cluster::{ClusterMap, Feature};
 use config::ByteSize;
 use prometheus_import::RetentionOfTenant;
 use server::Metrics;
@@ -46,10 +46,12 @@ impl UploadFlags {
             return Ok(Router::new());
         }
         let UploadInputs { storage, blocks, map, tenants, retention, stopped, metrics } = inputs;
+        let enabled = map.clone();
         let options = Options {
             folder: storage.path.join("block-uploads"),
             blocks,
             cluster: Box::new(move || map.borrow().cluster().map(|cluster| cluster.to_string())),
+            takes_parquet: Box::new(move || enabled.borrow().features().contains(Feature::ParquetBlocks)),
             tenants,
             retention,
             bytes_max: self.block_upload_max_size.as_limit().unwrap_or(u64::MAX),

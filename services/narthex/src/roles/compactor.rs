@@ -7,7 +7,7 @@ use clap::{Arg, Args};
 use cluster::{Command, NewRuleGroup, Role};
 use compactor::{
     BackupSource, Compactor, Config, ControlPlane, ControlPlaneError, Metrics, Policy, Progress, StateKeeper,
-    task_owner, wait_for_cluster,
+    task_owner, wait_for_cluster, wake_for_parquet,
 };
 use config::ByteSize;
 use data_dir::SettledTime;
@@ -22,8 +22,8 @@ use tracing::info;
 
 use super::wiring::tenancy;
 use crate::flags::{
-    BackupApiFlags, BucketFlags, FlagValues, NodeFlags, RetentionFlags, UploadFlags, UploadInputs, byte_size,
-    model_duration, required_bucket,
+    BackupApiFlags, BucketFlags, FlagValues, FormatFlags, NodeFlags, RetentionFlags, UploadFlags, UploadInputs,
+    byte_size, model_duration, required_bucket,
 };
 use crate::node::{self, Kind, Node, RunningRole};
 use crate::status::process_routes;
@@ -43,6 +43,8 @@ pub(crate) struct CompactorFlags {
     pub(crate) upload: UploadFlags,
     #[command(flatten)]
     pub(crate) backup: BackupApiFlags,
+    #[command(flatten)]
+    pub(crate) formats: FormatFlags,
     /// Time from marking a block for deletion to deleting it.
     #[arg(long = "compactor.delete-delay", value_name = "DURATION", default_value = "2h", value_parser = model_duration)]
     pub(crate) delete_delay: DurationMs,
@@ -111,6 +113,7 @@ async fn start_role(node: &Node, flags: &CompactorFlags, values: FlagValues) -> 
     progress.report_to(node.metrics.health());
     let shown = progress.clone();
     let health = node.metrics.health().clone();
+    let format = flags.formats.format;
     let compact = async move {
         let cluster = tokio::select! {
             // Cancel-safe because both only wait.
@@ -124,6 +127,8 @@ async fn start_role(node: &Node, flags: &CompactorFlags, values: FlagValues) -> 
         let wall_clock = Arc::new(server::clock::now);
         let keeper = StateKeeper::new(blocks.clone(), cluster.to_string(), map.clone(), rulers, wall_clock);
         keeper.report_to(&health);
+        tokio::spawn(wake_for_parquet(map.clone(), wake.clone()));
+        let enabled = map.clone();
         let config = Config {
             blocks: blocks.clone(),
             scratch,
@@ -133,7 +138,7 @@ async fn start_role(node: &Node, flags: &CompactorFlags, values: FlagValues) -> 
             clock: Arc::new(move || clock.now()),
             wall_clock: Arc::new(server::clock::now),
             tenants,
-            policy: Arc::new(move || policy),
+            policy: Arc::new(move || policy.with_format(format, enabled.borrow().features())),
             deletions: Deletions::new(map.clone()),
             forget_deletions: Arc::new(move |ids| {
                 let reporter = reporter.clone();
@@ -151,7 +156,11 @@ async fn start_role(node: &Node, flags: &CompactorFlags, values: FlagValues) -> 
     let keeping_time = tokio::spawn(time.keep(node.stopped.clone()));
     Ok(RunningRole {
         router: process_routes(values, None).merge(uploads).merge(backups),
-        status: Arc::new(move || RoleStatus { compactor: Some(shown.status()), ..RoleStatus::default() }),
+        status: Arc::new(move || RoleStatus {
+            compactor: Some(shown.status()),
+            wanted: shown.wanted_features(),
+            ..RoleStatus::default()
+        }),
         stop: Box::pin(async move {
             compacting.await?;
             Ok(keeping_time.await?)

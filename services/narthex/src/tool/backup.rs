@@ -56,7 +56,7 @@ struct CommonFlags {
     connection: ConnectionFlags,
 }
 
-fn tenant(name: &str) -> anyhow::Result<TenantId> {
+pub(super) fn tenant(name: &str) -> anyhow::Result<TenantId> {
     TenantId::new(name).with_context(|| format!("{name:?} cannot name a tenant"))
 }
 

@@ -8,17 +8,18 @@ use clap::Args;
 use compactor::BlockLocation;
 
 use crate::flags::{
-    ApiFlags, BackupApiFlags, BucketFlags, ConfigFlags, ForeignFlags, KubernetesFlags, LogFlags, PageCacheFlags,
-    QueryFlags, ReceiverFlags, RemoteWriteFlags, RetentionFlags, RuleFlags, SeriesFlags, StorageFlags, TenantFlags,
-    UploadFlags, WalFlags, WebFlags, scrape_features,
+    ApiFlags, BackupApiFlags, BucketFlags, ConfigFlags, ForeignFlags, FormatFlags, KubernetesFlags, LogFlags,
+    PageCacheFlags, QueryFlags, ReceiverFlags, RemoteWriteFlags, RetentionFlags, RuleFlags, SeriesFlags, StorageFlags,
+    TenantFlags, UploadFlags, WalFlags, WebFlags, scrape_features,
 };
 
 /// An agent deletes old samples. In a folder of its own it never finds those of a server or of Prometheus.
 const AGENT_FOLDER: &str = "narthex-agent";
 
 /// The beginnings of the flags that are about queries, rules or history.
-const SERVER_ONLY: [&str; 12] = [
+const SERVER_ONLY: [&str; 13] = [
     "alertmanager.",
+    "compactor.",
     "endpoint",
     "objstore.",
     "query.",
@@ -58,6 +59,8 @@ pub(crate) struct AllFlags {
     #[arg(long = "objstore.compact", requires = "objstore_config_file")]
     pub(crate) objstore_compact: bool,
     #[command(flatten)]
+    pub(crate) formats: FormatFlags,
+    #[command(flatten)]
     pub(crate) foreign: ForeignFlags,
     #[command(flatten)]
     pub(crate) wal: WalFlags,
@@ -93,6 +96,8 @@ impl AllFlags {
     pub(crate) fn for_mode(&self) -> anyhow::Result<AllFlags> {
         let mut flags = self.clone();
         if !self.is_agent() {
+            let has_effect = self.formats.format.is_none() || self.block_location().merges();
+            ensure!(has_effect, "with an object store, --compactor.format needs --objstore.compact");
             return Ok(flags);
         }
         let given = &self.web.given;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use anyhow::Context;
 use bucket::{Blocks, Bucket};
 use cluster::{ClusterId, Command, Feature, Features, Incarnation};
-use compactor::{BackupSource, BlockLocation, Compactor, Policy, Progress, StateKeeper};
+use compactor::{BackupSource, BlockLocation, Compactor, Format, Policy, Progress, StateKeeper};
 use config::Config;
 use control_plane::single;
 use data_dir::SettledTime;
@@ -79,6 +79,8 @@ impl LocalStorage {
         let time = SettledTime::open(&flags.storage.path)?;
         let features = Features::default();
         let features = if flags.rules.enable_rules_api { features.with(Feature::Rules) } else { features };
+        let has_parquet = flags.formats.format == Some(Format::Parquet);
+        let features = if has_parquet { features.with(Feature::ParquetBlocks) } else { features };
         let control_plane = single::open(storage, inputs.incarnation, features).await?;
         inputs.access.follow_own_map(control_plane.map(), enable_features(&control_plane)).await?;
         let cluster = control_plane.map().borrow().cluster().context("the cluster map has no cluster id")?;
@@ -196,6 +198,8 @@ impl LocalStorage {
         let folder = storage.clone();
         let reads_other_systems = inputs.flags.query.endpoints.name_endpoints() || inputs.flags.foreign.is_given();
         let reloaded = config.clone();
+        let format = inputs.flags.formats.format;
+        let map = self.control_plane.map();
         Compactor::new(compactor::Config {
             blocks: self.blocks.clone(),
             scratch: storage.join("merging"),
@@ -207,7 +211,8 @@ impl LocalStorage {
             tenants: inputs.access.tenants().clone(),
             policy: Arc::new(move || {
                 let config = config.borrow().clone();
-                Policy::of_single_process(&config.storage, location, &storage)
+                let enabled = map.borrow().features();
+                Policy::of_single_process(&config.storage, location, &storage).with_format(format, enabled)
             }),
             deletions: Deletions::new(self.control_plane.map()),
             forget_deletions: Arc::new(move |ids| {

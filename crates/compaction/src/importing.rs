@@ -1,0 +1,25 @@
+//! Parquet blocks on their way to a cluster that cannot read them.
+
+use std::ops::ControlFlow;
+use std::path::Path;
+use std::sync::Arc;
+
+use block::{Block, BlockMeta, Format, LocalBlock};
+
+use crate::{Merge, MergeError};
+
+/// Writes the block in `from` in Prometheus' format into `to/ULID`, with the ULID of `meta`. Returns `meta` for the new
+/// files, with its origin unchanged, or `None` if all samples are deleted.
+pub fn write_as_prometheus(from: &Path, meta: &BlockMeta, to: &Path) -> Result<Option<BlockMeta>, MergeError> {
+    let opened = Block::open(Arc::new(LocalBlock::new(from)));
+    let merge = Merge {
+        blocks: &[Arc::new(opened.map_err(|source| MergeError::Read { block: meta.ulid, source })?)],
+        ulid: meta.ulid,
+        folder: to,
+        format: Format::Prometheus,
+        extensions: serde_json::Value::Null,
+        deleted: &|_, _| Vec::new(),
+        progress: &|_| ControlFlow::Continue(()),
+    };
+    Ok(merge.run()?.map(|written| meta.with_files_of(&written)))
+}

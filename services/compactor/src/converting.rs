@@ -1,0 +1,225 @@
+//! The format of merged blocks, and the conversion of older ones.
+//!
+//! A conversion is a merge of one block. The new block is read twice before the old one is marked: in the scratch folder
+//! by the merge, and in the bucket by [`crate::deleting`].
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use block::{BlockMeta, Format};
+use compaction::{Job, LENGTHS, MergeError};
+use health::Problem;
+use model::TimestampMs;
+use storage::chain;
+use tracing::error;
+use ulid::Ulid;
+
+use crate::compactor::View;
+use crate::merging::SETTLED_AFTER;
+use crate::progress::FormatReport;
+use crate::{Compactor, Error};
+
+/// The way back leaves this part of the retention's size to new samples, so that the operator has time to raise it.
+const RESERVE_PARTS: u64 = 10;
+/// Blocks that problems name.
+const NAMED_MAX: usize = 8;
+const STOPPED: &str = "NarthexConversionStopped";
+
+#[derive(Default)]
+pub(crate) struct Conversions {
+    /// The bytes that this round may still add by writing Parquet blocks in Prometheus' format.
+    room_bytes: u64,
+    /// The growth of merges that did not fit although the estimate did, by the first of their blocks.
+    measured: BTreeMap<Ulid, u64>,
+    /// Prometheus blocks that were written because the Parquet block failed its check, with the reason.
+    failed: BTreeMap<Ulid, String>,
+}
+
+impl Compactor {
+    /// Finds the room for this round, and updates the status.
+    pub(crate) fn follow_formats(&mut self, view: &View, does_chores: bool) {
+        self.conversions.measured.retain(|ulid, _| view.listed.contains_key(ulid));
+        self.conversions.failed.retain(|ulid, _| view.listed.contains_key(ulid));
+        let is_read = |meta: &&Arc<BlockMeta>| !view.superseded.contains_key(&meta.ulid) && !self.is_marked(view, meta.ulid);
+        let left = || view.metas.values().filter(|meta| !view.deleted.contains(&meta.ulid) && self.expires(view, meta));
+        let parquet = || left().filter(|meta| meta.format() == Format::Parquet);
+        let due = self.due_conversions(view);
+        let report = FormatReport {
+            wanted: view.policy.format,
+            parquet_blocks: parquet().count(),
+            pending_conversions: due.len(),
+            saved_bytes: parquet().filter(is_read).map(|meta| view.growth(meta)).fold(0, u64::saturating_add),
+        };
+        let used = left().filter(is_read).map(|meta| view.bytes(meta)).fold(view.policy.other_bytes, u64::saturating_add);
+        let needed = due.iter().map(|meta| self.growth(view, std::slice::from_ref(meta))).fold(0, u64::saturating_add);
+
+        let mut problems: Vec<Problem> = self.conversions.failed.iter().take(NAMED_MAX).map(failed_check).collect();
+        if view.policy.format == Some(Format::Parquet) && view.policy.usable_format().is_none() {
+            let description = "No Parquet blocks are written until the feature parquet-blocks is enabled.";
+            problems.push(Problem::info(STOPPED, "", description, "Run this version on all nodes."));
+        }
+        self.conversions.room_bytes = match view.policy.retention_bytes {
+            None => u64::MAX,
+            // Several compactors would each fill the same room.
+            Some(_) if !does_chores => 0,
+            Some(limit) => (limit - limit / RESERVE_PARTS).saturating_sub(used),
+        };
+        if does_chores && needed > self.conversions.room_bytes {
+            problems.push(no_room(used.saturating_add(needed)));
+        }
+        self.config.progress.set_formats(report, problems);
+    }
+
+    /// Converts blocks, the newest first, and begins no further one after `until`. Returns false if there is none.
+    pub(crate) async fn convert_next(&mut self, view: &View, until: TimestampMs) -> Result<bool, Error> {
+        let mut has_converted = false;
+        for meta in self.due_conversions(view) {
+            let job = Job { window: meta.range(), blocks: vec![meta] };
+            if self.growth(view, &job.blocks) > self.conversions.room_bytes {
+                break;
+            }
+            has_converted |= self.run_job(view, job).await?;
+            if has_converted && (self.config.clock)() >= until {
+                break;
+            }
+        }
+        Ok(has_converted)
+    }
+
+    /// Whether the inputs of a block wait for the check of its copy in the bucket. A block that is merged from it would
+    /// replace them without that check.
+    pub(crate) fn awaits_check(&self, view: &View, meta: &BlockMeta) -> bool {
+        let waits = |(input, by): (&Ulid, &Ulid)| {
+            *by == meta.ulid
+                && !self.is_marked(view, *input)
+                && view.metas.get(input).is_some_and(|input| self.expires(view, input))
+        };
+        let is_checked = meta.digest.is_none() || self.checked.contains(&meta.ulid);
+        !is_checked && self.is_own(meta) && view.superseded.iter().any(waits)
+    }
+
+    /// Merges blocks into one in the scratch folder, in the format that is due. Returns `None` if it has no samples.
+    pub(crate) async fn write_in_format(
+        &mut self,
+        view: &View,
+        inputs: Vec<Arc<BlockMeta>>,
+    ) -> Result<Option<BlockMeta>, Error> {
+        let has_parquet = inputs.iter().any(|meta| meta.format() == Format::Parquet);
+        let format = match view.policy.usable_format() {
+            Some(Format::Parquet) => Format::Parquet,
+            Some(Format::Prometheus) if self.growth(view, &inputs) <= self.conversions.room_bytes => Format::Prometheus,
+            Some(Format::Prometheus) | None if has_parquet => Format::Parquet,
+            Some(Format::Prometheus) | None => Format::Prometheus,
+        };
+        let mut written = self.write_merged(view, inputs.clone(), format).await;
+        let failure = failure_of_parquet(format, &written);
+        if let Some(error) = &failure {
+            error!(error, "the Parquet block differs from its inputs, so a Prometheus block is written");
+            written = self.write_merged(view, inputs.clone(), Format::Prometheus).await;
+        }
+        let Some(meta) = written? else { return Ok(None) };
+        if has_parquet && meta.format() == Format::Prometheus {
+            self.take_room(view, &inputs, &meta)?;
+        }
+        if let Some(reason) = failure {
+            self.conversions.failed.insert(meta.ulid, reason);
+        }
+        Ok(Some(meta))
+    }
+
+    /// The newest first.
+    fn due_conversions(&self, view: &View) -> Vec<Arc<BlockMeta>> {
+        let Some(format) = view.policy.usable_format().filter(|_| view.policy.merges) else { return Vec::new() };
+        let settled = match format {
+            // Younger blocks are about to be merged, or ingesters name them.
+            Format::Parquet => (view.now - SETTLED_AFTER - LENGTHS[0]).min(view.now - view.policy.rewrites_after),
+            Format::Prometheus => TimestampMs::MAX,
+        };
+        let is_due = |meta: &&Arc<BlockMeta>| {
+            meta.format() != format && meta.max_time <= settled.0 && !self.conversions.failed.contains_key(&meta.ulid)
+        };
+        let due = view.metas.values().filter(is_due).filter_map(|meta| self.candidate(view, meta));
+        let mut due: Vec<Arc<BlockMeta>> = due.map(|candidate| candidate.meta).collect();
+        due.sort_by_key(|meta| (Reverse(meta.max_time), meta.ulid));
+        due
+    }
+
+    /// The bytes that the bucket gains if these blocks become one in Prometheus' format.
+    fn growth(&self, view: &View, inputs: &[Arc<BlockMeta>]) -> u64 {
+        let estimate = inputs.iter().map(|meta| view.growth(meta)).fold(0, u64::saturating_add);
+        let measured = inputs.iter().filter_map(|meta| self.conversions.measured.get(&meta.ulid)).copied();
+        measured.fold(estimate, u64::max)
+    }
+
+    /// Counts the real size of a written block, and removes the block if it does not fit.
+    fn take_room(&mut self, view: &View, inputs: &[Arc<BlockMeta>], written: &BlockMeta) -> Result<(), Error> {
+        let bytes: u64 = written.thanos.iter().flat_map(|thanos| &thanos.files).map(|file| file.size_bytes).sum();
+        let growth_bytes = bytes.saturating_sub(inputs.iter().map(|meta| view.bytes(meta)).sum());
+        if let Some(left) = self.conversions.room_bytes.checked_sub(growth_bytes) {
+            self.conversions.room_bytes = left;
+            return Ok(());
+        }
+        if let Some(first) = inputs.iter().find(|meta| meta.format() == Format::Parquet) {
+            self.conversions.measured.insert(first.ulid, growth_bytes);
+        }
+        self.prepare_scratch(0)?;
+        Err(Error::NoRoom { growth_bytes })
+    }
+
+    fn is_marked(&self, view: &View, ulid: Ulid) -> bool {
+        view.has_mark(ulid) || self.marks.contains_key(&ulid)
+    }
+}
+
+impl View {
+    fn bytes(&self, meta: &BlockMeta) -> u64 {
+        self.listed.get(&meta.ulid).map_or(0, |listed| listed.bytes)
+    }
+
+    /// The size of a block in Prometheus' format. Limits of merges count this, because any merge may write that format.
+    pub(crate) fn prometheus_bytes(&self, meta: &BlockMeta) -> u64 {
+        bucket::prometheus_bytes(meta, self.bytes(meta))
+    }
+
+    fn growth(&self, meta: &BlockMeta) -> u64 {
+        self.prometheus_bytes(meta).saturating_sub(self.bytes(meta))
+    }
+}
+
+/// Why a Parquet block has failed the check of its merge, if it has.
+fn failure_of_parquet(format: Format, written: &Result<Option<BlockMeta>, Error>) -> Option<String> {
+    match written {
+        Err(Error::Merge(e @ MergeError::Check(_))) if format == Format::Parquet => Some(chain(e)),
+        _ => None,
+    }
+}
+
+fn failed_check((ulid, reason): (&Ulid, &String)) -> Problem {
+    let description = format!("Block {ulid} has Prometheus' format, because the Parquet block failed its check: {reason}.");
+    let advice = "No sample is lost. Check the memory and the disk of this machine, and report it if they are sound.";
+    Problem::warning("NarthexParquetCheckFailed", ulid.to_string(), description, advice)
+}
+
+/// `bytes` is the size after all conversions.
+fn no_room(bytes: u64) -> Problem {
+    let size_mb = bytes.saturating_add(bytes.div_ceil(RESERVE_PARTS - 1)).div_ceil(1 << 20);
+    let description = "Not all Parquet blocks can become Prometheus blocks: the retention's size would delete history.";
+    Problem::warning(STOPPED, "", description, format!("Raise --storage.tsdb.retention.size to more than {size_mb}MB."))
+}
+
+#[cfg(test)]
+mod tests {
+    use compaction::CheckError;
+
+    use super::*;
+
+    #[test]
+    fn only_a_failed_check_of_a_parquet_block_leads_to_a_prometheus_block() {
+        let digest = |digit: &str| serde_json::from_value(digit.repeat(32).into()).unwrap();
+        let differs = Err(MergeError::Check(CheckError::Differs { stored: digest("1"), computed: digest("2") }).into());
+        assert!(failure_of_parquet(Format::Parquet, &differs).is_some());
+        assert_eq!(failure_of_parquet(Format::Prometheus, &differs), None);
+        assert_eq!(failure_of_parquet(Format::Parquet, &Err(MergeError::Stopped.into())), None);
+    }
+}

@@ -1,0 +1,36 @@
+//! `narthex tool sql-view`: the command line.
+
+use std::io::{self, Write};
+use std::path::PathBuf;
+
+use bucket::SqlView;
+use clap::Args;
+use model::TenantId;
+
+use super::backup::tenant;
+use crate::{environment, startup};
+
+#[derive(Args, Debug, Clone)]
+pub(super) struct SqlViewFlags {
+    /// The bucket: a folder such as data/bucket, or a file that describes one in Thanos' form. It is not changed.
+    #[arg(value_name = "BUCKET")]
+    bucket: PathBuf,
+    /// Whose samples the view has. The default tenant is stored as `anonymous`.
+    #[arg(long = "tenant", value_name = "NAME", default_value = TenantId::ANONYMOUS, value_parser = tenant)]
+    tenant: TenantId,
+}
+
+impl SqlViewFlags {
+    pub(super) fn run(&self) -> anyhow::Result<()> {
+        startup::block_on(async {
+            let view = SqlView::of(&self.bucket, &self.tenant, &environment::variable).await?;
+            for warning in &view.warnings {
+                writeln!(io::stderr(), "WARNING: {warning}")?;
+            }
+            if let Some(secret) = &view.secret {
+                writeln!(io::stderr(), "DuckDB needs credentials first: {secret}")?;
+            }
+            Ok(io::stdout().write_all(view.sql.as_bytes())?)
+        })
+    }
+}
