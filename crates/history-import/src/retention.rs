@@ -64,7 +64,8 @@ mod tests {
         let days: Vec<_> = transfer::days(TimeRange::new(TimestampMs(0), now)).collect();
         let preview = |days_max: Option<i64>, retention_bytes, bytes| {
             let retention = days_max.map(|days| DurationMs(days * DAY.0));
-            Retention { limits: UploadLimits { retention, retention_bytes }, now }.preview(&days, bytes)
+            Retention { limits: UploadLimits { retention, retention_bytes, takes_parquet: false }, now }
+                .preview(&days, bytes)
         };
         let text = "the retention of 1d would delete those between 1970-01-01T00:00:00Z and 1970-01-03T00:00:00Z";
         assert_eq!(preview(Some(1), None, 0), Preview { text: text.to_owned(), deletes: true });

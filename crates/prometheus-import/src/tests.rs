@@ -76,6 +76,7 @@ impl Folders {
             held: self.stored().iter().flat_map(|block| sources(block.meta())).collect(),
             origin: Origin { source: "test".to_owned(), ..Origin::default() },
             links: Links::Hard,
+            parquet: crate::ParquetBlocks::Convert,
             salts: crate::Salts::default(),
             extensions: BTreeMap::new(),
         };

@@ -41,7 +41,8 @@ impl Compactor {
     pub(crate) fn follow_formats(&mut self, view: &View, does_chores: bool) {
         self.conversions.measured.retain(|ulid, _| view.listed.contains_key(ulid));
         self.conversions.failed.retain(|ulid, _| view.listed.contains_key(ulid));
-        let is_read = |meta: &&Arc<BlockMeta>| !view.superseded.contains_key(&meta.ulid) && !self.is_marked(view, meta.ulid);
+        let is_read =
+            |meta: &&Arc<BlockMeta>| !view.superseded.contains_key(&meta.ulid) && !self.is_marked(view, meta.ulid);
         let left = || view.metas.values().filter(|meta| !view.deleted.contains(&meta.ulid) && self.expires(view, meta));
         let parquet = || left().filter(|meta| meta.format() == Format::Parquet);
         let due = self.due_conversions(view);
@@ -51,7 +52,8 @@ impl Compactor {
             pending_conversions: due.len(),
             saved_bytes: parquet().filter(is_read).map(|meta| view.growth(meta)).fold(0, u64::saturating_add),
         };
-        let used = left().filter(is_read).map(|meta| view.bytes(meta)).fold(view.policy.other_bytes, u64::saturating_add);
+        let used =
+            left().filter(is_read).map(|meta| view.bytes(meta)).fold(view.policy.other_bytes, u64::saturating_add);
         let needed = due.iter().map(|meta| self.growth(view, std::slice::from_ref(meta))).fold(0, u64::saturating_add);
 
         let mut problems: Vec<Problem> = self.conversions.failed.iter().take(NAMED_MAX).map(failed_check).collect();
@@ -196,7 +198,8 @@ fn failure_of_parquet(format: Format, written: &Result<Option<BlockMeta>, Error>
 }
 
 fn failed_check((ulid, reason): (&Ulid, &String)) -> Problem {
-    let description = format!("Block {ulid} has Prometheus' format, because the Parquet block failed its check: {reason}.");
+    let description =
+        format!("Block {ulid} has Prometheus' format, because the Parquet block failed its check: {reason}.");
     let advice = "No sample is lost. Check the memory and the disk of this machine, and report it if they are sound.";
     Problem::warning("NarthexParquetCheckFailed", ulid.to_string(), description, advice)
 }

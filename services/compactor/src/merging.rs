@@ -164,7 +164,12 @@ impl Compactor {
     }
 
     /// Merges blocks into one in the scratch folder. Returns `None` if it has no samples.
-    pub(crate) async fn write_merged(&self, view: &View, metas: Vec<Arc<BlockMeta>>, format: Format) -> Result<Option<BlockMeta>, Error> {
+    pub(crate) async fn write_merged(
+        &self,
+        view: &View,
+        metas: Vec<Arc<BlockMeta>>,
+        format: Format,
+    ) -> Result<Option<BlockMeta>, Error> {
         let bucket = self.bucket().clone();
         let folder = self.config.scratch.clone();
         let applied = AppliedDeletions::new(&self.config.cluster, &self.config.deletions.current(), &metas);
@@ -189,7 +194,8 @@ impl Compactor {
                 bucket::note_prometheus_bytes(&mut extensions, metas.iter().map(|meta| &**meta));
             }
             let deleted = |block: usize, labels: &Labels| applied.ranges(block, labels);
-            Merge { blocks: &blocks, ulid, folder: &folder, format, extensions, deleted: &deleted, progress: &progress }.run()
+            Merge { blocks: &blocks, ulid, folder: &folder, format, extensions, deleted: &deleted, progress: &progress }
+                .run()
         };
         Ok(tokio::task::spawn_blocking(merge).await??)
     }

@@ -51,6 +51,7 @@ mod otlp;
 mod overload;
 mod page;
 mod pairs;
+mod parquet;
 mod problems;
 mod remote_write;
 mod restart;

@@ -77,7 +77,7 @@ fn a_feature_on_demand_waits_for_a_running_node_that_asks_and_for_no_window() {
     programs.on_demand(&node("q"), Features::default());
     assert_eq!(due(&mut programs, &cluster), []);
     programs.on_demand(&node("q"), Features::ALL);
-    assert_eq!(due(&mut programs, &cluster), [Feature::Tenants, Feature::HaPairs]);
+    assert_eq!(due(&mut programs, &cluster), [Feature::Tenants, Feature::HaPairs, Feature::ParquetBlocks]);
     cluster.set("q", NodeState::Left);
     assert_eq!(due(&mut programs, &cluster), []);
 }

@@ -183,3 +183,35 @@ async fn a_cluster_is_adopted_only_when_it_has_stopped_writing_and_only_once() {
     assert!(matches!(adopt(7, 9, 9).await, Err(AdoptError::Replaced { .. })));
     assert!(matches!(adopt(8, 7, 9).await, Err(AdoptError::Replaced { .. })));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_parquet_block_stays_one_only_if_the_cluster_has_such_blocks() {
+    use block::Format::{Parquet, Prometheus};
+
+    for (own_format, expected) in [(Prometheus, Prometheus), (Parquet, Parquet)] {
+        let folders = Folders::new();
+        folders.put_block(NAME, (0, 10), "a", 5, Origin::default());
+        let original =
+            [Arc::new(Block::open(Arc::new(LocalBlock::new(folders.data().join(NAME.to_string())))).unwrap())];
+        let write = |name, folder: &std::path::Path, format| {
+            let merge = compaction::Merge {
+                blocks: &original,
+                ulid: Ulid(name),
+                folder,
+                format,
+                extensions: bucket::merged_by(&CLUSTER.to_string(), &[], &[]),
+                deleted: &|_, _| Vec::new(),
+                progress: &|_| std::ops::ControlFlow::Continue(()),
+            };
+            merge.run().unwrap().unwrap()
+        };
+        write(2, folders.bucket().folder().unwrap(), own_format);
+        let source = write(3, &folders.data(), Parquet);
+        assert_eq!(folders.import_for("other", HeldBlocks::Skip).await.blocks, 1);
+        let metas = folders.blocks().await.metas();
+        let imported = metas.iter().find(|meta| bucket::tenant_of(meta) == "other").unwrap();
+        assert_eq!((imported.format(), imported.digest), (expected, source.digest));
+        let block = Block::open(folders.bucket().source(imported.ulid)).unwrap();
+        compaction::check_digest(&block, &|_| std::ops::ControlFlow::Continue(())).unwrap();
+    }
+}
