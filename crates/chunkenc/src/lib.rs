@@ -7,6 +7,7 @@
 mod bits;
 mod error;
 mod histogram;
+mod scale;
 mod varbit;
 mod xor;
 mod xor2;
@@ -19,5 +20,6 @@ pub use histogram::{
     Builder, ChunkHistogram, CounterReset, FloatHistogramBuilder, HistogramBuilder, HistogramSamples,
     IntegerHistogramSamples, NeedsNewChunk,
 };
+pub use scale::Scale;
 pub use xor::{SAMPLES_PER_CHUNK_MAX, XorDecoder, XorEncoder, XorState, decode_many_xor, decode_xor};
 pub use xor2::{StartSample, Xor2Decoder, Xor2Encoder, decode_xor2};
