@@ -5,6 +5,7 @@
 //! and decodes. Files, checksums and size limits belong to the crates that store chunks.
 
 mod bits;
+pub mod cursor;
 mod error;
 mod histogram;
 mod scale;
