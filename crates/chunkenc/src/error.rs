@@ -42,6 +42,9 @@ pub enum DecodeError {
     /// The chunk ends within the layout of its histograms.
     #[error("chunk ends within the layout of its histograms")]
     LayoutTruncated,
+    /// The named part of a packed chunk is invalid.
+    #[error("packed chunk has invalid {0}")]
+    Packed(&'static str),
     /// The layout claims more spans, bounds or buckets than fit into the chunk.
     #[error("chunk of histograms claims {count} spans, bounds or buckets with {left_bits} bits left")]
     LayoutCount {

@@ -45,6 +45,23 @@ pub fn fuzz_xor(bytes: &[u8]) {
     }
 }
 
+/// Fuzzes packed chunks. An error appends nothing, and samples survive another encoding.
+pub fn fuzz_packed(bytes: &[u8]) {
+    let decode = |chunk: &[u8]| {
+        let mut timestamps = Vec::new();
+        let mut values = Vec::new();
+        let count = crate::decode_packed(chunk, &mut timestamps, &mut values).unwrap_or(0);
+        assert_eq!((timestamps.len(), values.len()), (count, count));
+        (timestamps, values)
+    };
+    let (timestamps, values) = decode(bytes);
+    let Some(middle) = timestamps.get(timestamps.len() / 2) else { return };
+    crate::decode_packed_in(bytes, *middle..=*middle, &mut Vec::new(), &mut Vec::new()).expect("a part of the whole");
+    let again = decode(&crate::Packer::default().pack(&timestamps, &values));
+    assert_eq!(again.0, timestamps);
+    assert!(again.1.into_iter().map(f64::to_bits).eq(values.into_iter().map(f64::to_bits)));
+}
+
 /// Decodes a chunk together with others: before and after it, longer and shorter. The samples must be the same, or
 /// all must fail.
 fn fuzz_many_xor(bytes: &[u8], samples: Option<&[(i64, u64)]>) {

@@ -8,6 +8,7 @@ mod bits;
 pub mod cursor;
 mod error;
 mod histogram;
+mod packed;
 mod scale;
 mod varbit;
 mod xor;
@@ -21,6 +22,7 @@ pub use histogram::{
     Builder, ChunkHistogram, CounterReset, FloatHistogramBuilder, HistogramBuilder, HistogramSamples,
     IntegerHistogramSamples, NeedsNewChunk,
 };
+pub use packed::{PACKED_SAMPLES_MAX, PackedValues, Packer, decode_packed, decode_packed_in, put_level_run};
 pub use scale::Scale;
 pub use xor::{SAMPLES_PER_CHUNK_MAX, XorDecoder, XorEncoder, XorState, decode_many_xor, decode_xor};
 pub use xor2::{StartSample, Xor2Decoder, Xor2Encoder, decode_xor2};

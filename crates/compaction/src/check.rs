@@ -1,0 +1,52 @@
+//! Reads a block back, and compares its samples with the digest of those that were merged into it.
+
+use std::ops::ControlFlow;
+
+use block::{Block, ChunkFault, Digest, Digester, ReadError};
+use model::{Labels, TimestampMs};
+use storage::ErrorClass;
+
+use crate::merge::batch_series;
+
+#[derive(Debug, thiserror::Error)]
+pub enum CheckError {
+    #[error(transparent)]
+    Read(#[from] ReadError),
+    #[error("series {labels} has a chunk at {mint} that {fault}")]
+    Chunk { labels: Labels, mint: TimestampMs, fault: ChunkFault },
+    #[error("its samples have the digest {computed}, and those that were merged had {stored}")]
+    Differs { stored: Digest, computed: Digest },
+    #[error("the check was stopped")]
+    Stopped,
+}
+
+impl CheckError {
+    /// Whether the block is wrong. Otherwise another attempt may succeed.
+    pub fn is_damage(&self) -> bool {
+        match self {
+            CheckError::Read(error) => error.class() == ErrorClass::Corrupt,
+            CheckError::Chunk { .. } | CheckError::Differs { .. } => true,
+            CheckError::Stopped => false,
+        }
+    }
+}
+
+/// Reads all samples, unless `meta.json` has no digest. `progress` gets the number of series since the last call.
+pub fn check_digest(block: &Block, progress: &dyn Fn(u64) -> ControlFlow<()>) -> Result<(), CheckError> {
+    let Some(stored) = block.meta().digest else { return Ok(()) };
+    let mut digester = Digester::default();
+    for series in block.postings(&[])?.chunks(batch_series(block.meta(), 1)) {
+        for (labels, chunks) in block.read_many(series)? {
+            digester.add_series(&labels);
+            for chunk in &chunks {
+                let faulty = |fault| CheckError::Chunk { labels: labels.clone(), mint: chunk.mint, fault };
+                digester.add_chunk(chunk).map_err(faulty)?;
+            }
+        }
+        if progress(series.len() as u64).is_break() {
+            return Err(CheckError::Stopped);
+        }
+    }
+    let computed = digester.finish();
+    if computed == stored { Ok(()) } else { Err(CheckError::Differs { stored, computed }) }
+}
