@@ -115,9 +115,8 @@ impl Floats {
             ChunkEncoding::Packed => decode_packed(&chunk.data, times, values).map(|_| true),
             ChunkEncoding::Xor2 => {
                 starts.clear();
-                starts.resize(before, 0);
                 decode_xor2(&chunk.data, starts, times, values)?;
-                let has_starts = starts[before..].iter().any(|start| *start != 0);
+                let has_starts = starts.iter().any(|start| *start != 0);
                 if has_starts {
                     times.truncate(before);
                     values.truncate(before);

@@ -3,6 +3,7 @@
 
 pub mod analyze;
 pub mod backfill;
+pub mod convert;
 pub mod create;
 pub mod dump;
 

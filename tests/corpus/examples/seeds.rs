@@ -18,6 +18,7 @@ use cluster::{
 };
 use disk::{Disk, SimDisk};
 use head::Head;
+use parquet_pages::Page;
 use model::{
     CounterResetHint, Histogram, Labels, Metadata, MetricType, PartitionId, SampleValue, SeriesId, Span, TenantId,
     TimeRange, TimestampMs, stale_nan,
@@ -40,6 +41,7 @@ fn main() -> anyhow::Result<()> {
     otlp_messages()?;
     remote_write()?;
     remote_write_2()?;
+    rows()?;
     scraped_messages()?;
     segments()?;
     taken_over()
@@ -270,6 +272,28 @@ fn chunks() -> anyhow::Result<()> {
     }
     put("chunkenc_xor2", "nothing", &Xor2Encoder::new().into_bytes())?;
     histogram_chunks()
+}
+
+/// Packed chunks of each kind, and their pages.
+fn rows() -> anyhow::Result<()> {
+    let times: Vec<i64> = (0..200).map(|n| n * 15_000 + n % 8 / 7 * 5).collect();
+    let kinds: [(&str, fn(i32) -> f64); 3] = [
+        ("integers", |n| f64::from(n * n) / 100.0),
+        ("markers", |n| if n % 50 == 9 { model::stale_nan() } else { f64::from(n).powi(8) }),
+        ("floats", |n| f64::from(n).sqrt()),
+    ];
+    for (name, value) in kinds {
+        let chunk = chunkenc::Packer::default().pack(&times, &(0..200).map(value).collect::<Vec<_>>());
+        put_with_damage("chunkenc_packed", name, &chunk)?;
+        let (values, encoded) = chunkenc::PackedValues::split(&chunk)?;
+        let pages = [(name, Page::Values { values, times: 4 }), ("times", Page::Times { count: 200, encoded })];
+        for (name, page) in pages {
+            let mut bytes = Vec::new();
+            page.put(&mut bytes)?;
+            put_with_damage("parquet_page", name, &bytes)?;
+        }
+    }
+    Ok(())
 }
 
 /// Native histograms that grow, then have other buckets, then are stale.

@@ -165,7 +165,7 @@ fn chunks(block: &Block, found: &[SeriesRef], out: &mut dyn Write) -> Result<(),
         progress.step();
         for chunk in block.read_series(*series)?.1 {
             let decoded = decode_values(chunk.encoding, &chunk.data).map_err(|e| Stop::Said(e.to_string()))?;
-            let kind = usize::from(!matches!(chunk.encoding, ChunkEncoding::Xor | ChunkEncoding::Xor2));
+            let kind = usize::from(!matches!(chunk.encoding, ChunkEncoding::Xor | ChunkEncoding::Xor2 | ChunkEncoding::Packed));
             samples[kind].push(decoded.len());
             bytes[kind].push(chunk.data.len());
             if kind == 1 {

@@ -192,3 +192,44 @@ fn dump_says_that_it_leaves_out_the_log_of_either_program() {
         assert_eq!(said, "samples that are not in blocks yet are left out\n", "{log}");
     }
 }
+
+fn convert(from: &Path, to: &Path, format: block::Format) -> (Outcome, String) {
+    let conversion = convert::Conversion { from: from.to_owned(), to: to.to_owned(), format };
+    said(|console| convert::run(&conversion, &mut Ulid::new, console))
+}
+
+#[test]
+fn blocks_become_parquet_and_return_with_the_same_samples() {
+    let folder = tempfile::tempdir().unwrap();
+    let [data, parquet, back] = ["data", "parquet", "back"].map(|name| folder.path().join(name));
+    create(PAGE, folder.path());
+    let samples = |path: &Path| dump(path.to_owned(), &["{__name__=~'.+'}"], Form::Prom);
+    for (from, to, format) in [(&data, &parquet, block::Format::Parquet), (&parquet, &back, block::Format::Prometheus)] {
+        for expected in [" is now ", " was converted before"] {
+            let (outcome, printed) = convert(from, to, format);
+            assert_eq!((outcome, printed.matches(expected).count()), (Outcome::Good, 3), "{printed}");
+        }
+        let formats: Vec<_> = open_all(to).ok().unwrap().iter().map(|(_, block)| block.meta().format()).collect();
+        assert_eq!(formats, [format; 3]);
+        assert_eq!(samples(to), samples(&data));
+    }
+}
+
+#[test]
+fn a_conversion_names_each_block_that_it_leaves_out_or_cannot_read() {
+    let folder = tempfile::tempdir().unwrap();
+    let [data, parquet] = ["data", "parquet"].map(|name| folder.path().join(name));
+    create(PAGE, folder.path());
+    let [first, second, third] = [1, 2, 3].map(|made| Ulid::from_parts(made, 0).to_string());
+    let run = |to: &Path| convert(&data, to, block::Format::Parquet);
+    assert_eq!(run(&data), (Outcome::Failed, "the converted blocks need a folder of their own\n".to_owned()));
+    fs::remove_file(data.join(&first).join("meta.json")).unwrap();
+    fs::write(data.join(&second).join("deletion-mark.json"), "{}").unwrap();
+    fs::write(data.join(&third).join("chunks/000001"), "damaged!").unwrap();
+    let expected = format!(
+        "{first} is left out: it has no meta.json\n{second} is left out: it is replaced, or marked for deletion\n\
+         convert block {third}: read block {third}: chunks/000001 is damaged at 0: magic number is 64616d61\n"
+    );
+    assert_eq!(run(&parquet), (Outcome::Failed, expected));
+    assert_eq!(fs::read_dir(&parquet).unwrap().count(), 0);
+}

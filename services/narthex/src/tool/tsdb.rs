@@ -10,6 +10,7 @@ use rules::LoadOptions;
 use server::clock;
 use tool::tsdb::analyze::{self, Analysis};
 use tool::tsdb::backfill::{self, Backfill};
+use tool::tsdb::convert::{self, Conversion, Format};
 use tool::tsdb::create::{self, Creation};
 use tool::tsdb::dump::{self, Dump, Form};
 use tool::tsdb::list;
@@ -31,6 +32,21 @@ pub(super) enum Tsdb {
     DumpOpenmetrics(Selection),
     /// Makes blocks.
     CreateBlocksFrom(CreateBlocks),
+    /// Writes the blocks of a folder into another, as Parquet or in Prometheus' format.
+    Convert(Convert),
+}
+
+#[derive(Args, Debug, Clone)]
+pub(super) struct Convert {
+    /// The format of the new blocks: parquet or prometheus.
+    #[arg(long = "format", value_name = "FORMAT")]
+    format: Format,
+    /// A data directory, or another folder with blocks. It is not changed.
+    #[arg(value_name = "FROM")]
+    from: PathBuf,
+    /// The folder for the new blocks.
+    #[arg(value_name = "TO")]
+    to: PathBuf,
 }
 
 #[derive(Args, Debug, Clone)]
@@ -176,6 +192,9 @@ impl Tsdb {
             }
             Tsdb::DumpOpenmetrics(selection) => selection.dump(Form::OpenMetrics, console),
             Tsdb::CreateBlocksFrom(create) => create.run(promql, console),
+            Tsdb::Convert(Convert { format, from, to }) => {
+                convert::run(&Conversion { from: from.clone(), to: to.clone(), format: *format }, &mut block_name, console)
+            }
         }
     }
 }

@@ -1,0 +1,112 @@
+//! `tsdb convert`: writes the blocks of one folder into another, in Prometheus' format or as Parquet.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::io;
+use std::ops::ControlFlow;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+pub use block::Format;
+use block::{Block, BlockMeta, LocalBlock};
+use compaction::Merge;
+use ulid::Ulid;
+
+use super::{Stop, bytes_of, bytes_text, end, folder_of, names, open, reason};
+use crate::console::{Console, Outcome};
+
+#[derive(Clone, Debug)]
+pub struct Conversion {
+    pub from: PathBuf,
+    pub to: PathBuf,
+    pub format: Format,
+}
+
+/// Converts each block into one with a new name from `name`, and changes nothing in `from`. A second run continues
+/// where the first one ended.
+pub fn run(conversion: &Conversion, name: &mut dyn FnMut() -> Ulid, console: &mut Console<'_>) -> io::Result<Outcome> {
+    let converted = convert_all(conversion, name, console);
+    end(converted, console)
+}
+
+fn convert_all(conversion: &Conversion, name: &mut dyn FnMut() -> Ulid, console: &mut Console<'_>) -> Result<(), Stop> {
+    let from = folder_of(&conversion.from);
+    let to = folder_of(&conversion.to);
+    let found = metas(&conversion.from, console)?;
+    if found.is_empty() {
+        return Err(Stop::Said(format!("{} has no blocks: name the folder that contains them", from.display())));
+    }
+    fs::create_dir_all(&to).map_err(|e| Stop::Said(format!("create {}: {}", to.display(), reason(&e))))?;
+    if fs::canonicalize(&from).ok() == fs::canonicalize(&to).ok() {
+        return Err(Stop::Said("the converted blocks need a folder of their own".to_owned()));
+    }
+    let merged = parents(found.iter());
+    let done = parents(metas(&conversion.to, console)?.iter().filter(|meta| meta.format() == conversion.format));
+    for meta in &found {
+        let ulid = meta.ulid;
+        let folder = from.join(ulid.to_string());
+        if merged.contains(&ulid) || folder.join("deletion-mark.json").exists() {
+            writeln!(console.out, "{ulid} is left out: it is replaced, or marked for deletion")?;
+        } else if meta.thanos.as_ref().is_some_and(|thanos| thanos.downsample.resolution > 0) {
+            writeln!(console.out, "{ulid} is left out: it is downsampled")?;
+        } else if done.contains(&ulid) {
+            writeln!(console.out, "{ulid} was converted before")?;
+        } else if let Some(new) = convert(&folder, &to, conversion.format, name()).map_err(|e| failed(ulid, &*e))? {
+            let [before, after] = [folder, to.join(new.ulid.to_string())].map(|folder| bytes_text(bytes_of(&folder)));
+            writeln!(console.out, "{ulid} ({before}) is now {} ({after})", new.ulid)?;
+        } else {
+            writeln!(console.out, "{ulid} is left out: all its samples are deleted")?;
+        }
+    }
+    Ok(())
+}
+
+/// Unlike the other commands, this one must not pass over a block without a word: its user may delete the old folder.
+fn metas(path: &Path, console: &mut Console<'_>) -> Result<Vec<BlockMeta>, Stop> {
+    let mut metas = Vec::new();
+    for ulid in names(path)? {
+        let folder = folder_of(path).join(ulid.to_string());
+        if folder.join("meta.json").exists() {
+            let meta = Block::read_meta(&LocalBlock::new(folder)).map_err(|e| failed(ulid, &e))?;
+            metas.push(BlockMeta { ulid, ..meta });
+        } else {
+            writeln!(console.out, "{ulid} is left out: it has no meta.json")?;
+        }
+    }
+    Ok(metas)
+}
+
+fn parents<'a>(metas: impl Iterator<Item = &'a BlockMeta>) -> BTreeSet<Ulid> {
+    metas.flat_map(|meta| &meta.compaction.parents).map(|parent| parent.ulid).collect()
+}
+
+fn convert(
+    folder: &Path,
+    to: &Path,
+    format: Format,
+    ulid: Ulid,
+) -> Result<Option<BlockMeta>, Box<dyn std::error::Error>> {
+    let block = Arc::new(open(folder)?);
+    // Thanos' compactor copies extensions that no longer hold. In a block that Narthex wrote they would count.
+    let own = block.meta().thanos.as_ref().filter(|thanos| thanos.source == "narthex");
+    let merge = Merge {
+        extensions: own.and_then(|thanos| thanos.extensions.clone()).unwrap_or_default(),
+        blocks: &[block],
+        ulid,
+        folder: to,
+        format,
+        deleted: &|_, _| Vec::new(),
+        progress: &|_| ControlFlow::Continue(()),
+    };
+    Ok(merge.run()?)
+}
+
+fn failed(block: Ulid, error: &dyn std::error::Error) -> Stop {
+    let mut text = format!("convert block {block}: {error}");
+    let mut cause = error.source();
+    while let Some(error) = cause {
+        text = format!("{text}: {error}");
+        cause = error.source();
+    }
+    Stop::Said(text)
+}
