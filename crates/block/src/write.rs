@@ -169,12 +169,10 @@ impl Writer {
         let samples = sample_count(chunk);
         self.stats.num_chunks += 1;
         self.stats.num_samples += samples;
-        match chunk.encoding {
-            ChunkEncoding::Xor | ChunkEncoding::Xor2 => self.stats.num_float_samples += samples,
-            ChunkEncoding::Histogram
-            | ChunkEncoding::FloatHistogram
-            | ChunkEncoding::HistogramSt
-            | ChunkEncoding::FloatHistogramSt => self.stats.num_histogram_samples += samples,
+        if chunk.encoding.has_floats() {
+            self.stats.num_float_samples += samples;
+        } else {
+            self.stats.num_histogram_samples += samples;
         }
     }
 }
@@ -185,6 +183,7 @@ fn sample_count(chunk: &Chunk) -> u64 {
     let mask = match chunk.encoding {
         ChunkEncoding::HistogramSt | ChunkEncoding::FloatHistogramSt => 0x3fff,
         ChunkEncoding::Xor | ChunkEncoding::Xor2 | ChunkEncoding::Histogram | ChunkEncoding::FloatHistogram => u16::MAX,
+        ChunkEncoding::Skeleton => u16::MAX,
     };
     chunk.data.first_chunk().map_or(0, |count| u64::from(u16::from_be_bytes(*count) & mask))
 }
@@ -205,6 +204,9 @@ fn check_chunk(
         return Err(WriteError::OutsideRange { labels: labels(), mint, maxt, range });
     }
     let bad = |damage| WriteError::Chunk { labels: labels(), mint, damage };
+    if chunk.encoding == ChunkEncoding::Skeleton {
+        return Err(bad(Damage::Chunk(chunkenc::DecodeError::NotAllSamples)));
+    }
     if sample_count(chunk) == 0 {
         return Err(bad(Damage::Count));
     }

@@ -57,6 +57,11 @@ pub enum DecodeError {
         /// In buckets, from the end of the previous span.
         offset: i64,
     },
+    #[error("a skeleton is damaged")]
+    Skeleton,
+    /// The caller needs all samples.
+    #[error("a skeleton lacks samples, and only queries can read it")]
+    NotAllSamples,
     /// The layout is invalid.
     #[error("layout of a chunk of histograms: {0}")]
     Layout(#[source] model::HistogramError),

@@ -170,3 +170,16 @@ fn decode_xor2_one_by_one(bytes: &[u8]) -> Result<Vec<(i64, i64, u64)>, crate::D
     }
     Ok(samples)
 }
+
+/// Fuzzes skeletons. Whatever is decoded must be consistent, and must be safe to encode again.
+pub fn fuzz_skeleton(bytes: &[u8]) {
+    let mut ts = Vec::new();
+    let mut values = Vec::new();
+    let mut omitted = Vec::new();
+    let Ok(kept) = crate::decode_skeleton(bytes, crate::OmittedSums::Decoded, &mut ts, &mut values, &mut omitted)
+    else {
+        return;
+    };
+    assert_eq!((ts.len(), values.len()), (kept, kept));
+    crate::SkeletonEncoder::default().encode(&ts, &values);
+}

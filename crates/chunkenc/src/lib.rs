@@ -8,6 +8,7 @@ mod bits;
 mod error;
 mod histogram;
 mod scale;
+mod skeleton;
 mod varbit;
 mod xor;
 mod xor2;
@@ -21,5 +22,8 @@ pub use histogram::{
     IntegerHistogramSamples, NeedsNewChunk,
 };
 pub use scale::Scale;
+pub use skeleton::{
+    CELL_MS, CELL_TAIL_MS, Omitted, OmittedSums, SkeletonEncoder, decode_skeleton, skeleton_has_falls, two_sum,
+};
 pub use xor::{SAMPLES_PER_CHUNK_MAX, XorDecoder, XorEncoder, XorState, decode_many_xor, decode_xor};
 pub use xor2::{StartSample, Xor2Decoder, Xor2Encoder, decode_xor2};

@@ -338,6 +338,7 @@ impl Queryable for GlobalView {
 fn sample_use(request: &SelectRequest) -> Option<SampleUse> {
     match request.samples {
         WantedSamples::For(used) => Some(used),
+        WantedSamples::Windows(windows) => windows.used,
         WantedSamples::Newest => Some(SampleUse::Lookback),
         WantedSamples::None | WantedSamples::All => None,
     }
@@ -347,7 +348,7 @@ fn sample_use(request: &SelectRequest) -> Option<SampleUse> {
 fn for_own(request: SelectRequest) -> SelectRequest {
     match request.samples {
         WantedSamples::For(_) => SelectRequest { samples: WantedSamples::All, ..request },
-        WantedSamples::None | WantedSamples::Newest | WantedSamples::All => request,
+        WantedSamples::None | WantedSamples::Newest | WantedSamples::All | WantedSamples::Windows(_) => request,
     }
 }
 

@@ -21,6 +21,7 @@ mod service;
 #[cfg(test)]
 mod tests;
 pub mod tls;
+mod windows_header;
 
 pub use connections::Connections;
 pub use service::{IngesterService, Own, RefusedBatches, RulesService, ScraperService, StoreService, TasksService};

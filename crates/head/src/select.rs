@@ -391,7 +391,7 @@ impl Selection {
                 let p = self.series[at].0;
                 let partition = tenant.lock(p);
                 let run = self.series.range(at..n).take_while(|s| s.0 == p).map(|(_, selected)| selected);
-                partition.fetch(run, self.samples == WantedSamples::All);
+                partition.fetch(run, matches!(self.samples, WantedSamples::All | WantedSamples::Windows(_)));
                 while at < n && self.series[at].0 == p && gathered.sealed.len() < BATCH_CHUNKS {
                     let selected = self.series[at].1;
                     if let Some(r) = partition.position(&selected)

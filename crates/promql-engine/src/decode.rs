@@ -1,10 +1,11 @@
 //! Decodes the samples of one series from its chunks.
 
 mod histograms;
+mod skeletons;
 
-use chunkenc::HistogramSamples;
+use chunkenc::{HistogramSamples, OmittedSums};
 use model::{TimeRange, TimestampMs, join_values};
-use storage::{Chunk, ChunkEncoding, Series};
+use storage::{Chunk, ChunkEncoding, Series, StepWindows};
 
 use super::column::{NORMAL_NAN, is_absent};
 use super::error::QueryError;
@@ -15,10 +16,30 @@ use super::merge_sort::sort_by;
 use super::starts::Starts;
 use super::window::{FLOATS_PER_HISTOGRAM, HistSamples, Samples};
 use histograms::DecodedHists;
+use skeletons::DecodedSkeletons;
 
 /// Chunks are decoded together up to this size. A sample takes at least two bits, so cancellation is still noticed in
 /// time.
 const TOGETHER_BYTES_MAX: usize = 4096;
+
+/// What the pipelines of a leaf need of each series.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Wanted {
+    pub(crate) range: TimeRange,
+    pub(crate) windows: Option<StepWindows>,
+    /// A pipeline needs only counts and sums of histograms.
+    pub(crate) stats: bool,
+    pub(crate) sums: OmittedSums,
+}
+
+impl Wanted {
+    /// All histograms in the range count, because earlier ones determine counter resets.
+    fn has(&self, chunk: &Chunk) -> bool {
+        let is_between = |windows: &StepWindows| windows.gap_ms() > 0 && !windows.overlap(chunk.mint, chunk.maxt);
+        let is_skipped = chunk.encoding.has_floats() && self.windows.as_ref().is_some_and(is_between);
+        chunk.maxt >= self.range.mint && chunk.mint < self.range.maxt && !is_skipped
+    }
+}
 
 /// The decoded samples of the current series. Its buffers are reused for the next series.
 #[derive(Debug, Default)]
@@ -36,31 +57,27 @@ pub(crate) struct DecodedSeries {
     clean_starts: Vec<i64>,
     has_markers: bool,
     hists: DecodedHists,
+    skeletons: DecodedSkeletons,
 }
 
 impl DecodedSeries {
-    /// Decodes the chunks of `series` that overlap `range`. Returns the number of decoded samples. Set `wants_stats`
-    /// if the query only needs counts and sums of histograms.
-    pub(crate) fn fill(
-        &mut self,
-        series: &Series,
-        range: TimeRange,
-        wants_stats: bool,
-        ticker: &mut Ticker,
-    ) -> Result<usize, QueryError> {
+    /// Decodes the chunks of `series` that are wanted. Returns the number of decoded samples.
+    pub(crate) fn fill(&mut self, series: &Series, wanted: &Wanted, ticker: &mut Ticker) -> Result<usize, QueryError> {
+        let range = wanted.range;
+        self.skeletons.clear();
         self.ts.clear();
         self.values.clear();
         self.hists.clear();
         self.starts.clear();
         let mut in_order = true;
-        let mut chunks = series.chunks.iter().filter(|chunk| chunk.maxt >= range.mint && chunk.mint < range.maxt);
+        let mut chunks = series.chunks.iter().filter(|chunk| wanted.has(chunk));
         loop {
             let before = self.ts.last().copied();
             let start = self.ts.len();
             let n = match self.append_floats(&mut chunks) {
                 Some(n) => n,
                 None => match chunks.next() {
-                    Some(chunk) => self.append(series, chunk, ticker)?,
+                    Some(chunk) => self.append(series, chunk, wanted, ticker)?,
                     None => break,
                 },
             };
@@ -75,10 +92,13 @@ impl DecodedSeries {
         } else {
             self.starts.resize(self.ts.len(), 0);
         }
+        if !self.skeletons.is_empty() && (!self.hists.ts.is_empty() || skeletons::overlap(series, wanted)) {
+            return Err(QueryError::Skeleton);
+        }
         if !in_order {
             self.join(ticker)?;
         }
-        self.hists.finish(range, wants_stats, ticker)?;
+        self.hists.finish(range, wanted.stats, ticker)?;
         self.drop_replaced_floats();
         let before = |t: TimestampMs| self.ts.partition_point(|at| *at < t.0);
         // Usually all samples are in the range, or all but those of the first chunk.
@@ -102,6 +122,10 @@ impl DecodedSeries {
         self.values.drain(..from);
         self.values.shrink_to_fit();
         DecodedSeries { from: 0, to: to - from, ..self }
+    }
+
+    pub(crate) fn skeletons(&self) -> &DecodedSkeletons {
+        &self.skeletons
     }
 
     /// Cost of the samples in the range.
@@ -134,7 +158,13 @@ impl DecodedSeries {
         Some(n)
     }
 
-    fn append(&mut self, series: &Series, chunk: &Chunk, ticker: &mut Ticker) -> Result<usize, QueryError> {
+    fn append(
+        &mut self,
+        series: &Series,
+        chunk: &Chunk,
+        wanted: &Wanted,
+        ticker: &mut Ticker,
+    ) -> Result<usize, QueryError> {
         let corrupt = |source| QueryError::Corrupt { labels: series.labels.clone(), mint: chunk.mint, source };
         let mut samples = match chunk.encoding {
             ChunkEncoding::Xor => {
@@ -145,6 +175,7 @@ impl DecodedSeries {
                 let DecodedSeries { starts, ts, values, .. } = self;
                 return chunkenc::decode_xor2(&chunk.data, starts, ts, values).map_err(corrupt);
             }
+            ChunkEncoding::Skeleton => return self.skeletons.append(chunk, wanted, &mut self.ts, &mut self.values),
             ChunkEncoding::Histogram => HistogramSamples::new(false, &chunk.data),
             ChunkEncoding::FloatHistogram => HistogramSamples::new(true, &chunk.data),
             ChunkEncoding::HistogramSt => HistogramSamples::with_starts(false, &chunk.data),

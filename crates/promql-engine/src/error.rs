@@ -100,6 +100,10 @@ pub enum QueryError {
     /// Plan again with `types_vary` to get Prometheus' result.
     #[error("series of one name may have several types")]
     TypesVary,
+    /// A skeleton overlaps another chunk, is damaged, or belongs to a series with histograms. Plan again without
+    /// skeletons to get Prometheus' result.
+    #[error("a skeleton cannot stand for the samples of its series")]
+    Skeleton,
     /// The annotations of a partitioned part depend on all partitions. Plan again without partitions to get
     /// Prometheus' result.
     #[error("the query has to be evaluated whole")]

@@ -53,6 +53,7 @@ mod regression;
 mod result;
 mod row;
 mod sink;
+mod skeletons;
 mod slices;
 mod sort;
 mod source;
@@ -81,6 +82,7 @@ pub use finish::{JoinOutput, Partitions, QueryFinisher};
 pub(crate) use histogram::almost_equal;
 pub use limits::{Interrupt, Limits, QueryStats};
 pub use result::{Points, QueryResult, RangeSeries, Value, VectorSample};
+pub use skeletons::Shortcuts;
 pub use slices::{Slices, can_slice};
 pub use splice::splice;
 pub use steps::StepStats;
@@ -116,6 +118,8 @@ pub struct QueryParams {
     /// Approximate number of series per partition if joins are evaluated partition by partition. Callers that set it
     /// must check [`Plan::replan_params`] after an error.
     pub partition_series: Option<usize>,
+    /// Which samples storage may leave out. [`QueryError::Skeleton`] asks for fewer shortcuts.
+    pub shortcuts: Shortcuts,
     /// Counts samples per step, too.
     pub counts_steps: bool,
     /// Ends the query with [`QueryError::Sparse`] if it needs less memory in [`Slices`]. See [`can_slice`].
@@ -152,6 +156,7 @@ impl QueryParams {
             keeps_relabelled: false,
             types_vary: false,
             partition_series: None,
+            shortcuts: Shortcuts::Skeletons,
             counts_steps: false,
             is_divisible: false,
             names_functions: false,
@@ -187,7 +192,7 @@ pub struct Leaf {
     pub matchers: Vec<Matcher>,
     /// Time range of the samples.
     pub range: TimeRange,
-    /// All samples, or the newest only.
+    /// All samples, those of some windows, or the newest only.
     pub samples: WantedSamples,
     /// The labels that the query uses.
     pub labels: WantedLabels,
@@ -285,6 +290,9 @@ impl Plan {
         match error {
             QueryError::MixedKinds if !params.keeps_relabelled => {
                 Some(QueryParams { keeps_relabelled: true, ..params.clone() })
+            }
+            QueryError::Skeleton if params.shortcuts == Shortcuts::Skeletons => {
+                Some(QueryParams { shortcuts: Shortcuts::SkipChunks, ..params.clone() })
             }
             QueryError::TypesVary if params.is_part => None,
             QueryError::TypesVary if !params.types_vary => Some(QueryParams { types_vary: true, ..params.clone() }),

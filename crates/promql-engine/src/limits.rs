@@ -367,6 +367,10 @@ impl Ticker {
 pub struct QueryStats {
     /// Samples decoded from chunks. Each stored sample counts once.
     pub samples_decoded: u64,
+    /// Those of `samples_decoded` that come from skeletons.
+    pub skeleton_samples: u64,
+    /// Samples that these skeletons omit.
+    pub omitted_samples: u64,
     /// Series returned by storage.
     pub series: u64,
     /// Samples read, summed over steps, as in Prometheus' `totalQueryableSamples`.
@@ -380,6 +384,12 @@ pub struct QueryStats {
 }
 
 impl QueryStats {
+    /// The share of all samples for which skeletons stood, from 0 to 1.
+    pub fn skeleton_share(&self) -> f64 {
+        let all = self.samples_decoded + self.omitted_samples;
+        (self.skeleton_samples + self.omitted_samples) as f64 / all.max(1) as f64
+    }
+
     /// Adds to `total_queryable_samples`. Saturates, because overlapping windows of many steps can exceed the range
     /// of `u64`.
     pub(crate) fn add_seen(&mut self, samples: u64) {
@@ -389,6 +399,8 @@ impl QueryStats {
     /// Adds the statistics of another thread.
     pub(crate) fn add(&mut self, other: &QueryStats) {
         self.samples_decoded += other.samples_decoded;
+        self.skeleton_samples += other.skeleton_samples;
+        self.omitted_samples += other.omitted_samples;
         self.series += other.series;
         self.add_seen(other.total_queryable_samples);
         self.samples_read += other.samples_read;

@@ -144,7 +144,7 @@ pub(crate) fn apply(
             let (hist_ts, hists): (Vec<i64>, Vec<_>) =
                 work.hists.iter().map(|(i, h)| (from.at(i), unhinted(h))).unzip();
             let hists = HistSamples { ts: &hist_ts, hists: &hists, starts: &[] };
-            let input = Input { floats: Samples { ts: &ts, values: &values }, hists };
+            let input = Input { floats: Samples { ts: &ts, values: &values }, omitted: &[], hists };
             let out = Out { column: &mut work.other, hists: &mut work.hists };
             let result = source::windows(call, input, None, to, &mut work.key, out, env);
             (env.buffers.ts, env.buffers.values) = (ts, values);

@@ -380,6 +380,8 @@ pub(crate) struct LeafPlan {
     pub(crate) pipelines: Vec<usize>,
     /// The part of the tree for which the series are buffered.
     pub(crate) buffered_for: Option<usize>,
+    /// The windows of all its pipelines, if they have the same and storage can return less for them.
+    pub(crate) windows: Option<storage::StepWindows>,
 }
 
 /// The outermost expression.

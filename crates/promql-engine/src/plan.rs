@@ -11,9 +11,9 @@ mod selector;
 
 use std::sync::Arc;
 
-use model::{Labels, LabelsBuilder, METRIC_NAME, MatchOp, Matcher, TimeRange, TimestampMs};
+use model::{DurationMs, Labels, LabelsBuilder, METRIC_NAME, MatchOp, Matcher, TimeRange, TimestampMs};
 use promql::ast::{BinaryOp, Cardinality, Expr, ExprKind, UnaryOp, ValueType};
-use storage::{SampleUse, WantedLabels, WantedSamples};
+use storage::{SampleUse, StepWindows, WantedLabels, WantedSamples};
 
 use super::column::Grid;
 use super::duration::QueryTimes;
@@ -28,6 +28,9 @@ use super::steps::Readers;
 use super::window::WindowEnd;
 use super::{Leaf, QueryParams};
 use selector::{Instant, samples_of};
+
+/// Over a longer time, selectors with different windows share no leaf: each would have to read all samples.
+const SHARED_RANGE_MAX: DurationMs = DurationMs::hours(24);
 
 #[derive(Debug)]
 pub(crate) struct PlanTree {
@@ -191,6 +194,11 @@ pub(crate) fn plan(expr: &Expr, params: &QueryParams) -> Result<PlanTree, QueryE
     for (leaf, plan) in leaves.iter_mut().zip(&leaf_plans) {
         if plan.pipelines.iter().all(|at| wants_newest(&pipelines[*at], leaf.range)) {
             leaf.samples = WantedSamples::Newest;
+        } else if let Some(mut windows) = plan.windows {
+            if let WantedSamples::For(used) = leaf.samples {
+                windows.used = Some(used);
+            }
+            leaf.samples = WantedSamples::Windows(windows);
         }
         leaf.labels = labels::wanted(plan.pipelines.iter().map(|at| &pipelines[*at]));
     }
@@ -250,7 +258,7 @@ impl Planner<'_> {
                 let (ending, matchers) = self.selector(&matrix.selector, grid)?;
                 let spec = self.times.window(&matrix.range, ending)?;
                 let extension = Extension::new(matrix.selector.edges, self.params.lookback.0);
-                let leaf = self.leaf(matchers, samples_of(grid, spec, extension), None);
+                let leaf = self.leaf(matchers, samples_of(grid, spec, extension), None, None);
                 let source = Source::Instant { end: spec.end, lookback: spec.range };
                 let pipeline = Pipeline {
                     leaf,
@@ -393,12 +401,18 @@ impl Planner<'_> {
     }
 
     /// Returns a leaf with the same matchers and an overlapping range, or adds one.
-    fn leaf(&mut self, matchers: Vec<Matcher>, range: TimeRange, used: Option<SampleUse>) -> usize {
+    fn leaf(
+        &mut self,
+        matchers: Vec<Matcher>,
+        range: TimeRange,
+        used: Option<SampleUse>,
+        windows: Option<StepWindows>,
+    ) -> usize {
         let samples = used.filter(|_| self.params.names_functions).map_or(WantedSamples::All, WantedSamples::For);
         let storage_range = std::mem::take(&mut self.storage_range);
         if storage_range != StorageRange::default() {
             self.cut_leaves.push(self.leaves.len());
-            return self.new_leaf(matchers, storage_range.restrict(range), samples);
+            return self.new_leaf(matchers, storage_range.restrict(range), samples, None);
         }
         let same = |leaf: &Leaf| {
             let both_ways = |a: &[Matcher], b: &[Matcher]| a.iter().all(|m| b.contains(m));
@@ -410,17 +424,28 @@ impl Planner<'_> {
         let shared = |(at, leaf): (usize, &Leaf)| !self.cut_leaves.contains(&at) && same(leaf);
         let others = || self.leaves.iter().enumerate().filter(|other| shared(*other));
         self.is_split |= others().any(|(_, leaf)| leaf.samples != samples);
-        if let Some(at) = others().find(|(_, leaf)| leaf.samples == samples).map(|(at, _)| at) {
-            let known = &mut self.leaves[at].range;
-            *known = TimeRange::new(known.mint.min(range.mint), known.maxt.max(range.maxt));
+        let joined = |known: TimeRange| TimeRange::new(known.mint.min(range.mint), known.maxt.max(range.maxt));
+        let is_short = |range: TimeRange| range.maxt.0.saturating_sub(range.mint.0) <= SHARED_RANGE_MAX.0;
+        let can_share = |(at, leaf): &(usize, &Leaf)| {
+            leaf.samples == samples && (self.leaf_plans[*at].windows == windows || is_short(joined(leaf.range)))
+        };
+        if let Some(at) = others().find(can_share).map(|(at, _)| at) {
+            self.leaves[at].range = joined(self.leaves[at].range);
+            self.leaf_plans[at].windows.take_if(|known| Some(*known) != windows);
             return at;
         }
-        self.new_leaf(matchers, range, samples)
+        self.new_leaf(matchers, range, samples, windows)
     }
 
-    fn new_leaf(&mut self, matchers: Vec<Matcher>, range: TimeRange, samples: WantedSamples) -> usize {
+    fn new_leaf(
+        &mut self,
+        matchers: Vec<Matcher>,
+        range: TimeRange,
+        samples: WantedSamples,
+        windows: Option<StepWindows>,
+    ) -> usize {
         self.leaves.push(Leaf { matchers, range, samples, labels: WantedLabels::All });
-        self.leaf_plans.push(LeafPlan::default());
+        self.leaf_plans.push(LeafPlan { windows, ..LeafPlan::default() });
         self.leaves.len() - 1
     }
 

@@ -60,8 +60,9 @@ pub(crate) fn extrapolated(
         let last = hi - 1;
         let to_start = ts[lo].wrapping_sub(window_end.wrapping_sub(call.spec.reach));
         let to_end = window_end.wrapping_sub(ts[last]);
-        if (to_start, to_end, last - lo) != (shape.to_start_ms, shape.to_end_ms, shape.gaps) {
-            shape = Shape::new(to_start, to_end, last - lo, ts[last].wrapping_sub(ts[lo]), divisor);
+        let gaps = call.windows.size(lo, hi) - 1;
+        if (to_start, to_end, gaps) != (shape.to_start_ms, shape.to_end_ms, shape.gaps) {
+            shape = Shape::new(to_start, to_end, gaps, ts[last].wrapping_sub(ts[lo]), divisor);
         }
         if resets.is_empty() {
             let (steps, stride) = call.windows.same_shape(i);

@@ -152,7 +152,7 @@ impl Sink {
             let (lo, hi) = if windows.lo.is_empty() { (0, 0) } else { windows.at(0) };
             lo..hi
         };
-        let Input { floats, hists } = input;
+        let Input { floats, hists, .. } = input;
         let float_window = window(floats.ts);
         let hist_window = window(hists.ts);
         let n = float_window.len() + hists.hists[hist_window.clone()].iter().map(|h| weight(h)).sum::<usize>();

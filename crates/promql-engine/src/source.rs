@@ -21,7 +21,7 @@ use super::row::Key;
 use super::starts::{self, Starts, stamp};
 use super::steps::{StepSamples, weight_of};
 use super::window::{
-    self, Call, HistSamples, Histograms, Notes, Number, Samples, Scratch, WindowEnd, WindowSpec, Windows,
+    self, Call, HistSamples, Histograms, Notes, Number, Samples, Scratch, StepSearch, WindowEnd, WindowSpec, Windows,
 };
 
 /// Settings and buffers shared by the operations of one thread.
@@ -109,7 +109,7 @@ fn run_uncounted(
             if !wants_starts {
                 hists.starts = &[];
             }
-            let input = Input { floats: decoded.without_markers(), hists };
+            let input = Input { floats: decoded.without_markers(), omitted: decoded.skeletons().omitted(), hists };
             let Work { key, column, hists, .. } = work;
             return windows(call, input, starts, grid, key, Out { column, hists }, env);
         }
@@ -253,23 +253,16 @@ fn instant(
             return even_instant(samples, counts, column, |i| grid.at(i) < last_old, value_of);
         }
     }
-    let mut after = 0;
     let mut seen = 0;
     let (mut next, step) = match end {
         WindowEnd::Before(offset) => (grid.start.saturating_sub(offset), grid.step),
         WindowEnd::At(at) => (at, 0),
     };
-    // If there are many samples per step, a binary search skips those in between.
-    let is_sparse = ts.len() / 16 > column.len();
+    let mut search = StepSearch::new(ts, column.len());
     for out in column.iter_mut() {
         let t = next;
         next = next.saturating_add(step);
-        if is_sparse {
-            after += ts[after..].partition_point(|at| *at <= t);
-        }
-        while after < ts.len() && ts[after] <= t {
-            after += 1;
-        }
+        let after = search.count_until(t);
         *out = ABSENT;
         let Some(at) = after.checked_sub(1) else { continue };
         let is_old = ts[at] <= t.saturating_sub(lookback);
@@ -309,6 +302,8 @@ fn even_instant(
 #[derive(Clone, Copy)]
 pub(crate) struct Input<'a> {
     pub(crate) floats: Samples<'a>,
+    /// The floats that skeletons omit.
+    pub(crate) omitted: &'a [chunkenc::Omitted],
     pub(crate) hists: HistSamples<'a>,
 }
 
@@ -342,6 +337,7 @@ pub(crate) fn windows(
     let read = call.samples_until.map_or(call.spec, |at| WindowSpec { end: WindowEnd::At(at), ..call.spec });
     let wide = call.extension.map_or(read, |extension| extension.widen(read));
     windows.find(samples.ts, grid, wide);
+    windows.add_omitted(samples.ts, input.omitted);
     let mut totals = windows.totals(grid, wide);
     if !input.hists.ts.is_empty() {
         hist_windows.find(input.hists.ts, grid, wide);
@@ -351,7 +347,7 @@ pub(crate) fn windows(
         totals = totals.and(hist_windows.weights(input.hists.hists, grid, wide));
     }
     if env.counts_steps {
-        counted.windows(windows, wide.end, |lo, hi| (hi - lo) as u64);
+        counted.windows(windows, wide.end, |lo, hi| windows.size(lo, hi) as u64);
         if !input.hists.ts.is_empty() {
             counted.windows(hist_windows, wide.end, weight_of(input.hists.hists));
         }

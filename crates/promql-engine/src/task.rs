@@ -12,7 +12,7 @@ use storage::WantedSamples;
 
 use crate::node::SinkSpec;
 use crate::wire::{Reader, TaskError, Writer};
-use crate::{Interrupt, LeafWorker, Limits, Options, Plan, QueryError, QueryParams, Reservation};
+use crate::{Interrupt, LeafWorker, Limits, Options, Plan, QueryError, QueryParams, Reservation, Shortcuts};
 
 /// Maximum length of an encoded result. Protects the querier, which holds a result whole before it merges it.
 pub const RESULT_BYTES_MAX: usize = 64 << 20;
@@ -20,18 +20,19 @@ pub const RESULT_BYTES_MAX: usize = 64 << 20;
 /// Nodes exchange the state of the engine, so they run tasks only for queriers with the same version. Raise it with every
 /// change of plans, states or results; `tests/task_version.rs` fails if a recorded one changes. It travels as text,
 /// which earlier versions read and refuse.
-pub(crate) const VERSION: &str = "1";
+pub(crate) const VERSION: &str = "2";
 
 /// Up to this step, the chunks of a series are smaller than its row.
 const ROWS_LARGER_UP_TO: DurationMs = DurationMs::mins(1);
 
 /// The errors that do not depend on which node finds them, by their number in a result. 0 stands for a state.
-const ERRORS: [QueryError; 5] = [
+const ERRORS: [QueryError; 6] = [
     QueryError::TypesVary,
     QueryError::MixedKinds,
     QueryError::Sparse,
     QueryError::TooManySeries,
     QueryError::TooManyBytes,
+    QueryError::Skeleton,
 ];
 
 impl Plan {
@@ -80,6 +81,7 @@ impl Plan {
         for flag in [params.keeps_relabelled, params.types_vary, params.counts_steps, params.is_divisible] {
             out.bool(flag);
         }
+        out.index(params.shortcuts as usize);
         out.bytes(params.text.as_bytes());
         out.u64(fingerprint(expr));
         out.index(leaf);
@@ -172,6 +174,7 @@ impl DecodedTask {
             types_vary: from.bool()?,
             counts_steps: from.bool()?,
             is_divisible: from.bool()?,
+            shortcuts: Shortcuts::ALL[from.index(Shortcuts::ALL.len())?],
             text: from.text()?.into(),
             ..times
         };

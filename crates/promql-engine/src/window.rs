@@ -6,7 +6,9 @@
 
 mod function;
 mod histograms;
+mod omitted;
 mod ranks;
+mod search;
 mod slopes;
 mod sums;
 
@@ -14,6 +16,7 @@ pub(crate) use function::WindowFn;
 pub(crate) use histograms::{
     FLOATS_PER_HISTOGRAM, HistSamples, HistogramMean, Histograms, Notes, smooth as smooth_histograms,
 };
+pub(crate) use search::StepSearch;
 
 use std::sync::Arc;
 
@@ -113,6 +116,7 @@ pub(crate) struct Windows {
     /// Number of samples by which windows advance per step; 0 if it varies.
     stride: usize,
     sample_count: usize,
+    omitted: omitted::OmittedSamples,
 }
 
 /// Number of samples in the windows of a series.
@@ -147,7 +151,7 @@ fn index(n: usize) -> u32 {
 }
 
 impl Windows {
-    /// Sum of the window sizes.
+    /// Sum of the window sizes, without the samples that skeletons omit.
     fn samples(&self) -> u64 {
         self.lo.iter().zip(&self.hi).map(|(lo, hi)| u64::from(hi - lo)).sum()
     }
@@ -157,6 +161,7 @@ impl Windows {
         assert!(u32::try_from(ts.len()).is_ok(), "{} samples in one series", ts.len());
         self.lo.clear();
         self.hi.clear();
+        self.omitted.clear();
         (self.even, self.stride, self.sample_count) = (None, 0, ts.len());
         match spec.end {
             WindowEnd::At(at) => {
@@ -203,11 +208,13 @@ impl Windows {
             return Totals::default();
         };
         let last_lo = self.lo.last().unwrap_or(lo);
-        let mut totals =
-            Totals { seen: self.samples(), read: 0, largest_end: u64::from((hi - lo).max(last - last_lo)) };
+        let size = |lo: &u32, hi: &u32| self.size(*lo as usize, *hi as usize) as u64;
+        let seen =
+            if self.omits() { self.lo.iter().zip(&self.hi).map(|(lo, hi)| size(lo, hi)).sum() } else { self.samples() };
+        let mut totals = Totals { seen, read: 0, largest_end: size(lo, hi).max(size(last_lo, last)) };
         totals.read = match spec.end {
-            WindowEnd::At(_) => u64::from(hi - lo),
-            WindowEnd::Before(_) if spec.range >= grid.step => u64::from(last - lo),
+            WindowEnd::At(_) => size(lo, hi),
+            WindowEnd::Before(_) if spec.range >= grid.step => size(lo, last),
             WindowEnd::Before(_) => totals.seen,
         };
         totals
@@ -271,18 +278,10 @@ fn starts_after(ts: &[i64], even: Option<Even>, start: i64, grid: Grid, out: &mu
         out.resize(end, index(ts.len()));
         return;
     }
-    let mut at = 0;
+    let mut search = StepSearch::new(ts, grid.count);
     let mut t = start;
-    // If there are many samples per step, a binary search skips those in between.
-    let is_sparse = ts.len() / 16 > grid.count;
     for _ in 0..grid.count {
-        if is_sparse {
-            at += ts[at..].partition_point(|sample| *sample <= t);
-        }
-        while at < ts.len() && ts[at] <= t {
-            at += 1;
-        }
-        out.push(index(at));
+        out.push(index(search.count_until(t)));
         t = t.saturating_add(grid.step);
     }
 }
@@ -368,9 +367,12 @@ pub(crate) fn run(
         WindowFn::Delta => return rate::extrapolated(call, rate::Kind::Delta, out, scratch, ticker),
         WindowFn::Irate => rate::instant(call, true, out),
         WindowFn::Idelta => rate::instant(call, false, out),
+        WindowFn::Sum | WindowFn::Avg if call.windows.omits() => {
+            return omitted::sums(function, call, out, scratch, ticker);
+        }
         WindowFn::Sum => return sum(call, out, scratch, ticker),
         WindowFn::Avg => return avg(call, out, scratch, ticker),
-        WindowFn::Count => call.each(out, |_, lo, hi| float(hi - lo)),
+        WindowFn::Count => call.each(out, |_, lo, hi| float(call.windows.size(lo, hi))),
         WindowFn::Present => call.each(out, |_, _, _| 1.0),
         WindowFn::Min => {
             let worst = Some(f64::INFINITY);

@@ -6,12 +6,13 @@ mod wire;
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use chunkenc::OmittedSums;
 use model::Labels;
 use storage::Series;
 
 use super::PlanState;
 use super::column::Grid;
-use super::decode::DecodedSeries;
+use super::decode::{DecodedSeries, Wanted};
 use super::error::QueryError;
 use super::finish::Diagnostics;
 use super::limits::{Budget, QueryStats, Ticker, column_cost};
@@ -21,6 +22,7 @@ use super::node::{MapOp, Pipeline, SinkSpec, Source};
 use super::partition::Partitioner;
 use super::row::{Key, METADATA_LABELS, SeenLabels};
 use super::sink::{RawSeries, Sink, State};
+use super::skeletons::needs_sums;
 use super::source::{self, Buffers, Env, Input};
 use super::steps::{StepSamples, StepStats};
 
@@ -133,6 +135,7 @@ pub struct LeafWorker {
     plan: Arc<PlanState>,
     leaf: usize,
     states: Vec<PipelineState>,
+    wanted: Wanted,
     decoded: DecodedSeries,
     buffers: Buffers,
     work: Work,
@@ -176,12 +179,24 @@ impl LeafWorker {
         let ticker = Ticker::new(&plan.params.interrupt);
         let work = Work::new(Key::new(Labels::empty()));
         let diagnostics = Diagnostics::new(&plan);
+        let any = |test: fn(&Pipeline) -> bool| pipelines.iter().any(|at| test(&plan.planned.pipelines[*at]));
+        let wanted = Wanted {
+            range: plan.planned.leaves[leaf].range,
+            windows: plan.planned.leaves[leaf].samples.windows(),
+            stats: any(|pipeline| pipeline.stats_only),
+            sums: if any(|pipeline| needs_sums(&pipeline.source)) {
+                OmittedSums::Decoded
+            } else {
+                OmittedSums::Skipped
+            },
+        };
         let decoded = DecodedSeries::default();
         let buffers = Buffers::default();
         LeafWorker {
             plan,
             leaf,
             states,
+            wanted,
             decoded,
             buffers,
             work,
@@ -273,12 +288,11 @@ impl LeafWorker {
 
     fn push_one(&mut self, plan: &PlanState, series: &Series) -> Result<(), QueryError> {
         check_type(plan, &series.labels)?;
-        let range = plan.planned.leaves[self.leaf].range;
         let pipelines = &plan.planned.leaf_plans[self.leaf].pipelines;
-        let wants_stats = pipelines.iter().any(|at| plan.planned.pipelines[*at].stats_only);
-        let decoded = self.decoded.fill(series, range, wants_stats, &mut self.ticker)?;
+        let decoded = self.decoded.fill(series, &self.wanted, &mut self.ticker)?;
         let Diagnostics { annotations, stats, steps } = &mut self.diagnostics;
         stats.samples_decoded += decoded as u64;
+        self.decoded.skeletons().count(stats);
         plan.budget.check_extra(self.decoded.len())?;
         let mut env = Env {
             delayed: plan.params.options.delayed_name_removal,
@@ -294,7 +308,11 @@ impl LeafWorker {
             match &mut state.sink.state {
                 State::Raw(_) => continue,
                 State::Points { .. } => {
-                    let input = Input { floats: self.decoded.without_markers(), hists: self.decoded.hists(false) };
+                    let input = Input {
+                        floats: self.decoded.without_markers(),
+                        omitted: &[],
+                        hists: self.decoded.hists(false),
+                    };
                     let n = match state.sink.add_points(&series.labels, input, pipeline.grid, &plan.budget) {
                         Ok(n) => n as u64,
                         Err(error) => {

@@ -108,6 +108,7 @@ impl<'a> SeriesReader<'a> {
             ChunkEncoding::FloatHistogram => self.check_histograms(HistogramSamples::new(true, data))?,
             ChunkEncoding::HistogramSt => self.check_histograms(HistogramSamples::with_starts(false, data))?,
             ChunkEncoding::FloatHistogramSt => self.check_histograms(HistogramSamples::with_starts(true, data))?,
+            ChunkEncoding::Skeleton => return Err(chunkenc::DecodeError::NotAllSamples.to_string()),
         }
         let Some((mint, maxt)) = self.timestamps.first().zip(self.timestamps.last()) else { return Ok(None) };
         if !self.timestamps.is_sorted_by(|a, b| a < b) {

@@ -20,6 +20,7 @@ mod sources;
 mod tasks;
 mod union;
 pub mod values;
+mod windows;
 
 pub use append::{AppendError, AppendOutcome, ErrorClass, RejectReason, Rejection};
 pub use appender::{Appender, SampleSource};
@@ -39,3 +40,4 @@ pub use tasks::{
     Cut, DividedSelection, Division, Size, Task, TaskCost, TaskResult, TaskSources, Tasks, Work, divide_beside,
 };
 pub use union::Union;
+pub use windows::{SkeletonUse, StepWindows};

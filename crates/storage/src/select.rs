@@ -12,7 +12,7 @@ use futures::stream::BoxStream;
 use futures::{Stream, StreamExt};
 use model::{Labels, Matcher, SeriesId, TenantId, TimeRange, TimestampMs};
 
-use crate::{DividedSelection, Division, ErrorClass, Revision, RevisionRequest, Size, Sources};
+use crate::{DividedSelection, Division, ErrorClass, Revision, RevisionRequest, Size, Sources, StepWindows};
 
 /// The encoding of a chunk. The numbers are those of Prometheus' chunk files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -29,10 +29,12 @@ pub enum ChunkEncoding {
     HistogramSt,
     /// 6: float native histograms with start timestamps.
     FloatHistogramSt,
+    /// 129: some of the floats of a series. Only in a response to [`WantedSamples::Windows`].
+    Skeleton,
 }
 
 impl ChunkEncoding {
-    /// All encodings, ordered by number from 1.
+    /// Prometheus' encodings, ordered by number from 1.
     pub const ALL: [ChunkEncoding; 6] = [
         ChunkEncoding::Xor,
         ChunkEncoding::Histogram,
@@ -42,14 +44,31 @@ impl ChunkEncoding {
         ChunkEncoding::FloatHistogramSt,
     ];
 
-    /// The number in Prometheus' chunk files.
+    /// The encodings that Prometheus does not have. Its files and the responses of other systems must not have them.
+    pub const OWN: &[ChunkEncoding] = &[ChunkEncoding::Skeleton];
+
+    /// The number in Prometheus' chunk files, and between nodes.
     pub const fn number(self) -> u8 {
-        self as u8 + 1
+        match self {
+            ChunkEncoding::Skeleton => 129,
+            _ => self as u8 + 1,
+        }
     }
 
-    /// The encoding with this number, if it exists.
+    /// Prometheus' encoding with this number, if it exists.
     pub fn from_number(number: u8) -> Option<ChunkEncoding> {
         Self::ALL.get(usize::from(number).checked_sub(1)?).copied()
+    }
+
+    /// Whether the chunk has floats, and no histograms.
+    pub fn has_floats(self) -> bool {
+        match self {
+            ChunkEncoding::Xor | ChunkEncoding::Xor2 | ChunkEncoding::Skeleton => true,
+            ChunkEncoding::Histogram
+            | ChunkEncoding::FloatHistogram
+            | ChunkEncoding::HistogramSt
+            | ChunkEncoding::FloatHistogramSt => false,
+        }
     }
 }
 
@@ -153,6 +172,19 @@ pub enum WantedSamples {
     All,
     /// Like `All`, for one kind of function. Only for a store that [depends on it](Queryable::depends_on_function).
     For(SampleUse),
+    /// The floats in these windows, and all histograms in the range. Skeletons that the windows accept may replace chunks,
+    /// so whatever changes series must ask for `All` instead.
+    Windows(StepWindows),
+}
+
+impl WantedSamples {
+    /// The windows, if the request names them.
+    pub fn windows(self) -> Option<StepWindows> {
+        match self {
+            WantedSamples::Windows(windows) => Some(windows),
+            WantedSamples::None | WantedSamples::Newest | WantedSamples::All | WantedSamples::For(_) => None,
+        }
+    }
 }
 
 /// What a query computes from samples. It selects the aggregate of downsampled history, which is otherwise the average.

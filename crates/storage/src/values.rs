@@ -81,6 +81,7 @@ impl OpenHistograms {
             ChunkEncoding::Xor | ChunkEncoding::Xor2 | ChunkEncoding::HistogramSt | ChunkEncoding::FloatHistogramSt => {
                 return None;
             }
+            ChunkEncoding::Skeleton => return None,
             ChunkEncoding::Histogram => Builder::Integer(HistogramBuilder::from_bytes(bytes).ok()?),
             ChunkEncoding::FloatHistogram => Builder::Float(FloatHistogramBuilder::from_bytes(bytes).ok()?),
         };
@@ -182,6 +183,7 @@ impl<'a> Decoder<'a> {
             ChunkEncoding::HistogramSt => Reader::Integer(Box::new(IntegerHistogramSamples::with_starts(bytes))),
             ChunkEncoding::FloatHistogram => Reader::Float(Box::new(HistogramSamples::new(true, bytes))),
             ChunkEncoding::FloatHistogramSt => Reader::Float(Box::new(HistogramSamples::with_starts(true, bytes))),
+            ChunkEncoding::Skeleton => return Err(DecodeError::NotAllSamples),
         }))
     }
 }

@@ -147,6 +147,7 @@ impl Block {
             | ChunkEncoding::FloatHistogram
             | ChunkEncoding::HistogramSt
             | ChunkEncoding::FloatHistogramSt => histograms_left(&chunk, is_deleted),
+            ChunkEncoding::Skeleton => Err(DecodeError::NotAllSamples),
         };
         left.map_err(|error| file.corrupt(offset, Damage::Chunk(error)))?.into_iter().for_each(add);
         Ok(())

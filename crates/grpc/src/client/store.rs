@@ -13,7 +13,7 @@ use storage::SelectRequest;
 use tonic::Code;
 
 use super::Link;
-use crate::MESSAGE_BYTES_MAX;
+use crate::{MESSAGE_BYTES_MAX, windows_header};
 
 /// Calls the service `Store` of one node.
 #[derive(Clone)]
@@ -28,7 +28,9 @@ impl Store for RemoteStore {
         let link = self.0.clone();
         Box::pin(async move {
             let timeout = link.time_for(&request);
-            let request = link.framed(&(blocks, request), timeout);
+            let samples = request.samples;
+            let mut request = link.framed(&(blocks, request), timeout);
+            windows_header::write(samples, request.metadata_mut());
             let mut client = client(&link);
             let (served, reading) = link.stream::<Vec<BlockName>>(timeout, client.select(request)).await?;
             Ok(StoreSeries { served, series: reading.series() })

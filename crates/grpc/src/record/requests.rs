@@ -94,7 +94,7 @@ impl Record for WantedSamples {
     fn put(&self, out: &mut Encoder) {
         out.u8(match self {
             WantedSamples::None => 0,
-            WantedSamples::All | WantedSamples::For(_) => 1,
+            WantedSamples::All | WantedSamples::For(_) | WantedSamples::Windows(_) => 1,
             WantedSamples::Newest => 2,
         });
     }

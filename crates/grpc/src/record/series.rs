@@ -30,7 +30,8 @@ impl Record for ChunkEncoding {
 
     fn get(from: &mut Source<'_>) -> Result<ChunkEncoding, DecodeError> {
         let number = from.decoder.u8()?;
-        ChunkEncoding::from_number(number).ok_or_else(|| impossible("a chunk's encoding", number))
+        let own = || ChunkEncoding::OWN.iter().copied().find(|own| own.number() == number);
+        ChunkEncoding::from_number(number).or_else(own).ok_or_else(|| impossible("a chunk's encoding", number))
     }
 }
 

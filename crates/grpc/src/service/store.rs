@@ -11,8 +11,8 @@ use storage::{ForeignBlocks, ForeignCause, SelectRequest};
 use tonic::{Request, Response, Status};
 
 use super::{Gate, Own, ReplyStream};
-use crate::MESSAGE_BYTES_MAX;
 use crate::message_stream::{messages, series_messages};
+use crate::{MESSAGE_BYTES_MAX, windows_header};
 
 /// Serves a [`Store`].
 pub struct StoreService {
@@ -38,7 +38,9 @@ impl StoreRpc for StoreService {
     type FullIndexStream = ReplyStream;
 
     async fn select(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {
+        let windows = windows_header::read(request.metadata());
         let (call, (blocks, request)) = self.gate.admit_matchers::<(Vec<BlockName>, SelectRequest)>(request).await?;
+        let request = SelectRequest { samples: windows.unwrap_or(request.samples), ..request };
         let labels = request.labels.clone();
         let StoreSeries { served, series } = call.wait(self.store.select(blocks, request)).await?;
         Ok(call.stream(series_messages(&served, series, labels)))

@@ -37,7 +37,7 @@ impl Planner<'_> {
         let range = self.info_range(vector, grid)?;
         let built = self.vector(vector, grid, scope)?;
         let input = self.close(built);
-        let leaf = self.leaf(matchers, range, Some(storage::SampleUse::Lookback));
+        let leaf = self.leaf(matchers, range, Some(storage::SampleUse::Lookback), None);
         let source = Source::Info { range, lookback: self.params.lookback.0 };
         let pipeline = self.register(Pipeline {
             leaf,

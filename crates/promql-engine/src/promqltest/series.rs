@@ -141,7 +141,7 @@ impl Store {
                 let has_histograms = samples.values().any(|sample| matches!(sample, Sample::Histogram(_)));
                 let chunks = match leaf.samples {
                     WantedSamples::Newest if !has_histograms => chunks(newest.as_slice(), self.starts.get(labels)),
-                    WantedSamples::Newest | WantedSamples::All | WantedSamples::For(_) => {
+                    WantedSamples::Newest | WantedSamples::All | WantedSamples::For(_) | WantedSamples::Windows(_) => {
                         chunks(&around(samples, leaf.range), self.starts.get(labels))
                     }
                     WantedSamples::None => Vec::new(),

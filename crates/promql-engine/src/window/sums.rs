@@ -1,18 +1,12 @@
 //! Sums and means of windows, by prefix sums if these are as accurate as summing each window.
 
+pub(super) use chunkenc::two_sum;
+
 use super::{Call, Scratch};
 use crate::column::{NORMAL_NAN, float};
 use crate::error::QueryError;
 use crate::limits::Ticker;
 use crate::math::kahan;
-
-/// `a + b` and the rounding error. Source: Knuth, TAOCP 2, 4.2.2, theorem B.
-#[inline(always)]
-pub(super) fn two_sum(a: f64, b: f64) -> (f64, f64) {
-    let s = a + b;
-    let bb = s - a;
-    (s, (a - (s - bb)) + (b - bb))
-}
 
 /// Computes prefix sums of `values` as unevaluated pairs of doubles. Returns false if they would be less accurate
 /// than summing each window. That is the case for values that are not finite, or so different in magnitude that the
@@ -68,7 +62,7 @@ pub(super) struct NonFinite {
 /// The sum and the mean of `lo..hi` if it contains a value of `non_finite`. Windows must come in order, because values
 /// before them are dropped.
 #[inline(always)]
-fn non_finite_sum(non_finite: &mut &[NonFinite], lo: usize, hi: usize) -> Option<f64> {
+pub(super) fn non_finite_sum(non_finite: &mut &[NonFinite], lo: usize, hi: usize) -> Option<f64> {
     while non_finite.first().is_some_and(|one| (one.at as usize) < lo) {
         *non_finite = &non_finite[1..];
     }
@@ -77,7 +71,7 @@ fn non_finite_sum(non_finite: &mut &[NonFinite], lo: usize, hi: usize) -> Option
 }
 
 /// Like [`prefix_sums`] over the finite values. The others go to `scratch.non_finite`.
-fn sums_of_finite(values: &[f64], scratch: &mut Scratch, ticker: &mut Ticker) -> Result<bool, QueryError> {
+pub(super) fn sums_of_finite(values: &[f64], scratch: &mut Scratch, ticker: &mut Ticker) -> Result<bool, QueryError> {
     let Scratch { values: finite, non_finite, sums, .. } = scratch;
     non_finite.clear();
     if prefix_sums(values, sums, ticker)? {

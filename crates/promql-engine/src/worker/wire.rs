@@ -20,6 +20,8 @@ impl LeafWorker {
         for count in [stats.series, stats.samples_decoded, stats.samples_read, stats.total_queryable_samples] {
             out.u64(count);
         }
+        out.u64(stats.skeleton_samples);
+        out.u64(stats.omitted_samples);
         steps.iter().flat_map(|steps| steps.total.iter().chain(&steps.read)).for_each(|count| out.u64(*count));
         out.u64(self.plan.budget.chunk_bytes());
         out.u64(self.steps_and_points.0);
@@ -33,6 +35,8 @@ impl LeafWorker {
         *annotations = Annotations::get(&mut from)?;
         (stats.series, stats.samples_decoded, stats.samples_read) = (from.count()?, from.count()?, from.count()?);
         stats.total_queryable_samples = from.u64()?;
+        stats.skeleton_samples = from.count()?;
+        stats.omitted_samples = from.count()?;
         for count in steps.iter_mut().flat_map(|steps| steps.total.iter_mut().chain(&mut steps.read)) {
             *count = from.count()?;
         }

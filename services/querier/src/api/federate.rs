@@ -249,6 +249,7 @@ fn samples(chunk: &Chunk, range: TimeRange) -> Result<Vec<(i64, Sample)>, chunke
         ChunkEncoding::FloatHistogram => last_of(HistogramSamples::new(true, &chunk.data)),
         ChunkEncoding::HistogramSt => last_of(HistogramSamples::with_starts(false, &chunk.data)),
         ChunkEncoding::FloatHistogramSt => last_of(HistogramSamples::with_starts(true, &chunk.data)),
+        ChunkEncoding::Skeleton => Err(chunkenc::DecodeError::NotAllSamples),
     }
 }
 
