@@ -10,6 +10,7 @@ mod error;
 mod histogram;
 mod packed;
 mod scale;
+mod skeleton;
 mod varbit;
 mod xor;
 mod xor2;
@@ -24,5 +25,8 @@ pub use histogram::{
 };
 pub use packed::{PACKED_SAMPLES_MAX, PackedValues, Packer, decode_packed, decode_packed_in, put_level_run};
 pub use scale::Scale;
+pub use skeleton::{
+    CELL_MS, CELL_TAIL_MS, Omitted, OmittedSums, SkeletonEncoder, decode_skeleton, skeleton_has_falls, two_sum,
+};
 pub use xor::{SAMPLES_PER_CHUNK_MAX, XorDecoder, XorEncoder, XorState, decode_many_xor, decode_xor};
 pub use xor2::{StartSample, Xor2Decoder, Xor2Encoder, decode_xor2};
