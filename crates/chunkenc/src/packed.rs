@@ -171,7 +171,12 @@ impl Packer {
 
 impl Unpacker {
     /// Appends the values at the positions `wanted`, or nothing after an error.
-    fn unpack(&mut self, packed: &PackedValues<'_>, wanted: Range<usize>, out: &mut Vec<f64>) -> Result<(), DecodeError> {
+    fn unpack(
+        &mut self,
+        packed: &PackedValues<'_>,
+        wanted: Range<usize>,
+        out: &mut Vec<f64>,
+    ) -> Result<(), DecodeError> {
         let damaged = DecodeError::Packed("values");
         let markers = packed.markers()?;
         let present = usize::from(packed.count) - markers;

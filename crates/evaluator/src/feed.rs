@@ -106,8 +106,8 @@ impl Feeder {
                 Some(batch) => {
                     let batch: SeriesBatch = batch?;
                     self.progress.iter().for_each(|progress| progress.add_series(batch.len()));
-                    let bytes = bytes_of(&batch);
-                    chunk_bytes += bytes as u64;
+                    chunk_bytes += bytes_of(&batch) as u64;
+                    let bytes = batch.iter().flat_map(|series| &series.chunks).map(storage::Chunk::effort_bytes).sum();
                     let effort_ns = plan.effort_ns(batch.len(), bytes);
                     if plan.buffers_series(leaf) || effort_ns <= INLINE_EFFORT_MAX_NS {
                         idle.push_back(returned(self.pool.run_here(self.timed(|| push(worker, batch))))?);

@@ -56,8 +56,9 @@ pub(crate) fn schema(kind: PageKind) -> SchemaDescPtr {
         PageKind::Times => ("t", "required int64 element (TIMESTAMP(MILLIS,true))", RANGE.to_owned()),
     };
     let name = kind.name();
-    let text =
-        format!("message {name} {{ required group {list} (LIST) {{ repeated group list {{ {element}; }} }} {others} }}");
+    let text = format!(
+        "message {name} {{ required group {list} (LIST) {{ repeated group list {{ {element}; }} }} {others} }}"
+    );
     Arc::new(SchemaDescriptor::new(Arc::new(parse_message_type(&text).expect("a valid schema"))))
 }
 

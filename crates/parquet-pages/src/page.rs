@@ -46,8 +46,14 @@ pub enum PageError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Page<'a> {
     /// `times` is the key of the page with their timestamps.
-    Values { values: PackedValues<'a>, times: u64 },
-    Times { count: u16, encoded: &'a [u8] },
+    Values {
+        values: PackedValues<'a>,
+        times: u64,
+    },
+    Times {
+        count: u16,
+        encoded: &'a [u8],
+    },
 }
 
 struct Header<'a> {

@@ -56,7 +56,9 @@ fn another_reader_finds_the_same_bits() {
         let bits = of_values.get_list(0).unwrap().elements().iter().map(|element| match element {
             Field::Null => stale_nan().to_bits(),
             Field::Double(value) => value.to_bits(),
-            Field::Long(integer) => (*integer as f64 / f64::from(10i32.pow(of_values.get_int(4).unwrap() as u32))).to_bits(),
+            Field::Long(integer) => {
+                (*integer as f64 / f64::from(10i32.pow(of_values.get_int(4).unwrap() as u32))).to_bits()
+            }
             other => panic!("{other:?}"),
         });
         assert!(bits.eq(values.iter().map(|value| value.to_bits())), "{values:?}");
@@ -68,7 +70,8 @@ fn another_reader_finds_the_same_bits() {
 #[test]
 fn rows_have_their_labels_in_several_groups() {
     let chunk = Packer::default().pack(&[0, 1000], &[1.5, 2.0]);
-    let kinds = [labels(&[("__name__", "up")]), labels(&[("__name__", "x"), ("a", "1"), ("ü", "2")]), labels(&[("a", "3")])];
+    let kinds =
+        [labels(&[("__name__", "up")]), labels(&[("__name__", "x"), ("a", "1"), ("ü", "2")]), labels(&[("a", "3")])];
     let rows: Vec<_> = kinds.iter().cycle().take(4098).map(|labels| (labels.clone(), pages(&chunk)[0])).collect();
     let file = file_of(&rows);
     assert_eq!((file.num_row_groups(), file.metadata().file_metadata().num_rows()), (2, 4098));

@@ -175,6 +175,10 @@ impl DecodedSeries {
                 let DecodedSeries { starts, ts, values, .. } = self;
                 return chunkenc::decode_xor2(&chunk.data, starts, ts, values).map_err(corrupt);
             }
+            ChunkEncoding::Packed => {
+                let range = wanted.range.mint.0..=wanted.range.maxt.0 - 1;
+                return chunkenc::decode_packed_in(&chunk.data, range, &mut self.ts, &mut self.values).map_err(corrupt);
+            }
             ChunkEncoding::Skeleton => return self.skeletons.append(chunk, wanted, &mut self.ts, &mut self.values),
             ChunkEncoding::Histogram => HistogramSamples::new(false, &chunk.data),
             ChunkEncoding::FloatHistogram => HistogramSamples::new(true, &chunk.data),

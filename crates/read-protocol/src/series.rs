@@ -108,6 +108,7 @@ impl<'a> SeriesReader<'a> {
             ChunkEncoding::FloatHistogram => self.check_histograms(HistogramSamples::new(true, data))?,
             ChunkEncoding::HistogramSt => self.check_histograms(HistogramSamples::with_starts(false, data))?,
             ChunkEncoding::FloatHistogramSt => self.check_histograms(HistogramSamples::with_starts(true, data))?,
+            ChunkEncoding::Packed => return Err("only nodes of a cluster exchange packed chunks".to_owned()),
             ChunkEncoding::Skeleton => return Err(chunkenc::DecodeError::NotAllSamples.to_string()),
         }
         let Some((mint, maxt)) = self.timestamps.first().zip(self.timestamps.last()) else { return Ok(None) };

@@ -4,10 +4,10 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
 use chunkenc::DecodeError;
-use model::{SampleValue, TimestampMs, join};
+use model::{SampleValue, TimeRange, TimestampMs, join};
 
 use crate::values::{self, CHUNK_SAMPLES_MAX, Decoder, EncodedChunk};
-use crate::{Chunk, SelectError};
+use crate::{Chunk, ChunkEncoding, SelectError};
 
 /// Histograms of this many bytes are encoded even if they do not fill a chunk.
 const PENDING_BYTES_MAX: usize = 1 << 20;
@@ -50,6 +50,25 @@ pub fn disjoint(mut chunks: Vec<Chunk>, charge: Charge<'_>) -> Result<Vec<Chunk>
             join_into(&mut writer, &rest[..count], charge)?;
         }
         rest = &rest[count..];
+    }
+    writer.finish()
+}
+
+/// Replaces packed chunks, which other programs cannot read, with XOR chunks of their samples in `range`. Those can be
+/// much larger.
+pub fn unpacked(chunks: Vec<Chunk>, range: TimeRange, charge: Charge<'_>) -> Result<Vec<Chunk>, SelectError> {
+    if chunks.iter().all(|chunk| chunk.encoding != ChunkEncoding::Packed) {
+        return Ok(chunks);
+    }
+    let mut writer = Writer::new(charge);
+    for chunk in chunks {
+        if chunk.encoding == ChunkEncoding::Packed {
+            writer.pending = decode(&chunk)?;
+            writer.pending.retain(|(at, _)| range.contains(TimestampMs(*at)));
+            writer.flush()?;
+        } else {
+            writer.push_chunk(chunk)?;
+        }
     }
     writer.finish()
 }
@@ -137,11 +156,14 @@ impl<'a> Writer<'a> {
     }
 }
 
-/// Holds one sample of each chunk at a time.
+/// Holds one sample of each chunk at a time, but all of a packed one.
 fn join_into(writer: &mut Writer<'_>, overlapping: &[Chunk], charge: Charge<'_>) -> Result<(), SelectError> {
     let mut decoders = Vec::with_capacity(overlapping.len());
     let mut earliest = BinaryHeap::new();
     for chunk in overlapping {
+        if chunk.encoding == ChunkEncoding::Packed {
+            charge(usize::from(chunk.sample_count()) * size_of::<(i64, f64)>())?;
+        }
         let mut decoder = Decoder::new(chunk.encoding, &chunk.data)?;
         if let Some((at, value)) = decoder.next().transpose()? {
             charge(DECODER_BYTES + 2 * sample_bytes(&value))?;
@@ -167,4 +189,31 @@ fn join_into(writer: &mut Writer<'_>, overlapping: &[Chunk], charge: Charge<'_>)
         });
     }
     newest.map_or(Ok(()), |last| writer.push(last))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+
+    #[test]
+    fn packed_chunks_become_xor_chunks_of_the_range_and_are_charged() {
+        let times: Vec<i64> = (0..1000).collect();
+        let data = chunkenc::Packer::default().pack(&times, &[1.5; 1000]).into();
+        let row = Chunk { encoding: ChunkEncoding::Packed, mint: TimestampMs(0), maxt: TimestampMs(999), data };
+        let floats = |times: std::ops::Range<i64>| encode(times.map(|t| (t, SampleValue::Float(1.5))).collect());
+        let later = floats(1000..1500);
+        let range = TimeRange::new(TimestampMs(700), TimestampMs(1100));
+        let charged = Cell::new(0);
+        let charge = |bytes| {
+            charged.set(charged.get() + bytes);
+            Ok(())
+        };
+        let found = unpacked([std::slice::from_ref(&row), &later[..]].concat(), range, &charge).unwrap();
+        assert_eq!(found, [floats(700..1000), later].concat());
+        assert!(charged.get() > found[..3].iter().map(|chunk| chunk.data.len()).sum());
+        assert!(row.effort_bytes() > 10 * row.data.len());
+        assert_eq!(ChunkEncoding::from_number(row.encoding.number()), None);
+    }
 }

@@ -29,6 +29,8 @@ pub enum ChunkEncoding {
     HistogramSt,
     /// 6: float native histograms with start timestamps.
     FloatHistogramSt,
+    /// 128: the floats of a row of a Parquet block.
+    Packed,
     /// 129: some of the floats of a series. Only in a response to [`WantedSamples::Windows`].
     Skeleton,
 }
@@ -45,11 +47,12 @@ impl ChunkEncoding {
     ];
 
     /// The encodings that Prometheus does not have. Its files and the responses of other systems must not have them.
-    pub const OWN: &[ChunkEncoding] = &[ChunkEncoding::Skeleton];
+    pub const OWN: &[ChunkEncoding] = &[ChunkEncoding::Packed, ChunkEncoding::Skeleton];
 
     /// The number in Prometheus' chunk files, and between nodes.
     pub const fn number(self) -> u8 {
         match self {
+            ChunkEncoding::Packed => 128,
             ChunkEncoding::Skeleton => 129,
             _ => self as u8 + 1,
         }
@@ -63,7 +66,7 @@ impl ChunkEncoding {
     /// Whether the chunk has floats, and no histograms.
     pub fn has_floats(self) -> bool {
         match self {
-            ChunkEncoding::Xor | ChunkEncoding::Xor2 | ChunkEncoding::Skeleton => true,
+            ChunkEncoding::Xor | ChunkEncoding::Xor2 | ChunkEncoding::Packed | ChunkEncoding::Skeleton => true,
             ChunkEncoding::Histogram
             | ChunkEncoding::FloatHistogram
             | ChunkEncoding::HistogramSt
@@ -89,6 +92,12 @@ impl Chunk {
     /// The number of samples. Every encoding starts with it.
     pub fn sample_count(&self) -> u16 {
         self.data.first_chunk().map_or(0, |count| u16::from_be_bytes(*count))
+    }
+
+    /// A size that stands for the work of decoding. A packed chunk can have thousands of samples in a few bytes, so it
+    /// counts about as much as XOR chunks of its samples would.
+    pub fn effort_bytes(&self) -> usize {
+        if self.encoding == ChunkEncoding::Packed { 2 * usize::from(self.sample_count()) } else { self.data.len() }
     }
 }
 

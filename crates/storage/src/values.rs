@@ -1,9 +1,11 @@
 //! Converts samples of any kind to and from chunks. A chunk contains one kind. The limits are those of float chunks,
 //! and chunks of histograms end earlier if they are large.
 
+use std::vec::IntoIter;
+
 use chunkenc::{
     CounterReset, DecodeError, FloatHistogramBuilder, HistogramBuilder, HistogramSamples, IntegerHistogramSamples,
-    Xor2Decoder, XorDecoder, XorEncoder,
+    Xor2Decoder, XorDecoder, XorEncoder, decode_packed,
 };
 use model::{SampleValue, join};
 
@@ -81,7 +83,7 @@ impl OpenHistograms {
             ChunkEncoding::Xor | ChunkEncoding::Xor2 | ChunkEncoding::HistogramSt | ChunkEncoding::FloatHistogramSt => {
                 return None;
             }
-            ChunkEncoding::Skeleton => return None,
+            ChunkEncoding::Packed | ChunkEncoding::Skeleton => return None,
             ChunkEncoding::Histogram => Builder::Integer(HistogramBuilder::from_bytes(bytes).ok()?),
             ChunkEncoding::FloatHistogram => Builder::Float(FloatHistogramBuilder::from_bytes(bytes).ok()?),
         };
@@ -169,12 +171,13 @@ pub struct Decoder<'a>(Reader<'a>);
 enum Reader<'a> {
     Xor(XorDecoder<'a>),
     Xor2(Xor2Decoder<'a>),
+    Packed(std::iter::Zip<IntoIter<i64>, IntoIter<f64>>),
     Integer(Box<IntegerHistogramSamples<'a>>),
     Float(Box<HistogramSamples<'a>>),
 }
 
 impl<'a> Decoder<'a> {
-    /// Fails if the header is damaged.
+    /// Fails if the header is damaged. A packed chunk is decoded at once.
     pub fn new(encoding: ChunkEncoding, bytes: &'a [u8]) -> Result<Decoder<'a>, DecodeError> {
         Ok(Decoder(match encoding {
             ChunkEncoding::Xor => Reader::Xor(XorDecoder::new(bytes)?),
@@ -183,6 +186,12 @@ impl<'a> Decoder<'a> {
             ChunkEncoding::HistogramSt => Reader::Integer(Box::new(IntegerHistogramSamples::with_starts(bytes))),
             ChunkEncoding::FloatHistogram => Reader::Float(Box::new(HistogramSamples::new(true, bytes))),
             ChunkEncoding::FloatHistogramSt => Reader::Float(Box::new(HistogramSamples::with_starts(true, bytes))),
+            ChunkEncoding::Packed => {
+                let mut timestamps = Vec::new();
+                let mut values = Vec::new();
+                decode_packed(bytes, &mut timestamps, &mut values)?;
+                Reader::Packed(timestamps.into_iter().zip(values))
+            }
             ChunkEncoding::Skeleton => return Err(DecodeError::NotAllSamples),
         }))
     }
@@ -196,6 +205,7 @@ impl Iterator for Decoder<'_> {
         Some(match &mut self.0 {
             Reader::Xor(floats) => floats.next().transpose()?.map(|(t, v)| (t, SampleValue::Float(v))),
             Reader::Xor2(floats) => floats.next().transpose()?.map(|(_start, t, v)| (t, SampleValue::Float(v))),
+            Reader::Packed(floats) => Ok(floats.next().map(|(t, v)| (t, SampleValue::Float(v)))?),
             Reader::Integer(all) => all.next()?.map(|(t, h)| (t, SampleValue::Histogram(Box::new(h)))),
             Reader::Float(all) => all.next()?.map(|(t, h)| (t, SampleValue::FloatHistogram(Box::new(h)))),
         })

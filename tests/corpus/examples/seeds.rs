@@ -18,11 +18,11 @@ use cluster::{
 };
 use disk::{Disk, SimDisk};
 use head::Head;
-use parquet_pages::Page;
 use model::{
     CounterResetHint, Histogram, Labels, Metadata, MetricType, PartitionId, SampleValue, SeriesId, Span, TenantId,
     TimeRange, TimestampMs, stale_nan,
 };
+use parquet_pages::Page;
 use rules::{Alert, AlertChange, AlertState, RuleKey, TimeNs};
 use storage::{Chunk, ChunkEncoding};
 

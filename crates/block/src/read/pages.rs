@@ -99,3 +99,113 @@ fn damaged(file: &OpenFile, offset: u64, error: PageError) -> ReadError {
         PageError::Checksum { stored, computed } => file.corrupt(offset, Damage::Checksum { stored, computed }),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::ops::ControlFlow;
+    use std::sync::Arc;
+
+    use harness::Random;
+    use model::Labels;
+    use storage::ChunkEncoding;
+
+    use super::super::tests::open_mapped_and_remote;
+    use super::*;
+    use crate::testing::*;
+    use crate::{Format, LocalDirectory, MemoryBlock, Origin, RowBuilder, SymbolsBuilder, Writer, WriterLimits};
+
+    /// Writes each series as one row, and loads the files into memory.
+    fn in_rows(series: &[Written], format: Format, segment_bytes_max: u32) -> MemoryBlock {
+        let dir = tempfile::tempdir().unwrap();
+        let mut symbols = SymbolsBuilder::new();
+        series.iter().for_each(|one| symbols.add_labels(&one.labels).unwrap());
+        let limits = WriterLimits { segment_bytes_max, ..WriterLimits::default() };
+        let writer = Writer::create(Arc::new(LocalDirectory), dir.path(), ULID, RANGE, symbols.finish(), limits);
+        let mut writer = writer.unwrap().with_format(format);
+        for one in series {
+            let rows = RowBuilder::default().pack(&[xor_chunk(&one.chunks.concat())]).unwrap();
+            writer.add_series(&one.labels, &rows).unwrap();
+        }
+        let files = writer.finish(Origin::default()).unwrap().thanos.unwrap().files;
+        assert!(files.is_sorted_by_key(|file| file.rel_path.clone()));
+        let pages = files.iter().filter_map(|file| BlockFile::pages(&file.rel_path));
+        let names = [BlockFile::Meta, BlockFile::Index, BlockFile::Segment(1)].into_iter();
+        let read = |name: BlockFile| {
+            let bytes = std::fs::read(dir.path().join(ULID.to_string()).join(name.to_string())).ok()?;
+            Some((name, Bytes::from(bytes)))
+        };
+        MemoryBlock(names.chain(pages.map(|(kind, number)| BlockFile::Pages(kind, number))).filter_map(read).collect())
+    }
+
+    /// One in five has no scale. The first is larger than a read.
+    fn mixed_series(count: usize, first_samples: i64) -> Vec<Written> {
+        let mut random = Random::new(3);
+        let mut series = random_series(&mut random, count);
+        for one in series.iter_mut().step_by(5) {
+            one.chunks[0][0].1 = f64::NAN.to_bits();
+        }
+        series[0].chunks = vec![(0..first_samples).map(|t| (t, random.bits())).collect()];
+        series.iter_mut().for_each(|one| one.chunks = vec![one.chunks.concat()]);
+        series
+    }
+
+    #[test]
+    fn rows_are_read_from_many_files_whether_mapped_or_remote() {
+        let series = mixed_series(300, 20_000);
+        let memory = in_rows(&series, Format::Parquet, 12_000);
+        assert!(PageKind::ALL.iter().all(|kind| memory.0.contains_key(&BlockFile::Pages(*kind, 2))));
+        assert!(memory.0[&BlockFile::Pages(PageKind::Integers, 1)].len() <= 12_000);
+        let all = request(Vec::new());
+        for block in open_mapped_and_remote(&memory) {
+            assert!(answer(&select(&block, &all).unwrap()) == naive(&series, &all));
+        }
+    }
+
+    #[test]
+    fn equal_timestamps_are_stored_once_and_such_a_block_is_sound() {
+        let one = |n: u64| Written {
+            labels: Labels::from_pairs([("n", format!("{n:03}").as_str())]).unwrap(),
+            chunks: vec![(0..400).map(|k| (k * 15_000 + k * k % 999, (n as f64).to_bits())).collect()],
+        };
+        let [few, many] = [1, 200].map(|count| in_rows(&(0..count).map(one).collect::<Vec<_>>(), Format::Parquet, 1 << 20));
+        let times = BlockFile::Pages(PageKind::Times, 1);
+        assert_eq!(few.0[&times], many.0[&times]);
+        let meta = Arc::new(Block::read_meta(&many).unwrap());
+        let verified = Block::verify(Arc::new(many), meta.clone(), 1 << 20, &|| ControlFlow::Continue(())).unwrap();
+        assert_eq!((&verified.stats, verified.stats.num_float_samples), (&meta.stats, 80_000));
+    }
+
+    #[test]
+    fn a_prometheus_block_never_has_rows() {
+        let series = mixed_series(5, 500);
+        let block = open(&in_rows(&series, Format::Prometheus, 1 << 20)).unwrap();
+        let (_, chunks) = block.read_series(block.postings(&[]).unwrap()[0]).unwrap();
+        assert!(chunks.iter().all(|chunk| chunk.encoding == ChunkEncoding::Xor));
+        assert_eq!(chunks.iter().flat_map(samples_of).collect::<Vec<_>>(), series[0].chunks[0]);
+    }
+
+    #[test]
+    fn a_damaged_or_cut_file_is_an_error_or_changes_nothing() {
+        let series = mixed_series(6, 10);
+        let memory = in_rows(&series, Format::Parquet, 1 << 20);
+        let all = request(Vec::new());
+        for file in PageKind::ALL.map(|kind| BlockFile::Pages(kind, 1)) {
+            let whole = &memory.0[&file];
+            let mut refused = 0;
+            for at in 0..whole.len() {
+                let mut flipped = whole.to_vec();
+                flipped[at] ^= 1 << (at % 8);
+                for bytes in [flipped.into(), whole.slice(..at)] {
+                    let mut damaged = memory.clone();
+                    damaged.0.insert(file, bytes);
+                    match select(&open(&damaged).unwrap(), &all) {
+                        Ok(found) => assert!(answer(&found) == naive(&series, &all), "{file} at {at}"),
+                        Err(ReadError::Corrupt { file: named, .. }) if named == file => refused += 1,
+                        Err(error) => panic!("{file} at {at}: {error}"),
+                    }
+                }
+            }
+            assert!(refused > 200, "{file}: {refused}");
+        }
+    }
+}

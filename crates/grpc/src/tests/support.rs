@@ -125,7 +125,7 @@ pub(super) fn series(first: u128, chunk_bytes: &[&[usize]]) -> SeriesBatch {
         chunks: (0..)
             .zip(*sizes)
             .map(|(n, size)| Chunk {
-                encoding: [ChunkEncoding::Xor, ChunkEncoding::Histogram, ChunkEncoding::Xor2][n as usize % 3],
+                encoding: [ChunkEncoding::Xor, ChunkEncoding::Histogram, ChunkEncoding::Packed][n as usize % 3],
                 mint: TimestampMs(n * 100),
                 maxt: TimestampMs(n * 100 + 99),
                 data: (0..*size).map(|b| b as u8 ^ n as u8).collect(),

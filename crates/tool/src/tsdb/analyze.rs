@@ -9,7 +9,6 @@ use block::{Block, SeriesRef};
 use head::decode_values;
 use model::{Label, SampleValue};
 use promql::parse_selector;
-use storage::ChunkEncoding;
 
 use super::{Stop, end, folder_of, names, open};
 use crate::console::{Console, Outcome};
@@ -165,7 +164,7 @@ fn chunks(block: &Block, found: &[SeriesRef], out: &mut dyn Write) -> Result<(),
         progress.step();
         for chunk in block.read_series(*series)?.1 {
             let decoded = decode_values(chunk.encoding, &chunk.data).map_err(|e| Stop::Said(e.to_string()))?;
-            let kind = usize::from(!matches!(chunk.encoding, ChunkEncoding::Xor | ChunkEncoding::Xor2 | ChunkEncoding::Packed));
+            let kind = usize::from(!chunk.encoding.has_floats());
             samples[kind].push(decoded.len());
             bytes[kind].push(chunk.data.len());
             if kind == 1 {

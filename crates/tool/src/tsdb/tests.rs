@@ -204,7 +204,8 @@ fn blocks_become_parquet_and_return_with_the_same_samples() {
     let [data, parquet, back] = ["data", "parquet", "back"].map(|name| folder.path().join(name));
     create(PAGE, folder.path());
     let samples = |path: &Path| dump(path.to_owned(), &["{__name__=~'.+'}"], Form::Prom);
-    for (from, to, format) in [(&data, &parquet, block::Format::Parquet), (&parquet, &back, block::Format::Prometheus)] {
+    for (from, to, format) in [(&data, &parquet, block::Format::Parquet), (&parquet, &back, block::Format::Prometheus)]
+    {
         for expected in [" is now ", " was converted before"] {
             let (outcome, printed) = convert(from, to, format);
             assert_eq!((outcome, printed.matches(expected).count()), (Outcome::Good, 3), "{printed}");

@@ -192,9 +192,11 @@ impl Tsdb {
             }
             Tsdb::DumpOpenmetrics(selection) => selection.dump(Form::OpenMetrics, console),
             Tsdb::CreateBlocksFrom(create) => create.run(promql, console),
-            Tsdb::Convert(Convert { format, from, to }) => {
-                convert::run(&Conversion { from: from.clone(), to: to.clone(), format: *format }, &mut block_name, console)
-            }
+            Tsdb::Convert(Convert { format, from, to }) => convert::run(
+                &Conversion { from: from.clone(), to: to.clone(), format: *format },
+                &mut block_name,
+                console,
+            ),
         }
     }
 }

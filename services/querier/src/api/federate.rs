@@ -249,6 +249,12 @@ fn samples(chunk: &Chunk, range: TimeRange) -> Result<Vec<(i64, Sample)>, chunke
         ChunkEncoding::FloatHistogram => last_of(HistogramSamples::new(true, &chunk.data)),
         ChunkEncoding::HistogramSt => last_of(HistogramSamples::with_starts(false, &chunk.data)),
         ChunkEncoding::FloatHistogramSt => last_of(HistogramSamples::with_starts(true, &chunk.data)),
+        ChunkEncoding::Packed => {
+            let mut times = Vec::new();
+            let mut values = Vec::new();
+            chunkenc::decode_packed_in(&chunk.data, range.mint.0..=range.maxt.0 - 1, &mut times, &mut values)?;
+            Ok(times.into_iter().zip(values.into_iter().map(Sample::Float)).collect())
+        }
         ChunkEncoding::Skeleton => Err(chunkenc::DecodeError::NotAllSamples),
     }
 }

@@ -125,10 +125,10 @@ pub(crate) fn undecodable(labels: &Labels) -> impl Fn(DecodeError) -> ApiError {
     move |error| ApiError::internal(format!("a chunk of {labels}: {error}"))
 }
 
-/// Encodes chunks that overlap again. The new ones count in `memory`.
-pub(crate) fn disjoint(chunks: Vec<Chunk>, memory: &Reservation) -> Result<Vec<Chunk>, ApiError> {
+/// Encodes chunks that overlap again, and the part of packed chunks that is in `range`. The new ones count in `memory`.
+pub(crate) fn disjoint(chunks: Vec<Chunk>, range: TimeRange, memory: &Reservation) -> Result<Vec<Chunk>, ApiError> {
     let charge = |bytes| memory.keep(bytes as u64).map_err(|e| SelectError::Limit(QueryError::from(e).to_string()));
-    Ok(storage::chunks::disjoint(chunks, &charge)?)
+    Ok(storage::chunks::disjoint(storage::chunks::unpacked(chunks, range, &charge)?, &charge)?)
 }
 
 /// A body whose pieces are encoded on the pool, each when the one before was sent. `put` takes at least one item.

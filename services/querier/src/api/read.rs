@@ -218,7 +218,7 @@ fn prepare(
     for RawSeries { labels, chunks } in &mut found {
         let all = std::mem::take(chunks);
         if samples != WantedSamples::None {
-            *chunks = within(disjoint(all, memory)?, range, encodings).map_err(undecodable(labels))?;
+            *chunks = within(disjoint(all, range, memory)?, range, encodings).map_err(undecodable(labels))?;
         }
         if !external.is_empty() {
             let mut with_external = LabelsBuilder::from_labels(labels);

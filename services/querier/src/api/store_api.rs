@@ -318,7 +318,7 @@ fn prepare(
         let all = if request.skip_chunks { Vec::new() } else { std::mem::take(chunks) };
         chunks.clear();
         // Thanos takes chunks that overlap for replicas.
-        for chunk in disjoint(all, memory)? {
+        for chunk in disjoint(all, request.range, memory)? {
             if ENCODINGS.contains(&chunk.encoding) {
                 chunks.push(chunk);
             } else {
@@ -326,6 +326,8 @@ fn prepare(
             }
         }
     }
+    // A packed chunk may have had a gap in the place of the range.
+    found.retain(|series| request.skip_chunks || !series.chunks.is_empty());
     Ok(found)
 }
 
