@@ -13,6 +13,7 @@ pub enum BlockFile {
     Meta,
     Index,
     Tombstones,
+    Skeletons,
     /// `chunks/000001` and so on, counted from 1.
     Segment(u32),
 }
@@ -24,6 +25,7 @@ impl fmt::Display for BlockFile {
             BlockFile::Meta => f.write_str("meta.json"),
             BlockFile::Index => f.write_str("index"),
             BlockFile::Tombstones => f.write_str("tombstones"),
+            BlockFile::Skeletons => f.write_str("skeletons"),
             BlockFile::Segment(number) => write!(f, "chunks/{number:06}"),
         }
     }
@@ -40,6 +42,8 @@ pub enum Damage {
     /// It is another kind of file.
     #[error("magic number is {0:08x}")]
     Magic(u32),
+    #[error("it is of another version or another block")]
+    OtherFile,
     /// Offsets of sections are not ascending or outside of the file.
     #[error("sections are not in order")]
     Sections,

@@ -97,3 +97,15 @@ fn query_everything(block: &Block) {
     // Every error must have a text.
     assert!(errors.iter().all(|error| !error.to_string().is_empty()));
 }
+
+/// Reads the bytes as the skeletons of a block, whose ULID is taken from them.
+pub fn fuzz_skeletons(bytes: &[u8]) {
+    let ulid = bytes.last_chunk::<32>().and_then(|end| end.first_chunk()).copied().unwrap_or_default();
+    let series: Vec<_> = (0..64).map(crate::SeriesRef).collect();
+    let windows = storage::StepWindows::new(0, 3_600_000, 1 << 20, 3_600_000, storage::SkeletonUse::Summary);
+    for checksums in [Checksums::Compared, Checksums::Ignored] {
+        let file = Arc::new(MemoryFile(Bytes::copy_from_slice(bytes)));
+        let file = crate::source::OpenFile::new(file, BlockFile::Skeletons, checksums).expect("it is in memory");
+        crate::read::read_skeleton_file(file, ulid.into(), &series, &windows.expect("valid windows"));
+    }
+}

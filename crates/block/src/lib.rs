@@ -10,6 +10,7 @@ mod error;
 mod header;
 mod meta;
 mod read;
+mod skeletons;
 mod source;
 mod stream;
 mod symbols;
@@ -28,7 +29,7 @@ pub use read::{
 pub use source::{BlockSource, LocalBlock, MemoryBlock, MemoryFile, RangeRead};
 pub use symbols::{Symbols, SymbolsBuilder};
 pub use tombstones::{Interval, Tombstones};
-pub use write::{Directory, LocalDirectory, Origin, OutputFile, Writer, WriterLimits};
+pub use write::{Directory, LocalDirectory, Origin, OutputFile, SkeletonWriter, Writer, WriterLimits};
 
 /// Suffix of a block's directory while it is being written.
 pub const CREATION_SUFFIX: &str = ".tmp-for-creation";

@@ -13,6 +13,7 @@ mod postings;
 mod select;
 mod series;
 mod sets;
+mod skeletons;
 mod table;
 mod verify;
 mod windows;
@@ -34,6 +35,7 @@ use crate::{
 pub use self::downsampled::DownsampledSeries;
 pub use self::matches::MatchCache;
 pub use self::select::MatchedSeries;
+pub(crate) use self::skeletons::read_skeleton_file;
 use self::table::PostingsTable;
 pub use self::verify::{ChunkFault, Verified, VerifyError};
 
@@ -147,6 +149,8 @@ pub struct Block {
     /// Open chunk files by number, from 0. They are opened on demand, because nothing says how many exist. The lock is
     /// held while a file is opened, but not while chunks are read.
     segments: Mutex<HashMap<u32, Arc<OpenFile>>>,
+    /// The lock is never held across I/O.
+    skeletons: Mutex<skeletons::SkeletonState>,
 }
 
 impl Block {
@@ -199,7 +203,8 @@ impl Block {
         let sizes = if index.is_mapped() { ReadSizes::MAPPED } else { remote_sizes };
         let matches = None;
         let segments = Mutex::default();
-        Block { meta, source, checksums, index, toc, symbols, table, tombstones, sizes, matches, segments }
+        let skeletons = Mutex::default();
+        Block { meta, source, checksums, index, toc, symbols, table, tombstones, sizes, matches, segments, skeletons }
     }
 
     /// Lets the block store in `matches` which series satisfy which matchers.

@@ -8,6 +8,7 @@
 mod chunks;
 mod disk;
 mod index;
+mod skeletons;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -28,6 +29,7 @@ use self::chunks::ChunkWriter;
 use self::disk::Output;
 pub use self::disk::{Directory, LocalDirectory, OutputFile};
 use self::index::IndexWriter;
+pub use self::skeletons::SkeletonWriter;
 
 #[derive(Clone, Copy, Debug)]
 pub struct WriterLimits {

@@ -252,6 +252,13 @@ impl Bucket {
         self.upload(folder, ulid).await.map(drop)
     }
 
+    /// Uploads the local `file` as the skeletons of a block that is in the bucket.
+    pub async fn add_skeletons(&self, file: &Path, ulid: Ulid) -> Result<(), Error> {
+        self.upload_file(file, &Key::from(format!("{ulid}/{}", BlockFile::Skeletons))).await?;
+        // Another compactor may have deleted the block meanwhile, and would not come back for this file.
+        if self.has(ulid).await? { Ok(()) } else { self.delete(ulid).await }
+    }
+
     async fn upload_file(&self, file: &Path, key: &Key) -> Result<u64, Error> {
         use std::io::Read;
         let local = |source| Error::Local { path: file.to_owned(), source };

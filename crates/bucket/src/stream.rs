@@ -100,6 +100,9 @@ pub fn stream_block(
     if block.lacks(&request.matchers) {
         return futures::stream::empty().boxed();
     }
+    if request.samples.windows().is_some() {
+        block.retry_skeletons(std::time::Instant::now());
+    }
     let reading = BlockRead { block, _stream: readers.expect_stream(), readers, failed };
     let first = reading.begin(Err(request));
     futures::stream::unfold((reading, Some(first)), |(reading, step)| async {

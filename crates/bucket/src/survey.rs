@@ -25,6 +25,8 @@ pub struct BlockObjects {
     pub has_adoption_mark: bool,
     /// Bytes of all files.
     pub bytes: u64,
+    /// Those of them in the file `skeletons`, which `meta.json` does not list. Zero if there is none.
+    pub skeleton_bytes: u64,
 }
 
 /// A listed block; its `meta.json` exists.
@@ -76,6 +78,7 @@ impl Bucket {
             listed.bytes += object.size;
             match file {
                 "meta.json" => listed.is_complete = true,
+                "skeletons" => listed.skeleton_bytes = object.size,
                 DELETION_MARK => listed.has_deletion_mark = true,
                 NO_COMPACT_MARK => listed.has_no_compact_mark = true,
                 ADOPTION_MARK => listed.has_adoption_mark = true,

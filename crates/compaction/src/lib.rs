@@ -6,11 +6,13 @@
 mod chunks;
 mod merge;
 mod plan;
+mod skeletons;
 mod symbols;
 
 pub use chunks::without_deleted;
 pub use merge::{Merge, MergeError};
 pub use plan::{Candidate, Job, LENGTH_MAX, LENGTHS, Limits, length_max, plan};
+pub use skeletons::write_skeletons;
 
 #[cfg(test)]
 mod tests;

@@ -16,6 +16,7 @@ use storage::{Chunk, ErrorClass};
 use ulid::Ulid;
 
 use crate::chunks::{Part, Undecodable, join, leave_out};
+use crate::skeletons::add_skeletons;
 use crate::symbols::MergedTexts;
 
 /// Bytes of chunks that are read ahead, of all blocks together.
@@ -94,7 +95,7 @@ pub struct Merge<'a> {
 }
 
 impl Merge<'_> {
-    /// Writes the merged block. Returns `None` if no samples are left.
+    /// Writes the merged block, with its skeletons. Returns `None` if no samples are left.
     ///
     /// Memory: the symbols of all blocks, 4 bytes a series of each block, what [`Writer`] holds, and 64 MiB of chunks.
     pub fn run(&self) -> Result<Option<BlockMeta>, MergeError> {
@@ -108,7 +109,9 @@ impl Merge<'_> {
             writer.abort()?;
             return written.map(|()| None);
         }
-        Ok(Some(writer.finish(self.origin())?))
+        let meta = writer.finish(self.origin())?;
+        add_skeletons(&self.folder.join(self.ulid.to_string()), &|| (self.progress)(0))?;
+        Ok(Some(meta))
     }
 
     fn metas(&self) -> impl Iterator<Item = &BlockMeta> {
@@ -203,20 +206,20 @@ fn sources_of(meta: &BlockMeta) -> Vec<Ulid> {
 }
 
 /// Reads a block from front to back.
-struct Reader<'a> {
+pub(crate) struct Reader<'a> {
     block: &'a Block,
-    series: Vec<SeriesRef>,
+    pub(crate) series: Vec<SeriesRef>,
     /// How many of `series` were read.
     at: usize,
     batch_series: usize,
     read: std::vec::IntoIter<(Labels, Vec<Chunk>)>,
     last: Option<Labels>,
     /// Of the series that [`Reader::next`] returned last.
-    chunks: Vec<Chunk>,
+    pub(crate) chunks: Vec<Chunk>,
 }
 
 impl Reader<'_> {
-    fn new(block: &Block, blocks: usize) -> Result<Reader<'_>, MergeError> {
+    pub(crate) fn new(block: &Block, blocks: usize) -> Result<Reader<'_>, MergeError> {
         let series = block.postings(&[]).map_err(|source| MergeError::Read { block: block.meta().ulid, source })?;
         let read_ahead = READ_AHEAD_BYTES / blocks as u64 / series_bytes(block.meta());
         let batch_series = usize::try_from(read_ahead.clamp(1, READ_AHEAD_SERIES_MAX)).unwrap_or(1);
@@ -226,7 +229,7 @@ impl Reader<'_> {
     }
 
     /// The labels of the next series; its chunks are in `chunks` then.
-    fn next(&mut self) -> Result<Option<Labels>, MergeError> {
+    pub(crate) fn next(&mut self) -> Result<Option<Labels>, MergeError> {
         let block = self.block.meta().ulid;
         if self.read.len() == 0 && self.at < self.series.len() {
             let end = self.series.len().min(self.at + self.batch_series);

@@ -33,7 +33,7 @@ pub enum Pushdown {
     Always,
     /// Tasks only, so that the statistics are those of Prometheus.
     Unsliced,
-    /// Nothing: this process fetches all chunks.
+    /// Nothing: this process fetches all chunks, and no skeletons.
     Off,
 }
 
@@ -296,8 +296,10 @@ impl Evaluator {
     ) -> Result<QueryOutcome, EvaluateError> {
         let is_divisible = engine::can_slice(expr, &params);
         let memory = Reservation::new(&self.memory_of(tenant));
+        let shortcuts = if self.pushdown == Pushdown::Off { engine::Shortcuts::None } else { params.shortcuts };
         let names_functions = self.store.depends_on_function(tenant);
-        let params = self.within_tenant_limits(tenant, QueryParams { is_divisible, names_functions, memory, ..params });
+        let params = self
+            .within_tenant_limits(tenant, QueryParams { is_divisible, names_functions, shortcuts, memory, ..params });
         let of_query = Evaluator { jobs: Jobs::default(), ..self.clone() };
         let outcome = of_query.evaluate_in_turn(tenant, expr, params.clone(), timeout).await;
         let outcome = outcome.map_err(|error| self.naming_tenant_limit(tenant, &params, error));

@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use model::{Matcher, TimestampMs};
-use promql_engine::QueryParams;
+use promql_engine::Plan;
 use storage::{TaskCost, TaskSources};
 
 /// The slices whose results make up the answer. Clones share them.
@@ -18,6 +18,8 @@ pub struct SliceTrace {
     pub end: TimestampMs,
     pub steps: i64,
     pub tasks: Vec<TaskTrace>,
+    /// Only applies if the slice has read none.
+    pub why_no_skeletons: &'static str,
 }
 
 /// A task, or a selector that was not divided.
@@ -48,12 +50,13 @@ impl Trace {
     }
 
     /// Replaces earlier attempts at these steps.
-    pub(crate) fn add(&self, params: &QueryParams, tasks: Vec<TaskTrace>) {
+    pub(crate) fn add(&self, plan: &Plan, tasks: Vec<TaskTrace>) {
+        let params = plan.params();
         let start = params.start;
         let end = params.end;
         let steps = end.0.saturating_sub(start.0).checked_div(params.step.0).unwrap_or(0) + 1;
         let mut slices = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         slices.retain(|slice| slice.end < start || end < slice.start);
-        slices.push(SliceTrace { start, end, steps, tasks });
+        slices.push(SliceTrace { start, end, steps, tasks, why_no_skeletons: plan.why_no_skeletons() });
     }
 }

@@ -16,6 +16,7 @@ mod partition_set;
 mod revision;
 mod seen_blocks;
 mod select;
+mod skeletons;
 mod sources;
 mod tasks;
 mod union;
@@ -35,6 +36,7 @@ pub use select::{
     SelectError, SelectRequest, Selection, Series, SeriesBatch, Shard, WantedLabels, WantedSamples, fetch,
     sum_of_lines,
 };
+pub use skeletons::{SKELETON_PERIOD, SkeletonBuilder};
 pub use sources::{SourceCounts, Sources};
 pub use tasks::{
     Cut, DividedSelection, Division, Size, Task, TaskCost, TaskResult, TaskSources, Tasks, Work, divide_beside,

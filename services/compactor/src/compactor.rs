@@ -75,6 +75,8 @@ pub struct Compactor {
     pub(crate) unaffected: BTreeSet<(Ulid, u64)>,
     /// Merges that failed, by the first of their blocks, and when to try them again.
     pub(crate) postponed: BTreeMap<Ulid, TimestampMs>,
+    /// Blocks to which skeletons could not be added, and when to try them again.
+    pub(crate) postponed_skeletons: BTreeMap<Ulid, TimestampMs>,
     /// Old blocks of others that the log has named.
     pub(crate) kept: BTreeSet<Ulid>,
     /// How far history has expired, also before this process started.
@@ -110,6 +112,7 @@ impl Compactor {
             checked: BTreeSet::new(),
             unaffected: BTreeSet::new(),
             postponed: BTreeMap::new(),
+            postponed_skeletons: BTreeMap::new(),
             kept: BTreeSet::new(),
             expired: ExpiryTimes::default(),
             expired_written: None,
@@ -152,7 +155,7 @@ impl Compactor {
     }
 
     /// Does what is due: removes what is left of earlier work, marks and deletes blocks, and merges once for each
-    /// tenant. Returns whether it merged.
+    /// tenant. Returns whether it merged, or has more skeletons to add.
     pub async fn run_round(&mut self) -> Result<bool, Error> {
         let does_chores = (self.config.is_own_task)(CHORES);
         if does_chores {
@@ -172,6 +175,7 @@ impl Compactor {
         let until = (self.config.clock)() + MERGING_TIME;
         let has_merged = view.policy.merges
             && (self.merge_next(&view, until).await? || does_chores && self.apply_next_deletions(&view, until).await?);
+        let has_merged = has_merged || view.policy.merges && self.add_skeletons(&view, until).await?;
         let ended = (self.config.clock)();
         self.config.metrics.last_round_seconds.set(ended.0 / 1000);
         self.config.progress.end_round(ended);

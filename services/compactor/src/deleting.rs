@@ -92,7 +92,7 @@ impl Compactor {
         }
         let files = meta.thanos.iter().flat_map(|thanos| &thanos.files);
         let expected_bytes: u64 = files.map(|file| file.size_bytes).sum();
-        let listed_bytes = view.listed.get(&ulid).map_or(0, |listed| listed.bytes);
+        let listed_bytes = view.listed.get(&ulid).map_or(0, |listed| listed.bytes - listed.skeleton_bytes);
         let source = self.bucket().source(ulid);
         let opened = meta.clone();
         let count = move || Block::open_known(source, opened)?.postings(&[]).map(|series| series.len() as u64);

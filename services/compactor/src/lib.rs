@@ -21,6 +21,7 @@ mod policy;
 mod progress;
 mod retention;
 mod sharing;
+mod skeletons;
 mod sparing;
 mod state;
 mod status;

@@ -31,7 +31,7 @@ const RESERVE_BYTES: u64 = 1 << 30;
 const RETRY_AFTER: DurationMs = DurationMs::mins(30);
 
 /// Stops the merge on its thread when the task that waits for it is dropped.
-struct StopOnDrop(Arc<AtomicBool>);
+pub(crate) struct StopOnDrop(pub(crate) Arc<AtomicBool>);
 
 impl Drop for StopOnDrop {
     fn drop(&mut self) {
@@ -96,7 +96,7 @@ impl Compactor {
     }
 
     /// A block, if it may be merged.
-    fn candidate(&self, view: &View, meta: &Arc<BlockMeta>) -> Option<Candidate> {
+    pub(crate) fn candidate(&self, view: &View, meta: &Arc<BlockMeta>) -> Option<Candidate> {
         let ulid = meta.ulid;
         let listed = view.listed.get(&ulid)?;
         let is_excluded = listed.has_deletion_mark || listed.has_no_compact_mark || self.marks.contains_key(&ulid);

@@ -7,7 +7,8 @@ use storage::{Chunk, SelectRequest, Series, SeriesBatch, WantedLabels, WantedSam
 use super::chunks::WantedChunk;
 use super::select::MatchingSeries;
 use super::series::SeriesEntry;
-use super::{Block, ChunkMeta};
+use super::skeletons::SeriesSkeletons;
+use super::{Block, ChunkMeta, SeriesRef};
 use crate::ReadError;
 
 /// Builds a batch. All copied chunks share one allocation, so that threads that evaluate series do not share a
@@ -20,6 +21,9 @@ pub(super) struct BatchBuilder<'a> {
     names: Option<Vec<u64>>,
     /// `None` if the series has no samples in the range.
     series: Vec<Option<Series>>,
+    /// Of each series; empty if the block has none for the request.
+    skeletons: Vec<SeriesSkeletons>,
+    skeleton_bytes: usize,
     /// The chunks to read, with the index of their series.
     wanted: Vec<WantedChunk>,
     /// Buffers that are reused for each series.
@@ -50,12 +54,18 @@ impl<'a> BatchBuilder<'a> {
             }
             WantedLabels::Named { .. } | WantedLabels::All => None,
         };
+        let skeletons = request.samples.windows().map_or_else(Vec::new, |windows| {
+            let series: Vec<SeriesRef> = found.iter().map(|found| found.series).collect();
+            block.read_skeletons(&series, &windows)
+        });
         BatchBuilder {
             block,
             request,
             found,
             names,
             series: found.iter().map(|_| None).collect(),
+            skeletons,
+            skeleton_bytes: 0,
             wanted: Vec::with_capacity(found.len()),
             labels: LabelsWriter::default(),
             chunks: Vec::new(),
@@ -65,15 +75,27 @@ impl<'a> BatchBuilder<'a> {
     /// Adds the series at index `at`, unless it has no samples in the range.
     pub(super) fn add(&mut self, at: usize, entry: &SeriesEntry<'_>) -> Result<(), ReadError> {
         let BatchBuilder { block, request, found, chunks, .. } = self;
-        entry.chunks(chunks)?;
+        let skeletons = self.skeletons.get_mut(at).map(std::mem::take).unwrap_or_default();
+        if skeletons.are_all {
+            chunks.clear();
+        } else {
+            entry.chunks(chunks)?;
+        }
         let deleted = block.tombstones.get(found[at].series);
         let is_gone = |chunk: &ChunkMeta| deleted.iter().any(|i| i.contains(chunk.mint.0) && i.contains(chunk.maxt.0));
         chunks.retain(|chunk| chunk.overlaps(&request.range) && !is_gone(chunk));
-        if chunks.is_empty() {
+        if let Some(windows) = request.samples.windows() {
+            // The index does not say which chunks have histograms, and those are all needed.
+            let stats = &block.meta.stats;
+            let may_skip = stats.num_samples > 0 && stats.num_float_samples == stats.num_samples;
+            chunks.retain(|chunk| !skeletons.cover(chunk) && (!may_skip || windows.overlap(chunk.mint, chunk.maxt)));
+        }
+        if chunks.is_empty() && skeletons.accepted.is_empty() {
             return Ok(());
         }
         entry.labels(self.names.as_deref(), &mut self.labels)?;
-        let mut own = Vec::new();
+        let mut own = skeletons.accepted;
+        self.skeleton_bytes += own.iter().map(|skeleton| skeleton.data.len()).sum::<usize>();
         if request.samples != WantedSamples::None {
             own.reserve_exact(chunks.len());
             self.wanted.extend(chunks.iter().map(|meta| WantedChunk { meta: *meta, tag: at }));
@@ -90,15 +112,19 @@ impl<'a> BatchBuilder<'a> {
         let block = self.block;
         let found = self.found;
         let range = self.request.range;
+        let windows = self.request.samples.windows();
         // A remote read may contain more than the requested chunks, so these are copied. Mapped data is not copied.
         let is_mapped = block.index.is_mapped();
-        let mut data = Vec::with_capacity(if is_mapped { 0 } else { bytes });
+        let mut data = Vec::with_capacity(if is_mapped { 0 } else { bytes.saturating_sub(self.skeleton_bytes) });
         let mut copied = Vec::new();
-        let mut chunk_bytes = 0;
+        let mut chunk_bytes = self.skeleton_bytes;
         let series = &mut self.series;
         let mut add =
             |at: usize, chunk| series[at].as_mut().expect("a series with requested chunks").chunks.push(chunk);
         block.visit_chunks(&mut self.wanted, &mut |WantedChunk { meta, tag: at }, encoding, samples| {
+            if encoding.has_floats() && windows.is_some_and(|windows| !windows.overlap(meta.mint, meta.maxt)) {
+                return Ok(());
+            }
             let complete = Chunk { encoding, mint: meta.mint, maxt: meta.maxt, data: samples };
             block.without_deleted(complete, meta.reference, block.tombstones.get(found[at].series), &mut |mut chunk| {
                 // The rest of a chunk with deletions may be outside of the range.

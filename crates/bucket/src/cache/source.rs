@@ -82,7 +82,9 @@ impl BlockSource for CachedBlock {
         match file {
             // Others may rewrite these, and they are read once.
             BlockFile::Meta | BlockFile::Tombstones => self.remote.open(file),
-            BlockFile::Index | BlockFile::Segment(_) => self.cached(file, self.remote.open(file)?),
+            BlockFile::Index | BlockFile::Skeletons | BlockFile::Segment(_) => {
+                self.cached(file, self.remote.open(file)?)
+            }
         }
     }
 

@@ -186,7 +186,7 @@ impl Evaluator {
             return Err(QueryError::TooManyBytes.into());
         }
         if let Some(trace) = &self.trace {
-            trace.add(plan.params(), tasks);
+            trace.add(&plan, tasks);
         }
         let series_count = workers.iter().map(LeafWorker::series_count).sum();
         let result = if plan.effort_ns(series_count, 0) <= INLINE_EFFORT_MAX_NS {

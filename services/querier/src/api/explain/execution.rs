@@ -30,12 +30,17 @@ pub(super) async fn execution(
     let query = result_cache::Query { tenant: view.tenant(), expr, params, timeout };
     let (evaluated, reuse) = cached::evaluate(api, form, &evaluator, query).await?;
     let seconds = (evaluated.timings.preparation + evaluated.timings.evaluation).as_secs_f64();
-    let slices: Vec<Value> = trace.slices().iter().map(slice_json).collect();
+    let slices = trace.slices();
+    let skeleton_share = evaluated.result.stats.skeleton_share();
+    let why_no_skeletons = slices.first().map_or("the result cache has all steps", |slice| slice.why_no_skeletons);
+    let slices: Vec<Value> = slices.iter().map(slice_json).collect();
     let execution = json!({
         "seconds": seconds,
         "steps": steps,
         "reusedSteps": reuse.steps(),
         "cacheReason": reuse.reason().filter(|_| steps > 1),
+        "skeletonShare": skeleton_share,
+        "skeletonReason": (skeleton_share == 0.0).then_some(why_no_skeletons),
         "slices": slices,
     });
     Ok((json!({ "execution": execution }), evaluated.warnings()))
