@@ -140,6 +140,7 @@ impl Run<'_> {
         if filter.changes(&opened)? {
             scratch = files::scratch_in(&std::env::temp_dir())?;
             let merge = Merge {
+                format: opened.meta().format(),
                 blocks: &[opened],
                 ulid: block.name,
                 folder: scratch.path(),

@@ -112,6 +112,7 @@ fn stored_meta(
         stats: verified.stats.clone(),
         compaction,
         version: sent.version,
+        digest: sent.digest,
         thanos: Some(thanos),
     }
 }

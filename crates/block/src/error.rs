@@ -5,6 +5,7 @@ use std::io;
 
 use chunkenc::DecodeError;
 use model::{Labels, TimeRange, TimestampMs};
+use parquet_pages::PageKind;
 use storage::{ErrorClass, SelectError};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -16,6 +17,8 @@ pub enum BlockFile {
     Skeletons,
     /// `chunks/000001` and so on, counted from 1.
     Segment(u32),
+    /// `chunks/integers-000001.parquet` and so on, counted from 1.
+    Pages(PageKind, u32),
 }
 
 impl fmt::Display for BlockFile {
@@ -27,6 +30,7 @@ impl fmt::Display for BlockFile {
             BlockFile::Tombstones => f.write_str("tombstones"),
             BlockFile::Skeletons => f.write_str("skeletons"),
             BlockFile::Segment(number) => write!(f, "chunks/{number:06}"),
+            BlockFile::Pages(kind, number) => write!(f, "chunks/{}-{number:06}.parquet", kind.name()),
         }
     }
 }
@@ -64,6 +68,8 @@ pub enum Damage {
     Labels,
     #[error("no series can be there")]
     SeriesRef,
+    #[error("no page of the expected kind begins there")]
+    Page,
     #[error("chunk ends before it begins")]
     ChunkTimes,
     #[error(transparent)]

@@ -86,7 +86,8 @@ mod tests {
             assert!(matches!(Format::Prometheus.file(number), BlockFile::Segment(_)));
         }
         assert_eq!(Format::Parquet.file(0), BlockFile::Segment(1));
-        for other in ["chunks/000001", "chunks/times-1.parquet", "chunks/times-000000.parquet", "times-000001.parquet"] {
+        for other in ["chunks/000001", "chunks/times-1.parquet", "chunks/times-000000.parquet", "times-000001.parquet"]
+        {
             assert_eq!(BlockFile::pages(other), None, "{other}");
         }
     }

@@ -236,7 +236,7 @@ impl BlockSource for IndexHeader {
             },
             BlockFile::Index => Ok(self.index.clone()),
             BlockFile::Skeletons => self.remote.open(file),
-            BlockFile::Segment(_) => match self.meta.size_of(file) {
+            BlockFile::Segment(_) | BlockFile::Pages(..) => match self.meta.size_of(file) {
                 Some(len) => self.remote.open_sized(file, len),
                 None => self.remote.open(file),
             },

@@ -4,12 +4,17 @@
 //! programs, from a directory or any other [`BlockSource`]. The formats are those of `tsdb/docs/format` (index version
 //! 2). All code is synchronous and uses no clock, network or threads. Callers decide which blocks exist, and upload and
 //! merge them.
+//!
+//! A block of [`Format::Parquet`] has its floats in Parquet files, and only Narthex and SQL read it.
 
 mod cursor;
+mod digest;
 mod error;
+mod format;
 mod header;
 mod meta;
 mod read;
+mod rows;
 mod skeletons;
 mod source;
 mod stream;
@@ -20,12 +25,16 @@ mod write;
 #[doc(hidden)]
 pub mod fuzzing;
 
+pub use digest::{Digest, Digester};
 pub use error::{BlockFile, Damage, ReadError, WriteError};
+pub use format::{Format, UnknownFormat};
 pub use header::{HeaderError, IndexHeader};
 pub use meta::{BlockMeta, BlockParent, BlockStats, Compaction, Downsample, IndexStats, ThanosFile, ThanosMeta};
+pub use parquet_pages::PageKind;
 pub use read::{
     Block, ChunkFault, ChunkMeta, DownsampledSeries, MatchCache, MatchedSeries, SeriesRef, Verified, VerifyError,
 };
+pub use rows::RowBuilder;
 pub use source::{BlockSource, LocalBlock, MemoryBlock, MemoryFile, RangeRead};
 pub use symbols::{Symbols, SymbolsBuilder};
 pub use tombstones::{Interval, Tombstones};

@@ -6,9 +6,9 @@ use model::{TimeRange, TimestampMs};
 use serde::{Deserialize, Deserializer, Serialize};
 use ulid::Ulid;
 
-use crate::{BlockFile, ReadError};
+use crate::{BlockFile, Digest, Format, ReadError};
 
-/// Version of `meta.json` and of its section `thanos`.
+/// Version of the section `thanos`.
 pub(crate) const META_VERSION: u32 = 1;
 
 /// The content of `meta.json`. Unknown fields are ignored.
@@ -26,8 +26,11 @@ pub struct BlockMeta {
     pub stats: BlockStats,
     #[serde(default)]
     pub compaction: Compaction,
-    /// Always 1.
+    /// 1, or 2 for a Parquet block.
     pub version: u32,
+    /// Of the samples that were merged into the block, if it or one of its parents is a Parquet block.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub digest: Option<Digest>,
     /// Absent in blocks that Prometheus wrote.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub thanos: Option<ThanosMeta>,
@@ -36,13 +39,17 @@ pub struct BlockMeta {
 impl BlockMeta {
     pub fn parse(bytes: &[u8]) -> Result<BlockMeta, ReadError> {
         let meta: BlockMeta = serde_json::from_slice(bytes).map_err(ReadError::Meta)?;
-        if meta.version != META_VERSION {
+        if meta.version != meta.format().version() {
             return Err(ReadError::UnknownVersion { file: BlockFile::Meta, version: meta.version });
         }
         if let Some(thanos) = meta.thanos.as_ref().filter(|thanos| thanos.version > META_VERSION) {
             return Err(ReadError::UnknownVersion { file: BlockFile::Meta, version: thanos.version });
         }
         Ok(meta)
+    }
+
+    pub fn format(&self) -> Format {
+        if self.version == Format::Parquet.version() { Format::Parquet } else { Format::Prometheus }
     }
 
     /// The size of a file in bytes, if `meta.json` contains it.

@@ -9,6 +9,7 @@ mod downsampled;
 mod labels;
 mod matches;
 mod ordered;
+mod pages;
 mod postings;
 mod select;
 mod series;
@@ -49,7 +50,8 @@ pub struct ChunkMeta {
     pub mint: TimestampMs,
     /// Timestamp of the last sample.
     pub maxt: TimestampMs,
-    /// The index of the chunk file, from 0, and the offset in its lower 32 bits.
+    /// The index of the chunk file, from 0, and the offset in its lower 32 bits. In a Parquet block, the two highest
+    /// bits select the kind of file.
     pub reference: u64,
 }
 

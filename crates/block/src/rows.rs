@@ -68,8 +68,9 @@ impl RowBuilder {
 }
 
 /// The samples of a packed chunk in chunks of Prometheus.
-pub fn unpack_row(row: &Chunk) -> Result<Vec<Chunk>, DecodeError> {
-    let Floats { mut times, mut values, .. } = Floats::default();
+pub(crate) fn unpack_row(row: &Chunk) -> Result<Vec<Chunk>, DecodeError> {
+    let mut times = Vec::new();
+    let mut values = Vec::new();
     decode_packed(&row.data, &mut times, &mut values)?;
     let encode = |(times, values): (&[i64], &[f64])| {
         let mut encoder = XorEncoder::new();

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use chunkenc::{XorDecoder, XorEncoder};
+use chunkenc::XorEncoder;
 use harness::Random;
 use model::{Labels, Matcher, SeriesId, TenantId, TimeRange, TimestampMs};
 use storage::{Chunk, ChunkEncoding, SelectRequest, Series, Shard, WantedLabels, WantedSamples};
@@ -43,12 +43,11 @@ pub(crate) fn xor_chunk(samples: &[(i64, u64)]) -> Chunk {
 }
 
 pub(crate) fn samples_of(chunk: &Chunk) -> Samples {
-    let mut decoder = XorDecoder::new(&chunk.data).unwrap();
-    let mut samples = Vec::new();
-    while let Some((t, v)) = decoder.next().unwrap() {
-        samples.push((t, v.to_bits()));
-    }
-    samples
+    let bits = |(t, value)| match value {
+        model::SampleValue::Float(v) => (t, v.to_bits()),
+        other => panic!("{other:?}"),
+    };
+    storage::chunks::decode(chunk).unwrap().into_iter().map(bits).collect()
 }
 
 fn random_labels(random: &mut Random) -> Labels {

@@ -8,6 +8,7 @@
 mod chunks;
 mod disk;
 mod index;
+mod pages;
 mod skeletons;
 
 use std::collections::BTreeMap;
@@ -20,15 +21,17 @@ use storage::{Chunk, ChunkEncoding};
 use ulid::Ulid;
 
 use crate::meta::META_VERSION;
+use crate::rows::unpack_row;
 use crate::{
-    BlockFile, BlockMeta, BlockParent, BlockStats, CREATION_SUFFIX, Compaction, Damage, Downsample, IndexStats,
-    Symbols, ThanosFile, ThanosMeta, WriteError, tombstones,
+    BlockFile, BlockMeta, BlockParent, BlockStats, CREATION_SUFFIX, Compaction, Damage, Digest, Downsample, Format,
+    IndexStats, Symbols, ThanosFile, ThanosMeta, WriteError, tombstones,
 };
 
 use self::chunks::ChunkWriter;
 use self::disk::Output;
 pub use self::disk::{Directory, LocalDirectory, OutputFile};
 use self::index::IndexWriter;
+use self::pages::PageWriter;
 pub use self::skeletons::SkeletonWriter;
 
 #[derive(Clone, Copy, Debug)]
@@ -62,6 +65,7 @@ pub struct Origin {
     pub source: String,
     /// Stored as `thanos.extensions`.
     pub extensions: Option<serde_json::Value>,
+    pub digest: Option<Digest>,
 }
 
 pub struct Writer {
@@ -72,6 +76,8 @@ pub struct Writer {
     range: TimeRange,
     index: IndexWriter,
     chunks: ChunkWriter,
+    pages: PageWriter,
+    format: Format,
     stats: BlockStats,
     last: Option<Labels>,
 }
@@ -95,7 +101,17 @@ impl Writer {
         let path = dir.join(BlockFile::Index.to_string());
         let index = IndexWriter::create(&disk, path, symbols, limits.postings_per_pass)?;
         let parent = parent.to_owned();
-        Ok(Writer { disk, parent, dir, ulid, range, index, chunks, stats: BlockStats::default(), last: None })
+        let pages = PageWriter::new(disk.clone(), dir.clone(), limits.segment_bytes_max);
+        let format = Format::Prometheus;
+        let stats = BlockStats::default();
+        Ok(Writer { disk, parent, dir, ulid, range, index, chunks, pages, format, stats, last: None })
+    }
+
+    /// In a Parquet block, packed chunks become rows; [`crate::RowBuilder`] makes them. In a Prometheus block, which is
+    /// the default, they become XOR chunks.
+    pub fn with_format(self, format: Format) -> Writer {
+        assert!(self.last.is_none(), "the format is set before the first series");
+        Writer { format, ..self }
     }
 
     /// Adds a series. Series must be in ascending order of their labels, and the chunks of a series must be ascending
@@ -108,6 +124,9 @@ impl Writer {
         if chunks.is_empty() {
             return Err(WriteError::NoChunks { labels: labels.clone() });
         }
+        let unpacks = self.format == Format::Prometheus && chunks.iter().any(|c| c.encoding == ChunkEncoding::Packed);
+        let unpacked = if unpacks { Some(without_rows(labels, chunks)?) } else { None };
+        let chunks = unpacked.as_deref().unwrap_or(chunks);
         let mut previous_maxt = None;
         for chunk in chunks {
             check_chunk(labels, chunk, previous_maxt, self.range)?;
@@ -115,7 +134,8 @@ impl Writer {
         }
         self.index.begin_series(labels)?;
         for chunk in chunks {
-            let reference = self.chunks.add(chunk)?;
+            let is_row = chunk.encoding == ChunkEncoding::Packed;
+            let reference = if is_row { self.pages.add(labels, chunk)? } else { self.chunks.add(chunk)? };
             self.index.add_chunk(chunk.mint, chunk.maxt, reference);
             self.count(chunk);
         }
@@ -134,13 +154,15 @@ impl Writer {
         if self.stats.num_series == 0 {
             return Err(WriteError::NoSeries);
         }
-        let mut files = self.chunks.finish()?;
+        let mut files = self.pages.finish()?;
+        files.extend(self.chunks.finish()?);
+        files.sort_by(|a, b| a.rel_path.cmp(&b.rel_path));
         let index = self.index.finish(&self.disk)?;
         files.push(ThanosFile { rel_path: BlockFile::Index.to_string(), size_bytes: index.bytes });
         // As in Thanos, `meta.json` has no size here, since the size itself would change it.
         files.push(ThanosFile { rel_path: BlockFile::Meta.to_string(), size_bytes: 0 });
         let stats = IndexStats { series_max_size: index.series_max_bytes, chunk_max_size: self.chunks.chunk_max_bytes };
-        let meta = meta_of(self.ulid, self.range, self.stats, origin, files, stats);
+        let meta = meta_of(self.ulid, self.format, self.range, self.stats, origin, files, stats);
 
         let write = |file: BlockFile, bytes: &[u8]| {
             let mut out = Output::create(&self.disk, self.dir.join(file.to_string()))?;
@@ -179,13 +201,27 @@ impl Writer {
     }
 }
 
+fn without_rows(labels: &Labels, chunks: &[Chunk]) -> Result<Vec<Chunk>, WriteError> {
+    let mut all = Vec::new();
+    for chunk in chunks {
+        if chunk.encoding == ChunkEncoding::Packed {
+            let bad =
+                |error| WriteError::Chunk { labels: labels.clone(), mint: chunk.mint, damage: Damage::Chunk(error) };
+            all.extend(unpack_row(chunk).map_err(bad)?);
+        } else {
+            all.push(chunk.clone());
+        }
+    }
+    Ok(all)
+}
+
 /// All encodings start with the number of samples. Those of histograms with start timestamps use its two highest bits
 /// for other flags.
 fn sample_count(chunk: &Chunk) -> u64 {
     let mask = match chunk.encoding {
         ChunkEncoding::HistogramSt | ChunkEncoding::FloatHistogramSt => 0x3fff,
         ChunkEncoding::Xor | ChunkEncoding::Xor2 | ChunkEncoding::Histogram | ChunkEncoding::FloatHistogram => u16::MAX,
-        ChunkEncoding::Skeleton => u16::MAX,
+        ChunkEncoding::Packed | ChunkEncoding::Skeleton => u16::MAX,
     };
     chunk.data.first_chunk().map_or(0, |count| u64::from(u16::from_be_bytes(*count) & mask))
 }
@@ -225,6 +261,7 @@ fn check_chunk(
 
 fn meta_of(
     ulid: Ulid,
+    format: Format,
     range: TimeRange,
     stats: BlockStats,
     origin: Origin,
@@ -255,7 +292,8 @@ fn meta_of(
         max_time: range.maxt.0,
         stats,
         compaction,
-        version: META_VERSION,
+        version: format.version(),
+        digest: origin.digest,
         thanos: Some(thanos),
     }
 }

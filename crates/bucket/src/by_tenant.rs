@@ -152,6 +152,7 @@ mod tests {
             stats: BlockStats::default(),
             compaction: Compaction { sources, ..Compaction::default() },
             version: 1,
+            digest: None,
             thanos: Some(ThanosMeta { labels, ..ThanosMeta::default() }),
         })
     }

@@ -127,6 +127,7 @@ mod tests {
             stats: BlockStats::default(),
             compaction: Compaction { sources: vec![Ulid(source)], ..Compaction::default() },
             version: 1,
+            digest: None,
             thanos: Some(ThanosMeta { labels, downsample: Downsample { resolution }, ..ThanosMeta::default() }),
         }
     }

@@ -110,7 +110,16 @@ mod tests {
         });
         let ulid = Ulid::from_parts(70, 0);
         let compaction = Compaction { level, ..Compaction::default() };
-        BlockMeta { ulid, min_time: 0, max_time: 1, stats: BlockStats::default(), compaction, version: 1, thanos }
+        BlockMeta {
+            ulid,
+            min_time: 0,
+            max_time: 1,
+            stats: BlockStats::default(),
+            compaction,
+            version: 1,
+            digest: None,
+            thanos,
+        }
     }
 
     #[test]

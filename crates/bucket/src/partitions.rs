@@ -121,6 +121,7 @@ mod tests {
             stats: BlockStats::default(),
             compaction: Compaction { level, ..Compaction::default() },
             version: 1,
+            digest: None,
             thanos: Some(ThanosMeta { source: source.to_owned(), extensions, ..ThanosMeta::default() }),
         }
     }

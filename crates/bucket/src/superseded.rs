@@ -105,6 +105,7 @@ mod tests {
             stats: BlockStats::default(),
             compaction: Compaction { level, sources, ..Compaction::default() },
             version: 1,
+            digest: None,
             thanos: Some(ThanosMeta::default()),
         }
     }

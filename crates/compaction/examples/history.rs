@@ -110,6 +110,7 @@ fn merge(folder: &Path, scratch: &Path) -> Result<(), Failure> {
         blocks: &blocks,
         ulid: Ulid::new(),
         folder: scratch,
+        format: block::Format::Prometheus,
         extensions,
         deleted: &deleted,
         progress: &progress,

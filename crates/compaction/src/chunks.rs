@@ -33,13 +33,9 @@ impl Part {
 
 /// Chunks in order of time that do not overlap. Of two samples with the same timestamp, [`model::join`] selects one, as in queries.
 /// Chunks that need no change are kept as they are.
-pub(crate) fn join(mut parts: Vec<Part>) -> Result<Vec<Part>, Undecodable> {
+pub(crate) fn join_overlapping(mut parts: Vec<Part>) -> Result<Vec<Part>, Undecodable> {
     parts.sort_by_key(|part| (part.chunk.mint, part.chunk.maxt));
     parts.dedup_by(|next, kept| next.chunk == kept.chunk);
-    join_small(join_overlapping(parts)?)
-}
-
-fn join_overlapping(parts: Vec<Part>) -> Result<Vec<Part>, Undecodable> {
     if parts.windows(2).all(|pair| pair[0].chunk.maxt < pair[1].chunk.mint) {
         return Ok(parts);
     }
@@ -80,7 +76,7 @@ fn chunk(encoded: head::EncodedChunk) -> Chunk {
 }
 
 /// Joins neighbours that have few floats. `parts` do not overlap.
-fn join_small(parts: Vec<Part>) -> Result<Vec<Part>, Undecodable> {
+pub(crate) fn join_small(parts: Vec<Part>) -> Result<Vec<Part>, Undecodable> {
     let mut joined = Vec::with_capacity(parts.len());
     let mut run = Vec::new();
     let mut samples = 0;
@@ -161,6 +157,10 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    fn join(parts: Vec<Part>) -> Result<Vec<Part>, Undecodable> {
+        join_small(join_overlapping(parts)?)
+    }
 
     fn floats(samples: &[(i64, f64)]) -> Chunk {
         let mut encoder = XorEncoder::new();

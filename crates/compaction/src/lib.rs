@@ -3,12 +3,14 @@
 //! Synchronous: no clock, no network, no threads. It reads blocks that are open and writes one into a local folder. Which blocks
 //! exist, and what happens to them afterwards, is decided by the service `compactor`.
 
+mod check;
 mod chunks;
 mod merge;
 mod plan;
 mod skeletons;
 mod symbols;
 
+pub use check::{CheckError, check_digest};
 pub use chunks::without_deleted;
 pub use merge::{Merge, MergeError};
 pub use plan::{Candidate, Job, LENGTH_MAX, LENGTHS, Limits, length_max, plan};

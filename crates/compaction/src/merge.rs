@@ -7,15 +7,16 @@ use std::path::Path;
 use std::sync::Arc;
 
 use block::{
-    Block, BlockMeta, BlockParent, LocalDirectory, Origin, ReadError, SeriesRef, Symbols, WriteError, Writer,
-    WriterLimits,
+    Block, BlockMeta, BlockParent, Digest, Digester, Format, LocalBlock, LocalDirectory, Origin, ReadError, RowBuilder,
+    SeriesRef, Symbols, WriteError, Writer, WriterLimits,
 };
 use chunkenc::DecodeError;
 use model::{Labels, TimeRange, TimestampMs};
 use storage::{Chunk, ErrorClass};
 use ulid::Ulid;
 
-use crate::chunks::{Part, Undecodable, join, leave_out};
+use crate::check::{CheckError, check_digest};
+use crate::chunks::{Part, Undecodable, join_overlapping, join_small, leave_out};
 use crate::skeletons::add_skeletons;
 use crate::symbols::MergedTexts;
 
@@ -57,6 +58,9 @@ pub enum MergeError {
     /// The merged block cannot be written.
     #[error("write the merged block")]
     Write(#[from] WriteError),
+    /// The merged block does not have the samples of its inputs, or cannot be read. It was removed.
+    #[error("check the merged block")]
+    Check(#[source] CheckError),
     /// The caller stopped it.
     #[error("the merge was stopped")]
     Stopped,
@@ -68,7 +72,7 @@ impl MergeError {
         match self {
             MergeError::Read { block, source } => (source.class() == ErrorClass::Corrupt).then_some(*block),
             MergeError::Decode { block, .. } | MergeError::Damaged { block, .. } => Some(*block),
-            MergeError::Write(_) | MergeError::Stopped => None,
+            MergeError::Write(_) | MergeError::Check(_) | MergeError::Stopped => None,
         }
     }
 
@@ -86,6 +90,8 @@ pub struct Merge<'a> {
     pub ulid: Ulid,
     /// The folder in which it is written.
     pub folder: &'a Path,
+    /// Of the merged block. The inputs may have either.
+    pub format: Format,
     /// `thanos.extensions` of the merged block.
     pub extensions: serde_json::Value,
     /// The time ranges in which samples of a series were deleted from the block at an index of `blocks`.
@@ -94,8 +100,19 @@ pub struct Merge<'a> {
     pub progress: &'a dyn Fn(u64) -> ControlFlow<()>,
 }
 
+/// Where the series of a merge go.
+struct Output {
+    writer: Writer,
+    /// Only if a Parquet block is read or written.
+    digester: Option<Digester>,
+    /// Only if a Parquet block is written.
+    rows: Option<RowBuilder>,
+}
+
 impl Merge<'_> {
     /// Writes the merged block, with its skeletons. Returns `None` if no samples are left.
+    ///
+    /// If it or an input is a Parquet block, it gets a digest and is read back.
     ///
     /// Memory: the symbols of all blocks, 4 bytes a series of each block, what [`Writer`] holds, and 64 MiB of chunks.
     pub fn run(&self) -> Result<Option<BlockMeta>, MergeError> {
@@ -103,15 +120,35 @@ impl Merge<'_> {
         let symbols = Symbols::from_sorted(texts)?;
         let disk = Arc::new(LocalDirectory);
         let limits = WriterLimits::default();
-        let mut writer = Writer::create(disk, self.folder, self.ulid, self.range(), symbols, limits)?;
-        let written = self.write_series(&mut writer);
+        let is_parquet = self.format == Format::Parquet;
+        let has_digest = is_parquet || self.metas().any(|meta| meta.format() == Format::Parquet);
+        let mut output = Output {
+            writer: Writer::create(disk, self.folder, self.ulid, self.range(), symbols, limits)?
+                .with_format(self.format),
+            digester: has_digest.then(Digester::default),
+            rows: is_parquet.then(RowBuilder::default),
+        };
+        let written = self.write_series(&mut output);
+        let Output { writer, digester, .. } = output;
         if written.is_err() || writer.series_count() == 0 {
             writer.abort()?;
             return written.map(|()| None);
         }
-        let meta = writer.finish(self.origin())?;
-        add_skeletons(&self.folder.join(self.ulid.to_string()), &|| (self.progress)(0))?;
+        let meta = writer.finish(self.origin(digester.map(|digester| digester.finish())))?;
+        let folder = self.folder.join(self.ulid.to_string());
+        if has_digest {
+            self.check(&folder)?;
+        }
+        add_skeletons(&folder, &|| (self.progress)(0))?;
         Ok(Some(meta))
+    }
+
+    /// Removes the block unless it passes.
+    fn check(&self, folder: &Path) -> Result<(), MergeError> {
+        let block = Block::open(Arc::new(LocalBlock::new(folder))).map_err(CheckError::from);
+        let Err(error) = block.and_then(|block| check_digest(&block, &|_| (self.progress)(0))) else { return Ok(()) };
+        std::fs::remove_dir_all(folder).map_err(|source| WriteError::Io { path: folder.to_owned(), source })?;
+        Err(if matches!(error, CheckError::Stopped) { MergeError::Stopped } else { MergeError::Check(error) })
     }
 
     fn metas(&self) -> impl Iterator<Item = &BlockMeta> {
@@ -125,7 +162,7 @@ impl Merge<'_> {
         TimeRange::new(TimestampMs(mint), TimestampMs(maxt))
     }
 
-    fn write_series(&self, writer: &mut Writer) -> Result<(), MergeError> {
+    fn write_series(&self, output: &mut Output) -> Result<(), MergeError> {
         let mut readers = Vec::with_capacity(self.blocks.len());
         let mut heads = BinaryHeap::with_capacity(self.blocks.len());
         for (number, block) in self.blocks.iter().enumerate() {
@@ -149,7 +186,7 @@ impl Merge<'_> {
                     heads.pop();
                 }
             }
-            self.write_one(writer, &labels, parts)?;
+            self.write_one(output, &labels, parts)?;
             since_progress += 1;
             if since_progress == PROGRESS_SERIES || heads.is_empty() {
                 if (self.progress)(since_progress).is_break() {
@@ -165,13 +202,25 @@ impl Merge<'_> {
         MergeError::Decode { block: self.blocks[block].meta().ulid, mint, source }
     }
 
-    fn write_one(&self, writer: &mut Writer, labels: &Labels, parts: Vec<Part>) -> Result<(), MergeError> {
-        let parts = join(parts).map_err(|e| self.undecodable(e))?;
+    fn write_one(&self, output: &mut Output, labels: &Labels, parts: Vec<Part>) -> Result<(), MergeError> {
+        let Output { writer, digester, rows } = output;
+        let parts = join_overlapping(parts).map_err(|e| self.undecodable(e))?;
         if parts.is_empty() {
             return Ok(());
         }
+        if let Some(digester) = digester {
+            digester.add_series(labels);
+            for Part { block, chunk } in &parts {
+                digester.add_chunk(chunk).map_err(|fault| MergeError::Damaged {
+                    block: self.blocks[*block].meta().ulid,
+                    what: format!("series {labels} has a chunk at {} that {fault}", chunk.mint),
+                })?;
+            }
+        }
+        let parts = if rows.is_some() { parts } else { join_small(parts).map_err(|e| self.undecodable(e))? };
         let (blocks, chunks): (Vec<usize>, Vec<Chunk>) = parts.into_iter().map(|part| (part.block, part.chunk)).unzip();
-        writer.add_series(labels, &chunks).map_err(|error| match &error {
+        let packed = rows.as_mut().map(|rows| rows.pack(&chunks).expect("the digester has decoded them"));
+        writer.add_series(labels, packed.as_ref().unwrap_or(&chunks)).map_err(|error| match &error {
             WriteError::Chunk { mint, .. } => match chunks.iter().position(|chunk| chunk.mint == *mint) {
                 Some(at) => MergeError::Damaged { block: self.blocks[blocks[at]].meta().ulid, what: error.to_string() },
                 None => error.into(),
@@ -180,7 +229,7 @@ impl Merge<'_> {
         })
     }
 
-    fn origin(&self) -> Origin {
+    fn origin(&self, digest: Option<Digest>) -> Origin {
         let sources: BTreeSet<Ulid> = self.metas().flat_map(sources_of).collect();
         let parent =
             |meta: &BlockMeta| BlockParent { ulid: meta.ulid, min_time: meta.min_time, max_time: meta.max_time };
@@ -196,6 +245,7 @@ impl Merge<'_> {
             labels: labels.unwrap_or_default(),
             source: "narthex".to_owned(),
             extensions: Some(self.extensions.clone()),
+            digest,
         }
     }
 }
@@ -221,8 +271,7 @@ pub(crate) struct Reader<'a> {
 impl Reader<'_> {
     pub(crate) fn new(block: &Block, blocks: usize) -> Result<Reader<'_>, MergeError> {
         let series = block.postings(&[]).map_err(|source| MergeError::Read { block: block.meta().ulid, source })?;
-        let read_ahead = READ_AHEAD_BYTES / blocks as u64 / series_bytes(block.meta());
-        let batch_series = usize::try_from(read_ahead.clamp(1, READ_AHEAD_SERIES_MAX)).unwrap_or(1);
+        let batch_series = batch_series(block.meta(), blocks);
         let read = Vec::new().into_iter();
         let chunks = Vec::new();
         Ok(Reader { block, series, at: 0, batch_series, read, last: None, chunks })
@@ -253,9 +302,21 @@ impl Reader<'_> {
     }
 }
 
+/// How many series of a block are read at once, if `blocks` are read side by side.
+pub(crate) fn batch_series(meta: &BlockMeta, blocks: usize) -> usize {
+    let read_ahead = READ_AHEAD_BYTES / blocks as u64 / series_bytes(meta);
+    usize::try_from(read_ahead.clamp(1, READ_AHEAD_SERIES_MAX)).unwrap_or(1)
+}
+
 /// Bytes of the chunks of a series, on average.
 fn series_bytes(meta: &BlockMeta) -> u64 {
     let files = meta.thanos.iter().flat_map(|thanos| &thanos.files);
     let bytes: u64 = files.filter(|file| file.rel_path.starts_with("chunks/")).map(|file| file.size_bytes).sum();
+    // In memory, each row has a copy of its timestamps, and one of its values while those are read.
+    let bytes = if meta.format() == Format::Parquet {
+        bytes.saturating_mul(2).saturating_add(meta.stats.num_samples)
+    } else {
+        bytes
+    };
     if bytes == 0 { SERIES_BYTES } else { (bytes / meta.stats.num_series.max(1)).max(1) }
 }

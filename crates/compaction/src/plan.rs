@@ -138,6 +138,7 @@ mod tests {
             stats: BlockStats::default(),
             compaction: Compaction::default(),
             version: 1,
+            digest: None,
             thanos: Some(ThanosMeta { labels, ..ThanosMeta::default() }),
         };
         Candidate { meta: Arc::new(meta), bytes: 10, partitions: None, length_max: LENGTH_MAX }

@@ -1,11 +1,13 @@
 //! Merging real blocks, beside the union of what was written.
 
+mod parquet;
+
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
 
-use block::{Block, BlockMeta, LocalBlock, LocalDirectory, Origin, SymbolsBuilder, WriterLimits};
+use block::{Block, BlockMeta, Format, LocalBlock, LocalDirectory, Origin, SymbolsBuilder, WriterLimits};
 use model::{Histogram, Labels, SampleValue, TimeRange, TimestampMs};
 use storage::Chunk;
 use ulid::Ulid;
@@ -78,7 +80,7 @@ fn merge(
 ) -> Result<Option<BlockMeta>, MergeError> {
     let extensions = serde_json::json!({"narthex": {"cluster": "c"}});
     let progress = &|_| ControlFlow::Continue(());
-    Merge { blocks, ulid: Ulid::new(), folder, extensions, deleted, progress }.run()
+    Merge { blocks, ulid: Ulid::new(), folder, format: Format::Prometheus, extensions, deleted, progress }.run()
 }
 
 fn nothing(_: usize, _: &Labels) -> Vec<TimeRange> {
@@ -163,7 +165,14 @@ fn a_merge_can_be_stopped() {
     let blocks = [write(folder.path(), 0, &[("a", minutes(0, 1.0))])];
     let progress = &|series: u64| if series == 1 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) };
     let extensions = serde_json::Value::Null;
-    let merge =
-        Merge { blocks: &blocks, ulid: Ulid::new(), folder: folder.path(), extensions, deleted: &nothing, progress };
+    let merge = Merge {
+        blocks: &blocks,
+        ulid: Ulid::new(),
+        folder: folder.path(),
+        format: Format::Prometheus,
+        extensions,
+        deleted: &nothing,
+        progress,
+    };
     assert!(matches!(merge.run(), Err(MergeError::Stopped)));
 }

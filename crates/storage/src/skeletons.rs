@@ -1,6 +1,6 @@
 //! Divides the chunks of a series into runs, and builds a skeleton of each.
 
-use chunkenc::{SkeletonEncoder, decode_xor};
+use chunkenc::{SkeletonEncoder, decode_packed, decode_xor};
 use model::DurationMs;
 
 use crate::{Chunk, ChunkEncoding};
@@ -47,7 +47,11 @@ impl SkeletonBuilder {
 
     /// Appends nothing if it returns false.
     fn append(&mut self, chunk: &Chunk) -> bool {
-        chunk.encoding == ChunkEncoding::Xor && decode_xor(&chunk.data, &mut self.ts, &mut self.values).is_ok()
+        match chunk.encoding {
+            ChunkEncoding::Xor => decode_xor(&chunk.data, &mut self.ts, &mut self.values).is_ok(),
+            ChunkEncoding::Packed => decode_packed(&chunk.data, &mut self.ts, &mut self.values).is_ok(),
+            _ => false,
+        }
     }
 
     fn encode(&mut self, run: &[Chunk]) -> Option<Chunk> {

@@ -134,6 +134,7 @@ impl BlockBuilder {
             blocks: &blocks,
             ulid,
             folder: &self.scratch,
+            format: block::Format::Prometheus,
             extensions: serde_json::Value::Null,
             deleted: &|_, _| Vec::new(),
             progress: &|_| ControlFlow::Continue(()),

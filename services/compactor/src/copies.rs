@@ -35,6 +35,7 @@ pub fn remove_deleted(folder: &Path, cluster: &str, deletions: &[DeletedRange]) 
         }
         let applied = AppliedDeletions::new(cluster, deletions, &[meta]);
         let merge = Merge {
+            format: block.meta().format(),
             blocks: &[Arc::new(block)],
             ulid: Ulid::new(),
             folder,

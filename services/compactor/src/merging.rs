@@ -185,7 +185,16 @@ impl Compactor {
             let ulid = Ulid::new();
             let extensions = applied.extensions.clone();
             let deleted = |block: usize, labels: &Labels| applied.ranges(block, labels);
-            Merge { blocks: &blocks, ulid, folder: &folder, extensions, deleted: &deleted, progress: &progress }.run()
+            Merge {
+                blocks: &blocks,
+                ulid,
+                folder: &folder,
+                format: block::Format::Prometheus,
+                extensions,
+                deleted: &deleted,
+                progress: &progress,
+            }
+            .run()
         };
         Ok(tokio::task::spawn_blocking(merge).await??)
     }

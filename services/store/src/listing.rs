@@ -148,7 +148,16 @@ mod tests {
     fn meta(name: u128, sources: &[u128]) -> Arc<BlockMeta> {
         let compaction = Compaction { sources: sources.iter().copied().map(Ulid).collect(), ..Compaction::default() };
         let stats = BlockStats::default();
-        Arc::new(BlockMeta { ulid: Ulid(name), min_time: 0, max_time: 10, stats, compaction, version: 1, thanos: None })
+        Arc::new(BlockMeta {
+            ulid: Ulid(name),
+            min_time: 0,
+            max_time: 10,
+            stats,
+            compaction,
+            version: 1,
+            digest: None,
+            thanos: None,
+        })
     }
 
     #[test]

@@ -7,7 +7,16 @@ fn meta(name: u128, mint: i64, maxt: i64, sources: &[u128]) -> BlockMeta {
     let sources = sources.iter().map(|source| Ulid(*source)).collect();
     let compaction = Compaction { level: 1, sources, ..Compaction::default() };
     let stats = BlockStats::default();
-    BlockMeta { ulid: Ulid(name), min_time: mint, max_time: maxt, stats, compaction, version: 1, thanos: None }
+    BlockMeta {
+        ulid: Ulid(name),
+        min_time: mint,
+        max_time: maxt,
+        stats,
+        compaction,
+        version: 1,
+        digest: None,
+        thanos: None,
+    }
 }
 
 fn server(cluster: &str, complete_before: i64, blocks: &[BlockMeta]) -> TenantContents {

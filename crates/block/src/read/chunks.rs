@@ -12,7 +12,7 @@ use super::{Block, ChunkMeta, SeriesRef};
 use crate::cursor::{Cursor, split_crc};
 use crate::source::OpenFile;
 use crate::tombstones::Interval;
-use crate::{BlockFile, CRC_BYTES, Damage, ReadError, SEGMENT_HEADER_BYTES, SEGMENT_MAGIC, SEGMENT_VERSION};
+use crate::{BlockFile, CRC_BYTES, Damage, Format, ReadError, SEGMENT_HEADER_BYTES, SEGMENT_MAGIC, SEGMENT_VERSION};
 
 /// A chunk to read.
 #[derive(Clone, Copy, Debug)]
@@ -22,7 +22,7 @@ pub(super) struct WantedChunk {
     pub(super) tag: usize,
 }
 
-fn position(reference: u64) -> (u32, u64) {
+pub(super) fn position(reference: u64) -> (u32, u64) {
     ((reference >> 32) as u32, reference & 0xffff_ffff)
 }
 
@@ -58,9 +58,17 @@ impl Block {
     /// together. The data shares memory with everything that was read together.
     pub(super) fn visit_chunks(
         &self,
-        wanted: &mut [WantedChunk],
+        mut wanted: &mut [WantedChunk],
         visit: &mut dyn FnMut(WantedChunk, ChunkEncoding, Bytes) -> Result<(), ReadError>,
     ) -> Result<(), ReadError> {
+        if self.meta.format() == Format::Parquet {
+            wanted.sort_unstable_by_key(|w| w.meta.reference);
+            let is_chunk =
+                |w: &WantedChunk| matches!(Format::Parquet.file(position(w.meta.reference).0), BlockFile::Segment(_));
+            let (chunks, rows) = wanted.split_at_mut(wanted.partition_point(is_chunk));
+            self.visit_rows(rows, |row, data| visit(row, ChunkEncoding::Packed, data))?;
+            wanted = chunks;
+        }
         self.visit_encoded(wanted, |one, encoding, data| {
             let Some(known) = ChunkEncoding::from_number(encoding) else {
                 let (number, offset) = position(one.meta.reference);
@@ -107,14 +115,15 @@ impl Block {
         Ok(())
     }
 
-    /// Opens a chunk file and checks its header.
-    fn segment(&self, number: u32) -> Result<Arc<OpenFile>, ReadError> {
+    /// Opens a file of chunks and checks its header, or opens a file of pages.
+    pub(super) fn segment(&self, number: u32) -> Result<Arc<OpenFile>, ReadError> {
         let mut segments = self.segments.lock().expect("no code under this lock panics");
         if let Some(open) = segments.get(&number) {
             return Ok(open.clone());
         }
-        let name = BlockFile::Segment(number.saturating_add(1));
-        let opened = Arc::new(check_header(OpenFile::open_of(&self.meta, &*self.source, name, self.checksums)?)?);
+        let name = self.meta.format().file(number);
+        let file = OpenFile::open_of(&self.meta, &*self.source, name, self.checksums)?;
+        let opened = Arc::new(if matches!(name, BlockFile::Segment(_)) { check_header(file)? } else { file });
         segments.insert(number, opened.clone());
         Ok(opened)
     }
@@ -143,6 +152,10 @@ impl Block {
         let left = match chunk.encoding {
             ChunkEncoding::Xor => floats_left(&chunk, is_deleted).map(Vec::from_iter),
             ChunkEncoding::Xor2 => floats_with_starts_left(&chunk, is_deleted).map(Vec::from_iter),
+            ChunkEncoding::Packed => storage::chunks::decode(&chunk).map(|mut samples| {
+                samples.retain(|(t, _)| !is_deleted(*t));
+                storage::chunks::encode(samples)
+            }),
             ChunkEncoding::Histogram
             | ChunkEncoding::FloatHistogram
             | ChunkEncoding::HistogramSt

@@ -34,26 +34,34 @@ impl Block {
     ) -> Result<(), ReadError> {
         let mut rows = Vec::with_capacity(wanted.len());
         let mut copies = Vec::new();
-        self.visit_pages(wanted, |one| one.meta.reference, |one, page| {
-            let Page::Values { values, times } = page else { return Ok(Err(Damage::Page)) };
-            let start = copies.len();
-            values.put(&mut copies);
-            let times = page_reference(PageKind::Times, times);
-            rows.push(HalfRow { wanted: *one, count: values.count, times, values: start..copies.len() });
-            Ok(Ok(()))
-        })?;
+        self.visit_pages(
+            wanted,
+            |one| one.meta.reference,
+            |one, page| {
+                let Page::Values { values, times } = page else { return Ok(Err(Damage::Page)) };
+                let start = copies.len();
+                values.put(&mut copies);
+                let times = page_reference(PageKind::Times, times);
+                rows.push(HalfRow { wanted: *one, count: values.count, times, values: start..copies.len() });
+                Ok(Ok(()))
+            },
+        )?;
         rows.sort_unstable_by_key(|row| row.times);
         let sharing: Vec<&[HalfRow]> = rows.chunk_by(|a, b| a.times == b.times).collect();
-        self.visit_pages(&sharing, |rows| rows[0].times, |rows, page| {
-            let Page::Times { count, encoded } = page else { return Ok(Err(Damage::Page)) };
-            for row in *rows {
-                if row.count != count {
-                    return Ok(Err(Damage::Count));
+        self.visit_pages(
+            &sharing,
+            |rows| rows[0].times,
+            |rows, page| {
+                let Page::Times { count, encoded } = page else { return Ok(Err(Damage::Page)) };
+                for row in *rows {
+                    if row.count != count {
+                        return Ok(Err(Damage::Count));
+                    }
+                    visit(row.wanted, [&copies[row.values.clone()], encoded].concat().into())?;
                 }
-                visit(row.wanted, [&copies[row.values.clone()], encoded].concat().into())?;
-            }
-            Ok(Ok(()))
-        })
+                Ok(Ok(()))
+            },
+        )
     }
 
     /// Calls `visit` with the checked page of each entry, and gives the damage that it finds a place. `entries` are
@@ -167,7 +175,8 @@ mod tests {
             labels: Labels::from_pairs([("n", format!("{n:03}").as_str())]).unwrap(),
             chunks: vec![(0..400).map(|k| (k * 15_000 + k * k % 999, (n as f64).to_bits())).collect()],
         };
-        let [few, many] = [1, 200].map(|count| in_rows(&(0..count).map(one).collect::<Vec<_>>(), Format::Parquet, 1 << 20));
+        let [few, many] =
+            [1, 200].map(|count| in_rows(&(0..count).map(one).collect::<Vec<_>>(), Format::Parquet, 1 << 20));
         let times = BlockFile::Pages(PageKind::Times, 1);
         assert_eq!(few.0[&times], many.0[&times]);
         let meta = Arc::new(Block::read_meta(&many).unwrap());

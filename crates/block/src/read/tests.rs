@@ -84,7 +84,7 @@ impl RangeRead for CountingFile {
 }
 
 /// The same block twice: with mapped files, and with remote ones.
-fn open_mapped_and_remote(memory: &MemoryBlock) -> [Block; 2] {
+pub(super) fn open_mapped_and_remote(memory: &MemoryBlock) -> [Block; 2] {
     let far = Counting { block: memory.clone(), read_bytes: Arc::default() };
     [open(memory).unwrap(), Block::open(Arc::new(far)).unwrap()]
 }

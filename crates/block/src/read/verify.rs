@@ -5,7 +5,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use chunkenc::DecodeError;
+use chunkenc::{DecodeError, PackedValues};
 use model::{DurationMs, Labels, LabelsWriter, TimestampMs};
 use storage::ChunkEncoding;
 use storage::values::Decoder;
@@ -211,7 +211,9 @@ impl Verifier<'_> {
         if !range.contains(meta.mint) || !range.contains(meta.maxt) {
             return Err(ChunkFault::Outside);
         }
-        self.chunk_bytes_left = self.chunk_bytes_left.checked_sub(data.len() as u64).ok_or(ChunkFault::Shared)?;
+        // Rows share their timestamps.
+        let own = if encoding == ChunkEncoding::Packed { PackedValues::split(data)?.0.compressed } else { data };
+        self.chunk_bytes_left = self.chunk_bytes_left.checked_sub(own.len() as u64).ok_or(ChunkFault::Shared)?;
         if data.len() > CHUNK_BYTES_MAX {
             return Err(ChunkFault::TooLarge);
         }
@@ -227,7 +229,7 @@ impl Verifier<'_> {
                 *self.series_by_window.entry(window).or_default() += 1;
             }
         }
-        let is_float = matches!(encoding, ChunkEncoding::Xor | ChunkEncoding::Xor2);
+        let is_float = encoding.has_floats();
         let of_kind = if is_float { &mut self.stats.num_float_samples } else { &mut self.stats.num_histogram_samples };
         *of_kind += times.len() as u64;
         self.stats.num_samples += times.len() as u64;

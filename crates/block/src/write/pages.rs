@@ -40,12 +40,20 @@ struct OpenPages {
 impl PageWriter {
     pub(super) fn new(disk: Arc<dyn Directory>, dir: PathBuf, file_bytes_max: u32) -> PageWriter {
         let file_bytes_max = u64::from(file_bytes_max);
-        PageWriter { disk, dir, file_bytes_max, open: [None, None, None], finished: Vec::new(), known_times: HashMap::new() }
+        PageWriter {
+            disk,
+            dir,
+            file_bytes_max,
+            open: [None, None, None],
+            finished: Vec::new(),
+            known_times: HashMap::new(),
+        }
     }
 
     /// Writes a packed chunk, and returns its reference.
     pub(super) fn add(&mut self, labels: &Labels, chunk: &Chunk) -> Result<u64, WriteError> {
-        let damaged = |error| WriteError::Chunk { labels: labels.clone(), mint: chunk.mint, damage: Damage::Chunk(error) };
+        let damaged =
+            |error| WriteError::Chunk { labels: labels.clone(), mint: chunk.mint, damage: Damage::Chunk(error) };
         let (values, encoded) = PackedValues::split(&chunk.data).map_err(damaged)?;
         let row = |page, times| Row { page, times, first: chunk.mint, last: chunk.maxt, labels };
         let bytes = (chunk.data.len() + labels.as_packed().len()) as u64;
@@ -75,7 +83,8 @@ impl PageWriter {
         for kind in PageKind::ALL {
             self.end_file(kind)?;
         }
-        let file = |(name, size_bytes): &(BlockFile, u64)| ThanosFile { rel_path: name.to_string(), size_bytes: *size_bytes };
+        let file =
+            |(name, size_bytes): &(BlockFile, u64)| ThanosFile { rel_path: name.to_string(), size_bytes: *size_bytes };
         Ok(self.finished.iter().map(file).collect())
     }
 

@@ -195,6 +195,7 @@ fn meta_json_has_the_fields_of_prometheus_and_thanos() {
         labels: BTreeMap::from([("tenant_id".to_owned(), "anonymous".to_owned())]),
         source: "narthex".to_owned(),
         extensions: Some(serde_json::json!({"partition": "0/2"})),
+        digest: None,
         ..Origin::default()
     };
     let meta = writer.finish(origin).unwrap();

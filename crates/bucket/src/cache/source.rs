@@ -82,7 +82,7 @@ impl BlockSource for CachedBlock {
         match file {
             // Others may rewrite these, and they are read once.
             BlockFile::Meta | BlockFile::Tombstones => self.remote.open(file),
-            BlockFile::Index | BlockFile::Skeletons | BlockFile::Segment(_) => {
+            BlockFile::Index | BlockFile::Skeletons | BlockFile::Segment(_) | BlockFile::Pages(..) => {
                 self.cached(file, self.remote.open(file)?)
             }
         }

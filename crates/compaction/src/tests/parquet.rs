@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use block::{BlockFile, Format, PageKind};
+use block::{BlockFile, PageKind};
 use proptest::prelude::*;
 use storage::ChunkEncoding;
 
@@ -42,7 +42,8 @@ fn bits(block: &Block) -> Vec<(Labels, i64, String)> {
     let mut found = Vec::new();
     for (labels, chunks) in block.read_many(&block.postings(&[]).unwrap()).unwrap() {
         for (t, value) in chunks.iter().flat_map(|chunk| storage::chunks::decode(chunk).unwrap()) {
-            let text = if let SampleValue::Float(v) = value { format!("{:x}", v.to_bits()) } else { format!("{value:?}") };
+            let text =
+                if let SampleValue::Float(v) = value { format!("{:x}", v.to_bits()) } else { format!("{value:?}") };
             found.push((labels.clone(), t, text));
         }
     }
@@ -61,7 +62,10 @@ fn varied() -> Vec<(&'static str, Series)> {
     vec![
         ("counter", of(|n| float(f64::from(n * n)))),
         ("decimals", of(|n| float(f64::from(n % 37 - 9) / 100.0))),
-        ("floats", of(|n| float(if n < 9 { [-0.0, f64::NAN, f64::INFINITY][n as usize % 3] } else { 1.0 / f64::from(n) }))),
+        (
+            "floats",
+            of(|n| float(if n < 9 { [-0.0, f64::NAN, f64::INFINITY][n as usize % 3] } else { 1.0 / f64::from(n) })),
+        ),
         ("histograms", of(|n| if (100..103).contains(&n) { histogram(n as u64) } else { float(1.0) })),
         ("markers", of(|n| float(if n % 100 < 2 { model::stale_nan() } else { 0.5 }))),
     ]
@@ -179,7 +183,8 @@ fn a_block_that_fails_its_check_is_removed() {
     };
     let extensions = serde_json::Value::Null;
     let format = Format::Parquet;
-    let error = Merge { blocks: &blocks, ulid, folder, format, extensions, deleted: &nothing, progress }.run().unwrap_err();
+    let error =
+        Merge { blocks: &blocks, ulid, folder, format, extensions, deleted: &nothing, progress }.run().unwrap_err();
     assert!(matches!(&error, MergeError::Check(check) if check.is_damage()), "{error}");
     assert_eq!((error.damaged_block(), fs::read_dir(folder).unwrap().count()), (None, 1));
 }

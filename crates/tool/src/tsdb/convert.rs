@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 pub use block::Format;
-use block::{Block, BlockMeta, LocalBlock};
+use block::{Block, BlockMeta, CREATION_SUFFIX, Directory, LocalBlock, LocalDirectory};
 use compaction::Merge;
 use ulid::Ulid;
 
@@ -87,26 +87,30 @@ fn convert(
     ulid: Ulid,
 ) -> Result<Option<BlockMeta>, Box<dyn std::error::Error>> {
     let block = Arc::new(open(folder)?);
+    // Nothing takes the new block for complete before it is checked. An interrupted run may have left the folder.
+    let scratch = to.join(format!("converted{CREATION_SUFFIX}"));
+    LocalDirectory.remove_dir(&scratch)?;
+    LocalDirectory.create_dir(&scratch)?;
     // Thanos' compactor copies extensions that no longer hold. In a block that Narthex wrote they would count.
     let own = block.meta().thanos.as_ref().filter(|thanos| thanos.source == "narthex");
     let merge = Merge {
         extensions: own.and_then(|thanos| thanos.extensions.clone()).unwrap_or_default(),
         blocks: &[block],
         ulid,
-        folder: to,
+        folder: &scratch,
         format,
         deleted: &|_, _| Vec::new(),
         progress: &|_| ControlFlow::Continue(()),
     };
-    Ok(merge.run()?)
+    let merged = merge.run();
+    if let Ok(Some(_)) = merged {
+        LocalDirectory.rename(&scratch.join(ulid.to_string()), &to.join(ulid.to_string()))?;
+        LocalDirectory.sync_dir(to)?;
+    }
+    LocalDirectory.remove_dir(&scratch)?;
+    Ok(merged?)
 }
 
 fn failed(block: Ulid, error: &dyn std::error::Error) -> Stop {
-    let mut text = format!("convert block {block}: {error}");
-    let mut cause = error.source();
-    while let Some(error) = cause {
-        text = format!("{text}: {error}");
-        cause = error.source();
-    }
-    Stop::Said(text)
+    Stop::Said(format!("convert block {block}: {}", storage::chain(error)))
 }
