@@ -26,6 +26,7 @@ mod cluster_outages;
 mod cluster_scrapers;
 mod cluster_tls;
 mod cluster_voters;
+mod converting;
 mod deleting;
 mod differential;
 mod documents;

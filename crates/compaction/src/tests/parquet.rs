@@ -131,6 +131,18 @@ fn the_golden_block_is_read_as_it_was_written() {
 }
 
 #[test]
+fn rows_have_the_same_skeletons_as_chunks() {
+    let folder = tempfile::tempdir().unwrap();
+    let blocks = ingested(folder.path(), &varied()[..2]);
+    let [of_chunks, of_rows] = [Format::Prometheus, Format::Parquet].map(|format| {
+        let block = merged(folder.path(), &blocks, format);
+        let series = block.read_many(&block.postings(&[]).unwrap()).unwrap();
+        series.iter().flat_map(|(_, chunks)| storage::SkeletonBuilder::default().build(chunks)).collect::<Vec<_>>()
+    });
+    assert!(of_rows.len() == 2 && of_rows == of_chunks);
+}
+
+#[test]
 fn deleted_samples_are_cut_out_of_rows() {
     let folder = tempfile::tempdir().unwrap();
     let folder = folder.path();

@@ -98,6 +98,37 @@ async fn names_and_values_include_the_announced_labels() {
     assert!(call(&router, &values("site", &[("a", "9")])).await.is_empty());
 }
 
+/// Has one row of a Parquet block, with a gap.
+struct Row;
+
+impl Queryable for Row {
+    fn select(&self, _: SelectRequest) -> Selection {
+        let data = chunkenc::Packer::default().pack(&[10_000, 20_000, 90_000], &[1.0; 3]).into();
+        let row = Chunk { encoding: ChunkEncoding::Packed, mint: TimestampMs(10_000), maxt: TimestampMs(90_000), data };
+        let batch = vec![Series { id: SeriesId(1), labels: labels("__name__=x"), chunks: vec![row] }];
+        Selection::new(stream::iter([Ok(batch)]).boxed(), storage::Missing::new())
+    }
+
+    fn label_names(&self, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
+        Incomplete.label_names(query)
+    }
+
+    fn label_values(&self, _: &str, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
+        self.label_names(query)
+    }
+}
+
+#[tokio::test]
+async fn a_row_is_served_as_chunks_of_the_requested_range() {
+    let router = api(Row, ApiOptions::default()).store_api(model::Labels::empty(), Access::default());
+    let within = |mint, maxt| {
+        let range = TimeRange::new(TimestampMs(mint), TimestampMs(maxt));
+        Request { range, ..request(Method::Series, &[("__name__", "x")]) }
+    };
+    assert_eq!(call(&router, &within(15_000, 100_000)).await, ["20-90"]);
+    assert!(call(&router, &within(30_000, 40_000)).await.is_empty());
+}
+
 /// Has one series with a late sample and a chunk with start timestamps, and misses data.
 struct Incomplete;
 
