@@ -36,12 +36,16 @@ pub struct Failure {
 
 /// Runs a script.
 pub fn run(text: &str) -> Result<Report, ScriptError> {
+    run_in(text, &Store::default())
+}
+
+fn run_in(text: &str, empty: &Store) -> Result<Report, ScriptError> {
     let commands = script::parse(text)?;
-    let mut store = Store::default();
+    let mut store = empty.clone();
     let mut report = Report::default();
     for command in commands {
         match command {
-            Command::Clear => store = Store::default(),
+            Command::Clear => store = empty.clone(),
             Command::Load(load) => {
                 let line = load.line;
                 store.load(load).map_err(|problem| ScriptError::Load { line, problem })?;

@@ -44,9 +44,17 @@ pub(crate) type Starts = BTreeMap<i64, i64>;
 pub struct Store {
     samples: BTreeMap<Labels, Samples>,
     starts: BTreeMap<Labels, Starts>,
+    /// Whether floats are returned as from a Parquet block.
+    #[cfg(test)]
+    packs: bool,
 }
 
 impl Store {
+    #[cfg(test)]
+    pub(super) fn packing() -> Store {
+        Store { packs: true, ..Store::default() }
+    }
+
     /// Adds the series of a `load` command. Fails if its classic histograms are invalid.
     pub(super) fn load(&mut self, load: Load) -> Result<(), String> {
         let mut custom = custom_buckets::Collector::default();
@@ -146,6 +154,8 @@ impl Store {
                     }
                     WantedSamples::None => Vec::new(),
                 };
+                #[cfg(test)]
+                let chunks = if self.packs { packed(chunks) } else { chunks };
                 let id = SeriesId::compute(&tenant, labels, &mut Vec::new());
                 Series { id, labels: labels.clone(), chunks }
             })
@@ -156,6 +166,20 @@ impl Store {
         }
         series
     }
+}
+
+/// Replaces each XOR chunk with a packed one.
+#[cfg(test)]
+pub(crate) fn packed(mut chunks: Vec<Chunk>) -> Vec<Chunk> {
+    let mut packer = chunkenc::Packer::default();
+    for chunk in chunks.iter_mut().filter(|chunk| chunk.encoding == ChunkEncoding::Xor) {
+        let mut times = Vec::new();
+        let mut values = Vec::new();
+        chunkenc::decode_xor(&chunk.data, &mut times, &mut values).unwrap();
+        chunk.encoding = ChunkEncoding::Packed;
+        chunk.data = packer.pack(&times, &values).into();
+    }
+    chunks
 }
 
 /// Returns the samples within `range`, and some before and after it, because storage returns whole chunks.

@@ -20,6 +20,8 @@ fn check_file(name: &str, total: usize, queries: usize) {
     writeln!(std::io::stdout(), "{name}: {} of {total} passed, {} failed", report.passed, report.failures.len())
         .unwrap();
     assert_eq!((report.passed, report.failures.len(), report.queries), (total, 0, queries), "{name}");
+    let packed = run_in(&text, &Store::packing()).unwrap();
+    assert_eq!(packed.passed, total, "{name} over packed chunks: {:?}", packed.failures);
 }
 
 macro_rules! files {

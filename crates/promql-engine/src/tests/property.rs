@@ -48,8 +48,12 @@ fn check(seed: u64) -> Result<Outcome, String> {
     // Chunks end at random positions, including counter resets.
     let length = usize::try_from(random.between(1, 60)).unwrap();
     let partition_series = (!random.one_in(2)).then_some(1);
-    let found =
-        evaluate(&expr, QueryParams { partition_series, ..params }, &FakeStorage::in_chunks(length, series.clone()));
+    let mut storage = FakeStorage::in_chunks(length, series.clone());
+    // Some series come from Parquet blocks.
+    for series in storage.series.iter_mut().filter(|_| random.one_in(3)) {
+        series.chunks = crate::promqltest::series::packed(std::mem::take(&mut series.chunks));
+    }
+    let found = evaluate(&expr, QueryParams { partition_series, ..params }, &storage);
     let context = || {
         format!("seed {seed}: {text} from {start} to {end} step {step}, chunks of {length}, by {partition_series:?}")
     };
