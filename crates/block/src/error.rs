@@ -5,6 +5,7 @@ use std::io;
 
 use chunkenc::DecodeError;
 use model::{Labels, TimeRange, TimestampMs};
+use parquet_pages::PageKind;
 use storage::{ErrorClass, SelectError};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -13,8 +14,11 @@ pub enum BlockFile {
     Meta,
     Index,
     Tombstones,
+    Skeletons,
     /// `chunks/000001` and so on, counted from 1.
     Segment(u32),
+    /// `chunks/integers-000001.parquet` and so on, counted from 1.
+    Pages(PageKind, u32),
 }
 
 impl fmt::Display for BlockFile {
@@ -24,7 +28,9 @@ impl fmt::Display for BlockFile {
             BlockFile::Meta => f.write_str("meta.json"),
             BlockFile::Index => f.write_str("index"),
             BlockFile::Tombstones => f.write_str("tombstones"),
+            BlockFile::Skeletons => f.write_str("skeletons"),
             BlockFile::Segment(number) => write!(f, "chunks/{number:06}"),
+            BlockFile::Pages(kind, number) => write!(f, "chunks/{}-{number:06}.parquet", kind.name()),
         }
     }
 }
@@ -40,6 +46,8 @@ pub enum Damage {
     /// It is another kind of file.
     #[error("magic number is {0:08x}")]
     Magic(u32),
+    #[error("it is of another version or another block")]
+    OtherFile,
     /// Offsets of sections are not ascending or outside of the file.
     #[error("sections are not in order")]
     Sections,
@@ -60,6 +68,8 @@ pub enum Damage {
     Labels,
     #[error("no series can be there")]
     SeriesRef,
+    #[error("no page of the expected kind begins there")]
+    Page,
     #[error("chunk ends before it begins")]
     ChunkTimes,
     #[error(transparent)]

@@ -9,10 +9,12 @@ mod downsampled;
 mod labels;
 mod matches;
 mod ordered;
+mod pages;
 mod postings;
 mod select;
 mod series;
 mod sets;
+mod skeletons;
 mod table;
 mod verify;
 mod windows;
@@ -34,6 +36,7 @@ use crate::{
 pub use self::downsampled::DownsampledSeries;
 pub use self::matches::MatchCache;
 pub use self::select::MatchedSeries;
+pub(crate) use self::skeletons::read_skeleton_file;
 use self::table::PostingsTable;
 pub use self::verify::{ChunkFault, Verified, VerifyError};
 
@@ -47,7 +50,8 @@ pub struct ChunkMeta {
     pub mint: TimestampMs,
     /// Timestamp of the last sample.
     pub maxt: TimestampMs,
-    /// The index of the chunk file, from 0, and the offset in its lower 32 bits.
+    /// The index of the chunk file, from 0, and the offset in its lower 32 bits. In a Parquet block, the two highest
+    /// bits select the kind of file.
     pub reference: u64,
 }
 
@@ -147,6 +151,8 @@ pub struct Block {
     /// Open chunk files by number, from 0. They are opened on demand, because nothing says how many exist. The lock is
     /// held while a file is opened, but not while chunks are read.
     segments: Mutex<HashMap<u32, Arc<OpenFile>>>,
+    /// The lock is never held across I/O.
+    skeletons: Mutex<skeletons::SkeletonState>,
 }
 
 impl Block {
@@ -199,7 +205,8 @@ impl Block {
         let sizes = if index.is_mapped() { ReadSizes::MAPPED } else { remote_sizes };
         let matches = None;
         let segments = Mutex::default();
-        Block { meta, source, checksums, index, toc, symbols, table, tombstones, sizes, matches, segments }
+        let skeletons = Mutex::default();
+        Block { meta, source, checksums, index, toc, symbols, table, tombstones, sizes, matches, segments, skeletons }
     }
 
     /// Lets the block store in `matches` which series satisfy which matchers.

@@ -42,6 +42,9 @@ pub enum DecodeError {
     /// The chunk ends within the layout of its histograms.
     #[error("chunk ends within the layout of its histograms")]
     LayoutTruncated,
+    /// The named part of a packed chunk is invalid.
+    #[error("packed chunk has invalid {0}")]
+    Packed(&'static str),
     /// The layout claims more spans, bounds or buckets than fit into the chunk.
     #[error("chunk of histograms claims {count} spans, bounds or buckets with {left_bits} bits left")]
     LayoutCount {
@@ -57,6 +60,11 @@ pub enum DecodeError {
         /// In buckets, from the end of the previous span.
         offset: i64,
     },
+    #[error("a skeleton is damaged")]
+    Skeleton,
+    /// The caller needs all samples.
+    #[error("a skeleton lacks samples, and only queries can read it")]
+    NotAllSamples,
     /// The layout is invalid.
     #[error("layout of a chunk of histograms: {0}")]
     Layout(#[source] model::HistogramError),

@@ -5,8 +5,12 @@
 //! and decodes. Files, checksums and size limits belong to the crates that store chunks.
 
 mod bits;
+pub mod cursor;
 mod error;
 mod histogram;
+mod packed;
+mod scale;
+mod skeleton;
 mod varbit;
 mod xor;
 mod xor2;
@@ -18,6 +22,11 @@ pub use error::DecodeError;
 pub use histogram::{
     Builder, ChunkHistogram, CounterReset, FloatHistogramBuilder, HistogramBuilder, HistogramSamples,
     IntegerHistogramSamples, NeedsNewChunk,
+};
+pub use packed::{PACKED_SAMPLES_MAX, PackedValues, Packer, decode_packed, decode_packed_in, put_level_run};
+pub use scale::Scale;
+pub use skeleton::{
+    CELL_MS, CELL_TAIL_MS, Omitted, OmittedSums, SkeletonEncoder, decode_skeleton, skeleton_has_falls, two_sum,
 };
 pub use xor::{SAMPLES_PER_CHUNK_MAX, XorDecoder, XorEncoder, XorState, decode_many_xor, decode_xor};
 pub use xor2::{StartSample, Xor2Decoder, Xor2Encoder, decode_xor2};

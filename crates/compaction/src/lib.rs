@@ -3,16 +3,20 @@
 //! Synchronous: no clock, no network, no threads. It reads blocks that are open and writes one into a local folder. Which blocks
 //! exist, and what happens to them afterwards, is decided by the service `compactor`.
 
+mod check;
 mod chunks;
 mod importing;
 mod merge;
 mod plan;
+mod skeletons;
 mod symbols;
 
+pub use check::{CheckError, check_digest};
 pub use chunks::without_deleted;
 pub use importing::write_as_prometheus;
 pub use merge::{Merge, MergeError};
 pub use plan::{Candidate, Job, LENGTH_MAX, LENGTHS, Limits, length_max, plan};
+pub use skeletons::write_skeletons;
 
 #[cfg(test)]
 mod tests;

@@ -16,10 +16,12 @@ mod partition_set;
 mod revision;
 mod seen_blocks;
 mod select;
+mod skeletons;
 mod sources;
 mod tasks;
 mod union;
 pub mod values;
+mod windows;
 
 pub use append::{AppendError, AppendOutcome, ErrorClass, RejectReason, Rejection};
 pub use appender::{Appender, SampleSource};
@@ -34,8 +36,10 @@ pub use select::{
     SelectError, SelectRequest, Selection, Series, SeriesBatch, Shard, WantedLabels, WantedSamples, fetch,
     sum_of_lines,
 };
+pub use skeletons::{SKELETON_PERIOD, SkeletonBuilder};
 pub use sources::{SourceCounts, Sources};
 pub use tasks::{
     Cut, DividedSelection, Division, Size, Task, TaskCost, TaskResult, TaskSources, Tasks, Work, divide_beside,
 };
 pub use union::Union;
+pub use windows::{SkeletonUse, StepWindows};

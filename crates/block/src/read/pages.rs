@@ -1,0 +1,220 @@
+//! Reads the rows of a Parquet block: first the pages of values, then each of their pages of timestamps once.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use parquet_pages::{HEADER_BYTES_MAX, Page, PageError, PageKind};
+
+use super::Block;
+use super::chunks::{WantedChunk, position};
+use super::windows::Windows;
+use crate::format::page_reference;
+use crate::source::OpenFile;
+use crate::{BlockFile, Damage, ReadError};
+
+/// A page is some times as large as a chunk of Prometheus.
+const LAST_PAGE_FACTOR: u64 = 4;
+
+/// A row whose timestamps are not read yet.
+struct HalfRow {
+    wanted: WantedChunk,
+    count: u16,
+    /// The reference of its page of timestamps.
+    times: u64,
+    /// Where the start of its chunk was copied to.
+    values: Range<usize>,
+}
+
+impl Block {
+    /// Calls `visit` with the packed chunk of each row. `wanted` is sorted by reference.
+    pub(super) fn visit_rows(
+        &self,
+        wanted: &[WantedChunk],
+        mut visit: impl FnMut(WantedChunk, Bytes) -> Result<(), ReadError>,
+    ) -> Result<(), ReadError> {
+        let mut rows = Vec::with_capacity(wanted.len());
+        let mut copies = Vec::new();
+        self.visit_pages(
+            wanted,
+            |one| one.meta.reference,
+            |one, page| {
+                let Page::Values { values, times } = page else { return Ok(Err(Damage::Page)) };
+                let start = copies.len();
+                values.put(&mut copies);
+                let times = page_reference(PageKind::Times, times);
+                rows.push(HalfRow { wanted: *one, count: values.count, times, values: start..copies.len() });
+                Ok(Ok(()))
+            },
+        )?;
+        rows.sort_unstable_by_key(|row| row.times);
+        let sharing: Vec<&[HalfRow]> = rows.chunk_by(|a, b| a.times == b.times).collect();
+        self.visit_pages(
+            &sharing,
+            |rows| rows[0].times,
+            |rows, page| {
+                let Page::Times { count, encoded } = page else { return Ok(Err(Damage::Page)) };
+                for row in *rows {
+                    if row.count != count {
+                        return Ok(Err(Damage::Count));
+                    }
+                    visit(row.wanted, [&copies[row.values.clone()], encoded].concat().into())?;
+                }
+                Ok(Ok(()))
+            },
+        )
+    }
+
+    /// Calls `visit` with the checked page of each entry, and gives the damage that it finds a place. `entries` are
+    /// sorted by reference.
+    fn visit_pages<T>(
+        &self,
+        entries: &[T],
+        reference: impl Fn(&T) -> u64,
+        mut visit: impl FnMut(&T, Page<'_>) -> Result<Result<(), Damage>, ReadError>,
+    ) -> Result<(), ReadError> {
+        let number_of = |entry: &T| position(reference(entry)).0;
+        let offset_of = |entry: &T| position(reference(entry)).1;
+        for of_file in entries.chunk_by(|a, b| number_of(a) == number_of(b)) {
+            let file = &*self.segment(number_of(&of_file[0]))?;
+            let last = offset_of(&of_file[of_file.len() - 1]);
+            if last >= file.len {
+                return Err(file.corrupt(last, Damage::Truncated));
+            }
+            let last_bytes = (LAST_PAGE_FACTOR * self.sizes.last_chunk_bytes).max(HEADER_BYTES_MAX as u64);
+            let windows = Windows { file, sizes: &self.sizes, last_bytes, end: file.len };
+            windows.visit(of_file, offset_of, |together, start, window| {
+                for entry in together {
+                    let offset = offset_of(entry);
+                    let rest = &window[usize::try_from(offset - start).expect("within a window")..];
+                    let size = Page::size(rest).map_err(|error| damaged(file, offset, error))?;
+                    let beyond = if size > rest.len() { Some(file.read(offset, size as u64)?) } else { None };
+                    let page = Page::parse(beyond.as_deref().unwrap_or(rest));
+                    let page = page.map_err(|error| damaged(file, offset, error))?;
+                    let is_in_place = matches!(file.name, BlockFile::Pages(kind, _) if kind == page.kind());
+                    let visited = if is_in_place { visit(entry, page)? } else { Err(Damage::Page) };
+                    visited.map_err(|damage| file.corrupt(offset, damage))?;
+                }
+                Ok(())
+            })?;
+        }
+        Ok(())
+    }
+}
+
+fn damaged(file: &OpenFile, offset: u64, error: PageError) -> ReadError {
+    match error {
+        PageError::Header => file.corrupt(offset, Damage::Page),
+        PageError::Checksum { stored, computed } => file.corrupt(offset, Damage::Checksum { stored, computed }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::ops::ControlFlow;
+    use std::sync::Arc;
+
+    use harness::Random;
+    use model::Labels;
+    use storage::ChunkEncoding;
+
+    use super::super::tests::open_mapped_and_remote;
+    use super::*;
+    use crate::testing::*;
+    use crate::{Format, LocalDirectory, MemoryBlock, Origin, RowBuilder, SymbolsBuilder, Writer, WriterLimits};
+
+    /// Writes each series as one row, and loads the files into memory.
+    fn in_rows(series: &[Written], format: Format, segment_bytes_max: u32) -> MemoryBlock {
+        let dir = tempfile::tempdir().unwrap();
+        let mut symbols = SymbolsBuilder::new();
+        series.iter().for_each(|one| symbols.add_labels(&one.labels).unwrap());
+        let limits = WriterLimits { segment_bytes_max, ..WriterLimits::default() };
+        let writer = Writer::create(Arc::new(LocalDirectory), dir.path(), ULID, RANGE, symbols.finish(), limits);
+        let mut writer = writer.unwrap().with_format(format);
+        for one in series {
+            let rows = RowBuilder::default().pack(&[xor_chunk(&one.chunks.concat())]).unwrap();
+            writer.add_series(&one.labels, &rows).unwrap();
+        }
+        let files = writer.finish(Origin::default()).unwrap().thanos.unwrap().files;
+        assert!(files.is_sorted_by_key(|file| file.rel_path.clone()));
+        let pages = files.iter().filter_map(|file| BlockFile::pages(&file.rel_path));
+        let names = [BlockFile::Meta, BlockFile::Index, BlockFile::Segment(1)].into_iter();
+        let read = |name: BlockFile| {
+            let bytes = std::fs::read(dir.path().join(ULID.to_string()).join(name.to_string())).ok()?;
+            Some((name, Bytes::from(bytes)))
+        };
+        MemoryBlock(names.chain(pages.map(|(kind, number)| BlockFile::Pages(kind, number))).filter_map(read).collect())
+    }
+
+    /// One in five has no scale. The first is larger than a read.
+    fn mixed_series(count: usize, first_samples: i64) -> Vec<Written> {
+        let mut random = Random::new(3);
+        let mut series = random_series(&mut random, count);
+        for one in series.iter_mut().step_by(5) {
+            one.chunks[0][0].1 = f64::NAN.to_bits();
+        }
+        series[0].chunks = vec![(0..first_samples).map(|t| (t, random.bits())).collect()];
+        series.iter_mut().for_each(|one| one.chunks = vec![one.chunks.concat()]);
+        series
+    }
+
+    #[test]
+    fn rows_are_read_from_many_files_whether_mapped_or_remote() {
+        let series = mixed_series(300, 20_000);
+        let memory = in_rows(&series, Format::Parquet, 12_000);
+        assert!(PageKind::ALL.iter().all(|kind| memory.0.contains_key(&BlockFile::Pages(*kind, 2))));
+        assert!(memory.0[&BlockFile::Pages(PageKind::Integers, 1)].len() <= 12_000);
+        let all = request(Vec::new());
+        for block in open_mapped_and_remote(&memory) {
+            assert!(answer(&select(&block, &all).unwrap()) == naive(&series, &all));
+        }
+    }
+
+    #[test]
+    fn equal_timestamps_are_stored_once_and_such_a_block_is_sound() {
+        let one = |n: u64| Written {
+            labels: Labels::from_pairs([("n", format!("{n:03}").as_str())]).unwrap(),
+            chunks: vec![(0..400).map(|k| (k * 15_000 + k * k % 999, (n as f64).to_bits())).collect()],
+        };
+        let [few, many] =
+            [1, 200].map(|count| in_rows(&(0..count).map(one).collect::<Vec<_>>(), Format::Parquet, 1 << 20));
+        let times = BlockFile::Pages(PageKind::Times, 1);
+        assert_eq!(few.0[&times], many.0[&times]);
+        let meta = Arc::new(Block::read_meta(&many).unwrap());
+        let verified = Block::verify(Arc::new(many), meta.clone(), 1 << 20, &|| ControlFlow::Continue(())).unwrap();
+        assert_eq!((&verified.stats, verified.stats.num_float_samples), (&meta.stats, 80_000));
+    }
+
+    #[test]
+    fn a_prometheus_block_never_has_rows() {
+        let series = mixed_series(5, 500);
+        let block = open(&in_rows(&series, Format::Prometheus, 1 << 20)).unwrap();
+        let (_, chunks) = block.read_series(block.postings(&[]).unwrap()[0]).unwrap();
+        assert!(chunks.iter().all(|chunk| chunk.encoding == ChunkEncoding::Xor));
+        assert_eq!(chunks.iter().flat_map(samples_of).collect::<Vec<_>>(), series[0].chunks[0]);
+    }
+
+    #[test]
+    fn a_damaged_or_cut_file_is_an_error_or_changes_nothing() {
+        let series = mixed_series(6, 10);
+        let memory = in_rows(&series, Format::Parquet, 1 << 20);
+        let all = request(Vec::new());
+        for file in PageKind::ALL.map(|kind| BlockFile::Pages(kind, 1)) {
+            let whole = &memory.0[&file];
+            let mut refused = 0;
+            for at in 0..whole.len() {
+                let mut flipped = whole.to_vec();
+                flipped[at] ^= 1 << (at % 8);
+                for bytes in [flipped.into(), whole.slice(..at)] {
+                    let mut damaged = memory.clone();
+                    damaged.0.insert(file, bytes);
+                    match select(&open(&damaged).unwrap(), &all) {
+                        Ok(found) => assert!(answer(&found) == naive(&series, &all), "{file} at {at}"),
+                        Err(ReadError::Corrupt { file: named, .. }) if named == file => refused += 1,
+                        Err(error) => panic!("{file} at {at}: {error}"),
+                    }
+                }
+            }
+            assert!(refused > 200, "{file}: {refused}");
+        }
+    }
+}
