@@ -288,8 +288,7 @@ fn a_parquet_block_is_stored_as_it_is_only_if_the_cluster_reads_that_format() {
         progress: &|_| std::ops::ControlFlow::Continue(()),
     };
     let parquet = merge.run().unwrap().unwrap();
-    let without_skeletons = with_thanos(&parquet, |thanos| thanos.files.retain(|file| file.rel_path != "skeletons"));
-    assert_eq!(rig.start("a", &without_skeletons), 400);
+    assert_eq!(rig.start("a", &parquet), 400);
     for (tenant, format) in [("a", Format::Prometheus), ("b", Format::Parquet)] {
         rig.takes_parquet.store(format == Format::Parquet, Ordering::Relaxed);
         assert_eq!(rig.upload(tenant, &parquet).unwrap(), Uploaded::Stored);
@@ -298,5 +297,5 @@ fn a_parquet_block_is_stored_as_it_is_only_if_the_cluster_reads_that_format() {
         let block = Block::open(rig.uploads.options.blocks.bucket().source(stored.ulid)).unwrap();
         compaction::check_digest(&block, &|_| std::ops::ControlFlow::Continue(())).unwrap();
     }
-    assert_eq!(rig.start("small", &BlockMeta { version: 1, ..without_skeletons }), 400, "it has Parquet files");
+    assert_eq!(rig.start("small", &BlockMeta { version: 1, ..parquet }), 400, "it has Parquet files");
 }

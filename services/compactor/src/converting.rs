@@ -114,15 +114,15 @@ impl Compactor {
             Some(Format::Prometheus) | None if has_parquet => Format::Parquet,
             Some(Format::Prometheus) | None => Format::Prometheus,
         };
-        let mut written = self.write_merged(view, inputs.clone(), format).await;
+        let mut written = self.write_merged(inputs.clone(), format).await;
         let failure = failure_of_parquet(format, &written);
         if let Some(error) = &failure {
             error!(error, "the Parquet block differs from its inputs, so a Prometheus block is written");
-            written = self.write_merged(view, inputs.clone(), Format::Prometheus).await;
+            written = self.write_merged(inputs.clone(), Format::Prometheus).await;
         }
         let Some(meta) = written? else { return Ok(None) };
         if has_parquet && meta.format() == Format::Prometheus {
-            self.take_room(view, &inputs, &meta)?;
+            self.take_room(&inputs, &meta)?;
         }
         if let Some(reason) = failure {
             self.conversions.failed.insert(meta.ulid, reason);
@@ -155,9 +155,11 @@ impl Compactor {
     }
 
     /// Counts the real size of a written block, and removes the block if it does not fit.
-    fn take_room(&mut self, view: &View, inputs: &[Arc<BlockMeta>], written: &BlockMeta) -> Result<(), Error> {
-        let bytes: u64 = written.thanos.iter().flat_map(|thanos| &thanos.files).map(|file| file.size_bytes).sum();
-        let growth_bytes = bytes.saturating_sub(inputs.iter().map(|meta| view.bytes(meta)).sum());
+    fn take_room(&mut self, inputs: &[Arc<BlockMeta>], written: &BlockMeta) -> Result<(), Error> {
+        let bytes = |meta: &BlockMeta| {
+            meta.thanos.iter().flat_map(|thanos| &thanos.files).map(|file| file.size_bytes).fold(0, u64::saturating_add)
+        };
+        let growth_bytes = inputs.iter().fold(bytes(written), |left, input| left.saturating_sub(bytes(input)));
         if let Some(left) = self.conversions.room_bytes.checked_sub(growth_bytes) {
             self.conversions.room_bytes = left;
             return Ok(());

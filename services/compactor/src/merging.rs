@@ -166,7 +166,6 @@ impl Compactor {
     /// Merges blocks into one in the scratch folder. Returns `None` if it has no samples.
     pub(crate) async fn write_merged(
         &self,
-        view: &View,
         metas: Vec<Arc<BlockMeta>>,
         format: Format,
     ) -> Result<Option<BlockMeta>, Error> {

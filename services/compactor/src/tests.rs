@@ -13,11 +13,11 @@ use std::sync::atomic::{AtomicI64, Ordering};
 
 use block::{LocalDirectory, Origin, SymbolsBuilder, WriterLimits};
 use bucket::{Blocks, Bucket};
-use chunkenc::{XorDecoder, XorEncoder};
+use chunkenc::XorEncoder;
 use cluster::{ClusterId, ClusterMap, Command, Deletion, Feature, State};
 use deletions::Deletions;
 use futures::TryStreamExt;
-use model::{DurationMs, Labels, Matcher, TenantId, TimeRange, TimestampMs};
+use model::{DurationMs, Labels, Matcher, SampleValue, TenantId, TimeRange, TimestampMs};
 use object_store::memory::InMemory;
 use object_store::path::Path as Key;
 use object_store::{ObjectStore, ObjectStoreExt, PutPayload};
@@ -230,8 +230,8 @@ async fn read(blocks: &dyn Queryable) -> (Samples, usize) {
     for series in batches.into_iter().flatten() {
         let of = found.entry(series.labels.get("n").unwrap().to_owned()).or_default();
         for chunk in series.chunks {
-            let mut decoder = XorDecoder::new(&chunk.data).unwrap();
-            while let Some((t, v)) = decoder.next().unwrap() {
+            for (t, value) in storage::chunks::decode(&chunk).unwrap() {
+                let SampleValue::Float(v) = value else { panic!("only floats are written") };
                 of.insert(t, v);
                 count += 1;
             }
