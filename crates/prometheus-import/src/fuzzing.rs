@@ -63,7 +63,7 @@ pub fn segment_of(records: &[Vec<u8>]) -> Vec<u8> {
 /// Segments with this record, compressed with snappy and with zstd.
 pub fn compressed_segments(record: &[u8]) -> [Vec<u8>; 2] {
     let snappy = snap::raw::Encoder::new().compress_vec(record).expect("a record of less than 4 GiB");
-    let zstd = ruzstd::encoding::compress_to_vec(record, ruzstd::encoding::CompressionLevel::Fastest);
+    let zstd = zstd::bulk::compress(record, 1).expect("zstd takes any bytes");
     [(snappy, segment::SNAPPY), (zstd, segment::ZSTD)].map(|(data, flag)| {
         let mut segment = segment_of(&[data]);
         segment[0] |= flag;

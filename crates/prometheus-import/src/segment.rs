@@ -9,7 +9,8 @@
 
 use std::io::Read;
 
-use ruzstd::decoding::{FrameDecoder, StreamingDecoder};
+use zstd::stream::read::Decoder;
+use zstd::zstd_safe::DCtx;
 
 pub(crate) const PAGE_BYTES: usize = 32 << 10;
 pub(crate) const FRAGMENT_HEADER_BYTES: usize = 7;
@@ -53,7 +54,8 @@ impl Damage {
 #[derive(Default)]
 struct Decompressor {
     snappy: snap::raw::Decoder,
-    zstd: FrameDecoder,
+    /// Refuses windows of more than 128 MiB.
+    zstd: DCtx<'static>,
     record: Vec<u8>,
 }
 
@@ -70,7 +72,7 @@ impl Decompressor {
             self.record.resize(len, 0);
             self.snappy.decompress(data, &mut self.record).ok()?;
         } else if kind & ZSTD != 0 {
-            let decoder = StreamingDecoder::new_with_decoder(data, &mut self.zstd).ok()?;
+            let decoder = Decoder::with_context(data, &mut self.zstd).single_frame();
             let read = decoder.take(RECORD_BYTES_MAX as u64 + 1).read_to_end(&mut self.record).ok()?;
             if read > RECORD_BYTES_MAX {
                 return None;

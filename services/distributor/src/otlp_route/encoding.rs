@@ -7,10 +7,9 @@ use axum::http::{HeaderMap, header};
 use flate2::bufread::{MultiGzDecoder, ZlibDecoder};
 use read_protocol::grpc;
 use remote_write::DECODED_BYTES_MAX;
-use ruzstd::decoding::errors::FrameDecoderError;
-use ruzstd::decoding::{BlockDecodingStrategy, FrameDecoder};
 use server::short_header;
 use storage::AppendError;
+use zstd::zstd_safe::{self, zstd_sys::ZSTD_ErrorCode};
 
 use super::STEP_BYTES;
 use crate::write::Refusal;
@@ -20,8 +19,10 @@ pub(super) const PROTOBUF: &str = "application/x-protobuf";
 pub(super) const COMPRESSIONS: &str = "gzip,deflate,zstd,identity";
 /// For compressions that do not announce their length.
 const USUAL_RATIO: usize = 8;
-/// The most that a block of zstd becomes. Source: RFC 8878.
-const ZSTD_BLOCK_BYTES: usize = 128 << 10;
+/// The tables and the buffer of a decoder of zstd, without a window.
+const ZSTD_DECODER_BYTES: usize = 192 << 10;
+/// The functions of zstd return their errors negated.
+const ZSTD_NO_ROOM: usize = (ZSTD_ErrorCode::ZSTD_error_dstSize_tooSmall as usize).wrapping_neg();
 
 /// Raises the request's share of the budget.
 type Reserve<'a> = &'a mut dyn FnMut(usize) -> Result<(), Refusal>;
@@ -128,7 +129,7 @@ impl Compression {
             Compression::Gzip if !body.starts_with(&[0x1f, 0x8b]) => Err(malformed("gzip: invalid header".to_owned())),
             Compression::Gzip => inflate("gzip", MultiGzDecoder::new(body.as_slice()), len, reserve),
             Compression::Deflate => inflate("deflate", ZlibDecoder::new(body.as_slice()), len, reserve),
-            Compression::Zstd => unzstd(&body, reserve),
+            Compression::Zstd => unzstd(&body, len, reserve),
         }
     }
 }
@@ -150,27 +151,20 @@ fn inflate(name: &str, mut decoder: impl Read, expected_len: usize, reserve: Res
     }
 }
 
-/// Decodes block by block, because the decoder fills its window before it returns a byte.
-fn unzstd(mut body: &[u8], reserve: Reserve<'_>) -> Result<Vec<u8>, Refusal> {
-    let invalid = |error: FrameDecoderError| malformed(format!("zstd: {error}"));
-    let mut out = Vec::new();
-    let mut decoded_bytes_max = 0;
-    while !body.is_empty() {
-        let mut decoder = FrameDecoder::new();
-        decoder.set_max_window_size(DECODED_BYTES_MAX as u64);
-        decoder.init(&mut body).map_err(invalid)?;
-        while !decoder.is_finished() {
-            decoded_bytes_max = DECODED_BYTES_MAX.min(decoded_bytes_max + ZSTD_BLOCK_BYTES);
-            // The window and the result each grow by doubling.
-            reserve(4 * decoded_bytes_max)?;
-            decoder.decode_blocks(&mut body, BlockDecodingStrategy::UptoBlocks(1)).map_err(invalid)?;
-            if out.len() + decoder.can_collect() > DECODED_BYTES_MAX {
-                return Err(too_long());
-            }
-            decoder.collect_to_writer(&mut out).expect("a Vec takes every write");
+/// Decodes in one pass, with the result as the window: a streaming decoder would allocate whatever window a frame
+/// announces. It begins again if the result is too long, which at most triples the work.
+fn unzstd(body: &[u8], expected_len: usize, reserve: Reserve<'_>) -> Result<Vec<u8>, Refusal> {
+    let mut capacity = expected_len;
+    loop {
+        reserve(capacity + ZSTD_DECODER_BYTES)?;
+        let mut out = Vec::with_capacity(capacity);
+        match zstd_safe::decompress(&mut out, body) {
+            Ok(_) => return Ok(out),
+            Err(ZSTD_NO_ROOM) if capacity == DECODED_BYTES_MAX => return Err(too_long()),
+            Err(ZSTD_NO_ROOM) => capacity = (2 * capacity + STEP_BYTES).min(DECODED_BYTES_MAX),
+            Err(code) => return Err(malformed(format!("zstd: {}", zstd_safe::get_error_name(code)))),
         }
     }
-    Ok(out)
 }
 
 fn too_long() -> Refusal {
@@ -179,4 +173,21 @@ fn too_long() -> Refusal {
 
 fn malformed(why: String) -> Refusal {
     AppendError::Malformed(why).into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_window_that_a_frame_of_zstd_announces_costs_no_memory() {
+        // The magic number, no flags, a window of 1 GiB, and a last block with one raw byte.
+        let frame = vec![0x28, 0xb5, 0x2f, 0xfd, 0, 20 << 3, 9, 0, 0, b'a'];
+        let mut reserved = 0;
+        let undone = Compression::Zstd.undo(frame, &mut |bytes| {
+            reserved = bytes;
+            Ok(())
+        });
+        assert!(undone.is_ok_and(|body| body == b"a" && body.capacity() < reserved) && reserved < 1 << 20);
+    }
 }
