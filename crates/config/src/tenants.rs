@@ -9,13 +9,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use model::{DurationMs, TenantId};
 
-use crate::AlertmanagerConfig;
+use crate::{AlertmanagerConfig, RelabelConfig};
 pub use read::{parse_next_tenants, parse_tenants};
 
 /// The checked file. The default is that of a process without the flag.
 #[derive(Clone, Debug, Default)]
 pub struct TenantsFile {
-    /// If false, `X-Scope-OrgID` and tokens are ignored, and only `ha_pairs` and `replica_labels` of the default tenant count.
+    /// If false, `X-Scope-OrgID` and tokens are ignored, and so are limits and all tenants but the default one.
     pub enabled: bool,
     /// Whether `X-Scope-OrgID` names a tenant without a token.
     pub trust_header: bool,
@@ -46,6 +46,8 @@ pub struct Tenant {
     pub limits: TenantLimits,
     /// `None` if samples of pairs are stored as they come.
     pub ha_pairs: Option<PairLabels>,
+    /// Rules for the series that it pushes by remote write and OTLP.
+    pub metric_relabel_configs: Vec<RelabelConfig>,
     /// Labels that its queries remove to merge replicas, besides those of `--query.replica-label`.
     pub replica_labels: Vec<String>,
     /// Names of jobs. A job belongs to at most one tenant, and otherwise to the default tenant.

@@ -11,9 +11,10 @@ use crate::glob::Pattern;
 use crate::raw::alerting::{RawAlerting, RawAlertmanager};
 use crate::raw::discovery::BUILT;
 use crate::read::read_document;
+use crate::relabel_config::RawRelabelConfig;
 use crate::yaml::record::Paths;
 use crate::yaml::{Document, Encode, Out, Refusal, record};
-use crate::{AlertingConfig, AlertmanagerConfig, NameValidation, go};
+use crate::{AlertingConfig, AlertmanagerConfig, NameValidation, RelabelConfig, go};
 
 const START: Position = Position { line: 1, column: 1 };
 
@@ -66,6 +67,7 @@ record! {
         max_samples_per_query: Option<Count> = "max_samples_per_query" [];
         retention: Option<DurationMs> = "retention" [];
         ha_pairs: RawPairs = "ha_pairs" [];
+        metric_relabel_configs: Option<Vec<Option<RawRelabelConfig>>> = "metric_relabel_configs" [];
         replica_labels: Option<Vec<Text>> = "replica_labels" [];
     }
 }
@@ -233,6 +235,7 @@ impl RawTenant {
             tokens: self.tokens.iter().map(token).collect::<Result<_, _>>()?,
             limits: self.settings.limits(defaults),
             ha_pairs: self.settings.ha_pairs.check(&defaults.ha_pairs)?,
+            metric_relabel_configs: self.settings.metric_relabel_configs(at, defaults)?,
             replica_labels: self.settings.replica_labels(defaults)?,
             scrape_jobs: self.scrape_jobs.iter().map(|job| job.text.clone()).collect(),
             rule_files: self.rule_files.iter().map(|pattern| go::join_dir(dir, &pattern.text)).collect(),
@@ -257,6 +260,15 @@ impl RawTenant {
 }
 
 impl RawSettings {
+    fn metric_relabel_configs(&self, at: Position, defaults: &RawSettings) -> Result<Vec<RelabelConfig>, TextError> {
+        let owner = if self.metric_relabel_configs.is_some() { self } else { defaults };
+        let check = |rule: &Option<RawRelabelConfig>| match rule {
+            Some(rule) => rule.validate(NameValidation::Utf8).or_else(|e| refuse(&[rule.at], e.into_text())),
+            None => refuse(&[owner.at, at], "metric_relabel_configs has an empty entry"),
+        };
+        owner.metric_relabel_configs.iter().flatten().map(check).collect()
+    }
+
     fn replica_labels(&self, defaults: &RawSettings) -> Result<Vec<String>, TextError> {
         let names = self.replica_labels.as_ref().or(defaults.replica_labels.as_ref());
         let check = |Text { text, at }: &Text| match text.as_str() {

@@ -42,6 +42,15 @@ fn tenants_inherit_the_defaults_key_by_key() {
 }
 
 #[test]
+fn relabelling_rules_of_a_tenant_replace_those_of_the_defaults() {
+    let text = "{defaults: {metric_relabel_configs: [{action: labeldrop, regex: all}]}, tenants: {a: , \
+                b: {metric_relabel_configs: [{action: labelkeep, regex: own}]}, c: {metric_relabel_configs: []}}}";
+    let file = parse_tenants(text, "").unwrap();
+    let of = |name| Vec::from_iter(file.tenants[&id(name)].metric_relabel_configs.iter().map(|rule| &rule.regex[..]));
+    assert_eq!(["anonymous", "a", "b", "c"].map(of), [vec!["all"], vec!["all"], vec!["own"], vec![]]);
+}
+
+#[test]
 fn without_enabled_only_pairs_of_the_default_tenant_count() {
     let has_pairs = |text| parse_tenants(text, "").unwrap().has_pairs();
     assert!(has_pairs("defaults: {ha_pairs: {enabled: true}}"));
@@ -70,6 +79,10 @@ fn mistakes_are_refused_with_their_line() {
         ("tenants:\n  a: {alertmanagers: [~]}", 2, "empty or null section"),
         ("tenants:\n  a: {alertmanagers: [{eureka_sd_configs: [{server: 'http://a'}]}]}", 2, "not supported"),
         ("defaults:\n  ha_pairs: {failover_timeout: 1s}", 2, "from 2s to 5m"),
+        ("defaults:\n  metric_relabel_configs:\n  - {action: drop}\n  - {action: dorp}", 4, "unknown relabel action"),
+        ("defaults:\n  metric_relabel_configs:\n  - action: drop\n    regex: (", 4, "missing closing )"),
+        ("tenants:\n  a:\n    metric_relabel_configs:\n    - {regex: a}", 4, "requires 'target_label'"),
+        ("tenants:\n  a: {metric_relabel_configs: [~]}", 2, "an empty entry"),
         (&twice, 3, "also in line 2"),
         (&format!("tenants:\n  a: {}", token("secret", "read")), 2, "64 hexadecimal digits"),
         (&format!("tenants:\n  a: {}", token(&format!("{HASH}0"), "read")), 2, "64 hexadecimal digits"),
