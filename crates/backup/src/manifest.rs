@@ -89,7 +89,8 @@ impl Manifest {
                 Kind::Recent => has_range_of(&contents, &block.meta),
                 Kind::Copy | Kind::Kept => merged.contains_key(&block.meta.ulid),
             };
-            if vanished == Vanished::Keep && !(is_replaced && block.deletions.is_empty()) {
+            let is_whole = block.deletions.is_empty() && !may_lack_series_of(&contents, &block.meta);
+            if vanished == Vanished::Keep && !(is_replaced && is_whole) {
                 blocks.push(SavedBlock { kind: Kind::Kept, ..block });
             }
         }
@@ -170,6 +171,14 @@ impl Restorable<'_> {
 
 fn overlaps(meta: &BlockMeta, mint: i64, maxt: i64) -> bool {
     meta.min_time < maxt && mint < meta.max_time
+}
+
+/// Whether `retention_by_series` may have removed series of a saved block from the server's blocks.
+fn may_lack_series_of(server: &TenantContents, saved: &BlockMeta) -> bool {
+    let same_time = server.blocks.iter().filter(|block| overlaps(&block.meta, saved.min_time, saved.max_time));
+    same_time
+        .filter_map(|block| bucket::expired_series(&block.meta))
+        .any(|id| bucket::expired_series(saved) != Some(id))
 }
 
 /// Whether the server still has the whole range of recent samples, in memory or as blocks, and has lost none of it.

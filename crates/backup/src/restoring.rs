@@ -90,7 +90,7 @@ impl Run<'_> {
     /// A damaged or refused block is reported, and does not keep the others out.
     fn run(&mut self, backup: &Backup) -> Result<(), Error> {
         let (store, manifest) = backup.complete(&self.report.tenant)?;
-        let retention = transfer::upload_limits(&self.server.blocks)?.retention;
+        let retention = transfer::upload_limits(&self.server.blocks)?.retention_min;
         let contents = self.server.contents()?;
         let blocks = manifest.restorable(&contents, self.options.undo_deletions_since);
         self.restored.blocks_skipped = manifest.blocks.len() - blocks.iter().filter(|b| b.only_for.is_empty()).count();

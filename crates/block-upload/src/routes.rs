@@ -67,6 +67,7 @@ async fn limits(State(uploads): Shared, caller: Caller) -> Response {
         let retention = (uploads.options.retention)(tenant.as_str());
         json!({
             "retention_ms": retention.time.map(|time| time.0),
+            "retention_min_ms": retention.time_min.map(|time| time.0),
             "retention_bytes": retention.bytes,
             "block_bytes_max": uploads.options.bytes_max,
         })

@@ -47,7 +47,11 @@ impl Rig {
                 blocks: Blocks::load(bucket).await.unwrap(),
                 cluster: Box::new(|| Some("ours".to_owned())),
                 tenants: Tenants::new(config::tenants::parse_tenants(TENANTS, "").unwrap()),
-                retention: Arc::new(|_| Retention { time: Some(DurationMs(HOUR)), bytes: None }),
+                retention: Arc::new(|_| Retention {
+                    time: Some(DurationMs(HOUR)),
+                    time_min: Some(DurationMs(1)),
+                    bytes: None,
+                }),
                 bytes_max: BYTES_MAX,
                 memory_bytes_max: 1 << 30,
                 clock: Arc::new(move || TimestampMs(clock.load(Ordering::Relaxed))),
@@ -135,7 +139,8 @@ fn with_thanos(meta: &BlockMeta, change: impl FnOnce(&mut ThanosMeta)) -> BlockM
 #[test]
 fn a_block_is_stored_once_for_each_tenant_and_belongs_to_the_cluster() {
     let rig = Rig::new();
-    assert_eq!(transfer::upload_limits(&rig.connect("a")).unwrap().retention, Some(DurationMs(HOUR)));
+    let limits = transfer::upload_limits(&rig.connect("a")).unwrap();
+    assert_eq!((limits.retention, limits.retention_min), (Some(DurationMs(HOUR)), Some(DurationMs(1))));
     let meta = rig.block(1, 3, NOW - HOUR);
     let is_uploaded = |tenant| transfer::is_uploaded(&rig.connect(tenant), meta.ulid, &Progress::hidden()).unwrap();
     assert_eq!(rig.upload("a", &meta).unwrap(), Uploaded::Stored);

@@ -5,7 +5,7 @@ use std::fmt::Debug;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::{ExpiryTimes, Manifest, Partitions, Retentions};
+use crate::{ExpiryTimes, Manifest, Partitions, Retentions, SeriesRetentions};
 
 /// Decodes a manifest, and checks that it is equal after encoding it again.
 pub fn fuzz_manifest(bytes: &[u8]) {
@@ -20,7 +20,7 @@ pub fn fuzz_partitions(bytes: &[u8]) {
     assert_eq!(Partitions::from_json(&list.to_json()), Some(list));
 }
 
-/// Decodes `expired.json` and `retention.json`, and checks that they are equal after encoding them again.
+/// Decodes `expired.json` and the notes of retentions, and checks that they are equal after encoding them again.
 pub fn fuzz_retention(bytes: &[u8]) {
     fn check<T: Serialize + DeserializeOwned + PartialEq + Debug>(bytes: &[u8]) {
         let Ok(read) = serde_json::from_slice::<T>(bytes) else { return };
@@ -29,4 +29,5 @@ pub fn fuzz_retention(bytes: &[u8]) {
     }
     check::<ExpiryTimes>(bytes);
     check::<Retentions>(bytes);
+    check::<SeriesRetentions>(bytes);
 }

@@ -8,6 +8,7 @@
 //! closed/changed.json                                      written anew after a change of old blocks
 //! closed/<cluster>/expired.json                            how far history was deleted by its age
 //! closed/<cluster>/retention.json                          the retention of each tenant
+//! closed/<cluster>/retention-by-series.json                the lists of `retention_by_series` that hold
 //! closed/<cluster>/state.json                              its deletions and stored rule groups
 //! closed/<cluster>/adoption.json                           the cluster that has taken its place
 //! closed/<cluster>/deleted/<tenant>.json                   deletions that are no longer in force, for backups
@@ -50,6 +51,7 @@ mod read_only;
 mod remote;
 mod retention;
 mod s3;
+mod series_retention;
 mod state;
 mod store;
 mod stream;
@@ -77,6 +79,9 @@ pub use probe::Defect;
 pub use read_only::ReadOnlyBucket;
 pub use remote::may_pass;
 pub use retention::{ExpiryTimes, PendingRetention, Retentions, TenantRetention};
+pub use series_retention::{
+    EarlierList, RetentionEntry, RetentionLists, SeriesRetentions, expired_series, note_expired_series,
+};
 pub use state::{ClusterState, StoredDeletion, StoredRuleGroup};
 pub use store::{Bucket, Error, Tenancy, Writers};
 pub use stream::{OnFailure, Readers, merged, stream_block};

@@ -35,10 +35,12 @@ pub enum Feature {
     Tenants = 9,
     /// The map records which replica owns each HA pair.
     HaPairs = 10,
+    /// Compactors remove series by `retention_by_series`, and keep blocks for its longest retention.
+    RetentionBySeries = 13,
 }
 
 impl Feature {
-    pub const ALL: [Feature; 10] = [
+    pub const ALL: [Feature; 11] = [
         Feature::NodeVersions,
         Feature::Rules,
         Feature::Compaction,
@@ -49,6 +51,7 @@ impl Feature {
         Feature::SeriesLimits,
         Feature::Tenants,
         Feature::HaPairs,
+        Feature::RetentionBySeries,
     ];
 
     /// The name in API responses and messages.
@@ -64,6 +67,7 @@ impl Feature {
             Feature::Learners => "learners",
             Feature::Tenants => "tenants",
             Feature::HaPairs => "ha-pairs",
+            Feature::RetentionBySeries => "retention-by-series",
         }
     }
 
@@ -99,7 +103,8 @@ impl Features {
     };
 
     /// Features that are enabled only when the tenants file of a node asks for them.
-    pub const ON_DEMAND: Features = Features(0).with(Feature::Tenants).with(Feature::HaPairs);
+    pub const ON_DEMAND: Features =
+        Features(0).with(Feature::Tenants).with(Feature::HaPairs).with(Feature::RetentionBySeries);
 
     /// Features that are enabled as soon as all nodes can read them.
     pub const AUTOMATIC: Features = Features::ALL.except(Features::ON_DEMAND);

@@ -70,7 +70,7 @@ impl ClusterMap {
                 part().for_each(|deletion| put_deletion(e, deletion));
             }
             Feature::MemberReplacement | Feature::SeriesLimits => {}
-            Feature::Tenants => {}
+            Feature::Tenants | Feature::RetentionBySeries => {}
             Feature::HaPairs => self.pairs.encode(e),
             Feature::PartitionMoves => {
                 e.count(self.drains.len());
@@ -109,7 +109,7 @@ impl ClusterMap {
                 }
             }
             Feature::MemberReplacement | Feature::SeriesLimits => {}
-            Feature::Tenants => {}
+            Feature::Tenants | Feature::RetentionBySeries => {}
             Feature::HaPairs => self.pairs = crate::Pairs::decode(d)?.into(),
             Feature::PartitionMoves => self.drains = get_drains(d)?,
             Feature::Learners => {

@@ -1,16 +1,19 @@
 //! The file of `--tenants.file`: tenants with their tokens, limits, scrape jobs and rule files.
 
 mod read;
+mod series_retention;
 #[cfg(test)]
 mod tests;
 mod values;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use model::{DurationMs, TenantId};
 
 use crate::{AlertmanagerConfig, RelabelConfig};
 pub use read::{parse_next_tenants, parse_tenants};
+pub use series_retention::{SelectorError, SelectorParser, SeriesRetention};
 
 /// The checked file. The default is that of a process without the flag.
 #[derive(Clone, Debug, Default)]
@@ -48,6 +51,8 @@ pub struct Tenant {
     pub ha_pairs: Option<PairLabels>,
     /// Rules for the series that it pushes by remote write and OTLP.
     pub metric_relabel_configs: Vec<RelabelConfig>,
+    /// The first entry that matches a series decides how long it is kept.
+    pub retention_by_series: Arc<[SeriesRetention]>,
     /// Labels that its queries remove to merge replicas, besides those of `--query.replica-label`.
     pub replica_labels: Vec<String>,
     /// Names of jobs. A job belongs to at most one tenant, and otherwise to the default tenant.
@@ -141,6 +146,25 @@ impl TenantsFile {
     /// Whether `ha_pairs` has an effect for some tenant.
     pub fn has_pairs(&self) -> bool {
         self.tenants.iter().any(|(id, tenant)| tenant.ha_pairs.is_some() && (self.enabled || id.is_anonymous()))
+    }
+
+    /// `None` if the tenant is not listed, or needs `enabled`.
+    pub fn retention_by_series(&self, tenant: &TenantId) -> Option<&[SeriesRetention]> {
+        self.tenants.get(tenant).filter(|_| self.enabled || tenant.is_anonymous()).map(|of| &*of.retention_by_series)
+    }
+
+    /// Whether `retention_by_series` has an effect for some tenant.
+    pub fn has_retention_by_series(&self) -> bool {
+        self.tenants.keys().any(|id| self.retention_by_series(id).is_some_and(|list| !list.is_empty()))
+    }
+
+    /// A sentence for each entry of `retention_by_series` that an earlier one hides, by its line.
+    pub fn hidden_retentions(&self) -> BTreeMap<usize, String> {
+        let describe = |SeriesRetention { line, hidden_by, .. }: &SeriesRetention| {
+            let earlier = (*hidden_by)?;
+            Some((*line, format!("retention_by_series in line {line} has no effect: line {earlier} matches first")))
+        };
+        self.tenants.values().flat_map(|tenant| tenant.retention_by_series.iter()).filter_map(describe).collect()
     }
 
     /// What requests, responses and messages call a stored tenant.

@@ -31,10 +31,18 @@ impl Retention {
     pub(crate) fn preview(&self, blocks: &[TimeRange], bytes: u64) -> Preview {
         let expired = span(blocks.iter().copied().filter(|block| self.expires(*block)));
         let mut text = match (self.limits.retention, expired) {
+            (None, _) if self.limits.retention_min.is_some() => "the server deletes no whole block by age".to_owned(),
             (None, _) => "the server deletes nothing by age".to_owned(),
             (Some(retention), None) => format!("the retention of {retention} deletes none of them now"),
             (Some(retention), Some(range)) => format!("the retention of {retention} would delete those {range}"),
         };
+        let loses_series = |block: &TimeRange| {
+            !self.expires(*block) && self.limits.retention_min.is_some_and(|shortest| block.maxt <= self.now - shortest)
+        };
+        let thinned = span(blocks.iter().copied().filter(loses_series));
+        if let Some(range) = thinned {
+            text += &format!("\nretention_by_series may remove series from those {range}");
+        }
         if let Some(bytes_max) = self.limits.retention_bytes {
             let size = |bytes: u64| ByteSize(i64::try_from(bytes).unwrap_or(i64::MAX));
             text += &format!("\nit deletes the oldest blocks when all together exceed {}", size(bytes_max));
@@ -42,7 +50,7 @@ impl Retention {
                 text += &format!("; the import alone has {}", size(bytes));
             }
         }
-        Preview { text, deletes: expired.is_some() || self.is_exceeded_by(bytes) }
+        Preview { text, deletes: expired.or(thinned).is_some() || self.is_exceeded_by(bytes) }
     }
 }
 
@@ -59,12 +67,22 @@ mod tests {
     use super::*;
 
     #[test]
+    fn blocks_that_lose_series_are_named_and_not_left_out() {
+        let limits = UploadLimits { retention_min: Some(DAY), ..UploadLimits::default() };
+        let retention = Retention { limits, now: TimestampMs(3 * DAY.0) };
+        let block = TimeRange::new(TimestampMs(0), TimestampMs(DAY.0));
+        let preview = retention.preview(&[block], 0);
+        assert!(preview.deletes && preview.text.contains("may remove series") && !retention.expires(block));
+    }
+
+    #[test]
     fn whole_blocks_expire_and_the_size_counts_too() {
         let now = TimestampMs(3 * DAY.0 + 1);
         let days: Vec<_> = transfer::days(TimeRange::new(TimestampMs(0), now)).collect();
         let preview = |days_max: Option<i64>, retention_bytes, bytes| {
             let retention = days_max.map(|days| DurationMs(days * DAY.0));
-            Retention { limits: UploadLimits { retention, retention_bytes }, now }.preview(&days, bytes)
+            Retention { limits: UploadLimits { retention, retention_min: retention, retention_bytes }, now }
+                .preview(&days, bytes)
         };
         let text = "the retention of 1d would delete those between 1970-01-01T00:00:00Z and 1970-01-03T00:00:00Z";
         assert_eq!(preview(Some(1), None, 0), Preview { text: text.to_owned(), deletes: true });

@@ -17,7 +17,10 @@ use crate::{Contents, ImportError, sources};
 /// What the compactor keeps. `None` is no limit.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Retention {
+    /// After it, whole blocks are deleted.
     pub time: Option<DurationMs>,
+    /// After it, some series are. Without `retention_by_series`, it is `time`.
+    pub time_min: Option<DurationMs>,
     /// Of the blocks of all tenants.
     pub bytes: Option<u64>,
 }
@@ -131,7 +134,7 @@ impl<'a> Holders<'a> {
 
     /// Of a source in a block that ends at `maxt`. Age counts from now, which is never earlier than for the compactor.
     fn fate(&mut self, tenant: &str, source: Ulid, maxt: i64) -> Fate {
-        let time = *self.times.entry(tenant.to_owned()).or_insert_with(|| (self.retention)(tenant).time);
+        let time = *self.times.entry(tenant.to_owned()).or_insert_with(|| (self.retention)(tenant).time_min);
         let is_old = |maxt| time.is_some_and(|time| TimestampMs(maxt) <= self.now - time);
         let holder = self.by_source.get(&source).into_iter().flatten().find(|meta| tenant_of(meta) == tenant);
         let Some(holder) = holder else { return if is_old(maxt) { Fate::Expired } else { Fate::Unknown } };

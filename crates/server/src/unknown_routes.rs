@@ -48,6 +48,7 @@ fn missing_api(path: &str) -> Option<(&'static str, &'static str)> {
             ("Narthex takes remote write at /api/v1/write", "Change the URL at the sender.")
         }
         "/api/v1/backup" => ("backups need --web.enable-backup-api", "In a cluster, the compactor serves them."),
+        "/api/v1/status/retention" => ("this process deletes no blocks", "In a cluster, ask the compactor."),
         "/api/v2/alerts" => ("Narthex is no Alertmanager", "Send alerts to an Alertmanager."),
         _ if path.strip_prefix("/api/v1/upload/").is_some_and(|rest| rest == "limits" || rest.ends_with("/start")) => {
             ("upload of blocks needs --web.enable-block-upload", "In a cluster, the compactor serves it.")

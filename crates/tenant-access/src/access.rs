@@ -201,6 +201,10 @@ impl server::Tokens for Access {
 }
 
 pub(crate) fn wanted_features(file: &TenantsFile) -> Features {
-    let asked = [(file.enabled, Feature::Tenants), (file.has_pairs(), Feature::HaPairs)];
+    let asked = [
+        (file.enabled, Feature::Tenants),
+        (file.has_pairs(), Feature::HaPairs),
+        (file.has_retention_by_series(), Feature::RetentionBySeries),
+    ];
     asked.into_iter().filter(|(asks, _)| *asks).fold(Features::default(), |all, (_, feature)| all.with(feature))
 }

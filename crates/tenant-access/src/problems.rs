@@ -73,5 +73,10 @@ fn problems(access: &Access) -> Vec<Problem> {
         let description = format!("The tenants file has a tenant called {name}, which is also a key of the file.");
         Problem::warning("NarthexSettingWithoutEffect", format!("tenant {name}"), description, "Check its indentation.")
     });
-    [rejected, missing, waiting, still_on, ignored].into_iter().flatten().chain(misplaced).collect()
+    let hidden = file.hidden_retentions().into_iter().map(|(line, text)| {
+        let description = format!("In the tenants file, {text}.");
+        let subject = format!("retention_by_series in line {line}");
+        Problem::warning("NarthexSettingWithoutEffect", subject, description, "Move the narrower entry up.")
+    });
+    [rejected, missing, waiting, still_on, ignored].into_iter().flatten().chain(misplaced).chain(hidden).collect()
 }

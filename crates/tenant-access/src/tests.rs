@@ -241,9 +241,17 @@ async fn browsers_get_preflights_challenges_and_reasons() {
 }
 
 #[tokio::test]
+async fn retention_by_series_asks_for_its_feature_and_a_hidden_entry_is_a_problem() {
+    let text = "defaults: {retention_by_series: [{match: up, retention: 3d}, {match: up, retention: 3y}]}";
+    let process = Process::new(Some(text), map(&[Feature::RetentionBySeries]));
+    assert_eq!(process.access.report().wanted.to_string(), "retention-by-series");
+    assert_eq!(process.problems(), ["NarthexSettingWithoutEffect"]);
+}
+
+#[tokio::test]
 async fn named_tenants_wait_for_the_cluster_map() {
     let process = Process::new(Some(&file("defaults: {ha_pairs: {enabled: true}}")), map(&[]));
-    assert_eq!(process.access.report().wanted, cluster::Features::ON_DEMAND);
+    assert_eq!(process.access.report().wanted.to_string(), "tenants, ha-pairs");
     process.check(NotNeeded, &[(QUERY, &[READER], 503, "not on yet"), (QUERY, &[], 200, "anonymous")]).await;
     let waiting = process.access.tenants().current();
     assert_eq!((waiting.enabled, waiting.pause, waiting.tenants.len()), (false, Some(Pause::Waiting), 3));

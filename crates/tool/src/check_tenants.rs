@@ -1,19 +1,23 @@
 //! `check tenants`: checks tenants files.
 
+mod preview;
+
 use std::fmt::Display;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
 use config::tenants::TenantsFile;
+use transfer::Connection;
 
 use crate::console::{Console, Outcome};
 use crate::files;
 
-/// Checks tenants files. `load` reads one as a server does.
+/// Checks tenants files. `load` reads one as a server does. `server` says what their retentions would remove.
 pub fn run<E: Display>(
     paths: &[String],
     load: fn(&Path) -> Result<Arc<TenantsFile>, E>,
+    server: Option<&Connection>,
     console: &mut Console<'_>,
 ) -> io::Result<Outcome> {
     let mut outcome = Outcome::Good;
@@ -23,6 +27,11 @@ pub fn run<E: Display>(
                 let tokens: usize = file.tenants.values().map(|tenant| tenant.tokens.len()).sum();
                 writeln!(console.out, "{path} SUCCESS: tenants: {}, tokens: {tokens}", file.tenants.len())?;
                 warnings(&file).iter().try_for_each(|warning| writeln!(console.err, "  WARNING: {warning}"))?;
+                if let Some(server) = server
+                    && preview::run(&file, server, console)? == Outcome::Failed
+                {
+                    outcome = Outcome::Failed;
+                }
             }
             Err(error) => outcome = console.fail(format!("{path} FAILED: {error}"))?,
         }
@@ -40,6 +49,7 @@ fn warnings(file: &TenantsFile) -> Vec<String> {
     if file.trust_header && file.tenants.values().any(|tenant| !tenant.tokens.is_empty()) {
         warnings.push("with `trust_header: true`, X-Scope-OrgID gives all rights without a token".to_owned());
     }
+    warnings.extend(file.hidden_retentions().into_values());
     for name in file.tenants_named_like_keys() {
         warnings.push(format!("the tenant {name} is named like a key: check its indentation"));
     }

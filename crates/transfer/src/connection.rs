@@ -4,7 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use bytes::Bytes;
-use httpclient::header::CONTENT_ENCODING;
+use httpclient::header::{CONTENT_ENCODING, CONTENT_TYPE};
 use httpclient::{Client, HeaderMap, HeaderName, HeaderValue, Inflate, Method};
 use tokio::runtime::Runtime;
 
@@ -80,6 +80,12 @@ impl Connection {
     /// `path` can have a query. A status other than 2xx is [`Error::Refused`].
     pub fn get(&self, path: &str) -> Result<Response<'_>, Error> {
         self.send(Method::GET, path, HeaderMap::new(), Bytes::new())
+    }
+
+    /// Like [`Connection::get`].
+    pub fn post_json(&self, path: &str, body: &serde_json::Value) -> Result<Response<'_>, Error> {
+        let headers = HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("application/json"))]);
+        self.send(Method::POST, path, headers, body.to_string().into())
     }
 
     /// Like [`Connection::get`]. `headers` replace those of the connection.

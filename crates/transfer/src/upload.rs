@@ -33,6 +33,8 @@ pub enum Uploaded {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct UploadLimits {
     pub retention: Option<DurationMs>,
+    /// After it, some series are removed. Without `retention_by_series`, it is `retention`.
+    pub retention_min: Option<DurationMs>,
     /// Of the blocks of all tenants.
     pub retention_bytes: Option<u64>,
 }
@@ -42,6 +44,7 @@ pub fn upload_limits(connection: &Connection) -> Result<UploadLimits, Error> {
     let limits = get(connection, "/api/v1/upload/limits", "block_bytes_max")?;
     Ok(UploadLimits {
         retention: limits["retention_ms"].as_i64().map(DurationMs),
+        retention_min: limits["retention_min_ms"].as_i64().or(limits["retention_ms"].as_i64()).map(DurationMs),
         retention_bytes: limits["retention_bytes"].as_u64(),
     })
 }

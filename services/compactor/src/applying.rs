@@ -60,7 +60,7 @@ impl Compactor {
     }
 
     /// Whether a block is replaced. Blocks of others stay, and so do the deletions that hide their samples.
-    fn can_rewrite(&self, view: &View, meta: &BlockMeta) -> bool {
+    pub(crate) fn can_rewrite(&self, view: &View, meta: &BlockMeta) -> bool {
         let is_excluded =
             view.listed.get(&meta.ulid).is_none_or(|listed| listed.has_deletion_mark || listed.has_no_compact_mark);
         let is_gone = view.superseded.contains_key(&meta.ulid) || view.deleted.contains(&meta.ulid);

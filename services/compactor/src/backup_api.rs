@@ -119,6 +119,6 @@ impl IntoResponse for ApiError {
     }
 }
 
-fn as_json(status: StatusCode, body: &serde_json::Value) -> Response {
+pub(crate) fn as_json(status: StatusCode, body: &serde_json::Value) -> Response {
     (status, [(header::CONTENT_TYPE, "application/json")], body.to_string()).into_response()
 }

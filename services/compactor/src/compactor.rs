@@ -14,6 +14,7 @@ use tokio::sync::watch;
 use tracing::{info, warn};
 use ulid::Ulid;
 
+use crate::series_expiry::{SeriesAges, SeriesState};
 use crate::tenancy::TenancyState;
 use crate::{Config, Policy};
 
@@ -82,6 +83,7 @@ pub struct Compactor {
     /// What the bucket says of it; `None` before it was read.
     pub(crate) expired_written: Option<ExpiryTimes>,
     pub(crate) tenancy: TenancyState,
+    pub(crate) series: SeriesState,
 }
 
 /// The bucket at the beginning of a round.
@@ -95,6 +97,7 @@ pub(crate) struct View {
     pub(crate) superseded: BTreeMap<Ulid, Ulid>,
     /// Those of `metas` that this round has deleted.
     pub(crate) deleted: BTreeSet<Ulid>,
+    pub(crate) series: SeriesAges,
 }
 
 impl Compactor {
@@ -114,6 +117,7 @@ impl Compactor {
             expired: ExpiryTimes::default(),
             expired_written: None,
             tenancy: TenancyState::default(),
+            series: SeriesState::default(),
         }
     }
 
@@ -161,17 +165,24 @@ impl Compactor {
         let mut view = self.look().await?;
         if does_chores {
             let ages = self.follow_tenants(&view).await?;
+            let ages = self.follow_series(&mut view, ages).await?;
             self.mark_merged(&view).await;
             self.expire(&view, &ages).await;
             self.delete_marked(&view, &ages).await;
             let left = self.metas();
             view.deleted = view.metas.keys().filter(|ulid| !left.contains_key(ulid)).copied().collect();
+            let holdings = self.publish_holdings(&view);
+            self.announce_series(&view, &ages, &holdings).await;
         } else {
             self.leave_tenants();
+            self.leave_series();
+            self.publish_holdings(&view);
         }
         let until = (self.config.clock)() + MERGING_TIME;
         let has_merged = view.policy.merges
-            && (self.merge_next(&view, until).await? || does_chores && self.apply_next_deletions(&view, until).await?);
+            && (self.merge_next(&view, until).await?
+                || does_chores && self.apply_next_deletions(&view, until).await?
+                || self.remove_expired_series(&view, until).await?);
         let ended = (self.config.clock)();
         self.config.metrics.last_round_seconds.set(ended.0 / 1000);
         self.config.progress.end_round(ended);
@@ -202,7 +213,8 @@ impl Compactor {
         let policy = (self.config.policy)();
         let superseded = self.config.blocks.superseded();
         let deleted = BTreeSet::new();
-        let view = View { now, policy, tenants: self.config.tenants.current(), listed, metas, superseded, deleted };
+        let tenants = self.config.tenants.current();
+        let view = View { now, policy, tenants, listed, metas, superseded, deleted, series: SeriesAges::default() };
         self.find_owners(&view).await;
         Ok(view)
     }

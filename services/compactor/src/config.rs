@@ -36,6 +36,8 @@ pub struct Policy {
     pub small_window_bytes: u64,
     /// How long blocks are kept, unless their tenant has a retention of its own; `None`: for ever.
     pub retention: Option<DurationMs>,
+    /// Whether the cluster has the feature `retention-by-series`.
+    pub expires_series: bool,
     /// Most bytes of blocks, and of what [`Policy::other_bytes`] counts; `None`: no limit.
     pub retention_bytes: Option<u64>,
     /// Bytes that count for the limit beside blocks.

@@ -188,7 +188,7 @@ impl Compactor {
         blocks.sort_by_key(|meta| (std::cmp::Reverse(meta.max_time), meta.ulid));
         let newest = blocks.first().map_or(i64::MIN, |meta| meta.max_time.min(view.now.0));
         let is_old = |meta: &BlockMeta| {
-            let retention = ages.retention(tenant_of(meta), &view.policy);
+            let retention = view.longest_retention(ages, tenant_of(meta));
             retention.is_some_and(|retention| meta.max_time <= newest.saturating_sub(retention.0))
         };
         let mut expired: BTreeMap<Ulid, Expiry> =

@@ -9,17 +9,23 @@
 
 mod applying;
 mod backup_api;
+mod census;
 mod compactor;
 mod config;
 mod contents;
 mod copies;
 mod deleting;
+mod grace;
 mod merging;
 mod metrics;
 mod ownership;
 mod policy;
+mod preview;
 mod progress;
 mod retention;
+mod schedule;
+mod series_expiry;
+mod series_problems;
 mod sharing;
 mod sparing;
 mod state;

@@ -8,13 +8,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use block::{Block, BlockMeta};
 use bucket::{BegunUpload, may_pass, tenant_of};
-use compaction::{Candidate, Job, Limits, Merge, MergeError, length_max, plan};
+use compaction::{Candidate, Job, Limits, Merge, MergeError, plan};
 use model::{DurationMs, Labels, TimestampMs};
 use tracing::{info, warn};
 use ulid::Ulid;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::compactor::View;
+use crate::series_expiry::ExpiredSeries;
 use crate::sparing::AppliedDeletions;
 use crate::{Compactor, Error};
 
@@ -106,7 +107,7 @@ impl Compactor {
         let is_merged = !is_excluded && is_readable && is_raw && self.is_own(meta);
         let partitions = || bucket::partitions(meta).filter(|list| !list.is_all()).map(|list| list.ids().to_vec());
         // A merge deletes nothing, so a shorter retention counts at once.
-        let length_max = length_max(view.policy.retention_of_tenant(&view.tenants, tenant_of(meta)));
+        let length_max = view.policy.window_max(&view.tenants, meta, view.now);
         is_merged.then(|| Candidate { meta: meta.clone(), bytes: listed.bytes, partitions: partitions(), length_max })
     }
 
@@ -115,7 +116,10 @@ impl Compactor {
         self.prepare_scratch(bytes)?;
         let blocks: Vec<Ulid> = job.blocks.iter().map(|meta| meta.ulid).collect();
         let sources: BTreeSet<Ulid> = job.blocks.iter().flat_map(|meta| bucket::sources(meta)).copied().collect();
-        let merged = match self.write_merged(job.blocks).await {
+        let expired = self.expired_series(view, &job.blocks);
+        let removes_series = expired.is_some();
+        let merged = match self.write_merged(job.blocks, expired).await {
+            Ok(_) if removes_series && self.has_new_file(view) => return Ok(()),
             Ok(merged) => merged,
             Err(Error::Merge(e)) if damaged_block(&e).is_some() || e.is_too_large() => {
                 self.config.metrics.failed_merges.inc();
@@ -163,10 +167,15 @@ impl Compactor {
     }
 
     /// Merges blocks into one in the scratch folder. Returns `None` if it has no samples.
-    async fn write_merged(&self, metas: Vec<Arc<BlockMeta>>) -> Result<Option<BlockMeta>, Error> {
+    async fn write_merged(
+        &self,
+        metas: Vec<Arc<BlockMeta>>,
+        expired: Option<ExpiredSeries>,
+    ) -> Result<Option<BlockMeta>, Error> {
         let bucket = self.bucket().clone();
         let folder = self.config.scratch.clone();
         let applied = AppliedDeletions::new(&self.config.cluster, &self.config.deletions.current(), &metas);
+        let applied = applied.without(expired);
         let series = self.config.metrics.merged_series.clone();
         let shown = self.config.progress.clone();
         let is_stopped = Arc::new(AtomicBool::new(false));

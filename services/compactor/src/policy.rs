@@ -4,6 +4,7 @@ use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+use cluster::{ClusterMap, Feature};
 use config::{ByteSize, StorageConfig};
 use model::DurationMs;
 
@@ -43,6 +44,12 @@ impl BlockLocation {
 }
 
 impl Policy {
+    /// The policy with what the features of the cluster allow.
+    #[must_use]
+    pub fn with_features(self, map: &ClusterMap) -> Policy {
+        Policy { expires_series: map.features().contains(Feature::RetentionBySeries), ..self }
+    }
+
     /// For a compactor of a cluster. A `time` or `size` of zero is no limit.
     pub fn of_cluster(
         time: DurationMs,
@@ -57,6 +64,7 @@ impl Policy {
             merges: true,
             small_window_bytes: small_window.as_limit().unwrap_or(0),
             retention: Some(time).filter(|time| *time > DurationMs::ZERO),
+            expires_series: false,
             retention_bytes: size.as_limit(),
             other_bytes: 0,
             kept_at_least: CLUSTER_RETENTION_MIN,
@@ -79,6 +87,7 @@ impl Policy {
             // One process reads all blocks.
             small_window_bytes: u64::MAX,
             retention: config.retention(),
+            expires_series: false,
             retention_bytes,
             other_bytes: if counts_disk { head_bytes(storage) } else { 0 },
             kept_at_least: DurationMs::ZERO,

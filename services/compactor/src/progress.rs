@@ -7,6 +7,8 @@ use model::{TimeRange, TimestampMs};
 use parking_lot::Mutex;
 use ulid::Ulid;
 
+use crate::preview::Holdings;
+
 /// Limits of the damaged blocks in a report, and of characters for each. The control plane sends the report to all
 /// nodes.
 const DAMAGED_MAX: usize = 8;
@@ -47,6 +49,9 @@ pub struct Progress {
     report: Arc<Mutex<ProgressReport>>,
     /// Retentions that are about to get shorter, or are not applied.
     retention_problems: Arc<Mutex<Vec<Problem>>>,
+    /// The same for `retention_by_series`.
+    series_problems: Arc<Mutex<Vec<Problem>>>,
+    holdings: Arc<Mutex<Option<Arc<Holdings>>>>,
     /// Imported blocks that are kept because they have no owner.
     owner_problem: Arc<Mutex<Option<Problem>>>,
 }
@@ -84,11 +89,25 @@ impl Progress {
     }
 
     pub(crate) fn retention_problems(&self) -> Vec<Problem> {
-        self.retention_problems.lock().clone()
+        let mut problems = self.retention_problems.lock().clone();
+        problems.extend_from_slice(&self.series_problems.lock());
+        problems
     }
 
     pub(crate) fn set_retention_problems(&self, problems: Vec<Problem>) {
         *self.retention_problems.lock() = problems;
+    }
+
+    pub(crate) fn set_series_problems(&self, problems: Vec<Problem>) {
+        *self.series_problems.lock() = problems;
+    }
+
+    pub(crate) fn holdings(&self) -> Option<Arc<Holdings>> {
+        self.holdings.lock().clone()
+    }
+
+    pub(crate) fn set_holdings(&self, holdings: Arc<Holdings>) {
+        *self.holdings.lock() = Some(holdings);
     }
 
     pub(crate) fn owner_problem(&self) -> Option<Problem> {

@@ -46,8 +46,8 @@ impl Ages {
 }
 
 impl Policy {
-    /// How long the blocks of a tenant are kept once `file` is in force; `None` is for ever.
-    pub fn retention_of_tenant(&self, file: &TenantsFile, tenant: &str) -> Option<DurationMs> {
+    /// How long a series is kept that no entry matches, once `file` is in force; `None` is for ever.
+    pub(crate) fn retention_of_tenant(&self, file: &TenantsFile, tenant: &str) -> Option<DurationMs> {
         let own = TenantId::new(tenant).and_then(|tenant| file.limits(&tenant).retention);
         self.retention_of(stored_value(own))
     }

@@ -1,11 +1,15 @@
 //! Which deletions apply to which of the blocks that are written into one.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use block::BlockMeta;
 use bucket::{Partitions, belongs, imported_block};
 use deletions::{DeletedRange, DeletedSeries};
-use model::{Labels, TimeRange};
+use model::{Labels, TimeRange, TimestampMs};
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::series_expiry::ExpiredSeries;
 
 /// Whether a block may have samples that a deletion removes.
 pub(crate) fn applies(deleted: &DeletedRange, meta: &BlockMeta) -> bool {
@@ -20,6 +24,7 @@ fn concerns(deleted: &DeletedRange, meta: &BlockMeta) -> bool {
 pub(crate) struct AppliedDeletions {
     /// For each block.
     series: Vec<DeletedSeries>,
+    expired: Option<ExpiredSeries>,
     /// `thanos.extensions` of the merged block.
     pub(crate) extensions: serde_json::Value,
 }
@@ -44,11 +49,32 @@ impl AppliedDeletions {
         if let Some(partitions) = Partitions::of_merged(metas.iter().map(|meta| &**meta)) {
             partitions.write_to(&mut extensions);
         }
-        AppliedDeletions { series, extensions }
+        if let Some(id) = inherited_expiry(metas) {
+            bucket::note_expired_series(&mut extensions, id);
+        }
+        AppliedDeletions { series, expired: None, extensions }
+    }
+
+    /// Also leaves out these series.
+    pub(crate) fn without(mut self, expired: Option<ExpiredSeries>) -> AppliedDeletions {
+        if let Some(expired) = &expired {
+            bucket::note_expired_series(&mut self.extensions, expired.id);
+        }
+        AppliedDeletions { expired, ..self }
     }
 
     /// See [`compaction::Merge::deleted`].
     pub(crate) fn ranges(&self, block: usize, labels: &Labels) -> Vec<TimeRange> {
+        if self.expired.as_ref().is_some_and(|expired| expired.contains(labels)) {
+            return vec![TimeRange::new(TimestampMs::MIN, TimestampMs::MAX)];
+        }
         self.series[block].ranges(labels)
     }
+}
+
+/// The note of expired series that all blocks have. If they differ, it is one that no schedule has: the merged block is
+/// looked at again, and a backup still sees that it may lack series.
+fn inherited_expiry(metas: &[Arc<BlockMeta>]) -> Option<u64> {
+    let ids: BTreeSet<Option<u64>> = metas.iter().map(|meta| bucket::expired_series(meta)).collect();
+    if ids.len() > 1 { Some(xxh3_64(format!("{ids:?}").as_bytes())) } else { *ids.first()? }
 }

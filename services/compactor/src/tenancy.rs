@@ -29,6 +29,13 @@ pub(crate) struct TenancyState {
     announced: BTreeMap<String, PendingRetention>,
 }
 
+impl TenancyState {
+    /// Whether tenants have been unknown for longer than after a start.
+    pub(crate) fn is_unknown_for_long(&self, now: TimestampMs) -> bool {
+        self.unknown_since.is_some_and(|since| since + CANCEL_AFTER <= now)
+    }
+}
+
 /// By tenant, the ends of the blocks that can expire.
 type BlockEnds<'a> = BTreeMap<&'a str, Vec<i64>>;
 
@@ -101,7 +108,8 @@ impl Compactor {
         if self.tenancy.unknown_since.is_none() {
             info!("no block expires by age until --tenants.file is in force with `enabled: true`");
         }
-        let is_lasting = *self.tenancy.unknown_since.get_or_insert(view.now) + CANCEL_AFTER <= view.now;
+        self.tenancy.unknown_since.get_or_insert(view.now);
+        let is_lasting = self.tenancy.is_unknown_for_long(view.now);
         // Without a file, the default tenant may have kept more than the cluster's retention, so that must be noted.
         // With a file that waits for the cluster, nothing is noted, and tenants can still be left off.
         if is_lasting && (stored.is_some() || view.tenants.pause != Some(Pause::Waiting)) {

@@ -1,8 +1,10 @@
 //! Compactors on a bucket that can stop them at any step, and readers that count each sample.
 
 mod backups;
+mod by_series;
 mod imports;
 mod lost_clusters;
+mod series_model;
 mod store;
 mod tenants;
 
@@ -40,6 +42,7 @@ fn policy() -> Policy {
         merges: true,
         small_window_bytes: 0,
         retention: None,
+        expires_series: false,
         retention_bytes: None,
         other_bytes: 0,
         kept_at_least: DurationMs::ZERO,

@@ -154,6 +154,20 @@ struct CheckTenants {
     /// The tenants files.
     #[arg(value_name = "FILE", required = true)]
     files: Vec<String>,
+    /// Also ask this server, in a cluster a compactor, what the retentions of the file would remove.
+    #[arg(long = "url", value_name = "URL")]
+    url: Option<String>,
+    #[command(flatten)]
+    connection: connection::ConnectionFlags,
+}
+
+impl CheckTenants {
+    fn run(&self, console: &mut Console<'_>) -> io::Result<Outcome> {
+        match self.url.as_ref().map(|url| self.connection.connect(url)).transpose() {
+            Ok(server) => check_tenants::run(&self.files, tenant_access::check_file, server.as_ref(), console),
+            Err(problem) => console.fail(format!("{problem:#}")),
+        }
+    }
 }
 
 #[derive(Args, Debug, Clone)]
@@ -245,7 +259,7 @@ impl Tool {
                 check_rules::run(&check.files, stdin, &lint, console)
             }
             Task::Check(Check::WebConfig(check)) => check_web_config::run(&check.files, &load_web, console),
-            Task::Check(Check::Tenants(check)) => check_tenants::run(&check.files, tenant_access::check_file, console),
+            Task::Check(Check::Tenants(check)) => check.run(console),
             Task::Check(Check::Metrics(check)) => {
                 let checks = MetricChecks { lint: check.lint == MetricLint::All, extended: check.extended };
                 check_metrics::run(stdin, checks, console)

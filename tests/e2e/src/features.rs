@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 
 /// A cluster enables these only if `--tenants.file` asks for them.
-pub const ON_REQUEST: [&str; 2] = ["tenants", "ha-pairs"];
+pub const ON_REQUEST: [&str; 3] = ["tenants", "ha-pairs", "retention-by-series"];
 
 /// The features that the node knows.
 pub fn listed(status: &Value) -> BTreeSet<String> {

@@ -59,6 +59,7 @@ mod rules;
 mod rules_api;
 mod scrape;
 mod series_limits;
+mod series_retention;
 mod sighup;
 mod slow_bucket;
 mod start_pages;

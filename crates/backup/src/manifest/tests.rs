@@ -65,6 +65,15 @@ fn a_run_drops_what_other_blocks_hold() {
 }
 
 #[test]
+fn a_run_keeps_the_blocks_whose_series_have_expired_unless_it_prunes() {
+    let mut extensions = bucket::merged_by("a", &[], &[]);
+    bucket::note_expired_series(&mut extensions, 7);
+    let thanos = block::ThanosMeta { source: "narthex".into(), extensions: Some(extensions), ..Default::default() };
+    let thinned = BlockMeta { thanos: Some(thanos), ..meta(10, 0, 2, &[1]) };
+    check_next(server("a", 4, &[thinned, meta(2, 2, 4, &[])]), &[(1, Kept), (2, Copy), (10, Copy)]);
+}
+
+#[test]
 fn a_run_keeps_what_has_expired_or_was_deleted_or_lost_unless_it_prunes() {
     check_next(server("a", 4, &[meta(2, 2, 4, &[])]), &[(1, Kept), (2, Copy)]);
     check_next(server("a", 6, &[]), &[(1, Kept), (2, Kept), (3, Kept)]);

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use model::{DurationMs, METRIC_NAME, TenantId};
 
+use super::series_retention::{self, RawEntry};
 use super::values::{Count, Text};
 use super::{PairLabels, Right, Tenant, TenantLimits, TenantsFile, Token};
 use crate::error::{Position, TextError};
@@ -66,6 +67,7 @@ record! {
         max_rule_groups: Option<Count> = "max_rule_groups" [];
         max_samples_per_query: Option<Count> = "max_samples_per_query" [];
         retention: Option<DurationMs> = "retention" [];
+        retention_by_series: Option<Vec<Option<RawEntry>>> = "retention_by_series" [];
         ha_pairs: RawPairs = "ha_pairs" [];
         metric_relabel_configs: Option<Vec<Option<RawRelabelConfig>>> = "metric_relabel_configs" [];
         replica_labels: Option<Vec<Text>> = "replica_labels" [];
@@ -102,7 +104,7 @@ impl Encode for BTreeMap<Text, RawTenant> {
 impl Paths for BTreeMap<Text, RawTenant> {}
 
 /// A null has no position, so errors name the first of `places` that has one.
-fn refuse<T>(places: &[Position], text: impl Into<String>) -> Result<T, TextError> {
+pub(super) fn refuse<T>(places: &[Position], text: impl Into<String>) -> Result<T, TextError> {
     Err(TextError::Value { at: places.iter().copied().find(|at| at.line > 0).unwrap_or(START), text: text.into() })
 }
 
@@ -124,7 +126,11 @@ impl RawFile {
     fn check(&self, dir: &str) -> Result<TenantsFile, TextError> {
         let default_tenant = self.default_tenant.as_ref().map(|name| self.tenant_id(name)).transpose()?;
         let default_tenant = default_tenant.filter(|name| !name.is_anonymous());
-        let unlisted = RawTenant::default().check(self.at, &self.defaults, dir)?;
+        let mut unlisted = RawTenant::default().check(self.at, &self.defaults, dir)?;
+        // Tenants share the list of the defaults, so that its patterns are compiled once.
+        let raw_list = self.defaults.retention_by_series.as_deref().unwrap_or_default();
+        let default_list = series_retention::check(raw_list, self.defaults.at)?;
+        unlisted.retention_by_series = default_list.clone();
         let mut tenants = BTreeMap::from([(TenantId::anonymous(), unlisted)]);
         for (name, raw) in &self.tenants {
             let id = match (self.tenant_id(name)?, &default_tenant) {
@@ -137,7 +143,11 @@ impl RawFile {
             if self.switched_off && !id.is_anonymous() {
                 return refuse(&[name.at], format!("switched_off: true allows no other tenants: remove {id}"));
             }
-            tenants.insert(id, raw.check(name.at, &self.defaults, dir)?);
+            let mut tenant = raw.check(name.at, &self.defaults, dir)?;
+            if raw.settings.retention_by_series.is_none() {
+                tenant.retention_by_series = default_list.clone();
+            }
+            tenants.insert(id, tenant);
         }
         if self.switched_off && (self.enabled || self.require_tenant == Some(true)) {
             return refuse(&[self.at], "switched_off: true contradicts enabled: true and require_tenant: true");
@@ -231,11 +241,13 @@ impl RawTenant {
             Some(token) => token.check(),
             None => refuse(&[at], "tokens has an empty entry"),
         };
+        let own_list = self.settings.retention_by_series.as_deref().unwrap_or_default();
         Ok(Tenant {
             tokens: self.tokens.iter().map(token).collect::<Result<_, _>>()?,
             limits: self.settings.limits(defaults),
             ha_pairs: self.settings.ha_pairs.check(&defaults.ha_pairs)?,
             metric_relabel_configs: self.settings.metric_relabel_configs(at, defaults)?,
+            retention_by_series: series_retention::check(own_list, at)?,
             replica_labels: self.settings.replica_labels(defaults)?,
             scrape_jobs: self.scrape_jobs.iter().map(|job| job.text.clone()).collect(),
             rule_files: self.rule_files.iter().map(|pattern| go::join_dir(dir, &pattern.text)).collect(),

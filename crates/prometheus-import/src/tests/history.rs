@@ -115,12 +115,15 @@ async fn only_folders_whose_samples_stay_in_the_bucket_can_be_removed() {
     let log = [series_record(&[(1, &named("a"))]), float_record(&[(1, 10 * BLOCK_MS, 1.0)])];
     folders.put("wal/00000000", &segment_of(&log));
     folders.start().await;
-    let time = |blocks| Retention { time: Some(DurationMs(blocks * BLOCK_MS)), bytes: None };
+    let time = |blocks| Retention { time_min: Some(DurationMs(blocks * BLOCK_MS)), ..Retention::default() };
     let fate = |fate, names: &str| (fate, names.to_owned());
     assert_eq!(folders.fates(Retention::default()).await, [fate(Fate::Kept, "wal 1 2")]);
     assert_eq!(folders.fates(time(15)).await, [fate(Fate::Kept, "wal 2"), fate(Fate::Expired, "1")]);
     assert_eq!(folders.fates(time(1)).await, [fate(Fate::Expired, "wal 1 2")]);
-    assert_eq!(folders.fates(Retention { time: None, bytes: Some(1) }).await, [fate(Fate::Expired, "wal 1 2")]);
+    assert_eq!(
+        folders.fates(Retention { bytes: Some(1), ..Retention::default() }).await,
+        [fate(Fate::Expired, "wal 1 2")]
+    );
     folders.shell(&format!("rm -r bucket/{} bucket/{}/index", Ulid(1), Ulid(2)));
     assert_eq!(folders.fates(Retention::default()).await, [fate(Fate::Kept, "wal"), fate(Fate::Unknown, "1 2")]);
 }

@@ -97,6 +97,7 @@ async fn serve(flags: &AllFlags, values: FlagValues, memory: limits::Memory) -> 
         metrics,
     })?);
     let routes = routes.merge(flags.backup.routes(storage.backup_source(), access.tenants().clone()));
+    let routes = routes.merge(storage.compaction.routes());
     let routes = if flags.is_agent() { querier::refuse_queries(routes) } else { routes };
     let otlp = listen_otlp(&flags.receiver, &flags.web, access, &roles.distributor).await?;
 

@@ -89,7 +89,8 @@ async fn start_role(node: &Node, flags: &CompactorFlags, values: FlagValues) -> 
         map: node.map.clone(),
         tenants: tenants.clone(),
         retention: Arc::new(move |tenant| Retention {
-            time: policy.retention_of_tenant(&file.current(), tenant),
+            time: policy.longest_retention(&file.current(), tenant),
+            time_min: policy.shortest_retention(&file.current(), tenant),
             bytes: policy.retention_bytes,
         }),
         stopped: node.stopped.clone(),
@@ -124,6 +125,7 @@ async fn start_role(node: &Node, flags: &CompactorFlags, values: FlagValues) -> 
         let wall_clock = Arc::new(server::clock::now);
         let keeper = StateKeeper::new(blocks.clone(), cluster.to_string(), map.clone(), rulers, wall_clock);
         keeper.report_to(&health);
+        let features = map.clone();
         let config = Config {
             blocks: blocks.clone(),
             scratch,
@@ -133,7 +135,7 @@ async fn start_role(node: &Node, flags: &CompactorFlags, values: FlagValues) -> 
             clock: Arc::new(move || clock.now()),
             wall_clock: Arc::new(server::clock::now),
             tenants,
-            policy: Arc::new(move || policy),
+            policy: Arc::new(move || policy.with_features(&features.borrow())),
             deletions: Deletions::new(map.clone()),
             forget_deletions: Arc::new(move |ids| {
                 let reporter = reporter.clone();
@@ -150,7 +152,7 @@ async fn start_role(node: &Node, flags: &CompactorFlags, values: FlagValues) -> 
     let compacting = tokio::spawn(compact);
     let keeping_time = tokio::spawn(time.keep(node.stopped.clone()));
     Ok(RunningRole {
-        router: process_routes(values, None).merge(uploads).merge(backups),
+        router: process_routes(values, None).merge(uploads).merge(backups).merge(shown.routes()),
         status: Arc::new(move || RoleStatus { compactor: Some(shown.status()), ..RoleStatus::default() }),
         stop: Box::pin(async move {
             compacting.await?;

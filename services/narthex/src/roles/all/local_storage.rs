@@ -196,6 +196,7 @@ impl LocalStorage {
         let folder = storage.clone();
         let reads_other_systems = inputs.flags.query.endpoints.name_endpoints() || inputs.flags.foreign.is_given();
         let reloaded = config.clone();
+        let map = self.control_plane.map();
         Compactor::new(compactor::Config {
             blocks: self.blocks.clone(),
             scratch: storage.join("merging"),
@@ -207,7 +208,7 @@ impl LocalStorage {
             tenants: inputs.access.tenants().clone(),
             policy: Arc::new(move || {
                 let config = config.borrow().clone();
-                Policy::of_single_process(&config.storage, location, &storage)
+                Policy::of_single_process(&config.storage, location, &storage).with_features(&map.borrow())
             }),
             deletions: Deletions::new(self.control_plane.map()),
             forget_deletions: Arc::new(move |ids| {
@@ -273,7 +274,12 @@ fn retention(inputs: &StorageInputs<'_>) -> RetentionOfTenant {
         let config = config.borrow().clone();
         let policy = Policy::of_single_process(&config.storage, location, &storage);
         let bytes = policy.retention_bytes.map(|bytes| bytes.saturating_sub(policy.other_bytes));
-        Retention { time: policy.retention_of_tenant(&tenants.current(), tenant), bytes }
+        let file = tenants.current();
+        Retention {
+            time: policy.longest_retention(&file, tenant),
+            time_min: policy.shortest_retention(&file, tenant),
+            bytes,
+        }
     })
 }
 

@@ -1,0 +1,87 @@
+//! Asks a server what the retentions of a tenants file would remove.
+
+use std::collections::BTreeMap;
+use std::io;
+
+use config::tenants::{SeriesRetention, TenantsFile};
+use model::TenantId;
+use serde::Deserialize;
+use serde_json::json;
+use transfer::Connection;
+
+use crate::console::{Console, Outcome};
+
+const ANSWER_BYTES_MAX: usize = 1 << 20;
+
+#[derive(Deserialize)]
+struct Answer {
+    data: Preview,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Preview {
+    blocks: usize,
+    uncounted_blocks: usize,
+    stored_blocks: usize,
+    text: String,
+    /// Indexes in the tenant's list; `None` if they are not known.
+    unused_entries: Option<Vec<usize>>,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum PreviewError {
+    #[error(transparent)]
+    Request(#[from] transfer::Error),
+    #[error("the answer is no preview: check the URL")]
+    Answer(#[from] serde_json::Error),
+}
+
+pub(super) fn run(file: &TenantsFile, server: &Connection, console: &mut Console<'_>) -> io::Result<Outcome> {
+    // By line and selector. An entry of `defaults` is in use if any tenant uses it.
+    let mut is_unused = BTreeMap::new();
+    let mut removes = false;
+    for tenant in file.tenants.keys() {
+        let Some(entries) = file.retention_by_series(tenant) else { continue };
+        let name = file.name(tenant);
+        let preview = match ask(server, file, tenant, entries) {
+            Ok(preview) => preview,
+            Err(e) => return console.fail(format!("  FAILED: preview for tenant {name}: {}", storage::chain(&e))),
+        };
+        if preview.blocks + preview.uncounted_blocks > 0 {
+            removes = true;
+            writeln!(console.out, "  Tenant {name} keeps less, a day after the reload. {}", preview.text)?;
+        }
+        let is_judged = |(_, entry): &(usize, &SeriesRetention)| preview.stored_blocks > 0 && entry.hidden_by.is_none();
+        for (index, entry) in entries.iter().enumerate().filter(is_judged) {
+            *is_unused.entry((entry.line, &entry.selector)).or_insert(true) &=
+                preview.unused_entries.as_ref().is_some_and(|unused| unused.contains(&index));
+        }
+    }
+    if !removes {
+        writeln!(console.out, "  No stored series is removed by this file that would stay without it.")?;
+    }
+    for ((line, selector), _) in is_unused.into_iter().filter(|(_, is_unused)| *is_unused) {
+        writeln!(
+            console.err,
+            "  WARNING: retention_by_series in line {line} decides for no stored series: {selector}"
+        )?;
+    }
+    Ok(Outcome::Good)
+}
+
+fn ask(
+    server: &Connection,
+    file: &TenantsFile,
+    tenant: &TenantId,
+    entries: &[SeriesRetention],
+) -> Result<Preview, PreviewError> {
+    let entry = |entry: &SeriesRetention| json!({ "match": entry.selector, "retention_ms": entry.retention.0 });
+    let proposal = json!({
+        "tenant": tenant.as_str(),
+        "retention_ms": file.limits(tenant).retention.map(|retention| retention.0),
+        "retention_by_series": Vec::from_iter(entries.iter().map(entry)),
+    });
+    let answer = server.post_json("/api/v1/status/retention", &proposal)?.read(ANSWER_BYTES_MAX)?;
+    Ok(serde_json::from_slice::<Answer>(&answer)?.data)
+}

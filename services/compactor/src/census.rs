@@ -1,0 +1,185 @@
+//! Counts the series of blocks by their retention: which have expired, and which a change is going to remove.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use block::{Block, BlockMeta, ReadError};
+use bucket::{Bucket, may_pass};
+use model::{DurationMs, TimestampMs};
+use storage::chain;
+use tracing::warn;
+use ulid::Ulid;
+
+use crate::schedule::{Schedule, age};
+
+/// The retention of a tenant's series now, and after the day of grace.
+#[derive(Debug)]
+pub(crate) struct Change {
+    pub(crate) in_force: Schedule,
+    /// It has one list.
+    pub(crate) wanted: Schedule,
+}
+
+/// A block that can expire.
+#[derive(Clone, Debug)]
+pub(crate) struct SizedBlock {
+    pub(crate) meta: Arc<BlockMeta>,
+    pub(crate) bytes: u64,
+}
+
+/// The series of one block.
+#[derive(Default)]
+pub(crate) struct Census {
+    /// Their numbers, by the retention in force and the wanted one.
+    series: BTreeMap<(DurationMs, DurationMs), u64>,
+    /// The indexes of the wanted entries that decide for some of them.
+    entries: BTreeSet<usize>,
+}
+
+/// What a change removes that would stay without it.
+#[derive(Debug, Default)]
+pub(crate) struct Loss {
+    /// The most in one block. A series is usually in many.
+    pub(crate) series: u64,
+    /// Estimated from the share of the series in each block.
+    pub(crate) bytes: u64,
+    pub(crate) blocks: usize,
+    /// Blocks that could not be read, or not in time.
+    pub(crate) uncounted_blocks: usize,
+}
+
+/// Takes the census of a block once for each change.
+#[derive(Default)]
+pub(crate) struct Censuses {
+    /// With the ids of the schedules. No census if the block is damaged.
+    known: BTreeMap<Ulid, ([u64; 2], Option<Arc<Census>>)>,
+    /// No further block is opened afterwards.
+    deadline: Option<Instant>,
+}
+
+impl Census {
+    pub(crate) fn has_expired(&self, age: DurationMs) -> bool {
+        self.series.keys().any(|(in_force, _)| *in_force <= age)
+    }
+
+    /// Needs 36 bytes for each series.
+    fn take(block: &Block, change: &Change) -> Result<Census, ReadError> {
+        let mut series = block.postings(&[])?;
+        series.sort_unstable();
+        let in_force = change.in_force.decisions(block, &series)?;
+        let mut census = Census::default();
+        for (in_force, wanted) in in_force.iter().zip(change.wanted.decisions(block, &series)?) {
+            *census.series.entry((in_force.retention, wanted.retention)).or_default() += 1;
+            census.entries.insert(wanted.entry);
+        }
+        Ok(census)
+    }
+}
+
+impl Censuses {
+    /// Lets the next calls open blocks for this time.
+    pub(crate) fn allow(&mut self, time: Duration) {
+        self.deadline = Some(Instant::now() + time);
+    }
+
+    pub(crate) fn retain(&mut self, is_listed: impl Fn(&Ulid) -> bool) {
+        self.known.retain(|ulid, _| is_listed(ulid));
+    }
+
+    /// `None` if the block cannot be read, or the time is over.
+    pub(crate) async fn get(
+        &mut self,
+        bucket: &Bucket,
+        meta: &Arc<BlockMeta>,
+        change: &Arc<Change>,
+    ) -> Option<Arc<Census>> {
+        let ids = [change.in_force.id, change.wanted.id];
+        if let Some((_, census)) = self.known.get(&meta.ulid).filter(|(known, _)| *known == ids) {
+            return census.clone();
+        }
+        self.deadline.filter(|deadline| Instant::now() < *deadline)?;
+        let source = bucket.source(meta.ulid);
+        let opened = meta.clone();
+        let change = change.clone();
+        let take = move || Census::take(&Block::open_known(source, opened)?, &change);
+        let census = match tokio::task::spawn_blocking(take).await.ok()? {
+            Ok(census) => Some(Arc::new(census)),
+            Err(e) if may_pass(&e) => return None,
+            Err(e) => {
+                warn!(block_ulid = %meta.ulid, error = chain(&e), "block cannot be read, and keeps its expired series");
+                None
+            }
+        };
+        self.known.insert(meta.ulid, (ids, census.clone()));
+        census
+    }
+
+    /// What `change` removes if it takes effect `at` this time.
+    pub(crate) async fn loss(
+        &mut self,
+        bucket: &Bucket,
+        blocks: &[SizedBlock],
+        change: &Arc<Change>,
+        at: TimestampMs,
+    ) -> Loss {
+        let mut loss = Loss::default();
+        for SizedBlock { meta, bytes } in blocks {
+            let age = age(meta, at);
+            if change.wanted.expired_id(age).is_none() || change.wanted.id == change.in_force.id {
+                continue;
+            }
+            let Some(census) = self.get(bucket, meta, change).await else {
+                loss.uncounted_blocks += 1;
+                continue;
+            };
+            let lost = census.series.iter().filter(|((in_force, wanted), _)| *wanted <= age && age < *in_force);
+            let lost: u64 = lost.map(|(_, series)| series).sum();
+            if lost > 0 {
+                let all: u64 = census.series.values().sum();
+                loss.series = loss.series.max(lost);
+                loss.bytes += u64::try_from(u128::from(*bytes) * u128::from(lost) / u128::from(all)).unwrap_or(*bytes);
+                loss.blocks += 1;
+            }
+        }
+        loss
+    }
+
+    /// The indexes of those of the wanted `entries` that decide for no series. `None` if that is not known.
+    pub(crate) async fn unused_entries(
+        &mut self,
+        bucket: &Bucket,
+        blocks: &[SizedBlock],
+        change: &Arc<Change>,
+        entries: usize,
+    ) -> Option<BTreeSet<usize>> {
+        let mut unused: BTreeSet<usize> = (0..entries).collect();
+        for block in blocks {
+            if unused.is_empty() {
+                break;
+            }
+            let census = self.get(bucket, &block.meta, change).await?;
+            unused.retain(|entry| !census.entries.contains(entry));
+        }
+        Some(unused).filter(|_| !blocks.is_empty())
+    }
+}
+
+impl Loss {
+    /// A sentence for people.
+    pub(crate) fn text(&self) -> String {
+        let Loss { series, blocks, uncounted_blocks, .. } = self;
+        // Four digits at most.
+        let unit = 1 << (self.bytes.max(1).ilog2().saturating_sub(3) / 10 * 10);
+        let size = config::ByteSize(i64::try_from(self.bytes / unit * unit).unwrap_or(i64::MAX));
+        let counted = match blocks {
+            0 => "No stored series is removed by that.".to_owned(),
+            _ => format!("That removes at least {series} series and about {size} from {blocks} blocks."),
+        };
+        match uncounted_blocks {
+            0 => counted,
+            _ if *blocks == 0 => format!("What that removes from {uncounted_blocks} blocks is not counted yet."),
+            _ => format!("{counted} {uncounted_blocks} more blocks are not counted yet."),
+        }
+    }
+}

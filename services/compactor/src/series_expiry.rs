@@ -1,0 +1,183 @@
+//! Follows `retention_by_series`: keeps its lists in the bucket, and writes blocks anew without their expired series.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use block::BlockMeta;
+use bucket::{RetentionLists, SeriesRetentions, tenant_of};
+use compaction::Job;
+use model::{DurationMs, Labels, TimestampMs};
+use storage::chain;
+use tenants::TenantsFile;
+use tracing::{info, warn};
+use ulid::Ulid;
+
+use crate::census::{Censuses, Change};
+use crate::compactor::View;
+use crate::retention::{Ages, Times};
+use crate::schedule::{Schedule, age};
+use crate::{Compactor, Error, grace};
+
+/// Time for which a step of a round opens blocks to count their series. The next round continues.
+pub(crate) const COUNTING_TIME: Duration = Duration::from_secs(60);
+
+/// What a compactor remembers of the lists between rounds.
+#[derive(Default)]
+pub(crate) struct SeriesState {
+    /// The bucket had no lists in the last round.
+    is_unused: bool,
+    /// What could not be written. A full disk must not stop the deletions that make room.
+    unwritten: Option<SeriesRetentions>,
+    pub(crate) censuses: Censuses,
+}
+
+/// The retention by series in a round. It is empty, except in the compactor that deletes blocks.
+#[derive(Default)]
+pub(crate) struct SeriesAges {
+    pub(crate) lists: SeriesRetentions,
+    /// For each tenant of `lists`.
+    pub(crate) changes: BTreeMap<String, Arc<Change>>,
+    /// Ages count back from it.
+    newest: TimestampMs,
+    /// The cluster uses lists, and this process has no tenants file.
+    pub(crate) lacks_file: bool,
+}
+
+/// The series that a merge leaves out.
+pub(crate) struct ExpiredSeries {
+    change: Arc<Change>,
+    /// Of the youngest of the blocks.
+    age: DurationMs,
+    /// See [`Schedule::expired_id`].
+    pub(crate) id: u64,
+}
+
+impl ExpiredSeries {
+    pub(crate) fn contains(&self, labels: &Labels) -> bool {
+        self.change.in_force.retention(labels) <= self.age
+    }
+}
+
+impl View {
+    /// The age at which whole blocks of a tenant are deleted; `None` is never.
+    pub(crate) fn longest_retention(&self, ages: &Ages, tenant: &str) -> Option<DurationMs> {
+        match self.series.changes.get(tenant) {
+            Some(change) => change.in_force.longest(),
+            None => ages.retention(tenant, &self.policy),
+        }
+    }
+}
+
+impl Compactor {
+    /// Determines the lists in force, and puts them into `view`. Returns `ages`, unless nothing may expire.
+    pub(crate) async fn follow_series(&mut self, view: &mut View, ages: Ages) -> Result<Ages, Error> {
+        let is_wanted = view.policy.expires_series || view.tenants.has_retention_by_series();
+        if self.series.is_unused && !is_wanted {
+            return Ok(ages);
+        }
+        let before = self.read_lists(&view.tenants).await?;
+        self.series.is_unused = before.tenants.is_empty() && !is_wanted;
+        // After a start, tenants are unknown for a moment. That must not start the day of grace anew.
+        let is_unknown = matches!(ages, Ages::Unknown);
+        if self.series.is_unused || (is_unknown && !self.tenancy.is_unknown_for_long(view.now)) {
+            return Ok(ages);
+        }
+        let no_file = TenantsFile::default();
+        let file: &TenantsFile = if is_unknown { &no_file } else { &view.tenants };
+        let times = Times { settled: view.now, latest: view.now.max((self.config.wall_clock)()) };
+        let lists = grace::follow(&before, file, &view.policy, &ages, times);
+        self.write_lists(&before, &lists).await;
+        if file.tenants.is_empty() {
+            view.series.lacks_file = !is_unknown;
+            return Ok(Ages::Unknown);
+        }
+        for (tenant, of_tenant) in &lists.tenants {
+            let in_force = Schedule::new(of_tenant, ages.retention(tenant, &view.policy), &view.policy);
+            let current = RetentionLists { current: of_tenant.current.clone(), earlier: Vec::new() };
+            let wanted = Schedule::new(&current, view.policy.retention_of_tenant(file, tenant), &view.policy);
+            view.series.changes.insert(tenant.clone(), Arc::new(Change { in_force, wanted }));
+        }
+        let ends = view.metas.values().filter(|meta| self.expires(view, meta)).map(|meta| meta.max_time);
+        view.series.newest = TimestampMs(ends.max().unwrap_or(i64::MIN)).min(view.now);
+        view.series.lists = lists;
+        self.series.censuses.retain(|ulid| view.listed.contains_key(ulid));
+        Ok(ages)
+    }
+
+    /// Another compactor deletes blocks, and may change the lists.
+    pub(crate) fn leave_series(&mut self) {
+        self.series = SeriesState::default();
+        self.config.progress.set_series_problems(Vec::new());
+    }
+
+    async fn read_lists(&self, file: &TenantsFile) -> Result<SeriesRetentions, Error> {
+        if let Some(unwritten) = &self.series.unwritten {
+            return Ok(unwritten.clone());
+        }
+        match self.bucket().series_retentions(&self.config.cluster).await {
+            Err(e @ bucket::Error::Json { .. }) => {
+                warn!(error = chain(&e), "retention_by_series takes effect anew after a day");
+                Ok(grace::unknown(file))
+            }
+            read => Ok(read?.unwrap_or_default()),
+        }
+    }
+
+    async fn write_lists(&mut self, before: &SeriesRetentions, lists: &SeriesRetentions) {
+        if before == lists && self.series.unwritten.is_none() {
+            return;
+        }
+        for (tenant, of_tenant) in lists.tenants.iter().filter(|(name, new)| before.tenants.get(*name) != Some(*new)) {
+            let earlier_lists = of_tenant.earlier.len();
+            info!(tenant, earlier_lists, "retention_by_series is in force; earlier lists hold for a day");
+        }
+        let written = self.bucket().set_series_retentions(&self.config.cluster, lists).await;
+        if let (Err(e), None) = (&written, &self.series.unwritten) {
+            warn!(error = chain(e), "note retention_by_series failed, and is tried again");
+        }
+        self.series.unwritten = written.err().map(|_| lists.clone());
+    }
+
+    /// The series that have expired in all of these blocks of one tenant. `None` if there can be none.
+    pub(crate) fn expired_series(&self, view: &View, metas: &[Arc<BlockMeta>]) -> Option<ExpiredSeries> {
+        let change = view.series.changes.get(tenant_of(metas.first()?))?.clone();
+        let age = metas.iter().map(|meta| age(meta, view.series.newest)).min()?;
+        let id = change.in_force.expired_id(age)?;
+        let is_own =
+            |meta: &Arc<BlockMeta>| self.is_own(meta) && !bucket::foreign_labels(meta) && !bucket::is_downsampled(meta);
+        (view.policy.expires_series && metas.iter().all(is_own)).then_some(ExpiredSeries { change, age, id })
+    }
+
+    /// Whether the file has been reloaded during this round. A longer retention in it must hold at once.
+    pub(crate) fn has_new_file(&self, view: &View) -> bool {
+        !Arc::ptr_eq(&view.tenants, &self.config.tenants.current())
+    }
+
+    /// Writes blocks anew that have expired series, and begins no further one after `until`. Returns false if there is
+    /// none.
+    pub(crate) async fn remove_expired_series(&mut self, view: &View, until: TimestampMs) -> Result<bool, Error> {
+        // If such a block were emptied and deleted, its sources would be read again.
+        let has_sources_left: BTreeSet<&Ulid> = (view.superseded.iter())
+            .filter(|(source, _)| view.metas.get(source).is_some_and(|source| self.expires(view, source)))
+            .map(|(_, merged)| merged)
+            .collect();
+        let bucket = self.bucket().clone();
+        let mut has_rewritten = false;
+        self.series.censuses.allow(COUNTING_TIME);
+        for meta in view.metas.values().filter(|meta| !has_sources_left.contains(&meta.ulid)) {
+            let Some(expired) = self.expired_series(view, std::slice::from_ref(meta)) else { continue };
+            if bucket::expired_series(meta) == Some(expired.id) || !self.can_rewrite(view, meta) {
+                continue;
+            }
+            let census = self.series.censuses.get(&bucket, meta, &expired.change).await;
+            if census.is_some_and(|census| census.has_expired(expired.age)) {
+                has_rewritten |= self.run_job(view, Job { window: meta.range(), blocks: vec![meta.clone()] }).await?;
+            }
+            if self.has_new_file(view) || (has_rewritten && (self.config.clock)() >= until) {
+                break;
+            }
+        }
+        Ok(has_rewritten)
+    }
+}

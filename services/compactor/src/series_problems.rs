@@ -1,0 +1,104 @@
+//! Announces what `retention_by_series` is going to remove, and names entries without an effect.
+
+use std::collections::BTreeMap;
+
+use health::Problem;
+use model::{TenantId, TimestampMs, date};
+
+use crate::Compactor;
+use crate::compactor::View;
+use crate::preview::Holdings;
+use crate::retention::Ages;
+use crate::series_expiry::COUNTING_TIME;
+
+const SUSPENDED: &str = "NarthexRetentionSuspended";
+const KEY: &str = "retention_by_series";
+
+impl Compactor {
+    /// Only the compactor that deletes blocks calls it.
+    pub(crate) async fn announce_series(&mut self, view: &View, ages: &Ages, holdings: &Holdings) {
+        let mut problems = Vec::from_iter(suspension(view));
+        if view.policy.expires_series {
+            self.series.censuses.allow(COUNTING_TIME);
+            problems.extend(self.shortened(view, ages, holdings).await);
+            problems.extend(self.unused(view, holdings).await);
+        }
+        self.config.progress.set_series_problems(problems);
+    }
+
+    async fn shortened(&mut self, view: &View, ages: &Ages, holdings: &Holdings) -> Vec<Problem> {
+        let mut problems = Vec::new();
+        for (tenant, lists) in &view.series.lists.tenants {
+            let mut ends: Vec<i64> = lists.earlier.iter().map(|list| list.until).collect();
+            if let Ages::ByTenant(retentions) = ages {
+                ends.extend(retentions.tenants.get(tenant).and_then(|of| of.pending).map(|pending| pending.from));
+            }
+            let (Some(first), Some(last)) = (ends.iter().min(), ends.iter().max()) else { continue };
+            let (Some(change), Some(id)) = (view.series.changes.get(tenant), TenantId::new(tenant)) else { continue };
+            let blocks = holdings.blocks_of(tenant);
+            if blocks.is_empty() {
+                continue;
+            }
+            let loss = self.series.censuses.loss(&holdings.bucket, blocks, change, TimestampMs(*last)).await;
+            let name = view.tenants.name(&id);
+            let from = date::format(TimestampMs(first - first % 1000));
+            let description = format!(
+                "The retention by series of tenant {name} changes, and may get shorter at {from}. {}",
+                loss.text()
+            );
+            let advice = "If that is a mistake, correct --tenants.file before then.";
+            let problem = if loss.blocks + loss.uncounted_blocks == 0 { Problem::info } else { Problem::warning };
+            problems.push(problem("NarthexSeriesRetentionShortened", name, description, advice));
+        }
+        problems
+    }
+
+    /// An entry of `defaults` is in use if any tenant uses it.
+    async fn unused(&mut self, view: &View, holdings: &Holdings) -> Vec<Problem> {
+        let mut is_unused = BTreeMap::new();
+        for (id, tenant) in &view.tenants.tenants {
+            let blocks = holdings.blocks_of(id.as_str());
+            let Some(change) = view.series.changes.get(id.as_str()) else { continue };
+            if blocks.is_empty() || view.tenants.retention_by_series(id).is_none() {
+                continue;
+            }
+            let entries = &tenant.retention_by_series;
+            let unused = self.series.censuses.unused_entries(&holdings.bucket, blocks, change, entries.len()).await;
+            for (index, entry) in entries.iter().enumerate().filter(|(_, entry)| entry.hidden_by.is_none()) {
+                *is_unused.entry((entry.line, &entry.selector)).or_insert(true) &=
+                    unused.as_ref().is_some_and(|unused| unused.contains(&index));
+            }
+        }
+        let problem = |(line, selector): (usize, &String)| {
+            let description =
+                format!("The entry in line {line} of --tenants.file decides for no stored series: {selector}");
+            let advice = "Check its selector, and the entries before it. Series of the last hours do not count yet.";
+            Problem::warning("NarthexSeriesRetentionUnused", format!("line {line}: {selector}"), description, advice)
+        };
+        is_unused.into_iter().filter(|(_, is_unused)| *is_unused).map(|(entry, _)| problem(entry)).collect()
+    }
+}
+
+fn suspension(view: &View) -> Option<Problem> {
+    let (description, advice) = if view.series.lacks_file {
+        (
+            "No block expires by age: the cluster uses retention_by_series, and this process has no --tenants.file.",
+            "Give it the file of the cluster. If no list is wanted any more, a file with `enabled: false` will do.",
+        )
+    } else if !view.tenants.has_retention_by_series() {
+        return None;
+    } else if !view.policy.expires_series {
+        (
+            "All series are kept for the longest retention, until the feature retention-by-series is enabled.",
+            "/api/v1/status/cluster says under features what it waits for.",
+        )
+    } else if !view.policy.merges {
+        (
+            "All series are kept for the longest retention, because this process rewrites no blocks.",
+            "Give it --objstore.compact, unless another program merges the bucket.",
+        )
+    } else {
+        return None;
+    };
+    Some(Problem::warning(SUSPENDED, KEY, description, advice))
+}

@@ -1,0 +1,232 @@
+//! `retention_by_series`: what goes, when, and what is said before.
+
+use ::tenants::TenantsFile;
+use axum::body::Body;
+use axum::http::Request;
+use health::{Problem, Severity};
+use tower::ServiceExt;
+
+use super::*;
+
+pub(super) const DAY: i64 = 24 * HOUR;
+const ALL: [&[i64]; 2] = [&[0, 4, 12, 30], &[0, 4, 12, 30]];
+const SHORT: &str = r#"{match: '{n="of group 0"}', retention: 3d}"#;
+const LONG: &str = r#"{match: '{n="both"}', retention: 20d}"#;
+
+/// The cluster keeps ten days.
+pub(super) fn ten_days() -> Policy {
+    Policy { retention: Some(DurationMs(10 * DAY)), expires_series: true, ..policy() }
+}
+
+fn keep_all() -> Policy {
+    Policy { retention: None, ..ten_days() }
+}
+
+fn file(entries: &[&str]) -> TenantsFile {
+    config::tenants::parse_tenants(&format!("defaults:\n  retention_by_series: [{}]", entries.join(",")), "").unwrap()
+}
+
+impl Place {
+    /// Blocks that are 0, 4, 12 and 30 days older than the newest.
+    async fn with_month() -> Place {
+        let mut place = Place::new();
+        for age in ALL[0] {
+            place.put(cut((32 - age) * 24, 0)).await;
+        }
+        place.now.store(32 * DAY + 2 * HOUR, Ordering::SeqCst);
+        place
+    }
+
+    /// After some hours, a new compactor with this file does what is due.
+    async fn follow(&self, hours: i64, file: TenantsFile, policy: Policy) -> (Vec<Problem>, Metrics) {
+        self.now.fetch_add(hours * HOUR, Ordering::SeqCst);
+        self.tenants.set(Arc::new(file));
+        let at_once = Policy { merged_delay: DurationMs::ZERO, expired_delay: DurationMs::ZERO, ..policy };
+        let (mut compactor, metrics) = self.compactor(self.bucket(), "a", at_once);
+        while compactor.run_round().await.unwrap() {}
+        (compactor.config.progress.retention_problems(), metrics)
+    }
+
+    /// The ages in days of the samples of `both` and of `of group 0`. An answer has no warning.
+    async fn ages(&self) -> [Vec<i64>; 2] {
+        let blocks = self.blocks().await;
+        assert!(blocks.missing(&TenantId::anonymous(), TimeRange::new(TimestampMs(0), TimestampMs::MAX)).is_empty());
+        let found = read(&blocks).await.0;
+        ["both", "of group 0"].map(|n| {
+            let times = found.get(n).into_iter().flat_map(BTreeMap::keys);
+            let mut ages: Vec<i64> = times.rev().map(|t| 32 - t / DAY).collect();
+            ages.dedup();
+            ages
+        })
+    }
+}
+
+fn names(problems: &[Problem]) -> Vec<&str> {
+    problems.iter().map(|problem| problem.name.as_str()).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_longer_retention_holds_at_once_and_a_shorter_one_a_day_after_it_was_announced() {
+    let place = Place::with_month().await;
+    let (problems, _) = place.follow(0, file(&[SHORT, LONG]), ten_days()).await;
+    assert_eq!(place.ages().await, [vec![0, 4, 12], vec![0, 4]]);
+    let [Problem { severity: Severity::Warning, description, .. }] = &problems[..] else { panic!("{problems:?}") };
+    assert!(description.contains("at 1970-02-03T02:00:00Z. That removes at least 1 series and about"), "{description}");
+    assert!(description.ends_with("B from 1 blocks."), "{description}");
+    place.follow(23, file(&[SHORT, LONG]), ten_days()).await;
+    assert_eq!(place.ages().await, [vec![0, 4, 12], vec![0, 4]]);
+    let (problems, metrics) = place.follow(1, file(&[SHORT, LONG]), ten_days()).await;
+    assert_eq!((place.ages().await, problems), ([vec![0, 4, 12], vec![0]], vec![]));
+    assert_eq!(metrics.merges.get(), 1, "a block without expired series stays as it is");
+    assert_eq!(place.follow(1, file(&[SHORT, LONG]), ten_days()).await.1.merges.get(), 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_change_that_is_taken_back_within_a_day_removes_a_series() {
+    let first = "{match: m, retention: 0s}";
+    let right = || file(&[first, SHORT]);
+    let place = Place::with_month().await;
+    place.follow(0, right(), ten_days()).await;
+    let mistakes = [file(&[SHORT, first]), file(&[SHORT]), file(&[]), file(&["{match: m, retention: 1d}"])];
+    // Twice, because the time of the first mistake must not count for the second.
+    for mistake in mistakes.iter().flat_map(|mistake| [mistake, mistake]) {
+        for hours in [25, 23] {
+            let (problems, _) = place.follow(hours, mistake.clone(), ten_days()).await;
+            assert_eq!(names(&problems)[0], "NarthexSeriesRetentionShortened");
+            assert_eq!(problems[0].severity, Severity::Warning);
+        }
+        place.follow(0, right(), ten_days()).await;
+        assert_eq!(place.ages().await, ALL, "{mistake:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn all_series_have_the_longest_retention_until_a_day_after_the_feature_is_enabled() {
+    let place = Place::with_month().await;
+    for hours in [0, 100] {
+        let (problems, _) =
+            place.follow(hours, file(&[SHORT, LONG]), Policy { expires_series: false, ..ten_days() }).await;
+        assert_eq!(names(&problems), ["NarthexRetentionSuspended"]);
+    }
+    for (hours, of_group) in [(0, vec![0, 4, 12]), (23, vec![0, 4, 12]), (1, vec![0])] {
+        place.follow(hours, file(&[SHORT, LONG]), ten_days()).await;
+        assert_eq!(place.ages().await, [vec![0, 4, 12], of_group]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_compactor_without_the_file_deletes_nothing_by_age_once_the_feature_is_enabled() {
+    let place = Place::with_month().await;
+    for hours in [0, 100] {
+        let (problems, _) = place.follow(hours, TenantsFile::default(), ten_days()).await;
+        assert_eq!(names(&problems), ["NarthexRetentionSuspended"]);
+    }
+    place.follow(0, file(&[]), ten_days()).await;
+    assert_eq!(place.ages().await, ALL);
+    place.follow(24, file(&[]), ten_days()).await;
+    assert_eq!(place.ages().await, [[0, 4], [0, 4]]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_damaged_note_of_the_lists_starts_the_day_again() {
+    let place = Place::with_month().await;
+    let key = Key::from(format!("closed/{CLUSTER}/retention-by-series.json"));
+    place.objects.put(&key, "{".into()).await.unwrap();
+    place.follow(0, file(&[SHORT]), ten_days()).await;
+    assert_eq!(place.ages().await, ALL);
+    place.follow(24, file(&[SHORT]), ten_days()).await;
+    assert_eq!(place.ages().await, [vec![0, 4], vec![0]]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reload_during_a_rewrite_discards_it() {
+    let place = Place::with_month().await;
+    place.follow(0, file(&[SHORT]), keep_all()).await;
+    place.now.fetch_add(DAY, Ordering::SeqCst);
+    let (mut compactor, _) = place.compactor(place.bucket(), "a", keep_all());
+    let tenants = place.tenants.clone();
+    // The compactor asks for the wall clock after it has taken the file for the round.
+    compactor.config.wall_clock = Arc::new(move || {
+        tenants.set(Arc::new(file(&[])));
+        TimestampMs::MIN
+    });
+    while compactor.run_round().await.unwrap() {}
+    assert_eq!(place.ages().await, ALL);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn blocks_of_other_systems_and_tenants_are_not_changed_and_an_emptied_block_is_noted() {
+    let mut place = Place::with_month().await;
+    let own = place.names().await;
+    let foreign = place.put(Cut { cluster: "another", ..cut(0, 0) }).await;
+    place.tenant = "other".to_owned();
+    let of_other = place.put(cut(0, 0)).await;
+    for hours in [0, 24] {
+        let policy = Policy { expiring: ExpiryScope::All, ..keep_all() };
+        place.follow(hours, file(&["{match: m, retention: 3d}"]), policy).await;
+    }
+    assert_eq!(place.names().await, [own[0], foreign, of_other]);
+    assert!(place.bucket().is_deleted_on_purpose(CLUSTER, "anonymous", own[1], 0).await.unwrap());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_size_limit_deletes_whole_blocks_whatever_the_entries_say() {
+    let place = Place::with_month().await;
+    let largest = place.bucket().inventory().await.unwrap().values().map(|listed| listed.bytes).max().unwrap();
+    let policy = Policy { retention_bytes: Some(2 * largest), ..ten_days() };
+    place.follow(0, file(&["{match: m, retention: 0s}"]), policy).await;
+    assert_eq!(place.ages().await, [[0, 4], [0, 4]]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_block_is_rewritten_once_for_each_retention_and_what_is_left_is_merged_further() {
+    let mut place = Place::new();
+    let mut merges = 0;
+    for hour in (0..13 * 24).step_by(8) {
+        place.put(cut(hour, 0)).await;
+        place.now.store((hour + 2) * HOUR, Ordering::SeqCst);
+        merges += place.follow(0, file(&[SHORT]), keep_all()).await.1.merges.get();
+    }
+    let mut metas = place.blocks().await.metas();
+    metas.sort_by_key(|meta| meta.min_time);
+    let hours: Vec<i64> = metas.iter().map(|meta| (meta.max_time - meta.min_time) / HOUR).collect();
+    assert_eq!(hours, [[186].as_slice(), &[2; 15]].concat());
+    assert_eq!(merges, 30 + 4 + 1, "blocks of 3 days and more, windows of 2 days, and one of 8");
+    assert_eq!((metas[0].stats.num_series, bucket::expired_series(&metas[0]).is_some()), (1, true));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_entry_that_decides_for_no_series_is_a_problem() {
+    let place = Place::with_month().await;
+    let entries = [LONG, r#"{match: '{n=~"bo.+"}', retention: 1y}"#, "{match: typo, retention: 1y}", SHORT];
+    let (problems, _) = place.follow(0, file(&entries), keep_all()).await;
+    let unused = problems.iter().filter(|problem| problem.name == "NarthexSeriesRetentionUnused");
+    let subjects: Vec<&str> = unused.map(|problem| problem.subject.as_str()).collect();
+    assert_eq!(subjects, ["line 2: typo", r#"line 2: {n=~"bo.+"}"#]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_preview_counts_what_a_list_would_remove_and_changes_nothing() {
+    let place = Place::with_month().await;
+    let (mut compactor, _) = place.compactor(place.bucket(), "a", Policy { expires_series: false, ..keep_all() });
+    let routes = compactor.config.progress.routes();
+    let ask = async |selector: &str| {
+        let entries =
+            [selector, "typo"].map(|selector| serde_json::json!({"match": selector, "retention_ms": 6 * DAY}));
+        let body = serde_json::json!({"tenant": "anonymous", "retention_by_series": entries}).to_string();
+        let request = Request::post("/api/v1/status/retention").body(Body::from(body)).unwrap();
+        let response = routes.clone().oneshot(request).await.unwrap();
+        let status = response.status().as_u16();
+        let body = axum::body::to_bytes(response.into_body(), usize::MAX).await.unwrap();
+        (status, serde_json::from_slice::<serde_json::Value>(&body).unwrap()["data"].take())
+    };
+    assert_eq!(ask("m").await.0, 503);
+    compactor.run_round().await.unwrap();
+    let keys = place.keys().await;
+    for (selector, series) in [("m", 2), (r#"{n="both"}"#, 1)] {
+        let (status, data) = ask(selector).await;
+        assert_eq!((status, data["series"].as_u64(), data["blocks"].as_u64()), (200, Some(series), Some(2)), "{data}");
+        assert!(data["bytes"].as_u64() > Some(0) && data["unusedEntries"] == serde_json::json!([1]), "{data}");
+    }
+    assert_eq!((ask("{").await.0, ask("").await.0, place.keys().await), (400, 400, keys));
+}
