@@ -37,10 +37,12 @@ pub enum Feature {
     HaPairs = 10,
     /// The bucket may have Parquet blocks, and stores send their chunks as they are.
     ParquetBlocks = 12,
+    /// Compactors remove series by `retention_by_series`, and keep blocks for its longest retention.
+    RetentionBySeries = 13,
 }
 
 impl Feature {
-    pub const ALL: [Feature; 11] = [
+    pub const ALL: [Feature; 12] = [
         Feature::NodeVersions,
         Feature::Rules,
         Feature::Compaction,
@@ -52,6 +54,7 @@ impl Feature {
         Feature::Tenants,
         Feature::HaPairs,
         Feature::ParquetBlocks,
+        Feature::RetentionBySeries,
     ];
 
     /// The name in API responses and messages.
@@ -68,6 +71,7 @@ impl Feature {
             Feature::Tenants => "tenants",
             Feature::HaPairs => "ha-pairs",
             Feature::ParquetBlocks => "parquet-blocks",
+            Feature::RetentionBySeries => "retention-by-series",
         }
     }
 
@@ -103,8 +107,11 @@ impl Features {
     };
 
     /// Features that are enabled only when the tenants file or a flag of a node asks for them.
-    pub const ON_DEMAND: Features =
-        Features(0).with(Feature::Tenants).with(Feature::HaPairs).with(Feature::ParquetBlocks);
+    pub const ON_DEMAND: Features = Features(0)
+        .with(Feature::Tenants)
+        .with(Feature::HaPairs)
+        .with(Feature::ParquetBlocks)
+        .with(Feature::RetentionBySeries);
 
     /// Features that are enabled as soon as all nodes can read them.
     pub const AUTOMATIC: Features = Features::ALL.except(Features::ON_DEMAND);

@@ -18,6 +18,7 @@ use ulid::Ulid;
 use crate::compactor::View;
 use crate::merging::SETTLED_AFTER;
 use crate::progress::FormatReport;
+use crate::series_expiry::ExpiredSeries;
 use crate::{Compactor, Error};
 
 /// The way back leaves this part of the retention's size to new samples, so that the operator has time to raise it.
@@ -106,6 +107,7 @@ impl Compactor {
         &mut self,
         view: &View,
         inputs: Vec<Arc<BlockMeta>>,
+        expired: Option<ExpiredSeries>,
     ) -> Result<Option<BlockMeta>, Error> {
         let has_parquet = inputs.iter().any(|meta| meta.format() == Format::Parquet);
         let format = match view.policy.usable_format() {
@@ -114,11 +116,11 @@ impl Compactor {
             Some(Format::Prometheus) | None if has_parquet => Format::Parquet,
             Some(Format::Prometheus) | None => Format::Prometheus,
         };
-        let mut written = self.write_merged(inputs.clone(), format).await;
+        let mut written = self.write_merged(inputs.clone(), format, expired.clone()).await;
         let failure = failure_of_parquet(format, &written);
         if let Some(error) = &failure {
             error!(error, "the Parquet block differs from its inputs, so a Prometheus block is written");
-            written = self.write_merged(inputs.clone(), Format::Prometheus).await;
+            written = self.write_merged(inputs.clone(), Format::Prometheus, expired).await;
         }
         let Some(meta) = written? else { return Ok(None) };
         if has_parquet && meta.format() == Format::Prometheus {

@@ -8,13 +8,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use block::{Block, BlockMeta, Format};
 use bucket::{BegunUpload, may_pass, tenant_of};
-use compaction::{Candidate, Job, Limits, Merge, MergeError, length_max, plan};
+use compaction::{Candidate, Job, Limits, Merge, MergeError, plan};
 use model::{DurationMs, Labels, TimestampMs};
 use tracing::{info, warn};
 use ulid::Ulid;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::compactor::View;
+use crate::series_expiry::ExpiredSeries;
 use crate::sparing::AppliedDeletions;
 use crate::{Compactor, Error};
 
@@ -106,7 +107,7 @@ impl Compactor {
         let is_merged = !is_excluded && is_readable && is_raw && self.is_own(meta);
         let partitions = || bucket::partitions(meta).filter(|list| !list.is_all()).map(|list| list.ids().to_vec());
         // A merge deletes nothing, so a shorter retention counts at once.
-        let length_max = length_max(view.policy.retention_of_tenant(&view.tenants, tenant_of(meta)));
+        let length_max = view.policy.window_max(&view.tenants, meta, view.now);
         let bytes = view.prometheus_bytes(meta);
         is_merged.then(|| Candidate { meta: meta.clone(), bytes, partitions: partitions(), length_max })
     }
@@ -116,7 +117,10 @@ impl Compactor {
         self.prepare_scratch(bytes)?;
         let blocks: Vec<Ulid> = job.blocks.iter().map(|meta| meta.ulid).collect();
         let sources: BTreeSet<Ulid> = job.blocks.iter().flat_map(|meta| bucket::sources(meta)).copied().collect();
-        let merged = match self.write_in_format(view, job.blocks).await {
+        let expired = self.expired_series(view, &job.blocks);
+        let removes_series = expired.is_some();
+        let merged = match self.write_in_format(view, job.blocks, expired).await {
+            Ok(_) if removes_series && self.has_new_file(view) => return Ok(()),
             Ok(merged) => merged,
             Err(Error::Merge(e)) if damaged_block(&e).is_some() || e.is_too_large() => {
                 self.config.metrics.failed_merges.inc();
@@ -168,10 +172,12 @@ impl Compactor {
         &self,
         metas: Vec<Arc<BlockMeta>>,
         format: Format,
+        expired: Option<ExpiredSeries>,
     ) -> Result<Option<BlockMeta>, Error> {
         let bucket = self.bucket().clone();
         let folder = self.config.scratch.clone();
         let applied = AppliedDeletions::new(&self.config.cluster, &self.config.deletions.current(), &metas);
+        let applied = applied.without(expired);
         let series = self.config.metrics.merged_series.clone();
         let shown = self.config.progress.clone();
         let is_stopped = Arc::new(AtomicBool::new(false));

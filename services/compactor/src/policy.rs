@@ -5,7 +5,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use block::Format;
-use cluster::{Feature, Features};
+use cluster::{ClusterMap, Feature};
 use config::{ByteSize, StorageConfig};
 use model::DurationMs;
 
@@ -45,10 +45,11 @@ impl BlockLocation {
 }
 
 impl Policy {
-    /// With the value of `--compactor.format`, in a cluster that has `enabled` these features.
+    /// The policy with what the features of the cluster allow.
     #[must_use]
-    pub fn with_format(self, format: Option<Format>, enabled: Features) -> Policy {
-        Policy { format, allows_parquet: enabled.contains(Feature::ParquetBlocks), ..self }
+    pub fn with_features(self, map: &ClusterMap) -> Policy {
+        let expires_series = map.features().contains(Feature::RetentionBySeries);
+        Policy { expires_series, allows_parquet: map.features().contains(Feature::ParquetBlocks), ..self }
     }
 
     /// [`Policy::format`], unless it waits for its feature.
@@ -72,6 +73,7 @@ impl Policy {
             allows_parquet: false,
             small_window_bytes: small_window.as_limit().unwrap_or(0),
             retention: Some(time).filter(|time| *time > DurationMs::ZERO),
+            expires_series: false,
             retention_bytes: size.as_limit(),
             other_bytes: 0,
             kept_at_least: CLUSTER_RETENTION_MIN,
@@ -96,6 +98,7 @@ impl Policy {
             // One process reads all blocks.
             small_window_bytes: u64::MAX,
             retention: config.retention(),
+            expires_series: false,
             retention_bytes,
             other_bytes: if counts_disk { head_bytes(storage) } else { 0 },
             kept_at_least: DurationMs::ZERO,

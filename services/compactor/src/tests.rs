@@ -1,9 +1,11 @@
 //! Compactors on a bucket that can stop them at any step, and readers that count each sample.
 
 mod backups;
+mod by_series;
 mod formats;
 mod imports;
 mod lost_clusters;
+mod series_model;
 mod store;
 mod tenants;
 
@@ -43,6 +45,7 @@ fn policy() -> Policy {
         allows_parquet: true,
         small_window_bytes: 0,
         retention: None,
+        expires_series: false,
         retention_bytes: None,
         other_bytes: 0,
         kept_at_least: DurationMs::ZERO,

@@ -2,7 +2,6 @@
 
 use block::Format::{self, Parquet, Prometheus};
 use bucket::{Owner, imported_for};
-use cluster::Features;
 
 use super::*;
 
@@ -173,7 +172,7 @@ async fn only_settled_blocks_of_the_cluster_are_converted_and_only_with_the_flag
     let mut place = Place::with_history(Prometheus, &[0]).await;
     place.put(Cut { cluster: "another", ..cut(300, 0) }).await;
     place.put(cut(2000, 0)).await;
-    let waiting = policy().with_format(Some(Parquet), Features::default());
+    let waiting = to(Parquet).with_features(&ClusterMap::default());
     let (mut compactor, _) = place.compactor(place.bucket(), "a", waiting);
     assert!(!compactor.run_round().await.unwrap());
     assert_eq!(compactor.config.progress.wanted_features().to_string(), "parquet-blocks");
@@ -188,7 +187,7 @@ async fn only_settled_blocks_of_the_cluster_are_converted_and_only_with_the_flag
         compactor.config.progress.wanted_features().is_empty() && compactor.config.progress.status().formats.is_none()
     );
 
-    place.compact(policy().with_format(Some(Parquet), Features::ALL)).await;
+    place.compact(to(Parquet)).await;
     assert_eq!(place.formats().await, [Parquet, Prometheus, Prometheus]);
 }
 

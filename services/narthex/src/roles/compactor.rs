@@ -66,7 +66,7 @@ impl CompactorFlags {
     fn policy(&self) -> anyhow::Result<Policy> {
         let policy =
             Policy::of_cluster(self.retention.time(), self.retention.size, self.delete_delay, self.small_window)?;
-        Ok(Policy { keeps_deletions: self.keep_deletions, ..policy })
+        Ok(Policy { keeps_deletions: self.keep_deletions, format: self.formats.format, ..policy })
     }
 }
 
@@ -91,7 +91,8 @@ async fn start_role(node: &Node, flags: &CompactorFlags, values: FlagValues) -> 
         map: node.map.clone(),
         tenants: tenants.clone(),
         retention: Arc::new(move |tenant| Retention {
-            time: policy.retention_of_tenant(&file.current(), tenant),
+            time: policy.longest_retention(&file.current(), tenant),
+            time_min: policy.shortest_retention(&file.current(), tenant),
             bytes: policy.retention_bytes,
         }),
         stopped: node.stopped.clone(),
@@ -113,7 +114,6 @@ async fn start_role(node: &Node, flags: &CompactorFlags, values: FlagValues) -> 
     progress.report_to(node.metrics.health());
     let shown = progress.clone();
     let health = node.metrics.health().clone();
-    let format = flags.formats.format;
     let compact = async move {
         let cluster = tokio::select! {
             // Cancel-safe because both only wait.
@@ -128,7 +128,7 @@ async fn start_role(node: &Node, flags: &CompactorFlags, values: FlagValues) -> 
         let keeper = StateKeeper::new(blocks.clone(), cluster.to_string(), map.clone(), rulers, wall_clock);
         keeper.report_to(&health);
         tokio::spawn(wake_for_parquet(map.clone(), wake.clone()));
-        let enabled = map.clone();
+        let features = map.clone();
         let config = Config {
             blocks: blocks.clone(),
             scratch,
@@ -138,7 +138,7 @@ async fn start_role(node: &Node, flags: &CompactorFlags, values: FlagValues) -> 
             clock: Arc::new(move || clock.now()),
             wall_clock: Arc::new(server::clock::now),
             tenants,
-            policy: Arc::new(move || policy.with_format(format, enabled.borrow().features())),
+            policy: Arc::new(move || policy.with_features(&features.borrow())),
             deletions: Deletions::new(map.clone()),
             forget_deletions: Arc::new(move |ids| {
                 let reporter = reporter.clone();
@@ -155,7 +155,7 @@ async fn start_role(node: &Node, flags: &CompactorFlags, values: FlagValues) -> 
     let compacting = tokio::spawn(compact);
     let keeping_time = tokio::spawn(time.keep(node.stopped.clone()));
     Ok(RunningRole {
-        router: process_routes(values, None).merge(uploads).merge(backups),
+        router: process_routes(values, None).merge(uploads).merge(backups).merge(shown.routes()),
         status: Arc::new(move || RoleStatus {
             compactor: Some(shown.status()),
             wanted: shown.wanted_features(),
@@ -213,6 +213,13 @@ mod tests {
     fn deletions_are_kept_only_with_the_flag() {
         assert!(policy("--compactor.keep-deletions").unwrap().keeps_deletions);
         assert!(!policy("--log.level=info").unwrap().keeps_deletions);
+    }
+
+    #[test]
+    fn blocks_keep_their_format_unless_the_flag_names_one() {
+        assert_eq!(policy("--log.level=info").unwrap().format, None);
+        assert_eq!(policy("--compactor.format=parquet").unwrap().format, Some(compactor::Format::Parquet));
+        assert!(policy("--compactor.format=csv").is_err());
     }
 
     #[test]

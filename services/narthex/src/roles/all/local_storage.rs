@@ -211,8 +211,8 @@ impl LocalStorage {
             tenants: inputs.access.tenants().clone(),
             policy: Arc::new(move || {
                 let config = config.borrow().clone();
-                let enabled = map.borrow().features();
-                Policy::of_single_process(&config.storage, location, &storage).with_format(format, enabled)
+                Policy { format, ..Policy::of_single_process(&config.storage, location, &storage) }
+                    .with_features(&map.borrow())
             }),
             deletions: Deletions::new(self.control_plane.map()),
             forget_deletions: Arc::new(move |ids| {
@@ -278,7 +278,12 @@ fn retention(inputs: &StorageInputs<'_>) -> RetentionOfTenant {
         let config = config.borrow().clone();
         let policy = Policy::of_single_process(&config.storage, location, &storage);
         let bytes = policy.retention_bytes.map(|bytes| bytes.saturating_sub(policy.other_bytes));
-        Retention { time: policy.retention_of_tenant(&tenants.current(), tenant), bytes }
+        let file = tenants.current();
+        Retention {
+            time: policy.longest_retention(&file, tenant),
+            time_min: policy.shortest_retention(&file, tenant),
+            bytes,
+        }
     })
 }
 
