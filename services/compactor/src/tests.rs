@@ -3,6 +3,7 @@
 mod backups;
 mod imports;
 mod lost_clusters;
+mod skeletons;
 mod store;
 mod tenants;
 

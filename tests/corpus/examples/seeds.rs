@@ -42,6 +42,7 @@ fn main() -> anyhow::Result<()> {
     remote_write_2()?;
     scraped_messages()?;
     segments()?;
+    skeletons()?;
     taken_over()
 }
 
@@ -222,6 +223,22 @@ fn blocks() -> anyhow::Result<()> {
         IndexHeader::write(&LocalBlock::new(&folder), &header)?;
         put_with_damage("block_header", name, &fs::read(&header)?)?;
         put("block_meta", &format!("of_{name}"), &fs::read(folder.join("meta.json"))?)?;
+    }
+    Ok(())
+}
+
+fn skeletons() -> anyhow::Result<()> {
+    for (name, divisor) in [("decimals", 10.0), ("floats", 7.0)] {
+        let samples: Vec<(i64, f64)> = (0..360).map(|i| (i * 15_000 + i % 5, (i % 200) as f64 / divisor)).collect();
+        let chunks: Vec<Chunk> = samples.chunks(120).map(chunk).collect();
+        put_with_damage("chunkenc_skeleton", name, &storage::SkeletonBuilder::default().build(&chunks)[0].data)?;
+        let dir = tempfile::tempdir()?;
+        let path = dir.path().join("skeletons");
+        let disk: Arc<dyn block::Directory> = Arc::new(LocalDirectory);
+        let mut writer = block::SkeletonWriter::create(&disk, path.clone(), block_ulid())?;
+        (3..5).try_for_each(|series| writer.add_series(block::SeriesRef(series), &chunks))?;
+        writer.finish()?;
+        put_with_damage("block_skeletons", name, &fs::read(path)?)?;
     }
     Ok(())
 }

@@ -60,6 +60,7 @@ mod rules_api;
 mod scrape;
 mod series_limits;
 mod sighup;
+mod skeletons;
 mod slow_bucket;
 mod start_pages;
 mod takeover;

@@ -1,5 +1,6 @@
 //! Runs the upstream scripts, and tests the runner itself.
 
+mod skeletons;
 mod tasks;
 
 use std::io::Write as _;

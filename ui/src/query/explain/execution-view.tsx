@@ -46,6 +46,7 @@ export function ExecutionView({ execution, usesCache, isRunning, onUsesCache, on
         <p class="summary" role="status">
           <b>{formatCount(rows.length, 'task')}</b> in {formatElapsed(execution.seconds * 1000)}.{' '}
           {usesCache !== undefined && describeReuse(execution)}
+          {describeSkeletons(execution)}
         </p>
         <span class="space" />
         {usesCache !== undefined && (
@@ -79,6 +80,11 @@ export function ExecutionView({ execution, usesCache, isRunning, onUsesCache, on
 function describeReuse({ steps, reusedSteps, cacheReason }: Execution): string {
   if (reusedSteps) return `${formatInteger(reusedSteps)} of ${formatCount(steps, 'step')} came from the result cache.`;
   return `All ${formatCount(steps, 'step')} were computed${cacheReason ? `: ${cacheReason}` : ''}.`;
+}
+
+function describeSkeletons({ skeletonShare, skeletonReason }: Execution): string {
+  if (skeletonShare) return ` Skeletons stood for ${Math.ceil(skeletonShare * 100)}% of the samples.`;
+  return skeletonReason ? ` No skeletons: ${skeletonReason}.` : '';
 }
 
 function TaskDetails({ row }: { row: Row }) {

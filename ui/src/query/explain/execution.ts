@@ -6,6 +6,9 @@ export interface Execution {
   reusedSteps: number;
   /** Why no step came from the result cache. */
   cacheReason: string | null;
+  /** The share of samples for which skeletons stood, from 0 to 1. Older servers lack it. */
+  skeletonShare?: number;
+  skeletonReason?: string | null;
   slices: Slice[];
 }
 
