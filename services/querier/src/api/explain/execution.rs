@@ -32,7 +32,8 @@ pub(super) async fn execution(
     let seconds = (evaluated.timings.preparation + evaluated.timings.evaluation).as_secs_f64();
     let slices = trace.slices();
     let skeleton_share = evaluated.result.stats.skeleton_share();
-    let why_no_skeletons = slices.first().map_or("the result cache has all steps", |slice| slice.why_no_skeletons);
+    let longest = slices.iter().max_by_key(|slice| slice.steps);
+    let why_no_skeletons = longest.map_or("the result cache has all steps", |slice| slice.why_no_skeletons);
     let slices: Vec<Value> = slices.iter().map(slice_json).collect();
     let execution = json!({
         "seconds": seconds,
