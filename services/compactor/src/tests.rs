@@ -6,6 +6,7 @@ mod formats;
 mod imports;
 mod lost_clusters;
 mod series_model;
+mod skeletons;
 mod store;
 mod tenants;
 

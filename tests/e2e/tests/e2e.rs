@@ -63,6 +63,7 @@ mod scrape;
 mod series_limits;
 mod series_retention;
 mod sighup;
+mod skeletons;
 mod slow_bucket;
 mod start_pages;
 mod takeover;
