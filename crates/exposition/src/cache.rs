@@ -276,6 +276,14 @@ impl<T: Hash + Eq> ScrapeCache<T> {
         self.tell_vanished(|value, _| each(value));
     }
 
+    /// The value of each remembered series line. After a good scrape, these are the different lines of its body.
+    pub fn values(&self) -> impl Iterator<Item = &T> {
+        self.slots.iter().filter_map(|slot| match &slot.kind {
+            Kind::Series(value) => Some(value),
+            Kind::Metadata(_) | Kind::Free => None,
+        })
+    }
+
     /// Ends a scrape. Calls `vanished` once for each series that was in the last scrape and is missing now. These
     /// need a staleness marker. As in Prometheus, a body that does not parse has the series before the error. Lines
     /// that a good body no longer contains are forgotten.

@@ -34,6 +34,7 @@ const SHARED: &[&str] = &[
     "NarthexOperatorRoutesOpen",
     "NarthexRetentionSuspended",
     "NarthexSamplesRejected",
+    "NarthexSeriesMixed",
     "NarthexSeriesRefused",
     "NarthexSettingWithoutEffect",
     "NarthexTenantHeaderIgnored",

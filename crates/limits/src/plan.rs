@@ -34,6 +34,8 @@ pub enum Purpose {
     HeldWrites,
     /// Totals of OTLP deltas.
     Deltas,
+    /// What `metric_relabel_configs` make of pushed series.
+    RelabelledSeries,
     /// Which series a writer has defined.
     KnownSeries,
     /// Labels of series that a writer sends again.
@@ -143,7 +145,9 @@ impl MemoryPlan {
             | Purpose::Batches
             | Purpose::NewestBatches
             | Purpose::Replay => &[Ingester],
-            Purpose::Writes | Purpose::HeldWrites | Purpose::Deltas => &[Distributor, Querier],
+            Purpose::Writes | Purpose::HeldWrites | Purpose::Deltas | Purpose::RelabelledSeries => {
+                &[Distributor, Querier]
+            }
             Purpose::KnownSeries | Purpose::Definitions => &[Distributor, Querier, Ruler, Scraper],
             Purpose::Scrapes => &[Scraper],
             Purpose::Queries => &[Ingester, Querier, Store],
@@ -184,6 +188,7 @@ impl Part {
             Purpose::Replay => one_in(8).clamp(8 * MIB, 256 * MIB),
             Purpose::Writes | Purpose::Deltas => writes,
             Purpose::HeldWrites => writes / 2,
+            Purpose::RelabelledSeries => one_in(16).min(2048 * MIB),
             Purpose::KnownSeries => one_in(10),
             Purpose::Definitions => 64 * MIB,
             Purpose::Scrapes => one_in(if has_series { 32 } else { 16 }).min(512 * MIB),
@@ -228,7 +233,7 @@ impl Part {
 
 impl Purpose {
     /// In the order of their declaration.
-    pub const ALL: [Purpose; 22] = [
+    pub const ALL: [Purpose; 23] = [
         Purpose::Series,
         Purpose::Metadata,
         Purpose::Exemplars,
@@ -238,6 +243,7 @@ impl Purpose {
         Purpose::Writes,
         Purpose::HeldWrites,
         Purpose::Deltas,
+        Purpose::RelabelledSeries,
         Purpose::KnownSeries,
         Purpose::Definitions,
         Purpose::Scrapes,
@@ -261,6 +267,7 @@ impl Purpose {
                 | Purpose::Exemplars
                 | Purpose::Writes
                 | Purpose::Deltas
+                | Purpose::RelabelledSeries
                 | Purpose::Queries
                 | Purpose::ReadBodies
                 | Purpose::Patterns
@@ -284,6 +291,7 @@ impl Purpose {
             Purpose::Writes => "writes",
             Purpose::HeldWrites => "held_writes",
             Purpose::Deltas => "deltas",
+            Purpose::RelabelledSeries => "relabelled_series",
             Purpose::KnownSeries => "known_series",
             Purpose::Definitions => "definitions",
             Purpose::Scrapes => "scrapes",

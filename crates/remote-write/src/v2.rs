@@ -35,6 +35,8 @@ pub struct Request<'a> {
     /// Hashes of the metadata that was new when the request was last read. The lock guards a list that one pass
     /// writes and the caller takes afterwards. It is never held together with another lock.
     new_metadata: Mutex<Vec<u64>>,
+    /// See [`Request::walked`]. Locked like `new_metadata`.
+    walked: Mutex<Counts>,
 }
 
 /// Metadata by family name, for families that were or will be written.
@@ -50,6 +52,7 @@ impl<'a> Request<'a> {
             zeros: None,
             type_and_unit_labels: false,
             new_metadata: Mutex::default(),
+            walked: Mutex::default(),
         })
     }
 
@@ -77,6 +80,11 @@ impl<'a> Request<'a> {
         }
     }
 
+    /// The numbers of items that the last walk has read, whatever became of them.
+    pub fn walked(&self) -> Counts {
+        *self.walked.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Estimates the memory that decoding and writing the request takes, beside its own bytes.
     pub fn memory_bytes(&self) -> usize {
         crate::size::of_v2(self.bytes, &self.symbols, self.type_and_unit_labels)
@@ -96,10 +104,7 @@ impl<'a> Request<'a> {
                 && series.metadata(&self.symbols).is_ok()
                 && series.check().is_ok();
             if is_taken {
-                counts.series += 1;
-                counts.samples += series.samples.len() as u64;
-                counts.histograms += series.histograms.len() as u64;
-                counts.exemplars += series.exemplars.len() as u64;
+                count(series, &mut counts);
             }
             Ok(())
         });
@@ -191,6 +196,13 @@ impl<'a> Request<'a> {
     }
 }
 
+fn count(series: &Series<'_>, counts: &mut Counts) {
+    counts.series += 1;
+    counts.samples += series.samples.len() as u64;
+    counts.histograms += series.histograms.len() as u64;
+    counts.exemplars += series.exemplars.len() as u64;
+}
+
 /// The family of a series. For a histogram or summary, its name has no suffix.
 pub fn family_of(name: &str, metric_type: MetricType) -> &str {
     let suffixes: &[&str] = match metric_type {
@@ -205,8 +217,13 @@ impl SampleSource for Request<'_> {
     fn walk(&self, appender: &mut impl Appender) -> Result<(), String> {
         let mut families = Families::new();
         let mut zeros = self.zeros.map(StartZeros::walk);
-        self.for_each(|series| self.give(series, &mut families, zeros.as_mut(), appender))
-            .map_err(|e| e.to_string())?;
+        let mut counts = Counts::default();
+        let walked = self.for_each(|series| {
+            count(series, &mut counts);
+            self.give(series, &mut families, zeros.as_mut(), appender)
+        });
+        walked.map_err(|e| e.to_string())?;
+        *self.walked.lock().unwrap_or_else(PoisonError::into_inner) = counts;
         let mut new_metadata = Vec::new();
         for (name, metadata) in families {
             let metadata = self.metadata(metadata);

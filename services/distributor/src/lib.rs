@@ -7,6 +7,7 @@
 mod content;
 mod otlp_route;
 mod pairs;
+mod relabelling;
 mod tenancy;
 mod write;
 

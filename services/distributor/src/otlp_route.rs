@@ -29,7 +29,7 @@ use tokio::runtime::Handle;
 use crate::Distributor;
 use crate::content::Message;
 use crate::tenancy::TenantState;
-use crate::write::{Refusal, USUAL_EXPANSION, rejections_text, text};
+use crate::write::{Refusal, Stored, USUAL_EXPANSION, rejections_text, text};
 pub use answers::{otlp_over_grpc, with_otlp_answers};
 use encoding::{Encoding, Format};
 
@@ -242,7 +242,9 @@ impl OtlpReceiver {
             let hash = known.hash(family);
             !known.has(hash) && new_families.insert(hash)
         });
-        let mut outcome = runtime.block_on(distributor.store(tenant, client, &samples, now))?;
+        let Stored { mut outcome, dropped_samples } =
+            runtime.block_on(distributor.store(tenant, client, &samples, now))?;
+        distributor.states.count_dropped(&tenant.id, dropped_samples);
         known.remember(new_families);
         zeros.iter().for_each(|zeros| zeros.finish(&mut outcome));
         Ok((outcome, samples.report))

@@ -17,7 +17,7 @@ use tokio::time::timeout;
 
 use crate::Distributor;
 use crate::content::Message;
-use crate::write::Refusal;
+use crate::write::{Refusal, Stored};
 pub use background::PairsLeader;
 use metrics::PairMetrics;
 
@@ -55,10 +55,24 @@ pub(crate) struct PairRequest<'a> {
 pub(crate) struct ReceiveOutcome {
     pub(crate) outcome: AppendOutcome,
     /// All items of the request, if some were dropped or held. The sender must take them as written.
-    pub(crate) accepted: Option<Counts>,
+    accepted: Option<Counts>,
+    /// Whether items were dropped or held because their sender does not own its pair.
+    pub(crate) is_standby: bool,
+    /// See [`Stored::dropped_samples`].
+    pub(crate) dropped_samples: Option<u64>,
 }
 
 impl ReceiveOutcome {
+    /// A sender takes what is missing in the counts as lost, and a request without any as failed. `sent` are the items
+    /// of the whole request.
+    pub(crate) fn count_dropped_as_written(&mut self, sent: remote_write::Counts) {
+        if let (None, Some(dropped)) = (self.accepted, self.dropped_samples) {
+            let samples = self.outcome.stored_samples + dropped;
+            let histograms = sent.histograms.min(self.outcome.stored_histograms + dropped);
+            self.accepted = Some(Counts { samples, histograms, exemplars: sent.exemplars });
+        }
+    }
+
     /// The floats, histograms and exemplars that count as written.
     pub(crate) fn written(&self) -> [u64; 3] {
         let AppendOutcome { stored_samples, stored_histograms, stored_exemplars, .. } = self.outcome;
@@ -132,15 +146,17 @@ impl<'a> PairRequest<'a> {
         FilteredRequest { source, plan: self.plan.as_ref() }
     }
 
-    pub(crate) fn finish(self, distributor: &Distributor, outcome: AppendOutcome) -> ReceiveOutcome {
+    pub(crate) fn finish(self, distributor: &Distributor, stored: Stored) -> ReceiveOutcome {
+        let Stored { outcome, dropped_samples } = stored;
         let counts = self.plan.and_then(|plan| plan.counts_if_dropping());
         let accepted = counts.map(|counts| {
             let rejected = outcome.rejections.iter().map(|rejection| rejection.sample_count).sum();
             let samples = counts.samples.saturating_sub(rejected);
-            distributor.pairs.metrics.dropped.inc_by(samples.saturating_sub(outcome.stored_samples));
+            let passed = outcome.stored_samples + dropped_samples.unwrap_or(0);
+            distributor.pairs.metrics.dropped.inc_by(samples.saturating_sub(passed));
             Counts { samples, histograms: counts.histograms.min(samples), ..counts }
         });
-        ReceiveOutcome { outcome, accepted }
+        ReceiveOutcome { outcome, accepted, is_standby: accepted.is_some(), dropped_samples }
     }
 }
 

@@ -59,6 +59,9 @@ pub(crate) struct TenantStates {
     received: Family<Tenant, Counter>,
     rejected: Family<TenantReason, Counter>,
     refused: Family<TenantReason, Counter>,
+    /// Samples that relabelling has dropped, of all tenants and of each.
+    pub(crate) dropped: Counter,
+    dropped_by_tenant: Family<Tenant, Counter>,
 }
 
 impl TenantStates {
@@ -66,7 +69,13 @@ impl TenantStates {
         let received = Family::default();
         let rejected = Family::default();
         let refused = Family::default();
+        let dropped = Counter::default();
+        let dropped_by_tenant = Family::default();
         metrics.register(|r| {
+            let name = "narthex_distributor_relabel_dropped_samples";
+            r.register(name, "Pushed samples that metric_relabel_configs have dropped", dropped.clone());
+            let name = "narthex_distributor_tenant_relabel_dropped_samples";
+            r.register(name, "Samples of a tenant that metric_relabel_configs have dropped", dropped_by_tenant.clone());
             let name = "narthex_distributor_tenant_received_samples";
             r.register(name, "Samples of a tenant that were acknowledged", received.clone());
             let name = "narthex_distributor_tenant_rejected_samples";
@@ -74,7 +83,7 @@ impl TenantStates {
             let name = "narthex_distributor_tenant_refused_requests";
             r.register(name, "Write requests of a tenant that it has to repeat, by the limit", refused.clone());
         });
-        TenantStates { tenancy, by_id: RwLock::default(), received, rejected, refused }
+        TenantStates { tenancy, by_id: RwLock::default(), received, rejected, refused, dropped, dropped_by_tenant }
     }
 
     pub(crate) fn get(&self, id: &TenantId) -> Arc<TenantState> {
@@ -115,6 +124,14 @@ impl TenantStates {
     pub(crate) fn count(&self, tenant: &TenantId, outcome: &AppendOutcome) {
         if let Some(tenant) = self.label(tenant) {
             self.received.get_or_create(&Tenant { tenant }).inc_by(outcome.stored_samples);
+        }
+    }
+
+    pub(crate) fn count_dropped(&self, tenant: &TenantId, sample_count: Option<u64>) {
+        let Some(sample_count) = sample_count else { return };
+        self.dropped.inc_by(sample_count);
+        if let Some(tenant) = self.label(tenant) {
+            self.dropped_by_tenant.get_or_create(&Tenant { tenant }).inc_by(sample_count);
         }
     }
 

@@ -27,6 +27,7 @@ use writer::Writer;
 use crate::content::{self, Message};
 use crate::otlp_route::{OtlpOptions, OtlpReceiver};
 use crate::pairs::{PairRequest, Pairs, ReceiveOutcome};
+use crate::relabelling::{RelabelledRequest, Relabelling};
 use crate::tenancy::{Tenancy, TenantState, TenantStates};
 
 /// Headers of a response to 2.0, with the numbers of stored samples, histograms and exemplars.
@@ -136,6 +137,13 @@ fn share_text(max: u64, share: f64) -> String {
     if share < max as f64 { format!(", of which this node admits {share:.1}") } else { String::new() }
 }
 
+/// The result of [`Distributor::store`].
+pub(crate) struct Stored {
+    pub(crate) outcome: AppendOutcome,
+    /// The samples that relabelling has dropped. `None` if it has dropped no series.
+    pub(crate) dropped_samples: Option<u64>,
+}
+
 /// Serves remote write and OTLP.
 pub struct Distributor {
     pub(crate) writer: Arc<Writer>,
@@ -146,6 +154,7 @@ pub struct Distributor {
     pub(crate) tenancy: Tenancy,
     pub(crate) states: TenantStates,
     pub(crate) pairs: Pairs,
+    pub(crate) relabelling: Relabelling,
     newest_samples: NewestSamples,
     otlp: Option<Arc<OtlpReceiver>>,
     /// Requests by the status of their response.
@@ -187,6 +196,7 @@ impl Distributor {
             running,
             budget,
             states: TenantStates::new(tenancy.clone(), metrics),
+            relabelling: Relabelling::new(tenancy.tenants.clone(), metrics),
             tenancy,
             options,
             pairs: Pairs::new(metrics),
@@ -323,12 +333,13 @@ impl Distributor {
             self.reserve(share, decompressed.len() + bytes).await
         };
         let now = clock::now();
-        let outcome = match message {
+        let received = match message {
             Message::V1 => {
                 let request = WriteRequest::new(&decompressed);
                 reserve(request.memory_bytes()).await?;
                 pairs.admit(self, &request, now).await?;
-                self.store(tenant, client, &pairs.filter(&request), now).await?
+                let stored = self.store(tenant, client, &pairs.filter(&request), now).await?;
+                pairs.finish(self, stored)
             }
             Message::V2 => {
                 let zeros = self.start_zeros(&tenant.id, now);
@@ -342,26 +353,42 @@ impl Distributor {
                     request.add_zeros(zeros);
                 }
                 let request = request.leaving_out(&tenant.known_families, now);
-                let mut outcome = self.store(tenant, client, &pairs.filter(&request), now).await?;
+                let mut stored = self.store(tenant, client, &pairs.filter(&request), now).await?;
                 request.is_stored();
-                zeros.iter().for_each(|zeros| zeros.finish(&mut outcome));
-                outcome
+                zeros.iter().for_each(|zeros| zeros.finish(&mut stored.outcome));
+                let mut received = pairs.finish(self, stored);
+                received.count_dropped_as_written(request.walked());
+                received
             }
         };
-        Ok(pairs.finish(self, outcome))
+        self.states.count_dropped(&tenant.id, received.dropped_samples);
+        Ok(received)
     }
 
-    /// Writes samples, and counts those that are stored for the tenant's rate.
+    /// Relabels and writes samples, and counts those that are stored for the tenant's rate.
     pub(crate) async fn store(
         &self,
         tenant: &TenantState,
         client: &Client,
         samples: &(impl SampleSource + Sync),
         now: TimestampMs,
-    ) -> Result<AppendOutcome, Refusal> {
-        let outcome = self.writer.write_from(Some(client), &tenant.id, samples, now).await?;
-        self.states.charge(tenant, outcome.stored_samples);
-        Ok(outcome)
+    ) -> Result<Stored, Refusal> {
+        self.relabelling.forget_ended(now);
+        let stored = match self.relabelling.rules_of(&tenant.id)? {
+            None => {
+                let outcome = self.writer.write_from(Some(client), &tenant.id, samples, now).await?;
+                Stored { outcome, dropped_samples: None }
+            }
+            Some(rules) => {
+                let request = RelabelledRequest::new(samples, &rules);
+                let outcome = self.writer.write_from(Some(client), &tenant.id, &request, now).await?;
+                let effects = request.into_effects();
+                effects.mixed.iter().for_each(|sent| self.relabelling.report_mixed(&rules, sent, now));
+                Stored { outcome, dropped_samples: effects.dropped_samples }
+            }
+        };
+        self.states.charge(tenant, stored.outcome.stored_samples);
+        Ok(stored)
     }
 
     /// The times that the writer accepts.
@@ -464,7 +491,7 @@ async fn answer_write(distributor: &Arc<Distributor>, request: Request) -> Respo
 /// stored. As in Prometheus, samples with invalid labels are only counted in 1.0, but reported in 2.0.
 fn answer(message: Message, received: &ReceiveOutcome) -> Response {
     match rejections_text(message, &received.outcome) {
-        None if received.accepted.is_some() => StatusCode::ACCEPTED.into_response(),
+        None if received.is_standby => StatusCode::ACCEPTED.into_response(),
         None => StatusCode::NO_CONTENT.into_response(),
         Some(why) => text(StatusCode::BAD_REQUEST, &why),
     }

@@ -17,6 +17,7 @@ use writer::AcceptedRange;
 
 use crate::families::Families;
 use crate::histograms::{FitError, HistogramRules};
+use crate::mixed::MixedSeries;
 use crate::sample_rules::{SampleRules, SeriesError};
 
 /// What is remembered of a line.
@@ -147,6 +148,7 @@ pub(crate) enum ReadError {
 pub(crate) struct Memory {
     pub(crate) cache: ScrapeCache<KnownLine>,
     pub(crate) families: Families,
+    pub(crate) mixed: MixedSeries,
     /// The size of the body for which [`crate::room::Room`] had room.
     pub(crate) admitted_bytes: usize,
     /// Exemplars without a timestamp on the last body. Targets repeat an exemplar until there is a new one.
@@ -168,6 +170,7 @@ impl Memory {
         Memory {
             cache: ScrapeCache::new(if all { Staleness::All } else { Staleness::WithoutTimestamp }),
             families: Families::default(),
+            mixed: MixedSeries::default(),
             admitted_bytes: 0,
             undated: HashMap::new(),
             labels: LabelsScratch::new(),
@@ -309,6 +312,9 @@ pub(crate) fn read(
     memory.finish(if outcome.is_ok() { Outcome::Good } else { Outcome::Failed }, context.at, &mut rows);
     if outcome.is_ok() && (families_changed || !memory.families.is_written()) {
         rows.metadata = memory.families.changes(&memory.cache, format);
+    }
+    if outcome.is_ok() && context.rules.changes_labels() {
+        memory.mixed.update(&rows, memory.cache.values().filter_map(KnownLine::id));
     }
     (body, rows, outcome)
 }

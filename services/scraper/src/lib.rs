@@ -23,6 +23,7 @@ pub mod fuzzing;
 mod histograms;
 mod loops;
 mod metrics;
+mod mixed;
 mod owners;
 mod pool;
 mod pools;

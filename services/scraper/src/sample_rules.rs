@@ -87,6 +87,12 @@ impl SampleRules {
         !self.target_labels.iter().any(|l| differs(&l) && is_kept(&l))
     }
 
+    /// Whether `metric_relabel_configs` do more than drop series.
+    pub(crate) fn changes_labels(&self) -> bool {
+        use RelabelAction::{Drop, DropEqual, Keep, KeepEqual};
+        self.job.metric_relabel.iter().any(|rule| !matches!(rule.action(), Keep | Drop | KeepEqual | DropEqual))
+    }
+
     /// Whether series may have another value of this label than the target.
     fn may_change(&self, name: &str) -> bool {
         let changes = |rule: &Rule| match rule.action() {

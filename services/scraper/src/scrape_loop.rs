@@ -41,6 +41,9 @@ const CHECK_INTERVAL_BYTES: usize = 512 << 10;
 /// Minimum time for a write, however long the scrape took.
 const WRITE_TIME_MIN: Duration = Duration::from_millis(500);
 
+/// A problem about mixed series is listed this much longer than until the next scrape.
+const MIXED_LISTED_FOR: DurationMs = DurationMs::mins(1);
+
 /// State that all loops of a scraper share.
 pub(crate) struct Shared {
     pub(crate) writer: Arc<Writer>,
@@ -54,6 +57,7 @@ pub(crate) struct Shared {
     pub(crate) remote_targets: RemoteTargets,
     pub(crate) pending_writes: PendingWrites,
     pub(crate) room: Room,
+    pub(crate) health: health::Registry,
     pub(crate) failure_log: server::LineLog,
     pub(crate) shutdown: watch::Receiver<bool>,
 }
@@ -350,6 +354,10 @@ impl ScrapeLoop {
                 let mut memory = this.memory.lock();
                 let (bytes, rows, outcome) = body::read(&mut memory, context, response.bytes, format, &mut counts);
                 this.metadata_entries.set(memory.families.count());
+                let lasts = this.schedule.interval() + MIXED_LISTED_FOR;
+                for problem in memory.mixed.problems(&this.rules.job.config.job_name) {
+                    this.shared.health.report(problem, at, lasts);
+                }
                 (bytes, rows, outcome, counts)
             }
         };

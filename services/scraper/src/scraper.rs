@@ -175,6 +175,7 @@ impl Scraper {
             remote_targets: RemoteTargets::default(),
             pending_writes: PendingWrites::default(),
             room,
+            health: health.clone(),
             failure_log,
             shutdown: watched,
         };

@@ -261,6 +261,23 @@ async fn each_tenant_has_its_own_metadata_and_zeros_and_room_for_totals() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn points_and_their_zeros_are_relabelled() {
+    let server = Server::with("created-timestamp-zero-ingestion");
+    let rules = "{source_labels: [env], regex: dev, action: drop}, {action: labeldrop, regex: env}";
+    server.distributor.tenancy.tenants.set(crate::tests::tenants::with_rules(rules));
+    for at in [10, 20] {
+        let of = |env, value: i32| point(5, at, json!({"asInt": value, "attributes": [attribute("env", env)]}));
+        assert_eq!(server.metric("gauge", json!({"dataPoints": [of("dev", 7), of("prod", 1)]})).await.0, 200);
+    }
+    assert_eq!(server.lines(), ["10 1", "20 1", "5 0"].map(|sample| format!(r#"{{__name__="m"}} {sample}"#)));
+    let page = server.metrics.encode();
+    assert!(
+        page.contains("relabel_dropped_samples_total 2\n") && page.contains("received_samples_total 2\n"),
+        "{page}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn no_zero_is_put_between_samples_or_outside_the_window() {
     let server = Server::with("created-timestamp-zero-ingestion");
     for (start, at) in [(-7_200_000, 10), (5, 20), (25, 30), (25, 40)] {

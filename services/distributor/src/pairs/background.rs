@@ -142,17 +142,13 @@ impl Distributor {
             let bytes = remote_write::decompress(&body).map_err(malformed)?;
             let now = clock::now();
             let plan = Some(&plan);
+            let client = server::Client::default();
             let mut reserve = |more: usize| runtime.block_on(this.reserve(&mut share, bytes.len() + more));
             let outcome = match message {
                 Message::V1 => {
                     let source = &WriteRequest::new(&bytes);
                     reserve(source.memory_bytes())?;
-                    runtime.block_on(this.store(
-                        tenant,
-                        &server::Client::default(),
-                        &FilteredRequest { source, plan },
-                        now,
-                    ))?
+                    runtime.block_on(this.store(tenant, &client, &FilteredRequest { source, plan }, now))?.outcome
                 }
                 Message::V2 => {
                     let zeros = this.start_zeros(&tenant.id, now);
@@ -162,12 +158,8 @@ impl Distributor {
                     }
                     reserve(request.memory_bytes())?;
                     zeros.iter().for_each(|zeros| request.add_zeros(zeros));
-                    let mut outcome = runtime.block_on(this.store(
-                        tenant,
-                        &server::Client::default(),
-                        &FilteredRequest { source: &request, plan },
-                        now,
-                    ))?;
+                    let filtered = FilteredRequest { source: &request, plan };
+                    let mut outcome = runtime.block_on(this.store(tenant, &client, &filtered, now))?.outcome;
                     zeros.iter().for_each(|zeros| zeros.finish(&mut outcome));
                     outcome
                 }

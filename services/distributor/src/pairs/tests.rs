@@ -91,6 +91,20 @@ async fn samples_of_the_standby_count_as_written_but_not_for_the_rate() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn relabelling_comes_after_pairs() {
+    let (distributor, _, _stop) = distributor(true);
+    let rules =
+        "{source_labels: [__name__, __replica__], regex: 'h;', action: drop}, {action: labeldrop, regex: cluster}";
+    let file = format!("defaults: {{ha_pairs: {{enabled: true}}, metric_relabel_configs: [{rules}]}}");
+    distributor.tenancy.tenants.set(Arc::new(config::tenants::parse_tenants(&file, "").unwrap()));
+    if send(&distributor, "a").await.0 == 503 {
+        assert_eq!(send(&distributor, "a").await, (204, [1; 3]));
+    }
+    assert_eq!(send(&distributor, "b").await, (202, [1; 3]));
+    assert_eq!((distributor.pairs.metrics.dropped.get(), distributor.states.dropped.get()), (2, 1));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn without_a_leader_a_new_pair_is_asked_to_retry() {
     let (distributor, _, _stop) = distributor(false);
     assert_eq!(send(&distributor, "a").await, (503, [0; 3]));

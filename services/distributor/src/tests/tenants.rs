@@ -14,6 +14,11 @@ pub(crate) fn two_tenants(max_samples_per_second: Option<u64>) -> Tenants {
     Tenants::new(TenantsFile { enabled: true, tenants: tenants.into(), ..TenantsFile::default() })
 }
 
+/// A file with tenants off, and these `metric_relabel_configs`.
+pub(crate) fn with_rules(rules: &str) -> Arc<TenantsFile> {
+    Arc::new(config::tenants::parse_tenants(&format!("defaults: {{metric_relabel_configs: [{rules}]}}"), "").unwrap())
+}
+
 /// A distributor whose replica records the tenant of each batch, and replies after a permit of `may`.
 fn recording(tenancy: Tenancy, may: usize) -> (Arc<Distributor>, Arc<parking_lot::Mutex<Vec<String>>>, Arc<Semaphore>) {
     let seen = Arc::<parking_lot::Mutex<Vec<String>>>::default();

@@ -207,6 +207,26 @@ async fn duplicates_and_samples_out_of_bounds_are_ignored() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_dropped_label_that_tells_series_apart_is_a_problem_with_the_metric() {
+    let at = server::clock::now().0;
+    let harmless = format!("one{{id=\"1\"}} 1\ntwice{{id=\"1\"}} 1 {at}\ntwice{{id=\"1\"}} 2 {}\n", at + 1);
+    let (server, exposition) = changing(Reply::text(&format!("{harmless}later{{id=\"1\"}} 1 {at}\n"))).await;
+    let rules = "    metric_relabel_configs: [{action: labeldrop, regex: id}]\n";
+    let fixture = ScraperFixture::start(&job(rules, &[&server.address])).await;
+    let mixed = || {
+        let problems = fixture.metrics.health().own(server::clock::now()).into_iter().map(|listed| listed.problem);
+        Vec::from_iter(problems.filter(|problem| problem.name == "NarthexSeriesMixed").map(|problem| problem.subject))
+    };
+    fixture.until_up().await;
+    assert_eq!(mixed(), [""; 0]);
+    let harmless = harmless.replace("one{id=\"1\"}", "one{id=\"next\"}");
+    let body = format!("{harmless}later{{id=\"1\"}} 1 {at}\nlater{{id=\"2\"}} 2 {}\n", at + 1);
+    *exposition.lock() = Reply::text(&body);
+    until("the problem", || !mixed().is_empty()).await;
+    assert_eq!(mixed(), ["later of job j"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn timestamps_are_used_with_honor_timestamps() {
     let now = server::clock::now().0;
     for (honor, expected) in [("true", true), ("false", false)] {

@@ -1,0 +1,162 @@
+//! Remembers what the rules of a tenant make of each series, and notices series that become the same.
+
+use std::collections::HashMap;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+
+use hashbrown::HashTable;
+use limits::Reservation;
+use model::SeriesId;
+
+/// The memory of a series, and the further memory of one whose labels change, if the tables have just grown.
+const SERIES_BYTES: usize = size_of::<KnownResult>() + 12;
+const CHANGED_BYTES: usize = 39;
+
+/// Results by the id of the series as it is sent. A table whose budget is used up takes no more.
+pub(super) struct KnownResults {
+    /// In the order in which series were first sent. Senders mostly repeat that order, so the next series of a request
+    /// is usually the next result, and is found without a cache miss.
+    results: Vec<KnownResult>,
+    /// Places in `results`.
+    places: HashTable<u32>,
+    /// For each series that the rules make of another: the [`key`] of the series that was last sent for it.
+    last_sent: HashMap<u64, AtomicU64>,
+    memory: Reservation,
+}
+
+pub(super) struct KnownResult {
+    stored: SeriesId,
+    /// 96 bits of the id as sent. A collision would put samples into the wrong series, so 64 are too few.
+    key: u64,
+    key_high: u32,
+    is_dropped: bool,
+    /// Whether another series has the same result.
+    is_shared: bool,
+    /// Whether it was sent since the last call of [`KnownResults::forget_unused`].
+    is_used: AtomicBool,
+}
+
+impl KnownResult {
+    /// `stored` is `None` for a series that is dropped.
+    pub(super) fn new(sent: SeriesId, stored: Option<SeriesId>) -> KnownResult {
+        KnownResult {
+            stored: stored.unwrap_or(sent),
+            key: key(sent),
+            key_high: key_high(sent),
+            is_dropped: stored.is_none(),
+            is_shared: false,
+            is_used: AtomicBool::new(true),
+        }
+    }
+
+    #[inline]
+    pub(super) fn stored(&self) -> Option<SeriesId> {
+        (!self.is_dropped).then_some(self.stored)
+    }
+
+    fn is_changed(&self) -> bool {
+        key(self.stored) != self.key
+    }
+}
+
+impl KnownResults {
+    pub(super) fn new(memory: Reservation) -> KnownResults {
+        KnownResults { results: Vec::new(), places: HashTable::new(), last_sent: HashMap::new(), memory }
+    }
+
+    /// Tries the place `next` first, and moves it behind the result.
+    #[inline]
+    pub(super) fn get(&self, sent: SeriesId, next: &mut usize) -> Option<&KnownResult> {
+        let place = match self.results.get(*next) {
+            Some(expected) if expected.key == key(sent) => *next,
+            _ => self.place(key(sent))?,
+        };
+        *next = place + 1;
+        let result = Some(&self.results[place]).filter(|result| result.key_high == key_high(sent))?;
+        // A needless write would make the processor store the cache line again.
+        if !result.is_used.load(Relaxed) {
+            result.is_used.store(true, Relaxed);
+        }
+        Some(result)
+    }
+
+    /// Notes that a series is sent again. Returns whether another with the same result was sent in between. A series
+    /// that only succeeds another, such as that of a new pod, mixes nothing.
+    #[inline]
+    pub(super) fn takes_turns(&self, result: &KnownResult) -> bool {
+        result.is_shared
+            && self.last_sent.get(&key(result.stored)).is_some_and(|last| last.swap(result.key, Relaxed) != result.key)
+    }
+
+    /// Remembers all of `new`, or none if they do not fit.
+    pub(super) fn extend(&mut self, new: Vec<KnownResult>) {
+        let changed = new.iter().filter(|result| result.is_changed()).count();
+        if self.memory.resize(self.bytes() + new.len() * SERIES_BYTES + changed * CHANGED_BYTES).is_err() {
+            return;
+        }
+        for mut result in new {
+            // A request may have a series several times, and another request may have been faster.
+            if self.place(result.key).is_none() {
+                result.is_shared = !result.is_dropped && self.share(&result);
+                self.results.push(result);
+                self.index(self.results.len() - 1);
+            }
+        }
+        self.memory.force(self.bytes());
+    }
+
+    /// Forgets the series that were not sent since the last call.
+    pub(super) fn forget_unused(&mut self) {
+        self.results.retain_mut(|result| std::mem::take(result.is_used.get_mut()));
+        if self.results.len() == self.places.len() {
+            return;
+        }
+        self.results.shrink_to_fit();
+        self.places = HashTable::with_capacity(self.results.len());
+        (0..self.results.len()).for_each(|place| self.index(place));
+        let mut last_sent = std::mem::take(&mut self.last_sent);
+        last_sent.retain(|_, last| self.place(*last.get_mut()).is_some());
+        last_sent.shrink_to_fit();
+        self.last_sent = last_sent;
+        self.memory.force(self.bytes());
+    }
+
+    #[inline]
+    fn place(&self, key: u64) -> Option<usize> {
+        self.places.find(key, |place| self.results[*place as usize].key == key).map(|place| *place as usize)
+    }
+
+    fn index(&mut self, place: usize) {
+        let key_at = |place: &u32| self.results[*place as usize].key;
+        let place = u32::try_from(place).expect("the budget holds fewer series");
+        self.places.insert_unique(key_at(&place), place, key_at);
+    }
+
+    /// Notes `new` as the last series that was sent for its result. Returns whether another has that result, and marks
+    /// that one.
+    fn share(&mut self, new: &KnownResult) -> bool {
+        let stored = key(new.stored);
+        // A series that the rules leave as it is has no entry in `last_sent` until another becomes it.
+        let other = self.last_sent.get(&stored).map_or(stored, |last| last.load(Relaxed));
+        let other = self.place(other).filter(|place| self.results[*place].stored() == Some(new.stored));
+        if let Some(place) = other {
+            self.results[place].is_shared = true;
+        }
+        if other.is_some() || new.is_changed() {
+            self.last_sent.insert(stored, AtomicU64::new(new.key));
+        }
+        other.is_some()
+    }
+
+    fn bytes(&self) -> usize {
+        self.results.len() * SERIES_BYTES + self.last_sent.len() * CHANGED_BYTES
+    }
+}
+
+fn key(id: SeriesId) -> u64 {
+    id.0 as u64
+}
+
+fn key_high(id: SeriesId) -> u32 {
+    (id.0 >> 64) as u32
+}
