@@ -8,6 +8,7 @@ mod bucket;
 pub mod check;
 mod config;
 mod end;
+mod formats;
 pub mod history;
 mod nemesis;
 mod nodes;
@@ -37,6 +38,8 @@ use workload::Workload;
 #[derive(Clone, Debug)]
 pub struct Programs {
     pub narthex: PathBuf,
+    /// Whether it has skeletons, Parquet blocks and `retention_by_series`, which came in one version.
+    pub is_recent: bool,
     pub prometheus: PathBuf,
     pub promtool: PathBuf,
     pub alertmanager: PathBuf,
@@ -47,8 +50,11 @@ impl Programs {
     /// Finds the other programs as the end-to-end tests do.
     pub fn find(narthex: &Path) -> Result<Programs> {
         let peer = |name| harness::peer::find(name)?.with_context(|| format!("{name} is missing: run tools/peers.sh"));
+        let narthex = narthex.canonicalize().with_context(|| format!("find {}", narthex.display()))?;
+        let help = bucket::output(rig::process::command(&narthex).args(["compactor", "--help"]))?;
         Ok(Programs {
-            narthex: narthex.canonicalize().with_context(|| format!("find {}", narthex.display()))?,
+            narthex,
+            is_recent: help.contains("--compactor.format"),
             prometheus: peer("PROMETHEUS")?,
             promtool: peer("PROMTOOL")?,
             alertmanager: peer("ALERTMANAGER")?,
@@ -73,6 +79,7 @@ impl Run {
     pub fn perform(&self) -> (History, Result<()>) {
         let recorder = Arc::new(Recorder::default());
         recorder.lock().began_ms = now_ms();
+        recorder.lock().is_recent = self.programs.is_recent;
         let result = self.record(&recorder);
         let mut history = std::mem::take(&mut *recorder.lock());
         history.panics = nodes::logged(&self.folder, "panicked");
@@ -99,7 +106,7 @@ impl Run {
         for (number, steps) in self.rounds.iter().enumerate() {
             config::narrow_window(&self.folder, &surroundings, number)?;
             nemesis.reload_tenants(number)?;
-            nemesis.perform(steps).with_context(|| format!("round {}", number + 1))?;
+            nemesis.perform(number, steps).with_context(|| format!("round {}", number + 1))?;
         }
         config::narrow_window(&self.folder, &surroundings, usize::MAX)?;
         nodes.switch_off_drained()?;

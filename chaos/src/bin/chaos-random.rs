@@ -126,7 +126,8 @@ fn summarize(history: &History) -> String {
     let warned = history.reads.iter().filter(|read| !read.warnings.is_empty()).count();
     format!(
         "{} faults, {} samples, {} answers ({warned} warned), {} refreshes, {} deletions, {} notifications, \
-         {} samples of named tenants, {} owners of the pair",
+         {} samples of named tenants, {} owners of the pair, {} refreshes from skeletons, {} reads of Parquet, \
+         {} switches of the format, {} samples kept by their series' retention",
         history.faults.len(),
         history.acknowledged(i64::MAX).count(),
         history.reads.len(),
@@ -135,6 +136,10 @@ fn summarize(history: &History) -> String {
         history.notifications.len(),
         history.tenants.values().map(|tenant| tenant.acknowledged(i64::MAX).count()).sum::<usize>(),
         history.pair.owners.len(),
+        history.refreshes.iter().filter(|refresh| refresh.has_skeletons).count(),
+        history.parquet_reads,
+        history.format_switches,
+        history.kept_by_series(),
     )
 }
 

@@ -70,6 +70,10 @@ pub(super) fn observe(run: &Run, s3: &MockS3, foreign: &ForeignBlock) -> Result<
         if meta["thanos"]["labels"].as_object().is_none_or(serde_json::Map::is_empty) {
             bucket.defects.push(format!("block {ulid} has no labels for Thanos"));
         }
+        if meta["version"] == 2 {
+            bucket.parquet_blocks += 1;
+            continue;
+        }
         if meta["thanos"]["labels"]["tenant_id"].as_str().is_some_and(|tenant| tenant != "anonymous") {
             continue;
         }
@@ -102,7 +106,7 @@ fn parse_sample(line: &str) -> Option<(SampleId, f64)> {
     Some((SampleId::of(label("__name__")?, label(" i")?, at_ms)?, value))
 }
 
-fn output(command: &mut Command) -> Result<String> {
+pub(super) fn output(command: &mut Command) -> Result<String> {
     let output = command.output().with_context(|| format!("run {command:?}"))?;
     ensure!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())

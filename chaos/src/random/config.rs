@@ -19,6 +19,9 @@ const WINDOWS: [&str; 4] = ["10d", "4d", "1d", "1h"];
 /// The queriers' limit. The reads of a run of several hours stay below it.
 pub(super) const QUERY_SAMPLES_MAX: usize = 500_000;
 
+/// The access key by which the bucket tells the requests of stores from others.
+pub(super) const STORES_KEY: &str = "key-of-stores";
+
 /// The flags of a role, besides names, addresses and the files that it needs. Paths are relative to the folder of the run.
 pub(super) fn flags(role: Role) -> Vec<String> {
     let reload = "--config.auto-reload --config.auto-reload-interval=2s";
@@ -42,10 +45,12 @@ pub(super) fn flags(role: Role) -> Vec<String> {
 /// Writes the configuration, without rules so far.
 pub(super) fn write_files(folder: &Path, surroundings: &Surroundings) -> Result<()> {
     let endpoint = surroundings.bucket_proxy.address();
-    let bucket = json!({
-        "bucket": "blocks", "endpoint": endpoint, "insecure": true, "region": "chaos", "access_key": "a", "secret_key": "b",
-    });
-    replace(&folder.join("bucket.yml"), &json!({ "type": "S3", "config": bucket }))?;
+    for (file, key) in [("bucket.yml", "a"), ("bucket-of-stores.yml", STORES_KEY)] {
+        let bucket = json!({
+            "bucket": "blocks", "endpoint": endpoint, "insecure": true, "region": "chaos", "access_key": key, "secret_key": "b",
+        });
+        replace(&folder.join(file), &json!({ "type": "S3", "config": bucket }))?;
+    }
     replace(&folder.join("rules.yml"), &json!({ "groups": [] }))?;
     write_config(folder, surroundings, WINDOWS[0])
 }
@@ -61,13 +66,15 @@ fn write_config(folder: &Path, surroundings: &Surroundings, window: &str) -> Res
     let targets = Vec::from_iter((0..SERIES).map(target));
     let job =
         json!({ "job_name": "chaos", "fallback_scrape_protocol": "PrometheusText0.0.4", "static_configs": targets });
+    // Prometheus would refuse these many old samples, which would hold up the others.
+    let not_dense = json!({ "source_labels": ["__name__"], "regex": Stream::Dense.metric(), "action": "drop" });
     let config = json!({
         "global": { "scrape_interval": "2s", "scrape_timeout": "2s", "evaluation_interval": "2s" },
         "storage": { "tsdb": { "out_of_order_time_window": window } },
         "scrape_configs": [job],
         "rule_files": ["rules.yml"],
         "alerting": { "alertmanagers": [{ "static_configs": [{ "targets": [own, surroundings.alertmanager] }] }] },
-        "remote_write": [{ "url": format!("http://{own}/api/v1/write") }],
+        "remote_write": [{ "url": format!("http://{own}/api/v1/write"), "write_relabel_configs": [not_dense] }],
     });
     replace(&folder.join("prometheus.yml"), &config)
 }

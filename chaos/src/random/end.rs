@@ -14,11 +14,10 @@ use super::refresh::{PANELS, refresh};
 use super::schedule::Role;
 use super::surroundings::{Surroundings, start_prometheus};
 use super::workload::{self, EVERYTHING_MS};
-use super::{Run, bucket, check, tenants};
+use super::{Run, bucket, check, formats, tenants};
 
 const OBSERVE_INTERVAL: Duration = Duration::from_secs(4);
-/// A compactor has a round every minute, and one when it starts. The interval doubles with each restart, so that a slow
-/// compactor finishes a round, too.
+/// The interval doubles with each restart, so that a slow compactor finishes a round, too.
 const COMPACTOR_RESTART_INTERVAL: Duration = Duration::from_secs(12);
 
 /// `M` is the metric. They mean the same in Prometheus 2 and 3.
@@ -40,6 +39,10 @@ pub(super) fn observe_until_settled(
 ) -> Result<()> {
     let calm_ms = now_ms();
     let fronts = nodes.fronts();
+    // promtool reads the blocks in the end.
+    if formats::leave_parquet(nodes, recorder) {
+        nodes.restart_compactors()?;
+    }
     nodes.wait_until_recovered()?;
     let mut comparisons = Vec::new();
     let reference = start_prometheus(run, "reference", &surroundings.reference)?;
@@ -78,6 +81,7 @@ pub(super) fn observe_until_settled(
         }
         let bucket = bucket::observe(run, &surroundings.s3, &surroundings.foreign_block)?;
         nodes.record_counters();
+        formats::count_reads(&surroundings.s3, recorder);
         let history = {
             let mut history = recorder.lock();
             history.reads.extend(reads.iter().cloned());
@@ -88,12 +92,13 @@ pub(super) fn observe_until_settled(
         if !is_pending || progressed.elapsed() > run.patience {
             return Ok(());
         }
-        if restarted.elapsed() > restart_interval {
+        if formats::leave_parquet(nodes, recorder) {
+            (restarted, restart_interval) = (Instant::now(), COMPACTOR_RESTART_INTERVAL);
+            progressed = Instant::now();
+            nodes.restart_compactors()?;
+        } else if restarted.elapsed() > restart_interval {
             (restarted, restart_interval) = (Instant::now(), 2 * restart_interval);
-            for name in nodes.names(Role::Compactor) {
-                nodes.stop(&name)?;
-                nodes.switch_on(&name);
-            }
+            nodes.restart_compactors()?;
         }
         let paused = Instant::now();
         nodes.wait_for("the next look", |_| Ok(paused.elapsed() > OBSERVE_INTERVAL))?;

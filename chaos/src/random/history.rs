@@ -12,6 +12,8 @@ pub const HOUR_MS: i64 = 3_600_000;
 pub const DAY_MS: i64 = 24 * HOUR_MS;
 /// The retention of the compactor.
 pub const RETENTION_DAYS: i64 = 5;
+/// `retention_by_series` keeps this series of each stream for longer than any sample is old.
+pub const KEPT_SERIES: u32 = 1;
 /// Each stream has this many series, with the label `i`.
 pub const SERIES: u32 = 6;
 
@@ -28,6 +30,8 @@ pub enum Stream {
     Doomed,
     /// Days old and written first. It is closed into blocks, merged, deleted in parts, and its oldest part expires.
     Old,
+    /// A counter with a sample each minute, in the blocks of `Old` that are merged. So these get skeletons.
+    Dense,
     /// Each series is a target.
     Scraped,
     /// Each series is a rule group.
@@ -35,8 +39,16 @@ pub enum Stream {
 }
 
 impl Stream {
-    pub const ALL: [Stream; 7] =
-        [Stream::Live, Stream::Late, Stream::Unordered, Stream::Doomed, Stream::Old, Stream::Scraped, Stream::Recorded];
+    pub const ALL: [Stream; 8] = [
+        Stream::Live,
+        Stream::Late,
+        Stream::Unordered,
+        Stream::Doomed,
+        Stream::Old,
+        Stream::Dense,
+        Stream::Scraped,
+        Stream::Recorded,
+    ];
 
     pub fn metric(self) -> &'static str {
         match self {
@@ -45,6 +57,7 @@ impl Stream {
             Stream::Unordered => "chaos_unordered",
             Stream::Doomed => "chaos_doomed",
             Stream::Old => "chaos_old",
+            Stream::Dense => "chaos_dense_total",
             Stream::Scraped => "chaos_scraped",
             Stream::Recorded => "chaos:recorded",
         }
@@ -75,6 +88,8 @@ impl SampleId {
         match self.stream {
             Stream::Scraped => f64::from(self.series),
             Stream::Recorded => self.at_ms as f64 / 1000.0,
+            // A reset every 50 minutes. Whole numbers, decimals and other fractions are stored in different ways.
+            Stream::Dense => (self.at_ms % 3_000_000 / 1000 + 1) as f64 / [1.0, 10.0, 7.0][self.series as usize % 3],
             // A counter with a reset every 100 seconds.
             _ => (self.at_ms % 100_000 * i64::from(self.series + 1)) as f64,
         }
@@ -254,6 +269,9 @@ pub struct Refresh {
     /// The number of points.
     pub compared: usize,
     pub differences: Vec<Difference>,
+    /// Whether `explain` says that the query reads skeletons.
+    #[serde(default)]
+    pub has_skeletons: bool,
 }
 
 /// A point at which the two plain answers agree, and the answer between them does not.
@@ -273,6 +291,9 @@ pub struct Bucket {
     /// Why promtool or Thanos cannot read blocks.
     pub defects: Vec<String>,
     pub merged_blocks: usize,
+    /// Those of all tenants. promtool does not get them.
+    #[serde(default)]
+    pub parquet_blocks: usize,
     /// Objects in the block of another system that were added, changed or deleted.
     pub foreign_changes: Vec<String>,
 }
@@ -313,8 +334,11 @@ pub struct End {
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub struct History {
     pub began_ms: i64,
+    /// See [`super::Programs::is_recent`].
+    pub is_recent: bool,
     pub faults: Vec<Fault>,
     pub writes: Vec<Write>,
     /// For each querier in the order of time.
@@ -339,6 +363,10 @@ pub struct History {
     pub broken_reloads: usize,
     pub refused_reloads: usize,
     pub pair: Pair,
+    /// Changes of `--compactor.format`.
+    pub format_switches: usize,
+    /// Requests of stores for samples of [`Stream::Dense`] in Parquet blocks.
+    pub parquet_reads: usize,
     /// `None` if the run did not get that far.
     pub end: Option<End>,
 }
@@ -351,6 +379,16 @@ impl History {
     }
 
     pub fn is_beyond_retention(&self, sample: SampleId) -> bool {
+        self.is_past_retention_of_cluster(sample) && !(self.is_recent && sample.series == KEPT_SERIES)
+    }
+
+    /// The samples in the last blocks that only `retention_by_series` has kept.
+    pub fn kept_by_series(&self) -> usize {
+        let is_kept = |id: SampleId| self.is_past_retention_of_cluster(id) && !self.is_beyond_retention(id);
+        self.end.iter().flat_map(|end| &end.bucket.samples).filter(|(id, _)| is_kept(*id)).count()
+    }
+
+    fn is_past_retention_of_cluster(&self, sample: SampleId) -> bool {
         sample.at_ms < self.began_ms - RETENTION_DAYS * DAY_MS
     }
 
@@ -361,8 +399,8 @@ impl History {
     }
 
     pub fn tenant(&mut self, name: &str) -> &mut History {
-        let began_ms = self.began_ms;
-        self.tenants.entry(name.to_owned()).or_insert_with(|| History { began_ms, ..History::default() })
+        let History { began_ms, is_recent, .. } = *self;
+        self.tenants.entry(name.to_owned()).or_insert_with(|| History { began_ms, is_recent, ..History::default() })
     }
 
     pub fn counter(&self, name: &str) -> f64 {

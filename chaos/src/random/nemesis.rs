@@ -15,7 +15,7 @@ use super::history::{Fault, Recorder, time_of_day};
 use super::nodes::Nodes;
 use super::schedule::{Kind, Link, OF_LINKS, Role, Step};
 use super::surroundings::Surroundings;
-use super::{Run, tenants};
+use super::{Run, formats, tenants};
 use crate::proxy::Mode;
 
 const TICK: Duration = Duration::from_millis(100);
@@ -30,6 +30,8 @@ pub(super) struct Nemesis<'a, 'run> {
     groups: Vec<Vec<String>>,
     /// The `narthex admin` of the round.
     admin: Option<Process>,
+    /// The round in which the compactor was last restarted for its format.
+    format_round: usize,
 }
 
 /// A fault that has not been healed.
@@ -47,7 +49,7 @@ impl<'a, 'run> Nemesis<'a, 'run> {
         surroundings: &'a Surroundings,
         recorder: &'a Recorder,
     ) -> Self {
-        Nemesis { run, nodes, surroundings, recorder, groups: Vec::new(), admin: None }
+        Nemesis { run, nodes, surroundings, recorder, groups: Vec::new(), admin: None, format_round: 0 }
     }
 
     /// Every second round runs with a broken file of tenants.
@@ -55,11 +57,16 @@ impl<'a, 'run> Nemesis<'a, 'run> {
         let is_broken = round % 2 == 1;
         self.log(if is_broken { "reload a broken file of tenants" } else { "reload the file of tenants" })?;
         self.recorder.lock().broken_reloads += usize::from(is_broken);
-        self.nodes.reload_tenants(&if is_broken { tenants::broken_file() } else { tenants::file() })
+        let file = if is_broken { tenants::broken_file } else { tenants::file };
+        self.nodes.reload_tenants(&file(&self.run.programs))
     }
 
-    pub(super) fn perform(&mut self, steps: &[Step]) -> Result<()> {
+    pub(super) fn perform(&mut self, round: usize, steps: &[Step]) -> Result<()> {
         self.nodes.wait_for("the groups", |nodes| nodes.groups().map(|groups| self.groups = groups).map(|()| true))?;
+        // A fault that comes alone may need a cluster in which all else works.
+        if steps.len() > 1 {
+            formats::alternate(self.nodes, self.recorder, round, &mut self.format_round)?;
+        }
         let began_ms = now_ms();
         let first = self.recorder.lock().faults.len();
         let mut waiting = steps.to_vec();
@@ -78,8 +85,7 @@ impl<'a, 'run> Nemesis<'a, 'run> {
         faults.iter().try_for_each(|fault| self.await_membership(fault))?;
         self.nodes.wait_until_recovered()?;
         self.nodes.record_counters();
-        // The mock keeps all requests otherwise.
-        self.surroundings.s3.take_requests();
+        formats::count_reads(&self.surroundings.s3, self.recorder);
         self.log("recovered")
     }
 

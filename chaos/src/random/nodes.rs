@@ -17,6 +17,7 @@ use serde_json::Value;
 use super::check::answers::{CACHE_HITS, REMOTE_TASKS};
 use super::check::overload::REJECTED_SAMPLES;
 use super::check::sending::FAILED_SAMPLES;
+use super::formats::Format;
 use super::history::{Exit, Readiness, Recorder};
 use super::schedule::{Kind, Role};
 use super::workload::Fronts;
@@ -62,6 +63,8 @@ pub(super) struct Nodes<'a> {
     recorder: Arc<Recorder>,
     owners: Arc<Owners>,
     nodes: BTreeMap<String, Member>,
+    /// For compactors that start from now on. `None` if the program has no such flag.
+    pub(super) format: Option<Format>,
 }
 
 impl<'a> Nodes<'a> {
@@ -71,11 +74,18 @@ impl<'a> Nodes<'a> {
         owners: Arc<Owners>,
         recorder: Arc<Recorder>,
     ) -> Result<Nodes<'a>> {
-        let mut nodes = Nodes { run, host, recorder, owners, nodes: BTreeMap::new() };
+        let format = run.programs.is_recent.then_some(Format::Parquet);
+        let mut nodes = Nodes { run, host, recorder, owners, nodes: BTreeMap::new(), format };
         for (role, count) in Role::COUNTS {
             for number in 1..=count {
                 nodes.add(role, zone_in_turn(number), &[])?;
             }
+        }
+        // A compactor that works before this feature is enabled keeps all series for the longest retention for a day.
+        if run.programs.is_recent {
+            nodes.names(Role::Compactor).iter().try_for_each(|name| nodes.stop(name))?;
+            nodes.wait_for("retention by series", |nodes| nodes.all_have_feature("retention-by-series"))?;
+            nodes.restart_compactors()?;
         }
         nodes.supervise()?;
         Ok(nodes)
@@ -98,7 +108,7 @@ impl<'a> Nodes<'a> {
             grpc,
             advertised: Some(proxy.address()),
             data: name.clone().into(),
-            bucket_file: "bucket.yml".into(),
+            bucket_file: if role == Role::Store { "bucket-of-stores.yml" } else { "bucket.yml" }.into(),
             config_file: "prometheus.yml".into(),
             flags,
         };
@@ -151,7 +161,7 @@ impl<'a> Nodes<'a> {
 
     fn launch(&mut self, name: &str) -> Result<()> {
         // A node does not start with a broken file.
-        self.write_tenants(name, &tenants::file())?;
+        self.write_tenants(name, &tenants::file(&self.run.programs))?;
         let node = &self.nodes[name];
         let mut command = process::command(Path::new("bash"));
         command.current_dir(&self.run.folder).args(["-c", WRAPPER, "-", "AWS_EC2_METADATA_DISABLED=true"]);
@@ -164,6 +174,7 @@ impl<'a> Nodes<'a> {
         // Other roles may get the cluster map from ingesters.
         let seeds: &[Role] = if node.role == Role::Ruler { &[Role::Ruler] } else { &[Role::Ruler, Role::Ingester] };
         command.arg(&self.run.programs.narthex).args(node.description.arguments(&self.control_plane(seeds)));
+        command.args(self.format.filter(|_| node.role == Role::Compactor).map(Format::flag));
         let process = Process::start(command, &self.run.folder.join(format!("{name}.log")))?;
         self.owners.set(name, process.id());
         let node = self.node(name);
@@ -208,6 +219,15 @@ impl Nodes<'_> {
     /// Lets the supervisor start a node that was killed or stopped.
     pub(super) fn switch_on(&mut self, name: &str) {
         self.node(name).state = State::Restarting;
+    }
+
+    /// A compactor has a round every minute, and one when it starts.
+    pub(super) fn restart_compactors(&mut self) -> Result<()> {
+        for name in self.names(Role::Compactor) {
+            self.stop(&name)?;
+            self.switch_on(&name);
+        }
+        Ok(())
     }
 
     pub(super) fn signal(&self, name: &str, signal: Signal) -> Result<()> {
@@ -323,6 +343,16 @@ impl Nodes<'_> {
         let ask = |name: &String| rig::api::get(&mut self.client(name), "/api/v1/status/cluster");
         let answers = self.names(Role::Querier).iter().map(ask).collect::<Result<Vec<_>>>()?;
         answers.into_iter().max_by_key(|status| status["version"].as_u64()).context("no querier")
+    }
+
+    /// Whether a feature is enabled in the map of each node from which others get theirs.
+    fn all_have_feature(&self, feature: &str) -> Result<bool> {
+        for name in [Role::Ruler, Role::Ingester].into_iter().flat_map(|role| self.names(role)) {
+            let status = rig::api::get(&mut self.client(&name), "/api/v1/status/cluster")?;
+            let mut features = status["features"].as_array().into_iter().flatten();
+            ensure!(features.any(|one| one["name"] == feature && one["enabled"] == true), "{name} lacks it");
+        }
+        Ok(true)
     }
 
     pub(super) fn readiness(&self, name: &str) -> Result<(u16, Readiness)> {

@@ -6,7 +6,9 @@ use harness::Client;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
+use super::Programs;
 use super::check::tenants::LIMITED;
+use super::history::KEPT_SERIES;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Tenant {
@@ -30,26 +32,34 @@ impl Tenant {
     }
 }
 
-pub(super) fn file() -> String {
-    format!("{:#}", settings())
+pub(super) fn file(programs: &Programs) -> String {
+    format!("{:#}", settings(programs))
 }
 
 /// If a node used any part of it, two tenants would get each other's samples, and old samples would expire.
-pub(super) fn broken_file() -> String {
-    let mut file = settings();
+pub(super) fn broken_file(programs: &Programs) -> String {
+    let mut file = settings(programs);
     (file["tenants"]["red"], file["tenants"]["green"]) = (entry("green"), entry("red"));
     file["defaults"] = json!({ "retention": "1d" });
     file["tenants"]["red"][MISTAKE] = 1.into();
     format!("{file:#}")
 }
 
-fn settings() -> Value {
+fn settings(programs: &Programs) -> Value {
     let mut file = json!({ "enabled": true, "tenants": {} });
     for tenant in WITH_LEDGER.into_iter().chain([WITH_PAIR]) {
         file["tenants"][tenant.name] = entry(tenant.name);
     }
     file["tenants"][LIMITED]["max_series"] = SERIES_MAX.into();
     file["tenants"][WITH_PAIR.name]["ha_pairs"] = json!({ "enabled": true });
+    if programs.is_recent {
+        // The first entry holds at once, and decides for its series. The second would take samples from the merged blocks,
+        // but not before the day of grace is over.
+        file["defaults"]["retention_by_series"] = json!([
+            { "match": format!("{{i=\"{KEPT_SERIES}\"}}"), "retention": "30d" },
+            { "match": format!("{{i=~\"0|{KEPT_SERIES}\"}}"), "retention": "57h" },
+        ]);
+    }
     file
 }
 

@@ -15,7 +15,9 @@ use rig::api::{self, seconds};
 use rig::write::{self, Series};
 
 use super::config::QUERY_SAMPLES_MAX;
-use super::history::{DAY_MS, Deletion, Excess, HOUR_MS, History, Read, Recorder, SERIES, SampleId, Stream, Write};
+use super::history::{
+    DAY_MS, Deletion, Excess, HOUR_MS, History, KEPT_SERIES, Read, Recorder, SERIES, SampleId, Stream, Write,
+};
 use super::nodes::Nodes;
 use super::refresh::{PANELS, refresh};
 use super::tenants;
@@ -142,6 +144,8 @@ impl Shared {
 
     fn write_old_and_unordered(&self, mut random: Random) {
         let began_ms = self.recorder.lock().began_ms;
+        let dense_ms = (0..6 * HOUR_MS).step_by(60_000).map(|offset_ms| merged_ms(began_ms) + offset_ms);
+        self.write(&mut random, Stream::Dense, dense_ms.collect());
         self.write(&mut random, Stream::Old, old_times(began_ms));
         while self.pause(Duration::from_secs(3)) {
             let at_ms = now_ms() - random.between(0, HOUR_MS / 2);
@@ -200,9 +204,14 @@ impl Shared {
                 let mint = random.between(began_ms, now_ms());
                 (Stream::Doomed, mint, (mint + 20_000).min(now_ms()))
             };
-            // The first series is never deleted, so that no block becomes empty.
-            let series = 1 + random.below(u64::from(SERIES) - 1) as u32;
-            self.delete(&mut random, Deletion { stream, series, mint, maxt, sent_ms: 0, acknowledged: None });
+            // The first two series are never deleted, so that no block becomes empty, also after others have expired.
+            let series = KEPT_SERIES + 1 + random.below(u64::from(SERIES - KEPT_SERIES) - 1) as u32;
+            let deletion = Deletion { stream, series, mint, maxt, sent_ms: 0, acknowledged: None };
+            self.delete(&mut random, deletion.clone());
+            // Only one of its series, because a query that reads a deleted series gets no skeletons.
+            if stream == Stream::Old {
+                self.delete(&mut random, Deletion { stream: Stream::Dense, series: SERIES - 1, ..deletion });
+            }
         }
     }
 
@@ -231,11 +240,16 @@ impl Shared {
 
 /// Samples in a range that expires, in three ranges that are merged, and in one that is only closed.
 fn old_times(began_ms: i64) -> Vec<i64> {
-    let merged_ms = (began_ms - 3 * DAY_MS) / (8 * HOUR_MS) * (8 * HOUR_MS);
+    let merged_ms = merged_ms(began_ms);
     let expired_ms = (began_ms - 9 * DAY_MS) / HOUR_MS * HOUR_MS;
     let closed_ms = (began_ms - 6 * HOUR_MS) / HOUR_MS * HOUR_MS;
     let starts = [expired_ms, merged_ms, merged_ms + 2 * HOUR_MS, merged_ms + 4 * HOUR_MS, closed_ms];
     starts.into_iter().flat_map(|start_ms| (1..=5).map(move |n| start_ms + n * 610_250)).collect()
+}
+
+/// The start of the ranges that are merged.
+fn merged_ms(began_ms: i64) -> i64 {
+    (began_ms - 3 * DAY_MS) / (8 * HOUR_MS) * (8 * HOUR_MS)
 }
 
 /// A compressed request with samples that are sorted by series and time.

@@ -9,8 +9,8 @@ pub const REMOTE_TASKS: &str = "narthex_querier_fanout_remote_tasks_total";
 /// Sums are rounded differently, depending on their order.
 const RELATIVE_ERROR_MAX: f64 = 1e-9;
 
-/// Expressions over the samples that went through the faults have the results that Prometheus computes. Tasks and
-/// the result cache take part, and change no answer.
+/// Expressions over the samples that went through the faults have the results that Prometheus computes. Tasks, the
+/// result cache, skeletons and Parquet blocks take part, and change no answer.
 pub(super) fn check(history: &History) -> Vec<Violation> {
     let comparisons = history.end.iter().flat_map(|end| &end.comparisons);
     let check = |one: &Comparison| Some(Violation::broken(format!("{}: {}", one.expression, difference(one)?)));
@@ -19,6 +19,12 @@ pub(super) fn check(history: &History) -> Vec<Violation> {
     if history.end.is_some() {
         if history.refreshes.iter().all(|refresh| refresh.compared == 0) {
             violations.push(Violation::pending("no answer was compared with a plain one".to_owned()));
+        }
+        if history.is_recent && !history.refreshes.iter().any(|refresh| refresh.has_skeletons) {
+            violations.push(Violation::pending("no answer from skeletons was compared with a plain one".to_owned()));
+        }
+        if history.is_recent && history.parquet_reads == 0 {
+            violations.push(Violation::pending("no store has read a Parquet block".to_owned()));
         }
         let unused = [CACHE_HITS, REMOTE_TASKS].into_iter().filter(|name| history.counter(name) == 0.0);
         violations.extend(unused.map(|name| Violation::pending(format!("{name} is 0 on every node"))));

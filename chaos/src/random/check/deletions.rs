@@ -30,6 +30,9 @@ pub(super) fn check(history: &History) -> Vec<Violation> {
         count("are deleted and still in blocks", old.filter(is_deleted)),
         count("have not expired", in_blocks().filter(|id| history.is_beyond_retention(*id))),
     ];
+    if history.is_recent && history.kept_by_series() == 0 {
+        violations.push(Violation::pending("no block has kept a series for its longer retention".to_owned()));
+    }
     violations.extend(kept.into_iter().flatten().map(Violation::pending));
     violations
 }

@@ -16,7 +16,8 @@ pub(super) fn check(history: &History) -> Vec<Violation> {
     let received: BTreeSet<SampleId> = end.received.iter().copied().collect();
     let stored = end.reads.iter().filter(|read| !read.stream.is_written()).flat_map(|read| &read.samples);
     let stored = stored.map(|(id, _)| *id).filter(|id| id.at_ms < end.calm_ms);
-    let is_missing = |id: &SampleId| !received.contains(id) && !history.may_be_gone(*id, i64::MAX);
+    let is_missing =
+        |id: &SampleId| id.stream != Stream::Dense && !received.contains(id) && !history.may_be_gone(*id, i64::MAX);
     let missing: BTreeSet<SampleId> = history.acknowledged(i64::MAX).chain(stored).filter(is_missing).collect();
     let dropped = missing.iter().filter(|id| offered.contains(id) && !refused.contains(id));
     let is_uncounted = !missing.is_disjoint(&refused) && history.counter(FAILED_SAMPLES) == 0.0;

@@ -70,6 +70,7 @@ fn correct() -> History {
     let points = [("{}".to_owned(), vec![(at(30), 1.5)])];
     History {
         began_ms: BEGAN,
+        is_recent: false,
         faults: vec![
             fault(Kind::RulersApart, &["ruler-1", "ruler-2", "ruler-3"], &[], (5, 40)),
             fault(Kind::FillDisk, &["ingester-3"], &["ingester-1"], (100, 110)),
@@ -99,6 +100,7 @@ fn correct() -> History {
             compared: 2,
             // The write of this time is not acknowledged yet.
             differences: vec![Difference { labels: "{}".to_owned(), at_ms: at(30), plain: None, found: Some(1.0) }],
+            has_skeletons: false,
         }],
         deletions: vec![Deletion {
             stream: Stream::Old,
@@ -137,6 +139,8 @@ fn correct() -> History {
             owners: vec!["a".to_owned(), "b".to_owned()],
             end: Some([("{}".to_owned(), vec![(at(60), 1.0), (at(61), 2.0), (at(62) + 500, 3.0)])].into()),
         },
+        format_switches: 0,
+        parquet_reads: 0,
         end: Some(End {
             calm_ms: CALM,
             reads: vec![
@@ -264,6 +268,41 @@ fn deleted_samples_that_come_back_or_stay_are_found() {
     check("deleted", "are not deleted", |h| end(h).reads[1].samples = samples(Stream::Old, &[MERGED]));
     check("deleted", "still in blocks", |h| end(h).bucket.samples = samples(Stream::Old, &[MERGED]));
     check("deleted", "not expired", |h| end(h).bucket.samples.extend(samples(Stream::Old, &[EXPIRED])));
+}
+
+/// Like [`check`], for a correct run with skeletons, Parquet blocks and `retention_by_series`.
+#[track_caller]
+fn check_recent(promise: &str, text: &str, change: impl FnOnce(&mut History)) {
+    check(promise, text, |h| {
+        (h.is_recent, h.parquet_reads, h.refreshes[0].has_skeletons) = (true, 1, true);
+        let kept = samples(Stream::Old, &[EXPIRED])[KEPT_SERIES as usize];
+        h.reads[4].samples.push(kept);
+        end(h).reads[1].samples.push(kept);
+        end(h).bucket.samples.push(kept);
+        change(h);
+    });
+}
+
+#[test]
+fn a_run_that_reaches_no_skeletons_or_no_parquet_or_stays_with_parquet_is_found() {
+    check_recent("", "", |_| {});
+    check_recent("same answers", "skeletons", |h| h.refreshes[0].has_skeletons = false);
+    check_recent("same answers", "Parquet", |h| h.parquet_reads = 0);
+    check_recent("your data", "still Parquet", |h| end(h).bucket.parquet_blocks = 1);
+}
+
+#[test]
+fn a_series_that_expires_by_the_retention_of_others_is_found() {
+    check_recent("complete", "1 samples are missing", |h| _ = h.reads[4].samples.pop());
+    check_recent("durable", "1 samples are lost", |h| _ = end(h).reads[1].samples.pop());
+    check_recent("deleted", "5 samples have not expired", |h| {
+        end(h).bucket.samples.extend(samples(Stream::Old, &[EXPIRED]))
+    });
+    check_recent("deleted", "its longer retention", |h| {
+        h.writes[0].times_ms = vec![MERGED];
+        h.reads.truncate(3);
+        end(h).bucket.samples.pop();
+    });
 }
 
 #[test]
