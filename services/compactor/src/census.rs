@@ -63,7 +63,7 @@ impl Census {
         self.series.keys().any(|(in_force, _)| *in_force <= age)
     }
 
-    /// Needs 36 bytes for each series.
+    /// Needs about 40 bytes for each series.
     fn take(block: &Block, change: &Change) -> Result<Census, ReadError> {
         let mut series = block.postings(&[])?;
         series.sort_unstable();

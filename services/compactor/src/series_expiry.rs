@@ -159,6 +159,7 @@ impl Compactor {
     pub(crate) async fn remove_expired_series(&mut self, view: &View, until: TimestampMs) -> Result<bool, Error> {
         // If such a block were emptied and deleted, its sources would be read again.
         let has_sources_left: BTreeSet<&Ulid> = (view.superseded.iter())
+            .filter(|(source, _)| !view.deleted.contains(source))
             .filter(|(source, _)| view.metas.get(source).is_some_and(|source| self.expires(view, source)))
             .map(|(_, merged)| merged)
             .collect();

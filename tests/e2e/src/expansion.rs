@@ -5,6 +5,7 @@
 mod forms;
 mod reads;
 mod request;
+mod retentions;
 mod routes;
 mod rule_groups;
 mod site;

@@ -1,5 +1,6 @@
 //! `retention_by_series`: a list of selectors with a retention each. The first entry that matches a series decides.
 
+use std::cell::Cell;
 use std::sync::Arc;
 
 use model::{DurationMs, MatchOp, Matcher};
@@ -13,7 +14,7 @@ use crate::yaml::record;
 const RETENTION_ENTRIES_MAX: usize = 256;
 /// Text of the selectors of one list. The bucket keeps it for each tenant.
 const SELECTOR_BYTES_MAX: usize = 64 << 10;
-/// Memory of the matchers of one list.
+/// Memory of the matchers of one list. Parsing a selector may take twice as much.
 const MATCHER_BYTES_MAX: usize = 8 << 20;
 /// A shorter retention probably has minutes instead of months.
 const RETENTION_MIN: DurationMs = DurationMs::hours(1);
@@ -56,7 +57,12 @@ impl SelectorParser {
         if self.entries > RETENTION_ENTRIES_MAX || self.text_bytes > SELECTOR_BYTES_MAX {
             return Err(SelectorError::TooMany);
         }
-        let matchers = promql::parse_selector(selector).map_err(SelectorError::Invalid)?;
+        let parsing_bytes = Cell::new(0usize);
+        let reserve = |bytes: usize| {
+            parsing_bytes.set(parsing_bytes.get().saturating_add(bytes));
+            parsing_bytes.get() <= 2 * MATCHER_BYTES_MAX
+        };
+        let matchers = promql::parse_selectors_within([selector], &reserve).map_err(SelectorError::Invalid)?.concat();
         self.matcher_bytes += matchers.iter().map(Matcher::memory).sum::<usize>();
         if self.matcher_bytes > MATCHER_BYTES_MAX {
             return Err(SelectorError::TooLarge);

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use ::tenants::TenantsFile;
-use harness::random::{Random, seed};
+use harness::{Random, seed};
 
 use super::by_series::{DAY, ten_days};
 use super::*;

@@ -22,6 +22,8 @@ pub struct Request {
     headers: Vec<(&'static str, &'static str)>,
     body: Vec<u8>,
     ending: Ending,
+    /// It names no tenant.
+    is_of_operator: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -40,7 +42,18 @@ impl Request {
 
     pub fn post(target: &str, content_type: &'static str, body: impl Into<Vec<u8>>) -> Request {
         let headers = vec![("Content-Type", content_type)];
-        Request { method: "POST", target: target.to_owned(), headers, body: body.into(), ending: Ending::Complete }
+        Request {
+            method: "POST",
+            target: target.to_owned(),
+            headers,
+            body: body.into(),
+            ending: Ending::Complete,
+            is_of_operator: false,
+        }
+    }
+
+    pub fn by_operator(self) -> Request {
+        Request { is_of_operator: true, ..self }
     }
 
     pub fn with_header(mut self, name: &'static str, value: &'static str) -> Request {
@@ -64,7 +77,8 @@ impl Request {
     /// Sends it as the greedy tenant. An unfinished request has no response, and adds its connections to `open`.
     pub fn send(&self, site: &Site, open: &mut Vec<TcpStream>) -> Result<Option<Response>> {
         let address = if self.target.starts_with("/thanos.") { site.store_api.clone() } else { site.setup.address() };
-        let mut client = Client::new(&address, PATIENCE).with_header("X-Scope-OrgID", GREEDY);
+        let client = Client::new(&address, PATIENCE);
+        let mut client = if self.is_of_operator { client } else { client.with_header("X-Scope-OrgID", GREEDY) };
         let mut send = || client.request(self.method, &self.target, &self.headers, &self.body);
         match self.ending {
             Ending::Complete => send().map(Some),

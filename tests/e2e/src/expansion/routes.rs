@@ -1,7 +1,7 @@
 //! The inputs of each route. **A new route needs a line here.**
 
 use super::forms::{self, FORM};
-use super::{Input, Request, reads, rule_groups, uploads, writes};
+use super::{Input, Request, reads, retentions, rule_groups, uploads, writes};
 
 /// Makes inputs for a path.
 type Inputs = fn(&str) -> Vec<Input>;
@@ -28,6 +28,7 @@ const ROUTES: &[(&str, &[Inputs])] = &[
     ("/api/v1/write", &[writes::version_1, writes::version_2]),
     ("/api/v1/otlp/v1/metrics", &[writes::otlp, writes::otlp_json]),
     ("/config/v1/rules/{namespace}", &[rule_groups::groups]),
+    ("/api/v1/status/retention", &[retentions::previews]),
     ("/api/v1/upload/block/{block}/start", &[uploads::starts]),
     ("/api/v1/upload/block/{block}/files", &[uploads::files]),
     ("/api/v1/upload/block/{block}/finish", &[uploads::finishes]),
