@@ -89,7 +89,8 @@ impl Manifest {
                 Kind::Recent => has_range_of(&contents, &block.meta),
                 Kind::Copy | Kind::Kept => merged.contains_key(&block.meta.ulid),
             };
-            let is_whole = block.deletions.is_empty() && !may_lack_series_of(&contents, &block.meta);
+            let new = contents.blocks.iter().map(|new| &new.meta);
+            let is_whole = block.deletions.is_empty() && !may_lack_series_of(new, &block.meta);
             if vanished == Vanished::Keep && !(is_replaced && is_whole) {
                 blocks.push(SavedBlock { kind: Kind::Kept, ..block });
             }
@@ -125,7 +126,7 @@ impl Manifest {
         let later = self.later_deletions(server);
         let held: BTreeSet<Ulid> = server.blocks.iter().flat_map(|block| sources(&block.meta)).copied().collect();
         let metas = self.blocks.iter().map(|block| &block.meta);
-        let merged = superseded(metas.clone(), metas);
+        let merged = superseded(metas.clone(), metas.clone());
         let is_undone = |deletion: &&StoredDeletion| undo_since.is_some_and(|t| t.0 <= deletion.requested.unwrap_or(0));
         let mut restorable = Vec::new();
         for SavedBlock { meta, deletions, .. } in self.blocks.iter().rev() {
@@ -133,9 +134,17 @@ impl Manifest {
             let later = later.iter().copied().filter(|deletion| overlaps(meta, deletion.mint, deletion.maxt));
             let (undone, applied): (Vec<_>, Vec<_>) = known.chain(later).partition(is_undone);
             // The server knows the blocks of earlier restores, which have other names there.
-            if !merged.contains_key(&meta.ulid) && !sources(meta).iter().all(|source| held.contains(source)) {
+            let is_held = sources(meta).iter().all(|source| held.contains(source));
+            let is_replaced = is_held || merged.contains_key(&meta.ulid);
+            let holders = server.blocks.iter().map(|block| &block.meta).filter(|_| is_held);
+            let holders = holders.chain(metas.clone().filter(|other| merged.get(&meta.ulid) == Some(&other.ulid)));
+            let holders =
+                holders.filter(|holder| sources(meta).first().is_some_and(|first| sources(holder).contains(first)));
+            if !is_replaced || may_lack_series_of(holders, meta) {
+                // Under its own name, the block without the expired series would supersede it.
+                let name = if is_replaced { undone_name(meta.ulid, &[]) } else { meta.ulid };
                 let applied = applied.iter().chain(&undone).copied().collect();
-                restorable.push(Restorable { meta, name: meta.ulid, applied, only_for: Vec::new() });
+                restorable.push(Restorable { meta, name, applied, only_for: Vec::new() });
             }
             if !undone.is_empty() {
                 restorable.push(Restorable { meta, name: undone_name(meta.ulid, &undone), applied, only_for: undone });
@@ -173,12 +182,10 @@ fn overlaps(meta: &BlockMeta, mint: i64, maxt: i64) -> bool {
     meta.min_time < maxt && mint < meta.max_time
 }
 
-/// Whether `retention_by_series` may have removed series of a saved block from the server's blocks.
-fn may_lack_series_of(server: &TenantContents, saved: &BlockMeta) -> bool {
-    let same_time = server.blocks.iter().filter(|block| overlaps(&block.meta, saved.min_time, saved.max_time));
-    same_time
-        .filter_map(|block| bucket::expired_series(&block.meta))
-        .any(|id| bucket::expired_series(saved) != Some(id))
+/// Whether `retention_by_series` may have removed series of a saved block from the blocks that replace it.
+fn may_lack_series_of<'a>(blocks: impl Iterator<Item = &'a BlockMeta>, saved: &BlockMeta) -> bool {
+    let same_time = blocks.filter(|meta| overlaps(meta, saved.min_time, saved.max_time));
+    same_time.filter_map(bucket::expired_series).any(|id| bucket::expired_series(saved) != Some(id))
 }
 
 /// Whether the server still has the whole range of recent samples, in memory or as blocks, and has lost none of it.

@@ -70,7 +70,16 @@ fn a_run_keeps_the_blocks_whose_series_have_expired_unless_it_prunes() {
     bucket::note_expired_series(&mut extensions, 7);
     let thanos = block::ThanosMeta { source: "narthex".into(), extensions: Some(extensions), ..Default::default() };
     let thinned = BlockMeta { thanos: Some(thanos), ..meta(10, 0, 2, &[1]) };
-    check_next(server("a", 4, &[thinned, meta(2, 2, 4, &[])]), &[(1, Kept), (2, Copy), (10, Copy)]);
+    let now = server("a", 4, &[thinned, meta(2, 2, 4, &[])]);
+    check_next(now.clone(), &[(1, Kept), (2, Copy), (10, Copy)]);
+
+    let backup = first().next(now.clone(), Vec::new(), Vanished::Keep);
+    let restored = |server: &TenantContents| {
+        let blocks = backup.restorable(server, None);
+        Vec::from_iter(blocks.iter().map(|block| (block.meta.ulid.0, block.name == block.meta.ulid)))
+    };
+    assert_eq!(restored(&now), [(1, false)], "the series come back in a block with another name");
+    assert_eq!(restored(&server("b", 0, &[])), [(2, true), (10, true), (1, false)]);
 }
 
 #[test]
