@@ -35,6 +35,7 @@ const SHARED: &[&str] = &[
     "NarthexOperatorRoutesOpen",
     "NarthexRetentionSuspended",
     "NarthexSamplesRejected",
+    "NarthexSeriesMixed",
     "NarthexSeriesRefused",
     "NarthexSettingWithoutEffect",
     "NarthexTenantHeaderIgnored",
