@@ -91,7 +91,9 @@ mod tests {
     use super::*;
     use crate::testing::xor_chunk;
 
-    fn digest(series: &[(&str, &[&[(i64, u64)]])]) -> Digest {
+    type Chunks<'a> = &'a [&'a [(i64, u64)]];
+
+    fn digest(series: &[(&str, Chunks<'_>)]) -> Digest {
         let mut digester = Digester::default();
         for (name, chunks) in series {
             digester.add_series(&Labels::from_pairs([("n", *name)]).unwrap());
