@@ -27,6 +27,8 @@ const FLAGS: [&str; 5] = [
     "--web.enable-backup-api",
     "--web.enable-block-upload",
 ];
+/// Of [`history`].
+const SAMPLES: u64 = 4 * 240;
 const RAW: &str = "{job='j'}[9h]";
 const PANELS: [&str; 4] =
     ["{job='j'}", "sum(rate(whole_total[1h]))", "max_over_time(odd[10m])", "histogram_count(native)"];
@@ -103,12 +105,12 @@ fn url(server: &Server) -> String {
     format!("--url=http://{}", server.setup.address())
 }
 
-/// Waits until queries read one block, with this version of `meta.json` and at least this level. Returns its name.
-fn until_block(client: &mut Client, version: u64, level: u64) -> Result<String> {
+/// Waits until queries read one block, with this version of `meta.json` and number of samples. Returns its name.
+fn until_block(client: &mut Client, version: u64, samples: u64) -> Result<String> {
     wait::until_ok(&format!("one block of version {version}"), PATIENCE, || {
         let listed = api::get(client, "/api/v1/status/tsdb/blocks")?;
         let block = &listed["blocks"][0];
-        let is_there = block["version"] == version && block["compaction"]["level"].as_u64() >= Some(level);
+        let is_there = block["version"] == version && block["stats"]["numSamples"] == samples;
         ensure!(is_there && listed["blocks"][1].is_null(), "{listed}");
         Ok(block["ulid"].as_str().context("a name")?.to_owned())
     })
@@ -131,14 +133,14 @@ fn twins(folder: &Path, window: &Range) -> Result<[Server; 2]> {
     write::push(&mut server.client, &history(window))?;
     server.stop()?;
     let mut server = original.start()?;
-    until_block(&mut server.client, 1, 2)?;
+    until_block(&mut server.client, 1, SAMPLES)?;
     server.stop()?;
     let converted = setup(folder, "converted")?.with_flag(PARQUET);
     ensure!(Command::new("cp").arg("-r").arg(original.data()).arg(converted.data()).status()?.success());
     let start = |setup: Setup| setup.with_flag(&format!("--thanos.listen-address={}", free_address()?)).start();
     let mut servers = [start(original)?, start(converted)?];
     until_converted(&mut servers[1].client, 1)?;
-    until_block(&mut servers[1].client, 2, 3)?;
+    until_block(&mut servers[1].client, 2, SAMPLES)?;
     Ok(servers)
 }
 
@@ -176,6 +178,7 @@ fn queries_store_api_remote_read_export_and_deletions_agree_over_both_formats_an
     ensure!(exported.len() > 700 && export(&converted, "of-converted")? == exported, "{} lines", exported.len());
 
     let end = api::seconds(window.start_ms + 3 * HOUR_MS);
+    let left = SAMPLES - 2 * 90;
     for server in [&mut original, &mut converted] {
         let delete = format!("/api/v1/admin/tsdb/delete_series?match[]=whole_total&match[]=odd&end={end}");
         server.client.request("POST", &delete, &[], &[])?.success("delete")?;
@@ -184,12 +187,12 @@ fn queries_store_api_remote_read_export_and_deletions_agree_over_both_formats_an
     let expected = answers(&mut original.client, &window)?;
     ensure!(answers(&mut converted.client, &window)? == expected, "right after the deletion");
     converted.client.request("POST", "/api/v1/admin/tsdb/clean_tombstones", &[], &[])?.success("clean")?;
-    until_block(&mut converted.client, 2, 4)?;
+    until_block(&mut converted.client, 2, left)?;
     ensure!(answers(&mut converted.client, &window)? == expected, "after the block was written anew");
 
     converted.stop()?;
     let mut back = setup(folder, "converted")?.with_flag(PROMETHEUS).start()?;
-    until_block(&mut back.client, 1, 5)?;
+    until_block(&mut back.client, 1, left)?;
     ensure!(answers(&mut back.client, &window)? == expected, "after the way back");
     Ok(())
 }
@@ -201,7 +204,7 @@ fn backups_and_imports_carry_parquet_blocks_and_convert_them_for_a_server_withou
     let window = window();
     let [mut original, mut converted] = twins(folder, &window)?;
     let expected = raw(&mut original.client, &window)?;
-    let name = until_block(&mut converted.client, 2, 3)?;
+    let name = until_block(&mut converted.client, 2, SAMPLES)?;
     tool(folder, &format!("backup --verify {} backup", url(&converted)))?;
     let saved = format!("backup/anonymous/{name}");
     ensure!(folder.join(&saved).join("chunks/floats-000001.parquet").exists());
@@ -210,7 +213,7 @@ fn backups_and_imports_carry_parquet_blocks_and_convert_them_for_a_server_withou
             let target = setup(folder, &format!("{way}-{version}"))?;
             let mut target = flags.iter().fold(target, |setup, flag| setup.with_flag(flag)).start()?;
             tool(folder, &format!("{line} {}", url(&target)))?;
-            until_block(&mut target.client, version, 1)?;
+            until_block(&mut target.client, version, SAMPLES)?;
             ensure!(raw(&mut target.client, &window)? == expected, "{way} into version {version}");
         }
     }
@@ -257,7 +260,7 @@ fn a_cluster_enables_the_feature_for_the_flag_and_answers_the_same_from_parquet_
     // It lists the bucket when it starts.
     cluster.stop(&store)?;
     cluster.start(&store)?;
-    until_block(&mut client, 2, 2)?;
+    until_block(&mut client, 2, SAMPLES)?;
     wait::until_ok("the same answers", PATIENCE, || {
         let found = answers(&mut client, &window)?;
         ensure!(found == expected, "{found}");
@@ -270,7 +273,7 @@ fn with_parquet_block(folder: &Path) -> Result<(Setup, PathBuf)> {
     let setup = setup(folder, "new")?.with_flag(PARQUET);
     backfill(&setup.data(), &[now_ms() - 240 * HOUR_MS], 7)?;
     let mut server = setup.start()?;
-    let name = until_block(&mut server.client, 2, 2)?;
+    let name = until_block(&mut server.client, 2, 1)?;
     server.stop()?;
     let block = setup.data().join("bucket").join(name);
     Ok((setup, block))

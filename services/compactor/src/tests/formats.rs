@@ -156,12 +156,12 @@ async fn the_old_block_stays_if_the_copy_in_the_bucket_is_not_what_was_written()
 #[tokio::test(flavor = "multi_thread")]
 async fn no_compactor_merges_a_block_before_its_copy_is_checked() {
     let mut place = Place::with_history(Prometheus, &[0]).await;
-    let (mut checking, _) = place.compactor(place.bucket(), "a", to(Parquet));
-    assert!(checking.run_round().await.unwrap());
+    assert!(place.compactor(place.bucket(), "a", to(Parquet)).0.run_round().await.unwrap());
     place.put(cut(2, 0)).await;
     let (mut other, _) = place.compactor(place.bucket(), "b", to(Parquet));
     other.config.is_own_task = Arc::new(|hash| hash != 0);
     assert!(!other.run_round().await.unwrap());
+    let (mut checking, _) = place.compactor(place.bucket(), "a", policy());
     checking.config.is_own_task = Arc::new(|hash| hash == 0);
     checking.run_round().await.unwrap();
     assert!(other.run_round().await.unwrap());
