@@ -30,8 +30,12 @@ const FLAGS: [&str; 5] = [
 /// Of [`history`].
 const SAMPLES: u64 = 4 * 240;
 const RAW: &str = "{job='j'}[9h]";
-const PANELS: [&str; 4] =
-    ["{job='j'}", "sum(rate(whole_total[1h]))", "max_over_time(odd[10m])", "histogram_count(native)"];
+const PANELS: [&str; 4] = [
+    "{job='j', __name__!='native'}",
+    "sum(rate(whole_total[1h]))",
+    "max_over_time(odd[10m])",
+    "histogram_count(native)",
+];
 
 /// Eight hours that become one block, and are old enough for its conversion.
 fn window() -> Range {
