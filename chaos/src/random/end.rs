@@ -11,7 +11,6 @@ use super::check::overload::REJECTED_SAMPLES;
 use super::history::{Comparison, End, HOUR_MS, Read, Recorder, Stream};
 use super::nodes::Nodes;
 use super::refresh::{PANELS, refresh};
-use super::schedule::Role;
 use super::surroundings::{Surroundings, start_prometheus};
 use super::workload::{self, EVERYTHING_MS};
 use super::{Run, bucket, check, formats, tenants};

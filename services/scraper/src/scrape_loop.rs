@@ -41,8 +41,8 @@ const CHECK_INTERVAL_BYTES: usize = 512 << 10;
 /// Minimum time for a write, however long the scrape took.
 const WRITE_TIME_MIN: Duration = Duration::from_millis(500);
 
-/// A problem about mixed series is listed this much longer than until the next scrape.
-const MIXED_LISTED_FOR: DurationMs = DurationMs::mins(1);
+/// A problem about mixed series is listed for two intervals, and at least this long.
+const MIXED_LISTED_MIN: DurationMs = DurationMs::mins(1);
 
 /// State that all loops of a scraper share.
 pub(crate) struct Shared {
@@ -354,7 +354,7 @@ impl ScrapeLoop {
                 let mut memory = this.memory.lock();
                 let (bytes, rows, outcome) = body::read(&mut memory, context, response.bytes, format, &mut counts);
                 this.metadata_entries.set(memory.families.count());
-                let lasts = this.schedule.interval() + MIXED_LISTED_FOR;
+                let lasts = DurationMs(this.schedule.interval().0.saturating_mul(2)).max(MIXED_LISTED_MIN);
                 for problem in memory.mixed.problems(&this.rules.job.config.job_name) {
                     this.shared.health.report(problem, at, lasts);
                 }

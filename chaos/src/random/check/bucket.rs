@@ -5,9 +5,8 @@ use std::collections::BTreeSet;
 use super::{Violation, count};
 use crate::random::history::{History, SampleId, Stream};
 
-/// promtool finds the old samples in blocks with Thanos' metadata, also after a merge and back from Parquet.
-/// The block of another system is
-/// untouched, although it is older than the retention.
+/// promtool finds the old samples in blocks with Thanos' metadata, also after a merge and back from Parquet. The block
+/// of another system is untouched, although it is older than the retention.
 pub(super) fn check(history: &History) -> Vec<Violation> {
     let Some(end) = &history.end else { return Vec::new() };
     let bucket = &end.bucket;
