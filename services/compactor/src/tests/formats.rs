@@ -11,7 +11,7 @@ fn to(format: Format) -> Policy {
 
 impl Place {
     /// Blocks in this format that are too far apart to be merged. The newest is the last.
-    async fn with_history(format: Format, hours: &[i64]) -> Place {
+    async fn with_format(format: Format, hours: &[i64]) -> Place {
         let mut place = Place::new();
         place.now.store(2000 * HOUR, Ordering::SeqCst);
         for hour in hours {
@@ -73,7 +73,7 @@ async fn a_conversion_that_is_killed_at_any_step_loses_no_sample_in_either_direc
     for (from, wanted) in [(Prometheus, Parquet), (Parquet, Prometheus)] {
         for step in 2.. {
             let when = format!("to {wanted}, killed at step {step}");
-            let place = Place::with_history(from, &[0]).await;
+            let place = Place::with_format(from, &[0]).await;
             let is_killed = place.run_until(step, to(wanted)).await;
             place.check_each_sample_is_read_once(&when).await;
             place.compact(to(wanted)).await;
@@ -93,7 +93,7 @@ async fn a_conversion_that_is_killed_at_any_step_loses_no_sample_in_either_direc
 async fn a_deletion_a_late_import_and_the_way_back_may_come_at_any_step() {
     for step in 2.. {
         let when = format!("killed at step {step}");
-        let mut place = Place::with_history(Prometheus, &[0]).await;
+        let mut place = Place::with_format(Prometheus, &[0]).await;
         let is_killed = place.run_until(step, to(Parquet)).await;
         place.map.send_replace(map_with(r#"{n="of group 0"}"#, 0, 8));
         place.written.remove("of group 0");
@@ -115,6 +115,7 @@ async fn a_deletion_a_late_import_and_the_way_back_may_come_at_any_step() {
 async fn the_old_block_stays_if_the_copy_in_the_bucket_is_not_what_was_written() {
     type Damage = fn(&mut Vec<u8>);
     let flip: Damage = |bytes| bytes[12] ^= 1;
+    let shorten: Damage = |bytes| bytes.truncate(bytes.len() - 1);
     let other_digest: Damage = |bytes| {
         let mut meta: serde_json::Value = serde_json::from_slice(bytes).unwrap();
         meta["digest"] = "1".repeat(32).into();
@@ -123,14 +124,14 @@ async fn the_old_block_stays_if_the_copy_in_the_bucket_is_not_what_was_written()
     for (wanted, file, damage) in [
         (Parquet, "chunks/integers-000001.parquet", Some(flip)),
         (Parquet, "chunks/times-000001.parquet", Some(flip)),
-        (Parquet, "chunks/times-000001.parquet", Some(|bytes| bytes.truncate(bytes.len() - 1))),
+        (Parquet, "chunks/times-000001.parquet", Some(shorten)),
         (Parquet, "chunks/times-000001.parquet", None),
         (Parquet, "index", Some(flip)),
         (Parquet, "meta.json", Some(other_digest)),
         (Prometheus, "chunks/000001", Some(flip)),
         (Prometheus, "meta.json", Some(other_digest)),
     ] {
-        let place = Place::with_history(if wanted == Parquet { Prometheus } else { Parquet }, &[0]).await;
+        let place = Place::with_format(if wanted == Parquet { Prometheus } else { Parquet }, &[0]).await;
         let old = place.names().await[0];
         assert!(place.compactor(place.bucket(), "a", to(wanted)).0.run_round().await.unwrap());
         let new = place.names().await.into_iter().find(|ulid| *ulid != old).unwrap();
@@ -155,7 +156,7 @@ async fn the_old_block_stays_if_the_copy_in_the_bucket_is_not_what_was_written()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_compactor_merges_a_block_before_its_copy_is_checked() {
-    let mut place = Place::with_history(Prometheus, &[0]).await;
+    let mut place = Place::with_format(Prometheus, &[0]).await;
     assert!(place.compactor(place.bucket(), "a", to(Parquet)).0.run_round().await.unwrap());
     place.put(cut(2, 0)).await;
     let (mut other, _) = place.compactor(place.bucket(), "b", to(Parquet));
@@ -169,7 +170,7 @@ async fn no_compactor_merges_a_block_before_its_copy_is_checked() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_settled_blocks_of_the_cluster_are_converted_and_only_with_the_flag_and_the_feature() {
-    let mut place = Place::with_history(Prometheus, &[0]).await;
+    let mut place = Place::with_format(Prometheus, &[0]).await;
     place.put(Cut { cluster: "another", ..cut(300, 0) }).await;
     place.put(cut(2000, 0)).await;
     let waiting = to(Parquet).with_features(&ClusterMap::default());
@@ -193,7 +194,7 @@ async fn only_settled_blocks_of_the_cluster_are_converted_and_only_with_the_flag
 
 #[tokio::test(flavor = "multi_thread")]
 async fn without_the_flag_a_merge_writes_parquet_only_if_an_input_is() {
-    let mut place = Place::with_history(Parquet, &[0]).await;
+    let mut place = Place::with_format(Parquet, &[0]).await;
     for hour in [2, 400, 402] {
         place.put(cut(hour, 0)).await;
     }
@@ -204,7 +205,7 @@ async fn without_the_flag_a_merge_writes_parquet_only_if_an_input_is() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_status_counts_the_blocks_that_wait_and_the_newest_is_converted_first() {
-    let place = Place::with_history(Prometheus, &[0, 400]).await;
+    let place = Place::with_format(Prometheus, &[0, 400]).await;
     let (mut compactor, _) = place.compactor(place.bucket(), "a", to(Parquet));
     // Each job seems to take the time of a round.
     let now = place.now.clone();
@@ -221,7 +222,7 @@ async fn the_status_counts_the_blocks_that_wait_and_the_newest_is_converted_firs
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_way_back_stops_before_the_size_of_the_retention_deletes_history() {
-    let mut place = Place::with_history(Parquet, &[0]).await;
+    let mut place = Place::with_format(Parquet, &[0]).await;
     // 60 samples, of 1,000 bytes each.
     place
         .edit_meta(|meta| meta["thanos"]["extensions"]["narthex"]["prometheus_bytes_per_1000"] = 1_000_000.into())
