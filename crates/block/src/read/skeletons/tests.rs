@@ -6,7 +6,7 @@ use storage::{SelectRequest, Series, SkeletonUse, WantedSamples};
 use ulid::Ulid;
 
 use super::*;
-use crate::testing::{ULID, request, select};
+use crate::testing::{ULID, request, select, xor_chunk};
 use crate::{
     BlockSource, LocalDirectory, MemoryBlock, Origin, RangeRead, SkeletonWriter, SymbolsBuilder, WriteError, Writer,
     WriterLimits,
@@ -21,7 +21,8 @@ const END: i64 = 52 * HOUR;
 fn chunks(n: usize) -> Vec<Chunk> {
     let times = (START..END).step_by(if n == 1 { 600_000 } else { 30_000 });
     let value = |t: i64| if n == 0 { t % 7 } else { t + n as i64 };
-    storage::chunks::encode(times.map(|t| (t, SampleValue::Float(value(t) as f64))).collect())
+    let samples: Vec<(i64, u64)> = times.map(|t| (t, (value(t) as f64).to_bits())).collect();
+    samples.chunks(if n == 1 { 12 } else { 120 }).map(xor_chunk).collect()
 }
 
 /// A block in memory whose skeletons name the block `owner`.
