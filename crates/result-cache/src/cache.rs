@@ -3,12 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use evaluator::{EvaluateError, Evaluator, QueryOutcome};
+use evaluator::{EvaluateError, Evaluator, QueryOutcome, Timings};
 use model::{DurationMs, TenantId};
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use promql::ast::Expr;
-use promql_engine::{self as engine, Interrupt, QueryError, QueryParams, RangeSeries, Value};
+use promql_engine::{self as engine, Interrupt, QueryError, QueryParams, QueryResult, QueryStats};
+use promql_engine::{RangeSeries, Reservation, Value};
 use quick_cache::unsync::Cache;
 use storage::{Revision, RevisionRequest};
 use tokio::time::{Instant, timeout_at};
@@ -257,7 +258,13 @@ impl Run<'_> {
             return Ok(Err(Reuse::Changed));
         }
         let cut = self.params.start + DurationMs(reused * self.params.step.0);
-        let mut later = match self.run(QueryParams { start: cut, is_part: true, ..self.params.clone() }).await {
+        let has_new_steps = cut <= self.params.end;
+        let later = if has_new_steps {
+            self.run(QueryParams { start: cut, is_part: true, ..self.params.clone() }).await
+        } else {
+            Ok(self.without_steps(&entry))
+        };
+        let mut later = match later {
             Ok(later) if entry.is_continued_by(&later) => later,
             Ok(_) => return Ok(Err(Reuse::Annotated)),
             // The whole query may have another error first.
@@ -278,10 +285,28 @@ impl Run<'_> {
             Ok(later)
         };
         let mut evaluated = if bytes <= INLINE_BYTES_MAX { splice()? } else { self.on_pool(splice).await? };
-        if self.fits(&evaluated) {
+        if has_new_steps && self.fits(&evaluated) {
             evaluated = self.store(evaluated, reads, revision.clone(), before).await?;
         }
         Ok(Ok((evaluated, Reuse::Steps(reused.cast_unsigned()))))
+    }
+
+    /// Continues an entry that has all steps. No series is selected: a store with missing data has no revision.
+    fn without_steps(&self, entry: &Entry) -> QueryOutcome {
+        let annotations = entry.infos.clone();
+        QueryOutcome {
+            result: QueryResult {
+                value: Value::Matrix(Vec::new()),
+                annotations,
+                stats: QueryStats::default(),
+                steps: None,
+            },
+            timings: Timings::default(),
+            missing: Vec::new(),
+            missing_for_now: Vec::new(),
+            text: self.params.text.clone(),
+            memory: Reservation::new(&self.evaluator.memory_of(&self.key.tenant)),
+        }
     }
 
     /// Notes whether the query is worth caching next time. Returns whether this result of all steps can be stored.

@@ -9,7 +9,7 @@ use storage::{Part, Revision};
 
 use crate::reads::Reads;
 
-/// The last steps are always evaluated. With one step, the engine would order series as for an instant.
+/// If any step is evaluated, so many are. With one step, the engine would order series as for an instant.
 const EVALUATED_STEPS_MIN: i64 = 2;
 /// An entry is used only if it saves one of this many steps. If the parts do not add up, their work is lost.
 const REUSED_SHARE_MIN: i64 = 4;
@@ -89,8 +89,18 @@ impl Entry {
             return 0;
         }
         let all = step_count(params);
-        let reusable = ((until - params.start).0 / params.step.0 + 1).min(all - EVALUATED_STEPS_MIN);
+        let unchanged = (until - params.start).0 / params.step.0 + 1;
+        if unchanged >= all && self.has_infos_of(params) {
+            return all;
+        }
+        let reusable = unchanged.min(all - EVALUATED_STEPS_MIN);
         if reusable * REUSED_SHARE_MIN >= all { reusable } else { 0 }
+    }
+
+    /// Whether a query within the steps of this entry has its infos. They may come from steps that the query lacks.
+    fn has_infos_of(&self, params: &QueryParams) -> bool {
+        let entry_steps = (self.end - self.start).0 / params.step.0 + 1;
+        self.infos.of(Severity::Info).is_empty() || step_count(params) == entry_steps
     }
 
     /// Whether `later` has the warnings and infos of a query that also has steps of this entry. Nothing says which

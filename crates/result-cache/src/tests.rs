@@ -35,6 +35,7 @@ struct State {
     is_mute: bool,
     missing: Option<&'static str>,
     validations: usize,
+    selections: usize,
     /// Appended after the next read.
     racing: Option<(&'static str, i64)>,
 }
@@ -62,6 +63,7 @@ struct Store(Mutex<State>);
 impl Queryable for Store {
     fn select(&self, request: SelectRequest) -> Selection {
         let mut state = self.0.lock();
+        state.selections += 1;
         let one = |(labels, samples): (&Labels, &BTreeMap<i64, f64>)| {
             let within = samples.range(request.range.mint.0..request.range.maxt.0);
             let mint = TimestampMs(*within.clone().next()?.0);
@@ -218,12 +220,42 @@ async fn steps_before_the_first_change_are_reused() {
     let dashboard = Dashboard::new(ALL_QUERIES);
     dashboard.write("x", 0..100);
     assert_eq!(dashboard.refresh("x", 100).await, Some(Reuse::NotStored));
-    assert_eq!(dashboard.refresh("x", 100).await, Some(Reuse::Steps(39)));
+    assert_eq!(dashboard.refresh("x", 100).await, Some(Reuse::Steps(41)));
     assert_eq!(dashboard.refresh("x", 105).await, Some(Reuse::Steps(36)));
     dashboard.store.0.lock().append("x", 85 * MINUTE, 0.5);
     assert_eq!(dashboard.refresh("x", 105).await, Some(Reuse::Steps(20)));
     assert_eq!(dashboard.refresh("x", 104).await, Some(Reuse::Changed));
     assert_eq!(dashboard.refresh("x @ end()", 104).await, Some(Reuse::NotStepLocal));
+}
+
+#[tokio::test]
+async fn a_query_without_new_or_changed_steps_selects_no_series() {
+    let mut dashboard = Dashboard::new(ALL_QUERIES);
+    dashboard.write("x", 0..100);
+    for text in ["sum(x)", "rate(x[5m])"] {
+        let (first, _) = dashboard.ask(text, 99).await;
+        dashboard.write("x", 100..102);
+        dashboard.store.0.lock().selections = 0;
+        assert_eq!(dashboard.ask(text, 99).await, (first, Some(Reuse::Steps(41))));
+        assert_eq!(dashboard.store.0.lock().selections, 0);
+    }
+    dashboard.store.0.lock().append("x", 99 * MINUTE, 0.5);
+    assert_eq!(dashboard.refresh("sum(x)", 99).await, Some(Reuse::Steps(39)));
+    dashboard.limits.samples_max = 10;
+    assert_eq!(dashboard.refresh("sum(x)", 99).await, None);
+}
+
+#[tokio::test]
+async fn a_part_of_a_cached_range_has_no_infos_of_other_steps() {
+    let dashboard = Dashboard::new(ALL_QUERIES);
+    dashboard.write("x", 58..62);
+    let text = "rate(x[2m])";
+    assert!(dashboard.ask(text, 100).await.0.contains("PromQL"));
+    let expr = parse_expr(text, &ParseOptions::ALL).unwrap();
+    let params = QueryParams { start: TimestampMs(65 * MINUTE), ..dashboard.params(text, 100) };
+    let query = Query { tenant: &TenantId::anonymous(), expr: &expr, params, timeout: Duration::from_secs(600) };
+    let (evaluated, reuse) = dashboard.cache.evaluate(&dashboard.evaluator, query).await.unwrap();
+    assert_eq!((evaluated.infos(), reuse), (vec![], Reuse::Annotated));
 }
 
 #[tokio::test]
@@ -251,14 +283,15 @@ async fn nothing_is_reused_while_the_store_cannot_say_what_has_changed() {
 async fn incomplete_answers_are_not_stored_and_missing_data_is_always_named() {
     let dashboard = Dashboard::new(ALL_QUERIES);
     dashboard.write("x", 0..100);
-    for (missing, expected) in [
-        (Some("a block"), Reuse::NotStored),
-        (None, Reuse::NotStored),
-        (Some("a group"), Reuse::Annotated),
-        (None, Reuse::Steps(39)),
+    // The data goes missing between the revision and the read.
+    for (minute, missing, expected) in [
+        (100, Some("a block"), Reuse::NotStored),
+        (100, None, Reuse::NotStored),
+        (101, Some("a group"), Reuse::Annotated),
+        (101, None, Reuse::Steps(39)),
     ] {
         dashboard.store.0.lock().missing = missing;
-        assert_eq!(dashboard.refresh("x", 100).await, Some(expected));
+        assert_eq!(dashboard.refresh("x", minute).await, Some(expected));
     }
 }
 
@@ -328,8 +361,8 @@ async fn small_queries_are_not_validated() {
     for (text, expected, validations) in [
         ("x{a='0'}", [Reuse::Small; 3], 0),
         ("sum(x{a='0'})", [Reuse::NotStored, Reuse::Small, Reuse::Small], 1),
-        ("x", [Reuse::Small, Reuse::NotStored, Reuse::Steps(39)], 2),
-        ("sum(x)", [Reuse::NotStored, Reuse::Steps(39), Reuse::Steps(39)], 3),
+        ("x", [Reuse::Small, Reuse::NotStored, Reuse::Steps(41)], 2),
+        ("sum(x)", [Reuse::NotStored, Reuse::Steps(41), Reuse::Steps(41)], 3),
     ] {
         for reuse in expected {
             assert_eq!(dashboard.refresh(text, 100).await, Some(reuse), "{text}");
