@@ -21,6 +21,7 @@ use crate::gather::gather;
 use crate::imports::RecentBlocks;
 use crate::placement::KnownOutlines;
 use crate::request::Labels;
+use crate::small::SmallSelections;
 use crate::{Metrics, stream};
 
 /// The current time. Decides which samples are too old to be written any more.
@@ -93,6 +94,7 @@ pub(crate) struct Shared {
     /// Counts divided selections, to spread their tasks evenly over the replicas of a group.
     pub(crate) task_turn: AtomicUsize,
     pub(crate) recent_blocks: RecentBlocks,
+    pub(crate) small: SmallSelections,
     /// Blocks that groups have written. Reads without a listing get them from manifests.
     pub(crate) seen_written: SeenBlocks,
     /// The others. Reads without a listing do without them.
@@ -126,6 +128,7 @@ impl Cluster {
             outlines: KnownOutlines::default(),
             task_turn: AtomicUsize::new(0),
             recent_blocks,
+            small: SmallSelections::new(),
             seen_written: SeenBlocks::default(),
             seen_imported: SeenBlocks::default(),
         };

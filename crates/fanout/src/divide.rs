@@ -72,8 +72,6 @@ impl Request for Survey {
         self.range
     }
 
-    const ALONE: bool = false;
-
     fn send_to_member(&self, member: &dyn Member, entry: Entry, _: bool) -> Answer<(Replies, HeadReply)> {
         let answer = member.partitions(entry, self.tenant.clone(), self.range);
         let is_unknown = self.is_unknown.clone();

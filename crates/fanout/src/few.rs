@@ -42,7 +42,10 @@ pub(crate) async fn select_if_few(shared: &Arc<Shared>, request: &SelectRequest)
     // Cancel-safe because the selection is given up.
     let gathered = tokio::select! {
         gathered = gather(shared, &probe) => gathered,
-        () = probe.has_many.notified() => return None,
+        () = probe.has_many.notified() => {
+            shared.small.forget(request);
+            return None;
+        }
     };
     let mut series = select_gathered(shared.clone(), limited(few), gathered);
     let mut batches = Vec::new();
@@ -78,7 +81,9 @@ impl Request for Probe {
         self.select.range()
     }
 
-    const ALONE: bool = Select::ALONE;
+    fn asks_one_replica(&self, shared: &Shared) -> bool {
+        self.select.asks_one_replica(shared)
+    }
 
     fn send_to_member(&self, member: &dyn Member, entry: Entry, alone: bool) -> Answer<(Replies, SeriesStream)> {
         let answer = self.select.send_to_member(member, entry, alone);

@@ -1,7 +1,8 @@
 //! Global reads: a whole cluster as one `storage::Queryable`.
 //!
-//! 1. `members.rs` queries one replica of each group that can answer for a quorum, or else a quorum. If replicas are
-//!    slow, it sends the request to others as well (hedging). `replication::reader` decides which replies count.
+//! 1. `members.rs` queries one replica of each group that can answer for a quorum, or else a quorum, as for small
+//!    selections (`small.rs`). If replicas are slow, it sends the request to others as well (hedging).
+//!    `replication::reader` decides which replies count.
 //! 2. `stores.rs` queries the stores for blocks with samples that the replicas no longer hold.
 //! 3. `gather.rs` collects the first reply of each source. These replies contain everything needed to know whether the
 //!    answer is complete.
@@ -27,6 +28,7 @@ mod missing;
 mod placement;
 mod request;
 mod revision;
+mod small;
 mod stores;
 mod stream;
 mod task;

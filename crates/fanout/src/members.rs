@@ -36,12 +36,15 @@ struct Requests<'a, Q: Request> {
     shared: &'a Shared,
     request: &'a Q,
     calls: FuturesUnordered<BoxFuture<'static, Reply<Q::Part>>>,
+    /// At the current generation.
+    asked: Vec<ReplicaId>,
 }
 
 impl<Q: Request> Requests<'_, Q> {
-    fn send(&self, asks: Vec<Ask>) {
+    fn send(&mut self, asks: Vec<Ask>) {
         for ask in asks {
             let Ask::Replica { to, entry, alone } = ask else { continue };
+            self.asked.push(to.clone());
             let call = match self.shared.members.member(&to) {
                 Some(member) => {
                     self.request.send_to_member(&*member, entry, alone).map(move |answer| (to, answer)).boxed()
@@ -56,7 +59,7 @@ impl<Q: Request> Requests<'_, Q> {
     }
 
     /// Queries the replicas that were not queried yet.
-    fn hedge(&self, reader: &mut Reader) {
+    fn hedge(&mut self, reader: &mut Reader) {
         let asks = reader.hedge();
         self.shared.metrics.hedged.inc_by(asks.len() as u64);
         self.send(asks);
@@ -80,10 +83,11 @@ pub(crate) async fn query_group<Q: Request>(
     // The reader counts time from the start of the query.
     let mut reader = Reader::new(entry.clone(), request.range(), timing, TimestampMs(0), Rules::ALL);
     let mut parts: Vec<(ReplicaId, Q::Part)> = Vec::new();
-    let mut requests = Requests { shared, request, calls: FuturesUnordered::new() };
+    let mut requests = Requests { shared, request, calls: FuturesUnordered::new(), asked: Vec::new() };
     let mut preferred = shared.preferred(&entry, avoid);
     preferred.sort_by_key(|replica| !request.prefers(replica));
-    requests.send(if Q::ALONE { reader.begin_alone(&preferred) } else { reader.begin(&preferred) });
+    let is_alone = request.asks_one_replica(shared);
+    requests.send(if is_alone { reader.begin_alone(&preferred) } else { reader.begin(&preferred) });
     let mut hedge_timer: Pin<Box<tokio::time::Sleep>> =
         Box::pin(tokio::time::sleep_until(began + shared.timing.hedge_after));
     let mut end_timer = Box::pin(tokio::time::sleep_until(began + shared.timing.give_up_after));
@@ -105,6 +109,7 @@ pub(crate) async fn query_group<Q: Request>(
                             shared.metrics.restarted.inc();
                             parts.clear();
                             requests.calls = FuturesUnordered::new();
+                            requests.asked.clear();
                             requests.send(asks);
                         }
                         None => requests.hedge(&mut reader),
@@ -112,7 +117,7 @@ pub(crate) async fn query_group<Q: Request>(
                 }
                 Ok(((reply, vouched), part)) => {
                     let counts = reader.on_reply(&from, &reply, &vouched);
-                    let is_short = Q::ALONE && !reader.replicas_done();
+                    let is_short = is_alone && !reader.replicas_done();
                     if is_short {
                         // Its peers did not vouch for it: it is cut off or far behind. Avoid it for a while, since this
                         // costs a round trip.
@@ -133,6 +138,11 @@ pub(crate) async fn query_group<Q: Request>(
             },
             () = &mut hedge_timer, if !hedge_due => {
                 hedge_due = true;
+                if !is_alone && !parts.is_empty() {
+                    // Two of three such reads would wait for the same replica.
+                    let has_answered = |replica: &&ReplicaId| parts.iter().any(|(from, _)| from == *replica);
+                    requests.asked.iter().filter(|to| !has_answered(to)).for_each(|to| shared.mark_unresponsive(to));
+                }
                 requests.hedge(&mut reader);
             }
             () = &mut end_timer => break,

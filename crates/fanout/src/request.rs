@@ -10,6 +10,8 @@ use replication::replica::ReadReply;
 use role_api::{Answer, LabelRequest, Member, Store};
 use storage::{SelectError, SelectRequest, SeriesBatch};
 
+use crate::cluster::Shared;
+
 /// The reply of a replica, and the replies of the peers for which it answers, too.
 pub(crate) type Replies = (ReadReply, Vec<(ReplicaId, ReadReply)>);
 
@@ -23,7 +25,9 @@ pub(crate) trait Request: Clone + Send + Sync + 'static {
     fn range(&self) -> TimeRange;
 
     /// Whether one replica may answer for its group, which costs it a request to a peer. Worth it if answers are large.
-    const ALONE: bool;
+    fn asks_one_replica(&self, _shared: &Shared) -> bool {
+        false
+    }
 
     /// Whether to ask this replica before the others.
     fn prefers(&self, _replica: &ReplicaId) -> bool {
@@ -55,7 +59,9 @@ impl Request for Select {
         self.0.range
     }
 
-    const ALONE: bool = true;
+    fn asks_one_replica(&self, shared: &Shared) -> bool {
+        !shared.small.contains(&self.0)
+    }
 
     fn send_to_member(&self, member: &dyn Member, entry: Entry, alone: bool) -> Answer<(Replies, Self::Part)> {
         let request = self.0.clone();
@@ -78,8 +84,6 @@ impl Request for Labels {
     fn range(&self) -> TimeRange {
         self.0.query.range
     }
-
-    const ALONE: bool = false;
 
     fn send_to_member(&self, member: &dyn Member, entry: Entry, _: bool) -> Answer<(Replies, Self::Part)> {
         member.labels(entry, self.0.clone()).map_ok(|labelled| ((labelled.reply, Vec::new()), labelled.values)).boxed()

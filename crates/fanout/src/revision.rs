@@ -106,8 +106,6 @@ impl Request for Changes {
         self.request.range
     }
 
-    const ALONE: bool = false;
-
     fn prefers(&self, replica: &ReplicaId) -> bool {
         self.request.since.iter().any(|mark| mark.replica == replica.incarnation.0)
     }

@@ -16,6 +16,7 @@ use crate::gather::{AnswerSources, BlockContents, BlockList, gather, gather_grou
 use crate::missing::{MissingData, Reason};
 use crate::placement::Placement;
 use crate::request::{Request, Select};
+use crate::small;
 use crate::stores::{Failures, StoreClients, read_blocks};
 
 pub(crate) type SeriesStream = BoxStream<'static, Result<SeriesBatch, SelectError>>;
@@ -37,6 +38,8 @@ struct AnswerStream {
     missing: Missing,
     merge: Merge<Origin>,
     series_returned: usize,
+    /// The weight of these series. `None` if only some of the sources are read.
+    weight_returned: Option<usize>,
     index: BlockList,
     contents: BlockContents,
     /// Replicas whose streams broke, by group.
@@ -145,7 +148,9 @@ impl AnswerStream {
         gathered: AnswerSources<SeriesStream>,
     ) -> AnswerStream {
         gathered.foreign.iter().for_each(|blocks| missing.add_permanent(blocks.to_string()));
+        shared.small.forget(&request.0);
         let mut streaming = AnswerStream::new(shared, request, missing, gathered.index.clone());
+        streaming.weight_returned = Some(0);
         streaming.add_sources(gathered);
         streaming
     }
@@ -157,6 +162,7 @@ impl AnswerStream {
             missing,
             merge: Merge::new(),
             series_returned: 0,
+            weight_returned: None,
             index,
             contents: BlockContents::new(),
             broken: BTreeMap::new(),
@@ -239,6 +245,12 @@ impl AnswerStream {
             match tokio::time::timeout(self.shared.timing.silence_max, self.merge.next_batch()).await {
                 Ok(Ok(batch)) => {
                     self.series_returned += batch.len();
+                    if let Some(weight) = &mut self.weight_returned {
+                        *weight += small::weight(&batch);
+                        if batch.is_empty() {
+                            self.shared.small.note(&self.request.0, *weight);
+                        }
+                    }
                     let limit = self.request.0.series_max;
                     return if self.series_returned > limit {
                         Err(SelectError::TooManySeries { limit })

@@ -5,6 +5,7 @@ mod down;
 mod fake_cluster;
 mod outdated_map;
 mod revision;
+mod small;
 mod spread;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -40,6 +41,8 @@ struct Case {
     map: Arc<ClusterMap>,
     range: TimeRange,
     foreign: Held,
+    /// The selection is known as small.
+    is_repeated: bool,
 }
 
 fn span(mint: i64, maxt: i64) -> TimeRange {
@@ -119,7 +122,7 @@ impl Case {
         }
         let mint = BASE - HOUR + random.below((RANGES * RANGE.0) as u64) as i64;
         let range = span(mint, mint + 1 + random.below((RANGES * RANGE.0) as u64) as i64);
-        Case { seed, fake: fake(fake_cluster), map, range, foreign }
+        Case { seed, fake: fake(fake_cluster), map, range, foreign, is_repeated: false }
     }
 
     /// The samples that must be in the answer, with their group (`None`: an imported block).
@@ -253,6 +256,9 @@ async fn read(
 
 async fn check_select(case: &Case, faults: Faults) -> usize {
     let (cluster, _, _sender) = cluster(&case.fake, case.map.clone());
+    if case.is_repeated {
+        cluster.shared().small.note(&request(case.range), 0);
+    }
     let expected = case.expected();
     let (found, warnings) = read(&cluster, request(case.range)).await.unwrap();
     let has = |id: &u128, ts: &i64| found.get(id).is_some_and(|samples| samples.contains(ts));
@@ -293,6 +299,7 @@ async fn check_labels(case: &Case, faults: Faults) -> usize {
 async fn answers_are_complete_with_one_faulty_member_per_group_and_one_faulty_store() {
     for seed in 0..600 {
         check_select(&Case::new(seed, Faults::Tolerable), Faults::Tolerable).await;
+        check_select(&Case { is_repeated: true, ..Case::new(seed, Faults::Tolerable) }, Faults::Tolerable).await;
         check_labels(&Case::new(seed, Faults::Tolerable), Faults::Tolerable).await;
     }
 }
@@ -303,6 +310,7 @@ async fn missing_data_is_always_reported() {
     for seed in 0..800 {
         let warnings = check_select(&Case::new(seed, Faults::Any), Faults::Any).await;
         incomplete += usize::from(warnings > 0);
+        check_select(&Case { is_repeated: true, ..Case::new(seed, Faults::Any) }, Faults::Any).await;
         check_labels(&Case::new(seed, Faults::Any), Faults::Any).await;
     }
     // Some answers must be complete and some not, so that the test covers both.

@@ -551,6 +551,7 @@ impl Member for FakeMember {
         let group = self.group;
         let id = self.id.clone();
         answered(fault, Live::new(&self.fake.live), move || {
+            *fake.fake_cluster.lock().calls.entry("vouch".to_owned()).or_default() += 1;
             let vouched = vouched(&fake, group, &id, &entry, request.range);
             let (reply, batches) = current_reply(&fake, group, &id, &entry, request.range);
             SelectReply { reply, vouched, series: streamed(batches, fault, false, Live::new(&fake.live)) }

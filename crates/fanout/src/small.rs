@@ -1,0 +1,65 @@
+//! Remembers which selections were small the last time. Rules and dashboards repeat theirs.
+//!
+//! A replica that answers for its group first asks a peer, so the read takes two round trips, one after the other. Asking
+//! a quorum takes one, and as many calls, but the series come twice. Both give the same answer, so a wrong guess only
+//! costs time.
+
+use std::hash::{BuildHasher, RandomState};
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use storage::{SelectRequest, Series};
+
+/// Up to this weight, a second copy of the series costs less than a round trip.
+const SMALL_BYTES_MAX: usize = 16 << 10;
+
+/// Selecting and merging a series costs about as much as sending this many bytes.
+const SERIES_BYTES: usize = 256;
+
+/// Selections that are remembered. One replaces another in the same slot.
+const SLOTS: usize = 1 << 15;
+
+/// The hashes of small selections.
+pub(crate) struct SmallSelections {
+    slots: Box<[AtomicU64]>,
+    hasher: RandomState,
+}
+
+impl SmallSelections {
+    pub(crate) fn new() -> SmallSelections {
+        SmallSelections { slots: (0..SLOTS).map(|_| AtomicU64::new(0)).collect(), hasher: RandomState::new() }
+    }
+
+    pub(crate) fn contains(&self, request: &SelectRequest) -> bool {
+        let (slot, hash) = self.slot(request);
+        slot.load(Ordering::Relaxed) == hash
+    }
+
+    /// Called when a selection begins to answer. So one that fails or is cancelled does not count as small.
+    pub(crate) fn forget(&self, request: &SelectRequest) {
+        let (slot, hash) = self.slot(request);
+        if slot.load(Ordering::Relaxed) == hash {
+            slot.store(0, Ordering::Relaxed);
+        }
+    }
+
+    /// Called at the end of a selection, with the [`weight`] of all its series.
+    pub(crate) fn note(&self, request: &SelectRequest, bytes: usize) {
+        if bytes <= SMALL_BYTES_MAX {
+            let (slot, hash) = self.slot(request);
+            slot.store(hash, Ordering::Relaxed);
+        }
+    }
+
+    /// The size of a selection depends on the length of its range, and hardly on where that lies.
+    fn slot(&self, request: &SelectRequest) -> (&AtomicU64, u64) {
+        let SelectRequest { tenant, range, matchers, shard, samples, .. } = request;
+        let length_log2 = range.maxt.0.abs_diff(range.mint.0).checked_ilog2();
+        let hash = self.hasher.hash_one((tenant, matchers, shard, std::mem::discriminant(samples), length_log2));
+        (&self.slots[(hash % SLOTS as u64) as usize], hash)
+    }
+}
+
+pub(crate) fn weight(batch: &[Series]) -> usize {
+    let chunks = batch.iter().flat_map(|series| &series.chunks);
+    batch.len() * SERIES_BYTES + chunks.map(|chunk| chunk.data.len()).sum::<usize>()
+}

@@ -1,0 +1,56 @@
+//! Counts the calls of small selections.
+
+use storage::{DividedSelection, Size};
+use tokio::time::Instant;
+
+use super::*;
+
+/// The time in which a fake member answers.
+const ROUND_TRIP: Duration = Duration::from_millis(5);
+
+/// The calls since the last look: selections, calls for a voucher that have to follow these, and all others.
+fn take_calls(fake: &Fake) -> (usize, usize, usize) {
+    let selections = calls(fake, "select");
+    let vouchers = calls(fake, "vouch");
+    let all = calls(fake, "");
+    fake.fake_cluster.lock().calls.clear();
+    (selections, vouchers, all - selections - vouchers)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_selection_that_was_small_takes_one_round_trip_until_it_grows() {
+    let fake = plain(|_| {});
+    let map = fake.fake_cluster.lock().map();
+    let (cluster, _, _sender) = cluster(&fake, map);
+    read(&cluster, request(RECENT)).await.unwrap();
+    assert_eq!(take_calls(&fake), (1, 1, 1), "the other call looks for imported blocks");
+
+    let began = Instant::now();
+    let later = request(span(RECENT.mint.0 + 1000, RECENT.maxt.0 + 1000));
+    read(&cluster, later.clone()).await.unwrap();
+    assert_eq!((take_calls(&fake), began.elapsed()), ((2, 0, 0), ROUND_TRIP));
+    assert!(matches!(cluster.divide(later, Size::Unknown).await, DividedSelection::Whole { .. }));
+    assert_eq!(take_calls(&fake), (2, 0, 0), "the same for an aggregation");
+
+    read(&cluster, SelectRequest { matchers: vec![Matcher::equal("a", "b")], ..request(RECENT) }).await.unwrap();
+    assert_eq!(take_calls(&fake), (1, 1, 0), "another selector");
+
+    fake.fake_cluster.lock().write(200, 10);
+    for expected in [(2, 0, 0), (1, 1, 0), (1, 1, 0)] {
+        read(&cluster, request(RECENT)).await.unwrap();
+        assert_eq!(take_calls(&fake), expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_one_small_selection_waits_for_a_silent_replica() {
+    let fake = plain(|_| {});
+    let map = fake.fake_cluster.lock().map();
+    let (cluster, metrics, _sender) = cluster(&fake, map);
+    read(&cluster, request(RECENT)).await.unwrap();
+    fault(&mut fake.fake_cluster.lock(), 0, Fault::NeverAnswers);
+    for _ in 0..9 {
+        assert_eq!(read(&cluster, request(RECENT)).await.unwrap().1, Vec::<String>::new());
+    }
+    assert_eq!(metrics.hedged.get(), 1);
+}
