@@ -23,6 +23,11 @@ use cluster::codec::{Decoder, Encoder};
 use cluster::{DecodeError, GenerationNumber, Group, GroupId, Incarnation, NodeId, Replica};
 use model::{SeriesId, TenantId, TimeRange, TimestampMs};
 
+use crate::message_stream::finished;
+
+/// A longer message is never quick to decode.
+const QUICK_BYTES_MAX: usize = 1024;
+
 /// Version of all messages in this crate.
 pub(crate) const VERSION: u8 = 1;
 
@@ -40,11 +45,13 @@ pub(crate) trait Record: Sized {
 pub(crate) struct Source<'a> {
     pub(crate) decoder: Decoder<'a>,
     whole: &'a Bytes,
+    /// Patterns that may take long are errors.
+    refuses_slow_patterns: bool,
 }
 
 impl<'a> Source<'a> {
     pub(crate) fn new(whole: &'a Bytes) -> Result<Source<'a>, DecodeError> {
-        Ok(Source { decoder: Decoder::new(whole, "message", VERSION)?, whole })
+        Ok(Source { decoder: Decoder::new(whole, "message", VERSION)?, whole, refuses_slow_patterns: false })
     }
 
     pub(crate) fn text(&mut self, field: &'static str) -> Result<&'a str, DecodeError> {
@@ -67,10 +74,13 @@ pub(crate) fn encode<R: Record>(value: &R) -> Bytes {
 
 /// The inverse of [`encode`].
 pub(crate) fn decode<R: Record>(bytes: &Bytes) -> Result<R, DecodeError> {
-    let mut from = Source::new(bytes)?;
-    let value = R::get(&mut from)?;
-    from.decoder.finish()?;
-    Ok(value)
+    finished(Source::new(bytes)?)
+}
+
+/// Like [`decode`], if that takes less time than waking another thread. `None` otherwise, and after an error.
+pub(crate) fn decode_if_quick<R: Record>(bytes: &Bytes) -> Option<R> {
+    let from = Source::new(bytes).ok().filter(|_| bytes.len() <= QUICK_BYTES_MAX)?;
+    finished(Source { refuses_slow_patterns: true, ..from }).ok()
 }
 
 /// An error for an invalid value.

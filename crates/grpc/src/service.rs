@@ -28,7 +28,7 @@ use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
 
 use crate::MESSAGE_BYTES_MAX;
-use crate::record::{Record, decode, encode};
+use crate::record::{Record, decode, decode_if_quick, encode};
 
 /// Maximum number of concurrent calls, not counting pushes. Further calls are rejected.
 const CALLS_MAX: usize = 512;
@@ -86,12 +86,15 @@ impl Gate {
     }
 
     /// Like [`Gate::admit`], for a request with matchers. Decoding compiles their regular expressions, which can take
-    /// seconds, so it runs on a thread that may block.
+    /// seconds, so all but simple requests are decoded on a thread that may block.
     pub(crate) async fn admit_matchers<R: Record + Send + 'static>(
         &self,
         request: Request<PeerRequest>,
     ) -> Result<(AdmittedCall, R), Status> {
         let (call, payload) = self.open(request)?;
+        if let Some(request) = decode_if_quick(&payload) {
+            return Ok((call, request));
+        }
         // The call keeps its permit until decoding ends, even if the caller has given up.
         let decoded = tokio::task::spawn_blocking(move || Ok((call, decode(&payload).map_err(unreadable)?))).await;
         decoded.map_err(|panicked| Status::internal(panicked.to_string()))?
@@ -196,7 +199,35 @@ fn timeout_of(text: &str) -> Option<Duration> {
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt;
+    use model::{MatchOp, Matcher};
+
     use super::*;
+
+    #[test]
+    fn only_long_requests_and_complex_patterns_are_decoded_on_another_thread() {
+        let node = cluster::NodeId::new("n").unwrap();
+        let gate =
+            Gate::new(Own { cluster: "c".into(), replica: Replica { node, incarnation: cluster::Incarnation(1) } });
+        let runtime = tokio::runtime::Builder::new_current_thread().max_blocking_threads(1).build().unwrap();
+        let _entered = runtime.enter();
+        // The only thread that may block is busy until the test ends.
+        let (_release, released) = tokio::sync::oneshot::channel::<()>();
+        runtime.spawn_blocking(move || released.blocking_recv());
+        for (op, value, expected) in [
+            (MatchOp::Equal, "[::1]:9100", true),
+            (MatchOp::Regex, "5..|web-.+", true),
+            (MatchOp::Regex, "a{100}", false),
+            (MatchOp::NotRegex, r"\pL", false),
+            (MatchOp::Regex, "(?i)a", false),
+            (MatchOp::Equal, &"a".repeat(2000), false),
+        ] {
+            let to = Some(Recipient { cluster: "c".into(), node: "n".into(), incarnation: 1 });
+            let frame = Some(proto::seal(encode(&Matcher::new("job", op, value).unwrap())));
+            let admitted = gate.admit_matchers::<Matcher>(Request::new(PeerRequest { to, frame })).now_or_never();
+            assert_eq!(admitted.map(|admitted| admitted.is_ok()), expected.then_some(true), "{value}");
+        }
+    }
 
     #[test]
     fn a_timeout_is_digits_and_a_unit() {

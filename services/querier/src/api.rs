@@ -440,7 +440,11 @@ impl Api {
 async fn run_on<T: Send + 'static>(pool: &ComputePool, f: impl FnOnce() -> T + Send + 'static) -> Result<T, ApiError> {
     let jobs = admission::jobs_of_request();
     let _job = jobs.count();
-    pool.run(f).await.ok_or_else(|| ApiError::internal("internal error: the request panicked, see the log"))
+    pool.run(f).await.ok_or_else(panicked)
+}
+
+fn panicked() -> ApiError {
+    ApiError::internal("internal error: the request panicked, see the log")
 }
 
 /// A path without `//`, `.` and `..`.

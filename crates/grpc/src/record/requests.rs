@@ -67,6 +67,11 @@ fn get_matcher(from: &mut Source<'_>) -> Result<Matcher, DecodeError> {
     };
     let name = from.text("a matcher's name")?;
     let value = from.text("a matcher's value")?;
+    // Classes, flags and counted repetitions can make a short pattern large.
+    let may_be_slow = || matches!(op, MatchOp::Regex | MatchOp::NotRegex) && value.contains(['[', '\\', '(', '{']);
+    if from.refuses_slow_patterns && may_be_slow() {
+        return Err(DecodeError::Rule { rule: "a pattern is quick to compile" });
+    }
     Matcher::stored(name, op, value).map_err(|_| INVALID_PATTERN)
 }
 

@@ -25,11 +25,25 @@ const ANNOTATIONS_MAX: usize = 10;
 /// A token can become an object of JSON, or a line with the deepest indentation.
 const PRINTED_TOKEN_BYTES: usize = 4 * promql::DEPTH_MAX;
 
+/// A longer query is parsed on the pool.
+const QUICK_QUERY_BYTES_MAX: usize = 256;
+
 pub(crate) const TRUNCATED: &str = "results truncated due to limit";
 
 pub(crate) async fn parse_query(api: &Api, form: &Form) -> Result<Expr, ApiError> {
+    let text = form.get("query");
+    if is_quick_to_parse(text) {
+        let parsed = api.evaluator.pool().run_here(|| promql::parse_expr_within(text, &api.options.parse, &|_| true));
+        return parsed.ok_or_else(super::panicked)?.map_err(|e| ApiError::parameter("query", e));
+    }
     // The cache and the evaluator copy the tree.
     with_query(api, form, size_of::<Expr>(), |expr| expr).await?.map_err(|e| ApiError::parameter("query", e))
+}
+
+/// Whether parsing takes less time than waking another thread, and too little memory to count. Regular expressions
+/// of matchers are compiled.
+fn is_quick_to_parse(text: &[u8]) -> bool {
+    text.len() <= QUICK_QUERY_BYTES_MAX && !text.contains(&b'~')
 }
 
 /// Parses the parameter `query` and calls `then`, both on the pool. `then` may take `token_bytes` for each token.
