@@ -10,6 +10,12 @@ use crate::{merge_sort, quantile};
 /// Windows are processed one by one if all of them together have at most this many times the samples of the series.
 const OVERLAP_MIN: u64 = 4;
 
+/// A search skips blocks of this many values. It so reads what is about to be moved, unlike a binary search of all.
+const BLOCK: usize = 128;
+
+/// Moving this many values takes as long as processing a sample.
+const MOVED_PER_TICK: usize = 32;
+
 /// The quantile of each window.
 pub(super) fn quantiles(
     call: &Call<'_>,
@@ -50,10 +56,13 @@ pub(super) fn deviations(
     ticker: &mut Ticker,
 ) -> Result<(), QueryError> {
     // Distances between infinities are undefined, so these windows are processed one by one.
-    if do_overlap(call) && call.samples.values.iter().all(|v| v.is_finite()) {
+    if do_overlap(call) && !call.samples.values.iter().any(|v| v.is_infinite()) {
         return each_sorted(call, out, &mut scratch.values, ticker, |_, sorted| {
+            if sorted[0].is_nan() {
+                return NORMAL_NAN;
+            }
             let median = math::quantile_with(0.5, sorted.len(), |at| sorted[at]);
-            math::quantile_with(0.5, sorted.len(), |rank| nth_distance(sorted, median, rank))
+            math::quantile_with(0.5, sorted.len(), |rank| nth_distance(sorted, median, rank).abs())
         });
     }
     call.each_slice(out, ticker, |_, window, ticker| deviation(window, &mut scratch.values, ticker))
@@ -90,25 +99,6 @@ fn nth_distance(sorted: &[f64], middle: f64, rank: usize) -> f64 {
     if from + rank < sorted.len() { above(from).min(left) } else { left }
 }
 
-/// Position of the first value equal to `v`.
-#[expect(
-    clippy::neg_cmp_op_on_partial_ord,
-    reason = "NaN, which comes first, is not greater either: one comparison is enough"
-)]
-fn first_of(sorted: &[f64], v: f64) -> usize {
-    if v.is_nan() { 0 } else { sorted.partition_point(|other| !(*other >= v)) }
-}
-
-/// Position after the last value equal to `v`.
-#[expect(clippy::neg_cmp_op_on_partial_ord, reason = "as above")]
-fn position_after(sorted: &[f64], v: f64) -> usize {
-    if v.is_nan() {
-        sorted.partition_point(|other| other.is_nan())
-    } else {
-        sorted.partition_point(|other| !(*other > v))
-    }
-}
-
 fn do_overlap(call: &Call<'_>) -> bool {
     call.windows.samples() > OVERLAP_MIN * call.samples.values.len() as u64
 }
@@ -125,25 +115,109 @@ fn each_sorted(
     sorted.clear();
     let mut from = 0;
     let mut to = 0;
+    let mut changed = Vec::new();
     for (i, o) in out.iter_mut().enumerate() {
         let (lo, hi) = call.windows.at(i);
         let moved = (lo - from) + (hi - to);
         if 4 * moved > hi - lo {
-            sorted.clear();
-            sorted.extend_from_slice(&values[lo..hi]);
-            merge_sort::sort_by(sorted, ticker, nan_first)?;
+            sort_into(sorted, &values[lo..hi], ticker)?;
         } else if moved > 0 {
-            // Insertion and removal move all values behind a position, many at once.
-            ticker.tick(moved * (1 + (hi - lo) / 32))?;
-            for v in &values[from..lo] {
-                sorted.remove(first_of(sorted, *v));
-            }
-            for v in &values[to..hi] {
-                sorted.insert(position_after(sorted, *v), *v);
-            }
+            sort_into(&mut changed, &values[from..lo], ticker)?;
+            remove_all(sorted, &changed, ticker)?;
+            sort_into(&mut changed, &values[to..hi], ticker)?;
+            insert_all(sorted, &changed, ticker)?;
         }
         (from, to) = (lo, hi);
         *o = if lo < hi { f(i, sorted) } else { super::ABSENT };
     }
     Ok(())
+}
+
+fn sort_into(sorted: &mut Vec<f64>, values: &[f64], ticker: &mut Ticker) -> Result<(), QueryError> {
+    sorted.clear();
+    sorted.extend_from_slice(values);
+    merge_sort::sort_by(sorted, ticker, nan_first)
+}
+
+/// Removes the first value equal to each of `leaving`, which is sorted. The others move at most once.
+#[expect(clippy::neg_cmp_op_on_partial_ord, reason = "NaN, which comes first, is not greater either")]
+fn remove_all(sorted: &mut Vec<f64>, leaving: &[f64], ticker: &mut Ticker) -> Result<(), QueryError> {
+    let mut from = 0;
+    for (removed, v) in leaving.iter().enumerate() {
+        let is_before = |other: &f64| !(*other >= *v) && !v.is_nan();
+        let mut at = from;
+        while sorted.get(at + BLOCK).is_some_and(is_before) {
+            at += BLOCK;
+        }
+        at += sorted[at..sorted.len().min(at + BLOCK)].partition_point(is_before);
+        if removed > 0 {
+            sorted.copy_within(from..at, from - removed);
+        }
+        ticker.tick(1 + (at - from) / MOVED_PER_TICK)?;
+        from = at + 1;
+    }
+    sorted.drain(from - leaving.len()..from);
+    ticker.tick((sorted.len() + leaving.len() - from) / MOVED_PER_TICK)
+}
+
+/// Inserts each of `entering`, which is sorted, after the values equal to it. The others move at most once.
+#[expect(clippy::neg_cmp_op_on_partial_ord, reason = "as above")]
+fn insert_all(sorted: &mut Vec<f64>, entering: &[f64], ticker: &mut Ticker) -> Result<(), QueryError> {
+    let mut to = sorted.len();
+    sorted.resize(to + entering.len(), 0.0);
+    for (before, v) in entering.iter().enumerate().rev() {
+        let is_before = |other: &f64| if v.is_nan() { other.is_nan() } else { !(*other > *v) };
+        let mut end = to;
+        while end > BLOCK && !is_before(&sorted[end - BLOCK]) {
+            end -= BLOCK;
+        }
+        let start = end.saturating_sub(BLOCK);
+        let at = start + sorted[start..end].partition_point(is_before);
+        sorted.copy_within(at..to, at + before + 1);
+        sorted[at + before] = *v;
+        ticker.tick(1 + (to - at) / MOVED_PER_TICK)?;
+        to = at;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{Grid, Samples, WindowEnd, WindowSpec, Windows};
+    use super::*;
+    use crate::Interrupt;
+    use crate::window::Number;
+
+    fn with_call(values: &[f64], range: i64, step: i64, check: impl FnOnce(&Call<'_>)) {
+        let ts: Vec<i64> = (0..).take(values.len()).collect();
+        let grid = Grid::new(0, values.len() as i64 + range, step);
+        let spec = WindowSpec::new(range, WindowEnd::Before(0));
+        let mut windows = Windows::default();
+        windows.find(&ts, grid, spec);
+        let numbers = [Number::Const(0.9); 2];
+        check(&Call { samples: Samples { ts: &ts, values }, windows: &windows, grid, spec, numbers });
+    }
+
+    #[test]
+    fn a_moving_window_has_the_bits_of_a_sorted_one() {
+        let mut random = harness::Random::new(harness::seed("sorted windows"));
+        let ticker = &mut Ticker::new(&Interrupt::default());
+        let odd = [f64::NAN, -f64::NAN, 0.0, -0.0, f64::INFINITY, f64::NEG_INFINITY];
+        for _ in 0..40 {
+            let distinct = 1 << random.below(12);
+            let mut value =
+                |_| if random.one_in(20) { odd[random.below(6) as usize] } else { random.below(distinct) as f64 };
+            let values: Vec<f64> = (0..2000).map(&mut value).collect();
+            with_call(&values, random.between(1, 800), random.between(1, 90), |call| {
+                let check = |i: usize, sorted: &[f64]| {
+                    let (lo, hi) = call.windows.at(i);
+                    let mut expected = values[lo..hi].to_vec();
+                    expected.sort_by(nan_first);
+                    assert!(sorted.iter().map(|v| v.to_bits()).eq(expected.iter().map(|v| v.to_bits())), "step {i}");
+                    0.0
+                };
+                each_sorted(call, &mut vec![0.0; call.grid.count], &mut Vec::new(), ticker, check).unwrap();
+            });
+        }
+    }
 }
