@@ -1,5 +1,7 @@
 //! Decodes a chunk, sample by sample or into two columns.
 
+use std::hint::select_unpredictable;
+
 use super::HEADER_BYTES;
 use crate::DecodeError;
 use crate::bits::{BitReader, PEEK_BITS};
@@ -99,10 +101,11 @@ impl<'a> State<'a> {
     ///
     /// Most samples have the same distance as the previous one, and either the same value or one that differs within
     /// the same window. Which of the two is often random, so there is no branch for it: `changed` is all ones or
-    /// zero.
+    /// zero. Returns whether the distance has changed.
     #[inline(always)]
-    fn later(&mut self, next: u64) -> Result<(), Fault> {
+    fn later(&mut self, next: u64) -> Result<bool, Fault> {
         let Window { leading, significant, mask, usual_below, .. } = self.window;
+        let mut has_moved = false;
         if next < usual_below {
             let changed = (next << 1).cast_signed() >> 63;
             self.value_bits ^= (next << 3 & mask & changed.cast_unsigned()) >> leading;
@@ -113,12 +116,43 @@ impl<'a> State<'a> {
                 self.bits.consume(1);
                 self.value(next << 1)?;
             } else {
+                has_moved = true;
                 self.delta_change(next);
                 self.value(self.bits.peek())?;
             }
         }
         self.timestamp_ms = self.timestamp_ms.wrapping_add(self.delta.cast_signed());
+        Ok(has_moved)
+    }
+
+    /// Like [`State::later`], for a chunk with jitter. A late scrape changes three distances, and which scrape is late
+    /// is random. So there is no branch for a change of up to 14 bits either.
+    #[inline(always)]
+    fn jittered(&mut self, next: u64) -> Result<(), Fault> {
+        let Window { leading, significant, mask, .. } = self.window;
+        let has_moved = next >> 63 == 1;
+        let value = select_unpredictable(has_moved, next << 16, next << 1);
+        // Both a longer change and a new window begin with two ones.
+        if (next & next << 1 | value & value << 1) >> 63 == 1 {
+            unusual();
+            return self.later(next).map(drop);
+        }
+        // From -8191 to 8192, see `delta_change`.
+        let change = ((next << 2).wrapping_sub(1 << 50).cast_signed() >> 50) + 1;
+        self.delta = self.delta.wrapping_add(select_unpredictable(has_moved, change.cast_unsigned(), 0));
+        self.timestamp_ms = self.timestamp_ms.wrapping_add(self.delta.cast_signed());
+        self.bits.consume(select_unpredictable(has_moved, 17, 2));
+        let differing = if significant + 18 <= PEEK_BITS { value << 2 } else { self.bits.peek_all(1) };
+        let changed = (value.cast_signed() >> 63).cast_unsigned();
+        self.value_bits ^= (differing & mask & changed) >> leading;
+        self.bits.consume((significant + 1) & changed as u32);
         Ok(())
+    }
+
+    /// Decodes a later sample in one of the two ways. Returns whether the other one suits the next samples better.
+    #[inline(always)]
+    fn advance<const JITTER: bool>(&mut self, next: u64) -> Result<bool, Fault> {
+        if JITTER { self.jittered(next).map(|()| false) } else { self.later(next) }
     }
 
     #[inline(always)]
@@ -243,7 +277,7 @@ impl<'a> XorDecoder<'a> {
             _ if self.failed.is_some() => Err(Fault::Truncated),
             0 => self.state.first(self.bytes),
             1 => self.state.second(self.bytes),
-            _ => self.state.later(self.state.bits.peek()),
+            _ => self.state.later(self.state.bits.peek()).map(drop),
         };
         if let Err(fault) = read.and_then(|()| self.state.check_overrun()) {
             let fault = fault.at(self.read_count, self.sample_count);
@@ -389,8 +423,16 @@ impl<'a> Columns<'a> {
     /// Decodes later samples one by one.
     fn decode_rest(self, state: &State<'_>) -> Result<(), Fault> {
         let mut state = *state;
-        for (timestamp, value) in self.timestamps.iter_mut().zip(self.values) {
-            state.later(state.bits.peek())?;
+        let mut room = self.timestamps.iter_mut().zip(self.values);
+        for (timestamp, value) in room.by_ref() {
+            let has_jitter = state.later(state.bits.peek())?;
+            (*timestamp, *value) = state.sample();
+            if has_jitter {
+                break;
+            }
+        }
+        for (timestamp, value) in room {
+            state.jittered(state.bits.peek())?;
             (*timestamp, *value) = state.sample();
         }
         state.check_overrun()
@@ -447,8 +489,9 @@ impl<'b, 'a> StartedChunk<'b, 'a> {
         Ok(None)
     }
 
-    /// Decodes both chunks alternately until one of them ends.
-    fn decode_alternately(&mut self, other: &mut StartedChunk<'b, 'a>) -> Result<(), Fault> {
+    /// Decodes both chunks alternately until one of them ends. Without `JITTER`, stops early and returns true if a
+    /// distance changes.
+    fn decode_alternately<const JITTER: bool>(&mut self, other: &mut StartedChunk<'b, 'a>) -> Result<bool, Fault> {
         let mut first = self.state;
         let mut second = other.state;
         let both = self.rest.timestamps.len().min(other.rest.timestamps.len());
@@ -457,11 +500,12 @@ impl<'b, 'a> StartedChunk<'b, 'a> {
         let second_timestamps = &mut other.rest.timestamps[..both];
         let second_values = &mut other.rest.values[..both];
         let mut read = 0;
+        let mut has_jitter = false;
         while read < both
+            && !has_jitter
             && let (Some(first_next), Some(second_next)) = (first.bits.word(), second.bits.word())
         {
-            first.later(first_next)?;
-            second.later(second_next)?;
+            has_jitter = first.advance::<JITTER>(first_next)? | second.advance::<JITTER>(second_next)?;
             (first_timestamps[read], first_values[read]) = first.sample();
             (second_timestamps[read], second_values[read]) = second.sample();
             read += 1;
@@ -470,7 +514,7 @@ impl<'b, 'a> StartedChunk<'b, 'a> {
             begun.state = state;
             begun.rest = std::mem::take(&mut begun.rest).split_at(read).1;
         }
-        Ok(())
+        Ok(has_jitter)
     }
 }
 
@@ -478,7 +522,9 @@ impl<'b, 'a> StartedChunk<'b, 'a> {
 fn fill_alternately<'b>(mut chunks: impl Iterator<Item = &'b [u8]>, mut room: Columns<'_>) -> Result<(), Fault> {
     let Some(mut longer) = StartedChunk::next(&mut chunks, &mut room)? else { return Ok(()) };
     while let Some(mut other) = StartedChunk::next(&mut chunks, &mut room)? {
-        longer.decode_alternately(&mut other)?;
+        if longer.decode_alternately::<false>(&mut other)? {
+            longer.decode_alternately::<true>(&mut other)?;
+        }
         if other.rest.timestamps.len() > longer.rest.timestamps.len() {
             std::mem::swap(&mut longer, &mut other);
         }
