@@ -9,7 +9,7 @@ use storage::{Chunk, ChunkEncoding, Series, StepWindows};
 
 use super::column::{NORMAL_NAN, is_absent};
 use super::error::QueryError;
-use super::even::Even;
+use super::even::is_ascending;
 use super::hists::weight;
 use super::limits::Ticker;
 use super::merge_sort::sort_by;
@@ -83,7 +83,7 @@ impl DecodedSeries {
             };
             let part = &self.ts[start..];
             in_order &= before.is_none_or(|last| part.first().is_none_or(|first| last < *first));
-            in_order &= Even::of(part).is_some() || part.windows(2).fold(true, |ok, pair| ok & (pair[0] < pair[1]));
+            in_order &= is_ascending(part);
             ticker.tick(n)?;
         }
         let decoded = self.ts.len() + self.hists.ts.len();

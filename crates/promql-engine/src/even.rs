@@ -35,8 +35,10 @@ impl Even {
         }
         // Uses no comparisons, so that it compiles to SIMD instructions. Not every processor has them for comparisons
         // of 64 bits.
-        let odd = ts.windows(2).fold(0, |odd, pair| odd | (pair[1].wrapping_sub(pair[0]) ^ gap));
-        (odd == 0).then_some(Even { first: *first, gap, count })
+        let is_even = |ts: &[i64]| ts.windows(2).fold(0, |odd, pair| odd | (pair[1].wrapping_sub(pair[0]) ^ gap)) == 0;
+        // Jitter usually shows in the first samples.
+        let split = (ts.len() - 1).min(32);
+        (is_even(&ts[..=split]) && is_even(&ts[split..])).then_some(Even { first: *first, gap, count })
     }
 
     /// Milliseconds between samples.
@@ -64,6 +66,13 @@ impl Even {
     }
 }
 
+/// Whether each timestamp is greater than the one before.
+pub(crate) fn is_ascending(ts: &[i64]) -> bool {
+    // As above without comparisons. Gaps of up to 2^32 ms cannot add up to an overflow that ends above the start.
+    let gaps = ts.windows(2).fold(0, |all, pair| all | pair[1].wrapping_sub(pair[0]).wrapping_sub(1));
+    (gaps >> 32 == 0 && ts.first() <= ts.last()) || ts.is_sorted_by(|a, b| a < b)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -77,6 +86,19 @@ mod tests {
         for odd in [&[0, 15][..], &[], &[0, 15, 31], &[0, 15, 29, 45], &[0, 0, 0], &[30, 15, 0], &[0, 10, 40, 30]] {
             assert_eq!(gap(odd), None, "{odd:?}");
         }
+    }
+
+    #[test]
+    fn one_odd_gap_is_found_wherever_it_is() {
+        for at in 0..70 {
+            let mut ts: Vec<i64> = (0..70).map(|i| i * 15).collect();
+            ts[at] += 1;
+            assert!(Even::of(&ts).is_none() && is_ascending(&ts), "{at}");
+            ts[at] += 14;
+            assert_eq!(is_ascending(&ts), at == 69, "{at}");
+        }
+        assert!(is_ascending(&[]) && is_ascending(&[i64::MIN, 0, i64::MAX]));
+        assert!(!is_ascending(&[i64::MAX - 1, i64::MAX, i64::MIN]));
     }
 
     proptest! {

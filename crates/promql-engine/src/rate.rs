@@ -48,6 +48,10 @@ pub(crate) fn extrapolated(
         WindowEnd::Before(_) => call.grid.step,
         WindowEnd::At(_) => 0,
     };
+    if resets.is_empty() && !call.windows.is_even() {
+        uneven_changes(call, is_counter, divisor, step, out);
+        return Ok(());
+    }
     let mut window_end = end;
     let mut i = 0;
     while i < out.len() {
@@ -100,6 +104,30 @@ pub(crate) fn extrapolated(
         (i, window_end) = (i + 1, window_end.wrapping_add(step));
     }
     Ok(())
+}
+
+/// The changes over windows without resets, `step` apart. With jitter, whether a window has the shape of the one before
+/// is random. A wrong prediction of that costs more than computing every shape.
+fn uneven_changes(call: &Call<'_>, is_counter: bool, divisor: f64, step: i64, out: &mut [f64]) {
+    let Samples { ts, values } = call.samples;
+    let mut next_end = call.spec.end.of(call.grid.start);
+    for ((o, lo), hi) in out.iter_mut().zip(&call.windows.lo).zip(&call.windows.hi) {
+        let end = next_end;
+        next_end = end.wrapping_add(step);
+        let lo = *lo as usize;
+        let hi = *hi as usize;
+        if hi < lo + 2 {
+            *o = ABSENT;
+            continue;
+        }
+        let last = hi - 1;
+        let to_start = ts[lo].wrapping_sub(end.wrapping_sub(call.spec.reach));
+        let gaps = call.windows.size(lo, hi) - 1;
+        let shape = Shape::new(to_start, end.wrapping_sub(ts[last]), gaps, ts[last].wrapping_sub(ts[lo]), divisor);
+        let change = values[last] - values[lo];
+        let is_far = !is_counter || shape.is_far_from_zero(values[lo], change);
+        *o = change * if is_far { shape.factor } else { shape.factor_from_zero(values[lo], change, divisor) };
+    }
 }
 
 /// The changes over windows without resets whose samples have the same positions. `firsts` and `lasts` begin with the
@@ -155,6 +183,7 @@ struct Shape {
 
 impl Shape {
     /// Extrapolates to an edge that is nearer than 1.1 average gaps, and by half a gap otherwise.
+    #[inline(always)]
     fn new(to_start_ms: i64, to_end_ms: i64, gaps: usize, interval_ms: i64, divisor: f64) -> Shape {
         let interval = secs(interval_ms);
         let average = interval / float(gaps);

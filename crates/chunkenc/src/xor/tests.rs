@@ -137,6 +137,26 @@ fn errors_name_the_sample() {
     assert_eq!((timestamps.capacity(), values.capacity()), (0, 0));
 }
 
+#[test]
+fn chunks_with_jitter_are_decoded_alone_and_in_pairs() {
+    let mut random = harness::Random::new(harness::seed("jitter"));
+    let late = [3, 7, -5, 4096, -4096, 8191, 8192, 8193, -8191, -8192];
+    for width in 1..=64 {
+        let mut sample = |i: i64| {
+            let late = if random.one_in(8) { late[random.below(10) as usize] } else { 0 };
+            let bits = if random.one_in(2) { 0 } else { random.below(u64::MAX) };
+            (i * 15_000 + late, bits >> (64 - width) << ((64 - width) / 2 + (64 - width) / 4))
+        };
+        let samples: Samples = (0..500).map(&mut sample).collect();
+        let chunks: Vec<Vec<u8>> = samples.chunks(120).map(|part| encode(part).into_bytes()).collect();
+        assert_eq!(chunks.iter().flat_map(|chunk| decode_bulk(chunk).unwrap()).collect::<Samples>(), samples);
+        let mut timestamps = Vec::new();
+        let mut values = Vec::new();
+        decode_many_xor(chunks.iter().map(Vec::as_slice), &mut timestamps, &mut values).unwrap();
+        assert_eq!(timestamps.into_iter().zip(values.iter().map(|v| v.to_bits())).collect::<Samples>(), samples);
+    }
+}
+
 /// Distances between timestamps: constant, with jitter, at the limits of each encoding, random.
 fn any_timestamps() -> impl Strategy<Value = Vec<i64>> {
     let step = prop_oneof![
