@@ -407,7 +407,8 @@ impl LeafWorker {
 /// Returns an error if the series has a type or unit label and the plan assumes that there is none.
 fn check_type(plan: &PlanState, labels: &Labels) -> Result<(), QueryError> {
     let [_, first, last] = METADATA_LABELS;
-    let has_type = || labels.iter().map(|l| l.name).take_while(|name| *name <= last).any(|n| n == first || n == last);
+    let names = labels.iter().map(|l| l.name);
+    let has_type = || names.take_while(|name| name.as_bytes().first() <= Some(&b'_')).any(|n| n == first || n == last);
     if plan.planned.assumes_one_type && has_type() { Err(QueryError::TypesVary) } else { Ok(()) }
 }
 

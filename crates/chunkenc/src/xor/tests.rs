@@ -143,8 +143,8 @@ fn chunks_with_jitter_are_decoded_alone_and_in_pairs() {
     let late = [3, 7, -5, 4096, -4096, 8191, 8192, 8193, -8191, -8192];
     for width in 1..=64 {
         let mut sample = |i: i64| {
-            let late = if random.one_in(8) { late[random.below(10) as usize] } else { 0 };
-            let bits = if random.one_in(2) { 0 } else { random.below(u64::MAX) };
+            let late = if random.one_in(8) { random.pick(&late) } else { 0 };
+            let bits = if random.one_in(2) { 0 } else { random.bits() };
             (i * 15_000 + late, bits >> (64 - width) << ((64 - width) / 2 + (64 - width) / 4))
         };
         let samples: Samples = (0..500).map(&mut sample).collect();

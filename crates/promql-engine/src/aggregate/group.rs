@@ -41,14 +41,16 @@ pub(crate) fn put_labels(out: &mut Vec<u8>, labels: &Labels, without: bool, name
     }
     let mut rest = names.iter().peekable();
     for label in labels {
-        while rest.next_if(|name| name.as_str() < label.name).is_some() {}
-        if !without && rest.peek().is_none() {
-            break;
-        }
-        let listed = rest.peek().is_some_and(|name| name.as_str() == label.name);
+        // Most names differ in the first byte, which saves a call of `memcmp`.
+        let first = label.name.as_bytes().first();
+        while rest.next_if(|name| name.as_bytes().first() <= first && name.as_str() < label.name).is_some() {}
+        let listed = rest.next_if(|name| name.as_bytes().first() == first && name.as_str() == label.name).is_some();
         if listed != without {
             put(out, label.name);
             put(out, label.value);
+        }
+        if !without && rest.peek().is_none() {
+            break;
         }
     }
 }

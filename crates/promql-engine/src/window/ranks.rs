@@ -205,8 +205,7 @@ mod tests {
         let odd = [f64::NAN, -f64::NAN, 0.0, -0.0, f64::INFINITY, f64::NEG_INFINITY];
         for _ in 0..40 {
             let distinct = 1 << random.below(12);
-            let mut value =
-                |_| if random.one_in(20) { odd[random.below(6) as usize] } else { random.below(distinct) as f64 };
+            let mut value = |_| if random.one_in(20) { random.pick(&odd) } else { random.below(distinct) as f64 };
             let values: Vec<f64> = (0..2000).map(&mut value).collect();
             with_call(&values, random.between(1, 800), random.between(1, 90), |call| {
                 let check = |i: usize, sorted: &[f64]| {
