@@ -321,3 +321,12 @@ fn selectors(expr: &Expr, found: &mut Vec<Vec<Matcher>>) {
         ExprKind::Number(_) | ExprKind::String(_) => {}
     }
 }
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn long_queries_and_regular_expressions_are_parsed_on_the_pool() {
+        let queries = [r#"sum(rate(x{a!="b"}[5m]))"#, r#"x{a=~"b"}"#, r#"x{a!~"b"}"#, &"x + ".repeat(100)];
+        assert_eq!(queries.map(|text| super::is_quick_to_parse(text.as_bytes())), [true, false, false, false]);
+    }
+}
