@@ -1,7 +1,5 @@
 //! Decodes a chunk, sample by sample or into two columns.
 
-use std::hint::select_unpredictable;
-
 use super::HEADER_BYTES;
 use crate::DecodeError;
 use crate::bits::{BitReader, PEEK_BITS};
@@ -99,66 +97,52 @@ impl<'a> State<'a> {
 
     /// Decodes a later sample. `next` contains at least the next 57 bits, unless the chunk ends.
     ///
-    /// Most samples have the same distance as the previous one, and either the same value or one that differs within
-    /// the same window. Which of the two is often random, so there is no branch for it: `changed` is all ones or
-    /// zero. Returns whether the distance has changed.
+    /// Most samples have the same distance as the previous one, or one that jitter has changed a little. Their value
+    /// has the usual form, see [`State::usual_value`].
     #[inline(always)]
-    fn later(&mut self, next: u64) -> Result<bool, Fault> {
-        let Window { leading, significant, mask, usual_below, .. } = self.window;
-        let mut has_moved = false;
-        if next < usual_below {
-            let changed = (next << 1).cast_signed() >> 63;
-            self.value_bits ^= (next << 3 & mask & changed.cast_unsigned()) >> leading;
-            self.bits.consume(2 + ((significant + 1) & changed as u32));
+    fn later(&mut self, next: u64) -> Result<(), Fault> {
+        if next < self.window.usual_below {
+            self.usual_value(next);
+        } else if next >> 62 == 0b10 {
+            self.delta = self.delta.wrapping_add(small_change(next));
+            // The last of these 16 bits takes the place of the zero for the same distance.
+            self.bits.consume(15);
+            let next = self.bits.peek() & (u64::MAX >> 1);
+            if next < self.window.usual_below {
+                self.usual_value(next);
+            } else {
+                unusual();
+                self.bits.consume(1);
+                self.value(next << 1)?;
+            }
         } else {
             unusual();
             if next >> 63 == 0 {
                 self.bits.consume(1);
                 self.value(next << 1)?;
             } else {
-                has_moved = true;
                 self.delta_change(next);
                 self.value(self.bits.peek())?;
             }
         }
         self.timestamp_ms = self.timestamp_ms.wrapping_add(self.delta.cast_signed());
-        Ok(has_moved)
-    }
-
-    /// Like [`State::later`], for a chunk with jitter. A late scrape changes three distances, and which scrape is late
-    /// is random. So there is no branch for a change of up to 14 bits either.
-    #[inline(always)]
-    fn jittered(&mut self, next: u64) -> Result<(), Fault> {
-        let Window { leading, significant, mask, .. } = self.window;
-        let has_moved = next >> 63 == 1;
-        let value = select_unpredictable(has_moved, next << 16, next << 1);
-        // Both a longer change and a new window begin with two ones.
-        if (next & next << 1 | value & value << 1) >> 63 == 1 {
-            unusual();
-            return self.later(next).map(drop);
-        }
-        // From -8191 to 8192, see `delta_change`.
-        let change = ((next << 2).wrapping_sub(1 << 50).cast_signed() >> 50) + 1;
-        self.delta = self.delta.wrapping_add(select_unpredictable(has_moved, change.cast_unsigned(), 0));
-        self.timestamp_ms = self.timestamp_ms.wrapping_add(self.delta.cast_signed());
-        self.bits.consume(select_unpredictable(has_moved, 17, 2));
-        let differing = if significant + 18 <= PEEK_BITS { value << 2 } else { self.bits.peek_all(1) };
-        let changed = (value.cast_signed() >> 63).cast_unsigned();
-        self.value_bits ^= (differing & mask & changed) >> leading;
-        self.bits.consume((significant + 1) & changed as u32);
         Ok(())
     }
 
-    /// Decodes a later sample in one of the two ways. Returns whether the other one suits the next samples better.
+    /// Skips one bit, and decodes a value that is the same or differs within the same window. Which of the two is often
+    /// random, so there is no branch for it: `changed` is all ones or zero.
     #[inline(always)]
-    fn advance<const JITTER: bool>(&mut self, next: u64) -> Result<bool, Fault> {
-        if JITTER { self.jittered(next).map(|()| false) } else { self.later(next) }
+    fn usual_value(&mut self, next: u64) {
+        let Window { leading, significant, mask, .. } = self.window;
+        let changed = (next << 1).cast_signed() >> 63;
+        self.value_bits ^= (next << 3 & mask & changed.cast_unsigned()) >> leading;
+        self.bits.consume(2 + ((significant + 1) & changed as u32));
     }
 
+    /// Decodes a change of more than 14 bits.
     #[inline(always)]
     fn delta_change(&mut self, next: u64) {
         let (prefix, size) = match (!next).leading_zeros() {
-            1 => (2, 14),
             2 => (3, 17),
             3 => (4, 20),
             _ => {
@@ -208,6 +192,12 @@ impl<'a> State<'a> {
     fn sample(&self) -> (i64, f64) {
         (self.timestamp_ms, f64::from_bits(self.value_bits))
     }
+}
+
+/// The change of the distance after the prefix `10`: from -8191 to 8192.
+#[inline(always)]
+fn small_change(next: u64) -> u64 {
+    (((next << 2).wrapping_sub(1 << 50).cast_signed() >> 50) + 1).cast_unsigned()
 }
 
 /// Marks a branch as unlikely for the compiler.
@@ -277,7 +267,7 @@ impl<'a> XorDecoder<'a> {
             _ if self.failed.is_some() => Err(Fault::Truncated),
             0 => self.state.first(self.bytes),
             1 => self.state.second(self.bytes),
-            _ => self.state.later(self.state.bits.peek()).map(drop),
+            _ => self.state.later(self.state.bits.peek()),
         };
         if let Err(fault) = read.and_then(|()| self.state.check_overrun()) {
             let fault = fault.at(self.read_count, self.sample_count);
@@ -402,7 +392,7 @@ impl<'a> Columns<'a> {
         let has_runs = has_runs(bytes, self.timestamps.len());
         let mut state = State::start(bytes);
         let rest = self.begin(bytes, &mut state)?;
-        if has_runs { rest.decode_runs(&state) } else { rest.decode_rest(&state) }
+        if has_runs { rest.decode_runs(&state) } else { rest.decode_constant(&mut state).decode_rest(&state) }
     }
 
     /// Decodes the first two samples. Returns the remaining space.
@@ -420,19 +410,38 @@ impl<'a> Columns<'a> {
         Ok(rest)
     }
 
+    /// Decodes later samples as long as the chunk has only one value. Returns the remaining space. Many series are
+    /// constant, but jitter breaks their runs. Which scrape is late is random, so there is no branch for it.
+    fn decode_constant(self, end: &mut State<'_>) -> Columns<'a> {
+        if end.window.is_known {
+            return self;
+        }
+        let mut state = *end;
+        let mut read = 0;
+        for timestamp in self.timestamps.iter_mut() {
+            let next = state.bits.peek();
+            let moved = (next.cast_signed() >> 63).cast_unsigned();
+            // The change has more than 14 bits, or the value is another one.
+            if next & (1 << 62 | (1 << 47 & moved)) != 0 {
+                break;
+            }
+            state.delta = state.delta.wrapping_add(small_change(next) & moved);
+            state.timestamp_ms = state.timestamp_ms.wrapping_add(state.delta.cast_signed());
+            state.bits.consume(2 + (15 & moved as u32));
+            *timestamp = state.timestamp_ms;
+            read += 1;
+        }
+        *end = state;
+        let (constant, rest) = self.split_at(read);
+        constant.values.fill(f64::from_bits(state.value_bits));
+        rest
+    }
+
     /// Decodes later samples one by one.
     fn decode_rest(self, state: &State<'_>) -> Result<(), Fault> {
         let mut state = *state;
-        let mut room = self.timestamps.iter_mut().zip(self.values);
-        for (timestamp, value) in room.by_ref() {
-            let has_jitter = state.later(state.bits.peek())?;
-            (*timestamp, *value) = state.sample();
-            if has_jitter {
-                break;
-            }
-        }
-        for (timestamp, value) in room {
-            state.jittered(state.bits.peek())?;
+        for (timestamp, value) in self.timestamps.iter_mut().zip(self.values) {
+            state.later(state.bits.peek())?;
             (*timestamp, *value) = state.sample();
         }
         state.check_overrun()
@@ -481,7 +490,7 @@ impl<'b, 'a> StartedChunk<'b, 'a> {
             *room = behind;
             if suits_alternate_decoding(bytes, count) {
                 let mut state = State::start(bytes);
-                let rest = columns.begin(bytes, &mut state)?;
+                let rest = columns.begin(bytes, &mut state)?.decode_constant(&mut state);
                 return Ok(Some(StartedChunk { state, rest }));
             }
             columns.fill(bytes)?;
@@ -489,9 +498,8 @@ impl<'b, 'a> StartedChunk<'b, 'a> {
         Ok(None)
     }
 
-    /// Decodes both chunks alternately until one of them ends. Without `JITTER`, stops early and returns true if a
-    /// distance changes.
-    fn decode_alternately<const JITTER: bool>(&mut self, other: &mut StartedChunk<'b, 'a>) -> Result<bool, Fault> {
+    /// Decodes both chunks alternately until one of them ends.
+    fn decode_alternately(&mut self, other: &mut StartedChunk<'b, 'a>) -> Result<(), Fault> {
         let mut first = self.state;
         let mut second = other.state;
         let both = self.rest.timestamps.len().min(other.rest.timestamps.len());
@@ -500,12 +508,11 @@ impl<'b, 'a> StartedChunk<'b, 'a> {
         let second_timestamps = &mut other.rest.timestamps[..both];
         let second_values = &mut other.rest.values[..both];
         let mut read = 0;
-        let mut has_jitter = false;
         while read < both
-            && !has_jitter
             && let (Some(first_next), Some(second_next)) = (first.bits.word(), second.bits.word())
         {
-            has_jitter = first.advance::<JITTER>(first_next)? | second.advance::<JITTER>(second_next)?;
+            first.later(first_next)?;
+            second.later(second_next)?;
             (first_timestamps[read], first_values[read]) = first.sample();
             (second_timestamps[read], second_values[read]) = second.sample();
             read += 1;
@@ -514,7 +521,7 @@ impl<'b, 'a> StartedChunk<'b, 'a> {
             begun.state = state;
             begun.rest = std::mem::take(&mut begun.rest).split_at(read).1;
         }
-        Ok(has_jitter)
+        Ok(())
     }
 }
 
@@ -522,9 +529,7 @@ impl<'b, 'a> StartedChunk<'b, 'a> {
 fn fill_alternately<'b>(mut chunks: impl Iterator<Item = &'b [u8]>, mut room: Columns<'_>) -> Result<(), Fault> {
     let Some(mut longer) = StartedChunk::next(&mut chunks, &mut room)? else { return Ok(()) };
     while let Some(mut other) = StartedChunk::next(&mut chunks, &mut room)? {
-        if longer.decode_alternately::<false>(&mut other)? {
-            longer.decode_alternately::<true>(&mut other)?;
-        }
+        longer.decode_alternately(&mut other)?;
         if other.rest.timestamps.len() > longer.rest.timestamps.len() {
             std::mem::swap(&mut longer, &mut other);
         }

@@ -144,7 +144,7 @@ fn chunks_with_jitter_are_decoded_alone_and_in_pairs() {
     for width in 1..=64 {
         let mut sample = |i: i64| {
             let late = if random.one_in(8) { random.pick(&late) } else { 0 };
-            let bits = if random.one_in(2) { 0 } else { random.bits() };
+            let bits = if i < 200 || random.one_in(2) { 0 } else { random.bits() };
             (i * 15_000 + late, bits >> (64 - width) << ((64 - width) / 2 + (64 - width) / 4))
         };
         let samples: Samples = (0..500).map(&mut sample).collect();
