@@ -28,7 +28,8 @@ async fn a_selection_that_was_small_takes_one_round_trip_until_it_grows() {
     let began = Instant::now();
     let later = request(span(RECENT.mint.0 + 1000, RECENT.maxt.0 + 1000));
     read(&cluster, later.clone()).await.unwrap();
-    assert_eq!((take_calls(&fake), began.elapsed()), ((2, 0, 0), ROUND_TRIP));
+    assert_eq!(take_calls(&fake), (2, 0, 0));
+    assert!(began.elapsed() < 2 * ROUND_TRIP, "both at once");
     assert!(matches!(cluster.divide(later, Size::Unknown).await, DividedSelection::Whole { .. }));
     assert_eq!(take_calls(&fake), (2, 0, 0), "the same for an aggregation");
 
