@@ -97,16 +97,24 @@ impl<'a> State<'a> {
 
     /// Decodes a later sample. `next` contains at least the next 57 bits, unless the chunk ends.
     ///
-    /// Most samples have the same distance as the previous one, and either the same value or one that differs within
-    /// the same window. Which of the two is often random, so there is no branch for it: `changed` is all ones or
-    /// zero.
+    /// Most samples have the same distance as the previous one, or one that jitter has changed a little. Their value
+    /// has the usual form, see [`State::usual_value`].
     #[inline(always)]
     fn later(&mut self, next: u64) -> Result<(), Fault> {
-        let Window { leading, significant, mask, usual_below, .. } = self.window;
-        if next < usual_below {
-            let changed = (next << 1).cast_signed() >> 63;
-            self.value_bits ^= (next << 3 & mask & changed.cast_unsigned()) >> leading;
-            self.bits.consume(2 + ((significant + 1) & changed as u32));
+        if next < self.window.usual_below {
+            self.usual_value(next);
+        } else if next >> 62 == 0b10 {
+            self.delta = self.delta.wrapping_add(small_change(next));
+            // The last of these 16 bits takes the place of the zero for the same distance.
+            self.bits.consume(15);
+            let next = self.bits.peek() & (u64::MAX >> 1);
+            if next < self.window.usual_below {
+                self.usual_value(next);
+            } else {
+                unusual();
+                self.bits.consume(1);
+                self.value(next << 1)?;
+            }
         } else {
             unusual();
             if next >> 63 == 0 {
@@ -121,10 +129,20 @@ impl<'a> State<'a> {
         Ok(())
     }
 
+    /// Skips one bit, and decodes a value that is the same or differs within the same window. Which of the two is often
+    /// random, so there is no branch for it: `changed` is all ones or zero.
+    #[inline(always)]
+    fn usual_value(&mut self, next: u64) {
+        let Window { leading, significant, mask, .. } = self.window;
+        let changed = (next << 1).cast_signed() >> 63;
+        self.value_bits ^= (next << 3 & mask & changed.cast_unsigned()) >> leading;
+        self.bits.consume(2 + ((significant + 1) & changed as u32));
+    }
+
+    /// Decodes a change of more than 14 bits.
     #[inline(always)]
     fn delta_change(&mut self, next: u64) {
         let (prefix, size) = match (!next).leading_zeros() {
-            1 => (2, 14),
             2 => (3, 17),
             3 => (4, 20),
             _ => {
@@ -174,6 +192,12 @@ impl<'a> State<'a> {
     fn sample(&self) -> (i64, f64) {
         (self.timestamp_ms, f64::from_bits(self.value_bits))
     }
+}
+
+/// The change of the distance after the prefix `10`: from -8191 to 8192.
+#[inline(always)]
+fn small_change(next: u64) -> u64 {
+    (((next << 2).wrapping_sub(1 << 50).cast_signed() >> 50) + 1).cast_unsigned()
 }
 
 /// Marks a branch as unlikely for the compiler.
@@ -368,7 +392,7 @@ impl<'a> Columns<'a> {
         let has_runs = has_runs(bytes, self.timestamps.len());
         let mut state = State::start(bytes);
         let rest = self.begin(bytes, &mut state)?;
-        if has_runs { rest.decode_runs(&state) } else { rest.decode_rest(&state) }
+        if has_runs { rest.decode_runs(&state) } else { rest.decode_constant(&mut state).decode_rest(&state) }
     }
 
     /// Decodes the first two samples. Returns the remaining space.
@@ -384,6 +408,33 @@ impl<'a> Columns<'a> {
             (room.timestamps[1], room.values[1]) = state.sample();
         }
         Ok(rest)
+    }
+
+    /// Decodes later samples as long as the chunk has only one value. Returns the remaining space. Many series are
+    /// constant, but jitter breaks their runs. Which scrape is late is random, so there is no branch for it.
+    fn decode_constant(self, end: &mut State<'_>) -> Columns<'a> {
+        if end.window.is_known {
+            return self;
+        }
+        let mut state = *end;
+        let mut read = 0;
+        for timestamp in self.timestamps.iter_mut() {
+            let next = state.bits.peek();
+            let moved = (next.cast_signed() >> 63).cast_unsigned();
+            // The change has more than 14 bits, or the value is another one.
+            if next & (1 << 62 | (1 << 47 & moved)) != 0 {
+                break;
+            }
+            state.delta = state.delta.wrapping_add(small_change(next) & moved);
+            state.timestamp_ms = state.timestamp_ms.wrapping_add(state.delta.cast_signed());
+            state.bits.consume(2 + (15 & moved as u32));
+            *timestamp = state.timestamp_ms;
+            read += 1;
+        }
+        *end = state;
+        let (constant, rest) = self.split_at(read);
+        constant.values.fill(f64::from_bits(state.value_bits));
+        rest
     }
 
     /// Decodes later samples one by one.
@@ -439,7 +490,7 @@ impl<'b, 'a> StartedChunk<'b, 'a> {
             *room = behind;
             if suits_alternate_decoding(bytes, count) {
                 let mut state = State::start(bytes);
-                let rest = columns.begin(bytes, &mut state)?;
+                let rest = columns.begin(bytes, &mut state)?.decode_constant(&mut state);
                 return Ok(Some(StartedChunk { state, rest }));
             }
             columns.fill(bytes)?;
