@@ -15,7 +15,10 @@ pub const PODS_PER_TARGET: usize = 10;
 pub const POD_SUFFIX_BYTES: usize = 8;
 /// Generations start at multiples of this, so that ten samples in one request, 15 s apart, belong to one generation.
 pub const GENERATION_GRID_MS: i64 = 150_000;
+/// The longest delay of a scrape.
+pub const LATE_MS_MAX: i64 = 7;
 
+const LATE_MS_MIN: i64 = 3;
 const HOUR_MS: f64 = 3_600_000.0;
 const TEAMS: [&str; 8] = ["checkout", "catalog", "payment", "search", "gateway", "orders", "billing", "session"];
 const REGIONS: [&str; 4] = ["eu1", "eu2", "us1", "ap1"];
@@ -25,6 +28,7 @@ pub struct Fleet {
     seed: u64,
     targets: usize,
     generation_ms: i64,
+    has_jitter: bool,
     templates: Vec<Template>,
 }
 
@@ -44,7 +48,22 @@ impl Fleet {
         let grid = GENERATION_GRID_MS as f64;
         // 1 % per hour: each pod lives for 100 hours, and the replacements are spread evenly.
         let generation_ms = ((HOUR_MS / churn_per_hour / grid).round() as i64).max(1) * GENERATION_GRID_MS;
-        Fleet { seed, targets, generation_ms, templates: series::templates() }
+        Fleet { seed, targets, generation_ms, has_jitter: true, templates: series::templates() }
+    }
+
+    /// Every scrape is on time.
+    pub fn without_jitter(self) -> Fleet {
+        Fleet { has_jitter: false, ..self }
+    }
+
+    /// The timestamp of a target's scrape that is due at `due_ms`. One scrape in eight is 3 to 7 ms late: Prometheus hides
+    /// delays of up to 2 ms. Values and generations are those of `due_ms`.
+    pub fn scraped_ms(&self, target: usize, due_ms: i64) -> i64 {
+        let hash = mix(mix(self.seed.wrapping_add(3) ^ (target as u64) << 32) ^ due_ms as u64);
+        if !self.has_jitter || !hash.is_multiple_of(8) {
+            return due_ms;
+        }
+        due_ms + LATE_MS_MIN + (hash >> 32) as i64 % (LATE_MS_MAX - LATE_MS_MIN + 1)
     }
 
     pub fn targets(&self) -> usize {

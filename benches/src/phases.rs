@@ -188,6 +188,7 @@ pub struct Bench {
     pub seed: u64,
     /// The share of the series that is replaced every hour.
     pub churn: f64,
+    pub has_jitter: bool,
 }
 
 /// The time of the first sample and the number of samples per series.
@@ -307,7 +308,12 @@ impl Bench {
 
     /// A smaller fleet is a part of a larger one, because random numbers do not depend on the size.
     fn fleet(&self, targets: usize) -> Fleet {
-        Fleet::new(self.seed, targets, self.churn)
+        self.fleet_with_churn(targets, self.churn)
+    }
+
+    fn fleet_with_churn(&self, targets: usize, churn: f64) -> Fleet {
+        let fleet = Fleet::new(self.seed, targets, churn);
+        if self.has_jitter { fleet } else { fleet.without_jitter() }
     }
 
     /// The generator's command line for a fleet.
@@ -321,6 +327,9 @@ impl Bench {
         let targets = targets.to_string();
         let churn = churn.to_string();
         command.args([mode, "--seed", &seed, "--targets", &targets, "--churn", &churn]);
+        if !self.has_jitter {
+            command.arg("--no-jitter");
+        }
         command
     }
 

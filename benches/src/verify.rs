@@ -11,7 +11,7 @@ use harness::Client;
 use serde::{Deserialize, Serialize};
 
 use crate::answer::{ask_instant, close, key, parse};
-use crate::fleet::{Fleet, Generation, Template};
+use crate::fleet::{Fleet, Generation, LATE_MS_MAX, Template};
 
 mod scraped;
 
@@ -66,8 +66,9 @@ impl Verdict {
 }
 
 impl Written {
+    /// Just after the last sample, even if that is late.
     fn end_ms(&self) -> i64 {
-        self.start_ms + (self.steps as i64 - 1) * self.step_ms
+        self.start_ms + (self.steps as i64 - 1) * self.step_ms + LATE_MS_MAX + 1
     }
 
     /// A window that ends with the last sample and starts one step before the first, in case the left edge is excluded.
@@ -118,7 +119,8 @@ impl ExpectedSeries<'_> {
         let step_ms = written.step_ms;
         (self.from..self.to).map(move |step| {
             let at_ms = start_ms + step as i64 * step_ms;
-            (at_ms, self.fleet.value(self.template, stream, self.generation, at_ms))
+            let value = self.fleet.value(self.template, stream, self.generation, at_ms);
+            (self.fleet.scraped_ms(self.target, at_ms), value)
         })
     }
 }

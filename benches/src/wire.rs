@@ -70,7 +70,7 @@ impl Batch {
             for index in 0..self.samples_per_series {
                 let sample_ms = at_ms + index as i64 * step_ms;
                 let value = fleet.value(template, series.stream, generation, sample_ms);
-                self.request.set_sample(series.slot, index, sample_ms, value);
+                self.request.set_sample(series.slot, index, fleet.scraped_ms(series.target, sample_ms), value);
             }
         }
     }

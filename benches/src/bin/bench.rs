@@ -54,6 +54,9 @@ struct Arguments {
     /// Share of the series that is replaced every hour.
     #[arg(long, default_value_t = 0.01, value_parser = benches::fleet::parse_churn)]
     churn: f64,
+    /// Send perfectly regular timestamps. By default an eighth of the scrapes is 3 to 7 ms late.
+    #[arg(long)]
+    no_jitter: bool,
     /// Number of targets for remote write, queries, restart and scraping. Default: depends on the scale.
     #[arg(long)]
     targets: Option<usize>,
@@ -99,7 +102,16 @@ fn main() -> Result<ExitCode> {
         arguments.seed
     );
     let narthex = System::find(Kind::Narthex, &narthex)?;
-    let bench = Bench { systems, narthex, scale, loadgen, work, seed: arguments.seed, churn: arguments.churn };
+    let bench = Bench {
+        systems,
+        narthex,
+        scale,
+        loadgen,
+        work,
+        seed: arguments.seed,
+        churn: arguments.churn,
+        has_jitter: !arguments.no_jitter,
+    };
     let mut report = Report::create(&out)?;
     let mut shown = bench.systems.clone();
     if phases.iter().any(|phase| phase.is_cluster() && *phase != Phase::Groups) {

@@ -33,6 +33,9 @@ struct FleetArguments {
     /// Share of the series that is replaced every hour.
     #[arg(long, default_value_t = 0.01, global = true, value_parser = benches::fleet::parse_churn)]
     churn: f64,
+    /// Send perfectly regular timestamps. By default an eighth of the scrapes is 3 to 7 ms late.
+    #[arg(long, global = true)]
+    no_jitter: bool,
 }
 
 #[derive(Subcommand)]
@@ -113,6 +116,7 @@ fn main() -> ExitCode {
 
 fn run(arguments: Arguments) -> Result<ExitCode> {
     let fleet = Fleet::new(arguments.fleet.seed, arguments.fleet.targets, arguments.fleet.churn);
+    let fleet = if arguments.fleet.no_jitter { fleet.without_jitter() } else { fleet };
     match arguments.mode {
         Mode::RemoteWrite { history, path, samples_per_request, connections, series_per_request, rate } => {
             let History { address, start_ms, steps, step_ms } = history;

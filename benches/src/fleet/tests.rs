@@ -94,3 +94,17 @@ fn counters_never_fall_and_buckets_are_cumulative() {
         assert!(value(&pair[0]) <= value(&pair[1]), "{pair:?}");
     }
 }
+
+#[test]
+fn an_eighth_of_the_scrapes_of_each_target_is_3_to_7_ms_late() {
+    let delays = |fleet: &Fleet, target| -> Vec<i64> {
+        (0..8_000).map(|step| START_MS + step * 15_000).map(|due| fleet.scraped_ms(target, due) - due).collect()
+    };
+    let fleet = Fleet::new(1, 2, 0.01);
+    let first = delays(&fleet, 0);
+    let late = first.iter().filter(|delay| **delay > 0).count();
+    assert!((900..1_100).contains(&late), "{late}");
+    assert_ne!(first, delays(&fleet, 1));
+    assert_eq!(std::collections::BTreeSet::from_iter(first), [0, 3, 4, 5, 6, 7].into());
+    assert_eq!(delays(&fleet.without_jitter(), 0), [0; 8_000]);
+}

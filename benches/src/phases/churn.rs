@@ -6,7 +6,6 @@ use anyhow::{Context, Result};
 
 use super::running::Running;
 use super::{Bench, History, Phase, STEP_MS, add_history, answer_of};
-use crate::fleet::Fleet;
 use crate::report::{Report, Unit};
 use crate::system::{self, Purpose, System};
 use crate::verify;
@@ -24,7 +23,7 @@ pub(super) fn measure(bench: &Bench, run: usize, system: &System, report: &mut R
         return Ok(());
     }
     let targets = bench.scale.window_targets;
-    let fleet = Fleet::new(bench.seed, targets, CHURN_PER_HOUR);
+    let fleet = bench.fleet_with_churn(targets, CHURN_PER_HOUR);
     let clock = bench.work.join("clock");
     let set_ahead = |minutes: u64| {
         // The library reads the file at any moment.

@@ -41,7 +41,7 @@ fn stored(fault: Fault) -> Stored {
             let value = fleet.value(template, fleet.stream(0, template), generation, at_ms);
             let entry =
                 series.entry(generation.number).or_insert_with(|| (fleet.labels(0, template, generation), vec![]));
-            entry.1.push((at_ms, value));
+            entry.1.push((fleet.scraped_ms(0, at_ms), value));
         }
         stored.extend(series.into_values());
     }

@@ -26,7 +26,8 @@ fn check_requests(samples_per_series: usize) {
             suffixes.insert(labels.iter().find(|(name, _)| name == "pod").unwrap().1.clone());
             let stream = fleet.stream(target, template);
             let times = (0..samples_per_series as i64).map(|step| at_ms + step * 15_000);
-            let expected: Vec<_> = times.map(|t| (t, fleet.value(template, stream, generation, t))).collect();
+            let expected: Vec<_> =
+                times.map(|t| (fleet.scraped_ms(target, t), fleet.value(template, stream, generation, t))).collect();
             assert_eq!(samples, expected);
         }
     }
