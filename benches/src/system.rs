@@ -76,7 +76,7 @@ pub struct System {
     pub binary: PathBuf,
     /// The version, from the program or its package.
     pub version: String,
-    /// The year of the release or, if it is not known, of the build.
+    /// The year of the release or, if it is not known, of the build. Empty if neither is.
     pub year: String,
 }
 
@@ -127,8 +127,7 @@ impl System {
         let text = String::from_utf8_lossy(&text);
         let version =
             first_version(&text).or_else(|| first_version(&packaged)).unwrap_or_else(|| "unknown".to_string());
-        let year =
-            release_year(kind, &version).or_else(|| build_year(&text)).unwrap_or_else(|| "year unknown".to_string());
+        let year = release_year(kind, &version).or_else(|| build_year(&text)).unwrap_or_default();
         Ok(System { kind, binary, version, year })
     }
 
@@ -144,7 +143,8 @@ impl System {
             Kind::Cluster12 => ", cluster of 12 ingesters",
             Kind::Groups => ", groups of one ingester",
         };
-        format!("{} {} ({}){mode}", self.kind.name(), self.version, self.year)
+        let year = if self.year.is_empty() { String::new() } else { format!(" ({})", self.year) };
+        format!("{} {}{year}{mode}", self.kind.name(), self.version)
     }
 
     pub fn ready_path(&self) -> &'static str {
@@ -290,9 +290,8 @@ fn packaged_version(name: &str) -> String {
 
 /// The first word that looks like a version, without the suffix of a distribution.
 fn first_version(text: &str) -> Option<String> {
-    let words = text.split(|c: char| c.is_whitespace() || c == ',');
-    let words = words.map(|word| word.split_once("-tags-").map_or(word, |(_, tag)| tag));
-    let versions = words.map(|word| word.trim_start_matches('v').split(['+', '-']).next().unwrap_or_default());
+    let words = text.split(|c: char| c.is_whitespace() || [',', '+', '-'].contains(&c));
+    let versions = words.map(|word| word.trim_start_matches('v'));
     let is_version =
         |word: &&str| word.split('.').count() >= 2 && word.split('.').all(|part| part.parse::<u32>().is_ok());
     versions.into_iter().find(is_version).map(str::to_string)
@@ -331,6 +330,15 @@ mod tests {
         assert_eq!(first_version("victoria-metrics-20221122-tags-v1.79.5-0-gabc").as_deref(), Some("1.79.5"));
         assert_eq!(first_version("narthex v0.1.0 (abc)").as_deref(), Some("0.1.0"));
         assert_eq!(release_year(Kind::Prometheus, "2.42.0").as_deref(), Some("2023"));
+        assert_eq!(first_version("victoria-metrics-v1.150.0-cluster").as_deref(), Some("1.150.0"));
+    }
+
+    #[test]
+    fn a_title_has_a_year_only_if_it_is_known() {
+        let title = |year: &str| {
+            System { kind: Kind::Narthex, binary: "n".into(), version: "0.4.0".into(), year: year.into() }.title()
+        };
+        assert_eq!([title(""), title("2026")], ["Narthex 0.4.0", "Narthex 0.4.0 (2026)"]);
     }
 
     #[test]

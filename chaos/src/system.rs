@@ -24,7 +24,6 @@ pub fn find(program: Program) -> Result<FoundProgram> {
         Program::VictoriaMetrics => (Kind::VictoriaMetrics, PathBuf::new()),
     };
     let system = System::find(kind, &narthex)?;
-    // Narthex is built from this checkout and has no year.
-    let title = if kind.is_narthex() { format!("Narthex {}", system.version) } else { system.title() };
+    let title = system.title();
     Ok(FoundProgram { path: system.binary, title, is_released: false })
 }
