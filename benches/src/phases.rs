@@ -19,8 +19,8 @@ use crate::writer::Sent;
 mod blocks;
 mod churn;
 mod cluster;
+mod cpu;
 mod forward;
-mod history;
 mod moving;
 mod otlp;
 mod promql;
@@ -30,6 +30,7 @@ mod scrape;
 mod sizes;
 mod tenants;
 mod window;
+mod writing;
 
 pub(crate) use churn::MEMORY_GROWTH;
 pub use cluster::groups;
@@ -244,11 +245,11 @@ impl Bench {
     pub fn run(&self, run: usize, phases: &[Phase], report: &mut Report) -> Result<()> {
         let wants = |phase| phases.contains(&phase);
         if wants(Phase::Write1) || wants(Phase::Query) || wants(Phase::Restart) {
-            history::measure(self, run, phases, report)?;
+            writing::measure(self, run, phases, report)?;
         }
         if wants(Phase::Write10) {
             let history = History::recent(self.scale.minutes);
-            self.each(report, Phase::Write10, |system, report| history::write10(self, run, system, history, report));
+            self.each(report, Phase::Write10, |system, report| writing::write10(self, run, system, history, report));
         }
         if wants(Phase::Scrape) {
             self.each(report, Phase::Scrape, |system, report| scrape::measure(self, run, system, report));

@@ -1,6 +1,5 @@
 //! Processes on loopback, and what queries cost each of them.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -9,11 +8,12 @@ use anyhow::{Context, Result, bail, ensure};
 use harness::Client;
 use rig::cluster::Cluster;
 use rig::node::Node;
-use rig::process::{self, Process};
+use rig::process;
 
 use super::query::{Mode, Query};
 use crate::phases::History;
 use crate::phases::cluster::traffic::Traffic;
+use crate::phases::cpu::CpuTime;
 use crate::system::System;
 
 const ZONE: &str = "z";
@@ -21,8 +21,6 @@ const WAIT_MAX: Duration = Duration::from_secs(600);
 const POLL_PAUSE: Duration = Duration::from_millis(50);
 /// Processes are idle if they use less than a tenth of a core together.
 const IDLE_MS: f64 = 5.0;
-/// The CPU time of a whole process is rounded down by up to two ticks.
-const TICKS_ERROR_MS: f64 = 20.0;
 
 /// Ends the processes when dropped.
 pub(super) struct Nodes {
@@ -38,13 +36,6 @@ pub(super) struct Cost {
     pub(super) bytes: f64,
 }
 
-/// The CPU time of a process so far.
-struct CpuTime {
-    /// Precise, but without threads that have ended.
-    by_thread: BTreeMap<PathBuf, Duration>,
-    whole_ms: f64,
-}
-
 impl Cost {
     pub(super) fn total_ms(&self) -> f64 {
         self.cpu_ms.iter().map(|(_, ms)| ms).sum()
@@ -56,18 +47,6 @@ impl Cost {
 
     pub(super) fn querier_share(&self) -> f64 {
         self.cpu_ms.iter().filter(|(role, _)| *role == "querier").map(|(_, ms)| ms).sum::<f64>() / self.total_ms()
-    }
-}
-
-impl CpuTime {
-    fn read(process: &Process) -> Result<CpuTime> {
-        Ok(CpuTime { by_thread: process.thread_times()?, whole_ms: process.cpu_seconds()? * 1e3 })
-    }
-
-    fn ms_since(&self, before: &CpuTime) -> f64 {
-        let earlier = |thread| before.by_thread.get(thread).copied().unwrap_or_default();
-        let spent: Duration = self.by_thread.iter().map(|(thread, time)| time.saturating_sub(earlier(thread))).sum();
-        (spent.as_secs_f64() * 1e3).max(self.whole_ms - before.whole_ms - TICKS_ERROR_MS)
     }
 }
 
