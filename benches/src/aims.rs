@@ -1,14 +1,15 @@
 //! The aims that `--check` checks: ratios to a peer in the same run, and bounds for figures of Narthex alone.
 
 use crate::phases::{
-    BACKUP_COPIES, CANCELLED, CPU_GROWTH, CPU_OF_MANY, CPU_OF_RULES, CPU_WITH_TENANTS, EXPORT_RATE, FAILED_WRITES,
-    FILL_RATE, FILLED, IMPORT_CPU, MEMORY_GROWTH, MEMORY_OF_MANY, MEMORY_OF_MILLION, MEMORY_OF_YEAR, Phase, WRITER,
-    WRITER_OF_TWO,
+    BACKUP_COPIES, CANCELLED, CPU_GROWTH, CPU_OF_MANY, CPU_OF_RULES, CPU_WITH_RULES, CPU_WITH_TENANTS, EXPORT_RATE,
+    FAILED_WRITES, FILL_RATE, FILLED, IMPORT_CPU, MEMORY_GROWTH, MEMORY_OF_MANY, MEMORY_OF_MILLION, MEMORY_OF_YEAR,
+    Phase, WRITER, WRITER_OF_TWO,
 };
 use crate::report::Report;
 use crate::system::{Kind, System};
 
 mod groups;
+mod history;
 mod shapes;
 
 #[derive(Clone, Copy, Debug)]
@@ -28,7 +29,7 @@ struct Aim {
     bound: Bound,
 }
 
-const AIMS: [Aim; 41] = [
+const AIMS: [Aim; 42] = [
     aim(Phase::Write1, "samples per CPU-second", Some(Kind::VictoriaMetrics), Bound::AtLeast(1.0)),
     aim(Phase::Write1, "samples per CPU-second", Some(Kind::Prometheus), Bound::AtLeast(5.0)),
     aim(Phase::Write10, "samples per CPU-second", Some(Kind::VictoriaMetrics), Bound::AtLeast(1.0)),
@@ -47,6 +48,7 @@ const AIMS: [Aim; 41] = [
     aim(Phase::Sizes, "10 million series: until a query answers after kill -9", None, Bound::AtMost(8.0)),
     aim(Phase::Churn, MEMORY_GROWTH, None, Bound::AtMost(1.15)),
     tenants(CPU_WITH_TENANTS, 1.03),
+    tenants(CPU_WITH_RULES, 1.1),
     tenants(CPU_OF_MANY, 1.3),
     tenants(MEMORY_OF_MANY, 1.3),
     moving(IMPORT_CPU, Bound::AtMost(1.0 / 3.0)),
@@ -98,7 +100,7 @@ const fn three(phase: Phase, metric: &'static str, peer: Option<Kind>, bound: Bo
 }
 
 /// Returns a line per aim and mode of Narthex, and whether all aims of these phases are met. An aim is not met if a
-/// figure is missing, for instance because a peer is not installed.
+/// figure is missing, for instance because a peer is not installed. Aims against the baseline count only if there is one.
 pub fn judge(report: &Report, systems: &[System], phases: &[Phase]) -> (String, bool) {
     let mut text = String::new();
     let mut all_met = true;
@@ -106,7 +108,12 @@ pub fn judge(report: &Report, systems: &[System], phases: &[Phase]) -> (String, 
     if ours.is_empty() && phases.iter().any(|phase| !phase.is_cluster()) {
         return ("not met: Narthex was not measured\n".to_string(), false);
     }
-    for aim in AIMS.iter().chain(&groups::AIMS).filter(|aim| phases.contains(&aim.phase)) {
+    let has_baseline = systems.iter().any(|system| system.kind == Kind::Baseline);
+    for aim in AIMS.iter().chain(&groups::AIMS).chain(&history::AIMS).filter(|aim| phases.contains(&aim.phase)) {
+        if aim.peer == Some(Kind::Baseline) && !has_baseline {
+            text.push_str(&format!("needs --baseline: {}: {}\n", aim.phase.id(), aim.metric));
+            continue;
+        }
         for &kind in aim.of.as_ref().map_or(ours.as_slice(), std::slice::from_ref) {
             let phase = aim.phase.id();
             let value = match aim.peer {

@@ -59,8 +59,31 @@ pub enum Reply {
     Refusal(String),
 }
 
+impl Reply {
+    /// Fails unless the answer has series.
+    pub fn with_series(self) -> Result<Vec<u8>> {
+        match self {
+            Reply::Answer(body) if parse(&body)?.is_empty() => bail!("the answer is empty"),
+            Reply::Answer(body) => Ok(body),
+            Reply::Refusal(reason) => bail!("refused: {reason}"),
+        }
+    }
+}
+
 /// Runs a range query, or without a step an instant query at the end of the range. A refusal is no error.
 pub fn ask(client: &mut Client, query: &str, start_ms: i64, end_ms: i64, step_ms: Option<i64>) -> Result<Reply> {
+    ask_below(client, "", query, start_ms, end_ms, step_ms)
+}
+
+/// As [`ask`], for a system whose API is below the path `prefix`.
+pub fn ask_below(
+    client: &mut Client,
+    prefix: &str,
+    query: &str,
+    start_ms: i64,
+    end_ms: i64,
+    step_ms: Option<i64>,
+) -> Result<Reply> {
     let start = seconds(start_ms);
     let end = seconds(end_ms);
     let step = seconds(step_ms.unwrap_or_default());
@@ -72,7 +95,8 @@ pub fn ask(client: &mut Client, query: &str, start_ms: i64, end_ms: i64, step_ms
             vec![("query", query), ("start", &start), ("end", &end), ("step", &step), ("nocache", "1")],
         ),
     };
-    let response = post_uncached(client, path, &form).with_context(|| format!("query {query}"))?;
+    let response =
+        post_uncached(client, &format!("{prefix}{path}"), &form).with_context(|| format!("query {query}"))?;
     match response.status {
         200..=299 => Ok(Reply::Answer(response.body)),
         400..=499 => Ok(Reply::Refusal(response.excerpt())),

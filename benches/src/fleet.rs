@@ -75,6 +75,11 @@ impl Fleet {
         &self.templates
     }
 
+    /// The time from the start of a generation to that of the next.
+    pub fn generation_ms(&self) -> i64 {
+        self.generation_ms
+    }
+
     pub fn generation(&self, target: usize, pod: usize, at_ms: i64) -> Generation {
         let grids = (self.generation_ms / GENERATION_GRID_MS) as u64;
         let hash = mix(self.seed ^ mix((target * PODS_PER_TARGET + pod) as u64));

@@ -21,9 +21,12 @@ mod churn;
 mod cluster;
 mod cpu;
 mod forward;
+mod history;
 mod moving;
 mod otlp;
 mod promql;
+mod query;
+mod recent;
 mod rules;
 mod running;
 mod scrape;
@@ -33,13 +36,15 @@ mod window;
 mod writing;
 
 pub(crate) use churn::MEMORY_GROWTH;
-pub use cluster::groups;
 pub(crate) use cluster::{FAILED_WRITES, FILL_RATE, FILLED, WRITER, WRITER_OF_TWO};
+pub use cluster::{groups, replicas};
+pub(crate) use history::names as history_names;
 pub(crate) use moving::{BACKUP_COPIES, EXPORT_RATE, IMPORT_CPU, MEMORY_OF_MILLION, MEMORY_OF_YEAR};
 pub(crate) use promql::CANCELLED;
+pub(crate) use recent::{CACHE_HIT, SMALL_QUERY};
 pub(crate) use rules::{CPU as CPU_OF_RULES, INTERVAL_S as RULES_INTERVAL_S};
 pub(crate) use sizes::CPU_GROWTH;
-pub(crate) use tenants::{CPU_OF_MANY, CPU_WITH_TENANTS, MEMORY_OF_MANY};
+pub(crate) use tenants::{CPU_OF_MANY, CPU_WITH_RULES, CPU_WITH_TENANTS, MEMORY_OF_MANY};
 
 /// The time between two samples of a series in all phases except scraping.
 pub const STEP_MS: i64 = 15_000;
@@ -80,6 +85,10 @@ pub enum Phase {
     Promql,
     /// The same over two hours in blocks.
     PromqlBlocks,
+    /// Queries over a month and a year of merged blocks, and their bytes in both formats.
+    History,
+    /// A dashboard's refresh, and small queries, beside the baseline.
+    Recent,
     /// A cluster with three ingesters and a single process: remote write, latency, memory, queries.
     Cluster,
     /// The same with 500 samples per request.
@@ -94,10 +103,12 @@ pub enum Phase {
     Growth,
     /// One aggregation over more and more groups, in heads and in blocks, and beside Thanos.
     Groups,
+    /// Clusters of Narthex, VictoriaMetrics and Thanos with three replicas each.
+    Replicas,
 }
 
 impl Phase {
-    pub const ALL: [Phase; 23] = [
+    pub const ALL: [Phase; 26] = [
         Phase::Write1,
         Phase::Query,
         Phase::Restart,
@@ -114,6 +125,8 @@ impl Phase {
         Phase::Moving,
         Phase::Promql,
         Phase::PromqlBlocks,
+        Phase::History,
+        Phase::Recent,
         Phase::Cluster,
         Phase::Cluster500,
         Phase::Cluster12,
@@ -121,6 +134,7 @@ impl Phase {
         Phase::Away,
         Phase::Growth,
         Phase::Groups,
+        Phase::Replicas,
     ];
 
     pub fn is_cluster(self) -> bool {
@@ -133,6 +147,7 @@ impl Phase {
                 | Phase::Away
                 | Phase::Growth
                 | Phase::Groups
+                | Phase::Replicas
         )
     }
 
@@ -162,6 +177,9 @@ impl Phase {
             Phase::Fill => "fill",
             Phase::Growth => "growth",
             Phase::Groups => "groups",
+            Phase::History => "history",
+            Phase::Recent => "recent",
+            Phase::Replicas => "replicas",
         }
     }
 }
@@ -181,6 +199,10 @@ pub struct Bench {
     pub systems: Vec<System>,
     /// Narthex, for the phases with a cluster.
     pub narthex: System,
+    /// Another program of Narthex, for the phases `history` and `recent`.
+    pub baseline: Option<System>,
+    /// The clusters of the phase `replicas`.
+    pub clusters: Vec<System>,
     pub scale: Scale,
     /// The path of `loadgen`.
     pub loadgen: PathBuf,
@@ -286,12 +308,16 @@ impl Bench {
         for phase in [Phase::Promql, Phase::PromqlBlocks].into_iter().filter(|&phase| wants(phase)) {
             promql::measure(self, run, phase, report)?;
         }
+        if wants(Phase::History) {
+            history::measure(self, run, report);
+        }
+        if wants(Phase::Recent) {
+            let measured = recent::measure(self, run, report);
+            report.attempt(Phase::Recent.id(), measured);
+        }
         for &phase in phases.iter().filter(|phase| phase.is_cluster()) {
-            if let Err(error) = cluster::measure(self, run, phase, report) {
-                let failure = format!("{}: {error:#}", phase.id());
-                eprintln!("{failure}");
-                report.failures.push(failure);
-            }
+            let measured = cluster::measure(self, run, phase, report);
+            report.attempt(phase.id(), measured);
         }
         Ok(())
     }
@@ -299,11 +325,8 @@ impl Bench {
     fn each(&self, report: &mut Report, phase: Phase, mut measure: impl FnMut(&System, &mut Report) -> Result<()>) {
         for system in &self.systems {
             eprintln!("{}: {}", phase.id(), system.title());
-            if let Err(error) = measure(system, report) {
-                let failure = format!("{} of {}: {error:#}", phase.id(), system.kind.id());
-                eprintln!("{failure}");
-                report.failures.push(failure);
-            }
+            let measured = measure(system, report);
+            report.attempt(&format!("{} of {}", phase.id(), system.kind.id()), measured);
         }
     }
 

@@ -93,6 +93,18 @@ impl Report {
         Ok(())
     }
 
+    /// Lists an error as a failure of `what`, so that the run can go on.
+    pub fn attempt<T>(&mut self, what: &str, result: Result<T>) -> Option<T> {
+        let error = match result {
+            Ok(value) => return Some(value),
+            Err(error) => error,
+        };
+        let failure = format!("{what}: {error:#}");
+        eprintln!("{failure}");
+        self.failures.push(failure);
+        None
+    }
+
     /// The median over the runs.
     pub fn median(&self, phase: &str, metric: &str, kind: Kind) -> Option<f64> {
         self.row(phase, metric).and_then(|row| row.values.get(&kind)).map(|values| median(values))
@@ -103,17 +115,21 @@ impl Report {
         self.row(phase, metric).and_then(|row| row.ratio(kind, peer))
     }
 
-    /// A table with a line for each figure, a column for each system, and the ratios of the first system to the others.
-    pub fn table(&self, systems: &[System]) -> String {
+    /// A table with a line for each figure, a column for each system that has figures, and the ratios of the first system
+    /// to the others.
+    pub fn table(&self, systems: &[System], has_phase: impl Fn(&str) -> bool) -> String {
+        let rows: Vec<&Row> = self.rows.iter().filter(|row| has_phase(row.phase)).collect();
+        let is_measured = |system: &&System| rows.iter().any(|row| row.values.contains_key(&system.kind));
+        let systems: Vec<&System> = systems.iter().filter(is_measured).collect();
         let Some((first, others)) = systems.split_first() else { return String::new() };
         let mut out = String::from("| |");
         systems.iter().for_each(|system| out.push_str(&format!(" {} |", system.title())));
         others.iter().for_each(|peer| out.push_str(&format!(" {} / {} |", first.kind.id(), peer.kind.id())));
         out.push_str("\n|---|");
         out.push_str(&"---:|".repeat(systems.len() + others.len()));
-        for row in &self.rows {
+        for row in rows {
             out.push_str(&format!("\n| {}: {} |", row.phase, row.metric));
-            for system in systems {
+            for system in &systems {
                 let value = row.values.get(&system.kind).map(|values| human(median(values), row.unit));
                 out.push_str(&format!(" {} |", value.unwrap_or_default()));
             }
@@ -162,7 +178,7 @@ fn human(value: f64, unit: Unit) -> String {
         Unit::Millis if value < 10.0 => format!("{value:.2} ms"),
         Unit::Millis => format!("{value:.0} ms"),
         Unit::Number if value.fract() == 0.0 => thousands(value),
-        Unit::Number => format!("{value:.2}"),
+        Unit::Number => format!("{value:.3}"),
     }
 }
 
@@ -199,7 +215,7 @@ mod tests {
         assert_eq!(report.median("write1", "speed", Kind::Narthex), Some(90.0));
         assert_eq!(report.median_ratio("write1", "speed", Kind::Narthex, Kind::Prometheus), Some(2.0));
         assert_eq!(report.median_ratio("write1", "speed", Kind::Narthex, Kind::VictoriaMetrics), None);
-        let table = report.table(&[ours, theirs]);
+        let table = report.table(&[ours, theirs, system(Kind::Thanos)], |_| true);
         assert!(table.ends_with("| write1: speed | 90 /s | 30 /s | 2.00 |\n"), "{table}");
         assert_eq!(std::fs::read_to_string(&path).unwrap().lines().count(), 6);
         std::fs::remove_file(path).unwrap();

@@ -50,6 +50,14 @@ pub struct Scale {
     pub groups_sizes: Vec<GroupsSize>,
     /// Repeats of each of its queries, of which the mean counts.
     pub groups_repeats: usize,
+    /// Targets of the month in the phase `history`, each with 100 counters.
+    pub month_targets: usize,
+    /// Counters of its year.
+    pub year_series: usize,
+    /// The length of its days. Shorter ones shorten all histories and ranges.
+    pub day_hours: i64,
+    /// Targets and minutes of history of the phase `replicas`.
+    pub replicas_size: (usize, u64),
 }
 
 impl std::str::FromStr for Scale {
@@ -79,6 +87,10 @@ impl std::str::FromStr for Scale {
                 groups: vec![1, 4],
                 groups_sizes: vec![GroupsSize { targets: 5, minutes: 240 }],
                 groups_repeats: 2,
+                month_targets: 1,
+                year_series: 10,
+                day_hours: 3,
+                replicas_size: (5, 10),
             }),
             "medium" => Ok(Scale {
                 name: "medium",
@@ -102,6 +114,10 @@ impl std::str::FromStr for Scale {
                 groups: vec![1, 4],
                 groups_sizes: vec![GroupsSize { targets: 50, minutes: 480 }],
                 groups_repeats: 3,
+                month_targets: 12,
+                year_series: 40,
+                day_hours: 24,
+                replicas_size: (50, 30),
             }),
             "full" => Ok(Scale {
                 name: "full",
@@ -125,6 +141,10 @@ impl std::str::FromStr for Scale {
                 groups: vec![1, 2, 4],
                 groups_sizes: vec![GroupsSize { targets: 50, minutes: 480 }, GroupsSize { targets: 500, minutes: 30 }],
                 groups_repeats: 5,
+                month_targets: 12,
+                year_series: 40,
+                day_hours: 24,
+                replicas_size: (50, 30),
             }),
             _ => anyhow::bail!("not one of small, medium, full"),
         }

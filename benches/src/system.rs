@@ -26,6 +26,14 @@ pub enum Kind {
     Cluster12,
     /// Narthex as a cluster whose groups have one ingester each.
     Groups,
+    /// Narthex with `--compactor.format=parquet`.
+    Parquet,
+    /// Another program of Narthex, such as the last release.
+    Baseline,
+    /// VictoriaMetrics as a cluster with three replicas.
+    VictoriaCluster,
+    /// Thanos Receive with three replicas, and Thanos Query.
+    Thanos,
 }
 
 impl Kind {
@@ -42,15 +50,26 @@ impl Kind {
             Kind::Cluster3 => "cluster-3",
             Kind::Cluster12 => "cluster-12",
             Kind::Groups => "groups",
+            Kind::Parquet => "narthex-parquet",
+            Kind::Baseline => "baseline",
+            Kind::VictoriaCluster => "victoriametrics-cluster",
+            Kind::Thanos => "thanos",
         }
     }
 
     /// The name of the program.
     pub fn name(self) -> &'static str {
         match self {
-            Kind::Narthex | Kind::NarthexInterval | Kind::Cluster3 | Kind::Cluster12 | Kind::Groups => "Narthex",
+            Kind::Narthex
+            | Kind::NarthexInterval
+            | Kind::Cluster3
+            | Kind::Cluster12
+            | Kind::Groups
+            | Kind::Parquet
+            | Kind::Baseline => "Narthex",
             Kind::Prometheus => "Prometheus",
-            Kind::VictoriaMetrics => "VictoriaMetrics",
+            Kind::VictoriaMetrics | Kind::VictoriaCluster => "VictoriaMetrics",
+            Kind::Thanos => "Thanos",
         }
     }
 
@@ -98,6 +117,8 @@ pub struct Purpose {
     pub otlp: bool,
     /// The content of `--tenants.file`.
     pub tenants: Option<String>,
+    /// A folder of blocks. They are linked into the data directory before the first start.
+    pub blocks: Option<PathBuf>,
     /// Further flags.
     pub flags: &'static [&'static str],
     /// The path of libfaketime, and of the file that says how far the clocks of the system are ahead.
@@ -108,9 +129,13 @@ impl System {
     /// `narthex` is the path of Narthex.
     pub fn find(kind: Kind, narthex: &Path) -> Result<System> {
         let (binary, packaged) = match kind {
-            Kind::Narthex | Kind::NarthexInterval | Kind::Cluster3 | Kind::Cluster12 | Kind::Groups => {
-                (narthex.to_path_buf(), String::new())
-            }
+            Kind::Narthex
+            | Kind::NarthexInterval
+            | Kind::Cluster3
+            | Kind::Cluster12
+            | Kind::Groups
+            | Kind::Parquet
+            | Kind::Baseline => (narthex.to_path_buf(), String::new()),
             Kind::Prometheus => match harness::variable("NARTHEX_PROMETHEUS") {
                 Some(path) => (PathBuf::from(path), String::new()),
                 None => peer("prometheus", "NARTHEX_PEER_PROMETHEUS")?,
@@ -119,6 +144,14 @@ impl System {
                 Some(path) => (PathBuf::from(path), String::new()),
                 None => peer("victoria-metrics", "NARTHEX_PEER_VICTORIA_METRICS")?,
             },
+            Kind::VictoriaCluster => {
+                let folder = harness::variable("NARTHEX_VICTORIA_CLUSTER");
+                let folder = folder.context("NARTHEX_VICTORIA_CLUSTER names no folder with vmstorage")?;
+                (Path::new(&folder).join("vmstorage"), String::new())
+            }
+            Kind::Thanos => {
+                (harness::variable("NARTHEX_THANOS").context("NARTHEX_THANOS names no program")?.into(), String::new())
+            }
         };
         ensure!(binary.is_file(), "{} is not at {}", kind.id(), binary.display());
         let output = Command::new(&binary).arg("--version").output();
@@ -142,6 +175,10 @@ impl System {
             Kind::Cluster3 => ", cluster of 3 ingesters",
             Kind::Cluster12 => ", cluster of 12 ingesters",
             Kind::Groups => ", groups of one ingester",
+            Kind::Parquet => ", Parquet blocks",
+            Kind::Baseline => ", baseline",
+            Kind::VictoriaCluster => ", cluster",
+            Kind::Thanos => ", Receive and Query",
         };
         let year = if self.year.is_empty() { String::new() } else { format!(" ({})", self.year) };
         format!("{} {}{year}{mode}", self.kind.name(), self.version)
@@ -165,7 +202,7 @@ impl System {
         match self.kind {
             Kind::VictoriaMetrics => Duration::from_secs(12),
             Kind::NarthexInterval => Duration::from_secs(2),
-            Kind::Narthex | Kind::Prometheus | Kind::Cluster3 | Kind::Cluster12 | Kind::Groups => Duration::ZERO,
+            _ => Duration::ZERO,
         }
     }
 
@@ -185,7 +222,7 @@ impl System {
             command.arg("FAKETIME_NO_CACHE=1").arg(&self.binary);
         }
         match self.kind {
-            Kind::Narthex | Kind::NarthexInterval => {
+            Kind::Narthex | Kind::NarthexInterval | Kind::Parquet | Kind::Baseline => {
                 command.arg("all");
                 command.arg(format!("--config.file={config}"));
                 command.arg(format!("--storage.path={storage}"));
@@ -193,6 +230,9 @@ impl System {
                 command.args(["--query.max-samples=1000000000", "--query.timeout=10m"]);
                 if self.kind == Kind::NarthexInterval {
                     command.arg("--wal.sync=interval");
+                }
+                if self.kind == Kind::Parquet {
+                    command.arg("--compactor.format=parquet");
                 }
             }
             Kind::Prometheus => {
@@ -216,7 +256,9 @@ impl System {
                     command.arg(format!("-promscrape.config={config}"));
                 }
             }
-            Kind::Cluster3 | Kind::Cluster12 | Kind::Groups => bail!("a cluster is no single process"),
+            Kind::Cluster3 | Kind::Cluster12 | Kind::Groups | Kind::VictoriaCluster | Kind::Thanos => {
+                bail!("a cluster is no single process")
+            }
         }
         if let Some(tenants) = &purpose.tenants {
             let file = folder.join("tenants.yml");
@@ -303,7 +345,7 @@ fn release_year(kind: Kind, version: &str) -> Option<String> {
     let year = match (kind, minor.as_str()) {
         (Kind::Prometheus, "2.42") => "2023",
         (Kind::Prometheus, "2.53") => "2024",
-        (Kind::Prometheus, "3.14") | (Kind::VictoriaMetrics, "1.150") => "2026",
+        (Kind::Prometheus, "3.14") | (Kind::VictoriaMetrics | Kind::VictoriaCluster, "1.150") => "2026",
         (Kind::VictoriaMetrics, "1.79") => "2022",
         _ => return None,
     };

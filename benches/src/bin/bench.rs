@@ -7,7 +7,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context, Result, ensure};
 use benches::phases::groups::GroupsSize;
-use benches::phases::{Bench, Phase};
+use benches::phases::{Bench, Phase, replicas};
 use benches::report::Report;
 use benches::scale::Scale;
 use benches::system::{Kind, System};
@@ -21,7 +21,8 @@ struct Arguments {
     #[arg(long, default_value = "full")]
     scale: Scale,
     /// Only these phases: write1, query, restart, write10, scrape, blocks, rules, forward, otlp, window, sizes,
-    /// churn, tenants, moving, promql, promql-blocks, cluster, cluster500, cluster12, fill, away, growth, groups.
+    /// churn, tenants, moving, promql, promql-blocks, history, recent, cluster, cluster500, cluster12, fill, away,
+    /// growth, groups, replicas.
     #[arg(long, value_delimiter = ',')]
     phases: Vec<Phase>,
     /// Only these systems: narthex, narthex-interval, prometheus, victoriametrics. Default: all that are installed.
@@ -36,6 +37,9 @@ struct Arguments {
     /// The path of narthex.
     #[arg(long)]
     narthex: Option<PathBuf>,
+    /// The path of another narthex, such as the last release, for the phases `history` and `recent`.
+    #[arg(long)]
+    baseline: Option<PathBuf>,
     /// A folder on a local disk for the systems' data.
     #[arg(long)]
     work: Option<PathBuf>,
@@ -63,6 +67,9 @@ struct Arguments {
     /// Minutes of history, a multiple of 5. Default: depends on the scale.
     #[arg(long)]
     minutes: Option<u64>,
+    /// Number of targets for the phase `tenants`. Default: depends on the scale.
+    #[arg(long)]
+    tenants: Option<usize>,
     /// Numbers of targets for the phase `sizes`, ascending. Default: depends on the scale.
     #[arg(long, value_delimiter = ',')]
     sizes: Option<Vec<usize>>,
@@ -72,6 +79,7 @@ fn main() -> Result<ExitCode> {
     let arguments = Arguments::parse();
     let mut scale = arguments.scale;
     scale.targets = arguments.targets.unwrap_or(scale.targets);
+    scale.tenants = arguments.tenants.unwrap_or(scale.tenants);
     scale.sizes = arguments.sizes.unwrap_or(scale.sizes);
     scale.minutes = arguments.minutes.unwrap_or(scale.minutes);
     scale.groups = arguments.groups.unwrap_or(scale.groups);
@@ -102,7 +110,11 @@ fn main() -> Result<ExitCode> {
         arguments.seed
     );
     let narthex = System::find(Kind::Narthex, &narthex)?;
+    let baseline = arguments.baseline.map(|path| System::find(Kind::Baseline, &path)).transpose()?;
+    let clusters = if phases.contains(&Phase::Replicas) { find_clusters(&narthex) } else { Vec::new() };
     let bench = Bench {
+        baseline,
+        clusters,
         systems,
         narthex,
         scale,
@@ -113,25 +125,27 @@ fn main() -> Result<ExitCode> {
         has_jitter: !arguments.no_jitter,
     };
     let mut report = Report::create(&out)?;
-    let mut shown = bench.systems.clone();
-    if phases.iter().any(|phase| phase.is_cluster() && *phase != Phase::Groups) {
-        shown.extend([Kind::Cluster3, Kind::Cluster12].map(|kind| bench.narthex.of_kind(kind)));
-    }
-    if phases == [Phase::Groups] {
-        shown.clear();
-    }
-    if phases.contains(&Phase::Groups) {
-        shown.push(bench.narthex.of_kind(Kind::Groups));
-    }
     for run in 0..runs {
         bench.run(run, &phases, &mut report)?;
     }
-    println!("\n{}", report.table(&shown));
+    let mut shown = bench.systems.clone();
+    shown
+        .extend([Kind::Parquet, Kind::Cluster3, Kind::Cluster12, Kind::Groups].map(|kind| bench.narthex.of_kind(kind)));
+    shown.extend(bench.baseline.clone());
+    // The table of clusters has its own ratios.
+    let replicas = Phase::Replicas.id();
+    println!("\n{}", report.table(&shown, |phase| phase != replicas));
+    if !bench.clusters.is_empty() {
+        println!("{}", report.table(&bench.clusters, |phase| phase == replicas));
+        for system in &bench.clusters {
+            println!("{}: {}", system.title(), replicas::settings(system.kind));
+        }
+    }
     println!("each number is the median of {runs}; results are appended to {}", out.display());
     for failure in &report.failures {
         println!("failed: {failure}");
     }
-    let (text, met) = aims::judge(&report, &bench.systems, &phases);
+    let (text, met) = aims::judge(&report, &shown, &phases);
     println!("\n{text}");
     let ok = report.failures.is_empty() && (met || !arguments.check);
     Ok(if ok { ExitCode::SUCCESS } else { ExitCode::FAILURE })
@@ -149,4 +163,16 @@ fn find_systems(requested: &[Kind], narthex: &std::path::Path) -> Result<Vec<Sys
     }
     ensure!(!systems.is_empty(), "no system to measure");
     Ok(systems)
+}
+
+/// Narthex, and those of its peers that are installed.
+fn find_clusters(narthex: &System) -> Vec<System> {
+    let mut clusters = vec![narthex.of_kind(Kind::Cluster3)];
+    for kind in [Kind::VictoriaCluster, Kind::Thanos] {
+        match System::find(kind, &narthex.binary) {
+            Ok(system) => clusters.push(system),
+            Err(error) => eprintln!("{} is left out: {error:#}", kind.id()),
+        }
+    }
+    clusters
 }

@@ -21,6 +21,7 @@ mod fill;
 pub mod groups;
 mod growth;
 mod processes;
+pub mod replicas;
 mod traffic;
 
 pub(crate) use away::FAILED_WRITES;
@@ -38,7 +39,7 @@ pub(crate) const WRITER_OF_TWO: &str =
 /// The minimum number of samples that a query reads, if the history has enough.
 const QUERY_SAMPLES_MIN: u64 = 12_000_000;
 /// Queries are evaluated this long after samples, as in the phase `query`.
-const OFF_GRID_MS: i64 = 7_000;
+pub(super) const OFF_GRID_MS: i64 = 7_000;
 /// Series in a request: the default of the generator, and of Prometheus.
 const SERIES_PER_REQUEST: usize = 5_000;
 const SERIES_PER_STOCK_REQUEST: usize = 500;
@@ -61,6 +62,10 @@ pub(super) fn measure(bench: &Bench, run: usize, phase: Phase, report: &mut Repo
     }
     if phase == Phase::Groups {
         return groups::measure(bench, run, report);
+    }
+    if phase == Phase::Replicas {
+        replicas::measure(bench, run, report);
+        return Ok(());
     }
     let (flat, paced) = bench.scale.cluster_minutes;
     let (kinds, series_per_request) = match phase {

@@ -2,13 +2,17 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use rig::process::Process;
 
 /// The CPU time of a whole process is rounded down by up to two ticks.
 const TICKS_ERROR_MS: f64 = 20.0;
+/// A query is repeated for this long.
+const REPEAT_TIME: Duration = Duration::from_secs(1);
+/// A query that takes longer is not repeated. Caches make no difference to it.
+const SLOW_TIME: Duration = Duration::from_secs(3);
 
 /// The CPU time of a process so far.
 pub(super) struct CpuTime {
@@ -27,4 +31,31 @@ impl CpuTime {
         let spent: Duration = self.by_thread.iter().map(|(thread, time)| time.saturating_sub(earlier(thread))).sum();
         (spent.as_secs_f64() * 1e3).max(self.whole_ms - before.whole_ms - TICKS_ERROR_MS)
     }
+}
+
+/// The result of `work`, and the CPU time of the processes meanwhile, in milliseconds.
+pub(super) fn during<T>(processes: &[&Process], work: impl FnOnce() -> Result<T>) -> Result<(T, f64)> {
+    let read = || processes.iter().map(|process| CpuTime::read(process)).collect::<Result<Vec<_>>>();
+    let before = read()?;
+    let result = work()?;
+    Ok((result, read()?.iter().zip(&before).map(|(now, before)| now.ms_since(before)).sum()))
+}
+
+/// The answer to a query, and its mean CPU time in milliseconds after a warm-up.
+pub(super) fn of_query<T>(processes: &[&Process], mut ask: impl FnMut() -> Result<T>) -> Result<(T, f64)> {
+    let began = Instant::now();
+    let (answer, first_ms) = during(processes, &mut ask)?;
+    if began.elapsed() > SLOW_TIME {
+        return Ok((answer, first_ms));
+    }
+    let (repeats, all_ms) = during(processes, || {
+        let began = Instant::now();
+        let mut repeats = 0.0;
+        while began.elapsed() < REPEAT_TIME {
+            ask()?;
+            repeats += 1.0;
+        }
+        Ok(repeats)
+    })?;
+    Ok((answer, all_ms / repeats))
 }

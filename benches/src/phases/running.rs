@@ -1,6 +1,7 @@
 //! A running system with its own folder.
 
 use std::path::PathBuf;
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
@@ -42,6 +43,10 @@ impl<'a> Running<'a> {
             std::fs::remove_dir_all(&folder).with_context(|| format!("empty {}", folder.display()))?;
         }
         std::fs::create_dir_all(&folder).with_context(|| format!("create {}", folder.display()))?;
+        if let Some(blocks) = &purpose.blocks {
+            let linked = Command::new("cp").arg("-al").arg(blocks).arg(folder.join("storage")).status();
+            ensure!(linked.context("run cp")?.success(), "link the blocks of {}", blocks.display());
+        }
         let address = harness::free_address()?;
         let process = Process::start(system.command(&folder, &address, fleet, purpose)?, &folder.join("log"))?;
         let mut running = Running { system, process, address, folder, fleet };

@@ -1,12 +1,12 @@
 //! How the cost of a sample, the memory of a series and the time of a restart depend on the number of series.
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 
 use super::running::Running;
 use super::{Bench, History, Phase};
 use crate::fleet::{GENERATION_GRID_MS, SERIES_PER_TARGET};
 use crate::machine;
-use crate::plot::{self, Line};
+use crate::plot::{self, Line, Spacing};
 use crate::report::{Report, Unit};
 use crate::system::{Kind, Purpose, System};
 use crate::verify;
@@ -44,9 +44,7 @@ pub(super) fn measure(bench: &Bench, run: usize, report: &mut Report) -> Result<
     };
     let lines: Vec<Line> =
         bench.systems.iter().filter(|system| system.kind != Kind::NarthexInterval).map(line).collect();
-    let path = bench.work.join("cost.svg");
-    eprintln!("the plot is {}", path.display());
-    std::fs::write(&path, plot::cost_over_series(&lines)?).with_context(|| format!("write {}", path.display()))
+    plot::write(&bench.work.join("cost.svg"), "CPU per sample, µs", "million series", Spacing::Linear, &lines)
 }
 
 /// Returns the CPU per sample in microseconds.

@@ -1,4 +1,4 @@
-//! The cost of tenants. Four processes get equal requests in turns, so that a change in the machine's speed hits all.
+//! The cost of tenants. Five processes get equal requests in turns, so that a change in the machine's speed hits all.
 
 use std::fmt::Write as _;
 use std::time::{Duration, Instant};
@@ -18,12 +18,27 @@ use crate::wire::Batch;
 pub(crate) const CPU_WITH_TENANTS: &str = "CPU per sample, one tenant to none";
 pub(crate) const CPU_OF_MANY: &str = "CPU per sample, many tenants to one";
 pub(crate) const MEMORY_OF_MANY: &str = "RssAnon, many tenants to one";
+pub(crate) const CPU_WITH_RULES: &str = "CPU per sample, ten relabelling rules to one tenant";
 const CPU_WITH_PAIRS: &str = "CPU per sample, pairs to one tenant";
 
 const CONNECTIONS: usize = 4;
 /// How long a request is repeated after 503, which a new pair gets until it has an owner.
 const RETRY_TIME_MAX: Duration = Duration::from_secs(60);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
+
+/// They keep all samples, so that equally many are stored. Every series loses a label and gains one.
+const RELABELLING: &str = "  metric_relabel_configs:
+  - {action: drop, source_labels: [__name__], regex: 'go_gc_.+'}
+  - {action: drop, source_labels: [__name__], regex: 'apiserver_.+_bucket|etcd_.+_bucket'}
+  - {action: drop, source_labels: [__name__, le], regex: '.+_bucket;(15|25|40)'}
+  - {action: drop, source_labels: [fstype], regex: 'tmpfs|overlay'}
+  - {action: drop, source_labels: [route], regex: '/debug/.*'}
+  - {action: drop, source_labels: [team, region], regex: 'sandbox;.+'}
+  - {action: keep, source_labels: [job], regex: 'web|node'}
+  - {action: labeldrop, regex: 'zone|uid|container_id'}
+  - {source_labels: [instance], regex: '(.+):[0-9]+', target_label: host}
+  - {source_labels: [namespace], regex: '(.+)-canary', target_label: namespace}
+";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Mode {
@@ -33,10 +48,12 @@ enum Mode {
     Pairs,
     /// Each target is a tenant.
     ManyTenants,
+    /// One tenant with [`RELABELLING`].
+    Rules,
 }
 
 impl Mode {
-    const ALL: [Mode; 4] = [Mode::WithoutTenants, Mode::OneTenant, Mode::Pairs, Mode::ManyTenants];
+    const ALL: [Mode; 5] = [Mode::WithoutTenants, Mode::OneTenant, Mode::Pairs, Mode::ManyTenants, Mode::Rules];
 
     fn title(self) -> &'static str {
         match self {
@@ -44,6 +61,7 @@ impl Mode {
             Mode::OneTenant => "one tenant",
             Mode::Pairs => "pairs",
             Mode::ManyTenants => "many tenants",
+            Mode::Rules => "ten relabelling rules",
         }
     }
 
@@ -61,10 +79,11 @@ impl Mode {
     fn tenants_file(self, targets: usize) -> Option<String> {
         let tenants = self.tenants(targets);
         let has_pairs = self == Mode::Pairs;
+        let rules = if self == Mode::Rules { RELABELLING } else { "" };
         let series_max = 2 * SERIES_PER_TARGET * targets / tenants;
         let mut file = format!(
             "enabled: true\ndefaults:\n  max_series: {series_max}\n  max_samples_per_second: 100000000\n  \
-             max_exemplars: 1000\n  max_metadata: 1000\n  ha_pairs: {{enabled: {has_pairs}}}\ntenants:\n"
+             max_exemplars: 1000\n  max_metadata: 1000\n  ha_pairs: {{enabled: {has_pairs}}}\n{rules}tenants:\n"
         );
         for tenant in 0..tenants {
             let hash = Sha256::digest(token(tenant));
@@ -114,7 +133,10 @@ pub(super) fn measure(bench: &Bench, run: usize, system: &System, report: &mut R
         let purpose = Purpose { tenants: mode.tenants_file(fleet.targets()), ..Purpose::default() };
         Ok((mode, Running::start_in(bench.work.join(mode.title().replace(' ', "-")), system, &fleet, &purpose)?))
     };
-    let all = Mode::ALL.into_iter().map(start).collect::<Result<Vec<_>>>()?;
+    let [others @ .., with_rules] = Mode::ALL;
+    let mut all = others.into_iter().map(start).collect::<Result<Vec<_>>>()?;
+    // An older program refuses the rules.
+    all.extend(report.attempt(with_rules.title(), start(with_rules)));
     let start_ms = harness::now_ms() - AGE_MS - steps as i64 * STEP_MS;
     let mut requests = [&[][..], &[("__replica__", "a")], &[("__replica__", "b")]]
         .map(|labels| Requests::new(&fleet, labels, start_ms));
@@ -140,14 +162,17 @@ pub(super) fn measure(bench: &Bench, run: usize, system: &System, report: &mut R
 
     let samples = (fleet.targets() * SERIES_PER_TARGET) as f64 * steps as f64;
     let mut note = |metric: &str, value, unit| report.note(run, system, Phase::Tenants.id(), metric, value, unit);
-    let mut cpu = [0.0; 4];
-    let mut memory = [0.0; 4];
+    let mut cpu = [0.0; Mode::ALL.len()];
+    let mut memory = [0.0; Mode::ALL.len()];
     for (n, (mode, running)) in all.iter().enumerate() {
         (cpu[n], memory[n]) = ((after[n] - before[n]) * 1e6 / samples, running.memory_per_series()?[2]);
         note(&format!("{}: CPU per sample", mode.title()), cpu[n], Unit::CpuMicrosPerSample)?;
         note(&format!("{}: RssAnon per series", mode.title()), memory[n], Unit::Bytes)?;
     }
-    let [without, one, pairs, many] = cpu;
+    let [without, one, pairs, many, rules] = cpu;
+    if all.len() == Mode::ALL.len() {
+        note(CPU_WITH_RULES, rules / one, Unit::Number)?;
+    }
     note(CPU_WITH_TENANTS, one / without, Unit::Number)?;
     note(CPU_WITH_PAIRS, pairs / one, Unit::Number)?;
     note(CPU_OF_MANY, many / one, Unit::Number)?;
@@ -187,7 +212,8 @@ fn check_stored(running: &Running<'_>, mode: Mode, fleet: &Fleet, steps: u64) ->
     let name = &fleet.templates()[0].name;
     let tenants = mode.tenants(fleet.targets());
     let series = fleet.templates().iter().filter(|template| template.name == *name).count() * fleet.targets() / tenants;
-    let expected = format!("sum(count_over_time({name}[1d])) == {}", series as u64 * steps);
+    let matchers = if mode == Mode::Rules { r#"{host!="",zone=""}"# } else { "" };
+    let expected = format!("sum(count_over_time({name}{matchers}[1d])) == {}", series as u64 * steps);
     let target = format!("/api/v1/query?query={}&time={}", percent(&expected), seconds(harness::now_ms()));
     let mut client = running.client();
     for tenant in 0..tenants {

@@ -8,15 +8,14 @@ use std::time::Instant;
 use anyhow::{Context, Result, ensure};
 
 use self::nodes::{Cost, Nodes};
-use self::query::{Mode, Query};
 use crate::fleet::{GENERATION_GRID_MS, SERIES_PER_TARGET};
+use crate::phases::query::{Mode, Query};
 use crate::phases::{Bench, History, Phase, STEP_MS};
 use crate::report::{Report, Unit, median};
 use crate::system::{Kind, System};
 
 mod nodes;
 mod peers;
-mod query;
 mod size;
 
 pub use size::GroupsSize;

@@ -33,6 +33,16 @@ pub(super) struct Processes {
 }
 
 impl Processes {
+    /// Empties the folder of a system, and starts nothing.
+    pub(super) fn new(bench: &Bench, system: &System, rulers: usize) -> Result<Processes> {
+        let folder = bench.work.join(system.kind.id());
+        if folder.exists() {
+            std::fs::remove_dir_all(&folder).with_context(|| format!("empty {}", folder.display()))?;
+        }
+        let cluster = Cluster::of_program(&system.binary, &folder, rulers)?;
+        Ok(Processes { cluster, folder, ingester_flags: Vec::new() })
+    }
+
     /// Starts a system without data, and waits until each process is ready.
     pub(super) fn start(bench: &Bench, system: &System, fleet: &Fleet) -> Result<Processes> {
         Processes::start_with(bench, system, fleet, Vec::new())
@@ -44,17 +54,13 @@ impl Processes {
         fleet: &Fleet,
         ingester_flags: Vec<String>,
     ) -> Result<Processes> {
-        let folder = bench.work.join(system.kind.id());
-        if folder.exists() {
-            std::fs::remove_dir_all(&folder).with_context(|| format!("empty {}", folder.display()))?;
-        }
         let ingesters = match system.kind {
             Kind::Cluster3 => 3,
             Kind::Cluster12 => 12,
             _ => 0,
         };
-        let cluster = Cluster::of_program(&system.binary, &folder, if ingesters > 0 { RULERS } else { 0 })?;
-        let mut processes = Processes { cluster, folder, ingester_flags };
+        let mut processes = Processes::new(bench, system, if ingesters > 0 { RULERS } else { 0 })?;
+        processes.ingester_flags = ingester_flags;
         let cluster = &mut processes.cluster;
         if ingesters == 0 {
             let name = cluster.add("all", "")?;

@@ -10,10 +10,10 @@ use rig::cluster::Cluster;
 use rig::node::Node;
 use rig::process;
 
-use super::query::{Mode, Query};
 use crate::phases::History;
 use crate::phases::cluster::traffic::Traffic;
 use crate::phases::cpu::CpuTime;
+use crate::phases::query::{Mode, Query};
 use crate::system::System;
 
 const ZONE: &str = "z";
