@@ -1,5 +1,7 @@
 //! The size of a run.
 
+use std::time::Duration;
+
 use anyhow::Result;
 
 use crate::phases::groups::GroupsSize;
@@ -50,6 +52,8 @@ pub struct Scale {
     pub groups_sizes: Vec<GroupsSize>,
     /// Repeats of each of its queries, of which the mean counts.
     pub groups_repeats: usize,
+    /// How long the phases `history` and `replicas` repeat each query.
+    pub repeat_time: Duration,
     /// Targets of the month in the phase `history`, each with 100 counters.
     pub month_targets: usize,
     /// Counters of its year.
@@ -87,6 +91,7 @@ impl std::str::FromStr for Scale {
                 groups: vec![1, 4],
                 groups_sizes: vec![GroupsSize { targets: 5, minutes: 240 }],
                 groups_repeats: 2,
+                repeat_time: Duration::from_millis(100),
                 month_targets: 1,
                 year_series: 10,
                 day_hours: 3,
@@ -114,6 +119,7 @@ impl std::str::FromStr for Scale {
                 groups: vec![1, 4],
                 groups_sizes: vec![GroupsSize { targets: 50, minutes: 480 }],
                 groups_repeats: 3,
+                repeat_time: Duration::from_millis(700),
                 month_targets: 12,
                 year_series: 40,
                 day_hours: 24,
@@ -141,6 +147,7 @@ impl std::str::FromStr for Scale {
                 groups: vec![1, 2, 4],
                 groups_sizes: vec![GroupsSize { targets: 50, minutes: 480 }, GroupsSize { targets: 500, minutes: 30 }],
                 groups_repeats: 5,
+                repeat_time: Duration::from_millis(700),
                 month_targets: 12,
                 year_series: 40,
                 day_hours: 24,

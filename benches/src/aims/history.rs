@@ -7,7 +7,7 @@ use crate::phases::history_names::{
 use crate::phases::{CACHE_HIT, Phase, SMALL_QUERY};
 use crate::system::Kind;
 
-pub(super) const AIMS: [Aim; 16] = [
+pub(super) const AIMS: [Aim; 17] = [
     at_most(Kind::Narthex, DASHBOARD, Some(Kind::VictoriaMetrics), 0.125),
     at_most(Kind::Narthex, FIVE_MINUTES, Some(Kind::VictoriaMetrics), 0.5),
     at_most(Kind::Narthex, SLO, Some(Kind::VictoriaMetrics), 0.25),
@@ -16,6 +16,7 @@ pub(super) const AIMS: [Aim; 16] = [
     at_most(Kind::Narthex, YEAR_SUM, Some(Kind::Baseline), 0.15),
     at_most(Kind::Narthex, YEAR_RATE, Some(Kind::Baseline), 0.15),
     at_most(Kind::Narthex, SKELETONS, None, 0.05),
+    Aim { bound: Bound::AtLeast(0.001), ..at_most(Kind::Narthex, SKELETONS, None, 0.0) },
     at_most(Kind::Narthex, DIFFERENT, None, 0.0),
     at_most(Kind::Parquet, DIFFERENT, None, 0.0),
     at_most(Kind::Parquet, BYTES, None, 1.0),

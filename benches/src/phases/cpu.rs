@@ -9,8 +9,6 @@ use rig::process::Process;
 
 /// The CPU time of a whole process is rounded down by up to two ticks.
 const TICKS_ERROR_MS: f64 = 20.0;
-/// A query is repeated for this long.
-const REPEAT_TIME: Duration = Duration::from_secs(1);
 /// A query that takes longer is not repeated. Caches make no difference to it.
 const SLOW_TIME: Duration = Duration::from_secs(3);
 
@@ -41,8 +39,12 @@ pub(super) fn during<T>(processes: &[&Process], work: impl FnOnce() -> Result<T>
     Ok((result, read()?.iter().zip(&before).map(|(now, before)| now.ms_since(before)).sum()))
 }
 
-/// The answer to a query, and its mean CPU time in milliseconds after a warm-up.
-pub(super) fn of_query<T>(processes: &[&Process], mut ask: impl FnMut() -> Result<T>) -> Result<(T, f64)> {
+/// The answer to a query, and its mean CPU time in milliseconds while it is repeated for `time` after a warm-up.
+pub(super) fn of_query<T>(
+    processes: &[&Process],
+    time: Duration,
+    mut ask: impl FnMut() -> Result<T>,
+) -> Result<(T, f64)> {
     let began = Instant::now();
     let (answer, first_ms) = during(processes, &mut ask)?;
     if began.elapsed() > SLOW_TIME {
@@ -51,7 +53,7 @@ pub(super) fn of_query<T>(processes: &[&Process], mut ask: impl FnMut() -> Resul
     let (repeats, all_ms) = during(processes, || {
         let began = Instant::now();
         let mut repeats = 0.0;
-        while began.elapsed() < REPEAT_TIME {
+        while began.elapsed() < time {
             ask()?;
             repeats += 1.0;
         }

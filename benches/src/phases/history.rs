@@ -161,7 +161,9 @@ impl Run<'_> {
         if system.kind.name() == Kind::Narthex.name() {
             let share = loaded.skeleton_bytes as f64 / (loaded.bytes - loaded.skeleton_bytes) as f64;
             note("bytes of skeletons, to the rest", share, Unit::Number)?;
-            note("CPU per sample of merging", loaded.cpu_seconds * 1e6 / count, Unit::CpuMicrosPerSample)?;
+        }
+        if system.kind != Kind::Prometheus {
+            note("CPU per sample of import and merging", loaded.cpu_seconds * 1e6 / count, Unit::CpuMicrosPerSample)?;
         }
         Ok(())
     }
@@ -171,7 +173,7 @@ impl Run<'_> {
         let system = loaded.running.system;
         let mut client = loaded.running.client();
         let request = || ask(&mut client, &query.text, query.start_ms, query.end_ms, query.step_ms)?.with_series();
-        let (answer, cpu_ms) = cpu::of_query(&[&loaded.running.process], request)?;
+        let (answer, cpu_ms) = cpu::of_query(&[&loaded.running.process], self.bench.scale.repeat_time, request)?;
         self.note(system, &query.name, cpu_ms, Unit::Millis)?;
         match (system.kind, &*expected) {
             (Kind::Prometheus, _) => *expected = Some(answer),

@@ -160,7 +160,9 @@ impl Run<'_> {
 
     fn cost(&self, report: &mut Report, shape: &Shape, ours: &mut BTreeMap<&'static str, Vec<u8>>) -> Result<f64> {
         let mut client = self.subject.processes.client();
-        let (answer, cpu_ms) = cpu::of_query(&self.all(), || self.ask(&mut client, &shape.query, shape.range))?;
+        let (answer, cpu_ms) = cpu::of_query(&self.all(), self.bench.scale.repeat_time, || {
+            self.ask(&mut client, &shape.query, shape.range)
+        })?;
         self.note(report, &format!("CPU of a range query: {}", shape.name), cpu_ms, Unit::Millis)?;
         if self.system.kind == Kind::Cluster3 {
             ours.insert(shape.name, answer);
