@@ -88,12 +88,14 @@ impl Run<'_> {
         self.measure("month", &samples, &queries)
     }
 
-    /// All kinds of series, with churn, for the bytes. The queries only check the answers.
+    /// All kinds of series, with churn, for the bytes. No block is longer than a window, so more would change nothing.
+    /// The query only checks the answers.
     fn whole_target(&mut self) -> Result<()> {
         let fleet = self.bench.fleet(1);
-        let samples = self.samples(&fleet, MONTH_DAYS, |_| true);
+        let mut samples = self.samples(&fleet, MONTH_DAYS, |_| true);
+        samples.time.start = samples.time.start.max(self.end_ms - WINDOW_MS);
         let text = "sum(avg_over_time(node_load1[1h])) + sum(max_over_time(node_load5[1h]))".to_owned();
-        let query = self.range("whole target: avg_ and max_over_time of two gauges", text, 30, HOUR_MS);
+        let query = self.range("whole target: avg_ and max_over_time of two gauges", text, 8, HOUR_MS);
         self.measure("whole target", &samples, &[query])
     }
 

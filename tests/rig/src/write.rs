@@ -55,8 +55,9 @@ pub fn encode(series: &[Series]) -> Vec<u8> {
     let mut out = Vec::new();
     for one in series {
         let mut message = encode_labels(&one.labels);
+        let mut sample = Vec::new();
         for (at_ms, value) in &one.samples {
-            let mut sample = Vec::new();
+            sample.clear();
             put_double(&mut sample, 1, *value);
             put_whole(&mut sample, 2, at_ms.cast_unsigned());
             put_bytes(&mut message, 2, &sample);

@@ -13,8 +13,8 @@ use crate::phases::Bench;
 use crate::phases::running::Running;
 use crate::system::{Kind, Purpose, System};
 
-/// Merging may take this long, and a further second for each million samples.
-const MERGE_TIME_MIN: Duration = Duration::from_secs(30);
+/// Merging may take this long, which allows for a pause of the compactor, and a further second for each million samples.
+const MERGE_TIME_MIN: Duration = Duration::from_secs(90);
 const LOOK_PAUSE: Duration = Duration::from_millis(250);
 
 /// A system that has all samples, and is idle.
@@ -41,7 +41,7 @@ pub(super) fn load<'a>(bench: &Bench, system: &'a System, samples: &Samples<'a>,
     let time_max = MERGE_TIME_MIN + Duration::from_micros(samples.count());
     let folders = match system.kind {
         Kind::VictoriaMetrics => {
-            samples.import(&running)?;
+            samples.push(&running)?;
             running.client().get("/internal/force_flush")?.success("flush")?;
             // A forced merge leaves out the parts that are being merged.
             running.process.settle(time_max)?;

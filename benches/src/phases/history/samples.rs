@@ -1,4 +1,4 @@
-//! Months of samples, in the forms that load fastest: blocks, and the native format of VictoriaMetrics.
+//! Months of samples, in the forms that load fastest: blocks, and remote write with long series.
 
 use std::ops::Range;
 use std::path::Path;
@@ -7,8 +7,8 @@ use std::sync::Arc;
 use anyhow::{Context, Result};
 use block::{LocalDirectory, Origin, SymbolsBuilder, Writer, WriterLimits};
 use chunkenc::XorEncoder;
-use harness::protobuf::{put_varint, zigzag};
 use model::{Labels, TimeRange, TimestampMs};
+use rig::write;
 use storage::values::CHUNK_ALIGN_MS;
 use storage::{Chunk, ChunkEncoding};
 use ulid::Ulid;
@@ -68,17 +68,16 @@ impl Samples<'_> {
         })
     }
 
-    /// VictoriaMetrics decodes the samples and stores them like any others.
-    pub(super) fn import(&self, victoria: &Running<'_>) -> Result<()> {
-        self.for_each_block(|time, all| {
-            let mut body = [time.start, time.end].map(|ms| zigzag(ms).to_be_bytes()).concat();
-            for series in all {
-                for part in [native_name(&series.labels), native_samples(&self.of(series))] {
-                    body.extend((part.len() as u32).to_be_bytes());
-                    body.extend(part);
-                }
-            }
-            victoria.client().request("POST", "/api/v1/import/native", &[], &body)?.success("import").map(drop)
+    /// Each request has two days of one series. VictoriaMetrics takes that faster than its native format, where it
+    /// encodes the labels again for each sample.
+    pub(super) fn push(&self, running: &Running<'_>) -> Result<()> {
+        self.for_each_block(|_, all| {
+            let mut client = running.client();
+            all.iter().try_for_each(|series| {
+                let labels =
+                    series.labels.iter().map(|label| (label.name.to_owned(), label.value.to_owned())).collect();
+                write::push(&mut client, &[write::Series { labels, samples: self.of(series), ..Default::default() }])
+            })
         })
     }
 
@@ -134,41 +133,6 @@ fn chunk(samples: &[(i64, f64)]) -> Chunk {
     Chunk { encoding: ChunkEncoding::Xor, mint, maxt, data: encoder.into_bytes().into() }
 }
 
-/// The metric name, then the other names and values. The byte 1 ends each, and the fleet has none that needs escaping.
-fn native_name(labels: &Labels) -> Vec<u8> {
-    let mut name = format!("{}\u{1}", labels.metric_name().unwrap_or_default());
-    for label in labels.without_metric_name().iter() {
-        name.extend([label.name, "\u{1}", label.value, "\u{1}"]);
-    }
-    name.into_bytes()
-}
-
-/// A header, then the differences of the timestamps and of the values as decimals. The fleet has at most three digits
-/// after the point.
-fn native_samples(samples: &[(i64, f64)]) -> Vec<u8> {
-    const PLAIN_DIFFERENCES: u8 = 6;
-    const PRECISION_BITS: u8 = 64;
-    let is_whole = samples.iter().all(|(_, value)| *value == *value as i64 as f64);
-    let (exponent, factor) = if is_whole { (0, 1.0) } else { (-3, 1e3) };
-    let times: Vec<i64> = samples.iter().map(|(at_ms, _)| *at_ms).collect();
-    let values: Vec<i64> = samples.iter().map(|(_, value)| (value * factor).round() as i64).collect();
-    let mut out = Vec::new();
-    let last_ms = times[times.len() - 1];
-    for field in [zigzag(times[0]), zigzag(last_ms), zigzag(values[0]), times.len() as u64, zigzag(exponent)] {
-        put_varint(&mut out, field);
-    }
-    out.extend([PLAIN_DIFFERENCES, PLAIN_DIFFERENCES, PRECISION_BITS]);
-    for column in [times, values] {
-        let mut differences = Vec::new();
-        for pair in column.windows(2) {
-            put_varint(&mut differences, zigzag(pair[1] - pair[0]));
-        }
-        put_varint(&mut out, differences.len() as u64);
-        out.extend(differences);
-    }
-    out
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -181,11 +145,5 @@ mod tests {
         assert!(all.len() >= 10, "{} series", all.len());
         assert_eq!(all.iter().map(|series| samples.of(series).len() as u64).sum::<u64>(), 2 * 11_520);
         assert_eq!(samples.count(), 2 * 11_520);
-    }
-
-    #[test]
-    fn native_samples_are_differences_of_decimals() {
-        let header = [2, 8, 100, 2, 5, 6, 6, 64];
-        assert_eq!(native_samples(&[(1, 0.05), (4, 0.04)]), [&header[..], &[1, 6], &[1, 19]].concat());
     }
 }
