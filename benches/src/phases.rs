@@ -19,26 +19,32 @@ use crate::writer::Sent;
 mod blocks;
 mod churn;
 mod cluster;
+mod cpu;
 mod forward;
 mod history;
 mod moving;
 mod otlp;
 mod promql;
+mod query;
+mod recent;
 mod rules;
 mod running;
 mod scrape;
 mod sizes;
 mod tenants;
 mod window;
+mod writing;
 
 pub(crate) use churn::MEMORY_GROWTH;
-pub use cluster::groups;
 pub(crate) use cluster::{FAILED_WRITES, FILL_RATE, FILLED, WRITER, WRITER_OF_TWO};
+pub use cluster::{groups, replicas};
+pub(crate) use history::names as history_names;
 pub(crate) use moving::{BACKUP_COPIES, EXPORT_RATE, IMPORT_CPU, MEMORY_OF_MILLION, MEMORY_OF_YEAR};
 pub(crate) use promql::CANCELLED;
+pub(crate) use recent::{CACHE_HIT, SMALL_QUERY};
 pub(crate) use rules::{CPU as CPU_OF_RULES, INTERVAL_S as RULES_INTERVAL_S};
 pub(crate) use sizes::CPU_GROWTH;
-pub(crate) use tenants::{CPU_OF_MANY, CPU_WITH_TENANTS, MEMORY_OF_MANY};
+pub(crate) use tenants::{CPU_OF_MANY, CPU_WITH_RULES, CPU_WITH_TENANTS, MEMORY_OF_MANY};
 
 /// The time between two samples of a series in all phases except scraping.
 pub const STEP_MS: i64 = 15_000;
@@ -79,6 +85,10 @@ pub enum Phase {
     Promql,
     /// The same over two hours in blocks.
     PromqlBlocks,
+    /// Queries over a month and a year of merged blocks, and their bytes in both formats.
+    History,
+    /// A dashboard's refresh, and small queries, beside the baseline.
+    Recent,
     /// A cluster with three ingesters and a single process: remote write, latency, memory, queries.
     Cluster,
     /// The same with 500 samples per request.
@@ -93,10 +103,12 @@ pub enum Phase {
     Growth,
     /// One aggregation over more and more groups, in heads and in blocks, and beside Thanos.
     Groups,
+    /// Clusters of Narthex, VictoriaMetrics and Thanos with three replicas each.
+    Replicas,
 }
 
 impl Phase {
-    pub const ALL: [Phase; 23] = [
+    pub const ALL: [Phase; 26] = [
         Phase::Write1,
         Phase::Query,
         Phase::Restart,
@@ -113,6 +125,8 @@ impl Phase {
         Phase::Moving,
         Phase::Promql,
         Phase::PromqlBlocks,
+        Phase::History,
+        Phase::Recent,
         Phase::Cluster,
         Phase::Cluster500,
         Phase::Cluster12,
@@ -120,6 +134,7 @@ impl Phase {
         Phase::Away,
         Phase::Growth,
         Phase::Groups,
+        Phase::Replicas,
     ];
 
     pub fn is_cluster(self) -> bool {
@@ -132,6 +147,7 @@ impl Phase {
                 | Phase::Away
                 | Phase::Growth
                 | Phase::Groups
+                | Phase::Replicas
         )
     }
 
@@ -161,6 +177,9 @@ impl Phase {
             Phase::Fill => "fill",
             Phase::Growth => "growth",
             Phase::Groups => "groups",
+            Phase::History => "history",
+            Phase::Recent => "recent",
+            Phase::Replicas => "replicas",
         }
     }
 }
@@ -180,6 +199,10 @@ pub struct Bench {
     pub systems: Vec<System>,
     /// Narthex, for the phases with a cluster.
     pub narthex: System,
+    /// Another program of Narthex, for the phases `history` and `recent`.
+    pub baseline: Option<System>,
+    /// The clusters of the phase `replicas`.
+    pub clusters: Vec<System>,
     pub scale: Scale,
     /// The path of `loadgen`.
     pub loadgen: PathBuf,
@@ -188,6 +211,7 @@ pub struct Bench {
     pub seed: u64,
     /// The share of the series that is replaced every hour.
     pub churn: f64,
+    pub has_jitter: bool,
 }
 
 /// The time of the first sample and the number of samples per series.
@@ -243,11 +267,11 @@ impl Bench {
     pub fn run(&self, run: usize, phases: &[Phase], report: &mut Report) -> Result<()> {
         let wants = |phase| phases.contains(&phase);
         if wants(Phase::Write1) || wants(Phase::Query) || wants(Phase::Restart) {
-            history::measure(self, run, phases, report)?;
+            writing::measure(self, run, phases, report)?;
         }
         if wants(Phase::Write10) {
             let history = History::recent(self.scale.minutes);
-            self.each(report, Phase::Write10, |system, report| history::write10(self, run, system, history, report));
+            self.each(report, Phase::Write10, |system, report| writing::write10(self, run, system, history, report));
         }
         if wants(Phase::Scrape) {
             self.each(report, Phase::Scrape, |system, report| scrape::measure(self, run, system, report));
@@ -284,12 +308,16 @@ impl Bench {
         for phase in [Phase::Promql, Phase::PromqlBlocks].into_iter().filter(|&phase| wants(phase)) {
             promql::measure(self, run, phase, report)?;
         }
+        if wants(Phase::History) {
+            history::measure(self, run, report);
+        }
+        if wants(Phase::Recent) {
+            let measured = recent::measure(self, run, report);
+            report.attempt(Phase::Recent.id(), measured);
+        }
         for &phase in phases.iter().filter(|phase| phase.is_cluster()) {
-            if let Err(error) = cluster::measure(self, run, phase, report) {
-                let failure = format!("{}: {error:#}", phase.id());
-                eprintln!("{failure}");
-                report.failures.push(failure);
-            }
+            let measured = cluster::measure(self, run, phase, report);
+            report.attempt(phase.id(), measured);
         }
         Ok(())
     }
@@ -297,17 +325,19 @@ impl Bench {
     fn each(&self, report: &mut Report, phase: Phase, mut measure: impl FnMut(&System, &mut Report) -> Result<()>) {
         for system in &self.systems {
             eprintln!("{}: {}", phase.id(), system.title());
-            if let Err(error) = measure(system, report) {
-                let failure = format!("{} of {}: {error:#}", phase.id(), system.kind.id());
-                eprintln!("{failure}");
-                report.failures.push(failure);
-            }
+            let measured = measure(system, report);
+            report.attempt(&format!("{} of {}", phase.id(), system.kind.id()), measured);
         }
     }
 
     /// A smaller fleet is a part of a larger one, because random numbers do not depend on the size.
     fn fleet(&self, targets: usize) -> Fleet {
-        Fleet::new(self.seed, targets, self.churn)
+        self.fleet_with_churn(targets, self.churn)
+    }
+
+    fn fleet_with_churn(&self, targets: usize, churn: f64) -> Fleet {
+        let fleet = Fleet::new(self.seed, targets, churn);
+        if self.has_jitter { fleet } else { fleet.without_jitter() }
     }
 
     /// The generator's command line for a fleet.
@@ -321,6 +351,9 @@ impl Bench {
         let targets = targets.to_string();
         let churn = churn.to_string();
         command.args([mode, "--seed", &seed, "--targets", &targets, "--churn", &churn]);
+        if !self.has_jitter {
+            command.arg("--no-jitter");
+        }
         command
     }
 

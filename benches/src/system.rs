@@ -26,6 +26,14 @@ pub enum Kind {
     Cluster12,
     /// Narthex as a cluster whose groups have one ingester each.
     Groups,
+    /// Narthex with `--compactor.format=parquet`.
+    Parquet,
+    /// Another program of Narthex, such as the last release.
+    Baseline,
+    /// VictoriaMetrics as a cluster with three replicas.
+    VictoriaCluster,
+    /// Thanos Receive with three replicas, and Thanos Query.
+    Thanos,
 }
 
 impl Kind {
@@ -42,15 +50,26 @@ impl Kind {
             Kind::Cluster3 => "cluster-3",
             Kind::Cluster12 => "cluster-12",
             Kind::Groups => "groups",
+            Kind::Parquet => "narthex-parquet",
+            Kind::Baseline => "baseline",
+            Kind::VictoriaCluster => "victoriametrics-cluster",
+            Kind::Thanos => "thanos",
         }
     }
 
     /// The name of the program.
     pub fn name(self) -> &'static str {
         match self {
-            Kind::Narthex | Kind::NarthexInterval | Kind::Cluster3 | Kind::Cluster12 | Kind::Groups => "Narthex",
+            Kind::Narthex
+            | Kind::NarthexInterval
+            | Kind::Cluster3
+            | Kind::Cluster12
+            | Kind::Groups
+            | Kind::Parquet
+            | Kind::Baseline => "Narthex",
             Kind::Prometheus => "Prometheus",
-            Kind::VictoriaMetrics => "VictoriaMetrics",
+            Kind::VictoriaMetrics | Kind::VictoriaCluster => "VictoriaMetrics",
+            Kind::Thanos => "Thanos",
         }
     }
 
@@ -76,7 +95,7 @@ pub struct System {
     pub binary: PathBuf,
     /// The version, from the program or its package.
     pub version: String,
-    /// The year of the release or, if it is not known, of the build.
+    /// The year of the release or, if it is not known, of the build. Empty if neither is.
     pub year: String,
 }
 
@@ -98,6 +117,8 @@ pub struct Purpose {
     pub otlp: bool,
     /// The content of `--tenants.file`.
     pub tenants: Option<String>,
+    /// A folder of blocks. They are linked into the data directory before the first start.
+    pub blocks: Option<PathBuf>,
     /// Further flags.
     pub flags: &'static [&'static str],
     /// The path of libfaketime, and of the file that says how far the clocks of the system are ahead.
@@ -108,9 +129,13 @@ impl System {
     /// `narthex` is the path of Narthex.
     pub fn find(kind: Kind, narthex: &Path) -> Result<System> {
         let (binary, packaged) = match kind {
-            Kind::Narthex | Kind::NarthexInterval | Kind::Cluster3 | Kind::Cluster12 | Kind::Groups => {
-                (narthex.to_path_buf(), String::new())
-            }
+            Kind::Narthex
+            | Kind::NarthexInterval
+            | Kind::Cluster3
+            | Kind::Cluster12
+            | Kind::Groups
+            | Kind::Parquet
+            | Kind::Baseline => (narthex.to_path_buf(), String::new()),
             Kind::Prometheus => match harness::variable("NARTHEX_PROMETHEUS") {
                 Some(path) => (PathBuf::from(path), String::new()),
                 None => peer("prometheus", "NARTHEX_PEER_PROMETHEUS")?,
@@ -119,6 +144,14 @@ impl System {
                 Some(path) => (PathBuf::from(path), String::new()),
                 None => peer("victoria-metrics", "NARTHEX_PEER_VICTORIA_METRICS")?,
             },
+            Kind::VictoriaCluster => {
+                let folder = harness::variable("NARTHEX_VICTORIA_CLUSTER");
+                let folder = folder.context("NARTHEX_VICTORIA_CLUSTER names no folder with vmstorage")?;
+                (Path::new(&folder).join("vmstorage"), String::new())
+            }
+            Kind::Thanos => {
+                (harness::variable("NARTHEX_THANOS").context("NARTHEX_THANOS names no program")?.into(), String::new())
+            }
         };
         ensure!(binary.is_file(), "{} is not at {}", kind.id(), binary.display());
         let output = Command::new(&binary).arg("--version").output();
@@ -127,8 +160,7 @@ impl System {
         let text = String::from_utf8_lossy(&text);
         let version =
             first_version(&text).or_else(|| first_version(&packaged)).unwrap_or_else(|| "unknown".to_string());
-        let year =
-            release_year(kind, &version).or_else(|| build_year(&text)).unwrap_or_else(|| "year unknown".to_string());
+        let year = release_year(kind, &version).or_else(|| build_year(&text)).unwrap_or_default();
         Ok(System { kind, binary, version, year })
     }
 
@@ -143,8 +175,13 @@ impl System {
             Kind::Cluster3 => ", cluster of 3 ingesters",
             Kind::Cluster12 => ", cluster of 12 ingesters",
             Kind::Groups => ", groups of one ingester",
+            Kind::Parquet => ", Parquet blocks",
+            Kind::Baseline => ", baseline",
+            Kind::VictoriaCluster => ", cluster",
+            Kind::Thanos => ", Receive and Query",
         };
-        format!("{} {} ({}){mode}", self.kind.name(), self.version, self.year)
+        let year = if self.year.is_empty() { String::new() } else { format!(" ({})", self.year) };
+        format!("{} {}{year}{mode}", self.kind.name(), self.version)
     }
 
     pub fn ready_path(&self) -> &'static str {
@@ -165,7 +202,7 @@ impl System {
         match self.kind {
             Kind::VictoriaMetrics => Duration::from_secs(12),
             Kind::NarthexInterval => Duration::from_secs(2),
-            Kind::Narthex | Kind::Prometheus | Kind::Cluster3 | Kind::Cluster12 | Kind::Groups => Duration::ZERO,
+            _ => Duration::ZERO,
         }
     }
 
@@ -185,7 +222,7 @@ impl System {
             command.arg("FAKETIME_NO_CACHE=1").arg(&self.binary);
         }
         match self.kind {
-            Kind::Narthex | Kind::NarthexInterval => {
+            Kind::Narthex | Kind::NarthexInterval | Kind::Parquet | Kind::Baseline => {
                 command.arg("all");
                 command.arg(format!("--config.file={config}"));
                 command.arg(format!("--storage.path={storage}"));
@@ -193,6 +230,9 @@ impl System {
                 command.args(["--query.max-samples=1000000000", "--query.timeout=10m"]);
                 if self.kind == Kind::NarthexInterval {
                     command.arg("--wal.sync=interval");
+                }
+                if self.kind == Kind::Parquet {
+                    command.arg("--compactor.format=parquet");
                 }
             }
             Kind::Prometheus => {
@@ -216,7 +256,9 @@ impl System {
                     command.arg(format!("-promscrape.config={config}"));
                 }
             }
-            Kind::Cluster3 | Kind::Cluster12 | Kind::Groups => bail!("a cluster is no single process"),
+            Kind::Cluster3 | Kind::Cluster12 | Kind::Groups | Kind::VictoriaCluster | Kind::Thanos => {
+                bail!("a cluster is no single process")
+            }
         }
         if let Some(tenants) = &purpose.tenants {
             let file = folder.join("tenants.yml");
@@ -290,9 +332,8 @@ fn packaged_version(name: &str) -> String {
 
 /// The first word that looks like a version, without the suffix of a distribution.
 fn first_version(text: &str) -> Option<String> {
-    let words = text.split(|c: char| c.is_whitespace() || c == ',');
-    let words = words.map(|word| word.split_once("-tags-").map_or(word, |(_, tag)| tag));
-    let versions = words.map(|word| word.trim_start_matches('v').split(['+', '-']).next().unwrap_or_default());
+    let words = text.split(|c: char| c.is_whitespace() || [',', '+', '-'].contains(&c));
+    let versions = words.map(|word| word.trim_start_matches('v'));
     let is_version =
         |word: &&str| word.split('.').count() >= 2 && word.split('.').all(|part| part.parse::<u32>().is_ok());
     versions.into_iter().find(is_version).map(str::to_string)
@@ -304,7 +345,7 @@ fn release_year(kind: Kind, version: &str) -> Option<String> {
     let year = match (kind, minor.as_str()) {
         (Kind::Prometheus, "2.42") => "2023",
         (Kind::Prometheus, "2.53") => "2024",
-        (Kind::Prometheus, "3.14") | (Kind::VictoriaMetrics, "1.150") => "2026",
+        (Kind::Prometheus, "3.14") | (Kind::VictoriaMetrics | Kind::VictoriaCluster, "1.150") => "2026",
         (Kind::VictoriaMetrics, "1.79") => "2022",
         _ => return None,
     };
@@ -331,6 +372,15 @@ mod tests {
         assert_eq!(first_version("victoria-metrics-20221122-tags-v1.79.5-0-gabc").as_deref(), Some("1.79.5"));
         assert_eq!(first_version("narthex v0.1.0 (abc)").as_deref(), Some("0.1.0"));
         assert_eq!(release_year(Kind::Prometheus, "2.42.0").as_deref(), Some("2023"));
+        assert_eq!(first_version("victoria-metrics-v1.150.0-cluster").as_deref(), Some("1.150.0"));
+    }
+
+    #[test]
+    fn a_title_has_a_year_only_if_it_is_known() {
+        let title = |year: &str| {
+            System { kind: Kind::Narthex, binary: "n".into(), version: "0.4.0".into(), year: year.into() }.title()
+        };
+        assert_eq!([title(""), title("2026")], ["Narthex 0.4.0", "Narthex 0.4.0 (2026)"]);
     }
 
     #[test]

@@ -1,177 +1,229 @@
-//! Remote write of two hours of history, queries over it, and a restart with it.
+//! Months of merged blocks: the CPU of long queries, and the bytes of both formats. All systems run side by side, and get
+//! each query in turn.
 
+use std::collections::BTreeMap;
 use std::time::Instant;
 
-use anyhow::Result;
+use anyhow::{Context, Result, anyhow, ensure};
 
-use super::running::Running;
-use super::{Bench, History, Phase};
-use crate::answer::{ERROR, ask_instant, ask_range, compare};
-use crate::fleet::{Fleet, SERIES_PER_TARGET};
-use crate::queries::{Shape, shapes};
-use crate::report::{Report, Unit, median};
-use crate::system::{Kind, Purpose, System};
+use self::loading::Loaded;
+use self::samples::{BLOCK_MS, Samples};
+use super::{Bench, Phase, cpu};
+use crate::answer::{ERROR, ask, ask_instant, compare, parse};
+use crate::fleet::Fleet;
+use crate::plot::{self, Line, Spacing};
+use crate::report::{Report, Unit};
+use crate::system::{Kind, System};
 
-/// Queries are evaluated this long after samples, so that no sample is on the edge of a window: Prometheus 2 includes the left
-/// edge, 3 does not.
-const OFF_GRID_MS: i64 = 7_000;
+mod loading;
+pub(crate) mod names;
+mod samples;
 
-/// The answers of a system to all queries. `None`: the query failed.
-type Answers = Vec<Option<Vec<u8>>>;
+const HOUR_MS: i64 = 3_600_000;
+/// The longest window of the compactor. Histories end with one that it regards as settled.
+const WINDOW_MS: i64 = 4 * BLOCK_MS;
+const SETTLED_MS: i64 = 31 * HOUR_MS;
+/// Whole windows, and more than the queries need.
+const MONTH_DAYS: i64 = 32;
+const YEAR_DAYS: i64 = 368;
+/// The ranges in the plot.
+const PLOT_DAYS: [i64; 4] = [1, 3, 10, 30];
+/// Series live for a century.
+const NO_CHURN: f64 = 0.000_001;
+/// Each target has 100 series of it.
+const COUNTER: &str = "http_requests_total";
+const GAUGE: &str = "process_resident_memory_bytes";
 
-/// Writes one sample per series and request, and measures queries and a restart with this history.
-pub(super) fn measure(bench: &Bench, run: usize, phases: &[Phase], report: &mut Report) -> Result<()> {
-    let history = History::recent(bench.scale.minutes);
-    let fleet = bench.fleet(bench.scale.targets);
-    let mut answers: Vec<(Kind, Answers)> = Vec::new();
-    bench.each(report, Phase::Write1, |system, report| {
-        let mut running = Running::start(bench, system, &fleet, &Purpose::default())?;
-        write(bench, run, &running, history, Phase::Write1, report)?;
-        if phases.contains(&Phase::Query) {
-            answers.push((system.kind, query(bench, run, &running, &fleet, history, report)?));
+struct Query {
+    name: String,
+    text: String,
+    start_ms: i64,
+    end_ms: i64,
+    /// `None` for an instant query at the end.
+    step_ms: Option<i64>,
+}
+
+struct Run<'a> {
+    bench: &'a Bench,
+    number: usize,
+    report: &'a mut Report,
+    /// Prometheus is first, if it is installed.
+    systems: &'a [System],
+    day_ms: i64,
+    end_ms: i64,
+    /// Of each Narthex whose answers were compared with Prometheus'.
+    different: BTreeMap<Kind, u32>,
+}
+
+pub(super) fn measure(bench: &Bench, number: usize, report: &mut Report) {
+    let mut systems: Vec<System> =
+        bench.systems.iter().filter(|system| system.kind != Kind::NarthexInterval).cloned().collect();
+    systems.push(bench.narthex.of_kind(Kind::Parquet));
+    systems.extend(bench.baseline.clone());
+    systems.sort_by_key(|system| system.kind != Kind::Prometheus);
+    let day_ms = bench.scale.day_hours * HOUR_MS;
+    let end_ms = (harness::now_ms() - SETTLED_MS) / WINDOW_MS * WINDOW_MS;
+    let mut run = Run { bench, number, report, systems: &systems, day_ms, end_ms, different: BTreeMap::new() };
+    for result in [run.month(), run.plot(), run.whole_target(), run.year(), run.note_differences()] {
+        run.report.attempt(Phase::History.id(), result);
+    }
+}
+
+impl Run<'_> {
+    fn month(&mut self) -> Result<()> {
+        let fleet = self.bench.fleet_with_churn(self.bench.scale.month_targets, NO_CHURN);
+        let samples = self.samples(&fleet, MONTH_DAYS, |name| name == COUNTER);
+        let rates = |window: &str| format!("sum by (route) (rate({COUNTER}[{window}]))");
+        let increase = |matcher: &str| format!("sum(increase({COUNTER}{matcher}[{}ms]))", 30 * self.day_ms);
+        // Grafana's $__rate_interval is a step and a scrape interval.
+        let mut queries = Vec::from(PLOT_DAYS.map(|days| self.range(&dashboard(days), rates("1h15s"), days, HOUR_MS)));
+        queries.push(self.range(names::FIVE_MINUTES, rates("5m"), 30, HOUR_MS));
+        let slo = format!("{} / {}", increase(r#"{code="500"}"#), increase(""));
+        // A rule runs at any instant.
+        queries.push(Query { end_ms: self.end_ms - 433_000, step_ms: None, ..self.range(names::SLO, slo, 0, 0) });
+        queries.push(self.range(names::ALL_SAMPLES, format!("sum(changes({COUNTER}[1h]))"), 30, HOUR_MS));
+        let start_ms = self.end_ms - 16 * self.day_ms + 3 * HOUR_MS;
+        let end_ms = start_ms + HOUR_MS;
+        queries.push(Query { start_ms, end_ms, ..self.range(names::OLD_HOUR, rates("5m"), 0, 60_000) });
+        self.measure("month", &samples, &queries)
+    }
+
+    /// All kinds of series, with churn, for the bytes. No block is longer than a window, so more would change nothing.
+    /// The query only checks the answers.
+    fn whole_target(&mut self) -> Result<()> {
+        let fleet = self.bench.fleet(1);
+        let mut samples = self.samples(&fleet, MONTH_DAYS, |_| true);
+        samples.time.start = samples.time.start.max(self.end_ms - WINDOW_MS);
+        let text = "sum(avg_over_time(node_load1[1h])) + sum(max_over_time(node_load5[1h]))".to_owned();
+        let query = self.range("whole target: avg_ and max_over_time of two gauges", text, 8, HOUR_MS);
+        self.measure("whole target", &samples, &[query])
+    }
+
+    fn year(&mut self) -> Result<()> {
+        let fleet = self.bench.fleet_with_churn(1, NO_CHURN);
+        let mut samples = self.samples(&fleet, YEAR_DAYS, |name| name == COUNTER);
+        samples.templates.truncate(self.bench.scale.year_series);
+        samples.templates.extend(fleet.templates().iter().filter(|template| template.name == GAUGE));
+        let quantile = format!("quantile_over_time(0.99, {GAUGE}[{}ms])", 30 * self.day_ms);
+        let queries = [
+            (names::YEAR_SUM, format!("sum({COUNTER})")),
+            (names::YEAR_RATE, format!("sum(rate({COUNTER}[5m]))")),
+            (names::YEAR_QUANTILE, quantile),
+        ];
+        self.measure("year", &samples, &queries.map(|(name, text)| self.range(name, text, 365, 12 * HOUR_MS)))
+    }
+
+    fn samples<'f>(&self, fleet: &'f Fleet, days: i64, has_name: fn(&str) -> bool) -> Samples<'f> {
+        let templates = fleet.templates().iter().filter(|template| has_name(&template.name)).collect();
+        Samples { fleet, templates, time: self.end_ms - days * self.day_ms..self.end_ms }
+    }
+
+    /// A query over the last days.
+    fn range(&self, name: &str, text: String, days: i64, step_ms: i64) -> Query {
+        let start_ms = self.end_ms - days * self.day_ms + step_ms;
+        Query { name: name.to_owned(), text, start_ms, end_ms: self.end_ms, step_ms: Some(step_ms) }
+    }
+
+    /// A system or a query that fails costs only its own figures.
+    fn measure(&mut self, title: &str, samples: &Samples<'_>, queries: &[Query]) -> Result<()> {
+        let began = Instant::now();
+        let progress = |step: &str| eprintln!("history: {title}: {step} after {:.0} s", began.elapsed().as_secs_f64());
+        let blocks = self.bench.work.join("history-blocks");
+        // It is there only after a run that was interrupted.
+        std::fs::remove_dir_all(&blocks).ok();
+        std::fs::create_dir_all(&blocks).context("create a folder for blocks")?;
+        samples.write_blocks(&blocks)?;
+        progress(&format!("{} samples written", samples.count()));
+        let mut all = Vec::new();
+        for system in self.systems {
+            let loaded = loading::load(self.bench, system, samples, &blocks).and_then(|loaded| {
+                check_count(&loaded, samples)?;
+                self.note_storage(title, &loaded, samples)?;
+                Ok(loaded)
+            });
+            all.extend(self.report.attempt(&format!("history: {title}: load {}", system.kind.id()), loaded));
+            progress(system.kind.id());
         }
-        if phases.contains(&Phase::Restart) {
-            restart(bench, run, &mut running, &fleet, history, report)?;
+        for query in queries {
+            let mut expected = None;
+            for loaded in &all {
+                let asked = self.ask(loaded, query, &mut expected);
+                self.report.attempt(&format!("history: {} of {}", query.name, loaded.running.system.kind.id()), asked);
+            }
+        }
+        progress("queries");
+        std::fs::remove_dir_all(&blocks).context("remove the blocks")
+    }
+
+    fn note_storage(&mut self, title: &str, loaded: &Loaded<'_>, samples: &Samples<'_>) -> Result<()> {
+        let system = loaded.running.system;
+        let count = samples.count() as f64;
+        let mut note = |figure: &str, value, unit| self.note(system, &format!("{title}: {figure}"), value, unit);
+        note("bytes per sample", loaded.bytes as f64 / count, Unit::Bytes)?;
+        if system.kind.name() == Kind::Narthex.name() {
+            let share = loaded.skeleton_bytes as f64 / (loaded.bytes - loaded.skeleton_bytes) as f64;
+            note("bytes of skeletons, to the rest", share, Unit::Number)?;
+        }
+        if system.kind != Kind::Prometheus {
+            note("CPU per sample of import and merging", loaded.cpu_seconds * 1e6 / count, Unit::CpuMicrosPerSample)?;
         }
         Ok(())
-    });
-    compare_answers(bench, run, &fleet, &answers, report)
-}
-
-/// Writes ten samples per series and request.
-pub(super) fn write10(bench: &Bench, run: usize, system: &System, history: History, report: &mut Report) -> Result<()> {
-    let fleet = bench.fleet(bench.scale.targets);
-    let running = Running::start(bench, system, &fleet, &Purpose::default())?;
-    write(bench, run, &running, history, Phase::Write10, report)
-}
-
-/// Sends a history, notes the cost, and checks the stored samples.
-fn write(
-    bench: &Bench,
-    run: usize,
-    running: &Running<'_>,
-    history: History,
-    phase: Phase,
-    report: &mut Report,
-) -> Result<()> {
-    let system = running.system;
-    let targets = bench.scale.targets;
-    let cpu_before = running.process.cpu_seconds()?;
-    let sent = bench.send(&running.address, targets, history, if phase == Phase::Write1 { 1 } else { 10 })?;
-    // Deferred work (merges, syncs, snapshots) is part of the cost.
-    running.finish_writing(bench)?;
-    let cpu = running.process.cpu_seconds()? - cpu_before;
-    let [rss, rss_peak, rss_anon] = running.memory_per_series()?;
-    let samples = sent.samples as f64;
-    let mut note = |metric, value, unit| report.note(run, system, phase.id(), metric, value, unit);
-    note("samples per CPU-second", samples / cpu, Unit::SamplesPerCpuSecond)?;
-    note("samples per second", samples / sent.seconds, Unit::SamplesPerSecond)?;
-    note("VmRSS per series at the end", rss, Unit::Bytes)?;
-    note("VmRSS per series at its peak", rss_peak, Unit::Bytes)?;
-    note("RssAnon per series at the end", rss_anon, Unit::Bytes)?;
-    note("repeated requests", sent.repeats as f64, Unit::Number)?;
-    note("generator's samples per CPU-second", samples / sent.cpu_seconds, Unit::SamplesPerCpuSecond)?;
-    let verdict = bench.verify(&running.address, targets, history, bench.scale.raw_targets)?;
-    note("series that read back wrong", verdict.mismatches as f64, Unit::Number)?;
-    verdict.ensure_equal()
-}
-
-/// Runs each query once to warm up and then several times, of which the median counts.
-fn query(
-    bench: &Bench,
-    run: usize,
-    running: &Running<'_>,
-    fleet: &Fleet,
-    history: History,
-    report: &mut Report,
-) -> Result<Answers> {
-    let mut client = running.client();
-    let end_ms = history.end_ms() + OFF_GRID_MS;
-    let start_ms = (end_ms - 3_600_000).max(history.start_ms + OFF_GRID_MS);
-    let mut answers = Vec::new();
-    let mut logarithms = Vec::new();
-    for Shape { name, query, range } in shapes(fleet) {
-        let mut ask = || match range {
-            Some(range) => ask_range(&mut client, &query, start_ms, end_ms, range.step_ms()),
-            None => ask_instant(&mut client, &query, end_ms),
-        };
-        let answer = match ask() {
-            Ok(answer) => answer,
-            Err(error) => {
-                report.failures.push(format!("query of {}: {name}: {error:#}", running.system.kind.id()));
-                answers.push(None);
-                continue;
-            }
-        };
-        let mut times_ms = Vec::new();
-        for _ in 0..bench.scale.query_repeats {
-            let began = Instant::now();
-            ask()?;
-            times_ms.push(began.elapsed().as_secs_f64() * 1000.0);
-        }
-        let time_ms = median(&times_ms);
-        logarithms.push(time_ms.ln());
-        report.note(run, running.system, Phase::Query.id(), name, time_ms, Unit::Millis)?;
-        answers.push(Some(answer));
     }
-    let mean_ms = (logarithms.iter().sum::<f64>() / logarithms.len().max(1) as f64).exp();
-    report.note(run, running.system, Phase::Query.id(), "geometric mean", mean_ms, Unit::Millis)?;
-    Ok(answers)
+
+    /// `expected` takes the answer of Prometheus. Those of VictoriaMetrics differ by design.
+    fn ask(&mut self, loaded: &Loaded<'_>, query: &Query, expected: &mut Option<Vec<u8>>) -> Result<()> {
+        let system = loaded.running.system;
+        let mut client = loaded.running.client();
+        let request = || ask(&mut client, &query.text, query.start_ms, query.end_ms, query.step_ms)?.with_series();
+        let (answer, cpu_ms) = cpu::of_query(&[&loaded.running.process], self.bench.scale.repeat_time, request)?;
+        self.note(system, &query.name, cpu_ms, Unit::Millis)?;
+        match (system.kind, &*expected) {
+            (Kind::Prometheus, _) => *expected = Some(answer),
+            (Kind::Narthex | Kind::Parquet, Some(expected)) => {
+                let difference = compare(&answer, expected, ERROR)?;
+                *self.different.entry(system.kind).or_default() += u32::from(difference.is_some());
+                return difference.map_or(Ok(()), |difference| Err(anyhow!("unlike Prometheus: {difference}")));
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn note_differences(&mut self) -> Result<()> {
+        for (kind, count) in std::mem::take(&mut self.different) {
+            self.note(&self.bench.narthex.of_kind(kind), names::DIFFERENT, f64::from(count), Unit::Number)?;
+        }
+        Ok(())
+    }
+
+    fn note(&mut self, system: &System, metric: &str, value: f64, unit: Unit) -> Result<()> {
+        self.report.note(self.number, system, Phase::History.id(), metric, value, unit)
+    }
+
+    fn plot(&self) -> Result<()> {
+        let line = |system: &System| {
+            let cost = |days| self.report.median(Phase::History.id(), &dashboard(days), system.kind);
+            let points = PLOT_DAYS.into_iter().filter_map(|days| Some((days as f64, cost(days)?))).collect();
+            Line { name: format!("{} {}", system.kind.name(), system.version), points }
+        };
+        let lines = self.bench.systems.iter().filter(|system| system.kind != Kind::NarthexInterval).map(line);
+        let path = self.bench.work.join("range.svg");
+        plot::write(&path, "CPU per query, ms", "days", Spacing::Logarithmic, &lines.collect::<Vec<_>>())
+    }
 }
 
-/// Compares answers with Prometheus'. Those of Narthex must be equal. Differences of VictoriaMetrics' are counted, because its
-/// language differs by design: its rates do not extrapolate and include the sample before the window.
-fn compare_answers(
-    bench: &Bench,
-    run: usize,
-    fleet: &Fleet,
-    answers: &[(Kind, Answers)],
-    report: &mut Report,
-) -> Result<()> {
-    let Some((_, expected)) = answers.iter().find(|(kind, _)| *kind == Kind::Prometheus) else { return Ok(()) };
-    for (kind, given) in answers.iter().filter(|(kind, _)| *kind != Kind::Prometheus) {
-        let mut differing = 0;
-        for ((shape, ours), theirs) in shapes(fleet).iter().zip(given).zip(expected) {
-            let difference = match (ours, theirs) {
-                (Some(ours), Some(theirs)) => compare(ours, theirs, ERROR)?,
-                _ => Some("no answer".to_string()),
-            };
-            let Some(difference) = difference else { continue };
-            differing += 1;
-            let text = format!("{} answers {} unlike Prometheus: {difference}", kind.id(), shape.name);
-            eprintln!("{}", text.chars().take(400).collect::<String>());
-            if kind.is_narthex() {
-                report.failures.push(text);
-            }
-        }
-        if let Some(system) = bench.systems.iter().find(|system| system.kind == *kind) {
-            let metric = "answers that differ from Prometheus'";
-            report.note(run, system, Phase::Query.id(), metric, f64::from(differing), Unit::Number)?;
-        }
-    }
+/// The name of the dashboard's query over so many days.
+fn dashboard(days: i64) -> String {
+    if days == 30 { names::DASHBOARD.to_owned() } else { format!("{}, days: {days}", names::DASHBOARD) }
+}
+
+/// Fails unless one counter has all its samples, so that no system is fast because it lacks them.
+fn check_count(loaded: &Loaded<'_>, samples: &Samples<'_>) -> Result<()> {
+    let selector =
+        format!(r#"{COUNTER}{{instance="{}",route="/",method="GET",code="200"}}"#, samples.fleet.instance(0));
+    let span_ms = samples.time.end - samples.time.start;
+    let query = format!("sum(count_over_time({selector}[{span_ms}ms])) == {}", samples.steps());
+    let body = ask_instant(&mut loaded.running.client(), &query, samples.time.end)?;
+    ensure!(!parse(&body)?.is_empty(), "not true: {query}");
     Ok(())
-}
-
-/// Measures a restart after SIGKILL, and checks that all acknowledged samples are there.
-fn restart(
-    bench: &Bench,
-    run: usize,
-    running: &mut Running<'_>,
-    fleet: &Fleet,
-    history: History,
-    report: &mut Report,
-) -> Result<()> {
-    // Some systems keep samples in memory for a while. Their loss is not measured here.
-    std::thread::sleep(running.system.unwritten_time());
-    let query = format!("node_load1{{instance=\"{}\"}}", fleet.instance(fleet.targets() / 2));
-    let took = running.kill_and_restart(&Purpose::default(), &query, history.end_ms())?;
-    let mut note = |metric, value, unit| report.note(run, running.system, Phase::Restart.id(), metric, value, unit);
-    note("until a query answers after kill -9", took.as_secs_f64(), Unit::Seconds)?;
-    running.process.settle(super::SETTLE_TIME_MAX)?;
-    note("CPU until quiet again", running.process.cpu_seconds()?, Unit::Seconds)?;
-    let rss = running.process.memory()?.rss as f64 / (fleet.targets() * SERIES_PER_TARGET) as f64;
-    note("VmRSS per series when quiet again", rss, Unit::Bytes)?;
-    let verdict = bench.verify(&running.address, bench.scale.targets, history, 1)?;
-    note("series that read back wrong", verdict.mismatches as f64, Unit::Number)?;
-    verdict.ensure_equal()
 }
