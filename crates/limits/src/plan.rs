@@ -55,6 +55,8 @@ pub enum Purpose {
     QueuedAlerts,
     StoredRules,
     Deletions,
+    /// Which selectors were used.
+    Usage,
 }
 
 /// A part of the limit, to be compared with what the kernel counts.
@@ -150,7 +152,7 @@ impl MemoryPlan {
             Purpose::ReadBodies | Purpose::Patterns | Purpose::ForeignBlocks => &[Querier, Ruler],
             Purpose::CachedResults => &[Querier],
             Purpose::Rules | Purpose::Alerts | Purpose::QueuedAlerts | Purpose::StoredRules => &[Ruler],
-            Purpose::Deletions => &[Querier, Ruler],
+            Purpose::Deletions | Purpose::Usage => &[Querier, Ruler],
         };
         self.role == All || roles.contains(&self.role)
     }
@@ -196,6 +198,7 @@ impl Part {
             Purpose::Alerts => one_in(if has_series { 4 } else { 2 }).max(32 * MIB),
             Purpose::QueuedAlerts => one_in(16).max(32 * MIB),
             Purpose::StoredRules => one_in(if has_series { 8 } else { 4 }).max(32 * MIB),
+            Purpose::Usage => one_in(64).clamp(4 * MIB, 32 * MIB),
         };
         let kept_bytes = match purpose {
             Purpose::Writes if matches!(role, Role::All | Role::Distributor | Role::Querier) => percent(6).min(writes),
@@ -228,7 +231,7 @@ impl Part {
 
 impl Purpose {
     /// In the order of their declaration.
-    pub const ALL: [Purpose; 22] = [
+    pub const ALL: [Purpose; 23] = [
         Purpose::Series,
         Purpose::Metadata,
         Purpose::Exemplars,
@@ -251,6 +254,7 @@ impl Purpose {
         Purpose::QueuedAlerts,
         Purpose::StoredRules,
         Purpose::Deletions,
+        Purpose::Usage,
     ];
 
     /// Whether its budget knows what each tenant holds, and holds tenants to shares. Ingesters do that for series.
@@ -269,6 +273,7 @@ impl Purpose {
                 | Purpose::QueuedAlerts
                 | Purpose::StoredRules
                 | Purpose::Deletions
+                | Purpose::Usage
         )
     }
 
@@ -297,6 +302,7 @@ impl Purpose {
             Purpose::QueuedAlerts => "queued_alerts",
             Purpose::StoredRules => "stored_rules",
             Purpose::Deletions => "deletions",
+            Purpose::Usage => "usage",
         }
     }
 }

@@ -89,6 +89,7 @@ pub const TARGETS: &[(&str, Run)] = &[
     ("target_status_answer", target_status::fuzzing::fuzz_answer),
     ("target_status_question", target_status::fuzzing::fuzz_question),
     ("template", template::fuzzing::fuzz_template),
+    ("usage_exchange", usage::fuzzing::fuzz_exchange),
     ("wal_segments", wal::fuzzing::fuzz_segments),
 ];
 

@@ -1,0 +1,44 @@
+//! Keeps a table in a file, as one page of JSON.
+
+use std::io;
+use std::path::Path;
+
+use disk::Disk;
+
+use crate::Table;
+use crate::exchange::encode;
+
+const FILE: &str = "usage.json";
+const UNFINISHED: &str = "usage.json.tmp";
+
+#[derive(Debug, thiserror::Error)]
+pub enum FileError {
+    #[error("{FILE}: {0}")]
+    Io(#[from] io::Error),
+    #[error("{FILE} is damaged: {0}")]
+    Damaged(#[from] serde_json::Error),
+}
+
+impl Table {
+    /// Merges the file in `folder`, if there is one. After an error the table is as it was.
+    pub fn load(&self, disk: &dyn Disk, folder: &Path) -> Result<(), FileError> {
+        let file = match disk.open(&folder.join(FILE)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+            opened => opened?,
+        };
+        let len = usize::try_from(file.len()?).map_err(io::Error::other)?;
+        let page = serde_json::from_slice(&file.bytes(0, len)?)?;
+        self.0.lock().merge_page(page);
+        Ok(())
+    }
+
+    /// Replaces the file in `folder` atomically.
+    pub fn save(&self, disk: &dyn Disk, folder: &Path) -> Result<(), FileError> {
+        let page = self.0.lock().page(0, usize::MAX);
+        let file = disk.create(&folder.join(UNFINISHED))?;
+        file.write_at(&encode(&page), 0)?;
+        file.sync()?;
+        disk.rename(&folder.join(UNFINISHED), &folder.join(FILE))?;
+        Ok(disk.sync_dir(folder)?)
+    }
+}

@@ -1,0 +1,22 @@
+//! The fuzz target.
+
+use limits::{Budget, Purpose};
+use model::{TenantId, TimestampMs};
+
+use crate::{Peer, Question, Stored, Table};
+
+/// Takes the bytes for a request and for a response, which has the format of the file. What they leave in a table can
+/// be sent on and reported.
+pub fn fuzz_exchange(bytes: &[u8]) {
+    let now = TimestampMs(1_000_000);
+    let table = Table::new(Budget::new(Purpose::Usage, 4 << 10), now);
+    drop(table.answer(bytes));
+    drop(Peer::default().on_response(&table, bytes));
+    Table::default().answer(&Peer::default().request(&table)).expect("a node reads what another one writes");
+    let uses = table.uses(&TenantId::anonymous(), Question::default(), now);
+    if let Some(report) = uses.resolve(vec![("x".to_owned(), 1)], &|_| false, &|| false) {
+        for mut metric in report.metrics {
+            uses.advise(&mut metric, &Stored::default());
+        }
+    }
+}

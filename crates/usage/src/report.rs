@@ -1,0 +1,324 @@
+//! Resolves the recorded selectors of a tenant against its metrics, and says what could be saved.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::hash::{BuildHasher, RandomState};
+
+use model::{Labels, METRIC_NAME, MatchOp, Matcher, TenantId, TimestampMs};
+use serde::{Deserialize, Serialize};
+
+use crate::lines::{self, Lines};
+use crate::selector::{Key, Names, Source};
+use crate::table::{self, Entry, Reason, Table};
+
+/// Selectors that a report lists for a metric, and without a name.
+const SELECTORS_MAX: usize = 20;
+
+/// The answer of `/api/v1/status/usage`. Times are in milliseconds.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Report {
+    /// "Unused" means not used since this time.
+    pub since: i64,
+    pub reason: Reason,
+    /// The reason in words, to follow the date.
+    pub reason_text: String,
+    pub metric_count: usize,
+    pub series_count: u64,
+    pub unused_metric_count: usize,
+    pub unused_series_count: u64,
+    /// The metrics with the most series. Those that could save the most are first.
+    pub metrics: Vec<MetricReport>,
+    /// The latest selectors without a condition on the name. They count for no metric.
+    pub unnamed: Vec<SelectorReport>,
+    pub unnamed_count: usize,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum State {
+    Used,
+    Unused,
+    /// No use is known, but `remote_write` sends it to another system.
+    SentOn,
+    /// No use is known, but some node records none at present.
+    Unknown,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct MetricReport {
+    pub name: String,
+    pub state: State,
+    pub is_sent_on: bool,
+    pub last_used: Option<i64>,
+    pub series: u64,
+    /// Of its recent chunks, estimated.
+    pub bytes: u64,
+    pub saved_series: u64,
+    pub saved_bytes: u64,
+    /// Empty unless the metric is only read in sums, or the request names labels.
+    pub labels: Vec<LabelReport>,
+    /// Those that would lose a label first, then the latest.
+    pub selectors: Vec<SelectorReport>,
+    pub lines: Vec<Lines>,
+    /// The indexes of its entries in [`Uses`].
+    #[serde(skip)]
+    entries: Vec<usize>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct LabelReport {
+    pub name: String,
+    pub values: usize,
+    pub is_used: bool,
+    /// Whether the printed rule sums over it.
+    pub is_summed: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct SelectorReport {
+    /// It stands for all that differ only in the values of labels. Empty for a request that has read several tenants.
+    pub selector: String,
+    pub source: Source,
+    pub last_used: i64,
+    /// At least so often.
+    pub count: u64,
+    /// The labels that it looks at, and that the printed rule sums over.
+    pub loses: Vec<String>,
+}
+
+/// The parameters of a report.
+#[derive(Clone, Debug, Default)]
+pub struct Question {
+    /// Earlier uses do not count.
+    pub since: Option<TimestampMs>,
+    /// How many metrics are listed. `None` for all.
+    pub limit: Option<usize>,
+    /// Lists only this one.
+    pub metric: Option<String>,
+    /// Sums over these labels instead of the unused ones.
+    pub labels: Vec<String>,
+    /// The tenant's name in the tenants file. `None` while tenants are off.
+    pub tenant_name: Option<String>,
+}
+
+/// What the storage has of a metric.
+#[derive(Clone, Debug, Default)]
+pub struct Stored {
+    pub bytes: u64,
+    /// All series if [`Uses::needs_series`], else none.
+    pub series: Vec<Labels>,
+}
+
+/// A copy of one tenant's entries, the latest first.
+pub struct Uses {
+    entries: Vec<(Key, Entry)>,
+    question: Question,
+    since: (i64, Reason),
+    /// Whether `since` is in the past.
+    is_known: bool,
+}
+
+impl Table {
+    pub fn uses(&self, tenant: &TenantId, question: Question, now: TimestampMs) -> Uses {
+        let table = self.0.lock();
+        let own = table.tenants.get(tenant).into_iter().flat_map(|of_tenant| &of_tenant.entries);
+        let mut entries: Vec<(Key, Entry)> = own.map(|(key, entry)| (key.clone(), entry.clone())).collect();
+        let complete = table.complete_since(tenant);
+        drop(table);
+        entries.sort_unstable_by(|(_, a), (_, b)| (b.last, &a.example).cmp(&(a.last, &b.example)));
+        let (since, reason) = question.since.map_or(complete, |asked| complete.max((asked.0, Reason::Asked)));
+        Uses { entries, question, since: (since.min(now.0), reason), is_known: since < now.0 }
+    }
+}
+
+impl Uses {
+    /// Its estimated size in memory.
+    pub fn bytes(&self) -> usize {
+        self.entries.iter().map(|(key, entry)| table::bytes(key, entry)).sum()
+    }
+
+    /// Makes the report, but for what [`Uses::advise`] adds. `metrics` are all names with their numbers of series.
+    /// Patterns can take long, so it returns `None` once `is_late`.
+    pub fn resolve(
+        &self,
+        mut metrics: Vec<(String, u64)>,
+        is_sent_on: &dyn Fn(&str) -> bool,
+        is_late: &dyn Fn() -> bool,
+    ) -> Option<Report> {
+        metrics.sort_unstable_by(|a, b| (b.1, &a.0).cmp(&(a.1, &b.0)));
+        let is_wanted = |name: &str| self.question.metric.as_ref().is_none_or(|wanted| wanted == name);
+        let wanted = (0..metrics.len()).filter(|at| is_wanted(&metrics[*at].0));
+        let mut listed: BTreeMap<usize, Vec<usize>> =
+            wanted.take(self.question.limit.unwrap_or(usize::MAX)).map(|at| (at, Vec::new())).collect();
+        let mut is_used = vec![false; metrics.len()];
+        let by_name: HashMap<&str, usize> = metrics.iter().enumerate().map(|(at, (name, _))| (&**name, at)).collect();
+        let mut unnamed = Vec::new();
+        for (index, (key, entry)) in self.entries.iter().enumerate() {
+            if is_late() {
+                return None;
+            }
+            let matched: Vec<usize> = match &key.names {
+                Names::Exact(name) => Vec::from_iter(by_name.get(&**name).copied()),
+                Names::Pattern(pattern) => {
+                    // A pattern that this version cannot read may match anything.
+                    let matcher = Matcher::stored(METRIC_NAME, MatchOp::Regex, pattern).ok();
+                    (0..metrics.len())
+                        .filter(|at| matcher.as_ref().is_none_or(|m| m.matches(&metrics[*at].0)))
+                        .collect()
+                }
+                Names::Any(_) => {
+                    if self.counts(entry) {
+                        unnamed.push(index);
+                    }
+                    continue;
+                }
+            };
+            for at in matched {
+                is_used[at] |= self.counts(entry);
+                if let Some(entries) = listed.get_mut(&at) {
+                    entries.push(index);
+                }
+            }
+        }
+        let state = |at: usize| match (is_used[at], self.is_known) {
+            (true, _) => State::Used,
+            (false, _) if is_sent_on(&metrics[at].0) => State::SentOn,
+            (false, true) => State::Unused,
+            (false, false) => State::Unknown,
+        };
+        let unused: Vec<u64> =
+            (0..metrics.len()).filter(|at| state(*at) == State::Unused).map(|at| metrics[at].1).collect();
+        let report_of = |(at, entries): (usize, Vec<usize>)| MetricReport {
+            name: metrics[at].0.clone(),
+            state: state(at),
+            is_sent_on: is_sent_on(&metrics[at].0),
+            last_used: entries.first().map(|index| self.entries[*index].1.last),
+            series: metrics[at].1,
+            bytes: 0,
+            saved_series: 0,
+            saved_bytes: 0,
+            labels: Vec::new(),
+            selectors: Vec::new(),
+            lines: Vec::new(),
+            entries,
+        };
+        let (since, reason) = self.since;
+        Some(Report {
+            since,
+            reason,
+            reason_text: reason_text(reason).to_owned(),
+            metric_count: metrics.len(),
+            series_count: metrics.iter().map(|(_, series)| series).sum(),
+            unused_metric_count: unused.len(),
+            unused_series_count: unused.iter().sum(),
+            metrics: listed.into_iter().map(report_of).collect(),
+            unnamed_count: unnamed.len(),
+            unnamed: self.selectors(&unnamed, &[]),
+        })
+    }
+
+    /// Whether some label of the metric may be worth a sum.
+    pub fn needs_series(&self, metric: &MetricReport) -> bool {
+        let is_only_summed = self.counted(metric).all(|key| !key.labels.is_all());
+        !self.question.labels.is_empty() || self.is_known && metric.state == State::Used && is_only_summed
+    }
+
+    /// Adds what could be saved, and how.
+    pub fn advise(&self, metric: &mut MetricReport, stored: &Stored) {
+        let tenant = self.question.tenant_name.as_deref();
+        let labels = self.labels(metric, &stored.series);
+        let summed: Vec<&str> = labels.iter().filter(|label| label.is_summed).map(|label| &*label.name).collect();
+        if !summed.is_empty() {
+            let is_counter = ["_total", "_bucket"].iter().any(|suffix| metric.name.ends_with(suffix))
+                || metric.entries.iter().any(|index| self.entries[*index].0.is_rate);
+            let sums = count_without(&stored.series, &summed);
+            metric.saved_series = metric.series.saturating_sub(sums as u64);
+            metric.lines = lines::for_sum(&metric.name, &summed, is_counter, tenant);
+        } else if metric.state == State::Unused {
+            metric.saved_series = metric.series;
+            metric.lines = lines::for_unused(&metric.name, tenant);
+        }
+        metric.bytes = stored.bytes;
+        let saved_bytes = u128::from(stored.bytes) * u128::from(metric.saved_series) / u128::from(metric.series.max(1));
+        metric.saved_bytes = u64::try_from(saved_bytes).unwrap_or(stored.bytes);
+        metric.selectors = self.selectors(&metric.entries, &summed);
+        metric.labels = labels;
+    }
+
+    fn counts(&self, entry: &Entry) -> bool {
+        self.question.since.is_none_or(|since| entry.last >= since.0)
+    }
+
+    fn counted(&self, metric: &MetricReport) -> impl Iterator<Item = &Key> {
+        let entries = metric.entries.iter().map(|index| &self.entries[*index]);
+        entries.filter(|(_, entry)| self.counts(entry)).map(|(key, _)| key)
+    }
+
+    /// The labels of `series`, those with the most values first.
+    fn labels(&self, metric: &MetricReport, series: &[Labels]) -> Vec<LabelReport> {
+        let names: BTreeSet<&str> = series.iter().flat_map(Labels::iter).map(|label| label.name).collect();
+        // Quantiles cannot be added, and a histogram needs its buckets.
+        let can_sum = |name: &str| name != "le" && !names.contains("quantile");
+        let mut labels = Vec::new();
+        for name in names.iter().copied().filter(|name| *name != METRIC_NAME) {
+            let values = series.iter().map(|labels| labels.get(name)).collect::<HashSet<_>>().len();
+            let is_used = self.counted(metric).any(|key| key.labels.contains(name));
+            let is_wanted = match &self.question.labels[..] {
+                [] => !is_used && values > 1,
+                asked => asked.iter().any(|asked| asked == name),
+            };
+            labels.push(LabelReport { name: name.to_owned(), values, is_used, is_summed: is_wanted && can_sum(name) });
+        }
+        let summed: Vec<&str> = labels.iter().filter(|label| label.is_summed).map(|label| &*label.name).collect();
+        // Other labels may tell the same series apart, as `instance` does for `pod`.
+        if count_without(series, &summed) == series.len() {
+            for label in &mut labels {
+                label.is_summed = false;
+            }
+        }
+        labels.sort_by_key(|label| Reverse(label.values));
+        labels
+    }
+
+    fn selectors(&self, indexes: &[usize], summed: &[&str]) -> Vec<SelectorReport> {
+        let mut entries: Vec<&(Key, Entry)> = indexes.iter().map(|index| &self.entries[*index]).collect();
+        entries.sort_by_key(|(key, _)| !summed.iter().any(|name| key.labels.contains(name)));
+        let report_of = |(key, entry): &(Key, Entry)| SelectorReport {
+            selector: entry.example.clone(),
+            source: key.source,
+            last_used: entry.last,
+            count: entry.count,
+            loses: summed.iter().filter(|name| key.labels.contains(name)).map(|name| (*name).to_owned()).collect(),
+        };
+        entries.into_iter().take(SELECTORS_MAX).map(report_of).collect()
+    }
+}
+
+impl Report {
+    /// Puts the metrics first that could save the most.
+    pub fn sort(&mut self) {
+        self.metrics.sort_by_key(|metric| Reverse((metric.saved_series, metric.saved_bytes)));
+    }
+}
+
+/// How many series remain without these labels.
+fn count_without(series: &[Labels], names: &[&str]) -> usize {
+    let hasher = RandomState::new();
+    series.iter().map(|labels| hasher.hash_one(labels.without(names).as_packed())).collect::<HashSet<_>>().len()
+}
+
+fn reason_text(reason: Reason) -> &'static str {
+    match reason {
+        Reason::Asked => "as asked",
+        Reason::RecordingBegan => "when recording began",
+        Reason::EarlierVersion => "when a node of an earlier version, which records nothing, last ran",
+        Reason::TableFull => "because the table of usage was full, and earlier uses were dropped",
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,124 @@
+use super::*;
+use crate::LinesKind;
+use crate::table::tests::{began_at, query, tenant};
+
+/// Two paths of three users, for each metric.
+const METRICS: [&str; 3] = ["hits_total", "node_load", "node_temperature"];
+
+fn series(metric: &str) -> Vec<Labels> {
+    let of = |path, user| Labels::from_pairs([(METRIC_NAME, metric), ("job", "j"), ("path", path), ("user", user)]);
+    ["/a", "/b"].into_iter().flat_map(|path| ["1", "2", "3"].map(|user| of(path, user).unwrap())).collect()
+}
+
+fn report_of(table: &Table, question: Question, series: impl Fn(&str) -> Vec<Labels>) -> Report {
+    let uses = table.uses(&tenant("a"), question, TimestampMs(100));
+    let counts = METRICS.map(|name| (name.to_owned(), series(name).len() as u64));
+    let mut report = uses.resolve(counts.to_vec(), &|name| name == "node_load", &|| false).unwrap();
+    for metric in &mut report.metrics {
+        let series = if uses.needs_series(metric) { series(&metric.name) } else { Vec::new() };
+        uses.advise(metric, &Stored { bytes: 600, series });
+    }
+    report.sort();
+    report
+}
+
+fn report(table: &Table) -> Report {
+    report_of(table, Question::default(), series)
+}
+
+fn summary(report: &Report) -> Vec<(&str, State, u64)> {
+    report.metrics.iter().map(|metric| (&*metric.name, metric.state, metric.saved_series)).collect()
+}
+
+fn metric<'a>(report: &'a Report, name: &str) -> &'a MetricReport {
+    report.metrics.iter().find(|metric| metric.name == name).unwrap()
+}
+
+#[test]
+fn metrics_are_sorted_by_what_they_could_save() {
+    let table = began_at(1);
+    query(&table, "a", "sum by (path) (rate(hits_total[5m]))", 10);
+    let report = report(&table);
+    let expected =
+        [("node_temperature", State::Unused, 6), ("hits_total", State::Used, 4), ("node_load", State::SentOn, 0)];
+    assert_eq!(summary(&report), expected);
+    assert_eq!((report.since, report.unused_metric_count, report.unused_series_count), (1, 1, 6));
+    let kinds = |at: usize| Vec::from_iter(report.metrics[at].lines.iter().map(|lines| lines.kind));
+    assert_eq!(kinds(0), [LinesKind::Retention, LinesKind::Drop]);
+    assert_eq!((kinds(1), kinds(2)), (vec![LinesKind::Rule, LinesKind::Retention], vec![]));
+    let hits = &report.metrics[1];
+    let labels = Vec::from_iter(hits.labels.iter().map(|l| (&*l.name, l.values, l.is_used, l.is_summed)));
+    assert_eq!(labels, [("user", 3, false, true), ("path", 2, true, false), ("job", 1, false, false)]);
+    assert_eq!((hits.last_used, hits.saved_bytes), (Some(10), 400));
+    assert!(hits.lines[0].yaml.contains("'sum without (user) (rate(hits_total[5m]))'"));
+}
+
+#[test]
+fn a_pattern_counts_for_its_metrics_and_a_selector_without_a_name_for_none() {
+    let table = began_at(1);
+    query(&table, "a", "{__name__=~'node_t.*'} or {job='j'}", 10);
+    let report = report(&table);
+    let expected =
+        [("hits_total", State::Unused, 6), ("node_load", State::SentOn, 0), ("node_temperature", State::Used, 0)];
+    assert_eq!(summary(&report), expected);
+    assert_eq!((report.unnamed_count, &*report.unnamed[0].selector), (1, r#"{job="j"}"#));
+}
+
+#[test]
+fn a_tenant_sees_no_text_of_another() {
+    let table = began_at(1);
+    query(&table, "b", "hits_total{secret='1'} or {secret='2'}", 10);
+    query(&table, "a|b", "sum by (secret) ({__name__=~'node_temperature|secret'}) or {secret='3'}", 10);
+    let report = report(&table);
+    assert_eq!(metric(&report, "hits_total").state, State::Unused);
+    assert_eq!(metric(&report, "node_temperature").state, State::Used);
+    assert!(!serde_json::to_string(&report).unwrap().contains("secret"));
+}
+
+#[test]
+fn nothing_is_unused_while_an_earlier_version_runs() {
+    let table = began_at(1);
+    query(&table, "a", "sum(hits_total)", 10);
+    table.on_earlier_version(TimestampMs(110));
+    let report = report(&table);
+    let expected =
+        [("hits_total", State::Used, 0), ("node_load", State::SentOn, 0), ("node_temperature", State::Unknown, 0)];
+    assert_eq!((summary(&report), report.since, report.reason), (expected.to_vec(), 100, Reason::EarlierVersion));
+}
+
+#[test]
+fn selectors_that_would_lose_a_label_are_listed_first() {
+    let table = began_at(1);
+    query(&table, "a", "sum(hits_total{user='1'})", 10);
+    query(&table, "a", "sum by (path) (hits_total)", 60);
+    assert_eq!(metric(&report(&table), "hits_total").saved_series, 0);
+    let since = Question { since: Some(TimestampMs(50)), ..Question::default() };
+    let label =
+        Question { metric: Some("hits_total".to_owned()), labels: vec!["user".to_owned()], ..Question::default() };
+    for (question, date) in [(since, 50), (label, 1)] {
+        let report = report_of(&table, question, series);
+        let hits = metric(&report, "hits_total");
+        let losses = Vec::from_iter(hits.selectors.iter().map(|s| (&*s.selector, s.loses.join(","))));
+        assert_eq!(losses, [(r#"hits_total{user="1"}"#, "user".to_owned()), ("hits_total", String::new())]);
+        assert_eq!((hits.saved_series, report.since), (4, date));
+    }
+}
+
+#[test]
+fn a_sum_keeps_buckets_and_is_not_offered_for_quantiles_or_without_a_gain() {
+    let table = began_at(1);
+    query(&table, "a", "sum by (job) (node_temperature)", 10);
+    let rule_with = |label: &'static str| {
+        let renamed = |labels: &Labels| {
+            Labels::from_pairs(labels.iter().map(|l| (if l.name == "path" { label } else { l.name }, l.value))).unwrap()
+        };
+        let report = report_of(&table, Question::default(), |name| series(name).iter().map(renamed).collect());
+        metric(&report, "node_temperature").lines.first().map(|lines| lines.yaml.clone())
+    };
+    assert!(rule_with("le").unwrap().contains("'sum without (user) (node_temperature)'"));
+    assert_eq!(rule_with("quantile"), None);
+
+    query(&table, "a", "sum by (path) (hits_total)", 10);
+    let one_user_for_each_path = |name: &str| series(name).into_iter().step_by(4).collect();
+    assert!(metric(&report_of(&table, Question::default(), one_user_for_each_path), "hits_total").lines.is_empty());
+}

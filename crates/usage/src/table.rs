@@ -1,0 +1,228 @@
+//! The selectors that a node knows to be used, and since when it would know.
+
+use std::collections::HashMap;
+use std::hash::{BuildHasher, RandomState};
+use std::slice;
+use std::sync::Arc;
+
+use limits::{Budget, Reservation};
+use model::{DurationMs, Matcher, TenantId, TimestampMs};
+use parking_lot::Mutex;
+use promql::ast::Expr;
+use serde::{Deserialize, Serialize};
+
+use crate::selector::{self, Context, Key, Source};
+
+/// After a longer time without [`Table::tick`], recording begins anew: an earlier version may have run meanwhile.
+pub(crate) const GAP_MAX: DurationMs = DurationMs::mins(15);
+/// The size of an entry, and of a tenant, without their texts.
+const OVERHEAD_BYTES: usize = 320;
+
+/// Why the record of uses is complete only since some time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Reason {
+    /// The request has named the time.
+    Asked,
+    RecordingBegan,
+    EarlierVersion,
+    /// Older entries were dropped for lack of memory.
+    TableFull,
+}
+
+/// The uses of all tenants. Clones share them.
+#[derive(Clone)]
+pub struct Table(pub(crate) Arc<Mutex<Entries>>);
+
+/// Under its lock, only that of the memory's ledger is taken.
+pub(crate) struct Entries {
+    /// Tells this table from that of another start.
+    pub(crate) id: u64,
+    /// Counts changes.
+    pub(crate) version: u64,
+    pub(crate) times: Times,
+    pub(crate) tenants: HashMap<TenantId, OfTenant>,
+    budget: Budget,
+}
+
+/// In milliseconds.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct Times {
+    pub(crate) began: i64,
+    /// The last tick.
+    pub(crate) recorded_until: i64,
+    /// Until then, a node that records nothing may have answered queries.
+    pub(crate) earlier_version_until: i64,
+    /// The last use by a tenant that has got no memory at all.
+    pub(crate) dropped_until: i64,
+}
+
+pub(crate) struct OfTenant {
+    pub(crate) entries: HashMap<Key, Entry>,
+    /// The latest use among the dropped entries.
+    pub(crate) dropped_until: i64,
+    memory: Reservation,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Entry {
+    pub(crate) last: i64,
+    /// A lower bound: of uses that nodes count between two exchanges, only those of one node remain.
+    pub(crate) count: u64,
+    /// One of the selectors with this key.
+    pub(crate) example: String,
+    /// The version of the table that has changed it last.
+    #[serde(skip)]
+    pub(crate) version: u64,
+}
+
+impl Default for Table {
+    /// Without a limit. Recording begins with the first tick.
+    fn default() -> Table {
+        Table::new(Budget::default(), TimestampMs(0))
+    }
+}
+
+impl Table {
+    pub fn new(budget: Budget, now: TimestampMs) -> Table {
+        let times = Times { began: now.0, recorded_until: now.0, earlier_version_until: 0, dropped_until: 0 };
+        let id = RandomState::new().hash_one(now) | 1;
+        Table(Arc::new(Mutex::new(Entries { id, version: 0, times, tenants: HashMap::new(), budget })))
+    }
+
+    /// Records the selectors of a query that reads `tenants`.
+    pub fn record_query(&self, tenants: &[TenantId], expr: &Expr, source: Source, now: TimestampMs) {
+        selector::walk(expr, Context::ALL, &mut |matchers, context| {
+            self.record(tenants, matchers, context, source, now)
+        });
+    }
+
+    pub fn record_rule(&self, tenant: &TenantId, expr: &Expr, now: TimestampMs) {
+        self.record_query(slice::from_ref(tenant), expr, Source::Rule, now);
+    }
+
+    /// Records a selector whose series leave the server with all labels.
+    pub fn record_selector(&self, tenants: &[TenantId], matchers: &[Matcher], source: Source, now: TimestampMs) {
+        self.record(tenants, matchers, Context::ALL, source, now);
+    }
+
+    /// Notes that this node is recording. It must be called every few minutes at least.
+    pub fn tick(&self, now: TimestampMs) {
+        let times = &mut self.0.lock().times;
+        if now.0.saturating_sub(times.recorded_until) > GAP_MAX.0 || now.0 < times.began.saturating_sub(GAP_MAX.0) {
+            times.began = now.0;
+        }
+        times.recorded_until = now.0;
+    }
+
+    /// Notes that a node which records nothing may answer queries until that time.
+    pub fn on_earlier_version(&self, until: TimestampMs) {
+        let times = &mut self.0.lock().times;
+        times.earlier_version_until = times.earlier_version_until.max(until.0);
+    }
+
+    fn record(
+        &self,
+        tenants: &[TenantId],
+        matchers: &[Matcher],
+        context: Context<'_>,
+        source: Source,
+        now: TimestampMs,
+    ) {
+        let key = Key::new(matchers, context, source, tenants.len() > 1);
+        for tenant in tenants {
+            if !self.0.lock().touch(tenant, &key, now.0) {
+                let example = if key.is_shared { String::new() } else { selector::text(matchers) };
+                self.0.lock().merge(tenant, key.clone(), Entry { last: now.0, count: 1, example, version: 0 });
+            }
+        }
+    }
+}
+
+impl Entries {
+    /// Since when all uses by the tenant are known.
+    pub(crate) fn complete_since(&self, tenant: &TenantId) -> (i64, Reason) {
+        let dropped_until = self.tenants.get(tenant).map_or(0, |of_tenant| of_tenant.dropped_until);
+        (self.times.began, Reason::RecordingBegan)
+            .max((self.times.earlier_version_until, Reason::EarlierVersion))
+            .max((self.times.dropped_until.max(dropped_until), Reason::TableFull))
+    }
+
+    /// Counts a use. Returns false if the key is new.
+    fn touch(&mut self, tenant: &TenantId, key: &Key, now: i64) -> bool {
+        let Some(entry) = self.tenants.get_mut(tenant).and_then(|of_tenant| of_tenant.entries.get_mut(key)) else {
+            return false;
+        };
+        self.version += 1;
+        entry.last = entry.last.max(now);
+        entry.count = entry.count.saturating_add(1);
+        entry.version = self.version;
+        true
+    }
+
+    pub(crate) fn merge(&mut self, tenant: &TenantId, key: Key, entry: Entry) {
+        self.version += 1;
+        let version = self.version;
+        let Some(of_tenant) = self.of_tenant(tenant, entry.last) else { return };
+        match of_tenant.entries.get_mut(&key) {
+            Some(known) if known.last >= entry.last && known.count >= entry.count => {}
+            Some(known) => {
+                known.last = known.last.max(entry.last);
+                known.count = known.count.max(entry.count);
+                known.version = version;
+            }
+            None => of_tenant.insert(key, Entry { version, ..entry }),
+        }
+    }
+
+    pub(crate) fn merge_dropped(&mut self, tenant: &TenantId, until: i64) {
+        if let Some(of_tenant) = self.of_tenant(tenant, until) {
+            of_tenant.dropped_until = of_tenant.dropped_until.max(until);
+        }
+    }
+
+    /// Without memory for the tenant, it notes that a use at `at` is lost.
+    fn of_tenant(&mut self, tenant: &TenantId, at: i64) -> Option<&mut OfTenant> {
+        if !self.tenants.contains_key(tenant) {
+            let mut memory = self.budget.of_tenant(tenant).reservation();
+            if memory.resize_urgently(OVERHEAD_BYTES).is_err() {
+                self.times.dropped_until = self.times.dropped_until.max(at);
+                return None;
+            }
+            self.tenants.insert(tenant.clone(), OfTenant { entries: HashMap::new(), dropped_until: 0, memory });
+        }
+        self.tenants.get_mut(tenant)
+    }
+}
+
+impl OfTenant {
+    fn insert(&mut self, key: Key, entry: Entry) {
+        // Otherwise peers would send the dropped entries back.
+        while entry.last > self.dropped_until {
+            if self.memory.resize_urgently(self.memory.bytes() + bytes(&key, &entry)).is_ok() {
+                self.entries.insert(key, entry);
+                return;
+            }
+            self.drop_oldest(entry.last);
+        }
+    }
+
+    /// Drops the quarter of the entries that were not used for the longest time.
+    fn drop_oldest(&mut self, if_empty: i64) {
+        let mut times: Vec<i64> = self.entries.values().map(|entry| entry.last).collect();
+        times.sort_unstable();
+        let until = times.get(times.len() / 4).copied().unwrap_or(if_empty);
+        self.dropped_until = self.dropped_until.max(until);
+        self.entries.retain(|_, entry| entry.last > until);
+        self.entries.shrink_to_fit();
+        let kept: usize = self.entries.iter().map(|(key, entry)| bytes(key, entry)).sum();
+        self.memory.force(OVERHEAD_BYTES + kept);
+    }
+}
+
+pub(crate) fn bytes(key: &Key, entry: &Entry) -> usize {
+    OVERHEAD_BYTES + key.bytes() + entry.example.len()
+}
+
+#[cfg(test)]
+pub(crate) mod tests;
