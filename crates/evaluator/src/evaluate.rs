@@ -93,6 +93,7 @@ pub struct Evaluator {
     progress: Option<Progress>,
     pushdown: Pushdown,
     trace: Option<Trace>,
+    rule_usage: Option<usage::Table>,
 }
 
 /// Duration of each phase of a query.
@@ -190,6 +191,7 @@ impl Evaluator {
             progress: None,
             pushdown: Pushdown::default(),
             trace: None,
+            rule_usage: None,
         }
     }
 
@@ -252,6 +254,11 @@ impl Evaluator {
         Evaluator { memory: self.memory.for_purpose(Purpose::Rules), ..self }
     }
 
+    /// For rules: records their selectors. The API records those of requests, of which the cache answers some.
+    pub fn with_rule_usage(self, table: usage::Table) -> Evaluator {
+        Evaluator { rule_usage: Some(table), ..self }
+    }
+
     pub fn with_query_log(self, log: QueryLog) -> Evaluator {
         Evaluator { log: Some(Arc::new(log)), ..self }
     }
@@ -294,6 +301,9 @@ impl Evaluator {
         params: QueryParams,
         timeout: Duration,
     ) -> Result<QueryOutcome, EvaluateError> {
+        if let Some(table) = &self.rule_usage {
+            table.record_rule(tenant, expr, server::clock::now());
+        }
         let is_divisible = engine::can_slice(expr, &params);
         let memory = Reservation::new(&self.memory_of(tenant));
         let names_functions = self.store.depends_on_function(tenant);

@@ -5,12 +5,14 @@ mod ruler;
 mod scraper;
 mod store;
 mod tasks;
+mod usage;
 
 pub(crate) use member::RemoteMember;
 pub(crate) use ruler::RemoteRuler;
 pub(crate) use scraper::RemoteScraper;
 pub(crate) use store::RemoteStore;
 pub(crate) use tasks::RemoteTaskNode;
+pub(crate) use usage::RemoteUsage;
 
 use std::fmt;
 use std::sync::Arc;

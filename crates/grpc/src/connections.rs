@@ -9,12 +9,13 @@ use parking_lot::Mutex;
 use proto::{Channel, Dialer};
 use role_api::{
     EvaluatingNode, EvaluatingNodes, MapSummary, Member, Members, ScrapingNode, ScrapingNodes, Store, Stores, TaskNode,
+    UsageNode, UsageNodes,
 };
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 use crate::Limits;
-use crate::client::{Link, RemoteMember, RemoteRuler, RemoteScraper, RemoteStore, RemoteTaskNode};
+use crate::client::{Link, RemoteMember, RemoteRuler, RemoteScraper, RemoteStore, RemoteTaskNode, RemoteUsage};
 use crate::map_header::NewestMap;
 
 /// Maximum number of incarnations of a node that can be called at the same time. After a node lost its data directory,
@@ -178,6 +179,13 @@ impl EvaluatingNodes for Connections {
         let nodes = Connections::up(&map, Role::Ruler);
         let has_rules = map.features().contains(Feature::Rules);
         has_rules.then(|| self.each::<dyn EvaluatingNode>(&map, nodes, |link| Arc::new(RemoteRuler(link))))
+    }
+}
+
+impl UsageNodes for Connections {
+    fn usage_nodes(&self, role: Role) -> Vec<(NodeId, Arc<dyn UsageNode>)> {
+        let map = self.map.borrow().clone();
+        self.each::<dyn UsageNode>(&map, Connections::up(&map, role), |link| Arc::new(RemoteUsage(link)))
     }
 }
 

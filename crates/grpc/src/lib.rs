@@ -23,7 +23,9 @@ mod tests;
 pub mod tls;
 
 pub use connections::Connections;
-pub use service::{IngesterService, Own, RefusedBatches, RulesService, ScraperService, StoreService, TasksService};
+pub use service::{
+    IngesterService, Own, RefusedBatches, RulesService, ScraperService, StoreService, TasksService, UsageService,
+};
 
 use std::time::Duration;
 

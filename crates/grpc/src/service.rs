@@ -5,12 +5,14 @@ mod ruler;
 mod scraper;
 mod store;
 mod tasks;
+mod usage;
 
 pub use ingester::{IngesterService, RefusedBatches};
 pub use ruler::RulesService;
 pub use scraper::ScraperService;
 pub use store::StoreService;
 pub use tasks::TasksService;
+pub use usage::UsageService;
 
 use std::pin::Pin;
 use std::sync::Arc;

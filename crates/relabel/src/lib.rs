@@ -5,10 +5,12 @@ pub mod case;
 mod configured;
 #[doc(hidden)]
 pub mod fuzzing;
+mod name_filter;
 mod process;
 mod rule;
 
 pub use config::NameValidation;
 pub use configured::compile;
+pub use name_filter::NameFilter;
 pub use process::{Verdict, dropping_rule, process, relabel};
 pub use rule::{Draft, Fields, InvalidRule, ReadError, Rule};

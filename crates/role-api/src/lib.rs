@@ -14,6 +14,7 @@ mod scraping;
 mod sending;
 mod store;
 mod task;
+mod usage;
 
 pub use evaluating::{
     AlertmanagerUrls, EvaluatingNode, EvaluatingNodes, RulerStatus, RulesApiRequest, RulesApiResponse,
@@ -28,6 +29,7 @@ pub use scraping::{ScrapingNode, ScrapingNodes};
 pub use sending::{SendingStatus, SentProgress};
 pub use store::{BlockOutline, Index, IndexEntry, ManifestReply, Store, StoreLabels, StoreSeries, Stores};
 pub use task::{HeadInput, TaskInput, TaskMessage, TaskNode, TaskRequest};
+pub use usage::{UsageNode, UsageNodes};
 
 use futures::future::BoxFuture;
 

@@ -46,7 +46,7 @@ fn below_api(path: &str) -> Option<Route> {
         "status/buildinfo" | "status/walreplay" | "features" => return Some(Route::Needs(Need::Nothing)),
         "write" | "otlp/v1/metrics" => Write,
         "query" | "query_range" | "query_exemplars" | "explain" | "format_query" | "parse_query" => Read,
-        "series" | "labels" | "metadata" | "read" | "status/tsdb" | "status/tsdb/blocks" => Read,
+        "series" | "labels" | "metadata" | "read" | "status/tsdb" | "status/tsdb/blocks" | "status/usage" => Read,
         "search/metric_names" | "search/label_names" | "search/label_values" => Read,
         "targets" | "targets/metadata" | "targets/relabel_steps" | "scrape_pools" => Read,
         "rules" | "alerts" | "alerts/episodes" | "alertmanagers" => Read,

@@ -22,5 +22,6 @@ pub mod test_rules;
 mod text;
 pub mod token;
 pub mod tsdb;
+pub mod usage;
 
 pub use console::{Console, Outcome};

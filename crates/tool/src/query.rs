@@ -208,7 +208,7 @@ fn form(fields: &Fields) -> String {
     fields.join("&")
 }
 
-fn escaped(text: &str) -> String {
+pub(crate) fn escaped(text: &str) -> String {
     text.bytes().fold(String::new(), |mut out, b| {
         match b {
             b' ' => out.push('+'),

@@ -12,6 +12,7 @@ mod push;
 mod query;
 mod token;
 mod tsdb;
+mod usage;
 
 use std::fs;
 use std::io::{self, Read};
@@ -80,6 +81,8 @@ enum Task {
     /// Reads and makes blocks.
     #[command(subcommand)]
     Tsdb(tsdb::Tsdb),
+    /// Shows which metrics and labels nothing uses, and the lines that would save them.
+    Usage(usage::UsageFlags),
 }
 
 #[derive(Subcommand, Debug, Clone)]
@@ -214,6 +217,7 @@ pub(crate) fn run(tool: &Tool, program: fn() -> clap::Command) -> anyhow::Result
         Task::Export(export) => Some(export.run()),
         Task::Import(import) => Some(import.run()),
         Task::Restore(restore) => Some(restore.run()),
+        Task::Usage(usage) => Some(usage.run()),
         _ => None,
     };
     if let Some(result) = moved {
@@ -253,7 +257,12 @@ impl Tool {
             Task::Check(Check::Healthy(check)) => check.run(Probe::Healthy, console),
             Task::Check(Check::Ready(check)) => check.run(Probe::Ready, console),
             Task::Check(Check::ServiceDiscovery(check)) => check.run(console),
-            Task::Adopt(_) | Task::Backup(_) | Task::Export(_) | Task::Import(_) | Task::Restore(_) => {
+            Task::Adopt(_)
+            | Task::Backup(_)
+            | Task::Export(_)
+            | Task::Import(_)
+            | Task::Restore(_)
+            | Task::Usage(_) => {
                 unreachable!("`run` handles it, because its errors are not promtool's")
             }
             Task::Manual(manual) => manual.run(program(), console.out).map(|()| Outcome::Good),

@@ -32,6 +32,7 @@ mod status;
 mod status_routes;
 mod store_api;
 mod targets;
+mod usage;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -59,6 +60,7 @@ use tracing::error;
 use crate::metrics::HttpMetrics;
 use crate::{
     Administration, ExemplarSource, Lifecycle, MetadataSource, Readiness, RuleSource, StatusSource, TargetSource,
+    UsageKeeper,
 };
 use admission::{Admission, account};
 pub use agent::refuse_queries;
@@ -95,6 +97,8 @@ pub struct ApiOptions {
     /// What queries read beside the store of the evaluator.
     pub external: Arc<global_view::ExternalSources>,
     pub remote_read: RemoteReadLimits,
+    /// Records what requests read.
+    pub usage: Arc<UsageKeeper>,
     /// Maximum size of a form in a request body, in bytes. Prometheus allows 10 MiB.
     pub body_bytes_max: usize,
 }
@@ -114,6 +118,7 @@ impl Default for ApiOptions {
             administration: None,
             external: Arc::default(),
             remote_read: RemoteReadLimits::default(),
+            usage: Arc::default(),
             body_bytes_max: 10 << 20,
         }
     }
@@ -294,6 +299,7 @@ impl Api {
             .route("/api/v1/status/buildinfo", self.get(process_endpoint!(status::build_info)))
             .route("/api/v1/status/tsdb", self.get(query_endpoint!(status::tsdb)))
             .route("/api/v1/status/tsdb/blocks", self.get(lookup_endpoint!(status::blocks)))
+            .route("/api/v1/status/usage", self.get(lookup_endpoint!(usage::usage)))
             .route("/api/v1/status/walreplay", early(sync_endpoint!(|api, _form| status::wal_replay(api))))
             .route("/api/v1/notifications", early(process_endpoint!(status::notifications)))
             .route("/api/v1/features", self.get(sync_endpoint!(|api, _form| features::features(api))))

@@ -9,6 +9,7 @@ mod rulers;
 mod rules_api;
 mod scrapers;
 mod sources;
+mod usage_keeper;
 
 pub use api::{Api, ApiOptions, ApiSources, RemoteReadLimits, process_routes, refuse_queries};
 pub use rulers::ClusterRules;
@@ -20,3 +21,4 @@ pub use sources::{
     SnapshotHead, StatusSource, TargetFilter, TargetHealth, TargetMetadata, TargetSource, TargetsSnapshot, TsdbStatus,
     WalReplay, WithWarnings,
 };
+pub use usage_keeper::UsageKeeper;

@@ -171,6 +171,10 @@ pub trait StatusSource: ProcessSource {
     fn external_labels(&self) -> Labels {
         Labels::empty()
     }
+    /// Whether `remote_write` may send a metric of the tenant to another system. By default it sends none.
+    fn sent_on(&self, _tenant: &TenantId) -> Box<dyn Fn(&str) -> bool + Send> {
+        Box::new(|_| false)
+    }
     /// Cardinality of recent data, from one replica of each group of ingesters.
     fn cardinality(&self, tenant: &TenantId) -> BoxFuture<'static, WithWarnings<Vec<Cardinality>>>;
     /// The blocks that queries read, oldest first, each as a JSON object with the fields of its `meta.json`.

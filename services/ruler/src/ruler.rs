@@ -16,7 +16,7 @@ use rule_runner::{AlertState, ClusterRuler, ControlPlane, Manager, Propose, Prop
 use server::Metrics;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
-use tonic::service::Routes;
+use tonic::service::RoutesBuilder;
 
 use crate::for_queriers::{ForQueriers, redirect_graphs};
 use crate::rule_store::{self, RuleStore};
@@ -35,11 +35,10 @@ pub struct Ruler {
 }
 
 impl Ruler {
-    /// Starts the voter. It evaluates no rules before [`Ruler::evaluate`].
-    pub async fn start(config: Config, metrics: &Metrics) -> Result<Ruler, StartError> {
+    /// Starts the voter. It evaluates no rules before [`Ruler::evaluate`]. Its listener also serves `services`.
+    pub async fn start(config: Config, mut services: RoutesBuilder, metrics: &Metrics) -> Result<Ruler, StartError> {
         let for_queriers = Arc::new(ForQueriers::default());
         let replica = Replica { node: config.node.clone(), incarnation: config.incarnation };
-        let mut services = Routes::builder();
         services
             .add_service(RulesService::server(Own { cluster: config.cluster.clone(), replica }, for_queriers.clone()));
         let control_plane = ControlPlaneNode::start(config, services, metrics).await?;

@@ -20,7 +20,7 @@ use distributor::Distributor;
 use evaluator::Evaluator;
 use global_view::{Endpoints, ForeignBuckets};
 use ingester::ReplayProgress;
-use querier::{Administration, Api, ApiOptions, ApiSources};
+use querier::{Administration, Api, ApiOptions, ApiSources, UsageKeeper};
 use rule_runner::{AlertState, Components, Manager};
 use scraper::Scraper;
 use server::{Metrics, clock};
@@ -104,6 +104,7 @@ async fn serve(flags: &AllFlags, values: FlagValues, memory: limits::Memory) -> 
     storage.start(flags, &process.stopped);
     active_config.start(roles.reloaders(flags, &storage, reloaded), process.stopped.clone()).await?;
     let evaluating = tokio::spawn(roles.rules.clone().run(process.stopped.clone()));
+    drop(tokio::spawn(roles.queries.usage.clone().run(process.stopped.clone())));
     startup_router.set_routes(routes);
     if let Some((listener, router)) = otlp {
         process.serve(listener, router);
@@ -120,6 +121,7 @@ async fn serve(flags: &AllFlags, values: FlagValues, memory: limits::Memory) -> 
         // The task only fails if it panics, which is logged.
         drop(evaluating.await);
         roles.rules.stop().await;
+        roles.queries.usage.save().await;
         roles.scraper.stop().await;
         // Last, so that the samples of the others are sent, too.
         sender.stop().await;
@@ -182,14 +184,20 @@ impl Roles {
         let reads = ReadPath::open(inputs).await?;
         let global_view = reads.store_for_rules();
         let ReadPath { evaluator, external, endpoints } = reads;
-        let queries = ApiOptions { external, ..flags.query.api_options(active_config) };
+        // An agent answers no queries.
+        let usage =
+            UsageKeeper::open(Some(flags.storage.path.as_path()).filter(|_| !flags.is_agent()), metrics.memory());
+        let queries = ApiOptions { external, usage, ..flags.query.api_options(active_config) };
         // Rules share the threads of other queries, but have their own queue, so that dashboards do not delay alerts.
         let of_rules = Evaluator::new(global_view, evaluator.pool().clone(), *evaluator.limits())
             .with_tenants(access.tenants().clone());
         let components = Components {
             state: AlertState::Folder(&flags.storage.path.join("alerts")),
             active_config,
-            evaluator: of_rules.with_metrics_of(&evaluator).with_precedence(),
+            evaluator: of_rules
+                .with_metrics_of(&evaluator)
+                .with_precedence()
+                .with_rule_usage(queries.usage.table().clone()),
             writer: storage.writer.clone(),
             stored: storage.control_plane.stored_rules(),
             tenants: settings.tenants,

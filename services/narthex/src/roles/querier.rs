@@ -8,7 +8,11 @@ use std::sync::Arc;
 use clap::Args;
 use cluster::Role;
 use distributor::Distributor;
-use querier::{Administration, Api, ApiOptions, ApiSources, ClusterRules, ClusterRulesApi, ClusterScrapers};
+use grpc::UsageService;
+use querier::{
+    Administration, Api, ApiOptions, ApiSources, ClusterRules, ClusterRulesApi, ClusterScrapers, UsageKeeper,
+};
+use tonic::service::Routes;
 
 use super::read_path::{OwnStorage, ReadInputs, ReadPath};
 use super::wiring::{
@@ -99,7 +103,13 @@ async fn start_role(node: &Node, flags: &QuerierFlags, values: FlagValues) -> an
     let cache = flags.api.cache(node.metrics.memory());
     let options =
         ApiOptions { cache, cors_origin, administration, lifecycle_enabled, ..flags.query.api_options(&active_config) };
-    let options = ApiOptions { external, remote_read: flags.api.raw_reads.remote_read(), ..options };
+    let usage = UsageKeeper::open(None, node.metrics.memory());
+    usage.join(flags.node.node_id.clone(), Role::Querier, node.connections.clone());
+    drop(tokio::spawn(usage.clone().run(node.stopped.clone())));
+    let mut services = Routes::builder();
+    services.add_service(UsageService::server(node.own.clone(), usage.clone()));
+    let options =
+        ApiOptions { external, remote_read: flags.api.raw_reads.remote_read(), usage: usage.clone(), ..options };
     let api = Arc::new(Api::new(evaluator, sources, options));
     flags.api.raw_reads.serve_store_api(&api, &node.access, &node.stopped).await?;
     let reloaders = receiver_reloaders(&writer, &distributor).with("endpoints", endpoints);
@@ -110,6 +120,11 @@ async fn start_role(node: &Node, flags: &QuerierFlags, values: FlagValues) -> an
         router: flags.api.guard(api.router(), &flags.node.web)?.merge(writes).merge(rules_api.router()),
         otlp: crate::startup::listen_otlp(&flags.receiver, &flags.node.web, &node.access, &distributor).await?,
         not_ready_reasons: unplaced_partitions(node.map.clone()),
+        services,
+        stop: Box::pin(async move {
+            usage.hand_over().await;
+            Ok(())
+        }),
         ..RunningRole::idle()
     })
 }

@@ -6,16 +6,18 @@ use std::time::Duration;
 use active_config::{ActiveConfig, SupportedParts};
 use anyhow::{Context, bail};
 use clap::Args;
-use cluster::{ClusterMap, Incarnation, LeaseTimes};
+use cluster::{ClusterMap, Incarnation, LeaseTimes, Replica, Role};
 use control_plane::Config;
 use data_dir::DataDir;
-use grpc::Connections;
+use grpc::{Connections, Own, UsageService};
 use model::DurationMs;
 use proto::Dialer;
+use querier::UsageKeeper;
 use rule_runner::{Components, Manager};
 use ruler::Ruler;
 use server::Metrics;
 use tenant_access::Access;
+use tonic::service::Routes;
 use tracing::info;
 
 use super::read_path::{OwnStorage, ReadInputs, ReadPath};
@@ -96,10 +98,17 @@ async fn serve(flags: &RulerFlags, values: FlagValues) -> anyhow::Result<()> {
     register_process(&metrics, Some(&flags.node.storage.path));
     let http = startup::listen_http(&flags.node.web, &access, &metrics).await?;
     let dialer = Dialer::new(config.client_tls.clone());
-    let mut ruler = Ruler::start(config, &metrics).await?;
+    let usage = UsageKeeper::open(Some(&flags.node.storage.path), metrics.memory());
+    let replica = Replica { node: config.node.clone(), incarnation: config.incarnation };
+    let mut services = Routes::builder();
+    services.add_service(UsageService::server(Own { cluster: config.cluster.clone(), replica }, usage.clone()));
+    let mut ruler = Ruler::start(config, services, &metrics).await?;
+    let connections = Connections::new(&flags.node.cluster_name, dialer, ruler.map(), grpc::Limits::default());
+    usage.join(flags.node.node_id.clone(), Role::Ruler, connections.clone());
     access.follow_map(ruler.map());
     ruler.report_tenants(Arc::new(access.clone()));
     let mut process = RunningProcess::new(Some(data), CloseListeners::AfterWindDown);
+    drop(tokio::spawn(usage.clone().run(process.stopped.clone())));
     let routes = match active_config {
         None => {
             info!("this ruler evaluates no rules, because it has no --config.file");
@@ -107,7 +116,8 @@ async fn serve(flags: &RulerFlags, values: FlagValues) -> anyhow::Result<()> {
         }
         Some(config) => {
             reload_together(&config, &access);
-            let rules = start_rules(flags, &mut ruler, dialer, &config, &access, &process, &metrics).await?;
+            let node = RulerNode { connections, access: &access, process: &process, metrics: &metrics, usage: &usage };
+            let rules = start_rules(flags, &mut ruler, &config, node).await?;
             let api = if flags.rules.enable_rules_api {
                 ruler.rules_api(rules, config.clone())
             } else {
@@ -122,7 +132,11 @@ async fn serve(flags: &RulerFlags, values: FlagValues) -> anyhow::Result<()> {
     let routes = web_ui::in_front_of(routes, &flags.node.web.page_title);
     process.serve_http(http, ruler.with_links_to_querier(routes));
     process.wait(startup::stop_signal()).await?;
-    process.stop(ruler.stop(), async { Ok(()) }).await
+    let save = async {
+        usage.save().await;
+        Ok(())
+    };
+    process.stop(ruler.stop(), save).await
 }
 
 async fn control_plane_config(flags: &RulerFlags, incarnation: Incarnation) -> anyhow::Result<Config> {
@@ -163,17 +177,23 @@ async fn control_plane_config(flags: &RulerFlags, incarnation: Incarnation) -> a
     })
 }
 
+/// The parts that a ruler has with or without rules.
+struct RulerNode<'a> {
+    connections: Arc<Connections>,
+    access: &'a Access,
+    process: &'a RunningProcess,
+    metrics: &'a Metrics,
+    usage: &'a UsageKeeper,
+}
+
 /// Starts to evaluate the rules that the cluster assigns. They read and write as queriers and distributors do.
 async fn start_rules(
     flags: &RulerFlags,
     ruler: &mut Ruler,
-    dialer: Dialer,
     active_config: &Arc<ActiveConfig>,
-    access: &Access,
-    process: &RunningProcess,
-    metrics: &Metrics,
+    node: RulerNode<'_>,
 ) -> anyhow::Result<Arc<Manager>> {
-    let connections = Connections::new(&flags.node.cluster_name, dialer, ruler.map(), grpc::Limits::default());
+    let RulerNode { connections, access, process, metrics, usage } = node;
     let cluster = cluster_reader(ruler.map(), connections.clone(), metrics, active_config);
     // No page cache: it could fill the disk of the Raft log.
     let buckets = flags.foreign.open(None, metrics)?;
@@ -196,7 +216,11 @@ async fn start_rules(
     let components = Components {
         state: ruler.alert_state(),
         active_config,
-        evaluator: reads.evaluator.over(reads.store_for_rules()).with_precedence(),
+        evaluator: reads
+            .evaluator
+            .over(reads.store_for_rules())
+            .with_precedence()
+            .with_rule_usage(usage.table().clone()),
         writer: writer.clone(),
         stored: ruler.stored_rules(),
         tenants: access.tenants().clone(),

@@ -105,6 +105,14 @@ impl StatusSource for QueryApiStatus {
         self.active_config.config().global.external_labels.clone()
     }
 
+    fn sent_on(&self, tenant: &TenantId) -> Box<dyn Fn(&str) -> bool + Send> {
+        let config = self.active_config.config();
+        // Only the samples of the default tenant are sent.
+        let entries = config.remote_write.iter().filter(|_| tenant.is_anonymous());
+        let filters: Vec<_> = entries.map(|entry| relabel::NameFilter::new(&entry.write_relabel_configs)).collect();
+        Box::new(move |metric| filters.iter().any(|filter| filter.may_keep(metric)))
+    }
+
     fn cardinality(&self, tenant: &TenantId) -> BoxFuture<'static, WithWarnings<Vec<Cardinality>>> {
         let tenant = tenant.clone();
         match &self.recent {

@@ -7,7 +7,7 @@ use super::Task;
 const GROUPS: [(&str, &[&str]); 5] = [
     ("Move data", &["export", "import", "push", "tsdb"]),
     ("Back up and recover", &["backup", "restore", "adopt"]),
-    ("Query", &["query", "promql"]),
+    ("Query", &["query", "promql", "usage"]),
     ("Check and test", &["check", "test"]),
     ("Set up", &["token", "completions", "man-pages"]),
 ];

@@ -8,7 +8,7 @@ use super::answer::respond_short;
 use super::error::{ApiError, ErrorType};
 
 /// The routes that read samples or rules, with those below them.
-const REFUSED: [&str; 18] = [
+const REFUSED: [&str; 19] = [
     "/api/v1/admin",
     "/api/v1/alertmanagers",
     "/api/v1/alerts",
@@ -25,6 +25,7 @@ const REFUSED: [&str; 18] = [
     "/api/v1/series",
     "/api/v1/status/queries",
     "/api/v1/status/tsdb",
+    "/api/v1/status/usage",
     "/api/v1/stores",
     "/federate",
 ];

@@ -12,6 +12,7 @@ use promql_engine::{QueryError, Reservation};
 use read_protocol::RawSeries;
 use storage::{Chunk, Missing, SelectError, SelectRequest, Shard, WantedLabels, WantedSamples};
 use tenant_access::Caller;
+use usage::Source;
 
 use super::admission::account;
 use super::error::{ApiError, ErrorType};
@@ -36,6 +37,7 @@ pub(crate) enum RawView {
 pub(crate) struct RawReader<'a> {
     api: &'a Api,
     caller: &'a Caller,
+    source: Source,
     pub(crate) view: RawView,
     pub(crate) memory: Reservation,
     pub(crate) missing: Missing,
@@ -43,10 +45,11 @@ pub(crate) struct RawReader<'a> {
 }
 
 impl<'a> RawReader<'a> {
-    pub(crate) fn new(api: &'a Api, caller: &'a Caller) -> RawReader<'a> {
+    pub(crate) fn new(api: &'a Api, caller: &'a Caller, source: Source) -> RawReader<'a> {
         RawReader {
             api,
             caller,
+            source,
             view: RawView::Served,
             memory: api.reservation(caller),
             missing: Missing::new(),
@@ -63,6 +66,10 @@ impl<'a> RawReader<'a> {
     ) -> Result<Vec<RawSeries>, ApiError> {
         if range.mint >= range.maxt {
             return Ok(Vec::new());
+        }
+        if samples != WantedSamples::None {
+            let table = self.api.options.usage.table();
+            table.record_selector(self.caller.tenants(), &matchers, self.source, server::clock::now());
         }
         let (store, shard) = match self.view {
             RawView::Served => (global::store(self.api, self.caller, Scope::Served), Shard::ALL),

@@ -143,7 +143,8 @@ async fn answer_queries(
         RawView::Stored(_) => (Labels::empty(), &ChunkEncoding::ALL),
     };
     let limits = api.options.remote_read;
-    let mut reader = RawReader::new(api, caller);
+    let source = if matches!(view, RawView::Stored(_)) { usage::Source::Export } else { usage::Source::RemoteRead };
+    let mut reader = RawReader::new(api, caller, source);
     reader.view = view;
     let mut results = Vec::new();
     for Query { range, matchers, is_labels_only } in queries {

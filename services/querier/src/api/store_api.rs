@@ -195,7 +195,7 @@ impl StoreApi {
         compression: Compression,
     ) -> Result<(Messages, Vec<String>), ApiError> {
         let api = &*self.api;
-        let mut reader = RawReader::new(&self.api, caller);
+        let mut reader = RawReader::new(&self.api, caller, usage::Source::StoreApi);
         if request.names_aggregates {
             reader.view = RawView::ServedRaw;
         }

@@ -1,0 +1,47 @@
+//! `narthex tool usage`: the command line.
+
+use std::io::{self, Write};
+
+use anyhow::Context;
+use clap::Args;
+use server::clock;
+use tool::usage::Request;
+
+use super::connection::ConnectionFlags;
+
+#[derive(Args, Debug, Clone)]
+pub(super) struct UsageFlags {
+    /// Shows the labels and selectors of this metric, and the lines to copy.
+    #[arg(value_name = "METRIC")]
+    metric: Option<String>,
+    /// The server: one process, or a querier.
+    #[arg(long = "url", value_name = "URL", default_value = "http://localhost:9090")]
+    url: String,
+    /// How many of the metrics with the most series are listed.
+    #[arg(long = "limit", value_name = "N", default_value_t = 20)]
+    limit: usize,
+    /// Earlier uses do not count: -30d, 2026-01-31, a date of RFC 3339, or seconds since 1970.
+    #[arg(long = "since", value_name = "TIME", allow_hyphen_values = true)]
+    since: Option<String>,
+    /// Prints the sum over this label, even if it is used. May be repeated.
+    #[arg(long = "label", value_name = "NAME", requires = "metric")]
+    labels: Vec<String>,
+    #[command(flatten)]
+    connection: ConnectionFlags,
+}
+
+impl UsageFlags {
+    pub(super) fn run(&self) -> anyhow::Result<()> {
+        let since = self.since.as_ref().map(|text| transfer::parse_time(text, clock::now())).transpose();
+        let since = since.context("--since")?;
+        let request = Request { metric: self.metric.as_deref(), labels: &self.labels, limit: self.limit, since };
+        let (text, warnings) = request.run(&self.connection.connect(&self.url)?)?;
+        for warning in warnings {
+            writeln!(io::stderr(), "warning: {warning}")?;
+        }
+        match io::stdout().write_all(text.as_bytes()) {
+            Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
+            written => Ok(written?),
+        }
+    }
+}

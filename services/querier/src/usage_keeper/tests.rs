@@ -1,0 +1,60 @@
+use model::{Matcher, TenantId};
+use usage::{Question, Reason, Source, State};
+
+use super::*;
+
+/// A ruler with this answer to every call.
+struct Fixed(Result<Option<Bytes>, Unanswered>);
+
+impl UsageNode for Fixed {
+    fn exchange(&self, _: Bytes) -> Answer<Option<Bytes>> {
+        futures::future::ready(self.0.clone()).boxed()
+    }
+}
+
+struct OneRuler(Arc<dyn UsageNode>);
+
+impl UsageNodes for OneRuler {
+    fn usage_nodes(&self, role: Role) -> Vec<(NodeId, Arc<dyn UsageNode>)> {
+        Vec::from_iter((role == Role::Ruler).then(|| (NodeId::new("ruler").unwrap(), self.0.clone())))
+    }
+}
+
+fn querier(ruler: Arc<dyn UsageNode>) -> Arc<UsageKeeper> {
+    let keeper = UsageKeeper::open(None, &Memory::new(limits::MemoryPlan::default()));
+    keeper.join(NodeId::new("querier").unwrap(), Role::Querier, Arc::new(OneRuler(ruler)));
+    keeper
+}
+
+/// The state of the metric `x`, and the reason of the date.
+fn state(keeper: &UsageKeeper) -> (State, Reason) {
+    let uses = keeper.table().uses(&TenantId::anonymous(), Question::default(), clock::now());
+    let report = uses.resolve(vec![("x".to_owned(), 1)], &|_| false, &|| false).unwrap();
+    (report.metrics[0].state, report.reason)
+}
+
+#[tokio::test]
+async fn the_uses_of_a_querier_outlive_it_and_the_ruler() {
+    let folder = tempfile::tempdir().unwrap();
+    let open = || UsageKeeper::open(Some(folder.path()), &Memory::new(limits::MemoryPlan::default()));
+    let ruler = open();
+    let first = querier(ruler.clone());
+    let matchers = [Matcher::equal("__name__", "x")];
+    first.table().record_selector(&[TenantId::anonymous()], &matchers, Source::Federation, clock::now());
+    first.hand_over().await;
+    ruler.save().await;
+
+    let second = querier(open());
+    assert_eq!(second.refresh().await, [""; 0]);
+    assert_eq!(state(&second), (State::Used, Reason::RecordingBegan));
+}
+
+#[tokio::test]
+async fn an_earlier_version_hides_what_is_unused_and_a_failure_is_a_warning() {
+    let beside_earlier = querier(Arc::new(Fixed(Ok(None))));
+    assert_eq!(beside_earlier.refresh().await, [""; 0]);
+    assert_eq!(state(&beside_earlier), (State::Unknown, Reason::EarlierVersion));
+
+    let cut_off = querier(Arc::new(Fixed(Err(Unanswered("refused".to_owned())))));
+    assert_eq!(cut_off.refresh().await, ["node ruler did not answer, its latest uses may be missing: refused"]);
+}
