@@ -13,6 +13,7 @@ import { formatBytes, formatCount, formatInteger, formatPercent } from '../forma
 import { ChurnRows } from './churn-rows';
 import { LabelDetails } from './label-details';
 import { MetricDetails } from './metric-details';
+import { UsageRows } from './usage-rows';
 
 interface Entry {
   name: string;
@@ -29,8 +30,9 @@ interface TsdbStatus {
 
 type View = 'metrics' | 'pairs' | 'labels' | 'memory';
 
-const VIEWS = ['metrics', 'churn', 'pairs', 'labels', 'memory'] as const;
+const VIEWS = ['metrics', 'usage', 'churn', 'pairs', 'labels', 'memory'] as const;
 const RANGES = ['1h', '6h', '1d', '1w'];
+const USAGE_RANGES = ['1w', '30d', '90d', '1y'];
 const ENTRIES_MAX = 200;
 const HOUR_MS = 3600e3;
 
@@ -40,7 +42,8 @@ export function SeriesPage() {
   const search = useSearch();
   const view = VIEWS.find((view) => view === search.get('show')) ?? 'metrics';
   const filter = search.get('search') ?? '';
-  const range = RANGES.find((range) => range === search.get('range')) ?? '';
+  const ranges = view === 'usage' ? USAGE_RANGES : RANGES;
+  const range = ranges.find((range) => range === search.get('range')) ?? '';
   const change = (changes: Record<string, string>) =>
     replaceAddress(link('series', { show: view, search: filter, range, ...changes }));
   if (!response) return error ? <Failure error={error} subject="series statistics" /> : <div class="blank" />;
@@ -54,7 +57,8 @@ export function SeriesPage() {
     <>
       <Headline
         more={
-          largest && (
+          largest &&
+          view !== 'usage' && (
             <>
               <bdi>{largest.name}</bdi> has {formatPercent(largest.value / seriesCount)} of them. Open a metric to see
               which of its labels has the most effect.
@@ -70,6 +74,7 @@ export function SeriesPage() {
           value={view}
           options={[
             { id: 'metrics', label: 'Metrics' },
+            { id: 'usage', label: 'Usage' },
             { id: 'churn', label: 'Churn' },
             { id: 'pairs', label: 'Label values' },
             { id: 'labels', label: 'Labels' },
@@ -79,19 +84,21 @@ export function SeriesPage() {
         />
         <FilterField name="Filter by name" value={filter} onChange={(search) => change({ search })} />
         <select
-          aria-label="Time of churn and of opened rows"
+          aria-label={view === 'usage' ? 'Time in which uses count' : 'Time of churn and of opened rows'}
           value={range}
           onChange={(event) => change({ range: event.currentTarget.value })}
         >
-          <option value="">The time in memory</option>
-          {RANGES.map((range) => (
+          <option value="">{view === 'usage' ? 'All recorded uses' : 'The time in memory'}</option>
+          {ranges.map((range) => (
             <option key={range} value={range}>
               Last {range}
             </option>
           ))}
         </select>
       </div>
-      {view === 'churn' ? (
+      {view === 'usage' ? (
+        <UsageRows key={range} lengthMs={parseDuration(range)} filter={filter} />
+      ) : view === 'churn' ? (
         <ChurnRows key={lengthMs} lengthMs={lengthMs} filter={filter} />
       ) : (
         <EntryRows status={status} view={view} filter={filter} lengthMs={lengthMs} />

@@ -208,3 +208,78 @@ export function someEndpoints() {
     remote_read: [endpoint('http://prometheus.example:9090/api/v1/read')],
   };
 }
+
+/** A metric with an unused label, an unused one with an odd name, a used one, and one that is sent on. */
+export function someUsage() {
+  const used = (selector, source, ageMs, loses = []) => ({
+    selector,
+    source,
+    lastUsed: Date.now() - ageMs,
+    count: 412,
+    loses,
+  });
+  const metric = (name, state, series, savedSeries, more) => ({
+    name,
+    state,
+    series,
+    savedSeries,
+    bytes: series * 900,
+    savedBytes: savedSeries * 900,
+    isSentOn: state === 'sentOn',
+    lastUsed: state === 'used' ? Date.now() - 90e3 : null,
+    labels: [],
+    selectors: [],
+    lines: [],
+    ...more,
+  });
+  const retention = (name) => ({
+    kind: 'retention',
+    help: 'Keep it for 3d only: add this to the tenants file.',
+    yaml: `defaults:\n  retention_by_series:\n    - {match: '{__name__="${name}"}', retention: 3d}\n`,
+  });
+  const rule = {
+    kind: 'rule',
+    help: 'Record the sum: add this to a rule file, and query sum:http_requests_total:rate5m instead of rate(http_requests_total[5m]).',
+    yaml: `groups:
+  - name: 'sum:http_requests_total:rate5m'
+    rules:
+      - record: 'sum:http_requests_total:rate5m'
+        expr: 'sum without (user_id) (rate(http_requests_total[5m]))'
+`,
+  };
+  const odd = 'größe.<b>of_a_queue_with_a_very_long_name_that_nobody_reads_bytes';
+  const metrics = [
+    metric('http_requests_total', 'used', 10_000, 9990, {
+      labels: [
+        { name: 'user_id', values: 10_000, isUsed: false, isSummed: true },
+        { name: 'path', values: 10, isUsed: true, isSummed: false },
+      ],
+      selectors: [
+        used('http_requests_total{user_id="42"}', 'query', 35 * 86400e3, ['user_id']),
+        used('http_requests_total{path=~"/api/.*"}', 'rule', 90e3),
+      ],
+      lines: [rule, retention('http_requests_total')],
+    }),
+    metric(odd, 'unused', 2400, 2400, { lines: [retention(odd)] }),
+    metric('node_cpu_seconds_total', 'used', 3200, 0, { selectors: [used('', 'storeApi', 90e3)] }),
+    metric('node_load1', 'sentOn', 50, 0),
+  ];
+  return {
+    'status/tsdb': () => ({
+      headStats: { numSeries: 15_650, minTime: Date.now() - 3600e3 },
+      seriesCountByMetricName: [{ name: 'http_requests_total', value: 10_000 }],
+    }),
+    'status/usage': () => ({
+      since: Date.now() - 40 * 86400e3,
+      reason: 'recordingBegan',
+      reasonText: 'when recording began',
+      metricCount: 4,
+      seriesCount: 15_650,
+      unusedMetricCount: 1,
+      unusedSeriesCount: 2400,
+      metrics,
+      unnamed: [used('{job="node"}', 'federation', 20e3)],
+      unnamedCount: 1,
+    }),
+  };
+}
