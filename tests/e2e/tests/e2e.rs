@@ -71,4 +71,5 @@ mod tenant_retention;
 mod tenant_rules;
 mod upgrade;
 mod upgrade_to_tenants;
+mod usage;
 mod web;

@@ -145,6 +145,7 @@ fn reads_of(route: &str) -> Option<Vec<Read>> {
         "alertmanagers" => vec![get("", &["alerts-WORD"])],
         "status/tsdb" => vec![get("limit=1000", &["only_WORD", "label_WORD", "value-WORD"])],
         "status/tsdb/blocks" => vec![get("", &["blocks"])],
+        "status/usage" => vec![get("limit=1000", &["only_WORD"])],
         "status/queries" => vec![get("", &["running"])],
         "status/limits" | "status/tenants" => vec![get("", &["\"TENANT\""])],
         "status/pairs" => vec![get("", &["pair-WORD"])],
