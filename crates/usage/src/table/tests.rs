@@ -177,6 +177,23 @@ fn the_format_of_the_first_version_is_read() {
     crate::fuzzing::fuzz_exchange(file);
 }
 
+/// Prints what recording adds to a query.
+#[test]
+#[ignore = "a measurement"]
+fn time_of_recording() {
+    const RUNS: u32 = 1_000_000;
+    let table = began_at(1);
+    let tenants = [tenant("a")];
+    for text in ["up{job='node'}", "sum by (path) (rate(http_requests_total{job='api',code=~'5..'}[5m]))"] {
+        let expr = promql::parse_expr(text, &ParseOptions::STABLE).unwrap();
+        let start = std::time::Instant::now();
+        for at in 0..RUNS {
+            table.record_query(&tenants, &expr, Source::Query, TimestampMs(at.into()));
+        }
+        println!("{:?} {text}", start.elapsed() / RUNS);
+    }
+}
+
 #[test]
 fn a_jump_of_the_clock_is_no_time_of_recording() {
     let table = began_at(1);

@@ -32,26 +32,12 @@ pub(crate) async fn parse_query(api: &Api, form: &Form) -> Result<Expr, ApiError
     with_query(api, form, size_of::<Expr>(), |expr| expr).await?.map_err(|e| ApiError::parameter("query", e))
 }
 
-/// Also records the use of the selectors, on the pool because they can be many.
-async fn parse_and_record(api: &Api, form: &Form) -> Result<Expr, ApiError> {
-    if form.origin.is_background {
-        return parse_query(api, form).await;
-    }
-    let table = api.options.usage.table().clone();
-    let caller = form.caller.clone();
-    let record = move |expr| {
-        table.record_query(caller.tenants(), &expr, usage::Source::Query, server::clock::now());
-        expr
-    };
-    with_query(api, form, size_of::<Expr>(), record).await?.map_err(|e| ApiError::parameter("query", e))
-}
-
 /// Parses the parameter `query` and calls `then`, both on the pool. `then` may take `token_bytes` for each token.
 async fn with_query<T: Send + 'static>(
     api: &Api,
     form: &Form,
     token_bytes: usize,
-    then: impl FnOnce(Expr) -> T + Send + 'static,
+    then: fn(Expr) -> T,
 ) -> Result<Result<T, ParseErrors>, ApiError> {
     let text = form.get("query").to_vec();
     let options = api.options.parse;
@@ -135,7 +121,7 @@ pub(crate) fn query_params(api: &Api, form: &Form, query: QueryParams) -> Result
 async fn evaluate(api: &Api, form: &Form, query: QueryParams, limit: Option<usize>, timeout: Duration) -> ApiResult {
     let params = query_params(api, form, query)?;
     let times = (params.start.0, params.step.0);
-    let expr = parse_and_record(api, form).await?;
+    let expr = super::usage::record(api, form, parse_query(api, form).await?).await?;
     let tenant = account(&form.caller);
     let text = params.text.clone();
     let progress = evaluator::Progress::default();

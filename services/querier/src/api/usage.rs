@@ -1,4 +1,4 @@
-//! The endpoint `status/usage`: which metrics and labels are used, and what could be saved.
+//! Records queries for the endpoint `status/usage`: which metrics and labels are used, and what could be saved.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -6,11 +6,12 @@ use std::time::Instant;
 
 use futures::StreamExt;
 use model::{DurationMs, METRIC_NAME, Matcher, TenantId, TimeRange, TimestampMs};
+use promql::ast::Expr;
 use promql_engine::Reservation;
 use role_api::Cardinality;
 use server::clock;
 use storage::{SelectRequest, Series, Shard, WantedLabels, WantedSamples};
-use usage::{MetricReport, Question, Stored};
+use usage::{MetricReport, Question, Source, Stored};
 
 use super::answer::{Answer, ApiResult};
 use super::error::{ApiError, ErrorType};
@@ -23,6 +24,27 @@ const LIMIT_MAX: usize = 1000;
 const LIMIT_DEFAULT: usize = 20;
 /// The bytes of a larger metric are estimated from about so many series.
 const SAMPLED_SERIES: u64 = 1000;
+/// A longer query can have many selectors, so it is recorded on the pool.
+const SHORT_QUERY_BYTES_MAX: usize = 4 << 10;
+
+/// Records the selectors of the request's query, and returns it.
+pub(crate) async fn record(api: &Api, form: &Form, expr: Expr) -> Result<Expr, ApiError> {
+    if form.origin.is_background {
+        return Ok(expr);
+    }
+    let table = api.options.usage.table();
+    if form.get("query").len() <= SHORT_QUERY_BYTES_MAX {
+        table.record_query(form.caller.tenants(), &expr, Source::Query, clock::now());
+        return Ok(expr);
+    }
+    let table = table.clone();
+    let caller = form.caller.clone();
+    let record = move || {
+        table.record_query(caller.tenants(), &expr, Source::Query, clock::now());
+        expr
+    };
+    api.parse(&form.caller, record).await
+}
 
 pub(crate) async fn usage(api: &Api, form: &Form) -> ApiResult {
     let tenant = form.caller.tenant()?;
