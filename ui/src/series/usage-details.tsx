@@ -8,7 +8,7 @@ const SOURCES: Record<string, string> = { remoteRead: 'remote read', storeApi: '
 
 /** What reads a metric, what could be saved, and the lines for that. The server writes the lines. */
 export function UsageDetails({ metric, sinceMs }: { metric: MetricUsage; sinceMs: number }) {
-  const { series, bytes, savedSeries, savedBytes, labels, selectors, lines } = metric;
+  const { series, savedSeries, savedBytes, labels, selectors, lines } = metric;
   return (
     <>
       <p>
@@ -17,7 +17,7 @@ export function UsageDetails({ metric, sinceMs }: { metric: MetricUsage; sinceMs
         {lines.length > 0 && (
           <b>
             In old blocks, these lines save {formatInteger(savedSeries)} of {formatCount(series, 'series', 'series')},
-            and about {formatBytes(savedBytes)} of every {formatBytes(bytes)} of samples.
+            and about {formatBytes(savedBytes)} for each period as long as the time in memory.
           </b>
         )}
       </p>
