@@ -143,7 +143,9 @@ fn the_printed_lines_shrink_the_bucket_to_a_tenth_and_keep_the_curve_of_the_dash
         newest_ms = now_ms() + day * DAY_MS;
         write::push(&mut server.client, &[Series::new("alive", &[]).with_sample(newest_ms, 1.0)])?;
         // A round of the compactor that a stop cuts short is repeated on the next day.
-        std::thread::sleep(Duration::from_millis(500));
+        let round = Duration::from_millis(if day < 6 { 300 } else { 3000 });
+        let is_small = || Ok(sizes.first().filter(|first| bytes_in(&bucket) * 10 <= **first).copied());
+        drop(wait::until("the bucket is small", round, is_small));
         let size = bytes_in(&bucket);
         sizes.push(size);
         let has_parts = !server.query(DASHBOARD, start)?.is_empty();
