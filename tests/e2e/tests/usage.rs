@@ -9,8 +9,7 @@ use e2e::cluster::Cluster;
 use e2e::narthex::{Server, Setup, binary};
 use e2e::write::{self, Series};
 use e2e::{peer, process, released, wait};
-use harness::http::Client;
-use harness::now_ms;
+use harness::{Client, now_ms};
 use serde_json::Value;
 
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -30,7 +29,8 @@ fn printed(server: &Server, metric: &str) -> Result<(String, Vec<String>)> {
     let output = process::command(&binary()?).args(["tool", "usage", &url, metric]).output()?;
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let text = String::from_utf8(output.stdout)?;
-    let pieces = text.split("\n# ").skip(1).filter_map(|piece| Some(piece.split_once('\n')?.1.to_owned())).collect();
+    let with_help = text.split("\n\n").filter(|paragraph| paragraph.starts_with("# "));
+    let pieces = with_help.map(|yaml| format!("{yaml}\n")).collect();
     Ok((text, pieces))
 }
 
