@@ -24,7 +24,9 @@ pub mod tls;
 mod windows_header;
 
 pub use connections::Connections;
-pub use service::{IngesterService, Own, RefusedBatches, RulesService, ScraperService, StoreService, TasksService};
+pub use service::{
+    IngesterService, Own, RefusedBatches, RulesService, ScraperService, StoreService, TasksService, UsageService,
+};
 
 use std::time::Duration;
 

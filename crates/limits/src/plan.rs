@@ -57,6 +57,8 @@ pub enum Purpose {
     QueuedAlerts,
     StoredRules,
     Deletions,
+    /// Which selectors were used.
+    Usage,
 }
 
 /// A part of the limit, to be compared with what the kernel counts.
@@ -154,7 +156,7 @@ impl MemoryPlan {
             Purpose::ReadBodies | Purpose::Patterns | Purpose::ForeignBlocks => &[Querier, Ruler],
             Purpose::CachedResults => &[Querier],
             Purpose::Rules | Purpose::Alerts | Purpose::QueuedAlerts | Purpose::StoredRules => &[Ruler],
-            Purpose::Deletions => &[Querier, Ruler],
+            Purpose::Deletions | Purpose::Usage => &[Querier, Ruler],
         };
         self.role == All || roles.contains(&self.role)
     }
@@ -201,6 +203,7 @@ impl Part {
             Purpose::Alerts => one_in(if has_series { 4 } else { 2 }).max(32 * MIB),
             Purpose::QueuedAlerts => one_in(16).max(32 * MIB),
             Purpose::StoredRules => one_in(if has_series { 8 } else { 4 }).max(32 * MIB),
+            Purpose::Usage => one_in(64).clamp(4 * MIB, 32 * MIB),
         };
         let kept_bytes = match purpose {
             Purpose::Writes if matches!(role, Role::All | Role::Distributor | Role::Querier) => percent(6).min(writes),
@@ -233,7 +236,7 @@ impl Part {
 
 impl Purpose {
     /// In the order of their declaration.
-    pub const ALL: [Purpose; 23] = [
+    pub const ALL: [Purpose; 24] = [
         Purpose::Series,
         Purpose::Metadata,
         Purpose::Exemplars,
@@ -257,6 +260,7 @@ impl Purpose {
         Purpose::QueuedAlerts,
         Purpose::StoredRules,
         Purpose::Deletions,
+        Purpose::Usage,
     ];
 
     /// Whether its budget knows what each tenant holds, and holds tenants to shares. Ingesters do that for series.
@@ -276,6 +280,7 @@ impl Purpose {
                 | Purpose::QueuedAlerts
                 | Purpose::StoredRules
                 | Purpose::Deletions
+                | Purpose::Usage
         )
     }
 
@@ -305,6 +310,7 @@ impl Purpose {
             Purpose::QueuedAlerts => "queued_alerts",
             Purpose::StoredRules => "stored_rules",
             Purpose::Deletions => "deletions",
+            Purpose::Usage => "usage",
         }
     }
 }

@@ -13,6 +13,7 @@ mod query;
 mod sql_view;
 mod token;
 mod tsdb;
+mod usage;
 
 use std::fs;
 use std::io::{self, Read};
@@ -83,6 +84,8 @@ enum Task {
     /// Reads and makes blocks.
     #[command(subcommand)]
     Tsdb(tsdb::Tsdb),
+    /// Shows which metrics and labels nothing uses, and the lines that would save them.
+    Usage(usage::UsageFlags),
 }
 
 #[derive(Subcommand, Debug, Clone)]
@@ -232,6 +235,7 @@ pub(crate) fn run(tool: &Tool, program: fn() -> clap::Command) -> anyhow::Result
         Task::Import(import) => Some(import.run()),
         Task::Restore(restore) => Some(restore.run()),
         Task::SqlView(view) => Some(view.run()),
+        Task::Usage(usage) => Some(usage.run()),
         _ => None,
     };
     if let Some(result) = moved {
@@ -276,7 +280,8 @@ impl Tool {
             | Task::Export(_)
             | Task::Import(_)
             | Task::Restore(_)
-            | Task::SqlView(_) => {
+            | Task::SqlView(_)
+            | Task::Usage(_) => {
                 unreachable!("`run` handles it, because its errors are not promtool's")
             }
             Task::Manual(manual) => manual.run(program(), console.out).map(|()| Outcome::Good),

@@ -135,7 +135,7 @@ pub(crate) fn query_params(api: &Api, form: &Form, query: QueryParams) -> Result
 async fn evaluate(api: &Api, form: &Form, query: QueryParams, limit: Option<usize>, timeout: Duration) -> ApiResult {
     let params = query_params(api, form, query)?;
     let times = (params.start.0, params.step.0);
-    let expr = parse_query(api, form).await?;
+    let expr = super::usage::record(api, form, parse_query(api, form).await?).await?;
     let tenant = account(&form.caller);
     let text = params.text.clone();
     let progress = evaluator::Progress::default();
