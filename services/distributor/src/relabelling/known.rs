@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::{AtomicU32, AtomicU64};
 
 use hashbrown::HashTable;
 use limits::Reservation;
@@ -11,29 +11,42 @@ use model::SeriesId;
 /// The memory of a series, and the further memory of one whose labels change, if the tables have just grown.
 const SERIES_BYTES: usize = size_of::<KnownResult>() + 12;
 const CHANGED_BYTES: usize = 39;
+/// A walk takes this many ranks at once, so that its series stay together.
+const RANKS_AT_ONCE: u32 = 256;
+const UNUSED: u32 = 0;
 
 /// Results by the id of the series as it is sent. A table whose budget is used up takes no more.
 pub(super) struct KnownResults {
-    /// In the order in which series were first sent. Senders mostly repeat that order, so the next series of a request
-    /// is usually the next result, and is found without a cache miss.
+    /// In the order in which series were sent in the last period. Senders mostly repeat that order, so the next series
+    /// of a request is usually the next result, and is found without a cache miss.
     results: Vec<KnownResult>,
     /// Places in `results`.
     places: HashTable<u32>,
     /// For each series that the rules make of another: the [`key`] of the series that was last sent for it.
     last_sent: HashMap<u64, AtomicU64>,
+    /// The highest rank that is taken in this period. If it wraps, only the order suffers.
+    last_rank: AtomicU32,
     memory: Reservation,
+}
+
+/// Where a walk over a request is.
+#[derive(Default)]
+pub(super) struct Cursor {
+    next_place: usize,
+    last_rank: u32,
+    ranks_left: u32,
 }
 
 pub(super) struct KnownResult {
     stored: SeriesId,
-    /// 96 bits of the id as sent. A collision would put samples into the wrong series, so 64 are too few.
+    /// 80 bits of the id as sent. A collision would put samples into the wrong series, so 64 are too few.
     key: u64,
-    key_high: u32,
+    key_high: u16,
     is_dropped: bool,
     /// Whether another series has the same result.
     is_shared: bool,
-    /// Whether it was sent since the last call of [`KnownResults::forget_unused`].
-    is_used: AtomicBool,
+    /// Orders the series by when they were first sent since [`KnownResults::forget_unused`], or is [`UNUSED`].
+    rank: AtomicU32,
 }
 
 impl KnownResult {
@@ -45,7 +58,7 @@ impl KnownResult {
             key_high: key_high(sent),
             is_dropped: stored.is_none(),
             is_shared: false,
-            is_used: AtomicBool::new(true),
+            rank: AtomicU32::new(UNUSED),
         }
     }
 
@@ -61,21 +74,20 @@ impl KnownResult {
 
 impl KnownResults {
     pub(super) fn new(memory: Reservation) -> KnownResults {
-        KnownResults { results: Vec::new(), places: HashTable::new(), last_sent: HashMap::new(), memory }
+        let (results, places, last_sent, last_rank) = Default::default();
+        KnownResults { results, places, last_sent, last_rank, memory }
     }
 
-    /// Tries the place `next` first, and moves it behind the result.
     #[inline]
-    pub(super) fn get(&self, sent: SeriesId, next: &mut usize) -> Option<&KnownResult> {
-        let place = match self.results.get(*next) {
-            Some(expected) if expected.key == key(sent) => *next,
+    pub(super) fn get(&self, sent: SeriesId, cursor: &mut Cursor) -> Option<&KnownResult> {
+        let place = match self.results.get(cursor.next_place) {
+            Some(expected) if expected.key == key(sent) => cursor.next_place,
             _ => self.place(key(sent))?,
         };
-        *next = place + 1;
+        cursor.next_place = place + 1;
         let result = Some(&self.results[place]).filter(|result| result.key_high == key_high(sent))?;
-        // A needless write would make the processor store the cache line again.
-        if !result.is_used.load(Relaxed) {
-            result.is_used.store(true, Relaxed);
+        if result.rank.load(Relaxed) == UNUSED {
+            result.rank.store(self.next_rank(cursor), Relaxed);
         }
         Some(result)
     }
@@ -94,10 +106,12 @@ impl KnownResults {
         if self.memory.resize(self.bytes() + new.len() * SERIES_BYTES + changed * CHANGED_BYTES).is_err() {
             return;
         }
+        let mut cursor = Cursor::default();
         for mut result in new {
             // A request may have a series several times, and another request may have been faster.
             if self.place(result.key).is_none() {
                 result.is_shared = !result.is_dropped && self.share(&result);
+                result.rank = AtomicU32::new(self.next_rank(&mut cursor));
                 self.results.push(result);
                 self.index(self.results.len() - 1);
             }
@@ -105,12 +119,13 @@ impl KnownResults {
         self.memory.force(self.bytes());
     }
 
-    /// Forgets the series that were not sent since the last call.
+    /// Forgets the series that were not sent since the last call, and puts the others in the order in which they were.
+    /// That order changes when a sender changes its number of shards.
     pub(super) fn forget_unused(&mut self) {
-        self.results.retain_mut(|result| std::mem::take(result.is_used.get_mut()));
-        if self.results.len() == self.places.len() {
-            return;
-        }
+        self.results.retain(|result| result.rank.load(Relaxed) != UNUSED);
+        self.results.sort_unstable_by_key(|result| result.rank.load(Relaxed));
+        self.results.iter().for_each(|result| result.rank.store(UNUSED, Relaxed));
+        self.last_rank.store(UNUSED, Relaxed);
         self.results.shrink_to_fit();
         self.places = HashTable::with_capacity(self.results.len());
         (0..self.results.len()).for_each(|place| self.index(place));
@@ -119,6 +134,16 @@ impl KnownResults {
         last_sent.shrink_to_fit();
         self.last_sent = last_sent;
         self.memory.force(self.bytes());
+    }
+
+    fn next_rank(&self, cursor: &mut Cursor) -> u32 {
+        if cursor.ranks_left == 0 {
+            cursor.last_rank = self.last_rank.fetch_add(RANKS_AT_ONCE, Relaxed);
+            cursor.ranks_left = RANKS_AT_ONCE;
+        }
+        cursor.ranks_left -= 1;
+        cursor.last_rank = cursor.last_rank.wrapping_add(1);
+        cursor.last_rank
     }
 
     #[inline]
@@ -157,6 +182,27 @@ fn key(id: SeriesId) -> u64 {
     id.0 as u64
 }
 
-fn key_high(id: SeriesId) -> u32 {
-    (id.0 >> 64) as u32
+fn key_high(id: SeriesId) -> u16 {
+    (id.0 >> 64) as u16
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn results_take_the_order_in_which_series_were_last_sent() {
+        let mut known = KnownResults::new(Reservation::default());
+        known.extend(Vec::from_iter((1..=4).map(|n| KnownResult::new(SeriesId(n), None))));
+        let places = |known: &KnownResults| {
+            let mut cursor = Cursor::default();
+            [4, 1, 3].map(|n| known.get(SeriesId(n), &mut cursor).map(|_| cursor.next_place - 1))
+        };
+        known.forget_unused();
+        assert_eq!(places(&known), [3, 0, 2].map(Some));
+        known.forget_unused();
+        assert_eq!(places(&known), [0, 1, 2].map(Some));
+        assert!(known.get(SeriesId(2), &mut Cursor::default()).is_none());
+        assert!(known.get(SeriesId(1 << 64 | 1), &mut Cursor::default()).is_none());
+    }
 }

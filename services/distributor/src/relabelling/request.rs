@@ -5,7 +5,7 @@ use parking_lot::Mutex;
 use storage::{Appender, RejectReason, SampleSource};
 
 use super::TenantRules;
-use super::known::{KnownResult, KnownResults};
+use super::known::{Cursor, KnownResult, KnownResults};
 
 /// The metrics with mixed series that one request reports.
 const MIXED_MAX: usize = 10;
@@ -44,7 +44,7 @@ impl<S: SampleSource> SampleSource for RelabelledRequest<'_, S> {
             appender,
             rules: self.rules,
             known: &known,
-            next_place: 0,
+            cursor: Cursor::default(),
             tenant_bytes: hashed.len(),
             hashed,
             new: Vec::new(),
@@ -65,7 +65,7 @@ struct Relabeller<'a, A> {
     appender: &'a mut A,
     rules: &'a TenantRules,
     known: &'a KnownResults,
-    next_place: usize,
+    cursor: Cursor,
     /// The input of the series hash: the tenant, then the packed labels of the current series.
     hashed: Vec<u8>,
     tenant_bytes: usize,
@@ -117,7 +117,7 @@ impl<A: Appender> Appender for Relabeller<'_, A> {
         write_packed(&mut self.hashed);
         let sent = SeriesId::of_packed(&self.hashed);
         let packed = &self.hashed[self.tenant_bytes..];
-        let Some(result) = self.known.get(sent, &mut self.next_place) else {
+        let Some(result) = self.known.get(sent, &mut self.cursor) else {
             let why = match (check(packed), PackedLabels::check(packed).map(PackedLabels::to_labels)) {
                 (Ok(()), Some(labels)) => return self.new_series(sent, &labels, count),
                 (Ok(()), None) => "labels are empty, duplicated or not UTF-8".to_owned(),
