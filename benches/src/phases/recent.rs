@@ -6,7 +6,7 @@ use super::query::{Mode, Query};
 use super::running::Running;
 use super::{Bench, History, Phase, SETTLE_TIME_MAX, cpu};
 use crate::answer::ask_instant;
-use crate::report::{Report, Unit, median};
+use crate::report::{Report, Unit};
 use crate::system::Purpose;
 
 pub(crate) const CACHE_HIT: &str = "CPU of a hit of the result cache, to the first query";
@@ -18,8 +18,8 @@ const DASHBOARDS: i64 = 100;
 /// Samples of each series in a request, and between the first query of a dashboard and its refresh.
 const LATE_STEPS: u64 = 10;
 /// Programs get small queries in short turns, because the speed of a machine varies by more than they differ.
-const TURNS: usize = 200;
-const QUERIES_PER_TURN: usize = 200;
+const TURNS: usize = 800;
+const QUERIES_PER_TURN: usize = 25;
 
 pub(super) fn measure(bench: &Bench, run: usize, report: &mut Report) -> Result<()> {
     let fleet = bench.fleet(bench.scale.month_targets);
@@ -34,22 +34,19 @@ pub(super) fn measure(bench: &Bench, run: usize, report: &mut Report) -> Result<
             report.note(run, system, Phase::Recent.id(), "CPU of a dashboard's first query", first_ms, Unit::Millis)?;
             report.note(run, system, Phase::Recent.id(), CACHE_HIT, hit_ms / first_ms, Unit::Number)?;
         }
-        all.push((running, Vec::new()));
+        all.push((running.client(), running, 0.0));
     }
     let query = format!("node_load1{{instance=\"{}\"}}", fleet.instance(0));
     for _ in 0..TURNS {
-        for (running, costs_ms) in &mut all {
-            let mut client = running.client();
-            let mut ask = || ask_instant(&mut client, &query, history.end_ms()).map(drop);
-            // This one opens the connection.
-            ask()?;
-            let ((), cpu_ms) = cpu::during(&[&running.process], || (0..QUERIES_PER_TURN).try_for_each(|_| ask()))?;
-            costs_ms.push(cpu_ms * 1e3 / QUERIES_PER_TURN as f64);
+        for (client, running, cpu_ms) in &mut all {
+            let ask = |_| ask_instant(client, &query, history.end_ms()).map(drop);
+            *cpu_ms += cpu::during(&[&running.process], || (0..QUERIES_PER_TURN).try_for_each(ask))?.1;
         }
         all.reverse();
     }
-    for (running, costs_ms) in &all {
-        report.note(run, running.system, Phase::Recent.id(), SMALL_QUERY, median(costs_ms), Unit::Millis)?;
+    for (_, running, cpu_ms) in &all {
+        let cost_ms = cpu_ms * 1e3 / (TURNS * QUERIES_PER_TURN) as f64;
+        report.note(run, running.system, Phase::Recent.id(), SMALL_QUERY, cost_ms, Unit::Millis)?;
     }
     Ok(())
 }
