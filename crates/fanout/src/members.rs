@@ -38,6 +38,8 @@ struct Requests<'a, Q: Request> {
     calls: FuturesUnordered<BoxFuture<'static, Reply<Q::Part>>>,
     /// At the current generation.
     asked: Vec<ReplicaId>,
+    /// The one that was asked to answer for its group.
+    asked_alone: Option<ReplicaId>,
 }
 
 impl<Q: Request> Requests<'_, Q> {
@@ -45,6 +47,9 @@ impl<Q: Request> Requests<'_, Q> {
         for ask in asks {
             let Ask::Replica { to, entry, alone } = ask else { continue };
             self.asked.push(to.clone());
+            if alone {
+                self.asked_alone = Some(to.clone());
+            }
             let call = match self.shared.members.member(&to) {
                 Some(member) => {
                     self.request.send_to_member(&*member, entry, alone).map(move |answer| (to, answer)).boxed()
@@ -83,7 +88,8 @@ pub(crate) async fn query_group<Q: Request>(
     // The reader counts time from the start of the query.
     let mut reader = Reader::new(entry.clone(), request.range(), timing, TimestampMs(0), Rules::ALL);
     let mut parts: Vec<(ReplicaId, Q::Part)> = Vec::new();
-    let mut requests = Requests { shared, request, calls: FuturesUnordered::new(), asked: Vec::new() };
+    let mut requests =
+        Requests { shared, request, calls: FuturesUnordered::new(), asked: Vec::new(), asked_alone: None };
     let mut preferred = shared.preferred(&entry, avoid);
     preferred.sort_by_key(|replica| !request.prefers(replica));
     let is_alone = request.asks_one_replica(shared);
@@ -110,6 +116,7 @@ pub(crate) async fn query_group<Q: Request>(
                             parts.clear();
                             requests.calls = FuturesUnordered::new();
                             requests.asked.clear();
+                            requests.asked_alone = None;
                             requests.send(asks);
                         }
                         None => requests.hedge(&mut reader),
@@ -117,7 +124,7 @@ pub(crate) async fn query_group<Q: Request>(
                 }
                 Ok(((reply, vouched), part)) => {
                     let counts = reader.on_reply(&from, &reply, &vouched);
-                    let is_short = is_alone && !reader.replicas_done();
+                    let is_short = requests.asked_alone.as_ref() == Some(&from) && !reader.replicas_done();
                     if is_short {
                         // Its peers did not vouch for it: it is cut off or far behind. Avoid it for a while, since this
                         // costs a round trip.

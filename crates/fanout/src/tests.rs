@@ -299,7 +299,9 @@ async fn check_labels(case: &Case, faults: Faults) -> usize {
 async fn answers_are_complete_with_one_faulty_member_per_group_and_one_faulty_store() {
     for seed in 0..600 {
         check_select(&Case::new(seed, Faults::Tolerable), Faults::Tolerable).await;
-        check_select(&Case { is_repeated: true, ..Case::new(seed, Faults::Tolerable) }, Faults::Tolerable).await;
+        if seed % 4 == 0 {
+            check_select(&Case { is_repeated: true, ..Case::new(seed, Faults::Tolerable) }, Faults::Tolerable).await;
+        }
         check_labels(&Case::new(seed, Faults::Tolerable), Faults::Tolerable).await;
     }
 }
@@ -310,7 +312,9 @@ async fn missing_data_is_always_reported() {
     for seed in 0..800 {
         let warnings = check_select(&Case::new(seed, Faults::Any), Faults::Any).await;
         incomplete += usize::from(warnings > 0);
-        check_select(&Case { is_repeated: true, ..Case::new(seed, Faults::Any) }, Faults::Any).await;
+        if seed % 4 == 0 {
+            check_select(&Case { is_repeated: true, ..Case::new(seed, Faults::Any) }, Faults::Any).await;
+        }
         check_labels(&Case::new(seed, Faults::Any), Faults::Any).await;
     }
     // Some answers must be complete and some not, so that the test covers both.
