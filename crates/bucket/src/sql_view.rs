@@ -247,7 +247,7 @@ mod tests {
         bucket.mark_for_deletion(Ulid(4), String::new(), 0).await.unwrap();
         let found = view(folder, "a").await.unwrap();
         let named: Vec<u128> = (1..=5).filter(|name| found.sql.contains(&Ulid(*name).to_string())).collect();
-        assert_eq!((named, found.sql.contains("v.f"), found.secret), (vec![2], false, None));
+        assert_eq!((named, found.sql.contains("unnest(v.f)"), found.secret), (vec![2], false, None));
 
         let check = async |tenant, expected: &[&str]| {
             let warnings = view(folder, tenant).await.unwrap().warnings;

@@ -5,6 +5,7 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::Arc;
 
 use block::{BlockMeta, Format};
@@ -124,7 +125,7 @@ impl Compactor {
         }
         let Some(meta) = written? else { return Ok(None) };
         if has_parquet && meta.format() == Format::Prometheus {
-            self.take_room(&inputs, &meta)?;
+            self.take_room(view, &inputs)?;
         }
         if let Some(reason) = failure {
             self.conversions.failed.insert(meta.ulid, reason);
@@ -156,12 +157,11 @@ impl Compactor {
         measured.fold(estimate, u64::max)
     }
 
-    /// Counts the real size of a written block, and removes the block if it does not fit.
-    fn take_room(&mut self, inputs: &[Arc<BlockMeta>], written: &BlockMeta) -> Result<(), Error> {
-        let bytes = |meta: &BlockMeta| {
-            meta.thanos.iter().flat_map(|thanos| &thanos.files).map(|file| file.size_bytes).fold(0, u64::saturating_add)
-        };
-        let growth_bytes = inputs.iter().fold(bytes(written), |left, input| left.saturating_sub(bytes(input)));
+    /// Counts the real size of the block in the scratch folder, and removes the block if it does not fit.
+    fn take_room(&mut self, view: &View, inputs: &[Arc<BlockMeta>]) -> Result<(), Error> {
+        let path = &self.config.scratch;
+        let bytes = folder_bytes(path).map_err(|source| Error::Scratch { path: path.clone(), source })?;
+        let growth_bytes = inputs.iter().fold(bytes, |left, input| left.saturating_sub(view.bytes(input)));
         if let Some(left) = self.conversions.room_bytes.checked_sub(growth_bytes) {
             self.conversions.room_bytes = left;
             return Ok(());
@@ -191,6 +191,17 @@ impl View {
     fn growth(&self, meta: &BlockMeta) -> u64 {
         self.prometheus_bytes(meta).saturating_sub(self.bytes(meta))
     }
+}
+
+/// Includes the files whose size `meta.json` does not list.
+fn folder_bytes(folder: &Path) -> std::io::Result<u64> {
+    let mut bytes = 0;
+    for entry in std::fs::read_dir(folder)? {
+        let entry = entry?;
+        let found = entry.metadata()?;
+        bytes += if found.is_dir() { folder_bytes(&entry.path())? } else { found.len() };
+    }
+    Ok(bytes)
 }
 
 /// Why a Parquet block has failed the check of its merge, if it has.

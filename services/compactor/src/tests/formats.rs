@@ -245,7 +245,7 @@ async fn the_way_back_stops_before_the_size_of_the_retention_deletes_history() {
 async fn a_block_that_grows_more_than_estimated_does_not_reach_the_bucket() {
     let mut place = Place::new();
     place.now.store(2000 * HOUR, Ordering::SeqCst);
-    // Enough samples to outweigh the footers of Parquet files.
+    // Enough blocks that the merged one is larger in Prometheus' format, if only by its `meta.json`.
     for hour in (0..192).step_by(2) {
         place.put(cut(hour, 0)).await;
     }
