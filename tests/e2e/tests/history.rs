@@ -80,8 +80,9 @@ fn wait_until_closed(server: &mut Server, oldest_ms: i64, window_ms: i64) -> Res
     let closed = wait::until("blocks of all closed ranges", CLOSE_TIMEOUT, || {
         server.process.ensure_running()?;
         seen = blocks(&server.setup.data())?;
-        // A range is closed five minutes after the window, and the server checks every half minute.
-        let goal = (now_ms() - window_ms - 6 * 60_000) / BLOCK_MS * BLOCK_MS;
+        // A range is closed five minutes after the window, and the server checks every half minute. One that is about
+        // to be closed counts too, so that it does not appear while the test looks at the blocks.
+        let goal = (now_ms() - window_ms - 270_000) / BLOCK_MS * BLOCK_MS;
         let starts = (oldest_ms / BLOCK_MS * BLOCK_MS..goal).step_by(BLOCK_MS as usize);
         let covered = |start: i64| seen.iter().any(|block| block.mint < start + BLOCK_MS && block.maxt > start);
         let complete = starts.clone().all(covered);
@@ -306,7 +307,8 @@ fn deleted_series_are_gone_from_answers_for_good_and_a_snapshot_has_all_blocks()
     let folder = tempfile::tempdir()?;
     let mut setup = Setup::narthex(folder.path())?.with_config(LONG_WINDOW).with_flag("--web.enable-admin-api");
     let until_ms = now_ms() - 60_000;
-    let from_ms = until_ms - 9 * HOUR_MS;
+    // It has three closed ranges at any time of day.
+    let from_ms = until_ms - 19 * HOUR_MS / 2;
     let series = history(&mut random, 6, from_ms, until_ms);
     let mut server = setup.start()?;
     write::push_in_slices(&mut server.client, &series, 4 * HOUR_MS)?;
