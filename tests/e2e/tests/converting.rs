@@ -63,7 +63,7 @@ fn queries_and_exports_are_the_same_from_both_formats() -> Result<()> {
         }
     }
     let url = format!("--url=http://{}", parquet.setup.address());
-    tool(folder, &format!("export {url} --format=blocks exported"))?;
+    tool(folder, &format!("export {url} --start=-7d --format=blocks exported"))?;
     let lines = |name: &str| -> Result<Vec<String>> {
         let mut lines: Vec<String> = tool(folder, &format!("tsdb dump {name}"))?.lines().map(str::to_owned).collect();
         lines.retain(|line| line.contains("\"requests\"") || line.contains("\"ratio\""));
