@@ -264,7 +264,8 @@ fn a_cluster_enables_the_feature_for_the_flag_and_answers_the_same_from_parquet_
     // It lists the bucket when it starts.
     cluster.stop(&store)?;
     cluster.start(&store)?;
-    until_block(&mut client, 2, SAMPLES)?;
+    let blocks = fs::read_dir(cluster.bucket())?.flatten().filter(|block| block.path().join("meta.json").exists());
+    ensure!(blocks.count() == 1, "the answers must come from the Parquet block");
     wait::until_ok("the same answers", PATIENCE, || {
         let found = answers(&mut client, &window)?;
         ensure!(found == expected, "{found}");
