@@ -559,7 +559,7 @@ fn any_move() -> impl Strategy<Value = Move> {
     prop_oneof![
         4 => any_command().prop_map(Move::Command),
         4 => (0..3_usize, 0..7_usize).prop_map(|(place, node)| Move::Replace(place, node)),
-        1 => (0..3_usize, 0..3_usize, 0..7_usize).prop_map(|(from, place, node)| Move::Recover(from, place, node)),
+        3 => (0..3_usize, 0..3_usize, 0..7_usize).prop_map(|(from, place, node)| Move::Recover(from, place, node)),
         2 => (0..3_usize).prop_map(Move::Fill),
         1 => (0..3_usize, 0..7_usize).prop_map(|(place, node)| Move::Learn(place, node)),
         2 => (0..7_usize).prop_map(Move::Renew),
