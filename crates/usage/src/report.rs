@@ -307,8 +307,10 @@ impl Report {
 
 /// How many series remain without these labels.
 fn count_without(series: &[Labels], names: &[&str]) -> usize {
+    let mut names = names.to_vec();
+    names.sort_unstable();
     let hasher = RandomState::new();
-    series.iter().map(|labels| hasher.hash_one(labels.without(names).as_packed())).collect::<HashSet<_>>().len()
+    series.iter().map(|labels| hasher.hash_one(labels.without(&names).as_packed())).collect::<HashSet<_>>().len()
 }
 
 fn reason_text(reason: Reason) -> &'static str {

@@ -54,6 +54,16 @@ fn metrics_are_sorted_by_what_they_could_save() {
 }
 
 #[test]
+fn a_sum_over_several_labels_saves_the_series_of_all_of_them() {
+    let table = began_at(1);
+    query(&table, "a", "sum(hits_total)", 10);
+    let report = report(&table);
+    let hits = metric(&report, "hits_total");
+    assert!(hits.lines[0].yaml.contains("sum without (user, path)"));
+    assert_eq!((hits.saved_series, hits.saved_bytes), (5, 500));
+}
+
+#[test]
 fn a_pattern_counts_for_its_metrics_and_a_selector_without_a_name_for_none() {
     let table = began_at(1);
     query(&table, "a", "{__name__=~'node_t.*'} or {job='j'}", 10);
