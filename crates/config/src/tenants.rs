@@ -167,6 +167,13 @@ impl TenantsFile {
         self.tenants.values().flat_map(|tenant| tenant.retention_by_series.iter()).filter_map(describe).collect()
     }
 
+    /// The default tenant's `retention`, if it has no effect for lack of `enabled`. `retention_by_series` beside it has
+    /// one, so this is easily overlooked.
+    pub fn ignored_retention(&self) -> Option<DurationMs> {
+        let default_tenant = self.tenants.get(&TenantId::anonymous())?;
+        default_tenant.limits.retention.filter(|_| !self.enabled && !self.switched_off)
+    }
+
     /// What requests, responses and messages call a stored tenant.
     pub fn name<'a>(&'a self, tenant: &'a TenantId) -> &'a str {
         self.default_tenant.as_ref().filter(|_| tenant.is_anonymous()).unwrap_or(tenant).as_str()

@@ -78,5 +78,18 @@ fn problems(access: &Access) -> Vec<Problem> {
         let subject = format!("retention_by_series in line {line}");
         Problem::warning("NarthexSettingWithoutEffect", subject, description, "Move the narrower entry up.")
     });
-    [rejected, missing, waiting, still_on, ignored].into_iter().flatten().chain(misplaced).chain(hidden).collect()
+    let retention = file.ignored_retention().map(|retention| {
+        let description = format!(
+            "In the tenants file, `retention: {retention}` has no effect without `enabled: true`. Blocks expire by the \
+             retention of the process or cluster."
+        );
+        let advice = "Set --storage.tsdb.retention.time instead, or enable tenants.";
+        Problem::warning("NarthexSettingWithoutEffect", "retention in the tenants file", description, advice)
+    });
+    [rejected, missing, waiting, still_on, ignored, retention]
+        .into_iter()
+        .flatten()
+        .chain(misplaced)
+        .chain(hidden)
+        .collect()
 }

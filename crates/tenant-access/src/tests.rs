@@ -249,6 +249,13 @@ async fn retention_by_series_asks_for_its_feature_and_a_hidden_entry_is_a_proble
 }
 
 #[tokio::test]
+async fn a_retention_without_enabled_is_a_problem() {
+    let process = Process::new(Some("defaults: {retention: 1y}"), map(&[]));
+    assert_eq!(process.problems(), ["NarthexSettingWithoutEffect"]);
+    assert!(Process::on("defaults: {retention: 1y}").problems().is_empty());
+}
+
+#[tokio::test]
 async fn named_tenants_wait_for_the_cluster_map() {
     let process = Process::new(Some(&file("defaults: {ha_pairs: {enabled: true}}")), map(&[]));
     assert_eq!(process.access.report().wanted.to_string(), "tenants, ha-pairs");

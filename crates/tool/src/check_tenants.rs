@@ -46,6 +46,9 @@ fn warnings(file: &TenantsFile) -> Vec<String> {
     if !file.enabled && (file.tenants.len() > 1 || has_access_rules) {
         warnings.push("without `enabled: true`, tenants, tokens and limits have no effect".to_owned());
     }
+    if let Some(retention) = file.ignored_retention() {
+        warnings.push(format!("without `enabled: true`, `retention: {retention}` has no effect"));
+    }
     if file.trust_header && file.tenants.values().any(|tenant| !tenant.tokens.is_empty()) {
         warnings.push("with `trust_header: true`, X-Scope-OrgID gives all rights without a token".to_owned());
     }
