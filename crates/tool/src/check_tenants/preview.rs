@@ -41,6 +41,7 @@ pub(super) fn run(file: &TenantsFile, server: &Connection, console: &mut Console
     // By line and selector. An entry of `defaults` is in use if any tenant uses it.
     let mut is_unused = BTreeMap::new();
     let mut removes = false;
+    let mut stored_blocks = 0;
     for tenant in file.tenants.keys() {
         let Some(entries) = file.retention_by_series(tenant) else { continue };
         let name = file.name(tenant);
@@ -48,6 +49,7 @@ pub(super) fn run(file: &TenantsFile, server: &Connection, console: &mut Console
             Ok(preview) => preview,
             Err(e) => return console.fail(format!("  FAILED: preview for tenant {name}: {}", storage::chain(&e))),
         };
+        stored_blocks += preview.stored_blocks;
         if preview.blocks + preview.uncounted_blocks > 0 {
             removes = true;
             writeln!(console.out, "  Tenant {name} keeps less, a day after the reload. {}", preview.text)?;
@@ -59,7 +61,7 @@ pub(super) fn run(file: &TenantsFile, server: &Connection, console: &mut Console
         }
     }
     if !removes {
-        writeln!(console.out, "  No stored series is removed by this file that would stay without it.")?;
+        writeln!(console.out, "  {}", nothing_removed(stored_blocks))?;
     }
     for ((line, selector), _) in is_unused.into_iter().filter(|(_, is_unused)| *is_unused) {
         writeln!(
@@ -68,6 +70,14 @@ pub(super) fn run(file: &TenantsFile, server: &Connection, console: &mut Console
         )?;
     }
     Ok(Outcome::Good)
+}
+
+/// The server looks only one day ahead, and only at the blocks of its last round.
+fn nothing_removed(stored_blocks: usize) -> &'static str {
+    match stored_blocks {
+        0 => "The server has listed no blocks, so nothing was compared. After an import, ask again in a minute.",
+        _ => "This file removes nothing more a day after the reload. A shorter retention may remove series later.",
+    }
 }
 
 fn ask(
@@ -84,4 +94,15 @@ fn ask(
     });
     let answer = server.post_json("/api/v1/status/retention", &proposal)?.read(ANSWER_BYTES_MAX)?;
     Ok(serde_json::from_slice::<Answer>(&answer)?.data)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_answer_without_blocks_is_no_all_clear() {
+        assert!(nothing_removed(0).contains("nothing was compared"));
+        assert!(nothing_removed(1).contains("a day after the reload"));
+    }
 }
