@@ -306,7 +306,9 @@ fn prepare(
     });
     // Replicas stay separate series with equal labels, so that Thanos can choose between them.
     if !request.without_labels.is_empty() {
-        found.iter_mut().for_each(|series| series.labels = series.labels.without(&request.without_labels));
+        let mut names = request.without_labels.clone();
+        names.sort_unstable();
+        found.iter_mut().for_each(|series| series.labels = series.labels.without(&names));
         model::sort_by_labels(&mut found, |series| &series.labels);
     }
     if request.limit > 0 {

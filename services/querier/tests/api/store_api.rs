@@ -82,7 +82,7 @@ async fn series_get_the_announced_labels_lose_the_replica_labels_and_are_then_so
     assert_eq!(call(&router, &Request { limit: 1, skip_chunks: true, ..all.clone() }).await, ["a=1 site=eu z=b"]);
     let range = TimeRange::new(TimestampMs(20_000), TimestampMs(20_001));
     assert_eq!(call(&router, &Request { range, ..all.clone() }).await, ["a=3 site=eu z=b 20-20"]);
-    let without = Request { without_labels: vec!["a".to_owned(), "site".to_owned()], ..all };
+    let without = Request { without_labels: vec!["site".to_owned(), "a".to_owned()], ..all };
     assert_eq!(call(&router, &without).await, ["z=aa 0-0", "z=b 0-10", "z=b 0-0 20-20"]);
     assert!(call(&router, &request(Method::Series, &[("site", "old")])).await.is_empty());
 }
