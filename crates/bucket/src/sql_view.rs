@@ -3,7 +3,7 @@
 //! The view lists its files. A pattern would mix tenants, and count samples twice while merged blocks wait for their
 //! deletion.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use block::{BlockFile, BlockMeta, Format, PageKind, ReadError};
@@ -59,6 +59,7 @@ impl SqlView {
     pub async fn of(
         place: &Path,
         tenant: &TenantId,
+        now: TimestampMs,
         variable: &dyn Fn(&str) -> Option<String>,
     ) -> Result<SqlView, SqlViewError> {
         let (bucket, location) = open(place, variable)?;
@@ -75,12 +76,11 @@ impl SqlView {
             "the view lacks native histograms and samples with start timestamps",
             parquet.iter().copied().filter(has_chunks).collect(),
         );
-        let deletions = deletions_by_cluster(&bucket).await?;
-        let has_deleted = |meta: &&BlockMeta| {
-            meta.stats.num_tombstones > 0 || deletions.values().flatten().any(|deleted| is_open(deleted, meta))
-        };
+        let (deletions, current) = listed_deletions(&bucket, now).await?;
+        let has_deleted =
+            |meta: &&BlockMeta| meta.stats.num_tombstones > 0 || deletions.iter().any(|deleted| is_open(deleted, meta));
         warn("the view may show deleted samples", parquet.iter().copied().filter(has_deleted).collect());
-        let is_unknown = |meta: &&BlockMeta| written_by(meta).is_none_or(|cluster| !deletions.contains_key(cluster));
+        let is_unknown = |meta: &&BlockMeta| written_by(meta).is_none_or(|cluster| !current.contains(cluster));
         warn(
             "the bucket does not list the deletions in force, so the view may show samples that were just deleted",
             parquet.iter().copied().filter(is_unknown).collect(),
@@ -177,17 +177,22 @@ fn quoted(text: &str) -> String {
     format!("'{}'", text.replace('\'', "''"))
 }
 
-/// Of the clusters that keep their state in the bucket.
-async fn deletions_by_cluster(bucket: &Bucket) -> Result<BTreeMap<String, Vec<DeletedRange>>, Error> {
+/// The deletions of the clusters that keep their state in the bucket, and the clusters whose list is current. A cluster
+/// without a running compactor takes deletions, but does not list them.
+async fn listed_deletions(bucket: &Bucket, now: TimestampMs) -> Result<(Vec<DeletedRange>, BTreeSet<String>), Error> {
     let clusters: BTreeSet<String> = bucket.folders_in("closed").await?;
-    let mut deletions = BTreeMap::new();
+    let mut deletions = Vec::new();
+    let mut current = BTreeSet::new();
     for cluster in clusters {
         if let Some(state) = bucket.state(&cluster).await? {
             let parsed = state.deletions.iter().filter_map(|stored| DeletedRange::parse(&stored.deletion()?));
-            deletions.insert(cluster, parsed.collect());
+            deletions.extend(parsed);
+            if state.is_fresh(now) {
+                current.insert(cluster);
+            }
         }
     }
-    Ok(deletions)
+    Ok((deletions, current))
 }
 
 /// Whether a block may still have samples of a deletion.
@@ -231,7 +236,7 @@ mod tests {
     }
 
     async fn view(place: &Path, tenant: &str) -> Result<SqlView, SqlViewError> {
-        SqlView::of(place, &TenantId::new(tenant).unwrap(), &|_| None).await
+        SqlView::of(place, &TenantId::new(tenant).unwrap(), TimestampMs(0), &|_| None).await
     }
 
     #[tokio::test]
@@ -271,6 +276,9 @@ mod tests {
             .unwrap();
         check("a", &["Prometheus' format", "native histograms", "may show deleted samples"]).await;
         check("b", &[]).await;
+        let later = TimestampMs(0) + ClusterState::FRESH_FOR;
+        let stale = SqlView::of(folder, &TenantId::new("b").unwrap(), later, &|_| None).await.unwrap().warnings;
+        assert!(stale.len() == 1 && stale[0].contains("does not list the deletions"), "{stale:?}");
         assert!(matches!(view(folder, "c").await, Err(SqlViewError::NoFiles { blocks: 0, .. })));
     }
 

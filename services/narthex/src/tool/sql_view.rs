@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use bucket::SqlView;
 use clap::Args;
 use model::TenantId;
+use server::clock;
 
 use super::backup::tenant;
 use crate::{environment, startup};
@@ -23,7 +24,7 @@ pub(super) struct SqlViewFlags {
 impl SqlViewFlags {
     pub(super) fn run(&self) -> anyhow::Result<()> {
         startup::block_on(async {
-            let view = SqlView::of(&self.bucket, &self.tenant, &environment::variable).await?;
+            let view = SqlView::of(&self.bucket, &self.tenant, clock::now(), &environment::variable).await?;
             for warning in &view.warnings {
                 writeln!(io::stderr(), "WARNING: {warning}")?;
             }
