@@ -210,7 +210,7 @@ async fn duplicates_and_samples_out_of_bounds_are_ignored() {
 async fn a_dropped_label_that_tells_series_apart_is_a_problem_with_the_metric() {
     let at = server::clock::now().0;
     let harmless = format!("one{{id=\"1\"}} 1\ntwice{{id=\"1\"}} 1 {at}\ntwice{{id=\"1\"}} 2 {}\n", at + 1);
-    let (server, exposition) = changing(Reply::text(&format!("{harmless}later{{id=\"1\"}} 1 {at}\n"))).await;
+    let (server, exposition) = changing(Reply::text(format!("{harmless}later{{id=\"1\"}} 1 {at}\n"))).await;
     let rules = "    metric_relabel_configs: [{action: labeldrop, regex: id}]\n";
     let fixture = ScraperFixture::start(&job(rules, &[&server.address])).await;
     let mixed = || {
