@@ -19,6 +19,7 @@ e2e global_view::narthex_over_a_pair_with_sidecars_equals_one_prometheus_with_al
 e2e global_view::prometheus_and_narthex_read_each_other_by_remote_read
 e2e history::thanos_finds_no_fault_in_blocks_of_all_lengths
 e2e migration::at_each_step_of_the_guide_answers_are_true_or_warn_and_no_alert_resolves
+e2e parquet::the_compactor_of_thanos_deletes_no_parquet_block
 '
 
 summarize() {
