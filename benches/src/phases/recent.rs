@@ -10,6 +10,7 @@ use crate::report::{Report, Unit};
 use crate::system::Purpose;
 
 pub(crate) const CACHE_HIT: &str = "CPU of a hit of the result cache, to the first query";
+const REPEAT: &str = "CPU of a hit without new steps, to the first query";
 pub(crate) const SMALL_QUERY: &str = "CPU of 1,000 queries for one series";
 
 /// Selects 100 series of each target.
@@ -29,10 +30,12 @@ pub(super) fn measure(bench: &Bench, run: usize, report: &mut Report) -> Result<
         eprintln!("{}: {}", Phase::Recent.id(), system.title());
         let running = Running::start(bench, system, &fleet, &Purpose::default())?;
         let costs = dashboards(bench, &running, history);
-        if let Some((first_ms, hit_ms)) = report.attempt(&format!("recent: dashboards of {}", system.kind.id()), costs)
+        if let Some([first_ms, hit_ms, repeat_ms]) =
+            report.attempt(&format!("recent: dashboards of {}", system.kind.id()), costs)
         {
             report.note(run, system, Phase::Recent.id(), "CPU of a dashboard's first query", first_ms, Unit::Millis)?;
             report.note(run, system, Phase::Recent.id(), CACHE_HIT, hit_ms / first_ms, Unit::Number)?;
+            report.note(run, system, Phase::Recent.id(), REPEAT, repeat_ms / first_ms, Unit::Number)?;
         }
         all.push((running.client(), running, 0.0));
     }
@@ -51,13 +54,16 @@ pub(super) fn measure(bench: &Bench, run: usize, report: &mut Report) -> Result<
     Ok(())
 }
 
-/// Writes the history. Returns the CPU in milliseconds of a dashboard's first query, and of its refresh two steps later.
-fn dashboards(bench: &Bench, running: &Running<'_>, history: History) -> Result<(f64, f64)> {
+/// Writes the history. Returns the CPU in milliseconds of a dashboard's first query, of its refresh two steps later, and
+/// of that refresh again.
+fn dashboards(bench: &Bench, running: &Running<'_>, history: History) -> Result<[f64; 3]> {
     let (early, late) = history.split_steps(history.steps - LATE_STEPS);
     let mut client = running.client();
-    let mut write_and_ask = |new: History, shown: History, skipped_steps: i64| {
+    let write = |new: History| {
         bench.send(&running.address, bench.scale.month_targets, new, LATE_STEPS as usize)?;
-        running.process.settle(SETTLE_TIME_MAX)?;
+        running.process.settle(SETTLE_TIME_MAX)
+    };
+    let mut ask = |shown: History, skipped_steps: i64| {
         // Each dashboard has other steps, so it has an entry of its own in the result cache.
         let dashboard = |n| Query::over(AGGREGATION, shown).later(n).without_first_steps(skipped_steps);
         let mut queries: Vec<Query> = (0..DASHBOARDS).map(dashboard).collect();
@@ -65,5 +71,8 @@ fn dashboards(bench: &Bench, running: &Running<'_>, history: History) -> Result<
         let ask_all = || queries.iter_mut().try_for_each(|query| query.ask(&mut client, Mode::Cached));
         anyhow::Ok(cpu::during(&[&running.process], ask_all)?.1 / DASHBOARDS as f64)
     };
-    Ok((write_and_ask(early, early, 0)?, write_and_ask(late, history, 2)?))
+    write(early)?;
+    let first_ms = ask(early, 0)?;
+    write(late)?;
+    Ok([first_ms, ask(history, 2)?, ask(history, 2)?])
 }

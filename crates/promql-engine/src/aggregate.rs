@@ -22,7 +22,7 @@ use std::cmp::Ordering;
 use promql::ast::{AggregateOp, Pos};
 
 use super::annotations::Annotations;
-use super::column::{ABSENT, NORMAL_NAN, is_absent};
+use super::column::{ABSENT, Grid, NORMAL_NAN, is_absent};
 use super::error::QueryError;
 use super::hists::{Hists, View};
 use super::limits::{Tally, Ticker, column_cost};
@@ -337,6 +337,7 @@ struct Totals {
 pub(crate) struct Aggregator {
     op: AggregateOp,
     n: usize,
+    step_ms: i64,
     delayed: bool,
     /// All rows, as long as they are few, and their cost in the sample budget.
     kept: Option<Vec<Row>>,
@@ -353,10 +354,11 @@ pub(crate) struct Aggregator {
 }
 
 impl Aggregator {
-    pub(crate) fn new(op: AggregateOp, groups: &Groups, pos: Pos, delayed: bool, n: usize) -> Aggregator {
+    pub(crate) fn new(op: AggregateOp, groups: &Groups, pos: Pos, delayed: bool, grid: Grid) -> Aggregator {
         Aggregator {
             op,
-            n,
+            n: grid.count,
+            step_ms: grid.step,
             delayed,
             kept: Some(Vec::new()),
             kept_held: 0,
@@ -385,7 +387,7 @@ impl Aggregator {
         };
         kept.push(Row { key: key.clone(), values: column.values.into(), hists: column.hists.clone() });
         let held = self.n + column.hists.weight();
-        let values = kept.len() * self.n;
+        let values = kept.len().saturating_mul(self.n + tally.budget.cached_steps(self.step_ms));
         self.kept_held += held;
         tally.budget.hold_row(&key.labels)?;
         tally.hold(held)?;

@@ -129,6 +129,9 @@ pub struct QueryParams {
     /// The steps are a part of a step-local query. [`QueryError::TypesVary`] then ends the query, because the next plan
     /// may not be step-local.
     pub is_part: bool,
+    /// Length of the steps before `start` that the caller has cached. Aggregations sort their rows only if they would for
+    /// all steps.
+    pub cached: DurationMs,
     /// The query's part of the memory that all queries share.
     pub memory: Reservation,
     /// Cancels the query.
@@ -161,6 +164,7 @@ impl QueryParams {
             is_divisible: false,
             names_functions: false,
             is_part: false,
+            cached: DurationMs::ZERO,
             memory: Reservation::default(),
             interrupt: Interrupt::default(),
             text: Arc::from(""),
@@ -232,7 +236,7 @@ pub fn is_quick_to_plan(expr: &Expr, params: &QueryParams) -> bool {
 /// Plans `expr`. Fails if the expression cannot be evaluated whatever the data is.
 pub fn plan(expr: &Expr, params: QueryParams) -> Result<Plan, QueryError> {
     let planned = plan::plan(expr, &params)?;
-    let budget = Budget::new(&params.limits, params.memory.clone());
+    let budget = Budget::new(&params);
     Ok(Plan { state: Arc::new(PlanState { params, planned, budget }) })
 }
 

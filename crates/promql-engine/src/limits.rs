@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use model::Labels;
 use storage::Series;
 
-use super::Reservation;
 use super::error::QueryError;
+use super::{QueryParams, Reservation};
 
 /// Most values that an aggregation keeps to add them in order, see [`Budget::kept_values_max`].
 pub(crate) const KEPT_VALUES_MAX: usize = 4096;
@@ -165,11 +165,12 @@ pub(crate) struct Budget {
     /// Of all rows that were kept and all buffers of subqueries, also if they are gone.
     other_bytes: AtomicU64,
     limits: Limits,
+    cached_ms: i64,
     memory: Reservation,
 }
 
 impl Budget {
-    pub(crate) fn new(limits: &Limits, memory: Reservation) -> Budget {
+    pub(crate) fn new(params: &QueryParams) -> Budget {
         let zero = || AtomicU64::new(0);
         Budget {
             held: zero(),
@@ -177,8 +178,9 @@ impl Budget {
             series: zero(),
             chunk_bytes: zero(),
             other_bytes: zero(),
-            limits: *limits,
-            memory,
+            limits: params.limits,
+            cached_ms: params.cached.0,
+            memory: params.memory.clone(),
         }
     }
 
@@ -271,6 +273,11 @@ impl Budget {
             return 0;
         }
         usize::try_from(self.limits.samples_max / 8).map_or(KEPT_VALUES_MAX, |max| max.min(KEPT_VALUES_MAX))
+    }
+
+    /// The number of steps of `step_ms` in [`QueryParams::cached`].
+    pub(crate) fn cached_steps(&self, step_ms: i64) -> usize {
+        usize::try_from(self.cached_ms / step_ms).unwrap_or(0)
     }
 
     pub(crate) fn peak(&self) -> u64 {

@@ -72,7 +72,7 @@ impl Sink {
                 State::Points { spec: *spec, extension: *extension, series: Vec::new() }
             }
             SinkSpec::Aggregate { op, groups, pos, .. } => {
-                State::Aggregate(Aggregator::new(*op, groups, *pos, delayed, n))
+                State::Aggregate(Aggregator::new(*op, groups, *pos, delayed, grid))
             }
             SinkSpec::TopK { op, groups, k, pos } => State::TopK(TopK::new(*op, *pos, groups, k, delayed, n)),
             SinkSpec::CountValues { groups, label } => State::CountValues(CountValues::new(groups, label, delayed, n)),

@@ -257,10 +257,11 @@ impl Run<'_> {
         if reused == 0 {
             return Ok(Err(Reuse::Changed));
         }
-        let cut = self.params.start + DurationMs(reused * self.params.step.0);
+        let cached = DurationMs(reused * self.params.step.0);
+        let cut = self.params.start + cached;
         let has_new_steps = cut <= self.params.end;
         let later = if has_new_steps {
-            self.run(QueryParams { start: cut, is_part: true, ..self.params.clone() }).await
+            self.run(QueryParams { start: cut, is_part: true, cached, ..self.params.clone() }).await
         } else {
             Ok(self.without_steps(&entry))
         };

@@ -388,3 +388,18 @@ async fn the_cache_stays_within_its_size() {
     assert!((8000..=16_000).contains(&value("_cache_bytes")), "{page}");
     assert!(value("_cache_evictions_total") > 20, "{page}");
 }
+
+#[tokio::test]
+async fn a_refresh_keeps_the_rows_of_a_sum_only_if_the_whole_query_does() {
+    for (series, are_kept) in [(90, true), (900, false)] {
+        let dashboard = Dashboard::new(ALL_QUERIES);
+        (0..series).for_each(|n| dashboard.write(&format!("x{{a='{n}'}}"), 55..103));
+        dashboard.refresh("sum(x)", 100).await;
+        let expr = parse_expr("sum(x)", &ParseOptions::ALL).unwrap();
+        let params = dashboard.params("sum(x)", 102);
+        let query = Query { tenant: &TenantId::anonymous(), expr: &expr, params, timeout: Duration::from_secs(600) };
+        let (refreshed, reuse) = dashboard.cache.evaluate(&dashboard.evaluator, query).await.unwrap();
+        assert_eq!(reuse, Reuse::Steps(39));
+        assert_eq!(refreshed.result.stats.held_samples >= 2 * series, are_kept, "{:?}", refreshed.result.stats);
+    }
+}
