@@ -62,7 +62,7 @@ fn stored_entries(list: &[SeriesRetention]) -> Vec<RetentionEntry> {
     list.iter().map(stored).collect()
 }
 
-fn for_all(retention_ms: u64) -> Vec<RetentionEntry> {
+pub(crate) fn for_all(retention_ms: u64) -> Vec<RetentionEntry> {
     vec![RetentionEntry { selector: String::new(), retention_ms }]
 }
 

@@ -17,7 +17,7 @@ use crate::census::{Censuses, Change};
 use crate::compactor::View;
 use crate::retention::{Ages, Times};
 use crate::schedule::{Schedule, age};
-use crate::{Compactor, Error, grace};
+use crate::{Compactor, Error, ExpiryScope, grace};
 
 /// Time for which a step of a round opens blocks to count their series. The next round continues.
 pub(crate) const COUNTING_TIME: Duration = Duration::from_secs(60);
@@ -74,10 +74,11 @@ impl Compactor {
     /// Determines the lists in force, and puts them into `view`. Returns `ages`, unless nothing may expire.
     pub(crate) async fn follow_series(&mut self, view: &mut View, ages: Ages) -> Result<Ages, Error> {
         let is_wanted = view.policy.expires_series || view.tenants.has_retention_by_series();
-        if self.series.is_unused && !is_wanted {
+        if self.series.is_unused && !is_wanted && self.predecessors(view).is_empty() {
             return Ok(ages);
         }
-        let before = self.read_lists(&view.tenants).await?;
+        let mut before = self.read_lists(&view.tenants).await?;
+        let predecessors = self.inherit_lists(view, &mut before).await?;
         self.series.is_unused = before.tenants.is_empty() && !is_wanted;
         // After a start, tenants are unknown for a moment. That must not start the day of grace anew.
         let is_unknown = matches!(ages, Ages::Unknown);
@@ -89,6 +90,7 @@ impl Compactor {
         let times = Times { settled: view.now, latest: view.now.max((self.config.wall_clock)()) };
         let lists = grace::follow(&before, file, &view.policy, &ages, times);
         self.write_lists(&before, &lists).await;
+        self.clear_inherited_lists(&predecessors).await;
         if file.tenants.is_empty() {
             view.series.lacks_file = !is_unknown;
             return Ok(Ages::Unknown);
@@ -116,12 +118,57 @@ impl Compactor {
         if let Some(unwritten) = &self.series.unwritten {
             return Ok(unwritten.clone());
         }
-        match self.bucket().series_retentions(&self.config.cluster).await {
+        self.read_lists_of(&self.config.cluster, file).await
+    }
+
+    async fn read_lists_of(&self, cluster: &str, file: &TenantsFile) -> Result<SeriesRetentions, Error> {
+        match self.bucket().series_retentions(cluster).await {
             Err(e @ bucket::Error::Json { .. }) => {
                 warn!(error = chain(&e), "retention_by_series takes effect anew after a day");
                 Ok(grace::unknown(file))
             }
             read => Ok(read?.unwrap_or_default()),
+        }
+    }
+
+    /// The other clusters whose blocks this one deletes.
+    fn predecessors(&self, view: &View) -> BTreeSet<String> {
+        let own = self.config.cluster.as_str();
+        // `clusters` is empty after an error, so the blocks are asked, too.
+        let writers = view.metas.values().filter_map(|meta| bucket::written_by(meta));
+        let all = self.clusters.iter().map(|(cluster, _)| cluster).chain(writers).filter(|cluster| *cluster != own);
+        let is_taken_over =
+            |cluster: &&str| view.policy.expiring == ExpiryScope::All || self.clusters.is_owner(own, cluster);
+        all.filter(is_taken_over).map(str::to_owned).collect()
+    }
+
+    /// A tenant that had a list in an earlier cluster counts as having kept all series for ever, so the day of grace
+    /// applies. Returns the clusters that had lists.
+    async fn inherit_lists(&mut self, view: &View, own: &mut SeriesRetentions) -> Result<Vec<String>, Error> {
+        let mut with_lists = Vec::new();
+        for cluster in self.predecessors(view) {
+            let inherited = self.read_lists_of(&cluster, &view.tenants).await?;
+            if inherited.tenants.is_empty() {
+                continue;
+            }
+            for tenant in inherited.tenants.into_keys() {
+                own.tenants.entry(tenant).or_default().current = grace::for_all(0);
+            }
+            self.series.unwritten = Some(own.clone());
+            with_lists.push(cluster);
+        }
+        Ok(with_lists)
+    }
+
+    /// Lists are inherited in each round until they are cleared. That must wait until this cluster's are written.
+    async fn clear_inherited_lists(&self, clusters: &[String]) {
+        if self.series.unwritten.is_some() {
+            return;
+        }
+        for cluster in clusters {
+            if let Err(e) = self.bucket().set_series_retentions(cluster, &SeriesRetentions::default()).await {
+                warn!(cluster, error = chain(&e), "take over retention_by_series failed, and is tried again");
+            }
         }
     }
 

@@ -128,6 +128,35 @@ async fn a_compactor_without_the_file_deletes_nothing_by_age_once_the_feature_is
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_new_cluster_without_the_file_deletes_nothing_by_age_if_an_earlier_one_had_a_list() {
+    for expiring in [ExpiryScope::All, ExpiryScope::OwnCluster] {
+        let mut place = Place::new();
+        for age in ALL[0] {
+            place.put(Cut { cluster: "lost", ..cut((32 - age) * 24, 0) }).await;
+        }
+        place.now.store(32 * DAY + 2 * HOUR, Ordering::SeqCst);
+        let lists = r#"{"tenants": {"anonymous": {"current": [{"match": "m", "retention_ms": 0}]}}}"#;
+        place.objects.put(&Key::from("closed/lost/retention-by-series.json"), lists.into()).await.unwrap();
+        let policy = Policy { expiring, expires_series: false, expired_delay: DurationMs::ZERO, ..ten_days() };
+        let (mut running, _) = place.compactor(place.bucket(), "a", policy);
+        running.run_round().await.unwrap();
+        if expiring == ExpiryScope::OwnCluster {
+            let cluster = CLUSTER.to_owned();
+            let adoption =
+                bucket::Adoption { cluster, time: 0, state_written: None, has_deletions: true, has_rule_groups: true };
+            place.bucket().set_adoption("lost", &adoption).await.unwrap();
+            running.run_round().await.unwrap();
+        }
+        let (problems, _) = place.follow(100, TenantsFile::default(), policy).await;
+        assert_eq!(names(&problems), ["NarthexRetentionSuspended"]);
+        place.follow(0, file(&[]), policy).await;
+        assert_eq!(place.ages().await, ALL);
+        place.follow(24, file(&[]), policy).await;
+        assert_eq!(place.ages().await, [[0, 4], [0, 4]]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_damaged_note_of_the_lists_starts_the_day_again() {
     let place = Place::with_month().await;
     let key = Key::from(format!("closed/{CLUSTER}/retention-by-series.json"));
