@@ -2,6 +2,8 @@
 //!
 //! A list holds from the moment it is seen until a day after it was replaced, and a series is kept as long as any list
 //! says. So a longer retention takes effect at once and a shorter one after a day, whatever change has caused it.
+//!
+//! A stored list ends with the retention of the other series. So lowering that of the process is a change of the list.
 
 use std::collections::BTreeSet;
 
@@ -16,12 +18,13 @@ use crate::retention::{Ages, SHORTENING_DELAY, Times};
 /// Earlier lists of one tenant. Beyond it, all series are kept for ever until the last of them ends.
 const EARLIER_MAX: usize = 16;
 
-/// What follows `before` if `file` is in force.
+/// What follows `before` if `file` is in force. `with_blocks` are the tenants that have blocks that can expire.
 pub(crate) fn follow(
     before: &SeriesRetentions,
     file: &TenantsFile,
     policy: &Policy,
     ages: &Ages,
+    with_blocks: &BTreeSet<&str>,
     times: Times,
 ) -> SeriesRetentions {
     let mut names: BTreeSet<&str> = before.tenants.keys().map(String::as_str).collect();
@@ -31,7 +34,12 @@ pub(crate) fn follow(
     for name in names {
         let wanted = match TenantId::new(name).and_then(|tenant| file.retention_by_series(&tenant)) {
             None => for_all(0),
-            Some(list) if policy.expires_series || list.is_empty() => stored_entries(list),
+            Some([]) => Vec::new(),
+            Some(list) if policy.expires_series => {
+                let of_others =
+                    policy.retention_of_tenant(file, name).map_or(0, |retention| retention.0.unsigned_abs());
+                [stored_entries(list), for_all(of_others)].concat()
+            }
             // So the day of grace begins when the feature is enabled.
             Some(list) => {
                 let of_tenant = ages.retention(name, policy).map_or(0, |retention| retention.0.unsigned_abs());
@@ -39,7 +47,12 @@ pub(crate) fn follow(
                 for_all(all.max_by_key(|ms| (*ms == 0, *ms)).unwrap_or(0))
             }
         };
-        let lists = next(before.tenants.get(name).cloned().unwrap_or_default(), wanted, times);
+        let mut lists = before.tenants.get(name).cloned().unwrap_or_default();
+        if lists.current.is_empty() && !wanted.is_empty() && with_blocks.contains(name) {
+            // Nothing records the retention before the first list. The same restart may have lowered it.
+            lists.current = for_all(0);
+        }
+        let lists = next(lists, wanted, times);
         if lists != RetentionLists::default() {
             after.tenants.insert(name.to_owned(), lists);
         }

@@ -88,7 +88,9 @@ impl Compactor {
         let no_file = TenantsFile::default();
         let file: &TenantsFile = if is_unknown { &no_file } else { &view.tenants };
         let times = Times { settled: view.now, latest: view.now.max((self.config.wall_clock)()) };
-        let lists = grace::follow(&before, file, &view.policy, &ages, times);
+        let expiring = view.metas.values().filter(|meta| self.expires(view, meta));
+        let with_blocks: BTreeSet<&str> = expiring.map(|meta| tenant_of(meta)).collect();
+        let lists = grace::follow(&before, file, &view.policy, &ages, &with_blocks, times);
         self.write_lists(&before, &lists).await;
         self.clear_inherited_lists(&predecessors).await;
         if file.tenants.is_empty() {

@@ -12,6 +12,7 @@ pub(super) const DAY: i64 = 24 * HOUR;
 const ALL: [&[i64]; 2] = [&[0, 4, 12, 30], &[0, 4, 12, 30]];
 const SHORT: &str = r#"{match: '{n="of group 0"}', retention: 3d}"#;
 const LONG: &str = r#"{match: '{n="both"}', retention: 20d}"#;
+const TYPO: &str = "{match: typo, retention: 20d}";
 
 /// The cluster keeps ten days.
 pub(super) fn ten_days() -> Policy {
@@ -34,6 +35,14 @@ impl Place {
             place.put(cut((32 - age) * 24, 0)).await;
         }
         place.now.store(32 * DAY + 2 * HOUR, Ordering::SeqCst);
+        place
+    }
+
+    /// The same, a day after a first list that matches no series.
+    async fn with_month_and_list() -> Place {
+        let place = Place::with_month().await;
+        place.follow(-24, file(&[TYPO]), ten_days()).await;
+        place.now.fetch_add(DAY, Ordering::SeqCst);
         place
     }
 
@@ -67,7 +76,7 @@ fn names(problems: &[Problem]) -> Vec<&str> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_longer_retention_holds_at_once_and_a_shorter_one_a_day_after_it_was_announced() {
-    let place = Place::with_month().await;
+    let place = Place::with_month_and_list().await;
     let (problems, _) = place.follow(0, file(&[SHORT, LONG]), ten_days()).await;
     assert_eq!(place.ages().await, [vec![0, 4, 12], vec![0, 4]]);
     let [Problem { severity: Severity::Warning, description, .. }] = &problems[..] else { panic!("{problems:?}") };
@@ -97,6 +106,38 @@ async fn no_change_that_is_taken_back_within_a_day_removes_a_series() {
         }
         place.follow(0, right(), ten_days()).await;
         assert_eq!(place.ages().await, ALL, "{mistake:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lower_retention_of_the_process_waits_for_a_day_if_there_is_a_list() {
+    for before in [file(&[]), file(&[LONG]), file(&[TYPO])] {
+        for expires_series in [true, false] {
+            let place = Place::with_month().await;
+            for hours in [0, 25] {
+                place.follow(hours, before.clone(), Policy { expires_series, ..keep_all() }).await;
+            }
+            place.follow(0, file(&[TYPO]), Policy { expires_series, ..ten_days() }).await;
+            let (problems, _) = place.follow(23, file(&[TYPO]), ten_days()).await;
+            assert_eq!(place.ages().await, ALL, "{before:?}");
+            assert_eq!(names(&problems)[0], "NarthexSeriesRetentionShortened");
+            assert_eq!(problems[0].severity, Severity::Warning);
+            for hours in [0, 24] {
+                place.follow(hours, file(&[LONG]), ten_days()).await;
+            }
+            assert_eq!(place.ages().await, [vec![0, 4, 12], vec![0, 4]]);
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lower_retention_of_the_process_acts_at_once_without_a_list() {
+    for file in [TenantsFile::default(), file(&[])] {
+        let place = Place::with_month().await;
+        for policy in [keep_all(), ten_days()] {
+            place.follow(0, file.clone(), Policy { expires_series: false, ..policy }).await;
+        }
+        assert_eq!(place.ages().await, [[0, 4], [0, 4]]);
     }
 }
 
@@ -262,7 +303,7 @@ async fn the_preview_counts_what_a_list_would_remove_and_changes_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn series_expire_from_parquet_blocks_as_from_others() {
-    let place = Place::with_month().await;
+    let place = Place::with_month_and_list().await;
     place.follow(0, file(&[SHORT, LONG]), Policy { format: Some(block::Format::Parquet), ..ten_days() }).await;
     assert_eq!(place.ages().await, [vec![0, 4, 12], vec![0, 4]]);
     place.follow(24, file(&[SHORT, LONG]), ten_days()).await;
