@@ -15,6 +15,10 @@ use ulid::Ulid;
 use super::{Stop, bytes_of, bytes_text, end, folder_of, names, open, reason};
 use crate::console::{Console, Outcome};
 
+const DELETIONS_WARNING: &str = "WARNING: this is the bucket of a server. Samples that were deleted with delete_series \
+    return in the converted blocks, unless the server had rewritten their blocks. If you have deleted series, convert \
+    a snapshot instead, or delete them again.";
+
 #[derive(Clone, Debug)]
 pub struct Conversion {
     pub from: PathBuf,
@@ -39,6 +43,10 @@ fn convert_all(conversion: &Conversion, name: &mut dyn FnMut() -> Ulid, console:
     fs::create_dir_all(&to).map_err(|e| Stop::Said(format!("create {}: {}", to.display(), reason(&e))))?;
     if fs::canonicalize(&from).ok() == fs::canonicalize(&to).ok() {
         return Err(Stop::Said("the converted blocks need a folder of their own".to_owned()));
+    }
+    // Only the bucket of a server has this folder. It does not list all deletions, so they cannot be applied here.
+    if from.join("closed").is_dir() {
+        writeln!(console.err, "{DELETIONS_WARNING}")?;
     }
     let merged = parents(found.iter());
     let done = parents(metas(&conversion.to, console)?.iter().filter(|meta| meta.format() == conversion.format));

@@ -217,6 +217,20 @@ fn blocks_become_parquet_and_return_with_the_same_samples() {
 }
 
 #[test]
+fn the_conversion_of_a_bucket_warns_that_deleted_samples_return() {
+    let folder = tempfile::tempdir().unwrap();
+    let [data, parquet] = ["data", "parquet"].map(|name| folder.path().join(name));
+    create(PAGE, folder.path());
+    for is_bucket in [false, true] {
+        if is_bucket {
+            fs::create_dir(data.join("closed")).unwrap();
+        }
+        let (outcome, printed) = convert(&data, &parquet, block::Format::Parquet);
+        assert_eq!((outcome, printed.contains("deleted with delete_series")), (Outcome::Good, is_bucket), "{printed}");
+    }
+}
+
+#[test]
 fn a_conversion_names_each_block_that_it_leaves_out_or_cannot_read() {
     let folder = tempfile::tempdir().unwrap();
     let [data, parquet] = ["data", "parquet"].map(|name| folder.path().join(name));
