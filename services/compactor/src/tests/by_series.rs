@@ -111,7 +111,7 @@ async fn no_change_that_is_taken_back_within_a_day_removes_a_series() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lower_retention_of_the_process_waits_for_a_day_if_there_is_a_list() {
-    for before in [file(&[]), file(&[LONG]), file(&[TYPO])] {
+    for before in [file(&[]), file(&["{match: other, retention: 1y}"]), file(&[TYPO])] {
         for expires_series in [true, false] {
             let place = Place::with_month().await;
             for hours in [0, 25] {
