@@ -1,6 +1,6 @@
 //! Announces what `retention_by_series` is going to remove, and names entries without an effect.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use health::Problem;
 use model::{TenantId, TimestampMs, date};
@@ -18,10 +18,12 @@ impl Compactor {
     /// Only the compactor that deletes blocks calls it.
     pub(crate) async fn announce_series(&mut self, view: &View, ages: &Ages, holdings: &Holdings) {
         let mut problems = Vec::from_iter(suspension(view));
-        if view.policy.expires_series {
+        // Without the feature, an inherited list still ends after a day.
+        if view.policy.expires_series || !view.tenants.has_retention_by_series() {
             self.series.censuses.allow(COUNTING_TIME);
             problems.extend(self.shortened(view, ages, holdings).await);
             problems.extend(self.unused(view, holdings).await);
+            problems.extend(self.not_adopted(view, holdings));
         }
         self.config.progress.set_series_problems(problems);
     }
@@ -46,7 +48,7 @@ impl Compactor {
                 "The retention by series of tenant {name} changes, and may get shorter at {from}. {}",
                 loss.text()
             );
-            let advice = "If that is a mistake, correct --tenants.file before then.";
+            let advice = "If that is a mistake, correct --tenants.file or --storage.tsdb.retention.time before then.";
             let problem = if loss.blocks + loss.uncounted_blocks == 0 { Problem::info } else { Problem::warning };
             problems.push(problem("NarthexSeriesRetentionShortened", name, description, advice));
         }
@@ -76,6 +78,24 @@ impl Compactor {
             Problem::warning("NarthexSeriesRetentionUnused", format!("line {line}: {selector}"), description, advice)
         };
         is_unused.into_iter().filter(|(_, is_unused)| *is_unused).map(|(entry, _)| problem(entry)).collect()
+    }
+
+    /// In the folder of `narthex all`, the blocks of an earlier data directory expire, but are not rewritten.
+    fn not_adopted(&self, view: &View, holdings: &Holdings) -> Vec<Problem> {
+        let has_list = |id: &&TenantId| view.tenants.retention_by_series(id).is_some_and(|list| !list.is_empty());
+        let blocks = view.tenants.tenants.keys().filter(has_list).flat_map(|id| holdings.blocks_of(id.as_str()));
+        let of_others = blocks.filter(|block| !self.is_own(&block.meta));
+        let clusters: BTreeSet<&str> = of_others.filter_map(|block| bucket::written_by(&block.meta)).collect();
+        let problem = |other: &str| {
+            let description = format!("The blocks of the cluster {other} keep all series for the longest retention.");
+            let advice = format!(
+                "Run `narthex tool adopt --from-cluster={other} --cluster={} --objstore.config-file=FILE`. FILE names \
+                 the folder `bucket` of the data directory, with the type FILESYSTEM.",
+                self.config.cluster
+            );
+            Problem::warning(SUSPENDED, other, description, advice)
+        };
+        clusters.into_iter().map(problem).collect()
     }
 }
 

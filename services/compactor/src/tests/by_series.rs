@@ -30,12 +30,23 @@ fn file(entries: &[&str]) -> TenantsFile {
 impl Place {
     /// Blocks that are 0, 4, 12 and 30 days older than the newest.
     async fn with_month() -> Place {
+        Place::with_month_of(CLUSTER).await
+    }
+
+    async fn with_month_of(cluster: &'static str) -> Place {
         let mut place = Place::new();
         for age in ALL[0] {
-            place.put(cut((32 - age) * 24, 0)).await;
+            place.put(Cut { cluster, ..cut((32 - age) * 24, 0) }).await;
         }
         place.now.store(32 * DAY + 2 * HOUR, Ordering::SeqCst);
         place
+    }
+
+    async fn adopt_lost(&self) {
+        let cluster = CLUSTER.to_owned();
+        let adoption =
+            bucket::Adoption { cluster, time: 0, state_written: None, has_deletions: true, has_rule_groups: true };
+        self.bucket().set_adoption("lost", &adoption).await.unwrap();
     }
 
     /// The same, a day after a first list that matches no series.
@@ -171,30 +182,40 @@ async fn a_compactor_without_the_file_deletes_nothing_by_age_once_the_feature_is
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_cluster_without_the_file_deletes_nothing_by_age_if_an_earlier_one_had_a_list() {
     for expiring in [ExpiryScope::All, ExpiryScope::OwnCluster] {
-        let mut place = Place::new();
-        for age in ALL[0] {
-            place.put(Cut { cluster: "lost", ..cut((32 - age) * 24, 0) }).await;
-        }
-        place.now.store(32 * DAY + 2 * HOUR, Ordering::SeqCst);
+        let place = Place::with_month_of("lost").await;
         let lists = r#"{"tenants": {"anonymous": {"current": [{"match": "m", "retention_ms": 0}]}}}"#;
         place.objects.put(&Key::from("closed/lost/retention-by-series.json"), lists.into()).await.unwrap();
         let policy = Policy { expiring, expires_series: false, expired_delay: DurationMs::ZERO, ..ten_days() };
         let (mut running, _) = place.compactor(place.bucket(), "a", policy);
         running.run_round().await.unwrap();
         if expiring == ExpiryScope::OwnCluster {
-            let cluster = CLUSTER.to_owned();
-            let adoption =
-                bucket::Adoption { cluster, time: 0, state_written: None, has_deletions: true, has_rule_groups: true };
-            place.bucket().set_adoption("lost", &adoption).await.unwrap();
+            place.adopt_lost().await;
             running.run_round().await.unwrap();
         }
         let (problems, _) = place.follow(100, TenantsFile::default(), policy).await;
         assert_eq!(names(&problems), ["NarthexRetentionSuspended"]);
-        place.follow(0, file(&[]), policy).await;
+        let (problems, _) = place.follow(0, file(&[]), policy).await;
+        assert_eq!(names(&problems), ["NarthexSeriesRetentionShortened"]);
+        assert_eq!(problems[0].severity, Severity::Warning);
         assert_eq!(place.ages().await, ALL);
         place.follow(24, file(&[]), policy).await;
         assert_eq!(place.ages().await, [[0, 4], [0, 4]]);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_problem_asks_to_adopt_the_blocks_of_an_earlier_data_directory() {
+    let place = Place::with_month_of("lost").await;
+    let policy = Policy { expiring: ExpiryScope::All, ..keep_all() };
+    assert_eq!(place.follow(0, file(&[]), policy).await.0, []);
+    place.follow(0, file(&[SHORT]), policy).await;
+    let (problems, _) = place.follow(24, file(&[SHORT]), policy).await;
+    assert_eq!(names(&problems), ["NarthexRetentionSuspended"]);
+    assert!(problems[0].advice.contains(&format!("adopt --from-cluster=lost --cluster={CLUSTER} ")), "{problems:?}");
+    assert_eq!(place.ages().await, ALL);
+    place.adopt_lost().await;
+    let (problems, _) = place.follow(0, file(&[SHORT]), policy).await;
+    assert_eq!((place.ages().await, problems), ([ALL[0].to_vec(), vec![0]], vec![]));
 }
 
 #[tokio::test(flavor = "multi_thread")]
