@@ -140,7 +140,7 @@ impl Compactor {
 
     /// The reason in a mark of this cluster, or of one that it has adopted.
     fn signed_reason<'a>(&self, mark: &'a DeletionMark) -> Option<&'a str> {
-        let (cluster, reason) = mark.details.strip_prefix("narthex ")?.split_once(": ")?;
+        let (cluster, reason) = signer_and_reason(mark)?;
         self.clusters.is_owner(&self.config.cluster, cluster).then_some(reason)
     }
 
@@ -261,8 +261,7 @@ impl Compactor {
         marked.extend(self.marks.keys().filter(|ulid| !view.has_mark(**ulid)));
         for ulid in marked {
             let Some(mark) = self.read_mark(ulid).await else { continue };
-            let reason = self.signed_reason(&mark);
-            let is_signed = reason.is_some();
+            let is_signed = self.signed_reason(&mark).is_some();
             let is_complete = view.listed.get(&ulid).is_some_and(|listed| listed.is_complete);
             if !is_complete {
                 if is_signed {
@@ -276,7 +275,7 @@ impl Compactor {
                 continue;
             }
             // The merged block may have expired with it.
-            let is_merged = reason.is_some_and(|reason| reason.starts_with(MERGED))
+            let is_merged = signer_and_reason(&mark).is_some_and(|(_, reason)| reason.starts_with(MERGED))
                 && !self.expired.covers(noted_tenant(meta, ages), meta.max_time);
             if is_merged && !view.superseded.contains_key(&ulid) {
                 self.keep(ulid).await;
@@ -346,4 +345,9 @@ impl View {
     pub(crate) fn has_mark(&self, ulid: Ulid) -> bool {
         self.listed.get(&ulid).is_some_and(|listed| listed.has_deletion_mark)
     }
+}
+
+/// The cluster that wrote a mark, and its reason. `None` for the mark of another program.
+fn signer_and_reason(mark: &DeletionMark) -> Option<(&str, &str)> {
+    mark.details.strip_prefix("narthex ")?.split_once(": ")
 }

@@ -219,6 +219,16 @@ async fn a_problem_asks_to_adopt_the_blocks_of_an_earlier_data_directory() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_block_of_an_earlier_data_directory_stays_if_its_merged_block_is_missing() {
+    let place = Place::with_month_of("lost").await;
+    let names = place.names().await;
+    let details = format!("narthex lost: merged into {}", Ulid::nil());
+    place.bucket().mark_for_deletion(names[0], details, 0).await.unwrap();
+    place.follow(0, file(&[]), Policy { expiring: ExpiryScope::All, expires_series: false, ..keep_all() }).await;
+    assert_eq!(place.names().await, names);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_damaged_note_of_the_lists_starts_the_day_again() {
     let place = Place::with_month().await;
     let key = Key::from(format!("closed/{CLUSTER}/retention-by-series.json"));
