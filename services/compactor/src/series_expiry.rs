@@ -134,7 +134,7 @@ impl Compactor {
     }
 
     /// The other clusters whose blocks this one deletes.
-    fn predecessors(&self, view: &View) -> BTreeSet<String> {
+    pub(crate) fn predecessors(&self, view: &View) -> BTreeSet<String> {
         let own = self.config.cluster.as_str();
         // `clusters` is empty after an error, so the blocks are asked, too.
         let writers = view.metas.values().filter_map(|meta| bucket::written_by(meta));

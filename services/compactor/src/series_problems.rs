@@ -18,7 +18,7 @@ impl Compactor {
     /// Only the compactor that deletes blocks calls it.
     pub(crate) async fn announce_series(&mut self, view: &View, ages: &Ages, holdings: &Holdings) {
         let mut problems = Vec::from_iter(suspension(view));
-        // Without the feature, an inherited list still ends after a day.
+        // Without the feature, only the list of an earlier cluster can be ending.
         if view.policy.expires_series || !view.tenants.has_retention_by_series() {
             self.series.censuses.allow(COUNTING_TIME);
             problems.extend(self.shortened(view, ages, holdings).await);
@@ -48,7 +48,7 @@ impl Compactor {
                 "The retention by series of tenant {name} changes, and may get shorter at {from}. {}",
                 loss.text()
             );
-            let advice = "If that is a mistake, correct --tenants.file or --storage.tsdb.retention.time before then.";
+            let advice = "If that is a mistake, correct --tenants.file or the retention of the process before then.";
             let problem = if loss.blocks + loss.uncounted_blocks == 0 { Problem::info } else { Problem::warning };
             problems.push(problem("NarthexSeriesRetentionShortened", name, description, advice));
         }

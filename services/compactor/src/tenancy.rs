@@ -52,8 +52,8 @@ impl Compactor {
     /// Determines the retention in force. Only the compactor that deletes blocks calls it.
     pub(crate) async fn follow_tenants(&mut self, view: &View) -> Result<Ages, Error> {
         let is_off = !view.tenants.enabled && self.bucket().tenancy() == Tenancy::Off;
-        let stored =
-            if is_off && self.tenancy.is_stored == Some(false) { None } else { self.read_retentions().await? };
+        let is_unused = is_off && self.tenancy.is_stored == Some(false) && self.predecessors(view).is_empty();
+        let stored = if is_unused { None } else { self.read_retentions(view).await? };
         self.tenancy.is_stored = Some(stored.is_some());
         if is_off && stored.is_none() {
             self.leave_tenants();
@@ -80,11 +80,24 @@ impl Compactor {
         self.config.progress.set_retention_problems(Vec::new());
     }
 
-    async fn read_retentions(&self) -> Result<Option<Retentions>, Error> {
+    /// The tenants of an earlier cluster count as having kept their blocks for ever, so the day of grace applies.
+    async fn read_retentions(&self, view: &View) -> Result<Option<Retentions>, Error> {
         if self.tenancy.unwritten.is_some() {
             return Ok(self.tenancy.unwritten.clone());
         }
-        match self.bucket().retentions(&self.config.cluster).await {
+        if let Some(own) = self.read_retentions_of(&self.config.cluster).await? {
+            return Ok(Some(own));
+        }
+        for cluster in self.predecessors(view) {
+            if self.read_retentions_of(&cluster).await?.is_some() {
+                return Ok(Some(Retentions::default()));
+            }
+        }
+        Ok(None)
+    }
+
+    async fn read_retentions_of(&self, cluster: &str) -> Result<Option<Retentions>, Error> {
+        match self.bucket().retentions(cluster).await {
             Err(e @ bucket::Error::Json { .. }) => {
                 warn!(error = chain(&e), "the retention of each tenant takes effect anew after a day");
                 Ok(Some(Retentions::default()))

@@ -130,6 +130,30 @@ async fn a_compactor_that_does_not_know_the_tenants_expires_nothing_by_age() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_new_data_directory_gives_the_tenants_of_an_earlier_one_a_day_with_the_file() {
+    let policy = Policy { expiring: ExpiryScope::All, ..five_days() };
+    for hours_without_file in [None, Some(100)] {
+        let mut place = Place::new();
+        for tenant in ["anonymous", "a"] {
+            place.tenant = tenant.to_owned();
+            for age in [0, 3, 7, 20] {
+                place.put(Cut { cluster: "lost", ..cut((20 - age) * 24, 0) }).await;
+            }
+        }
+        place.now.store(21 * DAY, Ordering::SeqCst);
+        place.bucket().set_retentions("lost", &bucket::Retentions::default()).await.unwrap();
+        if let Some(hours) = hours_without_file {
+            let problems = place.round_with(hours, TenantsFile::default(), policy, Tenancy::Off).await;
+            assert_eq!(problems[0].name, "NarthexRetentionSuspended");
+        }
+        for (hours, kept) in [(0, [4, 4]), (23, [4, 4]), (1, [2, 2])] {
+            place.round_with(hours, file(&[("a", None)]), policy, Tenancy::Off).await;
+            assert_eq!(place.kept(["anonymous", "a"]).await, kept, "{hours_without_file:?}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn after_tenants_are_switched_off_only_the_default_tenant_expires() {
     let place = Place::with_history(&["anonymous", "a"]).await;
     place.round(0, file(&[("anonymous", Some(30)), ("a", Some(2))])).await;
