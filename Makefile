@@ -91,7 +91,7 @@ test-e2e: setup-tests ## end-to-end tests only: the program beside Prometheus an
 
 # The feature `portable` turns off the code that only Linux has.
 test-portable: setup-tests ## test on Linux the code that macOS gets
-	@$(TEST_DATA) tools/test.sh --features narthex/portable -p narthex -p server -p data-dir -p prometheus-import
+	@$(TEST_DATA) tools/test.sh --features narthex/portable -p narthex -p process -p data-dir -p prometheus-import
 
 test-debian13: ## make run and make test in a fresh Debian 13, as root
 	@root=$$(mktemp -d -p /var/tmp) && trap 'rm -rf --one-file-system "$$root"' EXIT && \

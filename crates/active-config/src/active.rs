@@ -11,7 +11,7 @@ use futures::future::BoxFuture;
 use health::Severity;
 use model::{DurationMs, TimestampMs};
 use parking_lot::Mutex;
-use server::{Metrics, clock};
+use process::{Process, clock};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 use tracing::{debug, error, info, warn};
@@ -89,7 +89,7 @@ impl ActiveConfig {
     pub fn load(
         source: Source,
         supported: SupportedParts,
-        metrics: &Metrics,
+        process: &Process,
     ) -> Result<Arc<ActiveConfig>, ReloadError> {
         // Before the file is read, so that no later change is missed.
         let first_seen = source.auto_reload.map(|_| Fingerprint::take(&source));
@@ -108,11 +108,11 @@ impl ActiveConfig {
             tenants_file: OnceLock::new(),
             waits_for_tenants: watch::Sender::new(false),
             refusals: Refusals::default(),
-            metrics: ReloadMetrics::new(metrics),
+            metrics: ReloadMetrics::new(&process.metrics),
         });
         let weak = Arc::downgrade(&active);
-        metrics
-            .health()
+        process
+            .health
             .add_source(move || weak.upgrade().map(|active| problems(active.last_reload())).unwrap_or_default());
         Ok(active)
     }
@@ -153,7 +153,7 @@ impl ActiveConfig {
                 )
             };
             let stop = async {
-                server::stopped(&mut stopped).await;
+                process::stopped(&mut stopped).await;
                 active.reloaders.lock().await
             };
             tokio::select! {

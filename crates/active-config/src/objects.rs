@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use discovery::{Contribution, MonitoringObject, Monitors, Refusal};
 use parking_lot::Mutex;
-use server::clock;
+use process::clock;
 use tokio::sync::watch;
 use tracing::warn;
 

@@ -2,8 +2,8 @@
 
 use cluster::{ClusterMap, GroupDrain, GroupId, moves};
 use model::{TimestampMs, date};
+use process::clock;
 use proto::v1::{DrainRequest, Replication};
-use server::clock;
 
 use crate::ingesters::PROGRESS_INTERVAL;
 use crate::{ControlPlane, Error, print};

@@ -7,9 +7,9 @@ use cluster::{ClusterMap, Feature, Group, Node, NodeId, NodeState, ProgramVersio
 use membership::{
     Follower, MapSource as _, add_compactors, add_replication, decode_problems, map_as_json, problems_as_json,
 };
+use process::clock;
 use proto::v1::{CompactorReport, MemberStatus, Replication};
 use serde_json::json;
-use server::clock;
 
 use crate::{ControlPlane, Error, groups, print, problems};
 

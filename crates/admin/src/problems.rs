@@ -2,7 +2,7 @@
 
 use health::ListedProblem;
 use membership::decode_problems;
-use server::clock;
+use process::clock;
 
 use crate::{ControlPlane, Error, print};
 

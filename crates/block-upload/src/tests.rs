@@ -61,7 +61,7 @@ impl Rig {
                 clock: Arc::new(move || TimestampMs(clock.load(Ordering::Relaxed))),
                 stopped: watch::channel(false).1,
             };
-            let uploads = Uploads::open(options, &server::Metrics::default()).unwrap();
+            let uploads = Uploads::open(options, &process::Process::default()).unwrap();
             let router = uploads.router().layer(axum::middleware::map_request(async |mut request: Request| {
                 let caller = Caller::for_tests(&[request.headers()[TENANT_HEADER].to_str().unwrap()], false);
                 request.extensions_mut().insert(caller);

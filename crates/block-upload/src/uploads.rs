@@ -123,14 +123,14 @@ impl Entry {
 
 impl Uploads {
     /// Removes what an earlier process has left. Must be called within a runtime, which removes abandoned uploads.
-    pub fn open(options: Options, metrics: &server::Metrics) -> io::Result<Arc<Uploads>> {
+    pub fn open(options: Options, process: &process::Process) -> io::Result<Arc<Uploads>> {
         if options.folder.exists() {
             std::fs::remove_dir_all(&options.folder)?;
         }
         std::fs::create_dir_all(&options.folder)?;
         let storing = FairSemaphore::new(1, options.tenants.clone());
         let starting = FairSemaphore::new(STARTS_MAX, options.tenants.clone());
-        let bodies = metrics.memory().budget(limits::Purpose::ReadBodies);
+        let bodies = process.memory.budget(limits::Purpose::ReadBodies);
         let uploads = Arc::new(Uploads {
             options,
             entries: Mutex::default(),
@@ -139,7 +139,7 @@ impl Uploads {
             bodies,
             metrics: Metrics::default(),
         });
-        metrics.register(|registry| uploads.metrics.register(registry));
+        process.metrics.register(|registry| uploads.metrics.register(registry));
         let swept = Arc::downgrade(&uploads);
         tokio::spawn(async move {
             loop {

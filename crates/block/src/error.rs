@@ -3,9 +3,9 @@
 use std::fmt;
 use std::io;
 
+use crate::parquet_pages::PageKind;
 use chunkenc::DecodeError;
 use model::{Labels, TimeRange, TimestampMs};
-use parquet_pages::PageKind;
 use storage::{ErrorClass, SelectError};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]

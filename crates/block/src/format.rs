@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use parquet_pages::PageKind;
+use crate::parquet_pages::PageKind;
 
 use crate::BlockFile;
 

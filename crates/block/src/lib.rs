@@ -13,6 +13,7 @@ mod error;
 mod format;
 mod header;
 mod meta;
+pub mod parquet_pages;
 mod read;
 mod rows;
 mod skeletons;
@@ -25,12 +26,12 @@ mod write;
 #[doc(hidden)]
 pub mod fuzzing;
 
+pub use crate::parquet_pages::PageKind;
 pub use digest::{Digest, Digester};
 pub use error::{BlockFile, Damage, ReadError, WriteError};
 pub use format::{Format, UnknownFormat};
 pub use header::{HeaderError, IndexHeader};
 pub use meta::{BlockMeta, BlockParent, BlockStats, Compaction, Downsample, IndexStats, ThanosFile, ThanosMeta};
-pub use parquet_pages::PageKind;
 pub use read::{
     Block, ChunkFault, ChunkMeta, DownsampledSeries, MatchCache, MatchedSeries, SeriesRef, Verified, VerifyError,
 };

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use block::{BlockFile, BlockMeta};
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
 use model::TenantId;
@@ -92,27 +93,33 @@ impl Bucket {
     }
 
     /// The size and content of a file of a block, if it exists.
-    pub async fn block_file(
-        &self,
+    #[inline(never)]
+    pub fn block_file<'a>(
+        &'a self,
         ulid: Ulid,
-        path: &str,
-    ) -> Result<Option<(u64, BoxStream<'static, Result<Bytes, Error>>)>, Error> {
-        if !is_block_file(path) {
-            return Ok(None);
-        }
-        let key = Key::from(format!("{ulid}/{path}"));
-        let bytes = match self.objects().head(&key).await {
-            Ok(object) => object.size,
-            Err(object_store::Error::NotFound { .. }) => return Ok(None),
-            Err(e) => return Err(fail("look for", &key)(e)),
-        };
-        let store = self.objects().clone();
-        let pieces = futures::stream::iter((0..bytes).step_by(PIECE_BYTES as usize)).then(move |start| {
-            let store = store.clone();
-            let key = key.clone();
-            async move { store.get_range(&key, start..bytes.min(start + PIECE_BYTES)).await.map_err(fail("get", &key)) }
-        });
-        Ok(Some((bytes, pieces.boxed())))
+        path: &'a str,
+    ) -> BoxFuture<'a, Result<Option<(u64, BoxStream<'static, Result<Bytes, Error>>)>, Error>> {
+        Box::pin(async move {
+            if !is_block_file(path) {
+                return Ok(None);
+            }
+            let key = Key::from(format!("{ulid}/{path}"));
+            let bytes = match self.objects().head(&key).await {
+                Ok(object) => object.size,
+                Err(object_store::Error::NotFound { .. }) => return Ok(None),
+                Err(e) => return Err(fail("look for", &key)(e)),
+            };
+            let store = self.objects().clone();
+            let pieces =
+                futures::stream::iter((0..bytes).step_by(PIECE_BYTES as usize)).then(move |start| {
+                    let store = store.clone();
+                    let key = key.clone();
+                    async move {
+                        store.get_range(&key, start..bytes.min(start + PIECE_BYTES)).await.map_err(fail("get", &key))
+                    }
+                });
+            Ok(Some((bytes, pieces.boxed())))
+        })
     }
 
     /// The deletions that are no longer in force, oldest first. Backups may still have their samples.
@@ -121,20 +128,23 @@ impl Bucket {
     }
 
     /// To be called before the deletions leave the cluster map.
-    pub async fn add_past_deletions(
-        &self,
-        cluster: &str,
-        tenant: &TenantId,
+    #[inline(never)]
+    pub fn add_past_deletions<'a>(
+        &'a self,
+        cluster: &'a str,
+        tenant: &'a TenantId,
         mut deletions: Vec<StoredDeletion>,
-    ) -> Result<(), Error> {
-        let mut past = self.past_deletions(cluster, tenant).await?;
-        deletions.retain(|new| past.iter().all(|known| known.id != new.id));
-        if deletions.is_empty() {
-            return Ok(());
-        }
-        past.extend(deletions);
-        let kept = &past[past.len().saturating_sub(PAST_DELETIONS_MAX)..];
-        self.write_json(&past_deletions_key(cluster, tenant), &kept).await
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let mut past = self.past_deletions(cluster, tenant).await?;
+            deletions.retain(|new| past.iter().all(|known| known.id != new.id));
+            if deletions.is_empty() {
+                return Ok(());
+            }
+            past.extend(deletions);
+            let kept = &past[past.len().saturating_sub(PAST_DELETIONS_MAX)..];
+            self.write_json(&past_deletions_key(cluster, tenant), &kept).await
+        })
     }
 
     /// The folder of a tenant in a backup, as a bucket of its own. Must be called within a runtime.

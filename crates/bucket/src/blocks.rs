@@ -109,52 +109,55 @@ impl Blocks {
     }
 
     /// Lists the bucket, reads the `meta.json` of new blocks, and forgets deleted blocks.
-    pub async fn refresh(&self) -> Result<(), Error> {
-        let Inner { bucket, known, open, refreshing, .. } = &*self.0;
-        let mut searched = refreshing.lock().await;
-        bucket.release_cache_space().await;
-        let top = bucket.top_folders().await?;
-        let listed = top.iter().filter_map(|name| name.parse().ok()).collect();
-        let unread = known.write().list(&listed);
-        let mut followed = BTreeSet::new();
-        self.read_other_deletions(&self.metas(), &mut followed).await?;
-        let mut reading = futures::stream::iter(unread)
-            .map(|ulid| async move { (ulid, bucket.meta(ulid).await) })
-            .buffer_unordered(bucket.meta_reads_max());
-        while let Some((ulid, meta)) = reading.next().await {
-            let meta_read = match meta {
-                Ok(Some(meta)) => {
-                    let meta = Arc::new(meta);
-                    // Before a query can open the block.
-                    self.read_other_deletions(std::slice::from_ref(&meta), &mut followed).await?;
-                    MetaRead::Meta(meta)
-                }
-                Ok(None) => MetaRead::Absent,
-                Err(e) => {
-                    let unreadable = Unreadable { meta: None, reason: chain(&e), retry: retry(&e) };
-                    self.log(ulid, &unreadable);
-                    MetaRead::Failed(unreadable)
-                }
-            };
-            known.write().add_meta(ulid, meta_read);
-        }
-        known.write().finish(&listed);
-        while known.write().update_next_tenant() {
-            tokio::task::yield_now().await;
-        }
-        open.lock().retain(|ulid, _| known.read().contains(*ulid));
-        let folders: Vec<_> =
-            top.into_iter().filter(|name| ForeignFolders::is_candidate(name)).take(FOLDERS_MAX).collect();
-        searched.refreshes += 1;
-        if searched.folders != folders || searched.refreshes >= FOLDER_REFRESHES {
-            let found = bucket.foreign_folders(&folders).await;
-            known.write().folders = found;
-            *searched = FolderSearch { folders, refreshes: 0 };
-        }
-        let tenancy = bucket.tenancy();
-        known.write().find_foreign(tenancy);
-        self.0.is_refreshed.send_replace(true);
-        Ok(())
+    #[inline(never)]
+    pub fn refresh(&self) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            let Inner { bucket, known, open, refreshing, .. } = &*self.0;
+            let mut searched = refreshing.lock().await;
+            bucket.release_cache_space().await;
+            let top = bucket.top_folders().await?;
+            let listed = top.iter().filter_map(|name| name.parse().ok()).collect();
+            let unread = known.write().list(&listed);
+            let mut followed = BTreeSet::new();
+            self.read_other_deletions(&self.metas(), &mut followed).await?;
+            let mut reading = futures::stream::iter(unread)
+                .map(|ulid| async move { (ulid, bucket.meta(ulid).await) })
+                .buffer_unordered(bucket.meta_reads_max());
+            while let Some((ulid, meta)) = reading.next().await {
+                let meta_read = match meta {
+                    Ok(Some(meta)) => {
+                        let meta = Arc::new(meta);
+                        // Before a query can open the block.
+                        self.read_other_deletions(std::slice::from_ref(&meta), &mut followed).await?;
+                        MetaRead::Meta(meta)
+                    }
+                    Ok(None) => MetaRead::Absent,
+                    Err(e) => {
+                        let unreadable = Unreadable { meta: None, reason: chain(&e), retry: retry(&e) };
+                        self.log(ulid, &unreadable);
+                        MetaRead::Failed(unreadable)
+                    }
+                };
+                known.write().add_meta(ulid, meta_read);
+            }
+            known.write().finish(&listed);
+            while known.write().update_next_tenant() {
+                tokio::task::yield_now().await;
+            }
+            open.lock().retain(|ulid, _| known.read().contains(*ulid));
+            let folders: Vec<_> =
+                top.into_iter().filter(|name| ForeignFolders::is_candidate(name)).take(FOLDERS_MAX).collect();
+            searched.refreshes += 1;
+            if searched.folders != folders || searched.refreshes >= FOLDER_REFRESHES {
+                let found = bucket.foreign_folders(&folders).await;
+                known.write().folders = found;
+                *searched = FolderSearch { folders, refreshes: 0 };
+            }
+            let tenancy = bucket.tenancy();
+            known.write().find_foreign(tenancy);
+            self.0.is_refreshed.send_replace(true);
+            Ok(())
+        })
     }
 
     /// Reads the deletions of the clusters that own these blocks, unless they are in `followed`.

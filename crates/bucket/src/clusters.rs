@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use block::BlockMeta;
 use futures::TryStreamExt;
+use futures::future::BoxFuture;
 use model::TimestampMs;
 use object_store::path::Path as Key;
 use serde::{Deserialize, Serialize};
@@ -82,23 +83,27 @@ fn adoption_key(cluster: &str) -> Key {
 
 impl Bucket {
     /// `metas` are those of the blocks in the bucket.
-    pub async fn clusters(&self, metas: &[Arc<BlockMeta>]) -> Result<Clusters, Error> {
-        let with_blocks: BTreeSet<&str> = metas.iter().filter_map(|meta| written_by(meta)).collect();
-        let mut names = self.folders_in("closed").await?;
-        names.extend(with_blocks.iter().map(|cluster| (*cluster).to_owned()));
-        let mut clusters = BTreeMap::new();
-        for cluster in names {
-            let folders = self.folders_in(&format!("closed/{cluster}")).await?;
-            let groups: BTreeSet<u32> = folders.iter().filter_map(|name| name.parse().ok()).collect();
-            let state = self.state(&cluster).await?;
-            let adoption: Option<Adoption> = self.read_json(&adoption_key(&cluster)).await?;
-            let written = state.as_ref().map(|state| state.written);
-            let adoption = adoption.filter(|adoption| written.is_none() || adoption.state_written == written);
-            if with_blocks.contains(cluster.as_str()) || !groups.is_empty() || state.is_some() || adoption.is_some() {
-                clusters.insert(cluster, ClusterObjects { groups, state, adoption });
+    #[inline(never)]
+    pub fn clusters<'a>(&'a self, metas: &'a [Arc<BlockMeta>]) -> BoxFuture<'a, Result<Clusters, Error>> {
+        Box::pin(async move {
+            let with_blocks: BTreeSet<&str> = metas.iter().filter_map(|meta| written_by(meta)).collect();
+            let mut names = self.folders_in("closed").await?;
+            names.extend(with_blocks.iter().map(|cluster| (*cluster).to_owned()));
+            let mut clusters = BTreeMap::new();
+            for cluster in names {
+                let folders = self.folders_in(&format!("closed/{cluster}")).await?;
+                let groups: BTreeSet<u32> = folders.iter().filter_map(|name| name.parse().ok()).collect();
+                let state = self.state(&cluster).await?;
+                let adoption: Option<Adoption> = self.read_json(&adoption_key(&cluster)).await?;
+                let written = state.as_ref().map(|state| state.written);
+                let adoption = adoption.filter(|adoption| written.is_none() || adoption.state_written == written);
+                if with_blocks.contains(cluster.as_str()) || !groups.is_empty() || state.is_some() || adoption.is_some()
+                {
+                    clusters.insert(cluster, ClusterObjects { groups, state, adoption });
+                }
             }
-        }
-        Ok(Clusters(clusters))
+            Ok(Clusters(clusters))
+        })
     }
 
     pub async fn set_adoption(&self, lost: &str, adoption: &Adoption) -> Result<(), Error> {
@@ -106,15 +111,22 @@ impl Bucket {
     }
 
     /// The end of the last range that a group has closed. Lists all of its manifests.
-    pub async fn closed_until(&self, cluster: &str, group: u32) -> Result<Option<TimestampMs>, Error> {
-        let folder = Key::from(format!("closed/{cluster}/{group}"));
-        let mut objects = self.objects().list(Some(&folder));
-        let mut last: Option<i64> = None;
-        while let Some(object) = objects.try_next().await.map_err(fail("list", &folder))? {
-            last = last.max(object.location.filename().and_then(|name| name.strip_suffix(".json")?.parse().ok()));
-        }
-        let Some(start) = last else { return Ok(None) };
-        Ok(self.manifest(cluster, group, start).await?.map(|manifest| TimestampMs(manifest.end)))
+    #[inline(never)]
+    pub fn closed_until<'a>(
+        &'a self,
+        cluster: &'a str,
+        group: u32,
+    ) -> BoxFuture<'a, Result<Option<TimestampMs>, Error>> {
+        Box::pin(async move {
+            let folder = Key::from(format!("closed/{cluster}/{group}"));
+            let mut objects = self.objects().list(Some(&folder));
+            let mut last: Option<i64> = None;
+            while let Some(object) = objects.try_next().await.map_err(fail("list", &folder))? {
+                last = last.max(object.location.filename().and_then(|name| name.strip_suffix(".json")?.parse().ok()));
+            }
+            let Some(start) = last else { return Ok(None) };
+            Ok(self.manifest(cluster, group, start).await?.map(|manifest| TimestampMs(manifest.end)))
+        })
     }
 
     pub(crate) async fn folders_in(&self, path: &str) -> Result<BTreeSet<String>, Error> {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use aws_credentials::{Credentials, Environment, Identity};
+use cloud_login::aws::{Credentials, Environment, Identity};
 use object_store::CredentialProvider;
 use object_store::aws::{AwsCredential, AwsCredentialProvider};
 

@@ -3,6 +3,7 @@
 use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use health::{Problem, Registry};
 use tokio::sync::watch;
 use tracing::warn;
@@ -14,25 +15,28 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
 impl Bucket {
     /// Probes until the bucket has all that its writers need.
-    pub async fn report_defects(self, health: Registry) {
-        // Nodes that start together must not delete each other's object.
-        let name = RandomState::new().hash_one(());
-        let (listed, shown) = watch::channel(Vec::<Problem>::new());
-        health.add_source(move || shown.borrow().clone());
-        loop {
-            // An unreachable bucket has a problem of its own.
-            if let Ok(defects) = self.defects(name).await {
-                let problems: Vec<Problem> = defects.iter().map(|defect| problem(defect, self.writers)).collect();
-                let before = listed.send_replace(problems.clone());
-                for new in problems.iter().filter(|new| before.iter().all(|old| old.subject != new.subject)) {
-                    warn!(problem = new.description, "the probe of the bucket found a defect");
+    #[inline(never)]
+    pub fn report_defects(self, health: Registry) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            // Nodes that start together must not delete each other's object.
+            let name = RandomState::new().hash_one(());
+            let (listed, shown) = watch::channel(Vec::<Problem>::new());
+            health.add_source(move || shown.borrow().clone());
+            loop {
+                // An unreachable bucket has a problem of its own.
+                if let Ok(defects) = self.defects(name).await {
+                    let problems: Vec<Problem> = defects.iter().map(|defect| problem(defect, self.writers)).collect();
+                    let before = listed.send_replace(problems.clone());
+                    for new in problems.iter().filter(|new| before.iter().all(|old| old.subject != new.subject)) {
+                        warn!(problem = new.description, "the probe of the bucket found a defect");
+                    }
+                    if problems.iter().all(|problem| problem.severity == health::Severity::Info) {
+                        return;
+                    }
                 }
-                if problems.iter().all(|problem| problem.severity == health::Severity::Info) {
-                    return;
-                }
+                tokio::time::sleep(RETRY_INTERVAL).await;
             }
-            tokio::time::sleep(RETRY_INTERVAL).await;
-        }
+        })
     }
 }
 

@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures::TryStreamExt;
+use futures::future::BoxFuture;
 use object_store::path::Path as Key;
 use object_store::{ObjectStoreExt, PutPayload};
 use tracing::warn;
@@ -105,27 +106,32 @@ impl Follower {
     }
 
     /// Returns the same as [`Bucket::survey`], but without what the sweep has yet to find.
-    pub async fn refresh(&self) -> Result<(Vec<ListedBlock>, ForeignFolders), Error> {
-        let bucket = &self.bucket;
-        let state = &mut *self.state.lock().await;
-        bucket.release_cache_space().await;
-        let began_ms = now_ms();
-        if self.is_whole_wanted.swap(false, Ordering::Relaxed) {
-            state.notice = None;
-        }
-        let may_be_large = state.objects.is_none_or(|objects| state.is_ordered && objects > SMALL_OBJECTS_MAX);
-        let notice = if bucket.is_remote() && may_be_large { Some(bucket.change_notice().await?) } else { None };
-        if notice.is_some() && notice == state.notice {
-            state.continue_sweep(bucket).await?;
-            state.list_recent(bucket, began_ms).await?;
-        } else {
-            state.list_whole(bucket).await?;
-            state.notice = notice;
-        }
-        state.refreshed_ms = began_ms;
-        let listed =
-            |(ulid, block): (&Ulid, &FollowState)| ListedBlock { ulid: *ulid, marked_for_deletion: block.is_marked };
-        Ok((state.blocks.iter().map(listed).collect(), state.folders.clone()))
+    #[inline(never)]
+    pub fn refresh(&self) -> BoxFuture<'_, Result<(Vec<ListedBlock>, ForeignFolders), Error>> {
+        Box::pin(async move {
+            let bucket = &self.bucket;
+            let state = &mut *self.state.lock().await;
+            bucket.release_cache_space().await;
+            let began_ms = now_ms();
+            if self.is_whole_wanted.swap(false, Ordering::Relaxed) {
+                state.notice = None;
+            }
+            let may_be_large = state.objects.is_none_or(|objects| state.is_ordered && objects > SMALL_OBJECTS_MAX);
+            let notice = if bucket.is_remote() && may_be_large { Some(bucket.change_notice().await?) } else { None };
+            if notice.is_some() && notice == state.notice {
+                state.continue_sweep(bucket).await?;
+                state.list_recent(bucket, began_ms).await?;
+            } else {
+                state.list_whole(bucket).await?;
+                state.notice = notice;
+            }
+            state.refreshed_ms = began_ms;
+            let listed = |(ulid, block): (&Ulid, &FollowState)| ListedBlock {
+                ulid: *ulid,
+                marked_for_deletion: block.is_marked,
+            };
+            Ok((state.blocks.iter().map(listed).collect(), state.folders.clone()))
+        })
     }
 }
 
@@ -207,14 +213,21 @@ impl State {
 impl Bucket {
     /// Makes followers list the whole bucket, after a change of a block that is not recent. If this fails, their sweeps
     /// find the change.
-    pub async fn write_change_notice(&self) {
-        if !self.is_remote() {
-            return;
-        }
-        let notice = PutPayload::from(format!("{{\"change\": \"{}\"}}\n", Ulid::new()));
-        if let Err(e) = self.objects().put(&Key::from(NOTICE), notice).await {
-            warn!(key = NOTICE, error = storage::chain(&e), "write change notice failed; stores find the change later");
-        }
+    #[inline(never)]
+    pub fn write_change_notice(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            if !self.is_remote() {
+                return;
+            }
+            let notice = PutPayload::from(format!("{{\"change\": \"{}\"}}\n", Ulid::new()));
+            if let Err(e) = self.objects().put(&Key::from(NOTICE), notice).await {
+                warn!(
+                    key = NOTICE,
+                    error = storage::chain(&e),
+                    "write change notice failed; stores find the change later"
+                );
+            }
+        })
     }
 
     /// To be called when a block is complete.

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use futures::TryStreamExt;
+use futures::future::BoxFuture;
 use object_store::path::Path as Key;
 use object_store::{ObjectStoreExt, PutPayload};
 use serde::de::DeserializeOwned;
@@ -130,48 +131,58 @@ impl Bucket {
     }
 
     /// The uploads of a cluster that were begun and not ended.
-    pub async fn begun_uploads(&self, cluster: &str) -> Result<Vec<(Ulid, BegunUpload)>, Error> {
-        let folder = Key::from(format!("merging/{cluster}"));
-        let listed = self.objects().list(Some(&folder)).try_collect::<Vec<_>>().await.map_err(fail("list", &folder))?;
-        let mut begun = Vec::new();
-        for object in listed {
-            let name = object.location.filename().and_then(|name| name.strip_suffix(".json"));
-            let Some(ulid) = name.and_then(|name| name.parse().ok()) else { continue };
-            if let Some(upload) = self.read_json(&object.location).await? {
-                begun.push((ulid, upload));
+    #[inline(never)]
+    pub fn begun_uploads<'a>(&'a self, cluster: &'a str) -> BoxFuture<'a, Result<Vec<(Ulid, BegunUpload)>, Error>> {
+        Box::pin(async move {
+            let folder = Key::from(format!("merging/{cluster}"));
+            let listed =
+                self.objects().list(Some(&folder)).try_collect::<Vec<_>>().await.map_err(fail("list", &folder))?;
+            let mut begun = Vec::new();
+            for object in listed {
+                let name = object.location.filename().and_then(|name| name.strip_suffix(".json"));
+                let Some(ulid) = name.and_then(|name| name.parse().ok()) else { continue };
+                if let Some(upload) = self.read_json(&object.location).await? {
+                    begun.push((ulid, upload));
+                }
             }
-        }
-        Ok(begun)
+            Ok(begun)
+        })
     }
 
     /// Moves a finished block from a local folder into the bucket. Returns false if the bucket is not on the same file
     /// system; then it has to be uploaded.
-    pub async fn move_in(&self, folder: &Path, ulid: Ulid) -> Result<bool, Error> {
-        let Some(root) = self.folder() else { return Ok(false) };
-        let from = folder.to_owned();
-        let to = root.join(ulid.to_string());
-        let root = root.to_owned();
-        let moved = tokio::task::spawn_blocking(move || match std::fs::rename(from, to) {
-            Err(e) if e.kind() == std::io::ErrorKind::CrossesDevices => Ok(false),
-            renamed => renamed.and_then(|()| std::fs::File::open(root)?.sync_all()).map(|()| true),
-        });
-        let moved = moved.await.unwrap_or_else(|e| Err(std::io::Error::other(e)));
-        moved.map_err(|source| Error::Local { path: folder.to_owned(), source })
+    #[inline(never)]
+    pub fn move_in<'a>(&'a self, folder: &'a Path, ulid: Ulid) -> BoxFuture<'a, Result<bool, Error>> {
+        Box::pin(async move {
+            let Some(root) = self.folder() else { return Ok(false) };
+            let from = folder.to_owned();
+            let to = root.join(ulid.to_string());
+            let root = root.to_owned();
+            let moved = tokio::task::spawn_blocking(move || match std::fs::rename(from, to) {
+                Err(e) if e.kind() == std::io::ErrorKind::CrossesDevices => Ok(false),
+                renamed => renamed.and_then(|()| std::fs::File::open(root)?.sync_all()).map(|()| true),
+            });
+            let moved = moved.await.unwrap_or_else(|e| Err(std::io::Error::other(e)));
+            moved.map_err(|source| Error::Local { path: folder.to_owned(), source })
+        })
     }
 
     /// Copies a block into `folder`, as hard links if possible. Returns false if the block is deleted meanwhile; the
     /// copy may be incomplete then.
-    pub async fn link_out(&self, ulid: Ulid, folder: &Path) -> Result<bool, Error> {
-        let Some(root) = self.folder() else { return Err(Error::NotLocal) };
-        let from = root.join(ulid.to_string());
-        let to = folder.join(ulid.to_string());
-        let linked = tokio::task::spawn_blocking(move || link_folder(&from, &to));
-        let linked = linked.await.unwrap_or_else(|e| Err(std::io::Error::other(e)));
-        // A deletion begins with `meta.json`.
-        if !self.has(ulid).await? {
-            return Ok(false);
-        }
-        linked.map(|()| true).map_err(|source| Error::Local { path: root.join(ulid.to_string()), source })
+    #[inline(never)]
+    pub fn link_out<'a>(&'a self, ulid: Ulid, folder: &'a Path) -> BoxFuture<'a, Result<bool, Error>> {
+        Box::pin(async move {
+            let Some(root) = self.folder() else { return Err(Error::NotLocal) };
+            let from = root.join(ulid.to_string());
+            let to = folder.join(ulid.to_string());
+            let linked = tokio::task::spawn_blocking(move || link_folder(&from, &to));
+            let linked = linked.await.unwrap_or_else(|e| Err(std::io::Error::other(e)));
+            // A deletion begins with `meta.json`.
+            if !self.has(ulid).await? {
+                return Ok(false);
+            }
+            linked.map(|()| true).map_err(|source| Error::Local { path: root.join(ulid.to_string()), source })
+        })
     }
 
     /// Notes that a block is deleted because all of its samples were. An ingester that was away must not look for it.

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use block::{Block, BlockMeta, ReadError};
 use deletions::DeletedRange;
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tracing::error;
 use ulid::Ulid;
@@ -54,28 +55,36 @@ impl OtherDeletions {
 
     /// Reads the state of the clusters that `owner` stands for, except `own`. Returns whether deletions have changed:
     /// then open blocks have to be closed.
-    pub async fn follow(&self, bucket: &Bucket, owner: &Owner, own: Option<&str>) -> Result<bool, Error> {
-        let clusters = match owner {
-            Owner::Cluster(cluster) => BTreeSet::from([cluster.clone()]),
-            Owner::AnyCluster | Owner::Nobody => bucket.folders_in("closed").await?,
-        };
-        // All states are read before any applies, so that an error hides no change from the caller.
-        let mut states = Vec::new();
-        for cluster in clusters.into_iter().filter(|cluster| Some(cluster.as_str()) != own) {
-            match bucket.state(&cluster).await {
-                Ok(Some(state)) => states.push((cluster, state)),
-                Ok(None) => {}
-                Err(e @ Error::Json { .. }) => {
-                    error!(error = storage::chain(&e), "samples that this cluster has deleted may be shown");
+    #[inline(never)]
+    pub fn follow<'a>(
+        &'a self,
+        bucket: &'a Bucket,
+        owner: &'a Owner,
+        own: Option<&'a str>,
+    ) -> BoxFuture<'a, Result<bool, Error>> {
+        Box::pin(async move {
+            let clusters = match owner {
+                Owner::Cluster(cluster) => BTreeSet::from([cluster.clone()]),
+                Owner::AnyCluster | Owner::Nobody => bucket.folders_in("closed").await?,
+            };
+            // All states are read before any applies, so that an error hides no change from the caller.
+            let mut states = Vec::new();
+            for cluster in clusters.into_iter().filter(|cluster| Some(cluster.as_str()) != own) {
+                match bucket.state(&cluster).await {
+                    Ok(Some(state)) => states.push((cluster, state)),
+                    Ok(None) => {}
+                    Err(e @ Error::Json { .. }) => {
+                        error!(error = storage::chain(&e), "samples that this cluster has deleted may be shown");
+                    }
+                    Err(e) => return Err(e),
                 }
-                Err(e) => return Err(e),
             }
-        }
-        let mut has_changed = false;
-        for (cluster, state) in states {
-            has_changed |= self.apply(&cluster, state);
-        }
-        Ok(has_changed)
+            let mut has_changed = false;
+            for (cluster, state) in states {
+                has_changed |= self.apply(&cluster, state);
+            }
+            Ok(has_changed)
+        })
     }
 
     /// Returns whether the deletions have changed.

@@ -8,6 +8,7 @@ use std::time::Duration;
 use block::{Block, BlockFile, BlockMeta, BlockSource, LocalBlock, ReadError};
 use config::object_store::S3Config;
 use futures::TryStreamExt;
+use futures::future::BoxFuture;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path as Key;
 use object_store::{ObjectStore, ObjectStoreExt, PutMode, PutOptions, PutPayload};
@@ -224,32 +225,39 @@ impl Bucket {
 
     /// Uploads a finished block from a local folder, `meta.json` last, so that readers never find an incomplete
     /// block. Returns the size in bytes.
-    pub async fn upload(&self, folder: &Path, ulid: Ulid) -> Result<u64, Error> {
-        let mut files = list_files(folder).map_err(|source| Error::Local { path: folder.to_owned(), source })?;
-        files.sort_by_key(|f| (f.ends_with("meta.json"), f.clone()));
-        let mut bytes = 0;
-        for file in files {
-            let relative = file.strip_prefix(folder).expect("listed below the folder").to_string_lossy().into_owned();
-            bytes += self.upload_file(&file, &Key::from(format!("{ulid}/{relative}"))).await?;
-        }
-        self.announce_if_old(ulid).await;
-        Ok(bytes)
+    #[inline(never)]
+    pub fn upload<'a>(&'a self, folder: &'a Path, ulid: Ulid) -> BoxFuture<'a, Result<u64, Error>> {
+        Box::pin(async move {
+            let mut files = list_files(folder).map_err(|source| Error::Local { path: folder.to_owned(), source })?;
+            files.sort_by_key(|f| (f.ends_with("meta.json"), f.clone()));
+            let mut bytes = 0;
+            for file in files {
+                let relative =
+                    file.strip_prefix(folder).expect("listed below the folder").to_string_lossy().into_owned();
+                bytes += self.upload_file(&file, &Key::from(format!("{ulid}/{relative}"))).await?;
+            }
+            self.announce_if_old(ulid).await;
+            Ok(bytes)
+        })
     }
 
     /// Moves a finished block from a local folder into the bucket, or uploads it if that is impossible.
-    pub async fn adopt(&self, folder: &Path, ulid: Ulid) -> Result<(), Error> {
-        if let Reads::Folder(bucket) = &self.reads {
-            let block = bucket.join(ulid.to_string());
-            // A folder without `meta.json` is the rest of a block.
-            if !block.join("meta.json").exists() {
-                remove_folder(&block)?;
-                if std::fs::rename(folder, &block).is_ok() {
-                    let synced = std::fs::File::open(bucket).and_then(|bucket| bucket.sync_all());
-                    return synced.map_err(|source| Error::Local { path: bucket.clone(), source });
+    #[inline(never)]
+    pub fn adopt<'a>(&'a self, folder: &'a Path, ulid: Ulid) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            if let Reads::Folder(bucket) = &self.reads {
+                let block = bucket.join(ulid.to_string());
+                // A folder without `meta.json` is the rest of a block.
+                if !block.join("meta.json").exists() {
+                    remove_folder(&block)?;
+                    if std::fs::rename(folder, &block).is_ok() {
+                        let synced = std::fs::File::open(bucket).and_then(|bucket| bucket.sync_all());
+                        return synced.map_err(|source| Error::Local { path: bucket.clone(), source });
+                    }
                 }
             }
-        }
-        self.upload(folder, ulid).await.map(drop)
+            self.upload(folder, ulid).await.map(drop)
+        })
     }
 
     /// Uploads the local `file` as the skeletons of a block that is in the bucket.
@@ -321,16 +329,19 @@ impl Bucket {
     }
 
     /// The `meta.json` of a block, if it exists.
-    pub async fn meta(&self, ulid: Ulid) -> Result<Option<BlockMeta>, ReadError> {
-        let Reads::Store(reads) = &self.reads else {
-            let source = self.source(ulid);
-            return match tokio::task::spawn_blocking(move || Block::read_meta(&*source)).await {
-                Ok(Err(e)) if is_absent(&e) => Ok(None),
-                Ok(read) => read.map(Some),
-                Err(e) => Err(ReadError::Io { file: BlockFile::Meta, offset: 0, source: std::io::Error::other(e) }),
+    #[inline(never)]
+    pub fn meta(&self, ulid: Ulid) -> BoxFuture<'_, Result<Option<BlockMeta>, ReadError>> {
+        Box::pin(async move {
+            let Reads::Store(reads) = &self.reads else {
+                let source = self.source(ulid);
+                return match tokio::task::spawn_blocking(move || Block::read_meta(&*source)).await {
+                    Ok(Err(e)) if is_absent(&e) => Ok(None),
+                    Ok(read) => read.map(Some),
+                    Err(e) => Err(ReadError::Io { file: BlockFile::Meta, offset: 0, source: std::io::Error::other(e) }),
+                };
             };
-        };
-        reads.meta(ulid).await
+            reads.meta(ulid).await
+        })
     }
 
     /// Whether a block exists, that is, has a `meta.json`.
@@ -345,21 +356,24 @@ impl Bucket {
 
     /// Deletes a block, `meta.json` first, so that no reader opens an incomplete block, and the deletion mark last, so
     /// that an interrupted deletion can be finished.
-    pub async fn delete(&self, ulid: Ulid) -> Result<(), Error> {
-        let prefix = Key::from(ulid.to_string());
-        let listed = self.store.list(Some(&prefix)).try_collect::<Vec<_>>().await.map_err(fail("list", &prefix))?;
-        let mut keys: Vec<Key> = listed.into_iter().map(|o| o.location).collect();
-        keys.sort_by_key(|k| (k.as_ref().ends_with(DELETION_MARK), !k.as_ref().ends_with("/meta.json")));
-        for key in keys {
-            match self.store.delete(&key).await {
-                Ok(()) | Err(object_store::Error::NotFound { .. }) => {}
-                Err(e) => return Err(fail("delete", &key)(e)),
+    #[inline(never)]
+    pub fn delete(&self, ulid: Ulid) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            let prefix = Key::from(ulid.to_string());
+            let listed = self.store.list(Some(&prefix)).try_collect::<Vec<_>>().await.map_err(fail("list", &prefix))?;
+            let mut keys: Vec<Key> = listed.into_iter().map(|o| o.location).collect();
+            keys.sort_by_key(|k| (k.as_ref().ends_with(DELETION_MARK), !k.as_ref().ends_with("/meta.json")));
+            for key in keys {
+                match self.store.delete(&key).await {
+                    Ok(()) | Err(object_store::Error::NotFound { .. }) => {}
+                    Err(e) => return Err(fail("delete", &key)(e)),
+                }
             }
-        }
-        // A local directory also keeps empty folders, and files of uploads that were killed, which listings do not
-        // show.
-        let Reads::Folder(folder) = &self.reads else { return Ok(()) };
-        remove_folder(&folder.join(ulid.to_string()))
+            // A local directory also keeps empty folders, and files of uploads that were killed, which listings do not
+            // show.
+            let Reads::Folder(folder) = &self.reads else { return Ok(()) };
+            remove_folder(&folder.join(ulid.to_string()))
+        })
     }
 
     fn manifest_key(cluster: &str, group: u32, start: i64) -> Key {
@@ -372,16 +386,24 @@ impl Bucket {
     }
 
     /// The manifest of a range, if it is closed.
-    pub async fn manifest(&self, cluster: &str, group: u32, start: i64) -> Result<Option<Manifest>, Error> {
-        let key = Bucket::manifest_key(cluster, group, start);
-        let got = match self.store.get(&key).await {
-            Ok(got) => got,
-            Err(object_store::Error::NotFound { .. }) => return Ok(None),
-            Err(e) => return Err(fail("get", &key)(e)),
-        };
-        let bytes = got.bytes().await.map_err(fail("get", &key))?;
-        let malformed = |source| Error::Manifest { key: key.to_string(), source };
-        Manifest::read(&bytes).map(Some).map_err(malformed)
+    #[inline(never)]
+    pub fn manifest<'a>(
+        &'a self,
+        cluster: &'a str,
+        group: u32,
+        start: i64,
+    ) -> BoxFuture<'a, Result<Option<Manifest>, Error>> {
+        Box::pin(async move {
+            let key = Bucket::manifest_key(cluster, group, start);
+            let got = match self.store.get(&key).await {
+                Ok(got) => got,
+                Err(object_store::Error::NotFound { .. }) => return Ok(None),
+                Err(e) => return Err(fail("get", &key)(e)),
+            };
+            let bytes = got.bytes().await.map_err(fail("get", &key))?;
+            let malformed = |source| Error::Manifest { key: key.to_string(), source };
+            Manifest::read(&bytes).map(Some).map_err(malformed)
+        })
     }
 
     /// The starts of the closed ranges of a group, in ms.
@@ -431,29 +453,32 @@ impl Bucket {
 
     /// Creates the manifest of a range, unless it exists: the first replica to close a range decides. If this returns
     /// no error, the manifest exists.
-    pub async fn create_manifest(&self, manifest: &Manifest) -> Result<CreateOutcome, Error> {
-        let key = Bucket::manifest_key(&manifest.cluster, manifest.group, manifest.start);
-        let mut attempt = 1;
-        loop {
-            let refused = match self.create(&key, manifest.write()).await {
-                Ok(_) => return Ok(CreateOutcome::Ours),
-                Err(e @ object_store::Error::AlreadyExists { .. }) => e,
-                Err(e) => return Err(fail("create", &key)(e)),
-            };
-            match self.manifest(&manifest.cluster, manifest.group, manifest.start).await? {
-                // An earlier attempt of this call succeeded, but its response was lost. Equal manifests are the same
-                // one, because block names are unique.
-                Some(there) if there == *manifest => return Ok(CreateOutcome::Ours),
-                Some(there) => return Ok(CreateOutcome::Theirs(there)),
-                // S3 answers 409 while another operation on the key is in progress, and stores nothing. The client
-                // reports that as "already exists", too.
-                None if attempt < CREATE_ATTEMPTS_MAX => {
-                    tokio::time::sleep(CREATE_BACKOFF * 2u32.pow(attempt - 1)).await;
-                    attempt += 1;
+    #[inline(never)]
+    pub fn create_manifest<'a>(&'a self, manifest: &'a Manifest) -> BoxFuture<'a, Result<CreateOutcome, Error>> {
+        Box::pin(async move {
+            let key = Bucket::manifest_key(&manifest.cluster, manifest.group, manifest.start);
+            let mut attempt = 1;
+            loop {
+                let refused = match self.create(&key, manifest.write()).await {
+                    Ok(_) => return Ok(CreateOutcome::Ours),
+                    Err(e @ object_store::Error::AlreadyExists { .. }) => e,
+                    Err(e) => return Err(fail("create", &key)(e)),
+                };
+                match self.manifest(&manifest.cluster, manifest.group, manifest.start).await? {
+                    // An earlier attempt of this call succeeded, but its response was lost. Equal manifests are the same
+                    // one, because block names are unique.
+                    Some(there) if there == *manifest => return Ok(CreateOutcome::Ours),
+                    Some(there) => return Ok(CreateOutcome::Theirs(there)),
+                    // S3 answers 409 while another operation on the key is in progress, and stores nothing. The client
+                    // reports that as "already exists", too.
+                    None if attempt < CREATE_ATTEMPTS_MAX => {
+                        tokio::time::sleep(CREATE_BACKOFF * 2u32.pow(attempt - 1)).await;
+                        attempt += 1;
+                    }
+                    None => return Err(fail("create", &key)(refused)),
                 }
-                None => return Err(fail("create", &key)(refused)),
             }
-        }
+        })
     }
 }
 

@@ -19,7 +19,7 @@ const VARIABLES: [&str; 10] = [
 /// service either.
 #[derive(Clone, Default)]
 pub struct Environment {
-    pub(crate) aws: aws_credentials::Environment,
+    pub(crate) aws: crate::aws::Environment,
     variables: HashMap<&'static str, String>,
     /// Whether the metadata service at its usual address may be asked.
     pub(crate) has_metadata_service: bool,
@@ -30,7 +30,7 @@ impl Environment {
     pub fn read(variable: &dyn Fn(&str) -> Option<String>) -> Environment {
         let pair = |name| Some((name, variable(name).filter(|value| !value.is_empty())?));
         Environment {
-            aws: aws_credentials::Environment::read(variable),
+            aws: crate::aws::Environment::read(variable),
             variables: VARIABLES.into_iter().filter_map(pair).collect(),
             has_metadata_service: true,
         }

@@ -4,6 +4,7 @@
 //! the provider and sends its requests. A source that is configured and fails is an error: the next one would silently
 //! give another identity.
 
+pub mod aws;
 mod azure;
 mod environment;
 mod google;

@@ -1,6 +1,6 @@
 //! Adds the credentials of a cloud to requests.
 
-use aws_credentials::Signer;
+use crate::aws::Signer;
 use config::CloudLogin;
 use config::cloud_login::AzureAd;
 use httpclient::header::AUTHORIZATION;
@@ -16,7 +16,7 @@ use crate::{Environment, GoogleKey, azure_tokens, google_tokens};
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("sigv4: {0}")]
-    Aws(aws_credentials::Error),
+    Aws(crate::aws::Error),
     /// The text of a provider's error includes its causes.
     #[error("get a token: {0}")]
     Provider(Box<dyn std::error::Error + Send + Sync>),

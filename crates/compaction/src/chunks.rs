@@ -59,14 +59,14 @@ fn encode_again(overlapping: &mut Vec<Part>) -> Result<Vec<Part>, Undecodable> {
     let [first, _, ..] = parts.as_slice() else { return Ok(parts) };
     let mut samples = Vec::new();
     for part in &parts {
-        let read = head::decode_values(part.chunk.encoding, &part.chunk.data).map_err(part.undecodable())?;
+        let read = storage::values::decode(part.chunk.encoding, &part.chunk.data).map_err(part.undecodable())?;
         samples.extend(read);
     }
     let block = first.block;
-    Ok(head::encode_values(samples).into_iter().map(|encoded| Part { block, chunk: chunk(encoded) }).collect())
+    Ok(storage::values::encode(samples).into_iter().map(|encoded| Part { block, chunk: chunk(encoded) }).collect())
 }
 
-fn chunk(encoded: head::EncodedChunk) -> Chunk {
+fn chunk(encoded: storage::values::EncodedChunk) -> Chunk {
     Chunk {
         encoding: encoded.encoding,
         mint: TimestampMs(encoded.mint),
@@ -127,13 +127,13 @@ pub fn without_deleted(whole: Chunk, deleted: &[TimeRange]) -> Result<Vec<Chunk>
     if !deleted.iter().any(|range| range.mint <= whole.maxt && whole.mint < range.maxt) {
         return Ok(vec![whole]);
     }
-    let mut samples = head::decode_values(whole.encoding, &whole.data)?;
+    let mut samples = storage::values::decode(whole.encoding, &whole.data)?;
     let before = samples.len();
     samples.retain(|(t, _)| !is_deleted(TimestampMs(*t)));
     if samples.len() == before {
         return Ok(vec![whole]);
     }
-    Ok(head::encode_values(samples).into_iter().map(chunk).collect())
+    Ok(storage::values::encode(samples).into_iter().map(chunk).collect())
 }
 
 pub(crate) fn leave_out(parts: Vec<Part>, deleted: &[TimeRange]) -> Result<Vec<Part>, Undecodable> {
@@ -175,7 +175,7 @@ mod tests {
             let histogram = Histogram { count: 7, zero_count: 7, ..Histogram::default() };
             (*t, SampleValue::Histogram(Box::new(histogram)))
         };
-        chunk(head::encode_values(times.iter().map(one).collect()).remove(0))
+        chunk(storage::values::encode(times.iter().map(one).collect()).remove(0))
     }
 
     fn parts(chunks: &[Chunk]) -> Vec<Part> {
@@ -184,7 +184,7 @@ mod tests {
 
     fn times(parts: &[Part]) -> Vec<Vec<i64>> {
         let of = |part: &Part| {
-            let samples = head::decode_values(part.chunk.encoding, &part.chunk.data).unwrap();
+            let samples = storage::values::decode(part.chunk.encoding, &part.chunk.data).unwrap();
             samples.into_iter().map(|(t, _)| t).collect()
         };
         parts.iter().map(of).collect()

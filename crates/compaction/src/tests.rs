@@ -41,13 +41,13 @@ fn write(folder: &Path, start: i64, series: &[(&str, Vec<(i64, SampleValue)>)]) 
     let limits = WriterLimits::default();
     let mut writer = block::Writer::create(disk, folder, ulid, range, symbols.finish(), limits).unwrap();
     for (n, samples) in series {
-        let chunk = |encoded: head::EncodedChunk| Chunk {
+        let chunk = |encoded: storage::values::EncodedChunk| Chunk {
             encoding: encoded.encoding,
             mint: TimestampMs(encoded.mint),
             maxt: TimestampMs(encoded.maxt),
             data: encoded.data.into(),
         };
-        let chunks: Vec<Chunk> = head::encode_values(samples.clone()).into_iter().map(chunk).collect();
+        let chunks: Vec<Chunk> = storage::values::encode(samples.clone()).into_iter().map(chunk).collect();
         writer.add_series(&labels(n), &chunks).unwrap();
     }
     let labels = [("tenant_id".to_owned(), "anonymous".to_owned())].into();
@@ -65,7 +65,7 @@ fn samples(block: &Block) -> Samples {
         let (labels, chunks) = block.read_series(series).unwrap();
         let of = found.entry(labels.get("n").unwrap().to_owned()).or_default();
         for chunk in chunks {
-            for (t, value) in head::decode_values(chunk.encoding, &chunk.data).unwrap() {
+            for (t, value) in storage::values::decode(chunk.encoding, &chunk.data).unwrap() {
                 assert!(of.insert(t, format!("{value:?}")).is_none(), "{t} comes twice");
             }
         }

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::io;
 use std::path::Path;
 
-use exposition::Escaping;
+use model::scrape_protocol::Escaping;
 use model::{DurationMs, Labels};
 
 use crate::alerting::AlertingConfig;

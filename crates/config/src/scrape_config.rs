@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use exposition::{Escaping, ScrapeProtocol};
 use model::DurationMs;
+use model::scrape_protocol::{Escaping, ScrapeProtocol};
 
 use crate::discovery::ServiceDiscovery;
 use crate::http_client::HttpClientConfig;

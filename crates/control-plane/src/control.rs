@@ -9,6 +9,7 @@ use cluster::{
 use health::Registry;
 use membership::wire::{self, Sender};
 use membership::{ProblemReports, encode_problems};
+use process::clock;
 use proto::v1::control_plane_server::{ControlPlane, ControlPlaneServer};
 use proto::v1::{
     AdmitVoterReply, AdmitVoterRequest, DrainReply, DrainRequest, HeartbeatReply, HeartbeatRequest, JoinReply,
@@ -18,7 +19,6 @@ use proto::v1::{
 };
 use proto::{LEADER_HEADER, SMALL_BYTES_MAX};
 use raft::{ChangeVotersError, Node, Peer, ProposeError, VoterId};
-use server::clock;
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status};
 

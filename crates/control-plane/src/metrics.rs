@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::{NodeState, members_to_replace, shortcomings};
+use process::Metrics;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::gauge::ConstGauge;
 use raft::Node;
-use server::Metrics;
 
 struct ControlPlaneNode {
     node: Arc<Node>,

@@ -5,7 +5,7 @@ use cluster::{
     next_move,
 };
 use model::{DurationMs, TimestampMs};
-use server::clock;
+use process::clock;
 
 use crate::leader::{DecisionError, Leader};
 use crate::replication::ReplicationReports;

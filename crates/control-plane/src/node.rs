@@ -11,9 +11,10 @@ use membership::{
     ShortcomingTimes, StatusSource, log_changes,
 };
 use model::DurationMs;
+use process::Process;
 use proto::{ClientTls, Dialer};
 use raft::{GrpcTransport, Node, OpenError, Options, RaftService};
-use server::{Limits, ListenError, Metrics, Server};
+use server::{Limits, ListenError, Server};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tonic::service::RoutesBuilder;
@@ -116,7 +117,7 @@ impl ControlPlaneNode {
     pub async fn start(
         config: Config,
         services: RoutesBuilder,
-        metrics: &Metrics,
+        process: &Process,
     ) -> Result<ControlPlaneNode, StartError> {
         let dialer = Dialer::new(config.client_tls.clone());
         let transport = GrpcTransport::new(&config.cluster, dialer.clone());
@@ -138,7 +139,7 @@ impl ControlPlaneNode {
         ));
         let (stop, stopped) = watch::channel(false);
         let redirects = Arc::new(Redirects::default());
-        let listener = listen(&config, services, &node, &leader, redirects.clone(), metrics, stopped.clone()).await?;
+        let listener = listen(&config, services, &node, &leader, redirects.clone(), process, stopped.clone()).await?;
 
         // All of these tasks run on the Raft node's threads, so that a heavy query cannot delay elections or
         // heartbeats.
@@ -146,12 +147,12 @@ impl ControlPlaneNode {
         let caller = Caller::new(dialer.clone(), &config.control_plane, node.map());
         let (publish, voter_status) = watch::channel(VoterStatus::Waiting("starting".into()));
         let restoring = restoration::run(leader.clone(), dialer.clone(), config.cluster.clone());
-        restoration::report_awaited(&leader, metrics.health());
-        crate::foreign_nodes::report(&leader, metrics.health());
+        restoration::report_awaited(&leader, &process.health);
+        crate::foreign_nodes::report(&leader, &process.health);
         let reach = {
             let _runtime = threads.enter();
             let job = if config.evaluates_rules { Job::Of(Role::Ruler) } else { Job::Voter };
-            Reach::start(&config.cluster, config.node.clone(), job, node.map(), dialer.clone(), metrics.health())
+            Reach::start(&config.cluster, config.node.clone(), job, node.map(), dialer.clone(), &process.health)
         };
         let cluster = config.cluster.clone();
         let listed = config.control_plane.clone();
@@ -172,9 +173,9 @@ impl ControlPlaneNode {
             Presence::start_with_status(identity(&config), caller, role_status(&node, redirects))
         };
         presence.report_reach(reach.clone());
-        presence.share(metrics.health(), node.map());
-        crate::report_problems(&node, metrics.health());
-        crate::metrics::register(metrics, &node, config.lease_times.lease);
+        presence.share(&process.health, node.map());
+        crate::report_problems(&node, &process.health);
+        crate::metrics::register(&process.metrics, &node, config.lease_times.lease);
         let status_routes = StatusRoutes {
             node: node.clone(),
             own: Own { node: config.node.clone(), roles: Roles::one(Role::Ruler) },
@@ -186,7 +187,7 @@ impl ControlPlaneNode {
             compactors: presence.compactors(),
             lease: config.lease_times.lease,
             evaluates_rules: config.evaluates_rules,
-            metrics: metrics.clone(),
+            process: process.clone(),
         };
         Ok(ControlPlaneNode {
             node,
@@ -282,7 +283,7 @@ async fn listen(
     node: &Arc<Node>,
     leader: &Arc<Leader>,
     redirects: Arc<Redirects>,
-    metrics: &Metrics,
+    process: &Process,
     stop: watch::Receiver<bool>,
 ) -> Result<JoinHandle<()>, StartError> {
     let cluster = config.cluster.as_str();
@@ -292,7 +293,7 @@ async fn listen(
         node.clone(),
         leader.clone(),
         &config.control_plane,
-        metrics.health().clone(),
+        process.health.clone(),
         redirects,
     ));
     routes.add_service(MapService::server(cluster, Arc::new(NodeMap(node.clone())), stop.clone()));

@@ -13,10 +13,10 @@ use cluster::{ClusterMap, Feature, NodeId, NodeState, RuleGroups, RulerReport};
 use membership::{
     JoinState, Own, ShortcomingTimes, add_compactors, add_replication, add_status, map_as_json, promise_in_force,
 };
+use process::{Process, clock};
 use proto::v1::{CompactorReport, Replication, Upgrade};
 use raft::Node;
 use serde_json::{Value, json};
-use server::{Metrics, clock};
 use tokio::sync::watch;
 
 use crate::admission::VoterStatus;
@@ -34,7 +34,7 @@ pub(crate) struct StatusRoutes {
     pub(crate) compactors: watch::Receiver<Vec<CompactorReport>>,
     pub(crate) lease: Duration,
     pub(crate) evaluates_rules: bool,
-    pub(crate) metrics: Metrics,
+    pub(crate) process: Process,
 }
 
 impl StatusRoutes {
@@ -120,7 +120,7 @@ fn rules_as_json(groups: &RuleGroups) -> Value {
 async fn ready(State(node): State<Arc<StatusRoutes>>) -> Response {
     let reasons = node.not_ready_reasons();
     let map = node.node.map().borrow().clone();
-    let problems = node.metrics.health().all(clock::now());
+    let problems = node.process.health.all(clock::now());
     let mut lines = vec![format!("Narthex ruler is {}.", if reasons.is_empty() { "ready" } else { "not ready" })];
     lines.extend(reasons.iter().cloned().chain(promise_in_force(&map).map(|promise| promise.to_string())));
     lines.extend(node.rule_notes(&map));
@@ -131,7 +131,7 @@ async fn ready(State(node): State<Arc<StatusRoutes>>) -> Response {
 }
 
 async fn metrics(State(node): State<Arc<StatusRoutes>>, request: HeaderMap) -> Response {
-    node.metrics.answer(&request)
+    server::metrics_page(&node.process.metrics, &request)
 }
 
 async fn cluster(State(node): State<Arc<StatusRoutes>>) -> Response {

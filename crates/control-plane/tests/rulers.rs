@@ -12,10 +12,11 @@ use control_plane::{Config, ControlPlaneNode};
 use harness::free_address;
 use membership::{CallError, Caller, Follower, Identity, JoinState, MapService, MapSource as _, Presence};
 use model::{DurationMs, TimestampMs};
+use process::Process;
 use proto::Dialer;
 use proto::v1::control_plane_client::ControlPlaneClient;
 use proto::v1::{HeartbeatRequest, Node, RecoverGroupRequest, RestoreMapRequest};
-use server::{Limits, Metrics, Server};
+use server::{Limits, Server};
 use tempfile::TempDir;
 use tokio::sync::watch;
 use tonic::service::Routes;
@@ -26,14 +27,14 @@ struct Rulers {
     dirs: TempDir,
     addresses: Vec<String>,
     running: Vec<Option<ControlPlaneNode>>,
-    metrics: Vec<Metrics>,
+    processes: Vec<Process>,
 }
 
 impl Rulers {
     async fn start(count: usize) -> Rulers {
         let addresses: Vec<String> = (0..count).map(|_| free_address().unwrap()).collect();
-        let metrics = vec![Metrics::default(); count];
-        let mut rulers = Rulers { dirs: TempDir::new().unwrap(), addresses, running: Vec::new(), metrics };
+        let processes = vec![Process::default(); count];
+        let mut rulers = Rulers { dirs: TempDir::new().unwrap(), addresses, running: Vec::new(), processes };
         for i in 0..count {
             rulers.running.push(None);
             rulers.open(i).await;
@@ -63,8 +64,8 @@ impl Rulers {
             client_tls: None,
         };
         std::fs::create_dir_all(&config.storage).unwrap();
-        self.metrics[i] = Metrics::default();
-        self.running[i] = Some(ControlPlaneNode::start(config, Routes::builder(), &self.metrics[i]).await.unwrap());
+        self.processes[i] = Process::default();
+        self.running[i] = Some(ControlPlaneNode::start(config, Routes::builder(), &self.processes[i]).await.unwrap());
     }
 
     async fn stop(&mut self, i: usize) {
@@ -101,7 +102,7 @@ impl Rulers {
     async fn wait_for_leader_metric(&self, i: usize, expected: u8) {
         let line = format!("\nnarthex_ruler_raft_has_leader {expected}\n");
         let deadline = Instant::now() + PATIENCE;
-        while !self.metrics[i].encode().contains(&line) {
+        while !self.processes[i].metrics.encode().contains(&line) {
             assert!(Instant::now() < deadline, "ruler {i} does not report {line}");
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
@@ -331,7 +332,7 @@ async fn a_ruler_without_its_disk_waits_for_a_majority_until_an_operator_ends_th
     std::fs::remove_dir_all(rulers.dirs.path().join("0")).unwrap();
     rulers.open(0).await;
     let deadline = Instant::now() + PATIENCE;
-    let problems = || rulers.metrics[0].health().own(server::clock::now());
+    let problems = || rulers.processes[0].health.own(process::clock::now());
     while !problems().iter().any(|listed| listed.problem.description.ends_with("they wait for b, c.")) {
         assert!(Instant::now() < deadline, "{:?}", problems());
         tokio::time::sleep(Duration::from_millis(20)).await;

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use server::clock;
+use process::clock;
 use tracing::{error, info};
 
 use crate::Error;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use model::{DurationMs, TimestampMs};
-use server::clock::{PendingJump, SettledClock};
-use server::stopped;
+use process::clock::{PendingJump, SettledClock};
+use process::stopped;
 use tokio::sync::watch;
 use tracing::{info, warn};
 
@@ -132,7 +132,7 @@ fn to_minutes(d: DurationMs) -> DurationMs {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use server::clock;
+    use process::clock;
 
     const DAY: DurationMs = DurationMs::hours(24);
 

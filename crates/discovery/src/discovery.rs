@@ -42,7 +42,7 @@ pub struct Dependencies {
     /// Where names are looked up.
     pub dns: DnsServers,
     /// Without it, `ec2_sd_configs` finds nothing and asks no metadata service.
-    pub aws: Option<aws_credentials::Environment>,
+    pub aws: Option<cloud_login::aws::Environment>,
     pub consul: ConsulEnvironment,
     pub delays: Delays,
     /// What all discoveries have counted.

@@ -5,8 +5,8 @@ mod answer;
 use std::collections::HashMap;
 use std::time::Duration;
 
-use aws_credentials::{Credential, Credentials, Environment, Identity, Role};
 use bytes::Bytes;
+use cloud_login::aws::{Credential, Credentials, Environment, Identity, Role};
 use config::Ec2Discovery;
 use httpclient::header::CONTENT_TYPE;
 use httpclient::{BodyError, Client, FetchError, HeaderMap, HeaderValue, Method, UnsupportedOption};
@@ -31,7 +31,7 @@ pub(crate) enum Ec2Error {
     #[error("the process cannot sign requests")]
     NoAws,
     #[error("{0}")]
-    Credentials(#[from] aws_credentials::Error),
+    Credentials(#[from] cloud_login::aws::Error),
     #[error("{0}")]
     Fetch(#[from] FetchError),
     #[error("{0}")]

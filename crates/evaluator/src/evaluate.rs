@@ -10,11 +10,11 @@ use std::time::Duration;
 
 use limits::{Budget, Purpose};
 use model::{DurationMs, TenantId};
+use process::{ComputePool, Priority, Process};
 use prometheus_client::metrics::gauge::Gauge;
 use promql::ast::Expr;
 use promql_engine::Reservation;
 use promql_engine::{self as engine, Interrupt, Plan, QueryError, QueryParams, QueryResult, Severity};
-use server::{ComputePool, Metrics, Priority};
 use storage::{Queryable, SelectError};
 use tenants::{FairSemaphore, Tenants};
 use tokio::time::Instant;
@@ -236,12 +236,12 @@ impl Evaluator {
     }
 
     /// Registers the metrics of queries. To be called once.
-    pub fn register(&self, metrics: &Metrics) {
-        self.metrics.register(metrics, &self.limits);
+    pub fn register(&self, process: &Process) {
+        self.metrics.register(&process.metrics, &self.limits);
         if let Some(log) = &self.log {
-            log.report_to(metrics);
+            log.report_to(process);
         }
-        crate::metrics::register_memory(metrics, self.memory().clone());
+        crate::metrics::register_memory(&process.metrics, self.memory().clone());
     }
 
     /// Lets all queries share a budget of memory.
@@ -302,7 +302,7 @@ impl Evaluator {
         timeout: Duration,
     ) -> Result<QueryOutcome, EvaluateError> {
         if let Some(table) = &self.rule_usage {
-            table.record_rule(tenant, expr, server::clock::now());
+            table.record_rule(tenant, expr, process::clock::now());
         }
         let is_divisible = engine::can_slice(expr, &params);
         let memory = Reservation::new(&self.memory_of(tenant));

@@ -7,8 +7,8 @@ use std::time::Instant;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use model::TenantId;
+use process::ComputePool;
 use promql_engine::{Leaf, LeafWorker, Plan, QueryError};
-use server::ComputePool;
 use storage::{Missing, SelectRequest, Selection, Series, SeriesBatch, Shard};
 
 use crate::evaluate::Jobs;

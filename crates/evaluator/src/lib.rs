@@ -12,6 +12,7 @@ mod feed;
 mod metrics;
 mod progress;
 mod query_log;
+pub mod result_cache;
 mod shared_reads;
 mod task;
 mod trace;

@@ -1,6 +1,7 @@
 //! Metrics of queries, with Prometheus' names.
 
 use limits::Budget;
+use process::{Metrics, Summary, SummaryFamily};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
@@ -10,7 +11,6 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
-use server::{Metrics, Summary, SummaryFamily};
 
 use crate::{Limits, Timings};
 

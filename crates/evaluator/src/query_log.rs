@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use json::{put_number, put_text, put_uint};
 use model::date;
+use process::{LineLog, Process};
 use promql_engine::QueryParams;
-use server::{LineLog, Metrics};
 
 use crate::{EvaluateError, QueryOutcome};
 
@@ -20,8 +20,8 @@ impl QueryLog {
         QueryLog { file: Box::new(file), lines: LineLog::new("query_log_file") }
     }
 
-    pub(crate) fn report_to(&self, metrics: &Metrics) {
-        self.lines.report_to(metrics.health());
+    pub(crate) fn report_to(&self, process: &Process) {
+        self.lines.report_to(&process.health);
     }
 
     /// `tenant` returns `None` while tenants are off.
@@ -37,7 +37,7 @@ impl QueryLog {
             out.extend_from_slice(before.as_bytes());
             put_text(out, text);
         };
-        text(&mut out, "{\"time\":", &date::format(server::clock::now()));
+        text(&mut out, "{\"time\":", &date::format(process::clock::now()));
         if let Some(tenant) = tenant() {
             text(&mut out, ",\"tenant\":", &tenant);
         }

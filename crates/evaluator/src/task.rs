@@ -5,8 +5,8 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use model::TenantId;
+use process::ComputePool;
 use promql_engine::{Interrupt, Plan, QueryError, Reservation, TaskError, plan_task};
-use server::ComputePool;
 use storage::{ErrorClass, SelectRequest, Selection};
 
 use crate::evaluate::CancelOnDrop;

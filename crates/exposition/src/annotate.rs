@@ -4,10 +4,10 @@
 
 use model::{METRIC_NAME, MetricType, TimestampMs};
 
+use crate::Escaping;
+use crate::Format;
 use crate::encode::Encoder;
 use crate::entry::{Entry, Series};
-use crate::escape::Escaping;
-use crate::format::Format;
 use crate::labels::LabelsScratch;
 use crate::lines::{LINES_BYTES_MAX, Lines, LinesError, LinesWriter};
 use crate::negotiate::ResponseFormat;

@@ -6,9 +6,9 @@
 
 use model::{Exemplar, MetricType, SampleValue, TimestampMs};
 
+use crate::Format;
 use crate::custom_buckets::ClassicHistogram;
 use crate::entry::{Entry, Series};
-use crate::format::Format;
 use crate::labels::LabelsScratch;
 use crate::lines::{LINES_BYTES_MAX, Lines, LinesError, LinesWriter};
 use crate::number::parse_go_float;

@@ -5,9 +5,9 @@
 
 use model::{MetricType, TimestampMs, is_legacy_label_name, is_legacy_metric_name};
 
-use crate::escape::{Escaping, escape_name};
 use crate::negotiate::ResponseFormat;
 use crate::number::{format_float, format_openmetrics_float};
+use crate::{Escaping, escape_name};
 
 /// The metadata lines of a family.
 #[derive(Clone, Copy, Debug)]

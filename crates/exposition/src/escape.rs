@@ -4,38 +4,7 @@
 use std::borrow::Cow;
 use std::fmt::Write;
 
-/// How to write names that do not match `[a-zA-Z_:][a-zA-Z0-9_:]*`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub enum Escaping {
-    /// Unchanged, in quotes.
-    #[default]
-    AllowUtf8,
-    /// With `_` for each invalid character.
-    Underscores,
-    /// With `_dot_` for a dot, and `__` for an underscore or any other invalid character.
-    Dots,
-    /// With the prefix `U__`, `_HEX_` for an invalid character and `__` for an underscore.
-    Values,
-}
-
-impl Escaping {
-    /// The name in headers and in the configuration.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Escaping::AllowUtf8 => "allow-utf-8",
-            Escaping::Underscores => "underscores",
-            Escaping::Dots => "dots",
-            Escaping::Values => "values",
-        }
-    }
-
-    /// Finds a scheme by name.
-    pub fn from_word(word: &str) -> Option<Escaping> {
-        [Escaping::AllowUtf8, Escaping::Underscores, Escaping::Dots, Escaping::Values]
-            .into_iter()
-            .find(|e| e.as_str() == word)
-    }
-}
+use crate::Escaping;
 
 pub fn escape_name(name: &str, escaping: Escaping) -> Cow<'_, str> {
     let plain = model::is_legacy_metric_name(name);

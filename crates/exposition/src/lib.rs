@@ -40,14 +40,14 @@ pub use custom_buckets::CustomBucketsError;
 pub use encode::{Encoder, ExemplarLine, Family, Value};
 pub use entry::{Entry, ExemplarText, Sample, Series};
 pub use error::{FloatError, NotFinite, ParseError, ParseErrorKind, Token};
-pub use escape::{Escaping, escape_name};
-pub use format::{
-    ContentTypeError, ContentTypeProblem, DEFAULT_SCRAPE_PROTOCOLS, Format, FormatChoice, PROTO_FIRST_SCRAPE_PROTOCOLS,
-    ScrapeProtocol, accept_header, format_for,
-};
+pub use escape::escape_name;
+pub use format::{ContentTypeError, ContentTypeProblem, FormatChoice, accept_header, format_for};
 pub use labels::{LabelsError, LabelsScratch};
 pub use lines::{HistogramChoice, LINES_BYTES_MAX, LineHistogram, Lines, LinesError};
 pub use media_type::MediaTypeError;
+pub use model::scrape_protocol::{
+    DEFAULT_SCRAPE_PROTOCOLS, Escaping, Format, PROTO_FIRST_SCRAPE_PROTOCOLS, ScrapeProtocol,
+};
 pub use negotiate::{Offer, ResponseFormat, negotiate, negotiate_protobuf};
 pub use number::{format_float, format_openmetrics_float, parse_go_float, parse_value};
 pub use parser::Parser;

@@ -6,10 +6,10 @@
 
 use model::{Exemplar, MetricType, SampleValue, TimestampMs};
 
+use crate::Escaping;
+use crate::Format;
 use crate::encode::Encoder;
 use crate::error::ParseError;
-use crate::escape::Escaping;
-use crate::format::Format;
 use crate::negotiate::ResponseFormat;
 use crate::number::format_float;
 use crate::protobuf::ProtobufError;

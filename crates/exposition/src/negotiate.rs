@@ -1,7 +1,7 @@
 //! Negotiates the format of a response from the `Accept` header. Source: `Negotiate` and
 //! `NegotiateIncludingOpenMetrics` of prometheus/common `expfmt`.
 
-use crate::escape::Escaping;
+use crate::Escaping;
 
 /// The format of a body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

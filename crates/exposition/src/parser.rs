@@ -3,9 +3,9 @@
 
 use model::{MetricType, TimestampMs};
 
+use crate::Format;
 use crate::entry::{Entry, ExemplarText, Sample, Series};
 use crate::error::{FloatError, ParseError, ParseErrorKind, Token};
-use crate::format::Format;
 use crate::labels::LabelsError;
 use crate::number::{fast_decimal, parse_value, short_integer_line, take_digits};
 use crate::scan::{Cursor, Dialect};

@@ -9,8 +9,8 @@ mod message;
 use model::{CounterResetHint, FloatHistogram, Histogram, MetricType, SampleValue, TimestampMs};
 use protowire::{Content, Fields, Malformed, delimited};
 
+use crate::Format;
 use crate::custom_buckets::{ClassicHistogram, CustomBucketsError};
-use crate::format::Format;
 use crate::lines::{HistogramChoice, LINES_BYTES_MAX, Lines, LinesError, LinesWriter};
 use crate::number::format_openmetrics_float;
 pub use encode::{CONTENT_TYPE, MessageEncoder};

@@ -113,16 +113,16 @@ impl Targets {
 
 impl Endpoints {
     /// Registers metrics and problems, so it must be called once per process.
-    pub fn new(options: Options, dependencies: Dependencies, metrics: &server::Metrics) -> Arc<Endpoints> {
+    pub fn new(options: Options, dependencies: Dependencies, process: &process::Process) -> Arc<Endpoints> {
         let endpoints = Arc::new(Endpoints {
             options,
             dependencies,
-            metrics: CallMetrics::register(metrics),
+            metrics: CallMetrics::register(&process.metrics),
             configured: Mutex::default(),
             turn: AtomicUsize::new(0),
         });
         let weak = Arc::downgrade(&endpoints);
-        metrics.health().add_source(move || weak.upgrade().map(|endpoints| endpoints.problems()).unwrap_or_default());
+        process.health.add_source(move || weak.upgrade().map(|endpoints| endpoints.problems()).unwrap_or_default());
         endpoints
     }
 

@@ -34,7 +34,6 @@ pub use select::{Order, Selection};
 pub use snapshot::RecoveredState;
 pub use snapshot_files::{SNAPSHOTS_FOLDER, inherit_directory};
 pub use stats::{HeadStats, TenantStats, ValueCounts};
-pub use storage::values::{EncodedChunk, decode as decode_values, encode as encode_values};
 pub use usage::{Size, TenantUsage, UsageKey};
 
 #[derive(Debug, thiserror::Error)]

@@ -2,7 +2,7 @@
 //! page, `narthex admin status`, the metric `narthex_problems` and the alerts named `Narthex…` all show this list,
 //! and judge nothing themselves.
 //!
-//! Each process has one [`Registry`], which `server::Metrics::health` hands out. A component reports in one of two
+//! Each process has one [`Registry`], in `process::Process`. A component reports in one of two
 //! ways:
 //!
 //! ```

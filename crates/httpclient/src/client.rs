@@ -10,6 +10,7 @@ use bytes::Bytes;
 use config::HttpClientConfig;
 use config::http_client::{Authentication, Source};
 use config::url::Url;
+use futures::future::BoxFuture;
 use http_body_util::{BodyExt, Full};
 use hyper::header::{
     AUTHORIZATION, CONTENT_ENCODING, CONTENT_TYPE, HOST, HeaderMap, HeaderName, HeaderValue, LOCATION,
@@ -205,54 +206,58 @@ impl Client {
 
     /// Sends a request and follows redirects if the configuration allows it. Credentials are only sent to the first
     /// host and its subdomains.
-    pub async fn send(
-        &self,
+    #[inline(never)]
+    pub fn send<'a>(
+        &'a self,
         method: Method,
-        url: &str,
-        headers: &HeaderMap,
+        url: &'a str,
+        headers: &'a HeaderMap,
         body: Bytes,
-    ) -> Result<Response, FetchError> {
-        let mut head = self.headers(headers).await?;
-        let first = parse(url)?;
-        let mut method = method;
-        let mut url = first.clone();
-        let mut body = body;
-        for _ in 0..=REDIRECTS_MAX {
-            let request = || self.request(&method, &url, &head, &body);
-            let client = self.client_for(request()?.uri())?;
-            let sent = loop {
-                let (sent, was_used) = send_once(&client, request()?).await;
-                // A server can close an idle connection at the moment of the next request. As in Go, requests that
-                // change nothing are then sent again. The loop ends at the latest with a new connection.
-                if !was_used || method != Method::GET || !sent.as_ref().is_err_and(is_closed) {
-                    break sent;
+    ) -> BoxFuture<'a, Result<Response, FetchError>> {
+        Box::pin(async move {
+            let mut head = self.headers(headers).await?;
+            let first = parse(url)?;
+            let mut method = method;
+            let mut url = first.clone();
+            let mut body = body;
+            for _ in 0..=REDIRECTS_MAX {
+                let request = || self.request(&method, &url, &head, &body);
+                let client = self.client_for(request()?.uri())?;
+                let sent = loop {
+                    let (sent, was_used) = send_once(&client, request()?).await;
+                    // A server can close an idle connection at the moment of the next request. As in Go, requests that
+                    // change nothing are then sent again. The loop ends at the latest with a new connection.
+                    if !was_used || method != Method::GET || !sent.as_ref().is_err_and(is_closed) {
+                        break sent;
+                    }
+                };
+                let inner =
+                    sent.map_err(|source| FetchError::Send { method: go_name(&method), url: shown(&url), source })?;
+                let next =
+                    if self.config.follow_redirects { redirect::next_method(inner.status(), &method) } else { None };
+                let Some((next_method, keeps_body)) = next else { return Ok(Response { inner }) };
+                let Some(location) = inner.headers().get(LOCATION).filter(|location| !location.is_empty()) else {
+                    return Ok(Response { inner });
+                };
+                let location = as_utf8(location.as_bytes());
+                let next = url.join(&location).map_err(|e| FetchError::Url {
+                    method: go_name(&method),
+                    url: shown(&url),
+                    why: format!("failed to parse Location header {:?}: {e}", without_password(&location)),
+                })?;
+                // The headers stay removed, even if a later redirect returns to the first host.
+                if !redirect::stays_home(&first, &next) {
+                    for name in SECRET_HEADERS {
+                        head.remove(name);
+                    }
                 }
-            };
-            let inner =
-                sent.map_err(|source| FetchError::Send { method: go_name(&method), url: shown(&url), source })?;
-            let next = if self.config.follow_redirects { redirect::next_method(inner.status(), &method) } else { None };
-            let Some((next_method, keeps_body)) = next else { return Ok(Response { inner }) };
-            let Some(location) = inner.headers().get(LOCATION).filter(|location| !location.is_empty()) else {
-                return Ok(Response { inner });
-            };
-            let location = as_utf8(location.as_bytes());
-            let next = url.join(&location).map_err(|e| FetchError::Url {
-                method: go_name(&method),
-                url: shown(&url),
-                why: format!("failed to parse Location header {:?}: {e}", without_password(&location)),
-            })?;
-            // The headers stay removed, even if a later redirect returns to the first host.
-            if !redirect::stays_home(&first, &next) {
-                for name in SECRET_HEADERS {
-                    head.remove(name);
+                (method, url) = (next_method, next);
+                if !keeps_body {
+                    body = Bytes::new();
                 }
             }
-            (method, url) = (next_method, next);
-            if !keeps_body {
-                body = Bytes::new();
-            }
-        }
-        Err(FetchError::Redirects { url: shown(&url) })
+            Err(FetchError::Redirects { url: shown(&url) })
+        })
     }
 
     fn request(
@@ -394,15 +399,18 @@ impl Response {
     }
 
     /// Reads the whole body and decompresses gzip. It is an error if the uncompressed body has `limit_bytes` or more.
-    pub async fn read(mut self, limit_bytes: usize, expected_bytes: usize) -> Result<Vec<u8>, BodyError> {
-        let encoding = self.header(&CONTENT_ENCODING).to_owned();
-        let mut inflate = Inflate::new(&encoding, limit_bytes, expected_bytes);
-        while let Some(frame) = self.inner.body_mut().frame().await {
-            if let Ok(data) = frame.map_err(BodyError::Connection)?.into_data() {
-                inflate.push(&data)?;
+    #[inline(never)]
+    pub fn read(mut self, limit_bytes: usize, expected_bytes: usize) -> BoxFuture<'static, Result<Vec<u8>, BodyError>> {
+        Box::pin(async move {
+            let encoding = self.header(&CONTENT_ENCODING).to_owned();
+            let mut inflate = Inflate::new(&encoding, limit_bytes, expected_bytes);
+            while let Some(frame) = self.inner.body_mut().frame().await {
+                if let Ok(data) = frame.map_err(BodyError::Connection)?.into_data() {
+                    inflate.push(&data)?;
+                }
             }
-        }
-        inflate.finish()
+            inflate.finish()
+        })
     }
 }
 

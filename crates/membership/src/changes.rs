@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::{ClusterMap, Promise, Shortcoming, shortcomings};
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -33,20 +34,23 @@ impl ShortcomingTimes {
 }
 
 /// Logs each change, and records it in `noticed`, until no one updates the map any more.
-pub async fn log_changes(mut map: watch::Receiver<Arc<ClusterMap>>, noticed: ShortcomingTimes) {
-    let mut last_logged = LastLogged::default();
-    loop {
-        let current = map.borrow_and_update().clone();
-        let is_first = last_logged.promise.is_none();
-        let changes = last_logged.changes(&current);
-        changes.iter().for_each(log);
-        if !is_first {
-            noticed.update(&changes);
+#[inline(never)]
+pub fn log_changes(mut map: watch::Receiver<Arc<ClusterMap>>, noticed: ShortcomingTimes) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let mut last_logged = LastLogged::default();
+        loop {
+            let current = map.borrow_and_update().clone();
+            let is_first = last_logged.promise.is_none();
+            let changes = last_logged.changes(&current);
+            changes.iter().for_each(log);
+            if !is_first {
+                noticed.update(&changes);
+            }
+            if map.changed().await.is_err() {
+                return;
+            }
         }
-        if map.changed().await.is_err() {
-            return;
-        }
-    }
+    })
 }
 
 fn log(change: &Change) {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cluster::{ClusterMap, MapVersion, Node, NodeId, NodeState, Role};
+use futures::future::BoxFuture;
 use model::TimestampMs;
 use proto::v1::cluster_map_client::ClusterMapClient;
 use proto::v1::{MapUpdate, WatchRequest};
@@ -70,22 +71,25 @@ enum WatchError {
 impl Follower {
     /// Starts to follow the map, from the copy on disk if there is one. A damaged copy is logged and ignored. `clock`
     /// is the wall clock, for the age of the copy. The node `own` does not ask itself.
-    pub async fn start(
-        cluster: &str,
+    #[inline(never)]
+    pub fn start<'a>(
+        cluster: &'a str,
         own: NodeId,
-        control_plane: &[String],
+        control_plane: &'a [String],
         dialer: Dialer,
         file: Option<MapFile>,
         clock: fn() -> TimestampMs,
-    ) -> Follower {
-        let held = Arc::new(HeldMap::default());
-        if let Some(file) = file.clone() {
-            load(&held, file, clock).await;
-        }
-        let cluster = cluster.to_owned();
-        let control_plane = control_plane.to_vec();
-        let follow_task = FollowTask { cluster, own, control_plane, dialer, held: Arc::clone(&held), file, clock };
-        Follower { held, task: tokio::spawn(follow_task.run()) }
+    ) -> BoxFuture<'a, Follower> {
+        Box::pin(async move {
+            let held = Arc::new(HeldMap::default());
+            if let Some(file) = file.clone() {
+                load(&held, file, clock).await;
+            }
+            let cluster = cluster.to_owned();
+            let control_plane = control_plane.to_vec();
+            let follow_task = FollowTask { cluster, own, control_plane, dialer, held: Arc::clone(&held), file, clock };
+            Follower { held, task: tokio::spawn(follow_task.run()) }
+        })
     }
 
     /// The newest map, for [`crate::MapService`].
@@ -112,13 +116,20 @@ pub enum ReadMapError {
 }
 
 /// Reads the map that a node has.
-pub async fn read_map(dialer: &Dialer, cluster: &str, address: &str) -> Result<ClusterMap, ReadMapError> {
-    let mut client = map_client(dialer, address)?;
-    let request = WatchRequest { cluster: cluster.to_owned(), known_version: 0 };
-    let first = async { client.watch(Request::new(request)).await?.into_inner().message().await };
-    let update = tokio::time::timeout(OPEN_TIMEOUT, first).await.map_err(|_| ReadMapError::Timeout)??;
-    let frame = update.and_then(|update| update.map).ok_or(ReadMapError::Empty)?;
-    Ok(ClusterMap::decode(&proto::open(Some(frame), MAP_BYTES_MAX)?)?)
+#[inline(never)]
+pub fn read_map<'a>(
+    dialer: &'a Dialer,
+    cluster: &'a str,
+    address: &'a str,
+) -> BoxFuture<'a, Result<ClusterMap, ReadMapError>> {
+    Box::pin(async move {
+        let mut client = map_client(dialer, address)?;
+        let request = WatchRequest { cluster: cluster.to_owned(), known_version: 0 };
+        let first = async { client.watch(Request::new(request)).await?.into_inner().message().await };
+        let update = tokio::time::timeout(OPEN_TIMEOUT, first).await.map_err(|_| ReadMapError::Timeout)??;
+        let frame = update.and_then(|update| update.map).ok_or(ReadMapError::Empty)?;
+        Ok(ClusterMap::decode(&proto::open(Some(frame), MAP_BYTES_MAX)?)?)
+    })
 }
 
 fn map_client(dialer: &Dialer, address: &str) -> Result<ClusterMapClient<Channel>, proto::DialError> {

@@ -3,6 +3,7 @@
 //! They are not part of heartbeats: 2,000 pairs do not fit into one, and a failover should not wait for the next.
 
 use cluster::{MapVersion, PairKey, PairName};
+use futures::future::BoxFuture;
 use ha_pairs::{OwnerProgress, PairReport, REPLICAS_MAX, ReplicaReport};
 use model::{DurationMs, TenantId, TimestampMs};
 use proto::{SMALL_BYTES_MAX, v1};
@@ -19,21 +20,27 @@ const FIELD_BYTES_MAX: usize = 104;
 
 impl Reporter {
     /// Sends reports, in as many calls as they need.
-    pub async fn report_pairs(&self, reports: &[PairReport]) -> Result<Vec<OwnerProgress>, CallError> {
-        let mut owners = Vec::new();
-        for reports in calls(reports) {
-            let request = v1::ReportPairsRequest {
-                cluster: self.identity.cluster.clone(),
-                node: Some(wire::node_message(&self.identity.sender())),
-                pairs: reports.iter().map(encode_report).collect(),
-            };
-            let reply = self.caller.call_within(ANSWER_TIMEOUT, SlowLeader::Skip, |mut client| {
-                let request = request.clone();
-                async move { client.report_pairs(request).await }
-            });
-            owners.extend(decode_reply(reply.await?));
-        }
-        Ok(owners)
+    #[inline(never)]
+    pub fn report_pairs<'a>(
+        &'a self,
+        reports: &'a [PairReport],
+    ) -> BoxFuture<'a, Result<Vec<OwnerProgress>, CallError>> {
+        Box::pin(async move {
+            let mut owners = Vec::new();
+            for reports in calls(reports) {
+                let request = v1::ReportPairsRequest {
+                    cluster: self.identity.cluster.clone(),
+                    node: Some(wire::node_message(&self.identity.sender())),
+                    pairs: reports.iter().map(encode_report).collect(),
+                };
+                let reply = self.caller.call_within(ANSWER_TIMEOUT, SlowLeader::Skip, |mut client| {
+                    let request = request.clone();
+                    async move { client.report_pairs(request).await }
+                });
+                owners.extend(decode_reply(reply.await?));
+            }
+            Ok(owners)
+        })
     }
 }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cluster::{Command, Features, JoiningNode, Replica, RuleGroupId, TenantsNews, TenantsReporter};
+use futures::future::BoxFuture;
 use proto::v1::{
     CompactorReport, CompactorStatus, HeartbeatRequest, IngesterStatus, JoinRequest, LeaveRequest, Replication,
     ReportReply, ReportRequest, Upgrade,
@@ -74,14 +75,18 @@ impl Reporter {
     }
 
     /// Sends a report. See `ControlPlane.Report`.
-    pub async fn report(&self, command: &Command) -> Result<(), CallError> {
-        self.send(command, REPORT_TIMEOUT).await.map(drop)
+    #[inline(never)]
+    pub fn report<'a>(&'a self, command: &'a Command) -> BoxFuture<'a, Result<(), CallError>> {
+        Box::pin(async move { self.send(command, REPORT_TIMEOUT).await.map(drop) })
     }
 
     /// Sends a report of a ruler about its rule groups. Returns the groups that it does not evaluate any more.
-    pub async fn report_rules(&self, command: &Command) -> Result<Vec<RuleGroupId>, CallError> {
-        let reply = self.send(command, RULES_REPORT_TIMEOUT).await?;
-        Ok(reply.refused_rule_groups.into_iter().map(RuleGroupId).collect())
+    #[inline(never)]
+    pub fn report_rules<'a>(&'a self, command: &'a Command) -> BoxFuture<'a, Result<Vec<RuleGroupId>, CallError>> {
+        Box::pin(async move {
+            let reply = self.send(command, RULES_REPORT_TIMEOUT).await?;
+            Ok(reply.refused_rule_groups.into_iter().map(RuleGroupId).collect())
+        })
     }
 
     /// This node, as reports name it.
@@ -158,7 +163,7 @@ impl Presence {
         let (publish_upgrade, upgrade) = watch::channel(None);
         let (publish_replication, replication) = watch::channel(None);
         let (publish_compactors, compactors) = watch::channel(Vec::new());
-        let clock = ClusterClock::new(server::clock::now);
+        let clock = ClusterClock::new(process::clock::now);
         let problems = Arc::new(OnceLock::new());
         let tenants = Arc::new(OnceLock::new());
         let reach = Arc::new(OnceLock::new());
@@ -229,24 +234,28 @@ impl Presence {
     }
 
     /// Reports what only this node can know. See `ControlPlane.Report`.
-    pub async fn report(&self, command: &Command) -> Result<(), CallError> {
-        self.reporter.report(command).await
+    #[inline(never)]
+    pub fn report<'a>(&'a self, command: &'a Command) -> BoxFuture<'a, Result<(), CallError>> {
+        Box::pin(async move { self.reporter.report(command).await })
     }
 
     /// Leaves the cluster, so that the control plane need not wait for the lease to expire. Gives up after `timeout`.
-    pub async fn leave(self, timeout: Duration) -> Result<(), CallError> {
-        self.task.abort();
-        let Identity { cluster, .. } = self.reporter.identity.clone();
-        let request = LeaveRequest { cluster, node: Some(wire::node_message(&self.reporter.identity.sender())) };
-        let left = self.reporter.caller.call_within(ANSWER_TIMEOUT, SlowLeader::RetryLast, |mut client| {
-            let request = request.clone();
-            async move { client.leave(request).await }
-        });
-        // Cancel-safe because the control plane also notices missing heartbeats.
-        match tokio::time::timeout(timeout, left).await {
-            Ok(left) => left.map(|_| ()),
-            Err(_) => Err(CallError::Unavailable(None)),
-        }
+    #[inline(never)]
+    pub fn leave(self, timeout: Duration) -> BoxFuture<'static, Result<(), CallError>> {
+        Box::pin(async move {
+            self.task.abort();
+            let Identity { cluster, .. } = self.reporter.identity.clone();
+            let request = LeaveRequest { cluster, node: Some(wire::node_message(&self.reporter.identity.sender())) };
+            let left = self.reporter.caller.call_within(ANSWER_TIMEOUT, SlowLeader::RetryLast, |mut client| {
+                let request = request.clone();
+                async move { client.leave(request).await }
+            });
+            // Cancel-safe because the control plane also notices missing heartbeats.
+            match tokio::time::timeout(timeout, left).await {
+                Ok(left) => left.map(|_| ()),
+                Err(_) => Err(CallError::Unavailable(None)),
+            }
+        })
     }
 }
 

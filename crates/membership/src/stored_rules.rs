@@ -1,6 +1,7 @@
 //! Carries the stored rule groups from the leader to a compactor, which keeps a copy in the bucket.
 
 use cluster::{NewRuleGroup, StoredRules};
+use futures::future::BoxFuture;
 use model::TenantId;
 use proto::{SMALL_BYTES_MAX, v1};
 use tonic::Status;
@@ -19,32 +20,35 @@ const _: () = assert!(cluster::COMMAND_BYTES_MAX + FIELD_BYTES_MAX <= PAGE_BYTES
 impl Reporter {
     /// All stored rule groups; `None` if the rulers never had one. Succeeds only if the cluster map of this node is as
     /// new as the leader's was.
-    pub async fn stored_rule_groups(&self) -> Result<Option<Vec<NewRuleGroup>>, CallError> {
-        let retry = |why| CallError::Unavailable(Some(Status::unavailable(why)));
-        let mut groups = Vec::new();
-        let mut version = None;
-        while groups.len() <= StoredRules::GROUPS_MAX {
-            let skip = u32::try_from(groups.len()).unwrap_or(u32::MAX);
-            let request = v1::StoredRulesRequest { cluster: self.identity.cluster.clone(), skip };
-            let page = self.caller.call(|mut client| {
-                let request = request.clone();
-                async move { client.stored_rules(request).await }
-            });
-            let page = page.await?;
-            if *version.get_or_insert(page.version) != page.version || page.has_more && page.groups.is_empty() {
-                break;
+    #[inline(never)]
+    pub fn stored_rule_groups(&self) -> BoxFuture<'_, Result<Option<Vec<NewRuleGroup>>, CallError>> {
+        Box::pin(async move {
+            let retry = |why| CallError::Unavailable(Some(Status::unavailable(why)));
+            let mut groups = Vec::new();
+            let mut version = None;
+            while groups.len() <= StoredRules::GROUPS_MAX {
+                let skip = u32::try_from(groups.len()).unwrap_or(u32::MAX);
+                let request = v1::StoredRulesRequest { cluster: self.identity.cluster.clone(), skip };
+                let page = self.caller.call(|mut client| {
+                    let request = request.clone();
+                    async move { client.stored_rules(request).await }
+                });
+                let page = page.await?;
+                if *version.get_or_insert(page.version) != page.version || page.has_more && page.groups.is_empty() {
+                    break;
+                }
+                for v1::StoredRuleGroup { tenant, namespace, name, definition } in page.groups {
+                    let tenant = TenantId::new(&tenant).ok_or_else(|| retry("a rule group has an invalid tenant"))?;
+                    groups.push(NewRuleGroup { tenant, namespace, name, definition, groups_max: None });
+                }
+                if !page.has_more {
+                    let is_current = page.map_version <= self.caller.map_version();
+                    let groups = (page.version > 0).then_some(groups);
+                    return if is_current { Ok(groups) } else { Err(retry("this node has an older cluster map")) };
+                }
             }
-            for v1::StoredRuleGroup { tenant, namespace, name, definition } in page.groups {
-                let tenant = TenantId::new(&tenant).ok_or_else(|| retry("a rule group has an invalid tenant"))?;
-                groups.push(NewRuleGroup { tenant, namespace, name, definition, groups_max: None });
-            }
-            if !page.has_more {
-                let is_current = page.map_version <= self.caller.map_version();
-                let groups = (page.version > 0).then_some(groups);
-                return if is_current { Ok(groups) } else { Err(retry("this node has an older cluster map")) };
-            }
-        }
-        Err(retry("rule groups have changed while they were read"))
+            Err(retry("rule groups have changed while they were read"))
+        })
     }
 }
 

@@ -22,6 +22,7 @@ mod metadata;
 pub mod quote;
 mod sample;
 mod sample_value;
+pub mod scrape_protocol;
 mod time;
 
 pub use exemplar::{Exemplar, ExemplarSeries};

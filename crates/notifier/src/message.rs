@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use limits::Reservation;
 use model::{Labels, TimestampMs};
-use rules::{Notification, TimeNs};
+use rule_status::{Notification, TimeNs};
 use serde_json::{Map, Value, json};
 
 /// An alert in the queue of an Alertmanager.

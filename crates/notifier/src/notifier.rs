@@ -12,7 +12,7 @@ use limits::Budget;
 use model::{Labels, LabelsBuilder, TenantId};
 use parking_lot::Mutex;
 use relabel::{Rule, Verdict};
-use rules::Notification;
+use rule_status::Notification;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 

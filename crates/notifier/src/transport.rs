@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use aws_credentials::Signer;
 use bytes::Bytes;
+use cloud_login::aws::Signer;
 use config::AlertmanagerConfig;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -39,7 +39,7 @@ pub struct HttpTransport {
     /// The `User-Agent` of requests.
     pub user_agent: String,
     /// For `sigv4`.
-    pub aws: aws_credentials::Environment,
+    pub aws: cloud_login::aws::Environment,
 }
 
 struct HttpPost {

@@ -15,7 +15,7 @@ use httpclient::UnsupportedOption;
 use model::{DurationMs, Labels};
 use notifier::{Alertmanagers, Notifier, NotifierMetrics, Options, Post, Transport};
 use promql::numbers::parse_time;
-use rules::{Notification, TimeNs};
+use rule_status::{Notification, TimeNs};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 

@@ -1,7 +1,7 @@
 //! A translated request. The writer may walk it several times.
 
 use model::{Exemplar, Metadata, MetricType, PackedLabels, SampleValue};
-use start_zeros::StartZeros;
+use storage::start_zeros::StartZeros;
 use storage::{Appender, SampleSource};
 
 use crate::error::Invalid;

@@ -17,8 +17,8 @@ use bucket::{Blocks, Bucket, Owner, tenant_of};
 use cluster::{ClusterId, ClusterMap};
 use data_dir::Error as DirError;
 use model::{Exemplar, Labels, Metadata, TenantId, TimestampMs};
+use process::stopped;
 use remote_write::v2::family_of;
-use server::stopped;
 use storage::{Appender, SampleSource, chain};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -111,7 +111,7 @@ pub(crate) async fn import_new(
         cluster: &cluster.to_string(),
         is_listed: !blocks.bucket().is_remote(),
         has_prometheus_run: contents.has_new_log(&record.finished) || is_empty_log_new,
-        now: server::clock::now(),
+        now: process::clock::now(),
     };
     record.forget_removed(storage);
     let moved = arrivals.note(&contents.blocks, &mut record).await?;
@@ -204,7 +204,7 @@ impl SampleSource for Annotations<'_> {
 /// Writes exemplars and metadata. An error only costs them: it is logged, and the import goes on.
 async fn write_annotations(exemplars: &[(Labels, Exemplar)], metadata: &BTreeMap<String, Metadata>, writer: &Writer) {
     let none = BTreeMap::new();
-    let now = server::clock::now();
+    let now = process::clock::now();
     let exemplars = exemplars.chunks(EXEMPLARS_PER_WRITE).map(|exemplars| Annotations { exemplars, metadata: &none });
     let metadata = (!metadata.is_empty()).then_some(Annotations { exemplars: &[], metadata });
     for annotations in exemplars.chain(metadata) {
@@ -272,7 +272,7 @@ pub async fn into_bucket(
     let blocks = Arc::new(Blocks::new(bucket));
     blocks.refresh().await?;
     let owner = owner(&blocks, cluster).await;
-    let now = server::clock::now();
+    let now = process::clock::now();
     let (of_tenant, of_others): (Vec<_>, Vec<_>) =
         blocks.all_metas().into_iter().partition(|meta| bucket::belongs(meta, &tenant));
     let of_tenant: BTreeSet<Ulid> = of_tenant.iter().flat_map(|meta| sources(meta)).collect();

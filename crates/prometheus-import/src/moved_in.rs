@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 
 use bucket::Blocks;
 use cluster::{ClusterId, ClusterMap};
-use server::stopped;
+use process::stopped;
 use storage::chain;
 use tokio::sync::watch;
 use tracing::{info, warn};
@@ -89,7 +89,7 @@ impl MovedIn {
         let storage = self.storage.clone();
         let blocks = self.blocks.clone();
         let cluster = self.cluster.to_string();
-        let check = move || removable::fates(&storage, &blocks, &cluster, &retention, server::clock::now());
+        let check = move || removable::fates(&storage, &blocks, &cluster, &retention, process::clock::now());
         removable::log(&self.storage, &tokio::task::spawn_blocking(check).await??);
         Ok(())
     }
@@ -118,7 +118,7 @@ impl MovedIn {
             cluster: &self.cluster.to_string(),
             is_listed: true,
             has_prometheus_run: false,
-            now: server::clock::now(),
+            now: process::clock::now(),
         };
         let moved = arrivals.note(&ready, &mut record).await?;
         record.write(storage)?;

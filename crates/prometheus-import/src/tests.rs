@@ -110,7 +110,7 @@ impl Folders {
                 for series in batch {
                     let samples = floats.entry(series.labels.metric_name().unwrap().to_owned()).or_default();
                     for chunk in series.chunks {
-                        for (at, value) in head::decode_values(chunk.encoding, &chunk.data).unwrap() {
+                        for (at, value) in storage::values::decode(chunk.encoding, &chunk.data).unwrap() {
                             let SampleValue::Float(value) = value else { panic!("only floats were written") };
                             samples.push((at, value));
                         }

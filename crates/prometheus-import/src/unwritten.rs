@@ -10,8 +10,8 @@ use std::sync::Arc;
 use block::{BlockMeta, LocalDirectory, Origin, SymbolsBuilder, WriteError, Writer, WriterLimits};
 use chunkenc::XorEncoder;
 use hashbrown::HashMap;
-use head::EncodedChunk;
 use model::{Exemplar, Labels, Metadata, SampleValue, TimeRange, TimestampMs};
+use storage::values::EncodedChunk;
 use storage::{Chunk, ChunkEncoding};
 use ulid::Ulid;
 
@@ -263,7 +263,7 @@ impl Series {
         let mut samples = Vec::new();
         let mut unreadable = 0;
         for chunk in std::mem::take(&mut self.chunks) {
-            match head::decode_values(chunk.encoding, &chunk.data) {
+            match storage::values::decode(chunk.encoding, &chunk.data) {
                 Ok(decoded) => samples.extend(decoded.into_iter().filter(|(at, _)| is_kept(*at))),
                 Err(_) => unreadable += 1,
             }
@@ -286,7 +286,7 @@ fn start_of_block(at: i64) -> i64 {
 
 /// Sorts samples, and encodes them into chunks that do not overlap.
 fn encode(samples: Vec<(i64, SampleValue)>) -> impl Iterator<Item = Chunk> {
-    head::encode_values(samples).into_iter().map(|EncodedChunk { encoding, mint, maxt, data }| Chunk {
+    storage::values::encode(samples).into_iter().map(|EncodedChunk { encoding, mint, maxt, data }| Chunk {
         encoding,
         mint: TimestampMs(mint),
         maxt: TimestampMs(maxt),

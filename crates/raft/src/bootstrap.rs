@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use proto::Dialer;
 use proto::v1::DescribeRequest;
 use proto::v1::raft_client::RaftClient;
@@ -47,40 +48,43 @@ impl Node {
     /// Tries once to initialise the group of the voters at these addresses, which include this node's own. The voter
     /// with the lowest id does so if all of them reply that they are empty. So a voter whose directory was wiped cannot
     /// start a second group besides the first.
-    pub async fn try_bootstrap(
-        &self,
-        cluster: &str,
-        dialer: &Dialer,
-        voters: &[String],
-    ) -> Result<Bootstrap, InitializeError> {
-        if self.is_initialized().await.map_err(InitializeError::Stopped)? {
-            return Ok(Bootstrap::AlreadyMember);
-        }
-        let mut described = Vec::new();
-        let mut unknown = None;
-        for address in voters {
-            match describe(dialer, address, cluster, self.peer()).await {
-                Ok(voter) if voter.initialized => return Ok(Bootstrap::NeedsAdmission),
-                Ok(voter) => described.push(voter),
-                Err(status) => {
-                    let refused = matches!(status.code(), Code::PermissionDenied | Code::AlreadyExists);
-                    let reason = status.message().to_owned();
-                    unknown = unknown.or(Some(Bootstrap::Unknown { address: address.clone(), reason, refused }));
+    #[inline(never)]
+    pub fn try_bootstrap<'a>(
+        &'a self,
+        cluster: &'a str,
+        dialer: &'a Dialer,
+        voters: &'a [String],
+    ) -> BoxFuture<'a, Result<Bootstrap, InitializeError>> {
+        Box::pin(async move {
+            if self.is_initialized().await.map_err(InitializeError::Stopped)? {
+                return Ok(Bootstrap::AlreadyMember);
+            }
+            let mut described = Vec::new();
+            let mut unknown = None;
+            for address in voters {
+                match describe(dialer, address, cluster, self.peer()).await {
+                    Ok(voter) if voter.initialized => return Ok(Bootstrap::NeedsAdmission),
+                    Ok(voter) => described.push(voter),
+                    Err(status) => {
+                        let refused = matches!(status.code(), Code::PermissionDenied | Code::AlreadyExists);
+                        let reason = status.message().to_owned();
+                        unknown = unknown.or(Some(Bootstrap::Unknown { address: address.clone(), reason, refused }));
+                    }
                 }
             }
-        }
-        if let Some(unknown) = unknown {
-            return Ok(unknown);
-        }
-        let peers: Vec<Peer> = described.into_iter().map(|d| d.peer).collect();
-        match decide(&peers, self.peer().id) {
-            Bootstrap::Initialized => match self.initialize(&peers).await {
-                Ok(()) => Ok(Bootstrap::Initialized),
-                Err(InitializeError::AlreadyInitialized) => Ok(Bootstrap::AlreadyMember),
-                Err(e) => Err(e),
-            },
-            other => Ok(other),
-        }
+            if let Some(unknown) = unknown {
+                return Ok(unknown);
+            }
+            let peers: Vec<Peer> = described.into_iter().map(|d| d.peer).collect();
+            match decide(&peers, self.peer().id) {
+                Bootstrap::Initialized => match self.initialize(&peers).await {
+                    Ok(()) => Ok(Bootstrap::Initialized),
+                    Err(InitializeError::AlreadyInitialized) => Ok(Bootstrap::AlreadyMember),
+                    Err(e) => Err(e),
+                },
+                other => Ok(other),
+            }
+        })
     }
 }
 

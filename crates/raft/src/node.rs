@@ -11,6 +11,7 @@ use bytes::Bytes;
 use cluster::{
     Address, ClusterMap, Command, DecodeError, Feature, NodeId, Outcome, RuleGroupId, RuleGroups, State, StoredRules,
 };
+use futures::future::BoxFuture;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::errors::{
     ClientWriteError, Fatal, ForwardReason, ForwardToLeader, InitializeError as RaftInitializeError, RaftError,
@@ -205,62 +206,65 @@ pub enum HandleError {
 impl Node {
     /// Opens the directory and restores the state up to the last entry that the log knows to be committed. A voter of
     /// an initialised group takes part in it from now on.
-    pub async fn open(options: Options, transport: Arc<dyn Transport>) -> Result<Node, OpenError> {
-        let start = |source| OpenError::Start(source);
-        let runtime = OwnRuntime::new().map_err(|e| start(e.into()))?;
-        let threads = runtime.handle();
-        let dir = options.dir.clone();
-        let opened = threads.spawn_blocking(move || Db::open(&dir, VoterId(rand::random())));
-        let db = opened.await.map_err(|e| start(e.into()))??;
-        let id = db.id();
-        let store = Arc::new(Store::new(db));
-        let disk = store.status();
-        let (flusher, flush_thread) = Flusher::start(Arc::clone(&store)).map_err(|e| start(e.into()))?;
-        let (publish_map, map) = watch::channel(Arc::new(ClusterMap::default()));
-        let (publish_stored_rules, stored_rules) = watch::channel(Arc::new(StoredRules::default()));
-        let (publish_rule_groups, rule_groups) = watch::channel(Arc::new(RuleGroups::default()));
-        let state = Arc::<Mutex<State>>::default();
-        let published = StateWatches {
-            state: Arc::clone(&state),
-            map: publish_map,
-            rule_groups: publish_rule_groups,
-            stored_rules: publish_stored_rules,
-        };
-        let machine = Machine::new(Arc::clone(&store), flusher.clone(), published);
-        let log = Log::new(Arc::clone(&store), flusher);
-        let config = Arc::new(config().validate().map_err(|e| start(e.into()))?);
-        let network = Network::new(id, transport, disk.clone());
-        let raft = threads.spawn(async move {
-            let raft = Raft::new(id.0, config, network, log, machine).await?;
-            // The metrics are empty until openraft's own task has started. It answers only then.
-            raft.is_initialized().await?;
-            Ok(raft)
-        });
-        let raft = match raft.await.map_err(|e| start(e.into()))? {
-            Ok(raft) => raft,
-            Err(Fatal::StorageError(e)) => {
-                return Err(match store.db().await.ok().and_then(|db| machine::newer_record(&db)) {
-                    Some(source) => OpenError::Newer { dir: options.dir, source },
-                    None => OpenError::Damaged { dir: options.dir, source: e.into() },
-                });
-            }
-            Err(other) => return Err(start(other.into())),
-        };
-        tracing::debug!(dir = %options.dir.display(), voter = %id, "raft node opened");
-        let running = Mutex::new(Some(NodeResources { runtime, store, flush_thread }));
-        let last_leader_contact = Mutex::default();
-        Ok(Node {
-            raft,
-            id,
-            options,
-            map,
-            stored_rules,
-            rule_groups,
-            state,
-            threads,
-            disk,
-            last_leader_contact,
-            running,
+    #[inline(never)]
+    pub fn open(options: Options, transport: Arc<dyn Transport>) -> BoxFuture<'static, Result<Node, OpenError>> {
+        Box::pin(async move {
+            let start = |source| OpenError::Start(source);
+            let runtime = OwnRuntime::new().map_err(|e| start(e.into()))?;
+            let threads = runtime.handle();
+            let dir = options.dir.clone();
+            let opened = threads.spawn_blocking(move || Db::open(&dir, VoterId(rand::random())));
+            let db = opened.await.map_err(|e| start(e.into()))??;
+            let id = db.id();
+            let store = Arc::new(Store::new(db));
+            let disk = store.status();
+            let (flusher, flush_thread) = Flusher::start(Arc::clone(&store)).map_err(|e| start(e.into()))?;
+            let (publish_map, map) = watch::channel(Arc::new(ClusterMap::default()));
+            let (publish_stored_rules, stored_rules) = watch::channel(Arc::new(StoredRules::default()));
+            let (publish_rule_groups, rule_groups) = watch::channel(Arc::new(RuleGroups::default()));
+            let state = Arc::<Mutex<State>>::default();
+            let published = StateWatches {
+                state: Arc::clone(&state),
+                map: publish_map,
+                rule_groups: publish_rule_groups,
+                stored_rules: publish_stored_rules,
+            };
+            let machine = Machine::new(Arc::clone(&store), flusher.clone(), published);
+            let log = Log::new(Arc::clone(&store), flusher);
+            let config = Arc::new(config().validate().map_err(|e| start(e.into()))?);
+            let network = Network::new(id, transport, disk.clone());
+            let raft = threads.spawn(async move {
+                let raft = Raft::new(id.0, config, network, log, machine).await?;
+                // The metrics are empty until openraft's own task has started. It answers only then.
+                raft.is_initialized().await?;
+                Ok(raft)
+            });
+            let raft = match raft.await.map_err(|e| start(e.into()))? {
+                Ok(raft) => raft,
+                Err(Fatal::StorageError(e)) => {
+                    return Err(match store.db().await.ok().and_then(|db| machine::newer_record(&db)) {
+                        Some(source) => OpenError::Newer { dir: options.dir, source },
+                        None => OpenError::Damaged { dir: options.dir, source: e.into() },
+                    });
+                }
+                Err(other) => return Err(start(other.into())),
+            };
+            tracing::debug!(dir = %options.dir.display(), voter = %id, "raft node opened");
+            let running = Mutex::new(Some(NodeResources { runtime, store, flush_thread }));
+            let last_leader_contact = Mutex::default();
+            Ok(Node {
+                raft,
+                id,
+                options,
+                map,
+                stored_rules,
+                rule_groups,
+                state,
+                threads,
+                disk,
+                last_leader_contact,
+                running,
+            })
         })
     }
 
@@ -272,36 +276,47 @@ impl Node {
     }
 
     /// Initialises a group with only this node, which then leads at once. Works once for each directory.
-    pub async fn initialize_single(&self) -> Result<(), InitializeError> {
-        self.initialize(&[self.peer()]).await
+    #[inline(never)]
+    pub fn initialize_single(&self) -> BoxFuture<'_, Result<(), InitializeError>> {
+        Box::pin(async move { self.initialize(&[self.peer()]).await })
     }
 
     /// Initialises a group of these voters, which must include this node. Only one of them may call this, and only when
     /// all are empty.
-    pub async fn initialize(&self, voters: &[Peer]) -> Result<(), InitializeError> {
-        let record = |peer: &Peer| VoterRecord { name: peer.name.clone(), address: peer.address.clone() };
-        let voters: BTreeMap<u64, VoterRecord> = voters.iter().map(|peer| (peer.id.0, record(peer))).collect();
-        let raft = self.raft.clone();
-        let initialized = self.on_own_threads(async move { raft.initialize(voters).await });
-        match initialized.await.map_err(InitializeError::Stopped)? {
-            Ok(()) => Ok(()),
-            Err(RaftError::APIError(RaftInitializeError::NotAllowed(_))) => Err(InitializeError::AlreadyInitialized),
-            Err(RaftError::APIError(RaftInitializeError::NotInMembers(_))) => Err(InitializeError::NotAVoter(self.id)),
-            Err(RaftError::Fatal(fatal)) => Err(InitializeError::Stopped(fatal.into())),
-        }
+    #[inline(never)]
+    pub fn initialize<'a>(&'a self, voters: &'a [Peer]) -> BoxFuture<'a, Result<(), InitializeError>> {
+        Box::pin(async move {
+            let record = |peer: &Peer| VoterRecord { name: peer.name.clone(), address: peer.address.clone() };
+            let voters: BTreeMap<u64, VoterRecord> = voters.iter().map(|peer| (peer.id.0, record(peer))).collect();
+            let raft = self.raft.clone();
+            let initialized = self.on_own_threads(async move { raft.initialize(voters).await });
+            match initialized.await.map_err(InitializeError::Stopped)? {
+                Ok(()) => Ok(()),
+                Err(RaftError::APIError(RaftInitializeError::NotAllowed(_))) => {
+                    Err(InitializeError::AlreadyInitialized)
+                }
+                Err(RaftError::APIError(RaftInitializeError::NotInMembers(_))) => {
+                    Err(InitializeError::NotAVoter(self.id))
+                }
+                Err(RaftError::Fatal(fatal)) => Err(InitializeError::Stopped(fatal.into())),
+            }
+        })
     }
 
     /// Waits until the node has applied everything that its log contained when the group first committed something
     /// after the start. From then on the node does not show an older state than before the restart. Fails without a
     /// majority.
-    pub async fn wait_for_recovery(&self, timeout: Duration) -> Result<(), RecoverError> {
-        let raft = self.raft.clone();
-        let recovered = self.on_own_threads(async move { raft.wait_for_recovery(Some(timeout)).await });
-        match recovered.await.map_err(RecoverError::Stopped)? {
-            Ok(_) => Ok(()),
-            Err(openraft::metrics::WaitError::Timeout(..)) => Err(RecoverError::TimedOut { timeout }),
-            Err(stopped @ openraft::metrics::WaitError::ShuttingDown) => Err(RecoverError::Stopped(stopped.into())),
-        }
+    #[inline(never)]
+    pub fn wait_for_recovery(&self, timeout: Duration) -> BoxFuture<'_, Result<(), RecoverError>> {
+        Box::pin(async move {
+            let raft = self.raft.clone();
+            let recovered = self.on_own_threads(async move { raft.wait_for_recovery(Some(timeout)).await });
+            match recovered.await.map_err(RecoverError::Stopped)? {
+                Ok(_) => Ok(()),
+                Err(openraft::metrics::WaitError::Timeout(..)) => Err(RecoverError::TimedOut { timeout }),
+                Err(stopped @ openraft::metrics::WaitError::ShuttingDown) => Err(RecoverError::Stopped(stopped.into())),
+            }
+        })
     }
 
     /// Replicates a command. Returns its outcome when the command is durable on a majority, and this node, the leader,
@@ -309,22 +324,25 @@ impl Node {
     ///
     /// A command that belongs to a feature is refused until the feature is enabled. A voter that cannot read an entry
     /// would accept no more entries.
-    pub async fn propose(&self, command: Command) -> Result<Outcome, ProposeError> {
-        let enabled = self.map.borrow().features();
-        if let Some(feature) = command.feature().filter(|feature| !enabled.contains(*feature)) {
-            return Err(ProposeError::NotEnabled(feature));
-        }
-        let bytes = command.encode().len();
-        let max = command.bytes_max();
-        if bytes > max {
-            return Err(ProposeError::TooLarge { bytes, max });
-        }
-        let raft = self.raft.clone();
-        let written = self.on_own_threads(async move { raft.client_write(command).await });
-        match written.await.map_err(ProposeError::interrupted)? {
-            Ok(response) => Ok(response.data.expect("the entry of a command has an outcome")),
-            Err(error) => Err(propose_error(error)),
-        }
+    #[inline(never)]
+    pub fn propose(&self, command: Command) -> BoxFuture<'_, Result<Outcome, ProposeError>> {
+        Box::pin(async move {
+            let enabled = self.map.borrow().features();
+            if let Some(feature) = command.feature().filter(|feature| !enabled.contains(*feature)) {
+                return Err(ProposeError::NotEnabled(feature));
+            }
+            let bytes = command.encode().len();
+            let max = command.bytes_max();
+            if bytes > max {
+                return Err(ProposeError::TooLarge { bytes, max });
+            }
+            let raft = self.raft.clone();
+            let written = self.on_own_threads(async move { raft.client_write(command).await });
+            match written.await.map_err(ProposeError::interrupted)? {
+                Ok(response) => Ok(response.data.expect("the entry of a command has an outcome")),
+                Err(error) => Err(propose_error(error)),
+            }
+        })
     }
 
     /// The cluster map as this node has applied it, with a notification of each change.
@@ -405,43 +423,49 @@ impl Node {
     }
 
     /// Handles a request that the transport of a peer has sent.
-    pub async fn handle(&self, call: Call, request: Bytes) -> Result<Bytes, HandleError> {
-        let raft = self.raft.clone();
-        let own = self.id;
-        let handled = self.on_own_threads(async move { network::handle_request(&raft, own, call, &request).await });
-        let reply = handled.await.map_err(HandleError::Stopped)??;
-        if reply.from_leader {
-            *self.last_leader_contact.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
-        }
-        Ok(reply.bytes)
+    #[inline(never)]
+    pub fn handle(&self, call: Call, request: Bytes) -> BoxFuture<'_, Result<Bytes, HandleError>> {
+        Box::pin(async move {
+            let raft = self.raft.clone();
+            let own = self.id;
+            let handled = self.on_own_threads(async move { network::handle_request(&raft, own, call, &request).await });
+            let reply = handled.await.map_err(HandleError::Stopped)??;
+            if reply.from_leader {
+                *self.last_leader_contact.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+            }
+            Ok(reply.bytes)
+        })
     }
 
     /// Stops the node and releases its directory. Nothing needs to be flushed: acknowledged writes are durable already.
-    pub async fn shutdown(&self) {
-        let raft = self.raft.clone();
-        let running = self.running.lock().unwrap_or_else(PoisonError::into_inner).take();
-        let Some(NodeResources { runtime, store, flush_thread }) = running else { return };
-        store.stop_waiting();
-        drop(store);
-        if let Err(error) = self.threads.spawn(async move { raft.shutdown().await }).await {
-            tracing::warn!(%error, "raft node did not stop cleanly");
-        }
-        // A thread of one runtime must not wait for another runtime to stop.
-        let (done, stopped) = oneshot::channel();
-        let stop = move || {
-            runtime.stop(STOP_TIMEOUT);
-            // The flush thread ends with the last task that can write. It closes the database.
-            let ended = flush_thread.join().is_ok();
-            // The caller may have stopped waiting.
-            done.send(ended).ok();
-        };
-        if let Err(error) = std::thread::Builder::new().name("raft-stop".into()).spawn(stop) {
-            tracing::warn!(%error, "raft node stops in the background");
-            return;
-        }
-        if !stopped.await.unwrap_or(false) {
-            tracing::error!("raft flush thread panicked");
-        }
+    #[inline(never)]
+    pub fn shutdown(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let raft = self.raft.clone();
+            let running = self.running.lock().unwrap_or_else(PoisonError::into_inner).take();
+            let Some(NodeResources { runtime, store, flush_thread }) = running else { return };
+            store.stop_waiting();
+            drop(store);
+            if let Err(error) = self.threads.spawn(async move { raft.shutdown().await }).await {
+                tracing::warn!(%error, "raft node did not stop cleanly");
+            }
+            // A thread of one runtime must not wait for another runtime to stop.
+            let (done, stopped) = oneshot::channel();
+            let stop = move || {
+                runtime.stop(STOP_TIMEOUT);
+                // The flush thread ends with the last task that can write. It closes the database.
+                let ended = flush_thread.join().is_ok();
+                // The caller may have stopped waiting.
+                done.send(ended).ok();
+            };
+            if let Err(error) = std::thread::Builder::new().name("raft-stop".into()).spawn(stop) {
+                tracing::warn!(%error, "raft node stops in the background");
+                return;
+            }
+            if !stopped.await.unwrap_or(false) {
+                tracing::error!("raft flush thread panicked");
+            }
+        })
     }
 
     /// Runs a future on the node's own threads, where openraft's timers are. Fails with a [`DiskError`] as soon as the

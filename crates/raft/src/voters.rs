@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, LinearizableReadError, RaftError};
 use openraft::raft::ClientWriteResponse;
@@ -56,100 +57,125 @@ pub enum ChangeVotersError {
 
 impl Node {
     /// Whether the directory of this voter has ever belonged to a group.
-    pub async fn is_initialized(&self) -> Result<bool, Box<dyn std::error::Error + Send + Sync>> {
-        let raft = self.raft.clone();
-        Ok(self.on_own_threads(async move { raft.is_initialized().await }).await??)
+    #[inline(never)]
+    pub fn is_initialized(&self) -> BoxFuture<'_, Result<bool, Box<dyn std::error::Error + Send + Sync>>> {
+        Box::pin(async move {
+            let raft = self.raft.clone();
+            Ok(self.on_own_threads(async move { raft.is_initialized().await }).await??)
+        })
     }
 
     /// Waits until a majority confirms that this node leads, and the node has applied everything that was committed
     /// before the call. Then its map is current (ReadIndex).
-    pub async fn confirm_leadership(&self, timeout: Duration) -> Result<(), ProposeError> {
-        let raft = self.raft.clone();
-        let confirmed = async move { raft.ensure_linearizable(ReadPolicy::ReadIndex).await };
-        let confirmed = self.on_own_threads(async move { tokio::time::timeout(timeout, confirmed).await });
-        match confirmed.await.map_err(ProposeError::interrupted)? {
-            Ok(Ok(_)) => Ok(()),
-            Ok(Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(to)))) => {
-                Err(ProposeError::NotLeader { leader: leader(to) })
+    #[inline(never)]
+    pub fn confirm_leadership(&self, timeout: Duration) -> BoxFuture<'_, Result<(), ProposeError>> {
+        Box::pin(async move {
+            let raft = self.raft.clone();
+            let confirmed = async move { raft.ensure_linearizable(ReadPolicy::ReadIndex).await };
+            let confirmed = self.on_own_threads(async move { tokio::time::timeout(timeout, confirmed).await });
+            match confirmed.await.map_err(ProposeError::interrupted)? {
+                Ok(Ok(_)) => Ok(()),
+                Ok(Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(to)))) => {
+                    Err(ProposeError::NotLeader { leader: leader(to) })
+                }
+                Err(_) | Ok(Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_)))) => {
+                    Err(ProposeError::NoMajority)
+                }
+                Ok(Err(RaftError::Fatal(fatal))) => Err(ProposeError::Stopped(fatal.into())),
             }
-            Err(_) | Ok(Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_)))) => {
-                Err(ProposeError::NoMajority)
-            }
-            Ok(Err(RaftError::Fatal(fatal))) => Err(ProposeError::Stopped(fatal.into())),
-        }
+        })
     }
 
     /// Makes a peer a voter. The peer first receives the log, and gets a vote when it holds the log. If another voter
     /// has the same name, its directory must be gone, and the same step removes it. So a node never counts twice. Call
     /// this on the leader.
-    pub async fn admit_voter(&self, peer: &Peer, in_use_for: Duration) -> Result<(), ChangeVotersError> {
-        let metrics = self.raft.metrics().borrow_watched().clone();
-        let membership = metrics.membership_config.membership().clone();
-        let record = VoterRecord { name: peer.name.clone(), address: peer.address.clone() };
-        let voters: BTreeSet<u64> = membership.voter_ids().collect();
-        let known = membership.get_node(&peer.id.0);
-        if voters.contains(&peer.id.0) && membership.get_joint_config().len() == 1 {
-            if known == Some(&record) {
-                return Ok(());
+    #[inline(never)]
+    pub fn admit_voter<'a>(
+        &'a self,
+        peer: &'a Peer,
+        in_use_for: Duration,
+    ) -> BoxFuture<'a, Result<(), ChangeVotersError>> {
+        Box::pin(async move {
+            let metrics = self.raft.metrics().borrow_watched().clone();
+            let membership = metrics.membership_config.membership().clone();
+            let record = VoterRecord { name: peer.name.clone(), address: peer.address.clone() };
+            let voters: BTreeSet<u64> = membership.voter_ids().collect();
+            let known = membership.get_node(&peer.id.0);
+            if voters.contains(&peer.id.0) && membership.get_joint_config().len() == 1 {
+                if known == Some(&record) {
+                    return Ok(());
+                }
+                tracing::info!(voter = %peer.id, name = peer.name, address = peer.address, "voter has a new address");
+                return self.change_voters(Changes::SetNodes(BTreeMap::from([(peer.id.0, record)]))).await;
             }
-            tracing::info!(voter = %peer.id, name = peer.name, address = peer.address, "voter has a new address");
-            return self.change_voters(Changes::SetNodes(BTreeMap::from([(peer.id.0, record)]))).await;
-        }
-        let namesakes: BTreeSet<u64> =
-            membership.nodes().filter(|(id, n)| **id != peer.id.0 && n.name == peer.name).map(|(id, _)| *id).collect();
-        for id in namesakes.intersection(&voters) {
-            let last_answer = metrics.heartbeat.as_ref().and_then(|answers| answers.get(id).copied().flatten());
-            let silence = last_answer.map(|at| at.elapsed());
-            // If the voter has never answered this leader, it was gone before the election.
-            if let Some(silence) = silence.filter(|silence| *silence < in_use_for) {
-                return Err(ChangeVotersError::InUse { name: peer.name.clone(), id: VoterId(*id), silence });
+            let namesakes: BTreeSet<u64> = membership
+                .nodes()
+                .filter(|(id, n)| **id != peer.id.0 && n.name == peer.name)
+                .map(|(id, _)| *id)
+                .collect();
+            for id in namesakes.intersection(&voters) {
+                let last_answer = metrics.heartbeat.as_ref().and_then(|answers| answers.get(id).copied().flatten());
+                let silence = last_answer.map(|at| at.elapsed());
+                // If the voter has never answered this leader, it was gone before the election.
+                if let Some(silence) = silence.filter(|silence| *silence < in_use_for) {
+                    return Err(ChangeVotersError::InUse { name: peer.name.clone(), id: VoterId(*id), silence });
+                }
             }
-        }
-        let replaced: BTreeSet<u64> = namesakes.intersection(&voters).copied().collect();
-        if voters.len() - replaced.len() >= VOTERS_MAX {
-            return Err(ChangeVotersError::TooMany);
-        }
-        self.add_learner(peer, record).await?;
-        tracing::info!(voter = %peer.id, name = peer.name, ?replaced, "admitting a voter");
-        let added = Changes::AddVoterIds(BTreeSet::from([peer.id.0]));
-        self.change_voters(Changes::Batch(vec![added, Changes::RemoveVoters(replaced.clone())])).await?;
-        // Learners of this name that never became voters.
-        let learners: BTreeSet<u64> = namesakes.difference(&replaced).copied().collect();
-        if learners.is_empty() { Ok(()) } else { self.change_voters(Changes::RemoveNodes(learners)).await }
+            let replaced: BTreeSet<u64> = namesakes.intersection(&voters).copied().collect();
+            if voters.len() - replaced.len() >= VOTERS_MAX {
+                return Err(ChangeVotersError::TooMany);
+            }
+            self.add_learner(peer, record).await?;
+            tracing::info!(voter = %peer.id, name = peer.name, ?replaced, "admitting a voter");
+            let added = Changes::AddVoterIds(BTreeSet::from([peer.id.0]));
+            self.change_voters(Changes::Batch(vec![added, Changes::RemoveVoters(replaced.clone())])).await?;
+            // Learners of this name that never became voters.
+            let learners: BTreeSet<u64> = namesakes.difference(&replaced).copied().collect();
+            if learners.is_empty() { Ok(()) } else { self.change_voters(Changes::RemoveNodes(learners)).await }
+        })
     }
 
     /// Removes a voter. Call this on the leader, which may remove itself.
-    pub async fn remove_voter(&self, id: VoterId) -> Result<(), ChangeVotersError> {
-        let metrics = self.raft.metrics().borrow_watched().clone();
-        let voters: BTreeSet<u64> = metrics.membership_config.membership().voter_ids().collect();
-        if !voters.contains(&id.0) {
-            return Err(ChangeVotersError::Unknown(id));
-        }
-        if voters.len() == 1 {
-            return Err(ChangeVotersError::Last);
-        }
-        tracing::info!(voter = %id, "removing a voter");
-        self.change_voters(Changes::RemoveVoters(BTreeSet::from([id.0]))).await
+    #[inline(never)]
+    pub fn remove_voter(&self, id: VoterId) -> BoxFuture<'_, Result<(), ChangeVotersError>> {
+        Box::pin(async move {
+            let metrics = self.raft.metrics().borrow_watched().clone();
+            let voters: BTreeSet<u64> = metrics.membership_config.membership().voter_ids().collect();
+            if !voters.contains(&id.0) {
+                return Err(ChangeVotersError::Unknown(id));
+            }
+            if voters.len() == 1 {
+                return Err(ChangeVotersError::Last);
+            }
+            tracing::info!(voter = %id, "removing a voter");
+            self.change_voters(Changes::RemoveVoters(BTreeSet::from([id.0]))).await
+        })
     }
 
     /// Finishes a change of voters that an earlier leader did not finish. Until then each decision needs two
     /// majorities.
-    pub async fn finish_voter_change(&self) -> Result<(), ChangeVotersError> {
-        let metrics = self.raft.metrics().borrow_watched().clone();
-        let configs = metrics.membership_config.membership().get_joint_config().clone();
-        match configs.last() {
-            Some(last) if configs.len() > 1 && metrics.state.is_leader() => {
-                tracing::info!("finishing a change of voters that an earlier leader started");
-                self.change_voters(Changes::ReplaceAllVoters(last.clone())).await
+    #[inline(never)]
+    pub fn finish_voter_change(&self) -> BoxFuture<'_, Result<(), ChangeVotersError>> {
+        Box::pin(async move {
+            let metrics = self.raft.metrics().borrow_watched().clone();
+            let configs = metrics.membership_config.membership().get_joint_config().clone();
+            match configs.last() {
+                Some(last) if configs.len() > 1 && metrics.state.is_leader() => {
+                    tracing::info!("finishing a change of voters that an earlier leader started");
+                    self.change_voters(Changes::ReplaceAllVoters(last.clone())).await
+                }
+                _ => Ok(()),
             }
-            _ => Ok(()),
-        }
+        })
     }
 
     /// If this node leads, transfers leadership to the follower with the longest log. Without this, the others elect a
     /// leader a little later.
-    pub async fn transfer_leadership(&self) {
-        self.transfer_leadership_among(|_| true).await;
+    #[inline(never)]
+    pub fn transfer_leadership(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            self.transfer_leadership_among(|_| true).await;
+        })
     }
 
     /// Like [`Node::transfer_leadership`], to one of the followers that `is_eligible` accepts.

@@ -143,7 +143,7 @@ pub async fn send_for_group(sender: Arc<Sender>, member: GroupMember, mut stoppe
                 let reloaded = config.borrow_and_update().clone();
                 state.apply(&reloaded);
             }
-            () = server::stopped(&mut stopped) => return state.stop().await,
+            () = process::stopped(&mut stopped) => return state.stop().await,
         }
     }
 }

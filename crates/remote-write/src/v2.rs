@@ -14,7 +14,7 @@ use std::sync::{Mutex, PoisonError};
 
 use model::{METRIC_NAME, Metadata, MetricType, SampleValue, TimestampMs};
 use protowire::{Content, Fields, Malformed};
-use start_zeros::{StartZeros, Walk};
+use storage::start_zeros::{StartZeros, Walk};
 use storage::{Appender, RejectReason, SampleSource};
 
 use crate::decode::{Counts, put_text};

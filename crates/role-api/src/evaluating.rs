@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use cluster::NodeId;
 use model::TenantId;
-use rules::GroupStatus;
+use rule_status::GroupStatus;
 
 use crate::Answer;
 

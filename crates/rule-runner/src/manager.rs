@@ -18,10 +18,10 @@ use membership::ClusterClock;
 use model::{DurationMs, TenantId};
 use notifier::{HttpTransport, Notifier, NotifierMetrics};
 use parking_lot::Mutex;
+use process::{ComputePool, Priority, Process, clock};
 use promql::ParseOptions;
 use role_api::{AlertmanagerUrls, RulerStatus};
 use rules::{LoadOptions, TimeNs};
-use server::{ComputePool, Metrics, Priority, clock};
 use tenants::{Pause, Tenants};
 use tokio::sync::watch;
 use tracing::{error, info};
@@ -89,14 +89,14 @@ pub struct Components<'a> {
     pub tenants: Tenants,
     /// The same as that of the scraper, so that they share watches.
     pub discovery: discovery::Dependencies,
-    pub metrics: &'a Metrics,
+    pub process: &'a Process,
 }
 
 impl Manager {
     /// Opens the state of alerts. The first configuration starts the evaluation.
     pub fn open(options: Options, components: Components<'_>) -> Result<Arc<Manager>, AlertLogError> {
         let Options { settings, notifier, queries, sends_problems } = options;
-        let Components { state, active_config, evaluator, writer, stored, tenants, discovery, metrics } = components;
+        let Components { state, active_config, evaluator, writer, stored, tenants, discovery, process } = components;
         let clock = match &state {
             AlertState::Folder(_) => ClusterClock::new(clock::now),
             AlertState::Cluster(ruler) => ruler.clock.clone(),
@@ -112,13 +112,13 @@ impl Manager {
         let user_agent = discovery.user_agent.clone();
         let transport = HttpTransport { environment, user_agent, aws: discovery.aws.clone().unwrap_or_default() };
         let notifier_metrics = NotifierMetrics::default();
-        metrics.register(|r| notifier_metrics.register(r));
+        process.metrics.register(|r| notifier_metrics.register(r));
         let notifier = Notifier::new(notifier, Arc::new(transport), discovery, notifier_metrics);
-        let notifier = Arc::new(notifier.within(metrics.memory().budget(Purpose::QueuedAlerts)));
+        let notifier = Arc::new(notifier.within(process.memory.budget(Purpose::QueuedAlerts)));
         let sending = Arc::clone(&notifier);
-        report_problems(metrics, &notifier);
+        report_problems(process, &notifier);
         let problems = ProblemAlerts {
-            health: metrics.health().clone(),
+            health: process.health.clone(),
             notifier: sends_problems.then(|| notifier.clone()),
             clock: clock.clone(),
             external_url: settings.external_url.clone(),
@@ -144,10 +144,10 @@ impl Manager {
             tenants: tenants.clone(),
         };
         let parse = settings.parse;
-        let runner = Runner::new(settings, dependencies, saved, metrics);
+        let runner = Runner::new(settings, dependencies, saved, process);
         let not_loaded = Mutex::default();
         let configured = tokio::sync::Mutex::default();
-        let stored_groups = Arc::new(StoredGroups::new(metrics.memory().budget(Purpose::StoredRules)));
+        let stored_groups = Arc::new(StoredGroups::new(process.memory.budget(Purpose::StoredRules)));
         let manager = Manager {
             runner,
             notifier,
@@ -163,7 +163,7 @@ impl Manager {
         };
         let manager = Arc::new(manager);
         let weak = Arc::downgrade(&manager);
-        metrics.health().add_source(move || weak.upgrade().map(|manager| manager.own_problems()).unwrap_or_default());
+        process.health.add_source(move || weak.upgrade().map(|manager| manager.own_problems()).unwrap_or_default());
         Ok(manager)
     }
 
@@ -274,7 +274,7 @@ impl Manager {
                 // Cancel-safe because all only wait.
                 changed = stored.changed() => if changed.is_err() { return } else { true },
                 Ok(()) = tenants.changed() => false,
-                () = server::stopped(&mut stopped) => return,
+                () = process::stopped(&mut stopped) => return,
             };
             // Before the first configuration, there is nothing to replace.
             if let Some(configured) = &mut *self.configured.lock().await
@@ -314,10 +314,10 @@ impl Manager {
     }
 }
 
-fn report_problems(metrics: &Metrics, notifier: &Arc<Notifier>) {
+fn report_problems(process: &Process, notifier: &Arc<Notifier>) {
     let notifier = Arc::downgrade(notifier);
     let failures = move || notifier.upgrade().map(|notifier| notifier.failures()).unwrap_or_default();
-    metrics.health().add_source(move || failures().into_iter().map(problems::notifications_fail));
+    process.health.add_source(move || failures().into_iter().map(problems::notifications_fail));
 }
 
 impl Reloader for Manager {

@@ -1,11 +1,11 @@
 //! Metrics with Prometheus' names.
 
+use process::{Metrics, Summary, SummaryFamily};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use rules::GroupDefinition;
-use server::{Metrics, Summary, SummaryFamily};
 
 /// Upper bounds of the duration buckets, in seconds.
 const DURATION_BOUNDS: [f64; 8] = [0.001, 0.01, 0.1, 1.0, 5.0, 15.0, 60.0, 120.0];

@@ -8,10 +8,10 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, ready};
 use model::{DurationMs, Labels, TimestampMs};
 use parking_lot::Mutex;
+use process::Process;
 use promql::ast::Expr;
 use promql_engine::Value;
 use rules::{Gap, LoadOptions, Notification, RejectedSample, TimeNs, Write, load};
-use server::Metrics;
 use tokio::time::{Instant, sleep};
 
 use crate::{Dependencies, Runner, SavedStates, Settings, Storage, StorageError};
@@ -93,7 +93,7 @@ fn no_quorum() -> StorageError {
 }
 
 /// Evaluates groups every 15 seconds, until the alert `A` fires.
-async fn start(groups: &str) -> (Arc<Outside>, Runner, Metrics) {
+async fn start(groups: &str) -> (Arc<Outside>, Runner, Process) {
     let outside = Arc::new(Outside {
         began: Instant::now(),
         answers: Mutex::default(),
@@ -116,18 +116,18 @@ async fn start(groups: &str) -> (Arc<Outside>, Runner, Metrics) {
         window: Box::new(|| DurationMs::ZERO),
         tenants: tenants::Tenants::default(),
     };
-    let metrics = Metrics::default();
-    let runner = Runner::new(Settings::default(), dependencies, SavedStates::default(), &metrics);
+    let process = Process::default();
+    let runner = Runner::new(Settings::default(), dependencies, SavedStates::default(), &process);
     let options = LoadOptions { interval: DurationMs::secs(15), ..LoadOptions::default() };
     runner.apply(load("r.yml", &format!("groups: [{groups}]"), &options).unwrap().groups, DurationMs::ZERO).await;
     sleep(Duration::from_secs(60)).await;
-    (outside, runner, metrics)
+    (outside, runner, process)
 }
 
 const ONE_ALERT: &str = "{name: g, rules: [{alert: A, expr: x}]}";
 
-fn problems(metrics: &Metrics) -> Vec<String> {
-    metrics.health().own(TimestampMs(0)).into_iter().map(|listed| listed.problem.name).collect()
+fn problems(process: &Process) -> Vec<String> {
+    process.health.own(TimestampMs(0)).into_iter().map(|listed| listed.problem.name).collect()
 }
 
 #[tokio::test(start_paused = true)]

@@ -54,7 +54,7 @@ impl ProblemAlerts {
             tokio::select! {
                 // Cancel-safe because both only wait.
                 () = tokio::time::sleep(CHECK_INTERVAL) => {}
-                () = server::stopped(&mut stopped) => return,
+                () = process::stopped(&mut stopped) => return,
             }
         }
     }

@@ -8,9 +8,9 @@ use cluster::RuleGroup;
 use limits::{Budget, Purpose};
 use model::{DurationMs, Labels, TenantId};
 use parking_lot::{Mutex, RwLock};
+use process::Process;
 use promql::ParseOptions;
 use rules::{AlertChange, AlertStates, Group, GroupDefinition, GroupStatus, Notification, SendSettings, TimeNs};
-use server::Metrics;
 use template::ExternalUrl;
 use tenants::{FairSemaphore, Rates, Tenants};
 use tokio::sync::{Semaphore, watch};
@@ -197,13 +197,13 @@ pub struct Runner {
 
 impl Runner {
     /// Creates a runner without groups. [`AlertLog::open`] returns `saved`.
-    pub fn new(settings: Settings, dependencies: Dependencies, saved: SavedStates, metrics: &Metrics) -> Runner {
+    pub fn new(settings: Settings, dependencies: Dependencies, saved: SavedStates, process: &Process) -> Runner {
         let blind = BlindRules::default();
         let reported = blind.clone();
-        metrics.health().add_source(move || reported.failing().map(problems::rules_lack_data));
+        process.health.add_source(move || reported.failing().map(problems::rules_lack_data));
         let late = LateGroups::default();
         let listed = late.clone();
-        metrics.health().add_source(move || listed.problems());
+        process.health.add_source(move || listed.problems());
         // At least two, so that a tenant's share leaves one to the others.
         let threads = std::thread::available_parallelism().map_or(1, std::num::NonZero::get).max(2);
         let shared = Shared {
@@ -218,11 +218,11 @@ impl Runner {
             cpu: FairSemaphore::new(threads, dependencies.tenants.clone()),
             tenants: dependencies.tenants,
             rates: Rates::default(),
-            alerts_budget: metrics.memory().budget(Purpose::Alerts),
+            alerts_budget: process.memory.budget(Purpose::Alerts),
             settings,
             storage: dependencies.storage,
             send: dependencies.send,
-            metrics: AlerterMetrics::new(metrics),
+            metrics: AlerterMetrics::new(&process.metrics),
             log: dependencies.log,
             clock: dependencies.now,
             query_offset: Mutex::default(),

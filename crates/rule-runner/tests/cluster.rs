@@ -20,6 +20,7 @@ use futures::future::BoxFuture;
 use harness::Random;
 use membership::ClusterClock;
 use model::{DurationMs, Labels, SampleValue, TimestampMs};
+use process::Process;
 use promql::ast::Expr;
 use promql_engine::Value;
 use proto::v1::{Clocks, Standby};
@@ -29,7 +30,6 @@ use rule_runner::{
 };
 use rules::simulation::{EvaluationOutput, Settings as SimulationSettings, Simulation};
 use rules::{GroupDefinition, LoadOptions, Notification, RejectedSample, TimeNs, Write, load};
-use server::Metrics;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
@@ -344,7 +344,7 @@ impl Connection {
 /// A ruler process. Dropping it kills it.
 struct Ruler {
     cut: watch::Sender<bool>,
-    metrics: Metrics,
+    process: Process,
 }
 
 impl Drop for Ruler {
@@ -386,15 +386,15 @@ fn start_with_clock(simulated: &Arc<SimulatedCluster>, name: &str, offset: Durat
         tenants: tenants::Tenants::default(),
     };
     let settings = Settings { resend_delay: DurationMs::secs(30), ..Settings::default() };
-    let metrics = Metrics::default();
-    let runner = Runner::new(settings, dependencies, SavedStates::default(), &metrics);
+    let process = Process::default();
+    let runner = Runner::new(settings, dependencies, SavedStates::default(), &process);
     let groups_of_ruler = ClusterGroups::new(ruler);
     groups_of_ruler.define(simulated.groups.clone(), Arc::default());
     drop(tokio::spawn(async move {
         let (_running, stopped) = watch::channel(false);
         groups_of_ruler.run(&runner, stopped).await;
     }));
-    Ruler { cut, metrics }
+    Ruler { cut, process }
 }
 
 /// Does what the leader does when a ruler is silent for `time`.

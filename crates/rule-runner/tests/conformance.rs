@@ -18,13 +18,13 @@ use harness::conformance::{self, compare, sorted};
 use httpclient::UnsupportedOption;
 use model::{DurationMs, Labels, SampleValue, TimestampMs};
 use notifier::{Notifier, NotifierMetrics, Options, Post, Transport};
+use process::Process;
 use promql::ast::Expr;
 use promql_engine::Value as Answer;
 use rule_runner::{Dependencies, Runner, SavedStates, Settings, Storage, StorageError};
 use rules::simulation::{EvaluationOutput, Settings as SimulationSettings, Simulation, StoredSample};
 use rules::{GroupDefinition, GroupStatus, LoadOptions, Notification, RejectedSample, TimeNs, Write, load};
 use serde_json::{Value, json};
-use server::Metrics;
 use tokio::time::Instant;
 
 /// Storage, time and Alertmanagers of a case.
@@ -154,7 +154,7 @@ fn definitions(config: &Value, files: &Value) -> Vec<GroupDefinition> {
 /// A server between two restarts.
 struct Running {
     runner: Arc<Runner>,
-    metrics: Metrics,
+    process: Process,
 }
 
 fn start(
@@ -187,10 +187,10 @@ fn start(
         window: Box::new(|| DurationMs::hours(3)),
         tenants: tenants::Tenants::default(),
     };
-    let metrics = Metrics::default();
-    let runner = Arc::new(Runner::new(settings, dependencies, SavedStates::default(), &metrics));
+    let process = Process::default();
+    let runner = Arc::new(Runner::new(settings, dependencies, SavedStates::default(), &process));
     *fixture.runner.lock().unwrap() = Arc::downgrade(&runner);
-    Running { runner, metrics }
+    Running { runner, process }
 }
 
 /// An event in a case.
@@ -260,7 +260,7 @@ async fn run(case: &Value, concurrent_rules_max: usize) -> Result<(), String> {
                 if matches!(what, "stop" | "end") {
                     if let Some(running) = running.take() {
                         running.runner.stop().await;
-                        counters = running.metrics.encode();
+                        counters = running.process.metrics.encode();
                     }
                     continue;
                 }

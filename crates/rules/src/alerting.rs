@@ -4,13 +4,12 @@ use std::collections::{BTreeMap, HashSet};
 
 use model::{Labels, LabelsBuilder, METRIC_NAME, SampleValue};
 use promql_engine::{Value, VectorSample};
+use rule_status::{Alert, Delays, TimeNs};
 use template::{ExternalUrl, Query, Sample};
 
-use crate::alert::{Alert, Delays};
 use crate::definition::{AlertingDefinition, RuleDefinition};
 use crate::error::RuleError;
 use crate::group::{RuleSample, elements_of, value_of};
-use crate::time::TimeNs;
 
 /// Name of the series with active alerts.
 pub(crate) const ALERTS: &str = "ALERTS";

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use limits::{Budget, Reservation, shortened};
 use promql_engine::{Value, VectorSample};
+use rule_status::TimeNs;
 use template::{AlertData, Environment, Template};
 
 use crate::alerting::TemplateContext;
@@ -13,7 +14,6 @@ use crate::definition::{GroupDefinition, NamedTemplate};
 use crate::error::RuleError;
 use crate::group::{Group, elements_of, value_of};
 use crate::memory::{self, ANNOTATION_COPIES, LABEL_COPIES};
-use crate::time::TimeNs;
 
 /// The steps of all templates in one evaluation of a group, about ten seconds. A usual template takes 50.
 pub const EVALUATION_STEPS_MAX: usize = 100_000_000;

@@ -6,11 +6,10 @@
 use std::collections::BTreeMap;
 
 use model::{DurationMs, Labels};
+use rule_status::{Alert, AlertState, TimeNs, nanos};
 
-use crate::alert::{Alert, AlertState};
 use crate::group::Group;
 use crate::state::{AlertChange, AlertStates, RuleKey};
-use crate::time::{TimeNs, nanos};
 
 /// A gap settles in this many times its length. A lost scrape matters for as long as it is in the window of a rule,
 /// and ten seconds without storage can cost a scrape in a window of a minute.

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use limits::Reservation;
 use model::{DurationMs, Labels, SampleValue, TimestampMs};
 use promql_engine::{Value, VectorSample};
+use rule_status::{Alert, Notification, TimeNs, Timing};
 
-use crate::alert::{Alert, Notification};
 use crate::alerting::{Alerts, Evaluation};
 use crate::collisions::Collisions;
 use crate::definition::{GroupDefinition, RuleDefinition};
@@ -21,9 +21,6 @@ use crate::memory::{self, alert_bytes, series_bytes};
 use crate::recording;
 use crate::sending::SendSettings;
 use crate::state::AlertChange;
-use crate::time::TimeNs;
-
-pub use status::{AlertingStatus, GroupStatus, Health, RuleStatus, Timing};
 
 /// A group of rules with its state.
 #[derive(Debug)]

@@ -14,7 +14,6 @@
 //!
 //! [`simulation`] runs these steps with series in memory, for `narthex tool test rules` and for tests.
 
-mod alert;
 mod alerting;
 mod collisions;
 mod definition;
@@ -33,24 +32,22 @@ mod schedule;
 mod sending;
 pub mod simulation;
 mod state;
-mod time;
 
-pub use alert::{Alert, AlertState, Notification};
 pub use alerting::{TemplateContext, template_samples};
 pub use definition::{AlertingDefinition, GroupDefinition, RuleDefinition, RuleKind};
 pub use dependencies::{SharedSelector, batches, reads, shared_selectors};
 pub use error::RuleError;
 pub use expansion::{EVALUATION_STEPS_MAX, RuleResult};
 pub use gap::Gap;
-pub use group::{
-    AlertingStatus, Decision, Group, GroupStatus, Health, RejectedSample, RuleSample, RuleStatus, Timing, Write,
-};
+pub use group::{Decision, Group, RejectedSample, RuleSample, Write};
 pub use load::{LoadOptions, LoadedFile, load, load_failing_group, load_group};
 pub use restore::ForState;
+pub use rule_status::{
+    Alert, AlertState, AlertingStatus, GroupStatus, Health, Notification, RuleStatus, TimeNs, Timing,
+};
 pub use schedule::{Schedule, Slot};
 pub use sending::SendSettings;
 pub use state::{AlertChange, AlertStates, BadChanges, RuleKey};
-pub use time::TimeNs;
 
 #[cfg(test)]
 mod tests;

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use limits::{Exceeded, Reservation};
 use promql_engine::VectorSample;
+use rule_status::Alert;
 
-use crate::alert::Alert;
 use crate::definition::{GroupDefinition, RuleDefinition};
 
 /// An alert besides its texts: its copies in the state, the status and the changes, and its map of annotations.

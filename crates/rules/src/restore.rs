@@ -7,13 +7,12 @@
 use std::sync::Arc;
 
 use model::{DurationMs, Labels, TimestampMs};
+use rule_status::{AlertState, TimeNs, nanos};
 
-use crate::alert::AlertState;
 use crate::alerting::Evaluation;
 use crate::definition::GroupDefinition;
 use crate::group::Group;
 use crate::state::{AlertChange, AlertStates};
-use crate::time::{TimeNs, nanos};
 
 /// After this many evaluations, missing elements are no longer attributed to the restart. Recording rules need one
 /// evaluation, and rules that depend on them another.

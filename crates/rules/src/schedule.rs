@@ -1,9 +1,8 @@
 //! The times at which groups are evaluated. Source: `Group.EvalTimestamp` and `Group.run` of `rules/group.go`.
 
 use model::DurationMs;
+use rule_status::{TimeNs, nanos};
 use xxhash_rust::xxh64::xxh64;
-
-use crate::time::{TimeNs, nanos};
 
 /// The evaluation times of a group: multiples of its interval plus an offset, which is a hash of its file and name. So
 /// groups with the same interval are not evaluated at the same time, and a group keeps its times after restarts and on

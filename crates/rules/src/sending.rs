@@ -4,10 +4,9 @@ use std::fmt::Write;
 use std::sync::Arc;
 
 use model::DurationMs;
+use rule_status::{Alert, AlertState, Notification, TimeNs};
 
-use crate::alert::{Alert, AlertState, Notification};
-use crate::group::GroupStatus;
-use crate::time::TimeNs;
+use crate::GroupStatus;
 
 /// Settings for notifications.
 #[derive(Clone, Copy, Debug)]

@@ -9,16 +9,15 @@ use promql::ast::Expr;
 use promql::{ParseOptions, parse_expr};
 use promql_engine::promqltest::{self, ScriptError, Store};
 use promql_engine::{QueryError, QueryParams, QueryResult};
+use rule_status::{Notification, TimeNs};
 use template::{ExternalUrl, Sample};
 
-use crate::alert::Notification;
 use crate::alerting::{TemplateContext, template_samples};
 use crate::collisions::duplicate_error;
 use crate::expansion::{EVALUATION_STEPS_MAX, RuleResult};
 use crate::group::{Group, RejectedSample};
 use crate::sending::SendSettings;
 use crate::state::AlertChange;
-use crate::time::TimeNs;
 
 /// Settings that a server takes from flags and its configuration.
 #[derive(Clone, Debug)]

@@ -12,14 +12,13 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
 use model::{Labels, PackedLabels};
+use rule_status::{Alert, AlertState, TimeNs};
 use xxhash_rust::xxh3::Xxh3;
 
-use crate::alert::{Alert, AlertState};
 use crate::alerting::Alerts;
 use crate::definition::GroupDefinition;
 use crate::gap::Gap;
 use crate::group::Group;
-use crate::time::TimeNs;
 
 /// Identifies an alerting rule in all processes: a hash of tenant, file, group, name, labels, and the number of earlier rules
 /// in the group with the same name and labels.

@@ -14,7 +14,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::warn;
 
-use crate::{Metrics, clock};
+use process::{Process, clock};
 
 /// Maximum number of connections beyond the limit. A further one closes the oldest.
 const EXTRA_MAX: usize = 64;
@@ -32,16 +32,16 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 /// Where the listeners of a process report. Clones share the counters.
 #[derive(Clone, Default)]
 pub struct ListenerMetrics {
-    metrics: Metrics,
+    process: Process,
     over_limit: Counter,
     pub(crate) stalled: Counter,
 }
 
 impl ListenerMetrics {
     /// To be called once per process.
-    pub fn register(metrics: &Metrics) -> ListenerMetrics {
-        let new = ListenerMetrics { metrics: metrics.clone(), ..ListenerMetrics::default() };
-        metrics.register(|r| {
+    pub fn register(process: &Process) -> ListenerMetrics {
+        let new = ListenerMetrics { process: process.clone(), ..ListenerMetrics::default() };
+        process.metrics.register(|r| {
             let help = "Connections that arrived while all of --web.max-connections were taken";
             r.register("narthex_http_connections_over_limit", help, new.over_limit.clone());
             let help = "Connections that were closed because the client did not read";
@@ -169,7 +169,7 @@ impl Shared {
             format!("All {max} connections of {address} are taken, and further requests are refused."),
             "Find the clients that hold them, or raise --web.max-connections.",
         );
-        self.metrics.metrics.health().report(problem, clock::now(), DurationMs::mins(1));
+        self.metrics.process.health.report(problem, clock::now(), DurationMs::mins(1));
     }
 }
 

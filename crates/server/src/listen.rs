@@ -13,10 +13,12 @@ use axum::body::{Body, Bytes};
 use axum::extract::ConnectInfo;
 use axum::http::{HeaderValue, Method, StatusCode, Version, header};
 use axum::response::{IntoResponse, Response};
+use futures::future::BoxFuture;
 use hyper::body::{Body as _, Incoming};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
+use process::stopped;
 use request_id::RequestId;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
@@ -103,20 +105,30 @@ struct Settings {
 
 impl Server {
     /// Binds `address`: `host:port`, or `:port` for all interfaces, with IPv4 and IPv6. Port 0 selects a free port.
-    pub async fn bind(
+    #[inline(never)]
+    pub fn bind(
         address: &str,
         tls: Option<Arc<rustls::ServerConfig>>,
         limits: Limits,
-    ) -> Result<Server, ListenError> {
-        let read_timeout = if limits.read_timeout.is_zero() { NO_TIMEOUT } else { limits.read_timeout };
-        let limits = Limits { read_timeout, ..limits };
-        let listener =
-            bind::bind(address).await.map_err(|source| ListenError { address: address.to_owned(), source })?;
-        let probes = Probes::default();
-        let metrics = ListenerMetrics::default();
-        Ok(Server {
-            listener,
-            settings: Settings { tls: tls.map(TlsAcceptor::from), web: None, tokens: None, limits, probes, metrics },
+    ) -> BoxFuture<'_, Result<Server, ListenError>> {
+        Box::pin(async move {
+            let read_timeout = if limits.read_timeout.is_zero() { NO_TIMEOUT } else { limits.read_timeout };
+            let limits = Limits { read_timeout, ..limits };
+            let listener =
+                bind::bind(address).await.map_err(|source| ListenError { address: address.to_owned(), source })?;
+            let probes = Probes::default();
+            let metrics = ListenerMetrics::default();
+            Ok(Server {
+                listener,
+                settings: Settings {
+                    tls: tls.map(TlsAcceptor::from),
+                    web: None,
+                    tokens: None,
+                    limits,
+                    probes,
+                    metrics,
+                },
+            })
         })
     }
 
@@ -148,49 +160,47 @@ impl Server {
     }
 
     /// Serves until `stop` is true, then lets open requests finish within the drain timeout.
-    pub async fn serve(self, router: Router, mut stop: watch::Receiver<bool>) {
-        let address = self.address().map(|address| address.to_string()).unwrap_or_default();
-        let listener = self.listener;
-        let settings = Arc::new(self.settings);
-        let mut connections = Connections::new(address, settings.limits.connections_max, settings.metrics.clone());
-        // Each connection has a receiver until it ends.
-        let draining = watch::Sender::new(false);
-        loop {
-            let (stream, peer) = tokio::select! {
-                // Cancel-safe because a connection that was not accepted stays in the kernel's queue.
-                accepted = listener.accept() => match accepted {
-                    Ok(accepted) => accepted,
-                    Err(e) => {
-                        // Usually there are too many open files; without a pause this loop would spin.
-                        warn!(error = %e, "accept connection failed");
-                        tokio::time::sleep(Duration::from_millis(100)).await;
-                        continue;
-                    }
-                },
-                () = stopped(&mut stop) => break,
-            };
-            let (slot, evicted) = connections.admit();
-            let connection = Connection {
-                // A socket for both families shows IPv4 addresses in the form of IPv6.
-                peer: SocketAddr::new(peer.ip().to_canonical(), peer.port()),
-                router: router.clone(),
-                stall: Stall::new(ReadTimeout(settings.limits.read_timeout).of_stall()),
-                settings: settings.clone(),
-                slot,
-            };
-            tokio::spawn(Arc::new(connection).run(stream, draining.subscribe(), evicted));
-        }
-        drop(listener);
-        draining.send_replace(true);
-        if tokio::time::timeout(settings.limits.drain_timeout, draining.closed()).await.is_err() {
-            warn!("some requests did not end within the drain timeout");
-        }
+    #[inline(never)]
+    pub fn serve(self, router: Router, mut stop: watch::Receiver<bool>) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let address = self.address().map(|address| address.to_string()).unwrap_or_default();
+            let listener = self.listener;
+            let settings = Arc::new(self.settings);
+            let mut connections = Connections::new(address, settings.limits.connections_max, settings.metrics.clone());
+            // Each connection has a receiver until it ends.
+            let draining = watch::Sender::new(false);
+            loop {
+                let (stream, peer) = tokio::select! {
+                    // Cancel-safe because a connection that was not accepted stays in the kernel's queue.
+                    accepted = listener.accept() => match accepted {
+                        Ok(accepted) => accepted,
+                        Err(e) => {
+                            // Usually there are too many open files; without a pause this loop would spin.
+                            warn!(error = %e, "accept connection failed");
+                            tokio::time::sleep(Duration::from_millis(100)).await;
+                            continue;
+                        }
+                    },
+                    () = stopped(&mut stop) => break,
+                };
+                let (slot, evicted) = connections.admit();
+                let connection = Connection {
+                    // A socket for both families shows IPv4 addresses in the form of IPv6.
+                    peer: SocketAddr::new(peer.ip().to_canonical(), peer.port()),
+                    router: router.clone(),
+                    stall: Stall::new(ReadTimeout(settings.limits.read_timeout).of_stall()),
+                    settings: settings.clone(),
+                    slot,
+                };
+                tokio::spawn(Arc::new(connection).run(stream, draining.subscribe(), evicted));
+            }
+            drop(listener);
+            draining.send_replace(true);
+            if tokio::time::timeout(settings.limits.drain_timeout, draining.closed()).await.is_err() {
+                warn!("some requests did not end within the drain timeout");
+            }
+        })
     }
-}
-
-/// Resolves when `stop` is true or its sender is dropped.
-pub async fn stopped(stop: &mut watch::Receiver<bool>) {
-    drop(stop.wait_for(|s| *s).await);
 }
 
 /// An accepted connection.

@@ -7,7 +7,8 @@ use std::time::Duration;
 use axum::Router;
 use axum::extract::Request;
 use axum::routing::{get, post};
-use server::{Limits, ListenerMetrics, Metrics, Probes, Server};
+use process::Process;
+use server::{Limits, ListenerMetrics, Probes, Server};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
@@ -60,11 +61,11 @@ async fn bodies_are_limited_in_size_and_time() {
 }
 
 /// A server with one connection, a probe and a large page.
-async fn small_server(read_timeout: Duration, metrics: &Metrics) -> (SocketAddr, watch::Sender<bool>) {
+async fn small_server(read_timeout: Duration, process: &Process) -> (SocketAddr, watch::Sender<bool>) {
     let limits = Limits { connections_max: 1, read_timeout, ..Limits::default() };
     let server = Server::bind("127.0.0.1:0", None, limits).await.unwrap();
     let probes = Probes { paths: vec!["/-/healthy".to_owned()], are_public: false };
-    let server = server.with_probes(probes).with_metrics(ListenerMetrics::register(metrics));
+    let server = server.with_probes(probes).with_metrics(ListenerMetrics::register(process));
     let address = server.address().unwrap();
     let (stop, stopped) = watch::channel(false);
     let router =
@@ -87,35 +88,35 @@ async fn status(address: SocketAddr, path: &str) -> String {
 
 #[tokio::test]
 async fn probes_are_answered_when_all_connections_are_taken() {
-    let metrics = Metrics::default();
-    let (address, _stop) = small_server(Duration::from_secs(300), &metrics).await;
+    let process = Process::default();
+    let (address, _stop) = small_server(Duration::from_secs(300), &process).await;
     let mut idle = vec![ask(address, "/hang").await];
     for _ in 1..100 {
         idle.push(TcpStream::connect(address).await.unwrap());
     }
     assert_eq!(status(address, "/-/healthy").await, "200");
-    assert_eq!(metrics.health().all(server::clock::now())[0].problem.name, "NarthexConnectionsExhausted");
+    assert_eq!(process.health.all(process::clock::now())[0].problem.name, "NarthexConnectionsExhausted");
     assert_eq!(status(address, "/large").await, "503");
     drop(idle);
     assert_eq!(status(address, "/large").await, "200");
-    assert!(metrics.encode().contains("narthex_http_connections_over_limit_total 10"));
+    assert!(process.metrics.encode().contains("narthex_http_connections_over_limit_total 10"));
 }
 
 #[tokio::test]
 async fn an_idle_connection_makes_room() {
     for sent in ["", "GET /-/healthy HTTP/1.1\r\nHost: h\r\n\r\n", "GET /-/healthy HTTP/1.1\r\nHo"] {
-        let metrics = Metrics::default();
-        let (address, _stop) = small_server(Duration::from_secs(300), &metrics).await;
+        let process = Process::default();
+        let (address, _stop) = small_server(Duration::from_secs(300), &process).await;
         let mut idle = TcpStream::connect(address).await.unwrap();
         idle.write_all(sent.as_bytes()).await.unwrap();
         assert_eq!(status(address, "/large").await, "200", "{sent}");
-        assert_eq!(metrics.health().all(server::clock::now()), []);
+        assert_eq!(process.health.all(process::clock::now()), []);
     }
 }
 
 #[tokio::test]
 async fn a_connection_that_is_never_idle_makes_room_after_a_response() {
-    let (address, _stop) = small_server(Duration::from_secs(300), &Metrics::default()).await;
+    let (address, _stop) = small_server(Duration::from_secs(300), &Process::default()).await;
     let mut busy = TcpStream::connect(address).await.unwrap();
     let requests = async {
         let mut response = String::new();
@@ -134,12 +135,12 @@ async fn a_client_that_does_not_read_loses_its_connection() {
     // The preface, empty settings, and `GET /large`. The window of 64 KiB is never raised.
     let http2 = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0\0\0\x0d\x01\x05\0\0\0\x01\x82\x86\x04\x06/large\x01\x01h";
     for request in [&b"GET /large HTTP/1.1\r\nHost: h\r\n\r\n"[..], http2] {
-        let metrics = Metrics::default();
-        let (address, _stop) = small_server(Duration::from_millis(500), &metrics).await;
+        let process = Process::default();
+        let (address, _stop) = small_server(Duration::from_millis(500), &process).await;
         let mut stream = TcpStream::connect(address).await.unwrap();
         stream.write_all(request).await.unwrap();
         let closed = async {
-            while !metrics.encode().contains("narthex_http_stalled_connections_total 1") {
+            while !process.metrics.encode().contains("narthex_http_stalled_connections_total 1") {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         };

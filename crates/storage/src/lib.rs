@@ -18,6 +18,7 @@ mod seen_blocks;
 mod select;
 mod skeletons;
 mod sources;
+pub mod start_zeros;
 mod tasks;
 mod union;
 pub mod values;

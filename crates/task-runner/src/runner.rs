@@ -13,9 +13,9 @@ use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream};
 use futures::{FutureExt, StreamExt};
 use limits::Budget;
+use process::ComputePool;
 use promql_engine::Reservation;
 use role_api::{Member, Store, TaskInput, TaskMessage, TaskNode, TaskRequest};
-use server::ComputePool;
 use storage::{PartitionSet, SelectRequest, Selection, Sources, TaskCost};
 use tenants::Tenants;
 

@@ -11,9 +11,9 @@ use evaluator::{EvaluateError, Evaluator, Place, Pushdown, QueryOutcome, SharedR
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use model::{DurationMs, Labels, Matcher, SeriesId, TenantId, TimeRange, TimestampMs};
+use process::ComputePool;
 use promql::{ParseOptions, parse_expr};
 use promql_engine::{QueryParams, Value};
-use server::ComputePool;
 use storage::{LabelQuery, LabelQueryAnswer, Missing, Queryable, SelectError, SelectRequest, Selection, Series, Union};
 
 use fake_cluster::{Fake, HOUR, HOURS, PARTITIONS, SERIES, World};

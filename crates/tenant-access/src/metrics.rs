@@ -1,9 +1,9 @@
 //! Metrics of the tenants file and of the guard. A process without the file exports none.
 
+use process::Metrics;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
-use server::Metrics;
 
 use crate::Denial;
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use cluster::{ClusterMap, Feature};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use server::Metrics;
+use process::Process;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 use tracing::{error, info};
@@ -58,7 +58,7 @@ pub(crate) struct Source {
 impl Access {
     /// Loads the file, if there is one, and reloads it at SIGHUP and when it changes. Tenants stay off until
     /// [`Access::follow_map`].
-    pub fn open(path: Option<&Path>, metrics: &Metrics) -> Result<Access, ReloadError> {
+    pub fn open(path: Option<&Path>, process: &Process) -> Result<Access, ReloadError> {
         let access = match path {
             None => Access::default(),
             Some(path) => {
@@ -68,12 +68,12 @@ impl Access {
                 let (reloading, enable, next, error) = Default::default();
                 let source = Source { path: path.to_owned(), reloading, enable, next, error };
                 let checksum = loaded.checksum;
-                let access = Access::new(source, loaded, AccessMetrics::register(metrics));
+                let access = Access::new(source, loaded, AccessMetrics::register(&process.metrics));
                 drop(tokio::spawn(access.clone().follow_file(path.to_owned(), checksum, hang_ups)));
                 access
             }
         };
-        problems::report(&access, metrics.health());
+        problems::report(&access, &process.health);
         Ok(access)
     }
 

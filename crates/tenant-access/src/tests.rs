@@ -12,9 +12,9 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use cluster::{ClusterId, ClusterMap, Command, Feature, State, TenantsNews, TenantsReporter};
 use model::TimestampMs;
+use process::Process;
 use serde_json::{Value, json};
 use server::Login::{self, Missing, NotNeeded, User};
-use server::Metrics;
 use tenants::{Pause, Right};
 use tokio::sync::watch;
 use tower::ServiceExt;
@@ -29,9 +29,9 @@ const QUERY: &str = "GET /api/v1/query";
 
 type Headers<'a> = &'a [(&'a str, &'a str)];
 
-struct Process {
+struct Node {
     access: Access,
-    metrics: Metrics,
+    process: Process,
     map: watch::Sender<Arc<ClusterMap>>,
     file: PathBuf,
     _folder: tempfile::TempDir,
@@ -58,20 +58,20 @@ fn map(features: &[Feature]) -> Arc<ClusterMap> {
     Arc::new(state.map().clone())
 }
 
-impl Process {
-    fn new(text: Option<&str>, map: Arc<ClusterMap>) -> Process {
+impl Node {
+    fn new(text: Option<&str>, map: Arc<ClusterMap>) -> Node {
         let folder = tempfile::tempdir().unwrap();
-        let metrics = Metrics::default();
+        let process = Process::default();
         let map = watch::Sender::new(map);
         let file = folder.path().join("tenants.yml");
         std::fs::write(&file, text.unwrap_or_default()).unwrap();
-        let access = Access::open(text.map(|_| &*file), &metrics).unwrap();
+        let access = Access::open(text.map(|_| &*file), &process).unwrap();
         access.follow_map(map.subscribe());
-        Process { access, metrics, map, file, _folder: folder }
+        Node { access, process, map, file, _folder: folder }
     }
 
-    fn on(keys: &str) -> Process {
-        Process::new(Some(&file(keys)), map(&[Feature::Tenants]))
+    fn on(keys: &str) -> Node {
+        Node::new(Some(&file(keys)), map(&[Feature::Tenants]))
     }
 
     /// Every route answers with its caller and its address.
@@ -102,7 +102,7 @@ impl Process {
     }
 
     fn problems(&self) -> Vec<String> {
-        self.metrics.health().own(TimestampMs(0)).into_iter().map(|listed| listed.problem.name).collect()
+        self.process.health.own(TimestampMs(0)).into_iter().map(|listed| listed.problem.name).collect()
     }
 
     async fn reload(&self, text: &str) -> Result<(), String> {
@@ -113,7 +113,7 @@ impl Process {
 
 #[tokio::test]
 async fn while_tenants_are_off_only_the_paths_of_mimir_change() {
-    let process = Process::new(None, map(&[]));
+    let node = Node::new(None, map(&[]));
     let odd: Headers<'_> = &[(ORG, "a b"), (ORG, "c"), READER];
     let cases = [
         ("POST /api/v1/push", odd, 200, "operator anonymous /api/v1/write"),
@@ -121,16 +121,16 @@ async fn while_tenants_are_off_only_the_paths_of_mimir_change() {
         ("GET /prometheus/metrics", odd, 200, " /prometheus/metrics"),
         ("OPTIONS /api/v1/query", odd, 200, " /api/v1/query"),
     ];
-    process.check(NotNeeded, &cases).await;
-    process.check(Missing, &[(QUERY, odd, 401, "")]).await;
+    node.check(NotNeeded, &cases).await;
+    node.check(Missing, &[(QUERY, odd, 401, "")]).await;
     let all = json!([{ "name": "anonymous", "rights": ["read", "write", "rules", "admin", "upload", "backup"] }]);
     let expected = json!({ "enabled": false, "operator": true, "default": "anonymous", "tenants": all });
-    assert_eq!((process.listed(NotNeeded, odd).await, process.problems()), (expected, Vec::new()));
+    assert_eq!((node.listed(NotNeeded, odd).await, node.problems()), (expected, Vec::new()));
 }
 
 #[tokio::test]
 async fn a_token_gives_its_rights_at_its_tenant() {
-    let process = Process::on("");
+    let node = Node::on("");
     let password = format!("Basic {}", BASE64_STANDARD.encode("anyone:reads-a"));
     for login in [NotNeeded, Missing] {
         let cases: &[(&str, Headers<'_>, u16, &str)] = &[
@@ -155,16 +155,16 @@ async fn a_token_gives_its_rights_at_its_tenant() {
             (QUERY, &[READER, WRITER], 400, "repeated"),
             ("GET /-/ready", &[READER], 200, "OK\n"),
         ];
-        process.check(login, cases).await;
+        node.check(login, cases).await;
         let tenants = json!([{ "name": "a", "rights": ["write", "rules"] }]);
         let expected = json!({ "enabled": true, "operator": false, "default": "anonymous", "tenants": tenants });
-        assert_eq!(process.listed(login, &[WRITER]).await, expected);
+        assert_eq!(node.listed(login, &[WRITER]).await, expected);
     }
 }
 
 #[tokio::test]
 async fn paths_that_are_not_listed_are_for_operators() {
-    let process = Process::on("");
+    let node = Node::on("");
     for path in [
         "/metrics",
         "//metrics",
@@ -182,17 +182,17 @@ async fn paths_that_are_not_listed_are_for_operators() {
         "/api/v1/later",
     ] {
         let line = format!("GET {path}");
-        process.check(NotNeeded, &[(&line, &[READER], 403, "for operators"), (&line, &[], 200, "operator")]).await;
-        process.check(Missing, &[(&line, &[], 401, "needs a token")]).await;
-        process.check(User, &[(&line, &[], 200, "operator")]).await;
+        node.check(NotNeeded, &[(&line, &[READER], 403, "for operators"), (&line, &[], 200, "operator")]).await;
+        node.check(Missing, &[(&line, &[], 401, "needs a token")]).await;
+        node.check(User, &[(&line, &[], 200, "operator")]).await;
     }
-    let (status, headers, _) = process.send(Missing, "POST //api/v1/query/?a=b", &[READER]).await;
+    let (status, headers, _) = node.send(Missing, "POST //api/v1/query/?a=b", &[READER]).await;
     assert_eq!((status, headers[header::LOCATION].to_str().unwrap()), (307, "/api/v1/query?a=b"));
 }
 
 #[tokio::test]
 async fn a_header_alone_counts_only_if_it_is_trusted() {
-    let untrusted = Process::on("");
+    let untrusted = Node::on("");
     let cases: &[(&str, Headers<'_>, u16, &str)] = &[
         (QUERY, &[(ORG, "a")], 401, "not trusted"),
         (QUERY, &[(ORG, "unknown")], 401, "not trusted"),
@@ -203,7 +203,7 @@ async fn a_header_alone_counts_only_if_it_is_trusted() {
     untrusted.check(User, &[(QUERY, &[(ORG, "b|a")], 200, "operator a|b "), (QUERY, &[(ORG, "c")], 403, "c is")]).await;
     assert_eq!(untrusted.listed(NotNeeded, &[]).await["tenants"][0], json!({ "name": "a", "rights": [] }));
 
-    let trusted = Process::on("trust_header: true\ndefault_tenant: main\nrequire_tenant: true");
+    let trusted = Node::on("trust_header: true\ndefault_tenant: main\nrequire_tenant: true");
     let most = ["a"; 100].join("|");
     let too_many = ["a"; 101].join("|");
     let cases: &[(&str, Headers<'_>, u16, &str)] = &[
@@ -229,13 +229,13 @@ async fn a_header_alone_counts_only_if_it_is_trusted() {
 
 #[tokio::test]
 async fn browsers_get_preflights_challenges_and_reasons() {
-    let process = Process::on("");
-    let (status, headers, text) = process.send(Missing, "OPTIONS /api/v1/status/config", &[("origin", "o")]).await;
+    let node = Node::on("");
+    let (status, headers, text) = node.send(Missing, "OPTIONS /api/v1/status/config", &[("origin", "o")]).await;
     assert!(status == 200 && text.ends_with("/api/v1/preflight"), "{text}");
     assert_eq!(headers[header::ACCESS_CONTROL_ALLOW_HEADERS], "Accept, X-Scope-OrgID");
-    let (_, headers, _) = process.send(Missing, QUERY, &[]).await;
+    let (_, headers, _) = node.send(Missing, QUERY, &[]).await;
     assert_eq!(headers[header::WWW_AUTHENTICATE], "Basic realm=\"Narthex\"");
-    let (_, headers, _) = process.send(Missing, QUERY, &[(AUTH, "Bearer x"), ("origin", "o")]).await;
+    let (_, headers, _) = node.send(Missing, QUERY, &[(AUTH, "Bearer x"), ("origin", "o")]).await;
     assert_eq!(headers[header::WWW_AUTHENTICATE], "Bearer realm=\"Narthex\"");
     assert_eq!(headers[header::ACCESS_CONTROL_ALLOW_ORIGIN], "o");
 }
@@ -243,110 +243,110 @@ async fn browsers_get_preflights_challenges_and_reasons() {
 #[tokio::test]
 async fn retention_by_series_asks_for_its_feature_and_a_hidden_entry_is_a_problem() {
     let text = "defaults: {retention_by_series: [{match: up, retention: 3d}, {match: up, retention: 3y}]}";
-    let process = Process::new(Some(text), map(&[Feature::RetentionBySeries]));
-    assert_eq!(process.access.report().wanted.to_string(), "retention-by-series");
-    assert_eq!(process.problems(), ["NarthexSettingWithoutEffect"]);
+    let node = Node::new(Some(text), map(&[Feature::RetentionBySeries]));
+    assert_eq!(node.access.report().wanted.to_string(), "retention-by-series");
+    assert_eq!(node.problems(), ["NarthexSettingWithoutEffect"]);
 }
 
 #[tokio::test]
 async fn a_retention_without_enabled_is_a_problem() {
-    let process = Process::new(Some("defaults: {retention: 1y}"), map(&[]));
-    assert_eq!(process.problems(), ["NarthexSettingWithoutEffect"]);
-    assert!(Process::on("defaults: {retention: 1y}").problems().is_empty());
+    let node = Node::new(Some("defaults: {retention: 1y}"), map(&[]));
+    assert_eq!(node.problems(), ["NarthexSettingWithoutEffect"]);
+    assert!(Node::on("defaults: {retention: 1y}").problems().is_empty());
 }
 
 #[tokio::test]
 async fn named_tenants_wait_for_the_cluster_map() {
-    let process = Process::new(Some(&file("defaults: {ha_pairs: {enabled: true}}")), map(&[]));
-    assert_eq!(process.access.report().wanted.to_string(), "tenants, ha-pairs");
-    process.check(NotNeeded, &[(QUERY, &[READER], 503, "not on yet"), (QUERY, &[], 200, "anonymous")]).await;
-    let waiting = process.access.tenants().current();
+    let node = Node::new(Some(&file("defaults: {ha_pairs: {enabled: true}}")), map(&[]));
+    assert_eq!(node.access.report().wanted.to_string(), "tenants, ha-pairs");
+    node.check(NotNeeded, &[(QUERY, &[READER], 503, "not on yet"), (QUERY, &[], 200, "anonymous")]).await;
+    let waiting = node.access.tenants().current();
     assert_eq!((waiting.enabled, waiting.pause, waiting.tenants.len()), (false, Some(Pause::Waiting), 3));
-    assert_eq!(process.problems(), ["NarthexTenantsFileWaiting"]);
-    process.map.send_replace(map(&[Feature::Tenants, Feature::HaPairs]));
-    process.check(NotNeeded, &[(QUERY, &[READER], 200, "tenant a")]).await;
-    assert!(process.access.tenants().are_enabled() && process.problems().is_empty());
+    assert_eq!(node.problems(), ["NarthexTenantsFileWaiting"]);
+    node.map.send_replace(map(&[Feature::Tenants, Feature::HaPairs]));
+    node.check(NotNeeded, &[(QUERY, &[READER], 200, "tenant a")]).await;
+    assert!(node.access.tenants().are_enabled() && node.problems().is_empty());
 }
 
 #[tokio::test]
 async fn a_node_that_starts_says_that_it_may_lack_the_map() {
-    let process = Process::new(Some(&file("")), Arc::default());
-    process.check(NotNeeded, &[(QUERY, &[READER], 503, "no cluster map")]).await;
+    let node = Node::new(Some(&file("")), Arc::default());
+    node.check(NotNeeded, &[(QUERY, &[READER], 503, "no cluster map")]).await;
 }
 
 #[tokio::test]
 async fn a_node_without_the_file_never_takes_a_named_tenant_for_the_default() {
     for text in [None, Some("enabled: false")] {
-        let process = Process::new(text, Arc::default());
-        process.check(NotNeeded, &[(QUERY, &[(ORG, "a")], 503, "no cluster map"), (QUERY, &[], 200, "")]).await;
-        process.map.send_replace(map(&[Feature::Tenants]));
+        let node = Node::new(text, Arc::default());
+        node.check(NotNeeded, &[(QUERY, &[(ORG, "a")], 503, "no cluster map"), (QUERY, &[], 200, "")]).await;
+        node.map.send_replace(map(&[Feature::Tenants]));
         let cases: &[(&str, Headers<'_>, u16, &str)] = &[
             ("POST /api/v1/write", &[WRITER], 503, "no --tenants.file"),
             (QUERY, &[], 503, "no --tenants.file"),
             ("GET /metrics", &[(ORG, "a")], 403, ""),
             ("POST /-/reload", &[], 200, ""),
         ];
-        process.check(NotNeeded, cases).await;
-        process.check(Missing, &cases[..1]).await;
-        assert_eq!(process.access.tenants().current().pause, Some(Pause::FileMissing));
-        assert_eq!(process.problems(), ["NarthexTenantsFileMissing"]);
+        node.check(NotNeeded, cases).await;
+        node.check(Missing, &cases[..1]).await;
+        assert_eq!(node.access.tenants().current().pause, Some(Pause::FileMissing));
+        assert_eq!(node.problems(), ["NarthexTenantsFileMissing"]);
     }
 }
 
 #[tokio::test]
 async fn a_process_that_switches_tenants_on_itself_never_lacks_the_file() {
-    let process = Process::new(Some("enabled: false"), map(&[]));
-    let access = process.access.clone();
-    let maps = process.map.clone();
+    let node = Node::new(Some("enabled: false"), map(&[]));
+    let access = node.access.clone();
+    let maps = node.map.clone();
     let enable: crate::EnableFeatures = Box::new(move |features| {
         maps.send_replace(map(&features));
         assert_eq!(access.refusal(), None);
         assert_eq!(access.tenants().are_enabled(), features.contains(&Feature::Tenants));
         Box::pin(async { Ok(()) })
     });
-    process.access.follow_own_map(process.map.subscribe(), enable).await.unwrap();
-    process.reload(&file("")).await.unwrap();
-    process.check(NotNeeded, &[(QUERY, &[READER], 200, "tenant a")]).await;
+    node.access.follow_own_map(node.map.subscribe(), enable).await.unwrap();
+    node.reload(&file("")).await.unwrap();
+    node.check(NotNeeded, &[(QUERY, &[READER], 200, "tenant a")]).await;
 }
 
 #[tokio::test]
 async fn a_refused_file_leaves_the_old_one_in_force() {
-    let process = Process::on("");
+    let node = Node::on("");
     for (text, words) in
         [("", "tenants.yml:1:1: the file is empty"), ("\nenabled: false", "tenants.yml:2:1: tenants are on")]
     {
-        let error = process.reload(text).await.unwrap_err();
+        let error = node.reload(text).await.unwrap_err();
         assert!(error.contains(words), "{error}");
-        process.check(NotNeeded, &[(QUERY, &[READER], 200, "tenant a")]).await;
-        assert_eq!(process.problems(), ["NarthexTenantsFileRejected"]);
+        node.check(NotNeeded, &[(QUERY, &[READER], 200, "tenant a")]).await;
+        assert_eq!(node.problems(), ["NarthexTenantsFileRejected"]);
     }
-    process.reload("enabled: true").await.unwrap();
-    process.check(NotNeeded, &[(QUERY, &[READER], 401, "is wrong")]).await;
-    process.reload("switched_off: true").await.unwrap();
-    process.access.on_news(TenantsNews { checksums: Vec::new(), are_enabled: Some(false) });
-    process.check(NotNeeded, &[(QUERY, &[READER], 200, "operator anonymous")]).await;
-    assert!(process.problems().is_empty() && !process.access.tenants().current().is_behind(true));
+    node.reload("enabled: true").await.unwrap();
+    node.check(NotNeeded, &[(QUERY, &[READER], 401, "is wrong")]).await;
+    node.reload("switched_off: true").await.unwrap();
+    node.access.on_news(TenantsNews { checksums: Vec::new(), are_enabled: Some(false) });
+    node.check(NotNeeded, &[(QUERY, &[READER], 200, "operator anonymous")]).await;
+    assert!(node.problems().is_empty() && !node.access.tenants().current().is_behind(true));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_link_that_is_swapped_is_followed() {
-    let process = Process::on("");
-    let target = process.file.with_file_name("new.yml");
-    let link = process.file.with_file_name("link");
+    let node = Node::on("");
+    let target = node.file.with_file_name("new.yml");
+    let link = node.file.with_file_name("link");
     std::fs::write(&target, file("trust_header: true")).unwrap();
     std::os::unix::fs::symlink(&target, &link).unwrap();
-    let mut changes = process.access.tenants().changes();
-    std::fs::rename(&link, &process.file).unwrap();
+    let mut changes = node.access.tenants().changes();
+    std::fs::rename(&link, &node.file).unwrap();
     tokio::time::timeout(Duration::from_secs(10), changes.wait_for(|file| file.trust_header)).await.unwrap().unwrap();
 }
 
 #[tokio::test]
 async fn tokens_beside_open_operator_routes_are_a_problem() {
-    let process = Process::on("");
-    process.access.warn_of_open_routes(process.metrics.health(), || true);
-    assert!(process.problems().is_empty());
-    process.access.warn_of_open_routes(process.metrics.health(), || false);
-    assert_eq!(process.problems(), ["NarthexOperatorRoutesOpen"]);
+    let node = Node::on("");
+    node.access.warn_of_open_routes(&node.process.health, || true);
+    assert!(node.problems().is_empty());
+    node.access.warn_of_open_routes(&node.process.health, || false);
+    assert_eq!(node.problems(), ["NarthexOperatorRoutesOpen"]);
 }
 
 #[test]
@@ -358,11 +358,11 @@ fn a_tenants_file_has_at_most_16_mib() {
 
 #[tokio::test]
 async fn while_files_differ_a_refusal_by_the_file_is_a_503() {
-    let process = Process::on("trust_header: true");
-    let own = process.access.report().checksum;
+    let node = Node::on("trust_header: true");
+    let own = node.access.report().checksum;
     let new_token: Headers<'_> = &[(AUTH, "Bearer new")];
     for (checksums, unknown, forbidden) in [(vec![own, 1], 503, 503), (vec![own], 401, 403)] {
-        process.access.on_news(TenantsNews { checksums, are_enabled: Some(true) });
+        node.access.on_news(TenantsNews { checksums, are_enabled: Some(true) });
         let cases: &[(&str, Headers<'_>, u16, &str)] = &[
             ("POST /api/v1/write", new_token, unknown, "is wrong"),
             ("POST /api/v1/write", &[(ORG, "new")], forbidden, "not in the tenants file"),
@@ -370,51 +370,51 @@ async fn while_files_differ_a_refusal_by_the_file_is_a_503() {
             ("POST /api/v1/write", &[WRITER], 200, "tenant a"),
             ("GET /metrics", &[READER], 403, "for operators"),
         ];
-        process.check(NotNeeded, cases).await;
+        node.check(NotNeeded, cases).await;
     }
 }
 
 #[tokio::test]
 async fn switched_off_waits_until_no_node_has_tenants_on() {
-    let reloaded = Process::on("");
+    let reloaded = Node::on("");
     reloaded.reload("switched_off: true").await.unwrap();
     assert!(reloaded.access.report().wanted.is_empty());
-    let started = Process::new(Some("switched_off: true"), map(&[Feature::Tenants]));
-    for (process, status, words) in [(reloaded, 200, "tenant a"), (started, 503, "tenants are on")] {
+    let started = Node::new(Some("switched_off: true"), map(&[Feature::Tenants]));
+    for (node, status, words) in [(reloaded, 200, "tenant a"), (started, 503, "tenants are on")] {
         for are_enabled in [None, Some(true), None] {
-            process.access.on_news(TenantsNews { checksums: Vec::new(), are_enabled });
-            process.check(NotNeeded, &[("POST /api/v1/write", &[WRITER], status, words)]).await;
-            assert_eq!(process.problems(), ["NarthexTenantsFileWaiting"]);
+            node.access.on_news(TenantsNews { checksums: Vec::new(), are_enabled });
+            node.check(NotNeeded, &[("POST /api/v1/write", &[WRITER], status, words)]).await;
+            assert_eq!(node.problems(), ["NarthexTenantsFileWaiting"]);
         }
         for are_enabled in [Some(false), None] {
-            process.access.on_news(TenantsNews { checksums: Vec::new(), are_enabled });
-            process.check(NotNeeded, &[("POST /api/v1/write", &[WRITER], 200, "operator anonymous")]).await;
-            assert!(process.problems().is_empty() && process.access.tenants().current().switched_off);
+            node.access.on_news(TenantsNews { checksums: Vec::new(), are_enabled });
+            node.check(NotNeeded, &[("POST /api/v1/write", &[WRITER], 200, "operator anonymous")]).await;
+            assert!(node.problems().is_empty() && node.access.tenants().current().switched_off);
         }
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_switched_off_node_starts_without_a_leader() {
-    let process = Process::new(Some("switched_off: true"), map(&[Feature::Tenants]));
+    let node = Node::new(Some("switched_off: true"), map(&[Feature::Tenants]));
     tokio::time::sleep(Duration::from_secs(21)).await;
-    assert_eq!(process.access.refusal(), None);
+    assert_eq!(node.access.refusal(), None);
 }
 
 #[tokio::test]
 async fn max_series_says_that_it_waits_for_its_feature() {
-    let process = Process::on("defaults: {max_series: 5}");
-    assert!(process.metrics.health().own(TimestampMs(0))[0].problem.description.contains("series-limits"));
-    process.map.send_replace(map(&[Feature::SeriesLimits, Feature::Tenants]));
-    assert!(process.problems().is_empty());
+    let node = Node::on("defaults: {max_series: 5}");
+    assert!(node.process.health.own(TimestampMs(0))[0].problem.description.contains("series-limits"));
+    node.map.send_replace(map(&[Feature::SeriesLimits, Feature::Tenants]));
+    assert!(node.problems().is_empty());
 }
 
 #[tokio::test]
 async fn a_tenant_that_is_named_like_a_key_loads_with_a_warning() {
     for key in ["defaults: {max_series: 5}", "ha_pairs:"] {
-        let process = Process::new(Some(&format!("{}  {key}\n", file(""))), map(&Feature::ALL));
-        assert_eq!(process.problems(), ["NarthexSettingWithoutEffect"]);
-        process.check(NotNeeded, &[(QUERY, &[READER], 200, "tenant a")]).await;
+        let node = Node::new(Some(&format!("{}  {key}\n", file(""))), map(&Feature::ALL));
+        assert_eq!(node.problems(), ["NarthexSettingWithoutEffect"]);
+        node.check(NotNeeded, &[(QUERY, &[READER], 200, "tenant a")]).await;
     }
 }
 
@@ -433,17 +433,17 @@ async fn the_header_of_thanos_counts_for_writes_if_it_is_trusted_and_is_a_proble
         (None, &[(THANOS, "default-tenant")], " anonymous", false),
     ];
     for (text, headers, words, is_problem) in cases {
-        let process = Process::new(text, map(if text.is_some() { &[Feature::Tenants] } else { &[] }));
-        process.check(NotNeeded, &[("POST /api/v1/write", headers, 200, words)]).await;
-        assert_eq!(process.problems() == ["NarthexTenantHeaderIgnored"], is_problem, "{headers:?}");
+        let node = Node::new(text, map(if text.is_some() { &[Feature::Tenants] } else { &[] }));
+        node.check(NotNeeded, &[("POST /api/v1/write", headers, 200, words)]).await;
+        assert_eq!(node.problems() == ["NarthexTenantHeaderIgnored"], is_problem, "{headers:?}");
     }
 }
 
 #[tokio::test]
 async fn the_requests_of_one_tenant_leave_connections_to_others() {
     use futures::FutureExt;
-    let process = Process::on("trust_header: true");
-    let guard = process.access.guard(Router::new().fallback(std::future::pending::<()>), |_| false, 4);
+    let node = Node::on("trust_header: true");
+    let guard = node.access.guard(Router::new().fallback(std::future::pending::<()>), |_| false, 4);
     let mut requests = ["a", "a", "a", "a", "b"].map(|tenant| {
         let request = Request::post("/api/v1/write").header(ORG, tenant).extension(NotNeeded);
         Box::pin(guard.clone().oneshot(request.body(Body::empty()).unwrap()))

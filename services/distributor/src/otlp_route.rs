@@ -19,10 +19,11 @@ use health::{Problem, Registry};
 use model::{DurationMs, TenantId, TimestampMs};
 use otlp::{Deltas, Report, RequestError, Room, Settings, Totals};
 use parking_lot::Mutex;
+use process::{Process, clock};
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
-use server::{Client, Metrics, clock};
+use server::Client;
 use storage::{AppendError, AppendOutcome};
 use tokio::runtime::Handle;
 
@@ -73,17 +74,17 @@ struct Upload<'a> {
 }
 
 impl OtlpReceiver {
-    pub(crate) fn new(options: OtlpOptions, metrics: &Metrics) -> OtlpReceiver {
+    pub(crate) fn new(options: OtlpOptions, process: &Process) -> OtlpReceiver {
         let warnings = Family::default();
         let without_metadata = Counter::default();
-        metrics.register(|r| {
+        process.metrics.register(|r| {
             let name = "prometheus_api_otlp_translation_warnings";
             r.register(name, "Warnings of the translation of OTLP, by category", warnings.clone());
             let name = "prometheus_api_otlp_appended_samples_without_metadata";
             r.register(name, "Samples of OTLP without type, help and unit", without_metadata.clone());
         });
-        let totals = Totals::new(metrics.memory().budget(limits::Purpose::Deltas));
-        let health = metrics.health().clone();
+        let totals = Totals::new(process.memory.budget(limits::Purpose::Deltas));
+        let health = process.health.clone();
         OtlpReceiver {
             options,
             config: Mutex::default(),

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use ha_pairs::{Counts, FilteredRequest, Plan, Settings, Survey, Tracker, Wait};
 use model::{DurationMs, TenantId, TimestampMs};
 use parking_lot::Mutex;
-use server::Metrics;
+use process::Process;
 use storage::{AppendError, AppendOutcome, SampleSource};
 use tenants::{PairLabels, TenantsFile};
 use tokio::sync::{Notify, watch};
@@ -83,12 +83,12 @@ impl ReceiveOutcome {
 }
 
 impl Pairs {
-    pub(crate) fn new(metrics: &Metrics) -> Pairs {
+    pub(crate) fn new(process: &Process) -> Pairs {
         Pairs {
-            tracker: Mutex::new(Tracker::new(metrics.memory().budget(limits::Purpose::HeldWrites))),
+            tracker: Mutex::new(Tracker::new(process.memory.budget(limits::Purpose::HeldWrites))),
             followed: watch::Sender::new(()),
             has_new_pair: Notify::new(),
-            metrics: PairMetrics::new(metrics),
+            metrics: PairMetrics::new(&process.metrics),
         }
     }
 }
@@ -127,7 +127,7 @@ impl<'a> PairRequest<'a> {
                 }
                 Err(wait) => {
                     if let Wait::NewPair { since, .. } = wait
-                        && let left = (since + NEW_PAIR_WAIT - server::clock::now()).min(NEW_PAIR_WAIT)
+                        && let left = (since + NEW_PAIR_WAIT - process::clock::now()).min(NEW_PAIR_WAIT)
                         && left > DurationMs::ZERO
                     {
                         pairs.has_new_pair.notify_one();

@@ -11,8 +11,8 @@ use health::{Problem, Registry};
 use limits::{Budget, Purpose};
 use model::{DurationMs, Labels, TenantId, TimestampMs};
 use parking_lot::{Mutex, RwLock};
+use process::Process;
 use relabel::Rule;
-use server::Metrics;
 use storage::AppendError;
 use tenants::Tenants;
 
@@ -49,9 +49,9 @@ pub(crate) struct TenantRules {
 }
 
 impl Relabelling {
-    pub(crate) fn new(tenants: Tenants, metrics: &Metrics) -> Relabelling {
-        let budget = metrics.memory().budget(Purpose::RelabelledSeries);
-        Relabelling { tenants, budget, health: metrics.health().clone(), in_use: Mutex::default() }
+    pub(crate) fn new(tenants: Tenants, process: &Process) -> Relabelling {
+        let budget = process.memory.budget(Purpose::RelabelledSeries);
+        Relabelling { tenants, budget, health: process.health.clone(), in_use: Mutex::default() }
     }
 
     /// The rules in force for a tenant. `None` if it has none.

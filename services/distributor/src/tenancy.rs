@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use model::TenantId;
 use parking_lot::RwLock;
+use process::Process;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use remote_write::v2::KnownFamilies;
-use server::Metrics;
 use storage::AppendOutcome;
 use tenants::Tenants;
 
@@ -65,13 +65,13 @@ pub(crate) struct TenantStates {
 }
 
 impl TenantStates {
-    pub(crate) fn new(tenancy: Tenancy, metrics: &Metrics) -> TenantStates {
+    pub(crate) fn new(tenancy: Tenancy, process: &Process) -> TenantStates {
         let received = Family::default();
         let rejected = Family::default();
         let refused = Family::default();
         let dropped = Counter::default();
         let dropped_by_tenant = Family::default();
-        metrics.register(|r| {
+        process.metrics.register(|r| {
             let name = "narthex_distributor_relabel_dropped_samples";
             r.register(name, "Pushed samples that metric_relabel_configs have dropped", dropped.clone());
             let name = "narthex_distributor_tenant_relabel_dropped_samples";

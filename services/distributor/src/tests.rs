@@ -9,10 +9,10 @@ use batch::Batch;
 use futures::{FutureExt, StreamExt};
 use limits::{Memory, MemoryPlan, Purpose};
 use model::TimestampMs;
+use process::{Process, clock};
 use replication::Entry;
 use replication::replica::{NotNow, PushReply};
 use role_api::Answer;
-use server::{Metrics, clock};
 use tokio::sync::Semaphore;
 use tower::ServiceExt;
 use writer::testing::{ACCEPTED, PushOnly, alone};
@@ -26,8 +26,8 @@ const LIMITS: Limits = Limits {
     wait_max: Duration::from_millis(100),
 };
 
-fn small_process() -> Metrics {
-    Metrics::new(Memory::new(MemoryPlan::default().with_part(Purpose::Writes, 6000)))
+fn small_process() -> Process {
+    Process::new(Memory::new(MemoryPlan::default().with_part(Purpose::Writes, 6000)))
 }
 
 fn distributor(reply: PushReply) -> Arc<Distributor> {
@@ -40,7 +40,7 @@ fn slow_distributor(
     reply: PushReply,
     arrived: Arc<Semaphore>,
     may: Arc<Semaphore>,
-    metrics: &Metrics,
+    process: &Process,
 ) -> Arc<Distributor> {
     let push = move |_: Entry, _: Batch| -> Answer<PushReply> {
         let reply = reply.clone();
@@ -53,7 +53,7 @@ fn slow_distributor(
         .boxed()
     };
     let writer = alone(Arc::new(PushOnly(push)), writer::Limits::default());
-    Distributor::new(Arc::new(writer), LIMITS, metrics)
+    Distributor::new(Arc::new(writer), LIMITS, process)
 }
 
 /// A request with one series `m` and samples at these times, relative to now; compressed with snappy.
@@ -89,10 +89,10 @@ const HOUR: i64 = 3_600_000;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_problem_about_rejected_samples_names_sender_job_and_series() {
-    let metrics = small_process();
+    let process = small_process();
     let accept = |_: Entry, _: Batch| -> Answer<PushReply> { std::future::ready(Ok(ACCEPTED)).boxed() };
-    let writer = alone(Arc::new(PushOnly(accept)), writer::Limits::default()).with_health(metrics.health());
-    let distributor = Distributor::new(Arc::new(writer), LIMITS, &metrics);
+    let writer = alone(Arc::new(PushOnly(accept)), writer::Limits::default()).with_health(&process.health);
+    let distributor = Distributor::new(Arc::new(writer), LIMITS, &process);
     let series = |job: &str, offset_ms| {
         let plain = snap::raw::Decoder::new().decompress_vec(&request(&[offset_ms])).unwrap();
         let (name, sample) = plain[2..].split_at(15);
@@ -105,7 +105,7 @@ async fn the_problem_about_rejected_samples_names_sender_job_and_series() {
         .extension(axum::extract::ConnectInfo(std::net::SocketAddr::from(([10, 0, 0, 7], 1))));
     let body = Body::from(snap::raw::Encoder::new().compress_vec(&message).unwrap());
     assert_eq!(distributor.router().oneshot(request.body(body).unwrap()).await.unwrap().status(), 400);
-    let problems = metrics.health().own(clock::now());
+    let problems = process.health.own(clock::now());
     assert_eq!(problems.len(), 2);
     for (listed, job) in problems.iter().zip(["new", "old"]) {
         let expected = format!("The sender is 10.0.0.7 (Prometheus/3.14.0). One series of job {job:?} is {{");
@@ -169,8 +169,8 @@ async fn the_error_reports_a_range_that_was_closed_too_early() {
 async fn the_size_and_number_of_requests_are_limited() {
     let arrived = Arc::new(Semaphore::new(0));
     let may = Arc::new(Semaphore::new(0));
-    let metrics = small_process();
-    let distributor = slow_distributor(ACCEPTED, arrived.clone(), may.clone(), &metrics);
+    let process = small_process();
+    let distributor = slow_distributor(ACCEPTED, arrived.clone(), may.clone(), &process);
     let too_long = (413, None, "request body is longer than 1000 bytes\n".to_owned());
     assert_eq!(post(&distributor, vec![0; 1001]).await, too_long, "by its length");
     let endless = futures::stream::repeat_with(|| Ok::<_, std::io::Error>(vec![0; 100]));
@@ -186,7 +186,7 @@ async fn the_size_and_number_of_requests_are_limited() {
     assert!(!first.is_finished());
     may.add_permits(1);
     assert_eq!(first.await.unwrap().0, 204);
-    let page = metrics.encode();
+    let page = process.metrics.encode();
     for (code, count) in [(204, 1), (413, 2), (503, 1)] {
         let line = format!("narthex_distributor_requests_total{{code=\"{code}\"}} {count}\n");
         assert!(page.contains(&line), "no {line} in {page}");
@@ -324,8 +324,8 @@ async fn a_request_is_limited_by_what_it_becomes() {
 async fn decompressed_bodies_share_one_budget() {
     let arrived = Arc::new(Semaphore::new(0));
     let may = Arc::new(Semaphore::new(0));
-    let metrics = small_process();
-    let distributor = slow_distributor(ACCEPTED, arrived.clone(), may.clone(), &metrics);
+    let process = small_process();
+    let distributor = slow_distributor(ACCEPTED, arrived.clone(), may.clone(), &process);
     // An unknown field of 700 zeros, which take a few bytes when they are compressed.
     let message = [remote_write::decompress(&request(&[0])).unwrap(), vec![0x7a, 0xbc, 0x05], vec![0; 700]].concat();
     let body = remote_write::compress(&message);
@@ -336,7 +336,7 @@ async fn decompressed_bodies_share_one_budget() {
     });
     drop(arrived.acquire().await.unwrap());
     assert_eq!(post(&distributor, body.clone()).await.2, "write requests use all their memory\n");
-    assert_eq!(metrics.health().all(clock::now())[0].problem.name, "NarthexWritesOverloaded");
+    assert_eq!(process.health.all(clock::now())[0].problem.name, "NarthexWritesOverloaded");
     may.add_permits(1);
     assert_eq!((first.await.unwrap().0, post(&distributor, body).await.0), (204, 204));
 }

@@ -11,12 +11,13 @@ use axum::routing::post;
 use health::Problem;
 use limits::{FairBudget, FairReservation, MemoryPlan, Purpose};
 use model::{DurationMs, TenantId, TimeRange, TimestampMs};
+use process::{Process, clock};
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use remote_write::{WriteRequest, v2};
-use server::{BodyError, BodyReader, Client, Metrics, clock};
-use start_zeros::{NewestSamples, StartZeros};
+use server::{BodyError, BodyReader, Client};
+use storage::start_zeros::{NewestSamples, StartZeros};
 use storage::{AppendError, AppendOutcome, ErrorClass, RejectReason, Rejection, SampleSource};
 use tenant_access::Caller;
 use tenants::FairSemaphore;
@@ -161,13 +162,13 @@ pub struct Distributor {
     requests: Family<Code, Counter>,
     samples: Counter,
     rejected: Family<Reason, Counter>,
-    metrics: Metrics,
+    process: Process,
 }
 
 impl Distributor {
     /// A distributor with the default options.
-    pub fn new(writer: Arc<Writer>, limits: Limits, metrics: &Metrics) -> Arc<Distributor> {
-        Distributor::with_options(writer, limits, Options::default(), Tenancy::default(), metrics)
+    pub fn new(writer: Arc<Writer>, limits: Limits, process: &Process) -> Arc<Distributor> {
+        Distributor::with_options(writer, limits, Options::default(), Tenancy::default(), process)
     }
 
     pub fn with_options(
@@ -175,12 +176,12 @@ impl Distributor {
         limits: Limits,
         options: Options,
         tenancy: Tenancy,
-        metrics: &Metrics,
+        process: &Process,
     ) -> Arc<Distributor> {
         let requests = Family::default();
         let samples = Counter::default();
         let rejected = Family::default();
-        metrics.register(|r| {
+        process.metrics.register(|r| {
             let name = "narthex_distributor_requests";
             r.register(name, "Write requests, by the status of the response", requests.clone());
             let name = "narthex_distributor_received_samples";
@@ -189,23 +190,23 @@ impl Distributor {
             r.register(name, "Samples that were refused for good, by reason", rejected.clone());
         });
         let running = FairSemaphore::new(limits.requests_max, tenancy.tenants.clone());
-        let budget = FairBudget::new(metrics.memory().budget(Purpose::Writes), tenancy.tenants.clone());
+        let budget = FairBudget::new(process.memory.budget(Purpose::Writes), tenancy.tenants.clone());
         Arc::new(Distributor {
             writer,
             limits,
             running,
             budget,
-            states: TenantStates::new(tenancy.clone(), metrics),
-            relabelling: Relabelling::new(tenancy.tenants.clone(), metrics),
+            states: TenantStates::new(tenancy.clone(), process),
+            relabelling: Relabelling::new(tenancy.tenants.clone(), process),
             tenancy,
             options,
-            pairs: Pairs::new(metrics),
+            pairs: Pairs::new(process),
             newest_samples: NewestSamples::default(),
-            otlp: options.otlp.map(|options| Arc::new(OtlpReceiver::new(options, metrics))),
+            otlp: options.otlp.map(|options| Arc::new(OtlpReceiver::new(options, process))),
             requests,
             samples,
             rejected,
-            metrics: metrics.clone(),
+            process: process.clone(),
         })
     }
 
@@ -414,7 +415,7 @@ impl Distributor {
                 "Senders retry. If it lasts, add distributors, or let senders use fewer shards or smaller requests.";
             let problem =
                 Problem::warning("NarthexWritesOverloaded", "", format!("Writes are refused: {why}."), advice);
-            self.metrics.health().report(problem, clock::now(), DurationMs::mins(1));
+            self.process.health.report(problem, clock::now(), DurationMs::mins(1));
         }
         match refusal {
             Refusal::TooLong { .. } | Refusal::TooLarge { .. } => text(StatusCode::PAYLOAD_TOO_LARGE, &why),

@@ -317,7 +317,7 @@ fn missing_samples(
 fn samples_of<'a>(chunks: impl Iterator<Item = &'a Chunk>) -> Result<Vec<(i64, SampleValue)>, chunkenc::DecodeError> {
     let mut samples = Vec::new();
     for chunk in chunks {
-        samples.extend(head::decode_values(chunk.encoding, &chunk.data)?);
+        samples.extend(storage::values::decode(chunk.encoding, &chunk.data)?);
     }
     if !samples.is_sorted_by(|a, b| a.0 < b.0) {
         samples.sort_by_key(|(at, _)| *at);
@@ -390,13 +390,13 @@ mod tests {
     /// A chunk with these samples, as the head encodes it.
     fn chunks(samples: &[(i64, f64)]) -> Vec<Chunk> {
         let samples = samples.iter().map(|(at, value)| (*at, SampleValue::Float(*value))).collect();
-        let chunk = |c: head::EncodedChunk| Chunk {
+        let chunk = |c: storage::values::EncodedChunk| Chunk {
             encoding: c.encoding,
             mint: TimestampMs(c.mint),
             maxt: TimestampMs(c.maxt),
             data: c.data.into(),
         };
-        head::encode_values(samples).into_iter().map(chunk).collect()
+        storage::values::encode(samples).into_iter().map(chunk).collect()
     }
 
     fn check(theirs: &[Chunk], own: &[Chunk], expected: &[(i64, f64)]) {

@@ -104,7 +104,7 @@ impl Cut<'_> {
             let mut chunks = s.chunks;
             if self.skip_damaged {
                 let before = chunks.len();
-                chunks.retain(|c| head::decode_values(c.encoding, &c.data).is_ok());
+                chunks.retain(|c| storage::values::decode(c.encoding, &c.data).is_ok());
                 undecodable += before - chunks.len();
             }
             let chunks = trim(chunks, self.range)?;
@@ -177,16 +177,16 @@ fn trim(chunks: Vec<Chunk>, range: TimeRange) -> Result<Vec<Chunk>, CutError> {
     }
     let mut samples = Vec::new();
     for c in &chunks {
-        let read = head::decode_values(c.encoding, &c.data)?;
+        let read = storage::values::decode(c.encoding, &c.data)?;
         samples.extend(read.into_iter().filter(|(t, _)| range.contains(TimestampMs(*t))));
     }
-    let chunk = |c: head::EncodedChunk| Chunk {
+    let chunk = |c: storage::values::EncodedChunk| Chunk {
         encoding: c.encoding,
         mint: TimestampMs(c.mint),
         maxt: TimestampMs(c.maxt),
         data: c.data.into(),
     };
-    Ok(head::encode_values(samples).into_iter().map(chunk).collect())
+    Ok(storage::values::encode(samples).into_iter().map(chunk).collect())
 }
 
 #[cfg(test)]
@@ -236,7 +236,7 @@ mod tests {
     fn a_histogram_wins_over_a_float_and_begins_a_chunk() {
         let range = TimeRange::new(TimestampMs(0), TimestampMs(30));
         let histogram = |count| SampleValue::Histogram(Box::new(Histogram { count, ..Histogram::default() }));
-        let encoded = head::encode_values(vec![(10, histogram(1)), (20, histogram(2))]);
+        let encoded = storage::values::encode(vec![(10, histogram(1)), (20, histogram(2))]);
         let h = &encoded[0];
         let mint = TimestampMs(h.mint);
         let maxt = TimestampMs(h.maxt);

@@ -7,12 +7,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use head::TenantUsage;
 use model::TenantId;
+use process::{Process, clock};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
-use server::{Metrics, clock};
 
 use crate::Ingester;
 
@@ -29,13 +29,11 @@ impl fmt::Debug for IngesterMetrics {
     }
 }
 
-pub(crate) fn register(metrics: &Metrics, ingester: &Arc<Ingester>) {
+pub(crate) fn register(process: &Process, ingester: &Arc<Ingester>) {
     let collector = IngesterMetrics { ingester: ingester.clone(), chunks_created: AtomicU64::new(0) };
-    metrics.register(|r| r.register_collector(Box::new(collector)));
+    process.metrics.register(|r| r.register_collector(Box::new(collector)));
     let ingester = Arc::downgrade(ingester);
-    metrics
-        .health()
-        .add_source(move || ingester.upgrade().map(|ingester| ingester.limit_problems()).unwrap_or_default());
+    process.health.add_source(move || ingester.upgrade().map(|ingester| ingester.limit_problems()).unwrap_or_default());
 }
 
 impl Collector for IngesterMetrics {

@@ -14,10 +14,10 @@ use cluster::{ClusterMap, Command, Replica};
 use data_dir::{SettledTime, unsynced};
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use process::Process;
 use proto::v1::MemberStatus;
 use remote_write_sender::Transport;
 use role_api::{Answer, Member, Members};
-use server::Metrics;
 use storage::chain;
 use tokio::sync::watch;
 use tokio::task::{JoinError, JoinHandle};
@@ -56,7 +56,7 @@ pub struct NodeConfig {
     pub on_joined: Box<dyn Fn(Arc<Ingester>) + Send + Sync>,
     /// For `remote_write`.
     pub transport: Arc<dyn Transport>,
-    pub metrics: Metrics,
+    pub process: Process,
     /// Updated while the log is replayed.
     pub replay: ReplayProgress,
     /// True once the process stops. The node sets it if it cannot go on.
@@ -111,15 +111,15 @@ impl Node {
             opened => Some(opened?),
         };
         let time = SettledTime::open(&config.storage)?;
-        bucket_status.report_to(config.metrics.health());
-        time.report_to(config.metrics.health());
+        bucket_status.report_to(&config.process.health);
+        time.report_to(&config.process.health);
         drop(tokio::spawn(time.clone().keep(config.stop.subscribe())));
         let is_member = entry_of(&config.map.borrow(), &config.replica).is_some();
         let slot = MemberSlot::default();
         let is_replaced = AtomicBool::new(false);
         let context = Arc::new(Context { config, bucket, bucket_status, time, slot, is_replaced });
         let weak = Arc::downgrade(&context);
-        context.config.metrics.health().add_source(move || {
+        context.config.process.health.add_source(move || {
             let peers = |context: Arc<Context>| {
                 let map = context.config.map.borrow().clone();
                 Some(context.slot.ingester()?.unreachable_peers(&map))

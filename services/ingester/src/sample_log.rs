@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use disk::RealDisk;
 use model::{Labels, Metadata, SeriesId, TenantId, TimestampMs};
+use process::Process;
 use remote_write_sender::{Batches, Dependencies, Options, SampleLog, Sender, SenderMetrics, Transport};
-use server::{Metrics, clock};
 use storage::chain;
 use tokio::sync::watch;
 use tokio::task::JoinError;
@@ -20,21 +20,21 @@ pub async fn open_sender(
     storage: &Path,
     options: Options,
     transport: Arc<dyn Transport>,
-    metrics: &Metrics,
+    process: &Process,
 ) -> Result<Arc<Sender>, JoinError> {
     let sender_metrics = SenderMetrics::default();
-    metrics.register(|r| sender_metrics.register(r));
+    process.metrics.register(|r| sender_metrics.register(r));
     let dependencies = Dependencies {
         log: Arc::new(LocalLog(ingester.clone())),
         transport,
-        clock: Arc::new(clock::now),
+        clock: process.clock.clone(),
         disk: Arc::new(RealDisk),
         folder: storage.to_path_buf(),
         metrics: sender_metrics,
     };
     let sender = tokio::task::spawn_blocking(move || Arc::new(Sender::open(options, dependencies))).await?;
     let watched = Arc::downgrade(&sender);
-    metrics.health().add_source(move || watched.upgrade().map(|sender| sender.problems()).unwrap_or_default());
+    process.health.add_source(move || watched.upgrade().map(|sender| sender.problems()).unwrap_or_default());
     Ok(sender)
 }
 

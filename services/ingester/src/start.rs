@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use cluster::Replica;
 use data_dir::SettledTime;
+use process::Process;
 use replication::Entry;
-use server::Metrics;
 use storage::chain;
 use tokio::sync::watch;
 use tracing::{error, info, warn};
@@ -34,7 +34,7 @@ pub struct StartOptions<'a> {
     /// The clock for closing ranges.
     pub time: SettledTime,
     pub config: watch::Receiver<Arc<config::Config>>,
-    pub metrics: &'a Metrics,
+    pub process: &'a Process,
 }
 
 /// Opens an ingester, and logs damage of its files.
@@ -57,7 +57,7 @@ pub async fn start(options: StartOptions<'_>) -> Result<Arc<Ingester>, OpenError
     let time = options.time;
     let config = Config {
         exemplars_max,
-        memory: options.metrics.memory().clone(),
+        memory: options.process.memory.clone(),
         replica: options.replica,
         entry: options.entry,
         clock: Arc::new(move || time.now()),
@@ -73,11 +73,11 @@ pub async fn start(options: StartOptions<'_>) -> Result<Arc<Ingester>, OpenError
     let ingester = tokio::select! {
         // Cancel-safe because only the first can end.
         opened = tokio::task::spawn_blocking(move || Ingester::open(config)) => opened,
-        never = warn_while_replaying(options.metrics.memory()) => never,
+        never = warn_while_replaying(&options.process.memory) => never,
     };
     let ingester = ingester.unwrap_or_else(|e| std::panic::resume_unwind(e.into_panic()))?;
-    metrics::register(options.metrics, &ingester);
-    ingester.report_to(options.metrics.health(), options.log_bytes_max);
+    metrics::register(options.process, &ingester);
+    ingester.report_to(&options.process.health, options.log_bytes_max);
     let r = ingester.recovery();
     let elapsed_ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
     info!(records = r.records, snapshot = r.snapshot, last = r.last, elapsed_ms, "log replayed");

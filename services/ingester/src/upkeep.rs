@@ -9,16 +9,13 @@ use std::time::Duration;
 use bucket::Blocks;
 use config::Config;
 use parking_lot::Mutex;
-use server::stopped;
+use process::stopped;
 use storage::chain;
 use tokio::sync::{Notify, watch};
 use tracing::{error, info, warn};
 
 use crate::{CloseError, Closer};
 pub use metrics::UpkeepMetrics;
-
-/// How often ranges are closed, blocks are listed, and the memory of mapped blocks is released.
-const INTERVAL: Duration = Duration::from_secs(30);
 
 /// The error of the last access to the bucket; `None` if it succeeded. Clones share it.
 #[derive(Clone, Default)]
@@ -61,6 +58,8 @@ pub struct Upkeep {
     pub compact: Option<Arc<Notify>>,
     pub bucket_status: BucketStatus,
     pub metrics: UpkeepMetrics,
+    /// Between two rounds.
+    pub interval: Duration,
 }
 
 impl Upkeep {
@@ -75,9 +74,9 @@ impl Upkeep {
         }
     }
 
-    /// Errors are logged, and the step is retried after [`INTERVAL`].
+    /// Errors are logged, and the step is retried in the next round.
     async fn run_forever(self) {
-        let Upkeep { closer, config: mut reloaded, blocks, compact, bucket_status, metrics } = self;
+        let Upkeep { closer, config: mut reloaded, blocks, compact, bucket_status, metrics, interval } = self;
         loop {
             // In a cluster, stores and compactors follow the blocks.
             let listed = if compact.is_some() { blocks.refresh().await } else { blocks.refresh_if_small().await };
@@ -103,7 +102,7 @@ impl Upkeep {
             closer.drop_resident();
             tokio::select! {
                 // Cancel-safe because only time and signals are awaited.
-                () = tokio::time::sleep(INTERVAL) => {}
+                () = tokio::time::sleep(interval) => {}
                 _ = reloaded.changed() => compact.iter().for_each(|compact| compact.notify_one()),
             }
         }

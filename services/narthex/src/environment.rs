@@ -35,7 +35,7 @@ pub(crate) fn discovery() -> discovery::Dependencies {
             port: service("PORT"),
             folder: ServiceAccount::FOLDER.into(),
         },
-        aws: Some(aws_credentials::Environment::read(&variable)),
+        aws: Some(cloud_login::aws::Environment::read(&variable)),
         consul: ConsulEnvironment::read(&variable),
         ..discovery::Dependencies::default()
     }

@@ -39,9 +39,9 @@ pub(crate) fn init(flags: LogFlags) {
 /// Crates to which `--log.level` applies.
 const OWN_CRATES: &[&str] = &[
     "active_config",
-    "aws_credentials",
     "block_upload",
     "bucket",
+    "cloud_login",
     "compactor",
     "control_plane",
     "data_dir",
@@ -56,6 +56,7 @@ const OWN_CRATES: &[&str] = &[
     "membership",
     "narthex",
     "notifier",
+    "process",
     "prometheus_import",
     "querier",
     "raft",

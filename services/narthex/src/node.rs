@@ -23,8 +23,9 @@ use membership::{
     Caller, Follower, HeldMap, Identity, Job, JoinState, MapFile, MapService, MapSource, Presence, Reach, Reporter,
     RoleStatus, ShortcomingTimes, StatusSource, log_changes,
 };
+use process::{Process, clock};
 use proto::Dialer;
-use server::{Metrics, Server, clock};
+use server::Server;
 use tenant_access::Access;
 use tokio::sync::watch;
 use tonic::service::{Routes, RoutesBuilder};
@@ -70,7 +71,7 @@ pub(crate) struct Node {
     pub(crate) connections: Arc<Connections>,
     /// Reports lost samples to the control plane.
     pub(crate) reporter: Reporter,
-    pub(crate) metrics: Metrics,
+    pub(crate) process: Process,
     pub(crate) access: Access,
     /// Send `true` to stop the node as a signal would.
     pub(crate) stop: watch::Sender<bool>,
@@ -150,14 +151,14 @@ async fn run_until(
     let (server_tls, client_tls) = flags.grpc_tls()?;
     let data = if kind.has_disk { Some(DataDir::open(&flags.storage.path)?) } else { None };
     let incarnation = data.as_ref().map_or_else(|| Incarnation(rand::random()), |data| data.incarnation);
-    let metrics = Metrics::new(memory);
-    let access = flags.tenants.open(&metrics)?;
-    let http = listen_http(&flags.web, &access, &metrics).await?;
+    let process = Process::new(memory);
+    let access = flags.tenants.open(&process)?;
+    let http = listen_http(&flags.web, &access, &process).await?;
     let grpc = listen_grpc(&grpc_listen, server_tls).await?;
     let replay = ReplayProgress::default();
     let startup_router = StartupRouter::new(replay.clone(), &flags.web.page_title);
-    let mut process = RunningProcess::new(data, CloseListeners::AfterWindDown);
-    process.serve_http(http, startup_router.router());
+    let mut running = RunningProcess::new(data, CloseListeners::AfterWindDown);
+    running.serve_http(http, startup_router.router());
 
     let dialer = Dialer::new(client_tls);
     let file = kind.has_disk.then(|| MapFile::of(&flags.storage.path));
@@ -193,10 +194,10 @@ async fn run_until(
         had_map,
         connections: Connections::new(name, dialer.clone(), held.map(), grpc::Limits::default()),
         reporter: Reporter::new(identity.clone(), caller.clone()),
-        metrics,
+        process,
         access: access.clone(),
-        stop: process.stop.clone(),
-        stopped: process.stopped.clone(),
+        stop: running.stop.clone(),
+        stopped: running.stopped.clone(),
         replay,
         replication: Arc::default(),
     };
@@ -218,20 +219,19 @@ async fn run_until(
         stop: stop_role,
     } = role;
 
-    services.add_service(MapService::server(&node.own.cluster, held.clone(), process.listeners_closed.clone()));
-    process.serve(grpc, services.routes().into_axum_router());
+    services.add_service(MapService::server(&node.own.cluster, held.clone(), running.listeners_closed.clone()));
+    running.serve(grpc, services.routes().into_axum_router());
     if let Some((listener, router)) = otlp {
-        process.serve(listener, router);
+        running.serve(listener, router);
     }
     let presence = Presence::start_with_status(identity, caller, status);
     node.replication.get_or_init(|| presence.replication());
-    presence.share(node.metrics.health(), held.map());
-    let reach =
-        Reach::start(name, flags.node_id.clone(), Job::Of(kind.role), held.map(), dialer, node.metrics.health());
+    presence.share(&node.process.health, held.map());
+    let reach = Reach::start(name, flags.node_id.clone(), Job::Of(kind.role), held.map(), dialer, &node.process.health);
     presence.report_reach(reach.clone());
     presence.report_tenants(Arc::new(access.clone()));
     let storage = kind.has_disk.then_some(flags.storage.path.as_path());
-    metrics::register(&node.metrics, held.clone(), presence.join_state(), storage);
+    metrics::register(&node.process.metrics, held.clone(), presence.join_state(), storage);
     let status_routes = StatusRoutes {
         role: kind.role,
         own: node.own.replica.clone(),
@@ -241,20 +241,20 @@ async fn run_until(
         upgrade: presence.upgrade(),
         replication: presence.replication(),
         compactors: presence.compactors(),
-        metrics: node.metrics.clone(),
+        process: node.process.clone(),
         access,
         reach,
         not_ready_reasons,
         notes,
-        stopped: process.stopped.clone(),
+        stopped: running.stopped.clone(),
     };
-    let problems = problem_routes(&node.metrics, &flags.web.given);
+    let problems = problem_routes(&node.process, &flags.web.given);
     log_routes(&router);
     startup_router.set_routes(status_routes.router().merge(problems).fallback_service(router));
 
     let refusal = tokio::select! {
         // Cancel-safe because both only wait.
-        stopping = process.wait(stop_signal) => stopping.map(|()| None)?,
+        stopping = running.wait(stop_signal) => stopping.map(|()| None)?,
         reason = permanent_refusal(presence.join_state()) => Some(reason),
     };
     let leaves = refusal.is_none() && (!kind.stays_member || leaves());
@@ -276,7 +276,7 @@ async fn run_until(
             None => Ok(()),
         }
     };
-    process.stop(wind_down, stop_role).await
+    running.stop(wind_down, stop_role).await
 }
 
 /// Logs the error of a step of stopping, so that the next steps still run.

@@ -16,7 +16,8 @@ use anyhow::{Context, bail};
 use axum::Router;
 use data_dir::DataDir;
 use distributor::Distributor;
-use server::{ListenerMetrics, Metrics, Probes, RoutePrefix, Server, Web, stopped};
+use process::{Process, stopped};
+use server::{ListenerMetrics, Probes, RoutePrefix, Server, Web};
 use tenant_access::Access;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
@@ -35,7 +36,7 @@ pub(crate) fn block_on(work: impl Future<Output = anyhow::Result<()>>) -> anyhow
         bail!("another TLS provider is installed");
     }
     let runtime = tokio::runtime::Builder::new_multi_thread()
-        .thread_stack_size(server::STACK_BYTES)
+        .thread_stack_size(process::STACK_BYTES)
         .enable_all()
         .build()
         .context("start runtime")?;
@@ -54,15 +55,15 @@ pub(crate) struct HttpListeners {
 }
 
 /// Binds the addresses.
-pub(crate) async fn listen_http(flags: &WebFlags, access: &Access, metrics: &Metrics) -> anyhow::Result<HttpListeners> {
+pub(crate) async fn listen_http(flags: &WebFlags, access: &Access, process: &Process) -> anyhow::Result<HttpListeners> {
     let prefix = RoutePrefix::new(flags.route_prefix.as_deref(), flags.external_url.as_deref());
     let prefix = prefix.context("use --web.external-url")?;
     let limits = listener_limits(flags);
     let probes = Probes { paths: prefix.probe_paths(), are_public: flags.public_probes };
     let web = open_web(flags)?;
     let users = web.clone();
-    access.warn_of_open_routes(metrics.health(), move || users.as_deref().is_some_and(Web::has_users));
-    let metrics = ListenerMetrics::register(metrics);
+    access.warn_of_open_routes(&process.health, move || users.as_deref().is_some_and(Web::has_users));
+    let metrics = ListenerMetrics::register(process);
     let mut listeners = Vec::new();
     for address in &flags.listen_addresses {
         let tls = web.as_deref().is_some_and(Web::has_tls);

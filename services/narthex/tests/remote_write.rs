@@ -20,9 +20,9 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use ingester::Ingester;
 use model::{ExemplarSeries, Matcher, TenantId, TimeRange, TimestampMs};
+use process::{ComputePool, Process, clock};
 use querier::{Api, ApiOptions, ApiSources, ExemplarSource};
 use serde_json::{Value, json};
-use server::{ComputePool, Metrics, clock};
 use sources::FakeProcess;
 use storage::SelectError;
 use tokio::net::TcpListener;
@@ -113,18 +113,18 @@ async fn start() -> SocketAddr {
     let window = clock::now() - OLDEST;
     let limits = writer::Limits { window, ..writer::Limits::default() };
     let writer = Arc::new(writer::testing::alone(ingester.clone(), limits));
-    let metrics = Metrics::default();
-    let distributor = Distributor::new(writer, distributor::Limits::default(), &metrics);
+    let process = Process::default();
+    let distributor = Distributor::new(writer, distributor::Limits::default(), &process);
     let evaluator = Evaluator::new(ingester.clone(), ComputePool::start(2, 64).unwrap(), evaluator::Limits::default());
-    let process = Arc::new(FakeProcess::default());
+    let fake = Arc::new(FakeProcess::default());
     let sources = ApiSources {
-        status: process.clone(),
-        lifecycle: process,
+        status: fake.clone(),
+        lifecycle: fake,
         targets: None,
         metadata: None,
         exemplars: Some(Arc::new(Exemplars(ingester))),
         rules: None,
-        metrics,
+        process,
     };
     let api = Arc::new(Api::new(evaluator, sources, ApiOptions::default()));
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

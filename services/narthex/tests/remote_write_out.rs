@@ -24,11 +24,11 @@ use futures::StreamExt;
 use harness::conformance::{self, sorted};
 use ingester::{Ingester, LocalLog};
 use model::{Labels, TenantId, TimestampMs};
+use process::{Process, clock};
 use promql::parse_metric;
 use remote_write_sender::{Dependencies, HttpTransport, Options, Sender, SenderMetrics};
 use scraper::{ProcessSettings, Scraper};
 use serde_json::{Value, json};
-use server::{Metrics, clock};
 use storage::{Appender, SampleSource};
 use tokio::net::TcpListener;
 use tokio::time::sleep;
@@ -188,7 +188,7 @@ async fn requests(case: &Value) -> Vec<Seen> {
         discovery: discovery::Dependencies { user_agent: "Narthex/1".to_owned(), ..discovery::Dependencies::default() },
     };
     let limits = scraper::Limits { threads: 1, ..scraper::Limits::default() };
-    let scraper = Scraper::new(writer.clone(), settings, limits, &Metrics::default()).unwrap();
+    let scraper = Scraper::new(writer.clone(), settings, limits, &Process::default()).unwrap();
     scraper.apply_config(&config).await.unwrap();
     for step in list("steps") {
         let lines = step["write"].as_array().into_iter().flatten();

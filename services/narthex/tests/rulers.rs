@@ -135,7 +135,7 @@ fn joining(name: &str) -> JoiningNode {
 async fn follow(rulers: &Rulers, dialer: &Dialer, file: &Path) -> Follower {
     let own = NodeId::new("q").unwrap();
     let file = MapFile::of(file);
-    Follower::start("c", own, &rulers.grpc, dialer.clone(), Some(file), server::clock::now).await
+    Follower::start("c", own, &rulers.grpc, dialer.clone(), Some(file), process::clock::now).await
 }
 
 fn join(rulers: &Rulers, dialer: &Dialer, follower: &Follower, name: &str) -> Presence {

@@ -45,13 +45,13 @@ use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::response::Response;
 use axum::routing::{MethodRouter, any};
 use evaluator::Evaluator;
+use evaluator::result_cache::ResultCache;
 use futures::future::BoxFuture;
 use model::DurationMs;
+use process::{ComputePool, Priority, Process};
 use promql::ParseOptions;
 use promql_engine as engine;
 use regexp::Regexp;
-use result_cache::ResultCache;
-use server::{ComputePool, Metrics, Priority};
 use tenant_access::Caller;
 use tenants::FairSemaphore;
 use tokio::time::Instant;
@@ -83,7 +83,7 @@ pub struct ApiOptions {
     /// Limits of one query, such as `--query.max-samples`.
     pub query_limits: engine::Limits,
     /// The cache for results of range queries.
-    pub cache: result_cache::Options,
+    pub cache: evaluator::result_cache::Options,
     /// Optional behaviour of the engine.
     pub engine: engine::Options,
     /// Optional parts of the language.
@@ -110,7 +110,7 @@ impl Default for ApiOptions {
             lookback: DurationMs::mins(5),
             subquery_step: Arc::new(|| DurationMs::mins(1)),
             query_limits: engine::Limits::default(),
-            cache: result_cache::Options::default(),
+            cache: evaluator::result_cache::Options::default(),
             engine: engine::Options::default(),
             parse: ParseOptions::default(),
             cors_origin: Regexp::matcher(".*").expect("a pattern"),
@@ -135,7 +135,7 @@ pub struct ApiSources {
     pub exemplars: Option<Arc<dyn ExemplarSource>>,
     pub rules: Option<Arc<dyn RuleSource>>,
     /// Serves `/metrics`.
-    pub metrics: Metrics,
+    pub process: Process,
 }
 
 /// The HTTP API.
@@ -220,13 +220,13 @@ impl Api {
         let tenants = evaluator.tenants().clone();
         let slots = Some(options.remote_read.concurrency_max).filter(|slots| *slots > 0);
         let remote_reads = FairSemaphore::new(slots.unwrap_or(usize::MAX), tenants.clone());
-        let pattern_bytes_max = sources.metrics.memory().plan().bytes_max(::limits::Purpose::Patterns);
+        let pattern_bytes_max = sources.process.memory.plan().bytes_max(::limits::Purpose::Patterns);
         let parser_count = admission::parser_count(evaluator.pool().threads(), pattern_bytes_max);
         let admission = Admission::new(&tenants, evaluator.limits().concurrency_max, parser_count);
-        let metrics = HttpMetrics::register(&sources.metrics);
-        evaluator.register(&sources.metrics);
-        let cache = ResultCache::new(options.cache, sources.metrics.memory());
-        sources.metrics.register(|registry| cache.register(registry));
+        let metrics = HttpMetrics::register(&sources.process.metrics);
+        evaluator.register(&sources.process);
+        let cache = ResultCache::new(options.cache, &sources.process.memory);
+        sources.process.metrics.register(|registry| cache.register(registry));
         Api {
             evaluator,
             cache,
@@ -366,7 +366,7 @@ impl Api {
     }
 
     fn bodies(&self, caller: &Caller) -> Budget {
-        self.sources.metrics.memory().budget(Purpose::ReadBodies).of_tenant(account(caller))
+        self.sources.process.memory.budget(Purpose::ReadBodies).of_tenant(account(caller))
     }
 
     /// For an answer that the evaluator does not make.

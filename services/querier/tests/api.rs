@@ -29,6 +29,7 @@ use std::sync::Arc;
 use client::HttpAnswer;
 use evaluator::{Evaluator, Limits};
 use model::{DurationMs, Labels, Metadata, MetricType, SampleValue, TimestampMs};
+use process::{ComputePool, Process};
 use promql_engine as engine;
 use querier::{
     ActiveTarget, Api, ApiOptions, ApiSources, DroppedTarget, TargetHealth, TargetMetadata, TargetsSnapshot,
@@ -37,7 +38,6 @@ use relabel::{Draft, Fields, NameValidation};
 use rules::GroupStatus;
 use rules::simulation::StoredSample;
 use serde_json::{Value, json};
-use server::{ComputePool, Metrics};
 use sources::FakeProcess;
 use store::MemoryStore;
 use tokio::net::TcpListener;
@@ -90,7 +90,7 @@ async fn start_process(
         metadata: Some(process.clone()),
         exemplars: Some(store),
         rules: Some(process.clone()),
-        metrics: Metrics::default(),
+        process: Process::default(),
     };
     let api = Arc::new(Api::new(evaluator, sources, options));
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -337,7 +337,7 @@ async fn a_form_that_is_too_large_is_rejected() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn federation_returns_the_newest_sample_of_each_series() {
-    let now = server::clock::now().0 / 1000;
+    let now = process::clock::now().0 / 1000;
     let old = now - 60;
     let fresh = now - 10;
     let outside = now - 400;
@@ -536,7 +536,7 @@ fn fresh_process(host: &str, groups: Vec<Arc<GroupStatus>>) -> FakeProcess {
                 scrape_pool: "self".to_owned(),
                 scrape_url: url.clone(),
                 global_url: url,
-                last_scrape: Some(server::clock::now()),
+                last_scrape: Some(process::clock::now()),
                 last_scrape_seconds: 0.01,
                 health: TargetHealth::Up,
                 scrape_interval: "5s".to_owned(),
@@ -580,7 +580,7 @@ fn without_families(json: &mut Value) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_recorded_answers_of_a_fresh_server_hold() {
     let Some(root) = harness::conformance::path("api") else { return };
-    let now_ms = server::clock::now().0;
+    let now_ms = process::clock::now().0;
     // Any host will do if it is used everywhere.
     let host = "fresh.example:9090";
     let series = "load 5s\n fed_gauge{instance=\"a:1\",job=\"x\"} 1.5x9\n fed_gauge{instance=\"b:1\",job=\"x\"} -2x9\n";
@@ -622,7 +622,7 @@ async fn the_recorded_answers_about_rules_hold() {
     let Some(root) = harness::conformance::path("rules") else { return };
     let cases = harness::conformance::cases("rules/api.jsonl").unwrap();
     let files = ["api.b.yml", "api.a.yml"];
-    let (groups, _) = evaluated_rules::evaluate(&root, &files, DurationMs::secs(1), "load 1s\n", server::clock::now());
+    let (groups, _) = evaluated_rules::evaluate(&root, &files, DurationMs::secs(1), "load 1s\n", process::clock::now());
     let process = FakeProcess { groups, ..FakeProcess::default() };
     let (address, _) = start_process(MemoryStore::default(), ApiOptions::default(), process).await;
     let mut failed = Vec::new();

@@ -23,6 +23,7 @@ use fanout::{Cluster, Timing};
 use futures::stream::{self, BoxStream, StreamExt};
 use grpc::{Connections, IngesterService, Own, RefusedBatches, StoreService};
 use model::{ExemplarSeries, Labels, Matcher, Metadata, SeriesId, TenantId, TimeRange, TimestampMs};
+use process::{ComputePool, Process};
 use proto::Dialer;
 use querier::{Api, ApiOptions, ApiSources};
 use replication::alone::Voucher;
@@ -34,7 +35,7 @@ use role_api::{
     Answer, Cardinality, FetchReply, FetchRequest, Index, IndexEntry, LabelReply, LabelRequest, ManifestReply, Member,
     SelectReply, Store, StoreLabels, StoreSeries, Unanswered,
 };
-use server::{ComputePool, Metrics, Server};
+use server::Server;
 use sources::FakeProcess;
 use storage::{Chunk, ChunkEncoding, SelectError, SelectRequest, Series, SeriesBatch};
 use tokio::io::AsyncWriteExt;
@@ -222,7 +223,7 @@ async fn serve_api(map: Arc<ClusterMap>) -> SocketAddr {
         metadata: None,
         exemplars: None,
         rules: None,
-        metrics: Metrics::default(),
+        process: Process::default(),
     };
     let evaluator = Evaluator::new(Arc::new(cluster), pool, evaluator::Limits::default());
     let api = Arc::new(Api::new(evaluator, sources, ApiOptions::default()));

@@ -18,10 +18,10 @@ use futures::future::BoxFuture;
 use futures::stream::{self, StreamExt};
 use limits::{Budget, Purpose};
 use model::{DurationMs, Labels, SeriesId, TenantId, TimestampMs};
+use process::{ComputePool, Process};
 use promql::{ParseOptions, parse_expr};
 use promql_engine::{self as engine, Interrupt, QueryParams};
 use querier::{Api, ApiOptions, ApiSources};
-use server::{ComputePool, Metrics};
 use sources::FakeProcess;
 use storage::{
     Chunk, ChunkEncoding, LabelQuery, LabelQueryAnswer, Queryable, SelectError, SelectRequest, Selection, Series,
@@ -176,7 +176,7 @@ async fn serve_process(evaluator: Evaluator, options: ApiOptions, process: Arc<F
         metadata: Some(process),
         exemplars: None,
         rules: None,
-        metrics: Metrics::new(evaluator.memory().memory().clone()),
+        process: Process::new(evaluator.memory().memory().clone()),
     };
     let api = Arc::new(Api::new(evaluator, sources, options));
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

@@ -11,11 +11,11 @@ use futures::future::BoxFuture;
 use limits::{Budget, FairSemaphore, shortened};
 use membership::{CallError, Reporter};
 use model::TenantId;
+use process::ComputePool;
 use promql::{REGEXP_BYTES_MAX, parse_expr};
 use raft::{Node, ProposeError};
 use rule_runner::check_stored_interval;
 use rules::{LoadOptions, load_group};
-use server::ComputePool;
 use tenants::{Tenants, TenantsFile};
 use tokio::sync::watch;
 

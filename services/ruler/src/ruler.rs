@@ -12,8 +12,8 @@ use futures::FutureExt;
 use grpc::{Own, RulesService};
 use limits::{FairSemaphore, Purpose};
 use membership::{CallError, Reach, Reporter};
+use process::Process;
 use rule_runner::{AlertState, ClusterRuler, ControlPlane, Manager, Propose, ProposeError};
-use server::Metrics;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tonic::service::RoutesBuilder;
@@ -36,12 +36,12 @@ pub struct Ruler {
 
 impl Ruler {
     /// Starts the voter. It evaluates no rules before [`Ruler::evaluate`]. Its listener also serves `services`.
-    pub async fn start(config: Config, mut services: RoutesBuilder, metrics: &Metrics) -> Result<Ruler, StartError> {
+    pub async fn start(config: Config, mut services: RoutesBuilder, process: &Process) -> Result<Ruler, StartError> {
         let for_queriers = Arc::new(ForQueriers::default());
         let replica = Replica { node: config.node.clone(), incarnation: config.incarnation };
         services
             .add_service(RulesService::server(Own { cluster: config.cluster.clone(), replica }, for_queriers.clone()));
-        let control_plane = ControlPlaneNode::start(config, services, metrics).await?;
+        let control_plane = ControlPlaneNode::start(config, services, process).await?;
         Ok(Ruler { control_plane, for_queriers, evaluating: None })
     }
 

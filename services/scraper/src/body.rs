@@ -502,7 +502,7 @@ impl Reader<'_> {
         };
         if let Some(last) = histograms.last().filter(|last| last.row.id == id) {
             if let Some(row) = zero_before(&last.row) {
-                let zero = HistogramRow { row, value: start_zeros::zero_like(&last.value) };
+                let zero = HistogramRow { row, value: storage::start_zeros::zero_like(&last.value) };
                 histograms.insert(histograms.len() - 1, zero);
             }
         } else if let Some(zero) = samples.last().and_then(zero_before) {

@@ -2,12 +2,12 @@
 
 use std::sync::atomic::{AtomicI64, Ordering};
 
+use process::{Metrics, Summary, SummaryFamily};
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
-use server::{Metrics, Summary, SummaryFamily};
 
 /// Bucket boundaries of `interval_seconds`.
 const INTERVAL_BOUNDS: [f64; 10] = [0.01, 0.1, 1.0, 10.0, 15.0, 30.0, 60.0, 120.0, 600.0, 3600.0];

@@ -58,7 +58,7 @@ pub(crate) struct Shared {
     pub(crate) pending_writes: PendingWrites,
     pub(crate) room: Room,
     pub(crate) health: health::Registry,
-    pub(crate) failure_log: server::LineLog,
+    pub(crate) failure_log: process::LineLog,
     pub(crate) shutdown: watch::Receiver<bool>,
 }
 
@@ -187,18 +187,18 @@ impl ScrapeLoop {
         let mut expected_bytes = 0;
         let intervals = self.shared.metrics.intervals(&self.schedule.interval().to_string());
         loop {
-            let now = server::clock::now();
+            let now = process::clock::now();
             let tick = self.schedule.next(last, now);
             tokio::select! {
                 biased;
                 // Cancel-safe because only time and a flag are awaited.
                 _ = stop.wait_for(|stop| stop.ends_before(tick)) => return last,
-                is_time = sleep_until(tick, server::clock::now) => if !is_time { continue },
+                is_time = sleep_until(tick, process::clock::now) => if !is_time { continue },
             }
             if let Some(last) = last_started.replace(Instant::now()) {
                 intervals.observe(last.elapsed().as_secs_f64());
             }
-            let started = server::clock::now();
+            let started = process::clock::now();
             let tick = self.schedule.actual_tick(tick, started);
             self.count_missed(last, tick);
             let at = self.schedule.timestamp(tick, started);
@@ -343,7 +343,7 @@ impl ScrapeLoop {
             debug!(target = %self.shown_url(), %problem, "fallback format used");
         }
         let format = choice.format;
-        let admission = self.shared.writer.admission(server::clock::now());
+        let admission = self.shared.writer.admission(process::clock::now());
         let is_large = response.bytes.len() > INLINE_BODY_BYTES_MAX;
         let work = {
             let this = self.clone();

@@ -9,7 +9,7 @@ use config::{Config, ScrapeConfig};
 use discovery::{Discovery, TargetGroups};
 use model::TenantId;
 use parking_lot::Mutex;
-use server::Metrics;
+use process::Process;
 use target_status::{TargetFilter, TargetMetadata, TargetsSnapshot};
 use tenants::{Tenants, TenantsFile};
 use tokio::sync::{OwnedMutexGuard, watch};
@@ -74,7 +74,7 @@ pub struct ProcessSettings {
 /// Discovers and scrapes targets, and writes their samples.
 pub struct Scraper {
     shared: Arc<Shared>,
-    process: ProcessSettings,
+    process_settings: ProcessSettings,
     limits: Limits,
     /// Held while a configuration is applied, also across awaits.
     jobs: Arc<tokio::sync::Mutex<BTreeMap<String, Job>>>,
@@ -112,11 +112,11 @@ impl Scraper {
     /// threads cannot be started.
     pub fn new(
         writer: Arc<Writer>,
-        process: ProcessSettings,
+        process_settings: ProcessSettings,
         limits: Limits,
-        metrics: &Metrics,
+        process: &Process,
     ) -> std::io::Result<Scraper> {
-        Scraper::build(writer, process, limits, metrics, Share::Everything, None)
+        Scraper::build(writer, process_settings, limits, process, Share::Everything, None)
     }
 
     /// Creates a scraper without jobs, which scrapes the targets that the cluster map assigns to it. Must be called
@@ -124,13 +124,13 @@ impl Scraper {
     /// [`Scraper::discovered`] has resolved, because it is assigned targets as soon as it has joined.
     pub fn of_cluster(
         writer: Arc<Writer>,
-        process: ProcessSettings,
+        process_settings: ProcessSettings,
         limits: Limits,
-        metrics: &Metrics,
+        process: &Process,
         mut sharing: ShareInputs,
     ) -> std::io::Result<Scraper> {
         let first = Share::of(&sharing.me, &sharing.map.borrow_and_update());
-        let scraper = Scraper::build(writer, process, limits, metrics, first, Some(sharing.map.clone()))?;
+        let scraper = Scraper::build(writer, process_settings, limits, process, first, Some(sharing.map.clone()))?;
         let shared = scraper.shared.clone();
         let jobs = scraper.jobs.clone();
         let left = scraper.left.subscribe();
@@ -148,25 +148,25 @@ impl Scraper {
 
     fn build(
         writer: Arc<Writer>,
-        process: ProcessSettings,
+        process_settings: ProcessSettings,
         limits: Limits,
-        metrics: &Metrics,
+        process: &Process,
         share: Share,
         map: Option<watch::Receiver<Arc<ClusterMap>>>,
     ) -> std::io::Result<Scraper> {
         let (shutdown, watched) = watch::channel(false);
         let threads = Threads::start(limits.threads, &watched)?;
-        metrics.register(|r| process.discovery.metrics.register(r));
-        process.discovery.report_problems(metrics.health());
-        let failure_log = server::LineLog::new("scrape_failure_log_file");
-        failure_log.report_to(metrics.health());
-        let health = metrics.health();
-        let room = Room::new(metrics.memory());
-        let metrics = ScraperMetrics::new(metrics);
+        process.metrics.register(|r| process_settings.discovery.metrics.register(r));
+        process_settings.discovery.report_problems(&process.health);
+        let failure_log = process::LineLog::new("scrape_failure_log_file");
+        failure_log.report_to(&process.health);
+        let health = &process.health;
+        let room = Room::new(&process.memory);
+        let metrics = ScraperMetrics::new(&process.metrics);
         metrics.sharing_scrapers.set(i64::try_from(share.scrapers()).unwrap_or(i64::MAX));
         let shared = Shared {
             writer,
-            owners: JobOwners::new(process.tenants.clone(), map),
+            owners: JobOwners::new(process_settings.tenants.clone(), map),
             metrics,
             loops: Loops::default(),
             threads,
@@ -185,7 +185,7 @@ impl Scraper {
         let pools = Pools::default();
         let weak = Arc::downgrade(&shared);
         health.add_source(move || weak.upgrade().map(|shared| shared.owners.missing()).unwrap_or_default());
-        let follow = follow_tenants(Arc::clone(&jobs), process.tenants.changes());
+        let follow = follow_tenants(Arc::clone(&jobs), process_settings.tenants.changes());
         let mut stopped = shutdown.subscribe();
         drop(tokio::spawn(async move {
             tokio::select! {
@@ -195,7 +195,7 @@ impl Scraper {
                 _ = stopped.wait_for(|stopped| *stopped) => {}
             }
         }));
-        Ok(Scraper { shared, process, limits, jobs, pools, left, shutdown })
+        Ok(Scraper { shared, process_settings, limits, jobs, pools, left, shutdown })
     }
 
     /// Applies a configuration completely, or on an error not at all. Unchanged jobs are not affected.
@@ -339,11 +339,16 @@ impl Scraper {
         if before.as_ref().is_some_and(|b| b.config == *job) {
             return Ok(None);
         }
-        let process = &self.process.discovery;
-        let settings = JobSettings::new(job, &process.environment, &process.user_agent, self.limits.body_bytes_max)?;
+        let process_settings = &self.process_settings.discovery;
+        let settings = JobSettings::new(
+            job,
+            &process_settings.environment,
+            &process_settings.user_agent,
+            self.limits.body_bytes_max,
+        )?;
         let same = before.is_some_and(|b| b.config.service_discoveries == job.service_discoveries);
         let start = || {
-            let dependencies = discovery::Dependencies { config: job.job_name.clone(), ..process.clone() };
+            let dependencies = discovery::Dependencies { config: job.job_name.clone(), ..process_settings.clone() };
             Discovery::start(&job.service_discoveries, &dependencies, running.map(|running| &*running.discovery))
                 .map_err(|source| JobError::Discovery { job: job.job_name.clone(), source })
         };

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use batch::{Batch, BatchBuilder, BatchHeader};
+use block::parquet_pages::Page;
 use block::{IndexHeader, LocalBlock, LocalDirectory, Origin, SymbolsBuilder, Writer, WriterLimits};
 use chunkenc::{Builder, ChunkHistogram, CounterReset, Xor2Encoder, XorEncoder};
 use cluster::{
@@ -22,7 +23,6 @@ use model::{
     CounterResetHint, Histogram, Labels, Metadata, MetricType, PartitionId, SampleValue, SeriesId, Span, TenantId,
     TimeRange, TimestampMs, stale_nan,
 };
-use parquet_pages::Page;
 use rules::{Alert, AlertChange, AlertState, RuleKey, TimeNs};
 use storage::{Chunk, ChunkEncoding};
 

@@ -8,7 +8,7 @@ use axum::http::header::{CONTENT_ENCODING, CONTENT_TYPE};
 use axum::http::{HeaderValue, Request};
 use batch::Batch;
 use distributor::Distributor;
-use server::Metrics;
+use process::Process;
 use tokio::runtime::Runtime;
 use tower::ServiceExt;
 use writer::testing::{ACCEPTED, replying};
@@ -33,7 +33,7 @@ pub(crate) fn request(bytes: &[u8]) {
         ACCEPTED
     };
     let writer = Arc::new(replying(take, writer::Limits::default()));
-    let router: Router = Distributor::new(writer, distributor::Limits::default(), &Metrics::default()).router();
+    let router: Router = Distributor::new(writer, distributor::Limits::default(), &Process::default()).router();
     let request = Request::post("/api/v1/write")
         .header(CONTENT_TYPE, content_type)
         .header(CONTENT_ENCODING, encoding)

@@ -1,4 +1,4 @@
-//! `narthex tool backup` and `restore` with one process. `drills.rs` has a cluster, and `crates/backup` the faults.
+//! `narthex tool backup` and `restore` with one process. `drills.rs` has a cluster, and `crates/history` the faults.
 
 use std::path::Path;
 

@@ -31,7 +31,7 @@ fn counting() -> (Reloaders, watch::Receiver<u32>) {
 
 async fn start(source: Source, text: &str, reloaders: Reloaders) -> (Arc<ActiveConfig>, watch::Sender<bool>) {
     std::fs::write(&source.file, text).unwrap();
-    let active = ActiveConfig::load(source, SupportedParts::default(), &Metrics::default()).unwrap();
+    let active = ActiveConfig::load(source, SupportedParts::default(), &Process::default()).unwrap();
     let (stop, stopped) = watch::channel(false);
     active.start(reloaders, stopped).await.unwrap();
     (active, stop)
@@ -113,7 +113,7 @@ async fn a_change_while_the_process_starts_is_reloaded() {
     let folder = tempfile::tempdir().unwrap();
     let source = Source { auto_reload: Some(Duration::from_secs(30)), ..source(folder.path()) };
     std::fs::write(&source.file, "").unwrap();
-    let active = ActiveConfig::load(source, SupportedParts::default(), &Metrics::default()).unwrap();
+    let active = ActiveConfig::load(source, SupportedParts::default(), &Process::default()).unwrap();
     std::fs::write(&active.source.file, "scrape_configs: [{job_name: a}]").unwrap();
     let (_stop, stopped) = watch::channel(false);
     active.start(Reloaders::default(), stopped).await.unwrap();
@@ -152,7 +152,7 @@ async fn rule_files_that_match_nothing_are_pointed_out() {
     std::fs::write(folder.path().join("a.yml"), "").unwrap();
     std::fs::write(&source.file, "rule_files: [a.yml, a.yaml, '*.rules', 'missing/*.yml']").unwrap();
     let supported = SupportedParts { rules: true, ..SupportedParts::default() };
-    let active = ActiveConfig::load(source, supported, &Metrics::default()).unwrap();
+    let active = ActiveConfig::load(source, supported, &Process::default()).unwrap();
     active.reload().await.unwrap();
     let text =
         |name| format!("rule_files: {}/{name} matches no file. This entry does nothing.", folder.path().display());

@@ -2,8 +2,8 @@
 
 use std::ops::Range;
 
+use crate::parquet_pages::{HEADER_BYTES_MAX, Page, PageError, PageKind};
 use bytes::Bytes;
-use parquet_pages::{HEADER_BYTES_MAX, Page, PageError, PageKind};
 
 use super::Block;
 use super::chunks::{WantedChunk, position};

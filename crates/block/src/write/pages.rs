@@ -5,9 +5,9 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use crate::parquet_pages::{FileWriter, Page, PageKind, Row};
 use chunkenc::PackedValues;
 use model::Labels;
-use parquet_pages::{FileWriter, Page, PageKind, Row};
 use storage::Chunk;
 use xxhash_rust::xxh3::xxh3_128;
 

@@ -3,8 +3,8 @@
 use std::io;
 use std::path::Path;
 
-use exposition::{Escaping, PROTO_FIRST_SCRAPE_PROTOCOLS};
 use model::DurationMs;
+use model::scrape_protocol::{Escaping, PROTO_FIRST_SCRAPE_PROTOCOLS};
 
 use super::{Config, Defaults, FileAccess, load, parse};
 use crate::discovery::ServiceDiscovery;

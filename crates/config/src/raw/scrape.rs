@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use exposition::{DEFAULT_SCRAPE_PROTOCOLS, Escaping, PROTO_FIRST_SCRAPE_PROTOCOLS, ScrapeProtocol};
 use model::DurationMs;
+use model::scrape_protocol::{DEFAULT_SCRAPE_PROTOCOLS, Escaping, PROTO_FIRST_SCRAPE_PROTOCOLS, ScrapeProtocol};
 
 use super::discovery::{RawDiscoveries, check_static_targets};
 use super::global::RawGlobal;

@@ -51,7 +51,7 @@ impl Drop for Job<'_> {
 impl Evaluator {
     pub(super) async fn take_slot(&self, tenant: &TenantId, text: &str) -> Slot {
         let _permit = self.running.acquire(tenant, 1).await;
-        let _entry = self.active.as_ref().and_then(|active| active.begin(text, server::clock::now()));
+        let _entry = self.active.as_ref().and_then(|active| active.begin(text, process::clock::now()));
         Slot { _entry, _permit }
     }
 }

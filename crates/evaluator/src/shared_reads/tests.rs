@@ -6,9 +6,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use chunkenc::XorEncoder;
 use model::{Labels, SeriesId, TenantId, TimestampMs};
+use process::ComputePool;
 use promql::{ParseOptions, parse_expr};
 use promql_engine::{QueryParams, Value};
-use server::ComputePool;
 use storage::{Chunk, ChunkEncoding, Series};
 
 use super::*;

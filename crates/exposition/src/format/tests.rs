@@ -1,6 +1,7 @@
 //! Compares the choice of the format and the `Accept` header with results of Prometheus v3.14.0 (Go 1.26).
 
 use super::*;
+use crate::{DEFAULT_SCRAPE_PROTOCOLS, PROTO_FIRST_SCRAPE_PROTOCOLS};
 
 /// Content type, media type of the fallback, chosen parser, message.
 const CHOICES: &[(&str, &str, &str, &str)] = &[

@@ -144,7 +144,7 @@ impl Endpoint {
         let of_ruler = (component == "rule").then(|| TimeRange::new(TimestampMs(0), TimestampMs(0)));
         let mut range =
             range.or(of_ruler).ok_or_else(|| CallError::Refused("it does not serve StoreAPI".to_owned()))?;
-        if range.maxt >= server::clock::now() - OPEN_END {
+        if range.maxt >= process::clock::now() - OPEN_END {
             range.maxt = TimestampMs::MAX;
         }
         // An empty set contradicts no matcher.
@@ -163,7 +163,7 @@ impl Endpoint {
         if !is_replica || scope.component == "store" {
             return Duration::ZERO;
         }
-        let end = scope.range.maxt.min(server::clock::now());
+        let end = scope.range.maxt.min(process::clock::now());
         let range = TimeRange::new(TimestampMs(end.0.saturating_sub(TARGETS_TIME.0)), end);
         let request = Request::new(Method::Series, range, vec![Matcher::equal(METRIC_NAME, "up")]);
         let request = Request { skip_chunks: true, ..request };
@@ -197,7 +197,7 @@ impl Endpoint {
                 if state.error.take().is_some() || state.announced.is_none() {
                     info!(endpoint = self.address, component = announced.component, "endpoint answers");
                 }
-                state.announced = Some((Arc::new(announced), server::clock::now()));
+                state.announced = Some((Arc::new(announced), process::clock::now()));
             }
             Err(error) => {
                 if state.error.replace(error.to_string()).is_none() {

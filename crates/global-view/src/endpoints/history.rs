@@ -27,7 +27,7 @@ impl Endpoint {
         used: Option<SampleUse>,
         memory: &Memory,
     ) -> Result<History, CallError> {
-        let raw_from = server::clock::now() - RAW_RETENTION_MIN;
+        let raw_from = process::clock::now() - RAW_RETENTION_MIN;
         let is_old = request.method == Method::Series && request.range.mint < raw_from;
         let Some(scope) = self.announced().filter(|scope| is_old && matches!(&*scope.component, "store" | "query"))
         else {

@@ -11,7 +11,7 @@ pub(crate) struct CallMetrics {
 }
 
 impl CallMetrics {
-    pub(crate) fn register(metrics: &server::Metrics) -> CallMetrics {
+    pub(crate) fn register(metrics: &process::Metrics) -> CallMetrics {
         let own = CallMetrics::default();
         metrics.register(|registry| {
             for (name, help, counter) in [

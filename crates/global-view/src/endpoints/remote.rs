@@ -52,7 +52,7 @@ impl Remote {
         if self.config.read_recent {
             return Some(range);
         }
-        let last = oldest_block().unwrap_or_else(server::clock::now).0.saturating_add(START_MARGIN.0);
+        let last = oldest_block().unwrap_or_else(process::clock::now).0.saturating_add(START_MARGIN.0);
         (range.mint.0 <= last).then(|| TimeRange::new(range.mint, range.maxt.min(TimestampMs(last.saturating_add(1)))))
     }
 

@@ -285,7 +285,7 @@ impl Follower {
 
     fn update(&mut self) {
         let known = self.discovery.known().borrow().clone();
-        let mut error = self.problems.own(server::clock::now()).pop().map(|listed| listed.problem.description);
+        let mut error = self.problems.own(process::clock::now()).pop().map(|listed| listed.problem.description);
         let is_empty = known.groups.iter().all(|group| group.targets.is_empty());
         // Files that are missing or invalid are only logged.
         if self.reads_files && known.is_complete && is_empty && self.seen.is_none() {

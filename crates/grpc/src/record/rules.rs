@@ -7,7 +7,7 @@ use cluster::DecodeError;
 use cluster::codec::Encoder;
 use model::{DurationMs, Labels, TimestampMs};
 use role_api::{AlertmanagerUrls, RulerStatus, RulesApiRequest, RulesApiResponse};
-use rules::{Alert, AlertState, AlertingStatus, GroupStatus, Health, RuleStatus, TimeNs, Timing};
+use rule_status::{Alert, AlertState, AlertingStatus, GroupStatus, Health, RuleStatus, TimeNs, Timing};
 
 use super::{Record, Source, impossible};
 

@@ -41,7 +41,7 @@ fn collect(mut selection: crate::Selection) -> Values {
         for s in batch {
             let values = out.entry(s.labels.to_string()).or_default();
             for c in &s.chunks {
-                for (t, v) in crate::decode_values(c.encoding, &c.data).unwrap() {
+                for (t, v) in storage::values::decode(c.encoding, &c.data).unwrap() {
                     assert!(c.mint.0 <= t && t <= c.maxt.0);
                     add(values, t, v);
                 }

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use config::tenants::Tenant;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use rules::TimeNs;
+use rule_status::TimeNs;
 
 use super::*;
 

@@ -237,7 +237,7 @@ proptest! {
 fn features_add_type_unit_and_one_zero_at_the_start() {
     let metadata = bytes_field(5, &[1 << 3, 1, 4 << 3, 6]);
     let bytes = request(&[series(&[refs(&[1, 4]), sample(5, 2.0), sample(6, 3.0), metadata])]);
-    let newest = start_zeros::NewestSamples::default();
+    let newest = storage::start_zeros::NewestSamples::default();
     let line = |value, at| format!(r#"{{__name__="a", __type__="counter", __unit__="seconds"}} {value} @{at}"#);
     for expected in [vec![line(0, 1), line(2, 5), line(3, 6)], vec![line(2, 5), line(3, 6)]] {
         let zeros = StartZeros::new(

@@ -7,10 +7,10 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use model::{DurationMs, Labels, TenantId, TimestampMs};
 use parking_lot::Mutex;
+use process::Process;
 use promql::ast::Expr;
 use promql_engine::Value;
 use rules::{GroupDefinition, Health, LoadOptions, RejectedSample, TimeNs, Write, load};
-use server::Metrics;
 use tenants::{Tenant, TenantLimits, Tenants, TenantsFile};
 
 use crate::{Dependencies, Runner, SavedStates, Settings, Storage, StorageError};
@@ -61,7 +61,7 @@ fn runner(storage: &SlowStorage, settings: Settings, tenants: &Tenants) -> Runne
         window: Box::new(|| DurationMs::ZERO),
         tenants: tenants.clone(),
     };
-    Runner::new(settings, dependencies, SavedStates::default(), &Metrics::default())
+    Runner::new(settings, dependencies, SavedStates::default(), &Process::default())
 }
 
 /// Evaluates a group once. Returns its queries in order, each with the number of queries that ran when it began.

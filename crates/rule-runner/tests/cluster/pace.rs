@@ -22,7 +22,7 @@ fn evaluated(simulated: &SimulatedCluster) -> Vec<u64> {
 }
 
 fn problems(ruler: &Ruler) -> String {
-    ruler.metrics.health().own(START).into_iter().map(|listed| listed.problem.description).collect()
+    ruler.process.health.own(START).into_iter().map(|listed| listed.problem.description).collect()
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,95 +1,11 @@
 //! The state of groups and rules for the API.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use model::{DurationMs, TimestampMs};
+use rule_status::{AlertingStatus, GroupStatus, Health, RuleStatus, Timing};
 
 use super::{Group, RuleState};
-use crate::alert::{Alert, AlertState};
 use crate::definition::RuleDefinition;
-
-/// The result of the last evaluation of a rule.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Health {
-    /// The rule was not evaluated yet.
-    #[default]
-    Unknown,
-    Good,
-    Bad,
-}
-
-impl Health {
-    /// The value in the API.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Health::Unknown => "unknown",
-            Health::Good => "ok",
-            Health::Bad => "err",
-        }
-    }
-}
-
-/// When an evaluation started, and how long it took.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Timing {
-    pub started: TimestampMs,
-    /// The duration in seconds.
-    pub seconds: f64,
-}
-
-/// The state of a group in the API.
-#[derive(Clone, Debug, PartialEq)]
-pub struct GroupStatus {
-    pub file: String,
-    pub name: String,
-    /// Time between two evaluations.
-    pub interval: DurationMs,
-    /// Maximum number of series or alerts per rule.
-    pub limit: i64,
-    /// The last evaluation.
-    pub timing: Option<Timing>,
-    /// In the order of evaluation.
-    pub rules: Vec<RuleStatus>,
-}
-
-/// The state of a rule in the API.
-#[derive(Clone, Debug, PartialEq)]
-pub struct RuleStatus {
-    /// The name of the series or of the alert.
-    pub name: String,
-    /// The expression as Prometheus prints it.
-    pub query: Arc<str>,
-    /// Labels of rule and group as written.
-    pub labels: BTreeMap<String, String>,
-    pub health: Health,
-    /// The error of the last evaluation.
-    pub last_error: Option<String>,
-    /// The last evaluation.
-    pub timing: Option<Timing>,
-    /// The additional fields of alerting rules.
-    pub alerting: Option<AlertingStatus>,
-}
-
-/// The additional fields of alerting rules.
-#[derive(Clone, Debug, PartialEq)]
-pub struct AlertingStatus {
-    /// `for` of the rule.
-    pub hold: DurationMs,
-    /// `keep_firing_for` of the rule.
-    pub keep_firing_for: DurationMs,
-    /// Annotations as written.
-    pub annotations: BTreeMap<String, String>,
-    /// Pending and firing alerts, sorted by labels.
-    pub alerts: Vec<Alert>,
-}
-
-impl AlertingStatus {
-    /// The most severe state of the alerts: firing, then pending, then inactive.
-    pub fn state(&self) -> AlertState {
-        self.alerts.iter().map(|alert| alert.state).max().unwrap_or(AlertState::Inactive)
-    }
-}
 
 /// The result of the last evaluation of a rule.
 #[derive(Debug, Default)]

@@ -6,9 +6,9 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 
 use block::{Block, SeriesRef};
-use head::decode_values;
 use model::{Label, SampleValue};
 use promql::parse_selector;
+use storage::values;
 
 use super::{Stop, end, folder_of, names, open};
 use crate::console::{Console, Outcome};
@@ -163,7 +163,7 @@ fn chunks(block: &Block, found: &[SeriesRef], out: &mut dyn Write) -> Result<(),
     for series in found {
         progress.step();
         for chunk in block.read_series(*series)?.1 {
-            let decoded = decode_values(chunk.encoding, &chunk.data).map_err(|e| Stop::Said(e.to_string()))?;
+            let decoded = values::decode(chunk.encoding, &chunk.data).map_err(|e| Stop::Said(e.to_string()))?;
             let kind = usize::from(!chunk.encoding.has_floats());
             samples[kind].push(decoded.len());
             bytes[kind].push(chunk.data.len());

@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 use block::{LocalDirectory, Origin, SymbolsBuilder, Writer, WriterLimits};
 use exposition::{Entry, Format, LabelsScratch, Parser};
-use head::encode_values;
 use model::{DurationMs, Labels, LabelsBuilder, SampleValue, TimeRange, TimestampMs};
 use storage::Chunk;
+use storage::values;
 use ulid::Ulid;
 
 use super::{Stop, end, folder_of, reason, row, write_rows};
@@ -136,7 +136,7 @@ pub(super) fn write(folder: &Path, name: Ulid, mut series: BySeries, progress: &
     let disk = Arc::new(LocalDirectory);
     let mut writer = Writer::create(disk, folder, name, range, symbols.finish(), WriterLimits::default())?;
     for (labels, samples) in series {
-        let chunks: Vec<Chunk> = encode_values(samples)
+        let chunks: Vec<Chunk> = values::encode(samples)
             .into_iter()
             .map(|chunk| Chunk {
                 encoding: chunk.encoding,

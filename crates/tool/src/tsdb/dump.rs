@@ -4,10 +4,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use block::{Block, SeriesRef};
-use head::decode_values;
 use model::{Labels, Matcher, SampleValue, join};
 use promql::numbers::format_g;
 use promql::{format_histogram, parse_selector};
+use storage::values;
 
 use super::{Stop, end, open_all};
 use crate::console::{Console, Outcome};
@@ -101,7 +101,7 @@ fn print(dump: &Dump, console: &mut Console<'_>) -> Result<(), Stop> {
             for chunk in source.block.read_series(*series)?.1 {
                 let is_wanted = chunk.mint.0 <= dump.max_time && dump.min_time <= chunk.maxt.0;
                 if is_wanted {
-                    let decoded = decode_values(chunk.encoding, &chunk.data);
+                    let decoded = values::decode(chunk.encoding, &chunk.data);
                     samples.extend(decoded.map_err(|e| Stop::Said(format!("{labels}: {e}")))?);
                 }
             }

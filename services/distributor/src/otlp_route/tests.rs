@@ -77,7 +77,7 @@ impl Stored {
 struct Server {
     distributor: Arc<Distributor>,
     stored: Arc<Mutex<Stored>>,
-    metrics: Metrics,
+    process: Process,
 }
 
 impl Server {
@@ -92,7 +92,7 @@ impl Server {
 
     fn planned(flags: &str, config: &str, limits: Limits, plan: MemoryPlan) -> Server {
         let stored = Arc::<Mutex<Stored>>::default();
-        let metrics = Metrics::new(Memory::new(plan));
+        let process = Process::new(Memory::new(plan));
         let replica = stored.clone();
         let take = move |batch: &Batch| {
             replica.lock().take(batch);
@@ -112,10 +112,10 @@ impl Server {
         };
         let tenants =
             if flags.contains("tenants") { crate::tests::tenants::two_tenants(None) } else { Default::default() };
-        metrics.memory().share_among(tenants.clone());
-        let distributor = Distributor::with_options(writer, limits, options, crate::Tenancy::alone(tenants), &metrics);
+        process.memory.share_among(tenants.clone());
+        let distributor = Distributor::with_options(writer, limits, options, crate::Tenancy::alone(tenants), &process);
         distributor.apply(&config::parse(config, "", &config::Defaults::default(), &|_| None).unwrap());
-        Server { distributor, stored, metrics }
+        Server { distributor, stored, process }
     }
 
     fn with(flags: &str) -> Server {
@@ -216,7 +216,7 @@ async fn a_repeated_delta_counts_once_and_a_late_one_is_counted_as_rejected() {
         assert_eq!(server.metric("sum", deltas(&[point(start, at, json!({"asInt": value}))])).await.0, 200);
     }
     assert_eq!(server.lines(), [r#"{__name__="m"} 10 5"#, r#"{__name__="m"} 20 7"#, r#"{__name__="m"} 30 8"#]);
-    assert!(server.metrics.encode().contains("rejected_samples_total{reason=\"late_delta\"} 1\n"));
+    assert!(server.process.metrics.encode().contains("rejected_samples_total{reason=\"late_delta\"} 1\n"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -270,7 +270,7 @@ async fn points_and_their_zeros_are_relabelled() {
         assert_eq!(server.metric("gauge", json!({"dataPoints": [of("dev", 7), of("prod", 1)]})).await.0, 200);
     }
     assert_eq!(server.lines(), ["10 1", "20 1", "5 0"].map(|sample| format!(r#"{{__name__="m"}} {sample}"#)));
-    let page = server.metrics.encode();
+    let page = server.process.metrics.encode();
     assert!(
         page.contains("relabel_dropped_samples_total 2\n") && page.contains("received_samples_total 2\n"),
         "{page}"
@@ -340,7 +340,7 @@ async fn a_point_without_a_value_is_not_stored_as_zero_and_its_refusal_is_a_prob
     let (status, text) = server.metric("gauge", json!({"dataPoints": points})).await;
     assert!(status == 500 && text.starts_with("a point of metric \"m\" has no value\n"), "{text}");
     assert_eq!(server.lines(), [r#"{__name__="m"} 2 stale"#]);
-    let listed = || server.metrics.health().own(clock::now()).remove(0).problem.description;
+    let listed = || server.process.health.own(clock::now()).remove(0).problem.description;
     assert!(listed().ends_with("are refused and lost: a point of metric \"m\" has no value."), "{}", listed());
     assert_eq!(server.post(JSON, "br", Vec::new()).await.0, 400);
     assert!(listed().contains("unsupported compression: br"), "{}", listed());

@@ -1,9 +1,9 @@
 use ha_pairs::Wait;
+use process::Metrics;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
-use server::Metrics;
 
 #[derive(Default)]
 pub(super) struct PairMetrics {

@@ -7,8 +7,8 @@ use cluster::{ClusterId, Command, Feature, NodeId, State};
 use futures::FutureExt;
 use ha_pairs::Election;
 use model::{Histogram, Labels, SampleValue};
+use process::clock;
 use remote_write::{SentItem, SentValue};
-use server::clock;
 use tenants::{Tenant, Tenants};
 use tower::ServiceExt;
 use writer::testing::{ACCEPTED, replying};
@@ -31,7 +31,7 @@ fn distributor(has_leader: bool) -> (Arc<Distributor>, Router, watch::Sender<boo
         Limits::default(),
         Options::default(),
         tenancy,
-        &Metrics::default(),
+        &Process::default(),
     );
 
     let mut state = State::default();

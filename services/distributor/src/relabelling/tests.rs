@@ -5,8 +5,8 @@ use axum::http::{Request, header};
 use batch::{Batch, Column};
 use limits::{Memory, MemoryPlan};
 use model::{Metadata, MetricType, SampleValue, SeriesId};
+use process::clock;
 use remote_write::{SentItem, SentValue};
-use server::clock;
 use tenant_access::Caller;
 use tower::ServiceExt;
 use writer::testing::{ACCEPTED, replying};
@@ -22,7 +22,7 @@ const WITHOUT_POD: &str = "{action: labeldrop, regex: pod}";
 /// A distributor, and what its replica has got.
 struct Server {
     distributor: Arc<Distributor>,
-    metrics: Metrics,
+    process: Process,
     stored: Arc<Mutex<Vec<String>>>,
 }
 
@@ -48,11 +48,11 @@ impl Server {
             ACCEPTED
         };
         let writer = Arc::new(replying(take, writer::Limits::default()));
-        let metrics = Metrics::new(Memory::new(MemoryPlan::default().with_part(Purpose::RelabelledSeries, bytes_max)));
+        let process = Process::new(Memory::new(MemoryPlan::default().with_part(Purpose::RelabelledSeries, bytes_max)));
         let tenancy = Tenancy::default();
         tenancy.tenants.set(with_rules(rules));
-        let distributor = Distributor::with_options(writer, Limits::default(), Options::default(), tenancy, &metrics);
-        Server { distributor, metrics, stored }
+        let distributor = Distributor::with_options(writer, Limits::default(), Options::default(), tenancy, &process);
+        Server { distributor, process, stored }
     }
 
     /// Returns the status, the written counts and the text of the response.
@@ -88,11 +88,11 @@ impl Server {
     }
 
     fn problems(&self) -> Vec<Problem> {
-        self.metrics.health().own(clock::now()).into_iter().map(|listed| listed.problem).collect()
+        self.process.health.own(clock::now()).into_iter().map(|listed| listed.problem).collect()
     }
 
     fn remembered_bytes(&self) -> usize {
-        self.metrics.memory().budget(Purpose::RelabelledSeries).used_bytes()
+        self.process.memory.budget(Purpose::RelabelledSeries).used_bytes()
     }
 }
 
@@ -156,7 +156,7 @@ async fn each_tenant_has_its_own_rules_and_dropped_samples_use_none_of_its_rate(
         assert_eq!(server.floats("a", &["m env=dev"; 100]).await, [""; 0]);
         assert_eq!(server.floats("b", &["m env=dev"]).await, ["{__name__=m,env=dev}"]);
     }
-    assert!(server.metrics.encode().contains("tenant_relabel_dropped_samples_total{tenant=\"a\"} 300\n"));
+    assert!(server.process.metrics.encode().contains("tenant_relabel_dropped_samples_total{tenant=\"a\"} 300\n"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

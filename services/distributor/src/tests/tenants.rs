@@ -31,7 +31,7 @@ fn recording(tenancy: Tenancy, may: usize) -> (Arc<Distributor>, Arc<parking_lot
     };
     let writer = Arc::new(alone(Arc::new(PushOnly(push)), writer::Limits::default()));
     let limits = Limits { requests_max: 4, wait_max: LIMITS.wait_max, ..Limits::default() };
-    (Distributor::with_options(writer, limits, Options::default(), tenancy, &Metrics::default()), seen, may)
+    (Distributor::with_options(writer, limits, Options::default(), tenancy, &Process::default()), seen, may)
 }
 
 async fn post_as(distributor: Arc<Distributor>, tenants: &[&str], samples: i64) -> (u16, Option<String>, String) {

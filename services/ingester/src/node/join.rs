@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use data_dir::unsynced;
-use server::{clock, stopped};
+use process::{clock, stopped};
 use tracing::{info, warn};
 
 use super::tasks::MemberTasks;
@@ -91,7 +91,7 @@ impl Context {
             progress: self.config.replay.clone(),
             time: self.time.clone(),
             config: self.config.config.clone(),
-            metrics: &self.config.metrics,
+            process: &self.config.process,
         };
         let ingester = match crate::start(options).await {
             Err(e @ OpenError::Damaged(_)) => {
@@ -114,7 +114,7 @@ impl Context {
         let backlog_bytes_max = BACKLOG_BYTES_MAX.min(self.config.log_bytes_max / 2);
         let options = remote_write_sender::Options { flush_deadline: FLUSH_DEADLINE, backlog_bytes_max };
         let sender =
-            open_sender(&ingester, storage, options, self.config.transport.clone(), &self.config.metrics).await?;
+            open_sender(&ingester, storage, options, self.config.transport.clone(), &self.config.process).await?;
         (self.config.on_joined)(ingester.clone());
         // Only a group with one member opens a log with lost records; other members go to quarantine above.
         let lost = (!ingester.recovery().lost.is_empty()).then(|| ingester.unclosed_range(clock::now()));

@@ -7,9 +7,9 @@ use bucket::Blocks;
 use cluster::{ClusterId, Command, Feature, Hole, has_lost_all_disks};
 use deletions::Deletions;
 use model::TimeRange;
+use process::stopped;
 use remote_write_sender::{GroupMember, Sender, send_for_group};
 use replication::takes_part;
-use server::stopped;
 use tracing::{error, warn};
 
 use super::{Context, NodeError, REPORT_INTERVAL, RESTART_HINT};
@@ -111,12 +111,13 @@ impl MemberTasks {
         };
         let inheriting = inherit_after_loss(closer(), &ingester, &context);
         let closer = closer();
-        let metrics = UpkeepMetrics::new(&node.metrics, &blocks, &node.config);
+        let metrics = UpkeepMetrics::new(&node.process.metrics, &blocks, &node.config);
+        let interval = node.process.timers.upkeep;
         let config = node.config.clone();
         let bucket_status = bucket_status.clone();
         tokio::select! {
             // Cancel-safe because only the first ends, when the node stops.
-            () = Upkeep { closer, config, blocks, compact: None, bucket_status, metrics }.run(stop) => {}
+            () = Upkeep { closer, config, blocks, compact: None, bucket_status, metrics, interval }.run(stop) => {}
             () = inheriting => {}
         }
     }

@@ -47,7 +47,7 @@ impl Ingester {
         tokio::select! {
             // Cancel-safe because emptied series are also removed by the next garbage collection.
             _ = async { tokio::join!(self.watch_memory(), self.free_deleted_series(deletions)) } => {}
-            () = server::stopped(&mut stop) => {}
+            () = process::stopped(&mut stop) => {}
         }
     }
 

@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use bucket::Blocks;
 use config::Config;
+use process::Metrics;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::ConstGauge;
-use server::Metrics;
 use tokio::sync::watch;
 
 /// Clones share the metrics.

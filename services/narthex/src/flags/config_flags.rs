@@ -7,7 +7,7 @@ use std::time::Duration;
 use active_config::{ActiveConfig, ReloadError, Source, SupportedParts};
 use clap::Args;
 use config::LoadError;
-use server::Metrics;
+use process::Process;
 
 use super::duration;
 use crate::environment;
@@ -42,16 +42,16 @@ impl ConfigFlags {
     }
 
     /// Loads the configuration of a node that evaluates no rules.
-    pub(crate) fn load(&self, metrics: &Metrics) -> anyhow::Result<Arc<ActiveConfig>> {
-        ConfigFlags::load_source(self.source(), SupportedParts::default(), metrics)
+    pub(crate) fn load(&self, process: &Process) -> anyhow::Result<Arc<ActiveConfig>> {
+        ConfigFlags::load_source(self.source(), SupportedParts::default(), process)
     }
 
     pub(crate) fn load_source(
         source: Source,
         supported: SupportedParts,
-        metrics: &Metrics,
+        process: &Process,
     ) -> anyhow::Result<Arc<ActiveConfig>> {
-        ActiveConfig::load(source, supported, metrics).map_err(|e| match e {
+        ActiveConfig::load(source, supported, process).map_err(|e| match e {
             ReloadError::Load(LoadError::Read { .. }) => {
                 anyhow::Error::new(e).context("--config.file names the configuration")
             }

@@ -24,13 +24,13 @@ impl ForeignFlags {
     pub(crate) fn open(
         &self,
         cache: Option<&PageCache>,
-        metrics: &server::Metrics,
+        process: &process::Process,
     ) -> anyhow::Result<Option<ForeignBuckets>> {
         let Some(file) = &self.objstore_foreign_config_file else { return Ok(None) };
         let own_metrics = BucketMetrics::default();
-        metrics.register(|registry| own_metrics.register(registry));
-        let buckets = ForeignBuckets::from_file(file, &environment::variable, cache, metrics.memory(), &own_metrics)?;
-        buckets.report_to(metrics.health());
+        process.metrics.register(|registry| own_metrics.register(registry));
+        let buckets = ForeignBuckets::from_file(file, &environment::variable, cache, &process.memory, &own_metrics)?;
+        buckets.report_to(&process.health);
         Ok(Some(buckets))
     }
 }

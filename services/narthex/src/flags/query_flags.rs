@@ -11,10 +11,10 @@ use config::ByteSize;
 use evaluator::{ActiveQueries, Evaluator, QueryLog};
 use limits::{Memory, Purpose, Role};
 use model::DurationMs;
+use process::ComputePool;
 use promql_engine::{self as engine, features};
 use querier::ApiOptions;
 use regexp::Regexp;
-use server::ComputePool;
 use storage::Queryable;
 use tracing::{info, warn};
 
@@ -43,7 +43,7 @@ pub(crate) struct ApiFlags {
     #[arg(long = "query.cache-size", value_name = "SIZE", value_parser = byte_size)]
     pub(crate) cache_size: Option<ByteSize>,
     /// A range query that reads fewer samples is not cached.
-    #[arg(long = "query.cache-min-samples", value_name = "N", default_value_t = result_cache::Options::default().samples_min)]
+    #[arg(long = "query.cache-min-samples", value_name = "N", default_value_t = evaluator::result_cache::Options::default().samples_min)]
     pub(crate) cache_min_samples: u64,
 
     #[command(flatten)]
@@ -60,9 +60,9 @@ impl ApiFlags {
         })
     }
 
-    pub(crate) fn cache(&self, memory: &Memory) -> result_cache::Options {
+    pub(crate) fn cache(&self, memory: &Memory) -> evaluator::result_cache::Options {
         let bytes_max = memory.plan().bytes_max(Purpose::CachedResults) as u64;
-        result_cache::Options { bytes_max, samples_min: self.cache_min_samples }
+        evaluator::result_cache::Options { bytes_max, samples_min: self.cache_min_samples }
     }
 
     pub(crate) fn cors_origin(&self) -> anyhow::Result<Regexp> {

@@ -56,11 +56,11 @@ impl BucketFlags {
         &self,
         storage: &StorageFlags,
         writers: Writers,
-        metrics: &server::Metrics,
+        process: &process::Process,
     ) -> Result<Bucket, OpenError> {
         let bucket = self.open(storage)?.with_writers(writers);
         if bucket.is_remote() {
-            tokio::spawn(bucket.clone().report_defects(metrics.health().clone()));
+            tokio::spawn(bucket.clone().report_defects(process.health.clone()));
         }
         Ok(bucket)
     }
@@ -75,10 +75,10 @@ pub(crate) struct PageCacheFlags {
 
 impl PageCacheFlags {
     /// The cache for the buckets of this process. It is off unless `is_needed`, which says that one of them is remote.
-    pub(crate) fn open(&self, storage: &StorageFlags, is_needed: bool, metrics: &server::Metrics) -> PageCache {
+    pub(crate) fn open(&self, storage: &StorageFlags, is_needed: bool, process: &process::Process) -> PageCache {
         let bytes_max = self.objstore_cache_size.as_limit().filter(|_| is_needed).unwrap_or(0);
         let cache = PageCache::open(&storage.path.join("page-cache"), bytes_max);
-        metrics.register(|registry| cache.register(registry));
+        process.metrics.register(|registry| cache.register(registry));
         cache
     }
 }

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use active_config::ActiveConfig;
 use clap::Args;
-use server::Metrics;
+use process::Process;
 use tenant_access::Access;
 
 #[derive(Args, Debug, Clone)]
@@ -15,9 +15,9 @@ pub(crate) struct TenantFlags {
 }
 
 impl TenantFlags {
-    pub(crate) fn open(&self, metrics: &Metrics) -> anyhow::Result<Access> {
-        let access = Access::open(self.tenants_file.as_deref(), metrics)?;
-        metrics.memory().share_among(access.tenants().clone());
+    pub(crate) fn open(&self, process: &Process) -> anyhow::Result<Access> {
+        let access = Access::open(self.tenants_file.as_deref(), process)?;
+        process.memory.share_among(access.tenants().clone());
         Ok(access)
     }
 }

@@ -9,8 +9,8 @@ use bucket::Blocks;
 use clap::Args;
 use cluster::{ClusterMap, Feature};
 use config::ByteSize;
+use process::Process;
 use prometheus_import::RetentionOfTenant;
-use server::Metrics;
 use tenants::Tenants;
 use tokio::sync::watch;
 
@@ -37,7 +37,7 @@ pub(crate) struct UploadInputs<'a> {
     pub(crate) tenants: Tenants,
     pub(crate) retention: RetentionOfTenant,
     pub(crate) stopped: watch::Receiver<bool>,
-    pub(crate) metrics: &'a Metrics,
+    pub(crate) process: &'a Process,
 }
 
 impl UploadFlags {
@@ -45,7 +45,7 @@ impl UploadFlags {
         if !self.enable_block_upload {
             return Ok(Router::new());
         }
-        let UploadInputs { storage, blocks, map, tenants, retention, stopped, metrics } = inputs;
+        let UploadInputs { storage, blocks, map, tenants, retention, stopped, process } = inputs;
         let enabled = map.clone();
         let options = Options {
             folder: storage.path.join("block-uploads"),
@@ -55,14 +55,10 @@ impl UploadFlags {
             tenants,
             retention,
             bytes_max: self.block_upload_max_size.as_limit().unwrap_or(u64::MAX),
-            memory_bytes_max: metrics
-                .memory()
-                .plan()
-                .limit_bytes()
-                .map_or(u64::MAX, |bytes| bytes as u64 / MEMORY_PARTS),
-            clock: Arc::new(server::clock::now),
+            memory_bytes_max: process.memory.plan().limit_bytes().map_or(u64::MAX, |bytes| bytes as u64 / MEMORY_PARTS),
+            clock: Arc::new(process::clock::now),
             stopped,
         };
-        Ok(Uploads::open(options, metrics).context("prepare the folder block-uploads")?.router())
+        Ok(Uploads::open(options, process).context("prepare the folder block-uploads")?.router())
     }
 }

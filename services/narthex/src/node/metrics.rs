@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use cluster::shortcomings;
 use membership::{HeldMap, JoinState, MapSource};
+use process::Metrics;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::gauge::ConstGauge;
-use server::Metrics;
 use tokio::sync::watch;
 
 use crate::status::register_process;

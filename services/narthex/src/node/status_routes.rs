@@ -12,9 +12,9 @@ use membership::{
     HeldMap, JoinState, MapSource, Own, Reach, ShortcomingTimes, add_compactors, add_replication, add_status,
     map_as_json, promise_in_force,
 };
+use process::{Process, clock};
 use proto::v1::{CompactorReport, Replication, Upgrade};
 use serde_json::json;
-use server::{Metrics, clock};
 use tenant_access::Access;
 use tokio::sync::watch;
 
@@ -29,7 +29,7 @@ pub(super) struct StatusRoutes {
     pub(super) upgrade: watch::Receiver<Option<Upgrade>>,
     pub(super) replication: watch::Receiver<Option<Replication>>,
     pub(super) compactors: watch::Receiver<Vec<CompactorReport>>,
-    pub(super) metrics: Metrics,
+    pub(super) process: Process,
     pub(super) access: Access,
     pub(super) reach: Reach,
     pub(super) not_ready_reasons: StatusLines,
@@ -93,7 +93,7 @@ async fn ready(State(node): State<Arc<StatusRoutes>>) -> Response {
     let reasons = node.not_ready_reasons();
     let map = node.held.map().borrow().clone();
     // Sources of problems borrow the map too. A second borrow would wait for an update that waits for the first.
-    let problems = node.metrics.health().all(clock::now());
+    let problems = node.process.health.all(clock::now());
     let word = if reasons.is_empty() { "ready" } else { "not ready" };
     let mut lines = vec![format!("Narthex {} is {word}.", node.role.as_str())];
     lines.extend(reasons.iter().cloned().chain(promise_in_force(&map).map(|promise| promise.to_string())));
@@ -105,7 +105,7 @@ async fn ready(State(node): State<Arc<StatusRoutes>>) -> Response {
 }
 
 async fn metrics(State(node): State<Arc<StatusRoutes>>, request: HeaderMap) -> Response {
-    node.metrics.answer(&request)
+    server::metrics_page(&node.process.metrics, &request)
 }
 
 async fn cluster(State(node): State<Arc<StatusRoutes>>) -> Response {

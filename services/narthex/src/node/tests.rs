@@ -53,7 +53,7 @@ impl Cluster {
                 client_tls: None,
             };
             rulers.push(
-                control_plane::ControlPlaneNode::start(config, Routes::builder(), &Metrics::default()).await.unwrap(),
+                control_plane::ControlPlaneNode::start(config, Routes::builder(), &Process::default()).await.unwrap(),
             );
         }
         Cluster { rulers, addresses, dirs }
@@ -308,7 +308,7 @@ async fn readiness_is_answered_while_the_map_changes_and_a_source_of_problems_re
     let (stop, stop_signal) = oneshot::channel::<()>();
     let start_role = async |node: &Node| {
         let map = node.map.clone();
-        node.metrics.health().add_source(move || {
+        node.process.health.add_source(move || {
             std::thread::sleep(Duration::from_millis(200));
             drop(map.borrow());
             None

@@ -20,10 +20,10 @@ use distributor::Distributor;
 use evaluator::Evaluator;
 use global_view::{Endpoints, ForeignBuckets};
 use ingester::ReplayProgress;
+use process::{Process, clock};
 use querier::{Administration, Api, ApiOptions, ApiSources, UsageKeeper};
 use rule_runner::{AlertState, Components, Manager};
 use scraper::Scraper;
-use server::{Metrics, clock};
 use tenant_access::Access;
 use tokio::sync::watch;
 use tracing::info;
@@ -50,51 +50,51 @@ pub(crate) fn run(flags: &AllFlags, values: FlagValues) -> anyhow::Result<()> {
 
 async fn serve(flags: &AllFlags, values: FlagValues, memory: limits::Memory) -> anyhow::Result<()> {
     // Report mistakes of the user before anything starts.
-    let metrics = &Metrics::new(memory);
-    let active_config = load_config(flags, metrics)?;
-    let access = &flags.tenants.open(metrics)?;
+    let process = &Process::new(memory);
+    let active_config = load_config(flags, process)?;
+    let access = &flags.tenants.open(process)?;
     reload_together(&active_config, access);
     let retention =
         if flags.is_agent() { "none: agent mode".to_owned() } else { retention_text(&active_config.config()) };
     info!(retention = if retention.is_empty() { "for ever" } else { &retention }, "configuration loaded");
     let data = DataDir::open(&flags.storage.path)?;
     let incarnation = data.incarnation;
-    let bucket = flags.bucket.open_to_write(&flags.storage, bucket::Writers::One, metrics)?;
-    let cache = flags.page_cache.open(&flags.storage, bucket.is_remote() || flags.foreign.is_given(), metrics);
-    let foreign = flags.foreign.open(Some(&cache), metrics)?;
+    let bucket = flags.bucket.open_to_write(&flags.storage, bucket::Writers::One, process)?;
+    let cache = flags.page_cache.open(&flags.storage, bucket.is_remote() || flags.foreign.is_given(), process);
+    let foreign = flags.foreign.open(Some(&cache), process)?;
     let bucket = bucket.with_cache(&cache);
 
     // Listen, so that the progress of the start can be seen.
     let replay = ReplayProgress::default();
     let startup_router = StartupRouter::new(replay.clone(), &flags.web.page_title);
-    let mut process = RunningProcess::new(Some(data), CloseListeners::First);
-    process.serve_http(listen_http(&flags.web, access, metrics).await?, startup_router.router());
-    metrics.register_process();
-    register_process(metrics, Some(&flags.storage.path));
+    let mut running = RunningProcess::new(Some(data), CloseListeners::First);
+    running.serve_http(listen_http(&flags.web, access, process).await?, startup_router.router());
+    process.metrics.register_process();
+    register_process(&process.metrics, Some(&flags.storage.path));
 
     // Open the storage, and connect the roles to it.
     let (reloaded, config) = watch::channel(active_config.config());
-    let inputs = StorageInputs { flags, incarnation, bucket, config, replay, metrics, access, now: clock::now() };
+    let inputs = StorageInputs { flags, incarnation, bucket, config, replay, process, access, now: clock::now() };
     let mut storage = LocalStorage::open(inputs).await?;
-    let roles = Roles::open(flags, &storage, foreign, &active_config, access, metrics).await?;
-    let status = Arc::new(QueryApiStatus::new(values, active_config.clone(), recent(&storage), process.stop.clone()));
-    let (routes, api) = roles.routes(flags, &storage, &active_config, &status, metrics)?;
+    let roles = Roles::open(flags, &storage, foreign, &active_config, access, process).await?;
+    let status = Arc::new(QueryApiStatus::new(values, active_config.clone(), recent(&storage), running.stop.clone()));
+    let (routes, api) = roles.routes(flags, &storage, &active_config, &status, process)?;
     let serves_store_api = flags.api.raw_reads.thanos_listen_address.is_some();
     anyhow::ensure!(
         !(flags.is_agent() && serves_store_api),
         "an agent answers no queries: leave out --thanos.listen-address"
     );
-    flags.api.raw_reads.serve_store_api(&api, access, &process.stopped).await?;
+    flags.api.raw_reads.serve_store_api(&api, access, &running.stopped).await?;
     let routes =
-        routes.merge(super::pairs::serve_alone(&roles.distributor, &storage.control_plane, process.stopped.clone()));
+        routes.merge(super::pairs::serve_alone(&roles.distributor, &storage.control_plane, running.stopped.clone()));
     let routes = routes.merge(flags.upload.routes(UploadInputs {
         storage: &flags.storage,
         blocks: storage.blocks.clone(),
         map: storage.control_plane.map(),
         tenants: access.tenants().clone(),
         retention: storage.retention.clone(),
-        stopped: process.stopped.clone(),
-        metrics,
+        stopped: running.stopped.clone(),
+        process,
     })?);
     let routes = routes.merge(flags.backup.routes(storage.backup_source(), access.tenants().clone()));
     let routes = routes.merge(storage.compaction.routes());
@@ -102,13 +102,13 @@ async fn serve(flags: &AllFlags, values: FlagValues, memory: limits::Memory) -> 
     let otlp = listen_otlp(&flags.receiver, &flags.web, access, &roles.distributor).await?;
 
     // Work.
-    storage.start(flags, &process.stopped);
-    active_config.start(roles.reloaders(flags, &storage, reloaded), process.stopped.clone()).await?;
-    let evaluating = tokio::spawn(roles.rules.clone().run(process.stopped.clone()));
-    drop(tokio::spawn(roles.queries.usage.clone().run(process.stopped.clone())));
+    storage.start(flags, &running.stopped);
+    active_config.start(roles.reloaders(flags, &storage, reloaded), running.stopped.clone()).await?;
+    let evaluating = tokio::spawn(roles.rules.clone().run(running.stopped.clone()));
+    drop(tokio::spawn(roles.queries.usage.clone().run(running.stopped.clone())));
     startup_router.set_routes(routes);
     if let Some((listener, router)) = otlp {
-        process.serve(listener, router);
+        running.serve(listener, router);
     }
     // Clients send queries when `/-/ready` succeeds. Most buckets are listed by then, so that the results are complete.
     drop(tokio::time::timeout(BLOCKS_TIMEOUT, storage.blocks.until_refreshed()).await);
@@ -116,7 +116,7 @@ async fn serve(flags: &AllFlags, values: FlagValues, memory: limits::Memory) -> 
     info!("ready");
 
     // Stop.
-    process.wait(stop_signal()).await?;
+    running.wait(stop_signal()).await?;
     let sender = storage.sender.clone();
     let wind_down = async {
         // The task only fails if it panics, which is logged.
@@ -127,14 +127,14 @@ async fn serve(flags: &AllFlags, values: FlagValues, memory: limits::Memory) -> 
         // Last, so that the samples of the others are sent, too.
         sender.stop().await;
     };
-    process.stop(wind_down, storage.stop()).await
+    running.stop(wind_down, storage.stop()).await
 }
 
-fn load_config(flags: &AllFlags, metrics: &Metrics) -> anyhow::Result<Arc<ActiveConfig>> {
+fn load_config(flags: &AllFlags, process: &Process) -> anyhow::Result<Arc<ActiveConfig>> {
     flags.receiver_options()?;
     let retention_by_disk = flags.block_location() == BlockLocation::Disk;
     let supported = SupportedParts { rules: true, retention: true, retention_by_disk };
-    let active_config = ConfigFlags::load_source(flags.config_source(), supported, metrics)?;
+    let active_config = ConfigFlags::load_source(flags.config_source(), supported, process)?;
     active_config::check_clients(&active_config.config(), &environment::proxies())?;
     if flags.is_agent() {
         active_config.config().check_for_agent()?;
@@ -167,11 +167,11 @@ impl Roles {
         buckets: Option<ForeignBuckets>,
         active_config: &Arc<ActiveConfig>,
         access: &Access,
-        metrics: &Metrics,
+        process: &Process,
     ) -> anyhow::Result<Roles> {
         let settings = scraper_environment(access.tenants());
         flags.kubernetes.follow(active_config, &settings.discovery).await?;
-        let scraper = Scraper::new(storage.writer.clone(), settings.clone(), scraper_limits(metrics.memory()), metrics);
+        let scraper = Scraper::new(storage.writer.clone(), settings.clone(), scraper_limits(&process.memory), process);
         let scraper = Arc::new(scraper.context("start the scraper")?);
         let inputs = ReadInputs {
             own: storage.own.clone(),
@@ -180,14 +180,14 @@ impl Roles {
             folder: &flags.storage.path,
             active_config,
             tenants: access.tenants(),
-            metrics,
+            process,
         };
         let reads = ReadPath::open(inputs).await?;
         let global_view = reads.store_for_rules();
         let ReadPath { evaluator, external, endpoints } = reads;
         // An agent answers no queries.
         let usage =
-            UsageKeeper::open(Some(flags.storage.path.as_path()).filter(|_| !flags.is_agent()), metrics.memory());
+            UsageKeeper::open(Some(flags.storage.path.as_path()).filter(|_| !flags.is_agent()), &process.memory);
         let queries = ApiOptions { external, usage, ..flags.query.api_options(active_config) };
         // Rules share the threads of other queries, but have their own queue, so that dashboards do not delay alerts.
         let of_rules = Evaluator::new(global_view, evaluator.pool().clone(), *evaluator.limits())
@@ -203,13 +203,13 @@ impl Roles {
             stored: storage.control_plane.stored_rules(),
             tenants: settings.tenants,
             discovery: settings.discovery,
-            metrics,
+            process,
         };
         let rules = Manager::open(flags.rules.options(&flags.web, &flags.query, &queries), components);
-        let limits = distributor::Limits::within(metrics.memory().plan());
+        let limits = distributor::Limits::within(process.memory.plan());
         let options = flags.receiver_options()?;
         let tenancy = distributor::Tenancy::alone(access.tenants().clone());
-        let distributor = Distributor::with_options(storage.writer.clone(), limits, options, tenancy, metrics);
+        let distributor = Distributor::with_options(storage.writer.clone(), limits, options, tenancy, process);
         Ok(Roles {
             scraper,
             distributor,
@@ -241,7 +241,7 @@ impl Roles {
         storage: &LocalStorage,
         active_config: &Arc<ActiveConfig>,
         status: &Arc<QueryApiStatus>,
-        metrics: &Metrics,
+        process: &Process,
     ) -> anyhow::Result<(Router, Arc<Api>)> {
         let scraper = self.scraper.clone();
         let rules = self.rules.clone();
@@ -253,7 +253,7 @@ impl Roles {
             metadata: Some(local.clone()),
             exemplars: Some(local.clone()),
             rules: Some(local),
-            metrics: metrics.clone(),
+            process: process.clone(),
         };
         let administration = LocalAdministration {
             control_plane: storage.control_plane.clone(),
@@ -265,7 +265,7 @@ impl Roles {
         };
         let options = ApiOptions {
             administration: flags.api.enable_admin_api.then(|| Arc::new(administration) as Arc<dyn Administration>),
-            cache: flags.api.cache(metrics.memory()),
+            cache: flags.api.cache(&process.memory),
             cors_origin: flags.api.cors_origin()?,
             lifecycle_enabled: flags.config.enable_lifecycle,
             remote_read: flags.api.raw_reads.remote_read(),
@@ -277,7 +277,7 @@ impl Roles {
         let cluster_status =
             cluster_status::routes(bucket, &storage.ingester, location.merges().then(|| storage.compaction.clone()));
         let routes = flags.api.guard(api.router(), &flags.web)?.merge(self.distributor.router()).merge(cluster_status);
-        let routes = routes.merge(problem_routes(metrics, &flags.web.given));
+        let routes = routes.merge(problem_routes(process, &flags.web.given));
         if !flags.rules.enable_rules_api {
             return Ok((routes.merge(ruler::rules_api_off()), api));
         }

@@ -80,9 +80,9 @@ async fn start_role(node: &Node, flags: &CompactorFlags, values: FlagValues) -> 
     let policy = flags.policy()?;
     let storage = &flags.node.storage.path;
     let tenants = node.access.tenants().clone();
-    let bucket = flags.bucket.open_to_write(&flags.node.storage, Writers::Several, &node.metrics)?;
+    let bucket = flags.bucket.open_to_write(&flags.node.storage, Writers::Several, &node.process)?;
     let bucket = bucket.with_tenancy(tenancy(tenants.clone(), node.map.clone()));
-    tokio::spawn(bucket.clone().watch("blocks are neither merged nor deleted", node.metrics.health().clone()));
+    tokio::spawn(bucket.clone().watch("blocks are neither merged nor deleted", node.process.health.clone()));
     let blocks = Arc::new(Blocks::new(bucket));
     let file = tenants.clone();
     let uploads = flags.upload.routes(UploadInputs {
@@ -96,13 +96,13 @@ async fn start_role(node: &Node, flags: &CompactorFlags, values: FlagValues) -> 
             bytes: policy.retention_bytes,
         }),
         stopped: node.stopped.clone(),
-        metrics: &node.metrics,
+        process: &node.process,
     })?;
     let backups = flags.backup.routes(backup_source(node, blocks.clone()), tenants.clone());
     let time = SettledTime::open(storage)?;
-    time.report_to(node.metrics.health());
+    time.report_to(&node.process.health);
     let metrics = Metrics::default();
-    node.metrics.register(|registry| metrics.register(registry));
+    node.process.metrics.register(|registry| metrics.register(registry));
     info!(retention = %flags.retention.time(), size = %flags.retention.size, "retention of blocks; 0 is no limit");
     let map = node.map.clone();
     let own = node.own.replica.clone();
@@ -111,20 +111,20 @@ async fn start_role(node: &Node, flags: &CompactorFlags, values: FlagValues) -> 
     let mut stopped = node.stopped.clone();
     let reporter = node.reporter.clone();
     let progress = Progress::default();
-    progress.report_to(node.metrics.health());
+    progress.report_to(&node.process.health);
     let shown = progress.clone();
-    let health = node.metrics.health().clone();
+    let health = node.process.health.clone();
     let compact = async move {
         let cluster = tokio::select! {
             // Cancel-safe because both only wait.
             cluster = wait_for_cluster(map.clone(), &own.node) => cluster,
-            () = server::stopped(&mut stopped) => None,
+            () = process::stopped(&mut stopped) => None,
         };
         let Some(cluster) = cluster else { return };
         info!(%cluster, "looking after the blocks of this cluster");
         let wake = Arc::new(Notify::new());
         let rulers = Box::new(Rulers(reporter.clone()));
-        let wall_clock = Arc::new(server::clock::now);
+        let wall_clock = Arc::new(process::clock::now);
         let keeper = StateKeeper::new(blocks.clone(), cluster.to_string(), map.clone(), rulers, wall_clock);
         keeper.report_to(&health);
         tokio::spawn(wake_for_parquet(map.clone(), wake.clone()));
@@ -136,7 +136,7 @@ async fn start_role(node: &Node, flags: &CompactorFlags, values: FlagValues) -> 
             cluster: cluster.to_string(),
             holder: own.incarnation.to_string(),
             clock: Arc::new(move || clock.now()),
-            wall_clock: Arc::new(server::clock::now),
+            wall_clock: Arc::new(process::clock::now),
             tenants,
             policy: Arc::new(move || policy.with_features(&features.borrow())),
             deletions: Deletions::new(map.clone()),
@@ -179,7 +179,7 @@ fn backup_source(node: &Node, blocks: Arc<Blocks>) -> BackupSource {
             let before = replication.get()?.borrow().as_ref()?.in_blocks_before_ms;
             (before > 0).then_some(TimestampMs(before))
         }),
-        wall_clock: Arc::new(server::clock::now),
+        wall_clock: node.process.clock.clone(),
     }
 }
 

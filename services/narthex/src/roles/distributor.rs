@@ -34,13 +34,13 @@ pub(crate) fn run(flags: &DistributorFlags, values: FlagValues) -> anyhow::Resul
 }
 
 async fn start_role(node: &Node, flags: &DistributorFlags, values: FlagValues) -> anyhow::Result<RunningRole> {
-    let active_config = flags.config.load(&node.metrics)?;
+    let active_config = flags.config.load(&node.process)?;
     reload_together(&active_config, &node.access);
     let writer = cluster_writer(node, &active_config);
     let options = flags.receiver.of_node(&flags.features.enable_feature, querier::ApiOptions::default().lookback)?;
-    let limits = distributor::Limits::within(node.metrics.memory().plan());
+    let limits = distributor::Limits::within(node.process.memory.plan());
     let tenancy = receiver_tenancy(node, Role::Distributor);
-    let distributor = Distributor::with_options(writer.clone(), limits, options, tenancy, &node.metrics);
+    let distributor = Distributor::with_options(writer.clone(), limits, options, tenancy, &node.process);
     active_config.start(receiver_reloaders(&writer, &distributor), node.stopped.clone()).await?;
     let lifecycle = config_routes(values, active_config, node.stop.clone(), flags.config.enable_lifecycle);
     Ok(RunningRole {

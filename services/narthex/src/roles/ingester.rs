@@ -60,14 +60,14 @@ pub(crate) fn run(flags: &IngesterFlags, values: FlagValues) -> anyhow::Result<(
 }
 
 async fn start_role(node: &Node, flags: &IngesterFlags, values: FlagValues) -> anyhow::Result<RunningRole> {
-    let active_config = flags.config.load(&node.metrics)?;
+    let active_config = flags.config.load(&node.process)?;
     reload_together(&active_config, &node.access);
     let (reloaded, config) = watch::channel(active_config.config());
     let ingester = Arc::new(ingester::Node::start(node_config(node, flags, config)).await?);
     active_config.start(Reloaders::default().with_channel("storage", reloaded), node.stopped.clone()).await?;
     let mut services = Routes::builder();
     let refused = RefusedBatches::default();
-    node.metrics.register(|registry| registry.register_collector(Box::new(refused.clone())));
+    node.process.metrics.register(|registry| registry.register_collector(Box::new(refused.clone())));
     services.add_service(IngesterService::server(node.own.clone(), ingester.member(), Some(node.map.clone()), refused));
     let source = task_runner::Source::Head { replica: node.own.replica.clone(), member: ingester.member() };
     super::wiring::add_task_service(node, &mut services, source, task_runner::Limits::of_ingester)?;
@@ -91,7 +91,7 @@ async fn start_role(node: &Node, flags: &IngesterFlags, values: FlagValues) -> a
 fn node_config(node: &Node, flags: &IngesterFlags, config: watch::Receiver<Arc<config::Config>>) -> NodeConfig {
     let bucket = flags.bucket.clone();
     let storage = flags.node.storage.clone();
-    let metrics = node.metrics.clone();
+    let process = node.process.clone();
     let held = node.held.clone();
     let reporter = node.reporter.clone();
     let connections = node.connections.clone();
@@ -104,8 +104,8 @@ fn node_config(node: &Node, flags: &IngesterFlags, config: watch::Receiver<Arc<c
         log_bytes_max: flags.wal_retention_bytes,
         config,
         open_bucket: Box::new(move || {
-            let bucket = bucket.open_to_write(&storage, bucket::Writers::Several, &metrics)?;
-            tokio::spawn(bucket.clone().watch("samples stay in memory", metrics.health().clone()));
+            let bucket = bucket.open_to_write(&storage, bucket::Writers::Several, &process)?;
+            tokio::spawn(bucket.clone().watch("samples stay in memory", process.health.clone()));
             Ok(bucket)
         }),
         map: node.map.clone(),
@@ -118,7 +118,7 @@ fn node_config(node: &Node, flags: &IngesterFlags, config: watch::Receiver<Arc<c
         members: node.connections.clone(),
         on_joined: Box::new(move |ingester| connections.set_own_member(ingester.replica().clone(), ingester)),
         transport: remote_write_transport(),
-        metrics: node.metrics.clone(),
+        process: node.process.clone(),
         replay: node.replay.clone(),
         stop: node.stop.clone(),
     }

@@ -56,17 +56,17 @@ pub(crate) fn run(flags: &QuerierFlags, values: FlagValues) -> anyhow::Result<()
 }
 
 async fn start_role(node: &Node, flags: &QuerierFlags, values: FlagValues) -> anyhow::Result<RunningRole> {
-    let active_config = flags.config.load(&node.metrics)?;
+    let active_config = flags.config.load(&node.process)?;
     reload_together(&active_config, &node.access);
-    let cluster = cluster_reader(node.map.clone(), node.connections.clone(), &node.metrics, &active_config);
-    expect_scraper(node.map.clone(), &node.metrics, &active_config);
+    let cluster = cluster_reader(node.map.clone(), node.connections.clone(), &node.process, &active_config);
+    expect_scraper(node.map.clone(), &node.process, &active_config);
     let writer = cluster_writer(node, &active_config);
     let receiver = flags.receiver.of_node(&flags.query.enable_feature, flags.query.lookback_delta)?;
-    let limits = distributor::Limits::within(node.metrics.memory().plan());
+    let limits = distributor::Limits::within(node.process.memory.plan());
     let tenancy = receiver_tenancy(node, Role::Querier);
-    let distributor = Distributor::with_options(writer.clone(), limits, receiver, tenancy, &node.metrics);
+    let distributor = Distributor::with_options(writer.clone(), limits, receiver, tenancy, &node.process);
     let recent = RecentSamples::Cluster(cluster.clone());
-    let rules_api = ClusterRulesApi::new(node.connections.clone(), node.metrics.memory());
+    let rules_api = ClusterRulesApi::new(node.connections.clone(), &node.process.memory);
     drop(tokio::spawn(rules_api.clone().announce(flags.node.web.external_url(), node.stopped.clone())));
     let state = QueryApiStatus::new(values, active_config.clone(), recent, node.stop.clone());
     let state = Arc::new(state.with_rules_api(rules_api.clone()));
@@ -78,17 +78,17 @@ async fn start_role(node: &Node, flags: &QuerierFlags, values: FlagValues) -> an
         metadata: Some(cluster_sources.clone()),
         exemplars: Some(cluster_sources),
         rules: Some(Arc::new(ClusterRules::new(node.connections.clone()))),
-        metrics: node.metrics.clone(),
+        process: node.process.clone(),
     };
-    let cache = flags.foreign.is_given().then(|| flags.page_cache.open(&flags.node.storage, true, &node.metrics));
+    let cache = flags.foreign.is_given().then(|| flags.page_cache.open(&flags.node.storage, true, &node.process));
     let inputs = ReadInputs {
         own: OwnStorage::of_cluster(cluster.clone(), node.map.clone()),
-        buckets: flags.foreign.open(cache.as_ref(), &node.metrics)?,
+        buckets: flags.foreign.open(cache.as_ref(), &node.process)?,
         flags: &flags.query,
         folder: &flags.node.storage.path,
         active_config: &active_config,
         tenants: node.access.tenants(),
-        metrics: &node.metrics,
+        process: &node.process,
     };
     let ReadPath { evaluator, external, endpoints } = ReadPath::open(inputs).await?;
     let administration = ClusterAdministration {
@@ -100,10 +100,10 @@ async fn start_role(node: &Node, flags: &QuerierFlags, values: FlagValues) -> an
     let administration = flags.api.enable_admin_api.then(|| Arc::new(administration) as Arc<dyn Administration>);
     let cors_origin = flags.api.cors_origin()?;
     let lifecycle_enabled = flags.config.enable_lifecycle;
-    let cache = flags.api.cache(node.metrics.memory());
+    let cache = flags.api.cache(&node.process.memory);
     let options =
         ApiOptions { cache, cors_origin, administration, lifecycle_enabled, ..flags.query.api_options(&active_config) };
-    let usage = UsageKeeper::open(None, node.metrics.memory());
+    let usage = UsageKeeper::open(None, &node.process.memory);
     usage.join(flags.node.node_id.clone(), Role::Querier, node.connections.clone());
     drop(tokio::spawn(usage.clone().run(node.stopped.clone())));
     let mut services = Routes::builder();

@@ -13,7 +13,7 @@ use evaluator::Evaluator;
 use fanout::Cluster;
 use global_view::{Dependencies, Endpoints, ExternalSources, ForeignBuckets, OldestBlock, ReplicaLabels};
 use model::TenantId;
-use server::Metrics;
+use process::Process;
 use storage::{ImportedBlocks, Queryable};
 use tenants::Tenants;
 use tokio::sync::watch;
@@ -50,7 +50,7 @@ pub(crate) struct ReadInputs<'a> {
     pub(crate) folder: &'a Path,
     pub(crate) active_config: &'a Arc<ActiveConfig>,
     pub(crate) tenants: &'a Tenants,
-    pub(crate) metrics: &'a Metrics,
+    pub(crate) process: &'a Process,
 }
 
 pub(crate) struct ReadPath {
@@ -64,17 +64,17 @@ pub(crate) struct ReadPath {
 impl ReadPath {
     /// Waits a moment for the first listings of foreign buckets.
     pub(crate) async fn open(inputs: ReadInputs<'_>) -> anyhow::Result<ReadPath> {
-        let ReadInputs { own, mut buckets, flags, folder, active_config, tenants, metrics } = inputs;
-        let deletions = Deletions::within(own.map, metrics.memory().budget(limits::Purpose::Deletions));
+        let ReadInputs { own, mut buckets, flags, folder, active_config, tenants, process } = inputs;
+        let deletions = Deletions::within(own.map, process.memory.budget(limits::Purpose::Deletions));
         let store = Arc::new(WithoutDeleted::new(own.store, own.imports, deletions.clone()));
-        let evaluator = flags.evaluator(store, folder, active_config, metrics.memory())?.with_tenants(tenants.clone());
+        let evaluator = flags.evaluator(store, folder, active_config, &process.memory)?.with_tenants(tenants.clone());
         let replica_labels = ReplicaLabels { common: flags.endpoints.replica_labels.clone(), tenants: tenants.clone() };
         let dependencies = Dependencies {
             discovery: environment::discovery(),
             replica_labels: replica_labels.clone(),
             oldest_block: own.oldest_block,
         };
-        let endpoints = Endpoints::new(flags.endpoints.options(), dependencies, metrics);
+        let endpoints = Endpoints::new(flags.endpoints.options(), dependencies, process);
         if let Some(buckets) = &mut buckets {
             buckets.start().await;
         }
@@ -85,9 +85,9 @@ impl ReadPath {
             deletions: Some(deletions),
         };
         let external = Arc::new(external);
-        if metrics.memory().plan().role() != limits::Role::All {
+        if process.memory.plan().role() != limits::Role::All {
             let external = external.clone();
-            metrics.health().add_source(move || external.deletions_problem());
+            process.health.add_source(move || external.deletions_problem());
         }
         Ok(ReadPath { evaluator, external, endpoints })
     }

@@ -11,11 +11,11 @@ use control_plane::Config;
 use data_dir::DataDir;
 use grpc::{Connections, Own, UsageService};
 use model::DurationMs;
+use process::Process;
 use proto::Dialer;
 use querier::UsageKeeper;
 use rule_runner::{Components, Manager};
 use ruler::Ruler;
-use server::Metrics;
 use tenant_access::Access;
 use tonic::service::Routes;
 use tracing::info;
@@ -88,27 +88,27 @@ pub(crate) fn run(flags: &RulerFlags, values: FlagValues) -> anyhow::Result<()> 
 }
 
 async fn serve(flags: &RulerFlags, values: FlagValues) -> anyhow::Result<()> {
-    let metrics = Metrics::new(flags.query.memory.open(limits::Role::Ruler));
+    let process = Process::new(flags.query.memory.open(limits::Role::Ruler));
     let supported = SupportedParts { rules: true, ..SupportedParts::default() };
-    let load = |_| ConfigFlags::load_source(flags.config.source(), supported, &metrics);
+    let load = |_| ConfigFlags::load_source(flags.config.source(), supported, &process);
     let active_config = flags.config.config_file.as_ref().map(load).transpose()?;
-    let access = flags.node.tenants.open(&metrics)?;
+    let access = flags.node.tenants.open(&process)?;
     let data = DataDir::open(&flags.node.storage.path)?;
     let config = control_plane_config(flags, data.incarnation).await?;
-    register_process(&metrics, Some(&flags.node.storage.path));
-    let http = startup::listen_http(&flags.node.web, &access, &metrics).await?;
+    register_process(&process.metrics, Some(&flags.node.storage.path));
+    let http = startup::listen_http(&flags.node.web, &access, &process).await?;
     let dialer = Dialer::new(config.client_tls.clone());
-    let usage = UsageKeeper::open(Some(&flags.node.storage.path), metrics.memory());
+    let usage = UsageKeeper::open(Some(&flags.node.storage.path), &process.memory);
     let replica = Replica { node: config.node.clone(), incarnation: config.incarnation };
     let mut services = Routes::builder();
     services.add_service(UsageService::server(Own { cluster: config.cluster.clone(), replica }, usage.clone()));
-    let mut ruler = Ruler::start(config, services, &metrics).await?;
+    let mut ruler = Ruler::start(config, services, &process).await?;
     let connections = Connections::new(&flags.node.cluster_name, dialer, ruler.map(), grpc::Limits::default());
     usage.join(flags.node.node_id.clone(), Role::Ruler, connections.clone());
     access.follow_map(ruler.map());
     ruler.report_tenants(Arc::new(access.clone()));
-    let mut process = RunningProcess::new(Some(data), CloseListeners::AfterWindDown);
-    drop(tokio::spawn(usage.clone().run(process.stopped.clone())));
+    let mut running = RunningProcess::new(Some(data), CloseListeners::AfterWindDown);
+    drop(tokio::spawn(usage.clone().run(running.stopped.clone())));
     let routes = match active_config {
         None => {
             info!("this ruler evaluates no rules, because it has no --config.file");
@@ -116,27 +116,27 @@ async fn serve(flags: &RulerFlags, values: FlagValues) -> anyhow::Result<()> {
         }
         Some(config) => {
             reload_together(&config, &access);
-            let node = RulerNode { connections, access: &access, process: &process, metrics: &metrics, usage: &usage };
+            let node = RulerNode { connections, access: &access, running: &running, process: &process, usage: &usage };
             let rules = start_rules(flags, &mut ruler, &config, node).await?;
             let api = if flags.rules.enable_rules_api {
                 ruler.rules_api(rules, config.clone())
             } else {
                 ruler::rules_api_off()
             };
-            config_routes(values, config, process.stop.clone(), flags.config.enable_lifecycle).merge(api)
+            config_routes(values, config, running.stop.clone(), flags.config.enable_lifecycle).merge(api)
         }
     };
-    let routes = routes.merge(problem_routes(&metrics, &flags.node.web.given));
+    let routes = routes.merge(problem_routes(&process, &flags.node.web.given));
     let routes = ruler.router().merge(routes);
     log_routes(&routes);
     let routes = web_ui::in_front_of(routes, &flags.node.web.page_title);
-    process.serve_http(http, ruler.with_links_to_querier(routes));
-    process.wait(startup::stop_signal()).await?;
+    running.serve_http(http, ruler.with_links_to_querier(routes));
+    running.wait(startup::stop_signal()).await?;
     let save = async {
         usage.save().await;
         Ok(())
     };
-    process.stop(ruler.stop(), save).await
+    running.stop(ruler.stop(), save).await
 }
 
 async fn control_plane_config(flags: &RulerFlags, incarnation: Incarnation) -> anyhow::Result<Config> {
@@ -181,8 +181,8 @@ async fn control_plane_config(flags: &RulerFlags, incarnation: Incarnation) -> a
 struct RulerNode<'a> {
     connections: Arc<Connections>,
     access: &'a Access,
-    process: &'a RunningProcess,
-    metrics: &'a Metrics,
+    running: &'a RunningProcess,
+    process: &'a Process,
     usage: &'a UsageKeeper,
 }
 
@@ -193,14 +193,14 @@ async fn start_rules(
     active_config: &Arc<ActiveConfig>,
     node: RulerNode<'_>,
 ) -> anyhow::Result<Arc<Manager>> {
-    let RulerNode { connections, access, process, metrics, usage } = node;
-    let cluster = cluster_reader(ruler.map(), connections.clone(), metrics, active_config);
+    let RulerNode { connections, access, running, process, usage } = node;
+    let cluster = cluster_reader(ruler.map(), connections.clone(), process, active_config);
     // No page cache: it could fill the disk of the Raft log.
-    let buckets = flags.foreign.open(None, metrics)?;
-    let writer = writer_to(ruler.map(), connections, metrics, active_config);
-    expect_scraper(ruler.map(), metrics, active_config);
+    let buckets = flags.foreign.open(None, process)?;
+    let writer = writer_to(ruler.map(), connections, process, active_config);
+    expect_scraper(ruler.map(), process, active_config);
     let discovery = environment::discovery();
-    discovery.report_problems(metrics.health());
+    discovery.report_problems(&process.health);
     flags.kubernetes.follow(active_config, &discovery).await?;
     let options = flags.rules.options(&flags.node.web, &flags.query, &flags.query.api_options(active_config));
     let inputs = ReadInputs {
@@ -210,7 +210,7 @@ async fn start_rules(
         folder: &flags.node.storage.path,
         active_config,
         tenants: access.tenants(),
-        metrics,
+        process,
     };
     let reads = ReadPath::open(inputs).await?;
     let components = Components {
@@ -225,15 +225,15 @@ async fn start_rules(
         stored: ruler.stored_rules(),
         tenants: access.tenants().clone(),
         discovery,
-        metrics,
+        process,
     };
     let rules = Manager::open(options, components).context("open the state of alerts")?;
     let reloaders = writer_reloader(&writer).with("endpoints", reads.endpoints).with("rules", rules.clone());
-    active_config.start(reloaders, process.stopped.clone()).await?;
+    active_config.start(reloaders, running.stopped.clone()).await?;
     if flags.node.web.external_url.as_deref().is_none_or(str::is_empty) {
         ruler.link_alerts_to_querier();
     }
-    ruler.evaluate(rules.clone(), process.stopped.clone());
+    ruler.evaluate(rules.clone(), running.stopped.clone());
     Ok(rules)
 }
 

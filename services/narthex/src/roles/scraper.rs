@@ -47,14 +47,14 @@ pub(crate) fn run(flags: &ScraperFlags, values: FlagValues) -> anyhow::Result<()
 
 async fn start_role(node: &Node, flags: &ScraperFlags, values: FlagValues) -> anyhow::Result<RunningRole> {
     let source = Source { scrape_features: scrape_features(&flags.features.enable_feature), ..flags.config.source() };
-    let active_config = ConfigFlags::load_source(source, SupportedParts::default(), &node.metrics)?;
+    let active_config = ConfigFlags::load_source(source, SupportedParts::default(), &node.process)?;
     reload_together(&active_config, &node.access);
     let writer = cluster_writer(node, &active_config);
     let sharing = ShareInputs { me: node.own.replica.node.clone(), map: node.map.clone() };
     let settings = scraper_environment(node.access.tenants());
     flags.kubernetes.follow(&active_config, &settings.discovery).await?;
-    let limits = scraper_limits(node.metrics.memory());
-    let scraper = Scraper::of_cluster(writer.clone(), settings, limits, &node.metrics, sharing);
+    let limits = scraper_limits(&node.process.memory);
+    let scraper = Scraper::of_cluster(writer.clone(), settings, limits, &node.process, sharing);
     let scraper = Arc::new(scraper.context("start the scraper")?);
     active_config.start(writer_reloader(&writer).with("scrape_configs", scraper.clone()), node.stopped.clone()).await?;
     if tokio::time::timeout(DISCOVERY_TIMEOUT, scraper.discovered()).await.is_err() {

@@ -35,12 +35,12 @@ pub(crate) fn run(flags: &StoreFlags, values: FlagValues) -> anyhow::Result<()> 
 
 async fn start_role(node: &Node, flags: &StoreFlags, values: FlagValues) -> anyhow::Result<RunningRole> {
     let bucket = flags.bucket.open(&flags.node.storage)?;
-    tokio::spawn(bucket.clone().watch("this store reads no new blocks", node.metrics.health().clone()));
-    let cache = flags.page_cache.open(&flags.node.storage, bucket.is_remote(), &node.metrics);
+    tokio::spawn(bucket.clone().watch("this store reads no new blocks", node.process.health.clone()));
+    let cache = flags.page_cache.open(&flags.node.storage, bucket.is_remote(), &node.process);
     let bucket =
         bucket.with_cache(&cache).with_tenancy(super::wiring::tenancy(node.access.tenants().clone(), node.map.clone()));
     let metrics = Metrics::default();
-    node.metrics.register(|registry| metrics.register(registry));
+    node.process.metrics.register(|registry| metrics.register(registry));
     let map = node.map.clone();
     let config = Config {
         bucket,
@@ -57,13 +57,13 @@ async fn start_role(node: &Node, flags: &StoreFlags, values: FlagValues) -> anyh
         tokio::select! {
             // Cancel-safe because a cancelled listing keeps the previous list.
             () = listing.run(map) => {}
-            () = server::stopped(&mut stopped) => {}
+            () = process::stopped(&mut stopped) => {}
         }
     });
     let listed = store.clone();
     let started = tokio::time::Instant::now();
     let age = move || listed.age().unwrap_or_else(|| started.elapsed());
-    node.metrics.health().add_source(move || listing_problem(age(), Timing::default().index_age_max));
+    node.process.health.add_source(move || listing_problem(age(), Timing::default().index_age_max));
     let mut services = Routes::builder();
     services.add_service(StoreService::server(node.own.clone(), Arc::new(store.clone())));
     super::wiring::add_task_service(node, &mut services, task_source(node, &store), task_runner::Limits::of_store)?;
@@ -82,7 +82,7 @@ async fn start_role(node: &Node, flags: &StoreFlags, values: FlagValues) -> anyh
 fn task_source(node: &Node, store: &BlockStore) -> task_runner::Source {
     let connections = node.connections.clone();
     let store = store.clone();
-    let clock = Arc::new(server::clock::now);
+    let clock = node.process.clock.clone();
     let metrics = fanout::Metrics::default();
     task_runner::Source::Blocks {
         node: node.own.replica.node.clone(),

@@ -9,10 +9,10 @@ use distributor::{Distributor, Tenancy};
 use fanout::{Cluster, Timing};
 use grpc::Connections;
 use limits::{Memory, Purpose};
+use process::Process;
+use process::clock::SettledClock;
 use remote_write_sender::HttpTransport;
 use scraper::ProcessSettings;
-use server::clock::SettledClock;
-use server::{Metrics, clock};
 use tenants::Tenants;
 use tokio::sync::watch;
 use writer::Writer;
@@ -24,13 +24,13 @@ use crate::node::{Node, StatusLines};
 pub(crate) fn cluster_reader(
     map: watch::Receiver<Arc<ClusterMap>>,
     connections: Arc<Connections>,
-    metrics: &Metrics,
+    process: &Process,
     active_config: &ActiveConfig,
 ) -> Cluster {
     let fanout_metrics = fanout::Metrics::default();
-    metrics.register(|registry| fanout_metrics.register(registry));
+    process.metrics.register(|registry| fanout_metrics.register(registry));
     let timing = Timing { recent: active_config.window(), ..Timing::default() };
-    Cluster::new(map, connections.clone(), connections, timing, Arc::new(clock::now), fanout_metrics)
+    Cluster::new(map, connections.clone(), connections, timing, process.clock.clone(), fanout_metrics)
 }
 
 /// Whether tenants share the bucket. They do as soon as the file or the map says so: their blocks stay when they are
@@ -54,9 +54,9 @@ pub(crate) fn add_task_service(
     limits: fn(usize) -> task_runner::Limits,
 ) -> anyhow::Result<()> {
     let metrics = task_runner::Metrics::default();
-    node.metrics.register(|registry| metrics.register(registry));
+    node.process.metrics.register(|registry| metrics.register(registry));
     let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-    let memory = node.metrics.memory().budget(Purpose::Queries);
+    let memory = node.process.memory.budget(Purpose::Queries);
     let runner = task_runner::Runner::start(source, limits(cores), memory, node.access.tenants().clone(), metrics)
         .context("start threads for tasks")?;
     services.add_service(grpc::TasksService::server(node.own.clone(), Arc::new(runner)));
@@ -90,21 +90,21 @@ pub(crate) fn remote_write_transport() -> Arc<HttpTransport> {
 
 /// A writer that sends samples to the ingesters of the cluster.
 pub(crate) fn cluster_writer(node: &Node, active_config: &ActiveConfig) -> Arc<Writer> {
-    writer_to(node.map.clone(), node.connections.clone(), &node.metrics, active_config)
+    writer_to(node.map.clone(), node.connections.clone(), &node.process, active_config)
 }
 
 /// A writer that sends samples to the ingesters of a map.
 pub(crate) fn writer_to(
     map: watch::Receiver<Arc<ClusterMap>>,
     connections: Arc<Connections>,
-    metrics: &Metrics,
+    process: &Process,
     active_config: &ActiveConfig,
 ) -> Arc<Writer> {
-    let limits = writer::Limits { window: active_config.window(), ..writer::Limits::within(metrics.memory()) };
+    let limits = writer::Limits { window: active_config.window(), ..writer::Limits::within(&process.memory) };
     let writer = Writer::new(rand::random(), map, connections, limits);
     let clock = SettledClock::new(None);
-    let writer = Arc::new(writer.with_settled_clock(Arc::new(move || clock.now())).with_health(metrics.health()));
-    metrics.register(|registry| writer.register(registry));
+    let writer = Arc::new(writer.with_settled_clock(Arc::new(move || clock.now())).with_health(&process.health));
+    process.metrics.register(|registry| writer.register(registry));
     writer
 }
 
@@ -123,9 +123,9 @@ pub(crate) fn unplaced_partitions(map: watch::Receiver<Arc<ClusterMap>>) -> Stat
 }
 
 /// Lists jobs of the configuration that no scraper runs.
-pub(crate) fn expect_scraper(map: watch::Receiver<Arc<ClusterMap>>, metrics: &Metrics, config: &Arc<ActiveConfig>) {
+pub(crate) fn expect_scraper(map: watch::Receiver<Arc<ClusterMap>>, process: &Process, config: &Arc<ActiveConfig>) {
     let config = Arc::downgrade(config);
-    metrics.health().add_source(move || {
+    process.health.add_source(move || {
         let has_jobs = !config.upgrade()?.config().scrape_configs.is_empty();
         membership::scraper_missing(&map.borrow()).filter(|_| has_jobs)
     });

@@ -8,25 +8,25 @@ use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use health::{Problem, Registry};
+use process::{Process, clock};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
 use serde_json::{Value, json};
-use server::{Metrics, clock};
 
 use crate::flags::GivenFlags;
 
 /// Registers `narthex_problems`. Returns the routes of the problems and of the flags that the user has given.
-pub(crate) fn problem_routes(metrics: &Metrics, given: &GivenFlags) -> Router {
-    let health = metrics.health().clone();
+pub(crate) fn problem_routes(process: &Process, given: &GivenFlags) -> Router {
+    let health = process.health.clone();
     let ignored = given.without_effect.iter().map(|(flag, reason)| {
         let description = format!("{flag} has no effect: {reason}.");
         Problem::info("NarthexFlagWithoutEffect", flag, description, "Remove it from the command line.")
     });
     let ignored: Vec<Problem> = ignored.collect();
     health.add_source(move || ignored.clone());
-    metrics.register(|registry| registry.register_collector(Box::new(ProblemCounts(health.clone()))));
+    process.metrics.register(|registry| registry.register_collector(Box::new(ProblemCounts(health.clone()))));
     let names = json!(given.names);
     let problems = move || async move { success(&membership::problems_as_json(&health.all(clock::now()))) };
     Router::new()

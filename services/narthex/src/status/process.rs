@@ -7,11 +7,11 @@ use std::sync::Arc;
 use active_config::{ActiveConfig, Notice};
 use axum::Router;
 use model::TimestampMs;
+use process::{Metrics, clock};
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use querier::{BuildInfo, Notification, ProcessSource, RuntimeInfo};
-use server::{Metrics, clock};
 
 use crate::flags::RULES_API_FLAG;
 

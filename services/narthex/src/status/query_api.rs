@@ -12,11 +12,11 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use ingester::{BucketStatus, Ingester};
 use model::{Labels, TenantId, TimeRange, TimestampMs};
+use process::clock;
 use querier::{
     BuildInfo, Lifecycle, Notification, ProcessSource, Readiness, RuntimeInfo, StatusSource, WalReplay, WithWarnings,
 };
 use role_api::{Cardinality, Member};
-use server::clock;
 use tokio::sync::watch;
 
 use super::process::ProcessStatus;

@@ -4,8 +4,8 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 
 use anyhow::{Context, ensure};
-use backup::{Backup, ExistingGroups, Report, RestoreOptions, Server, Vanished};
 use clap::Args;
+use history::backup::{Backup, ExistingGroups, Report, RestoreOptions, Server, Vanished};
 use model::{TenantId, TimestampMs};
 
 use super::connection::ConnectionFlags;
@@ -61,7 +61,7 @@ pub(super) fn tenant(name: &str) -> anyhow::Result<TenantId> {
 }
 
 fn time(text: &str) -> Result<TimestampMs, transfer::TimeError> {
-    transfer::parse_time(text, server::clock::now())
+    transfer::parse_time(text, process::clock::now())
 }
 
 impl BackupFlags {
@@ -77,7 +77,7 @@ impl BackupFlags {
                 with_reports(
                     "the backup is not complete; once the cause is gone, the same command continues it",
                     |print| {
-                        backup::save(&mut server, &backup, vanished, print);
+                        history::backup::save(&mut server, &backup, vanished, print);
                         Ok(())
                     },
                 )?;
@@ -88,7 +88,7 @@ impl BackupFlags {
             return Ok(());
         }
         with_reports("the backup has not passed the check", |print| {
-            Ok(backup::verify(&backup, tenants.as_deref(), print)?)
+            Ok(history::backup::verify(&backup, tenants.as_deref(), print)?)
         })
     }
 }
@@ -104,7 +104,7 @@ impl RestoreFlags {
             existing_groups: if self.replace_rule_groups { ExistingGroups::Replace } else { ExistingGroups::Keep },
         };
         with_reports("the restore is not complete; once the cause is gone, the same command continues it", |print| {
-            Ok(backup::restore(&mut server, &backup, &options, print)?)
+            Ok(history::backup::restore(&mut server, &backup, &options, print)?)
         })
     }
 }

@@ -5,9 +5,9 @@ use std::path::PathBuf;
 
 use anyhow::Context;
 use clap::{ArgGroup, Args, ValueEnum};
-use export::{Export, Format};
+use history::export::{Export, Format};
 use model::TimeRange;
-use server::clock;
+use process::clock;
 
 use super::connection::ConnectionFlags;
 use super::tsdb::block_name;

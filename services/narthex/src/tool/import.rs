@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 use clap::Args;
 use cluster::ClusterId;
-use history_import::{Import, ServerSource, Source, Summary};
+use history::import::{Import, ServerSource, Source, Summary};
 use model::{DurationMs, TenantId, TimestampMs, date};
 use prometheus_import::{BucketTarget, HeldBlocks, Progress};
 
@@ -112,7 +112,7 @@ impl AdoptFlags {
                 writeln!(out, "{blocks} imported blocks adopted: the retention of the cluster applies to them")?;
                 return Ok(());
             };
-            let adopted = prometheus_import::adopt_cluster(bucket, lost, cluster, server::clock::now()).await?;
+            let adopted = prometheus_import::adopt_cluster(bucket, lost, cluster, process::clock::now()).await?;
             let blocks = adopted.blocks;
             writeln!(out, "{blocks} blocks of {lost} adopted: the retention of {cluster} applies to them")?;
             if let Some(range) = adopted.range {
@@ -146,7 +146,7 @@ impl ImportFlags {
 
     fn upload(&self, url: &str) -> anyhow::Result<()> {
         let flags = &self.upload;
-        let now = server::clock::now();
+        let now = process::clock::now();
         let source = self.source(now)?;
         let import = Import {
             uploads: &self.connection.connect(flags.compactor_url.as_deref().unwrap_or(url))?,

@@ -4,7 +4,7 @@ use std::io::{self, Read};
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
-use server::clock;
+use process::clock;
 use tool::push::{self, Message};
 use tool::{Console, Outcome};
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
 use model::DurationMs;
-use server::clock;
+use process::clock;
 use tool::query::analyze::{self, Analysis};
 use tool::query::{self, Format, Question};
 use tool::{Console, Outcome};

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use bucket::SqlView;
 use clap::Args;
 use model::TenantId;
-use server::clock;
+use process::clock;
 
 use super::backup::tenant;
 use crate::{environment, startup};

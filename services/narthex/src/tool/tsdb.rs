@@ -5,9 +5,9 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
 use model::DurationMs;
+use process::clock;
 use promql::ParseOptions;
 use rules::LoadOptions;
-use server::clock;
 use tool::tsdb::analyze::{self, Analysis};
 use tool::tsdb::backfill::{self, Backfill};
 use tool::tsdb::convert::{self, Conversion, Format};

@@ -4,7 +4,7 @@ use std::io::{self, Write};
 
 use anyhow::Context;
 use clap::Args;
-use server::clock;
+use process::clock;
 use tool::usage::Request;
 
 use super::connection::ConnectionFlags;

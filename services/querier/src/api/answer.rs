@@ -10,9 +10,9 @@ use flate2::Compression;
 use flate2::write::{GzEncoder, ZlibEncoder};
 use futures::stream;
 use json::{put_text, put_texts};
+use process::ComputePool;
 use promql_engine::Reservation;
 use regexp::Regexp;
-use server::ComputePool;
 
 use super::error::ApiError;
 use super::held;

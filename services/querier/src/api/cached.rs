@@ -1,8 +1,8 @@
 //! Decides which requests go through the result cache.
 
 use axum::http::{HeaderMap, header};
+use evaluator::result_cache::{Query, Reuse};
 use evaluator::{EvaluateError, Evaluator, QueryOutcome};
-use result_cache::{Query, Reuse};
 
 use super::Api;
 use super::form::Form;

@@ -40,7 +40,7 @@ struct Finder {
 
 pub(crate) async fn episodes(api: &Api, form: &Form) -> ApiResult {
     let time = |name| Ok::<_, ApiError>(params::optional_time(form, name)?.map(|time| TimestampMs(time.millis())));
-    let end = time("end")?.unwrap_or_else(server::clock::now);
+    let end = time("end")?.unwrap_or_else(process::clock::now);
     let start = time("start")?.unwrap_or(end - DEFAULT_RANGE);
     if end < start {
         return Err(ApiError::parameter("end", "end timestamp must not be before start time"));

@@ -31,7 +31,7 @@ pub(crate) async fn explain(api: &Api, form: &Form) -> ApiResult {
     let time = params::optional_time(form, "time")?.map(|t| TimestampMs(t.millis()));
     let has_range = ["start", "end", "step"].into_iter().any(|name| !form.get(name).is_empty());
     let range = has_range.then(|| query::range_params(api, form)).transpose()?;
-    let at = time.or(range.as_ref().map(|range| range.end)).unwrap_or_else(server::clock::now);
+    let at = time.or(range.as_ref().map(|range| range.end)).unwrap_or_else(process::clock::now);
     let deadline = Instant::now() + params::timeout(form, api.options.query_timeout)?;
     let expr = query::parse_query(api, form).await?;
     let parts = parts_of(&expr);

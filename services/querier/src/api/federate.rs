@@ -21,8 +21,8 @@ use model::{
     CounterResetHint, FloatHistogram, Labels, METRIC_NAME, MatchOp, Matcher, MetricType, TimeRange, TimestampMs,
     is_legacy_metric_name,
 };
+use process::clock;
 use promql_engine::{QueryError, Reservation};
-use server::clock;
 use storage::{Chunk, ChunkEncoding, SelectRequest, Series, Shard, WantedLabels, WantedSamples};
 use tenant_access::Caller;
 

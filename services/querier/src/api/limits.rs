@@ -19,7 +19,7 @@ pub(crate) async fn limits(api: &Api, form: &Form) -> ApiResult {
     let file = api.evaluator.tenants().current();
     let is_operator = form.caller.is_operator();
     let groups = if is_operator { api.sources.status.limits().await } else { Vec::new().into() };
-    let memory = api.sources.metrics.memory();
+    let memory = &api.sources.process.memory;
     let queries = Some(api.evaluator.memory()).filter(|_| is_operator);
     let budgets = if is_operator { memory.usage() } else { Vec::new() };
     let mut warnings = groups.warnings;

@@ -50,7 +50,7 @@ impl Api {
         caller: &Caller,
         parser: impl FnOnce(&ParserMemory) -> T + Send + 'static,
     ) -> Result<(T, Reservation), ApiError> {
-        let budget = self.sources.metrics.memory().budget(Purpose::Patterns).of_tenant(account(caller));
+        let budget = self.sources.process.memory.budget(Purpose::Patterns).of_tenant(account(caller));
         let parse = move || {
             let memory = ParserMemory::new(&budget);
             let parsed = parser(&memory);

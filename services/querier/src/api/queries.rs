@@ -96,7 +96,7 @@ impl Queries {
         let text = text[..text.floor_char_boundary(TEXT_BYTES_MAX)].into();
         let cancel = Arc::new(Notify::new());
         let query = Query { text, tenants: caller.tenants().into() };
-        let started_at = server::clock::now();
+        let started_at = process::clock::now();
         let started = Instant::now();
         let _entry = {
             let mut lists = self.lists.lock();

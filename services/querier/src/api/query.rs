@@ -64,7 +64,7 @@ async fn with_query<T: Send + 'static>(
 /// The endpoint `query`.
 pub(crate) async fn instant(api: &Api, form: &Form) -> ApiResult {
     let limit = params::limit(form)?;
-    let at = params::optional_time(form, "time")?.map_or_else(server::clock::now, |t| TimestampMs(t.millis()));
+    let at = params::optional_time(form, "time")?.map_or_else(process::clock::now, |t| TimestampMs(t.millis()));
     let timeout = params::timeout(form, api.options.query_timeout)?;
     evaluate(api, form, QueryParams::instant(at), limit, timeout).await
 }
@@ -142,7 +142,7 @@ async fn evaluate(api: &Api, form: &Form, query: QueryParams, limit: Option<usiz
     let view = View::of(api, form)?;
     let evaluator = view.evaluator(&evaluator(api, form)?).counting(progress.clone());
     let execution = Execution { range: params.end - params.start, step: params.step, origin: form.origin.clone() };
-    let query = result_cache::Query { tenant, expr: &expr, params, timeout };
+    let query = evaluator::result_cache::Query { tenant, expr: &expr, params, timeout };
     let evaluation = super::cached::evaluate(api, form, &evaluator, query);
     let evaluated = api.queries.run(&form.caller, &text, execution, progress, evaluation).await;
     let (QueryOutcome { mut result, timings, missing, memory, .. }, _) = evaluated.ok_or(QueryError::Canceled)??;

@@ -69,7 +69,7 @@ impl<'a> RawReader<'a> {
         }
         if samples != WantedSamples::None {
             let table = self.api.options.usage.table();
-            table.record_selector(self.caller.tenants(), &matchers, self.source, server::clock::now());
+            table.record_selector(self.caller.tenants(), &matchers, self.source, process::clock::now());
         }
         let (store, shard) = match self.view {
             RawView::Served => (global::store(self.api, self.caller, Scope::Served), Shard::ALL),

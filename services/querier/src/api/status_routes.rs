@@ -16,7 +16,10 @@ const GET_HEAD: &[Method] = &[Method::GET, Method::HEAD];
 
 pub(crate) fn routes(api: &Arc<Api>) -> Router {
     Router::new()
-        .route("/metrics", plain_route(api, GET, |api, request| api.sources.metrics.answer(request.headers())))
+        .route(
+            "/metrics",
+            plain_route(api, GET, |api, request| server::metrics_page(&api.sources.process.metrics, request.headers())),
+        )
         .route("/version", plain_route(api, GET, |api, _| version(api)))
         .route(
             "/-/healthy",
@@ -54,7 +57,7 @@ fn state(request: &Request, message: String) -> Response {
 
 fn ready(api: &Api, request: &Request) -> Response {
     api.not_ready().unwrap_or_else(|| {
-        let problems = api.sources.metrics.health().all(server::clock::now());
+        let problems = api.sources.process.health.all(process::clock::now());
         state(request, health::ready_text(&["Prometheus Server is Ready.".to_owned()], &problems))
     })
 }

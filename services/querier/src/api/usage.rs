@@ -6,10 +6,10 @@ use std::time::Instant;
 
 use futures::StreamExt;
 use model::{DurationMs, METRIC_NAME, Matcher, TenantId, TimeRange, TimestampMs};
+use process::clock;
 use promql::ast::Expr;
 use promql_engine::Reservation;
 use role_api::Cardinality;
-use server::clock;
 use storage::{SelectRequest, Series, Shard, WantedLabels, WantedSamples};
 use usage::{MetricReport, Question, Source, Stored};
 

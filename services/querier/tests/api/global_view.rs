@@ -17,12 +17,13 @@ use global_view::{Dependencies, Endpoints, ExternalSources, Limits, Options, Rep
 use http_body_util::StreamBody;
 use hyper::body::Frame;
 use model::{Labels, Matcher, TenantId, TimeRange, TimestampMs};
+use process::Process;
 use querier::ApiOptions;
 use read_protocol::RawSeries;
 use read_protocol::grpc::{self, Compression};
 use read_protocol::store_api::{self, Announcement, INFO_PATH};
 use serde_json::{Value, json};
-use server::{Metrics, Server};
+use server::Server;
 use storage::{Queryable, RevisionRequest};
 use tokio::sync::watch;
 
@@ -40,19 +41,19 @@ pub(crate) async fn serve(router: Router) -> SocketAddr {
     address
 }
 
-pub(crate) fn open(options: Options, oldest_block: Option<TimestampMs>, metrics: &Metrics) -> Arc<Endpoints> {
-    open_with(options, oldest_block, ReplicaLabels::default(), metrics)
+pub(crate) fn open(options: Options, oldest_block: Option<TimestampMs>, process: &Process) -> Arc<Endpoints> {
+    open_with(options, oldest_block, ReplicaLabels::default(), process)
 }
 
 fn open_with(
     options: Options,
     oldest: Option<TimestampMs>,
     replica_labels: ReplicaLabels,
-    metrics: &Metrics,
+    process: &Process,
 ) -> Arc<Endpoints> {
     let dependencies =
         Dependencies { discovery: Default::default(), replica_labels, oldest_block: Arc::new(move || oldest) };
-    Endpoints::new(options, dependencies, metrics)
+    Endpoints::new(options, dependencies, process)
 }
 
 pub(crate) fn external(endpoints: &Arc<Endpoints>) -> Arc<ExternalSources> {
@@ -174,7 +175,7 @@ pub(crate) struct Querier {
     address: SocketAddr,
     endpoints: Arc<Endpoints>,
     external: Arc<ExternalSources>,
-    metrics: Metrics,
+    process: Process,
 }
 
 pub(crate) fn options(addresses: &[&str]) -> Options {
@@ -199,13 +200,13 @@ impl Querier {
 
     /// Waits until each listed endpoint has been asked for `Info`.
     async fn start_with(own: &[&str], options: Options, others: ExternalSources) -> Querier {
-        let metrics = Metrics::default();
-        let endpoints = open_with(options, None, others.replica_labels.clone(), &metrics);
+        let process = Process::default();
+        let endpoints = open_with(options, None, others.replica_labels.clone(), &process);
         configure(&endpoints, "").await.unwrap();
         let external = Arc::new(ExternalSources { endpoints: Some(endpoints.clone()), ..others });
         let (address, _) =
             start_with(store(own), ApiOptions { external: external.clone(), ..ApiOptions::default() }).await;
-        let querier = Querier { address, endpoints, external, metrics };
+        let querier = Querier { address, endpoints, external, process };
         querier.until(|health| !health.contains("unknown")).await;
         querier
     }
@@ -266,7 +267,7 @@ impl Querier {
     }
 
     fn problems(&self) -> Vec<String> {
-        self.metrics.health().own(server::clock::now()).into_iter().map(|listed| listed.problem.subject).collect()
+        self.process.health.own(process::clock::now()).into_iter().map(|listed| listed.problem.subject).collect()
     }
 }
 
@@ -297,7 +298,7 @@ async fn unsorted_series_in_several_frames_are_merged_with_the_own_and_equal_tim
 
 #[tokio::test]
 async fn an_endpoint_that_cannot_match_gets_no_call_and_lets_the_query_be_cached() {
-    let now = server::clock::now();
+    let now = process::clock::now();
     let until = |maxt| TimeRange::new(TimestampMs(5_000_000), maxt);
     let eu = Fake::start("region=eu", &EU).await;
     let old = Fake::start_with("", until(TimestampMs(6_000_000)), &[]).await;

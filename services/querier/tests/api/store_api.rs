@@ -10,12 +10,12 @@ use futures::future::BoxFuture;
 use futures::{StreamExt, stream};
 use http_body_util::BodyExt;
 use model::{Matcher, SampleValue, SeriesId, TimeRange, TimestampMs};
+use process::{ComputePool, Process};
 use querier::{Api, ApiOptions, ApiSources};
 use read_protocol::grpc::{self, Compression};
 use read_protocol::store_api::{self, Item, Method, Request};
 use read_protocol::{DecodeError, remote_read};
 use serde_json::json;
-use server::{ComputePool, Metrics};
 use storage::{
     Chunk, ChunkEncoding, LabelQuery, LabelQueryAnswer, Queryable, SelectError, SelectRequest, Selection, Series,
 };
@@ -27,11 +27,11 @@ use crate::sources::FakeProcess;
 
 pub(crate) fn api(store: impl Queryable, options: ApiOptions) -> Arc<Api> {
     let evaluator = Evaluator::new(Arc::new(store), ComputePool::start(1, 64).unwrap(), evaluator::Limits::default());
-    let process = Arc::new(FakeProcess::default());
-    let status = process.clone();
-    let metrics = Metrics::default();
+    let fake = Arc::new(FakeProcess::default());
+    let status = fake.clone();
+    let process = Process::default();
     let sources =
-        ApiSources { status, lifecycle: process, targets: None, metadata: None, exemplars: None, rules: None, metrics };
+        ApiSources { status, lifecycle: fake, targets: None, metadata: None, exemplars: None, rules: None, process };
     Arc::new(Api::new(evaluator, sources, options))
 }
 
@@ -191,7 +191,7 @@ async fn served_series_count_against_the_limits_of_a_query() {
 #[tokio::test]
 async fn a_querier_reads_another_which_does_not_pass_on_its_own_endpoints() {
     let far = serve(api(store(&["x 9"]), ApiOptions::default()).store_api(labels("site=far"), Access::default())).await;
-    let endpoints = crate::global_view::open(options(&[&far.to_string()]), None, &Metrics::default());
+    let endpoints = crate::global_view::open(options(&[&far.to_string()]), None, &Process::default());
     crate::global_view::configure(&endpoints, "").await.unwrap();
     let near = api(
         store(&["x 1 2"]),

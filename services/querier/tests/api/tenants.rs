@@ -13,10 +13,10 @@ use futures::{FutureExt, StreamExt, TryStreamExt};
 use http_body_util::BodyExt;
 use model::{ExemplarSeries, Matcher, Metadata, MetricType, SeriesId, TenantId, TimeRange};
 use parking_lot::Mutex;
+use process::{ComputePool, Process};
 use querier::{Api, ApiOptions, ApiSources, ExemplarSource, MetadataSource};
 use read_protocol::{DecodeError, remote_read};
 use serde_json::{Value, json};
-use server::{ComputePool, Metrics};
 use storage::{
     LabelQuery, LabelQueryAnswer, Missing, Queryable, SelectError, SelectRequest, Selection, Shard, WantedLabels,
     WantedSamples,
@@ -142,7 +142,7 @@ fn api(stores: &Arc<Stores>, evaluator: Evaluator, options: ApiOptions) -> Arc<A
         metadata: Some(stores.clone()),
         exemplars: Some(stores.clone()),
         rules: None,
-        metrics: Metrics::default(),
+        process: Process::default(),
     };
     Arc::new(Api::new(evaluator, sources, options))
 }
@@ -277,7 +277,7 @@ async fn remote_read_names_lost_data_in_any_alphabet() {
 #[tokio::test]
 async fn remote_read_and_federation_have_the_tenants_of_the_request() {
     let mut stores = three();
-    let now = server::clock::now().0;
+    let now = process::clock::now().0;
     stores.by_tenant.values_mut().zip(1..).for_each(|(store, n)| store.load_series(&format!("now {n}"), now, 1));
     let router = router(stores);
     assert_eq!(remote_read(&router, "b").await, ["x 1"]);
@@ -411,7 +411,7 @@ async fn endpoints_belong_to_the_default_tenant_also_for_rules() {
     let far =
         serve(api(&far, evaluator(&far, 4), ApiOptions::default()).store_api(labels("site=far"), Access::default()))
             .await;
-    let endpoints = open(options(&[&far.to_string()]), None, &Metrics::default());
+    let endpoints = open(options(&[&far.to_string()]), None, &Process::default());
     crate::global_view::configure(&endpoints, "").await.unwrap();
     let stores = Arc::new(three());
     let of_queries = api(

@@ -201,20 +201,20 @@ async fn duplicates_and_samples_out_of_bounds_are_ignored() {
     assert!(fixture.replica.series(&[("__name__", "c")]).is_empty());
     assert_eq!(fixture.replica.last("scrape_samples_post_metric_relabeling"), Some(5.0));
     assert_eq!(fixture.replica.values(&[("__name__", "scrape_series_added")])[0], Some(2.0));
-    let metrics = fixture.metrics.encode();
+    let metrics = fixture.process.metrics.encode();
     assert!(!metrics.contains("prometheus_target_scrapes_sample_duplicate_timestamp_total 0\n"), "{metrics}");
     assert!(!metrics.contains("prometheus_target_scrapes_sample_out_of_bounds_total 0\n"), "{metrics}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_dropped_label_that_tells_series_apart_is_a_problem_with_the_metric() {
-    let at = server::clock::now().0;
+    let at = process::clock::now().0;
     let harmless = format!("one{{id=\"1\"}} 1\ntwice{{id=\"1\"}} 1 {at}\ntwice{{id=\"1\"}} 2 {}\n", at + 1);
     let (server, exposition) = changing(Reply::text(format!("{harmless}later{{id=\"1\"}} 1 {at}\n"))).await;
     let rules = "    metric_relabel_configs: [{action: labeldrop, regex: id}]\n";
     let fixture = ScraperFixture::start(&job(rules, &[&server.address])).await;
     let mixed = || {
-        let problems = fixture.metrics.health().own(server::clock::now()).into_iter().map(|listed| listed.problem);
+        let problems = fixture.process.health.own(process::clock::now()).into_iter().map(|listed| listed.problem);
         Vec::from_iter(problems.filter(|problem| problem.name == "NarthexSeriesMixed").map(|problem| problem.subject))
     };
     fixture.until_up().await;
@@ -228,7 +228,7 @@ async fn a_dropped_label_that_tells_series_apart_is_a_problem_with_the_metric() 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn timestamps_are_used_with_honor_timestamps() {
-    let now = server::clock::now().0;
+    let now = process::clock::now().0;
     for (honor, expected) in [("true", true), ("false", false)] {
         let server = TestServer::start(move |_| Reply::text(format!("a 1 {}\n", now - 60_000))).await;
         let fixture =

@@ -14,7 +14,7 @@ fn many(server: &TestServer, count: usize) -> String {
 }
 
 fn writes(fixture: &ScraperFixture) -> u64 {
-    let text = fixture.metrics.encode();
+    let text = fixture.process.metrics.encode();
     let line = text.lines().find_map(|line| line.strip_prefix("narthex_scraper_writes_total "));
     line.and_then(|value| value.parse().ok()).unwrap_or_else(|| panic!("{text}"))
 }
@@ -41,7 +41,7 @@ async fn writes_are_fewer_than_scrapes() {
     let total: usize = scrapes(&fixture).values().sum();
     // Sixty scrapes within two seconds are three in each tenth of a second, if they are evenly spread.
     assert!(writes(&fixture) * 2 < total as u64, "{} writes of {total} scrapes", writes(&fixture));
-    assert!(fixture.metrics.encode().contains("narthex_scraper_dropped_scrapes_total 0\n"));
+    assert!(fixture.process.metrics.encode().contains("narthex_scraper_dropped_scrapes_total 0\n"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -82,7 +82,7 @@ async fn a_failed_write_counts_for_each_scrape_and_the_next_one_is_complete() {
     fixture.replica.0.lock().fixed_reply = Some(PushReply::Full { limit_bytes: 5 });
     fixture.apply(&many(&server, 30)).await;
     let dropped = || {
-        let text = fixture.metrics.encode();
+        let text = fixture.process.metrics.encode();
         let line = text.lines().find_map(|line| line.strip_prefix("narthex_scraper_dropped_scrapes_total "));
         line.and_then(|value| value.parse::<usize>().ok()).unwrap_or_default()
     };

@@ -31,10 +31,10 @@ async fn a_target_added_to_a_file_is_scraped_within_an_interval_and_the_others_m
     );
     let fixture = ScraperFixture::start(&yaml).await;
     until("the first", || old.hits() >= 2).await;
-    let added = server::clock::now();
+    let added = process::clock::now();
     list(&[&old, &new]);
     until("the second", || new.hits() >= 1).await;
-    let took = server::clock::now() - added;
+    let took = process::clock::now() - added;
     assert!(took.0 <= 700, "{took}");
     let active = fixture.pool().active;
     assert_eq!(active.len(), 2);
@@ -131,7 +131,7 @@ async fn a_static_job_has_the_metrics_of_a_sync_from_its_start() {
     let server = TestServer::start(body).await;
     let fixture = ScraperFixture::start(&job("", &[&server.address])).await;
     fixture.until_up().await;
-    let metrics = fixture.metrics.encode();
+    let metrics = fixture.process.metrics.encode();
     for name in ["sync_failed_total{scrape_job=\"j\"} 0", "scrape_pool_sync_total{", "sync_length_seconds_sum{"] {
         assert!(metrics.contains(&format!("prometheus_target_{name}")), "{name}: {metrics}");
     }
@@ -149,7 +149,7 @@ async fn dropped_and_invalid_targets_are_not_scraped() {
     assert_eq!(pool.dropped[0].relabel_rule, Some(0));
     assert_eq!((pool.active[0].health, pool.active[0].last_error.as_str()), (TargetHealth::Up, ""));
     assert!(pool.active[0].last_scrape.is_some());
-    let metrics = fixture.metrics.encode();
+    let metrics = fixture.process.metrics.encode();
     assert!(metrics.contains("prometheus_target_sync_failed_total{scrape_job=\"j\"} 1"), "{metrics}");
 }
 

@@ -44,5 +44,5 @@ async fn a_hundred_hanging_targets_do_not_delay_four_hundred_others() {
     for (n, times) in ups("good", 1.0) {
         assert!(times.windows(2).all(|w| w[1] - w[0] < 4000), "{n}: {times:?}");
     }
-    assert!(fixture.metrics.encode().contains("narthex_scraper_missed_ticks_total 0\n"));
+    assert!(fixture.process.metrics.encode().contains("narthex_scraper_missed_ticks_total 0\n"));
 }

@@ -15,11 +15,11 @@ async fn unchanged_jobs_are_not_affected() {
     let fixture = ScraperFixture::start(&both("k")).await;
     until("both", || fixture.replica.last("a").is_some() && fixture.replica.last("b").is_some()).await;
     let seen = fixture.replica.values(&[("__name__", "scrape_series_added"), ("job", "j")]).len();
-    assert!(fixture.metrics.encode().contains("scrape_job=\"k\""));
+    assert!(fixture.process.metrics.encode().contains("scrape_job=\"k\""));
     fixture.apply(&both("l")).await;
     assert_eq!(fixture.scraper.scrape_pools(&[model::TenantId::anonymous()]), ["j", "l"]);
     // Without targets, a removed job would look like one whose discovery fails.
-    let metrics = fixture.metrics.encode();
+    let metrics = fixture.process.metrics.encode();
     assert!(!metrics.contains("scrape_job=\"k\"") && !metrics.contains("config=\"k\""), "{metrics}");
     until("the end of the renamed job", || {
         fixture.replica.values(&[("__name__", "b"), ("job", "k")]).last() == Some(&None)

@@ -142,8 +142,8 @@ impl Cluster {
         let map = watch::channel(Arc::new(self.control_plane.map().clone())).0;
         let limits = Limits { propagation: Duration::from_millis(500), ..Limits::default() };
         let sharing = ShareInputs { me: node(name), map: map.subscribe() };
-        let fixture = ScraperFixture::with(|writer, process, metrics| {
-            Scraper::of_cluster(writer, process, limits, metrics, sharing).unwrap()
+        let fixture = ScraperFixture::with(|writer, process_settings, metrics| {
+            Scraper::of_cluster(writer, process_settings, limits, metrics, sharing).unwrap()
         });
         fixture.apply(&self.yaml(TARGETS)).await;
         fixture.scraper.discovered().await;
@@ -251,7 +251,7 @@ async fn targets_of_a_dead_scraper_move_within_an_interval_of_the_map() {
         let replica = dead.fixture.replica.clone();
         drop(dead);
         cluster.control_plane.set("s1", NodeState::Down);
-        let known = server::clock::now();
+        let known = process::clock::now();
         cluster.publish(&[]);
         until("its targets are held", || cluster.held("s0").union(&cluster.held("s2")).count() == TARGETS).await?;
         let written = replica.0.lock().samples.len();

@@ -12,12 +12,12 @@ async fn a_short_outage_of_the_storage_loses_nothing() {
     fixture.replica.0.lock().fixed_reply = Some(PushReply::NotNow(NotNow::Unavailable));
     let hits = server.hits();
     until("a scrape", || server.hits() > hits).await;
-    until("a retry", || !fixture.metrics.encode().contains("narthex_scraper_write_retries_total 0\n")).await;
+    until("a retry", || !fixture.process.metrics.encode().contains("narthex_scraper_write_retries_total 0\n")).await;
     fixture.replica.0.lock().fixed_reply = None;
     until("two more samples", || fixture.replica.values(&[("__name__", "a")]).len() >= 3).await;
     let ups = fixture.replica.series(&[("__name__", "up")]);
     assert!(ups.windows(2).all(|w| (w[1].0 - w[0].0 - 2000).abs() <= 200), "{ups:?}");
-    assert!(fixture.metrics.encode().contains("narthex_scraper_dropped_scrapes_total 0\n"));
+    assert!(fixture.process.metrics.encode().contains("narthex_scraper_dropped_scrapes_total 0\n"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -26,7 +26,8 @@ async fn scrapes_that_a_long_outage_loses_are_counted() {
     let fixture = ScraperFixture::idle();
     fixture.replica.0.lock().fixed_reply = Some(PushReply::Full { limit_bytes: 5 });
     fixture.apply(&job("", &[&server.address])).await;
-    until("a lost scrape", || !fixture.metrics.encode().contains("narthex_scraper_dropped_scrapes_total 0\n")).await;
+    until("a lost scrape", || !fixture.process.metrics.encode().contains("narthex_scraper_dropped_scrapes_total 0\n"))
+        .await;
     fixture.replica.0.lock().fixed_reply = None;
     until("samples", || fixture.replica.last("a") == Some(1.0)).await;
     // The storage never received the lost samples, so it now needs the labels and the metadata.

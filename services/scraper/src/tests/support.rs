@@ -9,8 +9,8 @@ use batch::{Batch, Column};
 use config::{Config, Defaults};
 use model::{Labels, Metadata, SampleValue, SeriesId, TenantId, is_stale};
 use parking_lot::Mutex;
+use process::Process;
 use replication::replica::PushReply;
-use server::Metrics;
 use tenants::Tenants;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -306,7 +306,7 @@ impl FakeReplica {
 pub(super) struct ScraperFixture {
     pub(super) replica: FakeReplica,
     pub(super) scraper: Scraper,
-    pub(super) metrics: Metrics,
+    pub(super) process: Process,
     pub(super) tenants: Tenants,
 }
 
@@ -317,20 +317,22 @@ pub(super) fn parse(yaml: &str) -> Config {
 impl ScraperFixture {
     pub(super) fn idle() -> ScraperFixture {
         let limits = Limits { threads: 1, ..Limits::default() };
-        ScraperFixture::with(|writer, process, metrics| Scraper::new(writer, process, limits, metrics).unwrap())
+        ScraperFixture::with(|writer, process_settings, metrics| {
+            Scraper::new(writer, process_settings, limits, metrics).unwrap()
+        })
     }
 
     /// Uses a scraper that the test creates.
-    pub(super) fn with(make: impl FnOnce(Arc<Writer>, ProcessSettings, &Metrics) -> Scraper) -> ScraperFixture {
+    pub(super) fn with(make: impl FnOnce(Arc<Writer>, ProcessSettings, &Process) -> Scraper) -> ScraperFixture {
         let replica = FakeReplica::default();
         let shared = replica.clone();
         let writer = Arc::new(replying(move |batch| shared.0.lock().take(batch), writer::Limits::default()));
         let discovery =
             discovery::Dependencies { user_agent: "Narthex/test".to_owned(), ..discovery::Dependencies::default() };
         let tenants = Tenants::default();
-        let process = ProcessSettings { tenants: tenants.clone(), discovery };
-        let metrics = Metrics::default();
-        ScraperFixture { replica, scraper: make(writer, process, &metrics), metrics, tenants }
+        let process_settings = ProcessSettings { tenants: tenants.clone(), discovery };
+        let process = Process::default();
+        ScraperFixture { replica, scraper: make(writer, process_settings, &process), process, tenants }
     }
 
     pub(super) async fn start(yaml: &str) -> ScraperFixture {

@@ -57,7 +57,7 @@ async fn a_job_writes_only_as_its_tenant_and_ends_its_series_when_it_moves() {
         assert_eq!((targets.active.len(), scraper.metadata(tenants).len()), (jobs.len(), jobs.len()));
         assert_eq!(scraper.relabel_rules(tenants, "j").is_some(), tenant == "b");
     }
-    let problems = fixture.metrics.health().all(TimestampMs(0));
+    let problems = fixture.process.health.all(TimestampMs(0));
     let problems = Vec::from_iter(problems.iter().map(|listed| (&*listed.problem.name, &*listed.problem.subject)));
     assert_eq!(problems, [("NarthexTenantJobMissing", "typo")]);
     fixture.scraper.stop().await;
@@ -73,7 +73,7 @@ async fn a_renamed_job_of_a_tenant_waits_until_it_is_listed() {
     until("the job of a", || written(&fixture) == "a:j").await;
     fixture.apply(&own.replace("job_name: j", "job_name: k")).await;
     assert!(fixture.scraper.scrape_pools(&[TenantId::anonymous()]).is_empty());
-    assert!(fixture.metrics.health().all(TimestampMs(0)).iter().any(|listed| listed.problem.subject == "k"));
+    assert!(fixture.process.health.all(TimestampMs(0)).iter().any(|listed| listed.problem.subject == "k"));
     let mut listing = file("a");
     listing.tenants.get_mut(&id("a")).unwrap().scrape_jobs.push("k".to_owned());
     fixture.tenants.set(Arc::new(listing));

@@ -128,7 +128,7 @@ async fn check(case: &Value) -> Result<(), String> {
             return Err(format!("{status} {text:?}, not {} {}", recorded["status"], recorded["answer"]));
         }
     }
-    let metrics = server.metrics.encode();
+    let metrics = server.process.metrics.encode();
     for (name, value) in case["counters"].as_object().into_iter().flatten() {
         if !metrics.contains(&format!("{name} {}\n", value.as_str().unwrap())) {
             return Err(format!("{name} is not {value}"));

@@ -12,9 +12,9 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use ingester::Ingester;
 use model::{TimestampMs, date};
+use process::clock;
 use querier::{AdminError, Administration, SnapshotHead};
 use raft::Node;
-use server::clock;
 use tenants::Tenants;
 use tokio::sync::Notify;
 

@@ -16,10 +16,10 @@ use ingester::{
     Upkeep, UpkeepMetrics,
 };
 use model::{DurationMs, TimestampMs};
+use process::Process;
 use prometheus_import::{MovedIn, Retention, RetentionOfTenant};
 use remote_write_sender::Sender;
 use role_api::Unanswered;
-use server::Metrics;
 use storage::{ImportedBlocks, Queryable, Union};
 use tenant_access::Access;
 use tokio::sync::{Notify, watch};
@@ -42,7 +42,7 @@ pub(super) struct StorageInputs<'a> {
     pub(super) config: watch::Receiver<Arc<Config>>,
     /// Updated while logs are replayed.
     pub(super) replay: ReplayProgress,
-    pub(super) metrics: &'a Metrics,
+    pub(super) process: &'a Process,
     pub(super) access: &'a Access,
     /// The end of a loss that the start finds.
     pub(super) now: TimestampMs,
@@ -74,7 +74,7 @@ pub(super) struct LocalStorage {
 impl LocalStorage {
     /// Replays the log, and imports the data of a Prometheus if the directory has some.
     pub(super) async fn open(inputs: StorageInputs<'_>) -> anyhow::Result<LocalStorage> {
-        let StorageInputs { flags, metrics, .. } = inputs;
+        let StorageInputs { flags, process, .. } = inputs;
         let storage = &flags.storage.path;
         let time = SettledTime::open(&flags.storage.path)?;
         let features = Features::default();
@@ -87,7 +87,7 @@ impl LocalStorage {
         let ingester = start_ingester(&inputs, &control_plane, &time).await?;
         let options = flags.remote_write.options();
         let transport = remote_write_transport();
-        let sender = ingester::open_sender(&ingester, storage, options, transport, metrics).await?;
+        let sender = ingester::open_sender(&ingester, storage, options, transport, process).await?;
         let member = Arc::new(SingleMember(ingester.clone()));
         let voter = control_plane.clone();
         let propose = move |command| {
@@ -97,10 +97,10 @@ impl LocalStorage {
         let record_loss = member.record_losses(control_plane.map(), propose, inputs.now).await;
         let record_loss = record_loss.context("record a loss of samples")?;
 
-        let limits = writer_limits(inputs.config.borrow().storage.window(), metrics.memory());
+        let limits = writer_limits(inputs.config.borrow().storage.window(), &process.memory);
         let writer = Writer::new(rand::random(), control_plane.map(), member.clone(), limits);
-        let writer = Arc::new(writer.with_settled_clock(time.clock()).with_health(metrics.health()));
-        metrics.register(|registry| writer.register(registry));
+        let writer = Arc::new(writer.with_settled_clock(time.clock()).with_health(&process.health));
+        process.metrics.register(|registry| writer.register(registry));
         let bucket = inputs.bucket.clone().with_tenancy(tenancy(inputs.access.tenants().clone(), control_plane.map()));
         let blocks = Blocks::load(bucket.read_by(&cluster.to_string())).await?;
         let replay = inputs.replay.clone();
@@ -108,13 +108,13 @@ impl LocalStorage {
         let map = control_plane.map().borrow().clone();
         let uploads = prometheus_import::at_start(storage, &blocks, &writer, cluster, &map, on_log_read).await?;
 
-        prometheus_import::point_out_data_below(storage, metrics.health());
+        prometheus_import::point_out_data_below(storage, &process.health);
 
         let state_keeper = (flags.block_location() != BlockLocation::Disk && !flags.is_agent()).then(|| {
             let local = Box::new(LocalControlPlane { voter: control_plane.clone(), record_loss: record_loss.clone() });
-            let clock = Arc::new(server::clock::now);
+            let clock = inputs.process.clock.clone();
             let keeper = StateKeeper::new(blocks.clone(), cluster.to_string(), control_plane.map(), local, clock);
-            keeper.report_to(metrics.health());
+            keeper.report_to(&process.health);
             keeper
         });
         let cut = storage.join("cut");
@@ -149,11 +149,11 @@ impl LocalStorage {
             state_keeper,
             tasks: Vec::new(),
         };
-        local.bucket_status.report_to(metrics.health());
-        report_damage(local.blocks.clone(), metrics.health());
-        local.compaction.report_to(metrics.health());
-        local.time.report_to(metrics.health());
-        control_plane::report_problems(&local.control_plane, metrics.health());
+        local.bucket_status.report_to(&process.health);
+        report_damage(local.blocks.clone(), &process.health);
+        local.compaction.report_to(&process.health);
+        local.time.report_to(&process.health);
+        control_plane::report_problems(&local.control_plane, &process.health);
         let moved_in = MovedIn::new(storage.clone(), local.blocks.clone(), cluster, local.control_plane.map());
         local.loops = Some((local.upkeep(&inputs, closer), local.compactor(&inputs, cluster), moved_in));
         Ok(local)
@@ -171,7 +171,7 @@ impl LocalStorage {
                 let is_uploading = uploads.as_ref().is_some_and(|uploads| !uploads.metas().is_empty());
                 ingester.closed_ranges().filter(|_| !is_uploading).map(|closed| closed.before)
             }),
-            wall_clock: Arc::new(server::clock::now),
+            wall_clock: Arc::new(process::clock::now),
         }
     }
 
@@ -182,7 +182,8 @@ impl LocalStorage {
             blocks: self.blocks.clone(),
             compact: Some(self.compact.clone()),
             bucket_status: self.bucket_status.clone(),
-            metrics: UpkeepMetrics::new(inputs.metrics, &self.blocks, &inputs.config),
+            metrics: UpkeepMetrics::new(&inputs.process.metrics, &self.blocks, &inputs.config),
+            interval: inputs.process.timers.upkeep,
         }
     }
 
@@ -192,7 +193,7 @@ impl LocalStorage {
         let config = inputs.config.clone();
         let voter = self.control_plane.clone();
         let metrics = compactor::Metrics::default();
-        inputs.metrics.register(|registry| metrics.register(registry));
+        inputs.process.metrics.register(|registry| metrics.register(registry));
         let ingester = self.ingester.clone();
         let uploads = self.uploads.clone();
         let folder = storage.clone();
@@ -207,7 +208,7 @@ impl LocalStorage {
             cluster: cluster.to_string(),
             holder: inputs.incarnation.to_string(),
             clock: self.time.clock(),
-            wall_clock: Arc::new(server::clock::now),
+            wall_clock: inputs.process.clock.clone(),
             tenants: inputs.access.tenants().clone(),
             policy: Arc::new(move || {
                 let config = config.borrow().clone();
@@ -317,7 +318,7 @@ async fn start_ingester(
         progress: inputs.replay.clone(),
         time: time.clone(),
         config: inputs.config.clone(),
-        metrics: inputs.metrics,
+        process: inputs.process,
     };
     ingester::start(options).await.context("open ingester")
 }

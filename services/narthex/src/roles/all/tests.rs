@@ -23,7 +23,7 @@ async fn open(flags: &AllFlags, now: TimestampMs) -> LocalStorage {
         bucket: flags.bucket.open(&flags.storage).unwrap(),
         config: watch::channel(Arc::new(config)).1,
         replay: ReplayProgress::default(),
-        metrics: &Metrics::default(),
+        process: &Process::default(),
         now,
     };
     LocalStorage::open(inputs).await.unwrap()

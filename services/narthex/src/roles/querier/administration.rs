@@ -8,8 +8,8 @@ use fanout::Cluster;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use membership::Reporter;
+use process::clock;
 use querier::{AdminError, Administration, SnapshotHead};
-use server::clock;
 use tenants::Tenants;
 use tokio::sync::watch;
 

@@ -27,7 +27,7 @@ pub(super) async fn execution(
     let view = View::of(api, form)?;
     let evaluator = view.evaluator(&query::evaluator(api, form)?).tracing(trace.clone());
     let timeout = deadline.saturating_duration_since(Instant::now());
-    let query = result_cache::Query { tenant: view.tenant(), expr, params, timeout };
+    let query = evaluator::result_cache::Query { tenant: view.tenant(), expr, params, timeout };
     let (evaluated, reuse) = cached::evaluate(api, form, &evaluator, query).await?;
     let seconds = (evaluated.timings.preparation + evaluated.timings.evaluation).as_secs_f64();
     let slices = trace.slices();

@@ -1,0 +1,142 @@
+//! Writes a file. The list is the first column of each row group, so the offset of a page is known at once. The other
+//! columns wait in memory for the end of the group.
+
+use std::io::{self, Write};
+
+use model::{Labels, TimestampMs};
+use parquet::basic::{Compression, Encoding, ZstdLevel};
+use parquet::file::metadata::{
+    ColumnChunkMetaData, FileMetaData, ParquetMetaData, ParquetMetaDataWriter, RowGroupMetaData,
+};
+use parquet::file::writer::TrackedWrite;
+use parquet::schema::types::SchemaDescPtr;
+
+use crate::parquet_pages::columns::{Columns, schema};
+use crate::parquet_pages::{Page, PageKind};
+
+const MAGIC: &[u8] = b"PAR1";
+const GROUP_ROWS_MAX: usize = 4096;
+/// Bounds the memory for long labels.
+const GROUP_COLUMN_BYTES_MAX: usize = 4 << 20;
+/// The most that a row takes in the other columns without its labels, that a label takes beside its text, and that a
+/// row group takes in headers and in the footer.
+const ROW_BYTES: usize = 48;
+const LABEL_BYTES: usize = 16;
+const GROUP_BYTES: usize = 4 << 10;
+/// Some readers ignore statistics unless it has this form.
+const CREATED_BY: &str = "narthex version 1";
+
+/// A page with what SQL needs to find it.
+#[derive(Clone, Copy, Debug)]
+pub struct Row<'a> {
+    pub page: Page<'a>,
+    /// The key of the timestamps: for a page of timestamps, its own.
+    pub times: u64,
+    pub first: TimestampMs,
+    pub last: TimestampMs,
+    /// Not written for timestamps, which series share.
+    pub labels: &'a Labels,
+}
+
+pub struct FileWriter {
+    kind: PageKind,
+    schema: SchemaDescPtr,
+    /// Holds the bytes that were not taken yet, and counts all.
+    out: TrackedWrite<Vec<u8>>,
+    groups: Vec<RowGroupMetaData>,
+    open: OpenGroup,
+    page: Vec<u8>,
+}
+
+#[derive(Default)]
+struct OpenGroup {
+    columns: Columns,
+    /// The most that `columns` take in the file.
+    column_bytes: usize,
+    /// Of the lists.
+    elements: usize,
+    page_bytes: usize,
+    plain_page_bytes: usize,
+}
+
+impl FileWriter {
+    pub fn new(kind: PageKind) -> FileWriter {
+        let mut out = TrackedWrite::new(Vec::new());
+        out.write_all(MAGIC).expect("in memory");
+        FileWriter { kind, schema: schema(kind), out, groups: Vec::new(), open: OpenGroup::default(), page: Vec::new() }
+    }
+
+    /// The offset of the next page.
+    pub fn position(&self) -> u64 {
+        self.out.bytes_written() as u64
+    }
+
+    /// The most bytes that the file has if it ends now.
+    pub fn bytes_max(&self) -> u64 {
+        self.position() + (self.open.column_bytes + (self.groups.len() + 1) * GROUP_BYTES) as u64
+    }
+
+    /// Adds a row of the file's kind. Returns the next bytes of the file.
+    pub fn add(&mut self, row: &Row<'_>) -> io::Result<Vec<u8>> {
+        assert_eq!(row.page.kind(), self.kind);
+        self.page.clear();
+        let open = &mut self.open;
+        open.plain_page_bytes += row.page.put(&mut self.page).map_err(io::Error::other)?;
+        self.out.write_all(&self.page)?;
+        open.page_bytes += self.page.len();
+        open.elements += usize::from(row.page.count());
+        open.columns.times.push(row.times.cast_signed());
+        open.columns.first.push(row.first.0);
+        open.columns.last.push(row.last.0);
+        open.column_bytes += ROW_BYTES;
+        if let Page::Values { values, .. } = row.page {
+            open.columns.scales.extend(values.scale.map(|scale| i32::from(scale.digits())));
+            open.columns.series.push(row.labels.clone());
+            open.column_bytes += row.labels.as_packed().len() + row.labels.len() * LABEL_BYTES;
+        }
+        if open.columns.times.len() >= GROUP_ROWS_MAX || open.column_bytes >= GROUP_COLUMN_BYTES_MAX {
+            self.end_group()?;
+        }
+        self.out.flush()?;
+        Ok(std::mem::take(self.out.inner_mut()))
+    }
+
+    /// Returns the last bytes of the file.
+    pub fn finish(mut self) -> io::Result<Vec<u8>> {
+        if !self.open.columns.times.is_empty() {
+            self.end_group()?;
+        }
+        let rows = self.groups.iter().map(RowGroupMetaData::num_rows).sum();
+        let file = FileMetaData::new(2, rows, Some(CREATED_BY.to_owned()), None, self.schema, None);
+        let mut rest = self.out.into_inner()?;
+        ParquetMetaDataWriter::new(&mut rest, &ParquetMetaData::new(file, self.groups)).finish()?;
+        Ok(rest)
+    }
+
+    fn end_group(&mut self) -> io::Result<()> {
+        let group = std::mem::take(&mut self.open);
+        let start = (self.out.bytes_written() - group.page_bytes) as i64;
+        let zstd = Compression::ZSTD(ZstdLevel::default());
+        let (encoding, compression) = match self.kind {
+            PageKind::Integers => (Encoding::DELTA_BINARY_PACKED, zstd),
+            PageKind::Floats => (Encoding::BYTE_STREAM_SPLIT, zstd),
+            PageKind::Times => (Encoding::DELTA_BINARY_PACKED, Compression::UNCOMPRESSED),
+        };
+        let lists = ColumnChunkMetaData::builder(self.schema.column(0))
+            .set_encodings(vec![Encoding::RLE, encoding])
+            .set_compression(compression)
+            .set_num_values(group.elements as i64)
+            .set_data_page_offset(start)
+            .set_total_compressed_size(group.page_bytes as i64)
+            .set_total_uncompressed_size(group.plain_page_bytes as i64);
+        let mut columns = vec![lists.build()?];
+        columns.extend(group.columns.write(self.kind, &self.schema, &mut self.out)?);
+        let written = RowGroupMetaData::builder(self.schema.clone())
+            .set_num_rows(group.columns.times.len() as i64)
+            .set_file_offset(start)
+            .set_total_byte_size(columns.iter().map(ColumnChunkMetaData::uncompressed_size).sum())
+            .set_column_metadata(columns);
+        self.groups.push(written.build()?);
+        Ok(())
+    }
+}

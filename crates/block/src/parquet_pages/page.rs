@@ -1,0 +1,223 @@
+//! A data page of version 2 with one list. Source: `parquet.thrift` of parquet-format.
+//!
+//! ```text
+//! page      = header · repetition levels · definition levels · values
+//! extension = scale u8 · times varint · crc32c u32      only the checksum in a page of timestamps
+//! ```
+//!
+//! The header is a `PageHeader` in Thrift's compact protocol, always with the same fields. The last one is the
+//! extension, which other readers skip. The checksum covers the header up to it, and all that follows the header.
+
+use chunkenc::cursor::{Cursor, put_uvarint, put_varint};
+use chunkenc::{DecodeError, PackedValues, Scale, put_level_run};
+
+use crate::parquet_pages::PageKind;
+
+/// No header is longer.
+pub const HEADER_BYTES_MAX: usize = 80;
+/// Twice the size of the largest row, so that a damaged header causes no large read.
+const BODY_BYTES_MAX: usize = 20 * chunkenc::PACKED_SAMPLES_MAX;
+
+/// A field begins with the distance of its number from the one before, and its type.
+const NEXT_I32: u8 = 0x15;
+const NEXT_TRUE: u8 = 0x11;
+const NEXT_FALSE: u8 = 0x12;
+/// Field 8 after field 3: `data_page_header_v2`.
+const PAGE_V2_STRUCT: u8 = 0x5c;
+/// Field 32767, a binary.
+const EXTENSION: [u8; 4] = [0x08, 0xfe, 0xff, 0x03];
+const STOP: u8 = 0;
+/// The checksum, and the end of the header.
+const TRAILER_BYTES: usize = 5;
+
+const DATA_PAGE_V2: usize = 3;
+const DELTA_BINARY_PACKED: usize = 5;
+const BYTE_STREAM_SPLIT: usize = 9;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum PageError {
+    #[error("no valid page begins there")]
+    Header,
+    #[error("checksum is {computed:08x}, {stored:08x} is stored")]
+    Checksum { stored: u32, computed: u32 },
+}
+
+/// One half of a packed chunk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Page<'a> {
+    /// `times` is the key of the page with their timestamps.
+    Values {
+        values: PackedValues<'a>,
+        times: u64,
+    },
+    Times {
+        count: u16,
+        encoded: &'a [u8],
+    },
+}
+
+struct Header<'a> {
+    /// Sizes of the body with its levels, before and after compression.
+    plain_bytes: usize,
+    body_bytes: usize,
+    count: u16,
+    encoding: usize,
+    definition_bytes: usize,
+    repetition_bytes: usize,
+    /// Without the checksum.
+    extension: &'a [u8],
+    crc: u32,
+    /// Size of the header.
+    bytes: usize,
+}
+
+impl<'a> Page<'a> {
+    /// The size of the page that `start` begins with. It needs at most [`HEADER_BYTES_MAX`] bytes.
+    pub fn size(start: &[u8]) -> Result<usize, PageError> {
+        Header::parse(start).map(|header| header.bytes + header.body_bytes).ok_or(PageError::Header)
+    }
+
+    /// Parses the page that `bytes` begin with, and compares its checksum.
+    pub fn parse(bytes: &'a [u8]) -> Result<Page<'a>, PageError> {
+        let header = Header::parse(bytes).ok_or(PageError::Header)?;
+        let body = bytes[header.bytes..].get(..header.body_bytes).ok_or(PageError::Header)?;
+        let computed = crc32c::crc32c_append(crc32c::crc32c(&bytes[..header.bytes - TRAILER_BYTES]), body);
+        if computed != header.crc {
+            return Err(PageError::Checksum { stored: header.crc, computed });
+        }
+        header.page(body).ok_or(PageError::Header)
+    }
+
+    /// For fuzzing: the code behind the checksum must handle any bytes as well.
+    pub(crate) fn parse_unchecked(bytes: &'a [u8]) -> Option<Page<'a>> {
+        let header = Header::parse(bytes)?;
+        header.page(bytes[header.bytes..].get(..header.body_bytes)?)
+    }
+
+    pub fn kind(&self) -> PageKind {
+        match self {
+            Page::Values { values, .. } if values.scale.is_some() => PageKind::Integers,
+            Page::Values { .. } => PageKind::Floats,
+            Page::Times { .. } => PageKind::Times,
+        }
+    }
+
+    /// The length of the list.
+    pub fn count(&self) -> u16 {
+        match self {
+            Page::Values { values, .. } => values.count,
+            Page::Times { count, .. } => *count,
+        }
+    }
+
+    /// Appends the page. Returns the size that it has without compression.
+    pub fn put(&self, out: &mut Vec<u8>) -> Result<usize, DecodeError> {
+        let count = usize::from(self.count());
+        let mut levels = Vec::new();
+        put_level_run(&mut levels, 0, 1);
+        put_level_run(&mut levels, 1, count.saturating_sub(1));
+        let repetition_bytes = levels.len();
+        let mut extension = Vec::new();
+        let (nulls, stored, plain_bytes) = match *self {
+            Page::Values { values, times } => {
+                levels.extend_from_slice(values.levels);
+                extension.push(values.scale.map_or(0, Scale::digits));
+                put_uvarint(&mut extension, times);
+                (values.markers()?, values.compressed, values.plain_bytes)
+            }
+            Page::Times { encoded, .. } => {
+                put_level_run(&mut levels, 1, count);
+                (0, encoded, encoded.len())
+            }
+        };
+        if levels.len() + stored.len() > BODY_BYTES_MAX {
+            return Err(DecodeError::Packed("size"));
+        }
+        let encoding = if self.kind() == PageKind::Floats { BYTE_STREAM_SPLIT } else { DELTA_BINARY_PACKED };
+        let start = out.len();
+        put_fields(out, &[DATA_PAGE_V2, levels.len() + plain_bytes, levels.len() + stored.len()]);
+        out.push(PAGE_V2_STRUCT);
+        put_fields(out, &[count, nulls, 1, encoding, levels.len() - repetition_bytes, repetition_bytes]);
+        let is_compressed = if self.kind() == PageKind::Times { NEXT_FALSE } else { NEXT_TRUE };
+        out.extend([is_compressed, STOP]);
+        out.extend(EXTENSION);
+        put_uvarint(out, extension.len() as u64 + 4);
+        out.extend(extension);
+        let crc = [&out[start..], &levels, stored].into_iter().fold(0, crc32c::crc32c_append);
+        out.extend(crc.to_be_bytes());
+        out.push(STOP);
+        let header_bytes = out.len() - start;
+        assert!(header_bytes <= HEADER_BYTES_MAX);
+        out.extend_from_slice(&levels);
+        out.extend_from_slice(stored);
+        Ok(header_bytes + levels.len() + plain_bytes)
+    }
+}
+
+impl<'a> Header<'a> {
+    fn parse(bytes: &'a [u8]) -> Option<Header<'a>> {
+        let start = &bytes[..bytes.len().min(HEADER_BYTES_MAX)];
+        let mut cursor = Cursor::new(start);
+        let [page_type, plain_bytes, body_bytes] = take_fields(&mut cursor)?;
+        expect(&mut cursor, &[PAGE_V2_STRUCT])?;
+        let [count, _nulls, rows, encoding, definition_bytes, repetition_bytes] = take_fields(&mut cursor)?;
+        let _is_compressed = cursor.take(1)?;
+        expect(&mut cursor, &[STOP])?;
+        expect(&mut cursor, &EXTENSION)?;
+        let (extension, crc) = cursor.text()?.split_last_chunk()?;
+        expect(&mut cursor, &[STOP])?;
+        if page_type != DATA_PAGE_V2 || rows != 1 || body_bytes > BODY_BYTES_MAX {
+            return None;
+        }
+        Some(Header {
+            plain_bytes,
+            body_bytes,
+            count: u16::try_from(count).ok()?,
+            encoding,
+            definition_bytes,
+            repetition_bytes,
+            extension,
+            crc: u32::from_be_bytes(*crc),
+            bytes: start.len() - cursor.rest.len(),
+        })
+    }
+
+    fn page(&self, body: &'a [u8]) -> Option<Page<'a>> {
+        let count = self.count;
+        let mut cursor = Cursor::new(body);
+        cursor.take(self.repetition_bytes)?;
+        let levels = cursor.take(self.definition_bytes)?;
+        let Some((scale, times)) = self.extension.split_first() else {
+            return (self.encoding == DELTA_BINARY_PACKED).then_some(Page::Times { count, encoded: cursor.rest });
+        };
+        let scale = match self.encoding {
+            DELTA_BINARY_PACKED => Some(Scale::new(*scale)?),
+            BYTE_STREAM_SPLIT => None,
+            _ => return None,
+        };
+        let plain_bytes = self.plain_bytes.checked_sub(body.len() - cursor.rest.len())?;
+        let values = PackedValues { count, scale, levels, compressed: cursor.rest, plain_bytes };
+        Some(Page::Values { values, times: Cursor::new(times).uvarint()? })
+    }
+}
+
+/// Writes fields of the type `i32` whose numbers follow each other.
+fn put_fields(out: &mut Vec<u8>, values: &[usize]) {
+    for value in values {
+        out.push(NEXT_I32);
+        put_varint(out, *value as i64);
+    }
+}
+
+fn take_fields<const N: usize>(cursor: &mut Cursor<'_>) -> Option<[usize; N]> {
+    let mut values = [0; N];
+    for value in &mut values {
+        expect(cursor, &[NEXT_I32])?;
+        *value = usize::try_from(i32::try_from(cursor.varint()?).ok()?).ok()?;
+    }
+    Some(values)
+}
+
+fn expect(cursor: &mut Cursor<'_>, bytes: &[u8]) -> Option<()> {
+    (cursor.take(bytes.len())? == bytes).then_some(())
+}

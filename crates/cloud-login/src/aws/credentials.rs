@@ -1,0 +1,158 @@
+//! The current credentials of a client.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use config::HttpClientConfig;
+use httpclient::header::HOST;
+use httpclient::{EnvironmentProxy, HeaderMap, UnsupportedOption};
+use hyper::Request;
+use parking_lot::Mutex;
+use reqsign::aws::{Credential, IMDSv2RegionProvider, RequestSigner};
+use reqsign::time::Timestamp;
+use reqsign::{Context, SignRequest, SigningCredential};
+use tokio::time::Instant;
+use tracing::warn;
+
+use crate::aws::transport::Transport;
+use crate::aws::{Environment, Identity};
+
+/// Credentials are renewed this long before they expire. Instances offer new ones five minutes before.
+const EXPIRY_MARGIN: Duration = Duration::from_secs(240);
+/// Keys without an expiry are read again after this time, because their file may have changed.
+const REREAD_INTERVAL: Duration = Duration::from_secs(60);
+/// Minimum time between two searches: protects STS and the metadata service.
+const SEARCH_INTERVAL_MIN: Duration = Duration::from_secs(1);
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Why there are no credentials, or no region.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum Error {
+    #[error("no AWS credentials: the variables, ~/.aws and the roles of the workload and the instance have none")]
+    NotFound,
+    #[error("the AWS profile {0:?} has no credentials in ~/.aws/config or ~/.aws/credentials")]
+    Profile(String),
+    #[error("no AWS region: set region, or the variable AWS_REGION")]
+    NoRegion,
+    #[error("find AWS credentials: no answer within {} seconds", SEARCH_TIMEOUT.as_secs())]
+    Timeout,
+    #[error("AWS credentials: {}", storage::chain(&**.0))]
+    Source(Arc<reqsign::Error>),
+}
+
+impl From<reqsign::Error> for Error {
+    fn from(error: reqsign::Error) -> Error {
+        Error::Source(Arc::new(error))
+    }
+}
+
+/// Finds credentials when they are needed, and renews them.
+pub struct Credentials {
+    identity: Identity,
+    environment: Environment,
+    transport: Transport,
+    /// The result of the last search, with its time. Locked for a moment.
+    last: Mutex<Option<(Result<Credential, Error>, Instant)>>,
+    /// Held during a search, so that there is one at a time. Taken before `last`.
+    search: tokio::sync::Mutex<()>,
+}
+
+impl Credentials {
+    /// Reads and sends nothing yet. Requests to STS use the TLS settings and the proxy of `http_client`.
+    pub fn new(
+        identity: Identity,
+        environment: &Environment,
+        http_client: &HttpClientConfig,
+        proxies: &EnvironmentProxy,
+    ) -> Result<Credentials, UnsupportedOption> {
+        Ok(Credentials {
+            identity,
+            environment: environment.clone(),
+            transport: Transport::new(environment, http_client, proxies)?,
+            last: Mutex::default(),
+            search: tokio::sync::Mutex::default(),
+        })
+    }
+
+    /// The region of the variables, else of the profile, else of the instance.
+    pub async fn region(&self) -> Result<String, Error> {
+        let shared = self.identity.shared_config();
+        let context = self.context(None);
+        if let Some(region) = shared.resolve_region(&context).await? {
+            return Ok(region);
+        }
+        // Other machines have no metadata service.
+        IMDSv2RegionProvider::new().resolve_region(&context).await.ok().flatten().ok_or(Error::NoRegion)
+    }
+
+    /// The credentials for a request to `region`. Those that have not expired stay in use while their renewal runs or
+    /// fails.
+    pub async fn current(&self, region: &str) -> Result<Credential, Error> {
+        if let Some(result) = self.fresh() {
+            return result;
+        }
+        let usable = self.usable();
+        let _search = match (self.search.try_lock(), &usable) {
+            (Ok(search), _) => search,
+            (Err(_), Some(credential)) => return Ok(credential.clone()),
+            (Err(_), None) => self.search.lock().await,
+        };
+        if let Some(result) = self.fresh() {
+            return result;
+        }
+        let context = self.context(Some(region));
+        let found = tokio::time::timeout(SEARCH_TIMEOUT, Box::pin(self.identity.credential(&context, region))).await;
+        let result = found.unwrap_or(Err(Error::Timeout)).or_else(|error| {
+            let credential = self.usable().ok_or_else(|| error.clone())?;
+            warn!(%error, "renew AWS credentials failed, the current ones stay in use");
+            Ok(credential)
+        });
+        *self.last.lock() = Some((result.clone(), Instant::now()));
+        result
+    }
+
+    /// Adds a signature (version 4) to the headers of a `POST` request.
+    pub async fn sign_post(
+        &self,
+        service: &str,
+        region: &str,
+        url: &str,
+        headers: HeaderMap,
+        body: &[u8],
+    ) -> Result<HeaderMap, Error> {
+        let credential = self.current(region).await?;
+        let request = Request::post(url).header("x-amz-content-sha256", reqsign::hash::hex_sha256(body)).body(());
+        let (mut head, ()) = request.map_err(|e| reqsign::Error::request_invalid(format!("{url}: {e}")))?.into_parts();
+        head.headers.extend(headers);
+        RequestSigner::new(service, region).sign_request(&Context::new(), &mut head, Some(&credential), None).await?;
+        // The client sends the same value, in the way of its HTTP version.
+        head.headers.remove(HOST);
+        Ok(head.headers)
+    }
+
+    /// The last result, unless another search is due.
+    fn fresh(&self) -> Option<Result<Credential, Error>> {
+        let (result, at) = self.last.lock().clone()?;
+        let lasts = |credential: &Credential| match credential.expires_in {
+            Some(_) => credential.is_valid_at(Timestamp::now() + EXPIRY_MARGIN),
+            None => at.elapsed() < REREAD_INTERVAL,
+        };
+        (at.elapsed() < SEARCH_INTERVAL_MIN || result.as_ref().is_ok_and(lasts)).then_some(result)
+    }
+
+    fn usable(&self) -> Option<Credential> {
+        let (result, _) = self.last.lock().clone()?;
+        result.ok().filter(|credential| credential.is_valid_at(Timestamp::now()))
+    }
+
+    fn context(&self, region: Option<&str>) -> Context {
+        self.transport.context().with_env(self.environment.variables(region))
+    }
+}
+
+impl fmt::Debug for Credentials {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Credentials").finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,61 @@
+//! Signs requests as a `sigv4` block says.
+
+use config::cloud_login::SigV4;
+use httpclient::{HeaderMap, UnsupportedOption};
+use tokio::sync::OnceCell;
+
+use crate::aws::{Credential, Credentials, Environment, Error, Identity, Role};
+
+pub struct Signer {
+    credentials: Credentials,
+    service: String,
+    /// Found at the first request if the configuration has none.
+    region: OnceCell<String>,
+}
+
+impl Signer {
+    /// Reads and sends nothing yet. As in Prometheus, the client settings of the signed requests do not apply to STS.
+    pub fn new(config: &SigV4, environment: &Environment) -> Result<Signer, UnsupportedOption> {
+        let identity = Identity {
+            keys: config.keys.as_ref().map(|(id, secret)| Credential {
+                access_key_id: id.clone(),
+                secret_access_key: secret.reveal().to_owned(),
+                ..Credential::default()
+            }),
+            profile: config.profile.clone(),
+            role: config.role_arn.clone().map(|arn| Role { arn, external_id: config.external_id.clone() }),
+        };
+        let (http_client, proxies) = environment.http_client();
+        Ok(Signer {
+            credentials: Credentials::new(identity, environment, &http_client, &proxies)?,
+            service: config.service.clone(),
+            region: OnceCell::new_with(config.region.clone()),
+        })
+    }
+
+    /// Adds a signature to the headers of a `POST` request.
+    pub async fn sign_post(&self, url: &str, headers: HeaderMap, body: &[u8]) -> Result<HeaderMap, Error> {
+        let region = self.region.get_or_try_init(|| self.credentials.region()).await?;
+        self.credentials.sign_post(&self.service, region, &without_default_port(url), headers, body).await
+    }
+}
+
+/// The signature covers the header `Host`, in which the client leaves out the port of HTTPS.
+fn without_default_port(url: &str) -> String {
+    let Some(rest) = url.strip_prefix("https://") else { return url.to_owned() };
+    let (authority, path) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
+    format!("https://{}{path}", authority.strip_suffix(":443").unwrap_or(authority))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_port_of_https_is_not_signed() {
+        assert_eq!(without_default_port("https://h:443/a:443"), "https://h/a:443");
+        for url in ["https://h:8443/a", "http://h:443/a", "https://h"] {
+            assert_eq!(without_default_port(url), url);
+        }
+    }
+}

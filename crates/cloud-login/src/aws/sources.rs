@@ -1,0 +1,111 @@
+//! The order in which credentials are searched.
+
+use reqsign::aws::{
+    AssumeRoleCredentialProvider, AssumeRoleWithWebIdentityCredentialProvider, Credential, DefaultCredentialProvider,
+    ECSCredentialProvider, EnvCredentialProvider, IMDSv2CredentialProvider, ProcessCredentialProvider, Profile,
+    ProfileCredentialProvider, RequestSigner, SharedConfig, StaticCredentialProvider,
+};
+use reqsign::{Context, ProvideCredential, Signer};
+
+use crate::aws::Error;
+
+/// What a configuration says about credentials. The default leaves everything to the environment.
+#[derive(Clone, Debug, Default)]
+pub struct Identity {
+    pub keys: Option<Credential>,
+    /// A profile of `~/.aws/config` or `~/.aws/credentials`.
+    pub profile: Option<String>,
+    /// Assumed with the credentials that were found.
+    pub role: Option<Role>,
+}
+
+#[derive(Clone, Debug)]
+pub struct Role {
+    pub arn: String,
+    pub external_id: Option<String>,
+}
+
+impl Identity {
+    pub(crate) fn shared_config(&self) -> SharedConfig {
+        self.profile.iter().fold(SharedConfig::new(), |shared, profile| shared.with_profile(profile))
+    }
+
+    pub(crate) async fn credential(&self, context: &Context, region: &str) -> Result<Credential, Error> {
+        let credential = match &self.keys {
+            Some(keys) => keys.clone(),
+            None => self.search(context, region).await?,
+        };
+        match &self.role {
+            Some(role) => Ok(role.assume(context, region, &credential).await?.ok_or(Error::NotFound)?),
+            None => Ok(credential),
+        }
+    }
+
+    async fn search(&self, context: &Context, region: &str) -> Result<Credential, Error> {
+        if self.profile.is_none()
+            && let Some(credential) = EnvCredentialProvider::new().provide_credential(context).await?
+        {
+            return Ok(credential);
+        }
+        let profile = self.shared_config().load(context).await?;
+        if let Some(credential) = of_profile(context, region, &profile).await? {
+            return Ok(credential);
+        }
+        // A profile that only selects a region is meant for the role of the machine.
+        if self.profile.is_some() && profile.get("region").is_none() {
+            return Err(Error::Profile(profile.name().to_owned()));
+        }
+        of_workload(context).await?.ok_or(Error::NotFound)
+    }
+}
+
+impl Role {
+    async fn assume(&self, context: &Context, region: &str, with: &Credential) -> reqsign::Result<Option<Credential>> {
+        let keys = StaticCredentialProvider::new(&with.access_key_id, &with.secret_access_key);
+        let keys = with.session_token.iter().fold(keys, |keys, token| keys.with_session_token(token));
+        let signer = Signer::new(context.clone(), keys, RequestSigner::new("sts", region));
+        let role = AssumeRoleCredentialProvider::new(self.arn.clone(), signer)
+            .with_role_session_name("narthex".to_owned())
+            .with_region(region.to_owned())
+            .with_regional_sts_endpoint();
+        let role = self.external_id.iter().fold(role, |role, id| role.with_external_id(id.clone()));
+        role.provide_credential(context).await
+    }
+}
+
+async fn of_profile(context: &Context, region: &str, profile: &Profile) -> Result<Option<Credential>, Error> {
+    let name = profile.name();
+    // `reqsign` assumes only roles whose source is another profile.
+    if let Some(arn) = profile.get("role_arn").filter(|_| profile.get("source_profile").is_none_or(|of| of == name)) {
+        if let Some(file) = profile.get("web_identity_token_file") {
+            let provider = AssumeRoleWithWebIdentityCredentialProvider::with_config(arn.to_owned(), file.into());
+            return Ok(provider.provide_credential(context).await?);
+        }
+        let source = match profile.get("credential_source") {
+            Some("Environment") => EnvCredentialProvider::new().provide_credential(context).await?,
+            Some("EcsContainer") => ECSCredentialProvider::default().provide_credential(context).await?,
+            Some("Ec2InstanceMetadata") => IMDSv2CredentialProvider::new().provide_credential(context).await?,
+            _ => ProfileCredentialProvider::new().with_profile(name).provide_credential(context).await?,
+        };
+        let source = source.ok_or_else(|| Error::Profile(name.to_owned()))?;
+        let role = Role { arn: arn.to_owned(), external_id: profile.get("external_id").map(str::to_owned) };
+        return Ok(role.assume(context, region, &source).await?);
+    }
+    let files = DefaultCredentialProvider::builder().no_env().no_web_identity().no_process().no_ecs().no_imds();
+    match files.with_profile(name).build().provide_credential(context).await? {
+        Some(credential) => Ok(Some(credential)),
+        None => Ok(ProcessCredentialProvider::default().with_profile(name).provide_credential(context).await?),
+    }
+}
+
+/// The role of the service account, else of the task or pod, else of the instance.
+async fn of_workload(context: &Context) -> reqsign::Result<Option<Credential>> {
+    if let Some(credential) = AssumeRoleWithWebIdentityCredentialProvider::default().provide_credential(context).await?
+    {
+        return Ok(Some(credential));
+    }
+    if let Some(credential) = ECSCredentialProvider::default().provide_credential(context).await? {
+        return Ok(Some(credential));
+    }
+    IMDSv2CredentialProvider::new().provide_credential(context).await
+}

@@ -1,0 +1,102 @@
+//! Files, programs and HTTP requests for `reqsign`.
+
+use std::fmt;
+use std::process::Stdio;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use config::HttpClientConfig;
+use httpclient::{Client, EnvironmentProxy, UnsupportedOption};
+use hyper::{Request, Response};
+use reqsign::{CommandExecute, CommandOutput, Context, Error, FileRead, HttpSend, Result};
+
+use crate::aws::Environment;
+
+/// Longest response: protects memory. Credentials have a few kilobytes.
+const RESPONSE_BYTES_MAX: usize = 1 << 20;
+
+/// Timeout of requests to the metadata service of an instance or a container. Other machines drop them.
+const METADATA_TIMEOUT: Duration = Duration::from_secs(5);
+
+#[derive(Clone)]
+pub(crate) struct Transport {
+    /// For STS and SSO.
+    services: Arc<Client>,
+    /// For metadata services, which no proxy reaches.
+    metadata: Arc<Client>,
+    sts_endpoint: Option<String>,
+}
+
+impl Transport {
+    /// Takes TLS settings and proxy from `http_client`.
+    pub(crate) fn new(
+        environment: &Environment,
+        http_client: &HttpClientConfig,
+        proxies: &EnvironmentProxy,
+    ) -> std::result::Result<Transport, UnsupportedOption> {
+        let direct = HttpClientConfig::parse("{}", "").expect("an empty mapping is a client with defaults");
+        let tls = http_client.tls.clone();
+        let proxy = http_client.proxy.clone();
+        // The signature covers the `Host` header, which only HTTP/1.1 can send to another endpoint.
+        let services = HttpClientConfig { tls, proxy, enable_http2: false, ..direct.clone() };
+        let client = |config| Client::new(config, proxies, "Narthex").map(Arc::new);
+        let sts_endpoint = environment.custom_endpoint("sts");
+        Ok(Transport { services: client(&services)?, metadata: client(&direct)?, sts_endpoint })
+    }
+
+    pub(crate) fn context(&self) -> Context {
+        Context::new().with_file_read(self.clone()).with_http_send(self.clone()).with_command_execute(self.clone())
+    }
+}
+
+impl fmt::Debug for Transport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Transport").finish_non_exhaustive()
+    }
+}
+
+impl HttpSend for Transport {
+    async fn http_send(&self, request: Request<Bytes>) -> Result<Response<Bytes>> {
+        let (head, body) = request.into_parts();
+        let is_sts = head.uri.host().is_some_and(|host| host.starts_with("sts."));
+        let url = match (&self.sts_endpoint, head.uri.path_and_query()) {
+            (Some(endpoint), Some(path)) if is_sts => format!("{}{path}", endpoint.trim_end_matches('/')),
+            _ => head.uri.to_string(),
+        };
+        let is_metadata = head.uri.scheme_str() == Some("http");
+        let client = if is_metadata { &self.metadata } else { &self.services };
+        let exchange = async {
+            let response = client.send(head.method, &url, &head.headers, body).await.map_err(unexpected)?;
+            let status = response.status();
+            let mut response =
+                Response::new(Bytes::from(response.read(RESPONSE_BYTES_MAX, 0).await.map_err(unexpected)?));
+            *response.status_mut() = status;
+            Ok(response)
+        };
+        if !is_metadata {
+            return exchange.await;
+        }
+        tokio::time::timeout(METADATA_TIMEOUT, exchange)
+            .await
+            .map_err(|_| unexpected(format!("{url} does not answer")))?
+    }
+}
+
+impl FileRead for Transport {
+    async fn file_read(&self, path: &str) -> Result<Vec<u8>> {
+        tokio::fs::read(path).await.map_err(|error| unexpected(format!("read {path}: {error}")))
+    }
+}
+
+impl CommandExecute for Transport {
+    async fn command_execute<'a>(&'a self, program: &'a str, args: &'a [&'a str]) -> Result<CommandOutput> {
+        let output = tokio::process::Command::new(program).args(args).stdin(Stdio::null()).kill_on_drop(true).output();
+        let output = output.await.map_err(|error| unexpected(format!("run {program}: {error}")))?;
+        Ok(CommandOutput { status: output.status.code().unwrap_or(-1), stdout: output.stdout, stderr: output.stderr })
+    }
+}
+
+fn unexpected(error: impl fmt::Display) -> Error {
+    Error::unexpected(error.to_string())
+}

@@ -1,0 +1,379 @@
+//! Evaluates a query with the steps that the cache has, and stores its result.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::{EvaluateError, Evaluator, QueryOutcome, Timings};
+use model::{DurationMs, TenantId};
+use parking_lot::Mutex;
+use prometheus_client::registry::Registry;
+use promql::ast::Expr;
+use promql_engine::{self as engine, Interrupt, QueryError, QueryParams, QueryResult, QueryStats};
+use promql_engine::{RangeSeries, Reservation, Value};
+use quick_cache::unsync::Cache;
+use storage::{Revision, RevisionRequest};
+use tokio::time::{Instant, timeout_at};
+
+use crate::result_cache::admission::{CachePolicy, combines_series};
+use crate::result_cache::entry::{Entry, Key, Usage, is_storable, series_bytes};
+use crate::result_cache::metrics::Metrics;
+use crate::result_cache::reads::Reads;
+
+/// One result takes at most one of this many parts of the cache.
+const ENTRY_SHARE_MAX: u64 = 8;
+/// Estimated size of an entry; sizes the hash table.
+const USUAL_ENTRY_BYTES: u64 = 64 << 10;
+/// Smaller results are copied on the calling thread, because handing them to the pool takes as long.
+const INLINE_BYTES_MAX: u64 = 128 << 10;
+/// Validation may take one of this many parts of a query's timeout.
+const VALIDATION_SHARE_MAX: u32 = 4;
+
+#[derive(Clone, Copy, Debug)]
+pub struct Options {
+    /// Memory of all results. 0 switches the cache off.
+    pub bytes_max: u64,
+    /// A query that decodes fewer samples is not cached.
+    pub samples_min: u64,
+}
+
+impl Default for Options {
+    fn default() -> Options {
+        Options { bytes_max: 256 << 20, samples_min: 20_000 }
+    }
+}
+
+/// The arguments of [`Evaluator::evaluate`].
+pub struct Query<'a> {
+    pub tenant: &'a TenantId,
+    pub expr: &'a Expr,
+    pub params: QueryParams,
+    pub timeout: Duration,
+}
+
+/// How many steps came from the cache, or why none did.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reuse {
+    /// The first steps of the query.
+    Steps(u64),
+    Bypassed,
+    Off,
+    NotStepLocal,
+    Small,
+    TooLarge,
+    Unvalidated,
+    NotStored,
+    Changed,
+    Annotated,
+    NearLimits,
+}
+
+impl Reuse {
+    pub fn steps(self) -> u64 {
+        if let Reuse::Steps(steps) = self { steps } else { 0 }
+    }
+
+    /// Why no step was reused.
+    pub fn reason(self) -> Option<&'static str> {
+        Some(match self {
+            Reuse::Steps(_) => return None,
+            Reuse::Bypassed => "the request bypasses the cache",
+            Reuse::Off => "the cache is switched off",
+            Reuse::NotStepLocal => "the steps of this expression depend on the whole range",
+            Reuse::Small => "the query is too small to be cached",
+            Reuse::TooLarge => "the result is too large to be cached",
+            Reuse::Unvalidated => "a source cannot say what has changed",
+            Reuse::NotStored => "the cache has no result of this query",
+            Reuse::Changed => "the cached result has too few of these steps, or their samples have changed",
+            Reuse::Annotated => "the warnings or infos depend on all steps",
+            Reuse::NearLimits => "the query is near its limits",
+        })
+    }
+}
+
+/// Results of range queries over one store.
+pub struct ResultCache {
+    options: Options,
+    /// Held for one look-up or insertion.
+    entries: Mutex<Cache<Key, SizedEntry, ByBytes>>,
+    /// The weight of `entries`, under whose lock it is set.
+    memory: Mutex<limits::Reservation>,
+    admission: CachePolicy,
+    metrics: Metrics,
+}
+
+struct SizedEntry {
+    entry: Arc<Entry>,
+    bytes: u64,
+}
+
+#[derive(Clone)]
+struct ByBytes;
+
+impl quick_cache::Weighter<Key, SizedEntry> for ByBytes {
+    fn weight(&self, key: &Key, weighed: &SizedEntry) -> u64 {
+        key.text.len() as u64 + weighed.bytes
+    }
+}
+
+type Outcome = Result<(QueryOutcome, Reuse), EvaluateError>;
+
+impl ResultCache {
+    pub fn new(options: Options, memory: &limits::Memory) -> ResultCache {
+        let expected = usize::try_from(options.bytes_max / USUAL_ENTRY_BYTES).unwrap_or(usize::MAX).clamp(16, 1 << 16);
+        let entries = Mutex::new(Cache::with_weighter(expected, options.bytes_max, ByBytes));
+        let memory = Mutex::new(memory.budget(limits::Purpose::CachedResults).reservation());
+        ResultCache { options, entries, memory, admission: CachePolicy::new(), metrics: Metrics::default() }
+    }
+
+    pub fn register(&self, registry: &mut Registry) {
+        self.metrics.register(registry);
+    }
+
+    /// Returns what [`Evaluator::evaluate`] would, but for statistics and timings, which are those of the evaluated
+    /// steps.
+    pub async fn evaluate(&self, evaluator: &Evaluator, query: Query<'_>) -> Outcome {
+        let Query { tenant, expr, params, timeout } = query;
+        let Some(key) = Key::of(tenant, &params).filter(|_| self.options.bytes_max > 0) else {
+            let reuse = if self.options.bytes_max > 0 { Reuse::Small } else { Reuse::Off };
+            return Ok((evaluator.evaluate(tenant, expr, params, timeout).await?, reuse));
+        };
+        // Cached steps count against them, too.
+        let params = evaluator.within_tenant_limits(tenant, params);
+        let unlogged = evaluator.without_query_log();
+        let deadline = Instant::now() + timeout;
+        let run = Run { cache: self, evaluator: unlogged, key, expr, params, deadline };
+        let mut reuse = Reuse::Bypassed;
+        let outcome = run.evaluate().await.map(|(evaluated, found)| {
+            reuse = found;
+            evaluated
+        });
+        evaluator.log_query(tenant, &run.params, &outcome);
+        self.metrics.count(reuse);
+        Ok((outcome?, reuse))
+    }
+
+    fn insert(&self, key: &Key, entry: Entry) {
+        let weighed = SizedEntry { bytes: entry.memory_bytes(), entry: Arc::new(entry) };
+        let mut entries = self.entries.lock();
+        let expected = entries.len() + usize::from(!entries.contains_key(key));
+        entries.insert(key.clone(), weighed);
+        self.metrics.evictions.inc_by(expected.saturating_sub(entries.len()) as u64);
+        self.memory.lock().force(entries.weight() as usize);
+        self.metrics.bytes.set(entries.weight().cast_signed());
+    }
+}
+
+/// One request.
+struct Run<'a> {
+    cache: &'a ResultCache,
+    evaluator: Evaluator,
+    key: Key,
+    expr: &'a Expr,
+    params: QueryParams,
+    deadline: Instant,
+}
+
+/// Interrupts planning and splicing when the request is dropped.
+struct CancelOnDrop<'a>(&'a Interrupt);
+
+impl Drop for CancelOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.cancel();
+    }
+}
+
+impl Run<'_> {
+    async fn evaluate(&self) -> Outcome {
+        let _cancel = CancelOnDrop(&self.params.interrupt);
+        let ResultCache { options, entries, admission, .. } = self.cache;
+        let at_first_sight = || (options.samples_min > 0 && !combines_series(self.expr)).then_some(Reuse::Small);
+        if let Some(reason) = admission.verdict(&self.key).unwrap_or_else(at_first_sight) {
+            return self.uncached(reason).await;
+        }
+        let Some(reads) = self.reads().await? else { return self.never_cached().await };
+        let entry = entries.lock().get(&self.key).map(|weighed| weighed.entry.clone());
+        let Some(revision) = self.revision(&reads, entry.as_deref()).await else {
+            return self.uncached(Reuse::Unvalidated).await;
+        };
+        let reason = match entry {
+            None => Reuse::NotStored,
+            Some(entry) => match self.continued(entry, &reads, &revision).await? {
+                Ok(done) => return Ok(done),
+                Err(reason) => reason,
+            },
+        };
+        let evaluated = match self.run(QueryParams { is_part: true, ..self.params.clone() }).await {
+            Err(EvaluateError::Query(QueryError::TypesVary)) => return self.never_cached().await,
+            outcome => outcome?,
+        };
+        if !self.judge(&evaluated) {
+            return Ok((evaluated, reason));
+        }
+        Ok((self.store(evaluated, &reads, revision, Usage::default()).await?, reason))
+    }
+
+    async fn uncached(&self, reason: Reuse) -> Outcome {
+        let evaluated = self.run(self.params.clone()).await?;
+        if reason != Reuse::NotStepLocal {
+            self.judge(&evaluated);
+        }
+        Ok((evaluated, reason))
+    }
+
+    async fn never_cached(&self) -> Outcome {
+        self.cache.admission.note(&self.key, Some(Reuse::NotStepLocal));
+        self.uncached(Reuse::NotStepLocal).await
+    }
+
+    async fn reads(&self) -> Result<Option<Reads>, EvaluateError> {
+        if engine::is_quick_to_plan(self.expr, &self.params) {
+            return Ok(Reads::of(self.expr, self.params.clone())?);
+        }
+        let expr = self.expr.clone();
+        let params = self.params.clone();
+        self.on_pool(move || Reads::of(&expr, params)).await
+    }
+
+    async fn revision(&self, reads: &Reads, entry: Option<&Entry>) -> Option<Revision> {
+        let request = RevisionRequest {
+            tenant: self.key.tenant.clone(),
+            range: reads.range,
+            selectors: reads.selectors.clone(),
+            since: entry.map(|entry| entry.revision.marks.clone()).unwrap_or_default(),
+        };
+        let timeout = self.remaining() / VALIDATION_SHARE_MAX;
+        tokio::time::timeout(timeout, self.evaluator.store().revision(&request)).await.ok()?
+    }
+
+    /// Evaluates the steps after those of the entry that are still right. The inner error says why the query has to
+    /// run in one piece.
+    async fn continued(
+        &self,
+        entry: Arc<Entry>,
+        reads: &Reads,
+        revision: &Revision,
+    ) -> Result<Result<(QueryOutcome, Reuse), Reuse>, EvaluateError> {
+        let reused = entry.reusable_steps(&self.params, reads, revision);
+        if reused == 0 {
+            return Ok(Err(Reuse::Changed));
+        }
+        let cached = DurationMs(reused * self.params.step.0);
+        let cut = self.params.start + cached;
+        let has_new_steps = cut <= self.params.end;
+        let later = if has_new_steps {
+            self.run(QueryParams { start: cut, is_part: true, cached, ..self.params.clone() }).await
+        } else {
+            Ok(self.without_steps(&entry))
+        };
+        let mut later = match later {
+            Ok(later) if entry.is_continued_by(&later) => later,
+            Ok(_) => return Ok(Err(Reuse::Annotated)),
+            // The whole query may have another error first.
+            Err(EvaluateError::Query(_) | EvaluateError::Select(_)) => return Ok(Err(Reuse::Changed)),
+            Err(error) => return Err(error),
+        };
+        let usage = entry.usage.plus(&later.result.stats);
+        let limits = self.params.limits;
+        let series_max = limits.series_max.min(self.evaluator.limits().series_max as u64);
+        if usage.held_samples > limits.samples_max || usage.series > series_max {
+            return Ok(Err(Reuse::NearLimits));
+        }
+        let whole = QueryParams { memory: later.memory.clone(), ..self.params.clone() };
+        let before = entry.usage;
+        let bytes = series_bytes(&entry.series) + series_bytes(matrix(&later));
+        let splice = move || {
+            later.result.value = Value::Matrix(engine::splice(&whole, &entry.series, cut, matrix(&later))?);
+            Ok(later)
+        };
+        let mut evaluated = if bytes <= INLINE_BYTES_MAX { splice()? } else { self.on_pool(splice).await? };
+        if has_new_steps && self.fits(&evaluated) {
+            evaluated = self.store(evaluated, reads, revision.clone(), before).await?;
+        }
+        Ok(Ok((evaluated, Reuse::Steps(reused.cast_unsigned()))))
+    }
+
+    /// Continues an entry that has all steps. No series is selected: a store with missing data has no revision.
+    fn without_steps(&self, entry: &Entry) -> QueryOutcome {
+        let annotations = entry.infos.clone();
+        QueryOutcome {
+            result: QueryResult {
+                value: Value::Matrix(Vec::new()),
+                annotations,
+                stats: QueryStats::default(),
+                steps: None,
+            },
+            timings: Timings::default(),
+            missing: Vec::new(),
+            missing_for_now: Vec::new(),
+            text: self.params.text.clone(),
+            memory: Reservation::new(&self.evaluator.memory_of(&self.key.tenant)),
+        }
+    }
+
+    /// Notes whether the query is worth caching next time. Returns whether this result of all steps can be stored.
+    fn judge(&self, evaluated: &QueryOutcome) -> bool {
+        if !evaluated.missing.is_empty() {
+            return false;
+        }
+        let verdict = if evaluated.result.stats.samples_decoded < self.cache.options.samples_min {
+            Some(Reuse::Small)
+        } else if !is_storable(evaluated) {
+            Some(Reuse::Annotated)
+        } else {
+            (!self.fits(evaluated)).then_some(Reuse::TooLarge)
+        };
+        self.cache.admission.note(&self.key, verdict);
+        verdict.is_none()
+    }
+
+    fn fits(&self, evaluated: &QueryOutcome) -> bool {
+        series_bytes(matrix(evaluated)) <= self.cache.options.bytes_max / ENTRY_SHARE_MAX
+    }
+
+    /// Stores a copy of the result. `before` is the usage of its reused steps.
+    async fn store(
+        &self,
+        evaluated: QueryOutcome,
+        reads: &Reads,
+        revision: Revision,
+        before: Usage,
+    ) -> Result<QueryOutcome, EvaluateError> {
+        let (series, evaluated) = if series_bytes(matrix(&evaluated)) <= INLINE_BYTES_MAX {
+            (matrix(&evaluated).to_vec(), evaluated)
+        } else {
+            self.on_pool(move || Ok((matrix(&evaluated).to_vec(), evaluated))).await?
+        };
+        let infos = evaluated.result.annotations.clone();
+        let usage = before.plus(&evaluated.result.stats);
+        let QueryParams { start, end, .. } = self.params;
+        self.cache.insert(&self.key, Entry { start, end, range: reads.range, revision, series, infos, usage });
+        Ok(evaluated)
+    }
+
+    /// Each evaluation gets an interrupt of its own, because the evaluator cancels it at the end.
+    async fn run(&self, params: QueryParams) -> Result<QueryOutcome, EvaluateError> {
+        let params = QueryParams { interrupt: Interrupt::default(), ..params };
+        self.evaluator.evaluate(&self.key.tenant, self.expr, params, self.remaining()).await
+    }
+
+    async fn on_pool<T: Send + 'static>(
+        &self,
+        f: impl FnOnce() -> Result<T, QueryError> + Send + 'static,
+    ) -> Result<T, EvaluateError> {
+        let done = timeout_at(self.deadline, self.evaluator.pool().run(f)).await;
+        Ok(done.map_err(|_| EvaluateError::TimedOut { stage: "query execution" })?.ok_or(EvaluateError::Panicked)??)
+    }
+
+    fn remaining(&self) -> Duration {
+        self.deadline.saturating_duration_since(Instant::now())
+    }
+}
+
+fn matrix(evaluated: &QueryOutcome) -> &[RangeSeries] {
+    match &evaluated.result.value {
+        Value::Matrix(series) => series,
+        Value::Vector { .. } | Value::Scalar { .. } | Value::String { .. } => {
+            unreachable!("the value of a range query is a matrix")
+        }
+    }
+}

@@ -1,0 +1,126 @@
+//! A stored result, and which of its steps a later query may reuse.
+
+use std::sync::Arc;
+
+use crate::QueryOutcome;
+use model::{DurationMs, TenantId, TimeRange, TimestampMs};
+use promql_engine::{self as engine, Annotations, QueryParams, QueryStats, RangeSeries, Severity};
+use storage::{Part, Revision};
+
+use crate::result_cache::reads::Reads;
+
+/// If any step is evaluated, so many are. With one step, the engine would order series as for an instant.
+const EVALUATED_STEPS_MIN: i64 = 2;
+/// An entry is used only if it saves one of this many steps. If the parts do not add up, their work is lost.
+const REUSED_SHARE_MIN: i64 = 4;
+/// Memory of an entry without its series, parts and infos.
+const ENTRY_BYTES: usize = 512;
+
+/// Queries with equal keys have equal values at their common steps.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Key {
+    pub(crate) tenant: TenantId,
+    /// The exact text, since annotations name positions in it.
+    pub(crate) text: Arc<str>,
+    pub(crate) step: DurationMs,
+    /// The start modulo the step.
+    phase_ms: i64,
+    /// Keeps a short view of a dashboard from replacing a long one.
+    pub(crate) steps_log2: u32,
+    lookback: DurationMs,
+    subquery_step: DurationMs,
+    options: engine::Options,
+}
+
+impl Key {
+    /// `None` for an instant query, and for one with too few steps to reuse any.
+    pub(crate) fn of(tenant: &TenantId, params: &QueryParams) -> Option<Key> {
+        (params.step > DurationMs::ZERO && step_count(params) > EVALUATED_STEPS_MIN).then(|| Key {
+            tenant: tenant.clone(),
+            text: params.text.clone(),
+            step: params.step,
+            phase_ms: params.start.0.rem_euclid(params.step.0),
+            steps_log2: step_count(params).ilog2(),
+            lookback: params.lookback,
+            subquery_step: params.subquery_step,
+            options: params.options,
+        })
+    }
+}
+
+fn step_count(params: &QueryParams) -> i64 {
+    (params.end.0.saturating_sub(params.start.0) / params.step.0).saturating_add(1)
+}
+
+/// A complete result without warnings.
+pub(crate) struct Entry {
+    pub(crate) start: TimestampMs,
+    pub(crate) end: TimestampMs,
+    /// The time of the samples that it depends on.
+    pub(crate) range: TimeRange,
+    /// Taken before any step was evaluated, or found to agree with that one.
+    pub(crate) revision: Revision,
+    pub(crate) series: Vec<RangeSeries>,
+    pub(crate) infos: Annotations,
+    pub(crate) usage: Usage,
+}
+
+/// What counts against the limits of a query, summed over all evaluations since the query last ran in one piece. So it
+/// is more than the whole query would need.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Usage {
+    pub(crate) held_samples: u64,
+    pub(crate) series: u64,
+}
+
+impl Usage {
+    pub(crate) fn plus(self, stats: &QueryStats) -> Usage {
+        Usage { held_samples: self.held_samples + stats.held_samples, series: self.series + stats.series }
+    }
+}
+
+impl Entry {
+    /// How many steps from the start of a query are still right. `revision` was requested with the marks of this entry.
+    pub(crate) fn reusable_steps(&self, params: &QueryParams, reads: &Reads, revision: &Revision) -> i64 {
+        let common = TimeRange::new(self.range.mint.max(reads.range.mint), self.range.maxt.min(reads.range.maxt));
+        let unchanged_before = revision.unchanged_before(&self.revision, common);
+        let until = self.end.min(unchanged_before - reads.look_ahead - DurationMs(1));
+        if params.start < self.start || until < params.start {
+            return 0;
+        }
+        let all = step_count(params);
+        let unchanged = (until - params.start).0 / params.step.0 + 1;
+        if unchanged >= all && self.has_infos_of(params) {
+            return all;
+        }
+        let reusable = unchanged.min(all - EVALUATED_STEPS_MIN);
+        if reusable * REUSED_SHARE_MIN >= all { reusable } else { 0 }
+    }
+
+    /// Whether a query within the steps of this entry has its infos. They may come from steps that the query lacks.
+    fn has_infos_of(&self, params: &QueryParams) -> bool {
+        let entry_steps = (self.end - self.start).0 / params.step.0 + 1;
+        self.infos.of(Severity::Info).is_empty() || step_count(params) == entry_steps
+    }
+
+    /// Whether `later` has the warnings and infos of a query that also has steps of this entry. Nothing says which
+    /// steps an info came from, so the later steps must cause each again.
+    pub(crate) fn is_continued_by(&self, later: &QueryOutcome) -> bool {
+        later.missing.is_empty() && is_storable(later) && later.result.annotations.includes(&self.infos)
+    }
+
+    pub(crate) fn memory_bytes(&self) -> u64 {
+        let infos: usize = self.infos.of(Severity::Info).iter().map(|info| 2 * info.text.len() + 128).sum();
+        (ENTRY_BYTES + infos + self.revision.parts.capacity() * size_of::<Part>()) as u64 + series_bytes(&self.series)
+    }
+}
+
+/// Whether the engine's annotations hold for any query with these steps. Warnings and counts depend on all steps.
+pub(crate) fn is_storable(evaluated: &QueryOutcome) -> bool {
+    let annotations = &evaluated.result.annotations;
+    annotations.of(Severity::Warning).is_empty() && !annotations.has_summary()
+}
+
+pub(crate) fn series_bytes(series: &[RangeSeries]) -> u64 {
+    series.iter().map(RangeSeries::memory_bytes).sum()
+}

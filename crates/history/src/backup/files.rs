@@ -1,0 +1,71 @@
+//! The files of a block on the local disk.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::Write;
+use std::ops::ControlFlow;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use block::{Block, BlockMeta, Directory, LocalBlock, LocalDirectory, ThanosFile, ThanosMeta};
+use transfer::Scratch;
+
+use crate::backup::Error;
+use crate::backup::error::Damage;
+
+/// Sizes in bytes, by the path within the block.
+pub(crate) type Files = BTreeMap<String, u64>;
+
+/// Writes one file of a block.
+pub(crate) struct FileWriter {
+    path: PathBuf,
+    file: File,
+}
+
+impl FileWriter {
+    /// `name` must be a [`bucket::is_block_file`].
+    pub(crate) fn create(block: &Path, name: &str) -> Result<FileWriter, Error> {
+        assert!(bucket::is_block_file(name), "{name} is no file of a block");
+        let path = block.join(name);
+        let created = fs::create_dir_all(block.join("chunks")).and_then(|()| File::create(&path));
+        Ok(FileWriter { file: created.map_err(transfer::Error::file("create", &path))?, path })
+    }
+
+    pub(crate) fn write(&mut self, piece: &[u8]) -> Result<(), Error> {
+        Ok(self.file.write_all(piece).map_err(transfer::Error::file("write", &self.path))?)
+    }
+
+    /// Makes the file and its name durable.
+    pub(crate) fn finish(self) -> Result<(), Error> {
+        let folder = self.path.parent().expect("it lies in a block");
+        let synced = self.file.sync_all().and_then(|()| LocalDirectory.sync_dir(folder));
+        Ok(synced.map_err(transfer::Error::file("write", &self.path))?)
+    }
+}
+
+pub(crate) fn scratch_in(parent: &Path) -> Result<Scratch, Error> {
+    let created = fs::create_dir_all(parent).and_then(|()| Scratch::new(parent));
+    Ok(created.map_err(transfer::Error::file("create a folder in", parent))?)
+}
+
+/// Reads every series and sample of the block in `folder`, and compares their checksums.
+pub(crate) fn check(folder: &Path, meta: &BlockMeta, files: &Files) -> Result<(), Damage> {
+    for (name, bytes) in files {
+        if fs::metadata(folder.join(name)).ok().map(|file| file.len()) != Some(*bytes) {
+            return Err(Damage::File(name.clone()));
+        }
+    }
+    if meta.stats.num_tombstones > 0 && !files.contains_key("tombstones") {
+        return Err(Damage::File("tombstones".to_owned()));
+    }
+    let source = Arc::new(LocalBlock::new(folder));
+    let found = Block::read_meta(&*source)?;
+    if (found.ulid, found.range(), &found.stats, found.version) != (meta.ulid, meta.range(), &meta.stats, meta.version)
+    {
+        return Err(Damage::Meta);
+    }
+    let files = files.iter().map(|(name, bytes)| ThanosFile { rel_path: name.clone(), size_bytes: *bytes }).collect();
+    let sized = BlockMeta { thanos: Some(ThanosMeta { files, ..ThanosMeta::default() }), ..meta.clone() };
+    Block::verify(source, Arc::new(sized), u64::MAX, &|| ControlFlow::Continue(()))?;
+    Ok(())
+}

@@ -1,0 +1,148 @@
+//! The requests of backups and restores, and the tenants that they are for.
+
+use std::path::Path;
+
+use bucket::{StoredRuleGroup, TenantContents};
+use httpclient::header::CONTENT_TYPE;
+use httpclient::{HeaderMap, HeaderName, HeaderValue, Method};
+use model::TenantId;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use transfer::{Connection, Progress, Response};
+use ulid::Ulid;
+
+use crate::backup::Error;
+use crate::backup::files::{FileWriter, Files};
+
+/// Enough for the `meta.json` of 100,000 blocks.
+const ANSWER_BYTES_MAX: usize = 256 << 20;
+
+/// `narthex all` or a cluster.
+pub struct Server {
+    /// For remote read and rule groups.
+    pub(crate) queries: Connection,
+    /// For blocks.
+    pub(crate) blocks: Connection,
+    has_tenants: bool,
+    /// What requests call the tenant that is stored as `anonymous`.
+    default: String,
+    pub(crate) tenants: Vec<TenantId>,
+    /// Whether no flag and no token has selected them.
+    pub(crate) is_whole: bool,
+}
+
+#[derive(Deserialize)]
+struct Answer<T> {
+    data: T,
+}
+
+#[derive(Deserialize)]
+struct TenantList {
+    enabled: bool,
+    operator: bool,
+    default: String,
+    tenants: Vec<ListedTenant>,
+}
+
+#[derive(Deserialize)]
+struct ListedTenant {
+    name: String,
+}
+
+impl Server {
+    /// Asks for the tenants that the credentials may use. `only` selects one of them. In a cluster, `queries` leads to
+    /// a querier and `blocks` to a compactor.
+    pub fn connect(queries: Connection, blocks: Connection, only: Option<&TenantId>) -> Result<Server, Error> {
+        let list: TenantList = parse(queries.get("/api/v1/status/tenants")?)?;
+        let names = list.tenants.iter().map(|tenant| tenant.name.as_str());
+        let selected = names.filter(|name| only.is_none_or(|only| only.as_str() == *name));
+        let stored = |name: &str| TenantId::new(if name == list.default { TenantId::ANONYMOUS } else { name });
+        let tenants: Vec<TenantId> = selected.filter_map(stored).collect();
+        if tenants.is_empty() {
+            return Err(only.cloned().map_or(Error::NoTenants, Error::UnknownTenant));
+        }
+        // Only operators may ask.
+        if queries.name() != blocks.name()
+            && let (Ok(first), Ok(second)) = (cluster_id(&queries), cluster_id(&blocks))
+            && first != second
+        {
+            return Err(Error::TwoClusters);
+        }
+        let is_whole = list.operator && only.is_none();
+        Ok(Server { queries, blocks, has_tenants: list.enabled, default: list.default, tenants, is_whole })
+    }
+
+    /// The stored names of those that the credentials and flags select.
+    pub fn tenants(&self) -> &[TenantId] {
+        &self.tenants
+    }
+
+    /// Makes all later requests those of one of [`Server::tenants`].
+    pub(crate) fn select(&mut self, tenant: &TenantId) {
+        assert!(self.tenants.contains(tenant), "a server without tenants would ignore the name {tenant}");
+        let name = if tenant.is_anonymous() { self.default.as_str() } else { tenant.as_str() };
+        if let (true, Ok(value)) = (self.has_tenants, HeaderValue::try_from(name)) {
+            for connection in [&mut self.queries, &mut self.blocks] {
+                connection.set_header(HeaderName::from_static("x-scope-orgid"), value.clone());
+            }
+        }
+    }
+
+    pub(crate) fn contents(&self) -> Result<TenantContents, Error> {
+        match self.get("/api/v1/backup") {
+            Err(error @ transfer::Error::Refused { status: 404, .. }) => Err(Error::NoRoute(error)),
+            answered => parse(answered?),
+        }
+    }
+
+    pub(crate) fn files(&self, block: Ulid) -> Result<Files, Error> {
+        let mut files: Files = parse(self.get(&format!("/api/v1/backup/blocks/{block}"))?)?;
+        files.retain(|name, _| bucket::is_block_file(name));
+        Ok(files)
+    }
+
+    /// Copies one of [`Server::files`] into `folder`. `on_piece` gets the bytes of each piece.
+    pub(crate) fn download(
+        &self,
+        block: Ulid,
+        name: &str,
+        folder: &Path,
+        mut on_piece: impl FnMut(u64),
+    ) -> Result<(), Error> {
+        let mut response = self.get(&format!("/api/v1/backup/blocks/{block}/{name}"))?;
+        let mut file = FileWriter::create(folder, name)?;
+        while let Some(piece) = response.chunk()? {
+            file.write(&piece)?;
+            on_piece(piece.len() as u64);
+        }
+        file.finish()
+    }
+
+    pub(crate) fn set_rule_group(&self, group: &StoredRuleGroup) -> Result<(), Error> {
+        let StoredRuleGroup { namespace, name, definition, .. } = group.clone();
+        // A plus sign is a space only in forms.
+        let escaped = form_urlencoded::byte_serialize(namespace.as_bytes()).collect::<String>().replace('+', "%20");
+        let headers = HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("application/yaml"))]);
+        let sent = self.queries.send(Method::POST, &format!("/config/v1/rules/{escaped}"), headers, definition.into());
+        sent.map(drop).map_err(|source| Error::RuleGroup { namespace, name, source: Box::new(source) })
+    }
+
+    fn get(&self, path: &str) -> Result<Response<'_>, transfer::Error> {
+        transfer::with_retries(&Progress::new("", 0, ""), || match self.blocks.get(path) {
+            // Unlike in an upload, this does not pass.
+            Err(error @ transfer::Error::Refused { status: 404, .. }) => Ok(Err(error)),
+            answered => answered.map(Ok),
+        })?
+    }
+}
+
+fn cluster_id(connection: &Connection) -> Result<serde_json::Value, Error> {
+    let status: serde_json::Value = parse(connection.get("/api/v1/status/cluster")?)?;
+    Ok(status["cluster"].clone())
+}
+
+fn parse<T: DeserializeOwned>(response: Response<'_>) -> Result<T, Error> {
+    let url = response.url().to_owned();
+    let answer = serde_json::from_slice::<Answer<T>>(&response.read(ANSWER_BYTES_MAX)?);
+    answer.map(|answer| answer.data).map_err(|source| Error::Answer { url, source })
+}

@@ -1,0 +1,192 @@
+//! A backup in a folder or a bucket.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use block::BlockMeta;
+use bucket::{BackupFile, Bucket};
+use futures::TryStreamExt;
+use model::TenantId;
+use serde::Deserialize;
+use tokio::runtime::Runtime;
+use transfer::Scratch;
+use ulid::Ulid;
+
+use crate::backup::Error;
+use crate::backup::files::{self, FileWriter};
+use crate::backup::manifest::{Manifest, VERSION};
+
+/// In the folder of a tenant: blocks that are being copied.
+const SCRATCH: &str = "scratch";
+/// Folders at the top of a destination that are tested for being blocks.
+const PROBES_MAX: usize = 10;
+
+pub struct Backup {
+    place: PathBuf,
+    bucket: Bucket,
+    runtime: Runtime,
+}
+
+/// The part of one tenant.
+pub(crate) struct TenantBackup<'a> {
+    bucket: Bucket,
+    runtime: &'a Runtime,
+}
+
+/// A checked block of the backup on the local disk.
+pub(crate) struct FetchedBlock {
+    pub(crate) folder: PathBuf,
+    _download: Option<Scratch>,
+}
+
+impl Backup {
+    /// `place` is a folder, which is created, or a file that describes a bucket. `variable` reads the environment.
+    pub fn create(place: &Path, variable: &dyn Fn(&str) -> Option<String>) -> Result<Backup, Error> {
+        refuse_url(place)?;
+        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
+        let runtime = runtime.map_err(Error::Runtime)?;
+        let is_yaml = place.extension().is_some_and(|extension| extension == "yml" || extension == "yaml");
+        let bucket = {
+            let _within = runtime.enter();
+            if place.is_file() || is_yaml { Bucket::from_file(place, variable)? } else { Bucket::local(place)? }
+        };
+        // It may be the bucket of a server. A tenant may have a name like a block.
+        for name in runtime.block_on(bucket.names())?.into_iter().take(PROBES_MAX) {
+            if runtime.block_on(bucket.has(name))? {
+                return Err(Error::ForeignBlocks);
+            }
+        }
+        let backup = Backup { place: place.to_owned(), bucket, runtime };
+        // A server has this folder before its first block. That of a tenant with this name has a manifest.
+        let tenants = backup.runtime.block_on(backup.bucket.backup_tenants())?;
+        if let Some(closed) = tenants.iter().find(|name| name.as_str() == "closed")
+            && matches!(backup.of(closed)?.manifest(), Ok(None))
+        {
+            return Err(Error::ForeignBlocks);
+        }
+        Ok(backup)
+    }
+
+    /// Like [`Backup::create`], for a backup that exists.
+    pub fn open(place: &Path, variable: &dyn Fn(&str) -> Option<String>) -> Result<Backup, Error> {
+        refuse_url(place)?;
+        let no_backup = || Error::NoBackup(place.to_owned());
+        match place.exists().then(|| Backup::create(place, variable)) {
+            None | Some(Err(Error::ForeignBlocks)) => Err(no_backup()),
+            Some(opened) => opened,
+        }
+    }
+
+    /// The tenants whose folders have a manifest or blocks. At least one.
+    pub(crate) fn tenants(&self) -> Result<Vec<TenantId>, Error> {
+        let mut tenants = Vec::new();
+        for tenant in self.runtime.block_on(self.bucket.backup_tenants())? {
+            let own = self.of(&tenant)?;
+            if !matches!(own.manifest(), Ok(None)) || !own.names()?.is_empty() {
+                tenants.push(tenant);
+            }
+        }
+        if tenants.is_empty() { Err(Error::NoBackup(self.place.clone())) } else { Ok(tenants) }
+    }
+
+    pub(crate) fn of(&self, tenant: &TenantId) -> Result<TenantBackup<'_>, Error> {
+        let _within = self.runtime.enter();
+        Ok(TenantBackup { bucket: self.bucket.backup_of(tenant)?, runtime: &self.runtime })
+    }
+
+    /// The part of a tenant, with the manifest of its last complete run.
+    pub(crate) fn complete(&self, tenant: &TenantId) -> Result<(TenantBackup<'_>, Manifest), Error> {
+        let own = self.of(tenant)?;
+        let manifest = own.manifest()?.filter(|manifest| manifest.time.is_some());
+        Ok((own, manifest.ok_or_else(|| Error::NotSaved(tenant.clone()))?))
+    }
+}
+
+/// `s3://bucket` would be a local folder.
+fn refuse_url(place: &Path) -> Result<(), Error> {
+    if place.to_string_lossy().contains("://") { Err(Error::Url) } else { Ok(()) }
+}
+
+impl TenantBackup<'_> {
+    pub(crate) fn manifest(&self) -> Result<Option<Manifest>, Error> {
+        #[derive(Deserialize)]
+        struct Versioned {
+            version: u32,
+        }
+        match self.runtime.block_on(self.bucket.backup_file(BackupFile::Manifest))? {
+            None => Ok(None),
+            Some(Versioned { version: VERSION }) => {
+                Ok(self.runtime.block_on(self.bucket.backup_file(BackupFile::Manifest))?)
+            }
+            Some(Versioned { version }) => Err(Error::Version(version)),
+        }
+    }
+
+    pub(crate) fn set_manifest(&self, manifest: &Manifest) -> Result<(), Error> {
+        Ok(self.runtime.block_on(self.bucket.set_backup_file(BackupFile::Manifest, manifest))?)
+    }
+
+    /// Returns the name of the new run. An earlier one that is still running fails before it changes the manifest.
+    pub(crate) fn begin_run(&self) -> Result<String, Error> {
+        let run = Ulid::new().to_string();
+        self.runtime.block_on(self.bucket.set_backup_file(BackupFile::Run, &run))?;
+        Ok(run)
+    }
+
+    pub(crate) fn check_run(&self, run: &str) -> Result<(), Error> {
+        let last: Option<String> = self.runtime.block_on(self.bucket.backup_file(BackupFile::Run))?;
+        if last.as_deref() == Some(run) { Ok(()) } else { Err(Error::OtherRun) }
+    }
+
+    /// Of all blocks, also incomplete ones.
+    pub(crate) fn names(&self) -> Result<BTreeSet<Ulid>, Error> {
+        Ok(self.runtime.block_on(self.bucket.names())?)
+    }
+
+    pub(crate) fn is_complete(&self, block: Ulid) -> Result<bool, Error> {
+        Ok(self.runtime.block_on(self.bucket.has(block))?)
+    }
+
+    /// A folder for blocks on their way into the backup. On its disk if possible, so that they are only moved.
+    pub(crate) fn scratch(&self) -> Result<Scratch, Error> {
+        files::scratch_in(&self.bucket.folder().map_or_else(std::env::temp_dir, |folder| folder.join(SCRATCH)))
+    }
+
+    /// The block counts as complete only when all of its files are durable.
+    pub(crate) fn add(&self, folder: &Path, block: Ulid) -> Result<(), Error> {
+        Ok(self.runtime.block_on(self.bucket.adopt(folder, block))?)
+    }
+
+    pub(crate) fn remove(&self, block: Ulid) -> Result<(), Error> {
+        Ok(self.runtime.block_on(self.bucket.delete(block))?)
+    }
+
+    /// Downloads a block unless the backup is a folder, and reads all of it.
+    pub(crate) fn fetch(&self, meta: &BlockMeta) -> Result<FetchedBlock, Error> {
+        let block = meta.ulid;
+        let files = self.runtime.block_on(self.bucket.block_files(block))?;
+        let fetched = match self.bucket.folder() {
+            Some(folder) => FetchedBlock { folder: folder.join(block.to_string()), _download: None },
+            None => {
+                let scratch = files::scratch_in(&std::env::temp_dir())?;
+                for name in files.keys() {
+                    self.runtime.block_on(self.download(block, name, scratch.path()))?;
+                }
+                FetchedBlock { folder: scratch.path().to_owned(), _download: Some(scratch) }
+            }
+        };
+        files::check(&fetched.folder, meta, &files)
+            .map_err(|source| Error::Damaged { block, source: Box::new(source) })?;
+        Ok(fetched)
+    }
+
+    async fn download(&self, block: Ulid, name: &str, folder: &Path) -> Result<(), Error> {
+        // The check reports a file that is missing.
+        let Some((_, mut pieces)) = self.bucket.block_file(block, name).await? else { return Ok(()) };
+        let mut file = FileWriter::create(folder, name)?;
+        while let Some(piece) = pieces.try_next().await? {
+            file.write(&piece)?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,58 @@
+//! What all components of a process share: metrics, memory, health, clock and timers, and the compute pool.
+//!
+//! It knows no HTTP and no configuration file, so that components without a listener do not depend on `server`.
+
+pub mod clock;
+mod line_log;
+mod metrics;
+mod pool;
+mod timers;
+
+use std::sync::Arc;
+
+use tokio::sync::watch;
+
+pub use clock::Clock;
+pub use line_log::LineLog;
+pub use metrics::{Metrics, ProcessStats, Summary, SummaryFamily};
+pub use pool::{ComputePool, Priority, STACK_BYTES};
+pub use timers::Timers;
+
+/// Clones share everything. The default has no limit of memory.
+#[derive(Clone)]
+pub struct Process {
+    pub metrics: Metrics,
+    /// The budgets, from which every component takes its own.
+    pub memory: limits::Memory,
+    /// The problems that the status shows.
+    pub health: health::Registry,
+    /// The wall clock.
+    pub clock: Clock,
+    pub timers: Timers,
+}
+
+impl Process {
+    /// A process whose metrics show the budgets of `memory`.
+    pub fn new(memory: limits::Memory) -> Process {
+        let process = Process { memory: memory.clone(), ..Process::default() };
+        process.metrics.register(|registry| registry.register_collector(Box::new(metrics::BudgetMetrics(memory))));
+        process
+    }
+}
+
+impl Default for Process {
+    fn default() -> Process {
+        Process {
+            metrics: Metrics::default(),
+            memory: limits::Memory::default(),
+            health: health::Registry::default(),
+            clock: Arc::new(clock::now),
+            timers: Timers::default(),
+        }
+    }
+}
+
+/// Resolves when `stop` is true or its sender is dropped.
+pub async fn stopped(stop: &mut watch::Receiver<bool>) {
+    drop(stop.wait_for(|s| *s).await);
+}

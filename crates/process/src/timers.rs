@@ -1,0 +1,16 @@
+//! The intervals that tests of whole processes wait for.
+
+use std::time::Duration;
+
+/// Tests shorten these. No guarantee may depend on their length.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Timers {
+    /// Between two rounds in which an ingester closes ranges.
+    pub upkeep: Duration,
+}
+
+impl Default for Timers {
+    fn default() -> Timers {
+        Timers { upkeep: Duration::from_secs(30) }
+    }
+}

@@ -1,0 +1,9 @@
+//! Alerts and the status of rule groups, for the crates that pass them on without evaluating rules.
+
+mod alert;
+mod group;
+mod time;
+
+pub use alert::{Alert, AlertState, Delays, Notification};
+pub use group::{AlertingStatus, GroupStatus, Health, RuleStatus, Timing};
+pub use time::{TimeNs, nanos};
