@@ -4,6 +4,7 @@
 //! replica that takes over may be behind: with a lower value, or with one from before a reset that is counted already.
 
 use std::borrow::Cow;
+use std::collections::VecDeque;
 
 use model::{CounterResetHint, DurationMs, FloatHistogram, SampleValue};
 use storage::SelectError;
@@ -112,6 +113,8 @@ struct Counter<'a> {
     offset: Option<SampleValue>,
     /// The last one that may have been a reset.
     fall: Option<Fall>,
+    /// Times and levels before this sample, back to that fall or by the greatest lag.
+    recent: VecDeque<(i64, f64)>,
 }
 
 impl<'a> Counter<'a> {
@@ -123,6 +126,7 @@ impl<'a> Counter<'a> {
             value: Cow::Borrowed(history.value(index)),
             offset: None,
             fall: None,
+            recent: VecDeque::new(),
         }
     }
 
@@ -130,6 +134,10 @@ impl<'a> Counter<'a> {
     fn advance(&mut self, history: &History<'a>, index: usize) -> Option<SampleValue> {
         let at = history.replica.time(index);
         let value = history.value(index);
+        if self.recent.back().is_none_or(|(last, _)| *last < self.at) {
+            self.recent.push_back((self.at, level(&self.value)));
+        }
+        while self.recent.pop_front_if(|(since, _)| at.saturating_sub(*since) > LAG_MAX.0).is_some() {}
         if history.number == self.replica {
             if falls_after(value, &self.value) {
                 self.note_fall(at, None);
@@ -137,7 +145,8 @@ impl<'a> Counter<'a> {
         } else if !self.switch(history, index) {
             return Some(self.shown().unwrap_or_else(|| without_hint(&self.value)));
         }
-        *self = Counter { offset: self.offset.take(), fall: self.fall, ..Counter::new(history, index) };
+        let recent = std::mem::take(&mut self.recent);
+        *self = Counter { offset: self.offset.take(), fall: self.fall, recent, ..Counter::new(history, index) };
         self.shown()
     }
 
@@ -167,7 +176,7 @@ impl<'a> Counter<'a> {
         let is_new = |fall: &Fall| self.fall.is_none_or(|known| fall.before.saturating_sub(known.at) > LAG_MAX.0);
         if history.fall_between(self.at, at).is_some_and(is_new) {
             self.note_fall(at, None);
-        } else if history.catches_up(at, &self.value) {
+        } else if history.catches_up(at, &self.value) || self.has_just_passed(value) {
             return false;
         } else {
             let offset = combine(self.shown().as_ref().unwrap_or(&self.value), value, Sign::Minus);
@@ -176,8 +185,18 @@ impl<'a> Counter<'a> {
         true
     }
 
+    /// Whether the counter had this value within the greatest lag. That shows a replica to lag even if it goes down, or
+    /// its target restarts, before it can catch up.
+    fn has_just_passed(&self, value: &SampleValue) -> bool {
+        self.recent.front().is_some_and(|(_, lowest)| (*lowest..level(&self.value)).contains(&level(value)))
+    }
+
     fn note_fall(&mut self, at: i64, offset: Option<SampleValue>) {
         self.fall = Some(Fall { before: self.at, at, from: level(&self.value) });
+        self.recent.clear();
+        if offset.is_none() {
+            self.recent.push_back((at, 0.0));
+        }
         self.offset = offset;
     }
 

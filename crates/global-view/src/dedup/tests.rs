@@ -157,6 +157,13 @@ fn a_fall_at_a_switch_counts_only_if_the_next_replica_has_fallen_too() {
 }
 
 #[test]
+fn a_lagging_replica_that_ends_before_it_catches_up_shifts_nothing() {
+    let first = "0=100 10=110 20=120 30=130";
+    check_counter(&[first, "40=115 50=125", "60=135 70=145"], &format!("{first} 40=130 50=130 60=135 70=145"));
+    check_counter(&[first, "40=115 50=125 60=5 70=15"], &format!("{first} 40=130 50=130 60=5 70=15"));
+}
+
+#[test]
 fn a_reset_counts_once_however_far_a_replica_is_behind() {
     let first = "0=100 10=110 20=120 30=9";
     check_counter(&[first, "26=116 36=126 46=5 56=15"], &format!("{first} 36=9 46=9 56=15"));
