@@ -1,6 +1,6 @@
 //! The targets of one job and their loops.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -168,7 +168,10 @@ impl Pool {
         let mut held = std::mem::take(&mut self.loops);
         let mut handed_over = std::mem::take(&mut self.handed_over);
         self.remote.clear();
-        for target in self.find(&share) {
+        let targets = self.find(&share);
+        // A loop may scrape as soon as it is started.
+        let forced_error = self.check_target_limit(&targets);
+        for target in targets {
             let hash = target.hash;
             if self.loops.contains_key(&hash) {
                 continue;
@@ -185,11 +188,12 @@ impl Pool {
             }
             match running {
                 Some(running) if existing == ExistingLoops::Keep => {
+                    forced_error.clone_into(&mut running.scrape_loop.forced_error.lock());
                     self.loops.insert(hash, RunningTarget { discovered: target.discovered, ..running });
                 }
                 running => {
                     let predecessor = running.or_else(|| handed_over.remove(&hash)).map(|r| self.predecessor(r));
-                    self.start(&tenant, target, predecessor);
+                    self.start(&tenant, target, predecessor, forced_error.clone());
                 }
             }
         }
@@ -197,6 +201,16 @@ impl Pool {
         // The scraper that has the target now will end its series.
         handed_over.into_values().for_each(Pool::end_handed_over);
         self.after_change();
+    }
+
+    /// The error of every target if the job has too many, including those of other scrapers.
+    fn check_target_limit(&self, targets: &[Target]) -> Option<Arc<str>> {
+        let count = targets.iter().map(|target| target.hash).collect::<HashSet<_>>().len();
+        let limit = self.settings.config.limits.targets;
+        (limit > 0 && count as u64 > limit).then(|| {
+            self.shared.metrics.over_target_limit.inc();
+            format!("target_limit exceeded (number of targets: {count}, limit: {limit})").into()
+        })
     }
 
     /// Hands a target over to another scraper. That scraper may not know the new map yet, so the loop continues for a
@@ -285,7 +299,13 @@ impl Pool {
         targets
     }
 
-    fn start(&mut self, tenant: &TenantId, target: Target, predecessor: Option<Predecessor>) {
+    fn start(
+        &mut self,
+        tenant: &TenantId,
+        target: Target,
+        predecessor: Option<Predecessor>,
+        forced_error: Option<Arc<str>>,
+    ) {
         let rules = SampleRules { job: self.settings.clone(), target_labels: target.labels.clone() };
         let memory = match &predecessor {
             Some(Predecessor { running, continues_series: true, .. }) => running.scrape_loop.memory.clone(),
@@ -303,7 +323,7 @@ impl Pool {
             rules,
             memory,
             status: Mutex::new(status.unwrap_or_default()),
-            forced_error: Mutex::new(None),
+            forced_error: Mutex::new(forced_error),
             last_write: Mutex::new(None),
             metadata_entries: GaugePart::new(self.shared.metrics.metadata_entries.get_or_create(&label).clone()),
             number: self.shared.loops.next_number(),
@@ -346,16 +366,6 @@ impl Pool {
         let labels = DiscoveryLabels { config: label.scrape_job, name: "scrape" };
         metrics.discovered_targets.get_or_create(&labels).set(i64::try_from(found).unwrap_or(i64::MAX));
         self.shared.remote_targets.set(&job.job_name, self.tenant.clone(), self.remote.values().copied().collect());
-        // The limit applies to the job, including targets of other scrapers.
-        let count = count + self.remote.len();
-        let limit = job.limits.targets;
-        let forced: Option<Arc<str>> = (limit > 0 && count as u64 > limit).then(|| {
-            self.shared.metrics.over_target_limit.inc();
-            format!("target_limit exceeded (number of targets: {count}, limit: {limit})").into()
-        });
-        for running in self.loops.values() {
-            forced.clone_into(&mut running.scrape_loop.forced_error.lock());
-        }
     }
 
     pub(crate) fn snapshot(&self) -> PoolSnapshot {

@@ -176,6 +176,19 @@ async fn a_failed_scrape_leaves_no_series_and_a_line_in_the_failure_log() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_target_beyond_the_limit_is_scraped_while_the_others_start() {
+    let server = TestServer::start(|_| Reply::text("a 1\n")).await;
+    let copies: Vec<String> = (0..300).map(|n| format!("copy-{n}:80")).collect();
+    let relabel = "{source_labels: [__address__], target_label: instance}";
+    let redirect = format!("{{target_label: __address__, replacement: '{}'}}", server.address);
+    let settings = format!("    target_limit: 1\n    relabel_configs: [{relabel}, {redirect}]\n");
+    let fixture = ScraperFixture::start(&job(&settings, &Vec::from_iter(copies.iter().map(String::as_str)))).await;
+    until("all down", || fixture.replica.values(&[("__name__", "up")]).len() >= copies.len()).await;
+    fixture.scraper.stop().await;
+    assert_eq!(server.hits(), 0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn too_many_targets_fail_all_of_them() {
     let one = TestServer::start(|_| Reply::text("a 1\n")).await;
     let two = TestServer::start(|_| Reply::text("a 1\n")).await;
