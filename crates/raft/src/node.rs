@@ -241,13 +241,17 @@ impl Node {
             });
             let raft = match raft.await.map_err(|e| start(e.into()))? {
                 Ok(raft) => raft,
-                Err(Fatal::StorageError(e)) => {
-                    return Err(match store.db().await.ok().and_then(|db| machine::newer_record(&db)) {
-                        Some(source) => OpenError::Newer { dir: options.dir, source },
-                        None => OpenError::Damaged { dir: options.dir, source: e.into() },
+                Err(fatal) => {
+                    let newer = store.db().await.ok().and_then(|db| machine::newer_record(&db));
+                    store.stop_waiting();
+                    drop(store);
+                    close(runtime, flush_thread).await;
+                    return Err(match (fatal, newer) {
+                        (Fatal::StorageError(_), Some(source)) => OpenError::Newer { dir: options.dir, source },
+                        (Fatal::StorageError(e), None) => OpenError::Damaged { dir: options.dir, source: e.into() },
+                        (other, _) => start(other.into()),
                     });
                 }
-                Err(other) => return Err(start(other.into())),
             };
             tracing::debug!(dir = %options.dir.display(), voter = %id, "raft node opened");
             let running = Mutex::new(Some(NodeResources { runtime, store, flush_thread }));
@@ -449,22 +453,7 @@ impl Node {
             if let Err(error) = self.threads.spawn(async move { raft.shutdown().await }).await {
                 tracing::warn!(%error, "raft node did not stop cleanly");
             }
-            // A thread of one runtime must not wait for another runtime to stop.
-            let (done, stopped) = oneshot::channel();
-            let stop = move || {
-                runtime.stop(STOP_TIMEOUT);
-                // The flush thread ends with the last task that can write. It closes the database.
-                let ended = flush_thread.join().is_ok();
-                // The caller may have stopped waiting.
-                done.send(ended).ok();
-            };
-            if let Err(error) = std::thread::Builder::new().name("raft-stop".into()).spawn(stop) {
-                tracing::warn!(%error, "raft node stops in the background");
-                return;
-            }
-            if !stopped.await.unwrap_or(false) {
-                tracing::error!("raft flush thread panicked");
-            }
+            close(runtime, flush_thread).await;
         })
     }
 
@@ -530,6 +519,26 @@ fn config() -> openraft::Config {
         enable_pre_vote: Some(true),
         quorum_loss_probe_interval: Some(SILENCE_MS),
         ..openraft::Config::default()
+    }
+}
+
+/// Returns when the database is closed. A process that exits while RocksDB closes it aborts.
+async fn close(runtime: OwnRuntime, flush_thread: JoinHandle<()>) {
+    // A thread of one runtime must not wait for another runtime to stop.
+    let (done, stopped) = oneshot::channel();
+    let stop = move || {
+        runtime.stop(STOP_TIMEOUT);
+        // The flush thread ends with the last task that can write. It closes the database.
+        let ended = flush_thread.join().is_ok();
+        // The caller may have stopped waiting.
+        done.send(ended).ok();
+    };
+    if let Err(error) = std::thread::Builder::new().name("raft-stop".into()).spawn(stop) {
+        tracing::warn!(%error, "raft node stops in the background");
+        return;
+    }
+    if !stopped.await.unwrap_or(false) {
+        tracing::error!("raft flush thread panicked");
     }
 }
 

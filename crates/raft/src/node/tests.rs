@@ -241,6 +241,7 @@ async fn unreadable_records_are_damage_and_not_a_panic() {
         drop(db);
         let error = Node::open(options(&dir, "one"), Arc::new(NoPeers)).await.err().unwrap();
         assert!(matches!(error, OpenError::Damaged { .. }), "{key}: {error:?}");
+        assert!(Db::open(&dir.path().join("raft"), VoterId(1)).is_ok(), "{key}: the database is still open");
     }
 }
 
