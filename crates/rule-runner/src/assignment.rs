@@ -130,6 +130,7 @@ impl ClusterGroups {
             }
             tokio::select! {
                 // Cancel-safe because all branches only wait.
+                biased;
                 _ = stopped.wait_for(|stopped| *stopped) => {}
                 Ok(()) = definitions.changed() => {}
                 Ok(()) = rule_groups.changed() => {}

@@ -51,6 +51,8 @@ pub struct Settings {
     /// Maximum number of rules that are evaluated at the same time, in addition to one rule of each group. With 0, the
     /// rules of a group are evaluated one after the other.
     pub concurrent_rules_max: usize,
+    /// Expands templates without queries on the task of the group. Threads would keep a simulation from repeating.
+    pub expands_inline: bool,
 }
 
 impl Default for Settings {
@@ -62,6 +64,7 @@ impl Default for Settings {
             for_grace_period: DurationMs::mins(10),
             parse: ParseOptions::STABLE,
             concurrent_rules_max: 0,
+            expands_inline: false,
         }
     }
 }

@@ -8,6 +8,7 @@ mod outages;
 mod pace;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -73,7 +74,11 @@ enum StorageState {
 /// What all rulers share: time, series, Alertmanager and the control plane.
 struct SimulatedCluster {
     began: Instant,
+    seed: u64,
+    /// Draws faults.
     random: Mutex<Random>,
+    /// When each call to the storage was answered, and for which ruler.
+    calls: Mutex<BTreeSet<(TimeNs, String)>>,
     simulation: Mutex<Simulation>,
     written: Mutex<BTreeSet<String>>,
     sent: Mutex<BTreeSet<String>>,
@@ -104,6 +109,8 @@ impl SimulatedCluster {
         let simulation = Simulation::new(SimulationSettings::default(), series, START).unwrap();
         let simulated = SimulatedCluster {
             began: Instant::now(),
+            seed,
+            calls: Mutex::default(),
             random: Mutex::new(Random::new(seed)),
             simulation: Mutex::new(simulation),
             written: Mutex::default(),
@@ -178,9 +185,15 @@ struct Connection {
 }
 
 impl Connection {
+    /// Depends on seed, ruler and time, but not on the order of calls: Tokio wakes the tasks of a channel at random.
+    fn delay(&self, low: i64, high: i64) -> u64 {
+        let key = (self.simulated.seed, &self.name, self.simulated.now(), high);
+        Random::new(BuildHasherDefault::<DefaultHasher>::new().hash_one(key)).between(low, high).unsigned_abs()
+    }
+
     /// Waits as long as a call takes.
     async fn pass(&self) {
-        sleep(Duration::from_millis(u64::try_from(self.simulated.random(0, 30)).unwrap())).await;
+        sleep(Duration::from_millis(self.delay(1, 30))).await;
         if self.is_cut.clone().wait_for(|is_cut| !is_cut).await.is_err() {
             std::future::pending::<()>().await;
         }
@@ -190,9 +203,10 @@ impl Connection {
 impl Connection {
     /// Waits as long as a call to the storage takes. It fails if the connections stay cut.
     async fn answer(&self) -> Result<(), StorageError> {
-        let limit = Duration::from_secs(self.simulated.random(1, 10).unsigned_abs());
+        let limit = Duration::from_secs(self.delay(1, 10));
         let passed = tokio::time::timeout(limit, self.pass()).await;
         passed.map_err(|_| no_answer())?;
+        self.simulated.calls.lock().unwrap().insert((self.simulated.now(), self.name.clone()));
         if *self.simulated.without_storage.lock().unwrap() == Some(&self.name) {
             return Err(no_answer());
         }
@@ -385,7 +399,7 @@ fn start_with_clock(simulated: &Arc<SimulatedCluster>, name: &str, offset: Durat
         window: Box::new(|| DurationMs::hours(3)),
         tenants: tenants::Tenants::default(),
     };
-    let settings = Settings { resend_delay: DurationMs::secs(30), ..Settings::default() };
+    let settings = Settings { resend_delay: DurationMs::secs(30), expands_inline: true, ..Settings::default() };
     let process = Process::default();
     let runner = Runner::new(settings, dependencies, SavedStates::default(), &process);
     let groups_of_ruler = ClusterGroups::new(ruler);
@@ -408,6 +422,13 @@ async fn silence(simulated: &SimulatedCluster, name: &str, time: Duration) {
 
 /// Runs the rules and returns the samples and notifications. `faults` may break one thing at a time.
 async fn run(seed: u64, faults: bool) -> (BTreeSet<String>, BTreeSet<String>) {
+    let simulated = simulate(seed, faults).await;
+    let written = simulated.written.lock().unwrap().clone();
+    let sent = simulated.sent.lock().unwrap().clone();
+    (written, sent)
+}
+
+async fn simulate(seed: u64, faults: bool) -> Arc<SimulatedCluster> {
     let simulated = SimulatedCluster::new(seed);
     let mut rulers: Vec<Ruler> = RULERS.iter().map(|name| start(&simulated, name)).collect();
     sleep(Duration::from_secs(60)).await;
@@ -438,9 +459,7 @@ async fn run(seed: u64, faults: bool) -> (BTreeSet<String>, BTreeSet<String>) {
         }
     }
     sleep(RUN.saturating_sub(simulated.began.elapsed())).await;
-    let written = simulated.written.lock().unwrap().clone();
-    let sent = simulated.sent.lock().unwrap().clone();
-    (written, sent)
+    simulated
 }
 
 fn compare(what: &str, seed: u64, expected: &BTreeSet<String>, found: &BTreeSet<String>) {
@@ -452,13 +471,26 @@ fn compare(what: &str, seed: u64, expected: &BTreeSet<String>, found: &BTreeSet<
     );
 }
 
-#[tokio::test(start_paused = true)]
-async fn rules_go_on_as_if_nothing_had_happened() {
-    let (samples, alerts) = run(1, false).await;
+/// Gives a run its own runtime, so that no task of an earlier run takes part.
+fn alone<T>(run: impl Future<Output = T>) -> T {
+    tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap().block_on(run)
+}
+
+#[test]
+fn a_seed_repeats_its_run() {
+    let seed = harness::seed("rulers that fail");
+    let [first, second] = [seed; 2].map(|seed| alone(simulate(seed, true)).calls.lock().unwrap().clone());
+    assert!(first.len() > 1000);
+    assert_eq!(first.symmetric_difference(&second).next(), None);
+}
+
+#[test]
+fn rules_go_on_as_if_nothing_had_happened() {
+    let (samples, alerts) = alone(run(1, false));
     assert!(samples.len() > 4000 && alerts.len() > 50, "{} samples, {} alerts", samples.len(), alerts.len());
     let first = harness::seed("rulers that fail");
     for seed in first..first + 8 {
-        let (found_samples, found_alerts) = run(seed, true).await;
+        let (found_samples, found_alerts) = alone(run(seed, true));
         compare("samples", seed, &samples, &found_samples);
         compare("alerts", seed, &alerts, &found_alerts);
     }

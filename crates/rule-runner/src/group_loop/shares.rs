@@ -42,7 +42,7 @@ impl GroupLoop {
         let templates = self.metrics.templates.clone();
         let storage = Arc::clone(&self.storage);
         let mut steps_left = self.template_steps_left;
-        let expanded = tokio::task::spawn_blocking(move || {
+        let expand = move || {
             let query = |text: &str| {
                 let expr = parse_expr(text, &shared.settings.parse).map_err(|e| e.to_string())?;
                 drop(cpu.take());
@@ -54,8 +54,12 @@ impl GroupLoop {
             let outside = TemplateContext { external_url: &shared.external_url, query: &query, on_expanded };
             result.expand_slice(outside, &mut steps_left);
             (result, steps_left)
-        });
-        let (result, steps_left) = expanded.await.expect("templates do not panic");
+        };
+        let (result, steps_left) = if self.shared.settings.expands_inline && !has_queries {
+            expand()
+        } else {
+            tokio::task::spawn_blocking(expand).await.expect("templates do not panic")
+        };
         self.template_steps_left = steps_left;
         result
     }

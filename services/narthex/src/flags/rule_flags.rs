@@ -68,6 +68,7 @@ impl RuleFlags {
             for_grace_period: self.for_grace_period,
             parse: api.parse,
             concurrent_rules_max: if query.enables(CONCURRENT_RULES) { self.max_concurrent_evals } else { 0 },
+            expands_inline: false,
         };
         let notifier = notifier::Options {
             queue_capacity: self.queue_capacity.max(1),
