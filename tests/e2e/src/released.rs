@@ -2,8 +2,9 @@
 //!
 //! The folder that `NARTHEX_RELEASED` names has a folder for each version with the program (`narthex.xz`), a data directory and
 //! configuration file (`data.tar.xz`), recorded answers of the program about this data (`answers.json`), and the help of its
-//! sub-commands (`flags.txt`). If the data has rule groups from the rules API, `rules.yml` is that API's list of them. A version
-//! with tenants also has data of several tenants (`tenants.tar.xz`), with flags and answers (`tenants-answers.json`).
+//! sub-commands (`flags.txt`). If the data has rule groups from the rules API, `rules.yml` is that API's list of them. Later versions
+//! have further data (`NAME.tar.xz`), with flags and answers (`NAME-answers.json`): `tenants` has several tenants, and `history`
+//! has Parquet blocks and their backup.
 
 use std::fs::File;
 use std::os::unix::fs::PermissionsExt as _;
@@ -30,10 +31,9 @@ pub struct Answered {
     pub answer: Value,
 }
 
-/// Data of several tenants.
 #[derive(Clone, Debug)]
-pub struct TenantData {
-    /// The flags of the program that answered. They name files relative to the data.
+pub struct FurtherData {
+    /// The flags of the program that answered.
     pub flags: Vec<String>,
     pub answers: Vec<Answered>,
 }
@@ -94,15 +94,18 @@ impl Released {
         self.unpack("data.tar.xz", into)
     }
 
-    /// Unpacks the data of several tenants into a folder. `None` if the version has none.
-    pub fn unpack_tenants(&self, into: &Path) -> Result<Option<TenantData>> {
-        if !self.folder.join("tenants.tar.xz").is_file() {
+    /// Unpacks further data into a folder. `None` if the version has none.
+    pub fn unpack_further(&self, name: &str, into: &Path) -> Result<Option<FurtherData>> {
+        let archive = format!("{name}.tar.xz");
+        if !self.folder.join(&archive).is_file() {
             return Ok(None);
         }
-        self.unpack("tenants.tar.xz", into)?;
-        let recorded = self.read_json("tenants-answers.json")?;
-        let flags = serde_json::from_value(recorded["flags"].clone()).context("the flags of tenants-answers.json")?;
-        Ok(Some(TenantData { flags, answers: parse_answers(&recorded["answers"])? }))
+        self.unpack(&archive, into)?;
+        let recorded = self.read_json(&format!("{name}-answers.json"))?;
+        let flags: Vec<String> = serde_json::from_value(recorded["flags"].clone()).context("the recorded flags")?;
+        let in_folder = format!(".file={}/", into.display());
+        let flags = flags.iter().map(|flag| flag.replace(".file=", &in_folder)).collect();
+        Ok(Some(FurtherData { flags, answers: parse_answers(&recorded["answers"])? }))
     }
 
     /// The recorded answers about its data.

@@ -59,6 +59,10 @@ fn check_program(program: &Path, folder: &Path) -> Result<()> {
 
 #[test]
 fn the_debian_package_has_what_its_unit_names_and_works() -> Result<()> {
+    if Command::new("dpkg-deb").arg("--version").output().is_err() {
+        harness::skip("dpkg-deb");
+        return Ok(());
+    }
     let folder = tempfile::tempdir()?;
     let package = run(Command::new(checkout().join("tools/deb.sh")).arg(binary()?).arg(folder.path()))?;
     let root = folder.path().join("root");

@@ -94,7 +94,7 @@ fn answers(client: &mut Client, window: &Range) -> Result<String> {
 }
 
 /// Runs `narthex tool` in `folder`. Returns its standard output and standard error.
-fn tool(folder: &Path, line: &str) -> Result<[String; 2]> {
+pub(crate) fn tool(folder: &Path, line: &str) -> Result<[String; 2]> {
     let output = process::command(&binary()?).current_dir(folder).arg("tool").args(line.split(' ')).output()?;
     let texts = [String::from_utf8(output.stdout)?, String::from_utf8(output.stderr)?];
     ensure!(output.status.success(), "{line}: {}: {texts:?}", output.status);

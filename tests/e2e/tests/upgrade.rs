@@ -151,6 +151,32 @@ fn the_data_of_a_released_version_gives_the_same_answers() -> Result<()> {
     released::all()?.iter().try_for_each(|released| check_data(released).with_context(|| released.version.clone()))
 }
 
+#[test]
+fn released_parquet_blocks_open_and_a_released_backup_restores() -> Result<()> {
+    let versions = released::all()?;
+    let mut checked = 0;
+    for released in &versions {
+        let folder = tempfile::tempdir()?;
+        let Some(history) = released.unpack_further("history", folder.path())? else { continue };
+        let config = std::fs::read_to_string(folder.path().join("prometheus.yml"))?;
+        let start = |folder: &Path, more: &[&str]| {
+            let flags = history.flags.iter().map(String::as_str).chain(more.iter().copied());
+            flags.fold(Setup::narthex(folder)?.with_config(&config), Setup::with_flag).start()
+        };
+        let is_parquet = |block: &Block| block.meta["version"] == 2;
+        ensure!(blocks(&folder.path().join("data/bucket"))?.iter().any(is_parquet), "no Parquet block");
+        check_answers(&mut start(folder.path(), &[])?, &history.answers).context("from its directory")?;
+
+        // The backup gets older every day.
+        let mut restored = start(&folder.path().join("restored"), &["--storage.tsdb.retention.time=100y"])?;
+        crate::parquet::tool(folder.path(), &format!("restore backup --url=http://{}", restored.setup.address()))?;
+        wait::until_ok("the backup is restored", PATIENCE, || check_answers(&mut restored, &history.answers))?;
+        checked += history.answers.len();
+    }
+    ensure!(versions.is_empty() || checked > 0, "no released version has Parquet blocks and a backup");
+    Ok(())
+}
+
 /// A released version has deleted series: it has rewritten a block without them, and marked the original. The test undoes the
 /// rewrite, so that only the stored deletion keeps the series out of the answers.
 #[test]
@@ -291,6 +317,7 @@ fn example(kind: &str) -> Result<&'static str> {
         "URL" => "http://127.0.0.1:1/",
         "N" | "BYTES" => "3",
         "DURATION" => "1m",
+        "YAML" => "type: FILESYSTEM",
         "PATH" => "/a",
         _ => return Err(anyhow::anyhow!("no example of a {kind}")),
     })

@@ -87,11 +87,10 @@ fn each_tenant_of_a_released_version_gets_the_same_answers() -> Result<()> {
     let mut checked = 0;
     for released in &versions {
         let folder = tempfile::tempdir()?;
-        let Some(data) = released.unpack_tenants(folder.path())? else { continue };
+        let Some(data) = released.unpack_further("tenants", folder.path())? else { continue };
         let config = std::fs::read_to_string(folder.path().join("prometheus.yml"))?;
         let mut setup = Setup::narthex(folder.path())?.with_config(&config);
-        let in_folder = format!(".file={}/", folder.path().display());
-        setup.flags.extend(data.flags.iter().map(|flag| flag.replace(".file=", &in_folder)));
+        setup.flags.extend(data.flags);
         for start in ["first", "second"] {
             let mut server = setup.start()?;
             check_answers(&mut server, &data.answers)
