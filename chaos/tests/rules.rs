@@ -72,6 +72,7 @@ struct Rulers {
 impl Rulers {
     fn start(folder: &Path, config: String) -> Result<Rulers> {
         let mut cluster = Cluster::new(folder, 3)?;
+        cluster.has_short_timers = false;
         cluster.config = config;
         cluster.add("ingester", "z1")?;
         cluster.add("querier", "z1")?;

@@ -7,10 +7,16 @@ use std::time::Duration;
 pub struct Timers {
     /// Between two rounds in which an ingester closes ranges.
     pub upkeep: Duration,
+    /// Between two rounds of a compactor that has nothing to do.
+    pub compaction: Duration,
+}
+
+impl Timers {
+    pub const SHORT: Timers = Timers { upkeep: Duration::from_secs(3), compaction: Duration::from_secs(5) };
 }
 
 impl Default for Timers {
     fn default() -> Timers {
-        Timers { upkeep: Duration::from_secs(30) }
+        Timers { upkeep: Duration::from_secs(30), compaction: Duration::from_secs(60) }
     }
 }

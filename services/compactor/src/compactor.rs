@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 
 use block::BlockMeta;
 use bucket::{BlockObjects, Bucket, Clusters, DeletionMark, ExpiryTimes, Owner};
@@ -18,9 +17,6 @@ use crate::converting::Conversions;
 use crate::series_expiry::{SeriesAges, SeriesState};
 use crate::tenancy::TenancyState;
 use crate::{Config, Policy};
-
-/// Time between rounds if nothing is due.
-const INTERVAL: Duration = Duration::from_secs(60);
 
 /// A round begins no further merge after this time, because its list of blocks gets old.
 const MERGING_TIME: DurationMs = DurationMs::mins(5);
@@ -157,7 +153,7 @@ impl Compactor {
             }
             tokio::select! {
                 // Cancel-safe because only time and signals are awaited.
-                () = tokio::time::sleep(INTERVAL) => {}
+                () = tokio::time::sleep(self.config.interval) => {}
                 () = self.config.wake.notified() => {}
                 _ = reloaded.changed() => {}
             }

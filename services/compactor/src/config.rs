@@ -87,6 +87,8 @@ pub struct Config {
     pub deletions: Deletions,
     /// Called when no block has the samples of a deletion any more.
     pub forget_deletions: ForgetDeletions,
+    /// The pause after a round that found nothing to do.
+    pub interval: std::time::Duration,
     /// Begins the next round at once.
     pub wake: Arc<Notify>,
     pub metrics: Metrics,

@@ -174,6 +174,7 @@ impl Place {
                 forgotten.lock().extend(ids);
                 Box::pin(async { Ok(()) })
             }),
+            interval: std::time::Duration::from_secs(60),
             wake: Arc::new(Notify::new()),
             metrics: metrics.clone(),
             progress: Progress::default(),

@@ -2,11 +2,18 @@
 
 use discovery::{ConsulEnvironment, ServiceAccount};
 use httpclient::EnvironmentProxy;
+use process::{Process, Timers};
 
 /// The value of an environment variable.
 #[expect(clippy::disallowed_methods, reason = "the binary alone reads the environment")]
 pub(crate) fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok()
+}
+
+/// This process. End-to-end tests shorten its timers by a variable, which released versions ignore.
+pub(crate) fn process(memory: limits::Memory) -> Process {
+    let timers = if variable("NARTHEX_SHORT_TIMERS").is_some() { Timers::SHORT } else { Timers::default() };
+    Process { timers, ..Process::new(memory) }
 }
 
 /// The proxies that environment variables name.

@@ -151,7 +151,7 @@ async fn run_until(
     let (server_tls, client_tls) = flags.grpc_tls()?;
     let data = if kind.has_disk { Some(DataDir::open(&flags.storage.path)?) } else { None };
     let incarnation = data.as_ref().map_or_else(|| Incarnation(rand::random()), |data| data.incarnation);
-    let process = Process::new(memory);
+    let process = crate::environment::process(memory);
     let access = flags.tenants.open(&process)?;
     let http = listen_http(&flags.web, &access, &process).await?;
     let grpc = listen_grpc(&grpc_listen, server_tls).await?;

@@ -73,7 +73,7 @@ impl Setup {
             is_narthex,
             port: harness::free_port()?,
             flags: Vec::new(),
-            environment: Vec::new(),
+            environment: vec![(process::SHORT_TIMERS.to_owned(), "1".to_owned())],
             config,
         })
     }

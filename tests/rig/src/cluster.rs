@@ -41,21 +41,25 @@ pub struct Cluster {
     pub config: String,
     /// Content of `bucket.yml`. By default it names the folder [`Cluster::bucket`].
     pub bucket_config: String,
+    pub has_short_timers: bool,
 }
 
 impl Cluster {
     /// A cluster with rulers in the zones `z1`, `z2`, …. It starts no process.
     pub fn new(folder: &Path, rulers: usize) -> Result<Cluster> {
-        Cluster::of_program(&process::binary()?, folder, rulers)
+        let mut cluster = Cluster::of_program(&process::binary()?, folder, rulers)?;
+        cluster.has_short_timers = true;
+        Ok(cluster)
     }
 
-    /// As [`Cluster::new`], with another program than the one under test.
+    /// As [`Cluster::new`], with another program than the one under test, and real timers.
     pub fn of_program(program: &Path, folder: &Path, rulers: usize) -> Result<Cluster> {
         let mut cluster = Cluster {
             folder: folder.to_owned(),
             program: program.to_owned(),
             control_plane: Vec::new(),
             members: BTreeMap::new(),
+            has_short_timers: false,
             flags: vec!["--cluster.name=c".to_owned()],
             config: "global: {}\n".to_owned(),
             bucket_config: format!("type: FILESYSTEM\nconfig: {{directory: {:?}}}\n", folder.join("bucket")),
@@ -215,6 +219,9 @@ impl Cluster {
         node.flags.splice(..0, self.flags.iter().cloned());
         let mut command = process::command(self.members[name].program.as_ref().unwrap_or(&self.program));
         command.args(node.arguments(&self.control_plane));
+        if self.has_short_timers {
+            command.env(process::SHORT_TIMERS, "1");
+        }
         self.launch_command(name, command)
     }
 

@@ -40,6 +40,9 @@ pub fn command(program: &Path) -> Command {
     }
 }
 
+/// The variable that shortens the timers of Narthex.
+pub const SHORT_TIMERS: &str = "NARTHEX_SHORT_TIMERS";
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Signal {
     Term,

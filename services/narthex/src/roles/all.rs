@@ -50,7 +50,7 @@ pub(crate) fn run(flags: &AllFlags, values: FlagValues) -> anyhow::Result<()> {
 
 async fn serve(flags: &AllFlags, values: FlagValues, memory: limits::Memory) -> anyhow::Result<()> {
     // Report mistakes of the user before anything starts.
-    let process = &Process::new(memory);
+    let process = &crate::environment::process(memory);
     let active_config = load_config(flags, process)?;
     let access = &flags.tenants.open(process)?;
     reload_together(&active_config, access);

@@ -114,6 +114,7 @@ async fn start_role(node: &Node, flags: &CompactorFlags, values: FlagValues) -> 
     progress.report_to(&node.process.health);
     let shown = progress.clone();
     let health = node.process.health.clone();
+    let interval = node.process.timers.compaction;
     let compact = async move {
         let cluster = tokio::select! {
             // Cancel-safe because both only wait.
@@ -146,6 +147,7 @@ async fn start_role(node: &Node, flags: &CompactorFlags, values: FlagValues) -> 
                 forget.map_err(|e| storage::chain(&e)).boxed()
             }),
             is_own_task: Arc::new(move |hash| task_owner(&map.borrow(), hash).as_ref() == Some(&own.node)),
+            interval,
             wake: wake.clone(),
             metrics,
             progress,

@@ -88,7 +88,7 @@ pub(crate) fn run(flags: &RulerFlags, values: FlagValues) -> anyhow::Result<()> 
 }
 
 async fn serve(flags: &RulerFlags, values: FlagValues) -> anyhow::Result<()> {
-    let process = Process::new(flags.query.memory.open(limits::Role::Ruler));
+    let process = crate::environment::process(flags.query.memory.open(limits::Role::Ruler));
     let supported = SupportedParts { rules: true, ..SupportedParts::default() };
     let load = |_| ConfigFlags::load_source(flags.config.source(), supported, &process);
     let active_config = flags.config.config_file.as_ref().map(load).transpose()?;

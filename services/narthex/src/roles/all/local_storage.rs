@@ -232,6 +232,7 @@ impl LocalStorage {
                 async move { single::propose(&voter, forget).await.map_err(|e| storage::chain(&e)) }.boxed()
             }),
             is_own_task: Arc::new(|_| true),
+            interval: inputs.process.timers.compaction,
             wake: self.compact.clone(),
             metrics,
             progress: self.compaction.clone(),
