@@ -3,7 +3,7 @@ SHELL := /bin/bash
 CACHE := $(if $(XDG_CACHE_HOME),$(XDG_CACHE_HOME),$(HOME)/.cache)
 TARGET := $(CACHE)/narthex-target
 
-.PHONY: help build build-profiling install deb archive run setup setup-tests check check-dependencies test just-test test-changed check-skipped test-e2e doc differential overload chaos fmt fuzz sim bench bench-check bench-check-process bench-check-promql bench-instructions bench-check-cluster test-compose test-k8s test-portable test-debian13
+.PHONY: help build build-benchmark build-profiling install deb archive run setup setup-tests check check-dependencies test just-test test-changed test-seeds check-skipped test-e2e doc differential overload chaos fmt fuzz sim bench bench-check bench-check-process bench-check-promql bench-instructions bench-check-cluster test-compose test-k8s test-portable test-debian13
 
 # Lists the targets that have a description behind `##`.
 help:
@@ -11,7 +11,11 @@ help:
 
 build: setup ## build the program
 	@echo "Building Narthex. The first build takes many minutes."
-	cargo build --release --quiet -p narthex
+	cargo build --release -p narthex
+
+build-benchmark: setup ## build it for measurements: like a release, but quickly again after a change
+	cargo build --profile benchmark -p narthex
+	@echo "built $(TARGET)/benchmark/narthex"
 
 build-profiling: setup ## build it with the lines of the source, for perf and debuggers
 	cargo build --profile profiling --quiet -p narthex
@@ -31,7 +35,7 @@ archive: build ## build a tar archive with the program, man pages and completion
 
 run: setup ## build it quickly and start everything in one process, with data in ./data
 	@echo "Building Narthex to try it out. The first time takes many minutes; make build optimises it fully."
-	cargo build --profile quick --quiet -p narthex
+	cargo build --profile quick -p narthex
 	@echo
 	@echo "Narthex is at http://localhost:9090 (Ctrl-C stops it; data is in ./data). Try, in another terminal:"
 	@echo "  curl 'localhost:9090/api/v1/query?query=up'"
@@ -79,6 +83,11 @@ BASE := main
 test-changed: setup-tests ## the tests of crates that have changed since BASE=main, and of their users
 	@crates=$$(tools/changed.sh $(BASE)) || exit; [ -n "$$crates" ] || { echo "no crate has changed since $(BASE)"; exit; }; \
 		echo "testing $$crates"; tools/peers.sh >/dev/null; $(TEST_DATA) tools/test.sh $$crates
+
+ONLY := all()
+test-seeds: COUNT := 200
+test-seeds: just-test ## all seeded tests with other seeds: FIRST=… COUNT=200 ONLY='not package(e2e)'
+	@$(TEST_DATA) tools/test-seeds.sh $(FIRST) $(COUNT) '$(ONLY)'
 
 # Fails if the last run skipped a test that has to run in CI.
 check-skipped:

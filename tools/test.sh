@@ -10,6 +10,9 @@ cache=${XDG_CACHE_HOME:-$HOME/.cache}
 export PATH=$PATH:$cache/narthex-tools/bin
 export NARTHEX_SKIPPED=$cache/narthex-target/skipped-tests
 : >"$NARTHEX_SKIPPED"
+# One commit gives one result. `make test-seeds` tries other seeds.
+export NARTHEX_SEED=${NARTHEX_SEED:-20261121}
+export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-$NARTHEX_SEED}
 
 # nextest runs no examples of the documentation, and rustdoc takes a second for each crate that has none.
 with_examples() {
