@@ -318,6 +318,7 @@ fn example(kind: &str) -> Result<&'static str> {
         "N" | "BYTES" => "3",
         "DURATION" => "1m",
         "YAML" => "type: FILESYSTEM",
+        "FORMAT" => "parquet",
         "PATH" => "/a",
         _ => return Err(anyhow::anyhow!("no example of a {kind}")),
     })
@@ -365,6 +366,7 @@ fn check_accepted(arguments: &[&str]) -> Result<()> {
 #[test]
 fn every_flag_of_a_released_version_is_accepted() -> Result<()> {
     ensure!(check_accepted(&["all", "--no-such-flag"]).is_err() && check_accepted(&["all", "--wal.sync=x"]).is_err());
+    let mut seen = BTreeSet::new();
     for released in released::all()? {
         let roles = read_help(&released.help()?).with_context(|| released.version.clone())?;
         ensure!(
@@ -374,7 +376,9 @@ fn every_flag_of_a_released_version_is_accepted() -> Result<()> {
         );
         for Role { name, flags, commands } in &roles {
             for word in flags.iter().chain(commands.iter().filter(|command| *command != "help")) {
-                check_accepted(&[name, word]).with_context(|| released.version.clone())?;
+                if seen.insert([name.clone(), word.clone()]) {
+                    check_accepted(&[name, word]).with_context(|| released.version.clone())?;
+                }
             }
         }
     }
