@@ -21,4 +21,4 @@ pub use read::{Reader, View};
 pub use read_protocol::RawSeries;
 pub use scratch::Scratch;
 pub use time::{DAY, TimeError, days, parse_time};
-pub use upload::{UploadLimits, Uploaded, is_uploaded, upload, upload_limits, with_retries};
+pub use upload::{AcceptedLoss, UploadLimits, Uploaded, is_uploaded, upload, upload_limits, with_retries};

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use block::{BlockFile, BlockMeta, Format, ThanosFile, ThanosMeta, WriteError};
 use bytes::Bytes;
-use httpclient::{FetchError, HeaderMap, Method};
+use httpclient::{FetchError, HeaderMap, HeaderName, HeaderValue, Method};
 use model::{DurationMs, TimestampMs};
 use serde_json::Value;
 use ulid::Ulid;
@@ -38,6 +38,26 @@ pub struct UploadLimits {
     /// Of the blocks of all tenants.
     pub retention_bytes: Option<u64>,
     pub takes_parquet: bool,
+}
+
+/// The loss that uploads accept. Without it, a server refuses them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AcceptedLoss {
+    /// The uploaded block is older than the retention.
+    Age,
+    /// That, or the retention's size removes blocks to make room for it.
+    Any,
+}
+
+impl Connection {
+    /// Applies to all later uploads.
+    pub fn accept_loss(&mut self, loss: AcceptedLoss) {
+        let value = match loss {
+            AcceptedLoss::Age => "age",
+            AcceptedLoss::Any => "any",
+        };
+        self.set_header(HeaderName::from_static("x-narthex-accept-retention"), HeaderValue::from_static(value));
+    }
 }
 
 /// Also shows whether the URL, the token and the tenant are good for uploads. It does not retry.

@@ -7,6 +7,7 @@ use anyhow::{Context, ensure};
 use clap::Args;
 use history::backup::{Backup, ExistingGroups, Report, RestoreOptions, Server, Vanished};
 use model::{TenantId, TimestampMs};
+use transfer::AcceptedLoss;
 
 use super::connection::ConnectionFlags;
 use crate::environment;
@@ -39,6 +40,9 @@ pub(super) struct RestoreFlags {
     /// Bring back the samples whose deletion was requested at this time or later, such as -2h.
     #[arg(long = "undo-deletions-since", value_name = "TIME", allow_hyphen_values = true, value_parser = time)]
     undo_deletions_since: Option<TimestampMs>,
+    /// Go on although the retention's size then removes blocks.
+    #[arg(long = "accept-retention")]
+    accept_retention: bool,
     /// Replace the rule groups that the server has too.
     #[arg(long = "replace-rule-groups")]
     replace_rule_groups: bool,
@@ -71,7 +75,7 @@ impl BackupFlags {
         let (backup, tenants) = match &self.url {
             None => (Backup::open(destination, &environment::variable)?, self.common.tenant()?.map(|one| vec![one])),
             Some(url) => {
-                let mut server = self.common.connect(url)?;
+                let mut server = self.common.connect(url, None)?;
                 let backup = Backup::create(destination, &environment::variable)?;
                 let vanished = if self.prune { Vanished::Remove } else { Vanished::Keep };
                 with_reports(
@@ -97,7 +101,9 @@ impl RestoreFlags {
     pub(super) fn run(&self) -> anyhow::Result<()> {
         install_tls();
         let backup = Backup::open(&self.common.destination, &environment::variable)?;
-        let mut server = self.common.connect(&self.url)?;
+        // A backup keeps expired blocks. The restore warns about them, and they cost no other block.
+        let loss = if self.accept_retention { AcceptedLoss::Any } else { AcceptedLoss::Age };
+        let mut server = self.common.connect(&self.url, Some(loss))?;
         let options = RestoreOptions {
             from_tenant: self.from_tenant.clone(),
             undo_deletions_since: self.undo_deletions_since,
@@ -114,8 +120,11 @@ impl CommonFlags {
         self.connection.tenant.as_deref().map(tenant).transpose()
     }
 
-    fn connect(&self, url: &str) -> anyhow::Result<Server> {
-        let blocks = self.connection.connect(self.compactor_url.as_deref().unwrap_or(url))?;
+    fn connect(&self, url: &str, loss: Option<AcceptedLoss>) -> anyhow::Result<Server> {
+        let mut blocks = self.connection.connect(self.compactor_url.as_deref().unwrap_or(url))?;
+        if let Some(loss) = loss {
+            blocks.accept_loss(loss);
+        }
         Ok(Server::connect(self.connection.connect(url)?, blocks, self.tenant()?.as_ref())?)
     }
 }

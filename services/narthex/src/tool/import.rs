@@ -148,8 +148,12 @@ impl ImportFlags {
         let flags = &self.upload;
         let now = process::clock::now();
         let source = self.source(now)?;
+        let mut uploads = self.connection.connect(flags.compactor_url.as_deref().unwrap_or(url))?;
+        if flags.accept_retention {
+            uploads.accept_loss(transfer::AcceptedLoss::Any);
+        }
         let import = Import {
-            uploads: &self.connection.connect(flags.compactor_url.as_deref().unwrap_or(url))?,
+            uploads: &uploads,
             queries: &self.connection.connect(url)?,
             temporary: &std::env::temp_dir(),
             now,
