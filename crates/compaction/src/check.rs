@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 
 use block::{Block, ChunkFault, Digest, Digester, ReadError};
-use model::{Labels, TimestampMs};
+use model::{Labels, MatchOp, Matcher, TimestampMs};
 use storage::ErrorClass;
 
 use crate::merge::batch_series;
@@ -29,6 +29,22 @@ impl CheckError {
             CheckError::Stopped => false,
         }
     }
+}
+
+/// Reads all postings, series and chunks, which checks their checksums, and compares the digest if there is one.
+pub fn check_whole(block: &Block, progress: &dyn Fn(u64) -> ControlFlow<()>) -> Result<(), CheckError> {
+    let go_on = |series: usize| if progress(series as u64).is_break() { Err(CheckError::Stopped) } else { Ok(()) };
+    for name in block.label_names(&[])? {
+        block.postings(&[Matcher::new(&name, MatchOp::NotEqual, "").expect("it has no regular expression")])?;
+        go_on(0)?;
+    }
+    if block.meta().digest.is_some() {
+        return check_digest(block, progress);
+    }
+    for series in block.postings(&[])?.chunks(batch_series(block.meta(), 1)) {
+        go_on(block.read_many(series)?.len())?;
+    }
+    Ok(())
 }
 
 /// Reads all samples, unless `meta.json` has no digest. `progress` gets the number of series since the last call.

@@ -11,7 +11,7 @@ mod plan;
 mod skeletons;
 mod symbols;
 
-pub use check::{CheckError, check_digest};
+pub use check::{CheckError, check_digest, check_whole};
 pub use chunks::without_deleted;
 pub use importing::write_as_prometheus;
 pub use merge::{Merge, MergeError};

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use block::{
     Block, BlockMeta, BlockParent, Digest, Digester, Format, LocalBlock, LocalDirectory, Origin, ReadError, RowBuilder,
-    SeriesRef, Symbols, WriteError, Writer, WriterLimits,
+    SeriesRef, Symbols, SymbolsBuilder, WriteError, Writer, WriterLimits,
 };
 use chunkenc::DecodeError;
 use model::{Labels, TimeRange, TimestampMs};
@@ -109,6 +109,13 @@ struct Output {
     rows: Option<RowBuilder>,
 }
 
+/// Whose labels the writer has as symbols.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum SymbolsOf {
+    AllSeries,
+    RemainingSeries,
+}
+
 impl Merge<'_> {
     /// Writes the merged block, with its skeletons. Returns `None` if no samples are left.
     ///
@@ -117,23 +124,21 @@ impl Merge<'_> {
     /// Memory: the symbols of all blocks, 4 bytes a series of each block, what [`Writer`] holds, and 64 MiB of chunks.
     pub fn run(&self) -> Result<Option<BlockMeta>, MergeError> {
         let texts = MergedTexts::new(self.blocks.iter().map(|block| block.symbols()));
-        let symbols = Symbols::from_sorted(texts)?;
-        let disk = Arc::new(LocalDirectory);
-        let limits = WriterLimits::default();
-        let is_parquet = self.format == Format::Parquet;
-        let has_digest = is_parquet || self.metas().any(|meta| meta.format() == Format::Parquet);
-        let mut output = Output {
-            writer: Writer::create(disk, self.folder, self.ulid, self.range(), symbols, limits)?
-                .with_format(self.format),
-            digester: has_digest.then(Digester::default),
-            rows: is_parquet.then(RowBuilder::default),
-        };
-        let written = self.write_series(&mut output);
+        let mut output = self.output(Symbols::from_sorted(texts)?)?;
+        let mut reported = 0;
+        let mut written = self.write_series(&mut output, SymbolsOf::AllSeries, &mut reported);
+        if matches!(written, Ok(ControlFlow::Break(()))) {
+            // The index begins with the symbols, and must not have those of a removed series.
+            output.writer.abort()?;
+            output = self.output(self.remaining_symbols()?)?;
+            written = self.write_series(&mut output, SymbolsOf::RemainingSeries, &mut reported);
+        }
         let Output { writer, digester, .. } = output;
         if written.is_err() || writer.series_count() == 0 {
             writer.abort()?;
-            return written.map(|()| None);
+            return written.map(|_| None);
         }
+        let has_digest = digester.is_some();
         let meta = writer.finish(self.origin(digester.map(|digester| digester.finish())))?;
         let folder = self.folder.join(self.ulid.to_string());
         if has_digest {
@@ -141,6 +146,43 @@ impl Merge<'_> {
         }
         add_skeletons(&folder, &|| (self.progress)(0))?;
         Ok(Some(meta))
+    }
+
+    fn output(&self, symbols: Symbols) -> Result<Output, MergeError> {
+        let disk = Arc::new(LocalDirectory);
+        let writer = Writer::create(disk, self.folder, self.ulid, self.range(), symbols, WriterLimits::default())?;
+        let is_parquet = self.format == Format::Parquet;
+        let has_digest = is_parquet || self.metas().any(|meta| meta.format() == Format::Parquet);
+        Ok(Output {
+            writer: writer.with_format(self.format),
+            digester: has_digest.then(Digester::default),
+            rows: is_parquet.then(RowBuilder::default),
+        })
+    }
+
+    /// The labels of the series that keep a sample. It reads all blocks.
+    fn remaining_symbols(&self) -> Result<Symbols, MergeError> {
+        let mut symbols = SymbolsBuilder::new();
+        for (number, block) in self.blocks.iter().enumerate() {
+            let mut reader = Reader::new(block, 1)?;
+            let mut series = 0_u64;
+            while let Some(labels) = reader.next()? {
+                if !self.remaining_parts(number, &mut reader, &labels)?.is_empty() {
+                    symbols.add_labels(&labels)?;
+                }
+                series += 1;
+                if series.is_multiple_of(PROGRESS_SERIES) && (self.progress)(0).is_break() {
+                    return Err(MergeError::Stopped);
+                }
+            }
+        }
+        Ok(symbols.finish())
+    }
+
+    /// Takes the chunks of the reader's current series, without deleted samples.
+    fn remaining_parts(&self, block: usize, reader: &mut Reader<'_>, labels: &Labels) -> Result<Vec<Part>, MergeError> {
+        let all = std::mem::take(&mut reader.chunks).into_iter().map(|chunk| Part { block, chunk });
+        leave_out(all.collect(), &(self.deleted)(block, labels)).map_err(|e| self.undecodable(e))
     }
 
     /// Removes the block unless it passes.
@@ -162,7 +204,13 @@ impl Merge<'_> {
         TimeRange::new(TimestampMs(mint), TimestampMs(maxt))
     }
 
-    fn write_series(&self, output: &mut Output) -> Result<(), MergeError> {
+    /// Breaks at a series that has symbols and keeps no sample. `reported` counts the series that `progress` has got.
+    fn write_series(
+        &self,
+        output: &mut Output,
+        symbols: SymbolsOf,
+        reported: &mut u64,
+    ) -> Result<ControlFlow<()>, MergeError> {
         let mut readers = Vec::with_capacity(self.blocks.len());
         let mut heads = BinaryHeap::with_capacity(self.blocks.len());
         for (number, block) in self.blocks.iter().enumerate() {
@@ -170,32 +218,32 @@ impl Merge<'_> {
             heads.extend(reader.next()?.map(|labels| Reverse((labels, number))));
             readers.push(reader);
         }
-        let mut since_progress = 0;
+        let mut series = 0_u64;
         while let Some(Reverse((labels, first))) = heads.pop() {
             let mut parts = Vec::new();
             let mut next = Some(first);
             while let Some(number) = next {
                 let reader = &mut readers[number];
-                let all = std::mem::take(&mut reader.chunks).into_iter().map(|chunk| Part { block: number, chunk });
-                parts.extend(
-                    leave_out(all.collect(), &(self.deleted)(number, &labels)).map_err(|e| self.undecodable(e))?,
-                );
+                parts.extend(self.remaining_parts(number, reader, &labels)?);
                 heads.extend(reader.next()?.map(|labels| Reverse((labels, number))));
                 next = heads.peek().filter(|Reverse((next, _))| *next == labels).map(|Reverse((_, number))| *number);
                 if next.is_some() {
                     heads.pop();
                 }
             }
+            if parts.is_empty() && symbols == SymbolsOf::AllSeries {
+                return Ok(ControlFlow::Break(()));
+            }
             self.write_one(output, &labels, parts)?;
-            since_progress += 1;
-            if since_progress == PROGRESS_SERIES || heads.is_empty() {
-                if (self.progress)(since_progress).is_break() {
+            series += 1;
+            if series.is_multiple_of(PROGRESS_SERIES) || heads.is_empty() {
+                if (self.progress)(series.saturating_sub(*reported)).is_break() {
                     return Err(MergeError::Stopped);
                 }
-                since_progress = 0;
+                *reported = series.max(*reported);
             }
         }
-        Ok(())
+        Ok(ControlFlow::Continue(()))
     }
 
     fn undecodable(&self, Undecodable { block, mint, source }: Undecodable) -> MergeError {
